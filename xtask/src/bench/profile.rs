@@ -21,6 +21,7 @@ cargo xtask bench profile [OPTION ...]
 
   --workload NAME    run only this workload; may be repeated: create, update, import, get,
                      lookup, mix [default: all]
+  --clients N        number of clients, 1 to 1024 [default: 16 for import, 64 for the others]
   --seconds S        how long perf takes samples, 1 to 60 [default: 6]
   --debug-build      build Holdfast like `cargo xtask up`, to try the command; results are too slow
   --programs DIR     do not build; use holdfast and holdfast-bench-peers from DIR
@@ -61,6 +62,7 @@ impl Request {
             seconds: 6.0,
             programs: Programs::Release,
         };
+        let mut clients = None;
         let mut args = args.iter();
         while let Some(arg) = args.next() {
             let mut value = || args.next().ok_or_else(|| format!("{arg} needs a value"));
@@ -74,6 +76,7 @@ impl Request {
                         request.workloads.push(workload);
                     }
                 }
+                "--clients" => clients = Some(number(arg, value()?)?),
                 "--seconds" => request.seconds = number(arg, value()?)?,
                 "--programs" => request.programs = Programs::In(value()?.into()),
                 _ => return Err(format!("unknown option `{arg}`")),
@@ -81,6 +84,14 @@ impl Request {
         }
         if request.workloads.is_empty() {
             request.workloads = WORKLOADS.to_vec();
+        }
+        if let Some(clients) = clients {
+            if !(1..=1024).contains(&clients) {
+                return Err("--clients must be between 1 and 1024".to_owned());
+            }
+            for workload in &mut request.workloads {
+                workload.1 = clients;
+            }
         }
         if !(1.0..=60.0).contains(&request.seconds) {
             return Err("--seconds must be between 1 and 60".to_owned());
@@ -205,7 +216,15 @@ mod tests {
         assert_eq!((all.workloads.len(), all.seconds), (6, 6.0));
         let one = parse("--workload mix --seconds 2").expect("these are options");
         assert_eq!((one.workloads, one.seconds), (vec![("mix", 64)], 2.0));
-        for nonsense in ["--seconds 0", "--seconds", "--fast", "--workload sleep"] {
+        let alone = parse("--clients 1 --workload create").expect("these are options");
+        assert_eq!(alone.workloads, [("create", 1)]);
+        for nonsense in [
+            "--clients 0",
+            "--seconds 0",
+            "--seconds",
+            "--fast",
+            "--workload sleep",
+        ] {
             assert!(parse(nonsense).is_err(), "{nonsense}");
         }
     }
