@@ -19,6 +19,7 @@
 //! |---|---|
 //! | `barrier`, `leader_rounds` | one quorum round for all waiting reads |
 //! | `catch_up` | shows that a read waits for this node, not for the leader |
+//! | `commit_notices` | lets the news of a commit travel with the next entry |
 //! | `hot_rows` | keeps recently read rows in memory |
 //! | `recent_digests` | tells whether two members have the same state |
 //! | `snapshot`, `snapshot_stream`, `snapshot_deliveries` | bring the whole state to members that are too far behind for the log: the rows, their form on the network, and the progress |
@@ -40,6 +41,7 @@ mod barrier;
 mod catch_up;
 mod change_count;
 mod codec;
+mod commit_notices;
 mod config;
 mod convert;
 mod entry;

@@ -319,6 +319,7 @@ impl Network {
         };
         let term = first.vote.leader_id.term;
         let trace_parent = trace::of_entries(&first.entries);
+        let input = self.peers.commit_notices.delay(&first, input);
         let input = futures::stream::iter([first]).chain(input);
         if let Some(stand_in) = self.peers.stand_ins.of(self.target) {
             let replies = half_done::replies(self.peers.clone(), stand_in, input);

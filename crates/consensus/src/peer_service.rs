@@ -272,7 +272,10 @@ impl PeerService {
         };
         let ttl = Duration::from_millis(u64::from(deadline_ms));
         let result = match timeout(ttl, self.inner.rounds.join_vouching(vouched)).await {
-            Ok(Ok(id)) => Kind::ReadLogId(convert::log_id_to_wire(&id)),
+            Ok(Ok(id)) => {
+                self.inner.peers.commit_notices.hurry(id.index);
+                Kind::ReadLogId(convert::log_id_to_wire(&id))
+            }
             Ok(Err(LeaderError::NotLeader(leader))) => Kind::NotLeader(wire::NotLeader {
                 leader: leader.unwrap_or_default(),
             }),

@@ -18,6 +18,7 @@ use tonic::transport::{Channel, Endpoint};
 
 use crate::apply::Applied;
 use crate::backoff_reset::BackoffReset;
+use crate::commit_notices::CommitNotices;
 use crate::identity::Directories;
 use crate::quorum::Confirmed;
 use crate::rollback_guard::RollbackGuard;
@@ -86,6 +87,8 @@ pub(crate) struct Peers {
     pub(crate) transferring: Mutex<String>,
     /// When a quorum last confirmed a leader.
     pub(crate) confirmed: Confirmed,
+    /// The messages that only tell members of a commit.
+    pub(crate) commit_notices: CommitNotices,
     /// The snapshots being sent to members.
     pub(crate) deliveries: Deliveries,
     /// The lost members in whose place this node answers openraft, while it ends a half-done change
@@ -121,6 +124,7 @@ impl Peers {
             backoff_reset,
             fatal,
             transferring: Mutex::default(),
+            commit_notices: CommitNotices::default(),
             deliveries: Deliveries::default(),
             stand_ins: StandIns::default(),
             addresses: Mutex::default(),
