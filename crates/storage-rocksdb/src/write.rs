@@ -37,7 +37,7 @@ pub(crate) fn write_through(core: &Core, batch: &Batch) -> Result<(), EngineErro
 }
 
 fn rocks_batch(core: &Core, batch: &Batch) -> WriteBatch {
-    let mut rocks = WriteBatch::with_capacity_bytes(batch.ops.iter().map(bytes_of).sum());
+    let mut rocks = WriteBatch::with_capacity_bytes(bytes_max(batch));
     for op in &batch.ops {
         match op {
             Op::Put(family, key, value) => rocks.put_cf(core.handle(*family), key, value),
@@ -50,13 +50,17 @@ fn rocks_batch(core: &Core, batch: &Batch) -> WriteBatch {
     rocks
 }
 
-/// Approximate size of an operation in a batch.
-fn bytes_of(op: &Op) -> usize {
+/// The most bytes that RocksDB needs for a batch. If its buffer is a single byte too small, RocksDB
+/// allocates twice as much and copies everything.
+fn bytes_max(batch: &Batch) -> usize {
+    /// A sequence number and the number of operations.
+    const HEADER: usize = 12;
+    /// A tag, and three numbers of up to five bytes: the family and two lengths.
     const FRAME: usize = 16;
-    FRAME
-        + match op {
-            Op::Put(_, key, value) => key.len() + value.len(),
-            Op::Delete(_, key) => key.len(),
-            Op::DeleteRange(_, from, to) => from.len() + to.len(),
-        }
+    let bytes_of = |op: &Op| match op {
+        Op::Put(_, key, value) => key.len() + value.len(),
+        Op::Delete(_, key) => key.len(),
+        Op::DeleteRange(_, from, to) => from.len() + to.len(),
+    };
+    HEADER + batch.ops.iter().map(|op| FRAME + bytes_of(op)).sum::<usize>()
 }
