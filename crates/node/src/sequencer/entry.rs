@@ -14,7 +14,7 @@ use holdfast_machine::{
 use holdfast_markers::planted;
 use holdfast_storage::engine::{EngineError, View};
 use holdfast_storage::proposed::{ProposedView, Written};
-use holdfast_storage::schema::{self, RowView, encode_changes, encode_plan};
+use holdfast_storage::schema::{self, KnownKeys, RowView, encode_changes, encode_plan};
 use holdfast_types::{Family, Millis, RealmNumber, Rejection};
 use holdfast_wire::status::Reason;
 
@@ -140,17 +140,19 @@ impl<'c> Entry<'c> {
         job.timeline.enter(Stage::Evaluate);
         let mut changes = false;
         let mut answers = Vec::with_capacity(job.requests.len());
+        let mut keys = Vec::new().into_iter();
         for (at, request) in job.requests.iter().enumerate() {
             if self.bytes >= ENTRY_BYTES_MAX {
                 answers.resize(job.requests.len(), Err(left_out()));
                 break;
             }
             if at.is_multiple_of(read_ahead::REQUESTS) {
-                read_ahead::read_rows(self.core, &self.applied, &self.view, &job.requests[at..]);
+                let next = &job.requests[at..];
+                keys = read_ahead::read_rows(self.core, &self.applied, &self.view, next).into_iter();
             }
             // A request that makes the evaluation panic must not stop the node: its caller would
             // repeat it at the next leader. Rows are written last, so none are left behind.
-            let evaluated = catch_unwind(AssertUnwindSafe(|| self.evaluate(request)));
+            let evaluated = catch_unwind(AssertUnwindSafe(|| self.evaluate(request, keys.next())));
             let evaluated = evaluated.unwrap_or_else(|_| {
                 let why = "the request could not be evaluated; this is a bug in Holdfast, please report it";
                 Err(Failure::new(Reason::Internal, why))
@@ -191,9 +193,12 @@ impl<'c> Entry<'c> {
 
     /// Evaluates a request and adds its rows. Returns whether it has any, and the answer for when
     /// the entry is applied. Fails if the request could not be evaluated.
-    fn evaluate(&mut self, request: &Request) -> Result<(bool, Answer), Failure> {
+    fn evaluate(&mut self, request: &Request, keys: Option<KnownKeys>) -> Result<(bool, Answer), Failure> {
         let core = self.core;
-        let rows = self.rows_of(request.realm)?;
+        let mut rows = self.rows_of(request.realm)?;
+        if let Some(keys) = keys {
+            rows = rows.knowing(keys);
+        }
         let log_clock = self.state.stamp.millis();
         let plan = match write_path::evaluate_on(core, &rows, self.wall, log_clock, request)? {
             Ok(Evaluation::Propose(plan)) => *plan,

@@ -9,10 +9,10 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 
 use bytes::Bytes;
-use holdfast_accounts::{Operation, Request, RowKey, latch_keys};
+use holdfast_accounts::{Operation, Request, RowKey, Versioned, latch_keys};
 use holdfast_storage::engine::{EngineError, View};
 use holdfast_storage::proposed::ProposedView;
-use holdfast_storage::schema;
+use holdfast_storage::schema::KnownKeys;
 use holdfast_types::{Family, Realm};
 
 use crate::core::Core;
@@ -23,39 +23,54 @@ pub(super) const REQUESTS: usize = 32;
 /// For fewer requests, this would take more time than it saves.
 const REQUESTS_MIN: usize = 8;
 
-/// Reads rows of the next requests in advance, if these may create accounts.
+/// Reads rows of the next requests in advance, if these may create accounts. Returns the keys of
+/// these rows for each request, in order, or nothing. The evaluation needs the same keys.
 ///
 /// Evaluation reads the rows that are missing here when it needs them. So a failure is ignored: the
 /// evaluation of the request fails too, and reports it.
-pub(super) fn read_rows(core: &Core, applied: &Arc<dyn View>, view: &ProposedView, requests: &[Request]) {
+pub(super) fn read_rows(
+    core: &Core,
+    applied: &Arc<dyn View>,
+    view: &ProposedView,
+    requests: &[Request],
+) -> Vec<KnownKeys> {
     let next = &requests[..requests.len().min(REQUESTS)];
     let Some(first) = next.first().filter(|_| next.len() >= REQUESTS_MIN) else {
-        return;
+        return Vec::new();
     };
     let read = || {
         let realm = realms::by_number(core, applied, first.realm).ok()?;
-        read_rows_in(&realm.value, view, next).ok()
+        read_rows_in(&realm, view, next).ok()
     };
-    let _ = catch_unwind(AssertUnwindSafe(read));
+    let known = catch_unwind(AssertUnwindSafe(read));
+    known.ok().flatten().unwrap_or_default()
 }
 
-fn read_rows_in(realm: &Realm, view: &ProposedView, requests: &[Request]) -> Result<(), EngineError> {
-    let of_realm = requests.iter().filter(|request| request.realm == realm.number);
-    let requests: Vec<&Request> = of_realm.filter(|request| may_create(request)).collect();
-    let key = |request: &&Request| schema::account::key(realm, &request.account);
-    let accounts: Vec<Bytes> = requests.iter().map(key).collect();
+fn read_rows_in(
+    realm: &Arc<Versioned<Realm>>,
+    view: &ProposedView,
+    requests: &[Request],
+) -> Result<Vec<KnownKeys>, EngineError> {
+    let mut known: Vec<_> = requests.iter().map(|_| KnownKeys::new(realm.clone())).collect();
+    let mut creating: Vec<_> = requests.iter().zip(&mut known).collect();
+    creating.retain(|(request, _)| request.realm == realm.value.number && may_create(request));
+    let accounts: Vec<Bytes> = creating
+        .iter_mut()
+        .map(|(request, known)| known.add(RowKey::Account(request.account.clone())))
+        .collect();
     view.read_ahead(Family::Account, accounts.clone())?;
     let mut claims = Vec::new();
-    for (request, account) in requests.into_iter().zip(accounts) {
+    for ((request, known), account) in creating.into_iter().zip(accounts) {
         // An account that exists usually keeps its identifiers, or the request is a repetition.
         if view.get(Family::Account, &account)?.is_some() {
             continue;
         }
-        let rows = latch_keys(request, &realm.config).into_iter();
+        let rows = latch_keys(request, &realm.value.config).into_iter();
         let rows = rows.filter(|row| matches!(row, RowKey::Claim(_)));
-        claims.extend(rows.map(|row| schema::key(realm, &row).1));
+        claims.extend(rows.map(|row| known.add(row)));
     }
-    view.read_ahead(Family::Claim, claims)
+    view.read_ahead(Family::Claim, claims)?;
+    Ok(known)
 }
 
 fn may_create(request: &Request) -> bool {

@@ -7,6 +7,8 @@
 //! older ones. The slot depends on the slot key, which never rotates, so a claim never moves to
 //! another shard.
 
+use std::cell::RefCell;
+
 use bytes::{BufMut, Bytes, BytesMut};
 use hmac::{Hmac, KeyInit, Mac};
 use holdfast_accounts::{Claim, ClaimState, Versioned};
@@ -29,7 +31,7 @@ pub fn newest(realm: &Realm) -> &ClaimKey {
 /// The storage key of an identifier's claim under one generation of the claim key.
 pub fn key(realm: &Realm, generation: &ClaimKey, identifier: &CanonicalIdentifier) -> Bytes {
     let claimed = identifier.claim_bytes();
-    let mut hmac = Hmac::<Sha256>::new_from_slice(&generation.key).expect("HMAC takes keys of any length");
+    let mut hmac = hmac_with(&generation.key);
     hmac.update(&claimed);
     let mut key = BytesMut::with_capacity(42);
     key.put_u16(PLACEMENT.0);
@@ -39,6 +41,22 @@ pub fn key(realm: &Realm, generation: &ClaimKey, identifier: &CanonicalIdentifie
     key.put_u8(generation.id);
     key.put_slice(&hmac.finalize().into_bytes());
     key.freeze()
+}
+
+/// An HMAC that has hashed only its key. For a short text, that is half of the work, and nearly all
+/// calls have the same key. So each thread keeps the last one.
+fn hmac_with(secret: &[u8; 32]) -> Hmac<Sha256> {
+    thread_local! {
+        static LAST: RefCell<Option<([u8; 32], Hmac<Sha256>)>> = const { RefCell::new(None) };
+    }
+    LAST.with_borrow_mut(|last| {
+        last.take_if(|(known, _)| known != secret);
+        let (_, hmac) = last.get_or_insert_with(|| {
+            let hmac = Hmac::new_from_slice(secret).expect("HMAC takes keys of any length");
+            (*secret, hmac)
+        });
+        hmac.clone()
+    })
 }
 
 /// All storage keys that the claim may have, newest generation first.
@@ -135,6 +153,20 @@ mod tests {
         assert_eq!(keys[0][..9], keys[1][..9]);
         assert_eq!((keys[0][9], keys[1][9]), (2, 1));
         assert_ne!(keys[0][10..], keys[1][10..]);
+    }
+
+    #[test]
+    fn a_key_does_not_depend_on_the_keys_that_were_computed_before() {
+        let (realm, identifier) = (arbitrary::realm(1), email("a@x"));
+        for secret in [[1; 32], [1; 32], [2; 32], [1; 32]] {
+            let hmac = Hmac::<Sha256>::new_from_slice(&secret).unwrap();
+            let expected = hmac.chain_update(identifier.claim_bytes()).finalize();
+            let generation = ClaimKey { id: 1, key: secret };
+            assert_eq!(
+                key(&realm, &generation, &identifier)[10..],
+                expected.into_bytes()[..]
+            );
+        }
     }
 
     #[test]

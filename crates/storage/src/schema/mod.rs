@@ -72,7 +72,7 @@ use holdfast_types::{Family, IdentifierKind, Placement, Realm, counted};
 use crate::engine::{EngineError, View};
 
 pub use plan::{encode_changes, encode_plan};
-pub use row_view::RowView;
+pub use row_view::{KnownKeys, RowView};
 
 /// The placement of all data, until there are regions.
 const PLACEMENT: Placement = Placement(0);

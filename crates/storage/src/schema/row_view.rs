@@ -38,6 +38,29 @@ pub struct RowView {
 /// Storage keys by row. There are only a few, so a list is the fastest map.
 type Keys = Vec<(RowKey, (Family, Bytes))>;
 
+/// Storage keys that were computed before a request is evaluated.
+pub struct KnownKeys {
+    realm: Arc<Versioned<Realm>>,
+    keys: Keys,
+}
+
+impl KnownKeys {
+    /// No keys yet. They will be those of this version of the realm.
+    pub fn new(realm: Arc<Versioned<Realm>>) -> Self {
+        KnownKeys {
+            realm,
+            keys: Keys::new(),
+        }
+    }
+
+    /// Computes the storage key of a row, as [`key`] does, and keeps it.
+    pub fn add(&mut self, row: RowKey) -> Bytes {
+        let (family, key) = key(&self.realm.value, &row);
+        self.keys.push((row, (family, key.clone())));
+        key
+    }
+}
+
 impl RowView {
     /// The rows of `realm` in `view`.
     pub fn new(view: Arc<dyn View>, realm: Arc<Versioned<Realm>>) -> Self {
@@ -61,6 +84,15 @@ impl RowView {
             creations: Some(Creations::at(state, self.realm())),
             ..self
         }
+    }
+
+    /// Uses these keys instead of computing them again. Keys of another version of the realm are
+    /// ignored, because its claim keys may differ.
+    pub fn knowing(mut self, known: KnownKeys) -> Self {
+        if Arc::ptr_eq(&known.realm, &self.realm) {
+            self.keys = Some(Mutex::new(known.keys));
+        }
+        self
     }
 
     /// Shares with other views whether this realm has had an account. Once that is true, it stays
