@@ -100,7 +100,7 @@ const PARTS: &[Part] = &[
     },
     Part {
         name: "handler: decode, convert, encode",
-        has: |_, stack| stack.mentions("AccountService"),
+        has: |_, stack| stack.mentions_any(&["AccountService", "services::import"]),
     },
     Part {
         name: "Raft: replication, elections",
