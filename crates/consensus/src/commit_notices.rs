@@ -152,8 +152,8 @@ mod tests {
 
     type Sent = Delayed<mpsc::UnboundedReceiver<Request>>;
 
-    /// A stream whose member has the entries up to 5, and knows that 3 is committed. The notice that
-    /// 4 is committed comes next.
+    /// A stream whose member has the entries up to 5, and knows that 3 is committed. The notice
+    /// that 4 is committed comes next.
     fn stream(notices: &CommitNotices) -> (mpsc::UnboundedSender<Request>, Sent) {
         let (raft, requests) = mpsc::unbounded();
         raft.unbounded_send(request(5, 5, 4)).unwrap();
