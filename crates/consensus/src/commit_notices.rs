@@ -36,7 +36,7 @@ pub(crate) struct CommitNotices {
 }
 
 impl CommitNotices {
-    /// Delays no notice until the members know that the entry at `index` is committed.
+    /// Sends notices at once until the members know that the entry at `index` is committed.
     pub(crate) fn hurry(&self, index: u64) {
         self.awaited.send_if_modified(|awaited| {
             let is_higher = index > *awaited;
@@ -72,7 +72,7 @@ struct Waiting {
 }
 
 impl<S: Stream<Item = Request> + Unpin> Delayed<S> {
-    /// Keeps a notice. If it replaces another one, it is due when that one was.
+    /// Keeps a notice. A notice that replaces an earlier notice keeps the earlier deadline.
     fn keep(&mut self, notice: Request) {
         let due = match self.waiting.take() {
             Some(earlier) => earlier.due,
