@@ -41,6 +41,8 @@ fn main() -> Result<(), Box<dyn Error>> {
     // `src/secrets.rs` has a `Debug` for these messages that leaves the secrets out.
     let mut config = prost_build::Config::new();
     config.skip_debug(WITH_SECRETS);
+    // `src/item_limits.rs` finds the descriptor of a request by its name.
+    config.enable_type_names();
     // Ordered maps make simulated runs repeatable. Bytes fields share the buffer of the message.
     tonic_build::configure()
         .file_descriptor_set_path(&everything)
@@ -49,7 +51,19 @@ fn main() -> Result<(), Box<dyn Error>> {
         .bytes(["."])
         .emit_rerun_if_changed(false)
         .compile_protos_with_config(config, &all, &[root])?;
-    Ok(())
+    limit_items(&out.join("holdfast.v1.rs"))
+}
+
+/// Makes the public servers count the items of a request before they decode it. This edits the
+/// generated code, because madsim's generator has no option for the codec.
+fn limit_items(generated: &Path) -> Result<(), Box<dyn Error>> {
+    const PLAIN: &str = "tonic::server::Grpc::new(codec)";
+    const LIMITED: &str = "tonic::server::Grpc::new(crate::item_limits::Limited(codec))";
+    let code = std::fs::read_to_string(generated)?;
+    if !code.contains(PLAIN) {
+        return Err(format!("the generated servers no longer contain `{PLAIN}`").into());
+    }
+    Ok(std::fs::write(generated, code.replace(PLAIN, LIMITED))?)
 }
 
 /// The .proto files of a directory, sorted. Cargo reruns this script when one of them changes.

@@ -16,6 +16,7 @@ use crate::common::Cluster;
 
 pub(crate) const CREATE: &str = "/holdfast.v1.AccountService/CreateAccount";
 pub(crate) const LOOKUP: &str = "/holdfast.v1.AccountService/LookupAccount";
+const BATCH: &str = "/holdfast.v1.AccountService/BatchChangeAccounts";
 const IMPORT: &str = "/holdfast.v1.AccountService/ImportAccounts";
 
 /// One call as it is sent over the network.
@@ -212,6 +213,21 @@ async fn errors_before_any_method_runs_have_details_too() {
     }
     let garbage = Raw::new("/holdfast.v1.ClusterService/AddLearner", frame(&[0xff; 7]));
     checked_details("admin", &send(admin, garbage).await.1, Code::InvalidArgument);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_million_empty_items_are_refused_before_they_are_decoded() {
+    let cluster = Cluster::started(1).await;
+    let client = cluster.configs[&1].listen_client();
+    // BatchChangeAccountsRequest.changes. Decoded, these 2 MB would take more than a gigabyte.
+    let changes = [0x12, 0].repeat(1_000_000);
+    let (_, status) = send(client, Raw::new(BATCH, frame(&changes))).await;
+    let view = checked_details("a batch", &status, Code::InvalidArgument);
+    assert_eq!(view.outcome, OutcomeView::NotApplied);
+    assert_eq!(
+        status.message(),
+        "changes: cannot be read: the request has more than 10000 items"
+    );
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -9,12 +9,11 @@ mod unique;
 mod violation;
 
 use std::marker::PhantomData;
-use std::sync::LazyLock;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD_NO_PAD;
 use prost::Message;
-use prost_reflect::{DescriptorPool, DynamicMessage, MethodDescriptor};
+use prost_reflect::{DynamicMessage, MethodDescriptor};
 use serde::de::DeserializeSeed;
 use serde_json::{Value, json};
 use serde_path_to_error::{Path, Track};
@@ -22,17 +21,8 @@ use tonic::{Code, Status};
 
 pub use self::described::Described;
 use self::unique::Unique;
+use crate::descriptors::TYPES;
 use crate::status::{OutcomeView, Problem, Reason, code_name};
-
-/// The types of the API and of error details.
-static TYPES: LazyLock<DescriptorPool> = LazyLock::new(|| {
-    let compiled = "the descriptors were compiled with this program";
-    let mut types = DescriptorPool::decode(crate::FILE_DESCRIPTOR_SET).expect(compiled);
-    types
-        .decode_file_descriptor_set(tonic_types::pb::FILE_DESCRIPTOR_SET)
-        .expect(compiled);
-    types
-});
 
 /// A method of the public API.
 #[derive(Debug, Clone)]

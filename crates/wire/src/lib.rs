@@ -17,7 +17,10 @@
 #![forbid(unsafe_code)]
 
 pub mod convert;
+mod descriptors;
 mod generated;
+#[cfg(not(madsim))]
+mod item_limits;
 pub mod json;
 mod secrets;
 pub mod status;

@@ -1,0 +1,15 @@
+//! The descriptors of the public API, for code that handles any of its messages.
+
+use std::sync::LazyLock;
+
+use prost_reflect::DescriptorPool;
+
+/// The types of the API and of error details.
+pub(crate) static TYPES: LazyLock<DescriptorPool> = LazyLock::new(|| {
+    let compiled = "the descriptors were compiled with this program";
+    let mut types = DescriptorPool::decode(crate::FILE_DESCRIPTOR_SET).expect(compiled);
+    types
+        .decode_file_descriptor_set(tonic_types::pb::FILE_DESCRIPTOR_SET)
+        .expect(compiled);
+    types
+});

@@ -1,0 +1,270 @@
+//! Counts the items of a request's lists before the request is decoded.
+//!
+//! An empty item has two bytes on the wire, but hundreds in memory. So a message within the size
+//! limit could take gigabytes before a method sees that its list is too long. The limits here are
+//! far above those of the methods, which give the more helpful errors.
+
+use std::fmt;
+
+use bytes::Buf;
+use prost::encoding::{DecodeContext, WireType, decode_key, decode_varint, skip_field};
+use prost::{DecodeError, Name};
+use prost_reflect::{FieldDescriptor, Kind, MessageDescriptor};
+use tonic::Status;
+use tonic::codec::{BufferSettings, Codec, DecodeBuf, Decoder};
+
+use crate::descriptors::TYPES;
+
+/// The most items of the lists and maps that are in no other list. No method takes more than 1,024
+/// in one of them.
+const OUTER_ITEMS_MAX: usize = 10_000;
+/// The most messages in lists within those items. A thousand imported accounts with all the
+/// identifiers, restrictions and credentials that they may have stay below it. Texts and maps
+/// there are not counted: they take little memory, and too many of them fail only their own item.
+const INNER_ITEMS_MAX: usize = 200_000;
+/// The size of an empty item: its tag and its length.
+const ITEM_BYTES_MIN: usize = 2;
+
+/// A codec or decoder that refuses requests with too many items. build.rs puts it around the codec
+/// of every public method.
+pub(crate) struct Limited<T>(pub(crate) T);
+
+impl<C: Codec<Decode: Name>> Codec for Limited<C> {
+    type Encode = C::Encode;
+    type Decode = C::Decode;
+    type Encoder = C::Encoder;
+    type Decoder = Limited<C::Decoder>;
+
+    fn encoder(&mut self) -> Self::Encoder {
+        self.0.encoder()
+    }
+
+    fn decoder(&mut self) -> Self::Decoder {
+        Limited(self.0.decoder())
+    }
+}
+
+impl<D: Decoder<Item: Name, Error = Status>> Decoder for Limited<D> {
+    type Item = D::Item;
+    type Error = Status;
+
+    fn decode(&mut self, message: &mut DecodeBuf<'_>) -> Result<Option<D::Item>, Status> {
+        // tonic keeps a message in one piece.
+        check::<D::Item>(message.chunk()).map_err(|why| Status::invalid_argument(why.to_string()))?;
+        self.0.decode(message)
+    }
+
+    fn buffer_settings(&self) -> BufferSettings {
+        self.0.buffer_settings()
+    }
+}
+
+fn check<M: Name>(bytes: &[u8]) -> Result<(), Unreadable> {
+    if bytes.len() <= OUTER_ITEMS_MAX * ITEM_BYTES_MIN {
+        return Ok(());
+    }
+    let request = TYPES.get_message_by_name(&M::full_name());
+    let request = request.expect("the requests of public methods are in the public descriptors");
+    Counts::default().add(&request, bytes, false)
+}
+
+/// The items that were found so far.
+#[derive(Default)]
+struct Counts {
+    outer: usize,
+    inner: usize,
+}
+
+impl Counts {
+    /// Counts the items of a message. No message of the API contains itself, so the depth of this
+    /// recursion does not depend on the input.
+    fn add(
+        &mut self,
+        message: &MessageDescriptor,
+        mut bytes: &[u8],
+        in_item: bool,
+    ) -> Result<(), Unreadable> {
+        while !bytes.is_empty() {
+            let (number, wire_type) = decode_key(&mut bytes)?;
+            let mut value = bytes;
+            // A malformed message is refused here. prost would notice that a field is longer than
+            // the message around it only after it has decoded that field.
+            skip_field(wire_type, number, &mut bytes, DecodeContext::default())?;
+            if wire_type == WireType::LengthDelimited
+                && let Some(field) = message.get_field(number)
+            {
+                decode_varint(&mut value)?;
+                let content = &value[..value.len() - bytes.len()];
+                self.add_field(&field, content, in_item)
+                    .map_err(|why| why.within(&field))?;
+            }
+        }
+        Ok(())
+    }
+
+    fn add_field(
+        &mut self,
+        field: &FieldDescriptor,
+        content: &[u8],
+        in_item: bool,
+    ) -> Result<(), Unreadable> {
+        let is_item = field.is_list() || field.is_map();
+        if is_item && !in_item {
+            count(&mut self.outer, OUTER_ITEMS_MAX, "items")?;
+        }
+        match field.kind() {
+            Kind::Message(message) if !field.is_map() => {
+                if is_item && in_item {
+                    count(&mut self.inner, INNER_ITEMS_MAX, "items within other items")?;
+                }
+                self.add(&message, content, in_item || is_item)
+            }
+            _ => Ok(()),
+        }
+    }
+}
+
+fn count(counted: &mut usize, max: usize, what: &str) -> Result<(), Unreadable> {
+    *counted += 1;
+    if *counted > max {
+        return Err(Unreadable::because(format!(
+            "the request has more than {max} {what}"
+        )));
+    }
+    Ok(())
+}
+
+/// Why a request is not decoded. It is written like an error of prost, from which
+/// [`crate::status::Problem::from_transport`] takes the field.
+#[derive(Debug)]
+struct Unreadable {
+    /// `Message.field: ` for each step, from the inside out.
+    path: String,
+    why: String,
+}
+
+impl Unreadable {
+    fn because(why: String) -> Self {
+        Unreadable {
+            path: String::new(),
+            why,
+        }
+    }
+
+    fn within(mut self, field: &FieldDescriptor) -> Self {
+        self.path += &format!("{}.{}: ", field.parent_message().name(), field.name());
+        self
+    }
+}
+
+impl From<DecodeError> for Unreadable {
+    fn from(error: DecodeError) -> Self {
+        let said = error.to_string();
+        let why = said.split_once(": ").map_or(&*said, |(_, why)| why);
+        Unreadable::because(why.to_owned())
+    }
+}
+
+impl fmt::Display for Unreadable {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}{}", self.path, self.why)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use prost::Message;
+
+    use super::*;
+    use crate::status::Problem;
+    use crate::v1;
+
+    /// The message that a caller gets, if the request is refused.
+    fn refusal<M: Name>(bytes: &[u8]) -> Option<String> {
+        let why = check::<M>(bytes).err()?;
+        Some(Problem::from_transport(&Status::invalid_argument(why.to_string())).message)
+    }
+
+    fn import(items: usize, account: &v1::Account) -> Option<String> {
+        let item = v1::ImportItem {
+            account: Some(account.clone()),
+            ..v1::ImportItem::default()
+        };
+        let items = vec![item; items];
+        let payload = v1::import_accounts_request::Payload::Batch(v1::ImportBatch { items });
+        let request = v1::ImportAccountsRequest {
+            payload: Some(payload),
+        };
+        refusal::<v1::ImportAccountsRequest>(&request.encode_to_vec())
+    }
+
+    fn with_identifiers(count: usize) -> v1::Account {
+        v1::Account {
+            identifiers: vec![v1::Identifier::default(); count],
+            ..v1::Account::default()
+        }
+    }
+
+    #[test]
+    fn a_list_that_is_far_too_long_is_refused_with_its_field() {
+        let empty = v1::Account::default();
+        assert_eq!(import(OUTER_ITEMS_MAX, &empty), None);
+        assert_eq!(
+            import(OUTER_ITEMS_MAX + 1, &empty).unwrap(),
+            "batch.items: cannot be read: the request has more than 10000 items"
+        );
+    }
+
+    #[test]
+    fn the_lists_within_items_are_added_up() {
+        assert_eq!(import(1_000, &with_identifiers(200)), None);
+        assert_eq!(
+            import(1_000, &with_identifiers(201)).unwrap(),
+            "batch.items.account.identifiers: cannot be read: the request has more than 200000 items \
+             within other items"
+        );
+    }
+
+    #[test]
+    fn an_item_with_too_many_labels_is_left_to_fail_alone() {
+        let labels = (0..=OUTER_ITEMS_MAX).map(|at| (at.to_string(), String::new()));
+        let account = v1::Account {
+            labels: labels.collect(),
+            ..v1::Account::default()
+        };
+        assert_eq!(import(1, &account), None);
+    }
+
+    #[test]
+    fn a_list_cannot_hide_behind_a_wrong_length() {
+        let create = v1::CreateAccountRequest {
+            account: Some(with_identifiers(INNER_ITEMS_MAX + 1)),
+            ..v1::CreateAccountRequest::default()
+        };
+        let change = v1::BatchedChange {
+            change: Some(v1::batched_change::Change::Create(create)),
+        };
+        // The item of `changes` claims to have four bytes.
+        let bytes = [vec![2 << 3 | 2, 4], change.encode_to_vec()].concat();
+        assert_eq!(
+            refusal::<v1::BatchChangeAccountsRequest>(&bytes).unwrap(),
+            "changes: cannot be read: buffer underflow"
+        );
+    }
+
+    #[test]
+    fn no_request_contains_its_own_type() {
+        fn visit(message: &MessageDescriptor, around: &[MessageDescriptor]) {
+            assert!(!around.contains(message), "{}", message.full_name());
+            let around = [around, std::slice::from_ref(message)].concat();
+            for field in message.fields() {
+                if let Kind::Message(inner) = field.kind() {
+                    visit(&inner, &around);
+                }
+            }
+        }
+        for service in TYPES.services() {
+            service.methods().for_each(|method| visit(&method.input(), &[]));
+        }
+    }
+}
