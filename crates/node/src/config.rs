@@ -123,8 +123,8 @@ pub struct LimitsSection {
     /// block cache, and a quarter limits the bytes of requests in flight. One sixteenth is for the
     /// newest log entries, and another for recently read accounts. Default: 512.
     pub memory_budget_mib: u64,
-    /// Maximum number of concurrent mutations. Further ones are refused with RESOURCE_EXHAUSTED.
-    /// Default: 2048.
+    /// Maximum number of concurrent calls that write. A batch counts as one. Further ones are
+    /// refused with RESOURCE_EXHAUSTED. Default: 2048.
     pub max_in_flight_writes: usize,
     /// Maximum number of concurrent reads. Default: 4096.
     pub max_in_flight_reads: usize,
