@@ -296,7 +296,7 @@ pub(crate) async fn run(import: &Import, global: &Global) -> Result<(), Failure>
     if global.output == Format::Human {
         let again = match is_file {
             true => String::new(),
-            false => format!(" --import-id {import_id}"),
+            false => format!(" with --import-id {import_id}"),
         };
         note!("import {import_id}; to resume it, run the same command again{again}");
     }
