@@ -8,8 +8,8 @@
 //!
 //! The other reports are about Holdfast alone: [`days`] and [`growth`] with plots, [`profile`]
 //! about CPU time, and [`features`]. [`waiting`] tells `cargo xtask bench` when a node or cluster
-//! is available again after a start, or at rest. [`consume`] follows the changes of accounts, as a
-//! pipeline would.
+//! is available again after a start, or at rest. [`idle`] waits for the background work of any
+//! store. [`consume`] follows the changes of accounts, as a pipeline would.
 //!
 //! All stores get the same load generator as `holdfast bench`, with the same keys, clocks and
 //! histograms. Each driver ([`etcd`], [`postgres`], [`echo`], [`holdfast`], [`plain`]) does what an
@@ -27,6 +27,7 @@ mod features;
 mod generated;
 mod growth;
 mod holdfast;
+mod idle;
 mod load;
 mod margins;
 #[cfg(test)]
@@ -110,6 +111,8 @@ enum Command {
     Credentials(credentials::CredentialsArgs),
     /// Wait until a Holdfast cluster has no background work that it writes to its log.
     Calm(waiting::CalmArgs),
+    /// Wait until the nodes of a store use almost no CPU time and write almost nothing.
+    Idle(idle::IdleArgs),
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, ValueEnum)]
@@ -240,6 +243,7 @@ async fn run(command: Command) -> Result<(), String> {
         Command::Consume(args) => consume::run(&args).await,
         Command::Credentials(args) => credentials::run(&args).await,
         Command::Calm(args) => waiting::calm(&args).await,
+        Command::Idle(args) => idle::run(&args),
     }
 }
 

@@ -228,6 +228,16 @@ impl<'a> Cluster<'a> {
         command
     }
 
+    /// A call that waits until the nodes are idle.
+    pub(crate) fn idle(&self) -> Command {
+        let mut command = Command::new(&self.tools.peers);
+        command.arg("idle");
+        for pid in self.pids() {
+            command.args(["--node-pid", &pid]);
+        }
+        command
+    }
+
     pub(crate) fn pids(&self) -> Vec<String> {
         let living = self.children.iter().flatten();
         living.map(|child| child.id().to_string()).collect()

@@ -246,7 +246,7 @@ impl Run {
         say(cluster.store, &format!("{accounts} accounts"), command).map(drop)
     }
 
-    /// Runs one load, and returns its throughput in operations per second.
+    /// Runs one load on idle nodes, and returns its throughput in operations per second.
     fn load(
         &self,
         cluster: &Cluster<'_>,
@@ -256,6 +256,7 @@ impl Run {
         point: &Point,
         open: Option<(u32, f64)>,
     ) -> Result<f64, Failure> {
+        say(cluster.store, "background work", cluster.idle())?;
         let mut command = self.recorded(cluster.load()?, round);
         command
             .args(point.options())
