@@ -101,13 +101,21 @@ fn about(title: &str, command: &str, programs: &Programs) -> String {
     };
     format!(
         "# {title}\n\n\
-         `cargo xtask bench {}` on {}: Holdfast {} ({build}). The nodes and the load share one machine: {cores} cores, {} of memory, {}.\n\n",
+         `cargo xtask bench {}` on {}: Holdfast {} ({build}). The nodes and the load share one machine: {cores} cores ({}), {} of memory, {}.\n\n",
         command,
         first_line("date", &["-u", "+%Y-%m-%d"]),
         commit(),
+        processor(&fs::read_to_string("/proc/cpuinfo").unwrap_or_default()),
         memory.trim(),
         first_line("uname", &["-sr"]),
     )
+}
+
+/// The processor's name in the text of `/proc/cpuinfo`. Not every architecture has one there.
+fn processor(cpuinfo: &str) -> &str {
+    let mut fields = cpuinfo.lines().filter_map(|line| line.split_once(':'));
+    let model = fields.find(|(name, _)| name.trim() == "model name");
+    model.map_or("unknown processor", |(_, value)| value.trim())
 }
 
 /// The commit that is measured, with `-dirty` if there are uncommitted changes. Changes under
@@ -143,6 +151,13 @@ pub(super) fn first_line(program: &str, args: &[&str]) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_processor_is_named_if_the_kernel_knows_it() {
+        let cpuinfo = "processor\t: 0\nmodel\t\t: 1\nmodel name\t: AMD EPYC\n\nprocessor\t: 1\n";
+        assert_eq!(processor(cpuinfo), "AMD EPYC");
+        assert_eq!(processor("processor\t: 0\n"), "unknown processor");
+    }
 
     #[test]
     fn only_pages_and_plots_are_copied() {
