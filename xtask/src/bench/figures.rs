@@ -52,7 +52,7 @@ const PARTS: [Part; 5] = [
     Part {
         name: "growth",
         measure: growth::run,
-        options: "--accounts-max 3000000",
+        options: "",
     },
 ];
 
