@@ -137,8 +137,8 @@ pub struct LimitsSection {
     /// -n`) must be high enough. Default: 1024.
     pub max_connections: usize,
     /// Maximum size of a message, bytes. Default: 4194304, which is also gRPC's default. A request
-    /// with more than 10,000 items in its lists, or more than 200,000 in the lists of these items,
-    /// is refused before it is decoded.
+    /// with more than 10,000 items in its lists, or more than 200,000 messages in the lists of
+    /// these items, is refused before it is decoded.
     pub max_message_bytes: usize,
     /// Maximum number of items of one import in progress at once. Default: 256.
     pub import_window: usize,
