@@ -20,8 +20,7 @@ use crate::descriptors::TYPES;
 const OUTER_ITEMS_MAX: usize = 10_000;
 /// The most messages in lists within those items. A thousand imported accounts with all the
 /// identifiers, restrictions and credentials that they may have stay below it. Texts and maps
-/// there are not counted, so too many of them fail only their own item. Each invalid one still
-/// takes memory for its violation.
+/// there are not counted, so too many of them fail only their own item.
 const INNER_ITEMS_MAX: usize = 200_000;
 /// The size of an empty item: its tag and its length.
 const ITEM_BYTES_MIN: usize = 2;

@@ -197,6 +197,41 @@ fn a_bad_account_is_described_in_full() {
     );
 }
 
+/// The violations of an update with this mask, whose account has an invalid restriction.
+fn wrong_with_mask(paths: Vec<String>) -> Vec<String> {
+    let restriction = v1::Restriction {
+        expire_time: Some(prost_types::Timestamp {
+            seconds: 0,
+            nanos: -1,
+        }),
+        ..Default::default()
+    };
+    wrong_fields(mutations::update_account(v1::UpdateAccountRequest {
+        account: Some(v1::Account {
+            name: NAME.into(),
+            restrictions: vec![restriction],
+            ..Default::default()
+        }),
+        update_mask: Some(prost_types::FieldMask { paths }),
+        request_id: ID.into(),
+        ..Default::default()
+    }))
+}
+
+#[test]
+fn a_repeated_mask_path_is_read_once() {
+    let repeated = |path: &str, times| wrong_with_mask(vec![path.to_owned(); times]);
+    assert_eq!(repeated("", 1_000), ["update_mask.paths[0]"]);
+    assert_eq!(repeated("restrictions", 1_000), repeated("restrictions", 1));
+}
+
+#[test]
+fn a_mask_with_too_many_different_paths_has_one_violation() {
+    let different = |count: usize| wrong_with_mask((0..count).map(|at| at.to_string()).collect());
+    assert_eq!(different(64).len(), 64);
+    assert_eq!(different(65), ["update_mask.paths"]);
+}
+
 #[test]
 fn unknown_mask_paths_are_named_and_known_ones_clear() {
     let request = v1::UpdateAccountRequest {

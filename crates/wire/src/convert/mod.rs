@@ -29,3 +29,4 @@ mod restore;
 mod sealed;
 pub mod search;
 pub mod time;
+mod update_mask;

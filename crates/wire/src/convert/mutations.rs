@@ -9,6 +9,7 @@ use holdfast_types::{AccountId, Actor, Caller, Realm, RealmId, Rejection, Reques
 use super::accounts::{identifier_ref, new_account, new_attributes, new_identifier, restriction_codes};
 use super::check::{Check, etag, shown};
 use super::lifecycle::restriction_terms;
+use super::update_mask::update_paths;
 use crate::v1;
 
 /// The paths allowed in UpdateAccount's mask.
@@ -103,11 +104,11 @@ pub fn update_account(message: v1::UpdateAccountRequest) -> Result<Mutation, Rej
         remove_attributes: message.remove_attributes.into_iter().collect(),
         ..Update::default()
     };
-    let mask = message.update_mask.unwrap_or_default().paths;
-    if mask.is_empty() {
+    let mask = update_paths(&mut check, message.update_mask);
+    if mask.as_ref().is_some_and(Vec::is_empty) {
         nothing_unnamed(&mut check, &account);
     }
-    for (at, path) in mask.iter().enumerate() {
+    for (at, path) in mask.into_iter().flatten() {
         match path.as_str() {
             "display_name" => update.display_name = Some(account.display_name.clone()),
             "locale" => update.locale = Some(account.locale.clone()),

@@ -9,6 +9,7 @@ use holdfast_types::{Actor, Realm, RealmConfig, RealmId, Rejection, SearchField,
 use super::accounts::realm_name;
 use super::check::{Check, shown};
 use super::time;
+use super::update_mask::update_paths;
 use crate::v1;
 
 const MINUTE_MS: u64 = 60_000;
@@ -130,13 +131,13 @@ pub fn update_realm(message: v1::UpdateRealmRequest) -> Result<UpdateRealm, Reje
     let realm = check.required("realm", message.realm).unwrap_or_default();
     let name = check.realm_name("realm.name", &realm.name);
     let config = check.required("realm.config", realm.config).unwrap_or_default();
-    let paths = message.update_mask.unwrap_or_default().paths;
-    if paths.is_empty() {
+    let paths = update_paths(&mut check, message.update_mask);
+    if paths.as_ref().is_some_and(Vec::is_empty) {
         check.wrong("update_mask", format!("must name at least one of {UPDATE_PATHS}"));
     }
     let changes = paths
         .iter()
-        .enumerate()
+        .flatten()
         .filter_map(|(at, path)| change(&mut check, &format!("update_mask.paths[{at}]"), path, &config))
         .collect();
     if message.etag.is_empty() {

@@ -1,0 +1,30 @@
+//! Reads the mask of an update.
+
+use prost_types::FieldMask;
+
+use super::check::Check;
+
+/// The maximum number of different paths in a mask. No message has as many fields to update.
+const PATHS_MAX: usize = 64;
+
+/// Returns each different path with the index of its first occurrence.
+///
+/// A path has a few bytes, but the caller copies a whole field for it, or reports a violation. So
+/// repeated paths are left out, and a mask with too many different ones is `None`.
+pub(super) fn update_paths(check: &mut Check, mask: Option<FieldMask>) -> Option<Vec<(usize, String)>> {
+    let mut paths: Vec<(usize, String)> = Vec::new();
+    for (at, path) in mask.unwrap_or_default().paths.into_iter().enumerate() {
+        if paths.iter().any(|(_, seen)| *seen == path) {
+            continue;
+        }
+        if paths.len() == PATHS_MAX {
+            check.wrong(
+                "update_mask.paths",
+                format!("must have at most {PATHS_MAX} different paths"),
+            );
+            return None;
+        }
+        paths.push((at, path));
+    }
+    Some(paths)
+}
