@@ -1,16 +1,19 @@
 //! The margins by which Holdfast must be ahead of other stores. `--check` enforces them.
 //!
-//! A margin compares the medians of one quantity at one point, which is a workload with a certain
-//! number of clients. Some margins compare Holdfast with a fixed limit instead of another store.
+//! A margin compares one quantity at one point, which is a workload with a certain number of
+//! clients. Throughput and latency are compared within each round, and the median of these ratios
+//! counts. Some margins compare Holdfast with a fixed limit instead of another store.
+//!
 //! The result is held, missed or not measured: a quick run leaves out points, and `--only` leaves
 //! out stores.
 
 use std::fmt;
 
-use holdfast_bench::{Distribution, Workload};
+use holdfast_bench::{Distribution, Measurement, Workload};
 use serde::Serialize;
 
 use crate::report::{Point, Results};
+use crate::statistics::Spread;
 use crate::table::thousands;
 
 const HOLDFAST: &str = "holdfast";
@@ -150,6 +153,8 @@ pub(crate) struct Judgement {
     /// The ratio of Holdfast's value to the peer's, or Holdfast's value if there is no peer. `None`
     /// if a value was not measured.
     pub(crate) measured: Option<f64>,
+    /// The lowest and the highest result of a round, if several were compared.
+    pub(crate) spread: Option<(f64, f64)>,
     /// Whether the margin is held.
     pub(crate) verdict: Verdict,
 }
@@ -157,11 +162,21 @@ pub(crate) struct Judgement {
 impl Judgement {
     /// The measured ratio or value, for tables. Empty if there is none.
     pub(crate) fn shown(&self) -> String {
-        match self.measured {
-            None => String::new(),
-            Some(measured) if measured < 100.0 => format!("{measured:.2}"),
-            Some(measured) => thousands(measured),
-        }
+        self.measured.map_or_else(String::new, shown)
+    }
+
+    /// The spread, for tables. Empty if there is none.
+    pub(crate) fn shown_spread(&self) -> String {
+        let range = |(least, greatest)| format!("{} - {}", shown(least), shown(greatest));
+        self.spread.map_or_else(String::new, range)
+    }
+}
+
+fn shown(value: f64) -> String {
+    if value < 100.0 {
+        format!("{value:.2}")
+    } else {
+        thousands(value)
     }
 }
 
@@ -218,14 +233,8 @@ pub(crate) fn judge(results: &Results) -> Vec<Judgement> {
 
 impl Margin {
     fn judge(&self, results: &Results, accounts: u64) -> Judgement {
-        let ours = self.value(results, HOLDFAST, self.workload, accounts);
-        let measured = match self.peer {
-            None => ours,
-            Some(peer) => ours
-                .zip(self.value(results, peer, self.peer_workload, accounts))
-                .filter(|(_, theirs)| *theirs > 0.0)
-                .map(|(ours, theirs)| ours / theirs),
-        };
+        let compared = self.compare(results, accounts);
+        let measured = compared.map(|compared| compared.median);
         let verdict = match measured {
             None => Verdict::NotMeasured,
             Some(measured) if self.holds(measured) => Verdict::Held,
@@ -235,8 +244,22 @@ impl Margin {
             what: self.what(accounts),
             wanted: self.wanted(),
             measured,
+            spread: compared
+                .filter(|compared| compared.count > 1)
+                .map(|compared| (compared.least, compared.greatest)),
             verdict,
         }
+    }
+
+    /// Holdfast's values, each divided by the peer's value of the same round if there is a peer.
+    fn compare(&self, results: &Results, accounts: u64) -> Option<Spread> {
+        let ours = self.values(results, HOLDFAST, self.workload, accounts)?;
+        let Some(peer) = self.peer else {
+            return Spread::of(ours);
+        };
+        let theirs = self.values(results, peer, self.peer_workload, accounts)?;
+        let pairs = ours.into_iter().zip(theirs).filter(|(_, theirs)| *theirs > 0.0);
+        Spread::of(pairs.map(|(ours, theirs)| ours / theirs))
     }
 
     fn holds(&self, measured: f64) -> bool {
@@ -246,18 +269,20 @@ impl Margin {
         }
     }
 
-    fn value(&self, results: &Results, store: &str, workload: Workload, accounts: u64) -> Option<f64> {
-        let point = self.point(workload, accounts);
+    /// The values of the rounds, or one median for the quantities that are not measured in pairs.
+    fn values(&self, results: &Results, store: &str, workload: Workload, accounts: u64) -> Option<Vec<f64>> {
+        let load = results.load(store, &self.point(workload, accounts));
+        let each = |value: fn(&Measurement) -> f64| Some(load?.rounds.iter().map(value).collect());
         match self.quantity {
-            Quantity::Throughput => Some(results.load(store, &point)?.throughput.median),
-            Quantity::P99 => Some(results.load(store, &point)?.p99_us.median / 1_000.0),
-            Quantity::Silence => Some(results.outage(store)?.median),
-            Quantity::Memory => Some(results.rest(store, accounts)?.memory_bytes.median),
-            Quantity::Disk => Some(results.rest(store, accounts)?.disk_bytes.median),
+            Quantity::Throughput => each(|round| round.throughput),
+            Quantity::P99 => each(|round| round.all.p99_us as f64 / 1_000.0),
+            Quantity::Silence => Some(vec![results.outage(store)?.median]),
+            Quantity::Memory => Some(vec![results.rest(store, accounts)?.memory_bytes.median]),
+            Quantity::Disk => Some(vec![results.rest(store, accounts)?.disk_bytes.median]),
             Quantity::Written => {
-                let written = results.load(store, &point)?.written_per_byte?.median;
+                let written = load?.written_per_byte?.median;
                 // It is 0 if the kernel's counters could not be read.
-                Some(written).filter(|written| *written > 0.0)
+                (written > 0.0).then(|| vec![written])
             }
         }
     }
@@ -354,20 +379,23 @@ mod tests {
     }
 
     #[test]
-    fn medians_of_rounds_are_compared() {
+    fn stores_are_compared_within_each_round() {
         let create = |store, throughput| load(store, Workload::Create, 64, throughput, 10);
+        // The machine slows down during the second round, after Holdfast's turn. The ratio of the
+        // medians would be 4.
         let results = Results::of([
-            create("holdfast", 10.0),
-            create("holdfast", 300.0),
-            create("holdfast", 310.0),
+            create("holdfast", 400.0),
+            create("etcd", 200.0),
+            create("holdfast", 400.0),
             create("etcd", 100.0),
-            create("etcd", 900.0),
-            create("etcd", 90.0),
+            create("holdfast", 190.0),
+            create("etcd", 100.0),
         ]);
-        assert_eq!(
-            verdict(&results, "create, 64 clients", "at least 3 x etcd"),
-            Verdict::Held
-        );
+        let judged = judge(&results);
+        let margin = judged.iter().find(|one| one.wanted == "at least 3 x etcd");
+        let margin = margin.expect("the table has this margin");
+        assert_eq!((margin.measured, margin.verdict), (Some(2.0), Verdict::Missed));
+        assert_eq!(margin.shown_spread(), "1.90 - 4.00");
     }
 
     #[test]

@@ -8,7 +8,7 @@ use std::fs;
 use std::path::PathBuf;
 
 use clap::Args;
-use holdfast_bench::{Distribution, Latency, Load, Workload};
+use holdfast_bench::{Distribution, Latency, Load, Measurement, Workload};
 use serde::Serialize;
 
 use crate::margins::{self, Judgement, Verdict};
@@ -121,6 +121,9 @@ pub(crate) struct LoadSummary {
     pub(crate) load_cpu_us: Spread,
     /// Bytes written to one node's disk per byte of account data, for workloads that only write.
     pub(crate) written_per_byte: Option<Spread>,
+    /// The results of the single rounds, in their order.
+    #[serde(skip)]
+    pub(crate) rounds: Vec<Measurement>,
 }
 
 /// Memory and disk of one store at rest. Each size is the mean of the store's nodes.
@@ -260,11 +263,12 @@ impl Results {
                     judgement.what.clone(),
                     judgement.wanted.clone(),
                     judgement.shown(),
+                    judgement.shown_spread(),
                     judgement.verdict.to_string(),
                 ]
             })
             .collect();
-        text += &markdown(&["what", "required", "measured", "verdict"], &rows);
+        text += &markdown(&["what", "required", "measured", "spread", "verdict"], &rows);
         text += "\n## Loads\n\nLatencies in milliseconds. CPU time is in microseconds per operation. The three \
                  columns show all nodes together, the node that used the most, and the load generator. Per core: how many \
                  operations per second a cluster can do for each core of its busiest node, if every node has its own machine. Written: bytes written to one node's disk per byte of account \
@@ -450,6 +454,7 @@ impl LoadSummary {
                 .filter(|busiest| busiest.least > 0.0),
             load_cpu_us: each(&|one| one.measurement.generator.cpu_us_per_operation)?,
             written_per_byte: written.and_then(Spread::of),
+            rounds: rounds.iter().map(|one| one.measurement.clone()).collect(),
         })
     }
 
@@ -612,6 +617,7 @@ fn check(judgements: &[Judgement], partial: bool) -> Result<(), String> {
                 wanted,
                 measured,
                 verdict,
+                ..
             } = judgement;
             let seen = measured.map_or_else(String::new, |_| format!(": {}", judgement.shown()));
             format!("  {what}, {wanted}: {verdict}{seen}")

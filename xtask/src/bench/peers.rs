@@ -1,14 +1,15 @@
 //! `cargo xtask bench peers`: compares Holdfast with etcd and PostgreSQL on this machine.
 //!
-//! Each round visits every store. It starts the store's nodes with empty directories, creates
-//! accounts, and runs each load. It kills the leader, if the store can replace it. Then it stops
-//! the store and removes its data. So the stores take turns (A B C A B C), and other activity on
-//! the machine affects them all.
+//! Each round starts all stores with empty directories and creates accounts. The stores then take
+//! turns at each load, while the others are idle. So the results that are compared are seconds
+//! apart, and a slow minute of the machine affects them all. At the end, the round kills the
+//! leaders that a store can replace, stops the stores and removes their data.
 //!
 //! This module only controls the order. The program in `benches/peers` generates the load for all
 //! stores and measures it. The results go to the target directory, as lines of JSON, a Markdown
 //! page and a JSON file.
 
+use std::ops::RangeFrom;
 use std::path::PathBuf;
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
@@ -94,9 +95,10 @@ impl Request {
                 "--seconds" => request.seconds = number(arg, value()?)?,
                 "--accounts" => accounts = Some(number(arg, value()?)?),
                 "--only" => {
-                    request
-                        .stores
-                        .push(named("store", &Store::ALL, Store::name, value()?)?);
+                    let store = named("store", &Store::ALL, Store::name, value()?)?;
+                    if !request.stores.contains(&store) {
+                        request.stores.push(store);
+                    }
                 }
                 _ => return Err(format!("unknown option `{arg}`")),
             }
@@ -175,14 +177,8 @@ struct Run {
 
 impl Run {
     fn measure(&self) -> Result<(), Failure> {
-        let rounds = self.request.rounds;
-        for round in 1..=rounds {
-            for &store in &self.request.stores {
-                println!("\n==> round {round} of {rounds}: {}", store.name());
-                let mut cluster = Cluster::start(store, &self.tools, &self.data)?;
-                self.visit(&mut cluster, round)?;
-                cluster.stop()?;
-            }
+        for round in 1..=self.request.rounds {
+            self.round(round)?;
         }
         if self.request.accounts == 0 {
             return Ok(());
@@ -196,30 +192,61 @@ impl Run {
         Ok(())
     }
 
-    /// Measures one store in one round.
-    fn visit(&self, cluster: &mut Cluster<'_>, round: u32) -> Result<(), Failure> {
-        self.fill(cluster, round, FEW_ACCOUNTS, 1)?;
-        let mut fresh_seeds = FIRST_FRESH_SEED..;
-        let mut seed_for = |point: &Point| match fresh_seeds.next() {
-            Some(seed) if point.needs_fresh_accounts() && cluster.store != Store::Echo => {
-                self.fill(cluster, round, FEW_ACCOUNTS, seed)?;
-                Ok::<_, Failure>(seed)
-            }
-            _ => Ok(1),
-        };
-        for point in points::points(cluster.store, self.request.quick) {
-            let seed = seed_for(&point)?;
-            let per_second = self.load(cluster, round, FEW_ACCOUNTS, seed, &point, None)?;
-            for share in point.open_loops.iter().filter(|_| !self.request.quick) {
-                let rate = per_second * f64::from(*share) / 100.0;
-                let seed = seed_for(&point)?;
-                self.load(cluster, round, FEW_ACCOUNTS, seed, &point, Some((*share, rate)))?;
-            }
+    /// Measures all stores once.
+    fn round(&self, round: u32) -> Result<(), Failure> {
+        println!("\n==> round {round} of {}", self.request.rounds);
+        let mut clusters = Vec::new();
+        for store in turns(&self.request.stores, round) {
+            let cluster = Cluster::start(store, &self.tools, &self.data)?;
+            self.fill(&cluster, round, FEW_ACCOUNTS, 1)?;
+            clusters.push(cluster);
         }
-        self.rest(cluster, round, FEW_ACCOUNTS)?;
-        if !self.request.quick && OUTAGES.contains(&cluster.store) {
-            for _ in 0..OUTAGES_PER_ROUND {
-                self.outage(cluster, round)?;
+        let mut fresh_seeds = FIRST_FRESH_SEED..;
+        for point in points::points(self.request.quick) {
+            let takers = clusters.iter().filter(|cluster| point.is_for(cluster.store));
+            let takers: Vec<_> = takers.collect();
+            self.compare(&takers, round, point, &mut fresh_seeds)?;
+        }
+        for cluster in &clusters {
+            self.rest(cluster, round, FEW_ACCOUNTS)?;
+        }
+        for mut cluster in clusters {
+            if !self.request.quick && OUTAGES.contains(&cluster.store) {
+                for _ in 0..OUTAGES_PER_ROUND {
+                    self.outage(&mut cluster, round)?;
+                }
+            }
+            cluster.stop()?;
+        }
+        Ok(())
+    }
+
+    /// Runs the closed loop of a point on each store, and then each of its open loops.
+    fn compare(
+        &self,
+        clusters: &[&Cluster<'_>],
+        round: u32,
+        point: &Point,
+        fresh_seeds: &mut RangeFrom<u32>,
+    ) -> Result<(), Failure> {
+        // All stores get their accounts first, so that their loads follow each other closely.
+        let mut accounts = || {
+            let Some(seed) = fresh_seeds.next().filter(|_| point.needs_fresh_accounts()) else {
+                return Ok(1);
+            };
+            let fill = |cluster: &&Cluster<'_>| self.fill(cluster, round, FEW_ACCOUNTS, seed);
+            clusters.iter().try_for_each(fill).map(|()| seed)
+        };
+        let seed = accounts()?;
+        let mut reached = Vec::new();
+        for cluster in clusters {
+            reached.push(self.load(cluster, round, FEW_ACCOUNTS, seed, point, None)?);
+        }
+        for &share in point.open_loops.iter().filter(|_| !self.request.quick) {
+            let seed = accounts()?;
+            for (cluster, per_second) in clusters.iter().zip(&reached) {
+                let rate = per_second * f64::from(share) / 100.0;
+                self.load(cluster, round, FEW_ACCOUNTS, seed, point, Some((share, rate)))?;
             }
         }
         Ok(())
@@ -240,13 +267,16 @@ impl Run {
         Ok(())
     }
 
+    /// Creates accounts, and waits until the nodes are idle again.
     fn fill(&self, cluster: &Cluster<'_>, round: u32, accounts: u64, seed: u32) -> Result<(), Failure> {
         let mut command = self.recorded(cluster.load()?, round);
         command.args(["--prepare", &accounts.to_string(), "--seed", &seed.to_string()]);
-        say(cluster.store, &format!("{accounts} accounts"), command).map(drop)
+        say(cluster.store, &format!("{accounts} accounts"), command)?;
+        wait_until_idle(cluster)
     }
 
-    /// Runs one load on idle nodes, and returns its throughput in operations per second.
+    /// Runs one load, and waits until the nodes are idle again. Returns the throughput in
+    /// operations per second.
     fn load(
         &self,
         cluster: &Cluster<'_>,
@@ -256,7 +286,6 @@ impl Run {
         point: &Point,
         open: Option<(u32, f64)>,
     ) -> Result<f64, Failure> {
-        say(cluster.store, "background work", cluster.idle())?;
         let mut command = self.recorded(cluster.load()?, round);
         command
             .args(point.options())
@@ -274,7 +303,9 @@ impl Run {
             ]);
             name += &format!(", open loop at {share} %");
         }
-        per_second(&say(cluster.store, &name, command)?)
+        let said = say(cluster.store, &name, command)?;
+        wait_until_idle(cluster)?;
+        per_second(&said)
     }
 
     /// Measures the memory and disk of the nodes at rest.
@@ -358,7 +389,7 @@ impl Run {
             others.push("an echo server".to_owned());
         }
         format!(
-            "One store with three nodes runs at a time. Compared with {}. Medians of {} round(s), {} s per measurement.",
+            "Each store has three nodes. One store is under load at a time. Compared with {}. Medians of {} round(s), {} s per measurement.",
             if others.is_empty() {
                 "no other store".to_owned()
             } else {
@@ -368,6 +399,21 @@ impl Run {
             request.seconds,
         )
     }
+}
+
+/// The stores in the order of their turns. It is reversed in every second round, so that no store
+/// always follows the same other one.
+fn turns(stores: &[Store], round: u32) -> Vec<Store> {
+    let mut turns = stores.to_vec();
+    if round.is_multiple_of(2) {
+        turns.reverse();
+    }
+    turns
+}
+
+/// Lets a store finish its background work, which would otherwise slow down the next load.
+fn wait_until_idle(cluster: &Cluster<'_>) -> Result<(), Failure> {
+    say(cluster.store, "background work", cluster.idle()).map(drop)
 }
 
 /// Runs a command, and prints its output after the store's name. Returns the output.
@@ -409,6 +455,16 @@ mod tests {
         let some = parse("--only etcd --only echo --rounds 1 --accounts 5").expect("these are options");
         assert_eq!(some.stores, [Store::Etcd, Store::Echo]);
         assert_eq!((some.accounts, some.is_partial()), (5, true));
+    }
+
+    /// The stores of a round run at the same time, so none may need the ports of another.
+    #[test]
+    fn a_round_has_each_store_once_on_its_own_ports() {
+        let twice = parse("--only etcd --only echo --only etcd").expect("these are options");
+        assert_eq!(turns(&twice.stores, 1), [Store::Etcd, Store::Echo]);
+        assert_eq!(turns(&twice.stores, 2), [Store::Echo, Store::Etcd]);
+        let ports = std::collections::BTreeSet::from(Store::ALL.map(|store| store.client_port(1)));
+        assert_eq!(ports.len(), Store::ALL.len());
     }
 
     #[test]

@@ -3,7 +3,7 @@
 
 use super::store::Store;
 
-/// Number of accounts in the rounds that visit every store.
+/// Number of accounts in the rounds.
 pub(crate) const FEW_ACCOUNTS: u64 = 20_000;
 
 /// One measurement.
@@ -93,20 +93,24 @@ pub(crate) const MANY_READS: [Point; 3] = [uniform("get", 64), zipf("get", 64), 
 /// Writes with many accounts. They run after memory and disk have been measured.
 pub(crate) const MANY_WRITES: [Point; 3] = [uniform("update", 64), uniform("mix", 64), uniform("create", 64)];
 
-/// The measurements for one store.
-pub(crate) fn points(store: Store, quick: bool) -> Vec<Point> {
-    let all: &[Point] = if quick { &QUICK } else { &FULL };
-    let of_this_store = |point: &&Point| match store {
-        // The echo server stores nothing. A get stands for all reads, and a create for all writes.
-        Store::Echo => ["get", "create"].contains(&point.workload) && !point.zipf,
-        // etcd's client cannot combine calls.
-        Store::Etcd => !point.workload.starts_with("gathered-"),
-        Store::Holdfast | Store::PostgresBare | Store::PostgresEquivalent => true,
-    };
-    all.iter().filter(of_this_store).copied().collect()
+/// The measurements of a round.
+pub(crate) fn points(quick: bool) -> &'static [Point] {
+    if quick { &QUICK } else { &FULL }
 }
 
 impl Point {
+    /// Whether the store takes part in this measurement.
+    pub(crate) fn is_for(&self, store: Store) -> bool {
+        match store {
+            // The echo server stores nothing. A get stands for all reads, and a create for all
+            // writes.
+            Store::Echo => ["get", "create"].contains(&self.workload) && !self.zipf,
+            // etcd's client cannot combine calls.
+            Store::Etcd => !self.workload.starts_with("gathered-"),
+            Store::Holdfast | Store::PostgresBare | Store::PostgresEquivalent => true,
+        }
+    }
+
     /// Whether the measurement needs accounts that have never been updated. Clients assume that
     /// accounts have their first version until they have read them. With updated accounts, each
     /// first update would conflict.
@@ -152,12 +156,9 @@ mod tests {
 
     #[test]
     fn stores_run_only_the_workloads_they_support() {
-        assert_eq!(points(Store::Holdfast, false).len(), FULL.len());
-        assert!(
-            points(Store::Etcd, false)
-                .iter()
-                .all(|point| !point.workload.starts_with("gathered-"))
-        );
-        assert_eq!(points(Store::Echo, true).len(), 2);
+        let count = |store, quick| points(quick).iter().filter(|point| point.is_for(store)).count();
+        assert_eq!(count(Store::Holdfast, false), FULL.len());
+        assert!(!uniform("gathered-get", 64).is_for(Store::Etcd));
+        assert_eq!(count(Store::Echo, true), 2);
     }
 }

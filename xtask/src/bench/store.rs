@@ -12,7 +12,7 @@ pub(crate) enum Store {
 }
 
 impl Store {
-    /// In the order in which a round visits them.
+    /// In the order of the tables.
     pub(crate) const ALL: [Store; 5] = [
         Store::Holdfast,
         Store::Etcd,
@@ -48,8 +48,9 @@ impl Store {
         match self {
             Store::Holdfast => 18_100,
             Store::Etcd => 18_200,
-            Store::PostgresBare | Store::PostgresEquivalent => 18_300,
+            Store::PostgresBare => 18_300,
             Store::Echo => 18_400,
+            Store::PostgresEquivalent => 18_500,
         }
     }
 
