@@ -158,7 +158,8 @@ mod tests {
     fn stores_run_only_the_workloads_they_support() {
         let count = |store, quick| points(quick).iter().filter(|point| point.is_for(store)).count();
         assert_eq!(count(Store::Holdfast, false), FULL.len());
-        assert!(!uniform("gathered-get", 64).is_for(Store::Etcd));
+        let mut of_etcd = FULL.iter().filter(|point| point.is_for(Store::Etcd));
+        assert!(of_etcd.all(|point| !point.workload.starts_with("gathered-")));
         assert_eq!(count(Store::Echo, true), 2);
     }
 }
