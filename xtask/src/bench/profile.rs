@@ -3,6 +3,7 @@
 //! For each workload, this runs a closed loop against a new cluster while `perf` samples all nodes.
 //! `benches/peers` assigns the samples to parts of the work, and makes the table.
 
+use std::env;
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
@@ -112,12 +113,20 @@ pub(super) fn run(args: &[String]) -> Result<Option<Results>, Failure> {
         prerequisites::install(&["linux-perf"], PERF_BY_HAND)?;
     }
     let tools = install::tools(&[Store::Holdfast], &request.programs)?;
+    let addr2line = install::addr2line()?;
     let home = cluster::home()?;
     let results = Results::create(&home, "Where CPU time goes", "profile", args, &request.programs)?;
     let lines = results.file("profile.jsonl");
     for workload in &request.workloads {
         println!("==> {}", workload.0);
-        let line = sample(&tools, &home, results.directory(), *workload, request.seconds)?;
+        let line = sample(
+            &tools,
+            &addr2line,
+            &home,
+            results.directory(),
+            *workload,
+            request.seconds,
+        )?;
         append(&lines, &line)?;
     }
     report_of(
@@ -133,6 +142,7 @@ pub(super) fn run(args: &[String]) -> Result<Option<Results>, Failure> {
 /// Profiles one workload, and returns the line for the report.
 fn sample(
     tools: &Tools,
+    addr2line: &Path,
     home: &Path,
     results: &Path,
     (workload, clients): (&str, u32),
@@ -163,7 +173,7 @@ fn sample(
         );
     }
     cluster.stop()?;
-    let stacks = script(&samples)?;
+    let stacks = script(&samples, addr2line)?;
     let outcome = take_lines(&scratch)?.pop().ok_or("the load wrote no results")?;
     Ok(format!(
         "{{\"leader\":{pid},\"stacks\":{:?},\"outcome\":{outcome}}}",
@@ -189,13 +199,22 @@ fn record(cluster: &Cluster, into: &Path, seconds: f64) -> Result<PathBuf, Failu
     Ok(into.to_owned())
 }
 
-/// Looks up the function names of the samples.
-fn script(samples: &Path) -> Result<PathBuf, Failure> {
+/// Looks up the function names of the samples, with the `addr2line` in this directory.
+fn script(samples: &Path, addr2line: &Path) -> Result<PathBuf, Failure> {
     let stacks = samples.with_extension("stacks");
     let file =
         fs::File::create(&stacks).map_err(|why| format!("cannot write {}: {why}", stacks.display()))?;
-    println!("    looking up function names, which takes a minute or two");
+    println!("    looking up function names");
+    // perf 6.1 has no option for the program, and takes the first one on the path.
+    let others = env::var_os("PATH").unwrap_or_default();
+    let path = env::join_paths(
+        [addr2line.to_owned()]
+            .into_iter()
+            .chain(env::split_paths(&others)),
+    )
+    .map_err(|why| format!("cannot add {} to PATH: {why}", addr2line.display()))?;
     let mut perf = Command::new("perf");
+    perf.env("PATH", path);
     perf.args(["script", "--fields", "comm,pid,ip,sym", "--input"])
         .arg(samples)
         .stdout(Stdio::from(file));
