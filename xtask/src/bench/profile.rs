@@ -23,6 +23,7 @@ cargo xtask bench profile [OPTION ...]
   --workload NAME    run only this workload; may be repeated: create, update, import, get,
                      lookup, mix [default: all]
   --clients N        number of clients, 1 to 1024 [default: 16 for import, 64 for the others]
+  --accounts N       accounts in the cluster before each workload, at least 1000 [default: 20000]
   --seconds S        how long perf takes samples, 1 to 60 [default: 6]
   --debug-build      build Holdfast like `cargo xtask up`, to try the command; results are too slow
   --programs DIR     do not build; use holdfast and holdfast-bench-peers from DIR
@@ -52,6 +53,7 @@ const PERF_BY_HAND: &str = "install perf, then run this again\n  Debian: apt-get
 
 struct Request {
     workloads: Vec<(&'static str, u32)>,
+    accounts: u64,
     seconds: f64,
     programs: Programs,
 }
@@ -60,6 +62,7 @@ impl Request {
     fn parse(args: &[String]) -> Result<Request, Failure> {
         let mut request = Request {
             workloads: Vec::new(),
+            accounts: FEW_ACCOUNTS,
             seconds: 6.0,
             programs: Programs::Release,
         };
@@ -78,6 +81,7 @@ impl Request {
                     }
                 }
                 "--clients" => clients = Some(number(arg, value()?)?),
+                "--accounts" => request.accounts = number(arg, value()?)?,
                 "--seconds" => request.seconds = number(arg, value()?)?,
                 "--programs" => request.programs = Programs::In(value()?.into()),
                 _ => return Err(format!("unknown option `{arg}`")),
@@ -93,6 +97,9 @@ impl Request {
             for workload in &mut request.workloads {
                 workload.1 = clients;
             }
+        }
+        if request.accounts < 1_000 {
+            return Err("--accounts must be at least 1000".to_owned());
         }
         if !(1.0..=60.0).contains(&request.seconds) {
             return Err("--seconds must be between 1 and 60".to_owned());
@@ -125,7 +132,7 @@ pub(super) fn run(args: &[String]) -> Result<Option<Results>, Failure> {
             &home,
             results.directory(),
             *workload,
-            request.seconds,
+            &request,
         )?;
         append(&lines, &line)?;
     }
@@ -146,14 +153,19 @@ fn sample(
     home: &Path,
     results: &Path,
     (workload, clients): (&str, u32),
-    seconds: f64,
+    request: &Request,
 ) -> Result<String, Failure> {
+    let Request {
+        accounts, seconds, ..
+    } = *request;
     let cluster = Cluster::start(Store::Holdfast, tools, &home.join("data"))?;
     let scratch = results.join("one.jsonl");
-    fill(&cluster, FEW_ACCOUNTS, 1, &scratch)?;
+    fill(&cluster, accounts, 1, &scratch)?;
+    // Otherwise the samples would show the compaction that the filling has caused.
+    output_of("waiting for background work", cluster.idle().output())?;
     let mut load = cluster.load()?;
     load.args(["--workload", workload, "--clients", &clients.to_string()])
-        .args(["--accounts", &FEW_ACCOUNTS.to_string()])
+        .args(["--accounts", &accounts.to_string()])
         .args(["--warm-up", WARM_UP, "--seconds", &seconds.to_string()]);
     load.arg("--out").arg(&scratch);
     let leader = cluster.leader()?;
@@ -237,7 +249,10 @@ mod tests {
         assert_eq!((one.workloads, one.seconds), (vec![("mix", 64)], 2.0));
         let alone = parse("--clients 1 --workload create").expect("these are options");
         assert_eq!(alone.workloads, [("create", 1)]);
+        let many = parse("--accounts 1000000").expect("this is an option");
+        assert_eq!((all.accounts, many.accounts), (FEW_ACCOUNTS, 1_000_000));
         for nonsense in [
+            "--accounts 999",
             "--clients 0",
             "--seconds 0",
             "--seconds",
