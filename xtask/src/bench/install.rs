@@ -129,7 +129,7 @@ fn etcd() -> Result<PathBuf, Failure> {
 pub(super) fn addr2line() -> Result<PathBuf, Failure> {
     let root = cache()?.join(format!("addr2line-{ADDR2LINE_VERSION}"));
     let directory = root.join("bin");
-    if !prerequisites::runs(&directory.join("addr2line")) {
+    if !prerequisites::runs(directory.join("addr2line")) {
         println!("Installing addr2line from crates.io in {}.", root.display());
         let mut install = workspace::cargo();
         install.args(["install", "addr2line", "--locked", "--features", "bin"]);
