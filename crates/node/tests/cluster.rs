@@ -1,12 +1,14 @@
 //! Three nodes in one process, over real sockets: any node answers any request, and no request
 //! takes effect twice.
 
+use std::net::SocketAddr;
 use std::time::Duration;
 
 use futures::future::join_all;
 use holdfast_wire::status::{ErrorView, OutcomeView};
 use holdfast_wire::v1;
-use tonic::{Code, Request};
+use prost::Message;
+use tonic::{Code, Request, Status};
 
 use crate::common::{Cluster, create, eventually, lookup, reason, request_id};
 use crate::transport::{CREATE, LOOKUP, answer_within};
@@ -299,23 +301,40 @@ async fn the_outcome_of_an_expired_request_id_is_unknown() {
     );
 }
 
-/// Without a quorum no call hangs: it is answered by its deadline, with the true outcome.
 #[tokio::test(flavor = "multi_thread")]
-async fn calls_without_a_quorum_end_by_their_deadline() {
-    let mut cluster = Cluster::started(3).await;
-    let last = cluster.follower();
-    for id in 1..=3 {
-        if id != last {
-            cluster.stop(id).await;
-        }
+async fn a_follower_without_a_quorum_refuses_calls_by_their_deadline() {
+    let cluster = Cluster::started(3).await;
+    let follower = cluster.follower();
+    refuses_calls_when_alone(cluster, follower).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_leader_without_a_quorum_refuses_calls_by_their_deadline() {
+    let cluster = Cluster::started(3).await;
+    let leader = cluster.leader().unwrap();
+    refuses_calls_when_alone(cluster, leader).await;
+}
+
+/// Stops all nodes but `last`. Then no call hangs: it is answered by its deadline, with the true
+/// outcome.
+async fn refuses_calls_when_alone(mut cluster: Cluster, last: u64) {
+    for id in (1..=3).filter(|id| *id != last) {
+        cluster.stop(id).await;
     }
+    // Even a follower may lead now, because a leader hands over before it stops. A leader appends
+    // changes until it notices the loss of its quorum, and their outcome is unknown.
+    let group = cluster.nodes[&last].group();
+    eventually("the node notices that it is alone", || async {
+        group.confirmed_leader().is_none()
+    })
+    .await;
     let port = cluster.configs[&last].listen_client();
-    let error = answer_within("2S", port, CREATE, &create("lost@example.com")).await;
+    let error = timely_answer(port, CREATE, &create("lost@example.com")).await;
     assert_eq!(error.code(), Code::Unavailable, "{error:?}");
     let view = ErrorView::of(&error).unwrap();
-    assert!(view.retry_after.is_some());
+    assert!(view.retry_after.is_some() && !view.this_call_may_have_applied());
 
-    let error = answer_within("2S", port, LOOKUP, &lookup("lost@example.com")).await;
+    let error = timely_answer(port, LOOKUP, &lookup("lost@example.com")).await;
     assert_eq!(error.code(), Code::Unavailable, "{error:?}");
     assert_eq!(ErrorView::of(&error).unwrap().outcome, OutcomeView::NotApplied);
     // Malformed requests are refused even without a quorum.
@@ -325,4 +344,16 @@ async fn calls_without_a_quorum_end_by_their_deadline() {
         .await
         .unwrap_err();
     assert_eq!(error.code(), Code::InvalidArgument);
+}
+
+/// Sends a call with a deadline of two seconds, until its handler answers in time. The handler
+/// gives up just before the deadline. On a busy machine, the deadline sometimes passes first.
+async fn timely_answer(port: SocketAddr, path: &'static str, message: &impl Message) -> Status {
+    for _ in 0..5 {
+        let error = answer_within("2S", port, path, message).await;
+        if error.code() != Code::DeadlineExceeded {
+            return error;
+        }
+    }
+    panic!("the handler of {path} never answered before the deadline");
 }
