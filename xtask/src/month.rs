@@ -46,15 +46,10 @@ pub(crate) fn run(args: &[String]) -> Result<(), Failure> {
     let file = workspace::target_dir()?.join("month.jsonl");
     let out = file.display().to_string();
     generate::run(&[accounts, "--clean".to_owned(), "--out".to_owned(), out])?;
-    let mut path = vec![programs];
-    path.extend(std::env::split_paths(
-        &std::env::var_os("PATH").unwrap_or_default(),
-    ));
-    let path = std::env::join_paths(path).map_err(|why| format!("cannot set PATH: {why}"))?;
     let status = Command::new("bash")
         .arg(workspace::root().join("tests/month/story.sh"))
         .arg(&file)
-        .env("PATH", path)
+        .env("PATH", workspace::path_with(&programs)?)
         .status()
         .map_err(|why| format!("cannot run bash: {why}"))?;
     if status.success() {

@@ -3,6 +3,7 @@
 //! All builds go through [`cargo`], so that `up`, `test` and a plain `cargo build` share one target
 //! directory and profile.
 
+use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
 
@@ -94,6 +95,15 @@ pub(crate) fn git(args: &[&str]) -> Result<String, Failure> {
 pub(crate) fn files(pattern: &str) -> Result<Vec<String>, Failure> {
     let listed = git(&["ls-files", "--cached", "--others", "--exclude-standard", pattern])?;
     Ok(listed.lines().map(str::to_owned).collect())
+}
+
+/// The `PATH` with this directory before all others.
+pub(crate) fn path_with(directory: &Path) -> Result<OsString, Failure> {
+    let mut path = vec![directory.to_owned()];
+    path.extend(std::env::split_paths(
+        &std::env::var_os("PATH").unwrap_or_default(),
+    ));
+    std::env::join_paths(path).map_err(|why| format!("cannot set PATH: {why}"))
 }
 
 /// Whether the program `name` is in the `PATH`.

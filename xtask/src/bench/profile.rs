@@ -3,7 +3,6 @@
 //! For each workload, this runs a closed loop against a new cluster while `perf` samples all nodes.
 //! `benches/peers` assigns the samples to parts of the work, and makes the table.
 
-use std::env;
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
@@ -217,16 +216,9 @@ fn script(samples: &Path, addr2line: &Path) -> Result<PathBuf, Failure> {
     let file =
         fs::File::create(&stacks).map_err(|why| format!("cannot write {}: {why}", stacks.display()))?;
     println!("    looking up function names");
-    // perf 6.1 has no option for the program, and takes the first one on the path.
-    let others = env::var_os("PATH").unwrap_or_default();
-    let path = env::join_paths(
-        [addr2line.to_owned()]
-            .into_iter()
-            .chain(env::split_paths(&others)),
-    )
-    .map_err(|why| format!("cannot add {} to PATH: {why}", addr2line.display()))?;
     let mut perf = Command::new("perf");
-    perf.env("PATH", path);
+    // perf 6.1 has no option for the program, and takes the first one on the path.
+    perf.env("PATH", workspace::path_with(addr2line)?);
     perf.args(["script", "--fields", "comm,pid,ip,sym", "--input"])
         .arg(samples)
         .stdout(Stdio::from(file));
