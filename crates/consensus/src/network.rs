@@ -2,8 +2,10 @@
 //!
 //! Replication uses one bidirectional stream. Requests are sent as the log grows, and answers
 //! arrive in order. The stream has no deadline, but it ends if a request stays unanswered for too
-//! long. A snapshot may take any time, as long as the member reports progress when the leader asks.
-//! Everything else is a call with a deadline, so that an unresponsive peer never blocks this node.
+//! long. Snapshots have their own limits ([`snapshots`]). Everything else is a call with a
+//! deadline, so that an unresponsive peer never blocks this node.
+
+mod snapshots;
 
 use std::collections::VecDeque;
 use std::future::Future;
@@ -16,10 +18,9 @@ use std::time::Duration;
 use futures::future::BoxFuture;
 use futures::stream::BoxStream;
 use futures::{Stream, StreamExt};
-use holdfast_markers::{crash_point, reached};
+use holdfast_markers::reached;
 use holdfast_types::NodeId;
 use holdfast_wire::internal as wire;
-use holdfast_wire::internal::snapshot_chunk::Part;
 use openraft::errors::{NetworkError, RPCError, ReplicationClosed, StreamingError, Timeout, Unreachable};
 use openraft::network::{RPCOption, RPCTypes, RaftNetworkFactory, RaftNetworkV2, stream_append_sequential};
 use openraft::raft::{
@@ -31,21 +32,16 @@ use tokio::time::Instant;
 use tonic::{Code, Response, Status, Streaming};
 
 use crate::PeerAddresses;
-use crate::codec;
 use crate::convert;
 use crate::half_done;
 use crate::log_store::LogStore;
 use crate::peers::{Peers, Purpose};
 use crate::runtime::{lock, timeout};
-use crate::snapshot::{SnapshotData, Walk};
-use crate::snapshot_stream::{Chunks, bytes_of};
+use crate::snapshot::SnapshotData;
 use crate::trace;
-use crate::type_config::{AppendResult, LeaderTerm, LogId, SnapshotMeta, TypeConfig, Vote};
+use crate::type_config::{AppendResult, LeaderTerm, LogId, TypeConfig, Vote};
 
 type RpcError = RPCError<TypeConfig>;
-
-/// How often the progress of a snapshot is checked.
-const LOOK: Duration = Duration::from_secs(1);
 
 /// Makes [`Network`]s.
 pub(crate) struct NetworkFactory {
@@ -155,117 +151,6 @@ impl Network {
                 RPCError::Unreachable(Unreachable::from_string(message))
             }
             _ => RPCError::Network(NetworkError::from_string(message)),
-        }
-    }
-
-    /// Waits for the member's answer to a snapshot whose last log index is `last`. Gives up if the
-    /// member accepts no chunk for too long, or later makes no progress installing the snapshot.
-    /// `None` means that the answer was lost but the member has installed the snapshot.
-    async fn while_it_moves<T>(
-        &self,
-        progress: &Mutex<SnapshotProgress>,
-        last: u64,
-        answer: impl Future<Output = Result<Response<T>, Status>>,
-    ) -> Result<Option<T>, RpcError> {
-        let config = &self.peers.config;
-        let mut answer = std::pin::pin!(answer);
-        let mut broken = None;
-        let mut install = Install::begin();
-        loop {
-            if broken.is_some() {
-                tokio::time::sleep(LOOK).await;
-            } else {
-                match timeout(LOOK, &mut answer).await {
-                    Ok(Ok(response)) => return Ok(Some(response.into_inner())),
-                    Ok(Err(status)) => broken = Some(self.error(&status)),
-                    Err(_) => {}
-                }
-            }
-            let (at, ended) = {
-                let progress = lock(progress);
-                (progress.at, progress.ended)
-            };
-            if !ended {
-                let silence = Duration::from_millis(config.snapshot_silence_ms_max);
-                match broken {
-                    Some(error) => return Err(error),
-                    None if at.elapsed() >= silence => {
-                        return Err(self.timed_out(RPCTypes::InstallSnapshot, silence));
-                    }
-                    None => continue,
-                }
-            }
-            match self.ask_for_progress().await {
-                Ok(reply) if reply.applied_next > last => {
-                    reached!("snapshot.installed-without-a-word");
-                    return Ok(None);
-                }
-                Ok(reply) => {
-                    // The member is no longer installing the snapshot, and the error says why.
-                    if let Some(error) = broken.take_if(|_| !reply.busy) {
-                        return Err(error);
-                    }
-                    install.heard(&reply);
-                    if reply.busy && reply.received_bytes > 0 {
-                        let share = reply.installed_bytes as f64 / reply.received_bytes as f64;
-                        self.peers.deliveries.installs(self.target, share);
-                    }
-                }
-                Err(status) if status.code() == Code::FailedPrecondition => return Err(self.error(&status)),
-                // The member may be restarting. It completes the installation when it starts, so
-                // this keeps asking.
-                Err(status) => {
-                    tracing::debug!(node = self.target, %status, "a member does not report its snapshot progress")
-                }
-            }
-            let limit = Duration::from_millis(if install.is_given_up {
-                config.snapshot_silence_ms_max
-            } else {
-                config.snapshot_install_ms_max
-            });
-            if install.since.elapsed() >= limit {
-                reached!("snapshot.install-rests");
-                tracing::warn!(
-                    node = self.target,
-                    "a member has made no progress installing the snapshot for {limit:?}; sending it again"
-                );
-                return Err(self.timed_out(RPCTypes::InstallSnapshot, limit));
-            }
-        }
-    }
-
-    /// Asks the member for its progress with a snapshot.
-    async fn ask_for_progress(&self) -> Result<wire::SnapshotProgressReply, Status> {
-        let ttl = self.call_ttl();
-        let request = wire::SnapshotProgressRequest {
-            header: Some(self.header(ttl)),
-        };
-        // This uses another connection, because the snapshot's own is busy or broken.
-        let mut client = self.peers.client(&self.address(), Purpose::Common)?;
-        let reply = match timeout(ttl, client.snapshot_progress(request)).await {
-            Ok(reply) => reply.map(Response::into_inner),
-            Err(_) => Err(Status::deadline_exceeded("no answer before the deadline")),
-        };
-        let answers = match &reply {
-            Ok(_) => true,
-            // A member of an earlier release does not know this call, but it has answered.
-            Err(status) => status.code() == Code::Unimplemented,
-        };
-        if answers {
-            self.peers.deliveries.heard(self.target);
-        }
-        reply
-    }
-
-    /// Checks that the member can receive a snapshot now. openraft keeps trying to send a snapshot
-    /// even to a member that is down.
-    async fn check_receiver(&self) -> Result<(), RpcError> {
-        match self.ask_for_progress().await {
-            Ok(reply) if reply.busy => Err(self.error(&Status::unavailable(
-                "the node is still installing an earlier snapshot",
-            ))),
-            Err(status) if status.code() != Code::Unimplemented => Err(self.error(&status)),
-            _ => Ok(()),
         }
     }
 
@@ -450,63 +335,7 @@ impl RaftNetworkV2<TypeConfig> for Network {
         cancel: impl Future<Output = ReplicationClosed> + OptionalSend + 'static,
         _option: RPCOption,
     ) -> Result<SnapshotResponse<TypeConfig>, StreamingError<TypeConfig>> {
-        let SnapshotData::Outgoing(view) = snapshot.snapshot else {
-            return Err(NetworkError::from_string("an incoming snapshot cannot be forwarded").into());
-        };
-        let last = snapshot.meta.last_log_id.map_or(0, |id| id.index);
-        let start = start_chunk(self.header(Duration::ZERO), &vote, &snapshot.meta);
-        let progress = Arc::new(Mutex::new(SnapshotProgress {
-            at: Instant::now(),
-            ended: false,
-            unreadable: None,
-        }));
-        let sizes = self.peers.applied.usage().families;
-        let walk = Walk::new(view, self.peers.config.shard).with_sizes(sizes);
-        let sending = SendingSnapshot {
-            chunks: Chunks::new(start, walk),
-            peers: self.peers.clone(),
-            target: self.target,
-            progress: progress.clone(),
-        };
-        let chunks = futures::stream::unfold(sending, SendingSnapshot::next);
-        let mut client = self.client()?;
-        let answer = async {
-            self.check_receiver().await?;
-            self.peers.deliveries.begins(self.target, last);
-            Box::pin(self.while_it_moves(&progress, last, client.install_snapshot(chunks))).await
-        };
-        let reply = tokio::select! {
-            biased;
-            closed = cancel => {
-                reached!("snapshot.send-cancelled");
-                self.peers.deliveries.failed(self.target);
-                return Err(closed.into());
-            }
-            reply = answer => reply,
-        };
-        match &reply {
-            Ok(_) => {
-                reached!("snapshot.sent");
-                self.peers.deliveries.arrived(self.target);
-            }
-            Err(error) => {
-                reached!("snapshot.send-failed");
-                if self.peers.told_of_snapshots.due(self.target, Instant::now()) {
-                    tracing::info!(node = self.target, %error, "sending a snapshot to a member failed");
-                }
-                self.peers.deliveries.failed(self.target);
-            }
-        }
-        if let Some(why) = lock(&progress).unreadable.take() {
-            return Err(NetworkError::from_string(format!("cannot read the snapshot: {why}")).into());
-        }
-        let vote = match reply? {
-            Some(reply) => convert::vote_from_wire(reply.vote).map_err(|status| self.error(&status))?,
-            // If the member had voted in a later term, it would not have accepted the snapshot from
-            // this leader.
-            None => vote,
-        };
-        Ok(SnapshotResponse::new(vote))
+        self.send_snapshot(vote, snapshot, cancel).await
     }
 
     async fn transfer_leader(
@@ -547,109 +376,12 @@ impl RaftNetworkV2<TypeConfig> for Network {
     }
 }
 
-/// The progress of sending a snapshot.
-struct SnapshotProgress {
-    /// When the last chunk was sent.
-    at: Instant,
-    /// Whether the last chunk of the snapshot has been sent.
-    ended: bool,
-    /// Why the rows could not be read, if that failed.
-    unreadable: Option<String>,
-}
-
-/// A snapshot on its way to a member.
-struct SendingSnapshot {
-    chunks: Chunks,
-    peers: Arc<Peers>,
-    target: NodeId,
-    progress: Arc<Mutex<SnapshotProgress>>,
-}
-
-impl SendingSnapshot {
-    /// The next message. If reading fails, the stream stops without its end message, so the
-    /// receiver knows that the snapshot is incomplete.
-    async fn next(mut self) -> Option<(wire::SnapshotChunk, Self)> {
-        let part = match self.chunks.next_chunk() {
-            Ok(part) => part?,
-            Err(error) => {
-                self.stop_node(error.to_string());
-                return None;
-            }
-        };
-        if !matches!(part, Part::Start(_)) {
-            crash_point!("snapshot.sending").await;
-        }
-        let bytes = match &part {
-            Part::Rows(rows) => bytes_of(rows),
-            Part::Start(_) | Part::End(_) => 0,
-        };
-        let share = self.chunks.share();
-        {
-            let mut progress = lock(&self.progress);
-            progress.at = Instant::now();
-            progress.ended = matches!(part, Part::End(_));
-        }
-        self.peers.deliveries.sent(self.target, bytes, share);
-        Some((wire::SnapshotChunk { part: Some(part) }, self))
-    }
-
-    /// Stops this node because its state cannot be read. If this node continued to lead, the member
-    /// would never get a snapshot, because only the leader sends one.
-    ///
-    /// This is reported at once, because the peer's answer may take long, or the caller may no
-    /// longer wait for it.
-    fn stop_node(&self, why: String) {
-        reached!("snapshot.not-readable");
-        self.peers.fatal.report(format!(
-            "the state cannot be read to send it to node {}: {why}",
-            self.target
-        ));
-        lock(&self.progress).unreadable = Some(why);
-    }
-}
-
-/// What a member has reported about installing a snapshot.
-struct Install {
-    steps: u64,
-    /// When the member last made progress.
-    since: Instant,
-    /// Whether the member has stopped installing before the snapshot was complete.
-    is_given_up: bool,
-}
-
-impl Install {
-    fn begin() -> Self {
-        Install {
-            steps: 0,
-            since: Instant::now(),
-            is_given_up: false,
-        }
-    }
-
-    fn heard(&mut self, reply: &wire::SnapshotProgressReply) {
-        self.is_given_up = !reply.busy;
-        if self.steps != reply.steps {
-            self.steps = reply.steps;
-            self.since = Instant::now();
-        }
-    }
-}
-
 /// Tells the rollback guard which entries this leader has committed, because a quorum holds those.
 fn this_leader_committed(peers: &Peers, request: &AppendEntriesRequest<TypeConfig>) {
     if let Some(committed) = request.leader_commit {
         peers
             .rollback_guard
             .committed(request.vote.leader_id.term, committed.index);
-    }
-}
-
-fn start_chunk(header: wire::PeerHeader, vote: &Vote, meta: &SnapshotMeta) -> wire::SnapshotStart {
-    wire::SnapshotStart {
-        header: Some(header),
-        vote: Some(convert::vote_to_wire(vote)),
-        last_log_id: meta.last_log_id.as_ref().map(convert::log_id_to_wire),
-        membership: codec::encode(&meta.last_membership),
     }
 }
 
