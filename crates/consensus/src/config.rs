@@ -70,10 +70,11 @@ pub struct ConsensusConfig {
     /// over.
     pub election_timeout_ms_max: u64,
     /// The sender of a snapshot gives up if the receiver accepts no data for this long,
-    /// milliseconds. The transfer as a whole has no limit.
+    /// milliseconds, unless the receiver says that it is storing earlier data. The transfer as a
+    /// whole has no limit.
     pub snapshot_silence_ms_max: u64,
-    /// The sender gives up if the receiver makes no progress installing the snapshot for this long,
-    /// milliseconds. The installation as a whole has no limit.
+    /// The sender gives up if the receiver makes no progress storing or installing the snapshot for
+    /// this long, milliseconds. The installation as a whole has no limit.
     pub snapshot_install_ms_max: u64,
     /// Timeout of one request to a peer, connecting included, milliseconds.
     pub rpc_timeout_ms: u64,

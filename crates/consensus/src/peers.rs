@@ -193,7 +193,7 @@ impl Peers {
         let channel = match channels.get(&key) {
             Some(channel) => channel.clone(),
             None => {
-                let channel = self.connect(address)?;
+                let channel = self.connect(address, purpose)?;
                 channels.insert(key, channel.clone());
                 channel
             }
@@ -203,11 +203,16 @@ impl Peers {
             .max_encoding_message_size(MESSAGE_BYTES_MAX))
     }
 
-    fn connect(&self, address: &str) -> Result<Channel, Status> {
+    fn connect(&self, address: &str, purpose: Purpose) -> Result<Channel, Status> {
         let tls = lock(&self.tls).clone();
         let scheme = if tls.is_some() { "https" } else { "http" };
         let timeout = Duration::from_millis(self.config.rpc_timeout_ms);
         let alive = Duration::from_millis(self.config.election_timeout_ms_max);
+        let pong = match purpose {
+            Purpose::Common | Purpose::Heartbeat => alive * 2,
+            // A ping waits behind the chunks, and a broken connection undoes the whole transfer.
+            Purpose::Snapshot => Duration::from_millis(self.config.snapshot_silence_ms_max).max(alive * 2),
+        };
         let endpoint = Endpoint::from_shared(format!("{scheme}://{address}"))
             .map_err(|error| {
                 Status::invalid_argument(format!("the peer address {address:?} is not valid: {error}"))
@@ -215,7 +220,7 @@ impl Peers {
             .connect_timeout(timeout)
             .tcp_nodelay(true)
             .http2_keep_alive_interval(alive)
-            .keep_alive_timeout(alive * 2)
+            .keep_alive_timeout(pong)
             .keep_alive_while_idle(true);
         let endpoint = match &tls {
             Some(tls) => with_tls(endpoint, tls)?,

@@ -104,9 +104,9 @@ impl Deliveries {
         }
     }
 
-    /// Notes that the transfer failed.
-    pub(crate) fn failed(&self, node: NodeId) {
-        self.lock().remove(&node);
+    /// Notes that the transfer failed. Returns whether it had begun.
+    pub(crate) fn failed(&self, node: NodeId) -> bool {
+        self.lock().remove(&node).is_some()
     }
 
     /// The last log index of each member's snapshot, after which the member needs the log.
@@ -183,7 +183,8 @@ mod tests {
         assert_eq!(needed(Some(700)), BTreeMap::new());
 
         deliveries.begins(4, 900);
-        deliveries.failed(4);
+        assert!(deliveries.failed(4));
+        assert!(!deliveries.failed(4), "no other transfer has begun");
         assert_eq!(needed(None), BTreeMap::new());
     }
 

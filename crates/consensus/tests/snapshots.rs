@@ -4,10 +4,12 @@
 use std::time::Duration;
 
 use holdfast_consensus::ConsensusConfig;
+use holdfast_storage::engine::Stall;
 use holdfast_types::{Family, NodeId};
 use tokio::time::Instant;
 
-use crate::support::{Cluster, put, soon};
+use crate::support::link::{FREE_BYTES, Link};
+use crate::support::{Cluster, Node, put, soon};
 
 fn short_log(config: &mut ConsensusConfig) {
     config.log_entries_kept = 20;
@@ -28,8 +30,14 @@ async fn behind_the_purged_log() -> (Cluster, NodeId, NodeId) {
     for n in 0..200 {
         cluster.write(&format!("k{n}"), &"x".repeat(10_000)).await;
     }
+    wait_for_purges(&cluster, (1..=3).filter(|id| *id != follower)).await;
+    (cluster, leader, follower)
+}
+
+/// Waits until these nodes have purged the first hundred entries.
+async fn wait_for_purges(cluster: &Cluster, nodes: impl Iterator<Item = NodeId>) {
     let until = soon();
-    for id in (1..=3).filter(|id| *id != follower) {
+    for id in nodes {
         while cluster
             .group(id)
             .status()
@@ -40,7 +48,6 @@ async fn behind_the_purged_log() -> (Cluster, NodeId, NodeId) {
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
     }
-    (cluster, leader, follower)
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -133,4 +140,80 @@ async fn a_member_that_installs_slowly_catches_up_under_load() {
     );
     assert!(!writing.is_finished());
     writing.abort();
+}
+
+/// The id of the node that joins.
+const NEW: NodeId = 4;
+/// The rows in the snapshot for that node. Together they fill all buffers on the way.
+const ROWS: usize = 200;
+const ROW_BYTES: usize = 60_000;
+/// Longer than it takes to close another connection that answers no pings.
+const PAUSE: Duration = Duration::from_secs(5);
+
+/// A cluster whose leader is in the middle of sending a snapshot to a new node, and the link to
+/// that node, which holds the snapshot up.
+async fn sending_a_snapshot(adjust: fn(&mut ConsensusConfig)) -> (Cluster, Link) {
+    let mut cluster = Cluster::found(adjust).await;
+    for n in 0..ROWS {
+        cluster.write(&format!("k{n}"), &"x".repeat(ROW_BYTES)).await;
+    }
+    wait_for_purges(&cluster, 1..=3).await;
+    cluster.nodes.insert(NEW, Node::new(NEW));
+    cluster.start(NEW).await;
+    let mut addresses = cluster.nodes[&NEW].joining_addresses();
+    let link = Link::to(addresses.peer.parse().unwrap()).await;
+    addresses.peer = link.address.to_string();
+    let (leader, _) = cluster.leader().await;
+    let added = cluster.group(leader).add_learner(NEW, addresses, None, soon());
+    added.await.unwrap();
+    link.wait_for(FREE_BYTES).await;
+    (cluster, link)
+}
+
+/// Waits until the new node has all rows. Returns whether they were sent only once.
+async fn catches_up_at_first_try(cluster: &Cluster, link: &Link) -> bool {
+    let row = cluster.read(NEW, &format!("k{}", ROWS - 1)).await;
+    assert_eq!(row.map(|value| value.len()), Some(ROW_BYTES));
+    link.bytes() < ROWS * ROW_BYTES + FREE_BYTES
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_snapshot_continues_after_a_pause_of_the_network() {
+    let (cluster, link) = sending_a_snapshot(short_log).await;
+    tokio::time::sleep(PAUSE).await;
+    link.release();
+    assert!(catches_up_at_first_try(&cluster, &link).await);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_snapshot_continues_after_the_receiver_has_stopped_writes() {
+    let (cluster, link) = sending_a_snapshot(|config| {
+        short_log(config);
+        config.snapshot_silence_ms_max = 3_000;
+        config.snapshot_install_ms_max = 60_000;
+    })
+    .await;
+    let disk = &cluster.nodes[&NEW].disk;
+    disk.configure(|faults| faults.stall = Stall::Stopped);
+    link.release();
+    tokio::time::sleep(PAUSE).await;
+    disk.configure(|faults| faults.stall = Stall::None);
+    assert!(catches_up_at_first_try(&cluster, &link).await);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_snapshot_begins_again_if_the_receiver_stops_writes_for_too_long() {
+    let (cluster, link) = sending_a_snapshot(|config| {
+        short_log(config);
+        config.snapshot_silence_ms_max = 1_000;
+        config.snapshot_install_ms_max = 1_500;
+    })
+    .await;
+    let disk = &cluster.nodes[&NEW].disk;
+    disk.configure(|faults| faults.stall = Stall::Stopped);
+    link.release();
+    // A node that stores nothing accepts less than this from a single transfer.
+    link.wait_for(4 * FREE_BYTES).await;
+    disk.configure(|faults| faults.stall = Stall::None);
+    assert!(!catches_up_at_first_try(&cluster, &link).await);
 }

@@ -77,10 +77,11 @@ impl Network {
             }
             Err(error) => {
                 reached!("snapshot.send-failed");
-                if self.peers.told_of_snapshots.due(self.target, Instant::now()) {
+                // The log shows the beginning of each transfer, so it shows each end too.
+                let had_begun = self.peers.deliveries.failed(self.target);
+                if self.peers.told_of_snapshots.due(self.target, Instant::now()) || had_begun {
                     tracing::info!(node = self.target, %error, "sending a snapshot to a member failed");
                 }
-                self.peers.deliveries.failed(self.target);
             }
         }
         if let Some(why) = lock(&progress).unreadable.take() {
@@ -107,6 +108,7 @@ impl Network {
         let config = &self.peers.config;
         let mut answer = std::pin::pin!(answer);
         let mut broken = None;
+        let mut storing_at = None;
         let mut install = Install::begin();
         loop {
             if broken.is_some() {
@@ -123,14 +125,11 @@ impl Network {
                 (progress.at, progress.ended)
             };
             if !ended {
-                let silence = Duration::from_millis(config.snapshot_silence_ms_max);
-                match broken {
-                    Some(error) => return Err(error),
-                    None if at.elapsed() >= silence => {
-                        return Err(self.timed_out(RPCTypes::InstallSnapshot, silence));
-                    }
-                    None => continue,
+                if let Some(error) = broken {
+                    return Err(error);
                 }
+                self.check_pause(at, &mut storing_at).await?;
+                continue;
             }
             match self.ask_for_progress().await {
                 Ok(reply) if reply.applied_next > last => {
@@ -169,6 +168,29 @@ impl Network {
                 return Err(self.timed_out(RPCTypes::InstallSnapshot, limit));
             }
         }
+    }
+
+    /// Fails if the member has accepted no chunk for too long. It accepted the last one at
+    /// `sent_at`. A member may take longer if it says that it is still storing the snapshot,
+    /// because its engine may have stopped writes. `storing_at`: when it last said so.
+    async fn check_pause(&self, sent_at: Instant, storing_at: &mut Option<Instant>) -> Result<(), RpcError> {
+        let config = &self.peers.config;
+        let silence = Duration::from_millis(config.snapshot_silence_ms_max);
+        if sent_at.elapsed() < silence / 2 {
+            return Ok(());
+        }
+        if let Ok(reply) = self.ask_for_progress().await {
+            *storing_at = reply.busy.then(Instant::now);
+        }
+        let limit = if storing_at.is_some_and(|at| at.elapsed() < silence) {
+            Duration::from_millis(config.snapshot_install_ms_max).max(silence)
+        } else {
+            silence
+        };
+        if sent_at.elapsed() >= limit {
+            return Err(self.timed_out(RPCTypes::InstallSnapshot, limit));
+        }
+        Ok(())
     }
 
     /// Asks the member for its progress with a snapshot.
