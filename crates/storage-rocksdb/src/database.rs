@@ -6,6 +6,7 @@ use holdfast_types::Family;
 use rocksdb::{ColumnFamily, DBWithThreadMode, SingleThreaded};
 
 use crate::ballast::Ballast;
+use crate::blocking::DiskReads;
 use crate::failure_state::FailureState;
 use crate::layout::Layout;
 use crate::sync_mark::SyncMark;
@@ -22,6 +23,7 @@ pub(crate) struct Core {
     /// Writers share this lock. An ingest holds it exclusively, because no batch may be written
     /// during it.
     pub(crate) writers: RwLock<()>,
+    pub(crate) disk_reads: DiskReads,
     pub(crate) mark: SyncMark,
     pub(crate) ballast: Ballast,
     /// Declared last, so that the directory is unlocked only after RocksDB has closed it.

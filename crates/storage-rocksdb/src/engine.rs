@@ -17,6 +17,7 @@ use holdfast_storage::engine::{Batch, Checked, Engine, EngineError, Row, Seq, St
 use holdfast_types::Family;
 
 use crate::ballast::Ballast;
+use crate::blocking::DiskReads;
 use crate::database::{Core, Db};
 use crate::diagnosis;
 use crate::errors::found_by_reader;
@@ -92,6 +93,7 @@ impl RocksEngine {
             tuning,
             failure_state: FailureState::new(layout.damage_note()),
             writers: RwLock::default(),
+            disk_reads: DiskReads::new(),
             mark,
             ballast,
             layout,
@@ -279,5 +281,53 @@ impl fmt::Debug for RocksEngine {
         f.debug_struct("RocksEngine")
             .field("directory", &self.core.layout.root())
             .finish_non_exhaustive()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::mpsc;
+    use std::time::Duration;
+
+    use super::*;
+
+    fn one_row() -> Batch {
+        let mut batch = Batch::default();
+        batch.put(Family::Account, "key", "value");
+        batch
+    }
+
+    #[test]
+    fn other_tasks_run_while_writes_are_stopped() {
+        let directory = tempfile::tempdir().unwrap();
+        let options = OpenOptions {
+            ballast_bytes: 0,
+            ..OpenOptions::new(directory.path())
+        };
+        let engine = Arc::new(RocksEngine::open(options).unwrap());
+        let core = &engine.core;
+        let stop_at = |tables| {
+            let option = ("level0_stop_writes_trigger", tables);
+            core.db
+                .set_options_cf(core.handle(Family::Account), &[option])
+                .unwrap();
+        };
+        engine.write(one_row()).unwrap();
+        bulk_operations::flush(core).unwrap();
+        stop_at("1");
+        assert_eq!(engine.stall(), Stall::Stopped);
+
+        let mut runtime = tokio::runtime::Builder::new_multi_thread();
+        let runtime = runtime.worker_threads(1).build().unwrap();
+        let (sender, receiver) = mpsc::channel();
+        let writer = engine.clone();
+        let writing = runtime.spawn(async move {
+            tokio::spawn(async move { sender.send("the other task has run") });
+            writer.write(one_row())
+        });
+        let received = receiver.recv_timeout(Duration::from_secs(20));
+        stop_at("36");
+        runtime.block_on(writing).unwrap().unwrap();
+        assert_eq!(received, Ok("the other task has run"));
     }
 }

@@ -33,6 +33,7 @@
 #![cfg(not(madsim))]
 
 mod ballast;
+mod blocking;
 mod bulk_operations;
 mod database;
 mod diagnosis;

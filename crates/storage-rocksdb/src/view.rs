@@ -3,9 +3,8 @@
 //! A snapshot borrows its database, but a view must not borrow its engine. `self_cell` stores both
 //! together, so the database stays open until the last view is dropped.
 //!
-//! A single row is first looked up in memory. If it needs a file, the thread may have to wait for
-//! the disk. So it hands its other tasks to another thread before it reads the file. Otherwise a
-//! slow read would also delay Raft, and requests that need no file.
+//! While reads go to the disk, a single row is first looked up in memory. Only if it needs a file
+//! does the thread hand its other tasks to another thread ([`crate::blocking`]).
 
 use std::ops::Bound;
 use std::sync::Arc;
@@ -15,8 +14,8 @@ use holdfast_storage::engine::{Direction, EngineError, Row, View};
 use holdfast_types::Family;
 use rocksdb::{DBRawIteratorWithThreadMode, ErrorKind, ReadOptions, ReadTier, SnapshotWithThreadMode};
 use self_cell::self_cell;
-use tokio::runtime::{Handle, RuntimeFlavor};
 
+use crate::blocking::beside_other_tasks;
 use crate::database::{Core, Db};
 use crate::failure_state::FailureState;
 
@@ -91,28 +90,22 @@ impl RocksView {
 /// hand other tasks to another thread.
 const MANY_ROWS: usize = 64;
 
-/// Runs a function that may wait for the disk, after handing this thread's other tasks to another
-/// thread.
-fn beside_other_tasks<T>(work: impl FnOnce() -> T) -> T {
-    let flavor = Handle::try_current().map(|runtime| runtime.runtime_flavor());
-    match flavor {
-        Ok(RuntimeFlavor::MultiThread) => tokio::task::block_in_place(work),
-        // There is no other thread, or there are no tasks.
-        _ => work(),
-    }
-}
-
 impl View for RocksView {
     fn get(&self, family: Family, key: &[u8]) -> Result<Option<Bytes>, EngineError> {
-        let failure_state = &self.core().failure_state;
-        failure_state.check()?;
-        let found = match self.read(family, key, &self.frozen().memory_only) {
-            Err(error) if error.kind() == ErrorKind::Incomplete => {
-                beside_other_tasks(|| self.read(family, key, &self.frozen().options))
+        let core = self.core();
+        core.failure_state.check()?;
+        let read = || self.read(family, key, &self.frozen().options);
+        let found = if core.disk_reads.are_likely() {
+            match self.read(family, key, &self.frozen().memory_only) {
+                Err(error) if error.kind() == ErrorKind::Incomplete => {
+                    core.disk_reads.beside_other_tasks(read)
+                }
+                found => found,
             }
-            found => found,
+        } else {
+            core.disk_reads.in_place(read)
         };
-        found.map_err(|error| failure_state.stop_rocks("reading a row", &error))
+        found.map_err(|error| core.failure_state.stop_rocks("reading a row", &error))
     }
 
     fn multi_get(&self, family: Family, keys: &[&[u8]]) -> Result<Vec<Option<Bytes>>, EngineError> {
@@ -229,25 +222,5 @@ impl Iterator for Scan<'_> {
         // apart.
         let error = self.rows.status().err()?;
         Some(Err(self.failure_state.stop_rocks("scanning rows", &error)))
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use std::sync::mpsc;
-    use std::time::Duration;
-
-    use super::*;
-
-    #[test]
-    fn other_tasks_run_while_a_thread_waits_for_the_disk() {
-        let mut runtime = tokio::runtime::Builder::new_multi_thread();
-        let runtime = runtime.worker_threads(1).build().unwrap();
-        let (sender, receiver) = mpsc::channel();
-        let waiting = runtime
-            .spawn(async move { beside_other_tasks(|| receiver.recv_timeout(Duration::from_secs(20))) });
-        runtime.spawn(async move { sender.send("the other task has run") });
-        let received = runtime.block_on(waiting).unwrap();
-        assert_eq!(received, Ok("the other task has run"));
     }
 }

@@ -5,21 +5,29 @@ use std::time::Duration;
 use holdfast_storage::engine::{Batch, EngineError, Op, Stall};
 use rocksdb::{ErrorKind, WriteBatch, WriteOptions};
 
+use crate::blocking::beside_other_tasks;
 use crate::database::Core;
 use crate::usage;
 
 /// How often a stopped writer checks whether it may continue.
 const STALL_POLL_INTERVAL: Duration = Duration::from_millis(5);
 
-/// Writes a batch, and waits while RocksDB blocks writers. The wait has an end: if compaction has
-/// given up because the disk is full, writes stay blocked, so this function fails.
+/// Writes a batch. While RocksDB delays or blocks writers, the thread's other tasks run on another
+/// thread.
 pub(crate) fn write_through(core: &Core, batch: &Batch) -> Result<(), EngineError> {
     let mut at_once = WriteOptions::default();
     at_once.set_no_slowdown(true);
     match core.db.write_opt(rocks_batch(core, batch), &at_once) {
-        Err(error) if error.kind() == ErrorKind::Incomplete => {}
-        result => return result.map_err(|error| core.failure_state.stop_rocks("write", &error)),
+        Err(error) if error.kind() == ErrorKind::Incomplete => {
+            beside_other_tasks(|| write_later(core, batch))
+        }
+        result => result.map_err(|error| core.failure_state.stop_rocks("write", &error)),
     }
+}
+
+/// Writes a batch as soon as RocksDB allows it. The wait has an end: if compaction has given up
+/// because the disk is full, writes stay blocked, so this function fails.
+fn write_later(core: &Core, batch: &Batch) -> Result<(), EngineError> {
     while usage::stall(core) == Stall::Stopped {
         if usage::background_errors(core) > 0 {
             return Err(core.failure_state.stop(EngineError::Io {

@@ -196,8 +196,8 @@ pub enum Stall {
 /// keys. All families share one write-ahead log.
 ///
 /// Blocking threads, if any, are hidden behind this interface. Reads and writes are fast, so async
-/// tasks may call them. There is one exception: while writes are stopped ([`Stall::Stopped`]), a
-/// write blocks its thread.
+/// tasks may call them. There is one exception: while writes are limited ([`Stall`]), a write
+/// blocks its thread.
 #[async_trait]
 pub trait Engine: Send + Sync + fmt::Debug + 'static {
     /// Applies a batch atomically, in the order of the calls. Views taken after it returns include
