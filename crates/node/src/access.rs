@@ -86,15 +86,20 @@ fn rules(core: &Core) -> Result<Option<Arc<Versioned<AccessRules>>>, Failure> {
 
 /// Refuses a caller without a role for this method, by the rules that this node has applied.
 pub(crate) fn check(core: &Core, method: &str, caller: &Caller) -> Result<(), Failure> {
-    let Some(rules) = rules(core)? else {
-        return Ok(());
-    };
-    let caller = caller.as_str();
     match declared::declared(method).callers {
-        Callers::With(roles) if !rules.value.allow(caller, roles) => {
-            Err(refusal(&rules.value, caller, roles).into())
+        Callers::All => Ok(()),
+        Callers::With(roles) => require(core, caller, roles),
+    }
+}
+
+/// Refuses a caller that has none of these roles, by the rules that this node has applied.
+/// Operators always pass. The refusal names the first role.
+pub(crate) fn require(core: &Core, caller: &Caller, roles: &[Role]) -> Result<(), Failure> {
+    match rules(core)? {
+        Some(rules) if !rules.value.allow(caller.as_str(), roles) => {
+            Err(refusal(&rules.value, caller.as_str(), roles).into())
         }
-        Callers::All | Callers::With(_) => Ok(()),
+        _ => Ok(()),
     }
 }
 
