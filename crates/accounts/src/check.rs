@@ -9,7 +9,7 @@
 //! the operation creates or changes it.
 
 mod credential;
-mod hash;
+pub mod hash;
 mod identifiers;
 mod lifecycle;
 

@@ -67,7 +67,7 @@ mod verification;
 mod view;
 
 pub use availability::{Availability, availability};
-pub use check::credential_faults;
+pub use check::{credential_faults, hash};
 pub use digest::digest;
 pub use evaluate::evaluate;
 pub use event::{ChangeEvent, ChangeKind};
