@@ -39,12 +39,16 @@ impl AppliedLog {
 
     /// Reads applied entries from the index `from` on: all of them, or at least `bytes_max` bytes.
     /// If the entry at `from` has been purged, the result begins with the oldest one that is left.
-    /// `None`: there are no later entries yet.
+    /// `None`: there are no later entries yet, or the state may be damaged. An archive stores the
+    /// digest of the state with the entries, and a wrong one would make it useless.
     ///
     /// # Errors
     /// If the log cannot be read. The node then stops.
     pub async fn read(&self, from: u64, bytes_max: usize) -> io::Result<Option<LogPart>> {
         let end = self.applied.next_index();
+        if !self.applied.is_trusted() {
+            return Ok(None);
+        }
         let purged = self.log.purged();
         let mut entries: Vec<LogEntry> = Vec::new();
         let mut bytes = 0;

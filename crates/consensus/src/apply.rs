@@ -15,7 +15,9 @@ use std::sync::{Arc, Mutex, MutexGuard, OnceLock, RwLock};
 use std::time::Instant;
 
 use futures::{Stream, StreamExt};
-use holdfast_machine::{ApplyError, Body, Command, FEATURE_LEVEL, Guard, Reply, State, Tables, layout};
+use holdfast_machine::{
+    ApplyError, Body, Command, FEATURE_LEVEL, Guard, Reply, Sequenced, State, Tables, layout,
+};
 use holdfast_markers::{crash_point, planted, reached};
 use holdfast_metrics::handle;
 use holdfast_storage::command;
@@ -24,12 +26,13 @@ use holdfast_storage::overlay::{InOrder, Staged};
 use holdfast_types::{Family, Millis, ShardId};
 use openraft::OptionalSend;
 use openraft::storage::{ApplyResponder, EntryResponder, RaftStateMachine, Snapshot};
-use tokio::sync::{Notify, watch};
+use tokio::sync::watch;
 
 use crate::FatalSink;
 use crate::catch_up::Waiting;
 use crate::change_count::ChangeCount;
 use crate::codec::{self, Installing};
+use crate::doubts::Doubts;
 use crate::hot_rows::{HotRows, HotView};
 use crate::keys;
 use crate::log_store::LogStore;
@@ -38,6 +41,7 @@ use crate::metric_definitions::{APPLY_SECONDS, RAFT_APPLIED_INDEX, RAFT_SNAPSHOT
 use crate::recent_digests::{RecentDigests, StateDigest};
 use crate::runtime::lock;
 use crate::snapshot::{self, SnapshotBuilder, SnapshotData, Walk};
+use crate::suspicion::Suspicion;
 use crate::trace;
 use crate::type_config::{
     ApplyReply, LogEntry, LogId, Membership, Payload, SnapshotMeta, StoredMembership, TypeConfig,
@@ -58,11 +62,13 @@ pub(crate) struct Applied {
     hot: Arc<HotRows>,
     /// The digests that the state had after recent entries.
     digests: Mutex<RecentDigests>,
+    /// Digests from the last rehearsal. One suspect may have the entries that the other lacks.
+    rehearsed: Mutex<Vec<StateDigest>>,
     changes: Mutex<ChangeCount>,
     /// The last entry that a flush covers.
     flushed: Mutex<Option<LogId>>,
-    /// Notified when there is a reason to compare this replica with the others.
-    pub(crate) doubts: Notify,
+    pub(crate) doubts: Doubts,
+    pub(crate) suspicion: Suspicion,
     /// Progress of the snapshot that this node is receiving or installing.
     pub(crate) incoming: snapshot::Progress,
 }
@@ -225,8 +231,22 @@ impl Applied {
     }
 
     /// Some of the digests that the state had after recent entries, for other members to compare.
+    /// Those that it will have after rehearsed entries are included.
     pub(crate) fn digests(&self) -> Vec<StateDigest> {
-        lock(&self.digests).to_compare()
+        let next_index = self.next_index();
+        let mut rehearsed = lock(&self.rehearsed);
+        rehearsed.retain(|digest| digest.index >= next_index);
+        [lock(&self.digests).to_compare(), rehearsed.clone()].concat()
+    }
+
+    /// Keeps the digests that the state will have after committed entries.
+    pub(crate) fn note_rehearsed(&self, digests: Vec<StateDigest>) {
+        *lock(&self.rehearsed) = digests;
+    }
+
+    /// Whether another member has confirmed the state, and no voter disputes it.
+    pub(crate) fn is_trusted(&self) -> bool {
+        self.doubts.are_settled() && !self.suspicion.is_raised()
     }
 
     /// The number of changes in the log. Applying an entry waits until the guard is dropped.
@@ -412,6 +432,10 @@ struct Executed {
     /// reason is nearly always that its leader lost an entry. It may also be that this replica
     /// differs from the leader's.
     other_state: bool,
+    /// The last such command that another node has proposed.
+    skipped: Option<u64>,
+    /// The last sequenced command of another node that took effect. That node had the same state.
+    shared: Option<u64>,
 }
 
 fn not_applied(index: u64, why: &dyn std::fmt::Display) -> io::Error {
@@ -426,6 +450,9 @@ pub(crate) struct StateMachine {
     fatal: FatalSink,
     shared: Arc<Applied>,
     stored: Stored,
+    /// The last index that the log had at the start. This node may have proposed these entries
+    /// itself, so they do not confirm its state.
+    tail: Option<u64>,
 }
 
 impl StateMachine {
@@ -447,15 +474,24 @@ impl StateMachine {
             view: RwLock::default(),
             hot: Arc::new(HotRows::new(hot_rows_bytes)),
             digests: Mutex::default(),
+            rehearsed: Mutex::default(),
             changes: Mutex::default(),
             // The engine flushes what it recovers.
             flushed: Mutex::new(stored.last),
-            doubts: Notify::new(),
+            doubts: Doubts::default(),
+            suspicion: Suspicion::open(engine.clone(), shard)?,
             incoming: snapshot::Progress::default(),
         });
         shared.publish(&stored.state, stored.last);
+        if let Some(last) = stored.last
+            && stored.state.feature_level >= Sequenced::LEVEL
+            && !planted!("state-used-without-confirmation")
+        {
+            shared.doubts.raise(last.index);
+        }
         Ok((
             StateMachine {
+                tail: log.last_log_id().map(|id| id.index),
                 engine,
                 shard,
                 log,
@@ -520,6 +556,15 @@ impl StateMachine {
             reached!("apply.silent-after-failure");
             return Err(io::Error::other(reason));
         }
+        // First, so that no reader gets the new state without the doubt.
+        if let Some(index) = executed.skipped
+            && !planted!("state-used-without-confirmation")
+        {
+            self.shared.doubts.raise(index);
+        }
+        if let Some(index) = executed.shared {
+            self.shared.doubts.confirm(index);
+        }
         self.shared.writing(&batch);
         self.engine.write(batch).map_err(io::Error::other)?;
         if apart {
@@ -540,7 +585,7 @@ impl StateMachine {
             responder.send(reply);
         }
         if executed.other_state {
-            self.shared.doubts.notify_one();
+            self.shared.doubts.compare.notify_one();
         }
         handle!(histogram APPLY_SECONDS).record(started.elapsed().as_secs_f64());
         Ok(())
@@ -597,6 +642,13 @@ impl StateMachine {
             let reply = self.apply_entry(tables, batch, log_id, content)?;
             let has_effect = matches!(reply, ApplyReply::Command(Reply::Applied { .. }));
             executed.other_state |= is_sequenced && !has_effect;
+            if is_sequenced && responder.is_none() {
+                if !has_effect {
+                    executed.skipped = Some(log_id.index);
+                } else if Some(log_id.index) > self.tail {
+                    executed.shared = Some(log_id.index);
+                }
+            }
             executed.digests.push((log_id.index, self.stored.state.digest));
             if let Some(responder) = responder {
                 executed.replies.push((responder, reply));

@@ -1,5 +1,7 @@
 //! One Raft group on one node. This is the interface of the crate.
 
+mod trust;
+
 use std::collections::BTreeMap;
 use std::io;
 use std::sync::{Arc, Mutex};
@@ -22,6 +24,7 @@ use tokio::sync::{mpsc, watch};
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
+pub use self::trust::NotRehearsed;
 use crate::applied_log::AppliedLog;
 use crate::apply::Applied;
 use crate::backoff_reset::{self, BackoffReset};
@@ -48,7 +51,7 @@ use crate::status::{
     Committed, GroupStatus, Leadership, LogPosition, MemberRole, MemberStatus, ReadPoint, Role, show_id,
 };
 use crate::type_config::{ApplyReply, EncodedCommand, Raft, TypeConfig};
-use crate::{ConsensusConfig, Directory, FatalSink, PeerAddresses, PeerTls, flushes, trace};
+use crate::{ConsensusConfig, Directory, FatalSink, PeerAddresses, PeerTls, flushes, suspicion, trace};
 
 /// The service on the peer port, as tonic expects it.
 #[cfg(not(madsim))]
@@ -96,8 +99,9 @@ impl Group {
     ) -> Result<Group, StartError> {
         let config = Arc::new(config);
         let trusting = planted!("leader-restored-before-reapplied");
-        let raft_config = start::raft_config(&config, trusting)?;
         let stored = Stored::open(&config, &engine, &writer, &fatal).await?;
+        let stands = !stored.applied.suspicion.is_raised() || planted!("suspect-stands-for-election");
+        let raft_config = start::raft_config(&config, trusting, stands)?;
         let (backoff_reset, members_back) = BackoffReset::new();
         let peers = Arc::new(Peers::new(
             config.clone(),
@@ -268,6 +272,8 @@ impl Group {
 
     fn outcome(&self, answer: ClientWriteResult<TypeConfig>) -> Result<Committed, ProposeError> {
         match answer {
+            // The other members may have skipped the entry.
+            Ok(_) if self.is_suspect() => Err(unknown(&suspicion::REFUSAL)),
             Ok(response) => match response.data {
                 ApplyReply::Command(reply) => Ok(Committed {
                     index: response.log_id.index,
@@ -289,7 +295,12 @@ impl Group {
     /// Waits until a view taken afterwards includes every write acknowledged by any node before the
     /// call. Works on every member. Readers that wait at the same time share one round.
     pub async fn read_barrier(&self, deadline: Instant) -> Result<ReadPoint, BarrierError> {
-        self.inner.barrier.pass(deadline).await
+        let point = self.inner.barrier.pass(deadline).await?;
+        if self.is_suspect() {
+            let why = suspicion::REFUSAL.to_owned();
+            return Err(BarrierError::NoLeader { why });
+        }
+        Ok(point)
     }
 
     /// Waits until the entry at `index` is applied here.
@@ -366,17 +377,6 @@ impl Group {
         self.inner.applied.digests()
     }
 
-    /// Asks for a comparison of this member with the others, without waiting for the next one. Its
-    /// replica may differ from theirs, or something depends on their answers.
-    pub fn doubt(&self) {
-        self.inner.applied.doubts.notify_one();
-    }
-
-    /// Waits until there is a reason to compare this member with the others.
-    pub async fn doubted(&self) {
-        self.inner.applied.doubts.notified().await;
-    }
-
     /// A consistent view of the applied state.
     pub fn view(&self) -> Arc<dyn View> {
         self.inner.applied.view()
@@ -389,8 +389,12 @@ impl Group {
         self.inner.applied.view_at()
     }
 
-    /// The state in this view as a stream, for a backup. `None` if nothing is applied yet.
+    /// The state in this view as a stream, for a backup. `None` if nothing is applied yet. Fails on
+    /// a suspect.
     pub fn export_state(&self, view: Arc<dyn View>) -> io::Result<Option<StateExport>> {
+        if self.is_suspect() {
+            return Err(io::Error::other(suspicion::REFUSAL));
+        }
         StateExport::of(view, self.inner.config.shard)
     }
 

@@ -7,6 +7,7 @@
 //! | raft_meta | shard (4), `p` | the last purged log id |
 //! | raft_meta | shard (4), `i` | the snapshot being installed |
 //! | raft_meta | shard (4), `k`, node (8) | the last committed index that a member certainly has, 8 bytes |
+//! | raft_meta | shard (4), `x`, node (8) | a log index after which a voter had another state, until a majority has judged, 8 bytes |
 //! | raft_meta | shard (4), `s`, family (1), key | a row of a snapshot that is not installed yet |
 //! | raft_meta | `ff ff ff ff`, `n` | the directory's identity |
 //! | raft_meta | `ff ff ff ff`, `d`, node (8) | the data directory another node first came with |
@@ -68,6 +69,16 @@ pub(crate) fn installing(shard: ShardId) -> Bytes {
 /// The row that says how much of the log a member holds.
 pub(crate) fn held(shard: ShardId, node: NodeId) -> Bytes {
     of_node(shard, b'k', node)
+}
+
+/// The row that says that a voter has another state.
+pub(crate) fn dispute(shard: ShardId, node: NodeId) -> Bytes {
+    of_node(shard, b'x', node)
+}
+
+/// The first key of a shard's disputes, and the first key after them.
+pub(crate) fn dispute_range(shard: ShardId) -> (Bytes, Bytes) {
+    (tagged(shard, b'x'), tagged(shard, b'x' + 1))
 }
 
 /// The first key of a shard's staged rows, and the first key after them.

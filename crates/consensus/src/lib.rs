@@ -22,6 +22,7 @@
 //! | `commit_notices` | lets the news of a commit travel with the next entry |
 //! | `hot_rows` | keeps recently read rows in memory |
 //! | `recent_digests` | tells whether two members have the same state |
+//! | `doubts`, `suspicion`, `rehearsal` | keep a state out of use until another member has confirmed it, or while it differs from another; let a voter judge without a leader |
 //! | `snapshot`, `snapshot_stream`, `snapshot_deliveries` | bring the whole state to members that are too far behind for the log: the rows, their form on the network, and the progress |
 //! | `membership`, `quorum`, `half_done` | changes of members, whether a majority answers, and ending a change that lost its majority |
 //! | `change_count` | counts the changes in the log, by which history is limited |
@@ -44,6 +45,7 @@ mod codec;
 mod commit_notices;
 mod config;
 mod convert;
+mod doubts;
 mod entry;
 mod error;
 mod fail_stop;
@@ -68,6 +70,7 @@ mod peers;
 mod quorum;
 mod recent_digests;
 mod recovery;
+mod rehearsal;
 mod replay;
 mod request_stream;
 mod restore;
@@ -81,6 +84,7 @@ mod stand_ins;
 mod start;
 mod state_export;
 mod status;
+mod suspicion;
 mod trace;
 mod type_config;
 
@@ -95,7 +99,7 @@ pub use error::{
 };
 pub use fail_stop::FailStop;
 pub use fatal::FatalSink;
-pub use group::{Group, PeerServer};
+pub use group::{Group, NotRehearsed, PeerServer};
 pub use log_writer::LogWriter;
 pub use metric_definitions::describe_metrics;
 pub use new_cluster::NewCluster;
@@ -109,5 +113,6 @@ pub use status::{
     Committed, GroupStatus, Leadership, LogPosition, MemberRole, MemberStatus, ReadPoint, Role,
     SnapshotStatus, SnapshotStep,
 };
+pub use suspicion::Disputes;
 pub use trace::traced;
 pub use type_config::EncodedCommand;

@@ -234,7 +234,8 @@ impl Maintenance {
             let lacking = positions.lacking(&self.peers.applied.changes());
             let kept = room.for_log(&positions, lacking, &self.config, || self.peers.applied.usage());
             let upto = purge_upto(&positions, &self.config, kept, &self.peers.applied.changes());
-            if let Some(upto) = upto
+            // A voter that was down may need the log to judge this node's state.
+            if let Some(upto) = upto.filter(|_| self.peers.applied.is_trusted())
                 && purge_asked_at != Some(upto)
             {
                 purge_asked_at = Some(upto);

@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use futures::StreamExt;
 use futures::stream::BoxStream;
-use holdfast_markers::{crash_point, reached};
+use holdfast_markers::{crash_point, planted, reached};
 use holdfast_storage::engine::Engine;
 use holdfast_types::NodeId;
 use holdfast_wire::internal as wire;
@@ -25,20 +25,24 @@ use crate::FatalSink;
 use crate::codec;
 use crate::config::Directory;
 use crate::convert;
+use crate::entry;
 use crate::group_parts::GroupParts;
 use crate::identity::{LearnError, OtherDirectory};
 use crate::leader_rounds::{LeaderError, LeaderRounds, Vouched};
 use crate::log_store::LogStore;
 use crate::log_writer::writes_flow;
 use crate::peers::Peers;
+use crate::rehearsal::{Rehearsal, RehearsalError};
 use crate::rollback_guard::{forgotten, put_back};
 use crate::runtime::{stopped, timeout};
 use crate::snapshot::{self, SnapshotData};
 use crate::snapshot_stream::{Checks, bytes_of};
+use crate::suspicion;
 use crate::trace;
 use crate::type_config::{Raft, SnapshotMeta, StoredMembership, TypeConfig};
 
-/// If the sender of a snapshot sends nothing for this long, the receiver gives up.
+/// If the sender of a snapshot or of entries to rehearse sends nothing for this long, the receiver
+/// gives up.
 const SNAPSHOT_SILENCE_MAX: Duration = Duration::from_secs(20);
 
 /// The service on the peer port.
@@ -210,6 +214,13 @@ impl PeerService {
         }
     }
 
+    fn unless_suspect(&self) -> Result<(), Status> {
+        if self.inner.peers.applied.suspicion.is_raised() {
+            return Err(Status::unavailable(suspicion::REFUSAL));
+        }
+        Ok(())
+    }
+
     /// Returns the reply, unless the node has failed meanwhile.
     fn answer<T>(&self, reply: T) -> Result<Response<T>, Status> {
         unless_failed(&self.inner.fatal)?;
@@ -236,7 +247,8 @@ impl PeerService {
     }
 
     /// Checks a request for a vote. Rejects a candidate whose directory was restored from an older
-    /// copy. Otherwise nodes that hold no more of the log than it does could elect it.
+    /// copy. Otherwise nodes that hold no more of the log than it does could elect it. Also rejects
+    /// a candidate whose state is in dispute, because release 0.2.0 stands for election even then.
     fn checked_vote_request(
         &self,
         mut request: wire::VoteRequest,
@@ -244,6 +256,11 @@ impl PeerService {
     ) -> Result<VoteRequest<TypeConfig>, Status> {
         let candidate = request.header.as_ref().map(|header| header.from_node);
         self.check(request.header.take(), what)?;
+        let disputes = self.inner.peers.applied.suspicion.disputes();
+        if candidate.is_some_and(|id| disputes.contains_key(&id)) && !planted!("suspect-stands-for-election")
+        {
+            return Err(Status::unavailable(suspicion::REFUSAL));
+        }
         let last = request.last_log_id.map(|id| id.index);
         let held = candidate.and_then(|id| Some((id, self.inner.peers.rollback_guard.held_by(id)?)));
         match held {
@@ -266,6 +283,7 @@ impl PeerService {
             .as_ref()
             .map_or((0, 0), |header| (header.from_node, header.deadline_ms));
         self.check(header, "read_index")?;
+        self.unless_suspect()?;
         let vouched = Vouched {
             node,
             term: voted_term,
@@ -389,6 +407,13 @@ fn failed(reason: Option<String>) -> Status {
 async fn first_message<T>(requests: &mut Streaming<T>) -> Result<T, Status> {
     let first = requests.message().await?;
     first.ok_or_else(|| Status::invalid_argument("the stream ended before it began"))
+}
+
+fn not_rehearsed(error: RehearsalError) -> Status {
+    match error {
+        RehearsalError::TooLong => Status::resource_exhausted(error.to_string()),
+        RehearsalError::Failed(why) => Status::aborted(why),
+    }
 }
 
 fn raft_stopped(error: impl std::fmt::Display) -> Status {
@@ -545,6 +570,9 @@ impl peer_service_server::PeerService for PeerService {
         use wire::transfer_leader_reply::Result as Kind;
         let mut request = request.into_inner();
         self.check(request.header.take(), "transfer_leader")?;
+        if request.to_node == self.inner.peers.config.node_id {
+            self.unless_suspect()?;
+        }
         let request = TransferLeaderRequest::new(
             convert::vote_from_wire(request.from_leader)?,
             request.to_node,
@@ -564,6 +592,36 @@ impl peer_service_server::PeerService for PeerService {
             }
         };
         self.answer(wire::TransferLeaderReply { result: Some(result) })
+    }
+
+    async fn rehearse(
+        &self,
+        request: Request<Streaming<wire::RehearseRequest>>,
+    ) -> Result<Response<wire::RehearseReply>, Status> {
+        let mut requests = request.into_inner();
+        let mut first = first_message(&mut requests).await?;
+        self.check(first.header.take(), "rehearse")?;
+        let peers = &self.inner.peers;
+        let view = peers.applied.view_at();
+        let (view, applied) = view.map_err(|error| Status::unavailable(error.to_string()))?;
+        let mut rehearsal = Rehearsal::begin(&*view, applied, peers.config.shard).map_err(not_rehearsed)?;
+        let mut next = Some(first);
+        while let Some(request) = next {
+            for stored in &request.entries {
+                let entry = entry::decode(stored).map_err(|error| Status::data_loss(error.to_string()))?;
+                rehearsal.execute(&entry).map_err(not_rehearsed)?;
+            }
+            tokio::task::yield_now().await;
+            let message = timeout(SNAPSHOT_SILENCE_MAX, requests.message()).await;
+            next = message.map_err(|_| Status::deadline_exceeded("the sender stopped sending entries"))??;
+        }
+        reached!("peer.rehearsed");
+        peers.applied.note_rehearsed(rehearsal.to_compare());
+        let reached = rehearsal.digest();
+        self.answer(wire::RehearseReply {
+            index: reached.index,
+            digest: reached.digest.to_vec().into(),
+        })
     }
 
     type ReadIndexStream = BoxStream<'static, Result<wire::ReadIndexReply, Status>>;

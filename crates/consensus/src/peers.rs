@@ -9,6 +9,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use bytes::Bytes;
+use holdfast_markers::planted;
 use holdfast_types::NodeId;
 use holdfast_wire::internal as wire;
 use holdfast_wire::internal::peer_service_client::PeerServiceClient;
@@ -210,6 +211,7 @@ impl Peers {
         let alive = Duration::from_millis(self.config.election_timeout_ms_max);
         let pong = match purpose {
             Purpose::Common | Purpose::Heartbeat => alive * 2,
+            Purpose::Snapshot if planted!("snapshot-pings-impatient") => alive * 2,
             // A ping waits behind the chunks, and a broken connection undoes the whole transfer.
             Purpose::Snapshot => Duration::from_millis(self.config.snapshot_silence_ms_max).max(alive * 2),
         };

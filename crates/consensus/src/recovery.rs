@@ -128,6 +128,7 @@ fn takeover(view: &dyn View, shard: ShardId, cluster: &NewCluster) -> io::Result
         (keys::peer_directory(0), keys::peer_directory(NodeId::MAX)),
         (keys::founder(0), keys::founder(NodeId::MAX)),
         (keys::held(shard, 0), keys::held(shard, NodeId::MAX)),
+        keys::dispute_range(shard),
     ];
     for (from, to) in of_members {
         batch.delete_range(Family::RaftMeta, from, to);

@@ -117,6 +117,7 @@ pub(crate) async fn start_raft(
 pub(crate) fn raft_config(
     config: &ConsensusConfig,
     restore_leader: bool,
+    stands_for_election: bool,
 ) -> Result<Arc<openraft::Config>, StartError> {
     let lease = config.election_timeout_ms_max;
     let settings = openraft::Config {
@@ -132,6 +133,7 @@ pub(crate) fn raft_config(
         max_in_snapshot_log_to_keep: u64::MAX,
         replication_lag_threshold: config.log_entries_kept_max,
         api_channel_size: Some(4_096),
+        enable_elect: stands_for_election,
         enable_pre_vote: Some(true),
         // A leader without a quorum stops its heartbeats for a while. Otherwise the members that
         // still receive them could not elect another leader.

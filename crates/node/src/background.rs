@@ -56,6 +56,7 @@ use crate::lifecycle::Phase;
 use crate::metric_definitions::{PURGED_ACCOUNTS_TOTAL, PURGES_FAILED_TOTAL};
 use crate::realms;
 use crate::rebuilding;
+use crate::replicas;
 use crate::retention;
 use crate::roster;
 use crate::scrubbing;
@@ -501,13 +502,7 @@ fn conditions(core: &Core, stragglers: &mut Stragglers) -> Vec<Condition> {
         let what = "the storage engine is delaying writes";
         raise(v1::AlarmKind::WriteStall, None, what.to_owned());
     }
-    for node in core.differing.nodes() {
-        let what = format!(
-            "the state of node {node} differs from this node's after the same log entries, so one of the two is damaged; the \
-             one that differs from a majority of the voters stops by itself"
-        );
-        raise(v1::AlarmKind::ReplicaDiffers, Some(node), what);
-    }
+    found.extend(replicas::conditions(core));
     found.extend(stragglers.conditions(core, &status));
     found.extend(certificates::conditions(core));
     found.extend(backups::condition(core));

@@ -7,6 +7,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::future::join_all;
 use holdfast_consensus::{MemberRole, MemberStatus, StateDigest};
 use holdfast_markers::reached;
 use holdfast_wire::internal::ReportRequest;
@@ -21,6 +22,8 @@ use crate::services::hand_over;
 const PAUSE: Duration = Duration::from_secs(2);
 /// Pause between two rounds until a quorum has agreed with this clock for the first time.
 const PAUSE_FIRST: Duration = Duration::from_millis(50);
+/// Pause between two rounds while this node waits for the others to confirm its state.
+const PAUSE_UNTRUSTED: Duration = Duration::from_millis(100);
 /// How long a member may take to report.
 const REPORT: Duration = Duration::from_millis(500);
 
@@ -67,10 +70,12 @@ pub(crate) async fn repeat(core: Arc<Core>) {
     loop {
         // The pauses are short until a quorum has agreed once, because a leader may have to wait
         // for that.
-        let pause = if core.clock_guard.confirmed() {
-            PAUSE
-        } else {
+        let pause = if !core.clock_guard.confirmed() {
             PAUSE_FIRST
+        } else if !core.group.trusts_state() {
+            PAUSE_UNTRUSTED
+        } else {
+            PAUSE
         };
         tokio::select! {
             biased;
@@ -78,25 +83,20 @@ pub(crate) async fn repeat(core: Arc<Core>) {
             // Soon, but not at once, so that all members can apply the same entries first.
             () = core.group.doubted() => tokio::time::sleep(PAUSE_FIRST).await,
         }
-        let members = core.group.status().members;
+        let status = core.group.status();
         let began = (core.clock.now(), Instant::now());
+        let members = status.members.iter().filter(|member| member.id != core.node_id());
+        let asked = members.map(|member| async { (member.role, ask(&core, member).await) });
         let mut round = Round::new();
         let mut others = Vec::new();
-        for member in members.iter().filter(|member| member.id != core.node_id()) {
-            let answer = ask(&core, member).await;
-            let answer = answer.map(|(answer, digests)| {
-                others.push(Replica {
-                    node: member.id,
-                    votes: member.role == MemberRole::Voter,
-                    digests,
-                });
-                answer
-            });
-            round.count(member.role, answer);
+        for (role, answered) in join_all(asked).await {
+            let (answer, replica) = answered.unzip();
+            round.count(role, answer);
+            others.extend(replica);
         }
-        replicas::compare(&core, &others, round.voters);
         core.disk.peers_nearly_full(round.disks_nearly_full, round.voters);
         core.clock_guard.measured(began, round.ahead_ms, round.voters);
+        replicas::compare(&core, others, status.voter_sets).await;
         if !core.clock_guard.trusted() && core.leadership().is_me {
             reached!("clock.leadership-given-up");
             tracing::warn!(
@@ -110,7 +110,7 @@ pub(crate) async fn repeat(core: Arc<Core>) {
 
 /// Asks a member for its clock, its disk and the digests of its state. `None`: it did not answer in
 /// time.
-async fn ask(core: &Core, member: &MemberStatus) -> Option<(Answer, Vec<StateDigest>)> {
+async fn ask(core: &Core, member: &MemberStatus) -> Option<(Answer, Replica)> {
     let mut client = core.peers.client(&member.addresses.peer).ok()?;
     let (index, state) = core.group.applied();
     let digest = state.digest;
@@ -132,7 +132,13 @@ async fn ask(core: &Core, member: &MemberStatus) -> Option<(Answer, Vec<StateDig
         disk_nearly_full: report.disk_nearly_full,
     };
     let digests = report.digests.iter().filter_map(replicas::from_message);
-    Some((answer, digests.collect()))
+    let replica = Replica {
+        node: member.id,
+        applied: report.applied_index,
+        digests: digests.collect(),
+    };
+    replicas::confirm_by(core, &replica);
+    Some((answer, replica))
 }
 
 #[cfg(test)]

@@ -108,9 +108,12 @@ impl Core {
         exporter.map(|_| self.config.traces.sampling_ratio)
     }
 
-    /// The leadership as far as this node knows.
+    /// The leadership as far as this node knows. A leader is not ready while it does not trust its
+    /// state, because the others might skip what it evaluates on that state.
     pub(crate) fn leadership(&self) -> Leadership {
-        *self.group.leadership().borrow()
+        let mut leadership = *self.group.leadership().borrow();
+        leadership.ready = leadership.ready && self.group.trusts_state();
+        leadership
     }
 
     /// Whether changes go through the sequencer. They do as soon as all members can read its log
@@ -144,14 +147,30 @@ impl Core {
 
     /// Returns `result`, unless the node has failed: then no result can be trusted.
     pub(crate) fn unless_failed<T>(&self, result: Result<T, Failure>) -> Result<T, Failure> {
-        match self.silence() {
+        match self.failure() {
             Some(silence) => Err(silence),
             None => result,
         }
     }
 
-    /// The answer to every call once the node has failed. `None` until then.
+    /// What ends every stream, if the node has failed or is a suspect.
     pub(crate) fn silence(&self) -> Option<Failure> {
+        let suspected = || Some(self.suspicion()?.outcome(OutcomeView::Unknown).into());
+        self.failure().or_else(suspected)
+    }
+
+    /// The answer to every call about accounts while this node is a suspect.
+    fn suspicion(&self) -> Option<Problem> {
+        if !self.group.is_suspect() || planted!("suspect-serves") {
+            return None;
+        }
+        reached!("core.suspect-turns-away");
+        let why = "the state of this node differs from that of another, and no majority has judged yet; use another node";
+        Some(Problem::new(Reason::NodeNotServing, why))
+    }
+
+    /// The answer to every call once the node has failed. `None` until then.
+    fn failure(&self) -> Option<Failure> {
         if !self.fatal.has_failed() || planted!("doors-left-open-after-failure") {
             return None;
         }
@@ -172,14 +191,14 @@ impl Core {
         )
     }
 
-    /// Rejects clients once the node has stopped. While the node starts, calls are admitted, and
-    /// those that need a leader wait for one. While it drains or is about to stop, it has told its
-    /// clients to leave, but still answers those that have not noticed yet.
+    /// Rejects clients once the node has stopped, and while it is a suspect. While the node starts,
+    /// calls are admitted, and those that need a leader wait for one. While it drains or is about
+    /// to stop, it has told its clients to leave, but still answers those that have not noticed.
     pub(crate) fn serving(&self) -> Result<(), Failure> {
         if self.lifecycle.phase() >= Phase::Stopped {
             return Err(turned_away());
         }
-        Ok(())
+        self.suspicion().map_or(Ok(()), |problem| Err(problem.into()))
     }
 
     /// Rejects requests that add data while this node's disk is nearly full, or the disks of too

@@ -4,7 +4,8 @@
 //! An election is no reason to leave a node. The node keeps calls until there is a leader again,
 //! and if all nodes turned clients away, they would have nowhere to go. What counts is whether a
 //! quorum has recently confirmed a leader to this node. A leader that has lost its followers gets
-//! no such confirmation, and neither does a follower that has lost its leader.
+//! no such confirmation, and neither does a follower that has lost its leader. A suspect
+//! (`replicas`) has no quorum either, because no majority confirms its state.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -31,6 +32,7 @@ fn readiness(core: &Core) -> Readiness {
         Phase::Starting => Readiness::Starting,
         Phase::Draining => Readiness::Draining,
         Phase::Stopping | Phase::Stopped => Readiness::Stopping,
+        Phase::Serving if core.group.is_suspect() => Readiness::NoQuorum,
         Phase::Serving if confirmed_lately(core) => Readiness::Ready,
         Phase::Serving if core.leadership().leader.is_some() => Readiness::NoQuorum,
         Phase::Serving => Readiness::NoLeader,

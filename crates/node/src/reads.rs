@@ -5,6 +5,9 @@
 //! - *Stale within a bound*: served immediately if this node has heard from a quorum recently
 //!   enough. Otherwise it asks for a ReadIndex round, and refuses the read only if that fails.
 //! - *At least a token*: waits until this node has applied the log up to the token's index.
+//!
+//! A damaged replica skips entries, and so lacks writes although it has applied the log. So reads
+//! also wait while the state is in doubt, until another member has confirmed it.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -25,6 +28,8 @@ use crate::stages::{self, Stage};
 const PATIENCE: Duration = Duration::from_secs(8);
 /// The pause between two attempts. A change of leadership ends it early.
 const PAUSE: Duration = Duration::from_millis(100);
+/// How long a read waits until another member confirms the state. That takes one comparison.
+const CONFIRMATION: Duration = Duration::from_secs(2);
 
 /// A view that is fresh enough.
 pub(crate) struct FreshView {
@@ -53,7 +58,24 @@ pub(crate) async fn fresh_view(
         .group
         .view_at()
         .map_err(|error| core.stop_on_unreadable_row(&error))?;
+    // A read that accepts any age must also work on a node that reaches no other.
+    let accepts_any = freshness.at_least.is_none() && matches!(freshness.mode, ReadMode::Stale(None));
+    if !accepts_any || (!core.group.is_state_confirmed() && core.group.confirmed_leader().is_some()) {
+        confirmed(core, deadline).await?;
+    }
+    core.serving()?;
     Ok(FreshView { view, index })
+}
+
+/// Waits until another member has confirmed the state that this node has now. Usually one has.
+pub(crate) async fn confirmed(core: &Core, deadline: Deadline) -> Result<(), Failure> {
+    let give_up = deadline.at_most(CONFIRMATION);
+    let waited = core.group.wait_state_confirmed(give_up.at()).await;
+    core.serving()?;
+    waited.map_err(|_| {
+        let why = "no other node has confirmed the state of this node yet; use another node";
+        Failure::new(Reason::NodeNotServing, why)
+    })
 }
 
 /// Passes a read barrier, and retries during an election.
@@ -67,7 +89,7 @@ pub(crate) async fn read_barrier(core: &Core, deadline: Deadline) -> Result<(), 
     loop {
         leadership.mark_unchanged();
         let why = match core.group.read_barrier(give_up.at()).await {
-            Ok(_) => return Ok(()),
+            Ok(_) => return confirmed(core, deadline).await,
             Err(BarrierError::Stopped) => {
                 return Err(Failure::new(
                     Reason::NodeNotServing,
@@ -79,6 +101,7 @@ pub(crate) async fn read_barrier(core: &Core, deadline: Deadline) -> Result<(), 
             }
             Err(error @ BarrierError::NoLeader { .. }) => error,
         };
+        core.serving()?;
         if !core.is_member() {
             reached!("reads.not-a-member");
             return Err(Failure::not_a_member());

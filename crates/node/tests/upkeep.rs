@@ -1,5 +1,7 @@
 //! Upgrades, new addresses, damaged and rebuilt replicas, and spares, on nodes in one process.
 
+mod disputes;
+
 use std::time::Duration;
 
 use holdfast_machine::FEATURE_LEVEL;

@@ -23,7 +23,7 @@ use crate::runtime::{lock, timeout};
 use crate::snapshot::{SnapshotData, Walk};
 use crate::snapshot_stream::{Chunks, bytes_of};
 use crate::type_config::{LeaderTerm, SnapshotMeta, TypeConfig, Vote};
-use crate::{PeerAddresses, codec, convert};
+use crate::{PeerAddresses, codec, convert, suspicion};
 
 /// How often the progress of a snapshot is checked.
 const LOOK: Duration = Duration::from_secs(1);
@@ -39,6 +39,10 @@ impl Network {
         let SnapshotData::Outgoing(view) = snapshot.snapshot else {
             return Err(NetworkError::from_string("an incoming snapshot cannot be forwarded").into());
         };
+        // A member with a copy of a suspect's state would judge in its favour.
+        if self.peers.applied.suspicion.is_raised() {
+            return Err(self.error(&Status::unavailable(suspicion::REFUSAL)).into());
+        }
         let last = snapshot.meta.last_log_id.map_or(0, |id| id.index);
         let start = start_chunk(self.header(Duration::ZERO), &vote, &snapshot.meta);
         let progress = Arc::new(Mutex::new(SnapshotProgress {
@@ -248,9 +252,12 @@ struct SendingSnapshot {
 }
 
 impl SendingSnapshot {
-    /// The next message. If reading fails, the stream stops without its end message, so the
-    /// receiver knows that the snapshot is incomplete.
+    /// The next message. If reading fails or this node has become a suspect, the stream stops
+    /// without its end message, so the receiver knows that the snapshot is incomplete.
     async fn next(mut self) -> Option<(wire::SnapshotChunk, Self)> {
+        if self.peers.applied.suspicion.is_raised() {
+            return None;
+        }
         let part = match self.chunks.next_chunk() {
             Ok(part) => part?,
             Err(error) => {

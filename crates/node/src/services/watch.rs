@@ -206,6 +206,8 @@ async fn send_all(
         let has_all = caught_up && !feed.changes.is_empty();
         if has_all || feed.is_full() || due <= Instant::now() {
             let applied = core.group.applied_index();
+            // A damaged node must not move the cursor past entries that only it has skipped.
+            crate::reads::confirmed(core, deadline).await?;
             outbox.send(feed.message(core)).await?;
             pace.waited_for_consumer(core.group.changes_after(applied));
             due = Instant::now() + IDLE;

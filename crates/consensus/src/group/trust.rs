@@ -1,0 +1,169 @@
+//! Whether this replica's state may be used. The owner of the group compares the replicas and
+//! judges. The group keeps the results (`doubts`, `suspicion`), and gets evidence from voters that
+//! are at another entry (`rehearsal`).
+
+use std::time::Duration;
+
+use holdfast_markers::{planted, reached};
+use holdfast_types::NodeId;
+use holdfast_wire::internal as wire;
+use tokio::time::Instant;
+use tonic::Code;
+
+use super::Group;
+use crate::peers::Purpose;
+use crate::rehearsal::{Rehearsal, RehearsalError};
+use crate::runtime::{timeout, timeout_at};
+use crate::suspicion::Disputes;
+use crate::{StateDigest, Timeout, entry};
+
+/// Number of bytes of entries that are read at a time.
+const READ_BYTES: usize = 1 << 20;
+/// How long a voter may take for a rehearsal. A dead connection ends it much earlier.
+const REHEARSAL: Duration = Duration::from_secs(300);
+
+/// Why a voter has not rehearsed entries.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum NotRehearsed {
+    /// The voter can get the entries only from a leader, for example because it runs release 0.2.0.
+    #[error("it can get the entries that it lacks only from a leader")]
+    NeedsLeader,
+    /// This node no longer has the entries that the voter lacks.
+    #[error("it lacks entries that are no longer in this node's log")]
+    Purged,
+    /// Another attempt may succeed.
+    #[error("{0}")]
+    Failed(String),
+}
+
+impl Group {
+    /// Asks for a comparison of this member with the others, without waiting for the next one. Its
+    /// replica may differ from theirs, or something depends on their answers.
+    pub fn doubt(&self) {
+        self.inner.applied.doubts.compare.notify_one();
+    }
+
+    /// Waits until there is a reason to compare this member with the others.
+    pub async fn doubted(&self) {
+        self.inner.applied.doubts.compare.notified().await;
+    }
+
+    /// Notes that another member had the same state after the entry at `index`.
+    pub fn confirm_state(&self, index: u64) {
+        self.inner.applied.doubts.confirm(index);
+    }
+
+    /// Whether another member has confirmed the state since this node started, and since it last
+    /// skipped an entry of another node. Until then, the state may lack acknowledged writes.
+    pub fn is_state_confirmed(&self) -> bool {
+        self.inner.applied.doubts.are_settled()
+    }
+
+    /// Whether the state is confirmed, and this node is no suspect.
+    pub fn trusts_state(&self) -> bool {
+        self.inner.applied.is_trusted()
+    }
+
+    /// Waits until another member has confirmed the state that this node has now.
+    pub async fn wait_state_confirmed(&self, deadline: Instant) -> Result<(), Timeout> {
+        if self.is_state_confirmed() {
+            return Ok(());
+        }
+        reached!("doubts.waited-for");
+        let settled = self.inner.applied.doubts.settled();
+        timeout_at(deadline, settled).await.map_err(|_| Timeout)
+    }
+
+    /// Whether the state differs from that of another voter, and no majority has judged yet.
+    pub fn is_suspect(&self) -> bool {
+        self.inner.applied.suspicion.is_raised()
+    }
+
+    /// The disputes that make this node a suspect.
+    pub fn disputes(&self) -> Disputes {
+        self.inner.applied.suspicion.disputes()
+    }
+
+    /// Replaces the disputes. Without any, the node is no longer a suspect. They take effect at
+    /// once, and are durable when this returns, unless the node has failed.
+    pub async fn set_disputes(&self, disputes: Disputes) {
+        let suspicion = &self.inner.applied.suspicion;
+        if !suspicion.replace(disputes) {
+            return;
+        }
+        self.stand_despite_suspicion(false);
+        if let Err(error) = suspicion.store().await {
+            let why = format!("storing which members have another state failed: {error}");
+            self.inner.fatal.report(why);
+        }
+    }
+
+    /// Lets a suspect stand for election, because a voter that could judge has answered
+    /// [`NotRehearsed::NeedsLeader`]. As a leader, the suspect only passes its log on.
+    pub fn stand_despite_suspicion(&self, stands: bool) {
+        let stands = stands || !self.is_suspect() || planted!("suspect-stands-for-election");
+        self.inner.raft.runtime_config().elect(stands);
+    }
+
+    /// Asks a member that has applied the log up to `applied` which digest it will have after the
+    /// entries that this node has applied.
+    pub async fn rehearse_on(&self, node: NodeId, applied: u64) -> Result<StateDigest, NotRehearsed> {
+        let (log, peers) = (self.inner.log.clone(), &self.inner.peers);
+        if log.purged().is_some_and(|purged| purged.index > applied) {
+            return Err(NotRehearsed::Purged);
+        }
+        let failed = |why: &dyn std::fmt::Display| NotRehearsed::Failed(why.to_string());
+        let member = self.with_member(node, Clone::clone);
+        let member = member.ok_or_else(|| failed(&"it is no longer a member"))?;
+        let mut header = Some(peers.header(node, member.directory, REHEARSAL));
+        let (mut next, end) = (applied + 1, self.inner.applied.next_index());
+        // If the log cannot be read, the node stops, and the stream ends early.
+        let requests = std::iter::from_fn(move || {
+            let entries = (next < end).then(|| log.read(next, end, READ_BYTES))?.ok()?;
+            next = entries.last()?.log_id.index + 1;
+            Some(wire::RehearseRequest {
+                header: header.take(),
+                entries: entries.iter().map(entry::encode).collect(),
+            })
+        });
+        let client = peers.client(&member.peer, Purpose::Common);
+        let mut client = client.map_err(|status| failed(&status))?;
+        let reply = match timeout(REHEARSAL, client.rehearse(futures::stream::iter(requests))).await {
+            Ok(Ok(reply)) => reply.into_inner(),
+            Ok(Err(status)) if matches!(status.code(), Code::Unimplemented | Code::ResourceExhausted) => {
+                return Err(NotRehearsed::NeedsLeader);
+            }
+            Ok(Err(status)) => return Err(failed(&status)),
+            Err(_) => return Err(failed(&"it did not answer in time")),
+        };
+        let digest = reply.digest[..].try_into().map_err(|error| failed(&error))?;
+        let index = reply.index;
+        Ok(StateDigest { index, digest })
+    }
+
+    /// Whether this node's own log leads to a state that another member has reached. `false` proves
+    /// no difference, because the end of the log may not be committed.
+    pub async fn will_reach(&self, theirs: StateDigest) -> bool {
+        let reached = self.rehearse_own_log(theirs.index).await;
+        reached.is_ok_and(|own| own == theirs)
+    }
+
+    async fn rehearse_own_log(&self, last: u64) -> Result<StateDigest, RehearsalError> {
+        let failed = |why: &dyn std::fmt::Display| RehearsalError::Failed(why.to_string());
+        let (view, applied) = self.view_at().map_err(|error| failed(&error))?;
+        let mut rehearsal = Rehearsal::begin(&*view, applied, self.inner.config.shard)?;
+        while rehearsal.digest().index < last {
+            let entries = self
+                .inner
+                .log
+                .read(rehearsal.digest().index + 1, last + 1, READ_BYTES);
+            let entries = entries.map_err(|error| failed(&error))?;
+            if entries.is_empty() {
+                break;
+            }
+            entries.iter().try_for_each(|entry| rehearsal.execute(entry))?;
+            tokio::task::yield_now().await;
+        }
+        Ok(rehearsal.digest())
+    }
+}

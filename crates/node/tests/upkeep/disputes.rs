@@ -1,0 +1,159 @@
+//! One voter is down, and the two others have different states.
+
+use std::time::Duration;
+
+use holdfast_wire::v1;
+use holdfast_wire::v1::consistency::Mode;
+use tokio::time::{sleep, timeout};
+
+use crate::common::stored::{change_state, during_an_upgrade};
+use crate::common::{Cluster, create, eventually, lookup, reason};
+
+const ANN: &str = "ann@example.com";
+
+/// Stops a follower, and writes something that it lacks. Returns the leader, the other follower and
+/// the stopped one.
+async fn one_down(cluster: &mut Cluster) -> [u64; 3] {
+    eventually("there is a leader", || async { cluster.leader().is_some() }).await;
+    let absent = cluster.follower();
+    cluster.stop(absent).await;
+    eventually("Ann is created", || async {
+        let mut accounts = cluster.accounts(absent % 3 + 1);
+        let created = accounts.create_account(create(ANN)).await;
+        created.is_ok() || accounts.lookup_account(lookup(ANN)).await.is_ok()
+    })
+    .await;
+    let follower = cluster.follower();
+    [6 - absent - follower, follower, absent]
+}
+
+async fn damage(cluster: &mut Cluster, node: u64) {
+    cluster.stop(node).await;
+    change_state(&cluster.disks[&node], |state| state.digest[0] ^= 1);
+    cluster.start(node).await;
+}
+
+async fn become_suspects(cluster: &Cluster, nodes: [u64; 2]) {
+    eventually("both know that they differ", || async {
+        nodes.iter().all(|node| cluster.nodes[node].group().is_suspect())
+    })
+    .await;
+}
+
+async fn serves_nothing(cluster: &Cluster, node: u64) {
+    let mut accounts = cluster.accounts(node);
+    let stale = v1::LookupAccountRequest {
+        consistency: Some(v1::Consistency {
+            mode: Some(Mode::Stale(v1::StaleRead::default())),
+            ..v1::Consistency::default()
+        }),
+        ..lookup(ANN)
+    };
+    let watch = v1::WatchAccountsRequest {
+        parent: "realms/default".into(),
+        ..v1::WatchAccountsRequest::default()
+    };
+    for error in [
+        accounts.lookup_account(stale).await.unwrap_err(),
+        accounts.lookup_account(lookup(ANN)).await.unwrap_err(),
+        accounts
+            .create_account(create("bo@example.com"))
+            .await
+            .unwrap_err(),
+        cluster.changes(node).watch_accounts(watch).await.unwrap_err(),
+    ] {
+        assert_eq!(reason(&error), "NODE_NOT_SERVING", "{error:?}");
+    }
+}
+
+/// Waits until the damaged node has stopped for good, and the two others serve.
+async fn is_judged(cluster: &Cluster, damaged: u64) {
+    let failure = timeout(Duration::from_secs(30), cluster.nodes[&damaged].wait_fatal());
+    let failure = failure.await.unwrap();
+    assert!(failure.contains("differs from that of a majority"), "{failure}");
+    for sound in (1..=3).filter(|node| *node != damaged) {
+        eventually("a sound node serves", || async {
+            cluster.accounts(sound).lookup_account(lookup(ANN)).await.is_ok()
+        })
+        .await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_follower_that_skips_entries_never_denies_an_acknowledged_write() {
+    let mut cluster = Cluster::started(3).await;
+    let [leader, damaged, absent] = one_down(&mut cluster).await;
+    // The write waits for the follower, so it is committed before the first comparison.
+    cluster.stop(damaged).await;
+    let mut accounts = cluster.accounts(leader);
+    let write = tokio::spawn(async move { accounts.create_account(create("cy@example.com")).await });
+    damage(&mut cluster, damaged).await;
+    let is_acknowledged = write.await.unwrap().is_ok();
+    let read = cluster
+        .accounts(damaged)
+        .lookup_account(lookup("cy@example.com"))
+        .await;
+    assert_eq!(reason(&read.unwrap_err()), "NODE_NOT_SERVING");
+
+    become_suspects(&cluster, [leader, damaged]).await;
+    serves_nothing(&cluster, leader).await;
+    cluster.start(absent).await;
+    is_judged(&cluster, damaged).await;
+    let read = cluster
+        .accounts(absent)
+        .lookup_account(lookup("cy@example.com"))
+        .await;
+    assert!(read.is_ok() || !is_acknowledged, "{read:?}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_suspect_accepts_no_leadership() {
+    let mut cluster = Cluster::started(3).await;
+    let [leader, damaged, _] = one_down(&mut cluster).await;
+    damage(&mut cluster, damaged).await;
+    become_suspects(&cluster, [leader, damaged]).await;
+    let group = |node| cluster.nodes[&node].group();
+    let term = group(damaged).voted_term();
+    let deadline = tokio::time::Instant::now() + Duration::from_secs(2);
+    let transfer = group(leader).transfer_leadership(Some(damaged), &[], deadline);
+    transfer.await.unwrap_err();
+    assert_eq!(group(damaged).voted_term(), term);
+}
+
+/// Both nodes restart, so there is no leader that could bring the third up to date.
+async fn judged_without_a_leader(mut cluster: Cluster) {
+    let [damaged, sound, absent] = one_down(&mut cluster).await;
+    damage(&mut cluster, damaged).await;
+    become_suspects(&cluster, [damaged, sound]).await;
+    cluster.stop(sound).await;
+    cluster.stop(damaged).await;
+    cluster.start(damaged).await;
+    serves_nothing(&cluster, damaged).await;
+    cluster.start(sound).await;
+    let terms = || [damaged, sound].map(|node| cluster.nodes[&node].group().voted_term());
+    let before = terms();
+    // Longer than an election timeout.
+    sleep(Duration::from_secs(2)).await;
+    assert_eq!(terms(), before, "no one stands for election");
+    serves_nothing(&cluster, sound).await;
+
+    cluster.start(absent).await;
+    is_judged(&cluster, damaged).await;
+    cluster.stop(sound).await;
+    cluster.stop(absent).await;
+    cluster.start(sound).await;
+    assert!(
+        !cluster.nodes[&sound].group().is_suspect(),
+        "the verdict is stored"
+    );
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn suspicion_survives_a_restart_until_the_absent_voter_has_judged() {
+    judged_without_a_leader(Cluster::started(3).await).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn entries_with_guards_are_judged_too() {
+    judged_without_a_leader(during_an_upgrade().await).await;
+}
