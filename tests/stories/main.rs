@@ -15,6 +15,7 @@ mod credentials;
 mod demo;
 mod destinations;
 mod disk_full;
+mod disputes;
 mod exactly_once;
 mod failures;
 mod freeze;
