@@ -24,6 +24,7 @@ use tokio::sync::{Notify, mpsc};
 use crate::config::{Configuration, Disk, Fault, Misnamed};
 use crate::fail_stop::FailStop;
 use crate::faults::{Armed, Links, Slowdowns};
+use crate::suspects::Suspects;
 use crate::trace;
 
 mod clock;
@@ -68,6 +69,7 @@ pub struct Cluster {
     slowdowns: Slowdowns,
     armed: Armed,
     fail_stop: Arc<FailStop>,
+    suspects: Suspects,
     /// Called for every crash point that a node passes.
     steps: OnceLock<Steps>,
     change: Mutex<Change>,
@@ -100,6 +102,7 @@ impl Cluster {
             slowdowns: Slowdowns::none(&configuration.network),
             armed: Armed::default(),
             fail_stop: Arc::default(),
+            suspects: Suspects::default(),
             steps: OnceLock::new(),
             change: Mutex::default(),
             ended,
@@ -248,6 +251,11 @@ impl Cluster {
     /// The judge of nodes whose disk has failed.
     pub(crate) fn fail_stop(&self) -> &Arc<FailStop> {
         &self.fail_stop
+    }
+
+    /// The judge of nodes whose states differ.
+    pub(crate) fn suspects(&self) -> &Suspects {
+        &self.suspects
     }
 
     /// Calls `steps` for every crash point that a node passes from now on. There can be only one

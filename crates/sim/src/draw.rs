@@ -21,7 +21,7 @@ pub fn draw(seed: u64) -> Configuration {
         sync_jitter_us: 1 + choices.below(8_000),
     };
     let (mut workload, mut realm) = workload::draw(&mut choices);
-    let (faults, ending) = faults::draw(&mut choices, nodes, safety_ms);
+    let (mut faults, ending) = faults::draw(&mut choices, nodes, safety_ms);
     let founding = faults::draw_founding(&mut choices);
     let upgrade_final_after_s = upgrade(&mut choices);
     if upgrade_final_after_s.is_some() {
@@ -29,6 +29,7 @@ pub fn draw(seed: u64) -> Configuration {
         workload.roles = false;
         realm.search = false;
     }
+    faults::draw_story(&mut choices, &mut faults, nodes, safety_ms);
     Configuration {
         seed,
         scenario: "swarm".to_owned(),

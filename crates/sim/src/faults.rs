@@ -16,9 +16,10 @@ mod mistakes;
 mod network;
 mod operators;
 mod process;
+mod stories;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use holdfast_storage::choices::SplitMix64;
@@ -27,10 +28,11 @@ use tokio::time::sleep;
 
 use crate::cluster::Cluster;
 use crate::config::{Configuration, Ending, Fault, FoundingCrash, Scheduled, Target};
+use crate::judges::Violation;
 use crate::{trace, workload};
 
 pub(crate) use crash_points::{Armed, listen};
-pub use draw::{draw, draw_founding, varieties};
+pub use draw::{draw, draw_founding, draw_story, varieties};
 pub(crate) use network::{Links, Slowdowns};
 
 /// How long the fault during the cluster's creation lasts. A founder that reaches the drawn crash
@@ -41,7 +43,16 @@ const FOUNDING: Duration = Duration::from_millis(1_500);
 struct Run {
     cluster: Arc<Cluster>,
     seed: u64,
-    counts: Mutex<BTreeMap<String, u64>>,
+    happened: Mutex<Happened>,
+}
+
+/// What the faults of a run have done and found.
+#[derive(Debug, Default, Clone)]
+pub struct Happened {
+    /// The number of faults of each kind.
+    pub counts: BTreeMap<String, u64>,
+    /// The checks of stories that failed.
+    pub violations: Vec<Violation>,
 }
 
 /// Cuts the power of a founder while the cluster is being created, if the run includes that.
@@ -51,7 +62,7 @@ pub async fn found(cluster: Arc<Cluster>, configuration: &Configuration) -> Opti
     let run = Run {
         cluster,
         seed: configuration.seed,
-        counts: Mutex::default(),
+        happened: Mutex::default(),
     };
     trace::event(
         "fault",
@@ -61,13 +72,12 @@ pub async fn found(cluster: Arc<Cluster>, configuration: &Configuration) -> Opti
     happened.then(|| format!("founding-crash {point}"))
 }
 
-/// Executes the timeline of a run, and returns when the last fault has been undone. The result is
-/// the number of faults of each kind.
-pub async fn run(cluster: Arc<Cluster>, configuration: &Configuration) -> BTreeMap<String, u64> {
+/// Executes the timeline of a run, and returns when the last fault has been undone.
+pub async fn run(cluster: Arc<Cluster>, configuration: &Configuration) -> Happened {
     let run = Arc::new(Run {
         cluster,
         seed: configuration.seed,
-        counts: Mutex::default(),
+        happened: Mutex::default(),
     });
     let tasks: Vec<_> = configuration
         .faults
@@ -86,8 +96,7 @@ pub async fn run(cluster: Arc<Cluster>, configuration: &Configuration) -> BTreeM
         // If a fault panicked, the process has already ended.
         let _ = task.await;
     }
-    let counts = run.counts.lock().unwrap_or_else(PoisonError::into_inner);
-    counts.clone()
+    run.happened().clone()
 }
 
 /// Undoes everything that is still wrong, and replaces nodes that cannot be repaired. Then it
@@ -155,6 +164,15 @@ pub fn heal_fully(cluster: &Arc<Cluster>) {
 }
 
 impl Run {
+    fn happened(&self) -> MutexGuard<'_, Happened> {
+        self.happened.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn violation(&self, judge: &str, message: String) {
+        trace::event("violation", &message);
+        self.happened().violations.push(Violation::new(judge, message));
+    }
+
     async fn carry_out(&self, number: u64, scheduled: &Scheduled) {
         let lasting = Duration::from_millis(scheduled.for_ms);
         let kind = scheduled.fault.kind();
@@ -165,8 +183,11 @@ impl Run {
         let mut choices = SplitMix64::new(self.seed ^ (number + 1).wrapping_mul(0x9e37_79b9_7f4a_7c15));
         let happened = self.inject(&scheduled.fault, lasting, &mut choices).await;
         if happened {
-            let mut counts = self.counts.lock().unwrap_or_else(PoisonError::into_inner);
-            *counts.entry(scheduled.fault.variety()).or_default() += 1;
+            *self
+                .happened()
+                .counts
+                .entry(scheduled.fault.variety())
+                .or_default() += 1;
         }
         trace::event(
             "fault_over",
@@ -243,6 +264,10 @@ impl Run {
             Fault::Reconfigure { target } => operators::reconfigure(self, *target, lasting).await,
             Fault::Misname { target, what } => mistakes::misname(self, *target, *what, lasting).await,
             Fault::Stranger => mistakes::stranger(self, lasting).await,
+            Fault::WrongState { target, restart } => {
+                stories::wrong_state(self, *target, *restart, lasting).await
+            }
+            Fault::SnapshotPause => stories::snapshot_pause(self, lasting).await,
         }
     }
 

@@ -47,6 +47,8 @@ mod overheard;
 #[cfg(madsim)]
 mod run_end;
 #[cfg(madsim)]
+mod suspects;
+#[cfg(madsim)]
 pub mod trace;
 #[cfg(madsim)]
 pub mod workload;

@@ -159,6 +159,7 @@ impl Seen {
             );
         }
         cluster.fail_stop().look(cluster);
+        cluster.suspects().look(cluster);
         for id in cluster.ids() {
             self.look_at(cluster, id);
         }
@@ -196,7 +197,9 @@ impl Seen {
         let written = cluster.disk(id).written();
         self.elections(id, &status, &*written);
         self.vote(id, disks, &*durable);
-        self.digest(id, applied, state.digest);
+        if !cluster.suspects().is_damaged(id) {
+            self.digest(id, applied, state.digest);
+        }
         // The last few entries that had already been applied are compared again, to find one that
         // was wrongly replaced. Purged entries are skipped: they may stay on disk for a while, but
         // are never read. They may even conflict with applied entries, if a snapshot made them

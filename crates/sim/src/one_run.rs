@@ -162,7 +162,9 @@ async fn simulate(configuration: Configuration, recorder: Recorder) -> Summary {
         });
         safety_from = trace::now();
         workload::run(&cluster, &configuration, &recorder).await;
-        counts = faults.await.unwrap_or_default();
+        let happened = faults.await.unwrap_or_default();
+        counts = happened.counts;
+        wrong.extend(happened.violations);
         if let Ok(Some(happened)) = founding.await {
             *counts.entry(happened).or_default() += 1;
         }
@@ -179,6 +181,7 @@ async fn simulate(configuration: Configuration, recorder: Recorder) -> Summary {
     let mut verdict = judge(&history, &ends, &configuration);
     verdict.violations.extend(wrong);
     verdict.violations.extend(cluster.fail_stop().violations());
+    verdict.violations.extend(cluster.suspects().violations(&cluster));
     let mut summary = summarize(&configuration, &history, counts, observed, verdict);
     let safety = safety_from..safety_from + configuration.safety_ms * 1_000_000;
     let begun = |operation: &&Operation| safety.contains(&operation.invoked);

@@ -1,5 +1,5 @@
-//! Listens to the messages between machines. It passes each one to the judge of failed nodes, and
-//! keeps the latest ones for reports.
+//! Listens to the messages between machines. It passes each one to the judges of failed nodes
+//! and of suspects, and keeps the latest ones for reports.
 
 use std::collections::VecDeque;
 use std::fmt::Write as _;
@@ -21,6 +21,7 @@ pub(crate) fn listen(cluster: &Arc<Cluster>, fail_stop: &Arc<FailStop>) {
     let (cluster, fail_stop) = (Arc::clone(cluster), Arc::clone(fail_stop));
     network::overhear(move |overheard| {
         fail_stop.heard(&cluster, &overheard);
+        cluster.suspects().heard(&cluster, &overheard);
         let mut latest = LATEST.lock().unwrap_or_else(PoisonError::into_inner);
         if latest.len() == KEPT_MAX {
             latest.pop_front();

@@ -283,6 +283,41 @@ pub const PLANTED: &[Planted] = &[
         needs: "a leader's clock that jumps ahead by more than the window",
         within: 400,
     },
+    Planted {
+        name: "state-used-without-confirmation",
+        what: "a node answers reads although it has started or skipped an entry, and no other has confirmed its state since",
+        caught_by: "linearizability, order, durability (reads miss acknowledged writes)",
+        needs: "a follower with a wrong state, and reads on it before the next comparison",
+        within: 400,
+    },
+    Planted {
+        name: "suspect-serves",
+        what: "a node that knows that its state differs admits calls",
+        caught_by: "suspects",
+        needs: "a wrong state while a voter is down, and stale reads",
+        within: 200,
+    },
+    Planted {
+        name: "suspect-stands-for-election",
+        what: "a node that knows that its state differs asks for votes and gives them",
+        caught_by: "suspects",
+        needs: "a wrong state while a voter is down, and a restart of the leader",
+        within: 200,
+    },
+    Planted {
+        name: "suspicion-forgotten-at-restart",
+        what: "a node does not read its stored disputes",
+        caught_by: "suspects",
+        needs: "a wrong state while a voter is down, and a restart of the damaged node",
+        within: 200,
+    },
+    Planted {
+        name: "snapshot-pings-impatient",
+        what: "the connection of a snapshot ends as soon as the others if a ping is not answered",
+        caught_by: "snapshots (the transfer begins again)",
+        needs: "a pause of the network during a snapshot",
+        within: 400,
+    },
 ];
 
 #[cfg(test)]

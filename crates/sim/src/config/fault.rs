@@ -276,6 +276,16 @@ pub enum Fault {
     /// Operator: a node of another cluster is started with members of this cluster among its
     /// founders.
     Stranger,
+    /// Story: a node's state is damaged, with right checksums, while a minority of the voters is
+    /// down. They return when the fault ends.
+    WrongState {
+        /// The damaged node.
+        target: Target,
+        /// Whether the running nodes lose power in between, so that there is no leader.
+        restart: bool,
+    },
+    /// Story: the links of a new node pause while it receives a snapshot.
+    SnapshotPause,
 }
 
 impl Fault {
@@ -326,6 +336,8 @@ impl Fault {
             Fault::Reconfigure { .. } => "reconfigure",
             Fault::Misname { .. } => "misname",
             Fault::Stranger => "stranger",
+            Fault::WrongState { .. } => "wrong-state",
+            Fault::SnapshotPause => "snapshot-pause",
         }
     }
 }

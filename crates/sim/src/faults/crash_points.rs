@@ -33,6 +33,8 @@ enum What {
     PowerCut,
     Disk(DiskFailure),
     Reset,
+    /// Nothing. The waiting fault acts itself.
+    Nothing,
 }
 
 /// The crash points that the swarm chooses from.
@@ -131,6 +133,11 @@ pub(crate) fn listen(cluster: &Arc<Cluster>) {
             }
             waiting.remove(0)
         };
+        if let What::Nothing = armed.what {
+            // The fault may no longer wait.
+            let _ = armed.tell.send(id);
+            return false;
+        }
         if let What::Reset = armed.what {
             if armed.tell.send(id).is_ok() {
                 trace::event("reset", &format!("node={id} point={point}"));
@@ -202,6 +209,11 @@ pub(super) async fn disk_fails_at(
 /// Breaks all connections of the node that passes the point, after `passes` earlier passes.
 pub(super) async fn reset_at(run: &Run, point: &str, passes: u64, lasting: Duration) -> bool {
     passed(run, point, passes, What::Reset, lasting).await.is_some()
+}
+
+/// Waits until a node passes the point, and returns it.
+pub(super) async fn noticed(run: &Run, point: &str, at_most: Duration) -> Option<NodeId> {
+    passed(run, point, 0, What::Nothing, at_most).await
 }
 
 /// Waits until a node has passed the point and the fault has happened to it.

@@ -173,6 +173,19 @@ const KINDS: &[Kind] = &[
     kind(|_, _| Fault::Stranger, (4_000, 8_000), 2),
 ];
 
+/// The faults that take several steps, and leave room for few others.
+const STORIES: &[Kind] = &[
+    kind(
+        |c, n| Fault::WrongState {
+            target: target(c, n),
+            restart: c.below(3) > 0,
+        },
+        (6_000, 10_000),
+        1,
+    ),
+    kind(|_, _| Fault::SnapshotPause, (2_500, 4_500), 1),
+];
+
 /// Every kind of fault that can be drawn, with every variety that has its own name.
 pub fn varieties() -> BTreeSet<String> {
     let points = super::crash_points::POINTS.iter().map(|point| Fault::CutPowerAt {
@@ -197,7 +210,10 @@ pub fn varieties() -> BTreeSet<String> {
         part: *part,
     });
     let mut choices = SplitMix64::new(1);
-    let kinds = KINDS.iter().map(|kind| (kind.make)(&mut choices, 5));
+    let kinds = KINDS
+        .iter()
+        .chain(STORIES)
+        .map(|kind| (kind.make)(&mut choices, 5));
     let founding = super::crash_points::FOUNDING_POINTS.iter();
     let founding = founding.map(|point| format!("founding-crash {point}"));
     let named = points.chain(disk_points).chain(resets).chain(flips);
@@ -248,6 +264,23 @@ pub fn draw(choices: &mut SplitMix64, nodes: u64, safety_ms: u64) -> (Vec<Schedu
         _ => Ending::Healed,
     };
     (faults, ending)
+}
+
+/// In one of twelve runs, replaces the faults by a story. Those between clients and nodes stay.
+pub fn draw_story(choices: &mut SplitMix64, faults: &mut Vec<Scheduled>, nodes: u64, safety_ms: u64) {
+    if choices.below(12) > 0 {
+        return;
+    }
+    faults.retain(|scheduled| {
+        matches!(
+            scheduled.fault,
+            Fault::LoseAnswers { .. } | Fault::LoseRequests { .. }
+        )
+    });
+    // The first story has more forms.
+    let story = &STORIES[usize::from(choices.below(4) == 0)];
+    faults.extend(place(choices, story, nodes, safety_ms));
+    faults.sort_by_key(|scheduled| scheduled.at_ms);
 }
 
 /// A fault at a crash point happens only if a node passes that point while the fault waits. This

@@ -1,0 +1,147 @@
+//! The judge of nodes whose states differ.
+//!
+//! A suspect answers no call about accounts, and is not elected. A damaged node that has been a
+//! suspect remains one, whatever happens to its process. Only damaged nodes are outvoted.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use tokio::time::Instant;
+use tonic::network::{Overheard, Said};
+
+use crate::cluster::Cluster;
+use crate::config::Node;
+use crate::judges::Violation;
+use crate::trace;
+
+/// Within this time, a new suspect has stored its suspicion, and its last answers and requests for
+/// votes are on the network.
+const SETTLING: Duration = Duration::from_millis(200);
+/// The services that a suspect does not serve.
+const REFUSED: [&str; 5] = [
+    "/holdfast.v1.AccountService/",
+    "/holdfast.v1.ChangeService/",
+    "/holdfast.v1.CredentialService/",
+    "/holdfast.v1.IdentifierService/",
+    "/holdfast.v1.LifecycleService/",
+];
+/// A part of the message with which an outvoted node stops.
+const OUTVOTED: &str = "differs from that of a majority";
+
+/// What is known about damaged nodes and suspects.
+#[derive(Default)]
+pub(crate) struct Suspects(Mutex<Inner>);
+
+#[derive(Default)]
+struct Inner {
+    damaged: BTreeSet<Node>,
+    suspects: BTreeMap<Node, Suspect>,
+    /// The first violation of each node.
+    violations: BTreeMap<Node, Violation>,
+}
+
+struct Suspect {
+    since: Instant,
+    /// Whether it still was a suspect after [`SETTLING`].
+    is_settled: bool,
+    /// The term of its vote until then. It may still win an election of that term.
+    term: u64,
+}
+
+impl Suspects {
+    /// Notes that a fault has damaged the state of this node.
+    pub(crate) fn damaged(&self, node: Node) {
+        self.lock().damaged.insert(node);
+    }
+
+    pub(crate) fn is_damaged(&self, node: Node) -> bool {
+        self.lock().damaged.contains(&node)
+    }
+
+    /// Checks all running nodes.
+    pub(crate) fn look(&self, cluster: &Cluster) {
+        let mut inner = self.lock();
+        for id in cluster.ids() {
+            let Some(node) = cluster.node(id) else { continue };
+            let group = node.group();
+            if !group.is_suspect() {
+                let was_settled = inner
+                    .suspects
+                    .remove(&id)
+                    .is_some_and(|suspect| suspect.is_settled);
+                if was_settled && inner.damaged.contains(&id) {
+                    inner.violation(id, "is damaged and was a suspect, but is none any more");
+                }
+                continue;
+            }
+            let suspect = inner.suspects.entry(id).or_insert(Suspect {
+                since: Instant::now(),
+                is_settled: false,
+                term: 0,
+            });
+            if !suspect.is_settled {
+                suspect.term = group.voted_term();
+                suspect.is_settled = suspect.since.elapsed() >= SETTLING;
+            }
+            let leadership = *group.leadership().borrow();
+            if leadership.is_me && leadership.term > suspect.term {
+                inner.violation(id, "was elected although it is a suspect");
+            }
+        }
+    }
+
+    /// Checks a message on the network.
+    pub(crate) fn heard(&self, cluster: &Cluster, overheard: &Overheard) {
+        if !matches!(overheard.said, Said::Answers) || self.lock().suspects.is_empty() {
+            return;
+        }
+        let path = overheard.path.path();
+        let Some(id) = cluster.at(overheard.from) else {
+            return;
+        };
+        // A sound node may have been acquitted since the last look.
+        let is_suspect = cluster.node(id).is_some_and(|node| node.group().is_suspect());
+        let mut inner = self.lock();
+        let is_settled = inner.suspects.get(&id).is_some_and(|suspect| suspect.is_settled);
+        if is_suspect && is_settled && REFUSED.iter().any(|service| path.starts_with(service)) {
+            inner.violation(id, &format!("answered a call of {path} although it is a suspect"));
+        }
+    }
+
+    /// Reports a damaged node that a majority has not stopped in time.
+    pub(crate) fn not_judged(&self, node: Node) {
+        let what = "is damaged, but was not stopped although all voters run";
+        self.lock().violation(node, what);
+    }
+
+    /// All violations of the run.
+    pub(crate) fn violations(&self, cluster: &Cluster) -> Vec<Violation> {
+        let mut inner = self.lock();
+        for id in cluster.ids() {
+            if was_outvoted(cluster, id) && !inner.damaged.contains(&id) {
+                inner.violation(id, "is sound, but was stopped as damaged");
+            }
+        }
+        inner.violations.values().cloned().collect()
+    }
+
+    fn lock(&self) -> MutexGuard<'_, Inner> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Inner {
+    fn violation(&mut self, node: Node, what: &str) {
+        self.violations.entry(node).or_insert_with(|| {
+            let message = format!("node {node} {what}");
+            trace::event("violation", &message);
+            Violation::new("suspects", message)
+        });
+    }
+}
+
+/// Whether the node has stopped because its state differs from that of a majority.
+pub(crate) fn was_outvoted(cluster: &Cluster, node: Node) -> bool {
+    cluster.fatal(node).iter().any(|(_, why)| why.contains(OUTVOTED))
+}
