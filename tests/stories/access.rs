@@ -4,7 +4,7 @@ use std::time::Instant;
 
 use holdfast_tests::cli::{self, CommandOutput};
 use holdfast_tests::cluster::{Cluster, LEADER_LIMIT, fresh_address};
-use holdfast_tests::pause;
+use holdfast_tests::{eventually, pause};
 use serde_json::Value;
 
 use crate::certificates::{Authority, Secured};
@@ -151,4 +151,62 @@ async fn an_operator_introduces_roles_without_an_outage() {
         .run("ops.internal", &["access", "audit", "--kind", "act"])
         .await;
     assert!(acts.stdout.contains("shop.internal"), "{}", acts.stdout);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_lost_certificate_is_revoked_and_no_log_level_hides_it() {
+    let world = World::start();
+    let whoami = ["access", "whoami", "--timeout", "40s"];
+    let lost = world.run("shop.internal", &whoami).await.json();
+    let serial = lost["certificate_serial_number"].as_str().unwrap();
+    for node in ["1", "2", "3"] {
+        let off = ["cluster", "log-level", node, "off"];
+        world.run("ops.internal", &off).await.json();
+    }
+    let file = world.authority.file("shop.internal.pem");
+    let revoked = world.run("ops.internal", &["cert", "revoke", &file]).await.json();
+    assert_eq!(revoked["serial_number"], serial);
+    let rules = world.run("ops.internal", &["access", "list"]).await.json();
+    assert_eq!(rules["revoked_certificates"][0]["serial_number"], serial);
+
+    let refused = world.run("shop.internal", &whoami).await;
+    assert_eq!(refused.code, Some(8), "{}", refused.stderr);
+    assert!(refused.stderr.contains("was revoked on"), "{}", refused.stderr);
+    eventually("the logs have the act and the refusal", async || {
+        let logs: String = (1..=3).map(|node| world.cluster.log(node)).collect();
+        logs.contains("AccessService/RevokeCertificate") && logs.contains("CERTIFICATE_REVOKED")
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn both_ends_say_why_a_certificate_is_refused() {
+    let address = fresh_address();
+    let authority = Authority::new(address, "365d");
+    authority.create(&["create-client", "short.internal", "--valid", "1s"]);
+    let Secured { cluster } = Secured::start(&authority, address, 1);
+    let whoami = ["access", "whoami", "--timeout", "2s"];
+    let says = |output: &CommandOutput, words: &str| output.code == Some(8) && output.stderr.contains(words);
+    eventually("the error names the expiry", async || {
+        let output = cli::finish(authority.command("short.internal", &cluster, &whoami)).await;
+        says(&output, "expired on") && says(&output, "does not help")
+    })
+    .await;
+    assert!(cluster.log(1).contains("expired on"), "{}", cluster.log(1));
+
+    let other = Authority::new(address, "365d");
+    eventually("the error names the authority", async || {
+        let mut command = other.command("shop.example", &cluster, &whoami);
+        command.env("HOLDFAST_TLS_CA", authority.file("ca.pem"));
+        says(
+            &cli::finish(command).await,
+            "not from an authority that the node trusts",
+        )
+    })
+    .await;
+    assert!(
+        cluster.log(1).contains("no authority in tls.ca has signed it"),
+        "{}",
+        cluster.log(1)
+    );
 }

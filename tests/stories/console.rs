@@ -109,7 +109,11 @@ async fn a_browser_shows_the_page() {
         let page = browse(browser, profile.path(), &["--dump-dom"], &url).await;
         let escaped = MARKUP.replace('<', "&lt;").replace('>', "&gt;");
         assert!(!page.contains(MARKUP), "text became markup: {page}");
-        page.contains(&escaped) && page.contains(">leader<") && page.contains(">follower<")
+        page.contains("reads waiting for a majority")
+            && page.contains("Z</td>")
+            && page.contains(&escaped)
+            && page.contains(">leader<")
+            && page.contains(">follower<")
     })
     .await;
 }

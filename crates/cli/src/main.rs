@@ -36,6 +36,7 @@ mod signals;
 
 use clap::{Parser, Subcommand};
 
+use crate::commands::cert::Cert;
 use crate::exit::{Exit, Failure};
 
 /// The allocator of the whole process. RocksDB uses it, too, because jemalloc replaces the C
@@ -77,9 +78,9 @@ enum Command {
     /// Show and change who may do what, and show who has done what.
     #[command(subcommand)]
     Access(Box<commands::access::Access>),
-    /// Create certificates for nodes and clients.
+    /// Create and revoke certificates of nodes and clients.
     #[command(subcommand)]
-    Cert(commands::cert::Cert),
+    Cert(Cert),
     Import(commands::import::Import),
     Export(commands::export::Export),
     Watch(Box<commands::watch::Watch>),
@@ -96,7 +97,7 @@ fn main() -> std::process::ExitCode {
     let result = match &cli.command {
         Command::Demo(demo) => commands::demo::run(demo, format),
         Command::Serve(serve) => commands::serve::run(serve, format),
-        Command::Cert(command) => commands::cert::run(command, format),
+        Command::Cert(Cert::Create(command)) => commands::cert::create(command, format),
         command => run_against_cluster(&cli.global, command),
     };
     match result {
@@ -133,7 +134,8 @@ fn run_against_cluster(global: &args::Global, command: &Command) -> Result<(), F
                 Command::Backup(command) => commands::backup::run(command, global).await,
                 Command::Recover(command) => commands::recover::run(command, global).await,
                 Command::Bench(command) => commands::bench::run(command, global).await,
-                Command::Demo(_) | Command::Serve(_) | Command::Cert(_) => {
+                Command::Cert(Cert::Revoke(command)) => commands::cert::revoke::run(command, global).await,
+                Command::Demo(_) | Command::Serve(_) | Command::Cert(Cert::Create(_)) => {
                     Err(Failure::new(Exit::Internal, "this command needs no cluster"))
                 }
             }

@@ -57,6 +57,19 @@ impl Client {
             .await
     }
 
+    /// Revokes a certificate, or accepts it again. If the outcome is unknown, repeat the call.
+    pub async fn revoke_certificate(
+        &self,
+        request: v1::RevokeCertificateRequest,
+        options: &CallOptions,
+    ) -> Result<v1::RevokeCertificateResponse, ClientError> {
+        self.admin_call(options, Effect::Plain)?
+            .run(request, |channel, request| async move {
+                service(channel).revoke_certificate(request).await
+            })
+            .await
+    }
+
     /// A page of the audit log, newest records first.
     pub async fn list_audit_records(
         &self,

@@ -73,6 +73,10 @@ impl ClientError {
     /// unknown, unless no service can have handled the request.
     pub fn from_status(status: &Status) -> Self {
         let Some(view) = ErrorView::of(status) else {
+            let message = transport_message(status);
+            if let Some(why) = refused_certificate(&message) {
+                return Self::local(Code::Unavailable, why, Outcome::NotApplied);
+            }
             let outcome = if never_sent(status) {
                 Outcome::NotApplied
             } else {
@@ -82,7 +86,7 @@ impl ClientError {
                 let message = "the deadline passed before there was a response";
                 return Self::local(Code::DeadlineExceeded, message, outcome);
             }
-            return Self::local(status.code(), transport_message(status), outcome);
+            return Self::local(status.code(), message, outcome);
         };
         Self::with_details(status.code(), status.message(), view)
     }
@@ -115,8 +119,47 @@ impl ClientError {
 
     /// Whether a retry with the same request id can succeed.
     pub fn is_retryable(&self) -> bool {
-        crate::retry::can_help(self)
+        crate::retry::can_help(self) && !self.is_about_certificate()
     }
+
+    /// Whether this client's certificate was refused: it is missing, revoked, out of date, or from
+    /// another authority.
+    pub fn is_about_certificate(&self) -> bool {
+        match self.reason.as_str() {
+            "" => self.message.starts_with(NOT_ACCEPTED),
+            reason => matches!(reason, "CERTIFICATE_REVOKED" | "CERTIFICATE_EXPIRED"),
+        }
+    }
+}
+
+/// How the message begins if a node has ended the handshake because of this client's certificate.
+/// Other nodes are still tried, because that node may have the wrong files.
+const NOT_ACCEPTED: &str = "the node does not accept this client";
+
+/// The alerts with which a node ends such a handshake, and what they mean.
+const ALERTS: [(&str, &str); 7] = [
+    ("CertificateRequired", "it requires a client certificate"),
+    ("UnknownCA", OTHER_AUTHORITY),
+    ("DecryptError", OTHER_AUTHORITY),
+    (
+        "CertificateExpired",
+        "its certificate, or that of its authority, has expired or is not valid yet",
+    ),
+    (
+        "UnsupportedCertificate",
+        "its certificate may not be used by a client",
+    ),
+    ("BadCertificate", UNUSABLE),
+    ("CertificateUnknown", UNUSABLE),
+];
+const OTHER_AUTHORITY: &str = "its certificate is not from an authority that the node trusts";
+const UNUSABLE: &str = "its certificate cannot be used; the node's log says why";
+
+/// Why the node has refused the certificate, if the transport's message has such an alert.
+fn refused_certificate(message: &str) -> Option<String> {
+    let (_, alert) = message.split_once("received fatal alert: ")?;
+    let (_, why) = ALERTS.iter().find(|(name, _)| alert.starts_with(name))?;
+    Some(format!("{NOT_ACCEPTED}: {why}"))
 }
 
 /// Whether a timeout of the transport expired, in the client or on the server. tonic reports that
@@ -190,6 +233,7 @@ impl fmt::Display for ClientError {
             .violations
             .iter()
             .filter(|violation| !self.message.contains(&violation.field))
+            .filter(|violation| !self.message.contains(&violation.description))
         {
             write!(f, "; {}: {}", violation.field, violation.description)?;
         }
@@ -207,5 +251,29 @@ impl Deref for ClientError {
 impl DerefMut for ClientError {
     fn deref_mut(&mut self) -> &mut Failure {
         &mut self.0
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_violation_that_the_message_has_is_not_repeated() {
+        let mut error = ClientError::local(Code::InvalidArgument, "codes: at most 32", Outcome::NotApplied);
+        error.violations = vec![
+            FieldViolation::new("identifier", "at most 32"),
+            FieldViolation::new("etag", "is too long"),
+        ];
+        assert_eq!(error.to_string(), "codes: at most 32; etag: is too long");
+    }
+
+    #[test]
+    fn an_alert_about_the_certificate_is_explained() {
+        let error = ClientError::from_status(&Status::unknown("received fatal alert: UnknownCA"));
+        assert!(error.message.ends_with(OTHER_AUTHORITY), "{error}");
+        assert!(error.is_about_certificate() && error.had_no_effect() && !error.is_retryable());
+        let other = ClientError::from_status(&Status::unknown("received fatal alert: InternalError"));
+        assert!(!other.is_about_certificate() && other.is_retryable());
     }
 }

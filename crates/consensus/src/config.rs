@@ -1,7 +1,10 @@
 //! Settings of a group.
 
+use std::sync::Arc;
+
 use holdfast_types::{ClusterId, NodeId, ShardId};
 use serde::{Deserialize, Serialize};
+use tonic::transport::Endpoint;
 
 /// The name of a data directory: 16 random bytes, drawn when a node first uses the directory.
 pub type Directory = [u8; 16];
@@ -28,24 +31,14 @@ impl PeerAddresses {
     }
 }
 
-/// Certificates for the peer port, as PEM texts.
+/// Adds TLS to a connection to a peer, or says why it cannot. The node supplies it, because it knows
+/// which certificates to show and to accept.
 #[derive(Clone)]
-pub struct PeerTls {
-    /// The certificate authority that signed every peer's certificate.
-    pub ca_pem: String,
-    /// This node's certificate.
-    pub certificate_pem: String,
-    /// Its private key.
-    pub key_pem: String,
-    /// The name in every peer's certificate, whatever the peer's host name is.
-    pub domain: String,
-}
+pub struct PeerTls(pub Arc<dyn Fn(Endpoint) -> Result<Endpoint, String> + Send + Sync>);
 
 impl std::fmt::Debug for PeerTls {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("PeerTls")
-            .field("domain", &self.domain)
-            .finish_non_exhaustive()
+        f.debug_struct("PeerTls").finish_non_exhaustive()
     }
 }
 

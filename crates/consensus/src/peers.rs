@@ -225,30 +225,13 @@ impl Peers {
             .keep_alive_timeout(pong)
             .keep_alive_while_idle(true);
         let endpoint = match &tls {
-            Some(tls) => with_tls(endpoint, tls)?,
+            Some(PeerTls(with_tls)) => with_tls(endpoint).map_err(|error| {
+                Status::internal(format!("the peer TLS settings cannot be used: {error}"))
+            })?,
             None => endpoint,
         };
         Ok(tonic::connect_lazy(&endpoint))
     }
-}
-
-#[cfg(not(madsim))]
-fn with_tls(endpoint: Endpoint, tls: &PeerTls) -> Result<Endpoint, Status> {
-    use tonic::transport::{Certificate, ClientTlsConfig, Identity};
-    endpoint
-        .tls_config(
-            ClientTlsConfig::new()
-                .ca_certificate(Certificate::from_pem(&tls.ca_pem))
-                .identity(Identity::from_pem(&tls.certificate_pem, &tls.key_pem))
-                .domain_name(&tls.domain),
-        )
-        .map_err(|error| Status::internal(format!("the peer TLS settings cannot be used: {error}")))
-}
-
-/// The simulated network has no TLS.
-#[cfg(madsim)]
-fn with_tls(endpoint: Endpoint, _tls: &PeerTls) -> Result<Endpoint, Status> {
-    Ok(endpoint)
 }
 
 #[cfg(all(test, not(madsim)))]

@@ -10,9 +10,14 @@
 //! - The caller of a change is checked again by the leader, which knows all rules.
 //! - The caller of a stream is checked every second while the stream runs.
 //!
-//! [`declared`] says which roles each method needs.
+//! The same checks refuse a certificate that is revoked or out of date (`certificate`).
+//!
+//! [`declared`] says which roles each method needs. [`shown`] limits and records how many accounts
+//! a caller gets to see, whatever the method.
 
+mod certificate;
 pub(crate) mod declared;
+pub(crate) mod shown;
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::Duration;
@@ -24,14 +29,18 @@ use holdfast_storage::schema;
 use holdfast_types::{AccessRules, Caller, Role};
 use holdfast_wire::status::{Problem, Reason};
 use holdfast_wire::v1;
+use tonic::metadata::MetadataMap;
+use tonic::{Extensions, Status};
 
 use self::declared::Callers;
 use crate::alarms::Condition;
+use crate::audit;
+use crate::call::{self, Call};
 use crate::core::Core;
-use crate::deadline::Deadline;
 use crate::failure::Failure;
+use crate::methods;
 use crate::reads;
-use crate::transport;
+use crate::transport::{self, Shown};
 
 /// How long the confirmation of a refusal may take. Longer than an election.
 const CONFIRM: Duration = Duration::from_secs(3);
@@ -76,7 +85,7 @@ impl AccessCache {
 }
 
 /// The rules that this node has applied. `None`: it enforces none.
-fn rules(core: &Core) -> Result<Option<Arc<Versioned<AccessRules>>>, Failure> {
+pub(crate) fn rules(core: &Core) -> Result<Option<Arc<Versioned<AccessRules>>>, Failure> {
     if !transport::knows_callers(core.tls.as_ref()) {
         return Ok(None);
     }
@@ -84,12 +93,38 @@ fn rules(core: &Core) -> Result<Option<Arc<Versioned<AccessRules>>>, Failure> {
     rules.map_err(|error| core.stop_on_unreadable_row(&error))
 }
 
-/// Refuses a caller without a role for this method, by the rules that this node has applied.
-pub(crate) fn check(core: &Core, method: &str, caller: &Caller) -> Result<(), Failure> {
+/// Refuses a caller without a valid certificate or a role for this method, by the rules that this
+/// node has applied.
+pub(crate) fn check(core: &Core, method: &str, call: &Call) -> Result<(), Failure> {
+    certificate::check(core, call)?;
     match declared::declared(method).callers {
         Callers::All => Ok(()),
-        Callers::With(roles) => require(core, caller, roles),
+        Callers::With(roles) => require(core, &call.caller, roles),
     }
+}
+
+/// Refuses a request for the console or the metrics, if their port knows its callers. They show the
+/// same as GetOverview, so they need the same role.
+#[cfg_attr(madsim, allow(dead_code, reason = "there is no HTTP in simulation"))]
+pub(crate) fn check_observer(core: &Core, extensions: &Extensions) -> Result<(), Status> {
+    let is_guarded = core.config.tls.as_ref().is_some_and(|tls| tls.metrics);
+    let tls = core.tls.as_ref().filter(|_| is_guarded);
+    let caller = match tls.map_or(Shown::NotAsked, |tls| tls.shown(extensions)) {
+        Shown::NotAsked => return Ok(()),
+        Shown::Nothing => return Err(Status::unauthenticated("this page needs a client certificate")),
+        shown => call::caller(shown, &MetadataMap::new()).map_err(|problem| problem.to_status())?,
+    };
+    let method = &methods::GET_OVERVIEW;
+    let call = Call {
+        caller,
+        certificate: transport::caller_certificate(extensions),
+        address: transport::caller_address(extensions),
+        ..Call::of_the_cluster(method.default)
+    };
+    check(core, method.name, &call).map_err(|refusal| {
+        audit::refused(core, &call, method, refusal.reason());
+        refusal.for_node()
+    })
 }
 
 /// Refuses a caller that has none of these roles, by the rules that this node has applied.
@@ -105,33 +140,29 @@ pub(crate) fn require(core: &Core, caller: &Caller, roles: &[Role]) -> Result<()
 
 /// Refuses a call whose caller has no role for this method. If that cannot be confirmed, the
 /// failure says so.
-pub(crate) async fn admit(
-    core: &Core,
-    method: &str,
-    caller: &Caller,
-    deadline: Deadline,
-) -> Result<(), Failure> {
-    match check(core, method, caller) {
+pub(crate) async fn admit(core: &Core, method: &str, call: &Call) -> Result<(), Failure> {
+    match check(core, method, call) {
         Err(refusal) if refusal.reason() == Reason::RoleMissing && !planted!("refused-by-old-rules") => {
             // Boxed. Otherwise the future of every call would reserve memory for this rare step.
-            Box::pin(reads::read_barrier(core, deadline.at_most(CONFIRM))).await?;
-            check(core, method, caller)
+            Box::pin(reads::read_barrier(core, call.deadline.at_most(CONFIRM))).await?;
+            check(core, method, call)
         }
         checked => checked,
     }
 }
 
-/// Runs the work of a stream, and ends it when its caller loses the role for this method.
+/// Runs the work of a stream, and ends it when its caller loses the role for this method, or its
+/// certificate is revoked or expires.
 pub(crate) async fn while_allowed(
     core: &Core,
     method: &str,
-    caller: &Caller,
+    call: &Call,
     work: impl Future<Output = Result<(), Failure>>,
 ) -> Result<(), Failure> {
     let refused = async {
         loop {
             tokio::time::sleep(CHECK_STREAM).await;
-            if let Err(refusal) = check(core, method, caller) {
+            if let Err(refusal) = check(core, method, call) {
                 return refusal;
             }
         }
@@ -195,6 +226,7 @@ mod tests {
         let rules = AccessRules {
             revision: 1,
             roles: BTreeMap::from([("crm".to_owned(), BTreeSet::from([Role::Pipeline, Role::Reader]))]),
+            revoked: BTreeMap::new(),
         };
         let problem = refusal(&rules, "crm", &[Role::Support, Role::Login]);
         assert!(

@@ -282,12 +282,14 @@ async fn make_due(core: &Arc<Core>) {
     };
     for row in due {
         let action = row.action.value;
+        let (realm, account) = (row.realm, row.key.subject.clone());
         let request = due_request(row);
         let call = Call::of_the_cluster(DUTY_PROPOSAL_TIMEOUT);
         match write_path::run(core, request, &call, None).await {
             Ok(_) if action == DueAction::PurgeAccount => {
                 reached!("background.purged");
                 metrics::counter!(PURGED_ACCOUNTS_TOTAL).increment(1);
+                audit::purged_in_time(core, &call, realm, &account);
             }
             Ok(_) => {}
             // The next leader makes the change, or this node does later.

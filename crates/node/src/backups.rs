@@ -98,6 +98,11 @@ pub fn backup_warning(config: &Config) -> Option<String> {
 }
 
 impl Backups {
+    /// The last moment that the archived log reaches, as far as this node knows.
+    pub(crate) fn archived_until(&self) -> Option<Millis> {
+        self.lock().archived_until
+    }
+
     fn lock(&self) -> MutexGuard<'_, State> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }

@@ -1,5 +1,7 @@
 //! What is known about a call besides its message: the caller, the trace and the deadline.
 
+use std::net::IpAddr;
+use std::sync::Arc;
 use std::time::Duration;
 
 use holdfast_types::{Actor, Caller, FieldViolation};
@@ -12,7 +14,7 @@ use tonic::metadata::MetadataMap;
 use crate::deadline::Deadline;
 use crate::methods::Method;
 use crate::trace::TraceContext;
-use crate::transport::{Shown, Tls};
+use crate::transport::{self, Presented, Shown, Tls};
 
 /// The metadata key with which a caller without a certificate gives its name.
 const CALLER: &str = "holdfast-caller";
@@ -26,6 +28,10 @@ pub(crate) const THE_CLUSTER: &str = "holdfast";
 pub(crate) struct Call {
     /// The caller. Two callers may use the same request id without a conflict.
     pub(crate) caller: Caller,
+    /// The certificate that the caller has shown, if any.
+    pub(crate) certificate: Option<Arc<Presented>>,
+    /// Where the call comes from. `None`: not known, as for a forwarded call.
+    pub(crate) address: Option<IpAddr>,
     /// The trace that the call belongs to.
     pub(crate) trace: TraceContext,
     /// When the caller must have its answer.
@@ -48,6 +54,8 @@ impl Call {
                 tls.map_or(Shown::NotAsked, |tls| tls.shown(request.extensions())),
                 request.metadata(),
             )?,
+            certificate: transport::caller_certificate(request.extensions()),
+            address: transport::caller_address(request.extensions()),
             trace: trace.clone(),
             deadline: Deadline::of_call(request.metadata(), method.default, method.most),
         })
@@ -57,9 +65,17 @@ impl Call {
     pub(crate) fn of_the_cluster(within: Duration) -> Self {
         Call {
             caller: Caller::new(THE_CLUSTER),
+            certificate: None,
+            address: None,
             trace: TraceContext::fresh(),
             deadline: Deadline::after(within),
         }
+    }
+
+    /// The serial number of the caller's certificate. Empty: it has shown none.
+    pub(crate) fn serial_number(&self) -> String {
+        let certificate = self.certificate.as_ref();
+        certificate.map_or_else(String::new, |certificate| certificate.serial.to_string())
     }
 
     /// The same call, with a deadline at most `budget` from now.
@@ -91,7 +107,7 @@ pub(crate) fn context_of_the_cluster(reason: &str) -> v1::RequestContext {
 /// The name of a caller. With a certificate, it is always the name in the certificate. A name that
 /// is not valid is refused, not replaced: under another name, the caller would not find the records
 /// of its earlier requests.
-fn caller(shown: Shown, metadata: &MetadataMap) -> Result<Caller, Problem> {
+pub(crate) fn caller(shown: Shown, metadata: &MetadataMap) -> Result<Caller, Problem> {
     let apart = match shown {
         Shown::Name(name) => return Ok(Caller::new(name)),
         Shown::Nameless => {

@@ -9,6 +9,7 @@ use std::time::Duration;
 use holdfast_types::{Clock, Millis};
 use holdfast_wire::v1;
 
+use crate::access;
 use crate::alarms::Condition;
 use crate::clock::SystemClock;
 use crate::config::Config;
@@ -20,6 +21,10 @@ use crate::transport::{Reread, SpanExporter, Tls, TransportError};
 
 /// How often the files are read.
 const READ: Duration = Duration::from_secs(5);
+/// How often the connections with other nodes learn which certificates are revoked.
+const FOLLOW: Duration = Duration::from_millis(200);
+/// Maximum number of clients that an alarm names.
+const CLIENTS_NAMED_MAX: usize = 5;
 
 /// Reads the configured certificates as a start does, and checks this node's own as other nodes and
 /// clients will.
@@ -74,9 +79,40 @@ fn log_objections(tls: &Tls) {
     }
 }
 
-/// Reads the files again until the node stops, and uses new certificates for new connections.
+/// Keeps connections up to date with the files and with revocations, until the node stops.
 pub(crate) async fn keep_up_to_date(core: Arc<Core>) {
     let Some(tls) = &core.tls else { return };
+    tokio::select! {
+        biased;
+        () = follow_revocations(&core, tls) => {}
+        () = follow_files(&core, tls) => {}
+    }
+}
+
+/// Opens new connections for the next messages to other nodes, with new handshakes.
+fn reconnect(core: &Core, tls: &Tls) {
+    if let Some(certificates) = tls.for_peers() {
+        core.group.replace_tls(certificates);
+    }
+    core.peers.reconnect();
+}
+
+async fn follow_revocations(core: &Core, tls: &Tls) {
+    let mut revision = 0;
+    // An error has stopped the node.
+    while let Ok(rules) = access::rules(core) {
+        if let Some(rules) = rules.filter(|rules| rules.value.revision != revision) {
+            revision = rules.value.revision;
+            if tls.revoke(rules.value.revoked.keys().cloned().collect()) {
+                reconnect(core, tls);
+            }
+        }
+        tokio::time::sleep(FOLLOW).await;
+    }
+}
+
+/// Reads the files again and again, and uses new certificates for new connections.
+async fn follow_files(core: &Core, tls: &Tls) {
     loop {
         let asked = tokio::select! {
             biased;
@@ -86,10 +122,7 @@ pub(crate) async fn keep_up_to_date(core: Arc<Core>) {
         };
         match tls.read_again(asked).await {
             Reread::Taken => {
-                if let Some(certificates) = tls.for_peers() {
-                    core.group.replace_tls(certificates);
-                }
-                core.peers.reconnect();
+                reconnect(core, tls);
                 tracing::info!("new connections use the certificates that were just read");
                 log_objections(tls);
             }
@@ -114,13 +147,28 @@ pub(crate) fn conditions(core: &Core) -> Vec<Condition> {
         let member = None;
         found.push(Condition { kind, member, what });
     };
-    let expiring = expiring(tls, core.clock.now());
+    let mut expiring = expiring(tls, core.clock.now());
+    if tls.own_is_revoked() {
+        expiring.push("the certificate in tls.cert is revoked".to_owned());
+    }
     if !expiring.is_empty() {
         let what = format!(
             "{}; replace the file, and the node reads it without a restart",
             expiring.join("; ")
         );
         raise(v1::AlarmKind::CertificateExpires, what);
+    }
+    let mut clients = tls.expiring_clients(core.clock.now());
+    if clients.len() > CLIENTS_NAMED_MAX {
+        let more = clients.split_off(CLIENTS_NAMED_MAX).len();
+        clients.push(format!("{more} more expire later"));
+    }
+    if !clients.is_empty() {
+        let what = format!(
+            "{}; give each client a new one, and restart it",
+            clients.join("; ")
+        );
+        raise(v1::AlarmKind::ClientCertificateExpires, what);
     }
     if let Some(why) = tls.refused() {
         let what = format!("the certificate files have changed, but the earlier ones stay in use: {why}");

@@ -11,7 +11,7 @@ use std::fmt;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::PathBuf;
 
-use holdfast_types::{ClusterId, NodeId};
+use holdfast_types::{AuditKind, ClusterId, NodeId};
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
@@ -32,6 +32,10 @@ pub struct Config {
     /// Certificates. Without this section, nothing is encrypted and only loopback addresses are
     /// allowed.
     pub tls: Option<TlsSection>,
+    /// Limits on what callers with few rights may read.
+    pub access: AccessSection,
+    /// What the audit log has, and for how long.
+    pub audit: AuditSection,
     /// Logging.
     pub log: LogSection,
     /// Export of traces.
@@ -229,10 +233,116 @@ pub struct TlsSection {
     /// order.
     #[serde(default)]
     pub require_client_cert: bool,
+    /// Use TLS on the metrics port, too. With `ca`, the console and `/metrics` then need a client
+    /// certificate, and any role if there are roles. `/healthz` and `/readyz` need none. Default:
+    /// false.
+    #[serde(default)]
+    pub metrics: bool,
+    /// An alarm is raised if a client calls with a certificate that expires within this many days.
+    /// Lower it if your certificates are short-lived. 0 means no alarm. Default: 30.
+    #[serde(default = "default_client_warning_days")]
+    pub client_warning_days: u32,
+}
+
+fn default_client_warning_days() -> u32 {
+    30
 }
 
 fn default_peer_name() -> String {
     "node.holdfast.internal".into()
+}
+
+/// `[access]`. While there are roles, only `pipeline` and `operator` may read all accounts. Each
+/// node counts the different accounts that it shows to any other caller, for 24 hours from the
+/// first one or until it restarts. Beyond the limit, further accounts are refused with
+/// ROLE_MISSING. 0 means no limit.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub struct AccessSection {
+    /// Maximum number of accounts that a caller with the role `reader`, `application` or `login`
+    /// gets from lists and searches. Reads by ID or identifier do not count. Default: 100000.
+    pub listed_accounts_per_day_max: usize,
+    /// Maximum number of accounts that a caller with only the role `support` gets from any call.
+    /// Default: 10000.
+    pub support_accounts_per_day_max: usize,
+}
+
+impl Default for AccessSection {
+    fn default() -> Self {
+        AccessSection {
+            listed_accounts_per_day_max: 100_000,
+            support_accounts_per_day_max: 10_000,
+        }
+    }
+}
+
+/// `[audit]`. The oldest records of a kind are deleted once either of its limits is reached. The
+/// limits of the leader apply, so use the same section on all nodes. A record that names an account
+/// takes about 70 bytes.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub struct AuditSection {
+    /// Each account that is shown to a caller with one of these roles gets a record, which names
+    /// the account. Default: `["support"]`.
+    pub reads_by: Vec<String>,
+    /// How long records of acts of operators are kept, days. Default: 400.
+    pub act_days: u64,
+    /// How much space they may take, MiB. Default: 64.
+    pub act_mib: u64,
+    /// How long records of exports are kept, days. Default: 400.
+    pub export_days: u64,
+    /// How much space they may take, MiB. Default: 64.
+    pub export_mib: u64,
+    /// How long records of reads of credentials are kept, days. Default: 90.
+    pub credential_read_days: u64,
+    /// How much space they may take, MiB. Default: 256.
+    pub credential_read_mib: u64,
+    /// How long records of refusals are kept, days. Default: 90.
+    pub refusal_days: u64,
+    /// How much space they may take, MiB. Default: 64.
+    pub refusal_mib: u64,
+    /// How long records of reads of accounts are kept, days. Default: 90.
+    pub read_days: u64,
+    /// How much space they may take, MiB. Default: 256.
+    pub read_mib: u64,
+    /// How long records of purges after the grace period are kept, days. Default: 400.
+    pub purge_days: u64,
+    /// How much space they may take, MiB. Default: 256.
+    pub purge_mib: u64,
+}
+
+impl Default for AuditSection {
+    fn default() -> Self {
+        AuditSection {
+            reads_by: vec!["support".into()],
+            act_days: 400,
+            act_mib: 64,
+            export_days: 400,
+            export_mib: 64,
+            credential_read_days: 90,
+            credential_read_mib: 256,
+            refusal_days: 90,
+            refusal_mib: 64,
+            read_days: 90,
+            read_mib: 256,
+            purge_days: 400,
+            purge_mib: 256,
+        }
+    }
+}
+
+impl AuditSection {
+    /// How long the records of a kind are kept, in days, and how much space they may take, in MiB.
+    pub(crate) fn limits(&self, kind: AuditKind) -> (u64, u64) {
+        match kind {
+            AuditKind::Act => (self.act_days, self.act_mib),
+            AuditKind::Export => (self.export_days, self.export_mib),
+            AuditKind::CredentialRead => (self.credential_read_days, self.credential_read_mib),
+            AuditKind::Refusal => (self.refusal_days, self.refusal_mib),
+            AuditKind::Read => (self.read_days, self.read_mib),
+            AuditKind::Purge => (self.purge_days, self.purge_mib),
+        }
+    }
 }
 
 /// `[log]`
@@ -244,7 +354,7 @@ pub struct LogSection {
     /// Level, or `target=level` pairs separated by commas. `holdfast cluster log-level` changes it
     /// while the node runs. Default: `info,openraft=error`. `openraft=warn` counts as
     /// `openraft=error`, because openraft warns many times per minute while a member is down.
-    /// `openraft=info` shows the warnings.
+    /// `openraft=info` shows the warnings. The target `audit` has at least the level `info`.
     pub level: String,
     /// Requests that take at least this long are logged with the time of each stage, milliseconds.
     /// Streams and changes of members are not. 0 turns this log off. Default: 500.

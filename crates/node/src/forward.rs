@@ -38,6 +38,7 @@ use crate::roster;
 use crate::router::{Forwardable, Mutation};
 use crate::telemetry::Running;
 use crate::trace::TraceContext;
+use crate::transport::Presented;
 
 /// The service.
 #[derive(Clone)]
@@ -55,6 +56,8 @@ impl ForwardService for Forward {
         let span = tracing::info_span!("forwarded", method = message.method, trace_id = %trace.trace_id);
         let call = Call {
             caller: Caller::new(message.caller),
+            certificate: Presented::to_another_node(&message.caller_certificate).map(Arc::new),
+            address: None,
             trace,
             deadline: Deadline::after(std::time::Duration::from_millis(message.deadline_ms.into())),
         };
@@ -162,6 +165,7 @@ forwardable! {
         v1::UpdateRealmRequest = methods::UPDATE_REALM.name;
         v1::RecordBackupRequest = methods::RECORD_BACKUP.name;
         v1::UpdateAccessRequest = methods::UPDATE_ACCESS.name;
+        v1::RevokeCertificateRequest = methods::REVOKE_CERTIFICATE.name;
         v1::AddLearnerRequest = methods::ADD_LEARNER.name;
         v1::PromoteMemberRequest = methods::PROMOTE_MEMBER.name;
         v1::RemoveMemberRequest = methods::REMOVE_MEMBER.name;
@@ -205,7 +209,7 @@ async fn answer<M: Read>(core: &Core, request: Bytes, call: &Call) -> Result<Byt
     let (message, _permit) = admit::<M>(core, request, Some(Work::Read), call).await?;
     let response = message.answer(core, call).await?;
     // A leader that was deposed without noticing knew older rules before the read.
-    access::admit(core, M::name(), &call.caller, call.deadline).await?;
+    access::admit(core, M::name(), call).await?;
     Ok(response.encode_to_vec().into())
 }
 
@@ -222,7 +226,7 @@ async fn admit<M: Forwardable + Message + Default>(
     }
     core.leading_on()?;
     // The sender has checked the caller, too, but it may not know the newest rules.
-    access::admit(core, M::name(), &call.caller, call.deadline).await?;
+    access::admit(core, M::name(), call).await?;
     let permit = match work {
         Some(work) => Some(core.admit(work, request.len())?),
         None => None,

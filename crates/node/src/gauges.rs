@@ -118,8 +118,24 @@ pub(crate) fn queues(core: &Core) -> Vec<v1::QueueStatus> {
             queue: queue.to_owned(),
             length,
             limit,
+            description: described(queue).to_owned(),
         })
         .collect()
+}
+
+/// A kind of work in plain words.
+fn described(queue: &'static str) -> &'static str {
+    match queue {
+        "read" => "reads",
+        "write" => "changes",
+        "stream" => "imports and exports",
+        "watch" => "streams of changes",
+        "item" => "items of imports",
+        "latch" => "changes waiting for their turn",
+        "confirm" => "reads waiting for a majority",
+        "log" => "log writes waiting for the disk",
+        other => other,
+    }
 }
 
 fn record_backup(core: &Core) {

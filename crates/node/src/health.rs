@@ -114,6 +114,10 @@ impl Probe for CoreProbe {
         readiness(&self.core)
     }
 
+    fn admit(&self, extensions: &tonic::Extensions) -> Result<(), tonic::Status> {
+        crate::access::check_observer(&self.core, extensions)
+    }
+
     async fn overview(&self) -> Result<Bytes, String> {
         self.newest.json(&self.core).await
     }

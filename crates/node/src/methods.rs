@@ -183,6 +183,7 @@ methods! {
     GET_CALLER = "holdfast.v1.AccessService/GetCaller", 5, 60, Some(Work::Read);
     GET_ACCESS = "holdfast.v1.AccessService/GetAccess", 5, 60, Some(Work::Read);
     UPDATE_ACCESS = "holdfast.v1.AccessService/UpdateAccess", 10, 60, Some(Work::Write);
+    REVOKE_CERTIFICATE = "holdfast.v1.AccessService/RevokeCertificate", 10, 60, Some(Work::Write);
     LIST_AUDIT_RECORDS = "holdfast.v1.AccessService/ListAuditRecords", 15, 60, Some(Work::Read);
 }
 

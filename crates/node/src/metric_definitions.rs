@@ -90,6 +90,8 @@ holdfast_metrics::table! {
     /// Records of the audit log that were dropped, because the cluster could not store them for a
     /// long time
     counter AUDIT_RECORDS_LOST_TOTAL = "holdfast_audit_records_lost_total";
+    /// Age of the oldest stored record of the audit log, by kind; 0: there is none
+    gauge AUDIT_OLDEST_RECORD_AGE_SECONDS: Seconds = "holdfast_audit_oldest_record_age_seconds";
     /// Always 1; the labels name the release and the node
     gauge UP_INFO = "holdfast_up_info";
 }

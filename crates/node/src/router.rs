@@ -97,12 +97,10 @@ pub(crate) async fn route<M: Mutation>(
         let attempt = match seen.leader {
             // As the leader, this node knows the newest access rules. It may not have known them
             // when it received the call.
-            _ if seen.is_me && seen.ready => {
-                match access::admit(core, M::name(), &call.caller, call.deadline).await {
-                    Ok(()) => message.clone().run(core, call, permit.clone()).await,
-                    Err(refusal) => Err(refusal),
-                }
-            }
+            _ if seen.is_me && seen.ready => match access::admit(core, M::name(), call).await {
+                Ok(()) => message.clone().run(core, call, permit.clone()).await,
+                Err(refusal) => Err(refusal),
+            },
             _ if seen.is_me => Err(Failure::no_leader(
                 "this node has just been elected and is not ready yet",
             )),
@@ -224,6 +222,7 @@ pub(crate) fn ask<M: Forwardable + Message, R: Message + Default>(
         method: M::name().to_owned(),
         request: message.encode_to_vec().into(),
         caller: call.caller.as_str().to_owned(),
+        caller_certificate: call.serial_number(),
         deadline_ms: u32::try_from(budget.as_millis()).unwrap_or(u32::MAX),
         trace_parent: call.trace.to_next_node(span_id),
     });

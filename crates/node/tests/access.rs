@@ -1,12 +1,16 @@
 //! Who may do what, and the audit log, on nodes in one process whose callers have certificates.
 
+mod certificates;
+mod evidence;
+
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use holdfast_accounts::testing::invented_hash;
+use holdfast_node::Config;
 use holdfast_wire::status::ErrorView;
 use holdfast_wire::v1;
-use holdfast_wire::v1::Role::{Application, Login, Operator, Pipeline, Reader};
+use holdfast_wire::v1::Role::{Application, Login, Operator, Pipeline, Reader, Support};
 use holdfast_wire::v1::access_service_client::AccessServiceClient;
 use holdfast_wire::v1::account_service_client::AccountServiceClient;
 use holdfast_wire::v1::change_service_client::ChangeServiceClient;
@@ -19,7 +23,7 @@ use crate::common::secured::{Authority, PEER, Secured};
 use crate::common::{create, eventually, import, import_one, reason, request_id};
 
 /// The callers. Each has a certificate with its name below `.example`.
-const CALLERS: [&str; 5] = ["ops", "shop", "door", "lake", "stranger"];
+const CALLERS: [&str; 7] = ["ops", "shop", "door", "lake", "desk", "crm", "stranger"];
 
 /// Three nodes with one account, and callers with certificates.
 struct World {
@@ -32,11 +36,15 @@ struct World {
 
 impl World {
     async fn new() -> Self {
+        World::configured(|_| {}).await
+    }
+
+    async fn configured(change: fn(&mut Config)) -> Self {
         let authority = Authority::new();
         let node = authority.sign(&[PEER, "localhost"]);
         let identity = |caller| (caller, authority.sign(&[&format!("{caller}.example")]));
         let mut world = World {
-            secured: Secured::started(&authority, &node).await,
+            secured: Secured::started_with(&authority, &node, change).await,
             identities: CALLERS.map(identity).into(),
             authority,
             account: String::new(),
@@ -112,8 +120,15 @@ impl World {
 
     /// The usual rules. The stranger has none.
     async fn with_rules() -> Self {
-        let world = World::new().await;
-        let rules: [(&str, &[v1::Role]); 4] = [
+        World::with_rules_and(|_| {}).await
+    }
+
+    /// The same with other settings.
+    async fn with_rules_and(change: fn(&mut Config)) -> Self {
+        let world = World::configured(change).await;
+        let rules: [(&str, &[v1::Role]); 6] = [
+            ("desk", &[Support]),
+            ("crm", &[Reader]),
             ("ops", &[Operator]),
             ("shop", &[Application]),
             ("door", &[Login]),

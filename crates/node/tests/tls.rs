@@ -109,7 +109,7 @@ async fn http_clients_have_names_too(
     });
     let line = "POST /holdfast.v1.AccountService/CreateAccount";
     for (identity, status) in identities.into_iter().zip([200, 409]) {
-        let connection = authority.http1(port, identity).await;
+        let connection = authority.http1(port, Some(identity)).await;
         let headers = ["content-type: application/json"];
         let answer = ask(connection, line, &headers, json.to_string().as_bytes()).await;
         assert_eq!(answer.status, status, "{answer:?}");

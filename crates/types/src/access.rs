@@ -1,6 +1,9 @@
-//! Who may do what: the roles of callers, and the rules that give them.
+//! Who may do what: the roles of callers, the rules that give them, and revoked certificates.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
+
+use crate::Millis;
 
 /// What a caller may do. A caller may have several roles.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -50,6 +53,58 @@ pub const OTHER_CALLERS: &str = "*";
 /// memory.
 pub const ACCESS_RULES_MAX: usize = 1_000;
 
+/// Maximum number of revoked certificates. They are in the same row as the rules.
+pub const REVOKED_CERTIFICATES_MAX: usize = 10_000;
+
+/// Maximum length of a serial number that someone types. RFC 5280 allows 40 digits, but some
+/// authorities use more.
+const SERIAL_DIGITS_MAX: usize = 128;
+
+/// The serial number of a certificate: pairs of hexadecimal digits in lower case, without leading
+/// zero bytes.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct SerialNumber(String);
+
+impl SerialNumber {
+    /// The number with these bytes, the most significant first.
+    pub fn from_bytes(bytes: &[u8]) -> Self {
+        let digits: String = bytes.iter().map(|byte| format!("{byte:02x}")).collect();
+        Self::from_digits(&digits)
+    }
+
+    /// Reads hexadecimal digits in either case, with or without colons between them.
+    ///
+    /// # Errors
+    /// What the text must look like.
+    pub fn parse(text: &str) -> Result<Self, String> {
+        let digits = text.trim().replace(':', "").to_ascii_lowercase();
+        let is_hex = digits.bytes().all(|digit| digit.is_ascii_hexdigit());
+        if !is_hex || !(1..=SERIAL_DIGITS_MAX).contains(&digits.len()) {
+            return Err(format!(
+                "must be 1 to {SERIAL_DIGITS_MAX} hexadecimal digits, such as 4f09c2 or 4F:09:C2"
+            ));
+        }
+        Ok(Self::from_digits(&digits))
+    }
+
+    fn from_digits(digits: &str) -> Self {
+        let digits = digits.trim_start_matches('0');
+        let width = digits.len().max(1).next_multiple_of(2);
+        SerialNumber(format!("{digits:0>width$}"))
+    }
+
+    /// The digits.
+    pub fn as_str(&self) -> &str {
+        &self.0
+    }
+}
+
+impl fmt::Display for SerialNumber {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.0)
+    }
+}
+
 /// The roles of callers. Without a rule, every caller may do everything.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct AccessRules {
@@ -57,6 +112,8 @@ pub struct AccessRules {
     pub revision: u64,
     /// The roles by the caller's name.
     pub roles: BTreeMap<String, BTreeSet<Role>>,
+    /// The certificates that are refused, with or without rules, and since when.
+    pub revoked: BTreeMap<SerialNumber, Millis>,
 }
 
 /// A change of the rules.
@@ -64,7 +121,7 @@ pub struct AccessRules {
 pub enum AccessChange {
     /// Replaces the rules of these callers. A caller without roles loses its rule.
     Set(BTreeMap<String, BTreeSet<Role>>),
-    /// Removes all rules.
+    /// Removes all rules. Revoked certificates stay revoked.
     RemoveAll,
 }
 
@@ -132,6 +189,7 @@ impl AccessRules {
         Ok(AccessRules {
             revision: self.revision + 1,
             roles,
+            revoked: self.revoked.clone(),
         })
     }
 }
@@ -196,5 +254,28 @@ mod tests {
         let refused = AccessRules::default().changed(&AccessChange::Set(many), "ops");
         let actual = ACCESS_RULES_MAX + 1;
         assert_eq!(refused, Err(AccessRefusal::TooMany { actual }));
+    }
+
+    #[test]
+    fn a_serial_number_has_one_spelling() {
+        let expected = SerialNumber::from_bytes(&[0, 0x0f, 0xa0]);
+        assert_eq!(expected.as_str(), "0fa0");
+        for typed in ["0fa0", "FA0", "00:0F:A0", " 0FA0\n"] {
+            assert_eq!(SerialNumber::parse(typed).as_ref(), Ok(&expected), "{typed}");
+        }
+        assert_eq!(SerialNumber::from_bytes(&[0]).as_str(), "00");
+        for wrong in ["", ":", "ops.pem", "0x0f", &"1".repeat(129)] {
+            assert!(SerialNumber::parse(wrong).is_err(), "{wrong}");
+        }
+    }
+
+    #[test]
+    fn removing_all_rules_keeps_certificates_revoked() {
+        let rules = AccessRules {
+            revoked: BTreeMap::from([(SerialNumber::from_bytes(&[7]), Millis(5))]),
+            ..AccessRules::default()
+        };
+        let open = rules.changed(&AccessChange::RemoveAll, "ops").unwrap();
+        assert_eq!(open.revoked, rules.revoked);
     }
 }

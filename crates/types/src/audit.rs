@@ -12,17 +12,24 @@ pub enum AuditKind {
     Export = 2,
     /// The credentials of an account were read with their secrets.
     CredentialRead = 3,
-    /// A call was refused because its caller lacked a role.
+    /// A call was refused because its caller lacked a role or a valid certificate.
     Refusal = 4,
+    /// Accounts were listed, searched or read. Stored only at feature level 3 and above.
+    Read = 5,
+    /// The cluster has purged an account after its grace period. Stored only at feature level 3 and
+    /// above.
+    Purge = 6,
 }
 
 impl AuditKind {
     /// All kinds.
-    pub const ALL: [AuditKind; 4] = [
+    pub const ALL: [AuditKind; 6] = [
         AuditKind::Act,
         AuditKind::Export,
         AuditKind::CredentialRead,
         AuditKind::Refusal,
+        AuditKind::Read,
+        AuditKind::Purge,
     ];
 
     /// The kind with this stored discriminant.
@@ -37,6 +44,8 @@ impl AuditKind {
             AuditKind::Export => "EXPORT",
             AuditKind::CredentialRead => "CREDENTIAL_READ",
             AuditKind::Refusal => "REFUSAL",
+            AuditKind::Read => "READ",
+            AuditKind::Purge => "PURGE",
         }
     }
 }
@@ -46,6 +55,8 @@ impl AuditKind {
 pub struct AuditedCall {
     /// The caller's name.
     pub caller: String,
+    /// The serial number of the caller's certificate. Empty: it has shown none.
+    pub certificate: String,
     /// The caller's IP address. Empty: not known.
     pub address: String,
     /// The method, as in `holdfast.v1.ClusterService/Drain`.
@@ -60,14 +71,18 @@ pub struct AuditedCall {
 
 /// One record of the audit log. The call itself is in the [`AuditGroup`], because many records may
 /// share it.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct AuditEntry {
     /// When the call ended. For several calls, the first one.
     pub time: Millis,
-    /// The request as JSON. For a credential read, the name of the account.
-    pub subject: String,
+    /// The request as JSON, if the record has it.
+    pub request: String,
+    /// The name of the account that the record is about. Empty: none, or many.
+    pub account: String,
     /// Number of equal calls in a row that this record stands for.
     pub count: u32,
+    /// Number of accounts that these calls returned, if the record does not name them.
+    pub accounts_read: u64,
 }
 
 /// Records with the same call, which is stored once.

@@ -32,7 +32,10 @@ pub mod search;
 pub mod token;
 pub mod verification;
 
-pub use access::{ACCESS_RULES_MAX, AccessChange, AccessRefusal, AccessRules, OTHER_CALLERS, Role};
+pub use access::{
+    ACCESS_RULES_MAX, AccessChange, AccessRefusal, AccessRules, OTHER_CALLERS, REVOKED_CERTIFICATES_MAX,
+    Role, SerialNumber,
+};
 pub use account::{
     Account, AccountState, Attribute, AttributeValue, Deletion, LegalHold, Merge, Restriction,
 };

@@ -442,6 +442,7 @@ fn code_of(reason: Reason) -> Code {
         | Reason::MergeForbidden
         | Reason::UpgradeUnfinished
         | Reason::IndexNotReady
+        | Reason::CertificateInUse
         | Reason::OperatorNeeded => Code::FailedPrecondition,
         Reason::EtagMismatch | Reason::Contention | Reason::MembershipChanged => Code::Aborted,
         Reason::NoLeader
@@ -455,6 +456,7 @@ fn code_of(reason: Reason) -> Code {
         Reason::DeadlineExceeded => Code::DeadlineExceeded,
         Reason::CursorExpired => Code::OutOfRange,
         Reason::WrongCluster | Reason::RoleMissing => Code::PermissionDenied,
+        Reason::CertificateRevoked | Reason::CertificateExpired => Code::Unauthenticated,
         Reason::Unimplemented => Code::Unimplemented,
         Reason::Internal | Reason::Unspecified => Code::Internal,
     }

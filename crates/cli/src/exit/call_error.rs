@@ -45,6 +45,10 @@ impl From<ClientError> for Failure {
                          `--request-id {id}`"
                 )
             }),
+            _ if error.is_about_certificate() => Some(
+                "`holdfast cert create-client NAME` creates a certificate; name it with --tls-cert and --tls-key"
+                    .to_owned(),
+            ),
             _ if needs_tls(&error) => Some("add --tls-ca FILE to encrypt connections".to_owned()),
             Exit::Unavailable if error.reason.is_empty() => Some(
                 "check that the cluster is running, that --endpoints is correct, and whether the cluster \
@@ -122,6 +126,7 @@ fn exit_of(error: &ClientError) -> Exit {
     }
     match error.code {
         _ if needs_tls(error) => Exit::Usage,
+        _ if error.is_about_certificate() => Exit::Denied,
         Code::InvalidArgument | Code::OutOfRange | Code::Unimplemented => Exit::Usage,
         Code::NotFound => Exit::NotFound,
         Code::AlreadyExists | Code::FailedPrecondition | Code::Aborted => Exit::Conflict,

@@ -34,6 +34,8 @@ pub(crate) enum Audited {
     Refusals,
     /// All, as an operator's acts.
     Acts,
+    /// All, as an operator's acts on the account that the request names.
+    ActsOnAccounts,
     /// All, as exports.
     Exports,
 }
@@ -56,6 +58,12 @@ const fn only(roles: &'static [Role]) -> Declared {
 const ACT: Declared = Declared {
     callers: Callers::With(&[]),
     audited: Audited::Acts,
+};
+
+/// A method with which operators change an account.
+const ACT_ON_ACCOUNT: Declared = Declared {
+    callers: Callers::With(&[]),
+    audited: Audited::ActsOnAccounts,
 };
 
 /// A method that returns many accounts.
@@ -102,9 +110,9 @@ pub(crate) const REDEEM_VERIFICATION_CODE: Declared = only(&[Support, Applicatio
 pub(crate) const ADD_RESTRICTION: Declared = only(&[Support, Application, Login]);
 pub(crate) const REMOVE_RESTRICTION: Declared = only(&[Support, Application, Login]);
 /// Legal holds and purges at once are for operators, because they decide whether data is lost.
-pub(crate) const PLACE_LEGAL_HOLD: Declared = only(&[]);
-pub(crate) const LIFT_LEGAL_HOLD: Declared = only(&[]);
-pub(crate) const PURGE_ACCOUNT: Declared = only(&[]);
+pub(crate) const PLACE_LEGAL_HOLD: Declared = ACT_ON_ACCOUNT;
+pub(crate) const LIFT_LEGAL_HOLD: Declared = ACT_ON_ACCOUNT;
+pub(crate) const PURGE_ACCOUNT: Declared = ACT_ON_ACCOUNT;
 pub(crate) const MERGE_ACCOUNTS: Declared = only(&[Support, Application, Login]);
 pub(crate) const UNDO_MERGE: Declared = only(&[Support, Application, Login]);
 /// For all roles, because the commands for imports and exports read the realm's rules.
@@ -127,6 +135,7 @@ pub(crate) const EXPORT_STATE: Declared = export(&[]);
 pub(crate) const GET_CALLER: Declared = OPEN;
 pub(crate) const GET_ACCESS: Declared = only(&[]);
 pub(crate) const UPDATE_ACCESS: Declared = ACT;
+pub(crate) const REVOKE_CERTIFICATE: Declared = ACT;
 pub(crate) const LIST_AUDIT_RECORDS: Declared = only(&[]);
 
 /// The steps that nodes forward to the leader on behalf of a stream or of themselves.
@@ -208,6 +217,53 @@ mod tests {
             let reads = ["Get", "List"].iter().any(|reading| verb.starts_with(reading));
             let audited = declared(method.name).audited != Audited::Refusals;
             assert_eq!(audited, !reads, "{}", method.name);
+        }
+    }
+
+    /// The table on the page has one row for each set of roles, with all its methods.
+    #[test]
+    fn the_page_lists_every_method_with_its_roles() {
+        let page = include_str!("../../../../docs/access.md");
+        let rows = page.lines().skip_while(|line| !line.starts_with("| methods |"));
+        let mut rows = rows
+            .take_while(|line| line.starts_with('|'))
+            .map(|line| line.split('|').skip(1).map(str::trim).collect::<Vec<_>>());
+        let head = rows.next().unwrap();
+        let roles = Role::ALL.map(|role| format!("`{}`", role.name()));
+        assert_eq!(head[1..=roles.len()], roles);
+        let mut listed = Vec::new();
+        for row in rows.skip(1) {
+            let marks: Vec<bool> = row[1..=roles.len()].iter().map(|cell| !cell.is_empty()).collect();
+            listed.extend(
+                row[0]
+                    .split('`')
+                    .skip(1)
+                    .step_by(2)
+                    .map(|verb| (verb, marks.clone())),
+            );
+        }
+        let mut expected: Vec<_> = methods::ALL
+            .iter()
+            .map(|method| {
+                let verb = method.name.rsplit_once('/').unwrap().1;
+                (verb, Role::ALL.map(|role| may(role, method.name)).to_vec())
+            })
+            .collect();
+        listed.sort();
+        expected.sort();
+        assert_eq!(listed, expected);
+    }
+
+    #[test]
+    fn all_that_only_operators_may_do_with_accounts_is_in_the_audit_log() {
+        for method in methods::ALL.iter().filter(|method| method.is_on_client_port()) {
+            let Declared { callers, audited } = declared(method.name);
+            let is_for_operators = matches!(callers, Callers::With([]));
+            assert!(
+                !is_for_operators || audited != Audited::Refusals,
+                "{}",
+                method.name
+            );
         }
     }
 }

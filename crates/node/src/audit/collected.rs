@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use holdfast_types::{AuditEntry, AuditGroup, AuditKind, AuditedCall, Millis};
+use holdfast_types::{AuditEntry, AuditGroup, AuditKind, AuditedCall};
 
 /// Maximum number of records that are stored in one log entry.
 const PART_RECORDS_MAX: usize = 2_000;
@@ -48,7 +48,7 @@ impl Part {
 impl Collected {
     /// Adds a record. A call that follows an equal one only raises its count, so a client that
     /// repeats a refused call does not fill the log.
-    pub(super) fn add(&mut self, kind: AuditKind, call: AuditedCall, time: Millis, subject: String) {
+    pub(super) fn add(&mut self, kind: AuditKind, call: AuditedCall, entry: AuditEntry) {
         if self.parts.last().is_none_or(Part::is_full) {
             if self.parts.len() >= PARTS_MAX {
                 self.lost += 1;
@@ -59,21 +59,20 @@ impl Collected {
         let Some(part) = self.parts.last_mut() else {
             return;
         };
-        let texts_of_call = [&call.caller, &call.actor, &call.reason].map(String::len);
+        let texts_of_call = [&call.caller, &call.certificate, &call.actor, &call.reason].map(String::len);
         let entries = part.groups.entry((kind, call)).or_default();
         if entries.is_empty() {
             part.bytes += texts_of_call.iter().sum::<usize>();
         }
         match entries.last_mut() {
-            Some(last) if last.subject == subject => last.count = last.count.saturating_add(1),
+            Some(last) if (&last.request, &last.account) == (&entry.request, &entry.account) => {
+                last.count = last.count.saturating_add(entry.count);
+                last.accounts_read += entry.accounts_read;
+            }
             _ => {
                 part.records += 1;
-                part.bytes += subject.len();
-                entries.push(AuditEntry {
-                    time,
-                    subject,
-                    count: 1,
-                });
+                part.bytes += entry.request.len() + entry.account.len();
+                entries.push(entry);
             }
         }
     }
@@ -93,7 +92,12 @@ mod tests {
             caller: caller.into(),
             ..AuditedCall::default()
         };
-        collected.add(AuditKind::CredentialRead, call, Millis(7), account.into());
+        let entry = AuditEntry {
+            account: account.into(),
+            count: 1,
+            ..AuditEntry::default()
+        };
+        collected.add(AuditKind::CredentialRead, call, entry);
     }
 
     #[test]
@@ -114,7 +118,7 @@ mod tests {
         let groups = kinds[&AuditKind::CredentialRead].iter();
         let entries: Vec<_> = groups
             .flat_map(|group| &group.entries)
-            .map(|entry| (entry.subject.as_str(), entry.count))
+            .map(|entry| (entry.account.as_str(), entry.count))
             .collect();
         assert_eq!(entries, [("ann", 2), ("bob", 1), ("ann", 1), ("ann", 1)]);
         assert!(collected.take().0.is_empty());

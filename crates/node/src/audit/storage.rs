@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use holdfast_storage::schema;
 use holdfast_types::{AuditKind, AuditPlace, Millis};
-use holdfast_wire::internal::{AuditReply, AuditStep};
+use holdfast_wire::internal::{AuditPart, AuditReply, AuditStep};
 use holdfast_wire::status::Reason;
 
 use crate::admission::{Permit, Work};
@@ -12,17 +12,10 @@ use crate::call::Call;
 use crate::core::Core;
 use crate::failure::Failure;
 use crate::feature_level;
+use crate::metric_definitions::AUDIT_OLDEST_RECORD_AGE_SECONDS;
 use crate::router::Mutation;
 use crate::write_path::{self, ProposalOutcome, proposal_outcome, propose};
 
-/// How long the records of each kind are kept, in days, and how much space they may take, in MiB.
-/// `docs/access.md` has the same numbers.
-const KEPT: [(AuditKind, u64, u64); 4] = [
-    (AuditKind::Act, 400, 64),
-    (AuditKind::Export, 400, 64),
-    (AuditKind::CredentialRead, 90, 256),
-    (AuditKind::Refusal, 90, 64),
-];
 const DAY_MS: u64 = 86_400_000;
 /// Maximum number of rows of each kind that are deleted at once.
 const DELETES_MAX: usize = 500;
@@ -40,7 +33,8 @@ impl Mutation for AuditStep {
         call: &Call,
         _permit: Option<Arc<Permit>>,
     ) -> Result<AuditReply, Failure> {
-        feature_level::ensure_level(core, feature_level::AUDIT, call.deadline).await?;
+        let level = self.parts.iter().filter_map(kind_of).map(super::level_of).max();
+        feature_level::ensure_level(core, level.unwrap_or(feature_level::AUDIT), call.deadline).await?;
         let term = write_path::leading(core)?;
         let mutation = rows(core, &self)?;
         match proposal_outcome(propose(core, mutation, term, ()).await)? {
@@ -53,14 +47,17 @@ impl Mutation for AuditStep {
     }
 }
 
+fn kind_of(part: &AuditPart) -> Option<AuditKind> {
+    u8::try_from(part.kind).ok().and_then(AuditKind::from_u8)
+}
+
 /// The rows of a step.
 fn rows(core: &Core, step: &AuditStep) -> Result<holdfast_machine::Mutation, Failure> {
     let view = core.group.view();
     let mut mutation = holdfast_machine::Mutation::default();
     for part in &step.parts {
-        let kind = u8::try_from(part.kind).ok().and_then(AuditKind::from_u8);
         let readable = schema::audit::check(&part.records).is_ok();
-        let Some(kind) = kind.filter(|_| readable) else {
+        let Some(kind) = kind_of(part).filter(|_| readable) else {
             let why = format!("node {} sent records that cannot be read", step.node_id);
             return Err(Failure::new(Reason::Internal, why));
         };
@@ -80,7 +77,8 @@ fn rows(core: &Core, step: &AuditStep) -> Result<holdfast_machine::Mutation, Fai
 pub(crate) async fn trim(core: &Core) {
     let now = core.group.state().stamp.millis();
     let mut mutation = holdfast_machine::Mutation::default();
-    for (kind, days, mib) in KEPT {
+    for kind in AuditKind::ALL {
+        let (days, mib) = core.config.audit.limits(kind);
         let oldest = now.minus(days * DAY_MS);
         let view = core.group.view();
         match schema::audit::expired(&*view, kind, oldest, mib << 20, DELETES_MAX) {
@@ -94,5 +92,18 @@ pub(crate) async fn trim(core: &Core) {
     if let Ok(term) = write_path::leading(core) {
         // What is not deleted now will be deleted the next time.
         drop(propose(core, mutation, term, ()).await);
+    }
+}
+
+/// Sets the gauges that show how far back the log reaches.
+pub(super) fn measure(core: &Core) {
+    let (view, now) = (core.group.view(), core.clock.now());
+    for kind in AuditKind::ALL {
+        let age_ms = match schema::audit::oldest(&*view, kind) {
+            Ok(oldest) => oldest.map_or(0, |oldest| now.0.saturating_sub(oldest.0)),
+            Err(error) => return drop(core.stop_on_unreadable_row(&error)),
+        };
+        let kind = kind.name().to_ascii_lowercase();
+        metrics::gauge!(AUDIT_OLDEST_RECORD_AGE_SECONDS, "kind" => kind).set(age_ms as f64 / 1_000.0);
     }
 }

@@ -3,6 +3,7 @@
 
 use std::collections::BTreeSet;
 
+use holdfast_types::{AuditKind, Role};
 use tokio::sync::Semaphore;
 
 use super::{Config, ConfigProblem};
@@ -17,6 +18,9 @@ const WORKER_THREADS_MAX: usize = 1_024;
 /// The highest value of a time in `[automation]`: a year. It catches times in milliseconds.
 const AUTOMATION_S_MAX: u64 = 366 * 86_400;
 
+/// The longest time for which audit records are kept: a hundred years. It catches times in seconds.
+const AUDIT_DAYS_MAX: u64 = 36_500;
+
 /// The lowest `replace_after_s`. A node that restarts must not lose its vote.
 const REPLACE_AFTER_S_MIN: u64 = 5;
 
@@ -30,6 +34,7 @@ impl Config {
         self.validate_numbers(&mut problems);
         self.validate_maxima(&mut problems);
         self.validate_automation(&mut problems);
+        self.validate_audit(&mut problems);
         self.validate_backup(&mut problems);
         self.validate_traces(&mut problems);
         if problems.0.is_empty() {
@@ -104,7 +109,7 @@ impl Config {
                 problems.add(field, format!("{address} is used twice"));
             }
             let open = !address.ip().is_loopback();
-            // The metrics endpoint is always plain HTTP, and shows no account data.
+            // The metrics endpoint shows no account data.
             if open && self.tls.is_none() && !self.insecure && field != "listen.metrics" {
                 problems.add(
                     field,
@@ -124,6 +129,25 @@ impl Config {
             }
             if tls.ca.is_none() && self.cluster.initial_members.len() > 1 {
                 problems.add("tls.ca", "is needed to check the other nodes' certificates");
+            }
+        }
+    }
+
+    fn validate_audit(&self, problems: &mut Problems) {
+        let roles = Role::ALL.map(Role::name);
+        for (at, role) in self.audit.reads_by.iter().enumerate() {
+            if !roles.contains(&role.as_str()) {
+                let why = format!("{role:?} is not a role; use {}", roles.join(", "));
+                problems.add(format!("audit.reads_by[{at}]"), why);
+            }
+        }
+        for kind in AuditKind::ALL {
+            let (days, mib) = self.audit.limits(kind);
+            for (unit, value, most) in [("days", days, AUDIT_DAYS_MAX), ("mib", mib, MIB_MAX)] {
+                if !(1..=most).contains(&value) {
+                    let field = format!("audit.{}_{unit}", kind.name().to_ascii_lowercase());
+                    problems.add(field, format!("must be from 1 to {most}, is {value}"));
+                }
             }
         }
     }
@@ -376,6 +400,18 @@ mod tests {
 
     type Spoil = fn(&mut Config);
 
+    fn certificates_without_an_authority() -> TlsSection {
+        TlsSection {
+            cert: "c".into(),
+            key: "k".into(),
+            ca: None,
+            peer_name: default_peer_name(),
+            require_client_cert: true,
+            metrics: false,
+            client_warning_days: 30,
+        }
+    }
+
     #[test]
     fn each_mistake_is_named() {
         let table: &[(&str, Spoil)] = &[
@@ -403,13 +439,7 @@ mod tests {
             }),
             ("tls.ca", |c| {
                 c.cluster.initial_members.truncate(1);
-                c.tls = Some(TlsSection {
-                    cert: "c".into(),
-                    key: "k".into(),
-                    ca: None,
-                    peer_name: default_peer_name(),
-                    require_client_cert: true,
-                });
+                c.tls = Some(certificates_without_an_authority());
             }),
             ("raft.election_timeout_ms_min", |c| c.raft.heartbeat_ms = 200),
             ("raft.election_timeout_ms_max", |c| {
@@ -536,7 +566,26 @@ mod tests {
             ca: Some("a".into()),
             peer_name: default_peer_name(),
             require_client_cert: false,
+            metrics: false,
+            client_warning_days: 30,
         });
         assert_eq!(config.validate(), Ok(()));
+    }
+
+    #[test]
+    fn the_audit_log_needs_known_roles_and_room() {
+        let mut config = Config::default();
+        config.audit.reads_by.push("helpdesk".into());
+        config.audit.credential_read_mib = 0;
+        config.audit.act_days = 400 * 86_400;
+        let problems = config.validate().unwrap_err().into_iter();
+        let fields: Vec<String> = problems
+            .map(|problem| problem.field)
+            .filter(|field| field.starts_with("audit."))
+            .collect();
+        assert_eq!(
+            fields,
+            ["audit.reads_by[1]", "audit.act_days", "audit.credential_read_mib"]
+        );
     }
 }

@@ -13,6 +13,7 @@ const TABLES = [
   ["queues", view.queues, "Not known."],
   ["slow", view.slow, "None since the nodes started."],
   ["backup", view.backup, "The cluster knows of no backup. `holdfast backup create` makes one."],
+  ["archive", view.archive, "The log is not archived, so only the moments of backups can be restored."],
   ["consumers", view.consumers, "None."],
 ];
 

@@ -174,9 +174,11 @@ function stages(request) {
 /** Queues and permits, with a column for each node. @param {Message} overview @returns {Table} */
 export function queues(overview) {
   const responding = nodesOf(overview).filter((node) => node.load);
-  const names = new Set(responding.flatMap((node) => (node.load.queues ?? []).map((/** @type {Message} */ one) => one.queue)));
-  const rows = [...names].map((name) => [
-    cell(name),
+  /** @type {Message[]} */
+  const all = responding.flatMap((node) => node.load.queues ?? []);
+  const rows = [...new Set(all.map((one) => one.queue))].map((name) => [
+    // A node of an earlier release sends no description.
+    wrapped(all.find((one) => one.queue === name && one.description)?.description ?? name),
     ...responding.map((node) => {
       const queue = node.load.queues.find((/** @type {Message} */ one) => one.queue === name) ?? {};
       const limit = Number(queue.limit ?? 0);
@@ -207,13 +209,18 @@ export function backup(overview) {
   return { head, rows: [[cell(newest.name), cell(moment(newest.stateTime)), cell(time(Math.max(age, 0))), cell(bytes(newest.sizeBytes))]] };
 }
 
+/** How far the archived log reaches. The node that archives it knows best. @param {Message} overview @returns {Table} */
+export function archive(overview) {
+  const known = nodesOf(overview).flatMap((node) => node.status?.logArchiveTime ?? []);
+  const [latest] = known.sort((a, b) => Date.parse(b) - Date.parse(a));
+  const head = ["Last moment that can be restored", "Age"];
+  if (!latest) return { head, rows: [] };
+  const age = (Date.parse(overview.createTime) - Date.parse(latest)) / 1000;
+  return { head, rows: [[cell(moment(latest)), cell(time(Math.max(age, 0)))]] };
+}
+
 /** The name of a method without its package. @param {string} name */
 const methodName = (name) => name.replace(/^holdfast\.v\d+\./, "");
 
-/** A moment in the reader's time zone, with its date unless it is today. @param {string | undefined} timestamp */
-function moment(timestamp) {
-  if (!timestamp) return "";
-  const date = new Date(timestamp);
-  const isToday = date.toDateString() === new Date().toDateString();
-  return isToday ? date.toLocaleTimeString() : date.toLocaleString();
-}
+/** A moment in UTC, as commands and logs show it: 2026-01-31T12:00:00Z. @param {string | undefined} timestamp */
+const moment = (timestamp) => (timestamp ?? "").replace(/\.\d+Z$/, "Z");

@@ -5,11 +5,15 @@
 
 use std::cmp::Reverse;
 use std::iter::Peekable;
+use std::sync::Arc;
 
+use holdfast_accounts::find_account;
 use holdfast_storage::engine::{EngineError, View};
-use holdfast_storage::schema;
-use holdfast_types::{AuditEntry, AuditGroup, AuditPlace, AuditedCall, Millis, NodeId};
+use holdfast_storage::schema::{self, RowView};
+use holdfast_types::{AccountState, AuditEntry, AuditGroup, AuditPlace, AuditedCall, Millis, NodeId};
 use holdfast_wire::convert::audit::{Filter, ListAuditRecords, Start, to_message};
+use holdfast_wire::convert::check::Check;
+use holdfast_wire::status::Reason;
 use holdfast_wire::v1;
 use prost::Message;
 
@@ -18,6 +22,7 @@ use crate::audit::is_stored;
 use crate::core::Core;
 use crate::deadline::Deadline;
 use crate::failure::Failure;
+use crate::methods;
 use crate::reads::fresh_view;
 use crate::realms;
 
@@ -57,7 +62,13 @@ pub(super) async fn page(
             }
             read += 1;
             if filter.has(call, entry) {
-                let record = to_message(place, call, entry.clone());
+                let mut record = to_message(place, call, entry.clone());
+                if !may_have_reason(core, &fresh.view, call, entry)? {
+                    record
+                        .context
+                        .iter_mut()
+                        .for_each(|context| context.reason.clear());
+                }
                 bytes += record.encoded_len();
                 answer.records.push(record);
             }
@@ -65,6 +76,35 @@ pub(super) async fn page(
         tokio::task::yield_now().await;
     }
     Ok(answer)
+}
+
+/// Whether callers may still read the reason in a record. It is free text, which may name the
+/// person although it should not. So it is left out once the account is purged or merged, as in the
+/// account's history. The purge itself keeps its reason.
+fn may_have_reason(
+    core: &Core,
+    view: &Arc<dyn View>,
+    call: &AuditedCall,
+    entry: &AuditEntry,
+) -> Result<bool, Failure> {
+    let is_purge = call.method == methods::PURGE_ACCOUNT.name;
+    if call.reason.is_empty() || is_purge {
+        return Ok(true);
+    }
+    let Some((realm, id)) = Check::new().account_name("account", &entry.account) else {
+        return Ok(true);
+    };
+    let realm = match realms::by_name(core, view, &realm) {
+        Err(failure) if failure.reason() == Reason::RealmNotFound => return Ok(true),
+        found => found?,
+    };
+    let found = find_account(&RowView::new(view.clone(), realm), &id);
+    let found = found.map_err(|error| core.stop_on_unreadable_row(&error))?;
+    let state = found.map(|account| account.value.state());
+    Ok(!matches!(
+        state,
+        Some(AccountState::Deleted | AccountState::Merged)
+    ))
 }
 
 /// The records of a row, newest first.
@@ -157,7 +197,7 @@ mod tests {
         })
         .into();
         for place in &places {
-            let records = schema::audit::encode(place.time, &[]);
+            let records = schema::audit::encode(place.time, place.kind, &[]);
             let Write::Put {
                 family, key, body, ..
             } = schema::audit::append(&*engine.view(), *place, &records).unwrap()

@@ -30,7 +30,6 @@ use crate::methods;
 use crate::reads::fresh_view;
 use crate::realms;
 use crate::router::Mutation;
-use crate::transport;
 use crate::write_path::Done;
 
 #[tonic::async_trait]
@@ -74,7 +73,6 @@ impl CredentialService for Service {
         &self,
         request: Request<v1::GetLoginRecordRequest>,
     ) -> Result<Response<v1::GetLoginRecordResponse>, Status> {
-        let address = transport::caller_address(request.extensions());
         self.call(
             &methods::GET_LOGIN_RECORD,
             request,
@@ -83,7 +81,7 @@ impl CredentialService for Service {
                 let record = leader_reads::answer(&self.core, message, &call).await?;
                 // The audit log has it from this node, also if the leader has answered.
                 if !read.kinds.is_empty() {
-                    audit::credentials_read(&self.core, &call.caller, address, read.actor, &record.name);
+                    audit::credentials_read(&self.core, &call, read.actor, &record.name);
                 }
                 Ok(record)
             },

@@ -65,11 +65,11 @@ pub(super) async fn start(
     let outbox = Outbox::new(UNREAD_MAX, READER);
     let answers = outbox.answers(core.clone());
     let work = {
-        let (core, deadline, caller) = (core.clone(), call.deadline, call.caller.clone());
+        let (core, deadline, call) = (core.clone(), call.deadline, call.clone());
         async move {
             // `send_all` takes the view, so the view is closed before the last batches are read.
             let export = send_all(&core, fresh, realm, export, deadline, &outbox);
-            let export = access::while_allowed(&core, methods::EXPORT_ACCOUNTS.name, &caller, export);
+            let export = access::while_allowed(&core, methods::EXPORT_ACCOUNTS.name, &call, export);
             let ended = outbox.filled(&core, export).await;
             outbox.end(ended);
             drop(permit);

@@ -94,8 +94,8 @@ pub(super) async fn start(
     let leader = core.leader_client_address();
     let begin = async {
         let call = Call::of(core.tls.as_ref(), &request, method, &trace)?;
-        let begun = audit::Begun::new(method, &call.caller, request.extensions(), Vec::new);
-        if let Err(refusal) = access::admit(&core, method.name, &call.caller, call.deadline).await {
+        let begun = audit::Begun::new(method, &call, Vec::new);
+        if let Err(refusal) = access::admit(&core, method.name, &call).await {
             begun.ended(&core, Some(refusal.reason()), call.deadline).await;
             return Err(refusal);
         }

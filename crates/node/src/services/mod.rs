@@ -22,6 +22,7 @@ mod mutations;
 mod outbox;
 mod pace;
 mod realm;
+mod revocation;
 mod roles;
 mod search;
 mod state_export;
@@ -33,17 +34,17 @@ use std::future::Future;
 use std::sync::Arc;
 
 use futures::TryFutureExt;
-use holdfast_types::{Caller, Rejection};
+use holdfast_types::Rejection;
 use holdfast_wire::status::{OutcomeView, Problem};
 use prost::Message;
 use tonic::{Request, Response, Status};
 
 use crate::access;
+use crate::access::shown::{Oversight, Shows};
 use crate::admission::Permit;
 use crate::audit;
 use crate::call::Call;
 use crate::core::Core;
-use crate::deadline::Deadline;
 use crate::failure::Failure;
 use crate::leader_reads::{self, Read};
 use crate::methods::Method;
@@ -82,16 +83,16 @@ impl Service {
                 // For example with `connect-timeout-ms: 0`. Later errors would name other causes.
                 return Err(Failure::from(Problem::deadline(OutcomeView::NotApplied)));
             }
-            let begun = audit::Begun::new(method, &call.caller, request.extensions(), || {
-                request.get_ref().encode_to_vec()
-            });
+            let begun = audit::Begun::new(method, &call, || request.get_ref().encode_to_vec());
             let permit = match method.work {
                 Some(kind) => Some(self.core.admit(kind, request.get_ref().encoded_len())?),
                 None => None,
             };
             let message = request.into_inner();
             let work = || work(message, call, permit);
-            let ended = self.allowed(method, &begun.caller, deadline, work).await;
+            let unfinished = audit::Unfinished::new(&self.core, &begun);
+            let ended = self.allowed(method, &begun.call, work).await;
+            unfinished.finished();
             let error = ended.as_ref().err().map(Failure::reason);
             begun.ended(&self.core, error, deadline).await;
             self.core.unless_failed(ended)
@@ -111,24 +112,23 @@ impl Service {
     async fn allowed<T, W>(
         &self,
         method: &Method,
-        caller: &Caller,
-        deadline: Deadline,
+        call: &Call,
         work: impl FnOnce() -> W,
     ) -> Result<T, Failure>
     where
         W: Future<Output = Result<T, Failure>>,
     {
-        access::admit(&self.core, method.name, caller, deadline).await?;
+        access::admit(&self.core, method.name, call).await?;
         let ended = work().await;
         if method.reads() {
             // Before the read, this node may not have known the newest rules.
-            access::admit(&self.core, method.name, caller, deadline).await?;
+            access::admit(&self.core, method.name, call).await?;
         }
         ended
     }
 
     /// Runs a call that changes something: has the leader carry it out.
-    async fn mutate<M: Mutation, Checked>(
+    async fn mutate<M: Mutation + Shows<M::Response>, Checked>(
         &self,
         method: &'static Method,
         request: Request<M>,
@@ -142,19 +142,35 @@ impl Service {
             if !(leadership.is_me && leadership.ready) {
                 check(message.clone())?;
             }
-            router::route(&self.core, &message, &call, permit.map(Arc::new)).await
+            let core = &self.core;
+            let oversight = Oversight::of(core, &call, message.reach())?;
+            if let Some(oversight) = oversight {
+                oversight.before_change(core, &call)?;
+            }
+            let response = router::route(core, &message, &call, permit.map(Arc::new)).await?;
+            if let Some(oversight) = oversight {
+                oversight.changed(core, &call, method, &message.shown(&response));
+            }
+            Ok(response)
         })
         .await
     }
 
     /// Runs a call that reads. If this node lags behind the leader, the leader answers.
-    async fn read<M: Read>(
+    async fn read<M: Read + Shows<M::Response>>(
         &self,
         method: &'static Method,
         request: Request<M>,
     ) -> Result<Response<M::Response>, Status> {
         self.call(method, request, async |message: M, call, _permit| {
-            leader_reads::answer(&self.core, message, &call).await
+            let core = &self.core;
+            let oversight = Oversight::of(core, &call, message.reach())?;
+            let overseen = oversight.map(|oversight| (oversight, Box::new(message.clone())));
+            let response = leader_reads::answer(core, message, &call).await?;
+            if let Some((oversight, message)) = overseen {
+                oversight.read(core, &call, method, &message.shown(&response))?;
+            }
+            Ok(response)
         })
         .await
     }

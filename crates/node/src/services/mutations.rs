@@ -151,7 +151,7 @@ async fn admit(
 ) -> Result<Arc<Versioned<Realm>>, Failure> {
     let realm = realm_of(core, &mutation.realm, call).await?;
     if imports_credentials(&mutation.operation) {
-        access::admit(core, methods::ADD_CREDENTIAL.name, &call.caller, call.deadline).await?;
+        access::admit(core, methods::ADD_CREDENTIAL.name, call).await?;
     }
     feature_level::ensure(core, &mutation.operation, call.deadline).await?;
     Ok(realm)

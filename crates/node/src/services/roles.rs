@@ -1,11 +1,12 @@
-//! AccessService, on the admin port: the rules that give callers their roles, and the audit log.
+//! AccessService, on the admin port: the rules that give callers their roles. `revocation` and
+//! `audit_log` have its other methods.
 
 use std::sync::Arc;
 
 use holdfast_accounts::Versioned;
 use holdfast_storage::schema;
 use holdfast_types::{ACCESS_RULES_MAX, AccessChange, AccessRefusal, AccessRules, Caller};
-use holdfast_wire::convert::{access as messages, audit};
+use holdfast_wire::convert::{access as messages, audit, time};
 use holdfast_wire::status::{Problem, Reason};
 use holdfast_wire::v1;
 use holdfast_wire::v1::access_service_server::AccessService;
@@ -44,7 +45,9 @@ impl AccessService for Service {
                 let fresh = fresh_view(core, &freshness, call.deadline).await?;
                 let rules = core.access.read(&fresh.view);
                 let rules = rules.map_err(|error| core.stop_on_unreadable_row(&error))?;
-                let rules = rules.map(|rules| rules.value.clone()).unwrap_or_default();
+                let none = AccessRules::default();
+                let rules = rules.as_ref().map_or(&none, |rules| &rules.value);
+                let certificate = call.certificate.as_ref();
                 let name = call.caller.as_str();
                 let roles = rules.roles_of(name).into_iter();
                 Ok(v1::GetCallerResponse {
@@ -53,6 +56,8 @@ impl AccessService for Service {
                     enforced: transport::knows_callers(core.tls.as_ref()) && !rules.roles.is_empty(),
                     roles: roles.map(|role| messages::role_to_message(role).into()).collect(),
                     consistency_token: core.token(realms::DEFAULT, fresh.index),
+                    certificate_serial_number: call.serial_number(),
+                    certificate_expire_time: certificate.map(|shown| time::timestamp(shown.valid_until)),
                 })
             },
         )
@@ -72,6 +77,18 @@ impl AccessService for Service {
     ) -> Result<Response<v1::UpdateAccessResponse>, Status> {
         self.mutate(&methods::UPDATE_ACCESS, request, messages::update_access)
             .await
+    }
+
+    async fn revoke_certificate(
+        &self,
+        request: Request<v1::RevokeCertificateRequest>,
+    ) -> Result<Response<v1::RevokeCertificateResponse>, Status> {
+        self.mutate(
+            &methods::REVOKE_CERTIFICATE,
+            request,
+            messages::revoke_certificate,
+        )
+        .await
     }
 
     async fn list_audit_records(
@@ -109,7 +126,7 @@ impl Read for v1::ListAuditRecordsRequest {
 }
 
 /// Whether the caller's name is from a certificate.
-fn is_certified(core: &Core, caller: &Caller) -> bool {
+pub(super) fn is_certified(core: &Core, caller: &Caller) -> bool {
     let name = caller.as_str();
     transport::knows_callers(core.tls.as_ref())
         && name != messages::ANONYMOUS

@@ -62,12 +62,12 @@ pub(super) async fn start(
     let outbox = Outbox::new(UNREAD_MAX, READER);
     let answers = outbox.answers(core.clone());
     let work = {
-        let (core, caller) = (core.clone(), call.caller.clone());
+        let (core, call) = (core.clone(), call.clone());
         async move {
             // This takes the export and its view, so the view is closed before the last chunks are
             // read.
             let export = send_all(&core, Box::new(export), &outbox);
-            let export = access::while_allowed(&core, methods::EXPORT_STATE.name, &caller, export);
+            let export = access::while_allowed(&core, methods::EXPORT_STATE.name, &call, export);
             let ended = Box::pin(outbox.filled(&core, export)).await;
             outbox.end(ended);
             drop(permit);

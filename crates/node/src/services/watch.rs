@@ -89,10 +89,10 @@ pub(super) async fn start(
     let answers = outbox.answers(core.clone());
     let work = {
         let (core, deadline, consumer) = (core.clone(), call.deadline, watch.consumer);
-        let caller = call.caller.clone();
+        let call = call.clone();
         async move {
             let feeding = send_all(&core, feed, &consumer, deadline, &outbox);
-            let feeding = access::while_allowed(&core, methods::WATCH_ACCOUNTS.name, &caller, feeding);
+            let feeding = access::while_allowed(&core, methods::WATCH_ACCOUNTS.name, &call, feeding);
             let ended = outbox.filled(&core, feeding).await;
             outbox.end(ended);
             drop(permit);

@@ -105,19 +105,6 @@ impl Connections {
     }
 }
 
-impl axum::serve::Listener for Connections {
-    type Io = Connection;
-    type Addr = SocketAddr;
-
-    async fn accept(&mut self) -> (Connection, SocketAddr) {
-        self.next().await
-    }
-
-    fn local_addr(&self) -> io::Result<SocketAddr> {
-        self.socket.local_addr()
-    }
-}
-
 /// A connection that counts towards the maximum of its port. It is closed if it is silent for too
 /// long.
 pub(super) struct Connection {

@@ -13,15 +13,20 @@ use std::io;
 use std::sync::Arc;
 
 use futures::Stream;
+use holdfast_types::Millis;
+use holdfast_wire::convert::time;
 use holdfast_wire::status::TLS_NEEDED;
+use rustls::{CertificateError, Error};
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt};
 use tokio::sync::Mutex;
 use tokio::task::JoinSet;
 use tokio_rustls::TlsAcceptor;
+use tokio_rustls::server::TlsStream;
 
 use super::accept::{Connection, Connections};
-use super::ready_connection::ReadyConnection;
-use super::tls::Tls;
+use super::ready_connection::{Encrypted, ReadyConnection, address_of};
+use super::tls::{Audience, Tls};
+use super::verifiers::presented;
 use crate::metric_definitions::CONNECTIONS_SILENT_TOTAL;
 
 /// The first byte of a TLS handshake.
@@ -36,17 +41,60 @@ const HTTP1_REFUSAL: &[u8] = b"HTTP/1.1 400 Bad Request\r\n\
     This port needs TLS. Use https:// instead of http://.\n";
 
 /// How a port secures its connections.
+#[derive(Clone)]
 pub(super) struct Security {
     pub(super) tls: Tls,
-    /// Whether only other nodes connect to the port.
-    pub(super) peers: bool,
+    pub(super) audience: Audience,
 }
 
 impl Security {
-    /// A handshake with the certificates that are in use now.
-    fn acceptor(&self) -> TlsAcceptor {
-        self.tls.for_server(self.peers).into()
+    /// Makes the handshake, with the certificates that are in use now.
+    async fn accept(self, connection: Connection) -> io::Result<ReadyConnection> {
+        let from = address_of(&connection);
+        let acceptor = TlsAcceptor::from(self.tls.for_server(self.audience));
+        let mut stream: TlsStream<Connection> = match acceptor.accept(connection).into_fallible().await {
+            Ok(stream) => stream,
+            Err((error, connection)) => {
+                if let Some(why) = certificate_problem(&error) {
+                    self.tls.log_refusal(from, &why);
+                }
+                // The client learns the cause from the alert that is waiting to be sent.
+                close_gently(connection).await?;
+                return Err(error);
+            }
+        };
+        stream.fill_buf().await?;
+        let shown = stream.get_ref().1.peer_certificates().and_then(<[_]>::first);
+        let presented = shown.map(presented).transpose().map_err(io::Error::other)?;
+        Ok(ReadyConnection::Encrypted(Box::new(Encrypted {
+            stream,
+            presented: presented.map(Arc::new),
+            revocations: (self.audience == Audience::Peers).then_some(self.tls),
+        })))
     }
+}
+
+/// What was wrong with the client's certificate, if the handshake failed because of it.
+fn certificate_problem(error: &io::Error) -> Option<String> {
+    let why = match error.get_ref()?.downcast_ref()? {
+        Error::NoCertificatesPresented => "it has shown none, but this port requires one".into(),
+        Error::InvalidCertificate(problem) => match problem {
+            CertificateError::UnknownIssuer | CertificateError::BadSignature => {
+                "no authority in tls.ca has signed it".into()
+            }
+            CertificateError::ExpiredContext { not_after, .. } => {
+                let date = time::timestamp(Millis(not_after.as_secs() * 1_000));
+                format!("it, or the certificate of its authority, expired on {date}")
+            }
+            CertificateError::NotValidYetContext { not_before, .. } => {
+                let date = time::timestamp(Millis(not_before.as_secs() * 1_000));
+                format!("it, or the certificate of its authority, is not valid before {date}")
+            }
+            other => other.to_string(),
+        },
+        _ => return None,
+    };
+    Some(why)
 }
 
 /// The connections of a port that can be served.
@@ -78,8 +126,7 @@ impl Handshakes {
                     Err(_) => {}
                 },
                 (connection, _) = self.connections.next() => {
-                    let tls = self.security.as_ref().map(Security::acceptor);
-                    self.begun.spawn(make_ready(connection, tls));
+                    self.begun.spawn(make_ready(connection, self.security.clone()));
                 }
             }
         }
@@ -91,6 +138,20 @@ impl Handshakes {
             let ready = handshakes.next().await;
             Some((Ok(ready), handshakes))
         })
+    }
+}
+
+impl axum::serve::Listener for Handshakes {
+    type Io = ReadyConnection;
+    /// Requests get the address of their client from the connection.
+    type Addr = ();
+
+    async fn accept(&mut self) -> (ReadyConnection, ()) {
+        (self.next().await, ())
+    }
+
+    fn local_addr(&self) -> io::Result<()> {
+        Ok(())
     }
 }
 
@@ -107,21 +168,17 @@ pub(super) fn shared(
 }
 
 /// Waits until the connection can be served, but no longer than its first byte may take.
-async fn make_ready(connection: Connection, tls: Option<TlsAcceptor>) -> io::Result<ReadyConnection> {
+async fn make_ready(connection: Connection, security: Option<Security>) -> io::Result<ReadyConnection> {
     let (due, port) = (connection.due, connection.port);
     let preparing = async {
         let mut first = [0];
         if connection.socket().peek(&mut first).await? == 0 {
             return Err(io::ErrorKind::UnexpectedEof.into());
         }
-        match tls {
+        match security {
             None => Ok(ReadyConnection::Plain(connection)),
             Some(_) if first != HANDSHAKE => refuse_plain_text(connection).await,
-            Some(tls) => {
-                let mut stream = tls.accept(connection).await?;
-                stream.fill_buf().await?;
-                Ok(ReadyConnection::Encrypted(Box::new(stream)))
-            }
+            Some(security) => security.accept(connection).await,
         }
     };
     match tokio::time::timeout_at(due, preparing).await {
@@ -142,10 +199,17 @@ async fn refuse_plain_text(mut connection: Connection) -> io::Result<ReadyConnec
     } else {
         connection.write_all(HTTP1_REFUSAL).await?;
     }
-    connection.shutdown().await?;
-    // If the rest of the request were not read, closing the connection could discard the answer.
-    while connection.read(&mut received).await? > 0 {}
+    close_gently(connection).await?;
     Err(io::ErrorKind::InvalidData.into())
+}
+
+/// Sends what was written, and waits until the client has closed the connection. If the rest of its
+/// request were not read, closing the connection could discard the answer.
+async fn close_gently(mut connection: Connection) -> io::Result<()> {
+    connection.shutdown().await?;
+    let mut received = [0; 4096];
+    while connection.read(&mut received).await? > 0 {}
+    Ok(())
 }
 
 /// The frame SETTINGS, with which every server begins, and GOAWAY with the error

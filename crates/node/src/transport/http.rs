@@ -1,11 +1,17 @@
 //! The HTTP endpoint: `/metrics` for Prometheus, `/healthz` and `/readyz` for supervisors and load
-//! balancers, and the console for people.
+//! balancers, and the console for people. With `tls.metrics`, only the two probes are open to
+//! everyone.
 
 use axum::Router;
+use axum::extract::{ConnectInfo, Request, State};
 use axum::http::{StatusCode, header};
+use axum::middleware::{self, Next};
+use axum::response::{IntoResponse, Response};
 use axum::routing::get;
 use metrics_exporter_prometheus::PrometheusHandle;
+use tonic::Code;
 
+use super::ready_connection::Client;
 use super::{Probe, Readiness, console};
 
 /// The endpoint's routes.
@@ -21,8 +27,28 @@ pub(crate) fn router<P: Probe>(metrics: PrometheusHandle, probe: P) -> Router {
                 )
             }),
         )
+        .route_layer(middleware::from_fn_with_state(probe.clone(), guarded::<P>))
         .route("/healthz", get(move || async move { health(&probe) }))
         .route("/readyz", get(move || async move { readiness(&ready) }))
+}
+
+/// Passes a request on if its caller may see the cluster.
+async fn guarded<P: Probe>(
+    State(probe): State<P>,
+    ConnectInfo(client): ConnectInfo<Client>,
+    mut request: Request,
+    next: Next,
+) -> Response {
+    request.extensions_mut().insert(client);
+    let Err(refusal) = probe.admit(request.extensions()) else {
+        return next.run(request).await;
+    };
+    let code = match refusal.code() {
+        Code::Unauthenticated => StatusCode::UNAUTHORIZED,
+        Code::Unavailable => StatusCode::SERVICE_UNAVAILABLE,
+        _ => StatusCode::FORBIDDEN,
+    };
+    (code, format!("{}\n", refusal.message())).into_response()
 }
 
 /// The answer of `/healthz`. It is OK until the node fails, because until then a restart would not
@@ -62,6 +88,9 @@ mod tests {
         }
         fn readiness(&self) -> Readiness {
             self.1
+        }
+        fn admit(&self, _: &tonic::Extensions) -> Result<(), tonic::Status> {
+            Ok(())
         }
         async fn overview(&self) -> Result<Bytes, String> {
             Err("it has none".into())

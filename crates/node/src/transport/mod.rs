@@ -7,6 +7,8 @@ mod accept;
 #[cfg(not(madsim))]
 mod certificates;
 #[cfg(not(madsim))]
+mod client_certificates;
+#[cfg(not(madsim))]
 mod client_name;
 #[cfg(not(madsim))]
 mod connect_protocol;
@@ -32,21 +34,25 @@ mod span_exporter;
 mod tls;
 #[cfg(not(madsim))]
 mod tonic_errors;
+#[cfg(not(madsim))]
+mod verifiers;
 
 use bytes::Bytes;
-use holdfast_types::Millis;
+use holdfast_types::{Millis, SerialNumber};
+use tonic::{Extensions, Status};
 
 #[cfg(not(madsim))]
 pub(crate) use health::Health;
 #[cfg(not(madsim))]
 pub(crate) use real::{
-    Listener, caller_address, connect, install_recorder, knows_callers, only_peers, peer_server,
-    public_server, serve_clients, serve_grpc, serve_http, spreading, with_standard,
+    Listener, caller_address, caller_certificate, connect, install_recorder, knows_callers, only_peers,
+    peer_server, public_server, serve_clients, serve_grpc, serve_http, spreading, with_standard,
 };
 #[cfg(madsim)]
 pub(crate) use simulated::{
-    Health, Listener, SpanExporter, Tls, caller_address, connect, install_recorder, knows_callers,
-    only_peers, peer_server, public_server, serve_clients, serve_grpc, serve_http, spreading, with_standard,
+    Health, Listener, SpanExporter, Tls, caller_address, caller_certificate, connect, install_recorder,
+    knows_callers, only_peers, peer_server, public_server, serve_clients, serve_grpc, serve_http, spreading,
+    with_standard,
 };
 #[cfg(not(madsim))]
 pub(crate) use span_exporter::SpanExporter;
@@ -68,6 +74,29 @@ pub(crate) enum Shown {
     Nothing,
     /// This node does not ask for certificates.
     NotAsked,
+}
+
+/// The certificate that the other end of a connection has presented.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct Presented {
+    pub(crate) serial: SerialNumber,
+    pub(crate) valid_from: Millis,
+    pub(crate) valid_until: Millis,
+}
+
+impl Presented {
+    /// The certificate of a forwarded call. The node that forwards it has checked its dates. `None`:
+    /// the caller has shown none.
+    pub(crate) fn to_another_node(serial: &str) -> Option<Self> {
+        if serial.is_empty() {
+            return None;
+        }
+        Some(Presented {
+            serial: SerialNumber::parse(serial).ok()?,
+            valid_from: Millis(0),
+            valid_until: Millis(u64::MAX),
+        })
+    }
 }
 
 /// When the first certificate of a file expires.
@@ -154,6 +183,8 @@ pub(crate) trait Probe: Clone + Send + Sync + 'static {
     fn fatal(&self) -> Option<String>;
     /// Whether clients should use this node.
     fn readiness(&self) -> Readiness;
+    /// Refuses a request for the console or the metrics, unless its caller may see them.
+    fn admit(&self, extensions: &Extensions) -> Result<(), Status>;
     /// What the console shows, as JSON.
     fn overview(&self) -> impl Future<Output = Result<Bytes, String>> + Send;
 }

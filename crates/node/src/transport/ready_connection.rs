@@ -6,18 +6,55 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};
 
+use axum::extract::connect_info;
+use axum::serve::IncomingStream;
 use rustls::pki_types::CertificateDer;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio_rustls::server::TlsStream;
 use tonic::Extensions;
 use tonic::transport::server::Connected;
 
+use super::Presented;
 use super::accept::{Calls, Connection};
+use super::handshake::Handshakes;
+use super::tls::Tls;
 
 /// A connection that can be served.
 pub(super) enum ReadyConnection {
     Plain(Connection),
-    Encrypted(Box<TlsStream<Connection>>),
+    Encrypted(Box<Encrypted>),
+}
+
+/// A connection with TLS.
+pub(super) struct Encrypted {
+    pub(super) stream: TlsStream<Connection>,
+    /// The client's certificate.
+    pub(super) presented: Option<Arc<Presented>>,
+    /// Set on the peer port. Nothing passes the connection any more once the other node's
+    /// certificate is revoked, not even within a stream. Other ports check each call instead.
+    pub(super) revocations: Option<Tls>,
+}
+
+impl Encrypted {
+    fn check(&self) -> io::Result<()> {
+        match (&self.revocations, &self.presented) {
+            (Some(tls), Some(presented)) if tls.is_revoked(&presented.serial) => {
+                let why = format!(
+                    "the certificate with the serial number {} is revoked",
+                    presented.serial
+                );
+                tls.log_refusal(address_of(self.stream.get_ref().0), &why);
+                Err(io::Error::new(io::ErrorKind::PermissionDenied, why))
+            }
+            _ => Ok(()),
+        }
+    }
+}
+
+/// The address that a connection comes from. `None`: the client has left.
+pub(super) fn address_of(connection: &Connection) -> Option<IpAddr> {
+    let address = connection.socket().peer_addr().ok();
+    address.map(|address| address.ip().to_canonical())
 }
 
 /// Both kinds of connection.
@@ -26,10 +63,13 @@ trait Io: AsyncRead + AsyncWrite + Unpin {}
 impl<T: AsyncRead + AsyncWrite + Unpin> Io for T {}
 
 impl ReadyConnection {
-    fn io(&mut self) -> Pin<&mut dyn Io> {
+    fn io(&mut self) -> io::Result<Pin<&mut dyn Io>> {
         match self {
-            ReadyConnection::Plain(connection) => Pin::new(connection),
-            ReadyConnection::Encrypted(stream) => Pin::new(&mut **stream),
+            ReadyConnection::Plain(connection) => Ok(Pin::new(connection)),
+            ReadyConnection::Encrypted(encrypted) => {
+                encrypted.check()?;
+                Ok(Pin::new(&mut encrypted.stream))
+            }
         }
     }
 }
@@ -40,7 +80,7 @@ impl AsyncRead for ReadyConnection {
         context: &mut Context<'_>,
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        self.io().poll_read(context, buffer)
+        self.io()?.poll_read(context, buffer)
     }
 }
 
@@ -50,7 +90,7 @@ impl AsyncWrite for ReadyConnection {
         context: &mut Context<'_>,
         bytes: &[u8],
     ) -> Poll<io::Result<usize>> {
-        self.io().poll_write(context, bytes)
+        self.io()?.poll_write(context, bytes)
     }
 
     fn poll_write_vectored(
@@ -58,22 +98,22 @@ impl AsyncWrite for ReadyConnection {
         context: &mut Context<'_>,
         slices: &[io::IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
-        self.io().poll_write_vectored(context, slices)
+        self.io()?.poll_write_vectored(context, slices)
     }
 
     fn is_write_vectored(&self) -> bool {
         match self {
             ReadyConnection::Plain(connection) => connection.is_write_vectored(),
-            ReadyConnection::Encrypted(stream) => stream.is_write_vectored(),
+            ReadyConnection::Encrypted(encrypted) => encrypted.stream.is_write_vectored(),
         }
     }
 
     fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        self.io().poll_flush(context)
+        self.io()?.poll_flush(context)
     }
 
     fn poll_shutdown(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        self.io().poll_shutdown(context)
+        self.io()?.poll_shutdown(context)
     }
 }
 
@@ -82,6 +122,8 @@ impl AsyncWrite for ReadyConnection {
 pub(super) struct Client {
     /// The first certificate that it showed.
     certificate: Option<Arc<CertificateDer<'static>>>,
+    /// The serial number and the dates of that certificate.
+    presented: Option<Arc<Presented>>,
     /// The address that it connects from. `None`: it had left before the address was read.
     address: Option<IpAddr>,
     /// Its calls that wait for their answers.
@@ -94,6 +136,11 @@ impl Client {
         extensions.get::<Client>()?.certificate.as_deref()
     }
 
+    /// The serial number and the dates of that certificate.
+    pub(super) fn presented(extensions: &Extensions) -> Option<Arc<Presented>> {
+        extensions.get::<Client>()?.presented.clone()
+    }
+
     /// The address that this request comes from.
     pub(super) fn address(extensions: &Extensions) -> Option<IpAddr> {
         extensions.get::<Client>()?.address
@@ -104,19 +151,29 @@ impl Connected for ReadyConnection {
     type ConnectInfo = Client;
 
     fn connect_info(&self) -> Client {
-        let (connection, certificates) = match self {
-            ReadyConnection::Plain(connection) => (connection, None),
-            ReadyConnection::Encrypted(stream) => {
-                let (connection, session) = stream.get_ref();
-                (connection, session.peer_certificates())
+        let (connection, certificates, presented) = match self {
+            ReadyConnection::Plain(connection) => (connection, None, None),
+            ReadyConnection::Encrypted(encrypted) => {
+                let (connection, session) = encrypted.stream.get_ref();
+                (
+                    connection,
+                    session.peer_certificates(),
+                    encrypted.presented.clone(),
+                )
             }
         };
         let first = certificates.and_then(|certificates| certificates.first());
-        let address = connection.socket().peer_addr().ok();
         Client {
             certificate: first.cloned().map(Arc::new),
-            address: address.map(|address| address.ip().to_canonical()),
+            presented,
+            address: address_of(connection),
             calls: connection.calls.clone(),
         }
+    }
+}
+
+impl connect_info::Connected<IncomingStream<'_, Handshakes>> for Client {
+    fn connect_info(stream: IncomingStream<'_, Handshakes>) -> Client {
+        stream.io().connect_info()
     }
 }

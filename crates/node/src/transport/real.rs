@@ -24,8 +24,9 @@ use super::accept::{Connections, Patience};
 use super::connect_protocol::ConnectLayer;
 use super::handshake::{Handshakes, Security, shared};
 use super::ready_connection::Client;
+use super::tls::Audience;
 use super::tonic_errors::TonicErrorsLayer;
-use super::{Health, Probe, Tls, TransportError, http};
+use super::{Health, Presented, Probe, Tls, TransportError, http};
 use crate::lifecycle::{Lifecycle, Phase};
 use crate::metric_definitions;
 
@@ -83,7 +84,11 @@ impl Listener {
             connections: Connections::new(socket, port, connections_max, patience),
             security: tls.map(|tls| Security {
                 tls: tls.clone(),
-                peers: port == "peer",
+                audience: match port {
+                    "peer" => Audience::Peers,
+                    "metrics" => Audience::Observers,
+                    _ => Audience::Public,
+                },
             }),
             address,
         })
@@ -244,9 +249,7 @@ pub(crate) fn connect(address: &str, tls: Option<&Tls>) -> Result<Channel, Strin
         .http2_keep_alive_interval(Duration::from_secs(10))
         .keep_alive_timeout(Duration::from_secs(5));
     if let Some(tls) = tls {
-        endpoint = endpoint
-            .tls_config(tls.for_client())
-            .map_err(|error| error.to_string())?;
+        endpoint = tls.secure(endpoint)?;
     }
     Ok(tonic::connect_lazy(&endpoint))
 }
@@ -272,6 +275,11 @@ pub(crate) fn knows_callers(tls: Option<&Tls>) -> bool {
 /// The address that a request comes from.
 pub(crate) fn caller_address(extensions: &Extensions) -> Option<IpAddr> {
     Client::address(extensions)
+}
+
+/// The certificate that the client of a request has shown.
+pub(crate) fn caller_certificate(extensions: &Extensions) -> Option<Arc<Presented>> {
+    Client::presented(extensions)
 }
 
 /// Allows only callers with a node's certificate to call `service`. Without TLS, the network itself
@@ -309,7 +317,8 @@ pub(crate) async fn serve_http(
     stop: impl Future<Output = ()> + Send + 'static,
 ) -> Result<(), String> {
     let metrics = recorder();
-    let router = http::router(metrics.clone(), probe);
+    let router = http::router(metrics.clone(), probe).into_make_service_with_connect_info::<Client>();
+    let handshakes = Handshakes::new(listener.connections, listener.security);
     let upkeep = async {
         loop {
             tokio::time::sleep(Duration::from_secs(5)).await;
@@ -318,7 +327,7 @@ pub(crate) async fn serve_http(
     };
     tokio::select! {
         biased;
-        served = async { axum::serve(listener.connections, router).with_graceful_shutdown(stop).await } => {
+        served = async { axum::serve(handshakes, router).with_graceful_shutdown(stop).await } => {
             served.map_err(|error| error.to_string())
         }
         () = upkeep => Ok(()),

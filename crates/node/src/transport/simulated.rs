@@ -1,15 +1,18 @@
 //! The transport in simulation, which has no TLS, health, reflection or HTTP.
 
+use std::collections::BTreeSet;
 use std::future::Future;
 use std::net::{IpAddr, SocketAddr};
+use std::sync::Arc;
 use std::time::Duration;
 
 use holdfast_consensus::PeerTls;
+use holdfast_types::{Millis, SerialNumber};
 use tonic::Extensions;
 use tonic::transport::server::Router;
 use tonic::transport::{Channel, Endpoint, Server};
 
-use super::{Expiry, Probe, Reread, Shown, TransportError};
+use super::{Expiry, Presented, Probe, Reread, Shown, TransportError};
 use crate::config::Config;
 use crate::lifecycle::{Lifecycle, Phase};
 use crate::spans::RequestSpans;
@@ -81,6 +84,26 @@ impl Tls {
     pub(crate) fn shown(&self, _extensions: &Extensions) -> Shown {
         Shown::NotAsked
     }
+
+    pub(crate) fn serial_number(&self) -> Option<SerialNumber> {
+        None
+    }
+
+    pub(crate) fn revoke(&self, _serials: BTreeSet<SerialNumber>) -> bool {
+        false
+    }
+
+    pub(crate) fn own_is_revoked(&self) -> bool {
+        false
+    }
+
+    pub(crate) fn note_use(&self, _name: &str, _certificate: &Presented, _now: Millis) {}
+
+    pub(crate) fn expiring_clients(&self, _now: Millis) -> Vec<String> {
+        Vec::new()
+    }
+
+    pub(crate) fn log_refusal(&self, _from: Option<IpAddr>, _why: &str) {}
 }
 
 /// Simulated nodes export no traces.
@@ -173,6 +196,11 @@ pub(crate) fn knows_callers(_tls: Option<&Tls>) -> bool {
 
 /// Simulated requests do not say where they come from.
 pub(crate) fn caller_address(_extensions: &Extensions) -> Option<IpAddr> {
+    None
+}
+
+/// Simulated callers have no certificates.
+pub(crate) fn caller_certificate(_extensions: &Extensions) -> Option<Arc<Presented>> {
     None
 }
 

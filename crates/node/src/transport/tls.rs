@@ -5,22 +5,29 @@
 //! replaced one after the other. New connections use the new certificates, and existing connections
 //! keep theirs.
 
+use std::collections::BTreeSet;
 use std::fs;
+use std::net::IpAddr;
 use std::path::Path;
 use std::sync::{Arc, Mutex, PoisonError, RwLock};
+use std::time::Instant;
 
 use holdfast_consensus::PeerTls;
+use holdfast_types::{Millis, SerialNumber};
+use rustls::client::WebPkiServerVerifier;
 use rustls::crypto::ring;
 use rustls::pki_types::{PrivateKeyDer, UnixTime};
 use rustls::server::WebPkiClientVerifier;
 use rustls::{RootCertStore, ServerConfig};
 use tonic::Extensions;
-use tonic::transport::{Certificate, ClientTlsConfig, Identity};
+use tonic::transport::{ClientTlsConfig, Endpoint, Identity};
 
 use super::certificates::{Certificates, Needs, objections};
+use super::client_certificates::{Expiring, Logged};
 use super::client_name::client_name;
 use super::ready_connection::Client;
-use super::{Expiry, Reread, Shown, TransportError};
+use super::verifiers::{Incoming, Outgoing, Revoked, presented};
+use super::{Expiry, Presented, Reread, Shown, TransportError};
 use crate::config::{Config, TlsSection};
 
 /// The certificates of this node. Clones share them.
@@ -35,6 +42,20 @@ struct Shared {
     seen: Mutex<Option<Result<Files, String>>>,
     /// Why newer files are not in use.
     refused: Mutex<Option<String>>,
+    revoked: Revoked,
+    expiring: Expiring,
+    logged: Logged,
+}
+
+/// Who connects to a port.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Audience {
+    /// Clients and operators.
+    Public,
+    /// Other nodes, which always need a certificate.
+    Peers,
+    /// Browsers, Prometheus and probes. Each page decides whether it needs a certificate.
+    Observers,
 }
 
 /// The contents of the configured files.
@@ -72,6 +93,8 @@ struct Loaded {
     public: Arc<ServerConfig>,
     /// For the peer port.
     peers: Arc<ServerConfig>,
+    /// For the metrics port.
+    observers: Arc<ServerConfig>,
 }
 
 impl Loaded {
@@ -85,31 +108,49 @@ impl Loaded {
             (Some(path), Some(pem)) => Some(Certificates::read(file("tls.ca", path), pem)?),
             _ => None,
         };
-        let for_port = |required, protocols: &[&str]| {
-            let mut config = server_config(&own, &key, authority.as_ref(), required)?;
+        let for_port = |audience, protocols: &[&str]| {
+            let mut config = server_config(&own, &key, authority.as_ref(), audience, section)?;
             config.alpn_protocols = protocols.iter().map(|name| name.as_bytes().to_vec()).collect();
             Ok::<_, String>(Arc::new(config))
         };
-        let public = for_port(section.require_client_cert, &["h2", "http/1.1"])?;
-        let peers = for_port(true, &["h2"])?;
+        let public = for_port(Audience::Public, &["h2", "http/1.1"])?;
+        let peers = for_port(Audience::Peers, &["h2"])?;
+        let observers = for_port(Audience::Observers, &["http/1.1"])?;
         Ok(Loaded {
             files,
             own,
             authority,
             public,
             peers,
+            observers,
         })
+    }
+
+    fn serial_number(&self) -> Option<SerialNumber> {
+        presented(self.own.chain.first()?).ok().map(|own| own.serial)
     }
 }
 
+fn roots(authority: &Certificates) -> Arc<RootCertStore> {
+    let mut roots = RootCertStore::empty();
+    roots.add_parsable_certificates(authority.chain.iter().cloned());
+    Arc::new(roots)
+}
+
 /// How a port presents this node. If there is an authority, clients may show a certificate that it
-/// has signed, and must do so if `required`.
+/// has signed.
 fn server_config(
     own: &Certificates,
     key: &PrivateKeyDer<'_>,
     authority: Option<&Certificates>,
-    required: bool,
+    audience: Audience,
+    section: &TlsSection,
 ) -> Result<ServerConfig, String> {
+    let required = match audience {
+        Audience::Public => section.require_client_cert,
+        Audience::Peers => true,
+        Audience::Observers => false,
+    };
     let failed = |error: rustls::Error| format!("{} cannot be used: {error}", own.what);
     let provider = Arc::new(ring::default_provider());
     let builder = ServerConfig::builder_with_provider(provider.clone())
@@ -118,9 +159,7 @@ fn server_config(
     let builder = match authority {
         None => builder.with_no_client_auth(),
         Some(authority) => {
-            let mut roots = RootCertStore::empty();
-            roots.add_parsable_certificates(authority.chain.iter().cloned());
-            let verifier = WebPkiClientVerifier::builder_with_provider(Arc::new(roots), provider);
+            let verifier = WebPkiClientVerifier::builder_with_provider(roots(authority), provider);
             let verifier = if required {
                 verifier
             } else {
@@ -129,7 +168,10 @@ fn server_config(
             let verifier = verifier
                 .build()
                 .map_err(|error| format!("{} cannot be used: {error}", authority.what))?;
-            builder.with_client_cert_verifier(verifier)
+            builder.with_client_cert_verifier(Arc::new(Incoming {
+                inner: verifier,
+                calls_check_dates: audience != Audience::Peers,
+            }))
         }
     };
     builder
@@ -154,6 +196,9 @@ impl Tls {
             })?;
         Ok(Some(Tls(Arc::new(Shared {
             needs: needs(config, &section),
+            revoked: Revoked::default(),
+            expiring: Expiring::new(section.client_warning_days),
+            logged: Logged::default(),
             section,
             in_use: RwLock::new(Arc::new(loaded)),
             seen: Mutex::default(),
@@ -237,7 +282,56 @@ impl Tls {
 
     fn objections_to(&self, loaded: &Loaded) -> Vec<String> {
         let authority = loaded.authority.as_ref();
-        objections(&loaded.own, authority, &self.0.needs, UnixTime::now())
+        let mut found = objections(&loaded.own, authority, &self.0.needs, UnixTime::now());
+        if let Some(serial) = loaded.serial_number().filter(|serial| self.0.revoked.has(serial)) {
+            found.push(format!(
+                "{} with the serial number {serial} is revoked",
+                loaded.own.what
+            ));
+        }
+        found
+    }
+
+    /// The serial number of this node's certificate.
+    pub(crate) fn serial_number(&self) -> Option<SerialNumber> {
+        self.in_use().serial_number()
+    }
+
+    /// From now on, connections with other nodes refuse exactly these certificates. Returns whether
+    /// that is a change.
+    pub(crate) fn revoke(&self, serials: BTreeSet<SerialNumber>) -> bool {
+        self.0.revoked.replace(serials)
+    }
+
+    /// Whether this certificate is revoked.
+    pub(super) fn is_revoked(&self, serial: &SerialNumber) -> bool {
+        self.0.revoked.has(serial)
+    }
+
+    /// Whether this node's own certificate is revoked.
+    pub(crate) fn own_is_revoked(&self) -> bool {
+        self.serial_number()
+            .is_some_and(|serial| self.is_revoked(&serial))
+    }
+
+    /// Notes that the client with this name has called with a valid certificate.
+    pub(crate) fn note_use(&self, name: &str, certificate: &Presented, now: Millis) {
+        self.0.expiring.note(name, certificate, now);
+    }
+
+    /// A message for each certificate that clients use and that expires soon, the first to expire
+    /// at the beginning.
+    pub(crate) fn expiring_clients(&self, now: Millis) -> Vec<String> {
+        self.0.expiring.warnings(now, |serial| self.is_revoked(serial))
+    }
+
+    /// Logs why the certificate of a client or another node was refused, at most once per minute for
+    /// each cause.
+    pub(crate) fn log_refusal(&self, from: Option<IpAddr>, why: &str) {
+        if self.0.logged.is_new(why, Instant::now()) {
+            let from = from.map(tracing::field::display);
+            tracing::warn!(from, why, "a caller's certificate was refused");
+        }
     }
 
     /// A message for each host where clients are told to connect and that the node's certificate
@@ -278,44 +372,43 @@ impl Tls {
         &self.0.section.peer_name
     }
 
-    /// How a new connection is accepted. The peer port (`peers`) always requires a certificate from
-    /// the authority.
-    pub(super) fn for_server(&self, peers: bool) -> Arc<ServerConfig> {
+    /// How a new connection is accepted.
+    pub(super) fn for_server(&self, audience: Audience) -> Arc<ServerConfig> {
         let in_use = self.in_use();
-        if peers {
-            in_use.peers.clone()
-        } else {
-            in_use.public.clone()
+        match audience {
+            Audience::Public => in_use.public.clone(),
+            Audience::Peers => in_use.peers.clone(),
+            Audience::Observers => in_use.observers.clone(),
         }
     }
 
-    /// How this node connects to others.
-    pub(super) fn for_client(&self) -> ClientTlsConfig {
+    /// Adds TLS to a connection to another node, with the certificates that are in use now.
+    pub(super) fn secure(&self, endpoint: Endpoint) -> Result<Endpoint, String> {
         let in_use = self.in_use();
-        let Files {
-            certificate,
-            key,
-            authority,
-        } = &in_use.files;
         let config = ClientTlsConfig::new()
             .domain_name(self.peer_name())
-            .identity(Identity::from_pem(certificate, key));
-        match authority {
-            Some(authority) => config.ca_certificate(Certificate::from_pem(authority)),
-            None => config,
-        }
+            .identity(Identity::from_pem(&in_use.files.certificate, &in_use.files.key));
+        let secured = match &in_use.authority {
+            None => endpoint.tls_config(config),
+            Some(authority) => {
+                let provider = Arc::new(ring::default_provider());
+                let inner = WebPkiServerVerifier::builder_with_provider(roots(authority), provider).build();
+                let verifier = Outgoing {
+                    inner: inner.map_err(|error| error.to_string())?,
+                    revoked: self.0.revoked.clone(),
+                };
+                endpoint.tls_config_with_verifier(config, Arc::new(verifier))
+            }
+        };
+        secured.map_err(|error| error.to_string())
     }
 
-    /// The certificates for connections to other nodes. `None` if the `[tls]` section has no `ca`,
-    /// which only a cluster of one node may omit.
+    /// How Raft connects to other nodes. `None` if the `[tls]` section has no `ca`, which only a
+    /// cluster of one node may omit.
     pub(crate) fn for_peers(&self) -> Option<PeerTls> {
-        let in_use = self.in_use();
-        Some(PeerTls {
-            ca_pem: in_use.files.authority.clone()?,
-            certificate_pem: in_use.files.certificate.clone(),
-            key_pem: in_use.files.key.clone(),
-            domain: self.peer_name().to_owned(),
-        })
+        let tls = self.clone();
+        self.asks_for_certificates()
+            .then(|| PeerTls(Arc::new(move |endpoint| tls.secure(endpoint))))
     }
 }
 

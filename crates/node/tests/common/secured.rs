@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU16, Ordering};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
+use holdfast_node::Config;
 use holdfast_node::config::TlsSection;
 use rcgen::{BasicConstraints, CertificateParams, IsCa, Issuer, KeyPair, date_time_ymd};
 use rustls::pki_types::pem::PemObject;
@@ -46,10 +47,14 @@ impl Authority {
 
     /// The same with a certificate that expires.
     pub(crate) fn sign_for_days(&self, names: &[&str], days: u64) -> (String, String) {
+        self.sign_for(names, Duration::from_secs(days * 86_400))
+    }
+
+    pub(crate) fn sign_for(&self, names: &[&str], valid: Duration) -> (String, String) {
         let names: Vec<String> = names.iter().map(|name| (*name).to_owned()).collect();
         let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap();
         let mut params = CertificateParams::new(names).unwrap();
-        params.not_after = date_time_ymd(1970, 1, 1) + now + Duration::from_secs(days * 86_400);
+        params.not_after = date_time_ymd(1970, 1, 1) + now + valid;
         let key = KeyPair::generate().unwrap();
         let certificate = params.signed_by(&key, &self.issuer).unwrap();
         (certificate.pem(), key.serialize_pem())
@@ -80,19 +85,23 @@ impl Authority {
     pub(crate) async fn http1(
         &self,
         address: SocketAddr,
-        identity: &(String, String),
+        identity: Option<&(String, String)>,
     ) -> TlsStream<TcpStream> {
         let certificate = |pem: &str| CertificateDer::from_pem_slice(pem.as_bytes()).unwrap();
         let mut roots = RootCertStore::empty();
         roots.add(certificate(&self.pem)).unwrap();
-        let key = PrivateKeyDer::from_pem_slice(identity.1.as_bytes()).unwrap();
         let provider = Arc::new(rustls::crypto::ring::default_provider());
-        let mut config = ClientConfig::builder_with_provider(provider)
+        let config = ClientConfig::builder_with_provider(provider)
             .with_safe_default_protocol_versions()
             .unwrap()
-            .with_root_certificates(roots)
-            .with_client_auth_cert(vec![certificate(&identity.0)], key)
-            .unwrap();
+            .with_root_certificates(roots);
+        let mut config = match identity {
+            None => config.with_no_client_auth(),
+            Some((pem, key)) => {
+                let key = PrivateKeyDer::from_pem_slice(key.as_bytes()).unwrap();
+                config.with_client_auth_cert(vec![certificate(pem)], key).unwrap()
+            }
+        };
         config.alpn_protocols = vec![b"http/1.1".to_vec()];
         let socket = TcpStream::connect(address).await.unwrap();
         let name = ServerName::try_from("localhost").unwrap();
@@ -109,6 +118,15 @@ pub(crate) struct Secured {
 
 impl Secured {
     pub(crate) async fn started(authority: &Authority, node: &(String, String)) -> Self {
+        Self::started_with(authority, node, |_| {}).await
+    }
+
+    /// The same with other settings.
+    pub(crate) async fn started_with(
+        authority: &Authority,
+        node: &(String, String),
+        change: fn(&mut Config),
+    ) -> Self {
         static COUNTER: AtomicU16 = AtomicU16::new(0);
         let number = COUNTER.fetch_add(1, Ordering::Relaxed);
         let name = format!("holdfast-tls-{}-{number}", std::process::id());
@@ -124,9 +142,12 @@ impl Secured {
             ca: Some(secured.write("ca.pem", &authority.pem)),
             peer_name: PEER.into(),
             require_client_cert: true,
+            metrics: false,
+            client_warning_days: 30,
         };
         for config in secured.cluster.configs.values_mut() {
             config.tls = Some(tls.clone());
+            change(config);
         }
         for id in 1..=3 {
             secured.cluster.start(id).await;

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use holdfast_accounts::Versioned;
 use holdfast_machine::{Expect, Mutation};
-use holdfast_types::{AccessRules, Family, Role};
+use holdfast_types::{AccessRules, Family, Millis, Role, SerialNumber};
 
 use super::{Damaged, bytes, get_again, message, put_if};
 use crate::engine::{EngineError, View};
@@ -45,6 +45,14 @@ pub fn encode(rules: &AccessRules) -> Bytes {
                 roles: roles.iter().map(role).collect(),
             })
             .collect(),
+        revoked: rules
+            .revoked
+            .iter()
+            .map(|(serial, time)| proto::RevokedCertificate {
+                serial_number: serial.to_string(),
+                time_ms: time.0,
+            })
+            .collect(),
     })
 }
 
@@ -60,9 +68,16 @@ pub fn decode(record: Bytes) -> Result<AccessRules, Damaged> {
             .collect::<Result<_, _>>()?;
         roles.insert(rule.caller, of_caller);
     }
+    let mut revoked = BTreeMap::new();
+    for certificate in stored.revoked {
+        let serial = SerialNumber::parse(&certificate.serial_number)
+            .map_err(|why| Damaged::new(FAMILY, format!("a serial number {why}")))?;
+        revoked.insert(serial, Millis(certificate.time_ms));
+    }
     Ok(AccessRules {
         revision: stored.revision,
         roles,
+        revoked,
     })
 }
 
@@ -107,6 +122,7 @@ mod tests {
                 rule("*", &[Role::Application, Role::Reader]),
                 rule("ops", &[Role::Operator]),
             ]),
+            revoked: BTreeMap::new(),
         }
     }
 
@@ -130,6 +146,7 @@ mod tests {
         let all = AccessRules {
             revision: 1,
             roles: BTreeMap::from([("all".to_owned(), Role::ALL.into_iter().collect())]),
+            revoked: BTreeMap::new(),
         };
         assert_eq!(decode(encode(&all)), Ok(all));
         // A role of a later release.
@@ -153,5 +170,16 @@ mod tests {
         store(Stamp(10), &AccessRules::default());
         let changed = read_again(&*engine.view(), Some(&first)).unwrap().unwrap();
         assert_eq!(changed.value, AccessRules::default());
+    }
+
+    #[test]
+    fn golden_bytes_of_a_revoked_certificate() {
+        let rules = AccessRules {
+            revoked: BTreeMap::from([(SerialNumber::from_bytes(&[0x4f]), Millis(9))]),
+            ..AccessRules::default()
+        };
+        let golden: &[u8] = &[26, 6, 10, 2, b'4', b'f', 16, 9];
+        assert_eq!(&encode(&rules)[..], golden);
+        assert_eq!(decode(Bytes::from_static(golden)), Ok(rules));
     }
 }

@@ -109,6 +109,17 @@ pub fn newest_first(
     })
 }
 
+/// The time of the oldest row of a kind, if there is one.
+///
+/// # Errors
+/// If the row cannot be read.
+pub fn oldest(view: &dyn View, kind: AuditKind) -> Result<Option<Millis>, EngineError> {
+    let Some(row) = rows(view, kind, Direction::Forward).next() else {
+        return Ok(None);
+    };
+    Ok(Some(read(&row?)?.0.time))
+}
+
 /// All rows of a kind.
 fn rows<'v>(
     view: &'v dyn View,
@@ -145,17 +156,27 @@ fn read((key, value): &Row) -> Result<(AuditPlace, proto::AuditRecords), Damaged
     Ok((place, records.value))
 }
 
-/// Encodes the records of a row. `time` is the one in the row's key.
-pub fn encode(time: Millis, groups: &[AuditGroup]) -> Bytes {
-    let entry = |entry: &AuditEntry| proto::AuditEntry {
-        age_ms: time.0.saturating_sub(entry.time.0),
-        subject: entry.subject.clone(),
-        repetitions: entry.count.saturating_sub(1),
+/// Encodes the records of a row. `time` and `kind` are those in the row's key.
+pub fn encode(time: Millis, kind: AuditKind, groups: &[AuditGroup]) -> Bytes {
+    let entry = |entry: &AuditEntry| {
+        let (subject, account) = match kind {
+            // The release before looks for the account here.
+            AuditKind::CredentialRead => (entry.account.clone(), String::new()),
+            _ => (entry.request.clone(), entry.account.clone()),
+        };
+        proto::AuditEntry {
+            age_ms: time.0.saturating_sub(entry.time.0),
+            subject,
+            repetitions: entry.count.saturating_sub(1),
+            account,
+            accounts_read: entry.accounts_read,
+        }
     };
     let groups = groups
         .iter()
         .map(|AuditGroup { call, entries }| proto::AuditGroup {
             caller: call.caller.clone(),
+            certificate: call.certificate.clone(),
             address: call.address.clone(),
             method: call.method.clone(),
             error: call.error.clone(),
@@ -178,16 +199,25 @@ pub fn check(records: &Bytes) -> Result<(), Damaged> {
 }
 
 fn groups(place: AuditPlace, records: proto::AuditRecords) -> Vec<AuditGroup> {
-    let entry = |entry: proto::AuditEntry| AuditEntry {
-        time: Millis(place.time.0.saturating_sub(entry.age_ms)),
-        subject: entry.subject,
-        count: entry.repetitions.saturating_add(1),
+    let entry = |entry: proto::AuditEntry| {
+        let (request, account) = match place.kind {
+            AuditKind::CredentialRead => (String::new(), entry.subject),
+            _ => (entry.subject, entry.account),
+        };
+        AuditEntry {
+            time: Millis(place.time.0.saturating_sub(entry.age_ms)),
+            request,
+            account,
+            count: entry.repetitions.saturating_add(1),
+            accounts_read: entry.accounts_read,
+        }
     };
     let groups = records.groups.into_iter();
     groups
         .map(|group| AuditGroup {
             call: AuditedCall {
                 caller: group.caller,
+                certificate: group.certificate,
                 address: group.address,
                 method: group.method,
                 error: group.error,
@@ -222,12 +252,14 @@ mod tests {
     fn records() -> Vec<AuditGroup> {
         let entry = |time, count| AuditEntry {
             time: Millis(time),
-            subject: "a".into(),
+            account: "a".into(),
             count,
+            ..AuditEntry::default()
         };
         vec![AuditGroup {
             call: AuditedCall {
                 caller: "c".into(),
+                certificate: String::new(),
                 address: "::1".into(),
                 method: "m".into(),
                 error: "E".into(),
@@ -261,7 +293,7 @@ mod tests {
         assert_eq!(hex(&key(place)), "00000000750300000000000001020000000000000002");
         assert_eq!(super::place(&key(place)), Some(place));
         assert_eq!(
-            hex(&encode(Millis(100), &records())),
+            hex(&encode(Millis(100), AuditKind::CredentialRead, &records())),
             concat!(
                 "0a22",               // a group
                 "0a0163",             // caller
@@ -277,7 +309,7 @@ mod tests {
     #[test]
     fn rows_come_back_newest_first() {
         let engine = FaultyDisk::new(0).open().unwrap();
-        let stored = encode(Millis(100), &records());
+        let stored = encode(Millis(100), AuditKind::Export, &records());
         for time in [100, 300, 200] {
             store(&engine, at(time, AuditKind::Export), &stored);
         }
@@ -294,12 +326,14 @@ mod tests {
             .unwrap()
             .unwrap();
         assert_eq!(found, records());
+        assert_eq!(oldest(&*view, AuditKind::Export).unwrap(), Some(Millis(100)));
+        assert_eq!(oldest(&*view, AuditKind::Read).unwrap(), None);
     }
 
     #[test]
     fn old_rows_expire_by_time_and_by_size() {
         let engine = FaultyDisk::new(0).open().unwrap();
-        let stored = encode(Millis(100), &records());
+        let stored = encode(Millis(100), AuditKind::Export, &records());
         for time in 0..100 {
             store(&engine, at(time, AuditKind::Refusal), &stored);
         }
@@ -322,7 +356,7 @@ mod tests {
     #[test]
     fn rows_of_a_node_whose_clock_is_behind_count_too() {
         let engine = FaultyDisk::new(0).open().unwrap();
-        let stored = encode(Millis(100), &records());
+        let stored = encode(Millis(100), AuditKind::Export, &records());
         for time in 0..20 {
             let behind = at(time, AuditKind::Act);
             let ahead = AuditPlace {
@@ -336,5 +370,26 @@ mod tests {
         let rows = rows(&*view, AuditKind::Act, Direction::Forward).map(Result::unwrap);
         let size: usize = rows.map(|(key, value)| key.len() + value.len()).sum();
         assert_eq!(bytes_stored(&*view, AuditKind::Act).unwrap(), size as u64);
+    }
+
+    #[test]
+    fn golden_bytes_of_a_certificate_and_an_account() {
+        let read = vec![AuditGroup {
+            call: AuditedCall {
+                certificate: "4f".into(),
+                ..AuditedCall::default()
+            },
+            entries: vec![AuditEntry {
+                time: Millis(100),
+                request: "r".into(),
+                account: "a".into(),
+                count: 1,
+                accounts_read: 7,
+            }],
+        }];
+        let stored = encode(Millis(100), AuditKind::Read, &read);
+        assert_eq!(hex(&stored), "0a0e3a08120172220161280742023466");
+        let stored = message(FAMILY, stored).unwrap();
+        assert_eq!(groups(at(100, AuditKind::Read), stored), read);
     }
 }

@@ -2,10 +2,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use holdfast_types::{AccessChange, AccessRules, Actor, OTHER_CALLERS, Rejection, Role};
+use holdfast_types::{AccessChange, AccessRules, Actor, OTHER_CALLERS, Rejection, Role, SerialNumber};
 
 use super::check::{Check, shown};
 use super::reads::{Freshness, freshness};
+use super::time;
 use crate::v1;
 
 /// Maximum length of a caller's name in a rule, bytes.
@@ -82,6 +83,29 @@ pub fn update_access(message: v1::UpdateAccessRequest) -> Result<UpdateAccess, R
     }))
 }
 
+/// A RevokeCertificate request.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct RevokeCertificate {
+    /// The certificate.
+    pub serial: SerialNumber,
+    /// Accept it again.
+    pub undo: bool,
+    /// Actor and reason.
+    pub actor: Actor,
+}
+
+/// Reads a RevokeCertificate request.
+pub fn revoke_certificate(message: v1::RevokeCertificateRequest) -> Result<RevokeCertificate, Rejection> {
+    let mut check = Check::new();
+    let serial = SerialNumber::parse(&message.serial_number).map_err(|why| check.wrong("serial_number", why));
+    let actor = check.actor(message.context);
+    check.finish(serial.ok().map(|serial| RevokeCertificate {
+        serial,
+        undo: message.undo,
+        actor,
+    }))
+}
+
 /// Checks the name in a rule. No certificate has a name that this refuses, so the rule would have
 /// no effect.
 fn caller(check: &mut Check, field: &str, name: &str) {
@@ -139,9 +163,17 @@ pub fn to_message(rules: &AccessRules) -> v1::Access {
         caller: caller.clone(),
         roles: roles.iter().map(|role| role_to_message(*role).into()).collect(),
     };
+    let revoked = rules
+        .revoked
+        .iter()
+        .map(|(serial, since)| v1::RevokedCertificate {
+            serial_number: serial.to_string(),
+            revoke_time: Some(time::timestamp(*since)),
+        });
     v1::Access {
         etag: etag(rules),
         rules: rules.roles.iter().map(rule).collect(),
+        revoked_certificates: revoked.collect(),
     }
 }
 
@@ -198,7 +230,11 @@ mod tests {
         let AccessChange::Set(roles) = read.change else {
             panic!("rules are set")
         };
-        let rules = AccessRules { revision: 7, roles };
+        let rules = AccessRules {
+            revision: 7,
+            roles,
+            ..AccessRules::default()
+        };
         let message = to_message(&rules);
         assert_eq!((message.etag.as_str(), message.rules), ("7", request.rules));
         let remove = v1::UpdateAccessRequest {

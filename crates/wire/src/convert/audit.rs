@@ -5,7 +5,7 @@
 
 use std::collections::BTreeSet;
 
-use holdfast_types::{AuditEntry, AuditKind, AuditPlace, AuditedCall, Millis, Rejection};
+use holdfast_types::{AccountId, AuditEntry, AuditKind, AuditPlace, AuditedCall, Millis, Rejection};
 
 use super::accounts::account_name;
 use super::check::Check;
@@ -34,7 +34,7 @@ pub struct Filter {
     pub kinds: BTreeSet<AuditKind>,
     /// The caller. Empty: any.
     pub caller: String,
-    /// The name of the account whose credentials were read. Empty: any.
+    /// The name of the account that the records are about. Empty: any.
     pub account: String,
     /// Records from this time on.
     pub since: Millis,
@@ -47,7 +47,18 @@ impl Filter {
     pub fn has(&self, call: &AuditedCall, entry: &AuditEntry) -> bool {
         (self.since..self.until).contains(&entry.time)
             && (self.caller.is_empty() || self.caller == call.caller)
-            && (self.account.is_empty() || self.account == entry.subject)
+            && (self.account.is_empty() || self.is_account(&entry.account))
+    }
+
+    /// Whether this is the name of the wanted account. A record has a UUID in the case in which
+    /// its caller wrote it.
+    fn is_account(&self, name: &str) -> bool {
+        let is_uuid = |name: &str| {
+            let id = name.rsplit('/').next().and_then(|id| AccountId::new(id).ok());
+            id.is_some_and(|id| !id.other_spellings().is_empty())
+        };
+        let wanted = self.account.as_str();
+        wanted == name || (wanted.eq_ignore_ascii_case(name) && (is_uuid(name) || is_uuid(wanted)))
     }
 
     fn digest(&self) -> [u8; 8] {
@@ -108,14 +119,12 @@ fn read(mut rest: &[u8]) -> Option<Start> {
 pub fn list_audit_records(message: v1::ListAuditRecordsRequest) -> Result<ListAuditRecords, Rejection> {
     let mut check = Check::new();
     let page_size = page_size(&mut check, message.page_size);
-    let mut kinds = kinds(&mut check, &message.kinds);
+    let kinds = kinds(&mut check, &message.kinds);
     let mut account = String::new();
-    if !message.account.is_empty() {
-        // Only these records have an account.
-        kinds.retain(|kind| *kind == AuditKind::CredentialRead);
-        if let Some((realm, id)) = check.account_name("account", &message.account) {
-            account = account_name(&realm, &id);
-        }
+    if !message.account.is_empty()
+        && let Some((realm, id)) = check.account_name("account", &message.account)
+    {
+        account = account_name(&realm, &id);
     }
     let since = message.start_time;
     let since = since.and_then(|since| time::millis(&mut check, "start_time", since));
@@ -155,8 +164,10 @@ fn kinds(check: &mut Check, kinds: &[i32]) -> BTreeSet<AuditKind> {
             Ok(v1::AuditKind::Export) => AuditKind::Export,
             Ok(v1::AuditKind::CredentialRead) => AuditKind::CredentialRead,
             Ok(v1::AuditKind::Refusal) => AuditKind::Refusal,
+            Ok(v1::AuditKind::Read) => AuditKind::Read,
+            Ok(v1::AuditKind::Purge) => AuditKind::Purge,
             Ok(v1::AuditKind::Unspecified) | Err(_) => {
-                let known = "must be ACT, EXPORT, CREDENTIAL_READ or REFUSAL";
+                let known = "must be ACT, EXPORT, CREDENTIAL_READ, REFUSAL, READ or PURGE";
                 check.wrong(format!("kinds[{at}]"), known);
                 continue;
             }
@@ -168,11 +179,13 @@ fn kinds(check: &mut Check, kinds: &[i32]) -> BTreeSet<AuditKind> {
 
 /// Converts a record for a response.
 pub fn to_message(place: AuditPlace, call: &AuditedCall, entry: AuditEntry) -> v1::AuditRecord {
-    let (kind, request, account) = match place.kind {
-        AuditKind::Act => (v1::AuditKind::Act, entry.subject, String::new()),
-        AuditKind::Export => (v1::AuditKind::Export, entry.subject, String::new()),
-        AuditKind::CredentialRead => (v1::AuditKind::CredentialRead, String::new(), entry.subject),
-        AuditKind::Refusal => (v1::AuditKind::Refusal, entry.subject, String::new()),
+    let kind = match place.kind {
+        AuditKind::Act => v1::AuditKind::Act,
+        AuditKind::Export => v1::AuditKind::Export,
+        AuditKind::CredentialRead => v1::AuditKind::CredentialRead,
+        AuditKind::Refusal => v1::AuditKind::Refusal,
+        AuditKind::Read => v1::AuditKind::Read,
+        AuditKind::Purge => v1::AuditKind::Purge,
     };
     v1::AuditRecord {
         kind: kind.into(),
@@ -187,9 +200,11 @@ pub fn to_message(place: AuditPlace, call: &AuditedCall, entry: AuditEntry) -> v
             reason: call.reason.clone(),
             ..v1::RequestContext::default()
         }),
-        request,
-        account,
+        request: entry.request,
+        account: entry.account,
         count: entry.count,
+        certificate_serial_number: call.certificate.clone(),
+        accounts_read: entry.accounts_read,
     }
 }
 
@@ -236,22 +251,28 @@ mod tests {
     }
 
     #[test]
-    fn a_filter_by_account_finds_reads_of_its_credentials() {
+    fn a_filter_by_account_finds_its_records_of_all_kinds() {
         let list = list_audit_records(v1::ListAuditRecordsRequest {
             account: "realms/default/accounts/ann".into(),
             end_time: Some(time::timestamp(Millis(10))),
             ..v1::ListAuditRecordsRequest::default()
         });
         let filter = list.unwrap().filter;
-        assert_eq!(filter.kinds, BTreeSet::from([AuditKind::CredentialRead]));
+        assert_eq!(filter.kinds, BTreeSet::from(AuditKind::ALL));
         let has = |account: &str, time| {
             let entry = AuditEntry {
                 time: Millis(time),
-                subject: format!("realms/default/accounts/{account}"),
-                count: 1,
+                account: format!("realms/default/accounts/{account}"),
+                ..AuditEntry::default()
             };
             filter.has(&AuditedCall::default(), &entry)
         };
-        assert!(has("ann", 9) && !has("ann", 10) && !has("bob", 9));
+        assert!(has("ann", 9) && !has("ann", 10) && !has("bob", 9) && !has("ANN", 9));
+        let uuid = "realms/default/accounts/0199c0de-7a3b-7c4d-8e5f-0a1b2c3d4e5f";
+        let filter = Filter {
+            account: uuid.into(),
+            ..filter.clone()
+        };
+        assert!(filter.is_account("realms/default/accounts/0199C0DE-7A3B-7C4D-8E5F-0A1B2C3D4E5F"));
     }
 }

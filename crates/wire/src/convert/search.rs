@@ -79,21 +79,19 @@ fn wanted(check: &mut Check, field: &SearchField, query: Option<Query>) -> Optio
     match query {
         None => Some(Wanted::All),
         Some(Query::Prefix(typed)) => text(check, field, "prefix", &typed).map(Wanted::Prefix),
-        Some(Query::Value(typed)) => {
-            let text = text(check, field, "value", &typed)?;
-            if text.is_empty() {
-                check.wrong("value", "must not be empty; leave it out to find every value");
-            }
-            Some(Wanted::Text(text))
-        }
+        Some(Query::Value(typed)) => text(check, field, "value", &typed).map(Wanted::Text),
         Some(Query::Time(range)) => times(check, field, range),
     }
 }
 
 fn text(check: &mut Check, field: &SearchField, name: &str, typed: &str) -> Option<String> {
-    searched_text(field, typed)
+    let text = searched_text(field, typed)
         .map_err(|why| check.wrong(name, why))
-        .ok()
+        .ok()?;
+    if text.is_empty() {
+        check.wrong(name, "must not be empty; leave it out to find every value");
+    }
+    Some(text)
 }
 
 fn times(check: &mut Check, field: &SearchField, range: v1::TimeRange) -> Option<Wanted> {
@@ -236,6 +234,9 @@ mod tests {
         assert_eq!(wrong(request("phone", prefix("ann"))), ["prefix"]);
         assert_eq!(wrong(request("create_time", prefix("2026"))), ["prefix"]);
         assert_eq!(wrong(request("email", Some(Query::Value(" ".into())))), ["value"]);
+        for empty in ["", " "] {
+            assert_eq!(wrong(request("email", prefix(empty))), ["prefix"]);
+        }
         assert_eq!(wrong(request("email", seconds(1, 2))), ["time"]);
         assert_eq!(wrong(request("update_time", seconds(2, 2))), ["time.end_time"]);
         let purged = v1::SearchAccountsRequest {

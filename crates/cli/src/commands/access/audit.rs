@@ -2,6 +2,7 @@
 
 use clap::{Args, ValueEnum};
 use holdfast_client::v1;
+use holdfast_types::counted;
 use prost_types::Timestamp;
 use serde_json::{Value, json};
 
@@ -10,7 +11,7 @@ use crate::exit::Failure;
 use crate::json::time_text;
 use crate::output::{self, Format};
 
-/// Show who has changed the cluster, exported accounts, read credentials, or was refused.
+/// Show who has changed the cluster, held, purged, exported or read accounts, or was refused.
 ///
 /// The newest records come first. `holdfast account history` shows the changes of an account.
 #[derive(Debug, Args)]
@@ -21,7 +22,7 @@ pub(crate) struct Audit {
     /// Only calls of the caller with this name.
     #[arg(long, value_name = "NAME", value_parser = not_empty)]
     by: Option<String>,
-    /// Only reads of the credentials of this account.
+    /// Only records that name this account.
     #[arg(long, value_name = "ACCOUNT", value_parser = not_empty)]
     account: Option<String>,
     /// Only records from this time on, such as 2026-01-31T12:00:00Z, or from this long ago, such as
@@ -41,14 +42,18 @@ pub(crate) struct Audit {
 /// What a record is about.
 #[derive(Debug, Clone, Copy, ValueEnum)]
 enum Kind {
-    /// An operator has changed something, or tried to.
+    /// An operator has changed the cluster, or held or purged an account, or tried to.
     Act,
     /// Accounts were exported, or their changes were followed.
     Export,
     /// Credentials were read.
     CredentialRead,
-    /// A call was refused because of a missing role.
+    /// A call was refused because of a missing role, or because of its certificate.
     Refusal,
+    /// Accounts were listed or searched, or shown to support.
+    Read,
+    /// The cluster has purged an account after its grace period.
+    Purge,
 }
 
 impl From<Kind> for v1::AuditKind {
@@ -58,6 +63,8 @@ impl From<Kind> for v1::AuditKind {
             Kind::Export => v1::AuditKind::Export,
             Kind::CredentialRead => v1::AuditKind::CredentialRead,
             Kind::Refusal => v1::AuditKind::Refusal,
+            Kind::Read => v1::AuditKind::Read,
+            Kind::Purge => v1::AuditKind::Purge,
         }
     }
 }
@@ -103,7 +110,15 @@ pub(super) async fn run(audit: &Audit, global: &Global) -> Result<(), Failure> {
     }
     if !rows.is_empty() {
         let head = [
-            "TIME", "KIND", "CALLER", "FROM", "METHOD", "RESULT", "WHAT", "REASON",
+            "TIME",
+            "KIND",
+            "CALLER",
+            "FROM",
+            "METHOD",
+            "RESULT",
+            "WHAT",
+            "REASON",
+            "CERTIFICATE",
         ];
         output::line(&output::table(&head, rows))?;
     }
@@ -138,6 +153,8 @@ fn document(record: &v1::AuditRecord) -> Value {
         "request": record.request,
         "account": record.account,
         "count": record.count,
+        "certificate_serial_number": record.certificate_serial_number,
+        "accounts_read": record.accounts_read,
     })
 }
 
@@ -151,7 +168,11 @@ fn row(record: &v1::AuditRecord) -> Vec<String> {
         "" => "OK",
         error => error,
     };
-    let what = [&record.request, &record.account].map(String::as_str).concat();
+    let what = match record.accounts_read {
+        0 if record.request.is_empty() => record.account.clone(),
+        0 => record.request.clone(),
+        accounts => counted(accounts, "account", "accounts"),
+    };
     let context = record.context.clone().unwrap_or_default();
     vec![
         record.call_time.map(time_text).unwrap_or_default(),
@@ -162,6 +183,7 @@ fn row(record: &v1::AuditRecord) -> Vec<String> {
         result.to_owned(),
         what,
         context.reason,
+        record.certificate_serial_number.clone(),
     ]
 }
 

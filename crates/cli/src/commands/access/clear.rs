@@ -7,7 +7,7 @@ use super::show;
 use crate::args::{Global, Why};
 use crate::exit::Failure;
 
-/// Remove all rules, so that every caller may do everything again.
+/// Remove all rules, so that every caller may do everything again. Certificates stay revoked.
 #[derive(Debug, Args)]
 pub(crate) struct Clear {
     /// Check the change and show the result, but do not apply it.

@@ -7,7 +7,7 @@ use super::show;
 use crate::args::{Freshness, Global};
 use crate::exit::Failure;
 
-/// Show the rules: the roles of each caller.
+/// Show the rules: the roles of each caller, and the revoked certificates.
 #[derive(Debug, Args)]
 pub(crate) struct List {
     #[command(flatten)]

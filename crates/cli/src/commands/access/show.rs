@@ -5,6 +5,7 @@ use serde_json::{Value, json};
 
 use crate::args::{Global, token_text};
 use crate::exit::{Exit, Failure};
+use crate::json::time_text;
 use crate::output;
 
 /// The name of a role, such as `reader`.
@@ -30,9 +31,12 @@ pub(super) fn rules(
         .iter()
         .map(|rule| json!({ "caller": rule.caller, "roles": role_names(rule.roles()) }))
         .collect();
+    let revoked = &access.revoked_certificates;
+    let revocation = |one: &v1::RevokedCertificate| json!({ "serial_number": one.serial_number, "revoke_time": one.revoke_time.map(time_text) });
     let document = json!({
         "etag": access.etag,
         "rules": rules,
+        "revoked_certificates": revoked.iter().map(revocation).collect::<Vec<_>>(),
         "consistency_token": token_text(token),
         "validate_only": validate_only,
     });
@@ -46,6 +50,14 @@ pub(super) fn rules(
                 .map(|rule| vec![rule.caller.clone(), role_names(rule.roles()).join(", ")]);
             output::table(&["CALLER", "ROLES"], rows.collect())
         };
+        if !revoked.is_empty() {
+            let since = |one: &v1::RevokedCertificate| one.revoke_time.map(time_text).unwrap_or_default();
+            let rows = revoked
+                .iter()
+                .map(|one| vec![one.serial_number.clone(), since(one)]);
+            text.push_str("\n\n");
+            text.push_str(&output::table(&["REVOKED CERTIFICATE", "SINCE"], rows.collect()));
+        }
         if validate_only {
             text.push_str("\nnothing was changed (--validate-only)");
         }

@@ -7,6 +7,7 @@ use serde_json::json;
 use super::show::role_names;
 use crate::args::{Freshness, Global};
 use crate::exit::Failure;
+use crate::json::time_text;
 use crate::output;
 
 /// Show the name by which the cluster knows you, and your roles.
@@ -28,6 +29,8 @@ pub(super) async fn run(whoami: &Whoami, global: &Global) -> Result<(), Failure>
         "certified": caller.certified,
         "enforced": caller.enforced,
         "roles": roles,
+        "certificate_serial_number": caller.certificate_serial_number,
+        "certificate_expire_time": caller.certificate_expire_time.map(time_text),
     });
     output::result(global.output, &document, || {
         let may = match (caller.enforced, roles.is_empty()) {
@@ -39,10 +42,15 @@ pub(super) async fn run(whoami: &Whoami, global: &Global) -> Result<(), Failure>
             true => "your certificate",
             false => "not a certificate, so no role can belong to this name",
         };
-        output::fields(&[
+        let mut fields = vec![
             ("name", caller.name.clone()),
             ("name is from", origin.to_owned()),
             ("you may do", may),
-        ])
+        ];
+        if let Some(expires) = caller.certificate_expire_time {
+            fields.push(("serial number", caller.certificate_serial_number.clone()));
+            fields.push(("valid until", time_text(expires)));
+        }
+        output::fields(&fields)
     })
 }

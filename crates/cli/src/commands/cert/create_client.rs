@@ -38,11 +38,12 @@ pub(super) fn run(create: &CreateClient, format: Format) -> Result<(), Failure> 
     let issued = create.signing.issue(&params, &create.name)?;
     output::result(format, &issued.document(), || {
         format!(
-            "# The certificate is valid until {}.\n\
+            "# The certificate is valid until {}. Its serial number is {}.\n\
              export HOLDFAST_TLS_CA={}\n\
              export HOLDFAST_TLS_CERT={}\n\
              export HOLDFAST_TLS_KEY={}",
             issued.expires,
+            issued.serial,
             shell(&issued.ca),
             shell(&issued.files.certificate),
             shell(&issued.files.key)

@@ -49,13 +49,14 @@ pub(super) fn run(create: &CreateNode, format: Format) -> Result<(), Failure> {
             other => format!("\npeer_name = \"{other}\""),
         };
         format!(
-            "# The certificate is valid until {}.\n\
+            "# The certificate is valid until {}. Its serial number is {}.\n\
              [tls]\n\
              cert = {}\n\
              key = {}\n\
              ca = {}{peer_name}\n\
              require_client_cert = true",
             issued.expires,
+            issued.serial,
             toml(&issued.files.certificate),
             toml(&issued.files.key),
             toml(&issued.ca)

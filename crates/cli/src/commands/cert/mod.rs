@@ -1,4 +1,5 @@
-//! `holdfast cert …`: creates certificates, one file per command. No command needs a cluster.
+//! `holdfast cert …`: creates and revokes certificates, one file per command. Only `revoke` needs
+//! a cluster.
 //!
 //! Keys are for ECDSA on the curve P-256, which clients in all languages support.
 
@@ -7,15 +8,18 @@ mod create_ca;
 mod create_client;
 mod create_node;
 mod files;
+pub(crate) mod revoke;
 
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use clap::{Args, Subcommand};
+use holdfast_types::SerialNumber;
 use rcgen::{CertificateParams, DistinguishedName, DnType, IsCa, KeyPair, KeyUsagePurpose, date_time_ymd};
 use rustls::pki_types::DnsName;
 use serde_json::{Value, json};
+use x509_parser::prelude::{FromDer, X509Certificate};
 
 use self::authority::Authority;
 use self::files::Files;
@@ -30,9 +34,17 @@ const CLOCKS_DIFFER: Duration = Duration::from_secs(3_600);
 /// Certificates are valid for at most a hundred years, because dates end with the year 9999.
 const VALID_MAX: Duration = Duration::from_secs(36_500 * 86_400);
 
-/// Create certificates for nodes and clients.
+/// Create and revoke certificates of nodes and clients.
 #[derive(Debug, Subcommand)]
 pub(crate) enum Cert {
+    #[command(flatten)]
+    Create(Create),
+    Revoke(revoke::Revoke),
+}
+
+/// The commands that need no cluster.
+#[derive(Debug, Subcommand)]
+pub(crate) enum Create {
     #[command(name = "create-ca")]
     Ca(create_ca::CreateCa),
     #[command(name = "create-node")]
@@ -41,12 +53,12 @@ pub(crate) enum Cert {
     Client(create_client::CreateClient),
 }
 
-/// Runs the command.
-pub(crate) fn run(command: &Cert, format: Format) -> Result<(), Failure> {
+/// Runs a command that creates a certificate.
+pub(crate) fn create(command: &Create, format: Format) -> Result<(), Failure> {
     match command {
-        Cert::Ca(create) => create_ca::run(create, format),
-        Cert::Node(create) => create_node::run(create, format),
-        Cert::Client(create) => create_client::run(create, format),
+        Create::Ca(create) => create_ca::run(create, format),
+        Create::Node(create) => create_node::run(create, format),
+        Create::Client(create) => create_client::run(create, format),
     }
 }
 
@@ -73,6 +85,7 @@ struct Issued {
     /// The certificate of its authority.
     ca: PathBuf,
     expires: String,
+    serial: SerialNumber,
 }
 
 impl Signing {
@@ -86,11 +99,19 @@ impl Signing {
         let authority = Authority::open(&ca, &ca_key)?;
         let key = KeyPair::generate().map_err(|error| not_created(&error))?;
         let certificate = authority.sign(params, &key)?;
+        let (_, parsed) = X509Certificate::from_der(certificate.der()).map_err(|error| {
+            Failure::new(
+                Exit::Internal,
+                format!("the new certificate cannot be read: {error}"),
+            )
+        })?;
+        let serial = SerialNumber::from_bytes(parsed.raw_serial());
         files.write(&certificate.pem(), &key.serialize_pem())?;
         Ok(Issued {
             files,
             ca: files::absolute(&ca)?,
             expires: expires(params),
+            serial,
         })
     }
 }
@@ -102,6 +123,7 @@ impl Issued {
             "key": self.files.key,
             "ca": self.ca,
             "expire_date": self.expires,
+            "serial_number": self.serial.as_str(),
         })
     }
 }

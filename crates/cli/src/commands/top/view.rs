@@ -19,10 +19,14 @@ pub(super) fn text(overview: &v1::GetOverviewResponse) -> String {
     parts.extend(alarms(overview));
     parts.push(nodes(overview));
     parts.extend(methods(overview));
-    parts.push(queues(overview));
+    parts.extend(queues(overview));
     parts.extend(slow_requests(overview));
     parts.extend(consumers(overview));
     parts.push(backup(overview));
+    parts.extend(
+        log_archive_time(overview)
+            .map(|until| format!("last moment that can be restored: {}", time_text(until))),
+    );
     let text = parts.join("\n\n");
     // Parts of the text come from users and other nodes. They must not control the terminal.
     text.chars().filter(|c| *c == '\n' || !c.is_control()).collect()
@@ -145,7 +149,7 @@ fn methods(overview: &v1::GetOverviewResponse) -> Option<String> {
     (!rows.is_empty()).then(|| table(&head, rows))
 }
 
-fn queues(overview: &v1::GetOverviewResponse) -> String {
+fn queues(overview: &v1::GetOverviewResponse) -> Option<String> {
     let row = |node: &v1::NodeOverview| {
         let queues = node.load.iter().flat_map(|load| &load.queues);
         let shown = queues.filter(|queue| queue.length > 0).map(|queue| {
@@ -153,13 +157,22 @@ fn queues(overview: &v1::GetOverviewResponse) -> String {
                 0 => String::new(),
                 limit => format!(" of {limit}"),
             };
-            format!("{} {}{limit}", queue.queue, queue.length)
+            // A node of an earlier release sends no description.
+            let what = Some(&queue.description).filter(|text| !text.is_empty());
+            format!("{}: {}{limit}", what.unwrap_or(&queue.queue), queue.length)
         });
         let shown: Vec<String> = shown.collect();
-        vec![node.node_id.to_string(), shown.join(", ")]
+        (!shown.is_empty()).then(|| vec![node.node_id.to_string(), shown.join(", ")])
     };
-    let responding = overview.nodes.iter().filter(|node| node.load.is_some());
-    table(&["NODE", "IN PROGRESS OR WAITING"], responding.map(row).collect())
+    let rows: Vec<Vec<String>> = overview.nodes.iter().filter_map(row).collect();
+    (!rows.is_empty()).then(|| table(&["NODE", "IN PROGRESS OR WAITING"], rows))
+}
+
+/// How far the archived log reaches. The node that archives it knows best.
+fn log_archive_time(overview: &v1::GetOverviewResponse) -> Option<Timestamp> {
+    let statuses = overview.nodes.iter().filter_map(|node| node.status.as_ref());
+    let known = statuses.filter_map(|status| status.log_archive_time);
+    known.max_by_key(|time| millis(Some(*time)))
 }
 
 fn slow_requests(overview: &v1::GetOverviewResponse) -> Option<String> {
@@ -244,6 +257,7 @@ pub(super) fn document(overview: &v1::GetOverviewResponse) -> Value {
         "node_id": overview.node_id,
         "create_time": overview.create_time.map(time_text),
         "nodes": overview.nodes.iter().map(node_document).collect::<Vec<_>>(),
+        "log_archive_time": log_archive_time(overview).map(time_text),
         "last_backup": overview.last_backup.as_ref().map(|backup| json!({
             "name": backup.name,
             "state_time": backup.state_time.map(time_text),
@@ -399,5 +413,40 @@ mod tests {
             document(&overview)["nodes"][0]["slow_requests"][0]["seconds"],
             0.812
         );
+    }
+
+    #[test]
+    fn the_text_has_only_busy_nodes_in_plain_words_and_the_end_of_the_archive() {
+        let node = |node_id, length, seconds| v1::NodeOverview {
+            node_id,
+            status: Some(v1::NodeStatus {
+                log_archive_time: Some(Timestamp { seconds, nanos: 0 }),
+                ..v1::NodeStatus::default()
+            }),
+            load: Some(v1::NodeLoad {
+                queues: vec![v1::QueueStatus {
+                    queue: "latch".into(),
+                    description: "changes waiting for their turn".into(),
+                    length,
+                    limit: 0,
+                }],
+                ..v1::NodeLoad::default()
+            }),
+            ..v1::NodeOverview::default()
+        };
+        let shown = |nodes| {
+            text(&v1::GetOverviewResponse {
+                nodes,
+                ..v1::GetOverviewResponse::default()
+            })
+        };
+        let quiet = shown(vec![node(1, 0, 60), node(2, 0, 5)]);
+        assert!(!quiet.contains("IN PROGRESS"), "{quiet}");
+        assert!(
+            quiet.ends_with("can be restored: 1970-01-01T00:01:00Z"),
+            "{quiet}"
+        );
+        let busy = shown(vec![node(1, 7, 0)]);
+        assert!(busy.contains("changes waiting for their turn: 7"), "{busy}");
     }
 }

@@ -12,6 +12,7 @@ use holdfast_wire::v1;
 use crate::core::{Core, SHARD};
 use crate::feature_level;
 use crate::lifecycle::Phase;
+use crate::transport::Tls;
 
 /// The status of this node.
 pub(crate) fn node_status(core: &Core) -> v1::NodeStatus {
@@ -27,6 +28,7 @@ pub(crate) fn node_status(core: &Core) -> v1::NodeStatus {
         consumer,
         lag: Some(time::duration(lag)),
     };
+    let own = core.tls.as_ref().and_then(Tls::serial_number);
     v1::NodeStatus {
         node_id: core.node_id(),
         version: env!("CARGO_PKG_VERSION").to_owned(),
@@ -45,6 +47,8 @@ pub(crate) fn node_status(core: &Core) -> v1::NodeStatus {
         alarms: core.alarms.standing(),
         watches: watches.map(watch_status).collect(),
         log_level: core.log_level.now(),
+        certificate_serial_number: own.map(|serial| serial.to_string()).unwrap_or_default(),
+        log_archive_time: core.backups.archived_until().map(time::timestamp),
     }
 }
 

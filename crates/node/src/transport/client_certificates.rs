@@ -1,0 +1,159 @@
+//! What this node has noticed about the certificates of its clients: which expire soon, and which
+//! it has refused lately.
+
+use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, Instant};
+
+use holdfast_types::{Millis, SerialNumber};
+use holdfast_wire::convert::time;
+
+use super::Presented;
+
+const DAY_MS: u64 = 86_400_000;
+/// A certificate is forgotten this long after its last call.
+const UNUSED_MS: u64 = DAY_MS;
+/// The same once its client has shown a newer one. Other processes of that client may still use the
+/// old one.
+const RENEWED_MS: u64 = 60_000;
+/// Maximum number of certificates, and of causes, that are remembered.
+const REMEMBERED_MAX: usize = 1_000;
+/// Minimum time between two log lines with the same cause.
+const LOG_INTERVAL: Duration = Duration::from_secs(60);
+
+/// The certificates that expire soon and are in use.
+pub(super) struct Expiring {
+    warning_ms: u64,
+    /// Whether there are any. Most calls need no lock because of it.
+    any: AtomicBool,
+    used: Mutex<BTreeMap<SerialNumber, Used>>,
+}
+
+struct Used {
+    name: String,
+    valid_until: Millis,
+    last: Millis,
+    is_renewed: bool,
+}
+
+impl Expiring {
+    pub(super) fn new(warning_days: u32) -> Self {
+        Expiring {
+            warning_ms: u64::from(warning_days) * DAY_MS,
+            any: AtomicBool::new(false),
+            used: Mutex::default(),
+        }
+    }
+
+    /// Notes a call with a valid certificate.
+    pub(super) fn note(&self, name: &str, certificate: &Presented, now: Millis) {
+        let valid_until = certificate.valid_until;
+        let is_soon = valid_until < now.plus(self.warning_ms);
+        // The node that has forwarded a call knows its dates, and notes it.
+        let is_forwarded = valid_until == Millis(u64::MAX);
+        if is_forwarded || !(is_soon || self.any.load(Ordering::Relaxed)) {
+            return;
+        }
+        let mut used = self.lock();
+        for older in used.values_mut() {
+            older.is_renewed |= older.valid_until < valid_until && older.name == name;
+        }
+        if let Some(known) = used.get_mut(&certificate.serial) {
+            known.last = now;
+        } else if is_soon && used.len() < REMEMBERED_MAX {
+            let new = Used {
+                name: name.to_owned(),
+                valid_until,
+                last: now,
+                is_renewed: false,
+            };
+            used.insert(certificate.serial.clone(), new);
+            self.any.store(true, Ordering::Relaxed);
+        }
+    }
+
+    /// A message for each certificate, the one that expires first at the beginning.
+    pub(super) fn warnings(&self, now: Millis, is_revoked: impl Fn(&SerialNumber) -> bool) -> Vec<String> {
+        let mut used = self.lock();
+        used.retain(|serial, used| {
+            let kept_ms = if used.is_renewed { RENEWED_MS } else { UNUSED_MS };
+            now < used.last.plus(kept_ms) && !is_revoked(serial)
+        });
+        self.any.store(!used.is_empty(), Ordering::Relaxed);
+        let mut sorted: Vec<_> = used.iter().collect();
+        sorted.sort_by_key(|(_, used)| used.valid_until);
+        let message = |(serial, used): (&SerialNumber, &Used)| {
+            let verb = if now > used.valid_until {
+                "expired"
+            } else {
+                "expires"
+            };
+            let (name, date) = (&used.name, time::timestamp(used.valid_until));
+            format!("the certificate of {name:?} with the serial number {serial} {verb} on {date}")
+        };
+        sorted.into_iter().map(message).collect()
+    }
+
+    fn lock(&self) -> MutexGuard<'_, BTreeMap<SerialNumber, Used>> {
+        self.used.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// The causes of refusals that were logged lately. A refused client tries again and again.
+#[derive(Default)]
+pub(super) struct Logged(Mutex<BTreeMap<String, Instant>>);
+
+impl Logged {
+    /// Whether this cause should be logged now.
+    pub(super) fn is_new(&self, why: &str, now: Instant) -> bool {
+        let mut logged = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        logged.retain(|_, at| now < *at + LOG_INTERVAL);
+        let is_new = !logged.contains_key(why) && logged.len() < REMEMBERED_MAX;
+        if is_new {
+            logged.insert(why.to_owned(), now);
+        }
+        is_new
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn until_day(day: u8) -> Presented {
+        Presented {
+            serial: SerialNumber::from_bytes(&[day]),
+            valid_from: Millis(0),
+            valid_until: Millis(u64::from(day) * DAY_MS),
+        }
+    }
+
+    #[test]
+    fn a_warning_lasts_until_the_certificate_is_renewed_revoked_or_unused() {
+        let expiring = Expiring::new(30);
+        let warnings = |now| expiring.warnings(Millis(now), |_| false);
+        expiring.note("shop", &until_day(30), Millis(0));
+        assert_eq!(warnings(0), [""; 0]);
+        for (name, day) in [("crm", 20), ("lake", 10), ("desk", 25)] {
+            expiring.note(name, &until_day(day), Millis(0));
+        }
+        let first = "the certificate of \"lake\" with the serial number 0a expires on 1970-01-11T00:00:00Z";
+        assert_eq!((warnings(0).len(), warnings(0)[0].as_str()), (3, first));
+
+        expiring.note("crm", &until_day(200), Millis(1));
+        assert_eq!(warnings(1).len(), 3, "another process may still use the old one");
+        assert_eq!(warnings(RENEWED_MS).len(), 2);
+        let without_lake = expiring.warnings(Millis(RENEWED_MS), |serial| serial.as_str() == "0a");
+        assert!(matches!(&without_lake[..], [desk] if desk.contains("desk")));
+        assert_eq!(warnings(UNUSED_MS), [""; 0]);
+    }
+
+    #[test]
+    fn a_cause_is_logged_once_a_minute() {
+        let (logged, now) = (Logged::default(), Instant::now());
+        assert!(logged.is_new("expired", now) && logged.is_new("revoked", now));
+        assert!(!logged.is_new("expired", now + LOG_INTERVAL / 2));
+        assert!(logged.is_new("expired", now + LOG_INTERVAL));
+    }
+}

@@ -1,0 +1,154 @@
+//! What this node adds to the usual checks of a TLS handshake.
+
+use std::collections::BTreeSet;
+use std::sync::{Arc, PoisonError, RwLock};
+use std::time::Duration;
+
+use holdfast_types::{Millis, SerialNumber};
+use rustls::client::WebPkiServerVerifier;
+use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
+use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
+use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
+use rustls::{CertificateError, DigitallySignedStruct, DistinguishedName, Error, SignatureScheme};
+use x509_parser::prelude::{ASN1Time, FromDer, X509Certificate};
+
+use super::Presented;
+
+/// Reads the serial number and the dates of a certificate.
+///
+/// # Errors
+/// If it cannot be read. It is then refused, because it could not be revoked.
+pub(super) fn presented(certificate: &CertificateDer<'_>) -> Result<Presented, Error> {
+    let (_, parsed) = X509Certificate::from_der(certificate).map_err(|_| CertificateError::BadEncoding)?;
+    let millis = |time: ASN1Time| Millis(u64::try_from(time.timestamp()).unwrap_or(0) * 1_000);
+    Ok(Presented {
+        serial: SerialNumber::from_bytes(parsed.raw_serial()),
+        valid_from: millis(parsed.validity().not_before),
+        valid_until: millis(parsed.validity().not_after),
+    })
+}
+
+/// The revoked certificates, for connections between nodes. Clones share them.
+#[derive(Debug, Clone, Default)]
+pub(super) struct Revoked(Arc<RwLock<BTreeSet<SerialNumber>>>);
+
+impl Revoked {
+    pub(super) fn has(&self, serial: &SerialNumber) -> bool {
+        self.0
+            .read()
+            .unwrap_or_else(PoisonError::into_inner)
+            .contains(serial)
+    }
+
+    /// Replaces them. Returns whether that is a change.
+    pub(super) fn replace(&self, serials: BTreeSet<SerialNumber>) -> bool {
+        let mut revoked = self.0.write().unwrap_or_else(PoisonError::into_inner);
+        let is_change = *revoked != serials;
+        *revoked = serials;
+        is_change
+    }
+}
+
+/// Checks the certificates of those who connect to this node.
+#[derive(Debug)]
+pub(super) struct Incoming {
+    pub(super) inner: Arc<dyn ClientCertVerifier>,
+    /// Whether each call checks the dates of its certificate (`access`). The handshake then accepts
+    /// a certificate that is only out of date, so that the error of the call can say so.
+    pub(super) calls_check_dates: bool,
+}
+
+impl ClientCertVerifier for Incoming {
+    fn verify_client_cert(
+        &self,
+        certificate: &CertificateDer<'_>,
+        intermediates: &[CertificateDer<'_>],
+        now: UnixTime,
+    ) -> Result<ClientCertVerified, Error> {
+        let dates = presented(certificate)?;
+        let mut at_s = now.as_secs();
+        if self.calls_check_dates {
+            at_s = at_s
+                .max(dates.valid_from.0 / 1_000)
+                .min(dates.valid_until.0 / 1_000);
+        }
+        let at = UnixTime::since_unix_epoch(Duration::from_secs(at_s));
+        self.inner.verify_client_cert(certificate, intermediates, at)
+    }
+
+    fn client_auth_mandatory(&self) -> bool {
+        self.inner.client_auth_mandatory()
+    }
+
+    fn root_hint_subjects(&self) -> &[DistinguishedName] {
+        self.inner.root_hint_subjects()
+    }
+
+    fn verify_tls12_signature(
+        &self,
+        message: &[u8],
+        certificate: &CertificateDer<'_>,
+        signature: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, Error> {
+        self.inner.verify_tls12_signature(message, certificate, signature)
+    }
+
+    fn verify_tls13_signature(
+        &self,
+        message: &[u8],
+        certificate: &CertificateDer<'_>,
+        signature: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, Error> {
+        self.inner.verify_tls13_signature(message, certificate, signature)
+    }
+
+    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
+        self.inner.supported_verify_schemes()
+    }
+}
+
+/// Checks the certificates of the nodes that this node connects to.
+#[derive(Debug)]
+pub(super) struct Outgoing {
+    pub(super) inner: Arc<WebPkiServerVerifier>,
+    pub(super) revoked: Revoked,
+}
+
+impl ServerCertVerifier for Outgoing {
+    fn verify_server_cert(
+        &self,
+        certificate: &CertificateDer<'_>,
+        intermediates: &[CertificateDer<'_>],
+        name: &ServerName<'_>,
+        ocsp_response: &[u8],
+        now: UnixTime,
+    ) -> Result<ServerCertVerified, Error> {
+        if self.revoked.has(&presented(certificate)?.serial) {
+            return Err(CertificateError::Revoked.into());
+        }
+        self.inner
+            .verify_server_cert(certificate, intermediates, name, ocsp_response, now)
+    }
+
+    fn verify_tls12_signature(
+        &self,
+        message: &[u8],
+        certificate: &CertificateDer<'_>,
+        signature: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, Error> {
+        self.inner.verify_tls12_signature(message, certificate, signature)
+    }
+
+    fn verify_tls13_signature(
+        &self,
+        message: &[u8],
+        certificate: &CertificateDer<'_>,
+        signature: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, Error> {
+        self.inner.verify_tls13_signature(message, certificate, signature)
+    }
+
+    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
+        self.inner.supported_verify_schemes()
+    }
+}
