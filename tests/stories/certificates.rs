@@ -259,3 +259,13 @@ async fn the_status_shows_certificates_that_expire_or_cannot_be_used() {
     let listed = authority.run(cluster, &["account", "list"]).await;
     assert_eq!(listed.code, Some(0), "{}", listed.stderr);
 }
+
+/// systemd sends SIGHUP for a reload, and does not restart a node that this signal has ended.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_reload_does_not_end_a_node_without_certificates() {
+    let mut cluster = Cluster::single().await;
+    cluster.hang_up(1);
+    let ended = cluster.wait_stopped(1, std::time::Duration::from_secs(1));
+    assert_eq!(ended, None, "{}", cluster.log(1));
+    assert!(cluster.status(1).await.is_some());
+}

@@ -4,12 +4,14 @@
 //! file, environment variables (`HOLDFAST_RAFT__HEARTBEAT_MS` for `raft.heartbeat_ms`), `--set`,
 //! and the other flags.
 
+mod invisible;
 mod log_level;
 mod logging;
 mod mistakes;
 mod rebuild;
 mod settings;
 
+use std::io::{IsTerminal, stderr, stdin, stdout};
 use std::os::unix::fs::PermissionsExt;
 use std::panic::AssertUnwindSafe;
 use std::path::{Path, PathBuf};
@@ -262,10 +264,14 @@ fn engine_options(config: &Config) -> OpenOptions {
 /// Opens the engine and starts the node. Shuts it down cleanly after a signal.
 async fn serve_until_told(config: Config, filter: Filter) -> Result<(), Failure> {
     let mut signals = Signals::install()?;
-    // Without certificates, SIGHUP stops the process as usual, for example when its terminal is
-    // closed.
-    let hang_up = config.tls.as_ref().map(|_| signals::listen(SignalKind::hangup()));
-    let hang_up = hang_up.transpose()?;
+    // SIGHUP asks for a reload. Only a node in a terminal that has nothing to reload ends as usual,
+    // because the signal then means that the terminal was closed.
+    let has_terminal = stdin().is_terminal() || stdout().is_terminal() || stderr().is_terminal();
+    let reloads = config.tls.is_some() || !has_terminal;
+    let hang_up = reloads
+        .then(|| signals::listen(SignalKind::hangup()))
+        .transpose()?;
+    let configured_level = config.log.level.clone();
     let reserve_bytes = config.disk.reserve_mib * 1024 * 1024;
     let rebuild = Rebuild::new(&config);
     let start = async {
@@ -296,7 +302,7 @@ async fn serve_until_told(config: Config, filter: Filter) -> Result<(), Failure>
     }
     holdfast_storage_rocksdb::describe_metrics();
     node.change_log_level_with(move |level| {
-        let changed = log_level::filter(level)?;
+        let changed = log_level::changed(level, &configured_level)?;
         filter(changed).map_err(|error| error.to_string())
     });
     let node_id = node.group().status().node_id;

@@ -3,18 +3,82 @@
 //! [`EnvFilter`] takes an unknown level for the name of a target, so `verbose` would hide the whole
 //! log. Here such a word is refused, unless it looks like a target, or the setting also has a level
 //! for all other targets.
+//!
+//! The lines of the audit log are evidence about those who can change the level. So their target has
+//! at least the level `info`, and a running node keeps at least the level of its configuration.
 
 use tracing_subscriber::EnvFilter;
-use tracing_subscriber::filter::LevelFilter;
+use tracing_subscriber::filter::{Directive, LevelFilter};
 
 /// openraft logs internal details at `info`, and each attempt to reach a silent member at `warn`:
 /// half a gigabyte per day. Holdfast raises one alarm for that instead. `openraft=info` shows these
 /// lines.
 const QUIET: &str = "openraft=error";
 
+/// The target of the audit log's lines.
+const AUDIT: &str = "audit";
+
 /// The filter for log lines.
 pub(super) fn filter(setting: &str) -> Result<EnvFilter, String> {
-    EnvFilter::try_new(format!("{QUIET},{}", directives(setting)?)).map_err(|error| error.to_string())
+    with_audit(setting, LevelFilter::INFO)
+}
+
+/// The filter that an operator asks for while the node runs. `configured` is its `log.level`.
+pub(super) fn changed(setting: &str, configured: &str) -> Result<EnvFilter, String> {
+    let least = Parts::of(configured)?.audit_level().max(LevelFilter::INFO);
+    if setting != configured && Parts::of(setting)?.audit.is_some_and(|asked| asked < least) {
+        return Err(format!(
+            "the target {AUDIT} cannot have a lower level than {least}"
+        ));
+    }
+    with_audit(setting, least)
+}
+
+/// A warning if the setting tries to hide the audit log.
+pub(super) fn warning(setting: &str) -> Option<String> {
+    let is_too_low = Parts::of(setting).ok()?.audit? < LevelFilter::INFO;
+    is_too_low.then(|| format!("log.level: the target {AUDIT} always has at least the level info"))
+}
+
+fn with_audit(setting: &str, least: LevelFilter) -> Result<EnvFilter, String> {
+    let parts = Parts::of(setting)?;
+    let audit = format!("{AUDIT}={}", parts.audit_level().max(least));
+    let all = [vec![QUIET.to_owned()], parts.others, vec![audit]].concat();
+    EnvFilter::try_new(all.join(",")).map_err(|error| error.to_string())
+}
+
+/// A setting, divided into what it says about the audit log and the rest.
+#[derive(Default)]
+struct Parts {
+    /// The level of all targets that have none of their own.
+    general: Option<LevelFilter>,
+    audit: Option<LevelFilter>,
+    /// The directives, except those about the audit log.
+    others: Vec<String>,
+}
+
+impl Parts {
+    fn of(setting: &str) -> Result<Self, String> {
+        let mut parts = Parts::default();
+        for part in directives(setting)?.split(',').filter(|part| !part.is_empty()) {
+            // Written again, a directive always has the form `target[fields]=level`.
+            let plain = part
+                .parse::<Directive>()
+                .map_err(|error| error.to_string())?
+                .to_string();
+            if plain.split(['=', '[']).next() == Some(AUDIT) {
+                parts.audit = plain.rsplit('=').next().and_then(|level| level.parse().ok());
+            } else {
+                parts.general = part.parse().ok().or(parts.general);
+                parts.others.push(part.to_owned());
+            }
+        }
+        Ok(parts)
+    }
+
+    fn audit_level(&self) -> LevelFilter {
+        self.audit.or(self.general).unwrap_or(LevelFilter::OFF)
+    }
 }
 
 fn directives(setting: &str) -> Result<String, String> {
@@ -89,5 +153,39 @@ mod tests {
             assert_eq!(directives(setting).ok().as_deref(), expected, "{setting}");
             assert_eq!(filter(setting).is_ok(), expected.is_some(), "{setting}");
         }
+    }
+
+    /// Whether the filter shows lines of the audit log at the levels `info` and `debug`.
+    fn shows_audit(filter: EnvFilter) -> (bool, bool) {
+        let subscriber = tracing_subscriber::fmt().with_env_filter(filter).finish();
+        tracing::subscriber::with_default(subscriber, || {
+            (
+                tracing::event_enabled!(target: "audit", tracing::Level::INFO, kind),
+                tracing::event_enabled!(target: "audit", tracing::Level::DEBUG, kind),
+            )
+        })
+    }
+
+    #[test]
+    fn no_level_hides_the_audit_log() {
+        for setting in [
+            "off",
+            "error",
+            "aud=off,info",
+            "holdfast_node=info",
+            "[{kind}]=off",
+        ] {
+            assert_eq!(shows_audit(filter(setting).unwrap()), (true, false), "{setting}");
+            assert_eq!(warning(setting), None);
+            let kept = changed(setting, "info,audit=debug").unwrap();
+            assert_eq!(shows_audit(kept), (true, true), "{setting}");
+        }
+        for setting in ["audit=off", "debug,audit=warn", "info,audit[{kind}]=off"] {
+            assert_eq!(shows_audit(filter(setting).unwrap()), (true, false), "{setting}");
+            assert!(warning(setting).is_some() && changed(setting, "info").is_err());
+            assert!(changed(setting, setting).is_ok(), "--undo works");
+        }
+        assert_eq!(shows_audit(changed("debug", "info").unwrap()), (true, true));
+        assert!(changed("audit=info", "audit=debug").is_err());
     }
 }

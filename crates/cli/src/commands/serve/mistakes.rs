@@ -74,7 +74,12 @@ pub(super) fn ignored_variables(
 /// HOLDFAST_TLS_CA, HOLDFAST_TLS_CERT and HOLDFAST_TLS_KEY are for the commands that talk to a
 /// cluster.
 fn names() -> Vec<(String, String)> {
-    let of_tls = ["peer_name", "require_client_cert"];
+    let of_tls = [
+        "peer_name",
+        "require_client_cert",
+        "metrics",
+        "client_warning_days",
+    ];
     let mut names: Vec<(String, String)> = of_tls.map(|field| ("tls".to_owned(), field.to_owned())).into();
     let defaults = json!(Config::default());
     for (section, fields) in defaults.as_object().into_iter().flatten() {

@@ -5,14 +5,28 @@ use std::path::Path;
 use holdfast_node::Config;
 use serde_json::json;
 
-use super::{Serve, log_level, mistakes};
+use super::{Serve, invisible, log_level, mistakes};
 use crate::exit::Failure;
 use crate::input::{self, is_stdin};
 
 /// Reads and validates the configuration. Returns it with warnings.
 pub(super) fn valid(serve: &Serve, settings: config::Config) -> Result<(Config, Vec<String>), Failure> {
-    let warnings = mistakes::ignored_variables(&settings, std::env::vars());
+    let given = settings.clone().try_deserialize().unwrap_or_default();
+    checked(serve, settings).map_err(|failure| explained(failure, invisible::in_settings("", &given)))
+}
+
+/// Adds an invisible character to a failure that it may have caused.
+fn explained(mut failure: Failure, invisible: Option<String>) -> Failure {
+    if let Some(found) = invisible {
+        failure.message = format!("{}\n  {found}", failure.message.trim_end());
+    }
+    failure
+}
+
+fn checked(serve: &Serve, settings: config::Config) -> Result<(Config, Vec<String>), Failure> {
+    let mut warnings = mistakes::ignored_variables(&settings, std::env::vars());
     let config = read(settings)?;
+    warnings.extend(log_level::warning(&config.log.level));
     let mut problems = config.validate().err().unwrap_or_default();
     problems.extend(mistakes::unexpanded(&config.node.data_dir));
     let mut listed: Vec<String> = problems.iter().map(|problem| format!("\n  {problem}")).collect();
@@ -49,9 +63,10 @@ pub(super) fn merge(
     environment: impl Iterator<Item = (String, String)>,
 ) -> Result<config::Config, Failure> {
     let mut builder = config::Config::builder();
+    let mut text = String::new();
     if let Some(path) = serve.config.as_deref().filter(|path| is_stdin(path)) {
-        let settings = config::File::from_str(&input::text(path)?, config::FileFormat::Toml);
-        builder = builder.add_source(settings);
+        text = input::text(path)?;
+        builder = builder.add_source(config::File::from_str(&text, config::FileFormat::Toml));
     } else if let Some(path) = &serve.config {
         if !path.exists() {
             return Err(Failure::usage(format!(
@@ -84,7 +99,15 @@ pub(super) fn merge(
     for (name, value) in flags {
         builder = builder.set_override_option(name, value).map_err(wrong)?;
     }
-    builder.build().map_err(wrong)
+    builder.build().map_err(|error| {
+        // A pipe cannot be read again.
+        let file = serve
+            .config
+            .as_deref()
+            .filter(|path| !is_stdin(path) && path.is_file());
+        let text = file.and_then(|path| input::text(path).ok()).unwrap_or(text);
+        explained(wrong(error), invisible::in_text(&text))
+    })
 }
 
 /// Reads the merged settings. An unknown setting is an error.
@@ -216,5 +239,31 @@ mod tests {
         assert_eq!(missing.exit, Exit::Usage);
         let misspelt = load(&serve(None), environment(&[("HOLDFAST_RAFT__HARTBEAT_MS", "1")])).unwrap_err();
         assert!(misspelt.message.contains("hartbeat_ms"), "{}", misspelt.message);
+    }
+
+    #[test]
+    fn an_invisible_character_is_named() {
+        let directory = tempfile::tempdir().unwrap();
+        let file = directory.path().join("node.toml");
+        for (text, expected) in [
+            (
+                "# a\u{a0}node\n[node]\nid =\u{a0}1\n",
+                "line 3 has a no-break space (U+00A0) in column 5",
+            ),
+            (
+                "[node]\ndata_dir = \u{201c}data\u{201d}\n",
+                "a typographic quotation mark (U+201C)",
+            ),
+            (
+                "[listen]\npeer = \"127.0.0.1:1\u{200b}\"\n",
+                "listen.peer has an invisible character (U+200B)",
+            ),
+        ] {
+            std::fs::write(&file, text).unwrap();
+            let serve = serve(Some(file.clone()));
+            let read = merge(&serve, environment(&[])).and_then(|settings| valid(&serve, settings));
+            let message = read.unwrap_err().message;
+            assert!(message.contains(expected), "{message}");
+        }
     }
 }
