@@ -33,16 +33,20 @@ async fn the_last_node_becomes_a_new_cluster() {
         old.wipe(*id);
     }
     let one = lost[0].to_string();
-    for unconfirmed in [&recover[..], &[&recover[..], &["--lost", &one]].concat()] {
-        let refused = cli::run(&old, unconfirmed).await;
-        assert_eq!(refused.code, Some(4), "{}", refused.stderr);
-        assert!(
-            refused.stderr.contains(&format!("--lost {all}")),
-            "{}",
-            refused.stderr
-        );
-        assert!(!new.data_dir(1).exists(), "nothing was changed");
-    }
+    // A report that was asked for is no error.
+    let report = cli::run(&old, &recover).await.json();
+    assert_eq!(
+        (&report["created"], &report["other_node_ids"]),
+        (&false.into(), &lost.clone().into())
+    );
+    let refused = cli::run(&old, &[&recover[..], &["--lost", &one]].concat()).await;
+    assert_eq!(refused.code, Some(4), "{}", refused.stderr);
+    assert!(
+        refused.stderr.contains(&format!("--lost {all}")),
+        "{}",
+        refused.stderr
+    );
+    assert!(!new.data_dir(1).exists(), "nothing was changed");
     let recovered = cli::run(&old, &confirmed).await.json();
     assert!(recovered["missing_entries_min"].is_u64(), "{recovered}");
     new.spawn(1);

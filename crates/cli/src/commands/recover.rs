@@ -10,7 +10,7 @@ use holdfast_node::Config;
 use holdfast_types::{ShardId, counted};
 use holdfast_wire::convert::time::timestamp;
 use rustix::fs::Mode;
-use serde_json::json;
+use serde_json::{Value, json};
 use tokio::net::TcpStream;
 
 use super::backup::{open_engine, with_advice};
@@ -73,7 +73,13 @@ async fn create(recover: &Recover, config: &Config, global: &Global) -> Result<(
     let survivor = Survivor::read(&engine, SHARD).await.map_err(unusable)?;
     let cluster = super::backup::new_cluster(config, &survivor.cluster_id.to_string())?;
     let report = report(&survivor);
-    confirm(recover, &survivor, &report).await?;
+    if !is_confirmed(recover, &survivor, &report).await? {
+        let mut document = document(&survivor);
+        document["created"] = json!(false);
+        return output::result(global.output, &document, || {
+            format!("{report}\nnothing was changed; {}", confirmation(&survivor))
+        });
+    }
 
     // The node's files contain personal data, so only their owner gets access.
     rustix::process::umask(Mode::RWXG | Mode::RWXO);
@@ -88,17 +94,11 @@ async fn create(recover: &Recover, config: &Config, global: &Global) -> Result<(
     drop(copy);
     give_to_owner(directory)?;
 
-    let document = json!({
-        "data_dir": directory,
-        "cluster_id": cluster.cluster_id.to_string(),
-        "node_id": cluster.node_id,
-        "old_cluster_id": survivor.cluster_id.to_string(),
-        "old_node_id": survivor.node_id,
-        "log_term": survivor.last_log.term,
-        "log_index": survivor.last_log.index,
-        "log_time": time_text(timestamp(survivor.log_time)),
-        "missing_entries_min": missing(&survivor),
-    });
+    let mut document = document(&survivor);
+    document["created"] = json!(true);
+    document["data_dir"] = json!(directory);
+    document["cluster_id"] = json!(cluster.cluster_id.to_string());
+    document["node_id"] = json!(cluster.node_id);
     output::result(global.output, &document, || {
         format!(
             "{report}\nthe new cluster is in {}\nstart its node: holdfast serve --config {}",
@@ -109,8 +109,22 @@ async fn create(recover: &Recover, config: &Config, global: &Global) -> Result<(
     .map_err(|failure| failure.after("the new cluster was created"))
 }
 
-/// Refuses if another member may still run, or was not named as lost.
-async fn confirm(recover: &Recover, survivor: &Survivor, report: &str) -> Result<(), Failure> {
+/// What the report says, as JSON.
+fn document(survivor: &Survivor) -> Value {
+    json!({
+        "old_cluster_id": survivor.cluster_id.to_string(),
+        "old_node_id": survivor.node_id,
+        "other_node_ids": survivor.others.iter().map(|member| member.id).collect::<Vec<_>>(),
+        "log_term": survivor.last_log.term,
+        "log_index": survivor.last_log.index,
+        "log_time": time_text(timestamp(survivor.log_time)),
+        "missing_entries_min": missing(survivor),
+    })
+}
+
+/// Whether all other members were named as lost. Without `--lost`, only the report is wanted.
+/// Refuses if another member may still run, or if the wrong ones were named.
+async fn is_confirmed(recover: &Recover, survivor: &Survivor, report: &str) -> Result<bool, Failure> {
     for member in &survivor.others {
         if let Some(address) = listens(member).await {
             return Err(Failure::new(
@@ -122,15 +136,21 @@ async fn confirm(recover: &Recover, survivor: &Survivor, report: &str) -> Result
     }
     let others: BTreeSet<u64> = survivor.others.iter().map(|member| member.id).collect();
     let named: BTreeSet<u64> = recover.lost.iter().copied().collect();
-    if named == others {
-        return Ok(());
+    if named == others || named.is_empty() {
+        return Ok(named == others);
     }
+    let why = format!("--lost must name exactly the other members, so nothing was changed\n{report}");
+    Err(Failure::new(Exit::Conflict, why).hint(confirmation(survivor)))
+}
+
+/// How to confirm that the other members are lost.
+fn confirmation(survivor: &Survivor) -> String {
+    let others: BTreeSet<u64> = survivor.others.iter().map(|member| member.id).collect();
     let list: Vec<String> = others.iter().map(u64::to_string).collect();
-    let failure = Failure::new(Exit::Conflict, format!("nothing was changed\n{report}"));
-    Err(failure.hint(format!(
+    format!(
         "if all other members are lost for good, add --lost {}",
         list.join(",")
-    )))
+    )
 }
 
 /// The address at which a member accepts connections.
