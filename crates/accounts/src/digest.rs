@@ -302,6 +302,16 @@ impl Hash {
         }
     }
 
+    /// Hashes the parts that release 0.3.0 added to a request, if it has any. So earlier requests
+    /// keep their digests. No other data at these places begins with this tag.
+    fn added(&mut self, is_present: bool, parts: impl FnOnce(&mut Self)) {
+        const ADDED: u8 = 0xf9;
+        if is_present {
+            self.tag(ADDED);
+            parts(self);
+        }
+    }
+
     fn tag(&mut self, tag: u8) {
         self.0.push(tag);
     }

@@ -2,17 +2,19 @@
 
 mod losses;
 
+use std::collections::{BTreeMap, BTreeSet};
+
 use holdfast_markers::planted;
 use holdfast_types::{
     Account, AccountId, CanonicalIdentifier, Credential, Expect, IdentifierKind, LoginActivity, Refusal,
-    Rejection, RequestId, Stamp, VerificationCode,
+    Rejection, RequestId, RetiredSecret, Stamp, VerificationCode,
 };
 
 use crate::check::Check;
 use crate::limits::RECORD_BYTES_MAX;
 use crate::{
     ChangeKind, Claim, Context, DueAction, DueKey, Lifecycle, Operation, Outcome, Plan, Remains, Request,
-    RequestKey, RequestRecord, Row, RowKey, Versioned, View,
+    RequestKey, RequestRecord, Right, Row, RowKey, SAFEGUARDS_LEVEL, Versioned, View,
 };
 
 pub(crate) use losses::Loser;
@@ -93,6 +95,13 @@ impl Effect {
     }
 }
 
+/// The credentials of an account before and after a plan.
+pub(crate) struct CredentialChange {
+    pub(crate) account: AccountId,
+    pub(crate) before: Vec<Credential>,
+    pub(crate) after: Vec<Credential>,
+}
+
 pub(crate) struct Draft<'a, V: View> {
     view: &'a V,
     pub(crate) ctx: &'a Context<'a>,
@@ -101,6 +110,9 @@ pub(crate) struct Draft<'a, V: View> {
     guards: Vec<(RowKey, Expect)>,
     writes: Vec<(RowKey, Option<Row>)>,
     losses: Vec<losses::Loss>,
+    /// The credentials of accounts as they were read.
+    credentials_read: BTreeMap<AccountId, Vec<Credential>>,
+    rights: BTreeSet<Right>,
 }
 
 impl<'a, V: View> Draft<'a, V> {
@@ -113,6 +125,8 @@ impl<'a, V: View> Draft<'a, V> {
             guards: Vec::new(),
             writes: Vec::new(),
             losses: Vec::new(),
+            credentials_read: BTreeMap::new(),
+            rights: BTreeSet::new(),
         }
     }
 
@@ -173,11 +187,44 @@ impl<'a, V: View> Draft<'a, V> {
         self.credentials_of(&request.account)
     }
 
-    /// The credentials of this account.
+    /// The credentials of this account, as they are stored.
     pub(crate) fn credentials_of(&mut self, id: &AccountId) -> Result<Vec<Credential>, Stop<V::Error>> {
         let row = self.view.credentials(id).map_err(Stop::View)?;
-        let found = self.guard(RowKey::Credentials(id.clone()), row);
-        Ok(found.unwrap_or_default())
+        let found = self
+            .guard(RowKey::Credentials(id.clone()), row)
+            .unwrap_or_default();
+        self.credentials_read.insert(id.clone(), found.clone());
+        Ok(found)
+    }
+
+    /// The accounts whose credentials the plan has read or written. Only those of a new account are
+    /// written without being read.
+    pub(crate) fn credential_changes(&self) -> Vec<CredentialChange> {
+        let written = self.writes.iter().filter_map(|(key, _)| match key {
+            RowKey::Credentials(id) => Some(id),
+            _ => None,
+        });
+        let accounts: BTreeSet<&AccountId> = written.chain(self.credentials_read.keys()).collect();
+        let change = |account: &AccountId| {
+            let before = self.credentials_read.get(account).cloned().unwrap_or_default();
+            let after = match self.written(&RowKey::Credentials(account.clone())) {
+                Some(Some(Row::Credentials(after))) => after.clone(),
+                Some(_) => Vec::new(),
+                None => before.clone(),
+            };
+            CredentialChange {
+                account: account.clone(),
+                before,
+                after,
+            }
+        };
+        accounts.into_iter().map(change).collect()
+    }
+
+    /// The secrets that this account no longer has, as they are stored.
+    pub(crate) fn retired(&mut self, id: &AccountId) -> Result<Vec<RetiredSecret>, Stop<V::Error>> {
+        let row = self.view.retired(id).map_err(Stop::View)?;
+        Ok(self.guard(RowKey::Retired(id.clone()), row).unwrap_or_default())
     }
 
     /// The logins to the request's account.
@@ -186,16 +233,28 @@ impl<'a, V: View> Draft<'a, V> {
         self.activity_of(&request.account)
     }
 
-    /// The logins to this account.
+    /// The logins to this account, as the plan leaves them so far.
     pub(crate) fn activity_of(&mut self, id: &AccountId) -> Result<LoginActivity, Stop<V::Error>> {
+        match self.written(&RowKey::Activity(id.clone())) {
+            Some(Some(Row::Activity(written))) => return Ok(written.clone()),
+            Some(_) => return Ok(LoginActivity::default()),
+            None => {}
+        }
         let row = self.view.activity(id).map_err(Stop::View)?;
         let found = self.guard(RowKey::Activity(id.clone()), row);
         Ok(found.unwrap_or_default())
     }
 
-    /// The verification codes of the request's account.
-    pub(crate) fn verification_codes(&mut self) -> Result<Vec<VerificationCode>, Stop<V::Error>> {
-        let id = &self.request.account;
+    /// The verification codes of this account, as the plan leaves them so far.
+    pub(crate) fn verification_codes(
+        &mut self,
+        id: &AccountId,
+    ) -> Result<Vec<VerificationCode>, Stop<V::Error>> {
+        match self.written(&RowKey::VerificationCodes(id.clone())) {
+            Some(Some(Row::VerificationCodes(written))) => return Ok(written.clone()),
+            Some(_) => return Ok(Vec::new()),
+            None => {}
+        }
         let row = self.view.verification_codes(id).map_err(Stop::View)?;
         let found = self.guard(RowKey::VerificationCodes(id.clone()), row);
         Ok(found.unwrap_or_default())
@@ -234,18 +293,43 @@ impl<'a, V: View> Draft<'a, V> {
         self.writes.iter().any(|(key, _)| is_it(key))
     }
 
+    /// Whether the plan may have the rows of [`SAFEGUARDS_LEVEL`].
+    pub(crate) fn has_safeguards(&self) -> bool {
+        self.view.feature_level() >= SAFEGUARDS_LEVEL
+    }
+
+    /// Notes that the plan has an effect that needs this right.
+    pub(crate) fn need(&mut self, right: Right) {
+        self.rights.insert(right);
+    }
+
+    /// What the plan writes to this row. `Some(None)`: it deletes the row.
+    fn written(&self, key: &RowKey) -> Option<Option<&Row>> {
+        let write = self.writes.iter().find(|(written, _)| written == key);
+        write.map(|(_, row)| row.as_ref())
+    }
+
     pub(crate) fn put(&mut self, key: RowKey, row: Row) {
-        self.writes.push((key, Some(row)));
+        self.write(key, Some(row));
     }
 
     pub(crate) fn delete(&mut self, key: RowKey) {
-        self.writes.push((key, None));
+        self.write(key, None);
+    }
+
+    /// A plan writes each row once, so a later write replaces an earlier one.
+    fn write(&mut self, key: RowKey, row: Option<Row>) {
+        match self.writes.iter_mut().find(|(written, _)| *written == key) {
+            Some((_, written)) => *written = row,
+            None => self.writes.push((key, row)),
+        }
     }
 
     /// Removes all writes, but keeps the guards.
     pub(crate) fn discard_writes(&mut self) {
         self.writes.clear();
         self.losses.clear();
+        self.rights.clear();
     }
 
     /// The plan without events and the resulting account, which the caller adds.
@@ -257,14 +341,11 @@ impl<'a, V: View> Draft<'a, V> {
             outcome,
             account_after: None,
             request_birth: self.request.request_id.map(RequestId::birth),
+            rights: self.rights,
         }
     }
 
     fn guard<T>(&mut self, key: RowKey, row: Option<Versioned<T>>) -> Option<T> {
-        debug_assert!(
-            self.guards.iter().all(|(guarded, _)| *guarded != key),
-            "each row is read once"
-        );
         let (expect, value) = match row {
             None => (Expect::Absent, None),
             Some(Versioned { value, stamp }) => (Expect::Stamp(stamp), Some(value)),
@@ -272,7 +353,9 @@ impl<'a, V: View> Draft<'a, V> {
         if matches!(expect, Expect::Absent) && planted!("absence-guard-dropped") {
             return value;
         }
-        self.guards.push((key, expect));
+        if self.guards.iter().all(|(guarded, _)| *guarded != key) {
+            self.guards.push((key, expect));
+        }
         value
     }
 }

@@ -10,7 +10,7 @@ use crate::lookup::stored_id;
 use crate::size::record_bytes;
 use crate::{
     ChangeEvent, ChangeKind, Context, EvaluateError, Evaluation, ImportAction, Operation, Outcome, Plan,
-    Request, RequestKey, RequestRecord, Row, RowKey, View, deadlines, event, operation,
+    Request, RequestKey, RequestRecord, Row, RowKey, View, event, operation, settle,
 };
 
 /// Evaluates a request against a view of the stored rows.
@@ -71,17 +71,18 @@ fn evaluate_as_stored<V: View>(
             None => check_birth(key.request, ctx)?,
         }
     }
-    let (outcome, events, account_after) = match run_operation(&mut draft) {
-        Ok(effect) => complete(&mut draft, effect),
-        Err(Stop::Refused(refusal)) => {
-            draft.discard_writes();
-            let account = request.account.clone();
-            (Outcome::Refused { account, refusal }, Vec::new(), None)
-        }
-        Err(Stop::Rejected(rejection)) => return Err(EvaluateError::Rejected(rejection)),
-        Err(Stop::View(error)) => return Err(EvaluateError::View(error)),
-        Err(Stop::Inconsistent(what)) => return Err(EvaluateError::Inconsistent(what)),
-    };
+    let (outcome, events, account_after) =
+        match run_operation(&mut draft).and_then(|effect| complete(&mut draft, effect)) {
+            Ok(completed) => completed,
+            Err(Stop::Refused(refusal)) => {
+                draft.discard_writes();
+                let account = request.account.clone();
+                (Outcome::Refused { account, refusal }, Vec::new(), None)
+            }
+            Err(Stop::Rejected(rejection)) => return Err(EvaluateError::Rejected(rejection)),
+            Err(Stop::View(error)) => return Err(EvaluateError::View(error)),
+            Err(Stop::Inconsistent(what)) => return Err(EvaluateError::Inconsistent(what)),
+        };
     let unrecorded = matches!(outcome, Outcome::Refused { .. }) && planted!("refusal-not-recorded");
     if let Some(key) = record_key
         && !unrecorded
@@ -131,12 +132,12 @@ fn run_operation<V: View>(draft: &mut Draft<'_, V>) -> Result<Effect, Stop<V::Er
     Ok(effect)
 }
 
-/// Writes the accounts that the operation changed. Returns the outcome, an event for each change,
-/// and the request's account after the operation.
-fn complete<V: View>(
-    draft: &mut Draft<'_, V>,
-    effect: Effect,
-) -> (Outcome, Vec<ChangeEvent>, Option<Account>) {
+/// The outcome, an event for each change, and the request's account after the operation.
+type Completed = (Outcome, Vec<ChangeEvent>, Option<Account>);
+
+/// Writes the accounts that the operation changed, and what follows from the changes.
+fn complete<V: View>(draft: &mut Draft<'_, V>, effect: Effect) -> Result<Completed, Stop<V::Error>> {
+    settle::credentials(draft, &effect)?;
     let request = draft.request;
     let account = request.account.clone();
     let imports = matches!(
@@ -156,7 +157,7 @@ fn complete<V: View>(
             revision: after.revision,
             action: imports.then_some(ImportAction::Skipped),
         };
-        return (outcome, Vec::new(), Some(after));
+        return Ok((outcome, Vec::new(), Some(after)));
     };
     // Accounts that lose an identifier come first. So a copy that follows the change log never has
     // two accounts with the same identifier.
@@ -167,11 +168,11 @@ fn complete<V: View>(
             before,
             mut after,
         } = loser;
-        let mut event = write_account(draft, kind, Some(&before), &mut after, None);
+        let mut event = write_account(draft, kind, Some(&before), &mut after, None)?;
         event.other_account = kind.is_of_two().then(|| account.clone());
         events.push(event);
     }
-    let mut event = write_account(draft, kind, before.as_ref(), &mut after, about);
+    let mut event = write_account(draft, kind, before.as_ref(), &mut after, about)?;
     if kind.is_of_two() {
         event.other_account = events.first().map(|other| other.account.clone());
     }
@@ -187,7 +188,7 @@ fn complete<V: View>(
             Some(_) => ImportAction::Updated,
         }),
     };
-    (outcome, events, Some(after))
+    Ok((outcome, events, Some(after)))
 }
 
 /// Writes a changed account as its next revision, and returns the event. `about` is the kind of an
@@ -198,7 +199,7 @@ fn write_account<V: View>(
     before: Option<&Account>,
     after: &mut Account,
     about: Option<IdentifierKind>,
-) -> ChangeEvent {
+) -> Result<ChangeEvent, Stop<V::Error>> {
     after.revision = before.map_or(0, |before| before.revision) + 1;
     after.update_time = draft.ctx.now;
     let mut identifier_kinds = event::changed_kinds(before, after);
@@ -213,13 +214,14 @@ fn write_account<V: View>(
         fields: event::changed_fields(credentials, before, after),
         identifier_kinds,
         actor: draft.request.actor.clone(),
+        caller: Some(draft.request.caller.clone()),
         request_id: draft.request.request_id,
         previous: draft.stamp_as_read(&key),
         other_account: None,
     };
-    deadlines::settle(draft, before, after);
+    settle::account(draft, before, after)?;
     draft.put(key, Row::Account(after.clone()));
-    event
+    Ok(event)
 }
 
 /// Refuses an account with too many attributes, and a record that has grown beyond its limit. A

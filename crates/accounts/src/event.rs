@@ -1,7 +1,7 @@
 //! The change log entry of a mutation. It contains the names of fields and the kinds of
 //! identifiers, but never values.
 
-use holdfast_types::{Account, AccountId, Actor, Identifier, IdentifierKind, RequestId, Stamp};
+use holdfast_types::{Account, AccountId, Actor, Caller, Identifier, IdentifierKind, RequestId, Stamp};
 
 /// One change of one account.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -19,6 +19,9 @@ pub struct ChangeEvent {
     pub identifier_kinds: Vec<IdentifierKind>,
     /// The actor, the reason and the trace.
     pub actor: Actor,
+    /// The caller, as the transport authenticated it. `None`: a release before 0.3.0 wrote the
+    /// event.
+    pub caller: Option<Caller>,
     /// The request id. `None` for changes that Holdfast makes by itself.
     pub request_id: Option<RequestId>,
     /// The stamp of the account's row before the change. It leads to the account's previous event.

@@ -7,13 +7,15 @@
 use std::collections::BTreeMap;
 
 use holdfast_markers::{planted, reached};
-use holdfast_types::{CanonicalIdentifier, Identifier, IdentifierKind, Millis, Realm, Refusal, Verification};
+use holdfast_types::{
+    CanonicalIdentifier, CodePurpose, Identifier, IdentifierKind, Millis, Realm, Refusal, Verification,
+};
 
 use crate::check::{Named, Wanted};
 use crate::draft::{Draft, Stop};
 use crate::limits::IDENTIFIERS_MAX;
 use crate::normalize::{form_as_typed, is_old, is_same, other_forms, today};
-use crate::{Claim, ClaimState, NewVerification, Operation, Row, RowKey, View};
+use crate::{Claim, ClaimState, IdentifierOperation, NewVerification, Operation, Row, RowKey, View};
 
 /// The new list of an account's identifiers, while an operation builds it. [`List::finish`] chooses
 /// the primary ones.
@@ -263,9 +265,9 @@ fn take<V: View>(
     identifier: &Identifier,
     index: u32,
 ) -> Result<(), Stop<V::Error>> {
-    let (request, log_clock) = (draft.request, draft.ctx.log_clock);
+    let request = draft.request;
     match draft.claim(&identifier.canonical)? {
-        Some(claim) if !claim.free_for(&request.account, log_clock) => {
+        Some(claim) if !is_free(draft, &claim)? => {
             if matches!(claim.state, ClaimState::Quarantined { .. }) {
                 reached!("claim.in-quarantine");
             }
@@ -289,6 +291,25 @@ fn take<V: View>(
     }
     hold(draft, identifier);
     Ok(())
+}
+
+/// Whether the request's account may take the identifier of this claim. A person who returns has
+/// just proved control of it, so no quarantine applies, unless that would get around a restriction
+/// or a hold of the former owner.
+fn is_free<V: View>(draft: &Draft<'_, V>, claim: &Claim) -> Result<bool, Stop<V::Error>> {
+    if claim.free_for(&draft.request.account, draft.ctx.log_clock) {
+        return Ok(true);
+    }
+    match (&draft.request.operation, claim.state) {
+        (
+            Operation::Identifier(IdentifierOperation::RedeemCode(redemption)),
+            ClaimState::Quarantined { .. },
+        ) if redemption.purpose == CodePurpose::Return => {
+            let former = draft.look_at_account(&claim.owner)?;
+            Ok(former.is_none_or(|former| former.restrictions.is_empty() && former.legal_holds.is_empty()))
+        }
+        _ => Ok(false),
+    }
 }
 
 /// Whether the account that holds an identifier loses it to the request's account. That is the case
@@ -338,7 +359,7 @@ fn has_other_owner<V: View>(
         let account = &draft.request.account;
         // The other account may have both forms, and lose both.
         let is_lost = draft.takes_from(&claim.owner, &form);
-        if claim.owner == *account || is_lost || claim.free_for(account, draft.ctx.log_clock) {
+        if claim.owner == *account || is_lost || is_free(draft, &claim)? {
             continue;
         }
         let is_it = match claim.state {
@@ -423,7 +444,7 @@ fn give_up<V: View>(draft: &mut Draft<'_, V>, canonical: &CanonicalIdentifier) -
         return Ok(());
     }
     let key = RowKey::Claim(canonical.clone());
-    match draft.ctx.realm.config.quarantine_ms {
+    match draft.ctx.realm.config.quarantine_of(canonical.kind) {
         0 => draft.delete(key),
         quarantine_ms => {
             let state = ClaimState::Quarantined {

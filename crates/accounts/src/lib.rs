@@ -34,6 +34,8 @@
 //!   and the time until which a merge can be undone. An account with a legal hold has no deadline
 //!   for its purge.
 //! - Credentials and logins are rows of their own. They are deleted with the account's data.
+//! - What a change means for secrets, codes, holds and the caller's rights is derived from what the
+//!   operation wrote (`settle`), so no operation can forget it.
 //! - A request id has at most one effect. A second request with the same id gets the recorded
 //!   outcome.
 //!
@@ -42,7 +44,6 @@
 
 mod availability;
 mod check;
-mod deadlines;
 mod digest;
 mod draft;
 mod evaluate;
@@ -60,6 +61,8 @@ mod realm;
 mod record;
 mod request;
 mod search;
+mod secrets;
+mod settle;
 mod size;
 #[cfg(feature = "testing")]
 pub mod testing;
@@ -73,18 +76,23 @@ pub use evaluate::evaluate;
 pub use event::{ChangeEvent, ChangeKind};
 pub use latch::latch_keys;
 pub use lifecycle::{Lifecycle, NewRestriction, RestrictionEnd, RestrictionTerms};
-pub use lookup::{LoginName, LookedUp, find_account, look_up, look_up_login, lookup_accepts, read_account};
+pub use lookup::{
+    LoginName, LookedUp, find_account, look_up, look_up_login, look_up_passkey, lookup_accepts,
+    note_survivor, read_account,
+};
 pub use merge::{Moved, Remains};
 pub use normalize::canonicalize;
-pub use plan::{Context, EvaluateError, Evaluation, Plan};
+pub use plan::{Context, EvaluateError, Evaluation, Plan, Right};
 pub use realm::{check_config, renames_claims};
 pub use record::{Claim, ClaimState, DueAction, ImportAction, Outcome, RequestRecord};
 pub use request::{
     ChangeIdentifiers, ExportedForm, IdentifierChange, IdentifierOperation, IdentifierRef, ImportMode,
     ImportedCredential, Login, NewAccount, NewAttribute, NewCredential, NewIdentifier, NewVerification,
-    NewVerificationCode, Operation, Past, ReplaceCredential, Request, Update, UsedCredential,
+    NewVerificationCode, Operation, Past, Redemption, ReplaceCredential, Request, Update, Use,
+    UsedCredential,
 };
 pub use search::{IndexedValue, Search, Wanted, indexed_values, search_field, searched_text};
+pub use secrets::{passkey_claim, passkey_claims};
 pub use size::record_bytes;
 pub use verification::{is_code, recorded_id, verification_code};
-pub use view::{DueKey, RequestKey, Row, RowKey, Versioned, View};
+pub use view::{DueKey, RequestKey, Row, RowKey, SAFEGUARDS_LEVEL, Versioned, View};

@@ -50,6 +50,16 @@ pub const HASH_BYTES_MAX: usize = 1_024;
 pub const PASSKEY_ID_BYTES_MAX: usize = 1_023;
 /// The public key of a passkey. The largest keys in use are those of ML-DSA-87, with 2,592 bytes.
 pub const PUBLIC_KEY_BYTES_MAX: usize = 4_096;
+/// The user handle of a passkey (Web Authentication, 5.4.3).
+pub const USER_HANDLE_BYTES_MAX: usize = 64;
+/// The id of a relying party, which is a domain name.
+pub const RP_ID_BYTES_MAX: usize = 253;
+/// The attestation object of a passkey. Those of TPMs are the largest, with about 6,000 bytes.
+pub const ATTESTATION_BYTES_MAX: usize = 16_384;
+/// The client data of a passkey's registration.
+pub const CLIENT_DATA_BYTES_MAX: usize = 4_096;
+/// Replaced and revoked secrets that an account remembers.
+pub const RETIRED_SECRETS_MAX: usize = 256;
 /// Transports of a passkey.
 pub const TRANSPORTS_MAX: usize = 8;
 /// The secret of an authenticator app. Shorter ones can be guessed from a few codes.
@@ -67,7 +77,7 @@ pub const SEARCH_INDEXES_MAX: usize = 32;
 pub const INDEXED_VALUES_MAX: usize = 64;
 /// The length up to which a text is indexed.
 pub const INDEXED_TEXT_BYTES_MAX: usize = 256;
-/// Verification codes of an account that have not expired.
+/// Verification codes of an account. One more replaces the oldest.
 pub const VERIFICATION_CODES_MAX: usize = 32;
 /// How long a verification code may be valid, in milliseconds: 1 minute to 30 days.
 pub const VERIFICATION_CODE_MS: std::ops::RangeInclusive<u64> = 60_000..=30 * 86_400_000;

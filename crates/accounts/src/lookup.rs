@@ -7,6 +7,7 @@ use holdfast_types::{
 };
 
 use crate::normalize::{form_as_typed, is_same, other_forms, recognize};
+use crate::secrets::passkey_claim;
 use crate::{Claim, ClaimState, IdentifierRef, Versioned, View};
 
 /// The result of a lookup.
@@ -121,6 +122,17 @@ pub fn look_up_login<V: View>(view: &V, name: &LoginName, realm: &Realm) -> Resu
     Ok(nothing)
 }
 
+/// Finds the account that has the passkey with this id.
+///
+/// # Errors
+/// If a row cannot be read.
+pub fn look_up_passkey<V: View>(view: &V, raw_id: &[u8]) -> Result<Option<Account>, V::Error> {
+    let Some(claim) = view.claim(&passkey_claim(raw_id))? else {
+        return Ok(None);
+    };
+    Ok(view.account(&claim.value.owner)?.map(|row| row.value))
+}
+
 /// Whether a lookup may return this account after the claim on `identifier` has led to it. The
 /// account must still list the identifier, and under [`UnverifiedPolicy::HoldOnly`] the identifier
 /// must be verified.
@@ -158,27 +170,30 @@ pub fn find_account<V: View>(view: &V, id: &AccountId) -> Result<Option<Versione
     Ok(None)
 }
 
-/// The account with this id as callers see it. Its record may name a time until which its merge can
-/// be undone, although the survivor was purged since, and with it the data for that.
+/// The account with this id as callers see it.
 ///
 /// # Errors
 /// If a row cannot be read.
 pub fn read_account<V: View>(view: &V, id: &AccountId) -> Result<Option<Account>, V::Error> {
-    let Some(Versioned {
-        value: mut account, ..
-    }) = find_account(view, id)?
-    else {
-        return Ok(None);
-    };
+    let found = find_account(view, id)?;
+    found.map(|found| note_survivor(view, found.value)).transpose()
+}
+
+/// The record of a merged account may name a time until which the merge can be undone, although the
+/// survivor was purged or merged since, and the data for that is gone. This removes such a time.
+///
+/// # Errors
+/// If a row cannot be read.
+pub fn note_survivor<V: View>(view: &V, mut account: Account) -> Result<Account, V::Error> {
     if let Some(merge) = &mut account.merge
         && merge.undo_time.is_some()
     {
-        let survivor = view.account(&merge.survivor)?;
-        if survivor.is_some_and(|survivor| survivor.value.state() == AccountState::Deleted) {
+        let survivor = view.account(&merge.survivor)?.map(|row| row.value.state());
+        if matches!(survivor, Some(AccountState::Deleted | AccountState::Merged)) {
             merge.undo_time = None;
         }
     }
-    Ok(Some(account))
+    Ok(account)
 }
 
 /// The id as it is stored, or as it would be if the account were created. `None` if it can be

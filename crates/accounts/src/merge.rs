@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use holdfast_types::{Account, Credential, CredentialId, LoginActivity};
+use holdfast_types::{Account, Credential, CredentialId, LoginActivity, Restriction};
 
 /// What the survivor has not taken over from the merged account, and a list of what it has.
 #[derive(Debug, Clone, PartialEq)]
@@ -25,6 +25,8 @@ pub struct Moved {
     pub attributes: BTreeSet<String>,
     /// The codes of restrictions.
     pub restrictions: BTreeSet<String>,
+    /// These restrictions as they were when they moved. Empty if release 0.2.0 made the merge.
+    pub restrictions_as_moved: Vec<Restriction>,
     /// The ids of credentials.
     pub credentials: BTreeSet<CredentialId>,
 }

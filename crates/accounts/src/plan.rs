@@ -1,5 +1,7 @@
 //! The input and the result of an evaluation.
 
+use std::collections::BTreeSet;
+
 use holdfast_types::{Account, Expect, Millis, Realm, Rejection};
 
 use crate::{ChangeEvent, Outcome, RequestRecord, Row, RowKey};
@@ -33,6 +35,17 @@ pub struct Plan {
     /// The creation time of the request id. If it is below the *request floor* when the plan is
     /// applied, the request is refused: records of requests that old have been deleted.
     pub request_birth: Option<Millis>,
+    /// The rights that the caller needs for this plan, whichever method it has called.
+    pub rights: BTreeSet<Right>,
+}
+
+/// An effect that only some callers may have.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Right {
+    /// An account gets a secret or a code with which a person can log in to it.
+    LetIn,
+    /// The legal holds of an account change.
+    Hold,
 }
 
 /// The result of evaluating a request.

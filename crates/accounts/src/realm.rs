@@ -14,6 +14,7 @@ const MINUTE_MS: u64 = 60_000;
 pub fn check_config(config: &RealmConfig) -> Vec<FieldViolation> {
     let RealmConfig {
         quarantine_ms,
+        quarantine_by_kind_ms,
         deletion_grace_ms,
         request_window_ms,
         max_record_bytes,
@@ -26,14 +27,17 @@ pub fn check_config(config: &RealmConfig) -> Vec<FieldViolation> {
         search,
         login_failures_max: _,
         login_lockout_ms,
+        passkey_counter_may_reset: _,
     } = config;
-    let region = default_phone_region;
-    let region_ok = region.is_empty()
-        || (region.len() == 2 && region.bytes().all(|b| b.is_ascii_uppercase()) && is_region(region));
     let checks = [
         (
-            *quarantine_ms <= 3_650 * DAY_MS,
+            is_quarantine(quarantine_ms),
             "quarantine",
+            "must be 0 to 3,650 days",
+        ),
+        (
+            quarantine_by_kind_ms.values().all(is_quarantine),
+            "quarantine_by_kind",
             "must be 0 to 3,650 days",
         ),
         (
@@ -52,7 +56,7 @@ pub fn check_config(config: &RealmConfig) -> Vec<FieldViolation> {
             "must be 1,024 to 1,048,576",
         ),
         (
-            region_ok,
+            is_default_region(default_phone_region),
             "default_phone_region",
             "must be the ISO 3166-1 alpha-2 code of a region with its own phone numbers, or empty",
         ),
@@ -77,10 +81,20 @@ pub fn check_config(config: &RealmConfig) -> Vec<FieldViolation> {
             "must be 1 second to 365 days",
         ),
     ];
-    let violations = checks.into_iter().filter(|(ok, _, _)| !ok);
-    violations
-        .map(|(_, field, rule)| FieldViolation::new(format!("realm.config.{field}"), rule))
-        .collect()
+    checks.into_iter().filter_map(violation).collect()
+}
+
+fn violation((ok, field, rule): (bool, &str, &str)) -> Option<FieldViolation> {
+    (!ok).then(|| FieldViolation::new(format!("realm.config.{field}"), rule))
+}
+
+fn is_quarantine(ms: &u64) -> bool {
+    *ms <= 3_650 * DAY_MS
+}
+
+fn is_default_region(region: &str) -> bool {
+    region.is_empty()
+        || (region.len() == 2 && region.bytes().all(|b| b.is_ascii_uppercase()) && is_region(region))
 }
 
 /// Whether the new rules change the keys of claims. Such a change is allowed only before the

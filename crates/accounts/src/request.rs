@@ -12,7 +12,7 @@ use holdfast_types::{
 
 use crate::{Lifecycle, RestrictionTerms};
 
-pub use identifiers::{IdentifierOperation, NewVerificationCode};
+pub use identifiers::{IdentifierOperation, NewVerificationCode, Redemption};
 
 /// One mutation of one account.
 #[derive(Debug, Clone, PartialEq)]
@@ -134,8 +134,8 @@ pub struct NewAccount {
     pub restrictions: BTreeSet<String>,
     /// The terms of those restrictions that have any, by code.
     pub restriction_terms: BTreeMap<String, RestrictionTerms>,
-    /// Its credentials, which only imports have. If an account exists, they replace its credentials
-    /// of the same kind.
+    /// Its credentials, which only imports have. If an account exists, they replace those of the
+    /// same kind that an import has stored.
     pub credentials: Vec<ImportedCredential>,
 }
 
@@ -335,21 +335,39 @@ pub struct Login {
     pub used: Option<UsedCredential>,
 }
 
+/// The credential of a login.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct UsedCredential {
+    /// The credential.
+    pub id: CredentialId,
+    /// If set, the etag that the credential must have.
+    pub etag: Option<String>,
+    /// What the login has used of it.
+    pub what: Use,
+}
+
 /// What a login uses up, so that it cannot be repeated.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum UsedCredential {
+pub enum Use {
+    /// Nothing: a password can be used again.
+    Password,
     /// A value of a passkey's signature counter.
     Passkey {
-        /// The credential.
-        id: CredentialId,
         /// The new value, which must be higher than the last one.
         sign_count: u32,
+        /// Whether the passkey has a copy on another device now. `None`: not known.
+        backup_state: Option<bool>,
+        /// Whether the authenticator has verified its user.
+        user_verified: bool,
     },
     /// A recovery code.
     RecoveryCode {
-        /// The credential.
-        id: CredentialId,
         /// The position of the code in the credential, from 0.
         index: u32,
+    },
+    /// A code of an authenticator app.
+    Totp {
+        /// The time step of the code, which must be later than the last one.
+        time_step: u64,
     },
 }

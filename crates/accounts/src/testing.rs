@@ -5,12 +5,13 @@ use std::collections::BTreeMap;
 use std::convert::Infallible;
 
 use holdfast_types::{
-    Account, AccountId, CanonicalIdentifier, Credential, Expect, LoginActivity, Millis, RealmNumber, Stamp,
-    VerificationCode,
+    Account, AccountId, CanonicalIdentifier, Credential, Expect, LoginActivity, Millis, RealmNumber,
+    RetiredSecret, Stamp, VerificationCode,
 };
 
 use crate::{
-    Claim, DueAction, DueKey, Plan, Remains, RequestKey, RequestRecord, Row, RowKey, Versioned, View,
+    Claim, DueAction, DueKey, Plan, Remains, RequestKey, RequestRecord, Row, RowKey, SAFEGUARDS_LEVEL,
+    Versioned, View,
 };
 
 /// An invented hash of a password or recovery code. It contains `mark`, which must consist of
@@ -24,6 +25,8 @@ pub fn invented_hash(mark: &str) -> String {
 pub struct MemoryView {
     rows: BTreeMap<Name, Versioned<Row>>,
     clock: Stamp,
+    /// The feature level. `None`: the newest.
+    pub feature_level: Option<u32>,
 }
 
 /// The storage key of a row. Claims are identified by the bytes whose keyed hash is the stored key.
@@ -38,6 +41,8 @@ enum Name {
     Activity(AccountId),
     VerificationCodes(AccountId),
     Remains(AccountId),
+    Retired(AccountId),
+    Held(AccountId, u64),
 }
 
 impl Name {
@@ -52,6 +57,8 @@ impl Name {
             RowKey::Activity(id) => Name::Activity(id.clone()),
             RowKey::VerificationCodes(id) => Name::VerificationCodes(id.clone()),
             RowKey::Remains(id) => Name::Remains(id.clone()),
+            RowKey::Retired(id) => Name::Retired(id.clone()),
+            RowKey::Held(id, revision) => Name::Held(id.clone(), *revision),
         }
     }
 }
@@ -127,10 +134,12 @@ impl MemoryView {
         })
     }
 
-    /// The accounts that have credentials, logins or verification codes.
+    /// The accounts that have credentials, retired secrets, logins or verification codes.
     pub fn used_accounts(&self) -> impl Iterator<Item = &AccountId> {
         self.rows.keys().filter_map(|name| match name {
-            Name::Credentials(id) | Name::Activity(id) | Name::VerificationCodes(id) => Some(id),
+            Name::Credentials(id) | Name::Activity(id) | Name::VerificationCodes(id) | Name::Retired(id) => {
+                Some(id)
+            }
             _ => None,
         })
     }
@@ -143,6 +152,14 @@ impl MemoryView {
                 (Name::Remains(id), Row::Remains(remains)) => Some((id, &remains[..])),
                 _ => None,
             })
+    }
+
+    /// The revisions of accounts that legal holds keep.
+    pub fn held(&self) -> impl Iterator<Item = &Account> {
+        self.rows.values().filter_map(|row| match &row.value {
+            Row::Held(account) => Some(account),
+            _ => None,
+        })
     }
 
     /// Every request record.
@@ -229,5 +246,16 @@ impl View for MemoryView {
             Row::Remains(remains) => Some(remains),
             _ => None,
         }))
+    }
+
+    fn retired(&self, account: &AccountId) -> Result<Option<Versioned<Vec<RetiredSecret>>>, Infallible> {
+        Ok(self.get(Name::Retired(account.clone()), |row| match row {
+            Row::Retired(secrets) => Some(secrets),
+            _ => None,
+        }))
+    }
+
+    fn feature_level(&self) -> u32 {
+        self.feature_level.unwrap_or(SAFEGUARDS_LEVEL)
     }
 }

@@ -3,10 +3,14 @@
 
 use holdfast_types::{
     Account, AccountId, Caller, CanonicalIdentifier, Credential, LoginActivity, Millis, Realm, RealmNumber,
-    RequestId, Stamp, VerificationCode,
+    RequestId, RetiredSecret, Stamp, VerificationCode,
 };
 
 use crate::{Claim, DueAction, Remains, Request, RequestRecord};
+
+/// The feature level that has codes with a purpose, whole passkeys with their claims, used time
+/// steps, retired secrets, the revisions that holds keep, and refusals of etags.
+pub const SAFEGUARDS_LEVEL: u32 = 3;
 
 /// A row's value, and the stamp of the change that last wrote it. Guards compare the stamp.
 #[derive(Debug, Clone, PartialEq)]
@@ -25,7 +29,7 @@ pub struct Versioned<T> {
 pub enum RowKey {
     /// An account.
     Account(AccountId),
-    /// The claim on an identifier.
+    /// The claim on an identifier or a passkey.
     Claim(CanonicalIdentifier),
     /// The result of a request, under the request id.
     Request(RequestKey),
@@ -41,6 +45,10 @@ pub enum RowKey {
     VerificationCodes(AccountId),
     /// The data with which merges into this account can be undone.
     Remains(AccountId),
+    /// The secrets that an account no longer has.
+    Retired(AccountId),
+    /// A revision of an account that a legal hold keeps.
+    Held(AccountId, u64),
 }
 
 /// The value of a row.
@@ -64,6 +72,10 @@ pub enum Row {
     VerificationCodes(Vec<VerificationCode>),
     /// The data with which merges into one account can be undone: at least one merge, oldest first.
     Remains(Vec<Remains>),
+    /// The secrets that an account no longer has, oldest first.
+    Retired(Vec<RetiredSecret>),
+    /// An account as a legal hold keeps it.
+    Held(Account),
 }
 
 /// The key of a request record.
@@ -141,4 +153,14 @@ pub trait View {
 
     /// The data with which merges into this account can be undone.
     fn remains(&self, survivor: &AccountId) -> Result<Option<Versioned<Vec<Remains>>>, Self::Error>;
+
+    /// The secrets that this account no longer has. A view without credentials has none.
+    fn retired(&self, _account: &AccountId) -> Result<Option<Versioned<Vec<RetiredSecret>>>, Self::Error> {
+        Ok(None)
+    }
+
+    /// The feature level of the state. A plan has no rows that need a higher one.
+    fn feature_level(&self) -> u32 {
+        SAFEGUARDS_LEVEL
+    }
 }

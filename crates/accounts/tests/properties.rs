@@ -133,9 +133,15 @@ fn identifier_operation() -> impl Strategy<Value = IdentifierOperation> {
                 identifier,
                 method: "link".into(),
                 lifetime_ms: hours * HOUR_MS,
+                purpose: purpose_of_code(seed),
+                replaced: None,
             })
         }),
-        1 => (0..4_u8).prop_map(|seed| IdentifierOperation::RedeemCode(Secret(seed.to_string()))),
+        1 => (0..4_u8).prop_map(|seed| IdentifierOperation::RedeemCode(Redemption {
+            code: Secret(seed.to_string()),
+            purpose: purpose_of_code(seed),
+            password: None,
+        })),
     ]
 }
 
@@ -166,6 +172,10 @@ fn lifecycle_operation() -> impl Strategy<Value = Operation> {
     change.prop_map(Operation::Lifecycle)
 }
 
+fn purpose_of_code(number: u8) -> CodePurpose {
+    [CodePurpose::Verify, CodePurpose::NewIdentifier][usize::from(number % 2)]
+}
+
 fn seed_of_code(number: u8) -> Secret<RequestId> {
     Secret(RequestId::from_parts(START, [number; 10]))
 }
@@ -179,6 +189,11 @@ fn credential() -> impl Strategy<Value = NewCredential> {
         CredentialValue::PasswordHash(Secret(invented_hash("password"))),
         CredentialValue::PasswordHash(Secret(invented_hash("other"))),
         CredentialValue::RecoveryCodes(vec![code]),
+        CredentialValue::Passkey(Passkey {
+            raw_id: vec![1],
+            public_key: vec![0xa5],
+            ..Passkey::default()
+        }),
     ];
     select(values).prop_map(|value| NewCredential {
         display_name: String::new(),
@@ -198,6 +213,7 @@ fn imported_credentials() -> impl Strategy<Value = Vec<ImportedCredential>> {
 /// An operation on one of a few credentials, or a login.
 fn credential_operation() -> impl Strategy<Value = Operation> {
     let id = || (0..4_u8).prop_map(|id| CredentialId::from_bytes([id; 16]));
+    let what = Use::RecoveryCode { index: 0 };
     let login = |succeeded, used| {
         Operation::RecordLogin(Login {
             succeeded,
@@ -210,8 +226,18 @@ fn credential_operation() -> impl Strategy<Value = Operation> {
         (id(), credential()).prop_map(|(id, new)| Operation::AddCredential { id, new }),
         id().prop_map(|id| Operation::RevokeCredential { id }),
         any::<bool>().prop_map(move |succeeded| login(succeeded, None)),
-        id().prop_map(move |id| login(true, Some(UsedCredential::RecoveryCode { id, index: 0 }))),
+        id().prop_map(move |id| login(true, Some(UsedCredential { id, etag: None, what }))),
     ]
+}
+
+/// Checks that exactly those revisions are kept that holds name.
+fn check_held(view: &MemoryView) {
+    let named = view.accounts().flat_map(|account| {
+        let revisions = account.legal_holds.iter().filter_map(|hold| hold.kept_revision);
+        revisions.map(|revision| (&account.id, revision))
+    });
+    let kept = view.held().map(|account| (&account.id, account.revision));
+    assert_eq!(named.collect::<BTreeSet<_>>(), kept.collect());
 }
 
 /// Restores an account that is in use, waits for a purge that may already be due, or was purged.
@@ -285,8 +311,14 @@ fn check_loss(old: &Account, new: &Account) {
             .collect()
     };
     assert!(names(new).len() < names(old).len() && names(new).is_subset(&names(old)));
+    // The loss is a change, so holds begin to keep the account as it was.
+    let placed = |hold: &LegalHold| LegalHold {
+        kept_revision: None,
+        ..hold.clone()
+    };
     let rest = |account: &Account| Account {
         identifiers: Vec::new(),
+        legal_holds: account.legal_holds.iter().map(placed).collect(),
         revision: 0,
         update_time: START,
         ..account.clone()
@@ -376,10 +408,10 @@ impl History {
                 let deadline = self.deadline(&account, DueAction::EndMerge);
                 (Operation::Lifecycle(Lifecycle::EndMerge { deadline }), None)
             }
-            Operation::Identifier(IdentifierOperation::RedeemCode(seed)) => {
-                let seed = seed_of_code(seed.0.parse().unwrap());
+            Operation::Identifier(IdentifierOperation::RedeemCode(redemption)) => {
+                let seed = seed_of_code(redemption.code.0.parse().unwrap());
                 let code = verification_code(&self.realm, &Caller::new("test"), &account, &seed);
-                let redeem = IdentifierOperation::RedeemCode(code);
+                let redeem = IdentifierOperation::RedeemCode(Redemption { code, ..redemption });
                 (Operation::Identifier(redeem), Some(request_id))
             }
             operation => (operation, Some(request_id)),
@@ -532,6 +564,11 @@ impl History {
                 primaries.values().all(|count| *count == 1),
                 "one primary a kind: {primaries:?}"
             );
+            let credentials = view.credentials(&account.id).unwrap();
+            for passkey in passkey_claims(&credentials.map(|row| row.value).unwrap_or_default()) {
+                let other = listed.insert(passkey.claim_bytes(), (&account.id, false));
+                assert_eq!(other, None, "a passkey belongs to one account");
+            }
             assert!(account.identifiers.is_sorted_by(|a, b| a.canonical < b.canonical));
             if matches!(account.state(), AccountState::Deleted | AccountState::Merged) {
                 assert!(account.identifiers.is_empty() && account.display_name.is_empty());
@@ -576,6 +613,7 @@ impl History {
             "each deletion and each temporary restriction has its deadline, and no other is left"
         );
         check_remains(view);
+        check_held(view);
     }
 
     /// A retry of any recorded request gets the same outcome and proposes nothing.

@@ -89,6 +89,7 @@ impl World {
             },
             account_after: None,
             request_birth: None,
+            rights: Default::default(),
         };
         self.view.apply(&plan, NOW).unwrap();
     }

@@ -12,6 +12,21 @@ fn service(channel: Channel) -> LifecycleServiceClient<Channel> {
     LifecycleServiceClient::new(channel).max_decoding_message_size(ANSWER_BYTES_MAX)
 }
 
+impl Client {
+    /// Reads an account as it was when it was held for a case.
+    pub async fn get_held_account(
+        &self,
+        mut request: v1::GetHeldAccountRequest,
+        options: &CallOptions,
+    ) -> Result<v1::GetHeldAccountResponse, ClientError> {
+        request.consistency = request.consistency.or_else(|| options.consistency.clone());
+        self.read(request, options, |channel, request| async move {
+            service(channel).get_held_account(request).await
+        })
+        .await
+    }
+}
+
 macro_rules! mutations {
     ($($(#[$documentation:meta])* $method:ident: $request:ident => $response:ident;)*) => {
         impl Client {

@@ -94,6 +94,7 @@ async fn follow_requests(log: &Log) {
         request_id: None,
         previous: None,
         other_account: None,
+        caller: None,
     };
     let change = Command {
         epoch: ShardEpoch(1),

@@ -18,11 +18,13 @@ use std::collections::BTreeMap;
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
-use holdfast_accounts::{IdentifierChange, ImportMode, NewAccount, Operation, Past};
+use holdfast_accounts::{
+    IdentifierChange, IdentifierOperation, ImportMode, NewAccount, Operation, Past, SAFEGUARDS_LEVEL, Use,
+};
 use holdfast_consensus::EncodedCommand;
 use holdfast_machine::{Body, Command, FEATURE_LEVEL};
 use holdfast_storage::{command, schema};
-use holdfast_types::{NodeId, RealmConfig};
+use holdfast_types::{CodePurpose, CredentialValue, NodeId, PasskeyDetails, RealmConfig};
 use holdfast_wire::internal::ReportReply;
 use holdfast_wire::status::{Problem, Reason};
 use tokio::time::Instant;
@@ -84,6 +86,7 @@ pub(crate) const AUDIT: u32 = 2;
 /// The feature level that all members must support before this operation is proposed.
 fn needed(operation: &Operation) -> u32 {
     match operation {
+        _ if has_safeguards(operation) => SAFEGUARDS_LEVEL,
         Operation::Import {
             mode: ImportMode::Patch,
             ..
@@ -112,6 +115,29 @@ fn needed(operation: &Operation) -> u32 {
     }
 }
 
+/// Whether the operation has a part that release 0.2.0 would drop or misread.
+fn has_safeguards(operation: &Operation) -> bool {
+    let has_details = |value: &CredentialValue| matches!(value, CredentialValue::Passkey(passkey) if *passkey.details != PasskeyDetails::default());
+    match operation {
+        Operation::Import { account, .. } | Operation::Restore { account, .. } => {
+            account.credentials.iter().any(|one| has_details(&one.new.value))
+        }
+        Operation::AddCredential { new, .. } => has_details(&new.value),
+        Operation::ReplaceCredential(replacement) => replacement.value.as_ref().is_some_and(has_details),
+        Operation::RecordLogin(login) => login.used.as_ref().is_some_and(|used| match used.what {
+            Use::Passkey {
+                backup_state,
+                user_verified,
+                ..
+            } => backup_state.is_some() || user_verified,
+            Use::Totp { .. } => true,
+            Use::Password | Use::RecoveryCode { .. } => false,
+        }),
+        Operation::Identifier(IdentifierOperation::CreateCode(new)) => new.purpose != CodePurpose::Verify,
+        _ => false,
+    }
+}
+
 /// Whether the account has something that the first release would drop: credentials, or
 /// restrictions with terms.
 fn has_new_parts(account: &NewAccount) -> bool {
@@ -123,9 +149,13 @@ fn has_new_facts(past: &Past) -> bool {
     !past.legal_holds.is_empty() || !past.restriction_actors.is_empty() || past.merged_into.is_some()
 }
 
-/// The feature level that all members must support before these rules are proposed. The first
-/// release would drop the newer ones.
+/// The feature level that all members must support before these rules are proposed. Earlier
+/// releases would drop the newer ones.
 fn needed_for_rules(config: &RealmConfig) -> u32 {
+    let unset = RealmConfig::default();
+    if config.passkey_counter_may_reset || config.quarantine_by_kind_ms != unset.quarantine_by_kind_ms {
+        return SAFEGUARDS_LEVEL;
+    }
     let newer = |config: &RealmConfig| {
         (
             config.displace_unverified,
@@ -134,7 +164,7 @@ fn needed_for_rules(config: &RealmConfig) -> u32 {
             config.login_lockout_ms,
         )
     };
-    let is_unset = newer(config) == newer(&RealmConfig::default());
+    let is_unset = newer(config) == newer(&unset);
     if is_unset { 1 } else { 2 }
 }
 
@@ -300,7 +330,7 @@ fn unfinished(lacking: &BTreeMap<NodeId, Option<Report>>) -> Failure {
 }
 
 /// The failure of a request that would make it impossible to undo an upgrade.
-fn not_final() -> Failure {
+pub(crate) fn not_final() -> Failure {
     Failure::new(
         Reason::UpgradeUnfinished,
         "the upgrade of this cluster can still be undone, and the earlier release could not read this. Run `holdfast cluster \

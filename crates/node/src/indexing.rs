@@ -1,10 +1,13 @@
 //! Builds the search indexes of realms in the background, and deletes the rows of those that were
 //! dropped. The leader visits all accounts in small steps (see [`schema::sweep`]), between which
-//! other writes go on. Another leader continues where this one has stopped.
+//! other writes go on. Another leader continues where this one has stopped. After an upgrade, it
+//! gives claims to older passkeys in the same way (see [`schema::passkey_sweep`]).
 
 use std::time::Duration;
 
-use holdfast_accounts::RowKey;
+use holdfast_accounts::{RowKey, SAFEGUARDS_LEVEL};
+use holdfast_consensus::Committed;
+use holdfast_machine::Reply;
 use holdfast_markers::reached;
 use holdfast_storage::engine::View;
 use holdfast_storage::schema;
@@ -34,6 +37,25 @@ pub(crate) async fn sweep(core: &Core) {
             while step(core, realm.value.number).await {}
         }
     }
+    while core.group.state().feature_level >= SAFEGUARDS_LEVEL && claim_passkeys(core).await {}
+}
+
+/// Carries out the next step of the sweep of passkeys. Returns whether there may be another one.
+async fn claim_passkeys(core: &Core) -> bool {
+    let step = schema::passkey_sweep::step(&*core.group.view());
+    let step = step.map_err(|error| core.stop_on_unreadable_row(&error));
+    let (Ok(term), Ok(Some(step))) = (write_path::leading(core), step) else {
+        return false;
+    };
+    let committed = match write_path::propose(core, step, term, ()).await {
+        // A login has changed one of its rows, and busy accounts would do so again.
+        Ok(Committed {
+            reply: Reply::GuardFailed { .. },
+            ..
+        }) => core.queue.make(Box::new(schema::passkey_sweep::step), term).await,
+        committed => committed,
+    };
+    matches!(proposal_outcome(committed), Ok(ProposalOutcome::Applied { .. }))
 }
 
 /// Carries out the next step of a realm's sweep. Returns whether there may be another one.

@@ -153,6 +153,7 @@ methods! {
     LIST_CREDENTIALS = "holdfast.v1.CredentialService/ListCredentials", 5, 60, Some(Work::Read);
     GET_LOGIN_RECORD = "holdfast.v1.CredentialService/GetLoginRecord", 5, 60, Some(Work::Read);
     RECORD_LOGIN = "holdfast.v1.CredentialService/RecordLogin", 10, 60, Some(Work::Write);
+    GET_HELD_ACCOUNT = "holdfast.v1.LifecycleService/GetHeldAccount", 5, 60, Some(Work::Read);
     CHECK_IDENTIFIER = "holdfast.v1.IdentifierService/CheckIdentifier", 5, 60, Some(Work::Read);
     RELEASE_IDENTIFIER = "holdfast.v1.IdentifierService/ReleaseIdentifier", 10, 60, Some(Work::Write);
     CREATE_VERIFICATION_CODE = "holdfast.v1.IdentifierService/CreateVerificationCode", 10, 60, Some(Work::Write);

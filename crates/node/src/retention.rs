@@ -72,6 +72,7 @@ mod tests {
             request_id: None,
             previous: None,
             other_account: None,
+            caller: None,
         };
         let change = schema::change::encode(realm.number, &change);
         for hour in 1..=hours {

@@ -28,19 +28,22 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use holdfast_accounts::{self as accounts, EvaluateError, Evaluation, Operation, Outcome, Plan, Request};
+use holdfast_accounts::{
+    self as accounts, EvaluateError, Evaluation, Operation, Outcome, Plan, Request, Right,
+};
 use holdfast_consensus::{Committed, EncodedCommand, ProposeError};
 use holdfast_machine::{Body, Command, Mutation, Reply};
 use holdfast_markers::{reached, unlucky};
 use holdfast_metrics::handle;
 use holdfast_storage::command;
 use holdfast_storage::schema::{RowView, encode_plan};
-use holdfast_types::{Millis, Rejection};
+use holdfast_types::{Millis, Rejection, Role};
 use holdfast_wire::status::{OutcomeView, Problem, Reason};
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 use tracing::Instrument;
 
+use crate::access;
 use crate::admission::Permit;
 use crate::call::Call;
 use crate::core::Core;
@@ -276,7 +279,8 @@ fn evaluate(core: &Core, request: &Request) -> Result<Evaluated, Failure> {
     Ok(Evaluated { rows, evaluation })
 }
 
-/// Evaluates the request on these rows, at this time.
+/// Evaluates the request on these rows, at this time. Fails if its caller lacks the rights for what
+/// it would do.
 pub(crate) fn evaluate_on(
     core: &Core,
     rows: &RowView,
@@ -290,7 +294,12 @@ pub(crate) fn evaluate_on(
         log_clock,
     };
     match accounts::evaluate(rows, &context, request) {
-        Ok(evaluation) => Ok(Ok(evaluation)),
+        Ok(evaluation) => {
+            if let Evaluation::Propose(plan) = &evaluation {
+                allow(core, request, plan)?;
+            }
+            Ok(Ok(evaluation))
+        }
         Err(EvaluateError::Rejected(rejection)) => Ok(Err(rejection)),
         Err(EvaluateError::View(error)) => Err(core.stop_on_unreadable_row(&error)),
         Err(EvaluateError::Inconsistent(what)) => {
@@ -302,6 +311,18 @@ pub(crate) fn evaluate_on(
             ))
         }
     }
+}
+
+/// Refuses a plan whose effects need a role that its caller lacks. Every change of an account
+/// passes here, so no method is a detour around the role of another.
+fn allow(core: &Core, request: &Request, plan: &Plan) -> Result<(), Failure> {
+    plan.rights.iter().try_for_each(|right| {
+        let roles: &[Role] = match right {
+            Right::LetIn => &[Role::Login],
+            Right::Hold => &[],
+        };
+        access::require(core, &request.caller, roles)
+    })
 }
 
 /// The failure for a rejected request. If the request id is expired or from the future, the failure

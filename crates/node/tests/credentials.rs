@@ -1,5 +1,7 @@
 //! What a login service does, on nodes in one process.
 
+mod safeguards;
+
 use futures::future::join_all;
 use holdfast_accounts::testing::invented_hash;
 use holdfast_wire::status::ErrorView;
@@ -243,6 +245,7 @@ async fn a_recovery_code_lets_one_login_in() {
             used: Some(Used::RecoveryCode(v1::RecoveryCodeUse {
                 credential_id: credential_id.clone(),
                 index: 0,
+                ..Default::default()
             })),
             ..login(&name, v1::LoginResult::Success)
         };

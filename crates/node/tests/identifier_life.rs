@@ -172,6 +172,7 @@ async fn a_code_verifies_an_identifier_once() {
         ttl: None,
         request_id: request_id(),
         context: None,
+        ..Default::default()
     };
     let mut created = Vec::new();
     for node in 1..=3 {
@@ -190,6 +191,7 @@ async fn a_code_verifies_an_identifier_once() {
         code: code.into(),
         request_id: request_id(),
         context: None,
+        ..Default::default()
     };
     let redemptions = (1..=3).map(|node| {
         let mut identifiers = cluster.identifiers(node);

@@ -11,6 +11,7 @@ mod changes;
 mod cluster;
 mod common;
 mod credentials;
+mod detours;
 mod failures;
 mod health;
 mod http;

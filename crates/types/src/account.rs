@@ -138,6 +138,9 @@ pub struct LegalHold {
     pub actor: String,
     /// When it was placed.
     pub create_time: Millis,
+    /// The revision of the account that is kept for this case, in a row of its own. `None`: the
+    /// account has not changed since the hold was placed.
+    pub kept_revision: Option<u64>,
 }
 
 /// A deletion, requested or completed.

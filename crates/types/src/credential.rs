@@ -66,6 +66,10 @@ pub struct Credential {
     pub create_time: Millis,
     /// When it was last replaced.
     pub update_time: Millis,
+    /// When a login last named it. `None`: never.
+    pub last_use_time: Option<Millis>,
+    /// Whether an import stored its value. Only then may another import replace it.
+    pub imported: bool,
     /// What a login is compared with.
     pub value: CredentialValue,
 }
@@ -127,7 +131,7 @@ impl CredentialValue {
 }
 
 /// A passkey, as its registration returned it (Web Authentication, Level 3).
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Passkey {
     /// The id that the authenticator gave it.
     pub raw_id: Vec<u8>,
@@ -137,10 +141,34 @@ pub struct Passkey {
     pub sign_count: u32,
     /// How browsers reach the authenticator: `usb`, `nfc`, `internal` …
     pub transports: Vec<String>,
+    /// The rest of its credential record.
+    pub details: Box<PasskeyDetails>,
+}
+
+/// The parts of WebAuthn's credential record that not every login service keeps. A part that is
+/// empty or `None` is not known.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct PasskeyDetails {
+    /// Whether the authenticator may copy the passkey to other devices.
+    pub backup_eligible: Option<bool>,
+    /// Whether there is such a copy.
+    pub backup_state: Option<bool>,
+    /// Whether the authenticator has ever verified its user (`uvInitialized`).
+    pub user_verified: Option<bool>,
+    /// The model of the authenticator, 16 bytes.
+    pub aaguid: Vec<u8>,
+    /// The user handle of the registration.
+    pub user_handle: Vec<u8>,
+    /// The relying party that the passkey is for.
+    pub rp_id: String,
+    /// The attestation object of the registration.
+    pub attestation_object: Vec<u8>,
+    /// The client data of the registration.
+    pub attestation_client_data_json: Vec<u8>,
 }
 
 /// The secret of an authenticator app (RFC 6238).
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Totp {
     /// The shared secret.
     pub secret: Secret<Vec<u8>>,
@@ -150,6 +178,9 @@ pub struct Totp {
     pub digits: u32,
     /// How long a code is valid, seconds.
     pub period_seconds: u32,
+    /// The end of the last time step that a login used, in seconds since the Unix epoch, or 0.
+    /// Unlike the number of the step, it keeps its meaning if the period changes.
+    pub used_until_s: u64,
 }
 
 /// The hash functions of RFC 6238.
@@ -173,6 +204,16 @@ pub struct RecoveryCode {
     pub use_time: Option<Millis>,
 }
 
+/// What an account remembers of a secret that was replaced or revoked, in case it is stored again.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct RetiredSecret {
+    /// A keyed hash of the secret.
+    pub fingerprint: [u8; 16],
+    /// How far it was used up: a passkey's counter, [`Totp::used_until_s`], or the time at which a
+    /// recovery code was used. 0: not at all.
+    pub used: u64,
+}
+
 /// The logins to an account.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct LoginActivity {
@@ -180,7 +221,7 @@ pub struct LoginActivity {
     pub last_success: Option<LoginAttempt>,
     /// The last failed login.
     pub last_failure: Option<LoginAttempt>,
-    /// Number of failures since the last success.
+    /// Number of failures since the last success, the end of a lock, or a new password.
     pub failures: u64,
 }
 
@@ -207,6 +248,7 @@ mod tests {
                 algorithm: TotpAlgorithm::Sha1,
                 digits: 6,
                 period_seconds: 30,
+                used_until_s: 0,
             }),
             CredentialValue::RecoveryCodes(vec![RecoveryCode {
                 hash: secret(),

@@ -43,7 +43,7 @@ pub use audit::{AuditEntry, AuditGroup, AuditKind, AuditPlace, AuditedCall};
 pub use clock::{Clock, Expect, Millis, Stamp};
 pub use credential::{
     Credential, CredentialId, CredentialKind, CredentialValue, LoginActivity, LoginAttempt, Passkey,
-    RecoveryCode, Secret, Totp, TotpAlgorithm,
+    PasskeyDetails, RecoveryCode, RetiredSecret, Secret, Totp, TotpAlgorithm,
 };
 pub use family::Family;
 pub use identifier::{CanonicalIdentifier, Identifier, IdentifierKind, LoginNamespace, Verification};
@@ -55,4 +55,4 @@ pub use realm::{ClaimKey, Realm, RealmConfig, UnverifiedPolicy};
 pub use refusal::{FieldViolation, MergeObstacle, Refusal, Rejection};
 pub use search::{SearchField, SearchIndexes};
 pub use token::ConsistencyToken;
-pub use verification::VerificationCode;
+pub use verification::{CodePurpose, PendingIdentifier, VerificationCode};

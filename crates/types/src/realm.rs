@@ -1,9 +1,11 @@
 //! A realm: a namespace of accounts with its own rules and keys. The rules are replicated, not
 //! configured on each node, so all nodes decide by the same rules.
 
+use std::collections::BTreeMap;
+
 use serde::{Deserialize, Serialize};
 
-use crate::{RealmId, RealmNumber, SearchIndexes};
+use crate::{IdentifierKind, RealmId, RealmNumber, SearchIndexes};
 
 /// A realm's record.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -42,6 +44,8 @@ pub struct RealmConfig {
     /// How long after its removal an identifier cannot be claimed by another account, in
     /// milliseconds.
     pub quarantine_ms: u64,
+    /// The kinds of identifier whose quarantine has another length, in milliseconds.
+    pub quarantine_by_kind_ms: BTreeMap<IdentifierKind, u64>,
     /// How long a deletion can be undone, in milliseconds.
     pub deletion_grace_ms: u64,
     /// The maximum age of a request id in milliseconds, measured by the log clock (see
@@ -70,6 +74,18 @@ pub struct RealmConfig {
     pub login_failures_max: u32,
     /// How long that restriction lasts, in milliseconds.
     pub login_lockout_ms: u64,
+    /// Whether a login may have a passkey counter of 0 although the stored one is higher.
+    pub passkey_counter_may_reset: bool,
+}
+
+impl RealmConfig {
+    /// The quarantine of an identifier of this kind, in milliseconds.
+    pub fn quarantine_of(&self, kind: IdentifierKind) -> u64 {
+        *self
+            .quarantine_by_kind_ms
+            .get(&kind)
+            .unwrap_or(&self.quarantine_ms)
+    }
 }
 
 impl Default for RealmConfig {
@@ -77,6 +93,8 @@ impl Default for RealmConfig {
         const DAY_MS: u64 = 86_400_000;
         RealmConfig {
             quarantine_ms: 30 * DAY_MS,
+            // An issuer never gives a subject to another person, so a quarantine protects no one.
+            quarantine_by_kind_ms: BTreeMap::from([(IdentifierKind::External, 0)]),
             deletion_grace_ms: 30 * DAY_MS,
             request_window_ms: 3_600_000,
             max_record_bytes: 256 * 1024,
@@ -89,6 +107,7 @@ impl Default for RealmConfig {
             search: SearchIndexes::default(),
             login_failures_max: 0,
             login_lockout_ms: 15 * 60_000,
+            passkey_counter_may_reset: false,
         }
     }
 }

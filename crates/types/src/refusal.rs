@@ -40,9 +40,10 @@ pub enum Refusal {
     },
     /// The account has no such credential.
     CredentialNotFound,
-    /// The account already has this passkey, a password or recovery codes.
+    /// The account already has a password or recovery codes, or any account has this passkey.
     CredentialExists,
-    /// The recovery code was used before, or the passkey's signature counter has not risen.
+    /// The recovery code or the time step was used before, or the passkey's signature counter has
+    /// not risen.
     CredentialUsed,
     /// The account has no such verification code. It may have expired long ago.
     VerificationCodeNotFound,
@@ -58,10 +59,16 @@ pub enum Refusal {
     LegalHold,
     /// Two accounts cannot be merged, or their merge cannot be undone.
     MergeForbidden(MergeObstacle),
+    /// The request has an etag that the account or the credential does not have yet. Unlike a stale
+    /// one, it could match later, so this result must be recorded.
+    EtagAhead {
+        /// The revision that the account or the credential had.
+        current: u64,
+    },
     /// The change would exceed a limit of the record.
     LimitExceeded {
         /// The limit: `identifiers`, `attributes`, `labels`, `record_bytes`, `restrictions`,
-        /// `legal_holds`, `credentials` or `verification_codes`.
+        /// `legal_holds`, `credentials` or `merges`.
         what: String,
         /// The maximum.
         limit: u64,

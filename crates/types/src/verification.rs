@@ -1,11 +1,40 @@
 //! Codes with which the owner of an identifier proves control of it, such as one in a link that was
 //! sent to an email address.
 
-use crate::{Millis, Secret};
+use crate::{IdentifierKind, Millis, Secret};
 
-/// The record of a code that verifies an identifier. It contains only hashes of the code and of the
-/// identifier.
-#[derive(Debug, Clone, PartialEq, Eq)]
+/// What redeeming a code does, besides verifying its identifier.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub enum CodePurpose {
+    /// Nothing else.
+    #[default]
+    Verify,
+    /// Nothing else, but the login service lets the person in.
+    LogIn,
+    /// It sets the password.
+    SetPassword,
+    /// It adds the identifier, perhaps in place of another one.
+    NewIdentifier,
+    /// It undoes a deletion, adds the identifier even if that is in quarantine, and may set the
+    /// password.
+    Return,
+}
+
+impl CodePurpose {
+    /// Whether a person who has such a code can get into the account.
+    pub fn lets_in(self) -> bool {
+        matches!(self, Self::LogIn | Self::SetPassword | Self::Return)
+    }
+
+    /// Whether the code may be for an identifier that the account does not have.
+    pub fn adds_identifier(self) -> bool {
+        matches!(self, Self::NewIdentifier | Self::Return)
+    }
+}
+
+/// The record of a code. It has only a hash of the code, and only hashes of the account's
+/// identifiers.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct VerificationCode {
     /// The hash of the code.
     pub hash: Secret<[u8; 32]>,
@@ -17,4 +46,28 @@ pub struct VerificationCode {
     pub expire_time: Millis,
     /// When it was redeemed. `None`: it can still be used.
     pub use_time: Option<Millis>,
+    /// What redeeming it does.
+    pub purpose: CodePurpose,
+    /// The identifier to add. `None`: the account had it, or the code is no longer valid.
+    pub pending: Option<PendingIdentifier>,
+}
+
+impl VerificationCode {
+    /// Whether it can be redeemed when the log clock shows this time.
+    pub fn is_valid(&self, log_clock: Millis) -> bool {
+        self.use_time.is_none() && log_clock < self.expire_time
+    }
+}
+
+/// An identifier that an account gets when a code is redeemed.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct PendingIdentifier {
+    /// Kind.
+    pub kind: IdentifierKind,
+    /// Issuer, for an external one; otherwise empty.
+    pub issuer: String,
+    /// The value as its owner typed it. Personal data.
+    pub value: String,
+    /// A keyed hash of the identifier that it replaces.
+    pub replaces: Option<[u8; 32]>,
 }

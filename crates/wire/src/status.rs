@@ -169,15 +169,11 @@ impl Problem {
             Refusal::AccountNotFound => Problem::new(Reason::AccountNotFound, "the account does not exist"),
             Refusal::AccountPurged => Problem::new(Reason::AccountPurged, "this account was purged"),
             Refusal::StateForbids { state } => {
-                let message = match (operation, state) {
-                    // A pending deletion can be undone until the purge is due.
-                    (Operation::Undelete { .. }, AccountState::PendingDeletion) => {
-                        "the grace period is over, so this deletion can no longer be undone".to_owned()
-                    }
-                    _ => format!("this is not allowed while the account is {}", state.name()),
-                };
-                Problem::new(Reason::StateForbids, message).fact("state", state.name())
+                Problem::new(Reason::StateForbids, forbidden(operation, *state)).fact("state", state.name())
             }
+            Refusal::EtagAhead { current } => Problem::rejected(&Rejection::EtagMismatch {
+                current: current.to_string(),
+            }),
             Refusal::IdentifierUnavailable { kind, index } => {
                 // The message contains position and kind, which the caller knows, but not the
                 // value, because messages end up in logs.
@@ -193,15 +189,15 @@ impl Problem {
             ),
             Refusal::CredentialExists => Problem::new(
                 Reason::CredentialExists,
-                "the account already has a credential of this kind, which can be replaced",
+                "the account already has a credential of this kind, which can be replaced, or an account has a passkey with this id",
             ),
             Refusal::CredentialUsed => Problem::new(
                 Reason::CredentialUsed,
-                "this recovery code or signature was used before; treat the login as failed",
+                "this code or signature was used before; treat the login as failed",
             ),
             Refusal::VerificationCodeNotFound => Problem::new(
                 Reason::VerificationCodeNotFound,
-                "the account does not have this verification code; it may have expired long ago",
+                "the account does not have this verification code for this purpose; it may have expired long ago",
             ),
             Refusal::VerificationCodeUsed => Problem::new(
                 Reason::VerificationCodeUsed,
@@ -209,7 +205,7 @@ impl Problem {
             ),
             Refusal::VerificationCodeExpired => Problem::new(
                 Reason::VerificationCodeExpired,
-                "this verification code has expired; create a new one",
+                "this verification code has expired, or a later change of the account has ended it; create a new one",
             ),
             Refusal::RestrictionNotFound | Refusal::LegalHoldNotFound | Refusal::LegalHold => {
                 lifecycle::refused(refusal)
@@ -478,6 +474,26 @@ fn usual_retry(reason: Reason) -> Option<Duration> {
     Some(Duration::from_millis(ms))
 }
 
+/// Why the state of an account forbids an operation, and what helps.
+fn forbidden(operation: &Operation, state: AccountState) -> String {
+    let way_out = match (operation, state) {
+        // A pending deletion can be undone until the purge is due.
+        (Operation::Undelete { .. }, AccountState::PendingDeletion) => {
+            return "the grace period is over, so this deletion can no longer be undone".to_owned();
+        }
+        (Operation::Lifecycle(Lifecycle::PurgeNow { .. }), AccountState::Merged) => {
+            "; its data is with the account in `merged_into`: purge that one, or undo the merge first"
+        }
+        (_, AccountState::Merged) => "; use the account in `merged_into`, or undo the merge first",
+        (_, AccountState::PendingDeletion) => "; undo the deletion first, while its grace period lasts",
+        _ => "",
+    };
+    format!(
+        "this is not allowed while the account is {}{way_out}",
+        state.name()
+    )
+}
+
 /// An account does not have an identifier that the request needs.
 fn missing_identifier(operation: &Operation, index: u32) -> Problem {
     let (kind, message) = match operation {
@@ -529,6 +545,7 @@ fn limited_field(what: &str, operation: &Operation) -> String {
         (Operation::ChangeIdentifiers(_), _) => "changes".to_owned(),
         (Operation::Update(_), "attributes") => "set_attributes".to_owned(),
         (Operation::AddCredential { .. }, _) => "credential".to_owned(),
+        (Operation::Identifier(IdentifierOperation::RedeemCode(_)), _) => "code".to_owned(),
         (Operation::Identifier(_), _) => "identifier".to_owned(),
         (Operation::Lifecycle(Lifecycle::AddRestriction(_)), _) => "code".to_owned(),
         (Operation::Lifecycle(Lifecycle::MergeAccount { .. }), _) => "merged_account".to_owned(),

@@ -82,6 +82,8 @@ fn only_login_records_have_secrets() {
             create_time: holdfast_types::Millis(1),
             update_time: holdfast_types::Millis(1),
             value: new.value,
+            imported: false,
+            last_use_time: None,
         };
         let bytes = |with_secrets| credentials::to_message(credential.clone(), with_secrets).encode_to_vec();
         let has_secret = |bytes: Vec<u8>| String::from_utf8_lossy(&bytes).contains(SECRET);

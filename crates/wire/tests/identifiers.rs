@@ -26,6 +26,7 @@ fn create() -> v1::CreateVerificationCodeRequest {
         ttl: None,
         request_id: REQUEST_ID.into(),
         context: None,
+        ..Default::default()
     }
 }
 
@@ -37,6 +38,7 @@ fn codes_and_what_they_are_made_from_appear_in_no_text() {
         code: CODE.into(),
         request_id: REQUEST_ID.into(),
         context: None,
+        ..Default::default()
     };
     let created = v1::CreateVerificationCodeResponse {
         code: CODE.into(),

@@ -173,6 +173,7 @@ fn a_restore_reads_what_other_requests_ignore() {
             case_reference: "4712".into(),
             actor: "counsel".into(),
             create_time: Millis(5),
+            kept_revision: None,
         }],
         merged_into: None,
     };

@@ -96,6 +96,7 @@ fn legal_holds() -> impl Strategy<Value = Vec<LegalHold>> {
             case_reference,
             actor,
             create_time,
+            kept_revision: None,
         };
         holds.into_iter().map(hold).collect()
     })

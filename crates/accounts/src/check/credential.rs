@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 use std::fmt;
 
-use holdfast_types::{CredentialValue, FieldViolation, Passkey, Totp};
+use holdfast_types::{CredentialValue, FieldViolation, Passkey, PasskeyDetails, Secret, Totp};
 
 use super::{Check, NAME_RULE, hash, is_name, reorders};
 use crate::limits::*;
@@ -14,6 +14,16 @@ impl Check<'_> {
     /// Checks a credential. `value` is `None` if only the name changes.
     pub(crate) fn credential(&mut self, display_name: &str, value: Option<&CredentialValue>) {
         self.violations.extend(faults("credential", display_name, value));
+    }
+
+    /// Checks the hash of a password that is set with a code.
+    pub(super) fn password(&mut self, password: &Secret<String>) {
+        let mut form = Form {
+            path: "password_hash",
+            faults: Vec::new(),
+        };
+        form.hash("hash", &password.0);
+        self.violations.extend(form.faults);
     }
 
     /// Checks the credentials of an imported account.
@@ -143,7 +153,9 @@ impl Form<'_> {
             public_key,
             sign_count: _,
             transports,
+            details,
         } = passkey;
+        self.passkey_details(details);
         let field = "passkey.raw_id";
         self.require(!raw_id.is_empty(), field, "must not be empty");
         self.at_most(field, raw_id.len(), PASSKEY_ID_BYTES_MAX, "bytes");
@@ -164,6 +176,39 @@ impl Form<'_> {
             field,
             "must be names such as usb, internal or smart-card",
         );
+    }
+
+    fn passkey_details(&mut self, details: &PasskeyDetails) {
+        self.require(
+            matches!(details.aaguid.len(), 0 | 16),
+            "passkey.aaguid",
+            "must have 16 bytes, or be empty",
+        );
+        self.require(
+            (details.backup_eligible, details.backup_state) != (Some(false), Some(true)),
+            "passkey.backup_state",
+            "cannot be true while backup_eligible is false",
+        );
+        for (field, length, limit) in [
+            (
+                "passkey.user_handle",
+                details.user_handle.len(),
+                USER_HANDLE_BYTES_MAX,
+            ),
+            ("passkey.rp_id", details.rp_id.len(), RP_ID_BYTES_MAX),
+            (
+                "passkey.attestation_object",
+                details.attestation_object.len(),
+                ATTESTATION_BYTES_MAX,
+            ),
+            (
+                "passkey.attestation_client_data_json",
+                details.attestation_client_data_json.len(),
+                CLIENT_DATA_BYTES_MAX,
+            ),
+        ] {
+            self.at_most(field, length, limit, "bytes");
+        }
     }
 
     fn totp(&mut self, totp: &Totp) {

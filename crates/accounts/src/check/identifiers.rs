@@ -1,10 +1,10 @@
 //! Checks requests about one identifier. Paths follow the messages of IdentifierService.
 
-use holdfast_types::Rejection;
+use holdfast_types::{CodePurpose, Rejection};
 
-use super::{Check, NAME_RULE, Named, is_name};
+use super::{Check, NAME_RULE, Named, Seen, Wanted, is_name};
 use crate::limits::VERIFICATION_CODE_MS;
-use crate::{IdentifierRef, NewVerificationCode};
+use crate::{IdentifierRef, NewIdentifier, NewVerificationCode, Redemption};
 
 impl<'a> Check<'a> {
     /// Reads the identifier to release. A release cuts short a quarantine that protects the former
@@ -23,15 +23,63 @@ impl<'a> Check<'a> {
         self.the_identifier(identifier)
     }
 
-    /// Reads the identifier for which a verification code is created.
-    pub(crate) fn verification_code(&mut self, new: &'a NewVerificationCode) -> Result<Named<'a>, Rejection> {
+    /// Reads the identifier for which a verification code is created, and the one that it replaces.
+    pub(crate) fn verification_code(
+        &mut self,
+        new: &'a NewVerificationCode,
+    ) -> Result<(Named<'a>, Option<Named<'a>>), Rejection> {
         self.require(is_name(&new.method, "_"), "method", NAME_RULE);
         self.require(
             VERIFICATION_CODE_MS.contains(&new.lifetime_ms),
             "ttl",
             "must be 1 minute to 30 days",
         );
-        self.the_identifier(&new.identifier)
+        let replaced = new.replaced.as_ref().and_then(|old| {
+            let field = "replaced_identifier";
+            let is_allowed = new.purpose == CodePurpose::NewIdentifier;
+            self.require(
+                is_allowed,
+                field,
+                "must be left out unless the purpose is NEW_IDENTIFIER",
+            );
+            self.require(
+                old.kind == new.identifier.kind,
+                field,
+                "must have the kind of the new identifier",
+            );
+            self.reference(&field, old)
+        });
+        Ok((self.the_identifier(&new.identifier)?, replaced))
+    }
+
+    /// Checks the password that comes with a code.
+    pub(crate) fn redemption(&mut self, redemption: &Redemption) {
+        let field = "password_hash";
+        match (&redemption.password, redemption.purpose) {
+            (Some((_, hash)), CodePurpose::SetPassword | CodePurpose::Return) => self.password(hash),
+            (Some(_), _) => self.require(
+                false,
+                field,
+                "must be left out unless the purpose is SET_PASSWORD or RETURN",
+            ),
+            (None, purpose) => self.require(
+                purpose != CodePurpose::SetPassword,
+                field,
+                "is required for the purpose SET_PASSWORD",
+            ),
+        }
+    }
+
+    /// Reads an identifier that a code adds. The rules for new identifiers are stricter than those
+    /// for stored ones.
+    pub(crate) fn pending<'n>(&self, new: &'n NewIdentifier) -> Result<Wanted<'n>, Rejection>
+    where
+        'a: 'n,
+    {
+        let mut check = Check::new(self.ctx);
+        let wanted = check.identifier(&"identifier", new, 0, &mut Seen::default());
+        check.finish()?;
+        wanted.ok_or_else(|| Rejection::Invalid(Vec::new()))
     }
 
     /// The identifier of a request that has only one. Fails if there are any violations.

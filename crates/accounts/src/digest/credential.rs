@@ -1,9 +1,9 @@
 //! The parts of a digest that cover credentials and logins.
 
-use holdfast_types::{CredentialValue, Millis, Passkey, RecoveryCode, Totp, TotpAlgorithm};
+use holdfast_types::{CredentialValue, Millis, Passkey, PasskeyDetails, RecoveryCode, Totp, TotpAlgorithm};
 
 use super::Hash;
-use crate::{ImportedCredential, Login, NewCredential, ReplaceCredential, UsedCredential};
+use crate::{ImportedCredential, Login, NewCredential, ReplaceCredential, Use, UsedCredential};
 
 /// No other data after an account can begin with this tag, so digests stay unambiguous.
 const IMPORTED: u8 = 0xfa;
@@ -50,18 +50,53 @@ impl Hash {
         self.flag(*succeeded);
         self.text(method);
         self.option(*time, |hash, Millis(time)| hash.number(time));
-        self.option(*used, |hash, used| match used {
-            UsedCredential::Passkey { id, sign_count } => {
-                hash.tag(1);
-                hash.bytes(id.as_bytes());
-                hash.number(u64::from(sign_count));
-            }
-            UsedCredential::RecoveryCode { id, index } => {
-                hash.tag(2);
-                hash.bytes(id.as_bytes());
-                hash.number(u64::from(index));
-            }
+        self.option(used.as_ref(), Self::used);
+    }
+
+    fn used(&mut self, used: &UsedCredential) {
+        let (tag, number, flags) = match used.what {
+            Use::Passkey {
+                sign_count,
+                backup_state,
+                user_verified,
+            } => (1, sign_count.into(), (backup_state, user_verified)),
+            Use::RecoveryCode { index } => (2, index.into(), (None, false)),
+            Use::Totp { time_step } => (3, time_step, (None, false)),
+            Use::Password => (4, 0, (None, false)),
+        };
+        self.tag(tag);
+        self.bytes(used.id.as_bytes());
+        self.number(number);
+        self.added(used.etag.is_some() || flags != (None, false), |hash| {
+            hash.option(used.etag.as_deref(), Self::text);
+            hash.option(flags.0, Self::flag);
+            hash.flag(flags.1);
         });
+    }
+
+    fn passkey_details(&mut self, details: &PasskeyDetails) {
+        let PasskeyDetails {
+            backup_eligible,
+            backup_state,
+            user_verified,
+            aaguid,
+            user_handle,
+            rp_id,
+            attestation_object,
+            attestation_client_data_json,
+        } = details;
+        for flag in [backup_eligible, backup_state, user_verified] {
+            self.option(*flag, Self::flag);
+        }
+        self.text(rp_id);
+        for part in [
+            aaguid,
+            user_handle,
+            attestation_object,
+            attestation_client_data_json,
+        ] {
+            self.bytes(part);
+        }
     }
 
     fn credential_value(&mut self, value: &CredentialValue) {
@@ -75,18 +110,23 @@ impl Hash {
                 public_key,
                 sign_count,
                 transports,
+                details,
             }) => {
                 self.tag(2);
                 self.bytes(raw_id);
                 self.bytes(public_key);
                 self.number(u64::from(*sign_count));
                 self.list(transports, |hash, transport| hash.text(transport));
+                self.added(**details != PasskeyDetails::default(), |hash| {
+                    hash.passkey_details(details)
+                });
             }
             CredentialValue::Totp(Totp {
                 secret,
                 algorithm,
                 digits,
                 period_seconds,
+                used_until_s: _,
             }) => {
                 self.tag(3);
                 self.bytes(&secret.0);
@@ -142,6 +182,43 @@ pub(super) mod tests {
         })
     }
 
+    fn uses(id: CredentialId) -> impl Iterator<Item = UsedCredential> {
+        let passkey = |backup_state, user_verified| Use::Passkey {
+            sign_count: 1,
+            backup_state,
+            user_verified,
+        };
+        let uses = [
+            passkey(None, false),
+            passkey(None, true),
+            passkey(Some(false), false),
+            Use::RecoveryCode { index: 1 },
+            Use::Totp { time_step: 1 },
+            Use::Password,
+        ];
+        uses.into_iter()
+            .flat_map(move |what| [None, Some("1".into())].map(|etag| UsedCredential { id, etag, what }))
+    }
+
+    fn details() -> [PasskeyDetails; 4] {
+        let none = PasskeyDetails::default;
+        [
+            none(),
+            PasskeyDetails {
+                backup_state: Some(false),
+                ..none()
+            },
+            PasskeyDetails {
+                aaguid: vec![1],
+                ..none()
+            },
+            PasskeyDetails {
+                user_handle: vec![1],
+                ..none()
+            },
+        ]
+    }
+
     /// Operations that differ in one part each.
     pub(in crate::digest) fn operations() -> Vec<Operation> {
         let id = CredentialId::from_bytes([1; 16]);
@@ -152,6 +229,7 @@ pub(super) mod tests {
                 public_key: vec![2],
                 sign_count,
                 transports: vec!["usb".into()],
+                details: Box::default(),
             })
         };
         let totp = |algorithm| {
@@ -160,6 +238,7 @@ pub(super) mod tests {
                 algorithm,
                 digits: 6,
                 period_seconds: 30,
+                used_until_s: 0,
             })
         };
         let codes = CredentialValue::RecoveryCodes(vec![RecoveryCode {
@@ -202,9 +281,14 @@ pub(super) mod tests {
             Operation::RevokeCredential { id },
             login(true, None),
             login(false, None),
-            login(true, Some(UsedCredential::Passkey { id, sign_count: 1 })),
-            login(true, Some(UsedCredential::RecoveryCode { id, index: 1 })),
         ]);
+        all.extend(uses(id).map(|used| login(true, Some(used))));
+        all.extend(details().map(|details| {
+            add(CredentialValue::Passkey(Passkey {
+                details: Box::new(details),
+                ..Passkey::default()
+            }))
+        }));
         all
     }
 }

@@ -1,7 +1,9 @@
 //! The parts of a digest that cover released identifiers and verification codes.
 
+use holdfast_types::CodePurpose;
+
 use super::Hash;
-use crate::{IdentifierOperation, NewVerificationCode};
+use crate::{IdentifierOperation, NewVerificationCode, Redemption};
 
 impl Hash {
     pub(super) fn identifier_operation(&mut self, operation: &IdentifierOperation) {
@@ -14,9 +16,18 @@ impl Hash {
                 self.tag(2);
                 self.new_code(new);
             }
-            IdentifierOperation::RedeemCode(code) => {
+            IdentifierOperation::RedeemCode(Redemption {
+                code,
+                purpose,
+                password,
+            }) => {
                 self.tag(3);
                 self.text(&code.0);
+                self.added(*purpose != CodePurpose::Verify || password.is_some(), |hash| {
+                    hash.purpose(*purpose);
+                    // The password has the id of the request, which the digest leaves out.
+                    hash.option(password.as_ref(), |hash, (_, password)| hash.text(&password.0));
+                });
             }
         }
     }
@@ -28,16 +39,32 @@ impl Hash {
             identifier,
             method,
             lifetime_ms,
+            purpose,
+            replaced,
         } = new;
         self.reference(identifier);
         self.text(method);
         self.number(*lifetime_ms);
+        self.added(*purpose != CodePurpose::Verify || replaced.is_some(), |hash| {
+            hash.purpose(*purpose);
+            hash.option(replaced.as_ref(), Self::reference);
+        });
+    }
+
+    fn purpose(&mut self, purpose: CodePurpose) {
+        self.tag(match purpose {
+            CodePurpose::Verify => 1,
+            CodePurpose::LogIn => 2,
+            CodePurpose::SetPassword => 3,
+            CodePurpose::NewIdentifier => 4,
+            CodePurpose::Return => 5,
+        });
     }
 }
 
 #[cfg(test)]
 pub(super) mod tests {
-    use holdfast_types::{AccountId, IdentifierKind, Millis, RequestId, Secret};
+    use holdfast_types::{AccountId, CredentialId, IdentifierKind, Millis, RequestId, Secret};
 
     use super::*;
     use crate::{ChangeIdentifiers, IdentifierChange, IdentifierRef, Operation};
@@ -59,24 +86,36 @@ pub(super) mod tests {
                 changes: vec![change],
             })
         };
-        let create = |value, method: &str, lifetime_ms| {
+        let create = |value, method: &str, lifetime_ms, purpose| {
             IdentifierOperation::CreateCode(NewVerificationCode {
                 seed: Secret(RequestId::from_parts(Millis(1), [0; 10])),
                 identifier: email(value),
                 method: method.into(),
                 lifetime_ms,
+                purpose,
+                replaced: None,
             })
         };
-        let redeem = |code: &str| IdentifierOperation::RedeemCode(Secret(code.into()));
+        let redeem = |code: &str, purpose, password: Option<&str>| {
+            IdentifierOperation::RedeemCode(Redemption {
+                code: Secret(code.into()),
+                purpose,
+                password: password.map(|hash| (CredentialId::from_bytes([1; 16]), Secret(hash.into()))),
+            })
+        };
+        let (verify, set) = (CodePurpose::Verify, CodePurpose::SetPassword);
         let on_identifiers = [
             IdentifierOperation::Release(email("a@example.com")),
             IdentifierOperation::Release(email("b@example.com")),
-            create("a@example.com", "link", 1),
-            create("b@example.com", "link", 1),
-            create("a@example.com", "code", 1),
-            create("a@example.com", "link", 2),
-            redeem("1"),
-            redeem("2"),
+            create("a@example.com", "link", 1, verify),
+            create("b@example.com", "link", 1, verify),
+            create("a@example.com", "code", 1, verify),
+            create("a@example.com", "link", 2, verify),
+            create("a@example.com", "link", 2, set),
+            redeem("1", verify, None),
+            redeem("2", verify, None),
+            redeem("2", set, Some("a")),
+            redeem("2", set, Some("b")),
         ];
         let moves = [
             moved("bob", "a@example.com"),

@@ -182,6 +182,7 @@ pub(super) mod tests {
             case_reference: "7".into(),
             actor: String::new(),
             create_time: Millis(1),
+            kept_revision: None,
         };
         let mut all = changes();
         all.extend([

@@ -2,11 +2,13 @@
 //! account's row gets a new revision, so that the change has a place in the account's history.
 
 use holdfast_types::{
-    Account, AccountId, Credential, CredentialId, CredentialValue, FieldViolation, Millis, Refusal, Rejection,
+    Account, AccountId, Credential, CredentialId, CredentialValue, FieldViolation, Millis, Refusal,
+    Rejection, Secret,
 };
 
 use crate::draft::{Draft, Effect, Stop};
 use crate::limits::CREDENTIALS_MAX;
+use crate::secrets::has_same_secrets;
 use crate::{ChangeKind, NewCredential, ReplaceCredential, Row, RowKey, View};
 
 pub(crate) fn add_credential<V: View>(
@@ -23,18 +25,20 @@ pub(crate) fn add_credential<V: View>(
         return Err(Stop::Refused(Refusal::CredentialExists));
     }
     super::at_most(CREDENTIALS_MAX, "credentials", credentials.len() + 1)?;
-    credentials.push(added(id, new, draft.ctx.now));
+    credentials.push(added(id, new, draft.ctx.now, false));
     Ok(changed(draft, account, credentials))
 }
 
 /// A credential that is added now.
-pub(super) fn added(id: CredentialId, new: &NewCredential, now: Millis) -> Credential {
+pub(super) fn added(id: CredentialId, new: &NewCredential, now: Millis, imported: bool) -> Credential {
     Credential {
         id,
         revision: 1,
         display_name: new.display_name.clone(),
         create_time: now,
         update_time: now,
+        last_use_time: None,
+        imported,
         value: new.value.clone(),
     }
 }
@@ -58,9 +62,7 @@ pub(crate) fn replace_credential<V: View>(
         .position(|credential| credential.id == *id)
         .ok_or(Refusal::CredentialNotFound)?;
     let old = &credentials[at];
-    if etag.as_ref().is_some_and(|etag| *etag != old.etag()) {
-        return Err(Stop::Rejected(Rejection::EtagMismatch { current: old.etag() }));
-    }
+    super::check_etag(draft, old.revision, etag.as_deref())?;
     if let Some(value) = value {
         check_succession::<V>(&old.value, value)?;
         let mut others = credentials.iter().filter(|other| other.id != *id);
@@ -68,15 +70,45 @@ pub(crate) fn replace_credential<V: View>(
             return Err(Stop::Refused(Refusal::CredentialExists));
         }
     }
-    credentials[at] = Credential {
-        id: *id,
-        revision: old.revision + 1,
-        display_name: display_name.clone(),
-        create_time: old.create_time,
-        update_time: draft.ctx.now,
-        value: value.as_ref().unwrap_or(&old.value).clone(),
-    };
+    let value = value.as_ref().unwrap_or(&old.value).clone();
+    replace(&mut credentials[at], value, draft.ctx.now, false);
+    credentials[at].display_name.clone_from(display_name);
     Ok(changed(draft, account, credentials))
+}
+
+/// Gives a credential its next revision, with this value. `imported`: an import does that.
+pub(super) fn replace(credential: &mut Credential, value: CredentialValue, now: Millis, imported: bool) {
+    if !has_same_secrets(&credential.value, &value) {
+        credential.last_use_time = None;
+        credential.imported = imported;
+    }
+    credential.revision += 1;
+    credential.update_time = now;
+    credential.value = value;
+}
+
+/// Sets the password of the request's account. `id` is that of a first one.
+pub(super) fn set_password<V: View>(
+    draft: &mut Draft<'_, V>,
+    id: CredentialId,
+    hash: &Secret<String>,
+) -> Result<(), Stop<V::Error>> {
+    let value = CredentialValue::PasswordHash(hash.clone());
+    let mut credentials = draft.credentials()?;
+    match credentials.iter_mut().find(|old| old.value.excludes(&value)) {
+        Some(old) => replace(old, value, draft.ctx.now, false),
+        None => {
+            super::at_most(CREDENTIALS_MAX, "credentials", credentials.len() + 1)?;
+            let new = NewCredential {
+                display_name: String::new(),
+                value,
+            };
+            credentials.push(added(id, &new, draft.ctx.now, false));
+        }
+    }
+    let account = &draft.request.account;
+    store(draft, account, credentials);
+    Ok(())
 }
 
 pub(crate) fn revoke_credential<V: View>(
@@ -121,7 +153,7 @@ fn changed<V: View>(draft: &mut Draft<'_, V>, account: Account, credentials: Vec
 }
 
 /// Replaces the stored credentials of an account.
-pub(super) fn store<V: View>(draft: &mut Draft<'_, V>, account: &AccountId, credentials: Vec<Credential>) {
+pub(crate) fn store<V: View>(draft: &mut Draft<'_, V>, account: &AccountId, credentials: Vec<Credential>) {
     let key = RowKey::Credentials(account.clone());
     if credentials.is_empty() {
         draft.delete(key);

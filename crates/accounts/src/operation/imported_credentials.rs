@@ -1,20 +1,22 @@
 //! The credentials of an imported account, which are stored together with it.
 //!
-//! If the account exists, they replace its credentials of the same kind, in order. It keeps all
-//! others.
+//! If the account exists, they replace its imported credentials of the same kind, in order. An
+//! import may be older than what the owner has done since. So it replaces nothing that was stored
+//! in another way, and it brings back nothing that was replaced or revoked.
 
-use holdfast_types::{Credential, CredentialValue, Millis};
+use holdfast_types::{Credential, CredentialValue, Millis, Totp};
 
 use super::at_most;
-use super::credentials::{added, store};
+use super::credentials::{added, replace, store};
 use crate::draft::{Draft, Stop};
 use crate::limits::CREDENTIALS_MAX;
+use crate::secrets::{has_same_secrets, is_retired};
 use crate::{ImportedCredential, View};
 
 /// Stores the credentials of a new account.
 pub(super) fn add<V: View>(draft: &mut Draft<'_, V>, imported: &[ImportedCredential]) {
     if !imported.is_empty() {
-        let credentials = merged(&[], imported, draft.ctx.now);
+        let credentials = merged(&[], imported, |_| false, draft.ctx.now);
         let account = &draft.request.account;
         store(draft, account, credentials);
     }
@@ -29,38 +31,42 @@ pub(super) fn update<V: View>(
         return Ok(false);
     }
     let before = draft.credentials()?;
-    let after = merged(&before, imported, draft.ctx.now);
+    let account = &draft.request.account;
+    let retired = draft.retired(account)?;
+    let is_outdated = |value: &CredentialValue| is_retired(draft.ctx.realm, value, &retired);
+    let after = merged(&before, imported, is_outdated, draft.ctx.now);
     at_most(CREDENTIALS_MAX, "credentials", after.len())?;
     if after == before {
         return Ok(false);
     }
-    let account = &draft.request.account;
     store(draft, account, after);
     Ok(true)
 }
 
 /// The account's credentials after the import.
-fn merged(before: &[Credential], imported: &[ImportedCredential], now: Millis) -> Vec<Credential> {
+fn merged(
+    before: &[Credential],
+    imported: &[ImportedCredential],
+    is_outdated: impl Fn(&CredentialValue) -> bool,
+    now: Millis,
+) -> Vec<Credential> {
     let mut after = before.to_vec();
     for (at, ImportedCredential { id, new }) in imported.iter().enumerate() {
-        // An earlier attempt of this import has stored it. Its owner may have changed it since.
-        if before.iter().any(|one| one.id == *id) {
+        // With this id, an earlier attempt of the import has stored it.
+        let is_stored = |one: &Credential| one.id == *id || is_same(&one.value, &new.value);
+        if before.iter().any(is_stored) || is_outdated(&new.value) {
             continue;
         }
-        let Some(place) = replaced(before, imported, at) else {
-            after.push(added(*id, new, now));
-            continue;
-        };
-        let old = &mut after[place];
-        if is_same(&old.value, &new.value) {
-            continue;
+        match replaced(before, imported, at) {
+            Some(place) if before[place].imported => {
+                replace(&mut after[place], new.value.clone(), now, true);
+                if !new.display_name.is_empty() {
+                    after[place].display_name.clone_from(&new.display_name);
+                }
+            }
+            Some(place) if before[place].value.excludes(&new.value) => {}
+            _ => after.push(added(*id, new, now, true)),
         }
-        if !new.display_name.is_empty() {
-            old.display_name.clone_from(&new.display_name);
-        }
-        old.value = new.value.clone();
-        old.revision += 1;
-        old.update_time = now;
     }
     after
 }
@@ -81,21 +87,27 @@ fn replaced(before: &[Credential], imported: &[ImportedCredential], at: usize) -
 /// Whether both are the same credential, however often one of them has been used.
 fn is_same(one: &CredentialValue, other: &CredentialValue) -> bool {
     match (one, other) {
-        (CredentialValue::Passkey(one), CredentialValue::Passkey(other)) => one.raw_id == other.raw_id,
-        (CredentialValue::RecoveryCodes(one), CredentialValue::RecoveryCodes(other)) => {
-            let hashes = other.iter().map(|code| &code.hash);
-            one.iter().map(|code| &code.hash).eq(hashes)
+        (CredentialValue::Totp(one), CredentialValue::Totp(other)) => {
+            *other
+                == Totp {
+                    used_until_s: other.used_until_s,
+                    ..one.clone()
+                }
         }
-        _ => one == other,
+        _ => has_same_secrets(one, other),
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use holdfast_types::{CredentialId, RecoveryCode, Secret, Totp, TotpAlgorithm};
+    use holdfast_types::{CredentialId, RecoveryCode, Secret, TotpAlgorithm};
 
     use super::*;
     use crate::NewCredential;
+
+    fn merged(before: &[Credential], imported: &[ImportedCredential], now: Millis) -> Vec<Credential> {
+        super::merged(before, imported, |_| false, now)
+    }
 
     fn imported(id: u8, value: CredentialValue) -> ImportedCredential {
         ImportedCredential {
@@ -143,6 +155,7 @@ mod tests {
                 algorithm: TotpAlgorithm::Sha1,
                 digits: 6,
                 period_seconds: 30,
+                used_until_s: 0,
             })
         };
         let first = [imported(1, app("a")), imported(2, password("a"))];

@@ -1,5 +1,6 @@
 //! Legal holds. While an account has any, it is not purged: its purge has no deadline, and a
-//! request to purge it at once is refused. Everything else about the account may change.
+//! request to purge it at once is refused. Everything else about the account may change, but
+//! its earlier values are kept (`settle::holds`).
 
 use holdfast_types::{LegalHold, Refusal};
 
@@ -22,6 +23,7 @@ pub(super) fn place<V: View>(
         case_reference: case_reference.to_owned(),
         actor: draft.request.actor.actor.clone(),
         create_time: draft.ctx.now,
+        kept_revision: None,
     });
     holds.sort_by(|one, other| one.case_reference.cmp(&other.case_reference));
     super::at_most(LEGAL_HOLDS_MAX, "legal_holds", holds.len())?;

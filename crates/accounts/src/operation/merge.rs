@@ -15,10 +15,11 @@ use holdfast_types::{
     MergeObstacle, Millis, Refusal, Rejection, Restriction,
 };
 
-use super::{at_most, credentials};
+use super::{at_most, credentials, restriction};
 use crate::draft::{Draft, Effect, Stop};
 use crate::identifiers::List;
 use crate::limits::{CREDENTIALS_MAX, MERGES_MAX, RESTRICTIONS_MAX};
+use crate::secrets::is_retired;
 use crate::{ChangeKind, DueAction, DueKey, Moved, Remains, Row, RowKey, View};
 
 /// If the survivor has a legal hold when the merge becomes final, the rest of the other account is
@@ -114,7 +115,8 @@ fn move_credentials<V: View>(
     Ok(())
 }
 
-/// Moves the attributes and restrictions that the survivor lacks.
+/// Moves the attributes and restrictions that the survivor lacks. If both accounts have a
+/// restriction, the survivor gets the later end.
 fn move_fields(survivor: &mut Account, remains: &mut Remains) {
     let other = &mut remains.account;
     let all = std::mem::take(&mut other.attributes).into_iter();
@@ -129,7 +131,10 @@ fn move_fields(survivor: &mut Account, remains: &mut Remains) {
     let (kept, moved): (Vec<_>, Vec<_>) = all.partition(|one| own.contains(&one.code));
     other.restrictions = kept;
     remains.moved.restrictions = codes(&moved);
-    add_restrictions(survivor, moved);
+    remains.moved.restrictions_as_moved.clone_from(&moved);
+    for one in moved.into_iter().chain(other.restrictions.clone()) {
+        restriction::extend(survivor, one);
+    }
 }
 
 /// The identifiers of both accounts. The survivor's primary ones stay primary.
@@ -164,14 +169,14 @@ pub(super) fn undo<V: View>(draft: &mut Draft<'_, V>) -> Result<Effect, Stop<V::
         return forbidden(MergeObstacle::Final);
     };
     let remains = all_remains.remove(at);
-    store_remains(draft, &survivor.id, all_remains);
+    store_remains(draft, &survivor.id, all_remains.clone());
     if remains.activity != LoginActivity::default() {
         let activity = Row::Activity(remains.activity.clone());
         draft.put(RowKey::Activity(before.id.clone()), activity);
     }
     return_credentials(draft, &survivor.id, &remains)?;
     let mut rest = survivor.clone();
-    let mut after = returned(&mut rest, remains);
+    let mut after = returned(&mut rest, remains, &all_remains);
     // The survivor's holds also covered the data that goes back. Without them, the data could now
     // be purged.
     after.legal_holds.clone_from(&rest.legal_holds);
@@ -187,20 +192,27 @@ fn return_credentials<V: View>(
     remains: &Remains,
 ) -> Result<(), Stop<V::Error>> {
     let is_moved = |one: &Credential| remains.moved.credentials.contains(&one.id);
+    let retired = draft.retired(survivor)?;
+    // The survivor had the same secret, and has replaced or revoked it since.
+    let is_current = |one: &&Credential| !is_retired(draft.ctx.realm, &one.value, &retired);
+    let mut credentials: Vec<Credential> = remains.credentials.iter().filter(is_current).cloned().collect();
     let all = draft.credentials_of(survivor)?.into_iter();
     let (back, kept): (Vec<_>, Vec<_>) = all.partition(is_moved);
     if !back.is_empty() {
         store_sorted(draft, survivor, kept);
     }
-    let credentials: Vec<Credential> = remains.credentials.iter().cloned().chain(back).collect();
+    credentials.extend(back);
+    // Read, although there are none, so that the account gets what the survivor remembers.
+    draft.credentials()?;
     if !credentials.is_empty() {
         store_sorted(draft, &remains.account.id, credentials);
     }
     Ok(())
 }
 
-/// The account after the merge is undone. Removes from the survivor what goes back.
-fn returned(survivor: &mut Account, remains: Remains) -> Account {
+/// The account after the merge is undone. Removes from the survivor what goes back. `others` are the
+/// accounts that stay merged into it.
+fn returned(survivor: &mut Account, remains: Remains, others: &[Remains]) -> Account {
     let Remains {
         mut account, moved, ..
     } = remains;
@@ -220,10 +232,20 @@ fn returned(survivor: &mut Account, remains: Remains) -> Account {
             account.attributes.insert(name, attribute);
         }
     }
-    let all = std::mem::take(&mut survivor.restrictions).into_iter();
-    let (back, kept): (Vec<_>, Vec<_>) = all.partition(|one| moved.restrictions.contains(&one.code));
-    survivor.restrictions = kept;
-    add_restrictions(&mut account, back);
+    for one in std::mem::take(&mut survivor.restrictions) {
+        let goes_back = moved.restrictions.contains(&one.code);
+        // Then it is about the survivor, too: it was set anew, or another merged account has it.
+        let mut as_moved = moved.restrictions_as_moved.iter();
+        let mut of_others = others.iter().flat_map(|other| &other.account.restrictions);
+        let is_shared = as_moved.any(|then| then.code == one.code && *then != one)
+            || of_others.any(|other| other.code == one.code);
+        if !goes_back || is_shared {
+            survivor.restrictions.push(one.clone());
+        }
+        if goes_back {
+            restriction::extend(&mut account, one);
+        }
+    }
     account
 }
 
@@ -258,13 +280,6 @@ pub(super) fn end<V: View>(draft: &mut Draft<'_, V>, deadline: Millis) -> Result
 
 fn codes(restrictions: &[Restriction]) -> BTreeSet<String> {
     restrictions.iter().map(|one| one.code.clone()).collect()
-}
-
-fn add_restrictions(account: &mut Account, new: Vec<Restriction>) {
-    account.restrictions.extend(new);
-    account
-        .restrictions
-        .sort_by(|one, other| one.code.cmp(&other.code));
 }
 
 fn store_sorted<V: View>(draft: &mut Draft<'_, V>, account: &AccountId, mut credentials: Vec<Credential>) {

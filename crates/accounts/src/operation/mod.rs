@@ -2,6 +2,7 @@
 //! the account or a reason to stop.
 
 mod change_identifiers;
+mod codes;
 mod create;
 mod credentials;
 mod delete;
@@ -29,13 +30,15 @@ use crate::{NewAttribute, RestrictionTerms, View};
 
 pub(crate) use change_identifiers::change_identifiers;
 pub(crate) use create::create;
-pub(crate) use credentials::{add_credential, replace_credential, revoke_credential};
+pub(crate) use credentials::{
+    add_credential, replace_credential, revoke_credential, store as store_credentials,
+};
 pub(crate) use delete::delete;
 pub(crate) use identifiers::on_identifier;
 pub(crate) use import::import;
 pub(crate) use lifecycle::lifecycle;
 pub(crate) use purge::purge;
-pub(crate) use record_login::record_login;
+pub(crate) use record_login::{LOCKED_OUT, record_login};
 pub(crate) use restore::restore;
 pub(crate) use undelete::undelete;
 pub(crate) use update::update;
@@ -44,7 +47,7 @@ pub(crate) use update::update;
 fn changeable<V: View>(draft: &mut Draft<'_, V>, etag: Option<&str>) -> Result<Account, Stop<V::Error>> {
     let account = existing(draft)?;
     require_changeable(&account)?;
-    check_etag(&account, etag)?;
+    check_etag(draft, account.revision, etag)?;
     Ok(account)
 }
 
@@ -76,16 +79,23 @@ fn require_changeable(account: &Account) -> Result<(), Refusal> {
     }
 }
 
-fn check_etag(account: &Account, etag: Option<&str>) -> Result<(), Rejection> {
-    match etag {
-        Some(etag) if etag != account.etag() => {
-            reached!("account.etag-stale");
-            Err(Rejection::EtagMismatch {
-                current: account.etag(),
-            })
-        }
-        _ => Ok(()),
+/// Checks the etag of an account or a credential that has this revision.
+fn check_etag<V: View>(
+    draft: &Draft<'_, V>,
+    revision: u64,
+    etag: Option<&str>,
+) -> Result<(), Stop<V::Error>> {
+    let Some(etag) = etag.filter(|etag| *etag != revision.to_string()) else {
+        return Ok(());
+    };
+    // A stale etag never matches again, so its result needs no record. This one may match later.
+    if etag.parse().is_ok_and(|expected: u64| expected > revision) && draft.has_safeguards() {
+        return Err(Stop::Refused(Refusal::EtagAhead { current: revision }));
     }
+    reached!("account.etag-stale");
+    Err(Stop::Rejected(Rejection::EtagMismatch {
+        current: revision.to_string(),
+    }))
 }
 
 fn attributes(new: &BTreeMap<String, NewAttribute>, now: Millis) -> BTreeMap<String, Attribute> {

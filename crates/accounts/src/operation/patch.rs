@@ -2,7 +2,8 @@
 //! item has a value.
 //!
 //! The account loses nothing. Texts, attributes and labels of the item replace those of the account
-//! or are added. Identifiers and restrictions of the item are only added.
+//! or are added. Identifiers and restrictions of the item are only added, and no restriction
+//! becomes shorter.
 //!
 //! Some programs import the same table every day. So an item that only repeats what the account has
 //! does not change the account, not even its times.
@@ -51,6 +52,12 @@ pub(super) fn patch<V: View>(
     let codes: BTreeSet<String> = had.chain(&item.restrictions).cloned().collect();
     at_most(RESTRICTIONS_MAX, "restrictions", codes.len())?;
     after.restrictions = super::restrictions(draft, &codes, &item.restriction_terms, &found.restrictions);
+    for had in &found.restrictions {
+        let mut stands = after.restrictions.iter_mut();
+        if let Some(new) = stands.find(|new| new.code == had.code) {
+            new.expire_time = had.expire_time.and(had.expire_time.max(new.expire_time));
+        }
+    }
     let mut list = List::of(&found.identifiers);
     for wanted in identifiers {
         let before = list.remove(&wanted.named);

@@ -49,7 +49,7 @@ pub(super) fn purge_now<V: View>(
     draft.check.reason_given(&draft.request.actor.reason);
     draft.check.finish()?;
     let before = super::existing(draft)?;
-    super::check_etag(&before, etag)?;
+    super::check_etag(draft, before.revision, etag)?;
     if !before.legal_holds.is_empty() {
         reached!("account.purge-blocked-by-a-hold");
         return Err(Stop::Refused(Refusal::LegalHold));
@@ -76,12 +76,15 @@ fn erase<V: View>(
         deletion,
         ..before.emptied()
     };
+    // The claims on its passkeys end with the credentials that were read.
+    draft.credentials()?;
     // These rows are deleted even if they do not exist now: a login could be recorded before this
     // plan is applied, and must not outlive the account. The last row has data of accounts that
     // were merged into this one, and so of the same person.
     draft.delete(RowKey::Credentials(before.id.clone()));
     draft.delete(RowKey::Activity(before.id.clone()));
     draft.delete(RowKey::VerificationCodes(before.id.clone()));
+    draft.delete(RowKey::Retired(before.id.clone()));
     draft.delete(RowKey::Remains(before.id.clone()));
     Ok(Effect::new(ChangeKind::Purged, Some(before), after))
 }

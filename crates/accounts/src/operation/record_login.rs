@@ -1,20 +1,21 @@
-//! RecordLogin: stores the last logins to an account, and which recovery codes and passkey
-//! signatures they used up. The account's row does not change, so neither does its etag. The
+//! RecordLogin: stores the last logins to an account, and which recovery codes, time steps
+//! and passkey signatures they used up. The account's row does not change, so neither does its etag. The
 //! exception is a realm whose rules restrict an account after too many failures.
 //!
 //! Logins may be reported late, and so out of order.
 
+use holdfast_markers::planted;
 use holdfast_types::{
-    Account, AccountState, Credential, CredentialValue, LoginActivity, LoginAttempt, Millis, Refusal,
-    Restriction,
+    Account, AccountState, CredentialValue, FieldViolation, LoginActivity, LoginAttempt, Millis, Passkey,
+    Refusal, Rejection, Restriction, Totp,
 };
 
 use crate::draft::{Draft, Effect, Stop};
-use crate::limits::{LOGIN_RESOLUTION_MS, RESTRICTIONS_MAX};
-use crate::{ChangeKind, Context, Login, Row, RowKey, UsedCredential, View};
+use crate::limits::{CLOCK_SKEW_MS_MAX, LOGIN_RESOLUTION_MS, RESTRICTIONS_MAX};
+use crate::{ChangeKind, Context, Login, Row, RowKey, Use, UsedCredential, View};
 
 /// The code of the restriction after too many failures.
-const LOCKED_OUT: &str = "login_failures";
+pub(crate) const LOCKED_OUT: &str = "login_failures";
 /// The actor that is recorded with that restriction.
 const HOLDFAST: &str = "holdfast";
 
@@ -29,13 +30,8 @@ pub(crate) fn record_login<V: View>(
         method: login.method.clone(),
         time: login.time.unwrap_or(draft.ctx.now),
     };
-    if let Some(used) = login.used {
-        let mut credentials = draft.credentials()?;
-        use_up(&mut credentials, used, attempt.time)?;
-        draft.put(
-            RowKey::Credentials(account.id.clone()),
-            Row::Credentials(credentials),
-        );
+    if let Some(used) = &login.used {
+        use_up(draft, used, attempt.time)?;
     }
     let before = draft.activity()?;
     let mut activity = before.clone();
@@ -69,9 +65,7 @@ fn locked_out(ctx: &Context<'_>, account: &Account, failures: u64) -> Option<Acc
         return None;
     }
     let old = account.restrictions.iter().find(|one| one.code == LOCKED_OUT);
-    let has_no_end = old.is_some_and(|old| old.expire_time.is_none());
-    let is_full = old.is_none() && account.restrictions.len() >= RESTRICTIONS_MAX;
-    if has_no_end || is_full {
+    if old.is_none() && account.restrictions.len() >= RESTRICTIONS_MAX {
         return None;
     }
     let mut restricted = account.clone();
@@ -82,32 +76,83 @@ fn locked_out(ctx: &Context<'_>, account: &Account, failures: u64) -> Option<Acc
         actor: HOLDFAST.into(),
         case_reference: String::new(),
     };
-    super::restriction::put(&mut restricted, restriction);
-    Some(restricted)
+    super::restriction::extend(&mut restricted, restriction).then_some(restricted)
 }
 
 /// Marks the credential that a login used up. Refuses the login if it was used before.
-fn use_up(credentials: &mut [Credential], used: UsedCredential, time: Millis) -> Result<(), Refusal> {
-    let (UsedCredential::Passkey { id, .. } | UsedCredential::RecoveryCode { id, .. }) = used;
-    let credential = credentials.iter_mut().find(|credential| credential.id == id);
-    match (credential.map(|credential| &mut credential.value), used) {
-        (Some(CredentialValue::Passkey(passkey)), UsedCredential::Passkey { sign_count, .. }) => {
-            // An authenticator without a counter always sends 0 (Web Authentication, 6.1.1).
-            let has_counter = sign_count > 0 || passkey.sign_count > 0;
-            if has_counter && sign_count <= passkey.sign_count {
-                return Err(Refusal::CredentialUsed);
-            }
-            passkey.sign_count = sign_count;
+fn use_up<V: View>(
+    draft: &mut Draft<'_, V>,
+    used: &UsedCredential,
+    time: Millis,
+) -> Result<(), Stop<V::Error>> {
+    let mut credentials = draft.credentials()?;
+    let credential = credentials.iter_mut().find(|credential| credential.id == used.id);
+    let credential = credential.ok_or(Refusal::CredentialNotFound)?;
+    super::check_etag(draft, credential.revision, used.etag.as_deref())?;
+    let value = credential.value.clone();
+    match (&mut credential.value, used.what) {
+        (CredentialValue::PasswordHash(_), Use::Password) => {}
+        (
+            CredentialValue::Passkey(passkey),
+            Use::Passkey {
+                sign_count,
+                backup_state,
+                user_verified,
+            },
+        ) => {
+            use_counter(
+                passkey,
+                sign_count,
+                draft.ctx.realm.config.passkey_counter_may_reset,
+            )?;
+            let details = &mut passkey.details;
+            details.backup_state = backup_state.or(details.backup_state);
+            details.user_verified = user_verified.then_some(true).or(details.user_verified);
         }
-        (Some(CredentialValue::RecoveryCodes(codes)), UsedCredential::RecoveryCode { index, .. }) => {
+        (CredentialValue::RecoveryCodes(codes), Use::RecoveryCode { index }) => {
             let code = codes.get_mut(index as usize).ok_or(Refusal::CredentialNotFound)?;
-            if code.use_time.is_some() {
-                return Err(Refusal::CredentialUsed);
+            if code.use_time.replace(time).is_some() {
+                return Err(Stop::Refused(Refusal::CredentialUsed));
             }
-            code.use_time = Some(time);
         }
-        _ => return Err(Refusal::CredentialNotFound),
+        (CredentialValue::Totp(totp), Use::Totp { time_step }) => use_step(totp, time_step, draft.ctx.now)?,
+        _ => return Err(Stop::Refused(Refusal::CredentialNotFound)),
     }
+    let is_recent = |last: Millis| time < last.plus(LOGIN_RESOLUTION_MS);
+    if credential.value != value || !credential.last_use_time.is_some_and(is_recent) {
+        credential.last_use_time = credential.last_use_time.max(Some(time));
+        let account = &draft.request.account;
+        super::store_credentials(draft, account, credentials);
+    }
+    Ok(())
+}
+
+fn use_counter(passkey: &mut Passkey, sign_count: u32, may_reset: bool) -> Result<(), Refusal> {
+    // An authenticator without a counter always sends 0 (Web Authentication, 6.1.1).
+    if sign_count == 0 && (passkey.sign_count == 0 || may_reset) {
+        return Ok(());
+    }
+    if sign_count <= passkey.sign_count {
+        return Err(Refusal::CredentialUsed);
+    }
+    passkey.sign_count = sign_count;
+    Ok(())
+}
+
+fn use_step<E>(totp: &mut Totp, step: u64, now: Millis) -> Result<(), Stop<E>> {
+    let period = u64::from(totp.period_seconds);
+    let begin_s = step.saturating_mul(period);
+    // All earlier steps would count as used, which would lock the owner out until then. Login
+    // services accept the step after the current one, too.
+    if begin_s > now.plus(CLOCK_SKEW_MS_MAX).0 / 1_000 + period {
+        let otherwise = "is in the future; send the seconds since 1970 divided by the period";
+        let violation = FieldViolation::new("totp.time_step", otherwise);
+        return Err(Stop::Rejected(Rejection::Invalid(vec![violation])));
+    }
+    if begin_s < totp.used_until_s && !planted!("totp-step-reused") {
+        return Err(Stop::Refused(Refusal::CredentialUsed));
+    }
+    totp.used_until_s = begin_s + period;
     Ok(())
 }
 

@@ -3,7 +3,7 @@
 //! An account has one deadline for all its restrictions: the earliest end. When it passes, Holdfast
 //! sends EndRestrictions, which removes all restrictions that have ended.
 
-use holdfast_markers::reached;
+use holdfast_markers::{planted, reached};
 use holdfast_types::{Account, Millis, Refusal, Restriction};
 
 use crate::draft::{Draft, Effect, Stop};
@@ -68,7 +68,7 @@ pub(super) fn end<V: View>(draft: &mut Draft<'_, V>, deadline: Millis) -> Result
 
 /// Adds a restriction. If the account already has a restriction with this code, replaces its terms
 /// and keeps its creation time.
-pub(super) fn put(account: &mut Account, new: Restriction) {
+fn put(account: &mut Account, new: Restriction) {
     let restrictions = &mut account.restrictions;
     match restrictions.iter_mut().find(|old| old.code == new.code) {
         Some(old) => {
@@ -82,4 +82,18 @@ pub(super) fn put(account: &mut Account, new: Restriction) {
             restrictions.sort_by(|one, other| one.code.cmp(&other.code));
         }
     }
+}
+
+/// Adds a restriction, unless the account has one with this code that lasts at least as long.
+/// Returns whether it did. Only a caller that names a restriction may shorten it.
+pub(super) fn extend(account: &mut Account, new: Restriction) -> bool {
+    // No end is later than any.
+    let end = |one: &Restriction| one.expire_time.unwrap_or(Millis(u64::MAX));
+    let mut stands = account.restrictions.iter();
+    let is_covered = stands.any(|old| old.code == new.code && end(old) >= end(&new));
+    if is_covered && !planted!("restriction-shortened") {
+        return false;
+    }
+    put(account, new);
+    true
 }

@@ -1,7 +1,7 @@
 //! Undelete: undoes a deletion, as long as its purge is not due.
 
 use holdfast_markers::reached;
-use holdfast_types::{Deletion, Refusal};
+use holdfast_types::{Account, Millis, Refusal};
 
 use crate::draft::{Draft, Effect, Stop};
 use crate::{ChangeKind, View};
@@ -12,21 +12,22 @@ pub(crate) fn undelete<V: View>(
 ) -> Result<Effect, Stop<V::Error>> {
     draft.check.finish()?;
     let before = super::existing(draft)?;
-    let forbidden = Refusal::StateForbids {
-        state: before.state(),
-    };
-    match before.deletion {
-        // Once the purge is due, it may happen at any moment. So a deletion can be undone only
-        // before then.
-        Some(Deletion { purge_time, .. }) if draft.ctx.log_clock < purge_time => {}
-        Some(_) => {
-            reached!("account.undelete-too-late");
-            return Err(Stop::Refused(forbidden));
-        }
-        None => return Err(Stop::Refused(forbidden)),
-    }
-    super::check_etag(&before, etag)?;
+    require_undeletable(&before, draft.ctx.log_clock)?;
+    super::check_etag(draft, before.revision, etag)?;
     let mut after = before.clone();
     after.deletion = None;
     Ok(Effect::new(ChangeKind::Undeleted, Some(before), after))
+}
+
+/// Once the purge is due, it may happen at any moment. So a deletion can be undone only before
+/// then.
+pub(super) fn require_undeletable(account: &Account, log_clock: Millis) -> Result<(), Refusal> {
+    match account.deletion {
+        Some(deletion) if log_clock < deletion.purge_time => return Ok(()),
+        Some(_) => reached!("account.undelete-too-late"),
+        None => {}
+    }
+    Err(Refusal::StateForbids {
+        state: account.state(),
+    })
 }

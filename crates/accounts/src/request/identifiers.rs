@@ -1,6 +1,6 @@
-//! Requests about one identifier that leave the list of the account's identifiers as it is.
+//! Requests about one identifier: its release from quarantine, and codes that verify it.
 
-use holdfast_types::{RequestId, Secret};
+use holdfast_types::{CodePurpose, CredentialId, RequestId, Secret};
 
 use super::IdentifierRef;
 
@@ -12,8 +12,8 @@ pub enum IdentifierOperation {
     Release(IdentifierRef),
     /// Creates a code with which an identifier of the account can be verified.
     CreateCode(NewVerificationCode),
-    /// Verifies the identifier for which this code was created.
-    RedeemCode(Secret<String>),
+    /// Verifies the identifier for which a code was created, and carries out its purpose.
+    RedeemCode(Redemption),
 }
 
 /// A verification code to create.
@@ -21,10 +21,25 @@ pub enum IdentifierOperation {
 pub struct NewVerificationCode {
     /// The caller's request id, from which the code is derived.
     pub seed: Secret<RequestId>,
-    /// The identifier that the code verifies. The account must have it.
+    /// The identifier that the code verifies. The account must have it, unless the purpose adds it.
     pub identifier: IdentifierRef,
     /// The method of verification to record when the code is redeemed: `[a-z][a-z0-9_]{0,62}`.
     pub method: String,
     /// How long the code is valid, in milliseconds.
     pub lifetime_ms: u64,
+    /// What redeeming the code does.
+    pub purpose: CodePurpose,
+    /// The identifier that a new one replaces.
+    pub replaced: Option<IdentifierRef>,
+}
+
+/// A verification code to redeem.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Redemption {
+    /// The code.
+    pub code: Secret<String>,
+    /// The purpose that it must have.
+    pub purpose: CodePurpose,
+    /// The hash of a new password, with the id that it gets if the account has no password yet.
+    pub password: Option<(CredentialId, Secret<String>)>,
 }

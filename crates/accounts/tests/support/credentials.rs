@@ -4,10 +4,12 @@
 //! ```text
 //! add-credential ann password=first request=pw | add-credential ann passkey=KEY count=3 name=Phone
 //! add-credential ann codes=10 | add-credential ann codes=2+1 (the first one twice)
+//! add-credential ann codes=2 set=b (other codes than without it)
 //! add-credential ann totp=SECRET | add-credential ann hash=TEXT (without a valid hash around it)
 //! replace-credential ann pw password=second etag=1 | revoke-credential ann pw
 //! record ann failure password time=-1h | record ann success passkey passkey=phone:4
-//! record ann success recovery_code code=codes:0
+//! record ann success recovery_code code=codes:0 etag=1 | record ann success password with=pw:0
+//! record ann success totp step=app:0 (the step at the start of the script) | owner KEY
 //! credentials ann | logins ann | typed ann@example.com
 //! import create ann email=ann@example.com password=first codes=10
 //! ```
@@ -17,7 +19,7 @@ use holdfast_accounts::testing::invented_hash;
 use holdfast_accounts::*;
 use holdfast_types::*;
 
-use super::{World, duration, new_account};
+use super::{START, World, duration, new_account};
 
 impl World {
     pub(super) fn credential_operation(
@@ -44,7 +46,7 @@ impl World {
             "revoke-credential" => Operation::RevokeCredential {
                 id: self.credential_id(content[0]),
             },
-            "record" => Operation::RecordLogin(self.login_to_record(content)),
+            "record" => Operation::RecordLogin(self.login_to_record(content, etag)),
             _ => return None,
         })
     }
@@ -53,13 +55,27 @@ impl World {
         CredentialId::of_request(self.requests[request])
     }
 
-    fn login_to_record(&self, words: &[&str]) -> Login {
-        let used = |kind: &str| {
+    fn login_to_record(&self, words: &[&str], etag: Option<String>) -> Login {
+        let uses: [(&str, &dyn Fn(u32) -> Use); 4] = [
+            ("passkey", &|sign_count| Use::Passkey {
+                sign_count,
+                backup_state: None,
+                user_verified: false,
+            }),
+            ("code", &|index| Use::RecoveryCode { index }),
+            ("step", &|ahead| Use::Totp {
+                time_step: START.0 / 30_000 + u64::from(ahead),
+            }),
+            ("with", &|_| Use::Password),
+        ];
+        let used = uses.iter().find_map(|(kind, what)| {
             let (credential, number) = option(words, kind)?.split_once(':').unwrap();
-            Some((self.credential_id(credential), number.parse::<u32>().unwrap()))
-        };
-        let passkey = used("passkey").map(|(id, sign_count)| UsedCredential::Passkey { id, sign_count });
-        let code = used("code").map(|(id, index)| UsedCredential::RecoveryCode { id, index });
+            Some(UsedCredential {
+                id: self.credential_id(credential),
+                etag: etag.clone(),
+                what: what(number.parse().unwrap()),
+            })
+        });
         let time = option(words, "time").map(|time| match time.split_at(1) {
             ("-", ago) => self.wall.minus(duration(ago)),
             (_, ahead) => self.wall.plus(duration(ahead)),
@@ -68,7 +84,7 @@ impl World {
             succeeded: words[0] == "success",
             method: words[1].into(),
             time,
-            used: passkey.or(code),
+            used,
         }
     }
 
@@ -122,6 +138,12 @@ impl World {
                 activity.failures
             ),
         ]
+    }
+
+    /// Looks up the account that has a passkey.
+    pub(super) fn owner(&self, key: &str) -> Vec<String> {
+        let found = look_up_passkey(&self.view, key.as_bytes()).unwrap();
+        vec![found.map_or("not found".into(), |account| format!("found {}", account.id))]
     }
 
     /// Looks up what a person typed into a login field.
@@ -183,6 +205,7 @@ fn value(words: &[&str]) -> Option<CredentialValue> {
             public_key: vec![0xa5],
             sign_count: count,
             transports: vec!["internal".into()],
+            details: Box::default(),
         }));
     }
     if let Some(secret) = option(words, "totp") {
@@ -190,13 +213,17 @@ fn value(words: &[&str]) -> Option<CredentialValue> {
             secret: Secret(secret.into()),
             algorithm: TotpAlgorithm::Sha1,
             digits: 6,
-            period_seconds: 30,
+            period_seconds: option(words, "period").map_or(30, |period| period.parse().unwrap()),
+            used_until_s: 0,
         }));
     }
     let lists = option(words, "codes")?.split('+');
     let codes = lists.flat_map(|count| 0..count.parse::<u32>().unwrap());
     let code = |number: u32| RecoveryCode {
-        hash: Secret(invented_hash(&number.to_string())),
+        hash: Secret(invented_hash(&format!(
+            "{}{number}",
+            option(words, "set").unwrap_or_default()
+        ))),
         use_time: None,
     };
     Some(CredentialValue::RecoveryCodes(codes.map(code).collect()))

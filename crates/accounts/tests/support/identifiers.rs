@@ -4,6 +4,8 @@
 //! ```text
 //! check email=ann@example.com | release ann email=ann@example.com reason=ticket-7
 //! create-code ann email=ann@example.com ttl=1h method=link request=mail | redeem-code ann mail
+//! create-code ann email=new@example.com ttl=1h for=new-identifier replaces=email=ann@example.com
+//! redeem-code ann mail for=set-password password=second
 //! ```
 
 use holdfast_accounts::*;
@@ -20,6 +22,14 @@ impl World {
         content: &[&str],
         request: Option<RequestId>,
     ) -> Option<Operation> {
+        let purpose = match option(content, "for") {
+            None => CodePurpose::Verify,
+            Some("log-in") => CodePurpose::LogIn,
+            Some("set-password") => CodePurpose::SetPassword,
+            Some("new-identifier") => CodePurpose::NewIdentifier,
+            Some("return") => CodePurpose::Return,
+            Some(other) => panic!("no purpose: {other}"),
+        };
         let operation = match command {
             "release" => IdentifierOperation::Release(reference(content[0])),
             "create-code" => IdentifierOperation::CreateCode(NewVerificationCode {
@@ -27,8 +37,21 @@ impl World {
                 identifier: reference(content[0]),
                 method: option(content, "method").unwrap_or("link").into(),
                 lifetime_ms: duration(option(content, "ttl").unwrap()),
+                purpose,
+                replaced: option(content, "replaces").map(reference),
             }),
-            "redeem-code" => IdentifierOperation::RedeemCode(self.code(account, content[0])),
+            "redeem-code" => IdentifierOperation::RedeemCode(Redemption {
+                code: self.code(account, content[0]),
+                purpose,
+                password: option(content, "password")
+                    .zip(request)
+                    .map(|(password, request)| {
+                        (
+                            CredentialId::of_request(request),
+                            Secret(testing::invented_hash(password)),
+                        )
+                    }),
+            }),
             _ => return None,
         };
         Some(Operation::Identifier(operation))

@@ -9,6 +9,7 @@
 //! restore create bob merged=ann
 //! race: create ann email=x@y.ch / create bob email=x@y.ch      (both evaluated before either is applied)
 //! wait 30d | ahead 1h (the wall clock only) | realm quarantine=0s grace=1d window=1h bytes=2000 region=CH unverified=hold displace=yes
+//! level 2 (the feature level) | brief (from now on, no rows and events) | held (kept revisions)
 //! show ann | claims | lookup email=ann@example.com | login email=ann@example.com
 //! ```
 //! [`credentials`] has the commands about credentials and logins, [`identifiers`] those about
@@ -38,6 +39,7 @@ pub(crate) struct World {
     wall: Millis,
     requests: BTreeMap<String, RequestId>,
     fresh: u8,
+    is_brief: bool,
 }
 
 const START: Millis = Millis(1_800_000_000_000);
@@ -61,6 +63,7 @@ impl World {
             wall: START,
             requests: BTreeMap::new(),
             fresh: 0,
+            is_brief: false,
         }
     }
 
@@ -93,6 +96,16 @@ impl World {
             "credentials" => self.credentials(&rest[0]),
             "logins" => self.logins(&rest[0]),
             "check" => self.check(&rest[0]),
+            "owner" => self.owner(&rest[0]),
+            "held" => self.held(),
+            "level" => {
+                self.view.feature_level = Some(rest[0].parse().unwrap());
+                vec![]
+            }
+            "brief" => {
+                self.is_brief = true;
+                vec![]
+            }
             _ => {
                 let request = self.request(&words);
                 let evaluation = self.evaluate(&request);
@@ -141,6 +154,13 @@ impl World {
         if let Err(key) = self.view.apply(&plan, self.wall) {
             return vec![format!("guard failed: {}", self.key(&key))];
         }
+        let mut result = outcome(&plan.outcome);
+        if self.is_brief {
+            plan.rights
+                .iter()
+                .for_each(|right| write!(result, ", needs {right:?}").unwrap());
+            return vec![result];
+        }
         let guards = plan.guards.iter().map(|(key, expect)| match expect {
             Expect::Absent => format!("no {}", self.key(key)),
             Expect::Stamp(_) => self.key(key),
@@ -151,7 +171,7 @@ impl World {
             Some(_) => self.key(key),
         });
         let mut out = vec![
-            outcome(&plan.outcome),
+            result,
             format!("  read: {}", guards.collect::<Vec<_>>().join(", ")),
             format!("  wrote: {}", writes.collect::<Vec<_>>().join(", ")),
         ];
@@ -190,7 +210,20 @@ impl World {
             RowKey::Activity(id) => format!("logins {id}"),
             RowKey::VerificationCodes(id) => format!("codes {id}"),
             RowKey::Remains(id) => format!("remains {id}"),
+            RowKey::Retired(id) => format!("retired {id}"),
+            RowKey::Held(id, revision) => format!("held {id}@{revision}"),
         }
+    }
+
+    fn held(&self) -> Vec<String> {
+        let line = |account: &Account| {
+            let identifiers: Vec<_> = account.identifiers.iter().map(|one| &one.value).collect();
+            format!(
+                "{}@{}: {:?} {identifiers:?}",
+                account.id, account.revision, account.display_name
+            )
+        };
+        self.view.held().map(line).collect()
     }
 
     fn claim(&self, claim: &Claim) -> String {
@@ -313,6 +346,12 @@ impl World {
         let config = &mut self.realm.config;
         match name {
             "quarantine" => config.quarantine_ms = duration(value),
+            "phones" => drop(
+                config
+                    .quarantine_by_kind_ms
+                    .insert(IdentifierKind::Phone, duration(value)),
+            ),
+            "reset" => config.passkey_counter_may_reset = value == "yes",
             "grace" => config.deletion_grace_ms = duration(value),
             "window" => config.request_window_ms = duration(value),
             "bytes" => config.max_record_bytes = value.parse().unwrap(),

@@ -23,6 +23,8 @@ pub(crate) struct ChangeJson {
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub(crate) identifier_kinds: Vec<String>,
     #[serde(skip_serializing_if = "String::is_empty")]
+    pub(crate) caller: String,
+    #[serde(skip_serializing_if = "String::is_empty")]
     pub(crate) actor: String,
     #[serde(skip_serializing_if = "String::is_empty")]
     pub(crate) reason: String,
@@ -45,6 +47,7 @@ impl From<v1::AccountChange> for ChangeJson {
             change_time: change.change_time.map(time_text),
             identifier_kinds: change.identifier_kinds().map(kind_name).collect(),
             fields: change.fields,
+            caller: change.caller,
             actor: context.actor,
             reason: context.reason,
             trace_id: context.trace_id,

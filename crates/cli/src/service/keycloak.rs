@@ -199,6 +199,7 @@ fn passkey(data: &Value) -> Option<Credential> {
             .flatten()
             .filter_map(fields::text)
             .collect(),
+        ..Default::default()
     };
     Some(v1::credential::Value::Passkey(passkey).into())
 }

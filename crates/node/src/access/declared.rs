@@ -131,6 +131,7 @@ pub(crate) const TRANSFER_LEADERSHIP: Declared = ACT;
 pub(crate) const DRAIN: Declared = ACT;
 pub(crate) const FINALIZE_UPGRADE: Declared = ACT;
 pub(crate) const TRIGGER_SNAPSHOT: Declared = ACT;
+pub(crate) const GET_HELD_ACCOUNT: Declared = ACT_ON_ACCOUNT;
 pub(crate) const EXPORT_STATE: Declared = export(&[]);
 pub(crate) const GET_CALLER: Declared = OPEN;
 pub(crate) const GET_ACCESS: Declared = only(&[]);

@@ -64,7 +64,8 @@ pub(super) fn to_message(realm: &RealmId, change: ChangeRow, account: Option<&Ac
 ///
 /// The reason is free text, which may name the person although it should not. So once the account
 /// is purged or merged, the reasons of earlier changes are left out. The purge or merge itself
-/// keeps its reason, and so does a later release of an identifier.
+/// keeps its reason, and so does a later release of an identifier. A merged account loses these,
+/// too, when its survivor is gone ([`holdfast_accounts::note_survivor`]).
 fn may_have_reason(account: &Account, change: &ChangeEvent, time: Millis) -> bool {
     match (account.state(), change.kind) {
         (AccountState::Deleted, ChangeKind::Purged) => true,
@@ -72,7 +73,13 @@ fn may_have_reason(account: &Account, change: &ChangeEvent, time: Millis) -> boo
             account.deletion.is_some_and(|purge| purge.purge_time <= time)
         }
         (AccountState::Deleted, _) => false,
-        (AccountState::Merged, kind) => matches!(kind, ChangeKind::Merged | ChangeKind::IdentifierReleased),
+        (AccountState::Merged, kind) => {
+            let has_survivor = account
+                .merge
+                .as_ref()
+                .is_some_and(|merge| merge.undo_time.is_some());
+            has_survivor && matches!(kind, ChangeKind::Merged | ChangeKind::IdentifierReleased)
+        }
         _ => true,
     }
 }

@@ -3,10 +3,11 @@
 //! Only [`login_record`] returns secrets.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use holdfast_accounts::{self as accounts, LookedUp, View as _};
-use holdfast_storage::engine::EngineError;
-use holdfast_storage::schema::RowView;
+use holdfast_storage::engine::{EngineError, View};
+use holdfast_storage::schema::{RowView, passkey_sweep};
 use holdfast_types::{Account, AccountId, AccountState, CredentialId};
 use holdfast_wire::convert;
 use holdfast_wire::convert::credentials::{self as messages, LoginAccount};
@@ -25,6 +26,7 @@ use crate::call::Call;
 use crate::core::Core;
 use crate::deadline::Deadline;
 use crate::failure::Failure;
+use crate::feature_level;
 use crate::leader_reads::{self, Read};
 use crate::methods;
 use crate::reads::fresh_view;
@@ -147,6 +149,27 @@ fn readable(core: &Core, rows: &RowView, id: &AccountId) -> Result<Account, Fail
     }
 }
 
+/// The account that has this passkey. After an upgrade, a passkey without a claim may exist.
+fn owner_of_passkey(core: &Core, view: &dyn View, rows: &RowView, raw_id: &[u8]) -> Result<Account, Failure> {
+    let unreadable = |error: EngineError| core.stop_on_unreadable_row(&error);
+    if let Some(account) = accounts::look_up_passkey(rows, raw_id).map_err(unreadable)? {
+        return Ok(account);
+    }
+    if passkey_sweep::is_complete(view).map_err(unreadable)? {
+        return Err(Failure::new(
+            Reason::CredentialNotFound,
+            "no account has a passkey with this id",
+        ));
+    }
+    if !feature_level::is_available(core, accounts::SAFEGUARDS_LEVEL) {
+        return Err(feature_level::not_final());
+    }
+    let why = "the leader is still indexing the passkeys; until then, name the account";
+    Err(Problem::new(Reason::IndexNotReady, why)
+        .retry_after(Duration::from_secs(1))
+        .into())
+}
+
 async fn login_record(
     core: &Core,
     mut read: messages::GetLoginRecord,
@@ -157,8 +180,9 @@ async fn login_record(
     loop {
         let fresh = fresh_view(core, &read.freshness, deadline).await?;
         let realm = realms::by_name(core, &fresh.view, &read.realm)?;
-        let rows = RowView::new(fresh.view, realm.clone());
+        let rows = RowView::new(fresh.view.clone(), realm.clone());
         let (account, matched) = match &read.account {
+            LoginAccount::Passkey(raw_id) => (owner_of_passkey(core, &*fresh.view, &rows, raw_id)?, None),
             LoginAccount::Known(id) => (readable(core, &rows, id)?, None),
             LoginAccount::Typed(name) => {
                 match accounts::look_up_login(&rows, name, &realm.value).map_err(unreadable)? {
@@ -190,7 +214,14 @@ async fn login_record(
         let activity = activity.map(|row| row.value).unwrap_or_default();
         return Ok(v1::GetLoginRecordResponse {
             consistency_token: core.token(realm.value.number, fresh.index),
-            ..messages::login_record(&realm.value.id, account, matched, credentials, activity)
+            ..messages::login_record(
+                &realm.value.id,
+                account,
+                matched,
+                credentials,
+                activity,
+                read.mask.as_ref(),
+            )
         });
     }
 }

@@ -42,6 +42,7 @@ pub(super) async fn page(
     else {
         return Err(Problem::not_readable(None).into());
     };
+    let account = accounts::note_survivor(&rows, account).map_err(unreadable)?;
     let realm = &realm.value;
     let log = ChangeLog::open(&*fresh.view, SHARD, fresh.index).map_err(unreadable)?;
     let mut answer = v1::ListAccountChangesResponse {

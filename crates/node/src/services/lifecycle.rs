@@ -1,13 +1,21 @@
 //! LifecycleService: restrictions one by one, legal holds, purges at once, and merges. `mutations`
-//! carries the requests out.
+//! carries the changes out.
 
-use holdfast_wire::convert::lifecycle as messages;
+use holdfast_accounts::find_account;
+use holdfast_storage::engine::EngineError;
+use holdfast_storage::schema::{self, RowView};
+use holdfast_wire::convert::{accounts, lifecycle as messages};
+use holdfast_wire::status::{Problem, Reason};
 use holdfast_wire::v1;
 use holdfast_wire::v1::lifecycle_service_server::LifecycleService;
 use tonic::{Request, Response, Status};
 
 use super::Service;
-use crate::methods;
+use crate::call::Call;
+use crate::core::Core;
+use crate::failure::Failure;
+use crate::reads::fresh_view;
+use crate::{access, methods, realms};
 
 #[tonic::async_trait]
 impl LifecycleService for Service {
@@ -37,6 +45,18 @@ impl LifecycleService for Service {
     ) -> Result<Response<v1::PlaceLegalHoldResponse>, Status> {
         self.mutate(&methods::PLACE_LEGAL_HOLD, request, messages::place_legal_hold)
             .await
+    }
+
+    async fn get_held_account(
+        &self,
+        request: Request<v1::GetHeldAccountRequest>,
+    ) -> Result<Response<v1::GetHeldAccountResponse>, Status> {
+        self.call(
+            &methods::GET_HELD_ACCOUNT,
+            request,
+            async |message, call, _permit| held(&self.core, message, &call).await,
+        )
+        .await
     }
 
     async fn lift_legal_hold(
@@ -70,4 +90,47 @@ impl LifecycleService for Service {
         self.mutate(&methods::UNDO_MERGE, request, messages::undo_merge)
             .await
     }
+}
+
+/// An account as a hold keeps it.
+async fn held(
+    core: &Core,
+    message: v1::GetHeldAccountRequest,
+    call: &Call,
+) -> Result<v1::GetHeldAccountResponse, Failure> {
+    let unreadable = |error: EngineError| core.stop_on_unreadable_row(&error);
+    let read = messages::get_held_account(message)?;
+    let fresh = fresh_view(core, &read.freshness, call.deadline).await?;
+    // The caller may have lost its role just before the read.
+    access::require(core, &call.caller, &[])?;
+    let realm = realms::by_name(core, &fresh.view, &read.realm)?;
+    let found =
+        find_account(&RowView::new(fresh.view.clone(), realm.clone()), &read.account).map_err(unreadable)?;
+    let account = found.ok_or_else(|| Problem::not_readable(None))?.value;
+    let hold = account
+        .legal_holds
+        .iter()
+        .find(|hold| hold.case_reference == read.case_reference);
+    let hold = hold.ok_or_else(|| {
+        Failure::new(
+            Reason::LegalHoldNotFound,
+            "the account does not have a legal hold for this case",
+        )
+    })?;
+    let kept = match hold.kept_revision {
+        Some(revision) => {
+            schema::held::read(&*fresh.view, &realm.value, &account.id, revision).map_err(unreadable)?
+        }
+        None => Some(account),
+    };
+    let kept = kept.ok_or_else(|| {
+        Failure::new(
+            Reason::Internal,
+            "the values that this hold keeps are missing; this is a bug in Holdfast, please report it",
+        )
+    })?;
+    Ok(v1::GetHeldAccountResponse {
+        account: Some(accounts::to_message(&realm.value.id, kept)),
+        consistency_token: core.token(realm.value.number, fresh.index),
+    })
 }

@@ -4,14 +4,14 @@ use std::sync::Arc;
 
 use futures::future::join_all;
 use futures::{FutureExt, StreamExt, stream};
-use holdfast_accounts::{Operation, Request, Versioned};
-use holdfast_types::{Realm, RealmId, Rejection};
+use holdfast_accounts::{ImportAction, Lifecycle, Operation, Request, Versioned};
+use holdfast_types::{AuditKind, Realm, RealmId, Rejection};
 use holdfast_wire::convert::{accounts, lifecycle, mutations};
 use holdfast_wire::status::Reason;
 use holdfast_wire::v1;
 
-use crate::access;
 use crate::admission::Permit;
+use crate::audit;
 use crate::call::Call;
 use crate::core::Core;
 use crate::failure::Failure;
@@ -85,8 +85,26 @@ pub(super) async fn carry_out(
     write_path::leading(core)?;
     let realm = admit(core, &mutation, call).await?;
     let (name, request) = request_of(mutation, &realm.value, call);
+    let is_undo = matches!(request.operation, Operation::Lifecycle(Lifecycle::UndoMerge));
     let done = write_path::run(core, request, call, permit).await?;
-    Ok((name, done))
+    Ok(with_holds_audited(core, call, is_undo, (name, done)))
+}
+
+/// An account that comes back from a merge or an export may bring legal holds. The audit log has
+/// those, like the ones that are placed.
+fn with_holds_audited(core: &Core, call: &Call, is_undo: bool, changed: Changed) -> Changed {
+    let (realm, done) = &changed;
+    let is_back = is_undo || done.action == Some(ImportAction::Created);
+    if is_back && !done.account.legal_holds.is_empty() {
+        let method = if is_undo {
+            &methods::UNDO_MERGE
+        } else {
+            &methods::IMPORT_ACCOUNTS
+        };
+        let account = accounts::account_name(realm, &done.account.id);
+        audit::effect(core, AuditKind::Act, call, method.name, &account);
+    }
+    changed
 }
 
 /// The requests for many mutations, for [`carry_out_all`].
@@ -137,22 +155,18 @@ pub(super) async fn carry_out_all(
     let answered = realms.into_iter().map(|realm| {
         let realm = realm?;
         let answer = answers.next().expect("each request has an answer");
-        answer.map(|done| (realm, done))
+        answer.map(|done| with_holds_audited(core, call, false, (realm, done)))
     });
     Ok(answered.collect())
 }
 
-/// Checks that the caller may make this mutation, and that all members can read its rows. Returns
-/// the realm.
+/// Checks that all members can read the rows of this mutation. Returns the realm.
 async fn admit(
     core: &Core,
     mutation: &mutations::Mutation,
     call: &Call,
 ) -> Result<Arc<Versioned<Realm>>, Failure> {
     let realm = realm_of(core, &mutation.realm, call).await?;
-    if imports_credentials(&mutation.operation) {
-        access::admit(core, methods::ADD_CREDENTIAL.name, call).await?;
-    }
     feature_level::ensure(core, &mutation.operation, call.deadline).await?;
     Ok(realm)
 }
@@ -179,15 +193,5 @@ pub(super) async fn realm_of(
             realms::by_name(core, &core.group.view(), name)
         }
         found => found,
-    }
-}
-
-/// Whether an item of an import has credentials. Its caller then needs the role for them, too.
-fn imports_credentials(operation: &Operation) -> bool {
-    match operation {
-        Operation::Import { account, .. } | Operation::Restore { account, .. } => {
-            !account.credentials.is_empty()
-        }
-        _ => false,
     }
 }

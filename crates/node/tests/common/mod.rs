@@ -1,6 +1,7 @@
 //! Nodes in one process: real sockets on loopback, engines in memory.
 
 pub(crate) mod http;
+pub(crate) mod imports;
 pub(crate) mod secured;
 pub(crate) mod stored;
 

@@ -1,31 +1,43 @@
 //! Changes what stopped nodes have stored.
 
-use holdfast_machine::{FEATURE_LEVEL, State, layout};
+use holdfast_machine::{FEATURE_LEVEL, State, Write, envelope, layout};
 use holdfast_storage::engine::{Batch, Engine};
 use holdfast_storage::faulty::FaultyDisk;
-use holdfast_storage::schema::founding;
-use holdfast_types::{Family, ShardId};
+use holdfast_storage::schema::{founding, passkey_sweep};
+use holdfast_types::{Family, ShardId, Stamp};
 
 use super::{Cluster, eventually};
 
 /// The nodes 1 to 3, stopped, whose cluster was created by the first release. Such a cluster has
 /// its feature level, and no record of the level that it was created with.
 pub(crate) async fn of_the_first_release() -> Cluster {
+    of_level(1).await
+}
+
+/// The nodes 1 to 3, stopped, whose cluster was created by the release with this feature level.
+pub(crate) async fn of_level(level: u32) -> Cluster {
     let mut cluster = Cluster::started(3).await;
     eventually("all nodes have the level and the record", || async {
         let mut groups = cluster.nodes.values().map(|node| node.group());
         groups.all(|group| {
             let created_with = founding::read(&*group.view()).unwrap();
             (group.state().feature_level, created_with) == (FEATURE_LEVEL, FEATURE_LEVEL)
+                && passkey_sweep::is_complete(&*group.view()).unwrap()
         })
     })
     .await;
     for id in 1..=3 {
         cluster.stop(id).await;
-        change_state(&cluster.disks[&id], |state| state.feature_level = 1);
+        change_state(&cluster.disks[&id], |state| state.feature_level = level);
         let engine = cluster.disks[&id].open().unwrap();
         let mut batch = Batch::default();
-        batch.delete(Family::Meta, &b"\0\0\0\0f"[..]);
+        batch.delete(Family::Meta, &b"\0\0\0\0p"[..]);
+        match founding::write(level) {
+            Write::Put {
+                family, key, body, ..
+            } if level > 1 => batch.put(family, key, envelope::encode(0, Stamp(1), &body)),
+            Write::Put { family, key, .. } | Write::Delete { family, key } => batch.delete(family, key),
+        }
         engine.write(batch).unwrap();
     }
     cluster

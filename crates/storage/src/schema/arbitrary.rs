@@ -7,11 +7,12 @@ use holdfast_accounts::{
     ChangeEvent, ChangeKind, Claim, ClaimState, ImportAction, Moved, Outcome, Remains, RequestRecord,
 };
 use holdfast_types::{
-    Account, AccountId, AccountState, Actor, Attribute, AttributeValue, CanonicalIdentifier, ClaimKey,
-    Credential, CredentialId, CredentialValue, Deletion, Identifier, IdentifierKind, LegalHold,
-    LoginActivity, LoginAttempt, Merge, MergeObstacle, Millis, Passkey, Realm, RealmConfig, RealmId,
-    RealmNumber, RecoveryCode, Refusal, RequestId, Restriction, SearchField, SearchIndexes, Secret, Stamp,
-    Totp, TotpAlgorithm, UnverifiedPolicy, Verification, VerificationCode,
+    Account, AccountId, AccountState, Actor, Attribute, AttributeValue, Caller, CanonicalIdentifier,
+    ClaimKey, CodePurpose, Credential, CredentialId, CredentialValue, Deletion, Identifier, IdentifierKind,
+    LegalHold, LoginActivity, LoginAttempt, Merge, MergeObstacle, Millis, Passkey, PasskeyDetails,
+    PendingIdentifier, Realm, RealmConfig, RealmId, RealmNumber, RecoveryCode, Refusal, RequestId,
+    Restriction, SearchField, SearchIndexes, Secret, Stamp, Totp, TotpAlgorithm, UnverifiedPolicy,
+    Verification, VerificationCode,
 };
 use proptest::collection::{btree_map, btree_set, vec};
 use proptest::option;
@@ -157,11 +158,14 @@ pub(super) fn account() -> impl Strategy<Value = Account> {
             case_reference,
         },
     );
-    let hold = (text(), text(), millis()).prop_map(|(case_reference, actor, create_time)| LegalHold {
-        case_reference,
-        actor,
-        create_time,
-    });
+    let hold = (text(), text(), millis(), any::<Option<u64>>()).prop_map(
+        |(case_reference, actor, create_time, kept_revision)| LegalHold {
+            case_reference,
+            actor,
+            create_time,
+            kept_revision,
+        },
+    );
     let deletion =
         (millis(), millis(), any::<bool>()).prop_map(|(request_time, purge_time, purged)| Deletion {
             request_time,
@@ -215,14 +219,40 @@ pub(super) fn claim() -> impl Strategy<Value = Claim> {
     (account_id(), state).prop_map(|(owner, state)| Claim { owner, state })
 }
 
+fn passkey_details() -> impl Strategy<Value = PasskeyDetails> {
+    (any::<[Option<bool>; 3]>(), any::<[Vec<u8>; 4]>(), text()).prop_map(
+        |(
+            [backup_eligible, backup_state, user_verified],
+            [
+                aaguid,
+                user_handle,
+                attestation_object,
+                attestation_client_data_json,
+            ],
+            rp_id,
+        )| PasskeyDetails {
+            backup_eligible,
+            backup_state,
+            user_verified,
+            aaguid,
+            user_handle,
+            rp_id,
+            attestation_object,
+            attestation_client_data_json,
+        },
+    )
+}
+
 fn credential_value() -> impl Strategy<Value = CredentialValue> {
     let passkey = (
         any::<Vec<u8>>(),
         any::<Vec<u8>>(),
         any::<u32>(),
         vec(text(), 0..3),
+        passkey_details().prop_map(Box::new),
     )
-        .prop_map(|(raw_id, public_key, sign_count, transports)| Passkey {
+        .prop_map(|(raw_id, public_key, sign_count, transports, details)| Passkey {
+            details,
             raw_id,
             public_key,
             sign_count,
@@ -233,8 +263,9 @@ fn credential_value() -> impl Strategy<Value = CredentialValue> {
         TotpAlgorithm::Sha256,
         TotpAlgorithm::Sha512,
     ]);
-    let totp = (any::<Vec<u8>>(), algorithm, any::<u32>(), any::<u32>()).prop_map(
-        |(secret, algorithm, digits, period_seconds)| Totp {
+    let totp = (any::<Vec<u8>>(), algorithm, any::<[u32; 2]>(), any::<u64>()).prop_map(
+        |(secret, algorithm, [digits, period_seconds], used_until_s)| Totp {
+            used_until_s,
             secret: Secret(secret),
             algorithm,
             digits,
@@ -261,15 +292,21 @@ pub(super) fn credentials() -> impl Strategy<Value = Vec<Credential>> {
         millis(),
         millis(),
         credential_value(),
+        option::of(millis()),
+        any::<bool>(),
     )
         .prop_map(
-            |(id, revision, display_name, create_time, update_time, value)| Credential {
-                id: CredentialId::from_bytes(id),
-                revision,
-                display_name,
-                create_time,
-                update_time,
-                value,
+            |(id, revision, display_name, create_time, update_time, value, last_use_time, imported)| {
+                Credential {
+                    last_use_time,
+                    imported,
+                    id: CredentialId::from_bytes(id),
+                    revision,
+                    display_name,
+                    create_time,
+                    update_time,
+                    value,
+                }
             },
         );
     vec(credential, 0..4)
@@ -286,26 +323,56 @@ pub(super) fn login_activity() -> impl Strategy<Value = LoginActivity> {
 
 pub(super) fn verification_codes() -> impl Strategy<Value = Vec<VerificationCode>> {
     let hashes = any::<[[u8; 32]; 2]>();
-    let code = (hashes, text(), millis(), option::of(millis())).prop_map(
-        |([hash, identifier], method, expire_time, use_time)| VerificationCode {
-            hash: Secret(hash),
-            identifier,
-            method,
-            expire_time,
-            use_time,
-        },
-    );
+    let purpose = select(vec![
+        CodePurpose::Verify,
+        CodePurpose::LogIn,
+        CodePurpose::SetPassword,
+        CodePurpose::NewIdentifier,
+        CodePurpose::Return,
+    ]);
+    let pending =
+        (kind(), text(), text(), any::<Option<[u8; 32]>>()).prop_map(|(kind, issuer, value, replaces)| {
+            PendingIdentifier {
+                kind,
+                issuer,
+                value,
+                replaces,
+            }
+        });
+    let code = (
+        hashes,
+        text(),
+        millis(),
+        option::of(millis()),
+        purpose,
+        option::of(pending),
+    )
+        .prop_map(
+            |([hash, identifier], method, expire_time, use_time, purpose, pending)| VerificationCode {
+                purpose,
+                pending,
+                hash: Secret(hash),
+                identifier,
+                method,
+                expire_time,
+                use_time,
+            },
+        );
     vec(code, 0..4)
 }
 
 pub(super) fn remains() -> impl Strategy<Value = Vec<Remains>> {
     let texts = || btree_set(text(), 0..3);
     let ids = btree_set(any::<[u8; 16]>().prop_map(CredentialId::from_bytes), 0..3);
-    let moved = (texts(), texts(), ids).prop_map(|(attributes, restrictions, credentials)| Moved {
-        attributes,
-        restrictions,
-        credentials,
-    });
+    let moved =
+        (texts(), texts(), ids, account()).prop_map(|(attributes, restrictions, credentials, account)| {
+            Moved {
+                restrictions_as_moved: account.restrictions,
+                attributes,
+                restrictions,
+                credentials,
+            }
+        });
     let remains = (account(), credentials(), login_activity(), moved).prop_map(
         |(account, credentials, activity, moved)| Remains {
             account,
@@ -350,6 +417,7 @@ fn refusal() -> impl Strategy<Value = Refusal> {
         3 => without_facts,
         1 => state.prop_map(|state| Refusal::StateForbids { state }),
         1 => (kind(), any::<u32>()).prop_map(|(kind, index)| Refusal::IdentifierUnavailable { kind, index }),
+        1 => any::<u64>().prop_map(|current| Refusal::EtagAhead { current }),
         1 => any::<u32>().prop_map(|index| Refusal::IdentifierNotFound { index }),
         1 => (text(), any::<u64>(), any::<u64>()).prop_map(|(what, limit, actual)| Refusal::LimitExceeded {
             what,
@@ -409,6 +477,7 @@ pub(super) fn change_event() -> impl Strategy<Value = ChangeEvent> {
         option::of(request),
         option::of(any::<u64>().prop_map(Stamp)),
         option::of(account_id()),
+        option::of("[a-z.]{1,9}".prop_map(Caller::new)),
     )
         .prop_map(
             |(
@@ -421,6 +490,7 @@ pub(super) fn change_event() -> impl Strategy<Value = ChangeEvent> {
                 request_id,
                 previous,
                 other_account,
+                caller,
             )| ChangeEvent {
                 kind,
                 account,
@@ -431,6 +501,7 @@ pub(super) fn change_event() -> impl Strategy<Value = ChangeEvent> {
                 request_id,
                 previous,
                 other_account,
+                caller,
             },
         )
 }
@@ -458,9 +529,10 @@ pub(super) fn any_realm() -> impl Strategy<Value = Realm> {
         any::<[u64; 6]>(),
         any::<[u32; 2]>(),
         policy,
-        any::<[bool; 2]>(),
+        any::<[bool; 3]>(),
         text(),
         indexes(),
+        btree_map(kind(), any::<u64>(), 0..3),
     )
         .prop_map(
             |(
@@ -474,9 +546,10 @@ pub(super) fn any_realm() -> impl Strategy<Value = Realm> {
                 ],
                 [max_record_bytes, login_failures_max],
                 unverified,
-                [fold, displace_unverified],
+                [fold, displace_unverified, passkey_counter_may_reset],
                 region,
                 search,
+                quarantine_by_kind_ms,
             )| {
                 RealmConfig {
                     quarantine_ms,
@@ -492,6 +565,8 @@ pub(super) fn any_realm() -> impl Strategy<Value = Realm> {
                     search,
                     login_failures_max,
                     login_lockout_ms,
+                    quarantine_by_kind_ms,
+                    passkey_counter_may_reset,
                 }
             },
         );

@@ -12,7 +12,7 @@ use std::ops::Bound;
 use bytes::Bytes;
 use holdfast_accounts::{ChangeEvent, ChangeKind, Versioned};
 use holdfast_machine::layout;
-use holdfast_types::{AccountId, Actor, Family, RealmNumber, RequestId, ShardId, Stamp};
+use holdfast_types::{AccountId, Actor, Caller, Family, RealmNumber, RequestId, ShardId, Stamp};
 use uuid::Uuid;
 
 use super::cursor::Cursor;
@@ -55,6 +55,10 @@ pub fn encode(realm: RealmNumber, event: &ChangeEvent) -> Bytes {
             .request_id
             .map_or_else(Bytes::new, |id| Bytes::copy_from_slice(id.as_bytes())),
         previous_stamp: event.previous.map(|stamp| stamp.0),
+        caller: event
+            .caller
+            .as_ref()
+            .map_or_else(String::new, |caller| caller.as_str().to_owned()),
         other_account: event
             .other_account
             .as_ref()
@@ -85,6 +89,9 @@ pub fn decode(record: Bytes) -> Result<(RealmNumber, ChangeEvent), Damaged> {
         },
         request_id: request_id(&event.request_id)?,
         previous: event.previous_stamp.map(Stamp),
+        caller: Some(event.caller)
+            .filter(|name| !name.is_empty())
+            .map(Caller::new),
         other_account: other_account.map(account_id).transpose()?,
     };
     Ok((RealmNumber(event.realm), decoded))
@@ -203,6 +210,7 @@ mod tests {
             request_id: Some(RequestId::from_parts(Millis(5), [0xaa; 10])),
             previous: Some(Stamp(5)),
             other_account: None,
+            caller: None,
         }
     }
 

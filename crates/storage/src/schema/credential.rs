@@ -4,14 +4,20 @@
 use bytes::Bytes;
 use holdfast_accounts::Versioned;
 use holdfast_types::{
-    Credential, CredentialId, CredentialValue, Family, Millis, Passkey, RecoveryCode, Secret, Totp,
-    TotpAlgorithm,
+    AccountId, Credential, CredentialId, CredentialValue, Family, Millis, Passkey, PasskeyDetails, Realm,
+    RecoveryCode, Secret, Totp, TotpAlgorithm,
 };
 
-use super::{Damaged, array, bytes, message, open};
+use super::{Damaged, account, array, bytes, message, open};
 use crate::proto;
 
 const FAMILY: Family = Family::Credential;
+
+/// The key of another row beside an account's credentials. `suffix` begins with a `/`, which no
+/// account id contains, so no credentials have the same key.
+pub(super) fn key_beside(realm: &Realm, account: &AccountId, suffix: &[u8]) -> Bytes {
+    [&account::key(realm, account)[..], suffix].concat().into()
+}
 
 /// Encodes the credentials of an account.
 pub fn encode(credentials: &[Credential]) -> Bytes {
@@ -39,21 +45,19 @@ fn to_proto(credential: &Credential) -> proto::Credential {
         display_name: credential.display_name.clone(),
         create_time_ms: credential.create_time.0,
         update_time_ms: credential.update_time.0,
+        last_use_time_ms: credential.last_use_time.map(|time| time.0),
+        imported: Some(credential.imported).filter(|imported| *imported != (credential.revision == 1)),
         value: Some(match &credential.value {
             CredentialValue::PasswordHash(hash) => {
                 Value::PasswordHash(proto::PasswordHash { hash: hash.0.clone() })
             }
-            CredentialValue::Passkey(passkey) => Value::Passkey(proto::Passkey {
-                raw_id: Bytes::copy_from_slice(&passkey.raw_id),
-                public_key: Bytes::copy_from_slice(&passkey.public_key),
-                sign_count: passkey.sign_count,
-                transports: passkey.transports.clone(),
-            }),
+            CredentialValue::Passkey(passkey) => Value::Passkey(passkey_to_proto(passkey.clone())),
             CredentialValue::Totp(totp) => Value::Totp(proto::Totp {
                 secret: Bytes::copy_from_slice(&totp.secret.0),
                 algorithm: algorithm_to_proto(totp.algorithm).into(),
                 digits: totp.digits,
                 period_seconds: totp.period_seconds,
+                used_until_s: totp.used_until_s,
             }),
             CredentialValue::RecoveryCodes(codes) => {
                 let code = |code: &RecoveryCode| proto::RecoveryCode {
@@ -79,19 +83,18 @@ fn from_proto(credential: proto::Credential) -> Result<Credential, Damaged> {
         display_name: credential.display_name,
         create_time: Millis(credential.create_time_ms),
         update_time: Millis(credential.update_time_ms),
+        last_use_time: credential.last_use_time_ms.map(Millis),
+        // Release 0.2.0 did not record this. Its imports may continue, but undo no replacement.
+        imported: credential.imported.unwrap_or(credential.revision == 1),
         value: match value {
             Value::PasswordHash(password) => CredentialValue::PasswordHash(Secret(password.hash)),
-            Value::Passkey(passkey) => CredentialValue::Passkey(Passkey {
-                raw_id: passkey.raw_id.into(),
-                public_key: passkey.public_key.into(),
-                sign_count: passkey.sign_count,
-                transports: passkey.transports,
-            }),
+            Value::Passkey(passkey) => CredentialValue::Passkey(passkey_from_proto(passkey)),
             Value::Totp(totp) => CredentialValue::Totp(Totp {
                 algorithm: algorithm_from_proto(totp.algorithm)?,
                 secret: Secret(totp.secret.into()),
                 digits: totp.digits,
                 period_seconds: totp.period_seconds,
+                used_until_s: totp.used_until_s,
             }),
             Value::RecoveryCodes(codes) => {
                 let code = |code: proto::RecoveryCode| RecoveryCode {
@@ -102,6 +105,43 @@ fn from_proto(credential: proto::Credential) -> Result<Credential, Damaged> {
             }
         },
     })
+}
+
+fn passkey_to_proto(passkey: Passkey) -> proto::Passkey {
+    let details = *passkey.details;
+    proto::Passkey {
+        raw_id: passkey.raw_id.into(),
+        public_key: passkey.public_key.into(),
+        sign_count: passkey.sign_count,
+        transports: passkey.transports,
+        backup_eligible: details.backup_eligible,
+        backup_state: details.backup_state,
+        user_verified: details.user_verified,
+        aaguid: details.aaguid.into(),
+        user_handle: details.user_handle.into(),
+        rp_id: details.rp_id,
+        attestation_object: details.attestation_object.into(),
+        attestation_client_data_json: details.attestation_client_data_json.into(),
+    }
+}
+
+fn passkey_from_proto(passkey: proto::Passkey) -> Passkey {
+    Passkey {
+        raw_id: passkey.raw_id.into(),
+        public_key: passkey.public_key.into(),
+        sign_count: passkey.sign_count,
+        transports: passkey.transports,
+        details: Box::new(PasskeyDetails {
+            backup_eligible: passkey.backup_eligible,
+            backup_state: passkey.backup_state,
+            user_verified: passkey.user_verified,
+            aaguid: passkey.aaguid.into(),
+            user_handle: passkey.user_handle.into(),
+            rp_id: passkey.rp_id,
+            attestation_object: passkey.attestation_object.into(),
+            attestation_client_data_json: passkey.attestation_client_data_json.into(),
+        }),
+    }
 }
 
 fn algorithm_to_proto(algorithm: TotpAlgorithm) -> proto::TotpAlgorithm {
@@ -151,6 +191,8 @@ mod tests {
                 display_name: "n".into(),
                 create_time: Millis(3),
                 update_time: Millis(4),
+                last_use_time: None,
+                imported: false,
                 value,
             };
             let head = format!("0a10{}10021a016e20032804", "01".repeat(16));
@@ -165,18 +207,39 @@ mod tests {
             public_key: vec![6],
             sign_count: 7,
             transports: vec!["usb".into()],
+            details: Box::default(),
         };
         golden(
-            CredentialValue::Passkey(passkey),
+            CredentialValue::Passkey(passkey.clone()),
             "3a0d0a010512010618072203757362",
+        );
+        let details = Box::new(PasskeyDetails {
+            backup_eligible: Some(true),
+            backup_state: Some(false),
+            user_verified: Some(true),
+            aaguid: vec![8],
+            user_handle: vec![9],
+            rp_id: "r".into(),
+            attestation_object: vec![11],
+            attestation_client_data_json: vec![12],
+        });
+        golden(
+            CredentialValue::Passkey(Passkey { details, ..passkey }),
+            "3a220a0105120106180722037573622801300038014201084a01095201725a010b62010c",
         );
         let totp = Totp {
             secret: Secret(vec![8]),
             algorithm: TotpAlgorithm::Sha256,
             digits: 6,
             period_seconds: 30,
+            used_until_s: 0,
         };
-        golden(CredentialValue::Totp(totp), "42090a010810021806201e");
+        golden(CredentialValue::Totp(totp.clone()), "42090a010810021806201e");
+        let used = Totp {
+            used_until_s: 60,
+            ..totp
+        };
+        golden(CredentialValue::Totp(used), "420b0a010810021806201e283c");
         let codes = [None, Some(Millis(9))].map(|use_time| RecoveryCode {
             hash: hash(),
             use_time,

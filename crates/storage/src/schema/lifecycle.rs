@@ -30,6 +30,7 @@ pub(super) fn legal_hold_to_proto(hold: &LegalHold) -> proto::LegalHold {
         case_reference: hold.case_reference.clone(),
         actor: hold.actor.clone(),
         create_time_ms: hold.create_time.0,
+        kept_revision: hold.kept_revision,
     }
 }
 
@@ -38,6 +39,7 @@ pub(super) fn legal_hold_from_proto(hold: proto::LegalHold) -> LegalHold {
         case_reference: hold.case_reference,
         actor: hold.actor,
         create_time: Millis(hold.create_time_ms),
+        kept_revision: hold.kept_revision,
     }
 }
 
@@ -61,6 +63,7 @@ mod tests {
             case_reference: "c2".into(),
             actor: "op".into(),
             create_time: Millis(8),
+            kept_revision: None,
         }];
         assert_eq!(
             hex(&account::encode(&account)),

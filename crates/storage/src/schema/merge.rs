@@ -1,14 +1,13 @@
 //! Merged accounts: the data with which a merge can be undone, and the parts of other records that
 //! are about merges.
 //!
-//! The key is that of the survivor's credentials, followed by `/m`. Account ids cannot contain a
-//! `/`, so no other row has the same key.
+//! The key is that of the survivor's credentials, followed by `/m`.
 
-use bytes::{BufMut, Bytes, BytesMut};
+use bytes::Bytes;
 use holdfast_accounts::{Moved, Remains, Versioned};
 use holdfast_types::{AccountId, CredentialId, Family, Merge, MergeObstacle, Millis, Realm};
 
-use super::{Damaged, account, activity, array, bytes, credential, message, open};
+use super::{Damaged, account, activity, array, bytes, credential, lifecycle, message, open};
 use crate::proto;
 
 const FAMILY: Family = Family::Credential;
@@ -16,9 +15,7 @@ const SUFFIX: &[u8] = b"/m";
 
 /// The key of the data with which merges into this account can be undone.
 pub fn key(realm: &Realm, survivor: &AccountId) -> Bytes {
-    let mut key = BytesMut::from(&account::key(realm, survivor)[..]);
-    key.put_slice(SUFFIX);
-    key.freeze()
+    credential::key_beside(realm, survivor, SUFFIX)
 }
 
 /// Encodes the data with which merges into one account can be undone.
@@ -50,6 +47,11 @@ fn to_proto(remains: &Remains) -> proto::Remains {
         moved_attributes: moved.attributes.iter().cloned().collect(),
         moved_restrictions: moved.restrictions.iter().cloned().collect(),
         moved_credentials: moved.credentials.iter().map(id).collect(),
+        restrictions_as_moved: moved
+            .restrictions_as_moved
+            .iter()
+            .map(lifecycle::restriction_to_proto)
+            .collect(),
     }
 }
 
@@ -64,6 +66,11 @@ fn from_proto(remains: proto::Remains) -> Result<Remains, Damaged> {
         moved: Moved {
             attributes: remains.moved_attributes.into_iter().collect(),
             restrictions: remains.moved_restrictions.into_iter().collect(),
+            restrictions_as_moved: remains
+                .restrictions_as_moved
+                .into_iter()
+                .map(lifecycle::restriction_from_proto)
+                .collect(),
             credentials: remains
                 .moved_credentials
                 .into_iter()
@@ -153,6 +160,7 @@ mod tests {
                 attributes: ["a".to_owned()].into(),
                 restrictions: ["r".to_owned()].into(),
                 credentials: [CredentialId::from_bytes([1; 16])].into(),
+                restrictions_as_moved: Vec::new(),
             },
         };
         let moved = format!("2a01613201723a10{}", "01".repeat(16));

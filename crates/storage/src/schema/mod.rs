@@ -8,8 +8,10 @@
 //! | credential | as for the account | [`credential`]: the account's credentials |
 //! | credential | as for the account, then `/v` | [`verification`]: codes that verify identifiers |
 //! | credential | as for the account, then `/m` | [`merge`]: data to undo merges into the account |
+//! | credential | as for the account, then `/r` | [`retired`]: the secrets that it no longer has |
+//! | credential | as for the account, then `/h`, revision | [`held`]: the account as a legal hold keeps it |
 //! | activity | as for the account | [`activity`]: the account's last logins |
-//! | claim | placement, slot, realm, login namespace, key id, HMAC | [`claim`]: owner, held or quarantined |
+//! | claim | placement, slot, realm, login namespace, key id, HMAC | [`claim`]: the owner of an identifier or a passkey |
 //! | request | bucket, request id, realm, caller's hash | [`request`]: digest and outcome of any other request |
 //! | due | bucket, deadline, realm, subject, kind | [`due`]: the action to take |
 //! | change | shard, log index, sequence | [`change`]: what changed |
@@ -19,6 +21,7 @@
 //! | meta | shard 0, `n`, node id | [`member`]: node ids are never reused |
 //! | meta | shard 0, `b` | [`backup`]: the newest backup |
 //! | meta | shard 0, `x`, realm | [`sweep`]: how far search indexes have been built |
+//! | meta | shard 0, `p` | [`passkey_sweep`]: how far older passkeys have been given claims |
 //! | txn | shard 0, `i`, realm, field, state, value, account id | [`index`]: empty |
 //! | txn | shard 0, `a`, realm, account id | [`indexed`]: the account's rows in [`index`] |
 //! | meta | shard 0, `f` | [`founding`]: the feature level that the cluster was created with |
@@ -48,6 +51,7 @@ pub mod credential;
 mod cursor;
 pub mod due;
 pub mod founding;
+pub mod held;
 pub mod import;
 pub mod index;
 pub mod indexed;
@@ -55,9 +59,11 @@ pub mod inhabited;
 mod lifecycle;
 pub mod member;
 pub mod merge;
+pub mod passkey_sweep;
 mod plan;
 pub mod realm;
 pub mod request;
+pub mod retired;
 mod row_view;
 pub mod sweep;
 pub mod verification;
@@ -117,13 +123,15 @@ pub fn key(realm: &Realm, row: &RowKey) -> (Family, Bytes) {
         RowKey::Activity(id) => (Family::Activity, account::key(realm, id)),
         RowKey::VerificationCodes(id) => (Family::Credential, verification::key(realm, id)),
         RowKey::Remains(id) => (Family::Credential, merge::key(realm, id)),
+        RowKey::Retired(id) => (Family::Credential, retired::key(realm, id)),
+        RowKey::Held(id, revision) => (Family::Credential, held::key(realm, id, *revision)),
     }
 }
 
 /// Encodes the record of a row.
 pub fn encode(row: &Row) -> Bytes {
     match row {
-        Row::Account(account) => account::encode(account),
+        Row::Account(account) | Row::Held(account) => account::encode(account),
         Row::Claim(claim) => claim::encode(claim),
         Row::Request(record) => request::encode(record),
         Row::Due(action) => due::encode(*action),
@@ -132,6 +140,7 @@ pub fn encode(row: &Row) -> Bytes {
         Row::Activity(activity) => activity::encode(activity),
         Row::VerificationCodes(codes) => verification::encode(codes),
         Row::Remains(remains) => merge::encode(remains),
+        Row::Retired(secrets) => retired::encode(secrets),
     }
 }
 

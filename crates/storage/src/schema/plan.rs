@@ -150,6 +150,8 @@ fn encoded(view: &RowView, name: &RowKey, row: &Row, creation: Option<&proto::Cr
         | (RowKey::Due(_), Row::Due(_))
         | (RowKey::Credentials(_), Row::Credentials(_))
         | (RowKey::Activity(_), Row::Activity(_))
+        | (RowKey::Retired(_), Row::Retired(_))
+        | (RowKey::Held(..), Row::Held(_))
         | (RowKey::VerificationCodes(_), Row::VerificationCodes(_))
         | (RowKey::Remains(_), Row::Remains(_)) => true,
         _ => false,
@@ -235,6 +237,7 @@ mod tests {
             },
             account_after: None,
             request_birth: None,
+            rights: Default::default(),
         }
     }
 

@@ -5,6 +5,7 @@
 //! them, so it is always stored in shard 0. It is written with [`mutation`] or [`change`], not by a
 //! plan.
 
+use std::collections::BTreeMap;
 use std::ops::Bound;
 use std::sync::Arc;
 
@@ -12,11 +13,14 @@ use bytes::{BufMut, Bytes, BytesMut};
 use holdfast_accounts::{Versioned, renames_claims};
 use holdfast_machine::{Expect, Guard, Mutation};
 use holdfast_types::{
-    ClaimKey, Family, Realm, RealmConfig, RealmId, RealmNumber, SearchField, SearchIndexes, UnverifiedPolicy,
+    ClaimKey, Family, IdentifierKind, Realm, RealmConfig, RealmId, RealmNumber, SearchField, SearchIndexes,
+    UnverifiedPolicy,
 };
 
 use super::cursor::Cursor;
-use super::{Damaged, array, bytes, get, get_again, inhabited, message, open, put_if, sweep};
+use super::{
+    Damaged, array, bytes, get, get_again, identifier_kind, inhabited, message, open, put_if, sweep,
+};
 use crate::engine::{EngineError, View};
 use crate::proto;
 
@@ -119,6 +123,9 @@ pub fn encode(realm: &Realm) -> Bytes {
             search: (config.search != SearchIndexes::default()).then(|| search_to_proto(&config.search)),
             login_failures_max: config.login_failures_max,
             login_lockout_ms: Some(config.login_lockout_ms).filter(|ms| *ms != unset.login_lockout_ms),
+            quarantine_by_kind: (config.quarantine_by_kind_ms != unset.quarantine_by_kind_ms)
+                .then(|| quarantines_to_proto(&config.quarantine_by_kind_ms)),
+            passkey_counter_may_reset: config.passkey_counter_may_reset,
         }),
         revision: realm.revision,
         // The first version is stored as 0, like a record of the first release.
@@ -163,10 +170,30 @@ pub fn decode(record: Bytes) -> Result<Realm, Damaged> {
                 .unwrap_or_default(),
             login_failures_max: config.login_failures_max,
             login_lockout_ms: config.login_lockout_ms.unwrap_or(unset.login_lockout_ms),
+            quarantine_by_kind_ms: match config.quarantine_by_kind {
+                Some(stored) => quarantines_from_proto(&stored)?,
+                None => unset.quarantine_by_kind_ms,
+            },
+            passkey_counter_may_reset: config.passkey_counter_may_reset,
         },
         revision: realm.revision,
         oldest_normalizer: realm.oldest_normalizer.max(1),
     })
+}
+
+fn quarantines_to_proto(lengths: &BTreeMap<IdentifierKind, u64>) -> proto::Quarantines {
+    let kinds = lengths.iter().map(|(kind, length_ms)| proto::Quarantine {
+        kind: *kind as i32,
+        length_ms: *length_ms,
+    });
+    proto::Quarantines {
+        kinds: kinds.collect(),
+    }
+}
+
+fn quarantines_from_proto(stored: &proto::Quarantines) -> Result<BTreeMap<IdentifierKind, u64>, Damaged> {
+    let read = |one: &proto::Quarantine| Ok((identifier_kind(FAMILY, one.kind)?, one.length_ms));
+    stored.kinds.iter().map(read).collect()
 }
 
 fn claim_key(key: &proto::ClaimKey) -> Result<ClaimKey, Damaged> {

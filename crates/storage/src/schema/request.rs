@@ -143,6 +143,7 @@ fn refusal_to_proto(refusal: &Refusal) -> proto::refused::Refusal {
         Refusal::RestrictionNotFound => Kind::RestrictionNotFound(proto::RestrictionNotFound {}),
         Refusal::LegalHoldNotFound => Kind::LegalHoldNotFound(proto::LegalHoldNotFound {}),
         Refusal::LegalHold => Kind::LegalHold(proto::HeldForLegalReasons {}),
+        Refusal::EtagAhead { current } => Kind::EtagAhead(proto::EtagAhead { current: *current }),
         Refusal::MergeForbidden(obstacle) => Kind::MergeForbidden(proto::MergeForbidden {
             obstacle: merge::obstacle_to_proto(*obstacle).into(),
         }),
@@ -178,6 +179,7 @@ fn refusal_from_proto(refusal: Option<proto::refused::Refusal>) -> Result<Refusa
         Kind::RestrictionNotFound(_) => Refusal::RestrictionNotFound,
         Kind::LegalHoldNotFound(_) => Refusal::LegalHoldNotFound,
         Kind::LegalHold(_) => Refusal::LegalHold,
+        Kind::EtagAhead(proto::EtagAhead { current }) => Refusal::EtagAhead { current },
         Kind::MergeForbidden(forbidden) => {
             Refusal::MergeForbidden(merge::obstacle_from_proto(forbidden.obstacle)?)
         }

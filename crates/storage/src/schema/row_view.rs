@@ -11,12 +11,15 @@ use holdfast_accounts::{
 use holdfast_machine::State;
 use holdfast_markers::planted;
 use holdfast_types::{
-    Account, AccountId, CanonicalIdentifier, Credential, Family, LoginActivity, Realm, VerificationCode,
+    Account, AccountId, CanonicalIdentifier, Credential, Family, LoginActivity, Realm, RetiredSecret,
+    VerificationCode,
 };
 
 use super::account::Header;
 use super::creation::Creations;
-use super::{account, activity, claim, credential, due, inhabited, key, merge, request, verification};
+use super::{
+    account, activity, claim, credential, due, inhabited, key, merge, request, retired, verification,
+};
 use crate::engine::{EngineError, View};
 
 /// One realm's rows in a snapshot. A request is evaluated on this view, and then its plan is
@@ -33,6 +36,8 @@ pub struct RowView {
     keys: Option<Mutex<Keys>>,
     /// What the view of a plan knows of the requests that created accounts.
     creations: Option<Creations>,
+    /// The feature level of the state, if this is the view of a plan.
+    feature_level: u32,
 }
 
 /// Storage keys by row. There are only a few, so a list is the fastest map.
@@ -71,6 +76,7 @@ impl RowView {
             inhabited: Arc::default(),
             keys: None,
             creations: None,
+            feature_level: 1,
         }
     }
 
@@ -82,6 +88,7 @@ impl RowView {
         RowView {
             keys: Some(Mutex::default()),
             creations: Some(Creations::at(state, self.realm())),
+            feature_level: state.feature_level,
             ..self
         }
     }
@@ -270,5 +277,16 @@ impl accounts::View for RowView {
         let key = merge::key(self.realm(), survivor);
         let value = self.view.get(Family::Credential, &key)?;
         Ok(value.map(|value| merge::read(&value)).transpose()?)
+    }
+
+    fn retired(&self, account: &AccountId) -> Result<Option<Versioned<Vec<RetiredSecret>>>, EngineError> {
+        let value = self
+            .view
+            .get(Family::Credential, &retired::key(self.realm(), account))?;
+        Ok(value.map(|value| retired::read(&value)).transpose()?)
+    }
+
+    fn feature_level(&self) -> u32 {
+        self.feature_level
     }
 }

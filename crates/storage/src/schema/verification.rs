@@ -1,11 +1,12 @@
-//! Verification codes. Key: that of the account's credentials, followed by `/v`. Account ids cannot
-//! contain a `/`, so no credentials have the same key.
+//! Verification codes. Key: that of the account's credentials, followed by `/v`.
 
-use bytes::{BufMut, Bytes, BytesMut};
+use bytes::Bytes;
 use holdfast_accounts::Versioned;
-use holdfast_types::{AccountId, Family, Millis, Realm, Secret, VerificationCode};
+use holdfast_types::{
+    AccountId, CodePurpose, Family, Millis, PendingIdentifier, Realm, Secret, VerificationCode,
+};
 
-use super::{Damaged, account, array, bytes, message, open};
+use super::{Damaged, array, bytes, credential, identifier_kind, message, open};
 use crate::proto;
 
 const FAMILY: Family = Family::Credential;
@@ -13,9 +14,7 @@ const SUFFIX: &[u8] = b"/v";
 
 /// The key of an account's verification codes.
 pub fn key(realm: &Realm, account: &AccountId) -> Bytes {
-    let mut key = BytesMut::from(&account::key(realm, account)[..]);
-    key.put_slice(SUFFIX);
-    key.freeze()
+    credential::key_beside(realm, account, SUFFIX)
 }
 
 /// Encodes the verification codes of an account.
@@ -26,6 +25,22 @@ pub fn encode(codes: &[VerificationCode]) -> Bytes {
         method: code.method.clone(),
         expire_time_ms: code.expire_time.0,
         use_time_ms: code.use_time.map(|time| time.0),
+        purpose: match code.purpose {
+            CodePurpose::Verify => proto::CodePurpose::Verify,
+            CodePurpose::LogIn => proto::CodePurpose::LogIn,
+            CodePurpose::SetPassword => proto::CodePurpose::SetPassword,
+            CodePurpose::NewIdentifier => proto::CodePurpose::NewIdentifier,
+            CodePurpose::Return => proto::CodePurpose::Return,
+        }
+        .into(),
+        pending: code.pending.clone().map(|pending| proto::PendingIdentifier {
+            kind: pending.kind as i32,
+            issuer: pending.issuer,
+            value: pending.value,
+            replaces: pending
+                .replaces
+                .map_or_else(Bytes::new, |hash| hash.to_vec().into()),
+        }),
     };
     bytes(&proto::VerificationCodes {
         codes: codes.iter().map(code).collect(),
@@ -45,6 +60,26 @@ fn from_proto(code: proto::VerificationCode) -> Result<VerificationCode, Damaged
         method: code.method,
         expire_time: Millis(code.expire_time_ms),
         use_time: code.use_time_ms.map(Millis),
+        purpose: match proto::CodePurpose::try_from(code.purpose) {
+            Ok(proto::CodePurpose::Verify) => CodePurpose::Verify,
+            Ok(proto::CodePurpose::LogIn) => CodePurpose::LogIn,
+            Ok(proto::CodePurpose::SetPassword) => CodePurpose::SetPassword,
+            Ok(proto::CodePurpose::NewIdentifier) => CodePurpose::NewIdentifier,
+            Ok(proto::CodePurpose::Return) => CodePurpose::Return,
+            Err(_) => return Err(Damaged::new(FAMILY, "a code has an unknown purpose")),
+        },
+        pending: code.pending.map(pending_from_proto).transpose()?,
+    })
+}
+
+fn pending_from_proto(pending: proto::PendingIdentifier) -> Result<PendingIdentifier, Damaged> {
+    let replaces = Some(pending.replaces).filter(|hash| !hash.is_empty());
+    let replaces = replaces.map(|hash| array(FAMILY, "the hash of an identifier", &hash));
+    Ok(PendingIdentifier {
+        kind: identifier_kind(FAMILY, pending.kind)?,
+        issuer: pending.issuer,
+        value: pending.value,
+        replaces: replaces.transpose()?,
     })
 }
 
@@ -58,6 +93,7 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
+    use crate::schema::account;
     use crate::schema::arbitrary::{self, account_id, hex, verification_codes};
 
     proptest! {
@@ -90,11 +126,24 @@ mod tests {
             method: "m".into(),
             expire_time: Millis(3),
             use_time,
+            ..VerificationCode::default()
         };
         let head = format!("0a20{}1220{}1a016d2003", "01".repeat(32), "02".repeat(32));
         assert_eq!(
             hex(&encode(&[code(None), code(Some(Millis(4)))])),
             format!("0a49{head}0a4b{head}2804")
         );
+        let new_address = VerificationCode {
+            purpose: CodePurpose::NewIdentifier,
+            pending: Some(PendingIdentifier {
+                kind: holdfast_types::IdentifierKind::Email,
+                issuer: String::new(),
+                value: "a".into(),
+                replaces: Some([5; 32]),
+            }),
+            ..code(None)
+        };
+        let pending = format!("3a2708011a01612220{}", "05".repeat(32));
+        assert_eq!(hex(&encode(&[new_address])), format!("0a74{head}3003{pending}"));
     }
 }

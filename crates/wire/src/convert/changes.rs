@@ -282,6 +282,9 @@ pub fn to_message(realm: &RealmId, time: Millis, change: ChangeEvent) -> v1::Acc
         change_time: Some(time::timestamp(time)),
         kind: kind_to_message(change.kind).into(),
         fields: change.fields,
+        caller: change
+            .caller
+            .map_or_else(String::new, |caller| caller.as_str().to_owned()),
         identifier_kinds: kinds.map(|kind| accounts::kind(kind).into()).collect(),
         context: Some(v1::RequestContext {
             actor: change.actor.actor,

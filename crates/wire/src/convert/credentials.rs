@@ -3,19 +3,20 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
-use holdfast_accounts::limits::IDENTIFIER_BYTES_MAX;
+use holdfast_accounts::limits::{IDENTIFIER_BYTES_MAX, PASSKEY_ID_BYTES_MAX};
 use holdfast_accounts::normalize::check_issuer;
-use holdfast_accounts::{Login, LoginName, NewCredential, Operation, ReplaceCredential, UsedCredential};
+use holdfast_accounts::{Login, LoginName, NewCredential, Operation, ReplaceCredential, Use, UsedCredential};
 use holdfast_types::{
     Account, AccountId, Actor, Credential, CredentialId, CredentialKind, CredentialValue, Identifier,
-    IdentifierKind, LoginActivity, LoginAttempt, Passkey, RealmId, RecoveryCode, Rejection, Secret, Totp,
-    TotpAlgorithm,
+    IdentifierKind, LoginActivity, LoginAttempt, Passkey, PasskeyDetails, RealmId, RecoveryCode, Rejection,
+    Secret, Totp, TotpAlgorithm,
 };
 
-use super::accounts::{account_name, identifier_to_message, state};
+use super::accounts::{self, account_name, identifier_to_message, state};
 use super::check::{Check, etag};
 use super::lifecycle::restriction_to_message;
 use super::mutations::{Mutation, finish};
+use super::read_mask::{ReadMask, read_mask};
 use super::reads::{Freshness, freshness};
 use super::time;
 use crate::v1;
@@ -98,7 +99,6 @@ pub fn revoke_credential(message: v1::RevokeCredentialRequest) -> Result<Mutatio
 
 /// Reads a RecordLogin request.
 pub fn record_login(message: v1::RecordLoginRequest) -> Result<Mutation, Rejection> {
-    use v1::record_login_request::Used;
     let mut check = Check::new();
     let name = check.account_name("name", &message.name);
     let succeeded = match message.result() {
@@ -114,21 +114,7 @@ pub fn record_login(message: v1::RecordLoginRequest) -> Result<Mutation, Rejecti
         None => Some(None),
     };
     let used = match message.used {
-        Some(Used::Passkey(used)) => credential_id(&mut check, "passkey.credential_id", &used.credential_id)
-            .map(|id| {
-                Some(UsedCredential::Passkey {
-                    id,
-                    sign_count: used.sign_count,
-                })
-            }),
-        Some(Used::RecoveryCode(used)) => {
-            credential_id(&mut check, "recovery_code.credential_id", &used.credential_id).map(|id| {
-                Some(UsedCredential::RecoveryCode {
-                    id,
-                    index: used.index,
-                })
-            })
-        }
+        Some(used) => used_credential(&mut check, used).map(Some),
         None => Some(None),
     };
     let request_id = check.request_id("request_id", &message.request_id);
@@ -142,6 +128,36 @@ pub fn record_login(message: v1::RecordLoginRequest) -> Result<Mutation, Rejecti
         })
     })();
     finish(check, name, request_id, actor, login.map(Operation::RecordLogin))
+}
+
+fn used_credential(check: &mut Check, used: v1::record_login_request::Used) -> Option<UsedCredential> {
+    use v1::record_login_request::Used;
+    let (path, id, expected, what) = match used {
+        Used::Passkey(used) => {
+            let what = Use::Passkey {
+                sign_count: used.sign_count,
+                backup_state: used.backup_state,
+                user_verified: used.user_verified,
+            };
+            ("passkey", used.credential_id, used.etag, what)
+        }
+        Used::RecoveryCode(used) => {
+            let what = Use::RecoveryCode { index: used.index };
+            ("recovery_code", used.credential_id, used.etag, what)
+        }
+        Used::Password(used) => ("password", used.credential_id, used.etag, Use::Password),
+        Used::Totp(used) => {
+            let what = Use::Totp {
+                time_step: used.time_step,
+            };
+            ("totp", used.credential_id, used.etag, what)
+        }
+    };
+    Some(UsedCredential {
+        id: credential_id(check, &format!("{path}.credential_id"), &id)?,
+        etag: etag(expected),
+        what,
+    })
 }
 
 /// A ListCredentials request.
@@ -174,6 +190,8 @@ pub enum LoginAccount {
     Typed(LoginName),
     /// An account that the caller knows.
     Known(AccountId),
+    /// The account that has the passkey with this id.
+    Passkey(Vec<u8>),
 }
 
 /// A GetLoginRecord request.
@@ -185,6 +203,8 @@ pub struct GetLoginRecord {
     pub account: LoginAccount,
     /// The kinds of credential to return.
     pub kinds: BTreeSet<CredentialKind>,
+    /// The fields of the account to return. `None`: no account.
+    pub mask: Option<ReadMask>,
     /// How fresh the response must be.
     pub freshness: Freshness,
     /// Actor and reason.
@@ -194,10 +214,12 @@ pub struct GetLoginRecord {
 /// Reads a GetLoginRecord request.
 pub fn get_login_record(message: v1::GetLoginRecordRequest) -> Result<GetLoginRecord, Rejection> {
     let mut check = Check::new();
-    let account = match message.name.is_empty() {
-        true => typed_account(&mut check, &message),
-        false => known_account(&mut check, &message),
+    let account = match (message.name.is_empty(), message.passkey_raw_id.is_empty()) {
+        (true, true) => typed_account(&mut check, &message),
+        (true, false) => owner_of_passkey(&mut check, &message),
+        (false, _) => known_account(&mut check, &message),
     };
+    let mask = message.read_mask.map(|mask| read_mask(&mut check, Some(mask)));
     let kinds = kinds(&mut check, &message.credential_kinds);
     let freshness = freshness(&mut check, message.consistency);
     let actor = check.actor(message.context);
@@ -205,21 +227,46 @@ pub fn get_login_record(message: v1::GetLoginRecordRequest) -> Result<GetLoginRe
         realm,
         account,
         kinds,
+        mask,
         freshness,
         actor,
     }))
 }
 
-/// The realm and the account of a request with a `name`.
-fn known_account(check: &mut Check, message: &v1::GetLoginRecordRequest) -> Option<(RealmId, LoginAccount)> {
+/// Checks that a request that finds its account by the field `by` has no identifier.
+fn without_identifier(check: &mut Check, message: &v1::GetLoginRecordRequest, by: &str) {
     for (field, is_empty) in [
         ("identifier", message.identifier.is_empty()),
         ("identifier_kind", message.identifier_kind == 0),
         ("issuer", message.issuer.is_empty()),
     ] {
         if !is_empty {
-            check.wrong(field, "must be left out if `name` is set");
+            check.wrong(field, format!("must be left out if `{by}` is set"));
         }
+    }
+}
+
+/// The realm and the account of a request with a `passkey_raw_id`.
+fn owner_of_passkey(
+    check: &mut Check,
+    message: &v1::GetLoginRecordRequest,
+) -> Option<(RealmId, LoginAccount)> {
+    without_identifier(check, message, "passkey_raw_id");
+    if message.passkey_raw_id.len() > PASSKEY_ID_BYTES_MAX {
+        check.wrong(
+            "passkey_raw_id",
+            format!("must have at most {PASSKEY_ID_BYTES_MAX} bytes"),
+        );
+    }
+    let realm = check.realm_name("parent", &message.parent)?;
+    Some((realm, LoginAccount::Passkey(message.passkey_raw_id.to_vec())))
+}
+
+/// The realm and the account of a request with a `name`.
+fn known_account(check: &mut Check, message: &v1::GetLoginRecordRequest) -> Option<(RealmId, LoginAccount)> {
+    without_identifier(check, message, "name");
+    if !message.passkey_raw_id.is_empty() {
+        check.wrong("passkey_raw_id", "must be left out if `name` is set");
     }
     let (realm, account) = check.account_name("name", &message.name)?;
     if !message.parent.is_empty() && check.realm_name("parent", &message.parent)? != realm {
@@ -232,7 +279,10 @@ fn known_account(check: &mut Check, message: &v1::GetLoginRecordRequest) -> Opti
 fn typed_account(check: &mut Check, message: &v1::GetLoginRecordRequest) -> Option<(RealmId, LoginAccount)> {
     let realm = check.realm_name("parent", &message.parent);
     if message.identifier.is_empty() {
-        check.wrong("identifier", "is required, unless `name` is set");
+        check.wrong(
+            "identifier",
+            "is required, unless `name` or `passkey_raw_id` is set",
+        );
     }
     let value = check.short("identifier", message.identifier.clone(), IDENTIFIER_BYTES_MAX);
     let kind = match v1::IdentifierKind::try_from(message.identifier_kind) {
@@ -288,12 +338,7 @@ fn read_value(check: &mut Check, path: &str, value: v1::credential::Value) -> Op
     use v1::credential::Value;
     Some(match value {
         Value::PasswordHash(password) => CredentialValue::PasswordHash(Secret(password.hash)),
-        Value::Passkey(passkey) => CredentialValue::Passkey(Passkey {
-            raw_id: passkey.raw_id.into(),
-            public_key: passkey.public_key.into(),
-            sign_count: passkey.sign_count,
-            transports: passkey.transports,
-        }),
+        Value::Passkey(passkey) => CredentialValue::Passkey(read_passkey(passkey)),
         Value::Totp(totp) => CredentialValue::Totp(read_totp(check, path, totp)?),
         Value::RecoveryCodes(codes) => {
             let code = |code: v1::RecoveryCode| RecoveryCode {
@@ -303,6 +348,44 @@ fn read_value(check: &mut Check, path: &str, value: v1::credential::Value) -> Op
             CredentialValue::RecoveryCodes(codes.codes.into_iter().map(code).collect())
         }
     })
+}
+
+/// `secret` gives what a response has of a part that contains the key.
+fn passkey_to_message(passkey: Passkey, secret: impl Fn(Vec<u8>) -> Bytes) -> v1::Passkey {
+    let details = *passkey.details;
+    v1::Passkey {
+        raw_id: passkey.raw_id.into(),
+        public_key: secret(passkey.public_key),
+        sign_count: passkey.sign_count,
+        transports: passkey.transports,
+        backup_eligible: details.backup_eligible,
+        backup_state: details.backup_state,
+        user_verified: details.user_verified,
+        aaguid: details.aaguid.into(),
+        user_handle: details.user_handle.into(),
+        rp_id: details.rp_id,
+        attestation_object: secret(details.attestation_object),
+        attestation_client_data_json: secret(details.attestation_client_data_json),
+    }
+}
+
+fn read_passkey(passkey: v1::Passkey) -> Passkey {
+    Passkey {
+        raw_id: passkey.raw_id.into(),
+        public_key: passkey.public_key.into(),
+        sign_count: passkey.sign_count,
+        transports: passkey.transports,
+        details: Box::new(PasskeyDetails {
+            backup_eligible: passkey.backup_eligible,
+            backup_state: passkey.backup_state,
+            user_verified: passkey.user_verified,
+            aaguid: passkey.aaguid.into(),
+            user_handle: passkey.user_handle.into(),
+            rp_id: passkey.rp_id,
+            attestation_object: passkey.attestation_object.into(),
+            attestation_client_data_json: passkey.attestation_client_data_json.into(),
+        }),
+    }
 }
 
 fn read_totp(check: &mut Check, path: &str, totp: v1::Totp) -> Option<Totp> {
@@ -335,6 +418,7 @@ fn read_totp(check: &mut Check, path: &str, totp: v1::Totp) -> Option<Totp> {
             totp.digits
         },
         period_seconds,
+        used_until_s: 0,
     })
 }
 
@@ -355,14 +439,10 @@ pub fn to_message(credential: Credential, with_secrets: bool) -> v1::Credential 
         display_name: credential.display_name,
         create_time: Some(time::timestamp(credential.create_time)),
         update_time: Some(time::timestamp(credential.update_time)),
+        last_use_time: credential.last_use_time.map(time::timestamp),
         value: Some(match credential.value {
             CredentialValue::PasswordHash(hash) => Value::PasswordHash(v1::PasswordHash { hash: text(hash) }),
-            CredentialValue::Passkey(passkey) => Value::Passkey(v1::Passkey {
-                raw_id: passkey.raw_id.into(),
-                public_key: binary(passkey.public_key),
-                sign_count: passkey.sign_count,
-                transports: passkey.transports,
-            }),
+            CredentialValue::Passkey(passkey) => Value::Passkey(passkey_to_message(passkey, binary)),
             CredentialValue::Totp(totp) => Value::Totp(v1::Totp {
                 secret: binary(totp.secret.0),
                 algorithm: match totp.algorithm {
@@ -407,8 +487,12 @@ pub fn login_record(
     matched: Option<Identifier>,
     credentials: Vec<Credential>,
     activity: LoginActivity,
+    mask: Option<&ReadMask>,
 ) -> v1::GetLoginRecordResponse {
+    let survivor = account.merge.as_ref().map(|merge| &merge.survivor);
     v1::GetLoginRecordResponse {
+        account: mask.map(|mask| mask.apply(accounts::to_message(realm, account.clone()))),
+        merged_into: survivor.map_or_else(String::new, |survivor| account_name(realm, survivor)),
         name: account_name(realm, &account.id),
         matched_identifier: matched.map(identifier_to_message),
         state: state(account.state()).into(),

@@ -2,9 +2,9 @@
 
 use holdfast_accounts::limits::VERIFICATION_CODE_MS;
 use holdfast_accounts::{
-    Availability, IdentifierOperation, IdentifierRef, NewVerificationCode, Operation, recorded_id,
+    Availability, IdentifierOperation, IdentifierRef, NewVerificationCode, Operation, Redemption, recorded_id,
 };
-use holdfast_types::{AccountId, RealmId, Rejection, Secret};
+use holdfast_types::{AccountId, CodePurpose, CredentialId, RealmId, Rejection, Secret};
 
 use super::accounts::{account_name, identifier_ref};
 use super::check::Check;
@@ -92,6 +92,9 @@ pub fn create_verification_code(message: v1::CreateVerificationCodeRequest) -> R
     let mut check = Check::new();
     let name = check.account_name("name", &message.name);
     let identifier = identifier(&mut check, message.identifier);
+    let purpose = purpose(&mut check, message.purpose);
+    let replaced = message.replaced_identifier;
+    let replaced = replaced.and_then(|replaced| identifier_ref(&mut check, "replaced_identifier", replaced));
     let lifetime_ms = match message.ttl {
         None => Some(CODE_MS),
         ttl => {
@@ -107,6 +110,8 @@ pub fn create_verification_code(message: v1::CreateVerificationCodeRequest) -> R
             identifier: identifier?,
             method: message.method,
             lifetime_ms: lifetime_ms?,
+            purpose,
+            replaced,
         })
     })();
     let operation = new.map(IdentifierOperation::CreateCode);
@@ -129,14 +134,34 @@ pub fn redeem_verification_code(message: v1::RedeemVerificationCodeRequest) -> R
     let code = check.short("code", message.code, CODE_BYTES_MAX);
     let request_id = check.request_id("request_id", &message.request_id);
     let actor = check.actor(message.context);
-    let operation = IdentifierOperation::RedeemCode(Secret(code));
-    finish(
-        check,
-        name,
-        request_id,
-        actor,
-        Some(Operation::Identifier(operation)),
-    )
+    let purpose = purpose(&mut check, message.purpose);
+    let operation = request_id.map(|request_id| {
+        let password =
+            |password: v1::PasswordHash| (CredentialId::of_request(request_id), Secret(password.hash));
+        Operation::Identifier(IdentifierOperation::RedeemCode(Redemption {
+            code: Secret(code),
+            purpose,
+            password: message.password_hash.map(password),
+        }))
+    });
+    finish(check, name, request_id, actor, operation)
+}
+
+fn purpose(check: &mut Check, number: i32) -> CodePurpose {
+    match v1::CodePurpose::try_from(number) {
+        Ok(v1::CodePurpose::Unspecified | v1::CodePurpose::Verify) => CodePurpose::Verify,
+        Ok(v1::CodePurpose::LogIn) => CodePurpose::LogIn,
+        Ok(v1::CodePurpose::SetPassword) => CodePurpose::SetPassword,
+        Ok(v1::CodePurpose::NewIdentifier) => CodePurpose::NewIdentifier,
+        Ok(v1::CodePurpose::Return) => CodePurpose::Return,
+        Err(_) => {
+            check.wrong(
+                "purpose",
+                "must be VERIFY, LOG_IN, SET_PASSWORD, NEW_IDENTIFIER or RETURN",
+            );
+            CodePurpose::Verify
+        }
+    }
 }
 
 fn identifier(check: &mut Check, message: Option<v1::IdentifierReference>) -> Option<IdentifierRef> {

@@ -5,11 +5,12 @@ use std::collections::BTreeMap;
 use std::fmt;
 
 use holdfast_accounts::{Lifecycle, NewRestriction, Operation, RestrictionEnd, RestrictionTerms};
-use holdfast_types::{LegalHold, Merge, Rejection, Restriction};
+use holdfast_types::{AccountId, LegalHold, Merge, RealmId, Rejection, Restriction};
 
 use super::accounts::required_time;
 use super::check::{Check, etag};
 use super::mutations::{Mutation, finish};
+use super::reads::{Freshness, freshness};
 use super::time;
 use crate::v1;
 
@@ -51,6 +52,36 @@ pub fn place_legal_hold(message: v1::PlaceLegalHoldRequest) -> Result<Mutation, 
         case_reference: message.case_reference,
     };
     mutation(&message.name, &message.request_id, message.context, change)
+}
+
+/// A GetHeldAccount request.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct GetHeldAccount {
+    /// The realm.
+    pub realm: RealmId,
+    /// The account.
+    pub account: AccountId,
+    /// The case of the hold.
+    pub case_reference: String,
+    /// How fresh the response must be.
+    pub freshness: Freshness,
+}
+
+/// Reads a GetHeldAccount request.
+pub fn get_held_account(message: v1::GetHeldAccountRequest) -> Result<GetHeldAccount, Rejection> {
+    let mut check = Check::new();
+    let name = check.account_name("name", &message.name);
+    if message.case_reference.trim().is_empty() {
+        check.wrong("case_reference", "must name the case");
+    }
+    check.actor(message.context);
+    let freshness = freshness(&mut check, message.consistency);
+    check.finish(name.map(|(realm, account)| GetHeldAccount {
+        realm,
+        account,
+        case_reference: message.case_reference,
+        freshness,
+    }))
 }
 
 /// Reads a LiftLegalHold request.
@@ -166,6 +197,7 @@ pub(super) fn legal_holds(check: &mut Check, path: &str, holds: &[v1::LegalHold]
                 case_reference: hold.case_reference.clone(),
                 actor: hold.actor.clone(),
                 create_time,
+                kept_revision: None,
             });
         }
     }

@@ -1,13 +1,15 @@
 //! Converts a realm's rules, in both directions.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use holdfast_accounts::search_field;
-use holdfast_types::{Actor, Realm, RealmConfig, RealmId, Rejection, SearchField, UnverifiedPolicy};
+use holdfast_types::{
+    Actor, IdentifierKind, Realm, RealmConfig, RealmId, Rejection, SearchField, UnverifiedPolicy,
+};
 
 use super::accounts::realm_name;
-use super::check::{Check, shown};
+use super::check::{Check, entry, shown};
 use super::time;
 use super::update_mask::update_paths;
 use crate::v1;
@@ -20,7 +22,8 @@ const DAY_MS: u64 = 86_400_000;
 const UPDATE_PATHS: &str = "config.quarantine, config.deletion_grace, config.request_window, \
      config.max_record_bytes, config.unverified, config.email_local_part_case_insensitive, \
      config.default_phone_region, config.change_retention, config.change_log_bytes_max, \
-     config.displace_unverified, config.search_indexes, config.login_failures_max, config.login_lockout";
+     config.displace_unverified, config.search_indexes, config.login_failures_max, config.login_lockout, \
+     config.quarantine_by_kind, config.passkey_counter_may_reset";
 
 /// Converts a realm for a response, without its keys.
 pub fn to_message(realm: &Realm) -> v1::Realm {
@@ -47,6 +50,12 @@ pub fn to_message(realm: &Realm) -> v1::Realm {
             search_indexes: config.search.fields.iter().map(ToString::to_string).collect(),
             login_failures_max: config.login_failures_max,
             login_lockout: Some(time::duration_ms(config.login_lockout_ms)),
+            quarantine_by_kind: config
+                .quarantine_by_kind_ms
+                .iter()
+                .map(|(kind, ms)| (kind.name().to_lowercase(), time::duration_ms(*ms)))
+                .collect(),
+            passkey_counter_may_reset: config.passkey_counter_may_reset,
         }),
         search_indexes: config
             .search
@@ -98,6 +107,8 @@ enum NewRule {
     SearchIndexes(BTreeSet<SearchField>),
     LoginFailuresMax(u32),
     LoginLockoutMs(u64),
+    QuarantineByKindMs(BTreeMap<IdentifierKind, u64>),
+    PasskeyCounterMayReset(bool),
 }
 
 impl UpdateRealm {
@@ -119,6 +130,8 @@ impl UpdateRealm {
                 NewRule::SearchIndexes(fields) => config.search.declare(fields),
                 NewRule::LoginFailuresMax(failures) => config.login_failures_max = failures,
                 NewRule::LoginLockoutMs(ms) => config.login_lockout_ms = ms,
+                NewRule::QuarantineByKindMs(lengths) => config.quarantine_by_kind_ms = lengths,
+                NewRule::PasskeyCounterMayReset(yes) => config.passkey_counter_may_reset = yes,
             }
         }
         config
@@ -214,17 +227,32 @@ fn change(check: &mut Check, mask_field: &str, path: &str, config: &v1::RealmCon
         "config.login_lockout" => {
             whole_ms(check, &field, config.login_lockout, 1_000, 365 * DAY_MS).map(NewRule::LoginLockoutMs)
         }
+        "config.quarantine_by_kind" => Some(quarantines(check, &field, &config.quarantine_by_kind)),
+        "config.passkey_counter_may_reset" => {
+            Some(NewRule::PasskeyCounterMayReset(config.passkey_counter_may_reset))
+        }
         unknown => {
-            check.wrong(
-                mask_field,
-                format!(
-                    "`{}` cannot be updated; allowed paths: {UPDATE_PATHS}",
-                    shown(unknown)
-                ),
+            let otherwise = format!(
+                "`{}` cannot be updated; allowed paths: {UPDATE_PATHS}",
+                shown(unknown)
             );
+            check.wrong(mask_field, otherwise);
             None
         }
     }
+}
+
+fn quarantines(check: &mut Check, field: &str, lengths: &BTreeMap<String, prost_types::Duration>) -> NewRule {
+    let read = lengths.iter().filter_map(|(name, length)| {
+        let field = entry(field, name);
+        let mut kinds = (1..).map_while(IdentifierKind::from_u8);
+        let Some(kind) = kinds.find(|kind| kind.name().to_lowercase() == *name) else {
+            check.wrong(field, "the key must be email, phone, username or external");
+            return None;
+        };
+        Some((kind, whole_ms(check, &field, Some(*length), 0, 3_650 * DAY_MS)?))
+    });
+    NewRule::QuarantineByKindMs(read.collect())
 }
 
 fn search_indexes(check: &mut Check, field: &str, names: &[String]) -> NewRule {

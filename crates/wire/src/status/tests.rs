@@ -161,7 +161,11 @@ fn a_missing_identifier_is_named_by_its_kind() {
 
 #[test]
 fn a_code_for_a_removed_identifier_is_explained() {
-    let redeem = Operation::Identifier(IdentifierOperation::RedeemCode(Secret("hunter2".into())));
+    let redeem = Operation::Identifier(IdentifierOperation::RedeemCode(holdfast_accounts::Redemption {
+        code: Secret("hunter2".into()),
+        purpose: holdfast_types::CodePurpose::Verify,
+        password: None,
+    }));
     let problem = Problem::refused(&Refusal::IdentifierNotFound { index: 0 }, &redeem);
     assert!(problem.message.contains("any more"), "{}", problem.message);
     let status = problem.to_status();

@@ -60,7 +60,9 @@ pub(crate) async fn run(history: &History, global: &Global) -> Result<(), Failur
         }
     }
     if !rows.is_empty() {
-        let head = ["TIME", "CHANGE", "REVISION", "FIELDS", "ACTOR", "REASON"];
+        let head = [
+            "TIME", "CHANGE", "REVISION", "FIELDS", "ACTOR", "REASON", "CALLER",
+        ];
         output::line(&output::table(&head, rows))?;
     }
     if more {
@@ -82,5 +84,6 @@ fn row(change: &ChangeJson) -> Vec<String> {
         change.fields.join(" "),
         change.actor.clone(),
         change.reason.clone(),
+        change.caller.clone(),
     ]
 }

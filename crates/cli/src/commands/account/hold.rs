@@ -1,13 +1,13 @@
-//! `holdfast account hold` and `holdfast account lift-hold`
+//! `holdfast account hold`, `holdfast account held` and `holdfast account lift-hold`
 
 use clap::Args;
 use holdfast_client::v1;
 
 use super::show;
-use crate::args::{Change, Global, not_empty};
+use crate::args::{Change, Global, Why, not_empty};
 use crate::exit::Failure;
 
-/// Keep an account from being purged until the hold is lifted.
+/// Keep an account from being purged, and keep its values, until the hold is lifted.
 #[derive(Debug, Args)]
 pub(crate) struct Hold {
     /// Id of the account.
@@ -18,6 +18,19 @@ pub(crate) struct Hold {
     case_reference: String,
     #[command(flatten)]
     change: Change,
+}
+
+/// Show an account as it was when it was held for a case.
+#[derive(Debug, Args)]
+pub(crate) struct Held {
+    /// Id of the account.
+    #[arg(value_name = "ACCOUNT")]
+    account: String,
+    /// Case of the hold.
+    #[arg(long = "case", value_name = "REFERENCE", value_parser = not_empty)]
+    case_reference: String,
+    #[command(flatten)]
+    why: Why,
 }
 
 /// Lift the legal hold for one case.
@@ -46,6 +59,18 @@ pub(crate) async fn place(hold: &Hold, global: &Global) -> Result<(), Failure> {
     };
     let response = global.client()?.place_legal_hold(request, &global.call()).await?;
     show::changed(global, "held", response.account, &response.consistency_token)
+}
+
+/// Runs `account held`.
+pub(crate) async fn show(held: &Held, global: &Global) -> Result<(), Failure> {
+    let request = v1::GetHeldAccountRequest {
+        name: global.account_name(&held.account),
+        case_reference: held.case_reference.clone(),
+        context: held.why.context(),
+        consistency: None,
+    };
+    let response = global.client()?.get_held_account(request, &global.call()).await?;
+    show::account(global, response.account, &response.consistency_token)
 }
 
 /// Runs `account lift-hold`.

@@ -2,6 +2,7 @@
 
 mod add;
 mod list;
+pub(crate) mod otpauth;
 mod revoke;
 mod secret;
 mod show;

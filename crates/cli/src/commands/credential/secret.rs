@@ -4,6 +4,7 @@ use holdfast_client::v1;
 use holdfast_client::v1::credential::Value;
 use serde::Deserialize;
 
+use super::otpauth;
 use crate::binary;
 
 /// Kinds of credential.
@@ -11,9 +12,9 @@ use crate::binary;
 pub(super) enum Kind {
     /// Hash of a password, such as $argon2id$… or $2b$….
     PasswordHash,
-    /// Passkey: a JSON object with raw_id and public_key in Base64, sign_count and transports.
+    /// Passkey: a JSON object with the fields of the message Passkey, bytes in Base64.
     Passkey,
-    /// Secret of an authenticator app, in Base32.
+    /// Secret of an authenticator app, in Base32 or as an otpauth:// address.
     Totp,
     /// Hashes of recovery codes, one per line.
     RecoveryCodes,
@@ -25,21 +26,40 @@ impl Kind {
         match self {
             Kind::PasswordHash => "the hash of a password",
             Kind::Passkey => "a passkey as JSON",
-            Kind::Totp => "a secret in Base32",
+            Kind::Totp => "a secret in Base32, or an otpauth:// address",
             Kind::RecoveryCodes => "hashes of recovery codes",
         }
     }
 }
 
+/// A passkey. The aliases are the names in the JSON of the API.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 struct PasskeyJson {
+    #[serde(alias = "rawId")]
     raw_id: String,
+    #[serde(alias = "publicKey")]
     public_key: String,
-    #[serde(default)]
+    #[serde(default, alias = "signCount")]
     sign_count: u32,
     #[serde(default)]
     transports: Vec<String>,
+    #[serde(alias = "backupEligible")]
+    backup_eligible: Option<bool>,
+    #[serde(alias = "backupState")]
+    backup_state: Option<bool>,
+    #[serde(alias = "userVerified")]
+    user_verified: Option<bool>,
+    #[serde(default)]
+    aaguid: String,
+    #[serde(default, alias = "userHandle")]
+    user_handle: String,
+    #[serde(default, alias = "rpId")]
+    rp_id: String,
+    #[serde(default, alias = "attestationObject")]
+    attestation_object: String,
+    #[serde(default, alias = "attestationClientDataJson")]
+    attestation_client_data_json: String,
 }
 
 /// Reads a secret of this kind.
@@ -53,6 +73,7 @@ pub(super) fn read(kind: Kind, text: &str) -> Result<Value, String> {
             hash: text.to_owned(),
         }),
         Kind::Passkey => Value::Passkey(passkey(text)?),
+        Kind::Totp if text.contains("://") => Value::Totp(otpauth::read(text)?),
         Kind::Totp => Value::Totp(v1::Totp {
             secret: binary::base32(text).ok_or("the secret is not Base32")?.into(),
             ..v1::Totp::default()
@@ -74,7 +95,7 @@ fn passkey(text: &str) -> Result<v1::Passkey, String> {
     // serde_json's own message may contain a part of the secret, so it is not shown.
     let json: PasskeyJson = serde_json::from_str(text).map_err(|error| {
         format!(
-            "the passkey must be a JSON object with raw_id and public_key, and perhaps sign_count and transports; \
+            "the passkey must be a JSON object with raw_id and public_key, and perhaps other fields of the message Passkey; \
              line {}, column {} is something else",
             error.line(),
             error.column()
@@ -89,6 +110,22 @@ fn passkey(text: &str) -> Result<v1::Passkey, String> {
         public_key: bytes("public_key", &json.public_key)?.into(),
         sign_count: json.sign_count,
         transports: json.transports,
+        backup_eligible: json.backup_eligible,
+        backup_state: json.backup_state,
+        user_verified: json.user_verified,
+        // Libraries write it as a UUID.
+        aaguid: match uuid::Uuid::try_parse(&json.aaguid) {
+            Ok(aaguid) => aaguid.as_bytes().to_vec().into(),
+            Err(_) => bytes("aaguid", &json.aaguid)?.into(),
+        },
+        user_handle: bytes("user_handle", &json.user_handle)?.into(),
+        rp_id: json.rp_id,
+        attestation_object: bytes("attestation_object", &json.attestation_object)?.into(),
+        attestation_client_data_json: bytes(
+            "attestation_client_data_json",
+            &json.attestation_client_data_json,
+        )?
+        .into(),
     })
 }
 

@@ -9,7 +9,7 @@ use crate::json::time_text;
 use crate::output;
 
 /// The columns of a [`row`].
-pub(super) const HEAD: [&str; 5] = ["CREDENTIAL", "KIND", "NAME", "ADDED", "DETAILS"];
+pub(super) const HEAD: [&str; 6] = ["CREDENTIAL", "KIND", "NAME", "ADDED", "DETAILS", "LAST USED"];
 
 /// A credential as a row of a table.
 pub(super) fn row(credential: &v1::Credential) -> Vec<String> {
@@ -19,6 +19,7 @@ pub(super) fn row(credential: &v1::Credential) -> Vec<String> {
         credential.display_name.clone(),
         time(credential.create_time),
         details(credential),
+        time(credential.last_use_time),
     ]
 }
 
@@ -45,6 +46,7 @@ pub(super) fn json(credential: &v1::Credential) -> Value {
         "details": details(credential),
         "create_time": credential.create_time.map(time_text),
         "update_time": credential.update_time.map(time_text),
+        "last_use_time": credential.last_use_time.map(time_text),
     })
 }
 

@@ -6,6 +6,7 @@ use clap::Args;
 use holdfast_client::v1;
 use serde_json::json;
 
+use super::Purpose;
 use crate::args::{Change, Global, duration_message, duration_with_unit, token_text};
 use crate::commands::account::reference::reference;
 use crate::exit::Failure;
@@ -29,6 +30,12 @@ pub(crate) struct CreateCode {
     /// How long the code is valid, such as 1h [default: 1d].
     #[arg(long, value_name = "TIME", value_parser = duration_with_unit)]
     ttl: Option<Duration>,
+    /// What redeeming the code does.
+    #[arg(long, value_enum, default_value_t)]
+    purpose: Purpose,
+    /// With `--purpose new-identifier`: the identifier that the new one replaces.
+    #[arg(long, value_name = "KIND=VALUE", value_parser = reference)]
+    replaces: Option<v1::IdentifierReference>,
     #[command(flatten)]
     change: Change,
 }
@@ -40,6 +47,8 @@ pub(super) async fn run(create: &CreateCode, global: &Global) -> Result<(), Fail
         identifier: Some(create.identifier.clone()),
         method: create.method.clone(),
         ttl: create.ttl.map(duration_message),
+        purpose: create.purpose.number(),
+        replaced_identifier: create.replaces.clone(),
         request_id: create.change.request_id(),
         context: create.change.why.context(),
     };

@@ -6,6 +6,7 @@ mod redeem_code;
 mod release;
 
 use clap::Subcommand;
+use holdfast_client::v1;
 
 use crate::args::Global;
 use crate::exit::Failure;
@@ -26,5 +27,34 @@ pub(crate) async fn run(command: &Identifier, global: &Global) -> Result<(), Fai
         Identifier::Release(release) => release::run(release, global).await,
         Identifier::CreateCode(create) => create_code::run(create, global).await,
         Identifier::RedeemCode(redeem) => redeem_code::run(redeem, global).await,
+    }
+}
+
+/// What redeeming a code does, besides verifying its identifier.
+#[derive(Debug, Clone, Copy, Default, clap::ValueEnum)]
+enum Purpose {
+    /// Nothing else.
+    #[default]
+    Verify,
+    /// Nothing else, but the login service lets the person in.
+    LogIn,
+    /// Sets the password.
+    SetPassword,
+    /// Adds the identifier, perhaps in place of another one.
+    NewIdentifier,
+    /// Undoes a deletion, adds the identifier even from a quarantine, and may set the password.
+    Return,
+}
+
+impl Purpose {
+    /// The value of the field `purpose`.
+    fn number(self) -> i32 {
+        i32::from(match self {
+            Purpose::Verify => v1::CodePurpose::Verify,
+            Purpose::LogIn => v1::CodePurpose::LogIn,
+            Purpose::SetPassword => v1::CodePurpose::SetPassword,
+            Purpose::NewIdentifier => v1::CodePurpose::NewIdentifier,
+            Purpose::Return => v1::CodePurpose::Return,
+        })
     }
 }

@@ -6,12 +6,13 @@ use std::path::PathBuf;
 use clap::Args;
 use holdfast_client::v1;
 
+use super::Purpose;
 use crate::args::{Change, Global, NoSecret};
 use crate::commands::account::show;
 use crate::exit::Failure;
 use crate::input;
 
-/// Verify the identifier for which a code was created.
+/// Verify the identifier for which a code was created, and carry out its purpose.
 ///
 /// The code is read from standard input or from a file. As an argument, it would appear in the list
 /// of processes and in the shell's history.
@@ -25,6 +26,12 @@ pub(crate) struct RedeemCode {
     /// File with the code (`-`: standard input).
     #[arg(long, value_name = "FILE", default_value = "-")]
     from: PathBuf,
+    /// Purpose that the code must have.
+    #[arg(long, value_enum, default_value_t)]
+    purpose: Purpose,
+    /// File with the hash of the new password, for the purposes set-password and return.
+    #[arg(long, value_name = "FILE")]
+    password_hash_from: Option<PathBuf>,
     #[command(flatten)]
     change: Change,
 }
@@ -36,9 +43,18 @@ pub(super) async fn run(redeem: &RedeemCode, global: &Global) -> Result<(), Fail
         note!("reading a verification code from standard input");
     }
     let code = input::text(&redeem.from)?;
+    let hash = redeem
+        .password_hash_from
+        .as_deref()
+        .map(input::text)
+        .transpose()?;
     let request = v1::RedeemVerificationCodeRequest {
         name: global.account_name(&redeem.account),
         code: code.trim().to_owned(),
+        purpose: redeem.purpose.number(),
+        password_hash: hash.map(|hash| v1::PasswordHash {
+            hash: hash.trim().to_owned(),
+        }),
         request_id: redeem.change.request_id(),
         context: redeem.change.why.context(),
     };

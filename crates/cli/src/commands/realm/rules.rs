@@ -30,6 +30,11 @@ pub(crate) fn to_json(config: &v1::RealmConfig) -> Value {
         rules["search_indexes"] = config.search_indexes.clone().into();
         rules["login_failures_max"] = config.login_failures_max.into();
         rules["login_lockout"] = seconds_text(config.login_lockout).into();
+        let lengths = config.quarantine_by_kind.iter();
+        rules["quarantine_by_kind"] = lengths
+            .map(|(kind, length)| (kind.clone(), seconds_text(Some(*length))))
+            .collect();
+        rules["passkey_counter_may_reset"] = config.passkey_counter_may_reset.into();
     }
     rules
 }
@@ -117,6 +122,17 @@ pub(crate) fn change(differences: &[Difference]) -> Result<(v1::RealmConfig, Vec
             }
             "login_failures_max" => config.login_failures_max = number()?,
             "login_lockout" => config.login_lockout = time()?,
+            "quarantine_by_kind" => {
+                for (kind, length) in there.as_object().ok_or_else(wrong)? {
+                    let length = duration(length.as_str().ok_or_else(wrong)?)?;
+                    config
+                        .quarantine_by_kind
+                        .insert(kind.clone(), duration_message(length));
+                }
+            }
+            "passkey_counter_may_reset" => {
+                config.passkey_counter_may_reset = there.as_bool().ok_or_else(wrong)?
+            }
             _ => continue,
         }
         paths.push(format!("config.{rule}"));
@@ -147,6 +163,8 @@ mod tests {
             search_indexes: vec!["email".to_owned()],
             login_failures_max: 10,
             login_lockout: time(900),
+            quarantine_by_kind: [("phone".to_owned(), time(5).unwrap())].into(),
+            passkey_counter_may_reset: true,
         };
         let here = v1::RealmConfig {
             request_window: time(3_600),
@@ -156,7 +174,7 @@ mod tests {
         };
         let differences = differences(&to_json(&there), &here);
         let (config, paths) = change(&differences).unwrap();
-        assert_eq!(paths.len(), 12, "all but the request window: {paths:?}");
+        assert_eq!(paths.len(), 14, "all but the request window: {paths:?}");
         assert_eq!(
             v1::RealmConfig {
                 request_window: here.request_window,

@@ -34,6 +34,7 @@ pub(super) fn realm(
             ("name", realm.name.clone()),
             ("etag", realm.etag.clone()),
             ("quarantine", duration_text(config.quarantine)),
+            ("quarantine_by_kind", quarantines_text(&config)),
             ("deletion_grace", duration_text(config.deletion_grace)),
             ("request_window", duration_text(config.request_window)),
             ("max_record_bytes", config.max_record_bytes.to_string()),
@@ -48,6 +49,10 @@ pub(super) fn realm(
             ("displace_unverified", config.displace_unverified.to_string()),
             ("login_failures_max", config.login_failures_max.to_string()),
             ("login_lockout", duration_text(config.login_lockout)),
+            (
+                "passkey_counter_may_reset",
+                config.passkey_counter_may_reset.to_string(),
+            ),
             (
                 "search_indexes",
                 realm
@@ -91,6 +96,14 @@ pub(super) fn duration_text(duration: Option<prost_types::Duration>) -> String {
         }
     }
     format!("{millis}ms")
+}
+
+fn quarantines_text(config: &v1::RealmConfig) -> String {
+    let lengths = config.quarantine_by_kind.iter();
+    let texts: Vec<_> = lengths
+        .map(|(kind, length)| format!("{kind}={}", duration_text(Some(*length))))
+        .collect();
+    texts.join(" ")
 }
 
 #[cfg(test)]

@@ -6,7 +6,7 @@ use clap::{Args, ValueEnum};
 use holdfast_client::v1;
 
 use super::show;
-use crate::args::{Global, Why, duration, duration_message, not_empty};
+use crate::args::{Global, Why, duration, duration_message, duration_with_unit, not_empty};
 use crate::exit::Failure;
 
 /// Some options cause a warning if their time is shorter than this. It may be a mistake, such as
@@ -21,6 +21,10 @@ pub(crate) struct Update {
     /// How long a removed identifier is reserved before another account can claim it, such as 30d.
     #[arg(long, value_name = "TIME", value_parser = time)]
     quarantine: Option<Time>,
+    /// Another quarantine for one kind of identifier, such as phone=90d. Nothing after the = ends
+    /// the exception. May be repeated.
+    #[arg(long, value_name = "KIND=TIME", value_parser = quarantine_of)]
+    quarantine_of: Vec<(String, Option<Duration>)>,
     /// How long a deleted account can be restored, such as 30d.
     #[arg(long, value_name = "TIME", value_parser = time)]
     deletion_grace: Option<Time>,
@@ -56,6 +60,9 @@ pub(crate) struct Update {
     /// How long that restriction lasts, such as 15m.
     #[arg(long, value_name = "TIME", value_parser = time)]
     login_lockout: Option<Time>,
+    /// Whether a login may have a passkey counter of 0 although the stored one is higher.
+    #[arg(long, value_name = "BOOL")]
+    passkey_counter_may_reset: Option<bool>,
     /// Field by which `account search` can find accounts, such as email, display_name or
     /// attributes.plan. May be repeated. The index is built in the background.
     #[arg(long, value_name = "FIELD", value_parser = not_empty)]
@@ -95,11 +102,21 @@ fn time(text: &str) -> Result<Time, String> {
     Ok(Time { value, has_unit })
 }
 
+fn quarantine_of(text: &str) -> Result<(String, Option<Duration>), String> {
+    let (kind, length) = text
+        .split_once('=')
+        .ok_or("must be KIND=TIME, such as phone=90d")?;
+    let length = Some(length)
+        .filter(|length| !length.is_empty())
+        .map(duration_with_unit);
+    Ok((kind.to_lowercase(), length.transpose()?))
+}
+
 /// Runs the command.
 pub(super) async fn run(update: &Update, global: &Global) -> Result<(), Failure> {
     let (mut config, mut paths) = changes(update);
     let indexes = !update.add_search_index.is_empty() || !update.drop_search_index.is_empty();
-    if paths.is_empty() && !indexes {
+    if paths.is_empty() && !indexes && update.quarantine_of.is_empty() {
         return Err(Failure::usage(
             "nothing to change; see `holdfast realm update --help`",
         ));
@@ -114,6 +131,18 @@ pub(super) async fn run(update: &Update, global: &Global) -> Result<(), Failure>
     let before = current.config.unwrap_or_default();
     for warning in warnings(update, &before) {
         note!("warning: {warning}");
+    }
+    if !update.quarantine_of.is_empty() {
+        config.quarantine_by_kind = before.quarantine_by_kind;
+        for (kind, length) in &update.quarantine_of {
+            match length {
+                Some(length) => config
+                    .quarantine_by_kind
+                    .insert(kind.clone(), duration_message(*length)),
+                None => config.quarantine_by_kind.remove(kind),
+            };
+        }
+        paths.push("config.quarantine_by_kind".to_owned());
     }
     if indexes {
         config.search_indexes = search_indexes(update, before.search_indexes)?;
@@ -267,6 +296,10 @@ fn changes(update: &Update) -> (v1::RealmConfig, Vec<String>) {
     if let Some(displace) = update.displace_unverified {
         config.displace_unverified = displace;
         path("displace_unverified");
+    }
+    if let Some(may_reset) = update.passkey_counter_may_reset {
+        config.passkey_counter_may_reset = may_reset;
+        path("passkey_counter_may_reset");
     }
     if let Some(failures) = update.login_failures_max {
         config.login_failures_max = failures;

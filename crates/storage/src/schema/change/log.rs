@@ -289,6 +289,7 @@ mod tests {
                 request_id: None,
                 previous: previous.map(Stamp),
                 other_account: None,
+                caller: None,
             };
             let value = envelope::encode(0, Stamp(*stamp), &encode(REALM, &event));
             let key = layout::change_key(SHARD, stamp / 10, (stamp % 10) as u32);

@@ -78,6 +78,7 @@ impl Replica {
             },
             account_after: None,
             request_birth: None,
+            rights: Default::default(),
         };
         encode_plan(&rows, &plan).unwrap()
     }

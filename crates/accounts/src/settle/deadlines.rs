@@ -9,7 +9,7 @@ use crate::draft::Draft;
 use crate::{DueAction, DueKey, Row, RowKey, View};
 
 /// Writes and deletes the rows of deadlines for a change of an account's record.
-pub(crate) fn settle<V: View>(draft: &mut Draft<'_, V>, before: Option<&Account>, after: &Account) {
+pub(super) fn settle<V: View>(draft: &mut Draft<'_, V>, before: Option<&Account>, after: &Account) {
     let had = before.map(of).unwrap_or_default();
     let has = of(after);
     for gone in had.difference(&has) {

@@ -1,0 +1,217 @@
+//! Verification codes: created for a purpose, and redeemed in one change with all that the purpose
+//! asks for. `settle::codes` has the events that end a code early.
+
+use holdfast_markers::planted;
+use holdfast_types::{
+    Account, CanonicalIdentifier, CodePurpose, Identifier, Millis, PendingIdentifier, Realm, Refusal,
+    Verification, VerificationCode,
+};
+
+use super::credentials::set_password;
+use super::undelete::require_undeletable;
+use crate::draft::{Draft, Effect, Stop};
+use crate::identifiers::List;
+use crate::limits::VERIFICATION_CODES_MAX;
+use crate::settle::{end_codes, store_codes};
+use crate::verification::{hash_of_code, hash_of_identifier, is_code, verification_code};
+use crate::{ChangeKind, NewIdentifier, NewVerification, NewVerificationCode, Redemption, Right, View};
+
+const NOT_LISTED: Refusal = Refusal::IdentifierNotFound { index: 0 };
+
+pub(super) fn create<'a, V: View>(
+    draft: &mut Draft<'a, V>,
+    new: &'a NewVerificationCode,
+) -> Result<Effect, Stop<V::Error>> {
+    let (named, replaced) = draft.check.verification_code(new)?;
+    let account = usable(draft, new.purpose)?;
+    let realm = draft.ctx.realm;
+    let mut list = List::of(&account.identifiers);
+    let listed = list.remove(&named);
+    let replaced = replaced
+        .map(|old| list.remove(&old).ok_or(NOT_LISTED))
+        .transpose()?;
+    let pending = PendingIdentifier {
+        kind: new.identifier.kind,
+        issuer: new.identifier.issuer.clone(),
+        value: new.identifier.value.clone(),
+        replaces: replaced.map(|old| hash_of_identifier(realm, &old.canonical)),
+    };
+    let (identifier, pending) = match listed {
+        Some(listed) => (listed.canonical, pending.replaces.map(|_| pending)),
+        None if may_add(draft, new.purpose)? => {
+            let wanted = verified(&pending, &new.method);
+            (draft.check.pending(&wanted)?.named.canonical, Some(pending))
+        }
+        None => return Err(Stop::Refused(NOT_LISTED)),
+    };
+    let mut codes = draft.verification_codes(&account.id)?;
+    make_room(&mut codes, new.purpose, draft.ctx.log_clock);
+    let code = verification_code(realm, &draft.request.caller, &account.id, &new.seed);
+    codes.push(VerificationCode {
+        hash: hash_of_code(&code),
+        identifier: hash_of_identifier(realm, &identifier),
+        method: new.method.clone(),
+        expire_time: draft.ctx.now.plus(new.lifetime_ms),
+        use_time: None,
+        purpose: new.purpose,
+        pending,
+    });
+    store_codes(draft, &account.id, codes);
+    if new.purpose.lets_in() {
+        draft.need(Right::LetIn);
+    }
+    Ok(Effect::about(
+        ChangeKind::VerificationRequested,
+        account,
+        identifier.kind,
+    ))
+}
+
+/// The account, if its state allows a code with this purpose.
+fn usable<V: View>(draft: &mut Draft<'_, V>, purpose: CodePurpose) -> Result<Account, Stop<V::Error>> {
+    let account = super::existing(draft)?;
+    match account.deletion {
+        Some(_) if purpose == CodePurpose::Return => require_undeletable(&account, draft.ctx.log_clock)?,
+        _ => super::require_changeable(&account)?,
+    }
+    Ok(account)
+}
+
+/// Whether a code with this purpose may be for an identifier that the account lacks. One that also
+/// lets its holder in must not do so for an account that has an owner.
+fn may_add<V: View>(draft: &mut Draft<'_, V>, purpose: CodePurpose) -> Result<bool, Stop<V::Error>> {
+    Ok(purpose.adds_identifier() && (!purpose.lets_in() || draft.credentials()?.is_empty()))
+}
+
+/// Strangers can ask for codes, so a limit that refused one would block the owner. Codes that are
+/// no longer valid stay while there is room, so that a late redemption fails with the right reason.
+fn make_room(codes: &mut Vec<VerificationCode>, purpose: CodePurpose, log_clock: Millis) {
+    if codes.len() >= VERIFICATION_CODES_MAX {
+        let worth = |at: &usize| (codes[*at].is_valid(log_clock), codes[*at].purpose != purpose);
+        let oldest = (0..codes.len()).min_by_key(worth);
+        codes.remove(oldest.unwrap_or_default());
+    }
+}
+
+pub(super) fn redeem<V: View>(
+    draft: &mut Draft<'_, V>,
+    redemption: &Redemption,
+) -> Result<Effect, Stop<V::Error>> {
+    draft.check.redemption(redemption);
+    draft.check.finish()?;
+    let before = usable(draft, redemption.purpose)?;
+    let code = take(draft, &before, redemption)?;
+    let mut after = before.clone();
+    after.deletion = None;
+    after.identifiers = identifiers_after(draft, &before, &code)?;
+    if let Some((id, hash)) = &redemption.password {
+        set_password(draft, *id, hash)?;
+    }
+    if !planted!("older-code-survives") {
+        // Each address of an account has to be verified by itself.
+        let is_alike = |other: &VerificationCode| {
+            code.purpose != CodePurpose::Verify || other.identifier == code.identifier
+        };
+        end_codes(draft, &before.id, |other| {
+            other.purpose == code.purpose && is_alike(other)
+        })?;
+    }
+    let kind = match (before.deletion, code.purpose) {
+        (Some(_), _) => ChangeKind::Undeleted,
+        (None, CodePurpose::SetPassword) => ChangeKind::CredentialsChanged,
+        (None, _) => ChangeKind::IdentifiersChanged,
+    };
+    Ok(Effect::new(kind, Some(before), after))
+}
+
+/// Marks a valid code as used, and returns it.
+fn take<V: View>(
+    draft: &mut Draft<'_, V>,
+    account: &Account,
+    redemption: &Redemption,
+) -> Result<VerificationCode, Stop<V::Error>> {
+    let mut codes = draft.verification_codes(&account.id)?;
+    let is_it = |stored: &&mut VerificationCode| {
+        is_code(stored, &redemption.code) && stored.purpose == redemption.purpose
+    };
+    let code = codes
+        .iter_mut()
+        .find(is_it)
+        .ok_or(Refusal::VerificationCodeNotFound)?;
+    if code.use_time.is_some() {
+        return Err(Stop::Refused(Refusal::VerificationCodeUsed));
+    }
+    if !code.purpose.adds_identifier() && listed(draft.ctx.realm, account, code.identifier).is_none() {
+        return Err(Stop::Refused(NOT_LISTED));
+    }
+    if !code.is_valid(draft.ctx.log_clock) {
+        return Err(Stop::Refused(Refusal::VerificationCodeExpired));
+    }
+    let taken = code.clone();
+    code.use_time = Some(draft.ctx.now);
+    store_codes(draft, &account.id, codes);
+    Ok(taken)
+}
+
+/// The account's identifiers after that of the code is verified, and added if necessary.
+fn identifiers_after<V: View>(
+    draft: &mut Draft<'_, V>,
+    account: &Account,
+    code: &VerificationCode,
+) -> Result<Vec<Identifier>, Stop<V::Error>> {
+    let (realm, now) = (draft.ctx.realm, draft.ctx.now);
+    let mut list = List::of(&account.identifiers);
+    let replaced = code.pending.as_ref().and_then(|pending| pending.replaces);
+    let replaced = replaced
+        .map(|hash| listed(realm, account, hash).ok_or(NOT_LISTED))
+        .transpose()?;
+    if let Some(old) = replaced {
+        list.remove_claimed(&old.canonical.claim_bytes());
+    }
+    match (listed(realm, account, code.identifier), &code.pending) {
+        (Some(own), _) => {
+            let proof = Verification {
+                method: code.method.clone(),
+                time: now,
+            };
+            list.verify(&own.canonical, &proof);
+        }
+        (None, Some(pending)) if may_add(draft, code.purpose)? => {
+            let new = verified(pending, &code.method);
+            let wanted = draft.check.pending(&new)?;
+            // New rules of the realm may read a phone number as one that the code did not go to.
+            if !has_hash(realm, &wanted.named.canonical, code.identifier) {
+                return Err(Stop::Refused(Refusal::VerificationCodeExpired));
+            }
+            list.push(wanted, replaced.cloned(), now);
+        }
+        (None, _) => return Err(Stop::Refused(NOT_LISTED)),
+    }
+    list.finish(draft, &account.identifiers)
+}
+
+/// The account's identifier that has this hash.
+fn listed<'a>(realm: &Realm, account: &'a Account, hash: [u8; 32]) -> Option<&'a Identifier> {
+    let mut identifiers = account.identifiers.iter();
+    identifiers.find(|one| has_hash(realm, &one.canonical, hash))
+}
+
+fn has_hash(realm: &Realm, identifier: &CanonicalIdentifier, hash: [u8; 32]) -> bool {
+    hash_of_identifier(realm, identifier) == hash
+}
+
+/// A pending identifier as it is added.
+fn verified(pending: &PendingIdentifier, method: &str) -> NewIdentifier {
+    NewIdentifier {
+        kind: pending.kind,
+        issuer: pending.issuer.clone(),
+        value: pending.value.clone(),
+        primary: None,
+        login_enabled: None,
+        verification: Some(NewVerification::Verified {
+            method: method.to_owned(),
+            time: None,
+        }),
+        canonical: None,
+    }
+}

@@ -1,0 +1,124 @@
+//! The secrets within credentials, and how far each is used up.
+//!
+//! A set of recovery codes has many secrets, and any other credential has one. A passkey has no
+//! secret here, but its id stands for the private key.
+
+use std::collections::BTreeMap;
+use std::fmt::Write;
+
+use holdfast_types::{
+    CanonicalIdentifier, Credential, CredentialKind, CredentialValue, IdentifierKind, Millis, Realm,
+    RetiredSecret,
+};
+
+use crate::normalize::NORMALIZER_VERSION;
+
+/// The secrets of a credential, each with its use as in [`RetiredSecret::used`].
+fn parts(value: &CredentialValue) -> Vec<(&[u8], u64)> {
+    match value {
+        CredentialValue::PasswordHash(hash) => vec![(hash.0.as_bytes(), 0)],
+        CredentialValue::Passkey(passkey) => vec![(&passkey.raw_id, passkey.sign_count.into())],
+        CredentialValue::Totp(totp) => vec![(&totp.secret.0, totp.used_until_s)],
+        CredentialValue::RecoveryCodes(codes) => codes
+            .iter()
+            // A login may have the time 0, which must not read as unused.
+            .map(|code| {
+                (
+                    code.hash.0.as_bytes(),
+                    code.use_time.map_or(0, |time| time.0.max(1)),
+                )
+            })
+            .collect(),
+    }
+}
+
+/// The secrets of these credentials.
+pub(crate) fn secrets(credentials: &[Credential]) -> impl Iterator<Item = (CredentialKind, &[u8])> {
+    credentials.iter().flat_map(|credential| {
+        let parts = parts(&credential.value).into_iter();
+        parts.map(|(secret, _)| (credential.value.kind(), secret))
+    })
+}
+
+/// Whether two credentials have the same secrets, however far these are used up.
+pub(crate) fn has_same_secrets(one: &CredentialValue, other: &CredentialValue) -> bool {
+    let secrets = |value| parts(value).into_iter().map(|(secret, _)| secret);
+    one.kind() == other.kind() && secrets(one).eq(secrets(other))
+}
+
+/// What an account would remember of a credential's secrets.
+fn remembered(realm: &Realm, value: &CredentialValue) -> Vec<RetiredSecret> {
+    // Fingerprints are stored, so these tags must not change.
+    let tag: &[u8] = match value.kind() {
+        CredentialKind::PasswordHash => b"secret-p",
+        CredentialKind::Passkey => b"secret-k",
+        CredentialKind::Totp => b"secret-t",
+        CredentialKind::RecoveryCodes => b"secret-r",
+    };
+    let remember = |(secret, used)| {
+        let mut fingerprint = [0; 16];
+        let mut hasher = blake3::Hasher::new_keyed(&realm.slot_key);
+        hasher
+            .update(tag)
+            .update(secret)
+            .finalize_xof()
+            .fill(&mut fingerprint);
+        RetiredSecret { fingerprint, used }
+    };
+    parts(value).into_iter().map(remember).collect()
+}
+
+/// The fingerprint and the use of each secret of these credentials.
+pub(crate) fn uses<'c>(
+    realm: &'c Realm,
+    credentials: &'c [Credential],
+) -> impl Iterator<Item = RetiredSecret> + 'c {
+    credentials
+        .iter()
+        .flat_map(|credential| remembered(realm, &credential.value))
+}
+
+/// Whether all secrets of a credential are among the retired ones.
+pub(crate) fn is_retired(realm: &Realm, value: &CredentialValue, retired: &[RetiredSecret]) -> bool {
+    let is_among = |secret: &RetiredSecret| retired.iter().any(|old| old.fingerprint == secret.fingerprint);
+    !retired.is_empty() && remembered(realm, value).iter().all(is_among)
+}
+
+/// Gives each secret its `highest` use, which has all their fingerprints.
+pub(crate) fn raise_use(realm: &Realm, credentials: &mut [Credential], highest: &BTreeMap<[u8; 16], u64>) {
+    for credential in credentials {
+        for (at, secret) in remembered(realm, &credential.value).into_iter().enumerate() {
+            let used = highest[&secret.fingerprint];
+            match &mut credential.value {
+                _ if used == secret.used => {}
+                CredentialValue::PasswordHash(_) => {}
+                CredentialValue::Passkey(passkey) => {
+                    passkey.sign_count = u32::try_from(used).unwrap_or(u32::MAX)
+                }
+                CredentialValue::Totp(totp) => totp.used_until_s = used,
+                CredentialValue::RecoveryCodes(codes) => codes[at].use_time = Some(Millis(used)),
+            }
+        }
+    }
+}
+
+/// The name of the claim on a passkey. It is an external identifier without an issuer, which no
+/// account can have.
+pub fn passkey_claim(raw_id: &[u8]) -> CanonicalIdentifier {
+    let mut text = String::with_capacity(2 * raw_id.len());
+    for byte in raw_id {
+        let _ = write!(text, "{byte:02x}");
+    }
+    CanonicalIdentifier {
+        kind: IdentifierKind::External,
+        issuer: String::new(),
+        text,
+        normalizer: NORMALIZER_VERSION,
+    }
+}
+
+/// The names of the claims on the passkeys among these credentials.
+pub fn passkey_claims(credentials: &[Credential]) -> Vec<CanonicalIdentifier> {
+    let passkeys = secrets(credentials).filter(|(kind, _)| *kind == CredentialKind::Passkey);
+    passkeys.map(|(_, raw_id)| passkey_claim(raw_id)).collect()
+}

@@ -1,0 +1,102 @@
+//! Verification codes end with the events that make them obsolete. An ended code has expired: its
+//! time limit is the log clock of the change that ended it.
+
+use std::collections::BTreeSet;
+
+use holdfast_markers::planted;
+use holdfast_types::{Account, AccountId, CodePurpose, Identifier, VerificationCode};
+
+use crate::draft::{Draft, Stop};
+use crate::verification::hash_of_identifier;
+use crate::{Row, RowKey, View};
+
+/// Ends the codes that a change of the account's record makes obsolete. A deletion, and its
+/// undoing, end all. An identifier that comes or goes ends those that are about it, so a code does
+/// not work again when its address is put back.
+pub(super) fn after_change<V: View>(
+    draft: &mut Draft<'_, V>,
+    before: &Account,
+    after: &Account,
+) -> Result<(), Stop<V::Error>> {
+    if before.deletion != after.deletion {
+        return end_codes(draft, &after.id, |_| true);
+    }
+    if before.identifiers == after.identifiers {
+        return Ok(());
+    }
+    let had = hashes(draft, &before.identifiers);
+    let changed = &had ^ &hashes(draft, &after.identifiers);
+    if changed.is_empty() {
+        return Ok(());
+    }
+    end_codes(draft, &after.id, |code| {
+        let replaced = code.pending.as_ref().and_then(|pending| pending.replaces);
+        changed.contains(&code.identifier) || replaced.is_some_and(|old| changed.contains(&old))
+    })
+}
+
+/// Ends the codes that a new or a revoked password makes obsolete: any of them may be in the hands
+/// of the person that the owner wants to lock out. `first` is the account if it had no password.
+/// Then it is signing up, and its addresses still have to be verified.
+pub(super) fn after_new_password<V: View>(
+    draft: &mut Draft<'_, V>,
+    account: &AccountId,
+    first: Option<&Account>,
+) -> Result<(), Stop<V::Error>> {
+    if planted!("code-survives-password") {
+        return Ok(());
+    }
+    let identifiers = first.iter().flat_map(|account| &account.identifiers);
+    let unverified = hashes(draft, identifiers.filter(|one| one.verification.is_none()));
+    end_codes(draft, account, |code| {
+        code.purpose != CodePurpose::Verify || !unverified.contains(&code.identifier)
+    })
+}
+
+fn hashes<'i, V: View>(
+    draft: &Draft<'_, V>,
+    identifiers: impl IntoIterator<Item = &'i Identifier>,
+) -> BTreeSet<[u8; 32]> {
+    let hash = |one: &Identifier| hash_of_identifier(draft.ctx.realm, &one.canonical);
+    identifiers.into_iter().map(hash).collect()
+}
+
+/// Ends those codes of an account that are valid and `is_obsolete`.
+pub(crate) fn end_codes<V: View>(
+    draft: &mut Draft<'_, V>,
+    account: &AccountId,
+    is_obsolete: impl Fn(&VerificationCode) -> bool,
+) -> Result<(), Stop<V::Error>> {
+    let log_clock = draft.ctx.log_clock;
+    let mut codes = draft.verification_codes(account)?;
+    let mut has_ended = false;
+    for code in codes
+        .iter_mut()
+        .filter(|code| code.is_valid(log_clock) && is_obsolete(code))
+    {
+        code.expire_time = log_clock;
+        has_ended = true;
+    }
+    if has_ended {
+        store_codes(draft, account, codes);
+    }
+    Ok(())
+}
+
+/// Writes the codes of an account. Those that are no longer valid lose their personal data.
+pub(crate) fn store_codes<V: View>(
+    draft: &mut Draft<'_, V>,
+    account: &AccountId,
+    mut codes: Vec<VerificationCode>,
+) {
+    for code in codes
+        .iter_mut()
+        .filter(|code| !code.is_valid(draft.ctx.log_clock))
+    {
+        code.pending = None;
+    }
+    draft.put(
+        RowKey::VerificationCodes(account.clone()),
+        Row::VerificationCodes(codes),
+    );
+}

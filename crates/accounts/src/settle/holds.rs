@@ -1,0 +1,38 @@
+//! A legal hold keeps the values that the account had when the hold was placed.
+//!
+//! The first change after that copies the account to a row of its own, and the hold names that
+//! revision. So holds that are restored, or that are older than this rule, need no other code, and
+//! no change writes more than one copy.
+
+use std::collections::BTreeSet;
+
+use holdfast_types::{Account, LegalHold};
+
+use crate::draft::Draft;
+use crate::{Right, Row, RowKey, View};
+
+pub(super) fn settle<V: View>(draft: &mut Draft<'_, V>, before: Option<&Account>, after: &mut Account) {
+    let had = before.map_or(&[][..], |before| &before.legal_holds);
+    if had != after.legal_holds {
+        draft.need(Right::Hold);
+    }
+    let copy = before.filter(|_| draft.has_safeguards());
+    for hold in &mut after.legal_holds {
+        let earlier = had.iter().find(|old| old.case_reference == hold.case_reference);
+        hold.kept_revision = earlier.and_then(|old| old.kept_revision.or(copy.map(|copy| copy.revision)));
+    }
+    let (kept, keeps) = (revisions(had), revisions(&after.legal_holds));
+    for revision in kept.difference(&keeps) {
+        draft.delete(RowKey::Held(after.id.clone(), *revision));
+    }
+    if let Some(copy) = copy.filter(|copy| keeps.contains(&copy.revision)) {
+        draft.put(
+            RowKey::Held(copy.id.clone(), copy.revision),
+            Row::Held(copy.clone()),
+        );
+    }
+}
+
+fn revisions(holds: &[LegalHold]) -> BTreeSet<u64> {
+    holds.iter().filter_map(|hold| hold.kept_revision).collect()
+}

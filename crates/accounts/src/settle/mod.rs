@@ -1,0 +1,89 @@
+//! What follows from a change, whichever operation has made it.
+//!
+//! An operation only says what an account and its credentials are afterwards. These modules compare
+//! that with what was before, and add the consequences to the plan: deadlines, ended codes, the
+//! claims and the use of secrets, kept revisions, and the rights that the caller needs. So a rule
+//! holds through replacements, merges and imports alike, and a new operation opens no detour.
+
+mod codes;
+mod deadlines;
+mod holds;
+mod passkeys;
+mod usage;
+
+use holdfast_types::{Account, AccountId, AccountState, Credential, CredentialValue, LoginActivity, Secret};
+
+use crate::draft::{Draft, Effect, Stop};
+use crate::operation::LOCKED_OUT;
+use crate::secrets::secrets;
+use crate::{ChangeKind, Right, Row, RowKey, View};
+
+pub(crate) use codes::{end_codes, store_codes};
+
+/// Adds what follows from the credentials that an operation has written.
+pub(crate) fn credentials<V: View>(draft: &mut Draft<'_, V>, effect: &Effect) -> Result<(), Stop<V::Error>> {
+    let changes = draft.credential_changes();
+    if changes.iter().all(|change| change.before == change.after)
+        && !effect.kind.is_some_and(ChangeKind::is_of_two)
+    {
+        return Ok(());
+    }
+    passkeys::settle(draft, effect, &changes)?;
+    if effect.after.state() == AccountState::Deleted {
+        return Ok(());
+    }
+    // An undone merge only returns to an account what was its own.
+    let is_undo = effect.kind == Some(ChangeKind::MergeUndone);
+    for change in &changes {
+        let had: Vec<_> = secrets(&change.before).collect();
+        if !is_undo && secrets(&change.after).any(|secret| !had.contains(&secret)) {
+            draft.need(Right::LetIn);
+        }
+        let is_new = effect.before.is_none() || (is_undo && change.account == effect.after.id);
+        let old = password(&change.before);
+        if !is_new && old != password(&change.after) {
+            codes::after_new_password(draft, &change.account, old.is_none().then_some(&effect.after))?;
+            forget_failures(draft, &change.account)?;
+        }
+    }
+    usage::settle(draft, effect, changes)
+}
+
+/// Adds what follows from a change of an account's record.
+pub(crate) fn account<V: View>(
+    draft: &mut Draft<'_, V>,
+    before: Option<&Account>,
+    after: &mut Account,
+) -> Result<(), Stop<V::Error>> {
+    deadlines::settle(draft, before, after);
+    holds::settle(draft, before, after);
+    let Some(before) = before else {
+        return Ok(());
+    };
+    codes::after_change(draft, before, after)?;
+    let is_locked = |account: &Account| account.restrictions.iter().any(|one| one.code == LOCKED_OUT);
+    if is_locked(before) && !is_locked(after) {
+        forget_failures(draft, &after.id)?;
+    }
+    Ok(())
+}
+
+fn password(credentials: &[Credential]) -> Option<&Secret<String>> {
+    credentials.iter().find_map(|credential| match &credential.value {
+        CredentialValue::PasswordHash(hash) => Some(hash),
+        _ => None,
+    })
+}
+
+/// Starts the count of failed logins anew. Otherwise one typing error could lock the account again.
+fn forget_failures<V: View>(draft: &mut Draft<'_, V>, account: &AccountId) -> Result<(), Stop<V::Error>> {
+    let activity = draft.activity_of(account)?;
+    if activity.failures > 0 {
+        let activity = LoginActivity {
+            failures: 0,
+            ..activity
+        };
+        draft.put(RowKey::Activity(account.clone()), Row::Activity(activity));
+    }
+    Ok(())
+}

@@ -1,0 +1,53 @@
+//! The claims on passkeys. They make a passkey's id unique in the realm, and lead from the id to
+//! the account.
+//!
+//! Release 0.2.0 let two accounts have the same passkey. Then one of them has the claim, and both
+//! can use it. So only a passkey that is new to the plan's accounts must be free.
+
+use std::collections::BTreeMap;
+
+use holdfast_types::{AccountId, CanonicalIdentifier, Refusal};
+
+use crate::draft::{CredentialChange, Draft, Effect, Stop};
+use crate::secrets::passkey_claims;
+use crate::{ChangeKind, Claim, ClaimState, Row, RowKey, View};
+
+pub(super) fn settle<V: View>(
+    draft: &mut Draft<'_, V>,
+    effect: &Effect,
+    changes: &[CredentialChange],
+) -> Result<(), Stop<V::Error>> {
+    if !draft.has_safeguards() {
+        return Ok(());
+    }
+    // The accounts that have each passkey, before and after.
+    let mut owners: BTreeMap<CanonicalIdentifier, [Vec<&AccountId>; 2]> = BTreeMap::new();
+    for change in changes {
+        for (when, credentials) in [&change.before, &change.after].into_iter().enumerate() {
+            for passkey in passkey_claims(credentials) {
+                owners.entry(passkey).or_default()[when].push(&change.account);
+            }
+        }
+    }
+    for (passkey, [had, have]) in owners {
+        if had == have {
+            continue;
+        }
+        match draft.claim(&passkey)?.map(|claim| claim.owner) {
+            Some(owner) if have.contains(&&owner) => {}
+            Some(owner) if !had.contains(&&owner) => {
+                if had.is_empty() && effect.kind != Some(ChangeKind::MergeUndone) {
+                    return Err(Stop::Refused(Refusal::CredentialExists));
+                }
+            }
+            _ => match have.first() {
+                Some(&owner) => {
+                    let (owner, state) = (owner.clone(), ClaimState::Held { verified: false });
+                    draft.put(RowKey::Claim(passkey), Row::Claim(Claim { owner, state }));
+                }
+                None => draft.delete(RowKey::Claim(passkey)),
+            },
+        }
+    }
+    Ok(())
+}

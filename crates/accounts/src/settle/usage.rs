@@ -1,0 +1,92 @@
+//! What a login has used up stays used.
+//!
+//! Use belongs to a secret, not to the credential that has it. So each secret that a plan writes
+//! gets the highest use that any credential of the plan's accounts knows for it. An account also
+//! remembers the secrets that it has *retired*, in case they come back.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use holdfast_markers::planted;
+use holdfast_types::{Credential, Realm, RetiredSecret};
+
+use crate::draft::{CredentialChange, Draft, Effect, Stop};
+use crate::limits::RETIRED_SECRETS_MAX;
+use crate::operation::store_credentials;
+use crate::secrets::{raise_use, uses};
+use crate::{ChangeKind, Row, RowKey, View};
+
+pub(super) fn settle<V: View>(
+    draft: &mut Draft<'_, V>,
+    effect: &Effect,
+    changes: Vec<CredentialChange>,
+) -> Result<(), Stop<V::Error>> {
+    let realm = draft.ctx.realm;
+    let fingerprints = |credentials: &[Credential]| -> BTreeSet<[u8; 16]> {
+        uses(realm, credentials)
+            .map(|secret| secret.fingerprint)
+            .collect()
+    };
+    let comes_or_goes =
+        |change: &CredentialChange| fingerprints(&change.before) != fingerprints(&change.after);
+    let is_of_two = effect.kind.is_some_and(ChangeKind::is_of_two);
+    // A login retires nothing, and a new account has retired nothing.
+    let remembers =
+        draft.has_safeguards() && effect.before.is_some() && (is_of_two || changes.iter().any(comes_or_goes));
+    let mut stored = BTreeMap::new();
+    for change in changes.iter().filter(|_| remembers) {
+        stored.insert(change.account.clone(), draft.retired(&change.account)?);
+    }
+    // The accounts of a merge belong to one person, so they share what they remember.
+    let mut retired: Vec<RetiredSecret> = stored.values().flatten().copied().collect();
+    let highest = highest_uses(realm, &changes, &retired);
+    let live: BTreeSet<_> = changes
+        .iter()
+        .flat_map(|change| fingerprints(&change.after))
+        .collect();
+    let is_merge = effect.kind == Some(ChangeKind::Merged);
+    for change in &changes {
+        // What a merge leaves behind comes back if it is undone, so only its use is remembered.
+        retired.extend(uses(realm, &change.before).filter(|secret| !is_merge || secret.used > 0));
+    }
+    let mut seen = live;
+    retired.retain(|secret| seen.insert(secret.fingerprint));
+    for secret in &mut retired {
+        secret.used = highest[&secret.fingerprint];
+    }
+    retired.drain(..retired.len().saturating_sub(RETIRED_SECRETS_MAX));
+    for change in changes {
+        let mut after = change.after.clone();
+        raise_use(realm, &mut after, &highest);
+        if after != change.after && !planted!("use-forgotten") {
+            store_credentials(draft, &change.account, after);
+        }
+        let Some(stored) = stored.get(&change.account) else {
+            continue;
+        };
+        let is_merged = is_merge && change.account != effect.after.id;
+        let keeps = if is_merged { &[][..] } else { &retired };
+        let key = RowKey::Retired(change.account);
+        match keeps {
+            _ if keeps == stored => {}
+            [] => draft.delete(key),
+            _ => draft.put(key, Row::Retired(keeps.to_vec())),
+        }
+    }
+    Ok(())
+}
+
+/// The highest use that is known of each secret, by its fingerprint.
+fn highest_uses(
+    realm: &Realm,
+    changes: &[CredentialChange],
+    retired: &[RetiredSecret],
+) -> BTreeMap<[u8; 16], u64> {
+    let credentials = changes.iter().flat_map(|change| [&change.before, &change.after]);
+    let known = credentials.flat_map(|credentials| uses(realm, credentials));
+    let mut highest = BTreeMap::new();
+    for secret in known.chain(retired.iter().copied()) {
+        let used: &mut u64 = highest.entry(secret.fingerprint).or_default();
+        *used = secret.used.max(*used);
+    }
+    highest
+}

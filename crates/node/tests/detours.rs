@@ -1,0 +1,276 @@
+//! Rights are decided on what a change does, and each change records who made it.
+
+use holdfast_accounts::testing::invented_hash;
+use holdfast_wire::status::ErrorView;
+use holdfast_wire::v1;
+use holdfast_wire::v1::access_service_client::AccessServiceClient;
+use holdfast_wire::v1::account_service_client::AccountServiceClient;
+use holdfast_wire::v1::change_service_client::ChangeServiceClient;
+use holdfast_wire::v1::credential_service_client::CredentialServiceClient;
+use holdfast_wire::v1::identifier_service_client::IdentifierServiceClient;
+use holdfast_wire::v1::lifecycle_service_client::LifecycleServiceClient;
+use tonic::transport::Channel;
+use tonic::{Code, Status};
+
+use crate::common::imports::import_all;
+use crate::common::secured::{Authority, PEER, Secured};
+use crate::common::{create, eventually, reason, request_id};
+
+/// Three nodes with the accounts `ann` and `bob`. Each role has a caller that is named after it.
+struct World {
+    authority: Authority,
+    secured: Secured,
+}
+
+fn name(id: &str) -> String {
+    format!("realms/default/accounts/{id}")
+}
+
+fn because(reason: &str) -> Option<v1::RequestContext> {
+    Some(v1::RequestContext {
+        actor: "operator".into(),
+        reason: reason.into(),
+        ..v1::RequestContext::default()
+    })
+}
+
+/// The role that the caller lacks.
+fn missing<T: std::fmt::Debug>(answer: Result<T, Status>) -> String {
+    let status = answer.unwrap_err();
+    assert_eq!(status.code(), Code::PermissionDenied, "{status:?}");
+    ErrorView::of(&status).unwrap().metadata["missing_role"].clone()
+}
+
+impl World {
+    async fn new() -> Self {
+        let authority = Authority::new();
+        let secured = Secured::started(&authority, &authority.sign(&[PEER, "localhost"])).await;
+        let world = World { authority, secured };
+        for id in ["ann", "bob"] {
+            let request = v1::CreateAccountRequest {
+                account_id: id.into(),
+                ..create(&format!("{id}@example.com"))
+            };
+            let accounts = AccountServiceClient::new(world.of("operator"));
+            eventually("the cluster serves", async || {
+                accounts.clone().create_account(request.clone()).await.is_ok()
+            })
+            .await;
+        }
+        let admin = world.secured.cluster.configs[&1].listen_admin();
+        let operator = world.authority.sign(&["operator"]);
+        let mut access = AccessServiceClient::new(world.authority.channel(admin, Some(&operator)));
+        let found = access.get_access(v1::GetAccessRequest::default()).await;
+        let roles = [
+            v1::Role::Operator,
+            v1::Role::Support,
+            v1::Role::Application,
+            v1::Role::Login,
+        ];
+        let rules = roles.map(|role| v1::AccessRule {
+            caller: role.as_str_name().trim_start_matches("ROLE_").to_lowercase(),
+            roles: vec![role.into()],
+        });
+        let request = v1::UpdateAccessRequest {
+            rules: rules.into(),
+            etag: found.unwrap().into_inner().access.unwrap().etag,
+            ..v1::UpdateAccessRequest::default()
+        };
+        access.update_access(request).await.unwrap();
+        world
+    }
+
+    /// A connection of this caller to a follower, which forwards its changes.
+    fn of(&self, caller: &str) -> Channel {
+        let cluster = &self.secured.cluster;
+        let node = if cluster.leader() == Some(1) { 2 } else { 1 };
+        let identity = self.authority.sign(&[caller]);
+        self.authority
+            .channel(cluster.configs[&node].listen_client(), Some(&identity))
+    }
+
+    fn lifecycle(&self, caller: &str) -> LifecycleServiceClient<Channel> {
+        LifecycleServiceClient::new(self.of(caller))
+    }
+
+    /// Merges `bob` into `ann`.
+    async fn merge(&self, caller: &str) -> Result<(), Status> {
+        let request = v1::MergeAccountsRequest {
+            name: name("ann"),
+            merged_account: name("bob"),
+            request_id: request_id(),
+            context: because("Bob Lee called"),
+        };
+        self.lifecycle(caller).merge_accounts(request).await.map(drop)
+    }
+
+    async fn hold_ann(&self) {
+        let request = v1::PlaceLegalHoldRequest {
+            name: name("ann"),
+            case_reference: "1".into(),
+            request_id: request_id(),
+            context: None,
+        };
+        self.lifecycle("operator")
+            .place_legal_hold(request)
+            .await
+            .unwrap();
+    }
+
+    async fn purge(&self, id: &str) -> Result<(), Status> {
+        let request = v1::PurgeAccountRequest {
+            name: name(id),
+            request_id: request_id(),
+            context: because("request 17"),
+            ..v1::PurgeAccountRequest::default()
+        };
+        self.lifecycle("operator").purge_account(request).await.map(drop)
+    }
+
+    /// Imports one account as the caller `application`.
+    async fn import(&self, options: v1::ImportOptions, id: &str, account: v1::Account) -> Result<(), Status> {
+        let item = v1::ImportItem {
+            index: 1,
+            account_id: id.into(),
+            account: Some(account),
+            credentials: Vec::new(),
+        };
+        import_all(
+            AccountServiceClient::new(self.of("application")),
+            options,
+            vec![item],
+        )
+        .await
+    }
+
+    async fn last_change(&self, id: &str) -> v1::AccountChange {
+        let request = v1::ListAccountChangesRequest {
+            name: name(id),
+            ..v1::ListAccountChangesRequest::default()
+        };
+        let history = ChangeServiceClient::new(self.of("support"))
+            .list_account_changes(request)
+            .await;
+        history.unwrap().into_inner().changes.remove(0)
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn only_a_login_service_opens_a_way_into_an_account() {
+    let world = World::new().await;
+    let password = v1::credential::Value::PasswordHash(v1::PasswordHash {
+        hash: invented_hash("known"),
+    });
+    let add = v1::AddCredentialRequest {
+        name: name("bob"),
+        credential: Some(v1::Credential {
+            value: Some(password),
+            ..v1::Credential::default()
+        }),
+        request_id: request_id(),
+        context: None,
+    };
+    CredentialServiceClient::new(world.of("login"))
+        .add_credential(add)
+        .await
+        .unwrap();
+    for caller in ["support", "application"] {
+        assert_eq!(missing(world.merge(caller).await), "login");
+        let code = v1::CreateVerificationCodeRequest {
+            name: name("ann"),
+            identifier: Some(v1::IdentifierReference {
+                kind: v1::IdentifierKind::Email.into(),
+                value: "ann@example.com".into(),
+                ..v1::IdentifierReference::default()
+            }),
+            method: "email_link".into(),
+            purpose: v1::CodePurpose::SetPassword.into(),
+            request_id: request_id(),
+            ..v1::CreateVerificationCodeRequest::default()
+        };
+        let created = IdentifierServiceClient::new(world.of(caller))
+            .create_verification_code(code)
+            .await;
+        assert_eq!(missing(created), "login");
+    }
+    assert_eq!(world.last_change("ann").await.revision, 1, "nothing has changed");
+    world.merge("login").await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn only_an_operator_makes_a_hold() {
+    let world = World::new().await;
+    let held = v1::Account {
+        state: v1::AccountState::Active.into(),
+        legal_holds: vec![v1::LegalHold {
+            case_reference: "any".into(),
+            actor: "legal".into(),
+            create_time: Some(prost_types::Timestamp::default()),
+        }],
+        ..v1::Account::default()
+    };
+    let restore = v1::ImportOptions {
+        restore: true,
+        mode: v1::ImportMode::Create.into(),
+        ..v1::ImportOptions::default()
+    };
+    assert_eq!(missing(world.import(restore, "carrier", held).await), "operator");
+    world.hold_ann().await;
+    world.merge("support").await.unwrap();
+    let undo = v1::UndoMergeRequest {
+        name: name("bob"),
+        request_id: request_id(),
+        context: None,
+    };
+    assert_eq!(
+        missing(world.lifecycle("support").undo_merge(undo).await),
+        "operator"
+    );
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_hold_keeps_the_values_for_operators() {
+    let world = World::new().await;
+    world.hold_ann().await;
+    let upsert = v1::ImportOptions {
+        mode: v1::ImportMode::Upsert.into(),
+        ..v1::ImportOptions::default()
+    };
+    world.import(upsert, "ann", v1::Account::default()).await.unwrap();
+    assert_eq!(
+        world.last_change("ann").await.fields,
+        ["display_name", "identifiers"]
+    );
+    let held = |case: &str| v1::GetHeldAccountRequest {
+        name: name("ann"),
+        case_reference: case.into(),
+        ..v1::GetHeldAccountRequest::default()
+    };
+    let kept = world.lifecycle("operator").get_held_account(held("1")).await;
+    assert_eq!(
+        kept.unwrap().into_inner().account.unwrap().identifiers[0].value,
+        "ann@example.com"
+    );
+    assert_eq!(
+        missing(world.lifecycle("support").get_held_account(held("1")).await),
+        "operator"
+    );
+    let other = world.lifecycle("operator").get_held_account(held("2")).await;
+    assert_eq!(reason(&other.unwrap_err()), "LEGAL_HOLD_NOT_FOUND");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_history_has_the_caller_and_loses_the_reason_with_the_survivor() {
+    let world = World::new().await;
+    world.merge("support").await.unwrap();
+    let merged = world.last_change("bob").await;
+    assert_eq!(
+        merged.caller, "support",
+        "the actor is only what the caller claims"
+    );
+    assert_eq!(merged.context.unwrap().reason, "Bob Lee called");
+    let refused = world.purge("bob").await.unwrap_err();
+    assert!(refused.message().contains("purge that one"), "{refused:?}");
+    world.purge("ann").await.unwrap();
+    assert_eq!(world.last_change("bob").await.context.unwrap().reason, "");
+}

@@ -1,0 +1,44 @@
+//! Revisions of an account that legal holds keep. Key: that of the account's credentials, followed
+//! by `/h` and the revision (8 bytes). The record is that of an account.
+
+use bytes::Bytes;
+use holdfast_types::{Account, AccountId, Family, Realm};
+
+use super::{account, credential, get};
+use crate::engine::{EngineError, View};
+
+const FAMILY: Family = Family::Credential;
+const SUFFIX: &[u8] = b"/h";
+
+/// The key of a kept revision.
+pub fn key(realm: &Realm, account: &AccountId, revision: u64) -> Bytes {
+    credential::key_beside(realm, account, &[SUFFIX, &revision.to_be_bytes()].concat())
+}
+
+/// The account as it was at this revision, if a hold keeps that.
+pub fn read(
+    view: &dyn View,
+    realm: &Realm,
+    id: &AccountId,
+    revision: u64,
+) -> Result<Option<Account>, EngineError> {
+    let decode = |record| account::decode(id.clone(), record);
+    let row = get(view, FAMILY, &key(realm, id, revision), decode)?;
+    Ok(row.map(|row| row.value))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::schema::arbitrary::{self, hex};
+
+    #[test]
+    fn golden_bytes() {
+        let (realm, ann) = (arbitrary::realm(7), AccountId::new("ann").unwrap());
+        let credentials = hex(&account::key(&realm, &ann));
+        assert_eq!(
+            hex(&key(&realm, &ann, 5)),
+            format!("{credentials}2f680000000000000005")
+        );
+    }
+}

@@ -1,0 +1,104 @@
+//! The sweep that gives claims to the passkeys that were stored below feature level 3. Key: shard 0
+//! (4 bytes), `p`, in the meta family. The record is the last row visited.
+//!
+//! From that level on, a passkey gets its claim when it is stored. So each account is visited once.
+//! If several accounts have the same passkey, the first gets the claim, and the others keep theirs
+//! without one.
+
+use std::collections::BTreeSet;
+use std::ops::Bound;
+
+use bytes::Bytes;
+use holdfast_accounts::{Claim, ClaimState, Versioned, passkey_claims};
+use holdfast_machine::{Expect, Guard, Mutation};
+use holdfast_types::Family;
+
+use super::cursor::Cursor;
+use super::{Damaged, account, bytes, claim, credential, get, message, put, put_if, realm};
+use crate::engine::{EngineError, Row, View};
+use crate::proto;
+
+const FAMILY: Family = Family::Meta;
+/// Shard 0, then the letter that marks this row.
+const KEY: [u8; 5] = [0, 0, 0, 0, b'p'];
+/// The maximum number of rows that a step visits.
+const ROWS_MAX: usize = 256;
+/// The part of an account's key before its id.
+const KEY_HEAD_BYTES: usize = 8;
+
+fn read(view: &dyn View) -> Result<Option<Versioned<proto::PasskeySweep>>, EngineError> {
+    get(view, FAMILY, &KEY, |record| message(FAMILY, record))
+}
+
+/// Whether all passkeys have been visited.
+pub fn is_complete(view: &dyn View) -> Result<bool, EngineError> {
+    Ok(read(view)?.is_some_and(|sweep| sweep.value.complete))
+}
+
+/// The next step. It has no effect if a row that it relies on has changed. `None`: the sweep is
+/// complete.
+pub fn step(view: &dyn View) -> Result<Option<Mutation>, EngineError> {
+    let (from, expect) = match read(view)? {
+        Some(sweep) if sweep.value.complete => return Ok(None),
+        Some(sweep) => (Bound::Excluded(sweep.value.last_key), Expect::Stamp(sweep.stamp)),
+        None => (Bound::Unbounded, Expect::Absent),
+    };
+    let rows = Cursor::new(view, Family::Credential, from, Bound::Unbounded).take(ROWS_MAX);
+    let rows: Vec<Row> = rows.collect::<Result<_, _>>()?;
+    let sweep = proto::PasskeySweep {
+        last_key: rows.last().map(|(key, _)| key.clone()).unwrap_or_default(),
+        complete: rows.len() < ROWS_MAX,
+    };
+    let mut step = put_if(FAMILY, Bytes::from_static(&KEY), expect, bytes(&sweep));
+    let mut claimed = BTreeSet::new();
+    for row in rows {
+        // Other rows of the family have a `/` after the account's id.
+        if !row.0.iter().skip(KEY_HEAD_BYTES).any(|byte| *byte == b'/') {
+            claim_passkeys(view, row, &mut claimed, &mut step)?;
+        }
+    }
+    Ok(Some(step))
+}
+
+/// Adds the missing claims of one account. `claimed` has the keys of those that the step writes.
+fn claim_passkeys(
+    view: &dyn View,
+    (key, value): Row,
+    claimed: &mut BTreeSet<Bytes>,
+    step: &mut Mutation,
+) -> Result<(), EngineError> {
+    let credentials = credential::read(&value)?;
+    let passkeys = passkey_claims(&credentials.value);
+    if passkeys.is_empty() {
+        return Ok(());
+    }
+    let owner = account::decode_key(&key)?;
+    let realm = realm::read(view, owner.realm)?;
+    let realm = realm.ok_or_else(|| Damaged::new(Family::Credential, "its realm does not exist"))?;
+    let held = claim::encode(&Claim {
+        owner: owner.id,
+        state: ClaimState::Held { verified: false },
+    });
+    step.guards.push(Guard {
+        family: Family::Credential,
+        key,
+        expect: Expect::Stamp(credentials.stamp),
+    });
+    for passkey in passkeys {
+        let keys: Vec<Bytes> = claim::keys(&realm.value, &passkey).collect();
+        let found = view.multi_get(
+            Family::Claim,
+            &keys.iter().map(|key| &key[..]).collect::<Vec<_>>(),
+        )?;
+        if found.iter().all(Option::is_none) && claimed.insert(keys[0].clone()) {
+            step.writes
+                .push(put(Family::Claim, keys[0].clone(), held.clone()));
+            step.guards.extend(keys.into_iter().map(|key| Guard {
+                family: Family::Claim,
+                key,
+                expect: Expect::Absent,
+            }));
+        }
+    }
+    Ok(())
+}
