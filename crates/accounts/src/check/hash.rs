@@ -2,245 +2,206 @@
 //!
 //! Holdfast never compares a hash. So a damaged one would be noticed only at the next login.
 //!
-//! A hash begins with its scheme, and its fields are separated by `$`:
-//!
-//! | scheme | form |
-//! |---|---|
-//! | Argon2, scrypt, PBKDF2 | `$argon2id$v=19$m=65536,t=3,p=4$SALT$HASH` |
-//! | bcrypt | `$2b$12$` and 53 characters |
-//! | phpass | `$P$` or `$H$` and 31 characters; Drupal's `$S$` and 52 characters |
-//! | others | `$6$SALT$HASH`; the salt can be empty, and there can be settings before it |
-//!
-//! Argon2, scrypt and PBKDF2 can write hashes of any length. So a hash that was cut off differs
-//! from a whole one only if its last byte is incomplete, or if the settings state another length.
+//! A hash is accepted if it has one of the listed forms, which are the spellings of common
+//! libraries, or if it has the modular crypt format with any scheme. Nodes and imports use the same
+//! rules. `proto/examples/python/password_hashes.py` checks passwords against every listed form.
 
-/// For a text that is no hash, or a part of one with another scheme.
-const NO_HASH: &str = "must be a whole hash in the PHC or modular crypt format, such as $argon2id$… or $2b$…, and never the secret itself";
-const PART_OF_PHC: &str = "is not a whole hash, which ends with settings, a salt and the hash itself";
-const PART_OF_BCRYPT: &str = "is not a whole bcrypt hash, which has 60 characters";
+mod crypt;
+mod forms;
 
-/// Length of the salt and hash of bcrypt.
-const BCRYPT_CHARACTERS: usize = 53;
-/// Length of the salt and hash of phpass, and of Drupal's variant.
-const PHPASS_CHARACTERS: usize = 31;
-const DRUPAL_CHARACTERS: usize = 52;
-/// Minimum length of the last field. No scheme in use has hashes of less than 10 bytes, which are
-/// 14 characters in Base64.
-const HASH_CHARACTERS_MIN: usize = 14;
+use std::sync::LazyLock;
+
+use regex::bytes::{Regex, RegexBuilder};
+
+use self::forms::{FORMS, LABELS, Rest};
+
+const PART: &str = "is not a whole hash: it begins like one, but the rest is missing or damaged";
+
+/// A listed form with its compiled patterns.
+struct Form {
+    name: &'static str,
+    start: Regex,
+    /// `None` if the rules of the modular crypt format decide.
+    whole: Option<Regex>,
+}
+
+static LISTED: LazyLock<Vec<Form>> = LazyLock::new(|| {
+    let form = |(name, start, rest): &(&'static str, &str, Rest)| Form {
+        name,
+        start: pattern(&format!("^(?:{start})")),
+        whole: match rest {
+            Rest::Crypt => None,
+            Rest::Is(rest) => Some(pattern(&format!("^(?:{start})(?:{rest})$"))),
+        },
+    };
+    FORMS.iter().map(form).collect()
+});
+
+static LABEL: LazyLock<Regex> = LazyLock::new(|| pattern(&format!("^(?:{LABELS})")));
+
+fn pattern(text: &str) -> Regex {
+    let mut builder = RegexBuilder::new(&forms::expanded(text));
+    let built = builder.unicode(false).build();
+    built.expect("the patterns are constants, and a test compiles them")
+}
+
+/// What a text is.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Reading {
+    /// A whole hash in a listed form, with the name of the form.
+    Whole(&'static str),
+    /// A whole hash in the modular crypt format, with a scheme that is not listed.
+    Unlisted,
+    /// The beginning of a listed form, with its name.
+    Part(&'static str),
+    /// Anything else. It may be a password.
+    Other,
+}
+
+/// Reads a text as a hash.
+pub fn read(text: &str) -> Reading {
+    let text = unlabelled(text);
+    let mut found = Reading::Other;
+    for form in LISTED.iter().filter(|form| form.start.is_match(text.as_bytes())) {
+        let is_whole = match &form.whole {
+            Some(whole) => whole.is_match(text.as_bytes()),
+            None => crypt::fault(text).is_none(),
+        };
+        if is_whole {
+            return Reading::Whole(form.name);
+        }
+        if found == Reading::Other {
+            found = Reading::Part(form.name);
+        }
+    }
+    match found {
+        Reading::Other if crypt::fault(text).is_none() => Reading::Unlisted,
+        found => found,
+    }
+}
 
 /// Why a text is not a whole hash, as the description of a violation. `None` if it is one.
-pub(super) fn fault(text: &str) -> Option<&'static str> {
-    let Some((scheme, rest)) = text.strip_prefix('$').and_then(|rest| rest.split_once('$')) else {
-        return Some(NO_HASH);
-    };
-    if !is_scheme(scheme) || !rest.bytes().all(|b| b.is_ascii_graphic()) {
-        return Some(NO_HASH);
-    }
-    let fields: Vec<&str> = rest.split('$').collect();
-    let ends_with = |length| fields.last().is_some_and(|end| is_encoded(end, length));
-    let (is_whole, otherwise) = match scheme {
-        "2a" | "2b" | "2x" | "2y" => {
-            let is_whole = matches!(fields[..], [_, end] if end.len() == BCRYPT_CHARACTERS);
-            (is_whole && ends_with(BCRYPT_CHARACTERS), PART_OF_BCRYPT)
-        }
-        "P" | "H" => (fields.len() == 1 && ends_with(PHPASS_CHARACTERS), NO_HASH),
-        "S" => (fields.len() == 1 && ends_with(DRUPAL_CHARACTERS), NO_HASH),
-        _ => {
-            let named = fields.iter().take_while(|field| is_setting(field)).count();
-            let others = fields.len() - named;
-            let has_settings = ["argon2", "scrypt", "pbkdf2"]
-                .iter()
-                .any(|name| scheme.starts_with(name));
-            // Some libraries write the settings without their names.
-            let others_min = if has_settings && named == 0 { 3 } else { 2 };
-            let otherwise = if has_settings { PART_OF_PHC } else { NO_HASH };
-            let is_whole = ends_with(crypt_characters(scheme).unwrap_or(HASH_CHARACTERS_MIN))
-                && (!has_settings || has_whole_end(&fields, named));
-            (others >= others_min && is_whole, otherwise)
-        }
-    };
-    (!is_whole).then_some(otherwise)
-}
-
-/// Length of the hash of a scheme of crypt(3).
-fn crypt_characters(scheme: &str) -> Option<usize> {
-    match scheme {
-        "1" => Some(22),
-        "5" => Some(43),
-        "6" => Some(86),
-        _ => None,
+pub fn fault(text: &str) -> Option<&'static str> {
+    let otherwise = crypt::fault(text)?;
+    match read(text) {
+        Reading::Whole(_) | Reading::Unlisted => None,
+        Reading::Part(_) if !text.starts_with('$') => Some(PART),
+        Reading::Part(_) | Reading::Other => Some(otherwise),
     }
 }
 
-/// Whether the last field encodes whole bytes, and as many as the setting `l` of PBKDF2 states. The
-/// first `named` fields are settings.
-fn has_whole_end(fields: &[&str], named: usize) -> bool {
-    let mut settings = fields[..named].iter().flat_map(|field| field.split(','));
-    let stated: Option<usize> = settings.find_map(|setting| setting.strip_prefix("l=")?.parse().ok());
-    let encoded = fields.last().and_then(|end| encoded_bytes(end));
-    encoded.is_some_and(|bytes| bytes >= stated.unwrap_or(0))
-}
-
-/// The number of bytes that a text encodes, in hexadecimal or in any kind of Base64. `None` if the
-/// last byte is not complete.
-fn encoded_bytes(text: &str) -> Option<usize> {
-    if text.bytes().all(|b| b.is_ascii_hexdigit()) {
-        return text.len().is_multiple_of(2).then_some(text.len() / 2);
-    }
-    let digits = text.trim_end_matches('=');
-    if digits.len() < text.len() && !text.len().is_multiple_of(4) {
-        return None;
-    }
-    // So many bits of the last digit belong to no byte. Every encoder sets them to 0.
-    let unused_bits = match digits.len() % 4 {
-        0 => 0,
-        2 => 4,
-        3 => 2,
-        _ => return None,
-    };
-    let last = match digits.bytes().last()? {
-        b @ b'A'..=b'Z' => b - b'A',
-        b @ b'a'..=b'z' => b - b'a' + 26,
-        b @ b'0'..=b'9' => b - b'0' + 52,
-        b'+' | b'-' | b'.' => 62,
-        _ => 63,
-    };
-    (last.trailing_zeros() >= unused_bits).then_some(digits.len() * 3 / 4)
-}
-
-fn is_scheme(text: &str) -> bool {
-    let is_allowed = |b: u8| b.is_ascii_alphanumeric() || b == b'-' || b == b'_';
-    (1..=32).contains(&text.len()) && text.bytes().all(is_allowed)
-}
-
-/// Whether a field has named settings, such as `v=19` or `m=65536,t=3,p=4`. A salt can end with
-/// `=`, too.
-fn is_setting(field: &str) -> bool {
-    field
-        .split_once('=')
-        .is_some_and(|(name, value)| !name.is_empty() && !value.is_empty() && !value.starts_with('='))
-}
-
-/// Whether a text has at least this length, and only characters of encoded bytes. The encodings are
-/// hexadecimal and all kinds of Base64. SCRAM has a list of hashes such as `sha-1=…,sha-256=…`.
-fn is_encoded(text: &str, length_min: usize) -> bool {
-    let is_allowed = |b: u8| b.is_ascii_alphanumeric() || b"+/=._-,".contains(&b);
-    text.len() >= length_min && text.bytes().all(is_allowed)
+/// The hash without a label such as `{bcrypt}`, if the label only repeats what the hash says.
+pub fn unlabelled(text: &str) -> &str {
+    let rest = LABEL.find(text.as_bytes()).map(|label| &text[label.end()..]);
+    rest.filter(|rest| rest.starts_with(['$', '{'])).unwrap_or(text)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    /// Hashes of login services, and what `holdfast import --from` makes of those without a scheme
-    /// or a salt.
-    const WHOLE: [&str; 15] = [
-        "$argon2id$v=19$m=19456,t=2,p=1$c2FsdCBvZiAxNiBieXRlcw$c3RhbmRzIGZvciBhIGRpZ2VzdCBvZiAzMiBieXRlcyE",
-        "$argon2i$m=65536,t=3,p=4$c2FsdHNhbHQ$aGFzaGhhc2hoYXNo",
-        "$scrypt$ln=14,r=8,p=5$c2FsdCBvZiAxNiBieXRlcw$1rpXQSdsGgwVXwcY+8e8PLDhkhGohUda485/a1pc6Eg",
-        "$pbkdf2-sha256$i=1000,l=32$c2FsdCBvZiAxNiBieXRlcw$qWNJDbc71gkr8JtcgMaD8pPzaXOKBSP6CftB5pDISmI",
-        "$pbkdf2-sha256$29000$c2FsdCBvZiAxNiBieXRlcw$84oGrEahxMtqcIG878HUK4Zd7A54eviaOd0Ee1T3Z88",
-        "$pbkdf2-sha256$i=1000$c2FsdA==$qWNJDbc71gkr8JtcgMaD8pPzaXOKBSP6CftB5pDISmI=",
-        "$2y$05$tAt6lpxaoyGLveI8iX1a1uCHfOnOlHV5Jsfnwy.lBiC3G3XHaGZO2",
-        "$1$c2FsdA$Tc.kgUy2eUQ/y30Ufbspw.",
-        "$5$rounds=5000$c2FsdA$qqR3Y7gaCeuBSh399Hfr15IPd3b9.bbYrBEAV8iG6EB",
-        "$6$c2FsdA$EhMMWNBhk1QIQMf3.AS3v1wMkxFnmcPtGIoydMEW1/.P9xSXEIrWu2QIY4lFR6IMVE15yrRPJk5aWrX67L99O/",
-        "$P$BsaltsaltNzIvcrwoMmBvFx9S6lWSQ1",
-        "$md5$$8b317R161+3k44Cb01ZEsA",
-        "$sha256$salt=prefix$c2FsdA$1Blso0tPSvVj9ytSCktyDXiMLMzXH9YRVN4e4oRZddc",
-        "$scrypt$ln=14,r=8,p=1$$1rpXQSdsGgwVXwcY+8e8PLDhkhGohUda485/a1pc6Eg",
-        "$firebase-scrypt$c2FsdA$c3RhbmQtaW4gZm9yIGEgaGFzaA",
-    ];
+    const BCRYPT: &str = "$2y$05$tAt6lpxaoyGLveI8iX1a1uCHfOnOlHV5Jsfnwy.lBiC3G3XHaGZO2";
+    const ARGON2: &str =
+        "$argon2id$v=19$m=64,t=2,p=1$c2FsdHNhbHQ$c3RhbmRzIGZvciBhIGRpZ2VzdCBvZiAzMiBieXRlcyE";
+
+    /// Base64 of so many bytes.
+    fn base64(bytes: usize) -> String {
+        let padding = ["", "==", "="][bytes % 3];
+        format!("{}{padding}", "Q".repeat((bytes * 4).div_ceil(3)))
+    }
+
+    /// Hashes as libraries spell them, with the names of their forms.
+    fn spellings() -> Vec<(String, &'static str)> {
+        let hex = |bytes: usize| "5e".repeat(bytes);
+        vec![
+            (format!("{{bcrypt}}{BCRYPT}"), "bcrypt"),
+            (format!("{{CRYPT}}{BCRYPT}"), "bcrypt"),
+            (
+                format!("{{scrypt}}$e0801$c2FsdA==${}", base64(32)),
+                "Spring scrypt",
+            ),
+            (format!("{{pbkdf2}}{}", hex(40)), "Spring PBKDF2"),
+            (
+                format!("{{pbkdf2@SpringSecurity_v5_8}}{}", hex(48)),
+                "Spring PBKDF2",
+            ),
+            (format!("{{SHA-256}}{{c2FsdA==}}{}", hex(32)), "Spring digest"),
+            (
+                format!("pbkdf2_sha256$870000$salt${}", base64(32)),
+                "Django PBKDF2",
+            ),
+            (format!("bcrypt_sha256${BCRYPT}"), "Django bcrypt"),
+            (format!("scrypt$16384$salt$8$5${}", base64(64)), "Django scrypt"),
+            (format!("md5$salt${}", hex(16)), "salted digest"),
+            (
+                format!("pbkdf2:sha256:600000$salt${}", hex(32)),
+                "Werkzeug PBKDF2",
+            ),
+            (format!("scrypt:32768:8:1$salt${}", hex(64)), "Werkzeug scrypt"),
+            (format!("{{SSHA}}{}", base64(28)), "LDAP"),
+            (format!("{{ldap}}{{SHA}}{}", base64(20)), "LDAP"),
+            (
+                format!("AQAAAAIAAYagAAAAE{}==", "Q".repeat(65)),
+                "ASP.NET Identity",
+            ),
+            (format!("AB{}==", "Q".repeat(64)), "ASP.NET Identity"),
+            (format!("{}:{}", hex(16), hex(64)), "Better Auth"),
+        ]
+    }
 
     #[test]
-    fn whole_hashes_are_accepted() {
-        for hash in WHOLE {
-            assert_eq!(fault(hash), None, "{hash}");
+    fn the_spellings_of_common_libraries_are_accepted() {
+        let others = [
+            (format!("argon2{ARGON2}"), "Django Argon2"),
+            (format!("{{argon2@SpringSecurity_v5_8}}{ARGON2}"), "argon2id"),
+            (format!("$wp{BCRYPT}"), "WordPress"),
+        ];
+        for (hash, name) in spellings().into_iter().chain(others) {
+            assert_eq!(
+                (read(&hash), fault(&hash)),
+                (Reading::Whole(name), None),
+                "{hash}"
+            );
         }
     }
 
     #[test]
-    fn a_hash_that_lost_its_last_field_or_most_of_it_is_refused() {
-        for hash in WHOLE {
-            let last = hash.rfind('$').unwrap();
-            for end in [last, last + 1, last + 10] {
-                assert!(fault(&hash[..end]).is_some(), "{}", &hash[..end]);
-            }
-        }
-        assert_eq!(fault("$argon2id$broken"), Some(PART_OF_PHC));
-        assert_eq!(fault("$2b$10$short"), Some(PART_OF_BCRYPT));
-    }
-
-    #[test]
-    fn a_hash_that_lost_its_last_characters_is_refused_if_that_shows() {
-        for (hash, shown) in [
-            (WHOLE[0], &[1_usize, 2, 4, 5, 6, 8, 9, 10][..]),
-            (WHOLE[2], &[1, 2, 4, 5, 6, 8, 9, 10]),
-            // This hash states its length.
-            (WHOLE[3], &[1, 2, 3, 4, 5, 6, 7, 8]),
-            (WHOLE[4], &[1, 2, 4, 5, 6]),
-            // Without its last character, this one lacks only padding.
-            (WHOLE[5], &[2, 3, 5, 6]),
-            // These schemes have hashes of one length.
-            (WHOLE[7], &[1, 2, 3]),
-            (WHOLE[8], &[1, 2, 3]),
-            (WHOLE[9], &[1, 2, 3]),
-            (WHOLE[10], &[1, 2, 3]),
-        ] {
-            for lost in shown {
+    fn a_spelling_that_was_cut_off_is_refused() {
+        for (hash, _) in spellings() {
+            for lost in [1, 3, 10, 13] {
                 let rest = &hash[..hash.len() - lost];
                 assert!(fault(rest).is_some(), "{rest}");
             }
-        }
-    }
-
-    /// Hashes in Base64 and in hexadecimal, with their lengths in bytes.
-    #[rustfmt::skip]
-    const ENCODED: [(usize, &str, &str); 7] = [
-        (12, "pYDvyjEce6aN6Ncy", "a580efca311c7ba68de8d732"),
-        (16, "pYDvyjEce6aN6NcyGUSjjg==", "a580efca311c7ba68de8d7321944a38e"),
-        (20, "pYDvyjEce6aN6NcyGUSjjvXQPxo=", "a580efca311c7ba68de8d7321944a38ef5d03f1a"),
-        (25, "pYDvyjEce6aN6NcyGUSjjvXQPxpBrIv23Q==", "a580efca311c7ba68de8d7321944a38ef5d03f1a41ac8bf6dd"),
-        (32, "pYDvyjEce6aN6NcyGUSjjvXQPxpBrIv23ThnQqmU894=", "a580efca311c7ba68de8d7321944a38ef5d03f1a41ac8bf6dd386742a994f3de"),
-        (40, "pYDvyjEce6aN6NcyGUSjjvXQPxpBrIv23ThnQqmU894FYE+qkfzbBg==", "a580efca311c7ba68de8d7321944a38ef5d03f1a41ac8bf6dd386742a994f3de05604faa91fcdb06"),
-        (64, "pYDvyjEce6aN6NcyGUSjjvXQPxpBrIv23ThnQqmU894FYE+qkfzbBm1It5L5JANuVbCf+iEMa1a9mMciCXRTvg==", "a580efca311c7ba68de8d7321944a38ef5d03f1a41ac8bf6dd386742a994f3de05604faa91fcdb066d48b792f924036e55b09ffa210c6b56bd98c722097453be"),
-    ];
-
-    #[test]
-    fn whole_hashes_of_every_length_and_encoding_are_accepted() {
-        for (bytes, padded, hexadecimal) in ENCODED {
-            let end = padded.trim_end_matches('=');
-            let url_safe = end.replace('+', "-").replace('/', "_");
-            for end in [padded, end, &url_safe, hexadecimal] {
-                for start in [
-                    "$argon2id$v=19$m=65536,t=3,p=4$c2FsdA",
-                    "$scrypt$ln=16,r=8,p=1$c2FsdA",
-                    "$pbkdf2-sha512$160000$c2FsdA",
-                    &format!("$pbkdf2-sha256$i=600000,l={bytes}$c2FsdA"),
-                ] {
-                    let hash = format!("{start}${end}");
-                    assert_eq!(fault(&hash), None, "{hash}");
-                }
-            }
+            assert!(fault(&format!("{hash}\n")).is_some(), "{hash}");
         }
     }
 
     #[test]
-    fn a_password_with_dollar_signs_is_not_a_hash() {
-        for password in [
-            "",
-            "$",
-            "$$",
-            "hunter2",
-            "$ecret",
-            "$ecret$pass",
-            "$ecret$correct-horse-battery",
-            "$ecret$pass$word",
-            "$ummer$2026$in the mountains",
-            "$ummer$2026$in.the.mountains!",
-            "$P$assword",
+    fn a_password_or_a_digest_without_its_algorithm_is_no_hash() {
+        let digest = "5e".repeat(16);
+        let unknown_label = format!("{{peppered}}{BCRYPT}");
+        for text in [
+            "{noop}hunter2",
+            "plain$$hunter2",
+            "{CRYPT}hunter2",
+            "a:b",
+            &digest,
+            &unknown_label,
         ] {
-            assert_eq!(fault(password), Some(NO_HASH), "{password}");
+            assert_eq!(
+                (read(text), fault(text)),
+                (Reading::Other, Some(crypt::NO_HASH)),
+                "{text}"
+            );
         }
+    }
+
+    #[test]
+    fn the_modular_crypt_format_is_accepted_with_any_scheme() {
+        let yescrypt = "$y$j9T$c2FsdA$qqR3Y7gaCeuBSh399Hfr15IPd3b9.bbYrBEAV8iG6EB";
+        assert_eq!((read(yescrypt), fault(yescrypt)), (Reading::Unlisted, None));
+        // Nodes have always accepted this, but an import knows that a part is missing.
+        let cut = format!("$wp{}", &BCRYPT[..50]);
+        assert_eq!((read(&cut), fault(&cut)), (Reading::Part("WordPress"), None));
     }
 }
