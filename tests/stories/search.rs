@@ -56,3 +56,29 @@ async fn accounts_are_found_once_their_index_is_complete() {
     .await;
     assert_eq!(cli::run(&cluster, &search).await.code, Some(4));
 }
+
+/// A name has several index rows, and a search has two forms. Each account is still found once.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn punctuation_does_not_hide_a_name() {
+    let cluster = Cluster::single().await;
+    succeeds(
+        &cluster,
+        &["realm", "update", "--add-search-index", "display_name"],
+    )
+    .await;
+    for (id, name) in [
+        ("a", "Eva-Maria Berg"),
+        ("b", "Eva Maria (Mia) Roe"),
+        ("c", "佐藤花子"),
+    ] {
+        succeeds(
+            &cluster,
+            &["account", "create", "--id", id, "--display-name", name],
+        )
+        .await;
+    }
+    for (typed, expected) in [("eva maria", "ba"), ("Eva-M", "ab"), ("mia", "b"), ("花子", "c")] {
+        let search = ["account", "search", "display_name", typed, "--timeout", "60s"];
+        assert_eq!(ids(&cluster, &search).await.concat(), expected, "{typed}");
+    }
+}

@@ -4,16 +4,20 @@
 //! Each index has the values of one field. Texts are compared without differences of case and
 //! accents. A display name is found by the beginning of any of its words, and a phone number with
 //! and without its country code.
+//!
+//! A display name is indexed as it is written and without its punctuation, and a search looks for
+//! both forms. Release 0.2 knows only the first form, so its rows are still found.
 
 use std::collections::BTreeSet;
 
 use holdfast_types::{
     Account, AccountState, AttributeValue, Identifier, IdentifierKind, Millis, SearchField,
 };
+use unicode_segmentation::UnicodeSegmentation;
 
 use crate::check::is_name;
 use crate::limits::{INDEXED_TEXT_BYTES_MAX, INDEXED_VALUES_MAX};
-use crate::normalize::{national_digits, phone_digits, searchable};
+use crate::normalize::{is_unspaced, national_digits, phone_digits, searchable, words};
 
 /// A value by which an index finds an account.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -33,6 +37,25 @@ pub struct Search {
     pub states: BTreeSet<AccountState>,
     /// The values to find.
     pub wanted: Wanted,
+}
+
+impl Search {
+    /// The forms of [`wanted`](Self::wanted) that the index may contain. No value is in two of them.
+    pub fn forms(&self) -> Vec<Wanted> {
+        let wanted = self.wanted.clone();
+        let (SearchField::DisplayName, Wanted::Prefix(typed) | Wanted::Text(typed)) =
+            (&self.field, &self.wanted)
+        else {
+            return vec![wanted];
+        };
+        let plain = words(typed);
+        match wanted {
+            _ if plain.is_empty() || plain == *typed => vec![wanted],
+            Wanted::Prefix(_) if typed.starts_with(&plain) => vec![Wanted::Prefix(plain)],
+            Wanted::Prefix(_) => vec![wanted, Wanted::Prefix(plain)],
+            _ => vec![wanted, Wanted::Text(plain)],
+        }
+    }
 }
 
 /// The values that a search finds.
@@ -96,7 +119,10 @@ pub fn indexed_values(account: &Account, field: &SearchField) -> BTreeSet<Indexe
         SearchField::Email => spellings(account, IdentifierKind::Email),
         SearchField::Username => spellings(account, IdentifierKind::Username),
         SearchField::Phone => phone_numbers(account),
-        SearchField::DisplayName => from_each_word(&searchable(&account.display_name)),
+        SearchField::DisplayName => {
+            let name = searchable(&account.display_name);
+            [from_each_word(&name), from_each_plain_word(&words(&name))].concat()
+        }
         SearchField::Label(name) => account
             .labels
             .get(name)
@@ -154,6 +180,21 @@ fn from_each_word(name: &str) -> Vec<String> {
         .chain(after_separators)
         .take(INDEXED_VALUES_MAX)
         .map(|at| name[at..].trim_start().to_owned())
+        .collect()
+}
+
+/// Like [`from_each_word`], for a name without punctuation. In a script without spaces, any
+/// character may begin a word.
+fn from_each_plain_word(name: &str) -> Vec<String> {
+    let begins_word = |(at, character): &(usize, &str)| {
+        let before = name[..*at].chars().next_back();
+        *character != " "
+            && (character.starts_with(is_unspaced) || before.is_none_or(|c| c == ' ' || is_unspaced(c)))
+    };
+    let starts = name.grapheme_indices(true).filter(begins_word);
+    starts
+        .take(INDEXED_VALUES_MAX)
+        .map(|(at, _)| name[at..].to_owned())
         .collect()
 }
 
@@ -257,9 +298,78 @@ mod tests {
         assert_eq!(texts("phone"), ["+41446681800", "0446681800"]);
         assert_eq!(
             texts("display_name"),
-            ["anna-lena muller", "lena muller", "muller"]
+            ["anna lena muller", "anna-lena muller", "lena muller", "muller"]
         );
         assert_eq!(texts("username"), [""; 0]);
+    }
+
+    /// How many forms of a search for a display name find this value.
+    fn matches(typed: &str, value: &str) -> usize {
+        let search = Search {
+            field: SearchField::DisplayName,
+            states: BTreeSet::new(),
+            wanted: Wanted::Prefix(searched_text(&SearchField::DisplayName, typed).unwrap()),
+        };
+        let finds = |form: &Wanted| matches!(form, Wanted::Prefix(prefix) if value.starts_with(prefix));
+        search.forms().into_iter().filter(finds).count()
+    }
+
+    fn finds(typed: &str, name: &str) -> bool {
+        let account = Account {
+            display_name: name.into(),
+            ..account()
+        };
+        let values = indexed_values(&account, &SearchField::DisplayName);
+        let is_found = |value| matches!(value, IndexedValue::Text(text) if matches(typed, &text) == 1);
+        values.into_iter().any(is_found)
+    }
+
+    #[test]
+    fn punctuation_separates_words_in_a_name_and_in_a_search() {
+        for (name, searches) in [
+            (
+                "Roe, Kim (Max)",
+                &["max", "roe kim", "roe, k", "roe,", "(max)", "kim max"][..],
+            ),
+            ("Eva-Maria Berg", &["eva maria", "eva-m", "maria b"]),
+            ("Eva Maria Berg", &["eva-maria", "eva, maria"]),
+            ("Liam O’Neill", &["neill", "o'neill", "o neill"]),
+            ("J.R.Smith", &["smith", "j. r. smith"]),
+        ] {
+            for typed in searches {
+                assert!(finds(typed, name), "{typed} does not find {name}");
+            }
+        }
+        for typed in ["oe", "kim roe", "..."] {
+            assert!(!finds(typed, "Roe, Kim (Max)"), "{typed}");
+        }
+    }
+
+    #[test]
+    fn a_name_without_spaces_is_found_by_any_of_its_parts() {
+        for (name, typed) in [
+            ("佐藤花子", "花子"),
+            ("佐藤花子", "佐藤 花"),
+            ("佐藤\u{3000}花子", "佐藤花子"),
+            ("ジョン・スミス", "スミス"),
+            ("김민준", "민준"),
+            ("สมชายใจดี", "ใจดี"),
+            ("王Lily", "lily"),
+        ] {
+            assert!(finds(typed, name), "{typed} does not find {name}");
+        }
+        assert!(!finds("子花", "佐藤花子"));
+    }
+
+    #[test]
+    fn rows_of_release_0_2_are_found_as_before() {
+        for (typed, stored) in [
+            ("Eva-M", "eva-maria berg"),
+            ("o’ne", "o'neill"),
+            ("roe, ", "roe, kim"),
+        ] {
+            assert_eq!(matches(typed, stored), 1, "{typed}");
+        }
     }
 
     #[test]

@@ -26,7 +26,7 @@ use crate::limits::{IDENTIFIER_BYTES_MAX, ISSUER_BYTES_MAX};
 use crate::{IdentifierRef, NewIdentifier};
 
 pub use phone::is_region;
-pub(crate) use searched::{national_digits, phone_digits, searchable};
+pub(crate) use searched::{is_unspaced, national_digits, phone_digits, searchable, words};
 pub(crate) use version1::{form_as_typed, other_forms};
 
 /// The version of these rules. Increase it when any accepted input gets another canonical form,

@@ -8,9 +8,11 @@
 //! which the old rows are found and deleted. Until the indexes have been built again, texts that
 //! the old rules folded differently are not found.
 
+use icu_properties::CodePointMapData;
+use icu_properties::props::Script;
 use rlibphonenumber::{PHONE_NUMBER_UTIL, PhoneNumberFormat};
 use unicode_normalization::UnicodeNormalization;
-use unicode_normalization::char::canonical_combining_class;
+use unicode_normalization::char::{canonical_combining_class, is_combining_mark};
 
 use super::{phone, text};
 
@@ -23,6 +25,37 @@ pub(crate) fn searchable(value: &str) -> String {
     let words = folded.split(|c: char| c.is_whitespace() || c.is_control());
     let words: Vec<&str> = words.filter(|word| !word.is_empty()).collect();
     words.join(" ")
+}
+
+/// The words of a [`searchable`] text without the punctuation between them. One space separates
+/// them, except in scripts where people write a name with or without it.
+pub(crate) fn words(searchable: &str) -> String {
+    let is_separator = |c: char| !c.is_alphanumeric() && !is_combining_mark(c);
+    let mut joined = String::with_capacity(searchable.len());
+    for word in searchable.split(is_separator).filter(|word| !word.is_empty()) {
+        let last = joined.chars().rfind(|c| !is_combining_mark(*c));
+        if last.is_some_and(|last| !is_unspaced(last) || !word.starts_with(is_unspaced)) {
+            joined.push(' ');
+        }
+        joined.push_str(word);
+    }
+    joined
+}
+
+/// Whether the character is of a script in which names are written without spaces.
+pub(crate) fn is_unspaced(c: char) -> bool {
+    const SCRIPTS: [Script; 8] = [
+        Script::Han,
+        Script::Hiragana,
+        Script::Katakana,
+        Script::Hangul,
+        Script::Thai,
+        Script::Lao,
+        Script::Khmer,
+        Script::Myanmar,
+    ];
+    // Japanese marks a long vowel with `ー`, which belongs to no single script.
+    !c.is_ascii() && (c == 'ー' || SCRIPTS.contains(&CodePointMapData::<Script>::new().get(c)))
 }
 
 /// Removes accents, and replaces letters such as `æ` by what people type on keyboards without them.

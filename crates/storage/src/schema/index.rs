@@ -13,7 +13,7 @@
 //! Searches order their results by value and account id, whatever the states.
 
 use std::iter::Peekable;
-use std::ops::Bound;
+use std::ops::{Bound, Range};
 
 use bytes::{BufMut, Bytes, BytesMut};
 use holdfast_accounts::limits::INDEXED_TEXT_BYTES_MAX;
@@ -127,12 +127,12 @@ pub struct Found {
     pub is_repeated: bool,
 }
 
-/// The index rows of one state.
+/// The index rows of one state, for one form of the search.
 struct Source<'v> {
     /// The length of the key before the value.
     value_at: usize,
-    /// The first entry that the search can find.
-    first_entry: Bytes,
+    /// The entries that the search can find in this state, in any of its forms.
+    wanted: Vec<Range<Bytes>>,
     rows: Peekable<Cursor<'v>>,
 }
 
@@ -143,22 +143,29 @@ pub fn find<'v>(
     search: &Search,
     after: Option<&[u8]>,
 ) -> impl Iterator<Item = Result<Found, EngineError>> + Send + use<'v> {
-    let (first, end) = range(&search.wanted);
-    let from = after.filter(|after| **after > *first).unwrap_or(&first);
+    let ranges: Vec<_> = search.forms().iter().map(range).collect();
     let mut sources = Vec::new();
-    // Without this check, the bounds of a scan could be in the wrong order.
-    if *from < *end {
+    for (first, end) in &ranges {
+        let from = after.filter(|after| **after > **first).unwrap_or(first);
+        // Without this check, the bounds of a scan could be in the wrong order.
+        if *from >= **end {
+            continue;
+        }
         for state in &search.states {
             let entries = entry_start(&search.field, *state);
-            let key = |value: &[u8]| start(realm, &[&entries[..], value].concat()).freeze();
+            let entry = |value: &[u8]| Bytes::from([&entries[..], value].concat());
+            let key = |value: &[u8]| start(realm, &entry(value)).freeze();
             let from = match after {
                 Some(after) if *after == *from => Bound::Excluded(key(from)),
                 _ => Bound::Included(key(from)),
             };
             sources.push(Source {
                 value_at: start(realm, &entries).len(),
-                first_entry: [&entries[..], &first].concat().into(),
-                rows: Cursor::new(view, FAMILY, from, Bound::Excluded(key(&end))).peekable(),
+                wanted: ranges
+                    .iter()
+                    .map(|(first, end)| entry(first)..entry(end))
+                    .collect(),
+                rows: Cursor::new(view, FAMILY, from, Bound::Excluded(key(end))).peekable(),
             });
         }
     }
@@ -205,8 +212,10 @@ fn read(
     let entry = &key[PREFIX.len() + 4..source.value_at + value_len];
     let indexed = indexed::read(view, realm, &account)?;
     let is_repeated = indexed.is_some_and(|indexed| {
-        let mut found = indexed.value.range(source.first_entry.clone()..);
-        found.next().is_some_and(|first| **first < *entry)
+        source.wanted.iter().any(|wanted| {
+            let first = indexed.value.range(wanted.start.clone()..).next();
+            first.is_some_and(|first| wanted.contains(first) && **first < *entry)
+        })
     });
     Ok(Found {
         account,
