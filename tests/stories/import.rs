@@ -3,6 +3,8 @@
 //! `HOLDFAST_IMPORT_ACCOUNTS` is the number of accounts (default 100,000).
 
 mod dry_run;
+mod fail_closed;
+mod hashes;
 mod odd;
 mod round_trip;
 mod services;

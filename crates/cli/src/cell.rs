@@ -65,6 +65,7 @@ fn needs_mark(text: &str) -> bool {
         || text.starts_with(['=', '+', '-', '@'])
         || text.starts_with(char::is_whitespace)
         || is_error(text)
+        || is_null(text)
         || (is_numeric(text) && !is_plain_number(text))
 }
 
@@ -100,6 +101,11 @@ pub(crate) fn check(text: &str, content: Content) -> Result<(), String> {
              text, enter the values again and save the table"
         ));
     }
+    if content == Content::Ids && is_null(text) {
+        return Err(format!(
+            "`{text}` is what a database writes for no value; empty the cell, or import with --from csv"
+        ));
+    }
     if content == Content::Ids && has_decimals(text) {
         return Err(format!(
             "`{text}` is a number that a program has changed, and zeros or a + at its start may be missing; \
@@ -107,6 +113,12 @@ pub(crate) fn check(text: &str, content: Content) -> Result<(), String> {
         ));
     }
     Ok(())
+}
+
+/// Whether a database writes this text for no value. `Null` is a family name.
+pub(crate) fn is_null(text: &str) -> bool {
+    const NULLS: [&str; 7] = ["NULL", "null", "\\N", "(null)", "(NULL)", "<null>", "[NULL]"];
+    NULLS.contains(&text) || text.starts_with("0000-00-00")
 }
 
 /// Whether a spreadsheet could not calculate or show the value.
@@ -134,13 +146,14 @@ fn is_digits(text: &str) -> bool {
     !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_digit())
 }
 
-/// Reads true or false. Spreadsheets write these words in the language of their user.
+/// Reads true or false. Spreadsheets write these words in the language of their user, and
+/// databases write only the first letter.
 pub(crate) fn truth(text: &str) -> Result<bool, String> {
     match text.to_lowercase().as_str() {
-        "true" | "yes" | "1" | "wahr" | "ja" | "vrai" | "oui" | "vero" | "sì" | "verdadero" | "sí"
-        | "verdadeiro" | "sim" | "waar" | "prawda" | "tak" => Ok(true),
-        "false" | "no" | "0" | "falsch" | "nein" | "faux" | "non" | "falso" | "não" | "onwaar" | "nee"
-        | "fałsz" | "nie" => Ok(false),
+        "true" | "t" | "yes" | "y" | "1" | "wahr" | "ja" | "vrai" | "oui" | "vero" | "sì" | "verdadero"
+        | "sí" | "verdadeiro" | "sim" | "waar" | "prawda" | "tak" => Ok(true),
+        "false" | "f" | "no" | "n" | "0" | "falsch" | "nein" | "faux" | "non" | "falso" | "não"
+        | "onwaar" | "nee" | "fałsz" | "nie" => Ok(false),
         _ => Err(format!(
             "`{text}` is neither true nor false; write one of these words"
         )),
@@ -195,10 +208,10 @@ mod tests {
 
     #[test]
     fn true_and_false_may_be_words_of_other_languages() {
-        for text in ["TRUE", "WAHR", "ja", "Vrai", "SÌ", "1"] {
+        for text in ["TRUE", "WAHR", "ja", "Vrai", "SÌ", "1", "t", "Y"] {
             assert_eq!(truth(text), Ok(true), "{text}");
         }
-        for text in ["False", "FALSCH", "Nein", "faux", "Falso", "FAŁSZ", "0"] {
+        for text in ["False", "FALSCH", "Nein", "faux", "Falso", "FAŁSZ", "0", "f", "N"] {
             assert_eq!(truth(text), Ok(false), "{text}");
         }
         // A cross may also mean no.
@@ -230,6 +243,7 @@ mod tests {
             "3-4",
             "2026-12-24",
             "12:30",
+            "NULL",
         ] {
             assert_eq!(cell(text), format!("'{text}"));
             assert_eq!(marked(&cell(text)), Some(text));

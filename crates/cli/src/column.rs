@@ -1,5 +1,7 @@
 //! The columns of a table of accounts, which `import` reads and `export` writes.
 
+mod value;
+
 use crate::cell::Content;
 
 /// The meaning of a column.
@@ -15,7 +17,7 @@ pub(crate) enum Column {
     Identifier(&'static str, String),
     /// All identifiers of this kind, the primary one first.
     Identifiers(&'static str),
-    /// Whether the identifiers of this kind are verified. In an export, whether the primary one is.
+    /// Whether the primary identifier of this kind is verified.
     Verified(&'static str),
     /// An attribute, with its name and the type of its value.
     Attribute(String, String),
@@ -26,9 +28,6 @@ pub(crate) enum Column {
     Revision,
     /// A time that the service sets, with the name of its field.
     Time(&'static str),
-    /// The hash of the password, in a table of another program. It is stored beside the account,
-    /// and exports do not have it.
-    PasswordHash,
     /// A column without a name. It must not have any values.
     Nameless,
 }
@@ -70,6 +69,7 @@ impl Column {
         };
         // Further addresses have columns such as `email 2`.
         let numberless = plain.trim_end_matches(|c: char| c.is_ascii_digit());
+        let is_first = matches!(&plain[numberless.len()..], "" | "1");
         Ok(match numberless {
             "" if plain.is_empty() => Column::Nameless,
             "email" | "emailaddress" => Column::Identifier("email", String::new()),
@@ -79,9 +79,9 @@ impl Column {
             "displayname" if numberless == plain => Column::DisplayName,
             "locale" if numberless == plain => Column::Locale,
             "timezone" if numberless == plain => Column::TimeZone,
-            "emailverified" => Column::Verified("email"),
-            "phoneverified" | "phonenumberverified" => Column::Verified("phone"),
-            "usernameverified" => Column::Verified("username"),
+            "emailverified" if is_first => Column::Verified("email"),
+            "phoneverified" | "phonenumberverified" if is_first => Column::Verified("phone"),
+            "usernameverified" if is_first => Column::Verified("username"),
             "restrictions" => Column::Restrictions,
             _ => {
                 if let Some(column) = Column::of_exports(&plain) {
@@ -156,7 +156,6 @@ impl Column {
             Column::RestrictionEnds => "restriction_ends".to_owned(),
             Column::Revision => "revision".to_owned(),
             Column::Time(field) => (*field).to_owned(),
-            Column::PasswordHash => "password_hash".to_owned(),
             Column::Nameless => String::new(),
         }
     }
@@ -185,10 +184,26 @@ impl Column {
             | Column::TimeZone
             | Column::Identifier(..)
             | Column::Label(_)
-            | Column::PasswordHash
             | Column::Nameless => "string",
         }
     }
+}
+
+/// The positions of the columns with the primary identifiers, given the name and meaning of each
+/// column. Beside `email 2` or `mobile`, these are `email` and `phone`, wherever they are.
+pub(crate) fn primaries<'c>(columns: impl Iterator<Item = (&'c str, Option<&'c Column>)>) -> Vec<usize> {
+    let mut best = std::collections::BTreeMap::new();
+    for (at, (name, column)) in columns.enumerate() {
+        if let Some(column @ Column::Identifier(kind, _)) = column {
+            let is_further = name.ends_with(|c: char| ('2'..='9').contains(&c));
+            let is_named =
+                Column::named(name).as_ref() == Ok(column) || name.to_lowercase().starts_with("primary");
+            let rank = (is_further, !is_named, at);
+            let known = best.entry(*kind).or_insert(rank);
+            *known = rank.min(*known);
+        }
+    }
+    best.into_values().map(|(.., at)| at).collect()
 }
 
 #[cfg(test)]

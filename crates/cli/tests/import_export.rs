@@ -27,7 +27,7 @@ fn a_dry_run_reports_what_has_no_place_without_a_cluster() {
         (&["--from", "keycloak"][..], "use --from auth0"),
         (&["--from", "csv"], "contains JSON"),
         (&["--from", "auth0", "--map", "email=E-Mail"], "--from csv"),
-        (&["--from", "okta"], "possible values"),
+        (&["--from", "nonsense"], "possible values"),
         (&["--map", "email=E-Mail"], "--from"),
         (&["--without-credentials"], "--from"),
     ] {

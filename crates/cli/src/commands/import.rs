@@ -15,6 +15,7 @@ mod rules;
 mod saved_id;
 mod saved_progress;
 mod source;
+mod survey;
 
 use std::path::{Path, PathBuf};
 use std::sync::atomic::AtomicU64;
@@ -30,7 +31,8 @@ use self::rejects::refuse_other_content;
 use self::report::Report;
 use self::saved_id::{import_id, is_saved, remembered_id};
 use self::saved_progress::SavedProgress;
-use self::source::{Source, is_special, refuse_same_file};
+use self::source::{Source, is_special, refuse_same_file, with_own_options};
+use self::survey::Survey;
 use crate::args::{Global, Why};
 use crate::exit::{Exit, Failure};
 use crate::input::{self, NamedEncoding, Records};
@@ -174,6 +176,7 @@ impl Import {
             replace: self.replace,
             source: Source::of(&self.file)?,
             opened: None,
+            survey: Survey::default(),
         };
         if let Some(rejects) = &self.rejects {
             refuse_same_file(&self.file, rejects)?;
@@ -183,6 +186,10 @@ impl Import {
             let records = input.open()?;
             records.check_encoding(&self.file)?;
             input.opened = Some(records);
+        }
+        input.survey.is_foreign = !matches!(input.origin, Origin::Holdfast);
+        if input.survey.is_foreign && input.opened.is_some() {
+            input.survey = Survey::of(input.open()?, &self.file, self.foreign.shared_identifiers)?;
         }
         Ok(input)
     }
@@ -198,10 +205,10 @@ impl Import {
     }
 
     /// What to take from each record.
-    fn wanted(&self) -> Wanted {
+    fn wanted(&self, input: &mut Input) -> Wanted {
         Wanted {
             fields: if self.restore { Take::All } else { Take::State },
-            credentials: self.foreign.has_credentials(),
+            survey: std::mem::take(&mut input.survey),
         }
     }
 
@@ -239,12 +246,15 @@ struct Input {
     source: Source,
     /// The accounts, if this is a file.
     opened: Option<Records>,
+    survey: Survey,
 }
 
 impl Input {
     /// Opens the file or stream, and refuses a table that does not fit the mode.
     fn open(&self) -> Result<Records, Failure> {
-        let records = Records::open_from(&self.path, self.encoding, self.origin.clone())?;
+        let records = Records::open_from(&self.path, self.encoding, self.origin.clone());
+        let records =
+            records.map_err(|failure| with_own_options(failure, &self.path, std::env::args_os()))?;
         self.mode.checked(records, self.replace)
     }
 
@@ -319,7 +329,7 @@ async fn send(
     global: &Global,
     client: &Client,
     import_id: RequestId,
-    input: Input,
+    mut input: Input,
 ) -> Result<u64, Failure> {
     let is_file = matches!(input.source, Source::File { .. });
     let beside_file = is_file.then_some(import.file.as_path());
@@ -332,6 +342,7 @@ async fn send(
     let report = Arc::new(Mutex::new(report.of_patch(import.mode == Mode::Patch)));
     let resume_after = Arc::new(AtomicU64::new(0));
     let shown = (global.output == Format::Human).then(|| report.clone());
+    let wanted = import.wanted(&mut input);
     let open = move || {
         input.records(|mapping| {
             if let Some(report) = shown {
@@ -339,7 +350,7 @@ async fn send(
             }
         })
     };
-    let items = lines::items(open, import.wanted(), report.clone(), resume_after.clone());
+    let items = lines::items(open, wanted, report.clone(), resume_after.clone());
     let options = import.options(global, import_id);
     let is_recorded = recorded.is_some();
     let mut events = client.import_accounts(options, items);

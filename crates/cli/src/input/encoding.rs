@@ -85,12 +85,12 @@ impl Text {
         }
         if let Some((what, remedy)) = not_text(&text.raw) {
             let file = if text.name == super::STDIN {
-                "FILE"
+                "FILE".to_owned()
             } else {
-                &text.name
+                crate::service::quoted(&text.name)
             };
             return Err(Failure::usage(format!("{} is {what}, not text", text.name))
-                .hint(remedy.replace("FILE", file)));
+                .hint(remedy.replace("FILE", &file)));
         }
         let is_unknown = matches!(form(&text.raw, None), (Form::Utf8, 0));
         let (form, mark_bytes) = form(&text.raw, encoding);

@@ -33,7 +33,7 @@ pub(super) enum Form {
 pub(super) enum Table {
     /// The columns are fields of accounts.
     Accounts(Header),
-    /// The columns are fields of users, as another service names them.
+    /// The columns are fields of users, as another program names them.
     Users(Rows),
 }
 
@@ -42,8 +42,8 @@ impl Table {
     fn read(line: &[u8], origin: &Origin) -> Option<Table> {
         match origin {
             Origin::Holdfast => Header::read(line).map(Table::Accounts),
-            Origin::Table(mapping) => Header::mapped(line, mapping).map(Table::Accounts),
-            Origin::Service(service) => Rows::read(line, *service).map(Table::Users),
+            Origin::Table(mapping) => Rows::mapped(line, mapping).map(Table::Users),
+            Origin::Service(service, mapping) => Rows::read(line, *service, mapping).map(Table::Users),
         }
     }
 
@@ -152,7 +152,8 @@ fn of_lines(head: &[u8], all: bool, origin: &Origin) -> Option<Form> {
             return Some(Form::Lines);
         }
         if let Some(table) = Table::read(line, origin) {
-            return Some(Form::Table(at, table));
+            // Without a header, the lines above may be the parts of a broken row.
+            return Some(Form::Table(if table.has_header() { at } else { 0 }, table));
         }
         seen += usize::from(!content.is_empty());
         if seen >= LINES_MAX {

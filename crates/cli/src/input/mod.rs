@@ -17,7 +17,6 @@ mod rows;
 mod split;
 mod table;
 mod users;
-mod value;
 
 use std::fs::File;
 use std::io::Read;

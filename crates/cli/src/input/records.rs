@@ -12,7 +12,7 @@ use super::split::{Line, Lines, Piece, Row, piece};
 use super::{RECORD_BYTES_MAX, check, open, users};
 use crate::exit::Failure;
 use crate::json::{self, AccountJson};
-use crate::service::{self, Mapping, Origin, Rest, Service};
+use crate::service::{self, Layout, Origin, Rest, Service};
 
 /// An account in its original form.
 #[derive(Debug, PartialEq)]
@@ -47,6 +47,8 @@ pub(crate) struct Records {
     items: u64,
     /// The arrays and objects that have not ended, outermost first.
     open: Vec<Open>,
+    /// What the latest object with a list of users says about further pages.
+    paging: users::Paging,
 }
 
 impl Records {
@@ -72,7 +74,7 @@ impl Records {
     pub(crate) fn writer(path: &Path, encoding: Option<NamedEncoding>) -> Option<Service> {
         let (name, input) = open(path).ok()?;
         // Users are found in the same way, whichever service is named here.
-        let origin = Origin::Service(Service::Auth0);
+        let origin = Origin::Service(Service::Auth0, std::sync::Arc::default());
         let records = Self::unchecked(name, input, encoding, origin).ok()?;
         service::writer(&records.fields())
     }
@@ -84,7 +86,7 @@ impl Records {
         origin: Origin,
     ) -> Result<Self, Failure> {
         let records = Self::unchecked(name, input, encoding, origin)?;
-        if let Origin::Service(service) = records.origin {
+        if let Origin::Service(service, _) = records.origin {
             service.check(&records.name, &records.fields())?;
         }
         Ok(records)
@@ -104,7 +106,7 @@ impl Records {
             }
             text.more()?;
         };
-        let is_service = matches!(origin, Origin::Service(_));
+        let is_service = matches!(origin, Origin::Service(..));
         if is_service && form == Form::Lines && users::are_in_first_line(text.ahead()) {
             form = Form::Items;
         }
@@ -117,6 +119,7 @@ impl Records {
             first: None,
             items: 0,
             open: Vec::new(),
+            paging: users::Paging::default(),
         };
         records.begin()?;
         if is_service {
@@ -179,12 +182,9 @@ impl Records {
                 )));
             }
         }
-        match (table, &self.origin) {
-            (Table::Accounts(header), Origin::Table(mapping)) => {
-                header.check_mapping(&self.name, line, mapping)
-            }
-            (Table::Accounts(header), _) => header.check(&self.name, line),
-            (Table::Users(rows), _) => rows.check(&self.name, line),
+        match table {
+            Table::Accounts(header) => header.check(&self.name, line),
+            Table::Users(rows) => rows.check(&self.name, line),
         }
     }
 
@@ -205,8 +205,12 @@ impl Records {
     /// A table for people that shows the meaning of each column. `None` if the meanings are
     /// certain.
     pub(crate) fn mapping(&self) -> Option<String> {
-        match (&self.form, &self.origin) {
-            (Form::Table(_, Table::Accounts(header)), Origin::Table(_)) => Some(header.mapping()),
+        self.layout().map(Layout::shown)
+    }
+
+    fn layout(&self) -> Option<&Layout> {
+        match &self.form {
+            Form::Table(_, Table::Users(rows)) => rows.layout(),
             _ => None,
         }
     }
@@ -232,12 +236,13 @@ impl Records {
     /// Whether the text is a table whose columns are fields of accounts. A table that another
     /// service exported does not count: its columns are fields of that service's users.
     pub(crate) fn is_table_of_accounts(&self) -> bool {
-        matches!(self.form, Form::Table(_, Table::Accounts(_)))
+        matches!(self.form, Form::Table(_, Table::Accounts(_))) || self.layout().is_some()
     }
 
     /// Whether this is a table of accounts with a column of their ids.
     pub(crate) fn has_account_ids(&self) -> bool {
         matches!(&self.form, Form::Table(_, Table::Accounts(header)) if header.has_account_ids())
+            || self.layout().is_some_and(Layout::has_account_ids)
     }
 
     /// Whether records are numbered separately, because the text is not one record per line.
@@ -334,18 +339,12 @@ impl Records {
         let alone = |account: AccountJson| (account, Rest::default());
         match (&self.form, &self.origin) {
             (Form::Table(_, Table::Users(rows)), _) => rows.record(text, line, is_ended),
-            (Form::Table(_, Table::Accounts(header)), Origin::Table(_)) => {
-                let account = header.record(text, line, is_ended)?;
-                Some(account.map(|mut account| {
-                    let mut rest = header.rest(text);
-                    Mapping::complete(&mut account, &mut rest);
-                    (account, rest)
-                }))
-            }
             (Form::Table(_, Table::Accounts(header)), _) => {
                 Some(header.record(text, line, is_ended)?.map(alone))
             }
-            (_, Origin::Service(service)) => Some(json::object(text).and_then(|fields| service.user(fields))),
+            (_, Origin::Service(service, mapping)) => {
+                Some(json::object(text).and_then(|fields| service.user(fields, mapping)))
+            }
             _ => Some(json::read(text).map(alone)),
         }
     }

@@ -1,16 +1,20 @@
-//! Reads tables that other services export. Each row becomes the fields of a user, by the names of
-//! the columns.
+//! Reads the tables of other programs. This module finds the cells of a row, and checks that they
+//! are in their columns. [`service`] makes an account of them.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
 use serde_json::{Map, Value};
 
 use super::split::check_quotes;
-use super::table::{TRUNCATED, cells, check_width, header_cells, nameless};
+use super::table::{COLUMNS_MAX, TRUNCATED, cells, check_row, check_width, header_cells, nameless};
 use crate::cell;
 use crate::exit::Failure;
 use crate::json::AccountJson;
-use crate::service::{self, Rest, Service, firebase};
+use crate::service::{self, Layout, Mapping, Rest, Service, firebase};
+
+/// Stands for a comma in a value of Cognito while its row is split.
+const COMMA: &str = "\u{1f}";
 
 /// The columns of a table.
 #[derive(Debug, PartialEq)]
@@ -19,17 +23,26 @@ pub(super) struct Rows {
     /// Whether the first row names the columns. Firebase writes no such row.
     pub(super) has_header: bool,
     pub(super) names: Vec<String>,
-    service: Service,
+    mapping: Arc<Mapping>,
+    reader: Reader,
+}
+
+/// What makes an account of a row.
+#[derive(Debug, PartialEq)]
+enum Reader {
+    Service(Service),
+    Layout(Layout),
 }
 
 impl Rows {
-    /// Reads the first line of a table, if this is one.
-    pub(super) fn read(line: &[u8], service: Service) -> Option<Rows> {
+    /// Reads the first line of a service's table, if this is one.
+    pub(super) fn read(line: &[u8], service: Service, mapping: &Arc<Mapping>) -> Option<Rows> {
         let rows = |separator, has_header, names| Rows {
             separator,
             has_header,
             names,
-            service,
+            mapping: mapping.clone(),
+            reader: Reader::Service(service),
         };
         let headless = [b',', b';', b'\t']
             .into_iter()
@@ -41,10 +54,62 @@ impl Rows {
         Some(rows(separator, true, names))
     }
 
-    /// Refuses a table in which two columns have the same name, because one value would replace the
-    /// other. Also refuses a table with very many columns.
+    /// Reads the header of a table whose columns have any names.
+    pub(super) fn mapped(line: &[u8], mapping: &Arc<Mapping>) -> Option<Rows> {
+        let (separator, names) = header_cells(line, |name| mapping.knows(name))?;
+        // A layout compares each column with all others. A table with too many columns is refused
+        // anyway.
+        let compared = if names.len() > COLUMNS_MAX {
+            &[]
+        } else {
+            &names[..]
+        };
+        Some(Rows {
+            reader: Reader::Layout(Layout::new(mapping, compared)),
+            separator,
+            has_header: true,
+            names,
+            mapping: mapping.clone(),
+        })
+    }
+
+    /// The meanings of the columns, unless a service has written the table.
+    pub(super) fn layout(&self) -> Option<&Layout> {
+        match &self.reader {
+            Reader::Layout(layout) => Some(layout),
+            Reader::Service(_) => None,
+        }
+    }
+
+    /// Refuses a table that lacks a column of the user's mapping, or that another program seems to
+    /// have written.
+    fn check_layout(&self, file: &str, layout: &Layout) -> Result<(), Failure> {
+        let missing = self.mapping.missing(&self.names);
+        if !missing.is_empty() {
+            let what = format!("{file} has no column {}", missing.join(", "));
+            let hint = format!("its columns are {}", self.names.join(", "));
+            return Err(Failure::usage(what).hint(hint));
+        }
+        if self.mapping.is_guessed() && self.names.iter().any(|name| name.starts_with("cognito:")) {
+            let what = format!("{file} looks like a table of Amazon Cognito");
+            return Err(Failure::usage(what).hint("use --from cognito, or name the columns with --map"));
+        }
+        match layout.other_writer() {
+            Some(writer) => {
+                let what = format!("{file} looks like a table of {writer}");
+                Err(Failure::usage(what).hint(format!("use --from {writer}")))
+            }
+            None => Ok(()),
+        }
+    }
+
+    /// Refuses a table with very many columns. In a service's table, no two may have the same name,
+    /// because one value would replace the other.
     pub(super) fn check(&self, file: &str, line: u64) -> Result<(), Failure> {
         check_width(file, line, self.names.len())?;
+        if let Some(layout) = self.layout() {
+            return self.check_layout(file, layout);
+        }
         let mut seen = BTreeSet::new();
         for name in self.names.iter().filter(|name| !name.is_empty()) {
             if !seen.insert(name) {
@@ -63,48 +128,75 @@ impl Rows {
         line: u64,
         is_ended: bool,
     ) -> Option<Result<(AccountJson, Rest), String>> {
-        let split = if self.has_header {
-            None
-        } else {
-            firebase::split_claims(row)
+        let cells = match self.cells(row, line) {
+            Ok(cells) => cells,
+            Err(why) => return Some(Err(why)),
         };
-        let text = split.as_ref().map_or(row, |(row, _)| row.as_str());
-        if let Err(why) = check_quotes(text.as_bytes(), self.separator, line) {
-            return Some(Err(why));
+        let checked = check_row(&cells, &self.names)?.and_then(|()| self.check_cells(&cells, is_ended));
+        Some(checked.and_then(|()| match &self.reader {
+            Reader::Service(service) => service.user(self.fields(cells)?, &self.mapping),
+            Reader::Layout(layout) => layout.account(cells),
+        }))
+    }
+
+    /// Splits a row as the program that wrote it does.
+    fn cells(&self, row: &str, line: u64) -> Result<Vec<String>, String> {
+        let split = |text: &str| {
+            check_quotes(text.as_bytes(), self.separator, line)?;
+            Ok::<_, String>(cells(text.as_bytes(), self.separator))
+        };
+        if self.reader == Reader::Service(Service::Cognito) && row.contains("\\,") {
+            let cells = split(&row.replace("\\,", COMMA))?;
+            return Ok(cells.iter().map(|cell| cell.replace(COMMA, ",")).collect());
         }
-        let mut cells = cells(text.as_bytes(), self.separator);
-        if let Some((_, claims)) = split
-            && let Some(cell) = cells.get_mut(firebase::CLAIMS)
-        {
-            claims.clone_into(cell);
+        let Some((row, claims)) = firebase::split_claims(row).filter(|_| !self.has_header) else {
+            return split(row);
+        };
+        let mut cells = split(&row)?;
+        match cells.get_mut(firebase::CLAIMS) {
+            // Any other value there has moved, and the check of the row must see it.
+            Some(cell) if cell.is_empty() => claims.clone_into(cell),
+            _ => {}
         }
-        // Joined tables have the header again in the middle.
-        if cells.iter().all(String::is_empty) || cells == self.names {
-            return None;
-        }
+        Ok(cells)
+    }
+
+    /// Rejects a row whose values may be in other columns than their own.
+    fn check_cells(&self, cells: &[String], is_ended: bool) -> Result<(), String> {
         // Firebase writes the columns of most providers only if a user has them.
-        let count = if self.has_header {
-            self.names.len()
-        } else {
-            firebase::CLAIMS + 1
+        let count = match self.has_header {
+            true => self
+                .names
+                .iter()
+                .rposition(|name| !name.is_empty())
+                .map_or(0, |last| last + 1),
+            false => firebase::CLAIMS + 1,
         };
-        if !is_ended && cells.len() < count {
-            return Some(Err(TRUNCATED.to_owned()));
+        if cells.len() < count && !is_ended {
+            return Err(TRUNCATED.to_owned());
         }
-        Some(self.fields(cells).and_then(|fields| self.service.user(fields)))
+        if !self.has_header {
+            firebase::check_row(cells)?;
+        }
+        if cells.len() < count && !self.layout().is_some_and(|layout| layout.may_end_after(cells)) {
+            return Err(format!(
+                "the row has {} of {count} cells: if a value contains a line end, put it in quotation marks; \
+                 otherwise add the missing separators",
+                cells.len()
+            ));
+        }
+        let is_nameless = |at: &usize| self.names.get(*at).is_none_or(String::is_empty);
+        let mut values = (0..cells.len()).filter(|at| !cells[*at].is_empty());
+        values.find(is_nameless).map_or(Ok(()), |at| Err(nameless(at)))
     }
 
     fn fields(&self, cells: Vec<String>) -> Result<Map<String, Value>, String> {
         let mut fields = Map::new();
-        for (at, text) in cells.into_iter().enumerate() {
-            if text.is_empty() {
-                continue;
+        for (name, text) in self.names.iter().zip(cells) {
+            if !text.is_empty() && !cell::is_null(&text) {
+                cell::check(&text, service::content(name)).map_err(|why| format!("{name}: {why}"))?;
+                fields.insert(name.clone(), Value::from(text));
             }
-            let Some(name) = self.names.get(at).filter(|name| !name.is_empty()) else {
-                return Err(nameless(at));
-            };
-            cell::check(&text, service::content(name)).map_err(|why| format!("{name}: {why}"))?;
-            fields.insert(name.clone(), Value::from(text));
         }
         Ok(fields)
     }
@@ -114,20 +206,24 @@ impl Rows {
 mod tests {
     use super::*;
 
+    fn read(line: &[u8], service: Service) -> Option<Rows> {
+        Rows::read(line, service, &Arc::default())
+    }
+
     fn account(rows: &Rows, row: &str) -> AccountJson {
         rows.record(row, 2, true).unwrap().unwrap().0
     }
 
     #[test]
     fn a_table_saved_by_a_spreadsheet_is_read() {
-        let rows = Rows::read(
+        let rows = read(
             b"\"email\";email_verified;phone_number;cognito:username;",
             Service::Cognito,
         )
         .unwrap();
         assert!(rows.has_header);
-        let read = account(&rows, "ann@example.org;WAHR;;ann;");
-        assert_eq!(read.identifiers.len(), 2);
+        let user = account(&rows, "ann@example.org;WAHR;;ann;");
+        assert_eq!(user.identifiers.len(), 2);
         assert_eq!(rows.record(";;;;", 2, true), None);
         for (row, words) in [
             (
@@ -153,13 +249,25 @@ mod tests {
         }
         let cut = rows.record("ann@example.org;WAHR", 2, false).unwrap();
         assert!(cut.unwrap_err().contains("no line end"));
-        assert_eq!(Rows::read(b"Our customers", Service::Cognito), None);
+        assert_eq!(read(b"Our customers", Service::Cognito), None);
+    }
+
+    #[test]
+    fn cognito_writes_a_backslash_before_a_comma() {
+        let rows = read(b"cognito:username,name,address,email", Service::Cognito).unwrap();
+        let kim = account(&rows, r"kim,Roe\, Kim,2 Elm Road\, Leeds,kim@example.org");
+        assert_eq!(
+            (kim.display_name.as_str(), kim.identifiers.len()),
+            ("Roe, Kim", 2)
+        );
+        let short = rows.record("kim,Kim", 2, true).unwrap().unwrap_err();
+        assert!(short.contains("2 of 4 cells"), "{short}");
     }
 
     #[test]
     fn columns_with_the_same_name_are_refused() {
         let check = |header: &str| {
-            let rows = Rows::read(header.as_bytes(), Service::Cognito).unwrap();
+            let rows = read(header.as_bytes(), Service::Cognito).unwrap();
             rows.check("f", 1)
         };
         assert!(check("email,name,,").is_ok());
@@ -175,19 +283,19 @@ mod tests {
     fn a_table_of_firebase_has_no_header() {
         let empty = ",".repeat(19);
         let row = format!("Zk3Q,ann@example.org,true{empty},1601998535000,,+12025550119,false,");
-        let rows = Rows::read(row.as_bytes(), Service::Firebase);
+        let rows = read(row.as_bytes(), Service::Firebase);
         assert_eq!(rows, None, "too few cells");
         let empty = ",".repeat(20);
         let row = format!("Zk3Q,ann@example.org,true{empty},1601998535000,,+12025550119,false,");
-        let rows = Rows::read(format!("{row},").as_bytes(), Service::Firebase).unwrap();
+        let rows = read(format!("{row},").as_bytes(), Service::Firebase).unwrap();
         assert!(!rows.has_header);
         for claims in [
             r#""{""role"":""admin"",""level"":3}""#,
             r#"{"role":"admin","level":3}"#,
         ] {
-            let read = account(&rows, &format!("{row}{claims},"));
-            assert_eq!(read.identifiers.len(), 2);
-            assert!(read.attributes.contains_key("custom_claims.level"), "{claims}");
+            let user = account(&rows, &format!("{row}{claims},"));
+            assert_eq!(user.identifiers.len(), 2);
+            assert!(user.attributes.contains_key("custom_claims.level"), "{claims}");
         }
     }
 }

@@ -2,26 +2,24 @@
 //! per account.
 //!
 //! Columns can be in any order, and their names in upper or lower case. An unknown column ends the
-//! import before it begins, because its values would be lost. Only with a [`Mapping`] may columns
-//! have any names. Attributes are text unless their column names a type. Values damaged by a
-//! spreadsheet, such as a phone number that became `4.9E+11`, are rejected with the cause.
+//! import before it begins, because its values would be lost. Attributes are text unless their
+//! column names a type. Values damaged by a spreadsheet, such as a phone number that became
+//! `4.9E+11`, are rejected with the cause.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::split::check_quotes;
-use super::value::typed;
 use crate::cell;
-use crate::column::{COLUMN_NAMES, Column};
+use crate::column::{self, COLUMN_NAMES, Column};
 use crate::exit::Failure;
-use crate::json::{AccountJson, IdentifierJson, RestrictionJson, VerificationJson};
+use crate::json::{AccountJson, IdentifierJson, VerificationJson};
 use crate::restriction_ends;
-use crate::service::{self, Mapping, Rest};
 
 /// Possible separators of cells. If several fit equally well, the first one is used.
 const SEPARATORS: [u8; 4] = [b',', b';', b'\t', b'|'];
 
 /// Maximum number of columns, which is also that of common spreadsheets.
-const COLUMNS_MAX: usize = 16_384;
+pub(super) const COLUMNS_MAX: usize = 16_384;
 
 /// The error for the last row of a text if it has too few cells and no line end.
 pub(super) const TRUNCATED: &str = "the last row has too few cells and no line end: the file seems to be truncated, and accounts may be \
@@ -33,6 +31,8 @@ pub(super) struct Header {
     pub(super) separator: u8,
     names: Vec<String>,
     columns: Vec<Result<Column, String>>,
+    /// The columns of the identifiers that `email_verified` and its like are about.
+    primaries: Vec<usize>,
 }
 
 /// Words that begin a row of totals.
@@ -45,51 +45,14 @@ impl Header {
     pub(super) fn read(line: &[u8]) -> Option<Header> {
         let known = |name: &str| matches!(Column::named(name), Ok(column) if column != Column::Nameless);
         let (separator, names) = header_cells(line, known)?;
-        let columns = names.iter().map(|name| Column::named(name)).collect();
+        let columns: Vec<_> = names.iter().map(|name| Column::named(name)).collect();
+        let named = names.iter().zip(&columns);
         Some(Header {
+            primaries: column::primaries(named.map(|(name, column)| (name.as_str(), column.as_ref().ok()))),
             separator,
             names,
             columns,
         })
-    }
-
-    /// Reads the header of a table whose columns have any names.
-    pub(super) fn mapped(line: &[u8], mapping: &Mapping) -> Option<Header> {
-        let (separator, names) = header_cells(line, |name| mapping.knows(name))?;
-        // Mapping compares each column with all others. A table with too many columns is refused
-        // anyway, so skip it.
-        let columns = match names.len() > COLUMNS_MAX {
-            true => Vec::new(),
-            false => mapping.columns(&names),
-        };
-        Some(Header {
-            separator,
-            names,
-            columns,
-        })
-    }
-
-    /// Refuses a table that lacks a column of the user's mapping, or that has more columns than an
-    /// account can need. Without a mapping, also refuses a table of Amazon Cognito, for which there
-    /// is a reader.
-    pub(super) fn check_mapping(&self, file: &str, line: u64, mapping: &Mapping) -> Result<(), Failure> {
-        check_width(file, line, self.names.len())?;
-        let missing = mapping.missing(&self.names);
-        if !missing.is_empty() {
-            let what = format!("{file} has no column {}", missing.join(", "));
-            let hint = format!("its columns are {}", self.names.join(", "));
-            return Err(Failure::usage(what).hint(hint));
-        }
-        if mapping.is_guessed() && self.names.iter().any(|name| name.starts_with("cognito:")) {
-            let what = format!("{file} looks like a table of Amazon Cognito");
-            return Err(Failure::usage(what).hint("use --from cognito, or name the columns with --map"));
-        }
-        Ok(())
-    }
-
-    /// What each column becomes, for people.
-    pub(super) fn mapping(&self) -> String {
-        service::shown(&self.names, &self.columns)
     }
 
     /// Refuses unknown columns, because their values would be lost, duplicate columns, and more
@@ -142,44 +105,17 @@ impl Header {
     /// The account in a row, or `None` if the row has no values.
     fn account(&self, row: &str) -> Option<Result<AccountJson, String>> {
         let cells = cells(row.as_bytes(), self.separator);
-        // Skip rows that have only empty cells, or only lines drawn around parts of the table.
-        let drawn = |cell: &String| {
-            cell.chars()
-                .all(|c| matches!(c, '-' | '=' | '_' | '*' | '`' | '~'))
-        };
-        // Joined tables have the header again in the middle.
-        if cells.iter().all(drawn) || cells == self.names {
-            return None;
-        }
-        let first = cells.iter().find(|cell| !cell.is_empty());
-        if let Some(sum) = first.filter(|cell| SUMS.contains(&cell.to_lowercase().trim_end_matches(':'))) {
-            return Some(Err(format!("`{sum}` begins a row of totals, not an account")));
-        }
-        Some(self.read_row(cells))
-    }
-
-    /// The values of a row that are not part of the account.
-    pub(super) fn rest(&self, row: &str) -> Rest {
-        let mut rest = Rest::default();
-        if self.columns.iter().any(is_besides) {
-            for (column, text) in self.columns.iter().zip(cells(row.as_bytes(), self.separator)) {
-                match column {
-                    Ok(Column::PasswordHash) => rest.add_password(text),
-                    Err(name) => rest.add_cell(name, text),
-                    Ok(_) => {}
-                }
-            }
-        }
-        rest
+        Some(check_row(&cells, &self.names)?.and_then(|()| self.read_row(cells)))
     }
 
     fn read_row(&self, cells: Vec<String>) -> Result<AccountJson, String> {
         let mut account = AccountJson::default();
         let mut verified: BTreeMap<&str, bool> = BTreeMap::new();
-        let mut lists: Vec<(&str, Vec<String>)> = Vec::new();
+        let mut lists: Vec<(&'static str, Vec<String>)> = Vec::new();
         let mut ends = String::new();
+        let mut primaries = Vec::new();
         for (at, text) in cells.into_iter().enumerate() {
-            if text.is_empty() || self.columns.get(at).is_some_and(is_besides) {
+            if text.is_empty() {
                 continue;
             }
             let column = self.columns.get(at).and_then(|column| column.as_ref().ok());
@@ -200,14 +136,18 @@ impl Header {
                 }
                 Column::Identifiers(kind) => lists.push((*kind, cell::list(&text).map_err(in_column)?)),
                 Column::RestrictionEnds => ends = text,
-                _ => set(&mut account, column, text).map_err(in_column)?,
+                _ => column.set(&mut account, text).map_err(in_column)?,
+            }
+            if self.primaries.contains(&at) {
+                primaries.push(account.identifiers.len() - 1);
             }
         }
         // The restrictions may be in a later column than their ends.
         cell::list(&ends)
             .and_then(|ends| restriction_ends::set(&mut account.restrictions, &ends))
             .map_err(|why| format!("{}: {why}", Column::RestrictionEnds.name()))?;
-        for identifier in &mut account.identifiers {
+        for at in primaries {
+            let identifier = &mut account.identifiers[at];
             if verified.get(identifier.kind.as_str()) == Some(&true) {
                 identifier.verification = Some(VerificationJson {
                     state: "VERIFIED".to_owned(),
@@ -222,7 +162,7 @@ impl Header {
             for value in values {
                 let known = |one: &IdentifierJson| one.kind == kind && one.value == value;
                 if !account.identifiers.iter().any(known) {
-                    account.identifiers.push(identifier(kind, "", value));
+                    Column::Identifier(kind, String::new()).set(&mut account, value)?;
                 }
             }
         }
@@ -230,53 +170,24 @@ impl Header {
     }
 }
 
-/// Whether the values of a column are not part of the account.
-fn is_besides(column: &Result<Column, String>) -> bool {
-    matches!(column, Ok(Column::PasswordHash) | Err(_))
-}
-
-/// Sets the field that a column stands for.
-fn set(account: &mut AccountJson, column: &Column, text: String) -> Result<(), String> {
-    match column {
-        Column::AccountId => account.account_id = text,
-        Column::State => account.state = text,
-        Column::DisplayName => account.display_name = text,
-        Column::Locale => account.locale = text,
-        Column::TimeZone => account.time_zone = text,
-        Column::Identifier(kind, issuer) => account.identifiers.push(identifier(kind, issuer, text)),
-        Column::Attribute(name, of_type) => {
-            account.attributes.insert(name.clone(), typed(&text, of_type)?);
-        }
-        Column::Label(label) => {
-            account.labels.insert(label.clone(), text);
-        }
-        Column::Restrictions => {
-            let codes = text.split([' ', ',', ';']).filter(|code| !code.is_empty());
-            account.restrictions.extend(codes.map(RestrictionJson::new));
-        }
-        Column::Time("create_time") => account.create_time = Some(text),
-        Column::Time("delete_time") => account.delete_time = Some(text),
-        Column::Time("purge_time") => account.purge_time = Some(text),
-        // Revisions and the times of the last change begin anew with every import. The caller
-        // handles the other columns.
-        Column::Revision
-        | Column::Time(_)
-        | Column::Verified(_)
-        | Column::Identifiers(_)
-        | Column::RestrictionEnds
-        | Column::PasswordHash
-        | Column::Nameless => {}
+/// Rejects a row of totals. `None` if the row is to be skipped. `names` are those of the columns.
+pub(super) fn check_row(cells: &[String], names: &[String]) -> Option<Result<(), String>> {
+    // Skip rows that have only empty cells, or only lines drawn around parts of the table.
+    let drawn = |cell: &String| {
+        cell.chars()
+            .all(|c| matches!(c, '-' | '=' | '_' | '*' | '`' | '~'))
+    };
+    // Joined tables have the header again in the middle.
+    if cells.iter().all(drawn) || cells == names {
+        return None;
     }
-    Ok(())
-}
-
-fn identifier(kind: &str, issuer: &str, value: String) -> IdentifierJson {
-    IdentifierJson {
-        kind: kind.to_owned(),
-        issuer: issuer.to_owned(),
-        value,
-        ..IdentifierJson::default()
-    }
+    let first = cells.iter().find(|cell| !cell.is_empty());
+    Some(
+        match first.filter(|cell| SUMS.contains(&cell.to_lowercase().trim_end_matches(':'))) {
+            Some(sum) => Err(format!("`{sum}` begins a row of totals, not an account")),
+            None => Ok(()),
+        },
+    )
 }
 
 /// The separator and the cells of a header. `None` if none of its cells is a known name.
@@ -377,7 +288,7 @@ mod tests {
                 "account_id": "7",
                 "identifiers": [
                     { "kind": "email", "value": "a@b.example", "verification": verification },
-                    { "kind": "email", "value": "c@d.example", "verification": verification },
+                    { "kind": "email", "value": "c@d.example" },
                     { "kind": "external", "issuer": "https://id.example", "value": "42" },
                 ],
                 "labels": { "team": "blue" },
@@ -408,6 +319,19 @@ mod tests {
                 ],
             })
         );
+    }
+
+    #[test]
+    fn a_flag_verifies_only_the_identifier_of_its_own_column() {
+        let header = header("email 2,email,email_verified");
+        for (row, verified) in [
+            ("b@b.example,a@b.example,t", &[false, true][..]),
+            ("b@b.example,,t", &[false]),
+        ] {
+            let identifiers = header.account(row).unwrap().unwrap().identifiers;
+            let found: Vec<bool> = identifiers.iter().map(|one| one.verification.is_some()).collect();
+            assert_eq!(found, verified, "{row}");
+        }
     }
 
     #[test]
@@ -452,6 +376,7 @@ mod tests {
                 "phone: `41446681842.0` is a number that a program has changed",
             ),
             (",7.0", "account_id: `7.0` is a number that a program has changed"),
+            (",NULL", "what a database writes for no value"),
             ("#REF!,", "the spreadsheet had an error"),
             ("+49,a,1,5", "has no name"),
             (

@@ -6,8 +6,32 @@ use super::split::{Splitter, Step};
 
 /// The names of fields with a list of users.
 const LISTS: [&[u8]; 3] = [b"users", b"Users", b"federatedUsers"];
-/// Longer than any name in `LISTS`. The rest of a field's name is not kept.
+/// The names of fields that lead to the next page of users.
+const TOKENS: [&str; 4] = ["PaginationToken", "NextToken", "nextPageToken", "pageToken"];
+/// Longer than any of these names. The rest of a field's name is not kept.
 const NAME_BYTES_MAX: usize = 16;
+
+/// What an object says about the users that it does not have.
+#[derive(Default)]
+pub(super) struct Paging {
+    /// The field that leads to the next page.
+    token: Option<&'static str>,
+    /// The number of users on all pages, as Auth0 states it.
+    total: u64,
+}
+
+impl Paging {
+    /// Adds what another part of the same object says.
+    pub(super) fn add(&mut self, other: &Paging) {
+        self.token = self.token.or(other.token);
+        self.total = self.total.max(other.total);
+    }
+
+    /// The field that says that there are more users than were `found`.
+    pub(super) fn more(&self, found: u64) -> Option<&'static str> {
+        self.token.or((self.total > found).then_some("total"))
+    }
+}
 
 /// Reads an object up to the next list of users, or to its end.
 #[derive(Default)]
@@ -17,8 +41,9 @@ pub(super) struct Seek {
     escaped: bool,
     /// The latest text at the top of the object, which may be the name of a field.
     name: Vec<u8>,
-    /// Whether the value of a list's field comes next.
-    at_list: bool,
+    /// The name of the field at the top whose value is being read.
+    field: Vec<u8>,
+    pub(super) paging: Paging,
     /// Whether a list of users begins after the last byte.
     pub(super) found: bool,
 }
@@ -44,6 +69,8 @@ impl Splitter for Seek {
             }
             if self.in_text && self.depth == 1 && self.name.len() < NAME_BYTES_MAX {
                 self.name.push(byte);
+                let token = TOKENS.into_iter().find(|token| token.as_bytes() == self.field);
+                self.paging.token = self.paging.token.or(token);
             }
             return Step::Inside;
         }
@@ -52,9 +79,13 @@ impl Splitter for Seek {
                 self.in_text = true;
                 self.name.clear();
             }
-            b':' if self.depth == 1 => self.at_list = LISTS.contains(&self.name.as_slice()),
-            b',' if self.depth == 1 => self.at_list = false,
-            b'[' if self.depth == 1 && self.at_list => {
+            b':' if self.depth == 1 => self.field.clone_from(&self.name),
+            b',' if self.depth == 1 => self.field.clear(),
+            b'0'..=b'9' if self.depth == 1 && self.field == b"total" => {
+                let tens = self.paging.total.saturating_mul(10);
+                self.paging.total = tens.saturating_add((byte - b'0').into());
+            }
+            b'[' if self.depth == 1 && LISTS.contains(&self.field.as_slice()) => {
                 self.found = true;
                 return Step::Last;
             }

@@ -4,24 +4,20 @@
 use serde_json::Value;
 
 use super::Service;
-use super::credential::{self, Credential};
 use super::draft::{Draft, with_plus};
 use super::fields::{self, Fields};
-use super::left_out::{NO_FIELD, NO_HASH};
+use super::left_out::NO_FIELD;
 use super::names;
-use crate::binary;
+use super::password::Parts;
 
 /// Fields that Auth0 keeps only for its own use.
-const BOOKKEEPING: [&str; 14] = [
+const BOOKKEEPING: [&str; 11] = [
     "updated_at",
     "last_ip",
     "logins_count",
     "last_password_reset",
     "password_set_date",
-    "blocked_for",
-    "multifactor",
     "multifactor_last_modified",
-    "guardian_authenticators",
     "tenant",
     "connection",
     "identities[0].connection",
@@ -29,12 +25,39 @@ const BOOKKEEPING: [&str; 14] = [
     "_tmp_is_unique",
 ];
 
-pub(super) fn account(mut fields: Fields) -> Result<Draft, String> {
+/// The fields of `custom_password_hash`, with the parts of a password that they are.
+const CUSTOM_HASH: [(&str, &str); 14] = [
+    ("algorithm", "algorithm"),
+    ("hash.value", "hash"),
+    ("hash.encoding", "hash_encoding"),
+    ("hash.digest", "type"),
+    ("hash.key.value", "key"),
+    ("hash.key.encoding", "key_encoding"),
+    ("salt.value", "salt"),
+    ("salt.encoding", "salt_encoding"),
+    ("salt.position", "salt_position"),
+    ("password.encoding", "encoding"),
+    ("keylen", "length"),
+    ("cost", "cost"),
+    ("blockSize", "block_size"),
+    ("parallelization", "parallelism"),
+];
+/// What Auth0 assumes for the parts that are absent.
+const USUAL_PARTS: [(&str, &str); 6] = [
+    ("salt_encoding", "utf8"),
+    ("key_encoding", "utf8"),
+    ("salt_position", "prefix"),
+    ("cost", "16384"),
+    ("block_size", "8"),
+    ("parallelism", "1"),
+];
+
+pub(super) fn read(draft: &mut Draft, mut fields: Fields) -> Result<(), String> {
     fields.remove_marks();
+    draft.take_mapped(&mut fields)?;
     if fields.truth("deleted")? == Some(true) {
         return Err("deleted: this user was deleted, so it is not imported".to_owned());
     }
-    let mut draft = Draft::default();
     let id = user_id(&mut fields)?;
     if let Some(id) = &id {
         draft.id(Service::Auth0, id);
@@ -47,14 +70,18 @@ pub(super) fn account(mut fields: Fields) -> Result<Draft, String> {
     if let Some(name) = fields.text("username")? {
         draft.username(&name);
     }
-    take_identifiers(&mut draft, &mut fields)?;
-    take_identities(&mut draft, &mut fields, id.as_deref())?;
+    take_identifiers(draft, &mut fields)?;
+    take_identities(draft, &mut fields, id.as_deref())?;
     if fields.truth("blocked")? == Some(true) {
-        draft.restrict("blocked");
+        draft.restrict("blocked", "blocked");
+    }
+    // Auth0 has blocked some addresses after many failed logins, and a restriction is for all.
+    if fields.take("blocked_for").is_some_and(|list| list != "[]") {
+        draft.restrict("blocked_for", "brute_force");
     }
     draft.created(fields.take("created_at"));
     draft.moment("last_login_at", fields.take("last_login"));
-    take_credentials(&mut draft, &mut fields)?;
+    take_credentials(draft, &mut fields)?;
     draft.take_profile(&mut fields);
     for name in BOOKKEEPING {
         if let Some(value) = fields.take(name) {
@@ -63,9 +90,9 @@ pub(super) fn account(mut fields: Fields) -> Result<Draft, String> {
     }
     // The remaining fields are metadata, and what other providers said about the user.
     for (name, value) in fields.rest() {
-        draft.attribute(&name, value);
+        draft.field(&name, value)?;
     }
-    Ok(draft)
+    Ok(())
 }
 
 /// The user's id as in Auth0's tokens, such as `auth0|64b7…`. An export of password hashes has only
@@ -116,7 +143,7 @@ fn take_identities(draft: &mut Draft, fields: &mut Fields, id: Option<&str>) -> 
             external(draft, &provider, connection.as_deref(), &subject);
         }
         identity.take("isSocial");
-        draft.leave_out("identities.", identity);
+        draft.leave_out("identities.", identity)?;
     }
     Ok(())
 }
@@ -136,66 +163,57 @@ fn external(draft: &mut Draft, provider: &str, connection: Option<&str>, subject
 
 fn take_credentials(draft: &mut Draft, fields: &mut Fields) -> Result<(), String> {
     if let Some(hash) = fields.text("password_hash")? {
-        draft.rest.add_password(hash);
+        draft.password_part("password_hash", "hash", hash);
     }
-    if let Some(custom) = fields.take("custom_password_hash") {
-        match custom_hash(&custom) {
-            Some(hash) => draft.rest.credentials.push(hash),
-            None => draft.rest.leave_out("custom_password_hash", &custom, NO_HASH),
+    for custom in fields.objects("custom_password_hash")? {
+        match custom_hash(custom) {
+            Ok(parts) => draft.password("custom_password_hash", parts),
+            Err(why) => draft.lose("custom_password_hash", &why),
         }
     }
-    for mut factor in fields.objects("mfa_factors")? {
-        if let Some(codes) = factor.take("totp") {
-            let secret = codes.get("secret").and_then(fields::text);
-            match secret.and_then(|secret| binary::base32(&secret)) {
-                Some(secret) => draft.rest.credentials.push(Credential::of_app(secret)),
-                None => draft.rest.leave_out("mfa_factors.totp", &codes, NO_FIELD),
+    for factor in fields.objects("mfa_factors")? {
+        for (kind, factor) in factor.rest() {
+            let field = format!("mfa_factors.{kind}");
+            match factor.get("secret").and_then(fields::text) {
+                Some(secret) if kind == "totp" => draft.totp(&field, &secret),
+                _ => draft.lose_factor(&field, "is a kind of second factor that Holdfast does not store"),
             }
         }
-        draft.leave_out("mfa_factors.", factor);
+    }
+    for name in ["multifactor", "guardian_authenticators"] {
+        if fields.take(name).is_some_and(|list| list != "[]") {
+            draft.has_factor(name);
+        }
     }
     Ok(())
 }
 
 /// Reads a hash in the form in which Auth0 imports the users of other systems.
-fn custom_hash(custom: &Value) -> Option<Credential> {
-    let text = |path: &str| custom.pointer(path).and_then(fields::text);
-    let algorithm = text("/algorithm")?;
-    let value = text("/hash/value")?;
-    let bytes = |path: &str| {
-        let encoding = text(&format!("{path}/encoding"));
-        credential::bytes(
-            &text(&format!("{path}/value"))?,
-            encoding.as_deref().unwrap_or("utf8"),
-        )
-    };
-    let parameters = match algorithm.as_str() {
-        "argon2" | "bcrypt" | "ldap" | "pbkdf2" => return Credential::from_text(&value),
-        "scrypt" => {
-            let number = |name: &str, usual: u64| custom.get(name).and_then(Value::as_u64).unwrap_or(usual);
-            let cost = number("cost", 16_384).checked_ilog2()?;
-            format!(
-                "ln={cost},r={},p={}",
-                number("blockSize", 8),
-                number("parallelization", 1)
-            )
+fn custom_hash(custom: Fields) -> Result<Parts, String> {
+    let mut parts = Parts::default();
+    let mut open: Vec<(String, Value)> = custom.rest().collect();
+    while let Some((path, value)) = open.pop() {
+        let known = CUSTOM_HASH.iter().find(|(known, _)| *known == path);
+        match (value, known) {
+            (Value::Object(inner), _) => {
+                open.extend(
+                    inner
+                        .into_iter()
+                        .map(|(name, value)| (format!("{path}.{name}"), value)),
+                );
+            }
+            (Value::Null, _) => {}
+            (value, Some((_, part))) if let Some(text) = fields::text(&value) => parts.set(part, text),
+            _ => return Err(format!("has the field `{path}`, whose meaning is not known")),
         }
-        "md4" | "md5" | "sha1" | "sha256" | "sha512" => match text("/salt/position") {
-            Some(position) => format!("salt={position}"),
-            None => String::new(),
-        },
-        _ => return None,
-    };
-    let salt = match custom.get("salt") {
-        Some(_) => bytes("/salt")?,
-        None => Vec::new(),
-    };
-    Some(Credential::from_parts(
-        &algorithm,
-        &parameters,
-        &salt,
-        &bytes("/hash")?,
-    ))
+    }
+    if let (Some(algorithm), Some(digest)) = (parts.get("algorithm"), parts.get("type")) {
+        parts.set("algorithm", format!("{algorithm}-{digest}"));
+    }
+    for (part, value) in USUAL_PARTS {
+        parts.assume(part, value);
+    }
+    Ok(parts)
 }
 
 #[cfg(test)]
@@ -206,6 +224,7 @@ mod tests {
     use super::*;
 
     const AUTH0: Service = Service::Auth0;
+    const BCRYPT: &str = "$2y$05$tAt6lpxaoyGLveI8iX1a1uCHfOnOlHV5Jsfnwy.lBiC3G3XHaGZO2";
 
     #[test]
     fn an_export_of_profiles_is_read() {
@@ -272,7 +291,7 @@ mod tests {
         let (account, rest) = read(
             AUTH0,
             json!({
-                "_id": { "$oid": "64b7f0c2a9d1e30012ab3402" }, "passwordHash": "$2b$10$abcdefghijklmnopqrstuu",
+                "_id": { "$oid": "64b7f0c2a9d1e30012ab3402" }, "passwordHash": BCRYPT,
                 "identifiers": [{ "type": "email", "value": "ann@example.org", "verified": true }],
                 "_tmp_is_unique": true, "tenant": "acme",
             }),
@@ -284,23 +303,56 @@ mod tests {
 
     #[test]
     fn hashes_of_other_systems_are_read() {
-        let bcrypt = json!({ "algorithm": "bcrypt", "hash": { "value": "$2b$10$abcdefghijklmnopqrstuu" } });
+        let bcrypt = json!({ "algorithm": "bcrypt", "hash": { "value": BCRYPT } });
         let sha = json!({
-            "algorithm": "sha256", "hash": { "value": "00ff", "encoding": "hex" },
+            "algorithm": "sha256", "hash": { "value": "0f".repeat(32), "encoding": "hex" },
             "salt": { "value": "salt", "position": "prefix" },
         });
-        let scrypt = json!({ "algorithm": "scrypt", "hash": { "value": "AP8=", "encoding": "base64" } });
+        let scrypt =
+            json!({ "algorithm": "scrypt", "hash": { "value": "Q".repeat(43), "encoding": "base64" } });
         for (hash, kind) in [
             (bcrypt, "password (bcrypt)"),
             (sha, "password (sha256)"),
             (scrypt, "password (scrypt)"),
             (
                 json!({ "algorithm": "rot13", "hash": { "value": "x" } }),
-                "custom_password_hash",
+                "lost custom_password_hash",
+            ),
+            (
+                json!({ "algorithm": "bcrypt", "hash": { "value": BCRYPT }, "pepper": "x" }),
+                "lost custom_password_hash",
+            ),
+            (
+                json!({ "algorithm": "BCRYPT", "hash": { "value": BCRYPT }, "salt": { "value": "more" } }),
+                "password (wrapped)",
             ),
         ] {
             let user = json!({ "user_id": "u-1", "custom_password_hash": hash });
             assert_eq!(kinds(AUTH0, user), [kind]);
         }
+    }
+
+    #[test]
+    fn a_user_whose_second_factor_is_not_in_the_file_is_restricted() {
+        let app = json!([{ "totp": { "secret": "GEZDGNBVGY3TQOJQ" } }]);
+        let sms = json!([{ "phone": { "value": "+12025550119" } }]);
+        for (factors, besides, is_restricted) in [
+            (app, "one-time codes", false),
+            (sms, "lost mfa_factors.phone", true),
+            (json!([]), "lost multifactor", true),
+        ] {
+            let user = json!({ "user_id": "a", "multifactor": ["guardian"], "mfa_factors": factors });
+            let (account, rest) = read(AUTH0, user);
+            assert_eq!(rest, [besides]);
+            assert_eq!(
+                account["restrictions"][0]["code"] == "second_factor_lost",
+                is_restricted
+            );
+        }
+        let (account, _) = read(
+            AUTH0,
+            json!({ "user_id": "a", "blocked_for": [{ "ip": "192.0.2.7" }] }),
+        );
+        assert_eq!(account["restrictions"][0]["code"], "brute_force");
     }
 }

@@ -2,24 +2,25 @@
 //! imports. Neither has passwords.
 
 use super::Service;
+use super::bar::{self, Effect};
 use super::draft::{Draft, with_plus};
-use super::fields::Fields;
+use super::fields::{self, Fields};
 use super::left_out::NO_FIELD;
 use super::names;
 
 /// Fields that Cognito keeps only for its own use.
-const BOOKKEEPING: [&str; 6] = [
-    "UserLastModifiedDate",
-    "updated_at",
+const BOOKKEEPING: [&str; 2] = ["UserLastModifiedDate", "updated_at"];
+/// Fields that show that the user has a second factor. Cognito never exports its secret.
+const FACTORS: [&str; 4] = [
     "cognito:mfa_enabled",
     "MFAOptions",
     "UserMFASettingList",
     "PreferredMfaSetting",
 ];
 
-pub(super) fn account(mut fields: Fields) -> Result<Draft, String> {
+pub(super) fn read(draft: &mut Draft, mut fields: Fields) -> Result<(), String> {
     spread_attributes(&mut fields)?;
-    let mut draft = Draft::default();
+    draft.take_mapped(&mut fields)?;
     let username = match fields.text("cognito:username")? {
         Some(name) => Some(name),
         None => fields.text("username")?,
@@ -33,22 +34,28 @@ pub(super) fn account(mut fields: Fields) -> Result<Draft, String> {
     if let Some(phone) = fields.text("phone_number")? {
         draft.phone(&with_plus(phone), verified, true);
     }
-    let subjects = take_identities(&mut draft, &mut fields)?;
+    let subjects = take_identities(draft, &mut fields)?;
     // For users of other providers, Cognito generates a name such as `google_107691`. Leave it out.
     let is_made_up = |name: &str| is_uuid(name) || subjects.iter().any(|subject| name.ends_with(subject));
     if let Some(name) = username.filter(|name| !is_made_up(name)) {
         draft.username(&name);
     }
     if fields.truth("enabled")? == Some(false) {
-        draft.restrict("disabled");
+        draft.restrict("Enabled", "disabled");
     }
-    if let Some(status) = fields.take("UserStatus") {
-        match status.as_str() {
-            Some("CONFIRMED" | "EXTERNAL_PROVIDER") => {}
-            // Cognito does not let users with these two states log in.
-            Some("COMPROMISED") => draft.restrict("compromised"),
-            Some("ARCHIVED") => draft.restrict("archived"),
-            _ => draft.attribute("user_status", status),
+    if let Some(status) = fields.text("UserStatus")? {
+        match bar::status(&status) {
+            Effect::None => {}
+            Effect::Restrict(code, _) => draft.restrict("UserStatus", &code),
+            Effect::Deleted | Effect::Unknown => draft.restrict("UserStatus", "unknown_status"),
+        }
+        if !matches!(status.as_str(), "CONFIRMED" | "EXTERNAL_PROVIDER") {
+            draft.attribute("user_status", status.into());
+        }
+    }
+    for name in FACTORS {
+        if let Some(value) = fields.take(name) {
+            draft.second_factor(name, &fields::text(&value).unwrap_or_else(|| value.to_string()));
         }
     }
     draft.created(fields.take("UserCreateDate"));
@@ -59,9 +66,9 @@ pub(super) fn account(mut fields: Fields) -> Result<Draft, String> {
         }
     }
     for (name, value) in fields.rest() {
-        draft.attribute(&name, value);
+        draft.field(&name, value)?;
     }
-    Ok(draft)
+    Ok(())
 }
 
 /// Turns the list of names and values into fields, so that JSON has the same fields as CSV.
@@ -174,7 +181,12 @@ mod tests {
 
     #[test]
     fn a_status_that_forbids_logins_is_kept() {
-        for (status, code) in [("COMPROMISED", "compromised"), ("ARCHIVED", "archived")] {
+        for (status, code) in [
+            ("COMPROMISED", "compromised"),
+            ("ARCHIVED", "archived"),
+            ("UNCONFIRMED", "unconfirmed"),
+            ("NEW_IN_2030", "unknown_status"),
+        ] {
             let (account, _) = read(
                 Service::Cognito,
                 json!({ "Username": "ann", "UserStatus": status }),

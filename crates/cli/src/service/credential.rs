@@ -1,18 +1,15 @@
-//! Credentials of other services, in the form in which Holdfast stores them.
-//!
-//! A password's hash names its algorithm. It is a PHC string such as
-//! `$pbkdf2-sha256$i=27500$c2FsdA$aGFzaA`, or a modular crypt string such as `$2b$10$…` if the
-//! service has one.
+//! Credentials of other programs, in the form in which Holdfast stores them.
 
 use std::fmt;
 
-use base64::Engine;
-use base64::engine::general_purpose::STANDARD_NO_PAD;
+use holdfast_accounts::hash::{self, Reading};
 use holdfast_accounts::limits::CREDENTIAL_NAME_BYTES_MAX;
 use holdfast_client::v1;
 use holdfast_client::v1::credential::Value;
 
+use super::names;
 use crate::binary;
+use crate::commands::credential::otpauth;
 
 /// A credential to store. It has a secret, so neither messages nor `Debug` show it.
 #[derive(Clone, PartialEq)]
@@ -39,39 +36,23 @@ impl From<Value> for Credential {
 }
 
 impl Credential {
-    /// A password hash whose text names its algorithm: a PHC string or a modular crypt string. A
-    /// prefix such as `{bcrypt}`, which some programs add, is removed. `None` for any other text,
-    /// because it may be a password that was not hashed.
-    pub(super) fn from_text(text: &str) -> Option<Self> {
-        let marked = text.strip_prefix('{').and_then(|text| text.split_once('}'));
-        let hash = marked.map_or(text, |(_, hash)| hash);
-        let is_hash = hash.starts_with('$') && hash.matches('$').count() > 2;
-        is_hash.then(|| Self::of_password(hash.to_owned()))
-    }
-
-    /// A hash from its parts. `parameters` have the form `i=27500,l=64`.
-    pub(super) fn from_parts(algorithm: &str, parameters: &str, salt: &[u8], hash: &[u8]) -> Self {
-        let mark = if parameters.is_empty() { "" } else { "$" };
-        let (salt, hash) = (STANDARD_NO_PAD.encode(salt), STANDARD_NO_PAD.encode(hash));
-        Self::of_password(format!("${algorithm}{mark}{parameters}${salt}${hash}"))
-    }
-
-    fn of_password(hash: String) -> Self {
+    pub(super) fn of_password(hash: String) -> Self {
         Value::PasswordHash(v1::PasswordHash { hash }).into()
     }
 
-    /// The secret of an authenticator app with the usual parameters.
-    pub(super) fn of_app(secret: Vec<u8>) -> Self {
-        let totp = v1::Totp {
-            secret: secret.into(),
-            ..v1::Totp::default()
+    pub(super) fn of_recovery_codes(hashes: Vec<String>) -> Self {
+        let code = |hash| v1::RecoveryCode {
+            hash,
+            ..v1::RecoveryCode::default()
         };
-        Value::Totp(totp).into()
+        let codes = hashes.into_iter().map(code).collect();
+        Value::RecoveryCodes(v1::RecoveryCodes { codes }).into()
     }
 
-    /// Sets the credential's name, and cuts off the end of a very long one.
+    /// Sets the credential's name, on one line, and cuts off the end of a very long one.
     #[must_use]
-    pub(super) fn named(mut self, mut name: String) -> Self {
+    pub(super) fn named(mut self, name: String) -> Self {
+        let mut name = names::on_one_line(&name).unwrap_or(name);
         name.truncate(name.floor_char_boundary(CREDENTIAL_NAME_BYTES_MAX));
         self.display_name = name;
         self
@@ -94,22 +75,62 @@ impl Credential {
             Value::Totp(_) => return "one-time codes".to_owned(),
             Value::RecoveryCodes(_) => return "recovery codes".to_owned(),
         };
-        let algorithm = hash.split('$').find(|part| !part.is_empty());
-        let algorithm = match algorithm.unwrap_or_default() {
-            "2" | "2a" | "2b" | "2x" | "2y" => "bcrypt",
-            algorithm => algorithm,
-        };
-        format!("password ({algorithm})")
+        match hash::read(hash) {
+            Reading::Whole(form) | Reading::Part(form) => format!("password ({form})"),
+            Reading::Unlisted | Reading::Other => "password".to_owned(),
+        }
     }
+}
+
+/// Reads the secret of an authenticator app: an `otpauth://` address, or Base32 with the settings
+/// `digits`, `period` and `algorithm`.
+pub(super) fn totp(text: &str, settings: &[(&str, String)]) -> Result<v1::Totp, String> {
+    if text.starts_with("otpauth://") {
+        return otpauth::read(text);
+    }
+    let secret = binary::base32(text).ok_or("is not a secret in Base32; it may be encrypted")?;
+    totp_of(secret, settings)
+}
+
+/// The secret of an authenticator app with its settings.
+pub(super) fn totp_of(secret: Vec<u8>, settings: &[(&str, String)]) -> Result<v1::Totp, String> {
+    let mut totp = v1::Totp {
+        secret: secret.into(),
+        ..v1::Totp::default()
+    };
+    for (setting, value) in settings {
+        let unknown = || format!("has an unknown value for `{setting}`");
+        let number = || value.parse::<u32>().map_err(|_| unknown());
+        match (*setting, names::plain(value).trim_start_matches("hmac")) {
+            ("digits", _) => totp.digits = number()?,
+            ("period", _) => {
+                let seconds = number()?.into();
+                totp.period = Some(prost_types::Duration { seconds, nanos: 0 });
+            }
+            (_, "sha1") => totp.set_algorithm(v1::TotpAlgorithm::Sha1),
+            (_, "sha256") => totp.set_algorithm(v1::TotpAlgorithm::Sha256),
+            (_, "sha512") => totp.set_algorithm(v1::TotpAlgorithm::Sha512),
+            _ => return Err(unknown()),
+        }
+    }
+    Ok(totp)
 }
 
 /// Decodes the bytes of a text. `encoding` is `base64`, `hex` or `utf8`.
 pub(super) fn bytes(text: &str, encoding: &str) -> Option<Vec<u8>> {
-    match encoding {
+    match encoding.to_lowercase().as_str() {
         "utf8" => Some(text.as_bytes().to_vec()),
         "hex" => {
-            let pairs = (0..text.len()).step_by(2).map(|at| text.get(at..at + 2));
-            pairs.map(|pair| u8::from_str_radix(pair?, 16).ok()).collect()
+            // Databases mark bytes in one of these ways.
+            let digits = text
+                .strip_prefix("\\x")
+                .or(text.strip_prefix("0x"))
+                .unwrap_or(text);
+            let digit = |byte: &u8| u8::try_from(char::from(*byte).to_digit(16)?).ok();
+            let pairs = digits.as_bytes().chunks(2);
+            pairs
+                .map(|pair| Some(digit(&pair[0])? << 4 | digit(pair.get(1)?)?))
+                .collect()
         }
         "base64" => binary::base64(text),
         _ => None,
@@ -122,16 +143,15 @@ mod tests {
 
     #[test]
     fn a_credential_names_its_kind_but_never_its_secret() {
-        let hash = Credential::from_parts("pbkdf2-sha256", "i=5", b"salt", b"hash");
-        let Value::PasswordHash(stored) = &hash.value else {
-            panic!("a password")
-        };
-        assert_eq!(stored.hash, "$pbkdf2-sha256$i=5$c2FsdA$aGFzaA");
-        let bcrypt = Credential::from_text("$2b$10$abcdefghijklmnopqrstuu").unwrap();
+        let password = |hash: &str| Credential::of_password(hash.to_owned());
         for (credential, kind) in [
-            (hash, "password (pbkdf2-sha256)"),
-            (bcrypt, "password (bcrypt)"),
-            (Credential::of_app(b"secret".to_vec()), "one-time codes"),
+            (
+                password("$pbkdf2-sha256$i=5$c2FsdA$aGFzaA"),
+                "password (pbkdf2-sha256)",
+            ),
+            (password("$2b$10$abcdefghijklmnopqrstuu"), "password (bcrypt)"),
+            (password("$ecret$pass$word"), "password"),
+            (Value::Totp(totp("MZXW6", &[]).unwrap()).into(), "one-time codes"),
         ] {
             assert_eq!(credential.kind(), kind);
             assert_eq!(format!("{credential:?}"), format!("Credential({kind})"));
@@ -139,19 +159,8 @@ mod tests {
     }
 
     #[test]
-    fn only_a_hash_with_its_algorithm_is_taken_from_a_text() {
-        let hash = "$2b$10$abcdefghijklmnopqrstuu";
-        let marked = Credential::from_text(&format!("{{bcrypt}}{hash}"));
-        assert_eq!(marked, Credential::from_text(hash));
-        assert!(marked.is_some());
-        for text in ["correct horse", "$ecret", "{SSHA}abc", "{", ""] {
-            assert_eq!(Credential::from_text(text), None, "{text}");
-        }
-    }
-
-    #[test]
     fn a_long_name_is_cut_between_characters() {
-        let credential = Credential::of_app(Vec::new());
+        let credential = Credential::of_recovery_codes(Vec::new());
         let name = credential.named("é".repeat(200)).display_name;
         assert_eq!(name, "é".repeat(128));
     }

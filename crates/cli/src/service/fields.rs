@@ -40,6 +40,18 @@ impl Fields {
         (!is_empty(&value)).then_some(value)
     }
 
+    /// Takes the fields whose original names are wanted, also empty ones.
+    pub(super) fn take_named(&mut self, is_wanted: impl Fn(&str) -> bool) -> Vec<(String, Value)> {
+        let taken = self.0.extract_if(.., |_, (name, _)| is_wanted(name));
+        taken.map(|(_, field)| field).collect()
+    }
+
+    /// Takes the first of several names for the same field.
+    pub(super) fn text_of(&mut self, names: [&str; 2]) -> Result<Option<String>, String> {
+        self.text(names[0])?
+            .map_or_else(|| self.text(names[1]), |text| Ok(Some(text)))
+    }
+
     /// Takes a text or a number.
     pub(super) fn text(&mut self, name: &str) -> Result<Option<String>, String> {
         let Some(value) = self.take(name) else {
@@ -136,17 +148,25 @@ pub(super) fn text(value: &Value) -> Option<String> {
 }
 
 /// A time in RFC 3339. The services write it in this form, as seconds or milliseconds since 1970,
-/// or as an object of MongoDB (`{"$date":…}`).
+/// as an object of MongoDB (`{"$date":…}`), as a database does, or as in the header of an email.
 pub(super) fn time(value: &Value) -> Option<String> {
     match value {
         Value::Object(fields) => time(fields.get("$date").or_else(|| fields.get("$numberLong"))?),
         Value::Number(number) => since_epoch(number.as_f64()?),
         Value::String(text) => match text.trim().parse() {
             Ok(number) => since_epoch(number),
-            Err(_) => json::time(text).ok().map(json::time_text),
+            Err(_) => written_time(text).map(json::time_text),
         },
         Value::Null | Value::Bool(_) | Value::Array(_) => None,
     }
+}
+
+fn written_time(text: &str) -> Option<Timestamp> {
+    let joined = text.replace(" +", "+").replace(" -", "-").replace(" UTC", "Z");
+    json::time(&joined).ok().or_else(|| {
+        let time = jiff::fmt::rfc2822::parse(text).ok()?;
+        json::time(&time.timestamp().to_string()).ok()
+    })
 }
 
 fn since_epoch(number: f64) -> Option<String> {
@@ -200,6 +220,8 @@ mod tests {
                 json!({ "$date": { "$numberLong": "1601998535000" } }),
                 "2020-10-06T15:35:35Z",
             ),
+            (json!("2020-10-06 16:35:35 +01:00"), "2020-10-06T15:35:35Z"),
+            (json!("Tue, 06 Oct 2020 15:35:35 GMT"), "2020-10-06T15:35:35Z"),
             (json!("1601998535000"), "2020-10-06T15:35:35Z"),
             (json!(1_601_998_535_000_i64), "2020-10-06T15:35:35Z"),
             (json!(1_601_998_535), "2020-10-06T15:35:35Z"),

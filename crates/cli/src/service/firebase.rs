@@ -1,4 +1,5 @@
-//! Firebase Authentication: what `firebase auth:export` writes, as JSON or as CSV.
+//! Firebase Authentication: what `firebase auth:export` writes, as JSON or as CSV, and the users of
+//! the Admin SDK.
 //!
 //! The CSV file has no header. Its 28 columns are followed by an empty one, or by 24 columns for
 //! further providers. A password hash can be checked only with the project's hash parameters, which
@@ -7,11 +8,11 @@
 use serde_json::{Map, Value};
 
 use super::Service;
-use super::credential::{self, Credential};
 use super::draft::{Draft, with_plus};
 use super::fields::Fields;
-use super::names;
-use crate::json;
+use super::password::{self, Parts};
+use super::{fields, names};
+use crate::{binary, cell, json};
 
 /// The columns of a CSV file, except for those of the providers.
 const COLUMNS: [(usize, &str); 12] = [
@@ -46,6 +47,8 @@ const PROVIDERS: [(&str, usize); 10] = [
 const PROVIDER_COLUMNS: [&str; 4] = ["rawId", "email", "displayName", "photoUrl"];
 /// The number of columns with all providers.
 const COUNT: usize = 52;
+/// The length of a hash of Firebase's own scrypt, in bytes.
+const HASH_BYTES: usize = 64;
 
 /// The names of the columns, if these cells are a row of a CSV file.
 pub(crate) fn columns(cells: &[String]) -> Option<Vec<String>> {
@@ -67,6 +70,38 @@ pub(crate) fn columns(cells: &[String]) -> Option<Vec<String>> {
     Some(names)
 }
 
+/// Checks that the cells of a row are in their columns. Firebase quotes few values, so a line end in
+/// one splits the row, and a comma moves all later cells.
+pub(crate) fn check_row(cells: &[String]) -> Result<(), String> {
+    let advice = "a value may contain a comma or a line end; put it in quotation marks, or export JSON";
+    // Each provider has four columns, and an empty cell may follow the last one.
+    let further = cells.len().checked_sub(CLAIMS + 1);
+    if further.is_none_or(|further| further % PROVIDER_COLUMNS.len() > 1) || cells.len() > COUNT + 1 {
+        return Err(format!(
+            "the row has {} cells instead of 28 or 29: {advice}",
+            cells.len()
+        ));
+    }
+    for (at, name) in COLUMNS {
+        let text = cells[at].as_str();
+        let is_time = || fields::time(&Value::from(text)).is_some();
+        let fits = match name {
+            "emailVerified" | "disabled" => cell::truth(text).is_ok(),
+            "createdAt" => is_time(),
+            "lastSignedInAt" => is_time() && !cells[at - 1].is_empty(),
+            "customAttributes" => text.starts_with('{'),
+            _ => true,
+        };
+        if !fits && !text.is_empty() {
+            return Err(format!(
+                "cell {} does not have the form of {name}: {advice}",
+                at + 1
+            ));
+        }
+    }
+    Ok(())
+}
+
 /// Separates a row from its custom claims. Older versions of the Firebase command write the claims
 /// as JSON without quotation marks around the cell. So the commas in them would count as
 /// separators.
@@ -79,9 +114,9 @@ pub(crate) fn split_claims(row: &str) -> Option<(String, &str)> {
     is_bare.then(|| (format!("{}{}", &row[..begin], &row[end..]), claims))
 }
 
-pub(super) fn account(mut fields: Fields) -> Result<Draft, String> {
-    let mut draft = Draft::default();
-    if let Some(id) = fields.text("localId")? {
+pub(super) fn read(draft: &mut Draft, mut fields: Fields) -> Result<(), String> {
+    draft.take_mapped(&mut fields)?;
+    if let Some(id) = fields.text_of(["localId", "uid"])? {
         draft.id(Service::Firebase, &id);
     }
     draft.take_email(&mut fields)?;
@@ -91,46 +126,77 @@ pub(super) fn account(mut fields: Fields) -> Result<Draft, String> {
     }
     for mut provider in providers(&mut fields)? {
         let name = provider.text("providerId")?.unwrap_or_default();
-        let subject = provider.text("rawId")?;
+        let subject = provider.text_of(["rawId", "uid"])?;
         // `password` and `phone` are Firebase's own logins. The account already has the same
         // address and number.
         if let Some(subject) = subject.filter(|_| !matches!(name.as_str(), "password" | "phone")) {
             draft.external(names::issuer(&name).unwrap_or(&name), &subject);
-            draft.leave_out("providerUserInfo.", provider);
+            draft.leave_out("providerUserInfo.", provider)?;
         }
     }
     if fields.truth("disabled")? == Some(true) {
-        draft.restrict("disabled");
+        draft.restrict("disabled", "disabled");
     }
-    draft.created(fields.take("createdAt"));
-    for name in ["lastSignedInAt", "lastLoginAt"] {
+    for metadata in fields.objects("metadata")? {
+        metadata.rest().for_each(|(name, value)| fields.add(name, value));
+    }
+    draft.created(fields.take("createdAt").or_else(|| fields.take("creationTime")));
+    for name in ["lastSignedInAt", "lastLoginAt", "lastSignInTime"] {
         draft.moment("last_login_at", fields.take(name));
     }
     draft.take_profile(&mut fields);
     if let Some(picture) = fields.take("photoUrl") {
         draft.attribute("picture", picture);
     }
-    if let Some(claims) = fields.take("customAttributes") {
-        draft.attribute("custom_claims", parsed(claims));
-    }
-    let salt = fields.text("salt")?;
-    if let Some(hash) = fields.text("passwordHash")? {
-        let bytes = |text: &str| credential::bytes(text, "base64");
-        match (bytes(&salt.unwrap_or_default()), bytes(&hash)) {
-            (Some(salt), Some(hash)) => {
-                let hash = Credential::from_parts("firebase-scrypt", "", &salt, &hash);
-                draft.rest.credentials.push(hash);
-            }
-            _ => return Err("passwordHash: the hash or its salt is not Base64".to_owned()),
+    for name in ["customAttributes", "customClaims"] {
+        if let Some(claims) = fields.take(name) {
+            draft.field("custom_claims", parsed(claims))?;
         }
     }
-    draft.leave_out("", fields);
-    Ok(draft)
+    let salt = fields.text_of(["salt", "passwordSalt"])?;
+    if let Some(hash) = fields.text("passwordHash")? {
+        take_password(draft, hash, salt);
+    }
+    if fields.take("mfaInfo").is_some() {
+        draft.has_factor("mfaInfo");
+    }
+    for mut factors in fields.objects("multiFactor")? {
+        if factors.take("enrolledFactors").is_some() {
+            draft.has_factor("multiFactor");
+        }
+    }
+    draft.leave_out("", fields)
+}
+
+/// Adds a hash of Firebase's own scrypt, or one that was imported into Firebase.
+fn take_password(draft: &mut Draft, hash: String, salt: Option<String>) {
+    const FIELD: &str = "passwordHash";
+    let hash = password::unwrapped(hash);
+    let bytes = binary::base64(&hash).unwrap_or_default();
+    if bytes == b"REDACTED" {
+        return draft.lose(
+            FIELD,
+            "was withheld; export with the permission firebaseauth.configs.getHashConfig",
+        );
+    }
+    if bytes.len() == HASH_BYTES {
+        return match salt.and_then(|salt| binary::base64(&salt)) {
+            Some(salt) => draft.password_hash(FIELD, password::phc("firebase-scrypt", &[], &salt, &bytes)),
+            None => draft.lose(FIELD, "has no salt in Base64 beside it"),
+        };
+    }
+    let mut parts = Parts::default();
+    parts.set("hash", hash);
+    parts.set("hash_encoding", "base64");
+    parts.set("salt", salt.unwrap_or_default());
+    parts.set("salt_encoding", "base64");
+    draft.password(FIELD, parts);
 }
 
 /// Takes the logins at other providers: a list in JSON, or columns in CSV.
 fn providers(fields: &mut Fields) -> Result<Vec<Fields>, String> {
     let mut providers = fields.objects("providerUserInfo")?;
+    providers.extend(fields.objects("providerData")?);
     for (provider, _) in PROVIDERS {
         let mut info = Map::new();
         for name in PROVIDER_COLUMNS {
@@ -165,7 +231,7 @@ mod tests {
             Service::Firebase,
             json!({
                 "localId": "h4G9sK2mQ7vX1cB5nL8dT3wE6rY0", "email": "ivo@example.org", "emailVerified": false,
-                "passwordHash": "aGFzaA==", "salt": "c2FsdA==", "displayName": "Ivo",
+                "passwordHash": "A".repeat(86), "salt": "c2FsdA==", "displayName": "Ivo",
                 "createdAt": "1601998535000", "lastSignedInAt": "1701998535000", "disabled": true,
                 "phoneNumber": "+12025550119", "customAttributes": "{\"role\":\"admin\"}",
                 "providerUserInfo": [
@@ -194,6 +260,41 @@ mod tests {
             })
         );
         assert_eq!(rest, ["providerUserInfo.email", "password (firebase-scrypt)"]);
+    }
+
+    #[test]
+    fn a_user_of_the_admin_sdk_is_read() {
+        let (account, rest) = read(
+            Service::Firebase,
+            json!({
+                "uid": "u1", "metadata": { "creationTime": "Tue, 06 Oct 2020 15:35:35 GMT" },
+                "passwordHash": "A".repeat(86), "passwordSalt": "c2FsdA==", "customClaims": { "tier": 2 },
+                "providerData": [{ "providerId": "github.com", "uid": "4711" }],
+                "multiFactor": { "enrolledFactors": [{ "factorId": "phone" }] },
+            }),
+        );
+        assert_eq!(
+            (&account["account_id"], &account["identifiers"][0]["value"]),
+            (&json!("u1"), &json!("4711"))
+        );
+        let attributes =
+            json!({ "created_at": { "timestamp": "2020-10-06T15:35:35Z" }, "custom_claims.tier": 2 });
+        assert_eq!(account["attributes"], attributes);
+        assert_eq!(rest, ["password (firebase-scrypt)", "lost multiFactor"]);
+    }
+
+    #[test]
+    fn only_a_hash_of_firebase_is_labelled_as_one() {
+        let bcrypt = "JDJ5JDA1JHRBdDZscHhhb3lHTHZlSThpWDFhMXVDSGZPbk9sSFY1SnNmbnd5LmxCaUMzRzNYSGFHWk8y";
+        for (hash, salt, expected) in [
+            (bcrypt, "", "password (bcrypt)"),
+            (&"A".repeat(86), "", "lost passwordHash"),
+            (&"A".repeat(43), "c2FsdA==", "lost passwordHash"),
+            ("UkVEQUNURUQ=", "c2FsdA==", "lost passwordHash"),
+        ] {
+            let user = json!({ "localId": "u1", "passwordHash": hash, "salt": salt });
+            assert_eq!(read(Service::Firebase, user).1, [expected], "{hash}");
+        }
     }
 
     #[test]

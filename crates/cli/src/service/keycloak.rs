@@ -1,19 +1,17 @@
 //! Keycloak: exported realms and files of users (`acme-realm.json`, `acme-users-0.json`), and the
 //! lists of its API.
 
-use holdfast_client::v1;
-use prost_types::Duration;
+mod credentials;
+
 use serde_json::Value;
 
 use super::Service;
-use super::credential::{self, Credential};
 use super::draft::Draft;
-use super::fields::{self, Fields};
+use super::fields::Fields;
 use super::names;
-use crate::{binary, json};
 
 /// Fields that Keycloak calculates from others.
-const DERIVED: [&str; 4] = ["totp", "disableableCredentialTypes", "access", "self"];
+const DERIVED: [&str; 3] = ["disableableCredentialTypes", "access", "self"];
 /// Fields that decide what a user may do, each with the name of its attribute.
 const ROLES: [(&str, &str); 5] = [
     ("realmRoles", "realm_roles"),
@@ -23,22 +21,24 @@ const ROLES: [(&str, &str); 5] = [
     ("serviceAccountClientId", "service_account"),
 ];
 
-pub(super) fn account(mut fields: Fields) -> Result<Draft, String> {
-    let mut draft = Draft::default();
-    if let Some(id) = fields.text("id")? {
+pub(super) fn read(draft: &mut Draft, mut fields: Fields) -> Result<(), String> {
+    draft.take_mapped(&mut fields)?;
+    let id = fields.text("id")?;
+    if let Some(id) = &id {
         if id.starts_with("f:") {
             let why = "this user belongs to another user store, such as LDAP, and only the roles and attributes \
                        are in this file; export the user from there";
             return Err(format!("id: {why}"));
         }
-        draft.id(Service::Keycloak, &id);
+        draft.id(Service::Keycloak, id);
     }
     draft.take_email(&mut fields)?;
     if let Some(name) = fields.text("username")? {
         draft.username(&name);
     }
-    if fields.truth("enabled")? == Some(false) {
-        draft.restrict("disabled");
+    // Keycloak itself takes a user without this field for disabled.
+    if fields.truth("enabled")? != Some(true) {
+        draft.restrict("enabled", "disabled");
     }
     draft.created(fields.take("createdTimestamp"));
     for mut identity in fields.objects("federatedIdentities")? {
@@ -46,38 +46,40 @@ pub(super) fn account(mut fields: Fields) -> Result<Draft, String> {
         if let Some(subject) = identity.text("userId")? {
             draft.external(names::issuer(&provider).unwrap_or(&provider), &subject);
         }
-        draft.leave_out("federatedIdentities.", identity);
+        draft.leave_out("federatedIdentities.", identity)?;
     }
     for credential in fields.objects("credentials")? {
-        take_credential(&mut draft, credential)?;
+        credentials::take(draft, credential, id.as_deref())?;
+    }
+    if fields.truth("totp")? == Some(true) {
+        draft.has_factor("totp");
     }
     for (field, attribute) in ROLES
         .into_iter()
         .chain([("firstName", "given_name"), ("lastName", "family_name")])
     {
         if let Some(value) = fields.take(field) {
-            draft.attribute(attribute, value);
+            draft.field(attribute, value)?;
         }
     }
-    take_attributes(&mut draft, &mut fields);
+    take_attributes(draft, &mut fields)?;
     for name in DERIVED {
         fields.take(name);
     }
-    draft.leave_out("", fields);
-    Ok(draft)
+    draft.leave_out("", fields)
 }
 
 /// Takes the attributes that the realm defines. Keycloak keeps each of them as a list.
-fn take_attributes(draft: &mut Draft, fields: &mut Fields) {
-    let Some(Value::Object(attributes)) = fields.take("attributes") else {
-        return;
-    };
+fn take_attributes(draft: &mut Draft, fields: &mut Fields) -> Result<(), String> {
     let single = |value: Value| match value {
         Value::Array(mut list) if list.len() == 1 => list.remove(0),
         value => value,
     };
-    let attributes = attributes.into_iter();
-    let mut attributes = Fields::new(attributes.map(|(name, value)| (name, single(value))).collect());
+    let mut attributes = Fields::default();
+    for (name, value) in fields.objects("attributes")?.into_iter().flat_map(Fields::rest) {
+        attributes.add(name, single(value));
+    }
+    draft.take_mapped(&mut attributes)?;
     let verified =
         matches!(attributes.take("phone_number_verified"), Some(Value::String(text)) if text == "true");
     match attributes.take("phone_number") {
@@ -88,120 +90,16 @@ fn take_attributes(draft: &mut Draft, fields: &mut Fields) {
     draft.take_profile(&mut attributes);
     for (name, value) in attributes.rest() {
         // Users may edit these attributes, so none of them may get the name of a role attribute.
-        let attribute = names::attribute(&name).unwrap_or_default();
+        let attribute = names::attribute(&name);
         let first = attribute.split('.').next();
         if ROLES.iter().any(|(_, role)| first == Some(*role)) {
             let why = "the account's roles have this name";
             draft.rest.leave_out(&format!("attributes.{name}"), &value, why);
         } else {
-            draft.attribute(&name, value);
-        }
-    }
-}
-
-fn take_credential(draft: &mut Draft, mut fields: Fields) -> Result<(), String> {
-    let kind = fields.text("type")?.unwrap_or_default();
-    let name = fields.take_single("userLabel").unwrap_or_default();
-    let mut part = |name: &str| match fields.take(name) {
-        Some(Value::String(text)) => json::object(&text).map(Value::Object).unwrap_or_default(),
-        _ => Value::Null,
-    };
-    let (secret, data) = (part("secretData"), part("credentialData"));
-    let credential = match kind.as_str() {
-        "password" => password(&secret, &data),
-        "otp" => one_time_codes(&secret, &data),
-        "webauthn" | "webauthn-passwordless" => passkey(&data),
-        _ => None,
-    };
-    match credential {
-        Some(credential) => draft.rest.credentials.push(credential.named(name)),
-        None => {
-            let why = "its kind is unknown, or its data is damaged";
-            draft
-                .rest
-                .leave_out(&format!("credentials.{kind}"), &Value::from(true), why);
+            draft.field(&name, value)?;
         }
     }
     Ok(())
-}
-
-/// The hash of a password, with its parameters.
-fn password(secret: &Value, data: &Value) -> Option<Credential> {
-    let bytes = |name: &str| credential::bytes(secret.get(name)?.as_str()?, "base64");
-    let (hash, salt) = (bytes("value")?, bytes("salt")?);
-    let iterations = data.get("hashIterations")?.as_u64()?;
-    let (algorithm, parameters) = match data.get("algorithm")?.as_str()? {
-        "argon2" => {
-            let parameter = |name: &str| data.pointer(&format!("/additionalParameters/{name}/0"))?.as_str();
-            let version = if parameter("version") == Some("1.0") {
-                16
-            } else {
-                19
-            };
-            let (memory, lanes) = (parameter("memory")?, parameter("parallelism")?);
-            (
-                format!("argon2{}$v={version}", parameter("type").unwrap_or("id")),
-                format!("m={memory},t={iterations},p={lanes}"),
-            )
-        }
-        algorithm => {
-            // Keycloak's first algorithm has no suffix and uses SHA-1.
-            let algorithm = if algorithm == "pbkdf2" {
-                "pbkdf2-sha1"
-            } else {
-                algorithm
-            };
-            (algorithm.to_owned(), format!("i={iterations},l={}", hash.len()))
-        }
-    };
-    Some(Credential::from_parts(&algorithm, &parameters, &salt, &hash))
-}
-
-/// The secret of an authenticator app.
-fn one_time_codes(secret: &Value, data: &Value) -> Option<Credential> {
-    if data.get("subType")?.as_str()? != "totp" {
-        return None;
-    }
-    let value = secret.get("value")?.as_str()?;
-    let secret = match data.get("secretEncoding").and_then(Value::as_str) {
-        Some("BASE32") => binary::base32(value)?,
-        _ => value.as_bytes().to_vec(),
-    };
-    let algorithm = match data.get("algorithm")?.as_str()? {
-        "HmacSHA1" => v1::TotpAlgorithm::Sha1,
-        "HmacSHA256" => v1::TotpAlgorithm::Sha256,
-        "HmacSHA512" => v1::TotpAlgorithm::Sha512,
-        _ => return None,
-    };
-    let number = |name: &str| fields::text(data.get(name)?)?.parse::<u32>().ok();
-    let totp = v1::Totp {
-        secret: secret.into(),
-        algorithm: algorithm.into(),
-        digits: number("digits")?,
-        period: Some(Duration {
-            seconds: number("period")?.into(),
-            nanos: 0,
-        }),
-    };
-    Some(v1::credential::Value::Totp(totp).into())
-}
-
-/// A passkey, or a security key as a second factor. Keycloak stores both in the same way.
-fn passkey(data: &Value) -> Option<Credential> {
-    let bytes = |name: &str| binary::base64(data.get(name)?.as_str()?);
-    let transports = data.get("transports").and_then(Value::as_array);
-    let passkey = v1::Passkey {
-        raw_id: bytes("credentialId")?.into(),
-        public_key: bytes("credentialPublicKey")?.into(),
-        sign_count: data.get("counter")?.as_u64()?.try_into().ok()?,
-        transports: transports
-            .into_iter()
-            .flatten()
-            .filter_map(fields::text)
-            .collect(),
-        ..Default::default()
-    };
-    Some(v1::credential::Value::Passkey(passkey).into())
 }
 
 #[cfg(test)]
@@ -218,7 +116,7 @@ mod tests {
             json!({
                 "id": "3e9b6c1d-8a47-4f02-9d35-b7c0e1f2a684", "createdTimestamp": 1_585_699_200_000_i64,
                 "username": "paul@example.org", "email": "paul@example.org", "emailVerified": true,
-                "enabled": false, "firstName": "Paul", "lastName": "Ortiz", "totp": true, "notBefore": 0,
+                "enabled": false, "firstName": "Paul", "lastName": "Ortiz", "totp": false, "notBefore": 0,
                 "attributes": {
                     "phoneNumber": ["+44 20 7946 0020"], "locale": ["de"], "Marketing-Mail.Weekly": ["true"],
                     "realm_roles": ["admin"],
@@ -257,34 +155,90 @@ mod tests {
     #[test]
     fn credentials_are_recognized() {
         let credential = |kind: &str, secret: Value, data: Value| json!({ "type": kind, "secretData": secret.to_string(), "credentialData": data.to_string() });
-        let hash = json!({ "value": "aGFzaA==", "salt": "c2FsdA==" });
+        let hash = json!({ "value": "Q".repeat(43), "salt": "c2FsdA==" });
         let parameters = json!({
             "type": ["id"], "version": ["1.3"], "memory": ["7168"], "parallelism": ["1"],
         });
         let user = json!({ "credentials": [
             credential("password", hash.clone(), json!({ "hashIterations": 27_500, "algorithm": "pbkdf2-sha256" })),
-            credential("password", hash, json!({
-                "hashIterations": 5, "algorithm": "argon2", "additionalParameters": parameters,
-            })),
-            credential("otp", json!({ "value": "secret" }), json!({
+            credential("otp", json!({ "value": "twenty random digits" }), json!({
                 "subType": "totp", "digits": 6, "period": 30, "algorithm": "HmacSHA1",
             })),
             credential("webauthn", json!({}), json!({})),
             credential("webauthn-passwordless", json!({}), json!({
                 "credentialId": "_-8=", "counter": 7, "credentialPublicKey": "oQ", "transports": ["usb"],
             })),
-            { "type": "password", "value": "correct horse" },
+            credential("recovery-authn-codes", json!({ "codes": [{ "encodedHashedValue": "A".repeat(86) }] }), json!({
+                "algorithm": "RS512", "hashIterations": 1,
+            })),
+            { "type": "password-history", "hashedSaltedValue": "x" },
         ] });
         assert_eq!(
             kinds(Service::Keycloak, user),
             [
-                "credentials.webauthn",
-                "credentials.password",
+                "credentials.password-history",
                 "password (pbkdf2-sha256)",
-                "password (argon2id)",
                 "one-time codes",
                 "passkey",
+                "recovery codes",
+                "lost credentials.webauthn",
             ]
+        );
+        let argon2 =
+            json!({ "hashIterations": 5, "algorithm": "argon2", "additionalParameters": parameters });
+        let bcrypt =
+            json!({ "value": "$2y$05$tAt6lpxaoyGLveI8iX1a1uCHfOnOlHV5Jsfnwy.lBiC3G3XHaGZO2", "salt": "" });
+        let old_app = json!({ "type": "totp", "hashedSaltedValue": "twenty random digits", "digits": 8 });
+        for (credential, expected) in [
+            (credential("password", hash, argon2), "password (argon2id)"),
+            (
+                credential(
+                    "password",
+                    bcrypt,
+                    json!({ "algorithm": "bcrypt", "hashIterations": 5 }),
+                ),
+                "password (bcrypt)",
+            ),
+            (old_app, "one-time codes"),
+            (
+                json!({ "type": "password", "value": "correct horse" }),
+                "lost credentials.password",
+            ),
+        ] {
+            assert_eq!(
+                kinds(Service::Keycloak, json!({ "credentials": [credential] })),
+                [expected]
+            );
+        }
+    }
+
+    #[test]
+    fn doubt_restricts_a_user() {
+        let counted = json!([{ "type": "hotp", "hashedSaltedValue": "twenty random digits" }]);
+        for (user, code) in [
+            (json!({ "id": "a" }), "disabled"),
+            (
+                json!({ "id": "a", "enabled": true, "totp": true }),
+                "second_factor_lost",
+            ),
+            (
+                json!({ "id": "a", "enabled": true, "credentials": counted }),
+                "second_factor_lost",
+            ),
+        ] {
+            assert_eq!(
+                read(Service::Keycloak, user).0["restrictions"],
+                json!([{ "code": code }])
+            );
+        }
+    }
+
+    #[test]
+    fn attributes_may_be_in_a_list() {
+        let user = json!({ "id": "a", "attributes": [{ "plan": ["gold"] }, { "team": ["red"] }] });
+        assert_eq!(
+            read(Service::Keycloak, user).0["attributes"],
+            json!({ "plan": "gold", "team": "red" })
         );
     }
 
@@ -293,7 +247,9 @@ mod tests {
         let Value::Object(user) = json!({ "id": "f:ldap:paul", "realmRoles": ["a"] }) else {
             panic!("an object")
         };
-        let why = Service::Keycloak.account(user).unwrap_err();
+        let why = Service::Keycloak
+            .account(user, &std::sync::Arc::default())
+            .unwrap_err();
         assert!(
             why.starts_with("field `id`: this user belongs to another user store"),
             "{why}"

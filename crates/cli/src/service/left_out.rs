@@ -1,21 +1,21 @@
-//! The data of a user of another service that is not part of the Holdfast account: credentials,
-//! which are stored separately, and data that Holdfast cannot store.
+//! The data of a user of another program that is not part of the Holdfast account: credentials,
+//! which are stored separately, and what the summary has to say about the other data.
 
 use std::collections::BTreeMap;
 
-use holdfast_types::counted;
+use holdfast_types::{FieldViolation, counted};
 use serde_json::{Value, json};
 
 use super::credential::Credential;
 use super::fields::is_empty;
-use super::names::is_secret;
+use super::suspect::{Doubt, is_secret};
 use crate::json::{AccountJson, AttributeForm, Take};
 use crate::output;
 
 /// The usual reason.
 pub(super) const NO_FIELD: &str = "Holdfast has no field for it";
-/// The reason for a password that cannot be stored.
-pub(super) const NO_HASH: &str = "it is not a hash in the PHC or modular crypt format";
+/// The reason for what `--map ignore` names.
+const IGNORED: &str = "it is ignored";
 
 /// Maximum number of fields that a report lists by name.
 const FIELDS_MAX: usize = 1_000;
@@ -26,24 +26,14 @@ const EXAMPLE_MAX: usize = 24;
 /// Shown instead of a password or its hash.
 const SECRET: &str = "(secret)";
 
-/// A value that Holdfast cannot store.
+/// A value that was left out or changed.
 #[derive(Debug, Clone, PartialEq)]
-pub(crate) struct LeftOut {
+pub(crate) struct Remark {
     pub(super) field: String,
-    /// The form of the value, such as `xxxx@xxxxxxx.xxx`, without its content.
-    example: String,
-    why: &'static str,
-}
-
-impl LeftOut {
-    /// A credential that the user does not want to import.
-    pub(crate) fn unwanted(credential: &Credential) -> Self {
-        LeftOut {
-            field: credential.kind(),
-            example: SECRET.to_owned(),
-            why: "--without-credentials was given",
-        }
-    }
+    /// The form of a value that was left out, such as `xxxx@xxxxxxx.xxx`, without its content.
+    /// `None` if the value was changed.
+    pub(super) example: Option<String>,
+    pub(super) why: &'static str,
 }
 
 /// The data in a record that is not part of the account.
@@ -51,8 +41,15 @@ impl LeftOut {
 pub(crate) struct Rest {
     /// When the service created the user, in RFC 3339.
     pub(super) create_time: Option<String>,
-    pub(super) credentials: Vec<Credential>,
-    left_out: Vec<LeftOut>,
+    pub(crate) credentials: Vec<Credential>,
+    /// The credentials that cannot be stored, by their fields.
+    pub(crate) lost: Vec<FieldViolation>,
+    /// The fields that keep the account from being imported until their meaning is given.
+    pub(crate) doubts: Vec<Doubt>,
+    pub(crate) remarks: Vec<Remark>,
+    /// The claim of each identifier of the account, in the same order. Equal claims mean the same
+    /// identifier. Empty if only the cluster can tell.
+    pub(crate) claims: Vec<Vec<u8>>,
 }
 
 impl Rest {
@@ -66,34 +63,53 @@ impl Rest {
             _ => false,
         };
         if !says_nothing && !is_empty(value) {
-            self.left_out.push(LeftOut {
-                field: field.to_owned(),
-                example: match is_secret(field) {
-                    true => SECRET.to_owned(),
-                    false => form(value),
-                },
-                why,
-            });
+            let example = if is_secret(field) {
+                SECRET.to_owned()
+            } else {
+                form(value)
+            };
+            self.remark(field, Some(example), why);
         }
     }
 
-    /// Adds the value of a column that Holdfast cannot store.
-    pub(crate) fn add_cell(&mut self, column: &str, text: String) {
-        self.leave_out(column, &Value::from(text), NO_FIELD);
+    /// Adds a value that the user does not want.
+    pub(super) fn ignore(&mut self, field: &str, value: &Value) {
+        self.leave_out(field, value, IGNORED);
     }
 
-    /// Adds a password hash. A password that is not hashed is left out.
-    pub(crate) fn add_password(&mut self, text: String) {
-        match Credential::from_text(&text) {
-            Some(credential) => self.credentials.push(credential),
-            None => self.leave_out("password_hash", &Value::from(text), NO_HASH),
-        }
+    pub(super) fn leave_out_secret(&mut self, field: &str) {
+        self.leave_out_credential(field, "it may be a secret; --map attributes.NAME=FIELD keeps it");
     }
 
-    /// Completes the account. Returns the credentials, and the values that Holdfast cannot store.
-    /// The creation time becomes an attribute, unless the import is a restore.
-    pub(crate) fn store(self, account: &mut AccountJson, take: Take) -> (Vec<Credential>, Vec<LeftOut>) {
-        match (self.create_time, take) {
+    pub(super) fn leave_out_credential(&mut self, field: &str, why: &'static str) {
+        self.remark(field, Some(SECRET.to_owned()), why);
+    }
+
+    /// Adds a credential that the user does not want. `is_any` says whether none is wanted.
+    pub(super) fn unwanted(&mut self, field: &str, is_any: bool) {
+        self.leave_out_credential(
+            field,
+            if is_any {
+                "--without-credentials was given"
+            } else {
+                IGNORED
+            },
+        );
+    }
+
+    /// Adds what the import has done with a field.
+    pub(crate) fn note(&mut self, field: &str, what: &'static str) {
+        self.remark(field, None, what);
+    }
+
+    fn remark(&mut self, field: &str, example: Option<String>, why: &'static str) {
+        let field = field.to_owned();
+        self.remarks.push(Remark { field, example, why });
+    }
+
+    /// Adds the time of creation to the account: as an attribute, unless the import is a restore.
+    pub(crate) fn store_time(&mut self, account: &mut AccountJson, take: Take) {
+        match (self.create_time.take(), take) {
             (None, _) => {}
             (Some(time), Take::All) => account.create_time = Some(time),
             (Some(time), Take::State) => {
@@ -101,7 +117,6 @@ impl Rest {
                 created.or_insert(AttributeForm::timestamp(time));
             }
         }
-        (self.credentials, self.left_out)
     }
 }
 
@@ -128,56 +143,57 @@ fn form(value: &Value) -> String {
     form
 }
 
-/// Counts the values that Holdfast cannot store, by field.
+/// Counts remarks by field and reason.
 #[derive(Default)]
-pub(crate) struct Tally(BTreeMap<String, Counted>);
-
-struct Counted {
-    count: u64,
-    example: String,
-    why: &'static str,
+pub(crate) struct Tally {
+    pub(crate) left_out: Counts,
+    pub(crate) changed: Counts,
 }
 
+/// For each field and reason, the count and an example.
+#[derive(Default)]
+pub(crate) struct Counts(BTreeMap<(String, &'static str), (u64, Option<String>)>);
+
 impl Tally {
-    pub(crate) fn add(&mut self, left_out: &[LeftOut]) {
-        for one in left_out {
-            let is_full = self.0.len() >= FIELDS_MAX && !self.0.contains_key(&one.field);
-            let field = if is_full { OTHERS } else { &one.field };
-            if let Some(counted) = self.0.get_mut(field) {
-                counted.count += 1;
-                continue;
-            }
-            let counted = Counted {
-                count: 1,
-                example: one.example.clone(),
-                why: one.why,
+    pub(crate) fn add(&mut self, remarks: &[Remark]) {
+        for remark in remarks {
+            let Counts(counts) = match remark.example {
+                Some(_) => &mut self.left_out,
+                None => &mut self.changed,
             };
-            self.0.insert(field.to_owned(), counted);
+            let mut key = (remark.field.clone(), remark.why);
+            if counts.len() >= FIELDS_MAX && !counts.contains_key(&key) {
+                OTHERS.clone_into(&mut key.0);
+            }
+            counts.entry(key).or_insert_with(|| (0, remark.example.clone())).0 += 1;
         }
     }
+}
 
-    /// The counts as a table for people. `None` if everything could be stored.
+impl Counts {
+    /// The counts as a table for people. `None` if there are none.
     pub(crate) fn table(&self) -> Option<String> {
-        let row = |(field, counted): (&String, &Counted)| {
-            vec![
-                field.clone(),
-                counted.count.to_string(),
-                counted.example.clone(),
-                counted.why.to_owned(),
-            ]
+        let rows = self.0.iter().map(|((field, why), (count, example))| {
+            let cells = [field.clone(), count.to_string()].into_iter();
+            cells.chain(example.clone()).chain([(*why).to_owned()]).collect()
+        });
+        let header: &[&str] = match self.0.values().next()? {
+            (_, Some(_)) => &["FIELD", "COUNT", "FORM", "REASON"],
+            (_, None) => &["FIELD", "COUNT", "REMARK"],
         };
-        let rows: Vec<_> = self.0.iter().map(row).collect();
-        (!rows.is_empty()).then(|| output::table(&["FIELD", "COUNT", "FORM", "REASON"], rows))
+        Some(output::table(header, rows.collect()))
     }
 
-    /// The counts as a JSON array.
-    pub(crate) fn to_json(&self) -> Value {
-        let entry = |(field, counted): (&String, &Counted)| {
-            json!({
-                "field": field, "count": counted.count, "example": counted.example, "reason": counted.why,
-            })
-        };
-        self.0.iter().map(entry).collect()
+    /// The counts as a JSON array. `None` if there are none.
+    pub(crate) fn to_json(&self) -> Option<Value> {
+        let entries = self.0.iter().map(|((field, why), (count, example))| {
+            let mut entry = json!({ "field": field, "count": count, "reason": why });
+            if let Some(example) = example {
+                entry["example"] = json!(example);
+            }
+            entry
+        });
+        (!self.0.is_empty()).then(|| entries.collect())
     }
 }
 
@@ -203,23 +219,24 @@ mod tests {
     #[test]
     fn values_without_a_place_are_counted_by_field() {
         let mut tally = Tally::default();
-        assert_eq!(tally.table(), None);
+        assert_eq!(tally.left_out.table(), None);
         for address in ["198.51.100.7", "203.0.113.20"] {
             let mut rest = Rest::default();
             rest.leave_out("last_ip", &json!(address), NO_FIELD);
             rest.leave_out("multifactor", &json!([]), NO_FIELD);
             rest.leave_out("notBefore", &json!(0), NO_FIELD);
-            rest.add_password("correct horse".to_owned());
-            let (credentials, left_out) = rest.store(&mut AccountJson::default(), Take::State);
-            assert!(credentials.is_empty());
-            tally.add(&left_out);
+            rest.unwanted("password_hash", false);
+            rest.note("name", "it was changed");
+            tally.add(&rest.remarks);
         }
         let expected = json!([
             { "field": "last_ip", "count": 2, "example": "000.00.000.0", "reason": NO_FIELD },
-            { "field": "password_hash", "count": 2, "example": "(secret)", "reason": NO_HASH },
+            { "field": "password_hash", "count": 2, "example": "(secret)", "reason": IGNORED },
         ]);
-        assert_eq!(tally.to_json(), expected);
-        assert!(tally.table().unwrap().contains("last_ip"));
+        assert_eq!(tally.left_out.to_json(), Some(expected));
+        let changed = json!([{ "field": "name", "count": 2, "reason": "it was changed" }]);
+        assert_eq!(tally.changed.to_json(), Some(changed));
+        assert!(tally.left_out.table().unwrap().contains("last_ip"));
     }
 
     #[test]
@@ -228,10 +245,10 @@ mod tests {
         for number in 0..FIELDS_MAX as u64 + 5 {
             let mut rest = Rest::default();
             rest.leave_out(&format!("field {number}"), &json!(1), NO_FIELD);
-            tally.add(&rest.store(&mut AccountJson::default(), Take::State).1);
+            tally.add(&rest.remarks);
         }
-        assert_eq!(tally.0.len(), FIELDS_MAX + 1);
-        assert_eq!(tally.0[OTHERS].count, 5);
+        assert_eq!(tally.left_out.0.len(), FIELDS_MAX + 1);
+        assert_eq!(tally.left_out.0[&(OTHERS.to_owned(), NO_FIELD)].0, 5);
     }
 
     #[test]
@@ -241,10 +258,10 @@ mod tests {
             ..Rest::default()
         };
         let mut account = AccountJson::default();
-        rest().store(&mut account, Take::All);
+        rest().store_time(&mut account, Take::All);
         assert_eq!(account.create_time.as_deref(), Some("2020-10-06T15:35:35Z"));
         let mut account = AccountJson::default();
-        rest().store(&mut account, Take::State);
+        rest().store_time(&mut account, Take::State);
         assert!(account.attributes.contains_key("created_at") && account.create_time.is_none());
     }
 }

@@ -1,129 +1,78 @@
-//! Assigns the columns of a table from any program to the fields of accounts.
+//! What the user has said about a file of another program, and what its columns mean.
 //!
-//! The user can assign columns (`--map email=E-Mail`). The meaning of the others is guessed from
-//! their names. Columns with unknown names become attributes.
+//! The user can assign columns (`--map email=E-Mail`). The meaning of the others is that which a
+//! known program gives them, or is guessed from their names.
 
-use serde_json::Value;
-
-use super::draft::complete_name;
-use super::fields;
-use super::left_out::Rest;
-use super::names::{self, plain};
-use crate::cell;
+use super::meaning::Meaning;
+use super::password::Parts;
+use super::programs::{PROGRAMS, Program};
+use super::{guess, names};
 use crate::column::Column;
-use crate::json::{AccountJson, AttributeForm, RestrictionJson};
-use crate::output;
 
-/// The field of `--map` for columns to leave out.
-const IGNORE: &str = "ignore";
-/// The field of `--map` for hashes of passwords.
-const PASSWORD: &str = "password_hash";
-
-/// Names of columns in other programs, and the fields that they mean.
-const MEANINGS: [(&str, &[&str]); 10] = [
-    (
-        "account_id",
-        &[
-            "userid",
-            "uid",
-            "uuid",
-            "customerid",
-            "customernumber",
-            "kundennummer",
-        ],
-    ),
-    (
-        "email",
-        &["mail", "emailaddresses", "emailadresse", "courriel", "correo"],
-    ),
-    (
-        "phone",
-        &[
-            "mobile",
-            "mobilephone",
-            "mobilenumber",
-            "cellphone",
-            "telephone",
-            "tel",
-            "telefon",
-            "handy",
-            "telefonnummer",
-            "telefono",
-        ],
-    ),
-    ("username", &["login", "loginname", "benutzername"]),
-    ("email_verified", &["emailconfirmed", "isemailverified"]),
-    ("display_name", &["name", "fullname"]),
-    (
-        "attributes.given_name",
-        &["firstname", "givenname", "vorname", "prenom", "nombre"],
-    ),
-    (
-        "attributes.family_name",
-        &[
-            "lastname",
-            "surname",
-            "familyname",
-            "nachname",
-            "nom",
-            "apellido",
-            "apellidos",
-        ],
-    ),
-    ("time_zone", &["zoneinfo", "tz"]),
-    (
-        "create_time",
-        &[
-            "created",
-            "createdat",
-            "creationdate",
-            "registered",
-            "registeredat",
-            "signupdate",
-        ],
-    ),
-];
-
-/// Attributes that restrict the account if they are true.
-const RESTRICTIONS: [&str; 4] = ["blocked", "disabled", "suspended", "banned"];
-
-/// The columns that the user has assigned.
+/// The options that decide how a file is read.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub(crate) struct Mapping {
-    given: Vec<(Result<Column, String>, String)>,
+    /// The meanings of columns or fields, with their names.
+    given: Vec<(Meaning, String)>,
+    /// The settings of hashes that do not state them.
+    pub(super) hash: Parts,
+    /// The program that wrote the table. `None`: it is recognized by its columns.
+    pub(crate) program: Option<&'static Program>,
+    /// Whether credentials are left out.
+    pub(crate) without_credentials: bool,
 }
 
 impl Mapping {
     /// Reads pairs of a field and the name of its column.
     pub(crate) fn new(pairs: &[(String, String)]) -> Result<Self, String> {
-        let mut given: Vec<(Result<Column, String>, String)> = Vec::new();
+        let mut given: Vec<(Meaning, String)> = Vec::new();
         for (field, column) in pairs {
-            let target = match field.as_str() {
-                IGNORE => Err(column.clone()),
-                PASSWORD => Ok(Column::PasswordHash),
-                _ => Ok(Column::documented(field).map_err(|why| format!("--map {field}: {why}"))?),
-            };
-            if !is_repeatable(&target) && given.iter().any(|(known, _)| is_same_field(known, &target)) {
+            let meaning = Meaning::named(field).map_err(|why| format!("--map {field}: {why}"))?;
+            if given.iter().any(|(known, _)| known.collides(&meaning)) {
                 return Err(format!("--map has two columns for {field}"));
             }
             if given.iter().any(|(_, known)| is_same(known, column)) {
                 return Err(format!("--map has two fields for the column {column}"));
             }
-            given.push((target, column.clone()));
+            given.push((meaning, column.clone()));
         }
-        Ok(Mapping { given })
+        Ok(Mapping {
+            given,
+            ..Mapping::default()
+        })
     }
 
-    /// Whether this is the name of a column. A title above the table is not.
+    /// Adds a setting of the hashes that do not state it.
+    pub(crate) fn add_hash_setting(&mut self, name: &str, value: &str) -> Result<(), String> {
+        self.hash.say(name, value).map_err(|why| format!("--hash: {why}"))
+    }
+
+    /// An assigned field that only a table can have, because each service has its own place for it.
+    pub(crate) fn field_of_tables(&self) -> Option<String> {
+        let is_of_tables = |meaning: &&Meaning| match meaning {
+            Meaning::Field(column) => !matches!(column, Column::Attribute(..) | Column::Label(_)),
+            meaning => matches!(meaning, Meaning::VerifiedList(_)),
+        };
+        let mut meanings = self.given.iter().map(|(meaning, _)| meaning);
+        meanings.find(is_of_tables).map(Meaning::name)
+    }
+
+    /// Whether this is the name of a column. A title above the table is not, nor is a value such as
+    /// `active`.
     pub(crate) fn knows(&self, name: &str) -> bool {
-        self.given(name).is_some() || (!name.is_empty() && meaning(name).is_some())
+        let is_field = || matches!(guess::meaning(name), Some(Meaning::Field(_)));
+        let is_of_program = || PROGRAMS.iter().any(|program| program.field(name).is_some());
+        self.given(name).is_some() || (!name.is_empty() && (is_field() || is_of_program()))
     }
 
-    /// The assigned columns that the table does not have.
+    /// The assigned columns that the table does not have. A name such as `data.token` may be that of
+    /// a field in the JSON of a column.
     pub(crate) fn missing(&self, names: &[String]) -> Vec<&str> {
+        let has = |column: &str| names.iter().any(|name| is_same(name, column));
+        let is_inside = |column: &str| column.match_indices('.').any(|(at, _)| has(&column[..at]));
         let columns = self.given.iter().map(|(_, column)| column.as_str());
         columns
-            .filter(|column| !names.iter().any(|name| is_same(name, column)))
+            .filter(|column| !has(column) && !is_inside(column))
             .collect()
     }
 
@@ -132,137 +81,73 @@ impl Mapping {
         self.given.is_empty()
     }
 
-    /// The field for each column. `Err` if the column cannot be stored.
-    pub(crate) fn columns(&self, names: &[String]) -> Vec<Result<Column, String>> {
-        // `state` and `revision` have their meaning only in an export of Holdfast. In most other
-        // tables, a state is a part of an address.
-        let is_export = names.iter().any(|name| name == "account_id");
-        let mut columns: Vec<Result<Column, String>> = Vec::with_capacity(names.len());
-        for name in names {
-            let guess = match meaning(name) {
-                Some(Column::State | Column::Revision) if !is_export => attribute(name),
-                Some(column) => Ok(column),
-                None if names::is_password(name) => Ok(Column::PasswordHash),
-                None => attribute(name),
-            };
-            let is_given = self.given.iter().any(|(given, _)| *given == guess);
-            let is_taken = is_given || (!is_repeatable(&guess) && columns.contains(&guess));
-            let column = match self.given(name) {
-                Some(given) => given.clone(),
-                None if is_taken => attribute(name),
-                None => guess,
-            };
-            let column = unique(column, &columns);
-            columns.push(column);
-        }
-        columns
-    }
-
-    fn given(&self, name: &str) -> Option<&Result<Column, String>> {
+    /// The meaning that the user has given a column or field.
+    pub(super) fn given(&self, name: &str) -> Option<&Meaning> {
         let given = self.given.iter().find(|(_, column)| is_same(column, name));
-        given.map(|(target, _)| target)
+        given.map(|(meaning, _)| meaning)
     }
 
-    /// Completes an account with the fields that depend on several columns. Also converts times and
-    /// languages from the forms of other programs.
-    pub(crate) fn complete(account: &mut AccountJson, rest: &mut Rest) {
-        if let Some(text) = account.create_time.take() {
-            let value = Value::from(text);
-            rest.create_time = fields::time(&value);
-            if rest.create_time.is_none() {
-                keep(account, "created_at", value);
-            }
-        }
-        if !account.locale.is_empty() {
-            let locale = std::mem::take(&mut account.locale);
-            match names::language_tag(&locale) {
-                Some(tag) => account.locale = tag,
-                None => keep(account, "locale", Value::from(locale)),
-            }
-        }
-        if !account.time_zone.is_empty() {
-            let zone = std::mem::take(&mut account.time_zone);
-            match names::time_zone(&zone) {
-                Some(name) => name.clone_into(&mut account.time_zone),
-                None => keep(account, "time_zone", Value::from(zone)),
-            }
-        }
-        for code in RESTRICTIONS {
-            let is_true = match account.attributes.get(code) {
-                Some(AttributeForm::String(text)) => cell::truth(text) == Ok(true),
-                _ => false,
+    /// The meaning of each column of a table.
+    pub(super) fn meanings(&self, names: &[String], program: Option<&Program>) -> Vec<Meaning> {
+        let has = |wanted: &str| names.iter().any(|name| name == wanted);
+        let mut meanings: Vec<Meaning> = Vec::with_capacity(names.len());
+        for name in names {
+            let of_program = program.and_then(|program| Meaning::named(program.field(name)?).ok());
+            let guessed = of_program.or_else(|| guess_in_table(name, has("account_id"), has("state")));
+            // A bar is never displaced, or naming one column would let the people of another in.
+            let is_free = |guessed: &Meaning| {
+                let displaces = |(given, _): &(Meaning, String)| {
+                    given.collides(guessed) || (matches!(given, Meaning::Field(_)) && given == guessed)
+                };
+                !self.given.iter().any(displaces) && !meanings.iter().any(|other| other.collides(guessed))
             };
-            if is_true {
-                account.restrictions.push(RestrictionJson::new(code));
+            let meaning = match (self.given(name), guessed.filter(is_free)) {
+                (Some(given), _) => given.clone(),
+                (None, Some(guessed)) => guessed,
+                (None, None) => Meaning::Unknown(self.free_attribute(name, &meanings)),
+            };
+            meanings.push(meaning);
+        }
+        // Without the secret that it would belong to, a column such as `rounds` is something else.
+        for (at, name) in names.iter().enumerate() {
+            let secret = match meanings[at] {
+                Meaning::Password(_) => Meaning::Password("hash"),
+                Meaning::Totp(_) => Meaning::Totp("secret"),
+                _ => continue,
+            };
+            if !meanings.contains(&secret) && self.given(name).is_none() {
+                meanings[at] = Meaning::Unknown(self.free_attribute(name, &meanings));
             }
         }
-        complete_name(account);
+        meanings
     }
-}
 
-/// The mapping as a table for people.
-pub(crate) fn shown(names: &[String], columns: &[Result<Column, String>]) -> String {
-    let row = |(name, column): (&String, &Result<Column, String>)| {
-        let becomes = match column {
-            Ok(Column::Nameless) => return None,
-            Ok(column) => column.name(),
-            Err(_) => "(left out)".to_owned(),
+    /// The attribute for a column. It gets a number if another column already has its name.
+    fn free_attribute(&self, column: &str, others: &[Meaning]) -> String {
+        let name = names::attribute(column);
+        let is_free = |name: &String| {
+            let mut all = others.iter().chain(self.given.iter().map(|(meaning, _)| meaning));
+            !all.any(|other| match other {
+                Meaning::Unknown(other) | Meaning::Field(Column::Attribute(other, _)) => other == name,
+                _ => false,
+            })
         };
-        Some(vec![name.clone(), becomes])
-    };
-    let rows = names.iter().zip(columns).filter_map(row).collect();
-    output::table(&["COLUMN", "BECOMES"], rows)
-}
-
-/// The field that the name of a column stands for, if it is known.
-fn meaning(name: &str) -> Option<Column> {
-    let named = Column::named(name).ok();
-    named.or_else(|| {
-        let name = plain(name);
-        let (field, _) = MEANINGS
-            .iter()
-            .find(|(_, names)| names.contains(&name.as_str()))?;
-        Column::named(field).ok()
-    })
-}
-
-/// A column that becomes an attribute. `Err` for secrets, and for names without letters.
-fn attribute(name: &str) -> Result<Column, String> {
-    let attribute = names::attribute(name).filter(|_| !names::is_secret(name));
-    match attribute {
-        Some(attribute) => Ok(Column::Attribute(attribute, "string".to_owned())),
-        None => Err(name.to_owned()),
+        let numbered = (2..).map(|number| names::attribute(&format!("{name}_{number}")));
+        let mut candidates = std::iter::once(name.clone()).chain(numbered);
+        candidates.find(is_free).unwrap_or_default()
     }
 }
 
-/// Adds a number to the name of an attribute if another column already has this name.
-fn unique(column: Result<Column, String>, others: &[Result<Column, String>]) -> Result<Column, String> {
-    let Ok(Column::Attribute(name, of_type)) = &column else {
-        return column;
-    };
-    let is_free = |name: &str| {
-        !others
-            .iter()
-            .any(|other| matches!(other, Ok(Column::Attribute(other, _)) if other == name))
-    };
-    if is_free(name) {
-        return column;
-    }
-    let numbered = (2..).map(|number| format!("{name}_{number}"));
-    let name = numbered.take(others.len() + 1).find(|name| is_free(name));
-    Ok(Column::Attribute(name.unwrap_or_default(), of_type.clone()))
-}
-
-/// Whether several columns may be assigned to the same field.
-fn is_repeatable(column: &Result<Column, String>) -> bool {
-    matches!(column, Ok(Column::Identifier(..) | Column::Nameless) | Err(_))
-}
-
-/// Whether two columns set the same field. An attribute is the same field with any type.
-fn is_same_field(one: &Result<Column, String>, other: &Result<Column, String>) -> bool {
-    match (one, other) {
-        (Ok(Column::Attribute(one, _)), Ok(Column::Attribute(other, _))) => one == other,
-        _ => one == other,
+/// Guesses the meaning of a column. Some names have their meaning only in an export of Holdfast,
+/// which has account ids. In most other tables, a state is a part of an address.
+fn guess_in_table(name: &str, is_export: bool, has_state: bool) -> Option<Meaning> {
+    match Column::named(name) {
+        Ok(Column::State | Column::Revision) if !is_export => None,
+        Ok(column @ Column::Time(_)) if is_export && has_state => Some(Meaning::Field(column)),
+        Ok(Column::Attribute(name, of_type)) if !is_export && of_type == "string" => {
+            Some(Meaning::Unknown(name))
+        }
+        _ => guess::meaning(name),
     }
 }
 
@@ -270,23 +155,14 @@ fn is_same(one: &str, other: &str) -> bool {
     one.trim().to_lowercase() == other.trim().to_lowercase()
 }
 
-/// Stores a value as an attribute, unless there is already one with this name.
-fn keep(account: &mut AccountJson, name: &str, value: Value) {
-    let text = fields::text(&value).unwrap_or_default();
-    let attribute = account.attributes.entry(name.to_owned());
-    attribute.or_insert(AttributeForm::String(text));
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    fn becomes(mapping: &Mapping, names: &[&str]) -> Vec<String> {
-        let names: Vec<String> = names.iter().map(|name| (*name).to_owned()).collect();
-        let columns = mapping.columns(&names).into_iter();
-        columns
-            .map(|column| column.map_or_else(|name| format!("-{name}"), |column| column.name()))
-            .collect()
+    fn becomes(mapping: &Mapping, names: &str) -> String {
+        let names: Vec<String> = names.split(',').map(str::to_owned).collect();
+        let meanings = mapping.meanings(&names, None);
+        meanings.iter().map(Meaning::name).collect::<Vec<_>>().join(",")
     }
 
     fn mapping(pairs: &[(&str, &str)]) -> Result<Mapping, String> {
@@ -298,38 +174,24 @@ mod tests {
 
     #[test]
     fn a_mapping_is_guessed_from_the_header() {
-        let names = [
-            "Kundennummer",
-            "E-Mail",
-            "Vorname",
-            "State",
-            "Plan",
-            "plan",
-            "Password",
-            "passwd",
-            "",
-            "会員",
-        ];
-        assert_eq!(
-            becomes(&Mapping::default(), &names),
-            [
-                "account_id",
-                "email",
-                "attributes.given_name",
-                "attributes.state",
-                "attributes.plan",
-                "attributes.plan_2",
-                "password_hash",
-                "-passwd",
-                "",
-                "-会員",
-            ]
-        );
-        assert_eq!(
-            becomes(&Mapping::default(), &["Name", "Display name"]),
-            ["display_name", "attributes.display_name"]
-        );
-        assert_eq!(becomes(&Mapping::default(), &["account_id", "state"])[1], "state");
+        for (names, fields) in [
+            (
+                "Kundennummer,E-Mail,,Vorname",
+                "account_id,email,,attributes.given_name",
+            ),
+            (
+                "State,Plan,plan",
+                "attributes.state,attributes.plan,attributes.plan_2",
+            ),
+            ("Password,passwd", "password_hash,attributes.passwd"),
+            ("Name,Display name", "display_name,attributes.display_name"),
+            ("account_id,state,delete_time", "account_id,state,delete_time"),
+            ("rounds,pwd", "password_iterations,password_hash"),
+            ("rounds", "attributes.rounds"),
+            ("id,delete_time", "account_id,deleted"),
+        ] {
+            assert_eq!(becomes(&Mapping::default(), names), fields);
+        }
     }
 
     #[test]
@@ -339,23 +201,18 @@ mod tests {
             ("attributes.tier:int64", "Plan"),
             ("ignore", "Notes"),
             ("password_hash", "Hash"),
+            ("active", "Paid"),
         ])
         .unwrap();
         assert_eq!(
-            becomes(&mapping, &["E-Mail", "private mail", "plan", "Notes", "Hash"]),
-            [
-                "attributes.e_mail",
-                "email",
-                "attributes.tier:int64",
-                "-Notes",
-                "password_hash",
-            ]
+            becomes(&mapping, "E-Mail,private mail,plan,Notes,Hash,Paid,enabled"),
+            "attributes.e_mail,email,attributes.tier:int64,ignore,password_hash,active,active"
         );
         assert_eq!(
             mapping.missing(&["Plan".to_owned(), "Notes".to_owned()]),
-            ["Private Mail", "Hash"]
+            ["Private Mail", "Hash", "Paid"]
         );
-        assert!(mapping.knows("Plan") && !mapping.knows("Our customers"));
+        assert!(mapping.knows("Plan") && !mapping.knows("Our customers") && !mapping.knows("blocked"));
     }
 
     #[test]
@@ -368,35 +225,11 @@ mod tests {
                 "two columns for attributes.a:int64",
             ),
             (&[("locale", "A"), ("email", "a")], "two fields for the column a"),
+            (&[("restrictions.No Way", "A")], "lower-case letters"),
         ] {
             let why = mapping(pairs).unwrap_err();
             assert!(why.contains(words), "{why}");
         }
         assert!(mapping(&[("email", "A"), ("email", "B")]).is_ok());
-    }
-
-    #[test]
-    fn accounts_are_completed() {
-        let attribute = |text: &str| AttributeForm::String(text.to_owned());
-        let mut account = AccountJson {
-            create_time: Some("06.10.2020".to_owned()),
-            locale: "pt_PT".to_owned(),
-            attributes: [("blocked", "TRUE"), ("disabled", "no"), ("given_name", "Ann")]
-                .map(|(name, text)| (name.to_owned(), attribute(text)))
-                .into(),
-            ..AccountJson::default()
-        };
-        let mut rest = Rest::default();
-        Mapping::complete(&mut account, &mut rest);
-        assert_eq!(rest.create_time, None);
-        assert_eq!(account.attributes["created_at"], attribute("06.10.2020"));
-        assert_eq!(
-            (account.locale.as_str(), account.display_name.as_str()),
-            ("pt-PT", "Ann")
-        );
-        assert_eq!(account.restrictions.len(), 1);
-        account.create_time = Some("1601998535".to_owned());
-        Mapping::complete(&mut account, &mut rest);
-        assert_eq!(rest.create_time.as_deref(), Some("2020-10-06T15:35:35Z"));
     }
 }

@@ -2,19 +2,30 @@
 //! and tables of any program.
 //!
 //! Each service has a file that takes the [`Fields`] of a user and builds a [`Draft`] of an
-//! account. [`Rest`] has the user's other data, such as credentials. Data that Holdfast cannot
-//! store is reported ([`Tally`]). [`Mapping`] decides what the columns of any other table mean.
+//! account. A [`Layout`] does the same for the rows of any other table, whose columns get their
+//! meaning from the user's [`Mapping`], from a known [`Program`] or from their names. [`Rest`] has
+//! the user's other data, such as credentials.
+//!
+//! Imports fail closed. A field that may bar a login or hold a credential is understood, or it is a
+//! [`Doubt`] that stops the import. All that is left out or changed is counted ([`Tally`]).
 
 mod auth0;
+mod bar;
 mod cognito;
 mod credential;
 mod draft;
 mod fields;
 pub(crate) mod firebase;
+mod guess;
 mod keycloak;
+mod layout;
 mod left_out;
 mod mapping;
+mod meaning;
 mod names;
+mod password;
+mod programs;
+mod suspect;
 
 use std::sync::Arc;
 
@@ -27,8 +38,12 @@ use crate::exit::Failure;
 use crate::json::{self, AccountJson};
 
 pub(crate) use self::credential::Credential;
-pub(crate) use self::left_out::{LeftOut, Rest, Tally};
-pub(crate) use self::mapping::{Mapping, shown};
+pub(crate) use self::layout::Layout;
+pub(crate) use self::left_out::{Remark, Rest, Tally};
+pub(crate) use self::mapping::Mapping;
+pub(crate) use self::names::quoted;
+pub(crate) use self::programs::{PROGRAMS, Program};
+pub(crate) use self::suspect::Doubt;
 
 /// The program that wrote a file.
 #[derive(Debug, Clone, Default)]
@@ -38,7 +53,7 @@ pub(crate) enum Origin {
     Holdfast,
     /// Any program, as a table.
     Table(Arc<Mapping>),
-    Service(Service),
+    Service(Service, Arc<Mapping>),
 }
 
 /// A service whose exports can be imported.
@@ -133,21 +148,30 @@ impl Service {
     }
 
     /// Converts a user to an account, and to the data that is not part of it.
-    pub(crate) fn account(self, fields: Map<String, Value>) -> Result<(AccountJson, Rest), String> {
-        let fields = Fields::new(fields);
-        let draft = match self {
-            Service::Auth0 => auth0::account(fields),
-            Service::Cognito => cognito::account(fields),
-            Service::Firebase => firebase::account(fields),
-            Service::Keycloak => keycloak::account(fields),
+    fn account(
+        self,
+        fields: Map<String, Value>,
+        mapping: &Arc<Mapping>,
+    ) -> Result<(AccountJson, Rest), String> {
+        let read = match self {
+            Service::Auth0 => auth0::read,
+            Service::Cognito => cognito::read,
+            Service::Firebase => firebase::read,
+            Service::Keycloak => keycloak::read,
         };
-        draft.map(Draft::finish).map_err(|why| json::of_field(&why))
+        let mut draft = Draft::new(mapping.clone());
+        read(&mut draft, Fields::new(fields)).map_err(|why| json::of_field(&why))?;
+        Ok(draft.finish())
     }
 
     /// Like [`Service::account`], for an object of a file. A realm that was exported without its
     /// users, or an error that was saved instead of an export, must not become an account.
-    pub(crate) fn user(self, fields: Map<String, Value>) -> Result<(AccountJson, Rest), String> {
-        let (account, rest) = self.account(fields)?;
+    pub(crate) fn user(
+        self,
+        fields: Map<String, Value>,
+        mapping: &Arc<Mapping>,
+    ) -> Result<(AccountJson, Rest), String> {
+        let (account, rest) = self.account(fields, mapping)?;
         if account.account_id.is_empty() && account.identifiers.is_empty() {
             let why = "this is not a user, because it has neither an id nor an email address, phone number or \
                        user name; check that the export contains the users";
@@ -214,17 +238,34 @@ mod tests {
     use super::*;
     use crate::json::Take;
 
-    /// The account of a user as JSON, and the user's other data: first the fields that cannot be
-    /// stored, then the kinds of the credentials.
+    /// The account of a user as JSON, and the user's other data.
     pub(super) fn read(service: Service, user: Value) -> (Value, Vec<String>) {
+        read_with(service, user, &[])
+    }
+
+    /// Like [`read`], with these arguments of `--map`.
+    pub(super) fn read_with(service: Service, user: Value, maps: &[&str]) -> (Value, Vec<String>) {
         let Value::Object(fields) = user else {
             panic!("an object")
         };
-        let (mut account, rest) = service.account(fields).unwrap();
-        let (credentials, left_out) = rest.store(&mut account, Take::State);
-        let fields = left_out.iter().map(|one| one.field.clone());
-        let besides = fields.chain(credentials.iter().map(Credential::kind));
-        let besides = besides.collect();
+        outcome(service.account(fields, &Arc::new(mapping(maps))).unwrap())
+    }
+
+    pub(super) fn mapping(maps: &[&str]) -> Mapping {
+        let pairs: Vec<_> = maps.iter().map(|map| crate::args::pair(map).unwrap()).collect();
+        Mapping::new(&pairs).unwrap()
+    }
+
+    /// The account as JSON, and a list of the fields that were left out, the kinds of the
+    /// credentials, the lost ones and the doubts.
+    pub(super) fn outcome((mut account, mut rest): (AccountJson, Rest)) -> (Value, Vec<String>) {
+        rest.store_time(&mut account, Take::State);
+        let left_out = rest.remarks.iter().filter(|one| one.example.is_some());
+        let mut besides: Vec<String> = left_out.map(|one| one.field.clone()).collect();
+        besides.extend(rest.credentials.iter().map(Credential::kind));
+        besides.extend(rest.lost.iter().map(|lost| format!("lost {}", lost.field)));
+        besides.extend(rest.doubts.iter().map(|doubt| format!("doubt {}", doubt.field)));
+        besides.dedup();
         (serde_json::to_value(&account).unwrap(), besides)
     }
 
@@ -269,7 +310,7 @@ mod tests {
         let Value::Object(user) = user else {
             panic!("an object")
         };
-        let why = Service::Auth0.account(user).unwrap_err();
+        let why = Service::Auth0.account(user, &Arc::default()).unwrap_err();
         assert_eq!(why, "field `email`: expected text");
     }
 }

@@ -1,6 +1,8 @@
 //! Names as other services write them, and what Holdfast calls the same thing.
 
+use deunicode::deunicode;
 use holdfast_accounts::limits::{LOCALE_BYTES_MAX, NAME_BYTES_MAX};
+use regex::Regex;
 
 /// Issuers of external identifiers that are the same for all services, each with the names that
 /// services give it. For Google and Apple, this is their issuer in OpenID Connect. So an account is
@@ -22,50 +24,53 @@ const ISSUERS: [(&str, &[&str]); 8] = [
     ("yahoo", &["yahoo", "yahoo.com"]),
 ];
 
-/// Names of passwords and their hashes.
-const PASSWORDS: [&str; 8] = [
-    "password",
-    "passwordhash",
-    "hashedpassword",
-    "passwd",
-    "pwd",
-    "passwort",
-    "passworthash",
-    "contraseña",
-];
-/// Names of other secrets.
-const SECRETS: [&str; 4] = ["secret", "accesstoken", "refreshtoken", "apikey"];
-
-/// A name without the differences between `created_at`, `Created At` and `createdAt`.
+/// A name without the differences between `created_at`, `Created At` and `createdAt`, and in Latin
+/// letters without accents.
 pub(super) fn plain(name: &str) -> String {
-    name.to_lowercase()
-        .chars()
-        .filter(|c| !matches!(c, ' ' | '_' | '-'))
-        .collect()
+    let mut plain = deunicode(name).to_ascii_lowercase();
+    plain.retain(|c| !matches!(c, ' ' | '_' | '-' | '?'));
+    plain
 }
 
-/// Whether a field with this name contains a secret. Longer names such as `old_password` count too.
-/// Secrets must not become attributes, because attributes are exported and shown.
-pub(super) fn is_secret(name: &str) -> bool {
-    let name = plain(name);
-    let mut secrets = PASSWORDS.iter().chain(&SECRETS);
-    secrets.any(|secret| name.ends_with(secret))
-}
-
-/// Whether a field with this name has the password of the user, or its hash.
-pub(super) fn is_password(name: &str) -> bool {
-    PASSWORDS.contains(&plain(name).as_str())
+/// Compiles a regular expression of this program.
+pub(super) fn pattern(text: &str) -> Regex {
+    Regex::new(text).expect("the patterns are constants, and tests compile them")
 }
 
 /// The valid name of an attribute that is closest to this name: `Marketing-Mail.Weekly` becomes
-/// `marketing_mail.weekly`. `None` if nothing is left of the name, or if it is too long.
-pub(super) fn attribute(name: &str) -> Option<String> {
+/// `marketing_mail.weekly`, and `Größe` becomes `grosse`.
+pub(super) fn attribute(name: &str) -> String {
     if is_attribute(name) {
-        return Some(name.to_owned());
+        return name.to_owned();
     }
+    // Different words of other scripts often have the same spelling in Latin letters.
+    let is_latin = name
+        .chars()
+        .all(|c| c < '\u{250}' || ('\u{1e00}'..'\u{1f00}').contains(&c));
+    let spelled = spelled(name);
+    match is_latin && is_attribute(&spelled) {
+        true => spelled,
+        false => distinct_attribute(name),
+    }
+}
+
+/// Like [`attribute`], with a suffix that tells names with the same spelling apart. It depends only
+/// on the name, so that the field becomes the same attribute for every user.
+pub(super) fn distinct_attribute(name: &str) -> String {
+    let suffix = &blake3::hash(name.as_bytes()).to_hex()[..4];
+    let mut spelled = spelled(name);
+    spelled.truncate(NAME_BYTES_MAX - suffix.len() - 1);
+    match spelled.is_empty() {
+        true => format!("x_{suffix}"),
+        false => format!("{spelled}_{suffix}"),
+    }
+}
+
+/// The name in the characters of attributes, with `_` between its words.
+pub(super) fn spelled(name: &str) -> String {
     let mut found = String::with_capacity(name.len() + 4);
     let mut after_small = false;
-    for c in name.chars() {
+    for c in deunicode(name).chars() {
         match c {
             'a'..='z' | '0'..='9' => found.push(c),
             'A'..='Z' => {
@@ -81,11 +86,29 @@ pub(super) fn attribute(name: &str) -> Option<String> {
         after_small = c.is_ascii_lowercase() || c.is_ascii_digit();
     }
     let found = found.trim_end_matches(['_', '.']);
-    let found = match found.starts_with(|c: char| c.is_ascii_digit()) {
+    match found.starts_with(|c: char| c.is_ascii_digit()) {
         true => format!("x_{found}"),
         false => found.to_owned(),
-    };
-    is_attribute(&found).then_some(found)
+    }
+}
+
+/// A name for people without the characters that Holdfast does not allow in one. `None` if it has
+/// none of them.
+pub(super) fn on_one_line(name: &str) -> Option<String> {
+    let reorders = |c: char| matches!(c, '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}');
+    name.contains(|c: char| c.is_control() || reorders(c)).then(|| {
+        let name = name.replace(reorders, "").replace(char::is_control, " ");
+        name.split_whitespace().collect::<Vec<_>>().join(" ")
+    })
+}
+
+/// The text as one argument for a shell.
+pub(crate) fn quoted(text: &str) -> String {
+    let is_plain = |c: char| c.is_alphanumeric() || "-_./:=,@+".contains(c);
+    match !text.is_empty() && text.chars().all(is_plain) {
+        true => text.to_owned(),
+        false => format!("'{}'", text.replace('\'', r"'\''")),
+    }
 }
 
 /// Whether an attribute may have this name.
@@ -137,21 +160,29 @@ mod tests {
     #[test]
     fn names_become_those_of_attributes() {
         for (name, expected) in [
-            ("plan", Some("plan")),
-            ("custom:plan", Some("custom.plan")),
-            ("Marketing-Mail.Weekly", Some("marketing_mail.weekly")),
-            ("firstName", Some("first_name")),
-            ("Given Name", Some("given_name")),
-            ("user_metadata.Home Town", Some("user_metadata.home_town")),
-            ("_tmp", Some("tmp")),
-            ("2fa", Some("x_2fa")),
-            ("Größe", Some("gr_e")),
-            ("会員番号", None),
-            ("", None),
+            ("plan", "plan"),
+            ("custom:plan", "custom.plan"),
+            ("Marketing-Mail.Weekly", "marketing_mail.weekly"),
+            ("firstName", "first_name"),
+            ("Given Name", "given_name"),
+            ("user_metadata.Home Town", "user_metadata.home_town"),
+            ("_tmp", "tmp"),
+            ("2fa", "x_2fa"),
+            ("Größe", "grosse"),
         ] {
-            assert_eq!(attribute(name).as_deref(), expected, "{name}");
+            assert_eq!(attribute(name), expected, "{name}");
         }
-        assert_eq!(attribute(&"a".repeat(64)), None);
+    }
+
+    #[test]
+    fn names_in_any_script_and_of_any_length_stay_distinct() {
+        assert!(attribute("data.город").starts_with("data.gorod_"));
+        let (long, longer) = ("a".repeat(64), "a".repeat(65));
+        // The first two have the same spelling in Latin letters.
+        let names = ["公式", "工事", "会員番号", "#", "%", &long, &longer];
+        let attributes = std::collections::BTreeSet::from(names.map(attribute));
+        assert_eq!(attributes.len(), names.len());
+        assert!(attributes.iter().all(|name| is_attribute(name)), "{attributes:?}");
     }
 
     #[test]
@@ -175,21 +206,5 @@ mod tests {
         assert_eq!(language_tag("Portuguese (Brazil)"), None);
         assert_eq!(time_zone("europe/lisbon"), Some("Europe/Lisbon"));
         assert_eq!(time_zone("Lisbon time"), None);
-    }
-
-    #[test]
-    fn secrets_are_recognized_by_their_name() {
-        for name in [
-            "Password",
-            "password_hash",
-            "app_metadata.access_token",
-            "Passwort",
-        ] {
-            assert!(is_secret(name), "{name}");
-        }
-        assert!(is_password("Password Hash") && !is_password("old_password"));
-        for name in ["password_set_date", "plan", "secretary"] {
-            assert!(!is_secret(name), "{name}");
-        }
     }
 }

@@ -105,7 +105,7 @@ fn value(column: &Column, account: &v1::Account) -> Option<Value> {
             };
             time.map(Value::TimestampValue)
         }
-        Column::PasswordHash | Column::Nameless => None,
+        Column::Nameless => None,
     }
 }
 

@@ -1,24 +1,27 @@
 //! The options for files of other programs.
 
 use std::path::Path;
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
 
+use clap::builder::PossibleValue;
 use clap::{Args, ValueEnum};
 use tonic::Code;
 
 use super::source::is_special;
+use super::survey::Shared;
 use crate::args::pair;
 use crate::exit::Failure;
 use crate::input::{NamedEncoding, Records};
-use crate::service::{Mapping, Origin, Service};
+use crate::service::{Mapping, Origin, PROGRAMS, Program, Service};
 
 /// Which program wrote the file.
 #[derive(Debug, Clone, Default, Args)]
 pub(super) struct Foreign {
     /// Import the users that another service has exported.
     ///
-    /// What Holdfast has no place for is listed at the end, or before anything is written with
-    /// --dry-run.
+    /// What was left out or changed is listed at the end, or before anything is written with
+    /// --dry-run. The import stops before it writes if a field of unknown meaning may bar a login or
+    /// hold a credential. Then --map says what the field is.
     #[arg(
         long,
         value_enum,
@@ -26,11 +29,15 @@ pub(super) struct Foreign {
         help_heading = "Files of other programs"
     )]
     from: Option<Writer>,
-    /// With --from csv, the column that has a field, such as email=E-Mail or attributes.tier=Plan.
-    /// The others are guessed.
+    /// What a column or field means, such as email=E-Mail or attributes.tier=Plan. The others are
+    /// guessed.
     ///
-    /// The fields are those of a table of accounts. Two more are `password_hash`, and `ignore` for
-    /// a column to leave out.
+    /// The fields are the columns of a table of accounts, and these: `ignore` leaves a column out.
+    /// `restrictions.CODE` restricts the account if the value is true or a time, and
+    /// `restriction_ends.CODE` until the time. `active` allows a login only if the value is true,
+    /// `active:A,B` only if it is A or B. `deleted` rejects the line. Credentials are `password_hash`,
+    /// `password_salt`, `password_algorithm`, `password_iterations`, `password_parameters`,
+    /// `totp_secret` and `recovery_codes`. `second_factor` says that the user has one.
     #[arg(
         long = "map",
         value_name = "FIELD=COLUMN",
@@ -39,46 +46,99 @@ pub(super) struct Foreign {
         help_heading = "Files of other programs"
     )]
     maps: Vec<(String, String)>,
+    /// How the password hashes were made, if the file does not say so, such as
+    /// algorithm=sha256,salt_position=suffix,salt_encoding=utf8.
+    #[arg(long = "hash", value_name = "SETTING=VALUE", value_parser = pair, value_delimiter = ',', requires = "from", help_heading = "Files of other programs")]
+    hash_settings: Vec<(String, String)>,
+    /// What to do with a user whose email address, phone number or user name goes to another user of
+    /// the file. One who has verified it comes first.
+    #[arg(
+        long,
+        value_enum,
+        default_value_t,
+        value_name = "ACTION",
+        requires = "from",
+        help_heading = "Files of other programs"
+    )]
+    pub(super) shared_identifiers: Shared,
     /// Do not import password hashes, secrets of authenticator apps and passkeys.
     #[arg(long, requires = "from", help_heading = "Files of other programs")]
     without_credentials: bool,
 }
 
 /// The programs that `--from` knows.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Writer {
-    /// Auth0: exports of users or password hashes.
-    #[value(name = "auth0")]
-    Auth0,
-    /// Amazon Cognito: output of list-users, or its CSV table.
-    Cognito,
-    /// Firebase Authentication: output of auth:export.
-    Firebase,
-    /// Keycloak: exported realms or users.
-    Keycloak,
-    /// A table of any program. What each column becomes is guessed from its name, and shown.
-    Csv,
+    /// A service, with what it exports.
+    Service(Service, &'static str),
+    /// A table. `None`: of any program.
+    Table(Option<&'static Program>),
+}
+
+static WRITERS: LazyLock<Vec<Writer>> = LazyLock::new(|| {
+    let services = [
+        Writer::Service(Service::Auth0, "Auth0: exports of users or password hashes"),
+        Writer::Service(
+            Service::Cognito,
+            "Amazon Cognito: output of list-users, or its CSV table",
+        ),
+        Writer::Service(
+            Service::Firebase,
+            "Firebase Authentication: output of auth:export",
+        ),
+        Writer::Service(Service::Keycloak, "Keycloak: exported realms or users"),
+    ];
+    let tables = PROGRAMS.iter().map(Some).chain([None]).map(Writer::Table);
+    services.into_iter().chain(tables).collect()
+});
+
+impl Writer {
+    /// The name after `--from`, and its help.
+    fn described(self) -> (&'static str, &'static str) {
+        match self {
+            Writer::Service(service, about) => (service.name(), about),
+            Writer::Table(Some(program)) => (program.name, program.about),
+            Writer::Table(None) => (
+                "csv",
+                "A table of any program. What each column becomes is guessed from its name, and shown",
+            ),
+        }
+    }
+}
+
+impl ValueEnum for Writer {
+    fn value_variants<'a>() -> &'a [Self] {
+        &WRITERS
+    }
+
+    fn to_possible_value(&self) -> Option<PossibleValue> {
+        let (name, about) = self.described();
+        Some(PossibleValue::new(name).help(about))
+    }
 }
 
 impl Foreign {
     /// The program that wrote the file.
     pub(super) fn origin(&self) -> Result<Origin, Failure> {
-        let service = match self.from {
-            None => return Ok(Origin::Holdfast),
-            Some(Writer::Csv) => {
-                let mapping = Mapping::new(&self.maps).map_err(Failure::usage)?;
-                return Ok(Origin::Table(Arc::new(mapping)));
-            }
-            Some(Writer::Auth0) => Service::Auth0,
-            Some(Writer::Cognito) => Service::Cognito,
-            Some(Writer::Firebase) => Service::Firebase,
-            Some(Writer::Keycloak) => Service::Keycloak,
+        let Some(writer) = self.from else {
+            return Ok(Origin::Holdfast);
         };
-        if !self.maps.is_empty() {
-            let what = format!("--map cannot be combined with --from {}", service.name());
-            return Err(Failure::usage(what).hint("it is for --from csv"));
+        let mut mapping = Mapping::new(&self.maps).map_err(Failure::usage)?;
+        for (name, value) in &self.hash_settings {
+            mapping.add_hash_setting(name, value).map_err(Failure::usage)?;
         }
-        Ok(Origin::Service(service))
+        mapping.without_credentials = self.without_credentials;
+        match (writer, mapping.field_of_tables()) {
+            (Writer::Table(program), _) => {
+                mapping.program = program;
+                Ok(Origin::Table(Arc::new(mapping)))
+            }
+            (Writer::Service(service, _), None) => Ok(Origin::Service(service, Arc::new(mapping))),
+            (Writer::Service(service, _), Some(field)) => {
+                let what = format!("--map {field} cannot be combined with --from {}", service.name());
+                Err(Failure::usage(what).hint("it is for --from csv"))
+            }
+        }
     }
 
     /// What to do about rejected lines if a service seems to have written the file, but the command
@@ -94,7 +154,7 @@ impl Foreign {
     }
 
     /// Whether to store credentials. The format of Holdfast has none.
-    pub(super) fn has_credentials(&self) -> bool {
+    fn has_credentials(&self) -> bool {
         self.from.is_some() && !self.without_credentials
     }
 
@@ -121,12 +181,17 @@ impl Foreign {
         let Some(writer) = self.from else {
             return String::new();
         };
-        let name = format!("{writer:?}").to_lowercase();
-        if self.maps.is_empty() {
-            return name;
+        let (name, _) = writer.described();
+        let mut options = self.maps.clone();
+        options.extend(self.hash_settings.iter().cloned());
+        if self.shared_identifiers == Shared::Attribute {
+            options.push(("shared".to_owned(), String::new()));
+        }
+        if options.is_empty() {
+            return name.to_owned();
         }
         // Names of columns may contain spaces, so the word has a digest of them.
-        let digest = blake3::hash(format!("{:?}", self.maps).as_bytes());
+        let digest = blake3::hash(format!("{options:?}").as_bytes());
         format!("{name}-{}", digest.to_hex())
     }
 }
@@ -136,6 +201,10 @@ mod tests {
     use holdfast_client::{ClientError, Outcome};
 
     use super::*;
+
+    fn writer(name: &str) -> Option<Writer> {
+        Some(Writer::from_str(name, false).unwrap())
+    }
 
     #[test]
     fn an_import_can_do_without_credentials_that_the_cluster_refuses() {
@@ -153,11 +222,11 @@ mod tests {
             (Code::FailedPrecondition, "UPGRADE_UNFINISHED"),
             (Code::PermissionDenied, "ROLE_MISSING"),
         ] {
-            let hinted = hint(Some(Writer::Auth0), code, reason);
+            let hinted = hint(writer("auth0"), code, reason);
             assert!(hinted.contains("--without-credentials"), "{hinted}");
             assert!(!hint(None, code, reason).contains("--without-credentials"));
         }
-        let other = hint(Some(Writer::Auth0), Code::Unavailable, "NO_LEADER");
+        let other = hint(writer("auth0"), Code::Unavailable, "NO_LEADER");
         assert!(!other.contains("--without-credentials"), "{other}");
     }
 
@@ -192,18 +261,15 @@ mod tests {
                 .iter()
                 .map(|(field, column)| ((*field).to_owned(), (*column).to_owned()))
                 .collect(),
-            without_credentials: false,
+            ..Foreign::default()
         };
         assert_eq!(foreign(None, &[]).word(), "");
-        assert_eq!(foreign(Some(Writer::Auth0), &[]).word(), "auth0");
-        let mapped = foreign(Some(Writer::Csv), &[("email", "Private mail")]);
+        assert_eq!(foreign(writer("auth0"), &[]).word(), "auth0");
+        let mapped = foreign(writer("csv"), &[("email", "Private mail")]);
         assert_eq!(mapped.word().split_whitespace().count(), 1);
-        assert_ne!(
-            mapped.word(),
-            foreign(Some(Writer::Csv), &[("email", "Mail")]).word()
-        );
+        assert_ne!(mapped.word(), foreign(writer("csv"), &[("email", "Mail")]).word());
         assert!(matches!(mapped.origin(), Ok(Origin::Table(_))));
-        let refused = foreign(Some(Writer::Keycloak), &[("email", "Mail")]).origin();
+        let refused = foreign(writer("keycloak"), &[("email", "Mail")]).origin();
         assert!(refused.unwrap_err().message.contains("--map"));
     }
 }

@@ -6,14 +6,14 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use futures::Stream;
 use holdfast_client::v1;
-use holdfast_wire::convert::import::valid_credentials;
 use tokio::sync::{Semaphore, mpsc};
 
 use super::report::{Pending, Report};
+use super::survey::Survey;
 use crate::exit::Failure;
 use crate::input::{Record, Records};
 use crate::json::{self, Take};
-use crate::service::{Credential, LeftOut};
+use crate::service::Credential;
 
 /// Maximum number of records read ahead.
 const AHEAD: usize = 1_024;
@@ -25,12 +25,11 @@ const BYTES_MAX: usize = 64 * 1024 * 1024;
 const RECORD_BYTES: usize = 512;
 
 /// What an import takes from each record.
-#[derive(Debug, Clone, Copy)]
 pub(super) struct Wanted {
     /// Which of the states and times in the record are used.
     pub(super) fields: Take,
-    /// Whether to import credentials.
-    pub(super) credentials: bool,
+    /// What the whole file says about its records. Empty if it was not read in advance.
+    pub(super) survey: Survey,
 }
 
 /// A record, and the item to send if the record is valid.
@@ -47,7 +46,7 @@ pub(super) fn items(
 ) -> impl Stream<Item = v1::ImportItem> + Send + 'static {
     let (sender, receiver) = mpsc::channel(AHEAD);
     tokio::task::spawn_blocking(move || {
-        if let Err(failure) = read_all(open, wanted, &sender) {
+        if let Err(failure) = read_all(open, &wanted, &sender) {
             let _ = sender.blocking_send(Err(failure));
         }
     });
@@ -85,7 +84,7 @@ pub(super) fn items(
 /// Reads to the end of the input, or until the receiver is dropped.
 fn read_all(
     open: impl FnOnce() -> Result<Records, Failure>,
-    wanted: Wanted,
+    wanted: &Wanted,
     sender: &mpsc::Sender<Result<Read, Failure>>,
 ) -> Result<(), Failure> {
     let room = Arc::new(Semaphore::new(BYTES_MAX));
@@ -106,31 +105,29 @@ fn read_all(
 }
 
 /// Converts a record to an item, or rejects it.
-pub(super) fn item(record: Record, wanted: Wanted, are_items: bool) -> (Pending, Option<v1::ImportItem>) {
-    let (mut credentials, mut left_out) = (Vec::new(), Vec::new());
-    let take = wanted.fields;
-    let mut item = record.account.and_then(|mut account| {
-        (credentials, left_out) = record.rest.store(&mut account, take);
+pub(super) fn item(record: Record, wanted: &Wanted, are_items: bool) -> (Pending, Option<v1::ImportItem>) {
+    let (mut rest, take) = (record.rest, wanted.fields);
+    let mut shared = None;
+    let item = record.account.and_then(|mut account| {
+        if let Some(doubt) = rest.doubts.first() {
+            return Err(doubt.message.clone());
+        }
+        shared = wanted.survey.settle(record.index, &mut account, &mut rest);
+        if let Some(shared) = shared.as_ref().filter(|shared| shared.is_ahead) {
+            return Err(shared.message.clone());
+        }
+        rest.store_time(&mut account, take);
         let account_id = std::mem::take(&mut account.account_id);
         let account = account.into_account(take).map_err(|why| json::of_field(&why))?;
         Ok(v1::ImportItem {
             index: record.index,
             account_id,
             account: Some(account),
-            ..v1::ImportItem::default()
+            credentials: rest.credentials.drain(..).map(Credential::into_message).collect(),
         })
     });
-    if !wanted.credentials {
-        left_out.extend(credentials.iter().map(LeftOut::unwanted));
-        credentials.clear();
-    }
-    // The cluster would reject the whole item because of one invalid credential.
-    let credentials = credentials.into_iter().map(Credential::into_message);
-    let (credentials, invalid_credentials) = valid_credentials(credentials.collect());
-    let credentials_count = credentials.len() as u64;
-    if let Ok(item) = &mut item {
-        item.credentials = credentials;
-    }
+    let sent = item.as_ref().ok();
+    let account = sent.and_then(|item| item.account.as_ref());
     let pending = Pending {
         index: record.index,
         line: record.line,
@@ -138,9 +135,13 @@ pub(super) fn item(record: Record, wanted: Wanted, are_items: bool) -> (Pending,
         end: record.end,
         text: record.text,
         wrong: item.as_ref().err().cloned(),
-        credentials: credentials_count,
-        invalid_credentials,
-        left_out,
+        shared: shared.map(|shared| shared.message),
+        is_foreign: wanted.survey.is_foreign,
+        // Only the files of other programs have columns whose meaning may have been missed.
+        lacks_identifier: wanted.survey.is_foreign && account.is_some_and(|one| one.identifiers.is_empty()),
+        credentials: sent.map_or(0, |item| item.credentials.len() as u64),
+        lost_credentials: rest.lost,
+        remarks: if sent.is_some() { rest.remarks } else { Vec::new() },
         room: None,
     };
     (pending, item.ok())

@@ -22,10 +22,12 @@ use super::saved_progress::{Point, SavedProgress};
 
 use crate::exit::{Exit, Failure};
 use crate::progress::{Progress, thousands};
-use crate::service::{LeftOut, Tally};
+use crate::service::{Remark, Tally};
 
 /// Reason for rejecting a line that cannot be parsed.
 const MALFORMED: &str = "MALFORMED_LINE";
+/// Reason for rejecting a line whose identifier another one has.
+const TAKEN: &str = "IDENTIFIER_UNAVAILABLE";
 
 /// Maximum number of rejected lines printed if there is no `--rejects` file.
 const PRINTED_MAX: u64 = 20;
@@ -44,12 +46,18 @@ pub(super) struct Pending {
     pub(super) text: Vec<u8>,
     /// The error if the record could not be parsed.
     pub(super) wrong: Option<String>,
+    /// Which other record has one of its identifiers, for the message if it is rejected for that.
+    pub(super) shared: Option<String>,
+    /// Whether another program wrote the record.
+    pub(super) is_foreign: bool,
+    /// Whether the account has no identifier, although it comes from another program.
+    pub(super) lacks_identifier: bool,
     /// Number of credentials that are imported with the account.
     pub(super) credentials: u64,
     /// What is wrong with the record's other credentials, which are not sent.
-    pub(super) invalid_credentials: Vec<FieldViolation>,
-    /// The values in the record that Holdfast cannot store.
-    pub(super) left_out: Vec<LeftOut>,
+    pub(super) lost_credentials: Vec<FieldViolation>,
+    /// The values in the record that were left out or changed.
+    pub(super) remarks: Vec<Remark>,
     /// The record's share of the memory limit for records without a result.
     pub(super) room: Option<OwnedSemaphorePermit>,
 }
@@ -85,8 +93,10 @@ pub(super) struct Report {
     rejected: BTreeMap<String, u64>,
     /// Records rejected by earlier runs of this import, by reason.
     rejected_earlier: BTreeMap<String, u64>,
-    /// The values that Holdfast cannot store, in all records of the input.
-    left_out: Tally,
+    /// The values that were left out or changed, in all records of the input.
+    remarks: Tally,
+    /// Number of new accounts that nobody can log in to.
+    without_identifier: u64,
     /// Whether nothing is sent to the cluster.
     dry_run: bool,
     /// Whether the import patches accounts.
@@ -122,7 +132,8 @@ impl Report {
             credentials: 0,
             rejected: BTreeMap::new(),
             rejected_earlier: BTreeMap::new(),
-            left_out: Tally::default(),
+            remarks: Tally::default(),
+            without_identifier: 0,
             dry_run: false,
             patches: false,
             unlisted: 0,
@@ -190,14 +201,14 @@ impl Report {
     /// Skips a record that an earlier run has completed.
     pub(super) fn passed_over(&mut self, pending: &Pending) {
         self.last_index = pending.index;
-        self.left_out.add(&pending.left_out);
+        self.remarks.add(&pending.remarks);
         self.progress.resume_at(pending.end);
     }
 
     /// Adds a record that was read.
     pub(super) fn read(&mut self, mut pending: Pending) {
         self.last_index = pending.index;
-        self.left_out.add(&std::mem::take(&mut pending.left_out));
+        self.remarks.add(&std::mem::take(&mut pending.remarks));
         self.pending.push_back(pending);
         self.settle_unsent();
     }
@@ -267,6 +278,8 @@ impl Report {
                 v1::ImportAction::Skipped => self.skipped += 1,
                 _ => self.created += 1,
             }
+            self.without_identifier +=
+                u64::from(pending.lacks_identifier && action == v1::ImportAction::Created);
             if action != v1::ImportAction::Skipped {
                 self.credentials += pending.credentials;
             }
@@ -281,7 +294,17 @@ impl Report {
                 .iter()
                 .map(|violation| json!({ "field": violation.field, "description": violation.description }))
                 .collect();
-            self.reject(&pending, code, reason, &result.message, violations);
+            let message = match pending.shared.as_ref().filter(|_| reason == TAKEN) {
+                Some(shared) => format!("{}; {shared}", result.message),
+                None if reason == TAKEN && pending.is_foreign => {
+                    format!(
+                        "{}; `holdfast account lookup` finds the account that has it",
+                        result.message
+                    )
+                }
+                None => result.message.clone(),
+            };
+            self.reject(&pending, code, reason, &message, violations);
         }
         self.progress.settled(result.code == 0, pending.end);
         self.settled_through(pending.index);
@@ -292,18 +315,22 @@ impl Report {
         }
     }
 
-    /// The result of a record with regard to its credentials. If some were invalid, the account was
+    /// The result of a record with regard to its credentials. If some were lost, the account was
     /// imported without them, but the record counts as rejected.
     fn with_credentials(&self, result: v1::ImportItemResult, pending: &Pending) -> v1::ImportItemResult {
         let is_skipped = result.action() == v1::ImportAction::Skipped && !self.patches;
-        if pending.invalid_credentials.is_empty() || result.code != 0 || is_skipped {
+        if pending.lost_credentials.is_empty() || result.code != 0 || is_skipped {
             return result;
         }
-        let mut problem = Problem::invalid(pending.invalid_credentials.clone());
+        let mut problem = Problem::invalid(pending.lost_credentials.clone());
         let was = if self.dry_run { "would be" } else { "was" };
+        let lost = pending.lost_credentials.iter();
+        let lost: Vec<String> = lost
+            .map(|one| format!("`{}` {}", one.field, one.description))
+            .collect();
         problem.message = format!(
             "the account {was} imported, but not all of its credentials: {}",
-            problem.message
+            lost.join("; ")
         );
         rejected(result.index, &problem)
     }
@@ -319,7 +346,11 @@ impl Report {
                 break;
             };
             let why = pending.wrong.clone().unwrap_or_default();
-            self.reject(&pending, "INVALID_ARGUMENT", MALFORMED, &why, Vec::new());
+            let (code, reason) = match pending.shared == pending.wrong {
+                true => ("ALREADY_EXISTS", TAKEN),
+                false => ("INVALID_ARGUMENT", MALFORMED),
+            };
+            self.reject(&pending, code, reason, &why, Vec::new());
             self.progress.settled(false, pending.end);
             self.settled_through(pending.index);
         }

@@ -1,10 +1,12 @@
 //! The input of an import: a file, which can be read again, or a stream.
 
+use std::ffi::OsString;
 use std::path::Path;
 
 use crate::exit::Failure;
 use crate::input::is_stdin;
 use crate::private::{is_open_file, is_same_file};
+use crate::service::quoted;
 
 /// The source of the accounts.
 pub(super) enum Source {
@@ -65,6 +67,29 @@ pub(super) fn refuse_same_file(input: &Path, rejects: &Path) -> Result<(), Failu
     Ok(())
 }
 
+/// Gives the command in a hint such as `gunzip -c FILE | holdfast import -` the options of this one.
+/// `command` is this one, which names the input as `file`.
+pub(super) fn with_own_options(
+    mut failure: Failure,
+    file: &Path,
+    command: impl Iterator<Item = OsString>,
+) -> Failure {
+    let Some(unpack) = failure
+        .hint
+        .as_ref()
+        .and_then(|hint| hint.strip_suffix("import -"))
+    else {
+        return failure;
+    };
+    let word = |word: OsString| match word == file {
+        true => "-".to_owned(),
+        false => quoted(&word.to_string_lossy()),
+    };
+    let words: Vec<String> = command.skip(1).map(word).collect();
+    failure.hint = Some(format!("{unpack}{}", words.join(" ")));
+    failure
+}
+
 #[cfg(test)]
 mod tests {
     use std::fs::File;
@@ -87,6 +112,27 @@ mod tests {
         std::fs::write(directory.path().join("other"), "one\n").unwrap();
         assert!(refuse_same_file(&file, &directory.path().join("other")).is_ok());
         assert!(refuse_same_file(&file, &directory.path().join("absent")).is_ok());
+    }
+
+    #[test]
+    fn the_hint_for_a_compressed_file_keeps_the_options() {
+        let command = [
+            "holdfast",
+            "import",
+            "--from",
+            "csv",
+            "a.gz",
+            "--map",
+            "email=E Mail",
+        ];
+        let failure = Failure::usage("compressed").hint("gunzip -c a.gz | holdfast import -");
+        let failure = with_own_options(
+            failure,
+            Path::new("a.gz"),
+            command.into_iter().map(OsString::from),
+        );
+        let expected = "gunzip -c a.gz | holdfast import --from csv - --map 'email=E Mail'";
+        assert_eq!(failure.hint.as_deref(), Some(expected));
     }
 
     #[test]

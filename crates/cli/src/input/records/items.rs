@@ -4,7 +4,7 @@
 use super::{Record, Records};
 use crate::exit::Failure;
 use crate::input::split::{Piece, Value, piece};
-use crate::input::users::Seek;
+use crate::input::users::{Paging, Seek};
 use crate::service::{Origin, Rest};
 
 /// A JSON array or object whose elements are read one by one, with the line in which it begins.
@@ -39,7 +39,7 @@ impl Records {
                 b',' | b' ' | b'\t' | b'\r' | b'\n' | 0xef | 0xbb | 0xbf => {}
                 _ => {
                     let line = self.lines.next();
-                    let may_have_users = matches!(self.origin, Origin::Service(_))
+                    let may_have_users = matches!(self.origin, Origin::Service(..))
                         && !self.open.iter().any(|open| matches!(open, Open::Object(_)));
                     let piece = if may_have_users && byte == b'{' {
                         self.seek_users(Seek::default())?
@@ -62,6 +62,12 @@ impl Records {
         let line = self.lines.next();
         let is_inside = matches!(self.open.last(), Some(Open::Object(_)));
         let piece = piece(&mut self.text, &mut self.lines, &mut seek)?;
+        if seek.found && !is_inside {
+            self.paging = Paging::default();
+        }
+        if seek.found || is_inside {
+            self.paging.add(&seek.paging);
+        }
         if seek.found {
             if !is_inside {
                 self.open.push(Open::Object(line));
@@ -79,18 +85,27 @@ impl Records {
         Ok(None)
     }
 
-    /// An error as the last record, if the text ends inside an array or an object.
+    /// An error as the last record, if the text ends inside an array or an object, or with a page
+    /// of users that is not the last one.
     fn truncated(&mut self) -> Option<Record> {
-        let (what, line) = match self.open.pop()? {
-            Open::Array(line) => ("array", line),
-            Open::Object(line) => ("object", line),
+        let endless = |what: &str, line: u64| {
+            format!(
+                "the {what} that begins in line {line} has no end: the file seems to be truncated, and \
+                 accounts may be missing"
+            )
+        };
+        let paging = std::mem::take(&mut self.paging);
+        let why = match self.open.pop() {
+            Some(Open::Array(line)) => endless("array", line),
+            Some(Open::Object(line)) => endless("object", line),
+            None => format!(
+                "`{}` says that more users follow, so this is only a part of them; append the other pages \
+                 to the file, or import them, too",
+                paging.more(self.items)?
+            ),
         };
         self.open.clear();
         self.items += 1;
-        let why = format!(
-            "the {what} that begins in line {line} has no end: the file seems to be truncated, and accounts \
-             may be missing"
-        );
         Some(Record {
             index: self.items,
             line: self.lines.next(),

@@ -3,6 +3,11 @@
 use std::sync::Arc;
 
 use super::*;
+use crate::service::Mapping;
+
+fn of(service: Service) -> Origin {
+    Origin::Service(service, Arc::default())
+}
 
 fn records(content: &[u8]) -> Vec<Record> {
     records_from(content, Origin::Holdfast)
@@ -169,7 +174,7 @@ fn a_text_in_no_known_format_is_refused_with_one_error() {
 /// The tables of other programs are checked like those of Holdfast.
 #[test]
 fn no_user_in_a_table_is_lost_silently() {
-    let service = Origin::Service(Service::Cognito);
+    let service = of(Service::Cognito);
     let any = Origin::Table(Arc::default());
     for (origin, text) in [
         (
@@ -200,7 +205,7 @@ fn no_user_in_a_table_is_lost_silently() {
 
 /// Index, line and account id of the users of a service.
 fn users(content: &str, service: Service) -> Vec<(u64, u64, String)> {
-    let records = records_from(content.as_bytes(), Origin::Service(service));
+    let records = records_from(content.as_bytes(), of(service));
     let id = |record: &Record| match &record.account {
         Ok(account) => account.account_id.clone(),
         Err(_) => "?".to_owned(),
@@ -246,7 +251,7 @@ fn users_are_found_in_a_larger_object() {
 #[test]
 fn an_empty_file_has_no_accounts_whatever_its_format() {
     let any = Origin::Table(Arc::default());
-    for origin in [Origin::Holdfast, Origin::Service(Service::Auth0), any] {
+    for origin in [Origin::Holdfast, of(Service::Auth0), any] {
         for text in ["", "\r\n \n"] {
             assert!(
                 records_from(text.as_bytes(), origin.clone()).is_empty(),
@@ -261,10 +266,7 @@ fn the_second_header_of_joined_tables_is_skipped() {
     let joined = "account_id,email\na,a@b.example\naccount_id,email\nb,b@b.example\n";
     assert_eq!(shape(joined), expected(&[(2, 2, "a"), (4, 4, "b")]));
     let joined = "email,cognito:username\na@b.example,a\nemail,cognito:username\nb@b.example,b\n";
-    assert_eq!(
-        records_from(joined.as_bytes(), Origin::Service(Service::Cognito)).len(),
-        2
-    );
+    assert_eq!(records_from(joined.as_bytes(), of(Service::Cognito)).len(), 2);
 }
 
 #[test]
@@ -274,7 +276,7 @@ fn an_object_without_a_user_is_rejected() {
         r#"{"error":"invalid_grant"}"#,
         "username,firstName\n,Ann\n",
     ] {
-        let records = records_from(text.as_bytes(), Origin::Service(Service::Keycloak));
+        let records = records_from(text.as_bytes(), of(Service::Keycloak));
         assert_eq!(records.len(), 1, "{text}");
         let why = records[0].account.as_ref().unwrap_err();
         assert!(why.contains("not a user"), "{text}: {why}");
@@ -288,7 +290,7 @@ fn a_truncated_export_is_reported() {
         r#"{"users":[{"id":"a"}]"#,
         r#"{"users":[{"id":"a"}],"cli"#,
     ] {
-        let records = records_from(text.as_bytes(), Origin::Service(Service::Keycloak));
+        let records = records_from(text.as_bytes(), of(Service::Keycloak));
         assert_eq!(records.len(), 2, "{text}");
         let why = records[1].account.as_ref().unwrap_err();
         assert!(why.contains("has no end"), "{text}: {why}");
@@ -298,11 +300,11 @@ fn a_truncated_export_is_reported() {
 #[test]
 fn tables_of_services_and_other_programs_are_read() {
     let table = "\u{feff}Our users\r\n\r\nemail;cognito:username\r\n;\r\nann@example.org;ann\r\n";
-    let records = records_from(table.as_bytes(), Origin::Service(Service::Cognito));
+    let records = records_from(table.as_bytes(), of(Service::Cognito));
     assert_eq!((records.len(), records[0].line), (1, 5));
     assert_eq!(records[0].account.as_ref().unwrap().identifiers.len(), 2);
 
-    let table = "Kunden 2026\nKundennummer;E-Mail;Plan;Passwort\n7;ann@example.org;gold;$2b$10$abc\n";
+    let table = "Kunden 2026\nKundennummer;E-Mail;Plan;Passwort\n7;ann@example.org;gold;$1$c2FsdA$Tc.kgUy2eUQ/y30Ufbspw.\n";
     let mapped = Origin::Table(Arc::default());
     let shown = opened(table.as_bytes(), mapped.clone())
         .unwrap()
@@ -311,10 +313,9 @@ fn tables_of_services_and_other_programs_are_read() {
     assert!(shown.contains("attributes.plan"), "{shown}");
     let mut records = records_from(table.as_bytes(), mapped);
     let Record { account, rest, .. } = records.remove(0);
-    let mut account = account.unwrap();
+    let account = account.unwrap();
     assert_eq!((account.account_id.as_str(), account.attributes.len()), ("7", 1));
-    let (credentials, left_out) = rest.store(&mut account, json::Take::State);
-    assert_eq!((credentials.len(), left_out.len()), (1, 0));
+    assert_eq!((rest.credentials.len(), rest.remarks.len()), (1, 0));
 }
 
 #[test]
@@ -323,12 +324,8 @@ fn a_file_that_another_program_wrote_is_refused() {
     let mapping = |pairs: &[(String, String)]| Origin::Table(Arc::new(Mapping::new(pairs).unwrap()));
     let cognito = "email,cognito:username\na@b.example,a\n";
     for (text, origin, words) in [
-        (
-            "{\"localId\":\"a\"}",
-            Origin::Service(Service::Auth0),
-            "--from firebase",
-        ),
-        (cognito, Origin::Service(Service::Keycloak), "--from cognito"),
+        ("{\"localId\":\"a\"}", of(Service::Auth0), "--from firebase"),
+        (cognito, of(Service::Keycloak), "--from cognito"),
         (cognito, mapping(&[]), "--from cognito"),
         ("{\"email\":\"a\"}", mapping(&[]), "leave out --from"),
         (
@@ -342,4 +339,64 @@ fn a_file_that_another_program_wrote_is_refused() {
         assert!(hint.contains(words), "{}: {hint}", refused.message);
     }
     assert!(opened(cognito.as_bytes(), mapping(&[pair("email", "email")])).is_ok());
+}
+
+#[test]
+fn a_file_that_ends_before_the_last_page_is_reported() {
+    let first = r#"{"Users":[{"sub":"a"}],"PaginationToken":"more"}"#;
+    let both = format!(
+        "{first}\n{}",
+        r#"{"PaginationToken":"","Users":[{"sub":"b"}],"NextToken":null}"#
+    );
+    for (text, ids) in [
+        (first, "a?"),
+        (&both, "ab"),
+        (r#"{"total":2,"users":[{"sub":"a"}]}"#, "a?"),
+        (r#"{"users":[{"sub":"a","total":7}],"total":1}"#, "a"),
+    ] {
+        let found: String = users(text, Service::Cognito)
+            .into_iter()
+            .map(|(.., id)| id)
+            .collect();
+        assert_eq!(found, ids, "{text}");
+    }
+}
+
+#[test]
+fn a_row_of_firebase_whose_cells_have_moved_is_rejected() {
+    let row = |id: &str, name: &str, end: &str| {
+        format!(
+            "{id},{id}@example.org,true,,,{name}{}1601998535000,,,true,{end}\n",
+            ",".repeat(18)
+        )
+    };
+    for end in ["", ",", r#"{"a":1,"b":2},"#] {
+        for (name, ids) in [
+            ("\"A, B\"", "ab"),
+            ("A\nB", "??b"),
+            ("A,B", "?b"),
+            ("A,B,C", "?b"),
+            ("A,B,C,D,E", "?b"),
+        ] {
+            let text = row("a", name, end) + &row("b", "Ben", end);
+            let found: String = users(&text, Service::Firebase)
+                .into_iter()
+                .map(|(.., id)| id)
+                .collect();
+            assert_eq!(found, ids, "{text}");
+        }
+    }
+}
+
+#[test]
+fn a_short_row_is_rejected_if_it_may_have_lost_a_bar() {
+    for (text, accepted) in [
+        ("email,name,blocked\na@b.example,Ann\n", false),
+        ("email,name,ban_reason\na@b.example,Ann\n", false),
+        ("name,email,plan\nAnn\n", false),
+        ("email,name,plan\na@b.example,Ann\n", true),
+    ] {
+        let records = records_from(text.as_bytes(), Origin::Table(Arc::default()));
+        assert_eq!(records[0].account.is_ok(), accepted, "{text}");
+    }
 }

@@ -1,6 +1,6 @@
 //! The summary at the end of an import.
 
-use holdfast_types::one_or_many;
+use holdfast_types::{counted, one_or_many};
 use serde_json::{Value, json};
 
 use super::Report;
@@ -21,6 +21,13 @@ impl Report {
             let warning = "warning: the input contains no accounts, so nothing was imported";
             self.progress.say(warning);
         }
+        if self.without_identifier > 0 {
+            self.progress.say(&format!(
+                "warning: {} no identifier, so nobody can log in to them; name the column with --map \
+                 email=COLUMN, username=COLUMN or phone=COLUMN",
+                counted(self.without_identifier, "account has", "accounts have")
+            ));
+        }
         let rejected: u64 = self.rejected.values().sum();
         let earlier: u64 = self.rejected_earlier.values().sum();
         let accepted = self.created + self.updated + self.skipped;
@@ -38,8 +45,16 @@ impl Report {
             "resumed_after_line": self.resumed_after,
             "elapsed_ms": self.progress.elapsed().as_millis() as u64,
         });
-        if self.left_out.table().is_some() {
-            document["left_out"] = self.left_out.to_json();
+        for (name, counts) in [
+            ("left_out", &self.remarks.left_out),
+            ("changed", &self.remarks.changed),
+        ] {
+            if let Some(counts) = counts.to_json() {
+                document[name] = counts;
+            }
+        }
+        if self.without_identifier > 0 {
+            document["without_identifier"] = Value::from(self.without_identifier);
         }
         let mut done = "the import is complete";
         if self.dry_run {
@@ -94,8 +109,11 @@ impl Report {
                 thousands(self.credentials)
             ));
         }
-        if let Some(left_out) = self.left_out.table() {
+        if let Some(left_out) = self.remarks.left_out.table() {
             text.push_str(&format!("\nThese had no place:\n{left_out}"));
+        }
+        if let Some(changed) = self.remarks.changed.table() {
+            text.push_str(&format!("\nThese had an effect or were changed:\n{changed}"));
         }
         if self.dry_run {
             text.push_str("\nThis was a dry run: nothing was written to the cluster.");

@@ -15,8 +15,11 @@ fn pending(line: u64, wrong: Option<&str>) -> Pending {
         text: format!("{{\"n\":{line}}}").into_bytes(),
         wrong: wrong.map(str::to_owned),
         credentials: 0,
-        invalid_credentials: Vec::new(),
-        left_out: Vec::new(),
+        lost_credentials: Vec::new(),
+        remarks: Vec::new(),
+        shared: None,
+        is_foreign: false,
+        lacks_identifier: false,
         room: None,
     }
 }
@@ -152,7 +155,7 @@ fn a_single_credential_is_singular() {
 #[test]
 fn a_record_with_an_invalid_credential_is_rejected_after_its_account_was_imported() {
     let invalid = |line| Pending {
-        invalid_credentials: vec![FieldViolation::new("credentials[0]", "is cut off")],
+        lost_credentials: vec![FieldViolation::new("credentials[0]", "is cut off")],
         ..pending(line, None)
     };
     let skipped = |line| v1::ImportItemResult {

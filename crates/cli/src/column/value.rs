@@ -1,12 +1,58 @@
-//! Converts the values of cells to the types of attributes.
+//! Puts the values of cells into an account.
 
 use serde_json::json;
 
+use super::Column;
 use crate::cell;
-use crate::json::AttributeForm;
+use crate::json::{AccountJson, AttributeForm, IdentifierJson, RestrictionJson};
+
+impl Column {
+    /// Sets the field that the column stands for.
+    pub(crate) fn set(&self, account: &mut AccountJson, text: String) -> Result<(), String> {
+        match self {
+            Column::AccountId => account.account_id = text,
+            Column::State => account.state = text,
+            Column::DisplayName => account.display_name = text,
+            Column::Locale => account.locale = text,
+            Column::TimeZone => account.time_zone = text,
+            Column::Identifier(kind, issuer) => account.identifiers.push(identifier(kind, issuer, text)),
+            Column::Attribute(name, of_type) => {
+                account.attributes.insert(name.clone(), typed(&text, of_type)?);
+            }
+            Column::Label(label) => {
+                account.labels.insert(label.clone(), text);
+            }
+            Column::Restrictions => {
+                let codes = text.split([' ', ',', ';']).filter(|code| !code.is_empty());
+                account.restrictions.extend(codes.map(RestrictionJson::new));
+            }
+            Column::Time("create_time") => account.create_time = Some(text),
+            Column::Time("delete_time") => account.delete_time = Some(text),
+            Column::Time("purge_time") => account.purge_time = Some(text),
+            // Revisions and the times of the last change begin anew with every import. The caller
+            // handles the other columns.
+            Column::Revision
+            | Column::Time(_)
+            | Column::Verified(_)
+            | Column::Identifiers(_)
+            | Column::RestrictionEnds
+            | Column::Nameless => {}
+        }
+        Ok(())
+    }
+}
+
+fn identifier(kind: &str, issuer: &str, value: String) -> IdentifierJson {
+    IdentifierJson {
+        kind: kind.to_owned(),
+        issuer: issuer.to_owned(),
+        value,
+        ..IdentifierJson::default()
+    }
+}
 
 /// Converts the value of an attribute to the type of its column.
-pub(super) fn typed(text: &str, of_type: &str) -> Result<AttributeForm, String> {
+fn typed(text: &str, of_type: &str) -> Result<AttributeForm, String> {
     let value = match of_type {
         "int64" | "double" => {
             // Only JSON's notation is accepted, because `1,5` and `1.234` mean different numbers in

@@ -1,0 +1,248 @@
+//! The credentials of a user.
+//!
+//! A credential that cannot be stored is *lost*: the account is imported, but the line is rejected.
+//! An account that has lost its only second factor is restricted, because the password alone would
+//! otherwise let a person in.
+
+use holdfast_accounts::hash::{self, Reading};
+use holdfast_client::v1;
+use holdfast_types::FieldViolation;
+use holdfast_wire::convert::import::valid_credentials;
+use v1::credential::Value;
+
+use super::Draft;
+use crate::cell;
+use crate::service::credential::{self, Credential};
+use crate::service::meaning::Meaning;
+use crate::service::password::{self, Parts, Unusable};
+use crate::service::suspect::{Doubt, Suspicion};
+use crate::service::{bar, names};
+
+/// The code of the restriction for an account that has lost its second factor.
+const SECOND_FACTOR_LOST: &str = "second_factor_lost";
+
+/// What is known about a user's second factors.
+#[derive(Default)]
+pub(super) struct Factors {
+    /// The first field that shows that the user has one.
+    shown_by: Option<String>,
+    /// Whether one has been reported as lost.
+    is_lost: bool,
+    /// Whether a field says that the user has none. A secret is then that of an unfinished setup.
+    is_off: bool,
+    /// The secret of an authenticator app with its field, and its settings.
+    secret: Option<(String, String)>,
+    settings: Vec<(&'static str, String)>,
+    /// Recovery codes with their field.
+    codes: Option<(String, Vec<String>)>,
+}
+
+impl Draft {
+    /// Adds a credential from this field.
+    pub(in crate::service) fn credential(&mut self, field: &str, credential: Credential) {
+        let is_password = matches!(credential.value, Value::PasswordHash(_));
+        if self.mapping.without_credentials || self.is_ignored(field) {
+            return self
+                .rest
+                .unwanted(&credential.kind(), self.mapping.without_credentials);
+        }
+        // The cluster would reject the whole account because of one invalid credential.
+        let all = self.rest.credentials.iter().chain([&credential]);
+        let (_, faults) = valid_credentials(all.cloned().map(Credential::into_message).collect());
+        match faults.first() {
+            Some(fault) if is_password => self.lose(field, &fault.description),
+            Some(fault) => self.lose_factor(field, &fault.description),
+            None => self.rest.credentials.push(credential),
+        }
+    }
+
+    fn is_ignored(&self, field: &str) -> bool {
+        self.mapping.given(field) == Some(&Meaning::Ignore)
+    }
+
+    /// Records that a credential cannot be stored, unless the user does not want it anyway.
+    pub(in crate::service) fn lose(&mut self, field: &str, why: &str) {
+        match self.mapping.without_credentials || self.is_ignored(field) {
+            true => self.rest.unwanted(field, self.mapping.without_credentials),
+            false => self.rest.lost.push(FieldViolation::new(field, why)),
+        }
+    }
+
+    /// Records that a second factor cannot be stored.
+    pub(in crate::service) fn lose_factor(&mut self, field: &str, why: &str) {
+        self.lose(field, why);
+        if !self.is_ignored(field) {
+            self.has_factor(field);
+            self.factors.is_lost = true;
+        }
+    }
+
+    /// Records that this field shows that the user has a second factor.
+    pub(in crate::service) fn has_factor(&mut self, field: &str) {
+        self.factors.shown_by.get_or_insert_with(|| field.to_owned());
+    }
+
+    /// Adds a password from its parts.
+    pub(in crate::service) fn password(&mut self, field: &str, parts: Parts) {
+        match parts.hash(&self.mapping.hash) {
+            Ok(hash) => self.password_hash(field, hash),
+            Err(unusable) => self.lose(field, &unusable.why()),
+        }
+    }
+
+    pub(in crate::service) fn password_hash(&mut self, field: &str, hash: String) {
+        if hash::read(&hash) == Reading::Unlisted {
+            let why = "the hash has a scheme that Holdfast does not list; the login service must know it";
+            self.rest.note(field, why);
+        }
+        self.credential(field, Credential::of_password(hash));
+    }
+
+    pub(in crate::service) fn password_part(&mut self, field: &str, setting: &'static str, mut text: String) {
+        if setting == "hash" {
+            // Unix locks an account with a `!` before its hash.
+            if text
+                .strip_prefix('!')
+                .is_some_and(|rest| hash::fault(rest).is_none())
+            {
+                self.restrict(field, "locked");
+                text.remove(0);
+            }
+            if password::is_absent(&text) {
+                return self.rest.note(field, "the user has no password");
+            }
+            field.clone_into(&mut self.password.1);
+        }
+        self.password.0.set(setting, text);
+    }
+
+    pub(super) fn totp_part(&mut self, field: &str, part: &'static str, text: String) {
+        match part {
+            // A column such as `mfa` may only say whether there is one.
+            "secret" if bar::is_negation(&text) || bar::is_set(&text).is_ok() => {
+                self.second_factor(field, &text)
+            }
+            "secret" if self.factors.secret.is_some() => self.totp(field, &text),
+            "secret" => self.factors.secret = Some((field.to_owned(), text)),
+            _ => self.factors.settings.push((part, text)),
+        }
+    }
+
+    /// Adds the secret of an authenticator app, in Base32 or as an `otpauth://` address.
+    pub(in crate::service) fn totp(&mut self, field: &str, text: &str) {
+        match credential::totp(text, &self.factors.settings) {
+            Ok(totp) => self.credential(field, Value::Totp(totp).into()),
+            Err(why) => self.lose_factor(field, &why),
+        }
+    }
+
+    /// Adds a value that says whether the user has a second factor.
+    pub(in crate::service) fn second_factor(&mut self, field: &str, text: &str) {
+        if !bar::is_negation(text) {
+            return self.has_factor(field);
+        }
+        // The flag of another kind of factor says nothing about an authenticator app.
+        let name = names::plain(field);
+        self.factors.is_off |= !["sms", "mail", "phone"].iter().any(|kind| name.contains(kind));
+    }
+
+    /// Adds recovery codes from a list in JSON, as PostgreSQL writes it, or with separators.
+    pub(super) fn recovery_codes(&mut self, field: &str, list: &str) {
+        let items = list.trim_matches(['{', '}']);
+        let codes = match cell::list(items) {
+            Ok(codes) if list.starts_with('[') => codes,
+            // A hash can contain commas, and then it is in quotation marks.
+            _ if items.starts_with('"') => {
+                cell::list(&format!("[{items}]")).unwrap_or_else(|_| vec![items.to_owned()])
+            }
+            _ => items
+                .split([',', ';', '|', ' ', '\n'])
+                .map(str::to_owned)
+                .collect(),
+        };
+        for code in codes.iter().filter(|code| !code.is_empty()) {
+            self.recovery_code(field, code);
+        }
+    }
+
+    pub(super) fn recovery_code(&mut self, field: &str, code: &str) {
+        let (_, codes) = self
+            .factors
+            .codes
+            .get_or_insert_with(|| (field.to_owned(), Vec::new()));
+        codes.push(code.to_owned());
+    }
+
+    /// Adds the credentials whose parts were in several fields. Returns the suspicions that no
+    /// longer matter.
+    pub(super) fn finish_credentials(&mut self) -> Vec<Suspicion> {
+        self.finish_password();
+        let is_unused = self.factors.is_off && self.factors.shown_by.is_none();
+        let unused = "the user has not turned the second factor on";
+        match self.factors.secret.take() {
+            Some((field, _)) if is_unused => self.rest.leave_out_credential(&field, unused),
+            Some((field, text)) => self.totp(&field, &text),
+            None => {}
+        }
+        match self.factors.codes.take() {
+            Some((field, _)) if is_unused => self.rest.leave_out_credential(&field, unused),
+            Some((field, codes)) if codes.iter().all(|code| hash::fault(code).is_none()) => {
+                self.credential(&field, Credential::of_recovery_codes(codes));
+            }
+            Some((field, _)) => self.lose_factor(
+                &field,
+                "has codes that are not hashes in a known form, and a code is never stored as it is",
+            ),
+            None => {}
+        }
+        if self.mapping.without_credentials {
+            return vec![Suspicion::Password, Suspicion::Factor];
+        }
+        let has = |is: fn(&Value) -> bool| self.rest.credentials.iter().any(|one| is(&one.value));
+        let has_password = has(|value| matches!(value, Value::PasswordHash(_)));
+        let has_factor = has(|value| matches!(value, Value::Totp(_) | Value::Passkey(_)));
+        let shown_by = self.factors.shown_by.take();
+        if let Some(field) = shown_by.as_ref().filter(|_| !has_factor) {
+            self.restrict_for_lost_factor(field);
+        }
+        let settled = [
+            (Suspicion::Password, has_password),
+            (Suspicion::Factor, has_factor || is_unused || shown_by.is_some()),
+        ];
+        settled
+            .into_iter()
+            .filter_map(|(suspicion, is)| is.then_some(suspicion))
+            .collect()
+    }
+
+    fn finish_password(&mut self) {
+        let (parts, field) = std::mem::take(&mut self.password);
+        if parts.get("hash").is_none() {
+            return;
+        }
+        // If the file has parts, all of its users lack the same setting.
+        let has_parts = parts.get("salt").or(parts.get("algorithm")).is_some();
+        match parts.hash(&self.mapping.hash) {
+            Ok(hash) => self.password_hash(&field, hash),
+            Err(missing @ Unusable::Missing(_)) if has_parts && !self.mapping.without_credentials => {
+                let message = format!("`{field}` {}", missing.why());
+                self.rest.doubts.push(Doubt { field, message });
+            }
+            Err(unusable) => self.lose(&field, &unusable.why()),
+        }
+    }
+
+    fn restrict_for_lost_factor(&mut self, field: &str) {
+        self.restrict(field, SECOND_FACTOR_LOST);
+        let what = match self.factors.is_lost {
+            true => "was the user's only second factor",
+            false => "shows that the user has a second factor, but the file lacks its secret",
+        };
+        let ignore = names::quoted(&format!("ignore={field}"));
+        let why = format!(
+            "{what}, so the account has the restriction {SECOND_FACTOR_LOST}. Lift it when the user has a new one, \
+             or add --map {ignore} to let such users in without"
+        );
+        self.lose(field, &why);
+    }
+}

@@ -1,0 +1,142 @@
+//! Guesses what a column means from its name.
+
+use std::sync::LazyLock;
+
+use regex::Regex;
+
+use super::meaning::Meaning;
+use super::names::{self, plain};
+use crate::column::Column;
+
+/// What may stand before the word of a bar: `is_blocked`, `account_status`.
+const WHOSE: &str = "(?:is|has|user|account|login|signin|access|member|customer|konto)*";
+/// What may follow it: `blocked_at`, `deleted_flag`.
+const SINCE: &str = "(?:at|on|date|time|since|utc|flag|user|account|yn|am)*";
+/// Names of second factors.
+const FACTOR: &str = "(?:t?otp|mfa|2fa|tfa|twofa|twofactor|multifactor|google2fa|googleauth|gauth|authenticator)\
+                      (?:auth|authentication|authenticator)?";
+
+/// Fields of `--map`, each with a pattern for the [`plain`] names that other programs give it. `$1`
+/// is the group of the pattern. The first match counts.
+#[rustfmt::skip]
+const NAMES: &[(&str, &str)] = &[
+    ("account_id", "userid|uid|uuid|customerid|customernumber|kundennummer"),
+    ("email", "(?:user|primary|login|account)e?mail(?:address)?|mail|emailaddresses|emailadresse|courriel|correo"),
+    ("phone", "primaryphone(?:number)?|mobile(?:phone)?(?:number)?|cellphone|telephone|tel|telefon(?:nummer|o)?|handy"),
+    ("username", "login|loginname|userlogin|benutzername"),
+    ("email_verified", "(?:is)?e?mail(?:verified|confirmed)(?:at|on)?|confirmedat"),
+    ("phone_verified", "(?:is)?phone(?:number)?(?:verified|confirmed)(?:at|on)?"),
+    ("display_name", "name|fullname"),
+    ("attributes.given_name", "firstname|givenname|vorname|prenom|nombre"),
+    ("attributes.family_name", "lastname|surname|familyname|nachname|nom|apellidos?"),
+    // Rails counts the changes of a row in it.
+    ("attributes.lock_version", "lockversion"),
+    ("time_zone", "zoneinfo|tz"),
+    ("create_time", "created(?:at)?|creationdate|registered(?:at)?|signupdate"),
+
+    ("restrictions.$1", "<WHOSE>(blocked|disabled|suspended|banned|locked|deactivated|inactive|frozen|archived|terminated|compromised|gesperrt|deaktiviert)(?:out)?<SINCE>"),
+    ("restriction_ends.$1", "<WHOSE>(blocked|disabled|suspended|banned|locked|frozen|gesperrt)(?:out)?(?:until|till|bis)<SINCE>"),
+    ("restriction_ends.locked", "lockout(?:end|until)<SINCE>"),
+    ("deleted", "<WHOSE>(?:soft)?(?:deleted|removed|discarded|erased|anonymized|geloscht)<SINCE>|deletetime"),
+    ("active", "<WHOSE>(?:active|enabled|activated|approved|aktiv|actif|activo|canlogin|nonlocked|nonexpired)(?:flag|yn)?|(?:login|signin)allowed|allowlogin"),
+    ("active:*", "<WHOSE>(?:activated|approved)(?:at|on)"),
+    ("status", "<WHOSE>(?:status|statut)|(?:user|account|login)state"),
+
+    ("password_hash", "(?:user|login)?(?:hashed|encrypted|crypted)?(?:password|passwd|pass|pwd|pw|passwort|kennwort|contrasena|motdepasse|senha)(?:hash|hashed|digest|encrypted)?"),
+    ("password_salt", "(?:password|passwd|pass|pwd|pw|user|hash)?salt"),
+    ("password_algorithm", "(?:password|pwd|pw|passwordhash|hash|hashing)(?:algorithm|algo|hasher|scheme|type|method|function)|algorithm|hasher"),
+    ("password_iterations", "(?:password|pwd|pw|passwordhash|hash)?(?:iterations|rounds)"),
+    ("password_parameters", "(?:password|passwordhash|hash)(?:parameters|params)"),
+    ("totp_secret", "<FACTOR>(?:secret|seed|key|secretkey|uri|url)?|otpauth(?:uri|url)?"),
+    ("totp_$1", "<FACTOR>(digits|period|algorithm)"),
+    ("recovery_codes", "(?:<FACTOR>)?(?:backup|recovery|scratch)codes?"),
+    ("second_factor", "(?:is|has|uses?|requires?|enable)<FACTOR>(?:enabled)?|<FACTOR>(?:enabled|required|requiredforlogin|active|enrolled|confirmed|method|type)(?:at)?"),
+];
+
+static PATTERNS: LazyLock<Vec<(&str, Regex)>> = LazyLock::new(|| {
+    let compiled = |(field, pattern): &(&'static str, &str)| {
+        let pattern = pattern
+            .replace("<WHOSE>", WHOSE)
+            .replace("<SINCE>", SINCE)
+            .replace("<FACTOR>", FACTOR);
+        (*field, names::pattern(&format!("^(?:{pattern})$")))
+    };
+    NAMES.iter().map(compiled).collect()
+});
+
+/// What a column with this name means, if the name is known.
+pub(super) fn meaning(name: &str) -> Option<Meaning> {
+    match Column::named(name) {
+        // Only an export of Holdfast has this column beside a state that says the same.
+        Ok(Column::Time("delete_time")) | Err(_) => {}
+        Ok(column) => return Some(Meaning::Field(column)),
+    }
+    let name = plain(name);
+    PATTERNS.iter().find_map(|(field, pattern)| {
+        let mut named = String::new();
+        pattern.captures(&name)?.expand(field, &mut named);
+        Meaning::named(&named).ok()
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn every_pattern_is_for_a_field() {
+        for (field, _) in PATTERNS.iter() {
+            assert!(Meaning::named(&field.replace("$1", "digits")).is_ok(), "{field}");
+        }
+    }
+
+    #[test]
+    fn names_are_known_in_many_spellings() {
+        for (field, names) in [
+            (
+                "restrictions.blocked",
+                &["blocked", "IsBlocked", "user_blocked_at"][..],
+            ),
+            (
+                "restrictions.locked",
+                &["locked_at", "IsLockedOut", "account locked"],
+            ),
+            ("restriction_ends.banned", &["banned_until"]),
+            ("restriction_ends.locked", &["LockoutEndDateUtc", "locked_until"]),
+            ("deleted", &["is_deleted", "deletedAt", "Gelöscht am"]),
+            (
+                "active",
+                &["is_active", "ENABLED", "accountNonLocked", "IsApproved"],
+            ),
+            ("status", &["Status", "account_state"]),
+            (
+                "password_hash",
+                &["user_pass", "password_digest", "encrypted_password", "Contraseña"],
+            ),
+            (
+                "totp_secret",
+                &["otp_secret", "two_factor_secret", "google2fa_secret"],
+            ),
+            (
+                "second_factor",
+                &["TwoFactorEnabled", "otp_required_for_login", "has_mfa"],
+            ),
+        ] {
+            for name in names {
+                assert_eq!(
+                    meaning(name).map(|one| one.name()).as_deref(),
+                    Some(field),
+                    "{name}"
+                );
+            }
+        }
+        for name in [
+            "newsletter_enabled",
+            "marital_status",
+            "password_changed_at",
+            "last_active",
+        ] {
+            assert_eq!(meaning(name), None, "{name}");
+        }
+    }
+}

@@ -1,0 +1,220 @@
+//! Tests of the tables of other programs.
+
+use serde_json::json;
+
+use super::*;
+use crate::service::tests::{mapping, outcome};
+
+const BCRYPT: &str = "$2y$05$tAt6lpxaoyGLveI8iX1a1uCHfOnOlHV5Jsfnwy.lBiC3G3XHaGZO2";
+const APP: &str = "GEZDGNBVGY3TQOJQ";
+
+/// Reads a row, given as `COLUMN=VALUE` with `&` between them.
+fn read_with(row: &str, mapping: &Mapping) -> Result<(Value, Vec<String>), String> {
+    let row = row.replace("BCRYPT", BCRYPT).replace("APP", APP);
+    let pairs = row.split('&').map(|pair| crate::args::pair(pair).unwrap());
+    let (names, cells): (Vec<_>, Vec<_>) = pairs.unzip();
+    Layout::new(mapping, &names).account(cells).map(outcome)
+}
+
+fn read(row: &str) -> (Value, Vec<String>) {
+    read_with(row, &Mapping::default()).unwrap()
+}
+
+/// The identifiers, with `!` after verified ones, and then the restrictions.
+fn gist(account: &Value) -> String {
+    let list = |name: &str| account[name].as_array().cloned().unwrap_or_default();
+    let identifiers = list("identifiers").into_iter().map(|one| {
+        let mark = if one["verification"].is_null() { "" } else { "!" };
+        format!("{}{mark}", one["value"].as_str().unwrap())
+    });
+    let codes = list("restrictions")
+        .into_iter()
+        .map(|one| format!("[{}]", one["code"].as_str().unwrap()));
+    identifiers.chain(codes).collect::<Vec<_>>().join(" ")
+}
+
+#[test]
+fn the_tables_of_known_programs_are_read() {
+    for (row, expected, besides) in [
+        (
+            "UserName=k@x.org&NormalizedUserName=K@X.ORG&Email=k@x.org&EmailConfirmed=1&PhoneNumber=NULL&\
+             SecurityStamp=ABC&TwoFactorEnabled=0&LockoutEnd=2999-01-01 00:00:00 +00:00&LockoutEnabled=1",
+            "k@x.org! [locked]",
+            &["NormalizedUserName", "SecurityStamp"][..],
+        ),
+        (
+            "primary_email_address=k@x.org&verified_email_addresses=l@x.org|k@x.org&\
+             unverified_email_addresses=m@x.org&totp_secret=APP&password_digest=BCRYPT&password_hasher=bcrypt",
+            "k@x.org! l@x.org! m@x.org",
+            &["password (bcrypt)", "one-time codes"],
+        ),
+        (
+            "email=k@x.org&encrypted_password=BCRYPT&reset_password_token=abc&confirmed_at=2021-02-03 04:05:06&\
+             locked_at=2022-02-03 04:05:06&otp_secret=APP&otp_backup_codes={BCRYPT}&otp_required_for_login=t",
+            "k@x.org! [locked]",
+            &[
+                "reset_password_token",
+                "password (bcrypt)",
+                "one-time codes",
+                "recovery codes",
+            ],
+        ),
+        (
+            "password=!0123456789012345678901234567890123456789&is_superuser=f&username=kim&is_active=f&date_joined=",
+            "kim [inactive]",
+            &[],
+        ),
+        (
+            "status=LOCKED_OUT&login=k@x.org&email=k@x.org&secondEmail=l@x.org",
+            "k@x.org [locked_out]",
+            &[],
+        ),
+        (
+            "aud=a&email=k@x.org&encrypted_password=&confirmed_at=2021-02-03 04:05:06+00&phone=12025550119&\
+             phone_confirmed_at=2021-02-03 04:05:06+00&banned_until=2001-01-01 00:00:00+00&\
+             raw_user_meta_data={\"provider_token\":\"abc\"}",
+            "k@x.org +12025550119!",
+            &["raw_user_meta_data.provider_token"],
+        ),
+        (
+            "user_login=kim&user_pass=5f4dcc3b5aa765d61d8327deb882cf99&user_nicename=kim&user_email=k@x.org&\
+             user_activation_key=17:BCRYPT&user_status=1",
+            "k@x.org kim [inactive]",
+            &["user_activation_key", "password (md5)"],
+        ),
+    ] {
+        let (account, rest) = read(row);
+        assert_eq!(gist(&account), expected, "{row}");
+        assert_eq!(rest, besides, "{row}");
+        assert!(
+            !account.to_string().contains("abc") && !account.to_string().contains('$'),
+            "{account}"
+        );
+    }
+}
+
+#[test]
+fn a_flag_verifies_one_identifier() {
+    for (row, expected) in [
+        (
+            "email=a@x.org&email 2=b@x.org&email_verified=t",
+            "a@x.org! b@x.org",
+        ),
+        ("email=&email 2=b@x.org&email_verified=t", "b@x.org"),
+        (
+            "email=a@x.org&email2=b@x.org&email_verified2=t",
+            "a@x.org b@x.org",
+        ),
+        (
+            "mobile=+12025550118&phone=+12025550119&phone_verified=t",
+            "+12025550119! +12025550118",
+        ),
+        (
+            "username=b@x.org&email=a@x.org&email_verified=t&username_verified=t",
+            "a@x.org! b@x.org",
+        ),
+    ] {
+        assert_eq!(gist(&read(row).0), expected, "{row}");
+    }
+}
+
+#[test]
+fn words_for_no_value_are_no_values() {
+    let (account, _) =
+        read(r"email=a@x.org&username=NULL&phone=NaN&first_name=\N&last_name=Null&deleted_at=0000-00-00");
+    assert_eq!(
+        (gist(&account).as_str(), &account["display_name"]),
+        ("a@x.org", &json!("Null"))
+    );
+}
+
+#[test]
+fn a_row_that_may_bar_its_user_is_never_active() {
+    for (row, words) in [
+        ("blocked=x", "blocked: `x` is neither"),
+        ("deleted_at=2024-06-01", "was deleted"),
+        ("status=deleted", "was deleted"),
+        ("is_active=NULL", "has no value"),
+    ] {
+        let why = read_with(row, &Mapping::default()).unwrap_err();
+        assert!(why.contains(words), "{row}: {why}");
+    }
+    assert_eq!(
+        read("status=7&ban_note=rude").1,
+        ["doubt ban_note", "doubt status"]
+    );
+    assert_eq!(
+        read("banned=t&ban_note=rude").1,
+        [""; 0],
+        "the user is barred anyway"
+    );
+    for (map, expected) in [
+        ("active:7=status", ""),
+        ("active:1=status", "[inactive]"),
+        ("attributes.s=status", ""),
+    ] {
+        let (account, rest) = read_with("status=7", &mapping(&[map])).unwrap();
+        assert_eq!((gist(&account).as_str(), rest.len()), (expected, 0), "{map}");
+    }
+}
+
+#[test]
+fn a_credential_is_stored_lost_or_asked_about() {
+    for (row, besides, restrictions) in [
+        ("password=hunter2", &["lost password"][..], ""),
+        ("password=!BCRYPT", &["password (bcrypt)"], "[locked]"),
+        ("c3=BCRYPT", &["c3", "doubt c3"], ""),
+        (
+            "password=5f4dcc3b5aa765d61d8327deb882cf99&salt=abc",
+            &["doubt password"],
+            "",
+        ),
+        (
+            "otp_secret={\"p\":\"encrypted\"}",
+            &["lost otp_secret"],
+            "[second_factor_lost]",
+        ),
+        (
+            "two_factor_enabled=1",
+            &["lost two_factor_enabled"],
+            "[second_factor_lost]",
+        ),
+        (
+            "two_factor_enabled=1&totp=APP&backup_codes=a1,b2",
+            &["one-time codes", "lost backup_codes"],
+            "",
+        ),
+        ("two_factor_enabled=0&totp=APP", &["totp"], ""),
+        ("yubikey=cccc", &["yubikey", "doubt yubikey"], ""),
+    ] {
+        let (account, rest) = read(row);
+        assert_eq!(rest, besides, "{row}");
+        assert_eq!(gist(&account), restrictions, "{row}");
+    }
+}
+
+#[test]
+fn without_credentials_none_is_lost_and_none_is_an_attribute() {
+    let mut mapping = Mapping::default();
+    mapping.without_credentials = true;
+    let (account, rest) =
+        read_with("user_pass=hunter2&c3=BCRYPT&otp_secret=APP&has_mfa=t", &mapping).unwrap();
+    assert_eq!(account, json!({}));
+    assert_eq!(rest, ["c3", "user_pass", "one-time codes"]);
+}
+
+#[test]
+fn times_and_languages_are_converted() {
+    let (account, _) = read("created=06.10.2020&locale=pt_PT&blocked=TRUE&disabled=no&first name=Ann");
+    assert_eq!(account["attributes"]["created_at"], "06.10.2020");
+    assert_eq!(
+        (&account["locale"], &account["display_name"]),
+        (&json!("pt-PT"), &json!("Ann"))
+    );
+    assert_eq!(gist(&account), "[blocked]");
+    let (account, _) = read("created=1601998535");
+    assert_eq!(
+        account["attributes"]["created_at"]["timestamp"],
+        "2020-10-06T15:35:35Z"
+    );
+}

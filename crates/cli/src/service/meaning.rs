@@ -1,0 +1,113 @@
+//! What a column or field of another program means. These are the fields of `--map`.
+
+use super::bar::Bar;
+use super::password;
+use crate::column::{COLUMN_NAMES, Column};
+
+/// The fields of `--map` that a table of Holdfast does not have, for messages.
+const MORE_FIELDS: &str = "ignore, restrictions.CODE, restriction_ends.CODE, deleted, active, active:VALUES, \
+                           status, password_hash, password_salt, password_algorithm, password_iterations, \
+                           password_parameters, totp_secret, totp_digits, totp_period, totp_algorithm, \
+                           recovery_codes, second_factor, verified_emails and verified_phones";
+
+/// The parts of an authenticator app's secret.
+const TOTP_PARTS: [&str; 4] = ["secret", "digits", "period", "algorithm"];
+
+/// The meaning of a column or field.
+#[derive(Debug, Clone, PartialEq)]
+pub(crate) enum Meaning {
+    /// A field of the account.
+    Field(Column),
+    /// Not known. The values become the attribute with this name, unless they are suspect.
+    Unknown(String),
+    /// The values are left out.
+    Ignore,
+    /// The values say whether the person may log in.
+    Bar(Bar),
+    /// The password's hash, or one of its [settings](password::SETTINGS).
+    Password(&'static str),
+    /// The secret of an authenticator app, or one of its settings.
+    Totp(&'static str),
+    RecoveryCodes,
+    /// The values say whether the person has a second factor.
+    SecondFactor,
+    /// All verified identifiers of this kind.
+    VerifiedList(&'static str),
+}
+
+impl Meaning {
+    /// The meaning with this name.
+    pub(super) fn named(field: &str) -> Result<Self, String> {
+        let part = |prefix: &str, parts: &[&'static str]| {
+            let name = field.strip_prefix(prefix)?;
+            parts.iter().copied().find(|part| *part == name)
+        };
+        if let Some(setting) = part("password_", &password::SETTINGS) {
+            return Ok(Meaning::Password(setting));
+        }
+        if let Some(part) = part("totp_", &TOTP_PARTS) {
+            return Ok(Meaning::Totp(part));
+        }
+        if let Some(bar) = Bar::named(field) {
+            return bar.map(Meaning::Bar);
+        }
+        Ok(match field {
+            "ignore" => Meaning::Ignore,
+            "recovery_codes" => Meaning::RecoveryCodes,
+            "second_factor" => Meaning::SecondFactor,
+            "verified_emails" => Meaning::VerifiedList("email"),
+            "verified_phones" => Meaning::VerifiedList("phone"),
+            _ => Meaning::Field(Column::documented(field).map_err(|_| {
+                format!("there is no such column; the columns are {COLUMN_NAMES}; and also {MORE_FIELDS}")
+            })?),
+        })
+    }
+
+    /// The name, as `--map` takes it.
+    pub(super) fn name(&self) -> String {
+        match self {
+            Meaning::Field(column) => column.name(),
+            Meaning::Unknown(attribute) => format!("attributes.{attribute}"),
+            Meaning::Ignore => "ignore".to_owned(),
+            Meaning::Bar(bar) => bar.name(),
+            Meaning::Password(setting) => format!("password_{setting}"),
+            Meaning::Totp(part) => format!("totp_{part}"),
+            Meaning::RecoveryCodes => "recovery_codes".to_owned(),
+            Meaning::SecondFactor => "second_factor".to_owned(),
+            Meaning::VerifiedList(kind) => format!("verified_{kind}s"),
+        }
+    }
+
+    /// Whether a column with this meaning would replace the values of one with the other.
+    pub(super) fn collides(&self, other: &Meaning) -> bool {
+        match (self, other) {
+            (Meaning::Field(Column::Identifier(..) | Column::Identifiers(_) | Column::Nameless), _) => false,
+            // An attribute is the same field with any type.
+            (Meaning::Field(one), Meaning::Field(other)) => one.field() == other.field(),
+            (Meaning::Password(_) | Meaning::Totp(_) | Meaning::RecoveryCodes, _) => self == other,
+            _ => false,
+        }
+    }
+
+    /// Whether an account would be less protected without the value.
+    pub(super) fn protects(&self) -> bool {
+        match self {
+            Meaning::Field(column) => matches!(column, Column::State | Column::Restrictions),
+            Meaning::Unknown(_) | Meaning::Ignore | Meaning::VerifiedList(_) => false,
+            _ => true,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn every_field_of_the_message_has_its_meaning() {
+        let fields = MORE_FIELDS.replace(" and ", ", ").to_lowercase();
+        for field in fields.split(", ") {
+            assert_eq!(Meaning::named(field).unwrap().name(), field);
+        }
+    }
+}
