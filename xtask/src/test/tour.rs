@@ -44,6 +44,7 @@ static SPECIAL: &[(&str, Special)] = &[
     ("holdfast cluster replace", NotRun("the host is an example; see tests/stories/replace.rs")),
     ("holdfast cluster set-addresses", NotRun("the host is an example; see crates/node/tests/upkeep.rs")),
     ("holdfast access set", NotRun("needs certificates; see tests/stories/access.rs")),
+    ("holdfast cert revoke", NotRun("needs certificates; see tests/stories/access.rs")),
     ("holdfast backup", NotRun("the bucket is an example; see tests/stories/backup.rs")),
     ("holdfast bench", NotRun("takes long; see tests/stories/bench.rs")),
     ("grpcurl ", NotRun("is rarely installed; see tests/stories/reflection.rs")),
