@@ -1,6 +1,6 @@
-//! Database servers that a test can kill, each on a loopback address of its own.
+//! Servers that a test can kill, each on a loopback address or on ports of its own.
 
-use std::net::{SocketAddr, TcpStream};
+use std::net::{Ipv4Addr, SocketAddr, TcpListener, TcpStream};
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
@@ -17,6 +17,12 @@ use crate::cluster::fresh_address;
 const ACCEPT_LIMIT: Duration = Duration::from_secs(60);
 /// Outgoing connections never get this port, so it is free when the server starts again.
 const PORT: u16 = 7500;
+/// The access key of [`Server::s3`], and its secret.
+pub const S3_KEY: &str = "made-up";
+/// The parts of SeaweedFS, which have consecutive ports.
+const S3_PARTS: [&str; 4] = ["s3", "filer", "volume", "master"];
+/// Each part has a second port, this much higher.
+const GRPC_OFFSET: u16 = 10_000;
 
 /// A running server. It is stopped, and its data deleted, when this is dropped.
 pub struct Server {
@@ -27,6 +33,10 @@ pub struct Server {
     /// The directory of its programs.
     programs: PathBuf,
     directory: TempDir,
+    /// The signal that stops it without waiting for clients.
+    stop: Signal,
+    /// Files that it creates outside its directory.
+    litter: Vec<PathBuf>,
 }
 
 impl Server {
@@ -72,6 +82,71 @@ impl Server {
         Ok(Self::start_first(address, programs, directory, command))
     }
 
+    /// Starts SeaweedFS, which has the interface of S3. An error says why this machine cannot run
+    /// it.
+    pub fn s3() -> Result<Self, String> {
+        let program = find("weed").ok_or("SeaweedFS (weed) is not installed")?;
+        find("curl").ok_or("curl is not installed")?;
+        let directory = directory();
+        let data = directory.path().to_owned();
+        let credentials = serde_json::json!([{ "accessKey": S3_KEY, "secretKey": S3_KEY }]);
+        let users = serde_json::json!({
+            "identities": [{ "name": "test", "credentials": credentials, "actions": ["Admin"] }]
+        });
+        fs::write(data.join("users.json"), users.to_string()).unwrap();
+        let first = free_s3_ports();
+        let programs = program.parent().unwrap().to_owned();
+        let command = move || {
+            let mut command = Command::new(&program);
+            command
+                .current_dir(&data)
+                .args(["server", "-dir=.", "-s3", "-s3.config=users.json"]);
+            command.args(["-ip=127.0.0.1", "-ip.bind=127.0.0.1", "-master.telemetry=false"]);
+            command.args([
+                "-master.peers=none",
+                "-master.volumeSizeLimitMB=64",
+                "-volume.max=100",
+            ]);
+            command.args(["-volume.minFreeSpace=0", "-s3.port.iceberg=0"]);
+            command.args(["-s3.localSocket=s3.sock", "-filer.localSocket=filer.sock"]);
+            command.args(
+                (first..)
+                    .zip(S3_PARTS)
+                    .map(|(port, part)| format!("-{part}.port={port}")),
+            );
+            command
+        };
+        let address = SocketAddr::from((Ipv4Addr::LOCALHOST, first));
+        let mut server = Self::start_first(address, programs, directory, command);
+        server.stop = Signal::KILL;
+        let socket = |(port, part)| format!("/tmp/seaweedfs-{part}-grpc-{port}.sock").into();
+        server.litter = (first + GRPC_OFFSET..).zip(S3_PARTS).map(socket).collect();
+        Ok(server)
+    }
+
+    /// Creates a bucket in SeaweedFS. A locked one has Object Lock, and therefore versions.
+    pub fn create_bucket(&self, name: &str, is_locked: bool) {
+        let mut command = Command::new("curl");
+        command
+            .args([
+                "--silent",
+                "--show-error",
+                "--fail",
+                "--noproxy",
+                "*",
+                "--request",
+                "PUT",
+            ])
+            .args(["--retry", "20", "--retry-delay", "1", "--retry-all-errors"])
+            .args(["--aws-sigv4", "aws:amz:us-east-1:s3", "--user"])
+            .arg(format!("{S3_KEY}:{S3_KEY}"))
+            .arg(format!("http://{}/{name}", self.address));
+        if is_locked {
+            command.args(["--header", "x-amz-bucket-object-lock-enabled: true"]);
+        }
+        finish(&mut command).unwrap();
+    }
+
     fn start_first(
         address: SocketAddr,
         programs: PathBuf,
@@ -84,6 +159,8 @@ impl Server {
             child: None,
             programs,
             directory,
+            stop: Signal::INT,
+            litter: Vec::new(),
         };
         server.start();
         server
@@ -128,16 +205,11 @@ impl Server {
     /// Makes PostgreSQL offer TLS, and creates the user `app`, who needs it and a password.
     pub fn secure(&self, certificate: &str, key: &str, password: &str) -> Result<(), String> {
         let login = "hostssl all app all scram-sha-256\nhost all postgres all trust\n";
-        for (name, text) in [
+        self.write(&[
             ("server.crt", certificate),
             ("server.key", key),
             ("pg_hba.conf", login),
-        ] {
-            let path = self.directory.path().join("data").join(name);
-            fs::write(&path, text).unwrap();
-            fs::set_permissions(&path, fs::Permissions::from_mode(0o600)).unwrap();
-            give_to_postgres(&path)?;
-        }
+        ])?;
         let scram = "SET password_encryption = 'scram-sha-256'";
         self.sql(&format!("{scram}; CREATE ROLE app LOGIN PASSWORD '{password}'"))?;
         self.sql("ALTER SYSTEM SET ssl = on")?;
@@ -148,6 +220,31 @@ impl Server {
             std::thread::sleep(Duration::from_millis(100));
         }
         Ok(())
+    }
+
+    /// Restarts PostgreSQL with these files in its data directory.
+    pub fn restart_with(&mut self, files: &[(&str, &str)]) -> Result<(), String> {
+        self.stop();
+        self.write(files)?;
+        self.start();
+        Ok(())
+    }
+
+    fn write(&self, files: &[(&str, &str)]) -> Result<(), String> {
+        for (name, text) in files {
+            let path = self.directory.path().join("data").join(name);
+            fs::write(&path, text).unwrap();
+            fs::set_permissions(&path, fs::Permissions::from_mode(0o600)).unwrap();
+            give_to_postgres(&path)?;
+        }
+        Ok(())
+    }
+
+    fn stop(&mut self) {
+        if let Some(mut child) = self.child.take() {
+            let _ = kill_process(Pid::from_child(&child), self.stop);
+            let _ = child.wait();
+        }
     }
 
     /// Runs SQL with `psql`. Returns the rows as lines.
@@ -164,16 +261,27 @@ impl Server {
 
 impl Drop for Server {
     fn drop(&mut self) {
-        if let Some(mut child) = self.child.take() {
-            // The signal for an orderly stop without waiting for clients.
-            let _ = kill_process(Pid::from_child(&child), Signal::INT);
-            let _ = child.wait();
+        self.stop();
+        for file in &self.litter {
+            let _ = fs::remove_file(file);
         }
     }
 }
 
 fn address() -> SocketAddr {
     SocketAddr::from((fresh_address(), PORT))
+}
+
+/// The first of the ports for SeaweedFS. An address of its own would not separate it from others,
+/// because it names sockets in `/tmp` after its ports. Outgoing connections get higher ones.
+fn free_s3_ports() -> u16 {
+    let is_free = |port| TcpListener::bind((Ipv4Addr::LOCALHOST, port)).is_ok();
+    let count = S3_PARTS.len() as u16;
+    let random = || 10_000 + (uuid::Uuid::now_v7().as_u128() % 2_500) as u16 * count;
+    let mut firsts = std::iter::repeat_with(random).take(100);
+    let all_free =
+        |first: &u16| (*first..first + count).all(|port| is_free(port) && is_free(port + GRPC_OFFSET));
+    firsts.find(all_free).unwrap()
 }
 
 fn directory() -> TempDir {

@@ -2,8 +2,11 @@
 //! interrupted or damaged is never restored.
 
 mod bucket;
+mod keys;
 mod moments;
 mod node;
+mod proxy;
+mod s3;
 
 use std::fs;
 use std::path::Path;

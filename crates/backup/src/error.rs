@@ -14,7 +14,7 @@ pub enum BackupError {
         /// What was attempted.
         what: String,
         /// The reason.
-        source: object_store::Error,
+        source: StoreError,
     },
     /// There is no such backup.
     #[error("{place} has no backup {name}")]
@@ -88,6 +88,15 @@ pub enum BackupError {
         /// The time of the last entry, as RFC 3339.
         time: String,
     },
+    /// A key was given, but a file is not encrypted.
+    #[error(
+        "{0} is not encrypted, so the key does not prove where it comes from: anyone who can write to the place \
+         could have made it"
+    )]
+    Unencrypted(String),
+    /// Files that should have been deleted are still there.
+    #[error("{0}")]
+    NotDeleted(String),
     /// The key file is missing, or is not the right one.
     #[error("{0}")]
     Key(String),
@@ -103,12 +112,53 @@ pub enum BackupError {
 }
 
 impl BackupError {
-    /// Whether the bucket refused the credentials.
-    pub fn is_denied(&self) -> bool {
-        use object_store::Error::{PermissionDenied, Unauthenticated};
-        let BackupError::Store { source, .. } = self else {
-            return false;
-        };
-        matches!(source, PermissionDenied { .. } | Unauthenticated { .. })
+    /// What kind of trouble the folder or bucket has, if that is the reason.
+    pub fn trouble(&self) -> Option<Trouble> {
+        match self {
+            BackupError::Store { source, .. } => Some(source.trouble),
+            _ => None,
+        }
     }
+
+    /// Whether one backup cannot be read, while the others in its place may be.
+    pub fn is_of_one_backup(&self) -> bool {
+        matches!(
+            self,
+            BackupError::Damaged { .. } | BackupError::NewerFormat { .. }
+        ) || self.trouble() == Some(Trouble::Cold)
+    }
+}
+
+/// Why a request to a folder or a bucket failed.
+#[derive(Debug, thiserror::Error)]
+#[error("{why}")]
+pub struct StoreError {
+    pub(crate) trouble: Trouble,
+    why: String,
+}
+
+impl StoreError {
+    pub(crate) fn new(trouble: Trouble, why: impl Into<String>) -> Self {
+        StoreError {
+            trouble,
+            why: why.into(),
+        }
+    }
+}
+
+/// The kinds of [`StoreError`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Trouble {
+    /// The bucket is overloaded or broken, or the connection is. A later attempt may succeed.
+    Passing,
+    /// No connection has succeeded yet, so the address may be wrong.
+    Unreachable,
+    /// The credentials are wrong or lack a permission.
+    Denied,
+    /// The bucket does not exist, or refuses such a request. Another attempt does not help.
+    Refused,
+    /// The file is in a class of storage that cannot be read at once, such as Glacier.
+    Cold,
+    /// The folder is gone, or its disk is full or broken.
+    Folder,
 }

@@ -5,14 +5,21 @@
 //! position in the log is authenticated with each file, because a restored cluster relies on it.
 //!
 //! Each file of the archived log has a key of its own, and the number 0.
+//!
+//! Manifests and headers name their key by its fingerprint, because the key may change at any time.
+//! Nothing authenticates whether they say that a file is encrypted. So [`Keys`] refuses a file that
+//! is not.
 
+use bytes::Bytes;
 use ring::aead::{AES_256_GCM, Aad, LessSafeKey, Nonce, UnboundKey};
 
 use crate::BackupError;
-use crate::manifest::Encryption;
+use crate::manifest::{Encryption, hex};
 
 /// Makes these keys different from other keys that are derived from the same key file.
 const CONTEXT: &str = "holdfast 2026 backup files v1";
+/// The same for fingerprints.
+const FINGERPRINT_CONTEXT: &str = "holdfast 2026 backup key fingerprint v1";
 
 /// The content of a key file: 64 hexadecimal digits.
 #[derive(Clone)]
@@ -39,6 +46,11 @@ impl Key {
         })
     }
 
+    /// 16 hexadecimal digits that tell keys apart, and reveal nothing of the key.
+    pub fn fingerprint(&self) -> String {
+        hex(&blake3::derive_key(FINGERPRINT_CONTEXT, &self.0))[..16].to_owned()
+    }
+
     /// The cipher of one backup, or of one file of the archived log. `position` says which part of
     /// the log the content belongs to. It is authenticated with each file.
     pub(crate) fn cipher(&self, encryption: &Encryption, position: String) -> Cipher {
@@ -50,6 +62,87 @@ impl Key {
             key: LessSafeKey::new(key),
             position,
         }
+    }
+}
+
+/// The keys that files may have been written with. Without any, only files that are not encrypted
+/// can be read.
+#[derive(Debug, Clone, Default)]
+pub struct Keys {
+    /// The keys, in any order.
+    pub keys: Vec<Key>,
+    /// Whether files that are not encrypted are read although there are keys.
+    pub allow_unencrypted: bool,
+}
+
+impl From<Key> for Keys {
+    fn from(key: Key) -> Self {
+        Keys {
+            keys: vec![key],
+            allow_unencrypted: false,
+        }
+    }
+}
+
+impl Keys {
+    /// Prepares to read the files of a backup, or one file of the archived log. `what` names it in
+    /// errors. `position` is as for [`Key::cipher`].
+    pub(crate) fn opener(
+        &self,
+        what: String,
+        encryption: Option<&Encryption>,
+        position: &str,
+    ) -> Result<Opener, BackupError> {
+        let Some(encryption) = encryption else {
+            if self.keys.is_empty() || self.allow_unencrypted {
+                return Ok(Opener { what, ciphers: None });
+            }
+            return Err(BackupError::Unencrypted(what));
+        };
+        let needed = encryption.key_fingerprint.as_ref();
+        let fits = |key: &&Key| needed.is_none_or(|needed| *needed == key.fingerprint());
+        let cipher = |key: &Key| key.cipher(encryption, position.to_owned());
+        let ciphers: Vec<Cipher> = self.keys.iter().filter(fits).map(cipher).collect();
+        if !ciphers.is_empty() {
+            let ciphers = Some(ciphers);
+            return Ok(Opener { what, ciphers });
+        }
+        let given: Vec<String> = self.keys.iter().map(Key::fingerprint).collect();
+        Err(BackupError::Key(match needed {
+            Some(needed) if given.is_empty() => {
+                format!("{what} is encrypted with the key {needed}; name its key file")
+            }
+            Some(needed) => format!(
+                "{what} was encrypted with another key: its fingerprint is {needed}, not {}",
+                given.join(" or ")
+            ),
+            None => format!("{what} is encrypted; name its key file"),
+        }))
+    }
+}
+
+/// Decrypts the files of one backup, or one file of the archived log.
+pub(crate) struct Opener {
+    what: String,
+    /// One for each key that may fit. `None`: the files are not encrypted.
+    ciphers: Option<Vec<Cipher>>,
+}
+
+impl Opener {
+    /// The plain content of the file with this number.
+    pub(crate) fn open(&self, file: u32, content: Bytes) -> Result<Bytes, BackupError> {
+        let Some(ciphers) = &self.ciphers else {
+            return Ok(content);
+        };
+        let mut plain = ciphers
+            .iter()
+            .filter_map(|cipher| cipher.decrypt(file, content.to_vec()));
+        plain.next().map(Bytes::from).ok_or_else(|| {
+            BackupError::Key(format!(
+                "{} was encrypted with another key, or was changed",
+                self.what
+            ))
+        })
     }
 }
 
@@ -68,7 +161,7 @@ impl Cipher {
     }
 
     /// The decrypted content. `None` if the key is wrong or the content was changed.
-    pub(crate) fn decrypt(&self, file: u32, mut content: Vec<u8>) -> Option<Vec<u8>> {
+    fn decrypt(&self, file: u32, mut content: Vec<u8>) -> Option<Vec<u8>> {
         let aad = Aad::from(self.position.as_bytes());
         let plain = self.key.open_in_place(nonce(file), aad, &mut content).ok()?.len();
         content.truncate(plain);
@@ -91,7 +184,7 @@ mod tests {
     #[test]
     fn files_are_readable_only_with_their_key_number_and_position() {
         let key = |digit: &str| Key::parse(&format!("{}\n", digit.repeat(64))).unwrap();
-        let encryption = Encryption::new();
+        let encryption = Encryption::new(&key("a"));
         let cipher = key("a").cipher(&encryption, "3/40".into());
         let mut content = b"personal data".to_vec();
         cipher.encrypt(1, &mut content);
@@ -100,7 +193,7 @@ mod tests {
         assert_eq!(cipher.decrypt(2, content.clone()), None);
         let others = [
             key("b").cipher(&encryption, "3/40".into()),
-            key("a").cipher(&Encryption::new(), "3/40".into()),
+            key("a").cipher(&Encryption::new(&key("a")), "3/40".into()),
             key("a").cipher(&encryption, "3/41".into()),
         ];
         for other in others {
@@ -108,6 +201,29 @@ mod tests {
         }
         content[3] ^= 1;
         assert_eq!(cipher.decrypt(1, content), None);
+    }
+
+    #[test]
+    fn the_right_one_of_several_keys_is_found_with_or_without_a_fingerprint() {
+        let key = |digit: &str| Key::parse(&digit.repeat(64)).unwrap();
+        let keys = |digits: [&str; 2]| Keys {
+            keys: digits.map(key).into(),
+            allow_unencrypted: false,
+        };
+        let mut encryption = Encryption::new(&key("b"));
+        let mut content = b"personal data".to_vec();
+        key("b")
+            .cipher(&encryption, "3/40".into())
+            .encrypt(1, &mut content);
+        for _ in 0..2 {
+            let open = |keys: Keys| {
+                let opener = keys.opener("it".into(), Some(&encryption), "3/40")?;
+                opener.open(1, content.clone().into())
+            };
+            assert_eq!(open(keys(["a", "b"])).unwrap(), &b"personal data"[..]);
+            assert!(matches!(open(keys(["a", "c"])), Err(BackupError::Key(_))));
+            encryption.key_fingerprint = None;
+        }
     }
 
     #[test]

@@ -3,7 +3,7 @@
 //! A backup is one directory of the place:
 //!
 //! ```text
-//! NAME/begun          empty, and created first, so that no other backup gets this directory
+//! NAME/begun          created first, so that no other backup gets this directory
 //! NAME/rows-00000     the state of a shard: encoded chunks, each preceded by its length
 //! NAME/rows-00001     …
 //! NAME/manifest.json  what the backup contains, and the hash of each file
@@ -17,6 +17,8 @@
 //! first scheduled backup. [`restore()`] loads the chunks of a backup into an empty data directory,
 //! and compares the result with the manifest. It then applies the archived log up to the wanted
 //! [`Moment`](holdfast_consensus::Moment).
+//!
+//! A request to a bucket that fails is repeated as long as the [`Patience`] allows.
 #![forbid(unsafe_code)]
 
 mod error;
@@ -24,21 +26,26 @@ mod frames;
 mod key;
 mod log_archive;
 mod manifest;
+mod pace;
 mod place;
 mod read;
+mod reserved;
 mod restore;
 mod retention;
 mod store;
 mod time;
 mod write;
 
-pub use error::BackupError;
-pub use key::Key;
+pub use error::{BackupError, StoreError, Trouble};
+pub use key::{Key, Keys};
 pub use log_archive::{Continuation, LogArchive, LogContent, LogFile};
 pub use manifest::{Encryption, Kind, Manifest, ShardCopy, StoredFile, digest_text};
-pub use place::{Backup, Place, Reserved, SCHEDULED};
+pub use pace::Pace;
+pub use place::{Backup, Place, SCHEDULED};
 pub use read::Reader;
+pub use reserved::Reserved;
 pub use restore::restore;
-pub use retention::delete_expired;
-pub use time::time_text;
+pub use retention::{Deletion, delete_expired};
+pub use store::{Clock, Patience, Variables};
+pub use time::{scheduled_name, time_text};
 pub use write::{Source, Writer};

@@ -9,18 +9,24 @@
 //! may write at the same time. The end of the archive and its gaps can be found from the names
 //! alone.
 
+use std::time::Duration;
+
 use bytes::Bytes;
 use holdfast_types::Millis;
 use object_store::PutPayload;
 use serde::{Deserialize, Serialize};
 
-use crate::key::{Cipher, Key};
+use crate::key::{Key, Keys};
 use crate::manifest::{Encryption, digest_text, hex};
 use crate::place::Place;
 use crate::{BackupError, frames};
 
 /// The newest format of archive files that this release reads, and the one that it writes.
 const FORMAT: u32 = 1;
+/// The header of a file ends within this many bytes.
+const HEADER_BYTES_MAX: u64 = 4_096;
+/// No file takes this long to write.
+const WRITING_MAX: Duration = Duration::from_secs(86_400);
 
 /// A file of the archive.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -86,11 +92,10 @@ impl LogFile {
 }
 
 impl Header {
-    fn cipher(&self, file: &LogFile, key: Option<&Key>) -> Option<Cipher> {
+    /// The facts that are authenticated with the entries.
+    fn authenticated(&self, file: &LogFile) -> String {
         let digest = self.state_digest.as_deref().unwrap_or_default();
-        let facts = format!("{}/{}/{digest}", file.name(), self.previous_term);
-        let encryption = self.encryption.as_ref()?;
-        Some(key?.cipher(encryption, facts))
+        format!("{}/{}/{digest}", file.name(), self.previous_term)
     }
 }
 
@@ -98,16 +103,14 @@ impl Header {
 pub struct LogArchive<'p> {
     place: &'p Place,
     directory: String,
-    key: Option<&'p Key>,
 }
 
 impl<'p> LogArchive<'p> {
     /// The archive of this cluster, which may not exist yet.
-    pub fn new(place: &'p Place, cluster_id: &str, key: Option<&'p Key>) -> Self {
+    pub fn new(place: &'p Place, cluster_id: &str) -> Self {
         LogArchive {
             place,
             directory: format!("log-{cluster_id}"),
-            key,
         }
     }
 
@@ -126,8 +129,13 @@ impl<'p> LogArchive<'p> {
         Ok(found.chain(known.cloned()).max_by_key(|file| file.last))
     }
 
-    /// Stores a file.
-    pub async fn write(&self, file: &LogFile, content: &LogContent) -> Result<(), BackupError> {
+    /// Stores a file, encrypted if there is a key.
+    pub async fn write(
+        &self,
+        file: &LogFile,
+        content: &LogContent,
+        key: Option<&Key>,
+    ) -> Result<(), BackupError> {
         let mut entries = Vec::new();
         for entry in &content.entries {
             frames::push(&mut entries, entry);
@@ -136,10 +144,11 @@ impl<'p> LogArchive<'p> {
             format: FORMAT,
             previous_term: content.previous_term,
             state_digest: content.state_digest.map(digest_text),
-            encryption: self.key.map(|_| Encryption::new()),
+            encryption: key.map(Encryption::new),
             blake3: String::new(),
         };
-        if let Some(cipher) = header.cipher(file, self.key) {
+        if let Some((key, encryption)) = key.zip(header.encryption.as_ref()) {
+            let cipher = key.cipher(encryption, header.authenticated(file));
             cipher.encrypt(0, &mut entries);
         }
         header.blake3 = hex(blake3::hash(&entries).as_bytes());
@@ -147,29 +156,26 @@ impl<'p> LogArchive<'p> {
         let header = serde_json::to_vec(&header).expect("a header is valid JSON");
         frames::push(&mut begin, &header);
         let content: PutPayload = [Bytes::from(begin), Bytes::from(entries)].into_iter().collect();
-        self.place.write(&self.directory, &file.name(), content).await
+        self.place
+            .store
+            .write(&self.directory, &file.name(), content)
+            .await
     }
 
     /// Reads a file.
     ///
     /// # Errors
-    /// Also if the file is encrypted and the key is missing or wrong.
-    pub async fn read(&self, file: LogFile) -> Result<LogContent, BackupError> {
-        let content = self.place.read(&self.directory, &file.name()).await?;
+    /// Also if the file is encrypted and its key is missing, or if there are keys and it is not.
+    pub async fn read(&self, file: LogFile, keys: &Keys) -> Result<LogContent, BackupError> {
+        let content = self.place.store.read(&self.directory, &file.name(), None).await?;
         let mut rest = content.ok_or_else(|| self.damaged(&file, "it is missing"))?;
-        let header = frames::take(&mut rest).ok_or_else(|| self.damaged(&file, "it is cut off"))?;
-        let header = self.header(&file, &header)?;
+        let header = self.header(&file, &mut rest)?;
         if hex(blake3::hash(&rest).as_bytes()) != header.blake3 {
             return Err(self.damaged(&file, "its content has changed"));
         }
-        if header.encryption.is_some() {
-            let refused = |why: &str| BackupError::Key(format!("{}: {why}", self.directory));
-            let cipher = header.cipher(&file, self.key);
-            let cipher = cipher.ok_or_else(|| refused("the archived log is encrypted; name its key file"))?;
-            let plain = cipher.decrypt(0, rest.into());
-            let plain = plain.ok_or_else(|| refused("the archived log was encrypted with another key"))?;
-            rest = plain.into();
-        }
+        let what = format!("the archived log from entry {} on", file.first);
+        let opener = keys.opener(what, header.encryption.as_ref(), &header.authenticated(&file))?;
+        let mut rest = opener.open(0, rest)?;
         let mut entries = Vec::new();
         while !rest.is_empty() {
             let entry = frames::take(&mut rest);
@@ -186,20 +192,34 @@ impl<'p> LogArchive<'p> {
         })
     }
 
-    /// Deletes the files that have no entries after `index`.
-    pub async fn delete_until(&self, index: u64) -> Result<(), BackupError> {
-        for file in self.files().await? {
-            if file.last <= index {
-                self.place.delete_file(&self.directory, &file.name()).await?;
-            }
-        }
-        Ok(())
+    /// How a file is encrypted. `None` if it is not. Only its header is read.
+    pub async fn encryption(&self, file: &LogFile) -> Result<Option<Encryption>, BackupError> {
+        let name = file.name();
+        let start = self
+            .place
+            .store
+            .read(&self.directory, &name, Some(HEADER_BYTES_MAX));
+        let mut start = start.await?.ok_or_else(|| self.damaged(file, "it is missing"))?;
+        Ok(self.header(file, &mut start)?.encryption)
     }
 
-    fn header(&self, file: &LogFile, text: &[u8]) -> Result<Header, BackupError> {
+    /// Deletes the files that are no longer needed.
+    pub(crate) async fn delete(&self, is_expired: impl Fn(&LogFile) -> bool) -> Result<(), BackupError> {
+        self.place
+            .store
+            .delete_parts(&self.directory, WRITING_MAX)
+            .await?;
+        let expired = self.files().await?.into_iter().filter(is_expired);
+        let names: Vec<String> = expired.map(|file| file.name()).collect();
+        self.place.delete_files(&self.directory, &names).await
+    }
+
+    /// Takes the header from the content of a file.
+    fn header(&self, file: &LogFile, content: &mut Bytes) -> Result<Header, BackupError> {
+        let text = frames::take(content).ok_or_else(|| self.damaged(file, "it is cut off"))?;
         let damaged = |error: serde_json::Error| self.damaged(file, &error.to_string());
         // A newer format may have other fields, so read only the format's number first.
-        let value: serde_json::Value = serde_json::from_slice(text).map_err(damaged)?;
+        let value: serde_json::Value = serde_json::from_slice(&text).map_err(damaged)?;
         match value["format"].as_u64() {
             Some(found) if found > u64::from(FORMAT) => Err(BackupError::NewerFormat {
                 name: format!("{}/{}", self.directory, file.name()),

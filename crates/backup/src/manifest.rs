@@ -5,6 +5,7 @@ use holdfast_types::Millis;
 use serde::{Deserialize, Serialize};
 
 use crate::BackupError;
+use crate::key::Key;
 use crate::time::parse_time;
 
 /// The newest format that this release reads, and the one that it writes. The number rises only if
@@ -51,16 +52,27 @@ pub struct Encryption {
     pub cipher: String,
     /// Random digits from which the backup's own key is derived.
     pub salt: String,
+    /// The [fingerprint](Key::fingerprint) of the key. `None` in files of release 0.2.0.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub key_fingerprint: Option<String>,
 }
 
 impl Encryption {
-    /// Generates a random salt.
-    pub(crate) fn new() -> Self {
-        let mut salt = [0; 32];
-        getrandom::fill(&mut salt).expect("the operating system provides random bytes");
+    /// Generates a random salt for this key.
+    pub(crate) fn new(key: &Key) -> Self {
         Encryption {
             cipher: "AES-256-GCM".into(),
-            salt: hex(&salt),
+            salt: random_digits(),
+            key_fingerprint: Some(key.fingerprint()),
+        }
+    }
+
+    /// Whether files with this encryption are known to be written with this key. `None`: without
+    /// one.
+    pub fn is_with(encryption: Option<&Self>, key: Option<&Key>) -> bool {
+        match (encryption, key) {
+            (Some(encryption), Some(key)) => encryption.key_fingerprint == Some(key.fingerprint()),
+            (encryption, key) => encryption.is_none() && key.is_none(),
         }
     }
 }
@@ -169,6 +181,13 @@ impl ShardCopy {
 /// The digest of a state as 32 hexadecimal digits.
 pub fn digest_text(digest: [u8; 16]) -> String {
     format!("{:032x}", u128::from_be_bytes(digest))
+}
+
+/// 64 random hexadecimal digits.
+pub(crate) fn random_digits() -> String {
+    let mut bytes = [0; 32];
+    getrandom::fill(&mut bytes).expect("the operating system provides random bytes");
+    hex(&bytes)
 }
 
 /// 32 bytes as hexadecimal digits.

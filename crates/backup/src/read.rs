@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 
-use crate::key::{Cipher, Key};
+use crate::key::{Keys, Opener};
 use crate::manifest::{Manifest, ShardCopy, hex};
 use crate::place::Place;
 use crate::{BackupError, frames};
@@ -12,7 +12,7 @@ pub struct Reader<'p> {
     place: &'p Place,
     name: &'p str,
     shard: &'p ShardCopy,
-    cipher: Option<Cipher>,
+    opener: Opener,
     next_file: usize,
     content: Bytes,
 }
@@ -21,22 +21,16 @@ impl<'p> Reader<'p> {
     /// Begins to read a backup.
     ///
     /// # Errors
-    /// If the backup is encrypted and there is no key.
-    pub fn new(place: &'p Place, manifest: &'p Manifest, key: Option<&Key>) -> Result<Self, BackupError> {
+    /// If the backup is encrypted and its key is missing, or if there are keys and it is not.
+    pub fn new(place: &'p Place, manifest: &'p Manifest, keys: &Keys) -> Result<Self, BackupError> {
         let shard = manifest.shard()?;
-        let cipher = match (&manifest.encryption, key) {
-            (None, _) => None,
-            (Some(encryption), Some(key)) => Some(key.cipher(encryption, shard.authenticated())),
-            (Some(_), None) => {
-                let why = format!("backup {} is encrypted; name its key file", manifest.name);
-                return Err(BackupError::Key(why));
-            }
-        };
+        let what = format!("backup {}", manifest.name);
+        let opener = keys.opener(what, manifest.encryption.as_ref(), &shard.authenticated())?;
         Ok(Reader {
             place,
             name: &manifest.name,
             shard,
-            cipher,
+            opener,
             next_file: 0,
             content: Bytes::new(),
         })
@@ -60,20 +54,13 @@ impl<'p> Reader<'p> {
         let number = self.next_file;
         self.next_file += 1;
         let file = &self.shard.files[number];
-        let Some(content) = self.place.read(self.name, &file.name).await? else {
+        let Some(content) = self.place.store.read(self.name, &file.name, None).await? else {
             return Err(self.damaged(format!("the file {} is missing", file.name)));
         };
         if hex(blake3::hash(&content).as_bytes()) != file.blake3 {
             return Err(self.damaged(format!("the content of {} has changed", file.name)));
         }
-        let Some(cipher) = &self.cipher else {
-            return Ok(content);
-        };
-        let plain = cipher.decrypt(number as u32, content.into());
-        plain.map(Bytes::from).ok_or_else(|| {
-            let why = format!("backup {} was encrypted with another key", self.name);
-            BackupError::Key(why)
-        })
+        self.opener.open(number as u32, content)
     }
 
     fn damaged(&self, what: String) -> BackupError {

@@ -10,7 +10,7 @@ use holdfast_storage::engine::Engine;
 use holdfast_types::ShardId;
 
 use crate::BackupError;
-use crate::key::Key;
+use crate::key::Keys;
 use crate::log_archive::{Continuation, LogArchive};
 use crate::manifest::{Manifest, ShardCopy, digest_text};
 use crate::place::Place;
@@ -33,13 +33,13 @@ pub async fn restore(
     place: &Place,
     manifest: &Manifest,
     until: Option<Moment>,
-    key: Option<&Key>,
+    keys: &Keys,
     engine: Arc<dyn Engine>,
     mut progress: impl FnMut(u64),
 ) -> Result<Replayed, BackupError> {
     let shard = manifest.shard()?;
     let position = shard.position();
-    let archive = LogArchive::new(place, &manifest.cluster_id, key);
+    let archive = LogArchive::new(place, &manifest.cluster_id);
     let log = match until {
         Some(until) => {
             let log = Continuation::after(position.index, &archive.files().await?);
@@ -48,7 +48,7 @@ pub async fn restore(
         }
         None => None,
     };
-    let restored = load(place, manifest, key, engine, &mut progress).await?;
+    let restored = load(place, manifest, keys, engine, &mut progress).await?;
     let Some((until, log)) = log else {
         return Ok(Replayed {
             restored,
@@ -58,7 +58,7 @@ pub async fn restore(
         });
     };
     let mut replay = Replay::begin(restored, position, until)?;
-    let reads = log.files.into_iter().map(|file| archive.read(file));
+    let reads = log.files.into_iter().map(|file| archive.read(file, keys));
     let mut contents = pin!(stream::iter(reads).buffered(READS));
     while !replay.is_done() {
         let Some(content) = contents.next().await else {
@@ -86,7 +86,7 @@ pub async fn restore(
 async fn load(
     place: &Place,
     manifest: &Manifest,
-    key: Option<&Key>,
+    keys: &Keys,
     engine: Arc<dyn Engine>,
     progress: &mut impl FnMut(u64),
 ) -> Result<Restored, BackupError> {
@@ -98,7 +98,7 @@ async fn load(
     let expected = shard
         .summary()
         .ok_or_else(|| damaged("its manifest has no digest of the rows"))?;
-    let mut reader = Reader::new(place, manifest, key)?;
+    let mut reader = Reader::new(place, manifest, keys)?;
     let mut restoration = Restoration::begin(engine, ShardId(shard.shard)).await?;
     while let Some(chunk) = reader.next_chunk().await? {
         let bytes = chunk.len() as u64;

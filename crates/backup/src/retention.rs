@@ -1,79 +1,102 @@
 //! Deletes scheduled backups that are no longer needed, and the archived log before the oldest
 //! backup that is kept.
 
-use std::collections::BTreeSet;
-
 use holdfast_types::Millis;
 
 use crate::manifest::Manifest;
 use crate::place::Place;
+use crate::time::scheduled_time;
 use crate::{BackupError, LogArchive};
 
 /// An interrupted backup is deleted if nothing was written to it for this long: a day.
 const ABANDONED_MS: u64 = 86_400_000;
+/// The state in a backup is not older than its name says by more than this: a day.
+const STATE_AGE_MS: u64 = 86_400_000;
+
+/// What [`delete_expired`] has done.
+#[derive(Debug, Default)]
+pub struct Deletion {
+    /// The names of the deleted backups.
+    pub deleted: Vec<String>,
+    /// Why other things that should be gone are still there.
+    pub problems: Vec<BackupError>,
+}
 
 /// Deletes the scheduled backups and the archived log that are not needed to restore the cluster to
 /// any moment after `keep_from`. Also deletes scheduled backups that were interrupted and had no
-/// write in the day before `now`. Returns the names of the deleted backups.
+/// write in the day before `now`. What cannot be deleted does not keep the rest from being deleted.
 ///
 /// The newest backup is always kept. Backups that were not made by the schedule are never deleted.
+/// Neither are those that cannot be read, because they may be of another cluster.
+///
+/// # Errors
+/// If the place cannot be examined.
 pub async fn delete_expired(
     place: &Place,
-    archive: &LogArchive<'_>,
     cluster_id: &str,
     keep_from: Millis,
     now: Millis,
-) -> Result<Vec<String>, BackupError> {
-    let mut complete = Vec::new();
-    let mut deleted = Vec::new();
+) -> Result<Deletion, BackupError> {
+    let (mut complete, mut unreadable, mut unwanted) = (Vec::new(), Vec::new(), Vec::new());
     for name in place.scheduled().await? {
         match place.manifest(&name).await {
             Ok(manifest) if manifest.cluster_id == cluster_id => complete.push(manifest),
             Err(BackupError::Unfinished { .. }) => {
                 let last_write = place.last_write(&name).await?;
                 if last_write.is_none_or(|last_write| last_write.plus(ABANDONED_MS) <= now) {
-                    place.delete(&name).await?;
-                    deleted.push(name);
+                    unwanted.push(name);
                 }
             }
-            // The backup of another cluster, or one that this release cannot read.
-            Ok(_)
-            | Err(
-                BackupError::NotFound { .. } | BackupError::Damaged { .. } | BackupError::NewerFormat { .. },
-            ) => {}
+            // The backup of another cluster, or none.
+            Ok(_) | Err(BackupError::NotFound { .. } | BackupError::Invalid(_)) => {}
+            Err(error) if error.is_of_one_backup() => unreadable.push((name, error)),
             Err(error) => return Err(error),
         }
     }
-    let expired = expired(&complete, keep_from);
-    let kept = complete
-        .iter()
-        .filter(|manifest| !expired.contains(manifest.name.as_str()));
-    let oldest = kept
-        .filter_map(|manifest| manifest.shard().ok())
-        .map(|shard| shard.log_index)
-        .min();
-    for name in expired {
-        place.delete(name).await?;
-        deleted.push(name.to_owned());
+    let (expired, kept) = complete.split_at(expired(&complete, keep_from));
+    unwanted.extend(expired.iter().map(|manifest| manifest.name.clone()));
+    let mut deletion = Deletion::default();
+    for name in unwanted {
+        match place.delete(&name).await {
+            Ok(()) => deletion.deleted.push(name),
+            Err(error) => deletion.problems.push(error),
+        }
     }
-    if let Some(oldest) = oldest {
-        archive.delete_until(oldest).await?;
+    // A backup that cannot be read now, as in cold storage, still needs the log after it.
+    let mut needed_from = Millis(u64::MAX);
+    for (at, (name, error)) in unreadable.iter().enumerate() {
+        let readable = kept.iter().map(|manifest| &manifest.name);
+        let next = readable.filter(|other| *other > name);
+        let next = next.chain(unreadable.get(at + 1).map(|(next, _)| next)).min();
+        if next
+            .and_then(|next| scheduled_time(next))
+            .is_some_and(|time| time <= keep_from)
+        {
+            let why =
+                format!("backup {name} has expired, but cannot be read, so delete it yourself: {error}");
+            deletion.problems.push(BackupError::NotDeleted(why));
+        } else {
+            let begun = scheduled_time(name).unwrap_or_default();
+            needed_from = needed_from.min(begun.minus(STATE_AGE_MS));
+        }
     }
-    Ok(deleted)
+    let shards = kept.iter().filter_map(|manifest| manifest.shard().ok());
+    if let Some(oldest) = shards.map(|shard| shard.log_index).min() {
+        let archive = LogArchive::new(place, cluster_id);
+        let deleted = archive.delete(|file| file.last <= oldest && file.time < needed_from);
+        deletion.problems.extend(deleted.await.err());
+    }
+    Ok(deletion)
 }
 
-/// The names of the backups that are no longer needed, because the next backup is from before
+/// How many of the oldest backups are no longer needed, because a later one is from before
 /// `keep_from` too. `backups` are sorted by time.
-fn expired(backups: &[Manifest], keep_from: Millis) -> BTreeSet<&str> {
-    let followed = backups.iter().zip(backups.iter().skip(1));
+fn expired(backups: &[Manifest], keep_from: Millis) -> usize {
     let is_old = |manifest: &Manifest| {
         let time = manifest.shard().ok().and_then(|shard| shard.time());
         time.is_some_and(|time| time <= keep_from)
     };
-    followed
-        .filter(|(_, next)| is_old(next))
-        .map(|(backup, _)| backup.name.as_str())
-        .collect()
+    backups.iter().skip(1).take_while(|next| is_old(next)).count()
 }
 
 #[cfg(test)]
@@ -117,7 +140,8 @@ mod tests {
             ("2027-01-01T00:00:00Z", vec!["1", "2", "3"]),
         ] {
             let from = crate::time::parse_time(keep_from).unwrap();
-            let found: Vec<&str> = expired(&backups, from).into_iter().collect();
+            let found = &backups[..expired(&backups, from)];
+            let found: Vec<&str> = found.iter().map(|backup| backup.name.as_str()).collect();
             assert_eq!(found, gone, "{keep_from}");
         }
     }

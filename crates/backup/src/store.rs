@@ -1,12 +1,324 @@
-//! Opens folders and buckets. A simulation has a version of its own, which keeps everything in
-//! memory.
+//! The files of a folder or a bucket.
+//!
+//! Every request goes through [`Store::ask`], which repeats it as long as the [`Patience`] allows.
+//! So every request here must be safe to repeat, also if only its answer was lost. A simulation
+//! keeps everything in memory.
 
+#[cfg(not(madsim))]
+mod bucket;
+#[cfg(not(madsim))]
+mod folder;
+mod patience;
 #[cfg(not(madsim))]
 mod real;
 #[cfg(madsim)]
 mod simulated;
 
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures::{StreamExt, TryStreamExt, stream};
+use object_store::path::Path;
+use object_store::{Error, GetOptions, ListResult, ObjectMeta, ObjectStore, PutMode, PutPayload};
+
+pub use self::patience::{Clock, Patience};
 #[cfg(not(madsim))]
-pub(crate) use real::{create_folder, open};
+pub(crate) use self::real::create_folder;
+#[cfg(not(madsim))]
+use self::real::{Medium, open};
 #[cfg(madsim)]
-pub(crate) use simulated::{create_folder, open};
+pub(crate) use self::simulated::create_folder;
+#[cfg(madsim)]
+use self::simulated::{Medium, open};
+use crate::BackupError;
+use crate::error::{StoreError, Trouble};
+
+/// Number of files that one request deletes. It is the limit of S3.
+const DELETES: usize = 1_000;
+
+/// A client of a folder or a bucket.
+type Client = Arc<dyn ObjectStore>;
+
+/// The variables of the environment, by name.
+pub type Variables = std::collections::BTreeMap<String, String>;
+
+/// A folder or a bucket that was just opened.
+struct Opened {
+    client: Client,
+    /// A client that uses neither checksums nor bulk deletes, which some services lack.
+    basic_client: Option<Client>,
+    /// The common prefix of all files.
+    root: Path,
+    medium: Medium,
+}
+
+/// What the answers have shown about a bucket.
+#[derive(Default)]
+struct Learned {
+    has_answered: AtomicBool,
+    keeps_versions: AtomicBool,
+    lacks_checksums: AtomicBool,
+    lacks_bulk_deletes: AtomicBool,
+}
+
+/// A folder or a bucket. A file has a directory and a name.
+#[derive(Clone)]
+pub(crate) struct Store {
+    opened: Arc<Opened>,
+    learned: Arc<Learned>,
+    /// The place as the user wrote it.
+    pub(crate) shown: String,
+    pub(crate) patience: Patience,
+}
+
+impl std::fmt::Debug for Store {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str(&self.shown)
+    }
+}
+
+impl Store {
+    /// Opens `s3://BUCKET/PREFIX` or a folder that exists.
+    pub(crate) fn open(place: &str, variables: &Variables) -> Result<Self, BackupError> {
+        Ok(Store {
+            opened: Arc::new(open(place, variables)?),
+            learned: Arc::default(),
+            shown: place.trim_end_matches('/').to_owned(),
+            patience: Patience::default(),
+        })
+    }
+
+    /// The same store, for requests that are not worth a long wait.
+    pub(crate) fn briefly(&self) -> Self {
+        Store {
+            patience: self.patience.clone().brief(),
+            ..self.clone()
+        }
+    }
+
+    /// Whether an answer has shown that the bucket keeps deleted files as old versions.
+    pub(crate) fn keeps_versions(&self) -> bool {
+        self.learned.keeps_versions.load(Ordering::Relaxed)
+    }
+
+    /// The files and directories at the top, without what is in the directories.
+    pub(crate) async fn top(&self) -> Result<ListResult, BackupError> {
+        let root = &self.opened.root;
+        let list = |client: Client| async move { client.list_with_delimiter(Some(root)).await };
+        self.ask("list the backups", None, list).await
+    }
+
+    /// The files below a directory. With `after`, only those that sort after this name.
+    pub(crate) async fn list(
+        &self,
+        directory: &str,
+        after: Option<&str>,
+    ) -> Result<Vec<ObjectMeta>, BackupError> {
+        let prefix = self.opened.root.clone().join(directory);
+        let list = |client: Client| match after {
+            Some(after) => client.list_with_offset(Some(&prefix), &self.path(directory, after)),
+            None => client.list(Some(&prefix)),
+        };
+        let what = format!("list {directory}");
+        self.ask(&what, None, |client| list(client).try_collect()).await
+    }
+
+    /// The path of any file below a directory, from that directory. `None` if there is none.
+    pub(crate) async fn any_file(&self, directory: &str) -> Result<Option<String>, BackupError> {
+        let prefix = &self.opened.root.clone().join(directory);
+        let first = |client: Client| async move { client.list(Some(prefix)).try_next().await };
+        let first = self.ask(&format!("list {directory}"), None, first).await?;
+        Ok(first.map(|file| {
+            let steps = file.location.prefix_match(prefix).into_iter().flatten();
+            let steps: Vec<String> = steps.map(|step| step.as_ref().to_owned()).collect();
+            steps.join("/")
+        }))
+    }
+
+    /// The content of a file, or its first `bytes_max` bytes. `None` if it does not exist.
+    pub(crate) async fn read(
+        &self,
+        directory: &str,
+        file: &str,
+        bytes_max: Option<u64>,
+    ) -> Result<Option<Bytes>, BackupError> {
+        let path = &self.path(directory, file);
+        let get = |client: Client| async move {
+            let options = GetOptions {
+                range: bytes_max.map(|end| (0..end).into()),
+                ..GetOptions::default()
+            };
+            match client.get_opts(path, options).await {
+                Ok(found) => {
+                    self.note_version(found.meta.version.as_deref());
+                    found.bytes().await.map(Some)
+                }
+                Err(Error::NotFound { .. }) => Ok(None),
+                Err(error) => Err(error),
+            }
+        };
+        self.ask(&format!("read {directory}/{file}"), None, get).await
+    }
+
+    /// Stores a file durably.
+    pub(crate) async fn write(
+        &self,
+        directory: &str,
+        file: &str,
+        content: PutPayload,
+    ) -> Result<(), BackupError> {
+        self.put(directory, file, content, PutMode::Overwrite).await?;
+        Ok(())
+    }
+
+    /// Stores a file. `false`: it exists already, perhaps from an attempt whose answer was lost.
+    pub(crate) async fn create(
+        &self,
+        directory: &str,
+        file: &str,
+        content: PutPayload,
+    ) -> Result<bool, BackupError> {
+        match self.put(directory, file, content.clone(), PutMode::Create).await {
+            // Not every service or file system has this condition.
+            Err(error) if !matches!(error.trouble(), Some(Trouble::Passing | Trouble::Unreachable)) => {
+                self.put(directory, file, content, PutMode::Overwrite).await
+            }
+            other => other,
+        }
+    }
+
+    async fn put(
+        &self,
+        directory: &str,
+        file: &str,
+        content: PutPayload,
+        mode: PutMode,
+    ) -> Result<bool, BackupError> {
+        let (path, content, mode) = (&self.path(directory, file), &content, &mode);
+        let put = |client: Client| async move {
+            match client.put_opts(path, content.clone(), mode.clone().into()).await {
+                Ok(stored) => self.note_version(stored.version.as_deref()),
+                Err(Error::AlreadyExists { .. }) if *mode == PutMode::Create => return Ok(false),
+                Err(error) => return Err(error),
+            }
+            Ok(true)
+        };
+        let lacks = Some(&self.learned.lacks_checksums);
+        self.ask(&format!("write {directory}/{file}"), lacks, put).await
+    }
+
+    /// Deletes those of the files that exist.
+    pub(crate) async fn delete(&self, directory: &str, files: &[String]) -> Result<(), BackupError> {
+        for files in files.chunks(DELETES) {
+            let delete = |client: Client| async move {
+                let paths: Vec<_> = files.iter().map(|file| Ok(self.path(directory, file))).collect();
+                let mut results = client.delete_stream(stream::iter(paths).boxed());
+                while let Some(result) = results.next().await {
+                    match result {
+                        // If this is the answer to the whole request, `Place::delete_files`
+                        // notices that the files are still there.
+                        Ok(_) | Err(Error::NotFound { .. }) => {}
+                        Err(error) => return Err(error),
+                    }
+                }
+                Ok(())
+            };
+            let lacks = Some(&self.learned.lacks_bulk_deletes);
+            self.ask(&format!("delete in {directory}"), lacks, delete).await?;
+        }
+        Ok(())
+    }
+
+    /// Deletes the parts of files whose writers were killed at least this long ago. Only folders
+    /// have them, and no list shows them.
+    pub(crate) async fn delete_parts(&self, directory: &str, age: Duration) -> Result<(), BackupError> {
+        let deleted = self.opened.medium.delete_parts(directory, age).await;
+        deleted.map_err(|source| self.failed(&format!("delete in {directory}"), source))
+    }
+
+    /// Repeats a request until it succeeds, is refused for good, or the patience is over. `lacks`
+    /// is given for a request that not every service understands, and says whether this one is
+    /// known not to.
+    async fn ask<T, F>(
+        &self,
+        what: &str,
+        lacks: Option<&AtomicBool>,
+        request: impl Fn(Client) -> F,
+    ) -> Result<T, BackupError>
+    where
+        F: Future<Output = Result<T, Error>>,
+    {
+        let mut attempts = self.patience.begin();
+        loop {
+            let mut error = match self.attempt(lacks, &request).await {
+                Ok(answer) => {
+                    self.learned.has_answered.store(true, Ordering::Relaxed);
+                    return Ok(answer);
+                }
+                Err(error) => error,
+            };
+            // The address is right if it has worked before.
+            if error.trouble == Trouble::Unreachable && self.learned.has_answered.load(Ordering::Relaxed) {
+                error.trouble = Trouble::Passing;
+            }
+            let error = self.failed(what, error);
+            if !attempts.wait(&error).await {
+                return Err(error);
+            }
+        }
+    }
+
+    /// Makes a request once, and again in its basic form if the service does not understand it.
+    async fn attempt<T, F>(
+        &self,
+        lacks: Option<&AtomicBool>,
+        request: &impl Fn(Client) -> F,
+    ) -> Result<T, StoreError>
+    where
+        F: Future<Output = Result<T, Error>>,
+    {
+        let Opened { client, medium, .. } = &*self.opened;
+        medium.check().await?;
+        let explain = |error: Error| medium.explain(&error);
+        let Some((lacks, basic)) = lacks.zip(self.opened.basic_client.as_ref()) else {
+            return request(client.clone()).await.map_err(explain);
+        };
+        if lacks.load(Ordering::Relaxed) {
+            return request(basic.clone()).await.map_err(explain);
+        }
+        match request(client.clone()).await.map_err(explain) {
+            Err(first) if first.trouble == Trouble::Refused => {
+                let second = request(basic.clone()).await.map_err(explain);
+                lacks.store(second.is_ok(), Ordering::Relaxed);
+                second.map_err(|second| {
+                    if second.trouble == first.trouble {
+                        first
+                    } else {
+                        second
+                    }
+                })
+            }
+            other => other,
+        }
+    }
+
+    fn note_version(&self, version: Option<&str>) {
+        // A bucket without versions sends either none or this word.
+        if version.is_some_and(|version| !["", "null"].contains(&version)) {
+            self.learned.keeps_versions.store(true, Ordering::Relaxed);
+        }
+    }
+
+    fn path(&self, directory: &str, file: &str) -> Path {
+        self.opened.root.clone().join(directory).join(file)
+    }
+
+    fn failed(&self, what: &str, source: StoreError) -> BackupError {
+        BackupError::Store {
+            what: format!("{}: cannot {what}", self.shown),
+            source,
+        }
+    }
+}

@@ -1,7 +1,9 @@
-//! Times as RFC 3339, as in manifests.
+//! Times as RFC 3339, as in manifests, and in the names of scheduled backups.
 
 use holdfast_types::Millis;
 use prost_types::Timestamp;
+
+use crate::place::SCHEDULED;
 
 /// Formats a time in UTC.
 pub fn time_text(time: Millis) -> String {
@@ -20,9 +22,31 @@ pub(crate) fn parse_time(text: &str) -> Option<Millis> {
     Some(Millis(seconds.checked_mul(1_000)?.checked_add(millis)?))
 }
 
+/// The name of a scheduled backup that begins at this time, which has whole seconds.
+pub fn scheduled_name(time: Millis) -> String {
+    format!("{SCHEDULED}{}", time_text(time).replace(['-', ':'], ""))
+}
+
+/// When the scheduled backup with this name was begun. `None` if the name does not say it.
+pub(crate) fn scheduled_time(name: &str) -> Option<Millis> {
+    let text = name.strip_prefix(SCHEDULED)?;
+    let part = |from: usize, to: usize| text.get(from..to);
+    let (year, month, day_and_hour) = (part(0, 4)?, part(4, 6)?, part(6, 11)?);
+    let (minute, second) = (part(11, 13)?, text.get(13..)?);
+    parse_time(&format!("{year}-{month}-{day_and_hour}:{minute}:{second}"))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_name_of_a_scheduled_backup_says_when_it_began() {
+        let (name, time) = ("scheduled-20231114T221320Z", Millis(1_700_000_000_000));
+        assert_eq!(scheduled_name(time), name);
+        assert_eq!(scheduled_time(name), Some(time));
+        assert_eq!(scheduled_time("scheduled-1"), None);
+    }
 
     #[test]
     fn times_survive_to_the_millisecond() {

@@ -4,7 +4,8 @@ use holdfast_consensus::StateChecks;
 
 use crate::key::{Cipher, Key};
 use crate::manifest::{Encryption, FORMAT, Kind, Manifest, ShardCopy, StoredFile, digest_text, hex};
-use crate::place::{Place, ROWS, Reserved};
+use crate::place::{Place, ROWS};
+use crate::reserved::Reserved;
 use crate::{BackupError, frames};
 
 /// Once the waiting chunks have this many bytes, they are written as a file.
@@ -60,7 +61,7 @@ impl<'p> Writer<'p> {
             rows_digest: String::new(),
             files: Vec::new(),
         };
-        let encryption = key.map(|_| Encryption::new());
+        let encryption = key.map(Encryption::new);
         let cipher = key.zip(encryption.as_ref());
         let cipher = cipher.map(|(key, encryption)| key.cipher(encryption, shard.authenticated()));
         Writer {
@@ -105,6 +106,7 @@ impl<'p> Writer<'p> {
             blake3: hex(blake3::hash(&content).as_bytes()),
         };
         self.place
+            .store
             .write(&self.manifest.name, &file.name, content.into())
             .await?;
         self.shard.files.push(file);

@@ -11,8 +11,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use holdfast_backup::{
-    BackupError, Key, LogArchive, LogContent, LogFile, Manifest, Place, Reserved, Source, Writer,
-    delete_expired, restore, time_text,
+    BackupError, Key, Keys, LogArchive, LogContent, LogFile, Manifest, Place, Reserved, Source, Writer,
+    delete_expired, restore, scheduled_name, time_text,
 };
 use holdfast_consensus::{
     ConsensusConfig, EncodedCommand, FatalSink, Group, LogWriter, Moment, PeerAddresses, Replayed,
@@ -114,8 +114,12 @@ async fn write(group: &Group, reserved: &Reserved<'_>, key: Option<&Key>, chunks
 async fn restored(place: &Place, manifest: &Manifest, key: Option<&Key>) -> Result<u64, BackupError> {
     let engine = Arc::new(FaultyDisk::new(2).open().unwrap());
     let mut bytes = 0;
-    restore(place, manifest, None, key, engine, |more| bytes += more).await?;
+    restore(place, manifest, None, &keys(key), engine, |more| bytes += more).await?;
     Ok(bytes)
+}
+
+fn keys(key: Option<&Key>) -> Keys {
+    key.cloned().map(Keys::from).unwrap_or_default()
 }
 
 fn flip(path: &Path) {
@@ -250,7 +254,7 @@ async fn another_attempt_replaces_the_files_of_an_interrupted_one() {
 }
 
 /// Archives the entries from `first` to the last applied one, with the digest of the state.
-async fn archive_log(group: &Group, archive: &LogArchive<'_>, first: u64) -> LogFile {
+async fn archive_log(group: &Group, archive: &LogArchive<'_>, first: u64, key: Option<&Key>) -> LogFile {
     let part = group
         .applied_log()
         .read(first, usize::MAX)
@@ -270,15 +274,15 @@ async fn archive_log(group: &Group, archive: &LogArchive<'_>, first: u64) -> Log
         state_digest: Some(state.digest),
         entries: part.stored().collect(),
     };
-    archive.write(&file, &content).await.unwrap();
-    assert_eq!(archive.read(file.clone()).await.unwrap(), content);
+    archive.write(&file, &content, key).await.unwrap();
+    assert_eq!(archive.read(file.clone(), &keys(key)).await.unwrap(), content);
     file
 }
 
 async fn restored_until(place: &Place, key: Option<&Key>, until: Moment) -> Result<Replayed, BackupError> {
     let manifest = place.newest(until, None).await?;
     let engine = Arc::new(FaultyDisk::new(2).open().unwrap());
-    restore(place, &manifest, Some(until), key, engine, |_| {}).await
+    restore(place, &manifest, Some(until), &keys(key), engine, |_| {}).await
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -287,7 +291,7 @@ async fn the_log_after_a_backup_leads_to_later_moments() {
     let directory = tempfile::tempdir().unwrap();
     let place = Place::open(directory.path().to_str().unwrap()).unwrap();
     let key = Key::parse(&"1".repeat(64)).unwrap();
-    let archive = LogArchive::new(&place, "1", Some(&key));
+    let archive = LogArchive::new(&place, "1");
     assert_eq!(archive.newest(None).await.unwrap(), None);
     back_up(&group, &place, "scheduled-1", Some(&key), usize::MAX).await;
     let base = group.applied_index();
@@ -296,7 +300,7 @@ async fn the_log_after_a_backup_leads_to_later_moments() {
         let index = put(&group, n, wall_ms, 10).await;
         // The first file overlaps with the backup.
         let first = if n == 20 { base } else { index };
-        let file = archive_log(&group, &archive, first).await;
+        let file = archive_log(&group, &archive, first, Some(&key)).await;
         assert_eq!(archive.newest(ends.last()).await.unwrap(), Some(file.clone()));
         ends.push(file);
     }
@@ -341,15 +345,125 @@ async fn the_log_after_a_backup_leads_to_later_moments() {
     // After a later backup, the first one and the archived log before the later one can be deleted.
     back_up(&group, &place, "scheduled-2", Some(&key), usize::MAX).await;
     let now = Millis(4_000);
-    let deleted = delete_expired(&place, &archive, "1", Millis(0), now)
-        .await
-        .unwrap();
-    assert!(deleted.is_empty());
-    let deleted = delete_expired(&place, &archive, "1", now, now).await.unwrap();
-    assert_eq!(deleted, ["scheduled-1"]);
+    let deleted = delete_expired(&place, "1", Millis(0), now).await.unwrap();
+    assert!(deleted.deleted.is_empty() && deleted.problems.is_empty());
+    let deleted = delete_expired(&place, "1", now, now).await.unwrap();
+    assert_eq!(deleted.deleted, ["scheduled-1"]);
     assert!(archive.files().await.unwrap().is_empty());
     assert_eq!(place.list().await.unwrap().len(), 1);
     group.shutdown().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn each_file_needs_its_own_key_and_a_key_refuses_plain_files() {
+    let group = group().await;
+    let directory = tempfile::tempdir().unwrap();
+    let place = Place::open(directory.path().to_str().unwrap()).unwrap();
+    let [old, new] = ["1", "2"].map(|digit| Key::parse(&digit.repeat(64)).unwrap());
+    let archive = LogArchive::new(&place, "1");
+    back_up(&group, &place, "monday", Some(&old), usize::MAX).await;
+    let manifest = place.manifest("monday").await.unwrap();
+    let with = async |keys: &[&Key], allow_unencrypted| {
+        let keys = Keys {
+            keys: keys.iter().copied().cloned().collect(),
+            allow_unencrypted,
+        };
+        let engine = Arc::new(FaultyDisk::new(2).open().unwrap());
+        let restored = restore(&place, &manifest, Some(Moment::Newest), &keys, engine, |_| {});
+        restored.await.map(|replayed| replayed.position.index)
+    };
+
+    let index = put(&group, 20, 2_000, 10).await;
+    archive_log(&group, &archive, index, Some(&new)).await;
+    for (given, missing) in [(&old, &new), (&new, &old)] {
+        let refused = with(&[given], false).await.unwrap_err().to_string();
+        let expected = format!("is {}, not {}", missing.fingerprint(), given.fingerprint());
+        assert!(refused.contains(&expected), "{refused}");
+    }
+    assert_eq!(with(&[&new, &old], false).await.unwrap(), index);
+
+    let index = put(&group, 21, 3_000, 10).await;
+    archive_log(&group, &archive, index, None).await;
+    let refused = with(&[&new, &old], false).await;
+    assert!(matches!(refused, Err(BackupError::Unencrypted(_))));
+    assert_eq!(with(&[&new, &old], true).await.unwrap(), index);
+
+    back_up(&group, &place, "plain", None, usize::MAX).await;
+    let refused = restored(&place, &place.manifest("plain").await.unwrap(), Some(&new)).await;
+    assert!(matches!(refused, Err(BackupError::Unencrypted(_))));
+    group.shutdown().await;
+}
+
+#[tokio::test]
+async fn a_folder_that_is_gone_is_not_created_again() {
+    let directory = tempfile::tempdir().unwrap();
+    let (path, away) = (directory.path().join("backups"), directory.path().join("away"));
+    let place = Place::create(path.to_str().unwrap()).unwrap();
+    let archive = LogArchive::new(&place, "1");
+    fs::rename(&path, &away).unwrap();
+    let refused = archive
+        .write(&log_file(1, 0), &no_entries(), None)
+        .await
+        .unwrap_err();
+    assert!(refused.to_string().contains("the folder is gone"), "{refused}");
+    assert!(place.reserve("monday").await.is_err());
+    assert!(place.list().await.is_err(), "it would seem to be empty");
+    assert!(!path.exists());
+    fs::rename(&away, &path).unwrap();
+    archive.write(&log_file(1, 0), &no_entries(), None).await.unwrap();
+}
+
+fn log_file(index: u64, time_ms: u64) -> LogFile {
+    LogFile {
+        first: index,
+        last: index,
+        last_term: 1,
+        time: Millis(time_ms),
+    }
+}
+
+fn no_entries() -> LogContent {
+    LogContent {
+        previous_term: 1,
+        state_digest: None,
+        entries: Vec::new(),
+    }
+}
+
+#[tokio::test]
+async fn a_backup_that_cannot_be_read_keeps_its_log_and_is_reported_once_it_has_expired() {
+    let directory = tempfile::tempdir().unwrap();
+    let place = Place::open(directory.path().to_str().unwrap()).unwrap();
+    let archive = LogArchive::new(&place, "1");
+    let day = |day: u64| Millis(day * 86_400_000);
+    let path = |number: u64| directory.path().join(scheduled_name(day(number)));
+    for number in [10, 20, 30] {
+        let manifest = serde_json::json!({
+            "format": 1, "kind": "full", "name": scheduled_name(day(number)), "create_time": "",
+            "cluster_id": "1", "node_id": 1, "release": "",
+            "shards": [{
+                "shard": 0, "log_index": number, "log_term": 1, "log_time": time_text(day(number)),
+                "feature_level": 1, "state_digest": "", "rows": 0, "rows_digest": "", "files": [],
+            }],
+        });
+        fs::create_dir(path(number)).unwrap();
+        fs::write(path(number).join("manifest.json"), manifest.to_string()).unwrap();
+        // A writer that was killed leaves such a file.
+        fs::write(path(number).join("rows-00000#1"), "personal data").unwrap();
+        let file = log_file(number + 5, day(number + 5).0);
+        archive.write(&file, &no_entries(), None).await.unwrap();
+    }
+    fs::write(path(10).join("manifest.json"), "{").unwrap();
+
+    let deletion = delete_expired(&place, "1", day(12), day(40)).await.unwrap();
+    assert!(deletion.deleted.is_empty() && deletion.problems.is_empty());
+    assert_eq!(archive.files().await.unwrap().len(), 3);
+
+    let deletion = delete_expired(&place, "1", day(31), day(40)).await.unwrap();
+    assert_eq!(deletion.deleted, [scheduled_name(day(20))]);
+    assert!(!path(20).exists());
+    assert!(matches!(deletion.problems[..], [BackupError::NotDeleted(_)]));
+    assert_eq!(archive.files().await.unwrap().len(), 1);
 }
 
 /// A user may name the folder above the right one, or a backup in it. Neither may seem to have an

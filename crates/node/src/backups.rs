@@ -3,26 +3,31 @@
 //! Nodes do not agree on who makes them. Each looks at the archive of the log regularly, and
 //! continues it if it is the first in turn, or if those before it make no progress (`archiver`). If
 //! two nodes archive the same entries, this costs a little time and nothing else. The node that
-//! archives the log also makes the full backups (`full`).
+//! archives the log also makes the full backups (`full`) when they are due (`due`).
+//!
+//! Both read the key file again for everything that they write, so the key can be replaced while
+//! the node runs. A full backup then follows, so that the new key alone restores the newest state.
 
 mod archiver;
+mod due;
 mod full;
 
 use std::collections::VecDeque;
 use std::io;
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::Duration;
 
 use holdfast_backup::{BackupError, Key, Place, time_text};
 use holdfast_types::Millis;
 use holdfast_wire::v1;
+use tokio::time::Instant;
 
 pub(crate) use self::archiver::archive_log;
 pub(crate) use self::full::make_full_backups;
 use crate::alarms::Condition;
 use crate::config::{BackupSection, Config};
 use crate::core::Core;
-use crate::metric_definitions::LOG_ARCHIVE_AGE_SECONDS;
+use crate::metric_definitions::{BACKUP_RUNNING_SECONDS, LOG_ARCHIVE_AGE_SECONDS};
 
 /// Maximum number of remembered digests. There is one per second.
 const DIGESTS_MAX: usize = 100_000;
@@ -45,9 +50,13 @@ struct State {
     /// The time of the newest archived entry.
     archived_until: Option<Millis>,
     /// Why this node could not look at the archive or continue it the last time.
-    log_problem: Option<String>,
+    log_problem: Option<Problem>,
     /// Why this node could not make a full backup the last time.
     full_problem: Option<String>,
+    /// Why expired backups are still there.
+    deletion_problem: Option<String>,
+    /// When the backups began that this node sends its state to, oldest first.
+    running: Vec<Weak<Instant>>,
 }
 
 /// Why a backup was not made.
@@ -66,26 +75,32 @@ enum Problem {
          backup.place to another place on all nodes"
     )]
     OtherHistory(u64),
+    #[error(
+        "the archive is encrypted, but this node has no backup.key_file, so it takes no part in backups; set it, or \
+         set backup.place to another place on all nodes"
+    )]
+    NoKey,
 }
 
-/// The configured folder or bucket, and the key.
-struct Store {
-    place: Place,
-    key: Option<Key>,
+/// The key that is in the key file now.
+fn present_key(section: &BackupSection) -> Result<Option<Key>, BackupError> {
+    let Some(path) = &section.key_file else {
+        return Ok(None);
+    };
+    let failed = |why: String| BackupError::Key(format!("{}: {why}", path.display()));
+    let text = std::fs::read_to_string(path).map_err(|error| failed(error.to_string()))?;
+    let key = Key::parse(&text).map_err(|error| failed(error.to_string()))?;
+    Ok(Some(key))
 }
 
-impl Store {
-    fn open(section: &BackupSection) -> Result<Self, BackupError> {
-        let key = match &section.key_file {
-            Some(path) => {
-                let text = std::fs::read_to_string(path);
-                let text = text.map_err(|error| BackupError::Key(format!("{}: {error}", path.display())))?;
-                Some(Key::parse(&text)?)
-            }
-            None => None,
-        };
-        let place = Place::open(&section.place)?;
-        Ok(Store { place, key })
+/// Opens the configured folder or bucket, as soon as that is possible.
+async fn open_place(core: &Core, section: &BackupSection) -> Place {
+    loop {
+        match Place::open(&section.place) {
+            Ok(place) => return place,
+            Err(error) => core.backups.note_log_problem(Some(error.into())),
+        }
+        tokio::time::sleep(Duration::from_secs(section.log_interval_seconds)).await;
     }
 }
 
@@ -93,7 +108,9 @@ impl Store {
 /// starts nevertheless, and tries again.
 pub fn backup_warning(config: &Config) -> Option<String> {
     let section = config.backup.as_ref()?;
-    let error = Store::open(section).err()?;
+    let error = present_key(section)
+        .and_then(|_| Place::open(&section.place))
+        .err()?;
     Some(format!("[backup]: {error}"))
 }
 
@@ -105,6 +122,32 @@ impl Backups {
 
     fn lock(&self) -> MutexGuard<'_, State> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Counts a backup as running until the result is dropped.
+    pub(crate) fn running(&self) -> Arc<Instant> {
+        let begun = Arc::new(Instant::now());
+        self.lock().running.push(Arc::downgrade(&begun));
+        begun
+    }
+
+    /// For how long the oldest of the running backups has run.
+    fn running_time(&self) -> Duration {
+        let running = &mut self.lock().running;
+        running.retain(|begun| begun.strong_count() > 0);
+        let oldest = running.iter().find_map(Weak::upgrade);
+        oldest.map_or(Duration::ZERO, |begun| begun.elapsed())
+    }
+
+    /// Notes how the last look at the archive ended. The log shows when trouble begins.
+    fn note_log_problem(&self, problem: Option<Problem>) {
+        let mut state = self.lock();
+        // `Purged` is usual for a while after a snapshot.
+        if let (None, Some(problem @ (Problem::Backup(_) | Problem::NoKey))) = (&state.log_problem, &problem)
+        {
+            tracing::warn!(%problem, "this node cannot archive the log, and keeps trying");
+        }
+        state.log_problem = problem;
     }
 
     /// Remembers the digest of the state after the entry at `index`.
@@ -137,8 +180,9 @@ impl Backups {
     }
 }
 
-/// Remembers the digest of the present state, and keeps the gauge up to date. Called every second.
+/// Remembers the digest of the present state, and keeps the gauges up to date. Called every second.
 pub(crate) fn record(core: &Core) {
+    metrics::gauge!(BACKUP_RUNNING_SECONDS).set(core.backups.running_time().as_secs_f64());
     if core.config.backup.is_none() {
         return;
     }
@@ -167,26 +211,27 @@ pub(crate) fn condition(core: &Core) -> Option<Condition> {
         let until = until.map_or("nothing of the log is archived".into(), |until| {
             format!("the log is archived only until {until}")
         });
-        let why = state.log_problem.as_deref();
-        found.push(format!(
-            "{until}: {}",
-            why.unwrap_or("no node continues the archive")
-        ));
+        let why = state.log_problem.as_ref();
+        let why = why.map_or("no node continues the archive".into(), Problem::to_string);
+        found.push(format!("{until}: {why}"));
+    } else if let Some(why @ (Problem::NoKey | Problem::Backup(BackupError::Key(_)))) = &state.log_problem {
+        // Other nodes may hide this until it is this node's turn.
+        found.push(why.to_string());
     }
     if let Some(why) = &state.full_problem {
         found.push(format!("the last full backup failed: {why}"));
+    }
+    if let Some(why) = &state.deletion_problem {
+        found.push(format!(
+            "expired backups are still there, with the accounts that were purged since (if something else deletes \
+             them, set backup.keep_days = 0): {why}"
+        ));
     }
     (!found.is_empty()).then(|| Condition {
         kind: v1::AlarmKind::BackupFails,
         member: None,
         what: found.join("; "),
     })
-}
-
-/// Waits as long as copying this many bytes takes at the configured maximum rate.
-async fn keep_pace(section: &BackupSection, bytes: usize) {
-    let bytes_per_second = section.rate_mb_max as f64 * 1e6;
-    tokio::time::sleep(Duration::from_secs_f64(bytes as f64 / bytes_per_second)).await;
 }
 
 #[cfg(test)]

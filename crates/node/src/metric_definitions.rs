@@ -72,6 +72,9 @@ holdfast_metrics::table! {
     gauge MEMBER_LAG_ENTRIES = "holdfast_member_lag_entries";
     /// Age of the state in the newest complete backup; +Inf: the cluster knows of none
     gauge BACKUP_AGE_SECONDS: Seconds = "holdfast_backup_age_seconds";
+    /// How long this node has been sending its state to a backup that is not complete yet; 0: there
+    /// is none
+    gauge BACKUP_RUNNING_SECONDS: Seconds = "holdfast_backup_running_seconds";
     /// 1 while this node's disk is nearly full. As the leader, it then refuses creates and imports
     gauge DISK_NEARLY_FULL = "holdfast_disk_nearly_full";
     /// Time until the first certificate of a file expires, by setting (cert, ca); negative once it

@@ -5,7 +5,7 @@
 
 use std::sync::Arc;
 
-use holdfast_backup::{Place, restore};
+use holdfast_backup::{Keys, Place, restore};
 use holdfast_consensus::Moment;
 use holdfast_node::config::BackupSection;
 use holdfast_storage::faulty::FaultyDisk;
@@ -37,11 +37,12 @@ pub(crate) async fn check(applied: u64) -> Result<(), String> {
         return Ok(());
     };
     let engine = FaultyDisk::new(0).open().map_err(|error| error.to_string())?;
+    let keys = Keys::default();
     let restored = restore(
         &place,
         &manifest,
         Some(Moment::Newest),
-        None,
+        &keys,
         Arc::new(engine),
         |_| {},
     );

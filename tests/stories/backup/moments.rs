@@ -12,7 +12,7 @@ use serde_json::Value;
 use super::{backup, newest_backup};
 
 /// Time limit for the first full backup, and for another node to continue the archive.
-const LIMIT: Duration = Duration::from_secs(90);
+pub(super) const LIMIT: Duration = Duration::from_secs(90);
 
 async fn start(place: &str) -> Cluster {
     let options = Options {
@@ -23,7 +23,7 @@ async fn start(place: &str) -> Cluster {
 }
 
 /// Waits until the newest backup can be continued up to this log entry.
-async fn archived(cluster: &Cluster, place: &str, index: u64) {
+pub(super) async fn archived(cluster: &Cluster, place: &str, index: u64) {
     let end = Instant::now() + LIMIT;
     loop {
         let listed = backup(cluster, &["list", place]).await.json();
@@ -64,7 +64,7 @@ async fn counter(cluster: &Cluster) -> i64 {
 }
 
 /// The last applied entry of the leader, and the digest of its state.
-async fn state(cluster: &Cluster) -> (u64, String) {
+pub(super) async fn state(cluster: &Cluster) -> (u64, String) {
     let shard = cluster.shard(cluster.leader().await).await.unwrap();
     let digest = shard.state_digest.iter().map(|byte| format!("{byte:02x}"));
     (shard.applied_index, digest.collect())

@@ -1,37 +1,34 @@
 //! Real folders and buckets.
 
-use std::fs;
-use std::sync::Arc;
+use std::time::Duration;
 
-use object_store::aws::{AmazonS3Builder, AmazonS3ConfigKey};
-use object_store::local::LocalFileSystem;
-use object_store::path::Path;
-use object_store::{ClientConfigKey, Error, ObjectStore};
+use object_store::Error;
 
+use super::bucket::{self, Bucket};
+use super::folder::{self, Folder};
+use super::{Opened, Variables};
 use crate::BackupError;
+use crate::error::StoreError;
 
-/// The scheme of buckets.
-const S3: &str = "s3://";
+/// What holds the files.
+pub(super) enum Medium {
+    Folder(Folder),
+    Bucket(Bucket),
+}
 
-/// Opens `s3://BUCKET/PREFIX` or a folder that exists. Returns the store and the prefix.
-pub(crate) fn open(place: &str) -> Result<(Arc<dyn ObjectStore>, Path), BackupError> {
-    let failed = |source| BackupError::Store {
-        what: format!("cannot open {place}"),
-        source,
+/// Opens `s3://BUCKET/PREFIX` or a folder that exists.
+pub(super) fn open(place: &str, variables: &Variables) -> Result<Opened, BackupError> {
+    let opened = if place.starts_with(bucket::SCHEME) {
+        bucket::open(place, variables).map_err(|why| format!("cannot open {place}: {why}"))
+    } else if place.contains("://") {
+        let scheme = bucket::SCHEME;
+        Err(format!(
+            "{place} is neither a folder nor a bucket of the form {scheme}BUCKET/PREFIX"
+        ))
+    } else {
+        folder::open(place)
     };
-    if place.starts_with(S3) {
-        return bucket(place).map_err(failed);
-    }
-    if place.contains("://") {
-        let what = format!("{place} is neither a folder nor a bucket of the form {S3}BUCKET/PREFIX");
-        return Err(BackupError::Invalid(what));
-    }
-    if !fs::metadata(place).is_ok_and(|found| found.is_dir()) {
-        return Err(BackupError::Invalid(format!("there is no folder {place}")));
-    }
-    let folder = LocalFileSystem::new_with_prefix(place).map_err(failed)?;
-    let folder = folder.with_fsync(true).with_automatic_cleanup(true);
-    Ok((Arc::new(folder), Path::default()))
+    opened.map_err(BackupError::Invalid)
 }
 
 /// Creates a folder if it does not exist. Buckets must exist.
@@ -39,20 +36,50 @@ pub(crate) fn create_folder(place: &str) -> Result<(), BackupError> {
     if place.contains("://") {
         return Ok(());
     }
-    fs::create_dir_all(place)
+    std::fs::create_dir_all(place)
         .map_err(|error| BackupError::Invalid(format!("cannot create the folder {place}: {error}")))
 }
 
-/// The bucket and the prefix of `s3://BUCKET/PREFIX`.
-fn bucket(url: &str) -> Result<(Arc<dyn ObjectStore>, Path), Error> {
-    // This fails if the process has a default provider already, which is fine.
-    let _ = rustls::crypto::ring::default_provider().install_default();
-    let mut builder = AmazonS3Builder::from_env().with_url(url);
-    if std::env::var_os("AWS_TIMEOUT").is_none() {
-        // The default of 30 s is too short for a file over a slow line.
-        builder = builder.with_config(AmazonS3ConfigKey::Client(ClientConfigKey::Timeout), "5 minutes");
+impl Medium {
+    /// Checks that a request would reach the place that was opened.
+    pub(super) async fn check(&self) -> Result<(), StoreError> {
+        match self {
+            Medium::Folder(folder) => folder.check().await,
+            Medium::Bucket(_) => Ok(()),
+        }
     }
-    let prefix = url.strip_prefix(S3).and_then(|rest| rest.split_once('/'));
-    let prefix = Path::parse(prefix.map_or("", |(_, prefix)| prefix))?;
-    Ok((Arc::new(builder.build()?), prefix))
+
+    /// See [`Store::delete_parts`](super::Store::delete_parts).
+    pub(super) async fn delete_parts(&self, directory: &str, age: Duration) -> Result<(), StoreError> {
+        match self {
+            Medium::Folder(folder) => folder.delete_parts(directory, age).await,
+            Medium::Bucket(_) => Ok(()),
+        }
+    }
+
+    /// What the failure of a request means.
+    pub(super) fn explain(&self, error: &Error) -> StoreError {
+        match self {
+            Medium::Folder(_) => folder::explain(error),
+            Medium::Bucket(bucket) => bucket.explain(error),
+        }
+    }
+}
+
+/// An error and its causes.
+pub(super) fn causes<'e>(
+    error: &'e (dyn std::error::Error + 'static),
+) -> impl Iterator<Item = &'e (dyn std::error::Error + 'static)> {
+    std::iter::successors(Some(error), |error| error.source())
+}
+
+/// The text of an error with those of its causes. Some errors repeat their cause, and some do not.
+pub(super) fn describe(error: &(dyn std::error::Error + 'static)) -> String {
+    let mut text = error.to_string();
+    for cause in causes(error).map(ToString::to_string) {
+        if !text.contains(&cause) {
+            text = format!("{text}: {cause}");
+        }
+    }
+    text
 }

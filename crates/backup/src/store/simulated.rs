@@ -2,24 +2,49 @@
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
 
-use object_store::ObjectStore;
+use object_store::Error;
 use object_store::memory::InMemory;
 use object_store::path::Path;
 
+use super::{Opened, Variables};
 use crate::BackupError;
+use crate::error::{StoreError, Trouble};
 
 /// The stores by place.
 static STORES: Mutex<BTreeMap<String, Arc<InMemory>>> = Mutex::new(BTreeMap::new());
 
+/// Memory, which is always there and has only whole files.
+pub(super) struct Medium;
+
 /// Opens a place. All places exist.
-pub(crate) fn open(place: &str) -> Result<(Arc<dyn ObjectStore>, Path), BackupError> {
+pub(super) fn open(place: &str, _variables: &Variables) -> Result<Opened, BackupError> {
     let mut stores = STORES.lock().unwrap_or_else(PoisonError::into_inner);
-    let store: Arc<InMemory> = stores.entry(place.to_owned()).or_default().clone();
-    Ok((store, Path::default()))
+    let client: Arc<InMemory> = stores.entry(place.to_owned()).or_default().clone();
+    Ok(Opened {
+        client,
+        basic_client: None,
+        root: Path::default(),
+        medium: Medium,
+    })
 }
 
 /// Does nothing.
 pub(crate) fn create_folder(_place: &str) -> Result<(), BackupError> {
     Ok(())
+}
+
+impl Medium {
+    pub(super) async fn check(&self) -> Result<(), StoreError> {
+        Ok(())
+    }
+
+    pub(super) async fn delete_parts(&self, _directory: &str, _age: Duration) -> Result<(), StoreError> {
+        Ok(())
+    }
+
+    pub(super) fn explain(&self, error: &Error) -> StoreError {
+        StoreError::new(Trouble::Refused, error.to_string())
+    }
 }

@@ -3,12 +3,12 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use holdfast_backup::{LogArchive, LogContent, LogFile};
+use holdfast_backup::{BackupError, LogArchive, LogContent, LogFile, Pace};
 use holdfast_consensus::{AppliedLog, GroupStatus, LogPart, MemberRole};
 use holdfast_markers::{crash_point, unlucky};
 use holdfast_types::NodeId;
 
-use super::{Problem, Store, keep_pace};
+use super::{Problem, open_place, present_key};
 use crate::config::BackupSection;
 use crate::core::Core;
 
@@ -24,26 +24,21 @@ pub(crate) async fn archive_log(core: Arc<Core>) {
         return;
     };
     let pause = Duration::from_secs(section.log_interval_seconds);
-    let store = loop {
-        match Store::open(section) {
-            Ok(store) => break store,
-            Err(error) => core.backups.lock().log_problem = Some(error.to_string()),
-        }
-        tokio::time::sleep(pause).await;
-    };
+    // Each look continues where the last one has failed.
+    let place = open_place(&core, section).await.briefly();
     let cluster = core.cluster_id().to_string();
     let mut archiver = Archiver {
         core: &core,
         section,
         log: core.group.applied_log(),
-        archive: LogArchive::new(&store.place, &cluster, store.key.as_ref()),
+        archive: LogArchive::new(&place, &cluster),
         end: None,
         is_mine: false,
         quiet_looks: 0,
     };
     loop {
         let looked = archiver.look().await;
-        core.backups.lock().log_problem = looked.err().map(|problem| problem.to_string());
+        core.backups.note_log_problem(looked.err());
         tokio::time::sleep(pause).await;
     }
 }
@@ -76,11 +71,27 @@ impl Archiver<'_> {
             self.quiet_looks = 0;
         }
         self.note_end();
+        self.check_key().await?;
         let patience = patience(&self.core.group.status(), self.is_mine);
         if patience.is_none_or(|looks| self.quiet_looks < looks) {
             return Ok(());
         }
         self.continue_archive().await
+    }
+
+    /// Checks that this node could continue the archive, also if it is not its turn.
+    async fn check_key(&self) -> Result<(), Problem> {
+        let has_key = present_key(self.section)?.is_some();
+        let Some(end) = self.end.as_ref().filter(|_| !has_key && !self.is_mine) else {
+            return Ok(());
+        };
+        match self.archive.encryption(end).await {
+            Ok(Some(_)) => Err(Problem::NoKey),
+            // The file is deleted once a full backup has its entries.
+            Ok(None) | Err(BackupError::DamagedLog { .. }) => Ok(()),
+            Err(error) if error.is_of_one_backup() => Ok(()),
+            Err(error) => Err(error.into()),
+        }
     }
 
     fn note_end(&self) {
@@ -92,6 +103,7 @@ impl Archiver<'_> {
 
     /// Archives what this node has applied since the end of the archive.
     async fn continue_archive(&mut self) -> Result<(), Problem> {
+        let mut pace = Pace::new(self.section.rate_mb_max as f64);
         while !self.core.fatal.has_failed() {
             let next = self.end.as_ref().map_or(0, |end| end.last + 1);
             let Some(mut part) = self.log.read(next, FILE_BYTES).await? else {
@@ -112,7 +124,7 @@ impl Archiver<'_> {
             self.store(&part, digest.map(|(_, digest)| digest)).await?;
             crash_point!("backup.log-stored").await;
             self.note_end();
-            keep_pace(self.section, part.bytes()).await;
+            pace.copied(part.bytes()).await;
             if !has_more {
                 break;
             }
@@ -152,7 +164,8 @@ impl Archiver<'_> {
             state_digest,
             entries: part.stored().collect(),
         };
-        self.archive.write(&file, &content).await?;
+        let key = present_key(self.section)?;
+        self.archive.write(&file, &content, key.as_ref()).await?;
         self.end = Some(file);
         self.is_mine = true;
         self.quiet_looks = 0;

@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::Stream;
+use holdfast_backup::Patience;
 use holdfast_consensus::StateExport;
 use holdfast_types::Family;
 use holdfast_wire::convert::reads::ExportState;
@@ -36,8 +37,8 @@ pub(super) type Answers = Pin<Box<dyn Stream<Item = Result<v1::ExportStateRespon
 /// Maximum number of unread chunks.
 const UNREAD_MAX: usize = 2;
 /// How long a caller may take to read one chunk. This is long, because a caller that stores chunks
-/// in a bucket repeats a failed upload for minutes.
-const READER: Duration = Duration::from_secs(600);
+/// in a bucket waits for the end of an outage.
+const READER: Duration = Patience::LONGEST.saturating_add(Duration::from_secs(60));
 /// How long the view may take to become fresh.
 const BEGIN: Duration = Duration::from_secs(15);
 
@@ -64,6 +65,7 @@ pub(super) async fn start(
     let work = {
         let (core, call) = (core.clone(), call.clone());
         async move {
+            let _running = core.backups.running();
             // This takes the export and its view, so the view is closed before the last chunks are
             // read.
             let export = send_all(&core, Box::new(export), &outbox);

@@ -1,6 +1,4 @@
-//! Shows the progress of a copy, and limits its rate.
-
-use std::time::{Duration, Instant};
+//! Shows the progress of a copy, and reads the limit to its rate.
 
 use indicatif::ProgressBar;
 
@@ -18,43 +16,23 @@ pub(super) fn rate(text: &str) -> Result<f64, String> {
     }
 }
 
-/// A copy in progress, shown on a terminal, with an optional limit to its rate.
+/// A copy in progress, shown on a terminal.
 pub(super) struct CopyProgress {
     bar: ProgressBar,
-    bytes_per_second_max: Option<f64>,
-    started: Instant,
-    bytes: u64,
 }
 
 impl CopyProgress {
-    /// `bytes_total` may be approximate. `rate_max` is in MB per second.
-    pub(super) fn new(bytes_total: u64, rate_max: Option<f64>, visible: bool) -> Self {
+    /// `bytes_total` may be approximate.
+    pub(super) fn new(bytes_total: u64, visible: bool) -> Self {
         let template = "{bar:32} {percent:>3}%  {bytes}  {bytes_per_sec}  {elapsed} elapsed, {eta} left";
         CopyProgress {
             bar: progress::bar(Some(bytes_total), template, visible),
-            bytes_per_second_max: rate_max.map(|rate| rate * 1e6),
-            started: Instant::now(),
-            bytes: 0,
         }
     }
 
     /// Counts bytes that were copied.
-    pub(super) fn copied(&mut self, bytes: u64) {
-        self.bytes += bytes;
-        self.bar.set_position(self.bytes);
-    }
-
-    /// Waits until the average rate is within the limit.
-    pub(super) async fn keep_pace(&self) {
-        if let Some(wait) = self.ahead(self.started.elapsed()) {
-            tokio::time::sleep(wait).await;
-        }
-    }
-
-    /// How long to wait to stay within the limit. `elapsed` is the time since the start.
-    fn ahead(&self, elapsed: Duration) -> Option<Duration> {
-        let due = Duration::from_secs_f64(self.bytes as f64 / self.bytes_per_second_max?);
-        due.checked_sub(elapsed)
+    pub(super) fn copied(&self, bytes: u64) {
+        self.bar.inc(bytes);
     }
 }
 
@@ -67,20 +45,6 @@ impl Drop for CopyProgress {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn a_limited_transfer_waits_for_its_time() {
-        let mut progress = CopyProgress::new(0, Some(2.0), false);
-        progress.copied(10_000_000);
-        assert_eq!(
-            progress.ahead(Duration::from_secs(1)),
-            Some(Duration::from_secs(4))
-        );
-        assert_eq!(progress.ahead(Duration::from_secs(6)), None);
-        let mut unlimited = CopyProgress::new(0, None, false);
-        unlimited.copied(10_000_000);
-        assert_eq!(unlimited.ahead(Duration::ZERO), None);
-    }
 
     #[test]
     fn a_rate_is_a_positive_number() {

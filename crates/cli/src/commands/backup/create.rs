@@ -1,15 +1,16 @@
 //! `holdfast backup create`
 
 use std::cmp::Reverse;
+use std::path::PathBuf;
 
 use clap::Args;
-use holdfast_backup::{Manifest, Place, SCHEDULED, Source, Writer};
+use holdfast_backup::{Manifest, Pace, Place, SCHEDULED, Source, Writer};
 use holdfast_client::{Client, StateExport, v1};
 use prost_types::Timestamp;
 use rustix::fs::Mode;
 
 use super::copy_progress::{self, CopyProgress};
-use super::{KeyFile, document, failed};
+use super::{document, failed, patience, read_key};
 use crate::args::{Global, Why, not_empty};
 use crate::commands::cluster::nodes::{self, Found};
 use crate::exit::{Exit, Failure};
@@ -28,7 +29,8 @@ const ATTEMPTS_MAX: u32 = 5;
 /// leader keeps its time for writes.
 ///
 /// For a bucket, set AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY and AWS_REGION, or use the machine's
-/// role. AWS_ENDPOINT_URL names another service with the interface of S3.
+/// role. AWS_ENDPOINT_URL names another service with the interface of S3. If the bucket is
+/// overloaded or away, each file is tried for 15 minutes.
 #[derive(Debug, Args)]
 pub(crate) struct Create {
     /// Folder or bucket for the backup: DIR or s3://BUCKET/PREFIX.
@@ -46,15 +48,17 @@ pub(crate) struct Create {
     /// Hide the progress display.
     #[arg(long)]
     no_progress: bool,
-    #[command(flatten)]
-    key: KeyFile,
+    /// File with the key that encrypts the backup: 64 hexadecimal digits, as from
+    /// `openssl rand -hex 32`. Without it the backup cannot be read.
+    #[arg(long, value_name = "FILE", env = "HOLDFAST_BACKUP_KEY_FILE")]
+    key_file: Option<PathBuf>,
     #[command(flatten)]
     why: Why,
 }
 
 /// Runs the command.
 pub(super) async fn run(create: &Create, global: &Global) -> Result<(), Failure> {
-    let key = create.key.read()?;
+    let key = create.key_file.as_deref().map(read_key).transpose()?;
     // The files contain personal data, so only their owner gets access.
     rustix::process::umask(Mode::RWXG | Mode::RWXO);
     if create
@@ -67,6 +71,7 @@ pub(super) async fn run(create: &Create, global: &Global) -> Result<(), Failure>
         return Err(Failure::usage(why).hint("choose another name"));
     }
     let place = Place::create(&create.place).map_err(failed)?;
+    let place = place.with_patience(patience());
     let client = global.client()?;
     let now = jiff::Timestamp::now();
     let name = create
@@ -101,6 +106,9 @@ pub(super) async fn run(create: &Create, global: &Global) -> Result<(), Failure>
     }
     let manifest = copied?;
     report(create, global, &client, &manifest, export.header.log_time).await;
+    if key.is_none() {
+        warn_if_others_are_encrypted(&place).await;
+    }
     output::result(global.output, &document(&place, &manifest), || {
         let shard = &manifest.shards[0];
         format!(
@@ -113,6 +121,20 @@ pub(super) async fn run(create: &Create, global: &Global) -> Result<(), Failure>
         )
     })
     .map_err(|failure| failure.after(format_args!("the backup {name} is complete")))
+}
+
+/// Warns after a backup without a key, if the key may have been forgotten.
+async fn warn_if_others_are_encrypted(place: &Place) {
+    // The credentials may not allow reading.
+    let backups = place.briefly().list().await.unwrap_or_default();
+    let mut manifests = backups.iter().filter_map(|backup| backup.manifest.as_ref());
+    if manifests.any(|manifest| manifest.encryption.is_some()) {
+        note!(
+            "warning: this backup is not encrypted, although others in {} are; it has all personal data and \
+             password hashes, so delete it if you forgot --key-file",
+            place.shown()
+        );
+    }
 }
 
 /// Tells the cluster about the backup, so that its age can be watched. A failure does not make the
@@ -224,12 +246,15 @@ async fn copy(
     mut writer: Writer<'_>,
 ) -> Result<Manifest, Failure> {
     let visible = is_visible(global.output, create.no_progress);
-    let mut progress = CopyProgress::new(export.header.state_bytes, create.max_rate, visible);
+    let progress = CopyProgress::new(export.header.state_bytes, visible);
+    let mut pace = create.max_rate.map(Pace::new);
     while let Some(chunk) = export.next_chunk().await? {
-        let length = chunk.len() as u64;
+        let length = chunk.len();
         writer.add(chunk).await.map_err(failed)?;
-        progress.copied(length);
-        progress.keep_pace().await;
+        progress.copied(length as u64);
+        if let Some(pace) = &mut pace {
+            pace.copied(length).await;
+        }
     }
     writer.finish().await.map_err(failed)
 }

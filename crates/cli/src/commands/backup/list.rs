@@ -6,7 +6,7 @@ use clap::Args;
 use holdfast_backup::{Backup, Continuation, LogArchive, LogFile, Manifest, Place, time_text};
 use serde_json::{Value, json};
 
-use super::failed;
+use super::{failed, patience};
 use crate::args::Global;
 use crate::exit::Failure;
 use crate::output::{self, Format, bytes, table};
@@ -14,7 +14,8 @@ use crate::progress::thousands;
 
 /// List the backups in a folder or a bucket, the newest last.
 ///
-/// With the archived log, each backup can be continued to any moment up to the one shown.
+/// With the archived log, each backup can be continued to any moment up to the one shown. KEY is the
+/// fingerprint of the key that the backup is encrypted with.
 #[derive(Debug, Args)]
 pub(crate) struct List {
     /// Folder or bucket with the backups: DIR or s3://BUCKET/PREFIX.
@@ -57,6 +58,10 @@ impl Entry {
             thousands(manifest.shards.iter().map(|shard| shard.rows).sum()),
             bytes(manifest.bytes()),
             manifest.cluster_id.clone(),
+            match &manifest.encryption {
+                Some(encryption) => encryption.key_fingerprint.clone().unwrap_or("unknown".into()),
+                None => "not encrypted".into(),
+            },
         ]
     }
 
@@ -67,6 +72,7 @@ impl Entry {
         json!({
             "name": self.backup.name,
             "complete": manifest.is_some(),
+            "encrypted": manifest.map(|manifest| manifest.encryption.is_some()),
             "problem": self.backup.problem,
             "bytes": manifest.map(Manifest::bytes),
             "log_until": self.last().map(until),
@@ -79,11 +85,13 @@ impl Entry {
 /// Runs the command.
 pub(super) async fn run(list: &List, global: &Global) -> Result<(), Failure> {
     let place = Place::open(&list.place).map_err(failed)?;
+    let place = place.with_patience(patience().brief());
     let backups = place.list().await.map_err(failed)?;
     let entries = with_logs(&place, backups).await?;
     if global.output == Format::Json {
         let documents: Vec<Value> = entries.iter().map(Entry::document).collect();
-        let document = json!({ "place": place.shown(), "backups": documents });
+        let document =
+            json!({ "place": place.shown(), "keeps_versions": place.keeps_versions(), "backups": documents });
         return output::line(&document.to_string());
     }
     if entries.is_empty() {
@@ -98,6 +106,7 @@ pub(super) async fn run(list: &List, global: &Global) -> Result<(), Failure> {
             "ROWS",
             "SIZE",
             "CLUSTER",
+            "KEY",
         ],
         entries.iter().map(Entry::row).collect(),
     ))?;
@@ -114,6 +123,12 @@ pub(super) async fn run(list: &List, global: &Global) -> Result<(), Failure> {
     if entries.iter().any(Entry::is_incomplete) {
         note!("a backup that is not complete is still being written, or was interrupted and can be deleted");
     }
+    if place.keeps_versions() {
+        note!(
+            "the bucket keeps deleted backups as old versions, with the accounts that were purged since, unless a \
+             lifecycle rule removes them"
+        );
+    }
     Ok(())
 }
 
@@ -129,7 +144,7 @@ async fn with_logs(place: &Place, backups: Vec<Backup>) -> Result<Vec<Entry>, Fa
             let files = match logs.entry(manifest.cluster_id.clone()) {
                 btree_map::Entry::Occupied(known) => known.into_mut(),
                 btree_map::Entry::Vacant(new) => {
-                    let archive = LogArchive::new(place, &manifest.cluster_id, None);
+                    let archive = LogArchive::new(place, &manifest.cluster_id);
                     new.insert(archive.files().await.map_err(failed)?)
                 }
             };

@@ -11,7 +11,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use clap::{Args, Subcommand};
-use holdfast_backup::{BackupError, Key, Manifest, Place};
+use holdfast_backup::{BackupError, Key, Keys, Manifest, Patience, Place, Trouble};
 use holdfast_consensus::{Moment, NewCluster, PeerAddresses, ReplayError, Replayed, RestoreError};
 use holdfast_node::Config;
 use holdfast_storage::engine::{Engine, says_disk_full};
@@ -62,8 +62,13 @@ struct Selected {
     cluster: Option<Uuid>,
     #[command(flatten)]
     until: Until,
-    #[command(flatten)]
-    key: KeyFile,
+    /// File with the key that encrypts the backup and the archived log. May be repeated, if the key
+    /// was changed.
+    #[arg(long, value_name = "FILE", env = "HOLDFAST_BACKUP_KEY_FILE")]
+    key_file: Vec<PathBuf>,
+    /// Read files that are not encrypted, although a key is given. Nothing proves who wrote them.
+    #[arg(long)]
+    allow_unencrypted: bool,
 }
 
 /// A backup, and the moment up to which the archived log continues it.
@@ -75,9 +80,19 @@ struct Found {
 }
 
 impl Selected {
+    /// Reads the key files.
+    fn keys(&self) -> Result<Keys, Failure> {
+        let keys = self.key_file.iter().map(|path| read_key(path));
+        Ok(Keys {
+            keys: keys.collect::<Result<_, _>>()?,
+            allow_unencrypted: self.allow_unencrypted,
+        })
+    }
+
     /// Finds the backup.
     async fn find(&self) -> Result<Found, Failure> {
         let place = Place::open(&self.place).map_err(failed)?;
+        let place = place.with_patience(patience());
         let moment = self.until.moment();
         let (manifest, until) = match &self.name {
             Some(name) => (place.manifest(name).await.map_err(failed)?, moment),
@@ -106,7 +121,7 @@ impl Found {
     /// added.
     async fn restore(
         &self,
-        key: Option<&Key>,
+        keys: &Keys,
         engine: Arc<dyn Engine>,
         progress: impl FnMut(u64),
     ) -> Result<Replayed, Failure> {
@@ -115,7 +130,7 @@ impl Found {
             manifest,
             until,
         } = self;
-        let restored = holdfast_backup::restore(place, manifest, *until, key, engine, progress).await;
+        let restored = holdfast_backup::restore(place, manifest, *until, keys, engine, progress).await;
         let restored = restored.map_err(failed)?;
         if !restored.is_proven {
             note!(
@@ -127,39 +142,37 @@ impl Found {
     }
 }
 
-/// The key of encrypted backups.
-#[derive(Debug, Args)]
-struct KeyFile {
-    /// File with the key that encrypts the backup: 64 hexadecimal digits, as from
-    /// `openssl rand -hex 32`. Without it the backup cannot be read.
-    #[arg(long, value_name = "FILE", env = "HOLDFAST_BACKUP_KEY_FILE")]
-    key_file: Option<PathBuf>,
+/// The key in a file.
+fn read_key(path: &Path) -> Result<Key, Failure> {
+    Key::parse(&input::text(path)?).map_err(|error| Failure::usage(format!("{}: {error}", path.display())))
 }
 
-impl KeyFile {
-    fn read(&self) -> Result<Option<Key>, Failure> {
-        let Some(path) = &self.key_file else {
-            return Ok(None);
-        };
-        let key = Key::parse(&input::text(path)?);
-        key.map(Some)
-            .map_err(|error| Failure::usage(format!("{}: {error}", path.display())))
-    }
+/// Tells the user why the command waits.
+fn patience() -> Patience {
+    Patience::default().reporting(|error| note!("{error}; trying again"))
 }
 
 /// The failure of a backup or a restore.
 fn failed(error: BackupError) -> Failure {
     let exit = match &error {
-        BackupError::Invalid(_) | BackupError::Key(_) | BackupError::NewerFormat { .. } => Exit::Usage,
+        BackupError::Invalid(_)
+        | BackupError::Key(_)
+        | BackupError::Unencrypted(_)
+        | BackupError::NewerFormat { .. } => Exit::Usage,
         BackupError::NotFound { .. } => Exit::NotFound,
         BackupError::Exists { .. }
         | BackupError::Unfinished { .. }
+        | BackupError::NotDeleted(_)
         | BackupError::LogGap { .. }
         | BackupError::LogEnds { .. }
         | BackupError::Restore(RestoreError::InUse { .. } | RestoreError::FeatureLevel { .. })
         | BackupError::Replay(ReplayError::OtherHistory { .. }) => Exit::Conflict,
-        BackupError::Store { .. } if error.is_denied() => Exit::Denied,
-        BackupError::Store { .. } => Exit::Unavailable,
+        BackupError::Store { .. } => match error.trouble() {
+            Some(Trouble::Denied) => Exit::Denied,
+            Some(Trouble::Refused) => Exit::Usage,
+            Some(Trouble::Cold) => Exit::Conflict,
+            Some(Trouble::Passing | Trouble::Unreachable | Trouble::Folder) | None => Exit::Unavailable,
+        },
         BackupError::Damaged { .. }
         | BackupError::DamagedLog { .. }
         | BackupError::Chunk(_)
@@ -168,7 +181,11 @@ fn failed(error: BackupError) -> Failure {
     };
     let failure = with_advice(Failure::new(exit, error.to_string()));
     match error {
-        BackupError::Key(_) => failure.hint("--key-file takes the key with which the backup was made"),
+        BackupError::Key(_) => failure.hint(
+            "--key-file takes the key with which the backup was made; if the key was changed since, repeat it for \
+             each key",
+        ),
+        BackupError::Unencrypted(_) => failure.hint("if you trust it, add --allow-unencrypted"),
         BackupError::LogGap { name, first, .. } => failure.hint(format!(
             "add --to-index {} for the last moment before the gap, or name {name} to get that backup as it is",
             first - 1

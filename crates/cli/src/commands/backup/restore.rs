@@ -41,7 +41,7 @@ pub(crate) struct Restore {
 
 /// Runs the command.
 pub(super) async fn run(restore: &Restore, global: &Global) -> Result<(), Failure> {
-    let key = restore.selected.key.read()?;
+    let keys = restore.selected.keys()?;
     let config = serve::configuration(&restore.config)?;
     let found = restore.selected.find().await?;
     let manifest = &found.manifest;
@@ -53,9 +53,9 @@ pub(super) async fn run(restore: &Restore, global: &Global) -> Result<(), Failur
     let engine = open_engine(directory).await?;
 
     let visible = is_visible(global.output, restore.no_progress);
-    let mut progress = CopyProgress::new(manifest.bytes(), None, visible);
+    let progress = CopyProgress::new(manifest.bytes(), visible);
     let copied = |bytes| progress.copied(bytes);
-    let restored = found.restore(key.as_ref(), engine, copied).await?;
+    let restored = found.restore(&keys, engine, copied).await?;
     drop(progress);
     let (position, state) = (restored.position, restored.restored.state().clone());
     let founded = restored.restored.found(&cluster, position).await;

@@ -37,7 +37,7 @@ pub(crate) struct Verify {
 
 /// Runs the command.
 pub(super) async fn run(verify: &Verify, global: &Global) -> Result<(), Failure> {
-    let key = verify.selected.key.read()?;
+    let keys = verify.selected.keys()?;
     let found = verify.selected.find().await?;
     let (place, manifest) = (&found.place, &found.manifest);
     let temporary = tempfile::Builder::new()
@@ -45,10 +45,10 @@ pub(super) async fn run(verify: &Verify, global: &Global) -> Result<(), Failure>
         .tempdir_in(&verify.temp_dir)
         .map_err(|error| Failure::io(verify.temp_dir.display(), &error))?;
     let visible = is_visible(global.output, verify.no_progress);
-    let mut progress = CopyProgress::new(manifest.bytes(), None, visible);
+    let progress = CopyProgress::new(manifest.bytes(), visible);
     let engine = open_engine(temporary.path()).await?;
     let copied = |bytes| progress.copied(bytes);
-    let restored = found.restore(key.as_ref(), engine, copied).await?;
+    let restored = found.restore(&keys, engine, copied).await?;
     let (position, is_proven) = (restored.position, restored.is_proven);
     let state = restored.restored.state();
     let log_time = time_text(state.stamp.millis());

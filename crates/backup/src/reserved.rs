@@ -1,0 +1,85 @@
+//! The name of a backup that is being written.
+//!
+//! The file `begun` reserves it. The file has a random text, by which a writer recognizes its own
+//! reservation. A writer may replace the text regularly, so that others see that it is alive.
+
+use std::convert::Infallible;
+use std::time::Duration;
+
+use bytes::Bytes;
+
+use crate::BackupError;
+use crate::manifest::random_digits;
+use crate::place::{BEGUN, MANIFEST, Place, check_name};
+
+/// The name of a backup that is being written, reserved so that no other backup uses the same
+/// directory.
+#[derive(Debug)]
+pub struct Reserved<'p> {
+    pub(crate) place: &'p Place,
+    pub(crate) name: String,
+}
+
+impl Place {
+    /// Reserves a name for a new backup.
+    ///
+    /// # Errors
+    /// If a backup has this name already, whether it is complete or not. The default name is the
+    /// time, so two machines with the same timetable choose the same name.
+    pub async fn reserve(&self, name: &str) -> Result<Reserved<'_>, BackupError> {
+        check_name(name)?;
+        let taken = || BackupError::Exists {
+            place: self.shown().to_owned(),
+            name: name.to_owned(),
+        };
+        if self.store.any_file(name).await?.is_some() {
+            return Err(taken());
+        }
+        let mine = Bytes::from(random_digits());
+        if !self.store.create(name, BEGUN, mine.clone().into()).await?
+            && self.sign_of_life(name).await? != Some(mine)
+        {
+            return Err(taken());
+        }
+        Ok(Reserved {
+            place: self,
+            name: name.to_owned(),
+        })
+    }
+
+    /// A value that keeps changing while the writer of a backup runs [`Reserved::keep_alive`].
+    pub async fn sign_of_life(&self, name: &str) -> Result<Option<Bytes>, BackupError> {
+        self.store.read(name, BEGUN, None).await
+    }
+}
+
+impl Reserved<'_> {
+    /// Changes the [sign of life](Place::sign_of_life) at this interval, until it is dropped.
+    pub async fn keep_alive(&self, interval: Duration) -> Infallible {
+        let store = self.place.store.briefly();
+        loop {
+            tokio::time::sleep(interval).await;
+            // At worst, another node then makes a backup, too.
+            let _ = store.write(&self.name, BEGUN, random_digits().into()).await;
+        }
+    }
+
+    /// Deletes the files of an interrupted attempt, as far as the credentials allow. Files that are
+    /// left do no harm: the next attempt replaces them, and its manifest names only its own files.
+    pub async fn clear(&self) {
+        let (place, name) = (self.place.briefly(), &self.name);
+        // The manifest may exist although writing it returned an error. Delete it first, so that
+        // the backup no longer counts as complete.
+        if place.store.delete(name, &[MANIFEST.into()]).await.is_ok()
+            && let Ok(mut files) = place.files(name, None).await
+        {
+            files.retain(|file| file != BEGUN);
+            let _ = place.store.delete(name, &files).await;
+        }
+    }
+
+    /// Gives up the backup and its name, as far as the credentials allow.
+    pub async fn discard(self) {
+        let _ = self.place.briefly().delete(&self.name).await;
+    }
+}

@@ -1,0 +1,248 @@
+//! Backups in a real S3 server, behind a proxy that makes trouble.
+
+use std::collections::BTreeMap;
+use std::process::Command;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use futures::future::BoxFuture;
+use holdfast_backup::{Clock, Keys, Manifest, Patience, Place, Reader, Source, Writer};
+use holdfast_tests::cli::{self, CommandOutput};
+use holdfast_tests::cluster::Cluster;
+use holdfast_tests::servers::Server;
+use holdfast_tests::skip;
+use tokio::time::Instant;
+
+use super::proxy::{Fate, Proxy};
+use super::{backup, special_state};
+
+const OUTAGE: Duration = Duration::from_secs(600);
+/// How long a request hangs before the client gives it up, by default.
+const TIMEOUT: Duration = Duration::from_secs(300);
+
+/// A clock that stands still, and skips every pause.
+struct Skipping(Mutex<Instant>);
+
+impl Skipping {
+    fn skip(&self, time: Duration) {
+        *self.0.lock().unwrap() += time;
+    }
+}
+
+impl Clock for Skipping {
+    fn now(&self) -> Instant {
+        *self.0.lock().unwrap()
+    }
+
+    fn sleep(&self, pause: Duration) -> BoxFuture<'static, ()> {
+        self.skip(pause);
+        Box::pin(async {})
+    }
+}
+
+/// `holdfast backup ARGS` through the proxy, on a machine that trusts no authority.
+fn command(proxy: &Proxy, cluster: &Cluster, args: &[&str]) -> Command {
+    let mut command = cli::command(cluster, &[&["backup"], args].concat());
+    for (name, _) in std::env::vars_os() {
+        if name.to_string_lossy().starts_with("AWS_") {
+            command.env_remove(name);
+        }
+    }
+    command.envs(proxy.variables());
+    command
+        .env("SSL_CERT_FILE", "/dev/null")
+        .env_remove("SSL_CERT_DIR");
+    command
+}
+
+async fn run(proxy: &Proxy, cluster: &Cluster, args: &[&str]) -> CommandOutput {
+    cli::finish(command(proxy, cluster, args)).await
+}
+
+#[track_caller]
+fn expect(output: &CommandOutput, code: i32, words: &str) {
+    let text = format!("{}{}", output.stdout, output.stderr);
+    assert_eq!(output.code, Some(code), "{text}");
+    assert!(text.contains(words), "{text}");
+}
+
+/// Copies a backup as `backup create` writes it, and as `backup restore` reads it.
+async fn copy(from: &Place, to: &Place, name: &str, new_name: &str) -> Manifest {
+    let manifest = from.manifest(name).await.unwrap();
+    let shard = manifest.shard().unwrap();
+    let source = Source {
+        create_time: manifest.create_time.clone(),
+        cluster_id: manifest.cluster_id.clone(),
+        node_id: manifest.node_id,
+        release: manifest.release.clone(),
+        shard: shard.shard,
+        log_index: shard.log_index,
+        log_term: shard.log_term,
+        log_time: shard.log_time.clone(),
+        feature_level: shard.feature_level,
+        state_digest: u128::from_str_radix(&shard.state_digest, 16)
+            .unwrap()
+            .to_be_bytes(),
+    };
+    let reserved = to.reserve(new_name).await.unwrap();
+    let mut writer = Writer::begin(&reserved, source, None);
+    let mut reader = Reader::new(from, &manifest, &Keys::default()).unwrap();
+    while let Some(chunk) = reader.next_chunk().await.unwrap() {
+        writer.add(chunk).await.unwrap();
+    }
+    writer.finish().await.unwrap()
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn every_request_of_a_backup_survives_ten_minutes_of_a_bad_bucket() {
+    let server = match Server::s3() {
+        Ok(server) => server,
+        Err(why) => {
+            return skip(
+                "every_request_of_a_backup_survives_ten_minutes_of_a_bad_bucket",
+                &why,
+            );
+        }
+    };
+    server.create_bucket("backups", false);
+    let proxy = Proxy::start(server.address).await;
+    let cluster = Cluster::single().await;
+    special_state(&cluster).await;
+    let directory = tempfile::tempdir().unwrap();
+    let path = directory.path().to_str().unwrap();
+    backup(&cluster, &["create", path, "--name", "original"])
+        .await
+        .json();
+    let folder = Place::open(path).unwrap();
+    let original = folder.manifest("original").await.unwrap();
+
+    let fates = [
+        Fate::Refuse(503, "SlowDown"),
+        Fate::Refuse(400, "RequestTimeout"),
+        Fate::Refuse(502, ""),
+        Fate::Break,
+        Fate::LoseAnswer,
+        Fate::CutAnswer,
+        Fate::Hang,
+    ];
+    for (number, fate) in fates.into_iter().enumerate() {
+        let clock = Arc::new(Skipping(Mutex::new(Instant::now())));
+        let (start, time, mut outages) = (clock.now(), clock.clone(), BTreeMap::new());
+        // Each request has an outage of its own. Hanging takes real time, so only the rows hang.
+        proxy.decide(move |head| {
+            let request = head.lines().next().unwrap().to_owned();
+            let is_spared = fate == Fate::Hang && !request.contains("/rows-");
+            if is_spared || time.now() >= *outages.entry(request).or_insert(time.now() + OUTAGE) {
+                return Fate::Pass;
+            }
+            match fate {
+                Fate::Hang => time.skip(TIMEOUT),
+                // Slow failures keep the number of requests to the server small.
+                Fate::LoseAnswer | Fate::CutAnswer => time.skip(TIMEOUT / 2),
+                _ => {}
+            }
+            fate
+        });
+        let mut variables = proxy.variables();
+        if fate == Fate::Hang {
+            variables.insert("AWS_TIMEOUT".into(), "1s".into());
+        }
+        let bucket = Place::open_with("s3://backups/holdfast", &variables).unwrap();
+        let bucket = bucket.with_patience(Patience::default().with_clock(clock.clone()));
+        let name = format!("copy-{number}");
+        copy(&folder, &bucket, "original", &name).await;
+        let returned = copy(&bucket, &folder, &name, &name).await;
+        assert_eq!(returned.shards, original.shards, "{fate:?}");
+        assert!(clock.now() - start >= 2 * OUTAGE, "{fate:?}");
+    }
+
+    // The commands have this patience, and say why they wait.
+    for command in ["create", "verify"] {
+        let mut fates = vec![Fate::Refuse(400, "RequestTimeout"), Fate::LoseAnswer];
+        proxy.decide(move |head| match head.contains("/rows-") {
+            true => fates.pop().unwrap_or(Fate::Pass),
+            false => Fate::Pass,
+        });
+        let output = run(&proxy, &cluster, &[command, "s3://backups/commands"]).await;
+        expect(&output, 0, "trying again");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn buckets_may_be_locked_cold_basic_or_forbidden() {
+    let server = match Server::s3() {
+        Ok(server) => server,
+        Err(why) => return skip("buckets_may_be_locked_cold_basic_or_forbidden", &why),
+    };
+    server.create_bucket("plain", false);
+    server.create_bucket("locked", true);
+    let proxy = Proxy::start(server.address).await;
+    let cluster = Cluster::single().await;
+    let run = async |args: &[&str]| run(&proxy, &cluster, args).await;
+    let refuse = |is_refused: fn(&str) -> bool, status, code| {
+        proxy.decide(move |head| match is_refused(head) {
+            true => Fate::Refuse(status, code),
+            false => Fate::Pass,
+        });
+    };
+
+    // With Object Lock, Amazon's S3 demands a checksum. Such a bucket has versions.
+    let lacks_checksum = |head: &str| head.starts_with("PUT") && !head.contains("x-amz-checksum-sha256:");
+    refuse(lacks_checksum, 400, "InvalidRequest");
+    expect(&run(&["create", "s3://locked"]).await, 0, "are in s3://locked/");
+    expect(&run(&["list", "s3://locked"]).await, 0, "lifecycle rule");
+
+    // Other services know neither checksums nor bulk deletes.
+    refuse(
+        |head| head.contains("x-amz-checksum-sha256:"),
+        501,
+        "NotImplemented",
+    );
+    for name in ["old", "unwanted"] {
+        expect(&run(&["create", "s3://plain", "--name", name]).await, 0, name);
+    }
+    let open = || Place::open_with("s3://plain", &proxy.variables()).unwrap();
+    open().delete("unwanted").await.unwrap();
+    let listed = run(&["list", "s3://plain"]).await;
+    expect(&listed, 0, "not encrypted");
+    assert!(!listed.stdout.contains("unwanted"), "{}", listed.stdout);
+    assert_eq!(listed.stderr, "");
+
+    // A deletion counts only if the files are gone.
+    refuse(|head| head.starts_with("POST"), 404, "NotFound");
+    let kept = open().delete("old").await.unwrap_err();
+    assert!(kept.to_string().contains("is still there"), "{kept}");
+
+    // An old backup in Glacier hides no other. The newest one is not passed over.
+    tokio::time::sleep(Duration::from_secs(2)).await;
+    expect(&run(&["create", "s3://plain", "--name", "new"]).await, 0, "new");
+    refuse(
+        |head| head.starts_with("GET /plain/old/"),
+        403,
+        "InvalidObjectState",
+    );
+    expect(&run(&["list", "s3://plain"]).await, 0, "not readable");
+    expect(&run(&["verify", "s3://plain"]).await, 0, "plain/new is good");
+    expect(&run(&["verify", "s3://plain", "old"]).await, 4, "cold storage");
+    refuse(
+        |head| head.starts_with("GET /plain/new/"),
+        403,
+        "InvalidObjectState",
+    );
+    expect(&run(&["verify", "s3://plain"]).await, 2, "may be the newest");
+
+    refuse(|_| true, 403, "");
+    for command in ["list", "create", "verify"] {
+        expect(&run(&[command, "s3://plain"]).await, 8, "403");
+    }
+    refuse(|_| true, 404, "NoSuchBucket");
+    expect(&run(&["create", "s3://absent"]).await, 2, "NoSuchBucket");
+
+    let mut command = command(&proxy, &cluster, &["list", "s3://plain"]);
+    command.env("AWS_ENDPOINT_URL", format!("https://{}", server.address));
+    expect(
+        &cli::finish(command).await,
+        2,
+        "install the package ca-certificates",
+    );
+}
