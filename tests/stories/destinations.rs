@@ -1,5 +1,8 @@
 //! `holdfast watch --to` under load, while its server, the command itself and nodes are killed.
 
+mod nats;
+mod postgres;
+
 use std::collections::BTreeMap;
 use std::fs;
 use std::process::{Child, Stdio};
@@ -31,6 +34,11 @@ impl Drop for Follower {
         let _ = self.0.kill();
         let _ = self.0.wait();
     }
+}
+
+async fn create(cluster: &Cluster, id: &str) {
+    let output = cli::run(cluster, &["account", "create", "--id", id, "--timeout", "60s"]).await;
+    assert_eq!(output.code, Some(0), "{}", output.stderr);
 }
 
 /// Writes accounts while everything is killed in turn. Returns the command, which still runs.
@@ -164,7 +172,7 @@ async fn a_database_can_need_tls_and_a_password() {
     let create = ["account", "create", "--id", "ada", "--email", "ada@example.com"];
     assert_eq!(cli::run(&cluster, &create).await.code, Some(0));
     for (to, password, code, words) in [
-        (&unknown, &right, 5, "certificate"),
+        (&unknown, &right, 2, "certificate"),
         (&known, &wrong, 8, "password authentication failed"),
     ] {
         let line = [

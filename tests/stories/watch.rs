@@ -6,7 +6,8 @@ use std::time::Instant;
 
 use holdfast_client::CallOptions;
 use holdfast_tests::cluster::{Cluster, LEADER_LIMIT};
-use holdfast_tests::{api, cli, pause};
+use holdfast_tests::{api, cli, eventually, pause};
+use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
 
 /// The accounts in a file of changes, as they were last.
@@ -109,4 +110,28 @@ async fn a_copy_is_complete_although_both_sides_are_killed() {
     let output = cli::run(&cluster, &other).await;
     assert_eq!(output.code, Some(2), "{}", output.stderr);
     assert!(output.stderr.contains("set of filters"), "{}", output.stderr);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn log_rotation_loses_no_change() {
+    let cluster = Cluster::single().await;
+    let directory = tempfile::tempdir().unwrap();
+    let file = directory.path().join("changes.jsonl");
+    let line = ["watch", file.to_str().unwrap(), "--snapshot", "--timeout", "60s"];
+    let mut running = cli::command(&cluster, &line)
+        .stderr(Stdio::null())
+        .spawn()
+        .unwrap();
+    for id in ["before", "after"] {
+        let created = cli::run(&cluster, &["account", "create", "--id", id]).await;
+        assert_eq!(created.code, Some(0), "{}", created.stderr);
+        eventually(id, async || {
+            std::fs::read_to_string(&file).is_ok_and(|text| text.contains(&format!("\"{id}\"")))
+        })
+        .await;
+        std::fs::remove_file(&file).unwrap();
+        kill_process(Pid::from_child(&running), Signal::HUP).unwrap();
+    }
+    running.kill().unwrap();
+    running.wait().unwrap();
 }

@@ -26,7 +26,7 @@ use holdfast_client::v1::watch_accounts_request::Start;
 use prost_types::Timestamp;
 
 use self::cursor::CursorFile;
-use self::destination::Destination;
+use self::destination::{Destination, Written};
 use self::encoding::ChangeFormat;
 use self::feed::Feed;
 use crate::args::{Global, Why, field_name, not_empty, since, token_text};
@@ -53,7 +53,8 @@ pub(crate) struct Watch {
     #[arg(long, value_name = "URL", conflicts_with = "file")]
     to: Option<String>,
     /// File with the password for `--to`. The URL can contain it, too, and for PostgreSQL the
-    /// variable PGPASSWORD. PGHOST, PGPORT, PGUSER and PGDATABASE say what the URL leaves out.
+    /// variable PGPASSWORD. PGHOST, PGPORT, PGUSER, PGDATABASE, PGSSLMODE and PGSSLROOTCERT say
+    /// what the URL leaves out.
     #[arg(long, value_name = "FILE", requires = "to")]
     password_file: Option<PathBuf>,
     /// Form of each change [default: json, and cloudevents for NATS].
@@ -108,13 +109,15 @@ pub(crate) async fn run(watch: &Watch, global: &Global) -> Result<(), Failure> {
         watch.warn_of_deleted_copy();
     }
     let patience = global.timeout.unwrap_or(PATIENCE);
-    let mut destination = Destination::open(watch, patience).await?;
+    let mut destination = Destination::open(watch, stored.is_some(), patience).await?;
+    let snapshot = stored.as_ref().and_then(|stored| stored.snapshot.clone());
+    let snapshot = snapshot.unwrap_or_else(unique_name);
     let start = match (destination.start(), stored) {
         (Some(start), _) => Some(start),
-        (None, Some(cursor)) => Some(Start::Cursor(cursor.into())),
+        (None, Some(stored)) => Some(Start::Cursor(stored.cursor.into())),
         (None, None) => watch.start()?,
     };
-    let request = v1::WatchAccountsRequest {
+    let mut request = v1::WatchAccountsRequest {
         parent: global.realm_name(),
         start,
         include_accounts: watch.accounts || destination.needs_accounts(),
@@ -125,18 +128,28 @@ pub(crate) async fn run(watch: &Watch, global: &Global) -> Result<(), Failure> {
         context: watch.why.context(),
     };
     let client = global.client()?;
-    let opened = client.watch_accounts(request, &global.call()).await;
-    let mut feed = Feed::start(opened.map_err(|error| destination.explain(error))?);
     loop {
-        let batch = feed.next().await.map_err(|error| destination.explain(error))?;
-        let cursor = token_text(&batch.cursor);
-        if destination.write(batch).await?.is_break() {
-            return Ok(());
+        let opened = client.watch_accounts(request.clone(), &global.call()).await;
+        let mut feed = Feed::start(opened.map_err(|error| destination.explain(error))?);
+        loop {
+            let batch = feed.next().await.map_err(|error| destination.explain(error))?;
+            let (cursor, is_in_snapshot) = (token_text(&batch.cursor), batch.is_in_snapshot);
+            match destination.write(batch, &snapshot).await? {
+                Written::Stored => {}
+                Written::Unwanted => return Ok(()),
+                Written::Behind => break,
+            }
+            if let Some(file) = &cursor_file {
+                file.store(&cursor, is_in_snapshot.then_some(snapshot.as_str()))?;
+            }
         }
-        if let Some(file) = &cursor_file {
-            file.store(&cursor)?;
-        }
+        request.start = destination.start();
     }
+}
+
+/// A name that nothing else has.
+fn unique_name() -> String {
+    uuid::Uuid::now_v7().simple().to_string()
 }
 
 impl Watch {

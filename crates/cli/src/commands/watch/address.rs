@@ -67,13 +67,11 @@ impl Address {
         format!("{}://{}/{}", self.scheme, self.hosts, self.path)
     }
 
-    /// Removes an option and returns its value.
+    /// Removes an option and returns its value. If it is repeated, the last one counts, as for
+    /// `psql`.
     pub(super) fn take(&mut self, name: &str) -> Result<Option<String>, Failure> {
-        let Some(at) = self.options.iter().position(|(found, _)| found == name) else {
-            return Ok(None);
-        };
-        let (_, value) = self.options.remove(at);
-        decoded(&value).map(Some)
+        let last = self.options.extract_if(.., |(found, _)| found == name).last();
+        last.map(|(_, value)| decoded(&value)).transpose()
     }
 
     /// The options that were not taken, as in the URL.
@@ -108,7 +106,8 @@ mod tests {
     #[test]
     fn a_url_is_split_into_its_parts() {
         let mut address =
-            Address::parse("postgres://app:p%40ss:1?@db1:5433,db2/crm?table=a%20b&sslmode=require").unwrap();
+            Address::parse("postgres://app:p%40ss:1?@db1:5433,db2/crm?table=c&table=a%20b&sslmode=require")
+                .unwrap();
         assert_eq!(address.user.as_deref(), Some("app"));
         assert_eq!(address.password.as_deref(), Some("p@ss:1?"));
         assert_eq!(

@@ -1,4 +1,6 @@
 //! The file in which `holdfast watch` keeps its position.
+//!
+//! It has the cursor in base64. Until a snapshot is complete, a second line has the snapshot's name.
 
 use std::fs::{File, TryLockError};
 use std::io::ErrorKind;
@@ -9,6 +11,17 @@ use base64::engine::general_purpose::STANDARD;
 
 use crate::exit::{Exit, Failure};
 use crate::private::{self, beside, is_same_file};
+
+/// How the line with the name of a snapshot begins.
+const SNAPSHOT: &str = "\nsnapshot ";
+
+/// What a cursor file says.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) struct Position {
+    pub(super) cursor: Vec<u8>,
+    /// The name of the snapshot that the cursor is in.
+    pub(super) snapshot: Option<String>,
+}
 
 /// A cursor file, which no other process can use at the same time.
 pub(super) struct CursorFile {
@@ -34,7 +47,7 @@ impl CursorFile {
     }
 
     /// The stored position. `None`: there is none yet.
-    pub(super) fn read(&self) -> Result<Option<Vec<u8>>, Failure> {
+    pub(super) fn read(&self) -> Result<Option<Position>, Failure> {
         let path = &self.path;
         let text = match std::fs::read_to_string(path) {
             Ok(text) => text,
@@ -43,17 +56,24 @@ impl CursorFile {
             Err(error) if error.kind() == ErrorKind::InvalidData => String::new(),
             Err(error) => return Err(Failure::io(path.display(), &error)),
         };
+        let (text, snapshot) = match text.split_once(SNAPSHOT) {
+            Some((text, name)) => (text, Some(name.trim().to_owned())),
+            None => (text.as_str(), None),
+        };
         // Some editors put a byte order mark in front.
         match STANDARD.decode(text.trim_start_matches('\u{feff}').trim()) {
-            Ok(cursor) if !cursor.is_empty() => Ok(Some(cursor)),
+            Ok(cursor) if !cursor.is_empty() => Ok(Some(Position { cursor, snapshot })),
             _ => Err(Failure::usage(format!("{} is not a cursor file", path.display()))
                 .hint("name another file, or delete this one to begin again")),
         }
     }
 
     /// Replaces the stored position.
-    pub(super) fn store(&self, cursor: &str) -> Result<(), Failure> {
-        let text = format!("{cursor}\n");
+    pub(super) fn store(&self, cursor: &str, snapshot: Option<&str>) -> Result<(), Failure> {
+        let text = match snapshot {
+            Some(name) => format!("{cursor}{SNAPSHOT}{name}\n"),
+            None => format!("{cursor}\n"),
+        };
         private::replace(&self.path, text.as_bytes())
             .map_err(|error| Failure::io(self.path.display(), &error))
     }
@@ -89,7 +109,7 @@ mod tests {
         assert_eq!(file.read().unwrap(), None);
         for text in ["AQID\n", "\u{feff}AQID\r\n\r\n"] {
             std::fs::write(&path, text).unwrap();
-            assert_eq!(file.read().unwrap(), Some(vec![1, 2, 3]), "{text:?}");
+            assert_eq!(file.read().unwrap().unwrap().cursor, [1, 2, 3], "{text:?}");
         }
         for other in [&b""[..], b"notes", b"\xff\xfe\x00"] {
             std::fs::write(&path, other).unwrap();
@@ -101,8 +121,15 @@ mod tests {
                 refused.message
             );
         }
-        file.store("BAUG").unwrap();
-        assert_eq!(file.read().unwrap(), Some(vec![4, 5, 6]));
+        for (snapshot, text) in [(None, "BAUG\n"), (Some("7f"), "BAUG\nsnapshot 7f\n")] {
+            file.store("BAUG", snapshot).unwrap();
+            assert_eq!(std::fs::read_to_string(&path).unwrap(), text);
+            let position = file.read().unwrap().unwrap();
+            assert_eq!(
+                (position.cursor, position.snapshot.as_deref()),
+                (vec![4, 5, 6], snapshot)
+            );
+        }
     }
 
     #[test]
@@ -110,7 +137,7 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("cursor");
         let first = CursorFile::open(&path, None).unwrap();
-        first.store("AQID").unwrap();
+        first.store("AQID", None).unwrap();
         let refused = CursorFile::open(&path, None).err().unwrap();
         assert_eq!(refused.exit, Exit::Conflict);
         assert!(

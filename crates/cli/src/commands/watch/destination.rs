@@ -1,6 +1,5 @@
 //! Where the changes are written.
 
-use std::ops::ControlFlow;
 use std::time::Duration;
 
 use holdfast_client::v1::watch_accounts_request::Start;
@@ -8,7 +7,7 @@ use holdfast_client::{ClientError, v1};
 
 use super::Watch;
 use super::address::{Address, password_in};
-use super::encoding::ChangeFormat;
+use super::encoding::{ChangeFormat, Origin};
 use super::feed::Batch;
 use super::nats::Nats;
 use super::postgres::Postgres;
@@ -25,11 +24,24 @@ pub(super) enum Destination {
     Postgres(Box<Postgres>),
 }
 
+/// What has become of a batch.
+pub(super) enum Written {
+    /// Its changes are safe, so its cursor can be stored.
+    Stored,
+    /// The reader of a pipe no longer wants changes.
+    Unwanted,
+    /// The destination has lost earlier changes. The stream must begin again at its
+    /// [start](Destination::start).
+    Behind,
+}
+
 impl Destination {
     /// Opens what the command line names. Tries to connect for as long as `patience`.
-    pub(super) async fn open(watch: &Watch, patience: Duration) -> Result<Self, Failure> {
+    /// `is_continued`: the command has a cursor from an earlier run.
+    pub(super) async fn open(watch: &Watch, is_continued: bool, patience: Duration) -> Result<Self, Failure> {
         let Some(url) = &watch.to else {
             let sink = Sink::open(watch.file.as_deref())?;
+            sink.survive_rotation()?;
             return Ok(Destination::Lines(
                 sink,
                 watch.format.unwrap_or(ChangeFormat::Json),
@@ -59,7 +71,7 @@ impl Destination {
             }
             "nats" | "tls" => {
                 let format = watch.format.unwrap_or(ChangeFormat::CloudEvents);
-                let opened = Box::pin(Nats::open(address, password, format, patience));
+                let opened = Box::pin(Nats::open(address, password, format, is_continued, patience));
                 Ok(Destination::Nats(Box::new(opened.await?)))
             }
             _ => Err(Failure::usage(
@@ -84,22 +96,24 @@ impl Destination {
         matches!(self, Destination::Postgres(_))
     }
 
-    /// Writes the changes. When this returns, they are safe, so the cursor can be stored. Breaks if
-    /// the reader of a pipe no longer wants them.
-    pub(super) async fn write(&mut self, batch: Batch) -> Result<ControlFlow<()>, Failure> {
+    /// Writes the changes. `snapshot` names the snapshot that some of them may be part of.
+    pub(super) async fn write(&mut self, batch: Batch, snapshot: &str) -> Result<Written, Failure> {
+        let origin = Origin {
+            cluster_id: batch.cluster_id.clone(),
+            snapshot: snapshot.to_owned(),
+        };
         match self {
-            Destination::Lines(sink, format) => match sink.write(format.lines(batch.changes)?).await {
-                Ok(()) => {}
-                // The reader has closed the pipe, as `| head` does.
-                Err(error) if error.kind() == std::io::ErrorKind::BrokenPipe => {
-                    return Ok(ControlFlow::Break(()));
-                }
-                Err(error) => return Err(Failure::io(sink.path.display(), &error)),
-            },
-            Destination::Nats(nats) => nats.write(batch.changes).await?,
-            Destination::Postgres(postgres) => postgres.write(batch).await?,
+            Destination::Lines(sink, format) => {
+                let flow = sink.write(format.lines(batch.changes, &origin)?).await?;
+                Ok(if flow.is_break() {
+                    Written::Unwanted
+                } else {
+                    Written::Stored
+                })
+            }
+            Destination::Nats(nats) => nats.write(batch.changes, &origin).await.map(|()| Written::Stored),
+            Destination::Postgres(postgres) => postgres.write(batch).await,
         }
-        Ok(ControlFlow::Continue(()))
     }
 
     /// Adds what to do if the cluster refused the cursor.

@@ -20,24 +20,78 @@ pub(super) enum ChangeFormat {
     CloudEvents,
 }
 
+/// What tells a change from others with the same account and revision.
+#[derive(Debug, Clone, Default)]
+pub(super) struct Origin {
+    /// The cluster's id. Empty if it is not known.
+    pub(super) cluster_id: String,
+    /// A name for the snapshot with which the stream began. Each snapshot has another.
+    pub(super) snapshot: String,
+}
+
+impl Origin {
+    /// What follows the kind in the id of a change: the snapshot's name, if it is part of one.
+    pub(super) fn id_suffix(&self, change: &v1::AccountChange) -> String {
+        match change.kind() {
+            v1::ChangeKind::Snapshot => format!("@{}", self.snapshot),
+            _ => String::new(),
+        }
+    }
+}
+
+/// A change to write.
+#[derive(Debug, Clone)]
+pub(super) struct Item {
+    pub(super) change: v1::AccountChange,
+    /// Whether its account was removed, because the destination takes nothing so large.
+    pub(super) is_account_omitted: bool,
+}
+
+impl From<v1::AccountChange> for Item {
+    fn from(change: v1::AccountChange) -> Self {
+        Item {
+            change,
+            is_account_omitted: false,
+        }
+    }
+}
+
 impl ChangeFormat {
     /// Adds the change to `out`, without a line break.
-    pub(super) fn encode(self, change: v1::AccountChange, out: &mut Vec<u8>) -> Result<(), Failure> {
+    pub(super) fn encode(self, item: Item, origin: &Origin, out: &mut Vec<u8>) -> Result<(), Failure> {
         let encoded = match self {
-            ChangeFormat::Json => serde_json::to_writer(out, &ChangeJson::from(change)),
-            ChangeFormat::CloudEvents => serde_json::to_writer(out, &CloudEvent::from(change)),
+            ChangeFormat::Json => serde_json::to_writer(out, &Data::from(item)),
+            ChangeFormat::CloudEvents => serde_json::to_writer(out, &CloudEvent::new(item, origin)),
         };
         encoded.map_err(|error| Failure::new(Exit::Internal, error.to_string()))
     }
 
     /// Each change as a line.
-    pub(super) fn lines(self, changes: Vec<v1::AccountChange>) -> Result<Vec<u8>, Failure> {
+    pub(super) fn lines(self, changes: Vec<v1::AccountChange>, origin: &Origin) -> Result<Vec<u8>, Failure> {
         let mut lines = Vec::new();
         for change in changes {
-            self.encode(change, &mut lines)?;
+            self.encode(change.into(), origin, &mut lines)?;
             lines.push(b'\n');
         }
         Ok(lines)
+    }
+}
+
+/// A change as a JSON object.
+#[derive(Debug, Serialize)]
+struct Data {
+    #[serde(flatten)]
+    change: ChangeJson,
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    account_omitted: bool,
+}
+
+impl From<Item> for Data {
+    fn from(item: Item) -> Self {
+        Data {
+            change: item.change.into(),
+            account_omitted: item.is_account_omitted,
+        }
     }
 }
 
@@ -55,21 +109,27 @@ struct CloudEvent {
     #[serde(skip_serializing_if = "Option::is_none")]
     time: Option<String>,
     datacontenttype: &'static str,
-    data: ChangeJson,
+    data: Data,
 }
 
-impl From<v1::AccountChange> for CloudEvent {
-    fn from(change: v1::AccountChange) -> Self {
-        let realm = change.name.split("/accounts/").next().unwrap_or_default();
-        let source = format!("//holdfast/{realm}");
-        let data = ChangeJson::from(change);
+impl CloudEvent {
+    fn new(item: Item, origin: &Origin) -> Self {
+        let realm = item.change.name.split("/accounts/").next().unwrap_or_default();
+        let source = match origin.cluster_id.as_str() {
+            "" => format!("//holdfast/{realm}"),
+            cluster => format!("//holdfast/{realm}?cluster={cluster}"),
+        };
+        let suffix = origin.id_suffix(&item.change);
+        let data = Data::from(item);
+        let change = &data.change;
+        let kind = change.kind.to_lowercase();
         CloudEvent {
             specversion: "1.0",
-            id: format!("{}@{}", data.account_id, data.revision),
+            id: format!("{}@{}@{kind}{suffix}", change.account_id, change.revision),
             source,
-            kind: format!("dev.holdfast.account.{}", data.kind.to_lowercase()),
-            subject: data.account_id.clone(),
-            time: data.change_time.clone(),
+            kind: format!("dev.holdfast.account.{kind}"),
+            subject: change.account_id.clone(),
+            time: change.change_time.clone(),
             datacontenttype: "application/json",
             data,
         }
@@ -90,14 +150,44 @@ mod tests {
         }
     }
 
+    fn origin(cluster_id: &str, snapshot: &str) -> Origin {
+        Origin {
+            cluster_id: cluster_id.into(),
+            snapshot: snapshot.into(),
+        }
+    }
+
+    #[test]
+    fn source_and_id_are_the_same_only_for_the_same_event() {
+        use v1::ChangeKind::{Created, Snapshot};
+        let name = |kind: v1::ChangeKind, cluster, snapshot| {
+            let change = v1::AccountChange {
+                kind: kind.into(),
+                ..change()
+            };
+            let event = CloudEvent::new(change.into(), &origin(cluster, snapshot));
+            (event.source, event.id)
+        };
+        let different = std::collections::BTreeSet::from([
+            name(Created, "c1", "s1"),
+            name(Created, "c2", "s1"),
+            name(Snapshot, "c1", "s1"),
+            name(Snapshot, "c1", "s2"),
+        ]);
+        assert_eq!(different.len(), 4);
+        assert_eq!(name(Created, "c1", "s1"), name(Created, "c1", "s2"));
+    }
+
     #[test]
     fn an_event_has_the_attributes_that_cloudevents_requires() {
-        let line = ChangeFormat::CloudEvents.lines(vec![change()]).unwrap();
+        let line = ChangeFormat::CloudEvents
+            .lines(vec![change()], &origin("c1", "s1"))
+            .unwrap();
         let event: serde_json::Value = serde_json::from_slice(&line).unwrap();
         let expected = serde_json::json!({
             "specversion": "1.0",
-            "id": "ann@2",
-            "source": "//holdfast/realms/default",
+            "id": "ann@2@identifiers_changed",
+            "source": "//holdfast/realms/default?cluster=c1",
             "type": "dev.holdfast.account.identifiers_changed",
             "subject": "ann",
             "time": "1970-01-01T00:00:00Z",
@@ -118,7 +208,12 @@ mod tests {
             .into_iter()
             .zip(LINE_STARTS)
         {
-            assert!(format.lines(vec![change()]).unwrap().starts_with(start));
+            assert!(
+                format
+                    .lines(vec![change()], &origin("c1", "s1"))
+                    .unwrap()
+                    .starts_with(start)
+            );
         }
     }
 }

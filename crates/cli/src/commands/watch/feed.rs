@@ -18,6 +18,10 @@ pub(super) struct Batch {
     pub(super) changes: Vec<v1::AccountChange>,
     /// The position after these changes.
     pub(super) cursor: Vec<u8>,
+    /// Whether more accounts of a snapshot follow.
+    pub(super) is_in_snapshot: bool,
+    /// The cluster's id. Empty if the node has release 0.2.0.
+    pub(super) cluster_id: String,
 }
 
 /// A stream that is being read.
@@ -52,6 +56,8 @@ impl Feed {
         for message in messages {
             batch.changes.extend(message.changes);
             batch.cursor = message.cursor.to_vec();
+            batch.is_in_snapshot = message.complete_time.is_none();
+            batch.cluster_id = message.cluster_id;
         }
         Ok(batch)
     }

@@ -3,32 +3,36 @@
 //! A change counts as written once the server has acknowledged it. After a failure, it is sent
 //! again with the same message id. The server drops a message whose id it has already received
 //! within the stream's duplicate window.
+//!
+//! It acknowledges such a duplicate, too, even if the first message has been purged since. So a
+//! duplicate counts only after a retry or a restart, or if the stream still has the first message.
+
+mod connection;
 
 use std::collections::BTreeSet;
+use std::error::Error as _;
 use std::future::ready;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use async_nats::Event;
 use async_nats::connection::State;
-use async_nats::jetstream::context::{
-    CreateStreamErrorKind, GetStreamByNameErrorKind, PublishError, PublishErrorKind,
-};
+use async_nats::jetstream::context::{PublishError, PublishErrorKind};
 use async_nats::jetstream::message::PublishMessage;
-use async_nats::jetstream::{self, Context, stream};
-use async_nats::{ConnectError, ConnectErrorKind, ConnectOptions, Event};
+use async_nats::jetstream::publish::PublishAck;
+use async_nats::jetstream::{self, Context, ErrorCode};
 use futures::future::join_all;
 use holdfast_client::v1;
 
+use self::connection::{begin, check, options};
 use super::address::Address;
-use super::encoding::ChangeFormat;
-use super::outage::{self, Outage, Trouble};
+use super::encoding::{ChangeFormat, Item, Origin};
+use super::outage::{self, Outage};
+use super::unique_name;
 use crate::exit::{Exit, Failure};
 
 /// Maximum number of changes that await their acknowledgement.
 const UNACKNOWLEDGED_MAX: usize = 256;
-/// Duplicate window of a stream that this command creates. The server keeps the ids of this time in
-/// memory.
-const DUPLICATE_WINDOW: Duration = Duration::from_secs(600);
 
 /// The last error that the server sent, such as a missing permission. Without it, the publisher
 /// would only know that the server did not answer.
@@ -43,14 +47,29 @@ pub(super) struct Nats {
     context: Context,
     report: ServerReport,
     outage: Outage,
+    /// Whether an earlier run may have published the next changes before it was killed.
+    may_repeat: bool,
+    /// Whether the user was told that another command has published the same changes.
+    has_reported_duplicates: bool,
+}
+
+/// A change that is not stored yet.
+struct Unsent {
+    item: Item,
+    /// The end of its message id. It is empty unless the usual id belongs to a message that is gone.
+    id_suffix: String,
+    /// Whether it may have been stored although no acknowledgement has come.
+    may_be_stored: bool,
 }
 
 impl Nats {
-    /// Connects within `patience`. Creates a stream if none stores the subject.
+    /// Connects within `patience`. Creates a stream if none stores the subject. `is_continued`: the
+    /// command has a cursor from an earlier run.
     pub(super) async fn open(
         mut address: Address,
         password: Option<String>,
         format: ChangeFormat,
+        is_continued: bool,
         patience: Duration,
     ) -> Result<Self, Failure> {
         let (name, subject) = (address.name(), address.path.clone());
@@ -81,56 +100,151 @@ impl Nats {
             context,
             report,
             outage: Outage::default(),
+            may_repeat: is_continued,
+            has_reported_duplicates: false,
         })
     }
 
     /// Publishes the changes. Waits as long as the server is unavailable.
-    pub(super) async fn write(&mut self, changes: Vec<v1::AccountChange>) -> Result<(), Failure> {
+    pub(super) async fn write(
+        &mut self,
+        changes: Vec<v1::AccountChange>,
+        origin: &Origin,
+    ) -> Result<(), Failure> {
         for group in groups(changes) {
-            let messages = group.into_iter().map(|change| message(change, self.format));
-            let mut unsent = messages.collect::<Result<Vec<_>, _>>()?;
+            let unsent = |change: v1::AccountChange| Unsent {
+                item: change.into(),
+                id_suffix: String::new(),
+                may_be_stored: self.may_repeat,
+            };
+            let mut unsent: Vec<Unsent> = group.into_iter().map(unsent).collect();
             while !unsent.is_empty() {
-                unsent = self.publish(unsent).await?;
+                unsent = self.publish(unsent, origin).await?;
             }
         }
         Ok(())
     }
 
-    /// Sends each message once. If some were not acknowledged, waits and returns them.
-    async fn publish(&mut self, messages: Vec<PublishMessage>) -> Result<Vec<PublishMessage>, Failure> {
-        let ended = join_all(messages.iter().map(|message| self.send(message.clone()))).await;
+    /// Sends each change once. Returns those that must be sent again, after a pause if the server
+    /// is in trouble.
+    async fn publish(&mut self, changes: Vec<Unsent>, origin: &Origin) -> Result<Vec<Unsent>, Failure> {
+        let messages = changes.iter().map(|change| self.message(change, origin));
+        let messages = messages.collect::<Result<Vec<_>, _>>()?;
+        let ended = join_all(messages.into_iter().map(|message| self.send(message))).await;
         let mut unsent = Vec::new();
         let mut last_error = None;
-        for (message, ended) in messages.into_iter().zip(ended) {
-            let Err(error) = ended else { continue };
-            if error.kind() == PublishErrorKind::MaxPayloadExceeded {
-                let why = format!("{}: an account is too large for the server: {error}", self.name);
-                let hint = "raise max_payload in the configuration of the NATS server";
-                return Err(Failure::usage(why).hint(hint));
+        for (mut change, ended) in changes.into_iter().zip(ended) {
+            match ended {
+                Ok(ack) if !ack.duplicate => {
+                    self.may_repeat = false;
+                    continue;
+                }
+                Ok(ack) if change.may_be_stored || self.still_has(&ack).await => continue,
+                Ok(_) => change.id_suffix = format!("@{}", unique_name()),
+                Err(error) if is_too_large(&error) => self.omit_account(&mut change.item, &error)?,
+                Err(error) if is_lasting(&error) => {
+                    let why = format!("{}: the stream refuses changes: {error}", self.name);
+                    return Err(Failure::usage(why).hint("check the settings of the stream"));
+                }
+                Err(error) => {
+                    change.may_be_stored = true;
+                    last_error = Some(error);
+                }
             }
-            unsent.push(message);
-            last_error = Some(error);
+            unsent.push(change);
         }
-        let Some(error) = last_error else {
-            self.outage.over();
-            return Ok(unsent);
-        };
+        match last_error {
+            Some(error) => self.wait(&error).await?,
+            None => self.outage.over(),
+        }
+        Ok(unsent)
+    }
+
+    /// Waits before the next attempt, and until there is a connection.
+    async fn wait(&mut self, error: &PublishError) -> Result<(), Failure> {
         let report = self.report.lock().ok().and_then(|mut report| report.take());
         let report = report.map_or(String::new(), |report| format!(" ({report})"));
         let why = format!("{}: {error}{report}", self.name);
+        if report.to_lowercase().contains("permissions violation") {
+            return Err(Failure::new(Exit::Denied, why));
+        }
         loop {
             self.outage.wait(&why).await;
             if self.context.client().connection_state() == State::Connected {
-                return Ok(unsent);
+                return Ok(());
             }
         }
     }
 
-    /// Sends a message and waits for its acknowledgement.
-    async fn send(&self, message: PublishMessage) -> Result<(), PublishError> {
-        let sent = self.context.send_publish(self.subject.clone(), message).await?;
-        sent.await.map(|_| ())
+    /// Whether the stream has the message of which another one was a duplicate. In doubt it has
+    /// not, because a change may be stored twice but must be stored once.
+    async fn still_has(&mut self, ack: &PublishAck) -> bool {
+        let Ok(stream) = self.context.get_stream_no_info(&ack.stream).await else {
+            return false;
+        };
+        let has = Box::pin(stream.get_raw_message(ack.sequence)).await.is_ok();
+        if has && !std::mem::replace(&mut self.has_reported_duplicates, true) {
+            note!(
+                "{}: the stream has some of these changes from another command, so they are not stored again",
+                self.name
+            );
+        }
+        has
     }
+
+    /// Makes a change smaller, so that one large account does not stop all later changes.
+    fn omit_account(&self, item: &mut Item, error: &PublishError) -> Result<(), Failure> {
+        let advice = "raise max_payload of the NATS server, or max_msg_size of the stream";
+        let why = format!(
+            "{}: a change of {} is too large: {error}",
+            self.name, item.change.name
+        );
+        if item.change.account.take().is_none() {
+            return Err(Failure::usage(why).hint(advice));
+        }
+        item.is_account_omitted = true;
+        note!("warning: {why}; it is published with account_omitted instead of the account; {advice}");
+        Ok(())
+    }
+
+    fn message(&self, unsent: &Unsent, origin: &Origin) -> Result<PublishMessage, Failure> {
+        let id = message_id(&self.subject, self.format, &unsent.item.change, origin) + &unsent.id_suffix;
+        let kind = match self.format {
+            ChangeFormat::Json => "application/json",
+            ChangeFormat::CloudEvents => "application/cloudevents+json",
+        };
+        let mut payload = Vec::new();
+        self.format.encode(unsent.item.clone(), origin, &mut payload)?;
+        let message = PublishMessage::build().payload(payload.into());
+        Ok(message.message_id(id).header("Content-Type", kind))
+    }
+
+    /// Sends a message and waits for its acknowledgement.
+    async fn send(&self, message: PublishMessage) -> Result<PublishAck, PublishError> {
+        self.context
+            .send_publish(self.subject.clone(), message)
+            .await?
+            .await
+    }
+}
+
+/// The stream's answer, if it has refused the message.
+fn refusal(error: &PublishError) -> Option<&jetstream::Error> {
+    error.source()?.downcast_ref()
+}
+
+fn is_too_large(error: &PublishError) -> bool {
+    error.kind() == PublishErrorKind::MaxPayloadExceeded
+        || refusal(error)
+            .is_some_and(|refusal| refusal.error_code() == ErrorCode::STREAM_MESSAGE_EXCEEDS_MAXIMUM)
+}
+
+/// Whether the stream will always refuse the message. The codes are like those of HTTP. A full
+/// stream or account gets space when messages expire or are consumed.
+fn is_lasting(error: &PublishError) -> bool {
+    refusal(error).is_some_and(|refusal| {
+        refusal.code() == 400 && refusal.error_code() != ErrorCode::ACCOUNT_RESOURCES_EXCEEDED
+    })
 }
 
 /// Splits changes into groups, in the same order. No group has two changes of the same account. So
@@ -155,129 +269,20 @@ fn groups(changes: Vec<v1::AccountChange>) -> Vec<Vec<v1::AccountChange>> {
 ///
 /// The id has more than the account and its revision:
 ///
+/// - The subject and the format, because the server compares the ids of a whole stream.
 /// - The time, because several clusters that publish to the same stream may have the same accounts.
 /// - The kind of the change, and whether it comes with the account. An account of a snapshot would
 ///   otherwise have the same id as its last change, and be dropped if that was published shortly
 ///   before.
-fn message_id(change: &v1::AccountChange) -> String {
+/// - The name of a snapshot, because whoever begins another one wants all accounts again.
+fn message_id(subject: &str, format: ChangeFormat, change: &v1::AccountChange, origin: &Origin) -> String {
     let time = change.change_time.unwrap_or_default();
     let image = if change.account.is_some() { "+" } else { "" };
+    let snapshot = origin.id_suffix(change);
     format!(
-        "{}@{}@{}.{:09}@{}{image}",
-        change.name, change.revision, time.seconds, time.nanos, change.kind
+        "{subject}@{}@{}@{}@{}.{:09}@{}{image}{snapshot}",
+        format as u8, change.name, change.revision, time.seconds, time.nanos, change.kind
     )
-}
-
-fn message(change: v1::AccountChange, format: ChangeFormat) -> Result<PublishMessage, Failure> {
-    let id = message_id(&change);
-    let kind = match format {
-        ChangeFormat::Json => "application/json",
-        ChangeFormat::CloudEvents => "application/cloudevents+json",
-    };
-    let mut payload = Vec::new();
-    format.encode(change, &mut payload)?;
-    let message = PublishMessage::build().payload(payload.into());
-    Ok(message.message_id(id).header("Content-Type", kind))
-}
-
-/// Checks that a subject can be published to.
-fn check(subject: &str) -> Result<(), Failure> {
-    let is_wrong = |token: &str| token.is_empty() || token == "*" || token == ">";
-    if subject.split('.').any(is_wrong) || subject.contains(char::is_whitespace) {
-        return Err(Failure::usage(
-            "the URL needs a subject without wildcards, such as nats://HOST/accounts",
-        ));
-    }
-    Ok(())
-}
-
-/// Takes everything about login and TLS from the URL.
-fn options(address: &mut Address, password: Option<String>) -> Result<ConnectOptions, Failure> {
-    let mut options = ConnectOptions::new().name("holdfast");
-    options = match (address.user.take(), password) {
-        (Some(user), Some(password)) => options.user_and_password(user, password),
-        (Some(token), None) | (None, Some(token)) => options.token(token),
-        (None, None) => options,
-    };
-    if let Some(file) = address.take("creds")? {
-        let text = std::fs::read_to_string(&file).map_err(|error| Failure::io(&file, &error))?;
-        options = options
-            .credentials(&text)
-            .map_err(|_| Failure::usage(format!("{file} is not a credentials file of NATS")))?;
-    }
-    if let Some(file) = address.take("tlsca")? {
-        options = options.add_root_certificates(file.into());
-    }
-    if !address.other_options().is_empty() {
-        return Err(Failure::usage(
-            "a NATS URL can have the options stream, creds and tlsca, but no others",
-        ));
-    }
-    Ok(options)
-}
-
-/// Connects, and finds or creates the stream.
-async fn begin(
-    options: ConnectOptions,
-    servers: &[String],
-    subject: &str,
-    wanted: Option<&str>,
-) -> Result<Context, Trouble> {
-    let client = Box::pin(options.connect(servers)).await.map_err(unconnected)?;
-    let context = jetstream::new(client);
-    let found = match context.stream_by_subject(subject).await {
-        Ok(found) => found,
-        Err(error) if error.kind() == GetStreamByNameErrorKind::NotFound => {
-            create(&context, subject, wanted).await?
-        }
-        Err(error) => {
-            let why = format!("cannot ask for the stream of the subject: {error}; is JetStream enabled?");
-            return Err(Trouble::Passing(why));
-        }
-    };
-    match wanted {
-        Some(wanted) if wanted != found => Err(Trouble::Lasting(Failure::usage(format!(
-            "the subject belongs to the stream {found}, not {wanted}"
-        )))),
-        _ => Ok(context),
-    }
-}
-
-/// Creates a stream for the subject, and returns its name.
-async fn create(context: &Context, subject: &str, wanted: Option<&str>) -> Result<String, Trouble> {
-    let name = wanted.map_or_else(|| subject.replace('.', "-"), str::to_owned);
-    let config = stream::Config {
-        name: name.clone(),
-        subjects: vec![subject.to_owned()],
-        duplicate_window: DUPLICATE_WINDOW,
-        ..stream::Config::default()
-    };
-    match Box::pin(context.create_stream(config)).await {
-        Ok(_) => {
-            note!("created the stream {name}, which keeps all messages until you limit it");
-            Ok(name)
-        }
-        Err(error) => {
-            let why = format!("cannot create the stream {name}: {error}");
-            Err(match error.kind() {
-                CreateStreamErrorKind::TimedOut | CreateStreamErrorKind::JetStreamUnavailable => {
-                    Trouble::Passing(why)
-                }
-                _ => Trouble::Lasting(Failure::usage(why).hint("name another stream with ?stream=NAME")),
-            })
-        }
-    }
-}
-
-fn unconnected(error: ConnectError) -> Trouble {
-    let why = error.to_string();
-    match error.kind() {
-        ConnectErrorKind::Io | ConnectErrorKind::Dns | ConnectErrorKind::TimedOut => Trouble::Passing(why),
-        ConnectErrorKind::Authentication | ConnectErrorKind::AuthorizationViolation => {
-            Trouble::Lasting(Failure::new(Exit::Denied, why))
-        }
-        _ => Trouble::Lasting(Failure::usage(why)),
-    }
 }
 
 #[cfg(test)]
@@ -326,17 +331,10 @@ mod tests {
             }),
             ..in_snapshot.clone()
         };
-        let ids = [&updated, &in_snapshot, &with_image].map(message_id);
+        let id = |change| message_id("accounts", ChangeFormat::Json, change, &Origin::default());
+        let ids = [&updated, &in_snapshot, &with_image].map(id);
         assert_eq!(BTreeSet::from(ids.clone()).len(), 3, "{ids:?}");
         // After a restart, the same change may come with a newer state of the account.
-        assert_eq!(message_id(&newer_image), ids[2]);
-    }
-
-    #[test]
-    fn a_subject_has_no_wildcards() {
-        assert!(check("accounts.changes").is_ok());
-        for wrong in ["", "accounts.", "accounts.*", ">", "my accounts"] {
-            assert!(check(wrong).is_err(), "{wrong}");
-        }
+        assert_eq!(id(&newer_image), ids[2]);
     }
 }

@@ -7,6 +7,8 @@ use crate::exit::{Exit, Failure};
 
 const PAUSE_MIN: Duration = Duration::from_millis(100);
 const PAUSE_MAX: Duration = Duration::from_secs(5);
+/// Time between two messages about the same outage.
+const REMINDER: Duration = Duration::from_secs(300);
 
 /// Why an attempt failed.
 #[derive(Debug)]
@@ -22,13 +24,16 @@ pub(super) enum Trouble {
 #[derive(Debug, Default)]
 pub(super) struct Outage {
     pause: Duration,
+    /// When a failure was last printed.
+    printed: Option<Instant>,
 }
 
 impl Outage {
-    /// Waits before the next attempt. Only the first failure since the last success is printed.
+    /// Waits before the next attempt. Prints the first failure, and then one every few minutes.
     pub(super) async fn wait(&mut self, why: &str) {
-        if self.pause.is_zero() {
+        if self.printed.is_none_or(|printed| printed.elapsed() >= REMINDER) {
             note!("{why}; trying again");
+            self.printed = Some(Instant::now());
         }
         self.pause = (self.pause * 2).clamp(PAUSE_MIN, PAUSE_MAX);
         tokio::time::sleep(self.pause).await;
@@ -36,7 +41,7 @@ impl Outage {
 
     /// Records that an attempt succeeded.
     pub(super) fn over(&mut self) {
-        self.pause = Duration::ZERO;
+        *self = Outage::default();
     }
 }
 

@@ -4,8 +4,9 @@
 //! change takes effect exactly once, whichever process is killed and when.
 //!
 //! A transaction begins by replacing the position before the changes by the one after them. This
-//! finds nothing to replace in two cases: the changes were committed already and only the
-//! confirmation was lost, or another process writes to the table.
+//! finds nothing to replace in three cases: the changes were committed already and only the
+//! confirmation was lost, a standby that lacks the last transactions has taken over, or another
+//! process writes to the table.
 
 mod rows;
 mod server;
@@ -15,12 +16,15 @@ mod tls;
 use std::time::Duration;
 
 use holdfast_client::v1;
+use holdfast_client::v1::watch_accounts_request::Start;
+use holdfast_wire::convert::changes;
 use tokio_postgres::Client;
 
 use self::rows::Rows;
 use self::server::Server;
 use self::table::{Moved, Table};
 use super::address::Address;
+use super::destination::Written;
 use super::feed::Batch;
 use super::outage::{self, Outage, Trouble};
 use crate::exit::{Exit, Failure};
@@ -56,7 +60,8 @@ impl Postgres {
     ) -> Result<Self, Failure> {
         let table = address.take("table")?;
         let table = Table::named(table.as_deref().unwrap_or("accounts"))?;
-        let server = Server::new(address, password)?;
+        let variable = |name: &str| std::env::var(name).ok().filter(|value| !value.is_empty());
+        let server = Server::new(address, password, variable)?;
         let (connection, cursor) = outage::first(&server.name, patience, || begin(&server, &table)).await?;
         Ok(Postgres {
             server,
@@ -81,44 +86,55 @@ impl Postgres {
     }
 
     /// Writes the changes and their position. Waits as long as the server is unavailable.
-    pub(super) async fn write(&mut self, batch: Batch) -> Result<(), Failure> {
+    pub(super) async fn write(&mut self, batch: Batch) -> Result<Written, Failure> {
         if batch.changes.is_empty() && batch.cursor == self.cursor {
-            return Ok(());
+            return Ok(Written::Stored);
         }
         let rows = Rows::new(batch.changes, &self.states)?;
-        loop {
+        let written = loop {
             let commit = Box::pin(self.commit(&rows, &batch.cursor));
             let ended = tokio::time::timeout(TRANSACTION_MAX, commit).await;
             let why = match ended {
-                Ok(Ok(())) => break,
+                Ok(Ok(written)) => break written,
                 Ok(Err(Trouble::Lasting(failure))) => return Err(outage::of(&self.server.name, failure)),
                 Ok(Err(Trouble::Passing(why))) => why,
                 Err(_) => format!("a transaction took more than {} s", TRANSACTION_MAX.as_secs()),
             };
             self.outage.wait(&format!("{}: {why}", self.server.name)).await;
-        }
+        };
         self.outage.over();
-        self.cursor = batch.cursor;
-        Ok(())
+        Ok(written)
     }
 
     /// Tries one transaction. If it fails, the next one uses a new connection.
-    async fn commit(&mut self, rows: &Rows, cursor: &[u8]) -> Result<(), Trouble> {
+    async fn commit(&mut self, rows: &Rows, cursor: &[u8]) -> Result<Written, Trouble> {
         let mut client = match self.connection.take() {
             Some(client) if !client.is_closed() => client,
             _ => self.server.connect().await?,
         };
         let transaction = client.transaction().await?;
+        let moved = self.table.move_cursor(&transaction, &self.cursor, cursor).await?;
+        if matches!(&moved, Moved::Elsewhere(Some(stored)) if self.is_earlier(stored)) {
+            transaction.rollback().await?;
+            self.cursor = self.table.prepare(&mut client).await?;
+            self.has_rows = !self.cursor.is_empty();
+            self.connection = Some(client);
+            note!(
+                "{}: the table has lost its last changes, as when a standby takes over; writing them again",
+                self.server.name
+            );
+            return Ok(Written::Behind);
+        }
         // New rows would make it look complete when the command starts again.
         if self.has_rows && !self.table.has_rows(&transaction).await? {
             let why = format!("the table {} was emptied or replaced", self.table.name);
             let hint = "run the command again, which copies all accounts";
             return Err(Trouble::Lasting(Failure::new(Exit::Conflict, why).hint(hint)));
         }
-        match self.table.move_cursor(&transaction, &self.cursor, cursor).await? {
+        match moved {
             Moved::Now => self.table.write(&transaction, rows).await?,
             Moved::Before => {}
-            Moved::ByOthers => {
+            Moved::Elsewhere(_) => {
                 let why = format!("another process has written to the table {}", self.table.name);
                 let hint = "only one `holdfast watch` at a time can follow the accounts in a table";
                 return Err(Trouble::Lasting(Failure::new(Exit::Conflict, why).hint(hint)));
@@ -128,7 +144,32 @@ impl Postgres {
         transaction.commit().await?;
         self.has_rows = has_rows;
         self.connection = Some(client);
-        Ok(())
+        self.cursor = cursor.to_vec();
+        Ok(Written::Stored)
+    }
+
+    /// Whether a stored cursor may be before the last one that this process has written. Another
+    /// process would have stored a later one.
+    fn is_earlier(&self, stored: &[u8]) -> bool {
+        let position = |cursor: &[u8]| {
+            let request = v1::WatchAccountsRequest {
+                // Only the filter is needed to read a cursor.
+                parent: "realms/default".into(),
+                states: self.states.iter().map(|state| (*state).into()).collect(),
+                start: Some(Start::Cursor(cursor.to_vec().into())),
+                ..v1::WatchAccountsRequest::default()
+            };
+            match changes::watch_accounts(request).ok()?.start {
+                changes::Start::Cursor(cursor) => Some(cursor.position),
+                _ => None,
+            }
+        };
+        let Some((theirs, mine)) = position(stored).zip(position(&self.cursor)) else {
+            return stored.is_empty();
+        };
+        // The order of a snapshot's accounts is known only to the cluster.
+        let order = (theirs.index, theirs.sequence).cmp(&(mine.index, mine.sequence));
+        order.is_lt() || order.is_eq() && !theirs.accounts.is_complete()
     }
 }
 

@@ -1,27 +1,41 @@
 //! Where the changes are written: standard output, a file or a pipe.
+//!
+//! A file may be moved, emptied or deleted at any time, as log rotation does. Lines count as
+//! written only if the name still leads to the file that has them.
 
 use std::fs::{File, OpenOptions};
-use std::io::{BufReader, Read, Seek, SeekFrom, Write};
+use std::io::{BufReader, ErrorKind, IsTerminal, Read, Seek, SeekFrom, Write};
+use std::ops::ControlFlow;
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use serde::de::IgnoredAny;
+use tokio::signal::unix::SignalKind;
 
 use super::cursor::lock;
 use super::encoding::LINE_STARTS;
-use crate::exit::Failure;
-use crate::{output, private};
+use crate::exit::{Exit, Failure};
+use crate::{output, private, signals};
 
 /// Enough of a line to recognize a change.
 const START_BYTES: u64 = 16;
 
 /// An open output.
 pub(super) struct Sink {
-    /// For messages.
-    pub(super) path: PathBuf,
+    path: PathBuf,
     file: Arc<File>,
-    /// Whether it is a regular file, whose content must be on disk before the position is.
-    is_regular: bool,
+    kind: Kind,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Kind {
+    /// A pipe, a terminal or a device.
+    Stream,
+    /// A regular file that was opened by its name.
+    Named,
+    /// A regular file that another program has opened. A temporary one may never have had a name.
+    Inherited { had_name: bool },
 }
 
 impl Sink {
@@ -45,30 +59,99 @@ impl Sink {
                 let mut file = private::open(path).map_err(failed)?;
                 lock(&file, path)?;
                 end_last_line(&mut file).map_err(failed)?;
-                Self::new(path, file).map_err(failed)
+                // A new file must survive a power cut, as the cursor does. Not every directory can
+                // be opened.
+                let directory = std::fs::canonicalize(path).map_err(failed)?.with_file_name("");
+                if let Ok(directory) = File::open(directory) {
+                    directory.sync_all().map_err(failed)?;
+                }
+                Ok(Sink {
+                    path: path.to_owned(),
+                    file: Arc::new(file),
+                    kind: Kind::Named,
+                })
             }
         }
     }
 
+    /// From now on, SIGHUP does not end a service that writes to a file. Log rotation sends it.
+    pub(super) fn survive_rotation(&self) -> Result<(), Failure> {
+        let has_terminal = std::io::stdin().is_terminal() || std::io::stderr().is_terminal();
+        if self.kind == Kind::Named && !has_terminal {
+            // The handler outlives its stream.
+            drop(signals::listen(SignalKind::hangup())?);
+        }
+        Ok(())
+    }
+
     fn new(path: &Path, file: File) -> std::io::Result<Self> {
+        let found = file.metadata()?;
+        let had_name = found.nlink() > 0;
         Ok(Sink {
             path: path.to_owned(),
-            is_regular: file.metadata()?.is_file(),
             file: Arc::new(file),
+            kind: if found.is_file() {
+                Kind::Inherited { had_name }
+            } else {
+                Kind::Stream
+            },
         })
     }
 
-    /// Writes whole lines. When this returns, the next process or the disk has them. A reader that
-    /// pauses blocks only a thread, so the connection to the cluster stays alive.
-    pub(super) async fn write(&self, lines: Vec<u8>) -> std::io::Result<()> {
-        let (file, is_regular) = (self.file.clone(), self.is_regular);
+    /// Writes whole lines. When this returns, the next process or the disk has them. Breaks if the
+    /// reader has closed the pipe, as `| head` does.
+    pub(super) async fn write(&mut self, lines: Vec<u8>) -> Result<ControlFlow<()>, Failure> {
+        let lines = Arc::new(lines);
+        self.reopen_if_gone()?;
+        loop {
+            match self.append(lines.clone()).await {
+                Err(error) if error.kind() == ErrorKind::BrokenPipe => return Ok(ControlFlow::Break(())),
+                other => other.map_err(|error| Failure::io(self.path.display(), &error))?,
+            }
+            if !self.reopen_if_gone()? {
+                return Ok(ControlFlow::Continue(()));
+            }
+        }
+    }
+
+    /// A reader that pauses blocks only a thread, so the connection to the cluster stays alive.
+    async fn append(&self, lines: Arc<Vec<u8>>) -> std::io::Result<()> {
+        let (file, kind) = (self.file.clone(), self.kind);
         let written = tokio::task::spawn_blocking(move || {
+            // The file may have been emptied.
+            if kind == Kind::Named {
+                (&*file).seek(SeekFrom::End(0))?;
+            }
             (&*file).write_all(&lines)?;
-            if is_regular { file.sync_data() } else { Ok(()) }
+            if kind == Kind::Stream {
+                Ok(())
+            } else {
+                file.sync_data()
+            }
         });
         written
             .await
             .unwrap_or_else(|ended| Err(std::io::Error::other(ended)))
+    }
+
+    /// Opens the file again if its name leads to another one, or to none. Returns whether it did.
+    fn reopen_if_gone(&mut self) -> Result<bool, Failure> {
+        let path = self.path.display();
+        let open = self.file.metadata().map_err(|error| Failure::io(&path, &error))?;
+        let is_open = |named: std::fs::Metadata| (named.dev(), named.ino()) == (open.dev(), open.ino());
+        match self.kind {
+            Kind::Named if !std::fs::metadata(&self.path).is_ok_and(is_open) => {
+                note!("{path} was moved or deleted; a new file of that name gets the further changes");
+                *self = Self::open(Some(&self.path))?;
+                Ok(true)
+            }
+            Kind::Inherited { had_name: true } if open.nlink() == 0 => {
+                let why = format!("the file that {path} leads to was deleted");
+                let hint = "give the command the file's name; it then creates the file again";
+                Err(Failure::new(Exit::Conflict, why).hint(hint))
+            }
+            _ => Ok(false),
+        }
     }
 }
 
@@ -124,6 +207,35 @@ fn last_line(file: &mut File) -> std::io::Result<u64> {
 mod tests {
     use super::*;
 
+    async fn write(sink: &mut Sink, lines: &str) {
+        assert!(sink.write(lines.into()).await.unwrap().is_continue());
+    }
+
+    #[tokio::test]
+    async fn lines_reach_the_name_after_the_file_was_moved_emptied_or_deleted() {
+        let directory = tempfile::tempdir().unwrap();
+        let (path, moved) = (directory.path().join("changes"), directory.path().join("moved"));
+        let text = |path: &Path| std::fs::read_to_string(path).unwrap();
+        let mut sink = Sink::open(Some(&path)).unwrap();
+        write(&mut sink, "one\n").await;
+        std::fs::rename(&path, &moved).unwrap();
+        write(&mut sink, "two\n").await;
+        assert_eq!([text(&moved), text(&path)], ["one\n", "two\n"]);
+        std::fs::write(&path, "").unwrap();
+        write(&mut sink, "three\n").await;
+        assert_eq!(text(&path), "three\n");
+        std::fs::remove_file(&path).unwrap();
+        write(&mut sink, "four\n").await;
+        assert_eq!(text(&path), "four\n");
+
+        let mut redirected = Sink::new(Path::new("-"), File::create(&moved).unwrap()).unwrap();
+        std::fs::remove_file(&moved).unwrap();
+        assert_eq!(
+            redirected.write(b"five\n".into()).await.unwrap_err().exit,
+            Exit::Conflict
+        );
+    }
+
     #[tokio::test]
     async fn lines_are_added_after_whole_lines() {
         let directory = tempfile::tempdir().unwrap();
@@ -139,8 +251,8 @@ mod tests {
             ("notes", "notes\nnew\n"),
         ] {
             std::fs::write(&path, before).unwrap();
-            let sink = Sink::open(Some(&path)).unwrap();
-            sink.write(b"new\n".to_vec()).await.unwrap();
+            let mut sink = Sink::open(Some(&path)).unwrap();
+            write(&mut sink, "new\n").await;
             assert_eq!(std::fs::read_to_string(&path).unwrap(), expected);
         }
     }

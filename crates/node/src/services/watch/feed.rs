@@ -195,6 +195,7 @@ impl Feed {
             cursor: cursor.encode(&self.filter),
             complete_time: has_all_accounts.then(|| time::timestamp(self.complete)),
             from_leader: core.leadership().is_me,
+            cluster_id: core.cluster_id().to_string(),
         }
     }
 }

@@ -4,6 +4,7 @@ use std::error::Error as _;
 use std::path::Path;
 use std::time::Duration;
 
+use tokio_postgres::config::{Host, SslMode};
 use tokio_postgres::error::SqlState;
 use tokio_postgres::{Client, Config, Error};
 use tokio_postgres_rustls::MakeRustlsConnect;
@@ -25,6 +26,18 @@ const DEFAULTS: &str = "application_name=holdfast&connect_timeout=10&tcp_user_ti
 /// Where Debian's PostgreSQL has its socket.
 const SOCKET: &str = "/var/run/postgresql";
 
+/// Variables of `psql` that protect a connection in ways that this command cannot, with the values
+/// that ask for nothing. A service may stand for any other setting.
+const UNSUPPORTED: [(&str, &[&str]); 7] = [
+    ("PGSSLCRL", &[]),
+    ("PGSSLCRLDIR", &[]),
+    ("PGSSLCERTMODE", &["allow"]),
+    ("PGGSSENCMODE", &["disable", "prefer"]),
+    ("PGREQUIREAUTH", &[]),
+    ("PGREQUIREPEER", &[]),
+    ("PGSERVICE", &[]),
+];
+
 /// How to reach a server.
 pub(super) struct Server {
     /// The URL without user name, password and options, for messages.
@@ -34,12 +47,26 @@ pub(super) struct Server {
 }
 
 impl Server {
-    /// A server at `address`. Does not connect yet.
-    pub(super) fn new(mut address: Address, password: Option<String>) -> Result<Self, Failure> {
+    /// A server at `address`. Does not connect yet. `variable` reads the environment.
+    pub(super) fn new(
+        mut address: Address,
+        password: Option<String>,
+        variable: impl Fn(&str) -> Option<String>,
+    ) -> Result<Self, Failure> {
+        for (name, harmless) in UNSUPPORTED {
+            if variable(name).is_some_and(|value| !harmless.contains(&value.as_str())) {
+                let why = format!("{name} is set, but `holdfast watch` cannot do what it asks for");
+                return Err(Failure::usage(why).hint("unset it if the connection is safe without it"));
+            }
+        }
         let name = address.name();
-        let (mode, tls) = tls::chosen(&mut address)?;
+        let (mode, tls) = tls::chosen(&mut address, &variable)?;
+        let binding = variable("PGCHANNELBINDING").unwrap_or("prefer".to_owned());
         // User name and password are set separately, so an error cannot repeat them.
-        let url = format!("{name}?{DEFAULTS}&{}", address.other_options());
+        let url = format!(
+            "{name}?{DEFAULTS}&channel_binding={binding}&{}",
+            address.other_options()
+        );
         let mut config = url
             .parse::<Config>()
             .map_err(|error| Failure::usage(format!("{name}: {}", describe(&error))))?;
@@ -49,10 +76,11 @@ impl Server {
         if let Some(password) = password {
             config.password(password);
         }
-        add_usual(&mut config, |name| {
-            std::env::var(name).ok().filter(|value| !value.is_empty())
-        })?;
-        config.ssl_mode(mode);
+        add_usual(&mut config, variable)?;
+        // A socket of this machine has no TLS, whatever the settings say.
+        let mut hosts = config.get_hosts().iter();
+        let is_local = config.get_hostaddrs().is_empty() && hosts.all(|host| matches!(host, Host::Unix(_)));
+        config.ssl_mode(if is_local { SslMode::Disable } else { mode });
         Ok(Server { name, config, tls })
     }
 
@@ -108,6 +136,22 @@ fn add_usual(config: &mut Config, variable: impl Fn(&str) -> Option<String>) -> 
 impl From<Error> for Trouble {
     fn from(error: Error) -> Self {
         let why = describe(&error);
+        let cause = error
+            .source()
+            .and_then(|cause| cause.downcast_ref::<std::io::Error>());
+        match cause.and_then(|cause| cause.get_ref()?.downcast_ref::<rustls::Error>()) {
+            Some(rustls::Error::InvalidCertificate(_)) => {
+                let hint = "sslrootcert=FILE names the server's certificate or its authority, and sslmode=verify-ca \
+                            accepts any host name";
+                return Trouble::Lasting(Failure::usage(why).hint(hint));
+            }
+            Some(rustls::Error::AlertReceived(rustls::AlertDescription::InternalError)) => {}
+            // The server refuses this client's certificate or its versions of TLS.
+            Some(rustls::Error::AlertReceived(_) | rustls::Error::PeerIncompatible(_)) => {
+                return Trouble::Lasting(Failure::usage(why));
+            }
+            _ => {}
+        }
         let Some(state) = error.code().map(SqlState::code) else {
             let is_connection =
                 error.is_closed() || error.source().is_none_or(|cause| cause.is::<std::io::Error>());
@@ -149,7 +193,60 @@ mod tests {
     use super::*;
 
     fn server(url: &str) -> Result<Server, Failure> {
-        Server::new(Address::parse(url).unwrap(), Some("secret".to_owned()))
+        Server::new(Address::parse(url).unwrap(), Some("secret".to_owned()), |_| None)
+    }
+
+    #[test]
+    fn protection_that_a_variable_asks_for_is_given_or_refused() {
+        let with = |url: &str, set: &str, value: &str| {
+            let variable = |name: &str| (name == set).then(|| value.to_owned());
+            Server::new(Address::parse(url).unwrap(), None, variable).map(|server| server.config)
+        };
+        for (url, name, value, mode) in [
+            ("postgres://db/crm", "PGSSLMODE", "require", SslMode::Require),
+            ("postgres://db/crm", "PGREQUIRESSL", "1", SslMode::Require),
+            ("postgres://db/crm", "PGGSSENCMODE", "disable", SslMode::Prefer),
+            (
+                "postgres://db/crm?sslmode=disable",
+                "PGSSLMODE",
+                "require",
+                SslMode::Disable,
+            ),
+            (
+                "postgres://db/crm?sslmode=prefer&sslmode=require",
+                "",
+                "",
+                SslMode::Require,
+            ),
+            (
+                "postgres:///crm?host=/run/postgresql",
+                "PGSSLMODE",
+                "require",
+                SslMode::Disable,
+            ),
+        ] {
+            assert_eq!(
+                with(url, name, value).unwrap().get_ssl_mode(),
+                mode,
+                "{url} {name}"
+            );
+        }
+        let bound = with("postgres://db/crm", "PGCHANNELBINDING", "require").unwrap();
+        assert_eq!(
+            bound.get_channel_binding(),
+            tokio_postgres::config::ChannelBinding::Require
+        );
+        for (name, value, words) in [
+            ("PGSSLMODE", "verify", "PGSSLMODE"),
+            ("PGSSLMODE", "verify-ca", "would prove nothing"),
+            ("PGSSLROOTCERT", "/no/such/file", "/no/such/file"),
+            ("PGSSLCERT", "client.pem", "PGSSLKEY"),
+            ("PGSSLCRL", "revoked.pem", "PGSSLCRL is set"),
+            ("PGGSSENCMODE", "require", "PGGSSENCMODE is set"),
+        ] {
+            let refused = with("postgres://db/crm", name, value).unwrap_err();
+            assert!(refused.message.contains(words), "{}", refused.message);
+        }
     }
 
     #[test]

@@ -43,8 +43,8 @@ pub(super) enum Moved {
     Now,
     /// An earlier transaction has replaced it, and has written the changes.
     Before,
-    /// Another process has replaced or deleted it.
-    ByOthers,
+    /// It is neither of the two, but this one. `None`: it was deleted.
+    Elsewhere(Option<Vec<u8>>),
 }
 
 impl Table {
@@ -149,10 +149,10 @@ impl Table {
             return Ok(Moved::Now);
         }
         let stored = self.cursor(transaction).await?;
-        Ok(if stored.is_some_and(|stored| stored == to) {
+        Ok(if stored.as_deref() == Some(to) {
             Moved::Before
         } else {
-            Moved::ByOthers
+            Moved::Elsewhere(stored)
         })
     }
 

@@ -1,0 +1,133 @@
+//! Connects to NATS, and finds or creates the stream of a subject.
+
+use std::time::Duration;
+
+use async_nats::jetstream::context::{CreateStreamErrorKind, GetStreamByNameErrorKind};
+use async_nats::jetstream::{self, Context, stream};
+use async_nats::{ConnectError, ConnectErrorKind, ConnectOptions};
+
+use super::super::address::Address;
+use super::super::outage::Trouble;
+use crate::exit::{Exit, Failure};
+
+/// Duplicate window of a stream that this command creates. The server keeps the ids of this time in
+/// memory.
+const DUPLICATE_WINDOW: Duration = Duration::from_secs(600);
+
+/// Checks that a subject can be published to.
+pub(super) fn check(subject: &str) -> Result<(), Failure> {
+    let is_wrong = |token: &str| token.is_empty() || token == "*" || token == ">";
+    if subject.split('.').any(is_wrong) || subject.contains(char::is_whitespace) {
+        return Err(Failure::usage(
+            "the URL needs a subject without wildcards, such as nats://HOST/accounts",
+        ));
+    }
+    Ok(())
+}
+
+/// Takes everything about login and TLS from the URL.
+pub(super) fn options(address: &mut Address, password: Option<String>) -> Result<ConnectOptions, Failure> {
+    // Servers that this one names would otherwise be used without TLS.
+    let is_tls = address.scheme == "tls";
+    let mut options = ConnectOptions::new().name("holdfast").require_tls(is_tls);
+    options = match (address.user.take(), password) {
+        (Some(user), Some(password)) => options.user_and_password(user, password),
+        (Some(token), None) | (None, Some(token)) => options.token(token),
+        (None, None) => options,
+    };
+    if let Some(file) = address.take("creds")? {
+        let text = std::fs::read_to_string(&file).map_err(|error| Failure::io(&file, &error))?;
+        options = options
+            .credentials(&text)
+            .map_err(|_| Failure::usage(format!("{file} is not a credentials file of NATS")))?;
+    }
+    if let Some(file) = address.take("tlsca")? {
+        options = options.add_root_certificates(file.into()).require_tls(true);
+    }
+    if !address.other_options().is_empty() {
+        return Err(Failure::usage(
+            "a NATS URL can have the options stream, creds and tlsca, but no others",
+        ));
+    }
+    Ok(options)
+}
+
+/// Connects, and finds or creates the stream.
+pub(super) async fn begin(
+    options: ConnectOptions,
+    servers: &[String],
+    subject: &str,
+    wanted: Option<&str>,
+) -> Result<Context, Trouble> {
+    let client = Box::pin(options.connect(servers)).await.map_err(unconnected)?;
+    let context = jetstream::new(client);
+    let found = match context.stream_by_subject(subject).await {
+        Ok(found) => found,
+        Err(error) if error.kind() == GetStreamByNameErrorKind::NotFound => {
+            create(&context, subject, wanted).await?
+        }
+        Err(error) => {
+            let why = format!("cannot ask for the stream of the subject: {error}; is JetStream enabled?");
+            return Err(Trouble::Passing(why));
+        }
+    };
+    match wanted {
+        Some(wanted) if wanted != found => Err(Trouble::Lasting(Failure::usage(format!(
+            "the subject belongs to the stream {found}, not {wanted}"
+        )))),
+        _ => Ok(context),
+    }
+}
+
+/// Creates a stream for the subject, and returns its name.
+async fn create(context: &Context, subject: &str, wanted: Option<&str>) -> Result<String, Trouble> {
+    let name = wanted.map_or_else(|| subject.replace('.', "-"), str::to_owned);
+    let config = stream::Config {
+        name: name.clone(),
+        subjects: vec![subject.to_owned()],
+        duplicate_window: DUPLICATE_WINDOW,
+        ..stream::Config::default()
+    };
+    match Box::pin(context.create_stream(config)).await {
+        Ok(_) => {
+            note!("created the stream {name}, which keeps all messages until you limit it");
+            Ok(name)
+        }
+        Err(error) => {
+            let why = format!("cannot create the stream {name}: {error}");
+            Err(match error.kind() {
+                CreateStreamErrorKind::TimedOut | CreateStreamErrorKind::JetStreamUnavailable => {
+                    Trouble::Passing(why)
+                }
+                _ => Trouble::Lasting(Failure::usage(why).hint("name another stream with ?stream=NAME")),
+            })
+        }
+    }
+}
+
+fn unconnected(error: ConnectError) -> Trouble {
+    let why = error.to_string();
+    match error.kind() {
+        _ if why.contains("invalid peer certificate") => {
+            Trouble::Lasting(Failure::usage(why).hint("name the server's authority with ?tlsca=FILE"))
+        }
+        ConnectErrorKind::Io | ConnectErrorKind::Dns | ConnectErrorKind::TimedOut => Trouble::Passing(why),
+        ConnectErrorKind::Authentication | ConnectErrorKind::AuthorizationViolation => {
+            Trouble::Lasting(Failure::new(Exit::Denied, why))
+        }
+        _ => Trouble::Lasting(Failure::usage(why)),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_subject_has_no_wildcards() {
+        assert!(check("accounts.changes").is_ok());
+        for wrong in ["", "accounts.", "accounts.*", ">", "my accounts"] {
+            assert!(check(wrong).is_err(), "{wrong}");
+        }
+    }
+}
