@@ -5,6 +5,7 @@
 //! derived from the descriptors of the API, so a new RPC needs no entry here.
 
 mod described;
+mod masks;
 mod unique;
 mod violation;
 
@@ -13,7 +14,7 @@ use std::marker::PhantomData;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD_NO_PAD;
 use prost::Message;
-use prost_reflect::{DynamicMessage, MethodDescriptor};
+use prost_reflect::{DynamicMessage, MessageDescriptor, MethodDescriptor};
 use serde::de::DeserializeSeed;
 use serde_json::{Value, json};
 use serde_path_to_error::{Path, Track};
@@ -50,7 +51,7 @@ impl Method {
         // Some programs write a byte order mark at the start of a file.
         let json = json.strip_prefix(b"\xef\xbb\xbf").unwrap_or(json);
         let request = self.0.input();
-        let message = read(json, request.clone());
+        let message = read_message(json, &request);
         let message = message.and_then(|message| {
             read(json, PhantomData::<Unique>)?;
             Ok(message)
@@ -74,6 +75,23 @@ impl Method {
         };
         let message = DynamicMessage::decode(self.0.output(), response).map_err(|why| unwritable(&why))?;
         serde_json::to_vec(&message).map_err(|why| unwritable(&why))
+    }
+}
+
+/// Reads a message, whose masks may have underscores.
+fn read_message(
+    json: &[u8],
+    wanted: &MessageDescriptor,
+) -> Result<DynamicMessage, (Path, serde_json::Error)> {
+    match read(json, wanted.clone()) {
+        Err((_, error)) if error.to_string().starts_with("invalid field mask") => {
+            let mut value = read(json, PhantomData::<Value>)?;
+            masks::change_in_json(&mut value, wanted, masks::hide);
+            let mut message = read(value.to_string().as_bytes(), wanted.clone())?;
+            masks::change_in_message(&mut message, masks::reveal);
+            Ok(message)
+        }
+        other => other,
     }
 }
 

@@ -1,10 +1,12 @@
 //! The mask of a read: which fields of an account its response contains.
 //!
 //! A path is the name of a field, or a single entry of a map, such as `attributes.plan`. Attribute
-//! names may contain dots, so everything after the first dot is the name.
+//! names may contain dots, so everything after the first dot is the name. A path that ends
+//! in `.*` stands for all entries whose names begin like it, as in `attributes.profile.*`.
 
 use std::collections::BTreeSet;
 
+use holdfast_accounts::search_field;
 use prost_types::FieldMask;
 
 use super::check::{Check, shown};
@@ -82,13 +84,21 @@ impl ReadMask {
         };
         let mut account = only(account, |field| field == "name" || fields.contains(field));
         if let Some(names) = attributes {
-            account.attributes.retain(|name, _| names.contains(name));
+            account.attributes.retain(|name, _| selects(names, name));
         }
         if let Some(keys) = labels {
-            account.labels.retain(|key, _| keys.contains(key));
+            account.labels.retain(|key, _| selects(keys, key));
         }
         account
     }
+}
+
+/// Whether one of these names and wildcards stands for the entry with this name.
+fn selects(wanted: &BTreeSet<String>, name: &str) -> bool {
+    let mut groups = name
+        .match_indices('.')
+        .map(|(at, _)| format!("{}.*", &name[..at]));
+    wanted.contains(name) || groups.any(|group| wanted.contains(&group))
 }
 
 /// Reads the field `read_mask` of a request.
@@ -110,13 +120,28 @@ pub(super) fn read_mask(check: &mut Check, message: Option<FieldMask>) -> ReadMa
     let mut whole = BTreeSet::new();
     for (at, path) in paths.iter().enumerate() {
         let field = match path.split_once('.') {
-            Some(("attributes", name)) if !name.is_empty() => {
-                attributes.insert(name.to_owned());
-                "attributes"
+            Some((map @ ("attributes" | "labels"), "*")) => {
+                whole.insert(map);
+                map
             }
-            Some(("labels", key)) if !key.is_empty() => {
-                labels.insert(key.to_owned());
-                "labels"
+            Some((map @ ("attributes" | "labels"), name)) => {
+                // Labels have no dots, and so no groups.
+                let group = path.strip_suffix(".*").filter(|_| map == "attributes");
+                // A name that no entry can have would silently select nothing.
+                if let Err(why) = search_field(group.unwrap_or(path)) {
+                    let why = format!(
+                        "`{}` {why}; a wildcard is written as in attributes.profile.*",
+                        shown(path)
+                    );
+                    check.wrong(format!("read_mask.paths[{at}]"), why);
+                }
+                let entries = if map == "attributes" {
+                    &mut attributes
+                } else {
+                    &mut labels
+                };
+                entries.insert(name.to_owned());
+                map
             }
             _ if FIELDS.contains(&path.as_str()) => {
                 whole.insert(path.as_str());
@@ -217,6 +242,28 @@ mod tests {
         let all = seen(&["attributes", "attributes.plan"]);
         assert_eq!(all.attributes, account().attributes);
         assert!(all.labels.is_empty());
+    }
+
+    #[test]
+    fn a_wildcard_selects_its_group_or_is_refused() {
+        let names = |path| Vec::from_iter(read(&[path]).unwrap().apply(account()).attributes.into_keys());
+        assert_eq!(names("attributes.crm.*"), ["crm.city"]);
+        assert_eq!(names("attributes.*"), ["crm.city", "plan"]);
+        assert!(names("attributes.cr.*").is_empty() && names("attributes.crm").is_empty());
+        assert_eq!(read(&["labels.*"]).unwrap().apply(account()).labels.len(), 2);
+        for wrong in [
+            "attributes.cr*",
+            "attributes.*.city",
+            "attributes.Plan",
+            "labels.team.*",
+            "identifiers.*",
+        ] {
+            assert_eq!(
+                read(&[wrong]),
+                Err(vec!["read_mask.paths[0]".to_owned()]),
+                "{wrong}"
+            );
+        }
     }
 
     #[test]

@@ -1,9 +1,9 @@
 //! Requests as people read them in the audit log.
 
-use prost_reflect::DynamicMessage;
+use prost_reflect::{DynamicMessage, ReflectMessage};
 use serde_json::Value;
 
-use super::Method;
+use super::{Method, masks};
 
 /// What a request asks for, and the actor and the reason that the caller gave.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
@@ -21,8 +21,7 @@ impl Method {
     /// a new RPC needs no entry here.
     pub fn describe(&self, request: &[u8]) -> Described {
         let message = DynamicMessage::decode(self.0.input(), request).ok();
-        let json = message.and_then(|message| serde_json::to_value(&message).ok());
-        let Some(Value::Object(mut fields)) = json else {
+        let Some(Value::Object(mut fields)) = message.and_then(to_json) else {
             return Described::default();
         };
         let context = fields.remove("context").unwrap_or_default();
@@ -33,6 +32,16 @@ impl Method {
             request: Value::Object(fields).to_string(),
         }
     }
+}
+
+/// A message as JSON, also if a mask has a path without a spelling in camel case.
+fn to_json(mut message: DynamicMessage) -> Option<Value> {
+    serde_json::to_value(&message).ok().or_else(|| {
+        masks::change_in_message(&mut message, masks::hide);
+        let mut json = serde_json::to_value(&message).ok()?;
+        masks::change_in_json(&mut json, &message.descriptor(), masks::reveal);
+        Some(json)
+    })
 }
 
 #[cfg(test)]

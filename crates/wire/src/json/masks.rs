@@ -1,0 +1,117 @@
+//! Field masks with underscores.
+//!
+//! In protobuf's JSON format, a mask has a capital letter for an underscore and the letter after
+//! it. But masks name attributes, too, and `attributes.line_1` has no such spelling. So underscores
+//! are hidden from prost-reflect, which would refuse them.
+
+use prost_reflect::{DynamicMessage, Kind, MessageDescriptor, ReflectMessage};
+use serde_json::Value;
+
+const MASK: &str = "google.protobuf.FieldMask";
+/// Stands for an underscore. No valid path has it.
+const HIDDEN: &str = "\0";
+
+/// Changes the text of a mask or of a path.
+type Change = fn(&str) -> String;
+
+/// Hides the underscores of a mask.
+pub(super) fn hide(text: &str) -> String {
+    text.replace('_', HIDDEN)
+}
+
+/// Undoes [`hide`].
+pub(super) fn reveal(text: &str) -> String {
+    text.replace(HIDDEN, "_")
+}
+
+/// Changes all masks in the JSON of a message of this type.
+pub(super) fn change_in_json(json: &mut Value, message: &MessageDescriptor, change: Change) {
+    match json {
+        Value::String(text) if message.full_name() == MASK => *text = change(text),
+        Value::Array(values) => values
+            .iter_mut()
+            .for_each(|value| change_in_json(value, message, change)),
+        Value::Object(fields) => {
+            for (name, value) in fields {
+                let field = message.get_field_by_json_name(name);
+                let field = field.or_else(|| message.get_field_by_name(name));
+                if let Some(Kind::Message(inner)) = field.map(|field| field.kind()) {
+                    change_in_json(value, &inner, change);
+                }
+            }
+        }
+        _ => {}
+    }
+}
+
+/// Changes all masks in a message.
+pub(super) fn change_in_message(message: &mut DynamicMessage, change: Change) {
+    use prost_reflect::Value::{List, Message, String};
+    let is_mask = message.descriptor().full_name() == MASK;
+    for (_, value) in message.fields_mut() {
+        let values = match value {
+            List(values) => values.as_mut_slice(),
+            one => std::slice::from_mut(one),
+        };
+        for value in values {
+            match value {
+                String(path) if is_mask => *path = change(path),
+                Message(inner) => change_in_message(inner, change),
+                _ => {}
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use prost::Message;
+
+    use crate::json::Method;
+    use crate::v1;
+
+    fn method(name: &str) -> Method {
+        Method::at(&format!("/holdfast.v1.AccountService/{name}")).unwrap()
+    }
+
+    #[test]
+    fn a_mask_may_have_names_as_they_are_stored_and_in_camel_case() {
+        let json =
+            r#"{"name":"a_b","readMask":"displayName,time_zone,attributes.line_1,attributes.givenName"}"#;
+        let encoded = method("GetAccount").request_from_json(json.as_bytes()).unwrap();
+        let request = v1::GetAccountRequest::decode(encoded.as_slice()).unwrap();
+        let paths = [
+            "display_name",
+            "time_zone",
+            "attributes.line_1",
+            "attributes.given_name",
+        ];
+        assert_eq!(request.read_mask.unwrap().paths, paths);
+        assert_eq!(request.name, "a_b");
+        // The audit log shows such a request, too.
+        let described = method("GetAccount").describe(&encoded).request;
+        assert!(described.contains(&paths.join(",")), "{described}");
+
+        let batch = |mask: &str| {
+            let json = format!(r#"{{"changes":[{{"update":{{"update_mask":"{mask}"}}}}]}}"#);
+            method("BatchChangeAccounts")
+                .request_from_json(json.as_bytes())
+                .unwrap()
+        };
+        assert_eq!(batch("display_name"), batch("displayName"));
+    }
+
+    #[test]
+    fn other_mistakes_are_still_found_beside_such_a_mask() {
+        for json in [
+            r#"{"readMask":"time_zone","name":"a","name":"b"}"#,
+            r#"{"readMask":"time_zone","nmae":"a"}"#,
+            r#"{"readMask":"time_zone""#,
+        ] {
+            assert!(
+                method("GetAccount").request_from_json(json.as_bytes()).is_err(),
+                "{json}"
+            );
+        }
+    }
+}
