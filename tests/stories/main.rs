@@ -27,6 +27,7 @@ mod kill_restart;
 mod machine;
 mod many;
 mod monitoring;
+mod openapi;
 mod overload;
 mod package;
 mod parquet;

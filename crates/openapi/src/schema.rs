@@ -1,5 +1,7 @@
 //! JSON Schemas of messages and enums, as protobuf's JSON format writes them.
 
+use std::collections::BTreeSet;
+
 use prost_reflect::{
     DescriptorPool, EnumDescriptor, ExtensionDescriptor, FieldDescriptor, FileDescriptor, Kind,
     MessageDescriptor,
@@ -14,6 +16,9 @@ const OUTPUT_ONLY: i32 = 3;
 pub(crate) struct Schemas {
     /// The option `google.api.field_behavior`.
     behavior: ExtensionDescriptor,
+    /// The messages that responses contain. They may lack a field that a request needs, such as a
+    /// secret, and `required` holds wherever a schema is used.
+    in_responses: BTreeSet<String>,
     made: Map<String, Value>,
 }
 
@@ -22,7 +27,14 @@ impl Schemas {
     /// If the API does not know `google.api.field_behavior`.
     pub(crate) fn new(api: &DescriptorPool) -> Result<Self, String> {
         let behavior = api.get_extension_by_name("google.api.field_behavior");
+        let mut in_responses = BTreeSet::new();
+        for service in api.services() {
+            for method in service.methods() {
+                collect(&method.output(), &mut in_responses);
+            }
+        }
         Ok(Schemas {
+            in_responses,
             behavior: behavior.ok_or("the API does not say which fields are required")?,
             made: Map::new(),
         })
@@ -48,10 +60,14 @@ impl Schemas {
         let mut properties = Map::new();
         let mut required = Vec::new();
         for field in message.fields() {
-            if self.behaves(&field, REQUIRED) {
+            let mut schema = self.field(&field);
+            if self.behaves(&field, REQUIRED) && self.in_responses.contains(message.full_name()) {
+                let about = schema["description"].as_str().unwrap_or_default();
+                schema["description"] = format!("{about}\n\nRequired in requests.").into();
+            } else if self.behaves(&field, REQUIRED) {
                 required.push(field.json_name().to_owned());
             }
-            properties.insert(field.json_name().to_owned(), self.field(&field));
+            properties.insert(field.json_name().to_owned(), schema);
         }
         let mut about = vec![comment(&message.parent_file(), message.path())];
         for choice in message.oneofs() {
@@ -138,6 +154,17 @@ impl Schemas {
         behaviors
             .iter()
             .any(|known| known.as_enum_number() == Some(behavior))
+    }
+}
+
+/// Adds the names of a message and of all messages in it.
+fn collect(message: &MessageDescriptor, names: &mut BTreeSet<String>) {
+    if names.insert(message.full_name().to_owned()) {
+        for field in message.fields() {
+            if let Kind::Message(inner) = field.kind() {
+                collect(&inner, names);
+            }
+        }
     }
 }
 
