@@ -86,8 +86,12 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} cannot use its new certificate files."
 
+      # The age counts from the beginning of a backup. So a running backup gets time to finish, up to a day.
       - alert: HoldfastBackupTooOld
-        expr: min(holdfast_backup_age_seconds) > 26 * 3600
+        expr: >-
+          min(holdfast_backup_age_seconds)
+          - clamp_max(max(holdfast_backup_running_seconds) or vector(0), 24 * 3600)
+          > 26 * 3600
         for: 10m
         labels: { severity: warning }
         annotations:
@@ -120,8 +124,11 @@ groups:
         annotations:
           summary: "The consumer {{ $labels.consumer }} is more than 5 minutes behind."
 
+      # A node forgets its consumers when it restarts. So the rule remembers them, for as long as changes are kept by default.
       - alert: HoldfastConsumerGone
-        expr: sum by (consumer) (holdfast_watch_streams) == 0
+        expr: >-
+          max by (consumer) (max_over_time(holdfast_watch_streams[7d]))
+          unless sum by (consumer) (holdfast_watch_streams) > 0
         for: 5m
         labels: { severity: warning }
         annotations:

@@ -63,6 +63,7 @@ fn the_packages_are_complete_and_can_be_installed_upgraded_and_removed() {
     let package = find(out.path(), ".deb");
     let about = run(Command::new("dpkg-deb").arg("--info").arg(&package)).unwrap();
     assert!(about.contains("libc6 (>= "), "{about}");
+    assert!(about.contains(", ca-certificates"), "{about}");
     let files = run(Command::new("dpkg-deb").arg("--contents").arg(&package)).unwrap();
     for file in [
         "-rwxr-xr-x root/root /usr/bin/holdfast",
@@ -77,6 +78,18 @@ fn the_packages_are_complete_and_can_be_installed_upgraded_and_removed() {
         assert!(found, "{file}\n{files}");
     }
     install(&package);
+}
+
+#[test]
+fn alerts_outlast_a_restart_and_allow_for_a_running_backup() {
+    if !runs("promtool") {
+        return skip(
+            "alerts_outlast_a_restart_and_allow_for_a_running_backup",
+            "promtool is not installed (in Debian's package prometheus)",
+        );
+    }
+    let stories = root().join("tests/stories/package/alerts.yml");
+    run(Command::new("promtool").args(["test", "rules"]).arg(stories)).unwrap();
 }
 
 /// Installs the package on a copy of this machine, or skips that.

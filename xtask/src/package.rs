@@ -15,9 +15,10 @@ use crate::{Failure, prerequisites, workspace};
 
 /// The files and directories of the documentation. Their places stay the same, so that the links
 /// between the pages work.
-const DOCUMENTATION: [&str; 8] = [
+const DOCUMENTATION: [&str; 9] = [
     "README.md",
     "CHANGELOG.md",
+    "SECURITY.md",
     "ARCHITECTURE.md",
     "LICENSE",
     "docs",

@@ -101,7 +101,7 @@ fn control(version: &str, architecture: &str, libraries: &str, kib: u64) -> Stri
          Architecture: {architecture}\n\
          Maintainer: The Holdfast contributors\n\
          Installed-Size: {kib}\n\
-         Depends: {libraries}, passwd\n\
+         Depends: {libraries}, ca-certificates, passwd\n\
          Recommends: chrony | time-daemon\n\
          Section: database\n\
          Priority: optional\n\
