@@ -30,8 +30,10 @@ const ACCEPTED: (i32, &str) = (8, "password authentication failed");
 const REFUSED: (i32, &str) = (2, "invalid peer certificate");
 
 /// The server's certificate, the options of the URL, a variable, and how the command ends.
+type Case<'t> = (&'t str, &'t str, (&'t str, &'t str), (i32, &'t str));
+
 #[rustfmt::skip]
-const CASES: [(&str, &str, (&str, &str), (i32, &str)); 13] = [
+const CASES: [Case<'_>; 13] = [
     ("own", "sslmode=verify-full&sslrootcert=own.crt", ("X", ""), ACCEPTED),
     ("own", "sslmode=verify-full&sslrootcert=root.crt", ("X", ""), REFUSED),
     ("own", "", ("PGSSLROOTCERT", "root.crt"), REFUSED),

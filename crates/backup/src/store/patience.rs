@@ -133,7 +133,8 @@ impl Attempts<'_> {
     }
 }
 
-#[cfg(all(test, not(madsim)))]
+#[cfg(test)]
+#[cfg(not(madsim))]
 mod tests {
     use std::sync::Mutex;
 

@@ -153,7 +153,8 @@ impl<'p> Schedule<'p> {
     }
 }
 
-#[cfg(all(test, not(madsim)))]
+#[cfg(test)]
+#[cfg(not(madsim))]
 mod tests {
     use holdfast_backup::{Kind, LogContent, ShardCopy};
 
