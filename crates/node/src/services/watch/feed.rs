@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use holdfast_accounts::Versioned;
+use holdfast_accounts::{Versioned, note_survivor};
 use holdfast_markers::planted;
 use holdfast_storage::engine::{EngineError, View};
 use holdfast_storage::schema;
@@ -116,9 +116,11 @@ impl Feed {
         let ids = Vec::from_iter(ids);
         let found = rows.accounts(&ids)?;
         let accounts = ids.into_iter().zip(found);
-        Ok(accounts
-            .filter_map(|(id, account)| Some((id, account?.value)))
-            .collect())
+        let accounts = accounts.filter_map(|(id, account)| Some((id, account?.value)));
+        // The reason of a merge is hidden once the survivor is purged.
+        accounts
+            .map(|(id, account)| Ok((id, note_survivor(rows, account)?)))
+            .collect()
     }
 
     /// Whether the change is one of this realm, its account has been delivered, and it is not older
