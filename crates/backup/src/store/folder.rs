@@ -80,6 +80,8 @@ impl Folder {
                     fs::remove_file(file.path())?;
                 }
             }
+            // This fails unless the directory is empty now.
+            let _ = fs::remove_dir(&directory);
             Ok(())
         })
         .await
