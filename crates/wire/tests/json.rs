@@ -167,7 +167,7 @@ fn mistakes_name_their_field_and_what_is_right() {
             "{json}: {violation:?}"
         );
     }
-    let mask = violation("UpdateAccount", r#"{"updateMask": "display_name"}"#);
+    let mask = violation("UpdateAccount", r#"{"updateMask": ["displayName"]}"#);
     assert_eq!(mask.field, "update_mask");
     assert!(mask.description.contains("displayName"), "{mask:?}");
 }
