@@ -936,6 +936,36 @@ mod tests {
         assert_eq!(envelope::decode(&stored).unwrap().body, "second");
     }
 
+    #[tokio::test]
+    async fn a_skipped_entry_and_a_start_put_the_state_in_doubt() {
+        let (mut log, mut machine, applied, fatal) = machine();
+        let mut apply = async |index, body| {
+            let (epoch, wall) = (applied.state().epoch, Millis(1));
+            let encoded = EncodedCommand(command::encode(&Command { epoch, wall, body }));
+            let entry = LogEntry::new(log_id(1, index), Payload::Normal(encoded));
+            log.append([entry.clone()], IOFlushed::noop()).await.unwrap();
+            let entries = futures::stream::iter([Ok((entry, None))]);
+            machine.apply(entries).await.unwrap();
+            applied.is_trusted()
+        };
+        let on = |base| {
+            Body::Sequenced(Sequenced {
+                base,
+                ..Sequenced::default()
+            })
+        };
+        let level = Sequenced::LEVEL;
+        assert!(apply(0, Body::RaiseFeatureLevel { level }).await);
+        assert!(!apply(1, on([9; 16])).await);
+        assert!(!apply(2, Body::Tick).await, "every state accepts a tick");
+        assert!(apply(3, on(applied.state().digest)).await);
+
+        let (_, restarted) = StateMachine::open(applied.engine.clone(), ShardId(0), log, 0, fatal).unwrap();
+        assert!(!restarted.is_trusted());
+        restarted.doubts.confirm(3);
+        assert!(restarted.is_trusted());
+    }
+
     /// A reader arrives between the write of a batch and the publication of its index.
     #[tokio::test]
     async fn a_view_has_the_index_of_what_it_shows() {

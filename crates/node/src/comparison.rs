@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use holdfast_consensus::{MemberRole, MemberStatus, StateDigest};
-use holdfast_markers::reached;
+use holdfast_markers::{planted, reached};
 use holdfast_wire::internal::ReportRequest;
 use tokio::time::Instant;
 
@@ -70,7 +70,9 @@ pub(crate) async fn repeat(core: Arc<Core>) {
     loop {
         // The pauses are short until a quorum has agreed once, because a leader may have to wait
         // for that.
-        let pause = if !core.clock_guard.confirmed() {
+        let pause = if planted!("state-used-without-confirmation") && !core.leadership().is_me {
+            PAUSE
+        } else if !core.clock_guard.confirmed() {
             PAUSE_FIRST
         } else if !core.group.trusts_state() {
             PAUSE_UNTRUSTED
@@ -81,7 +83,7 @@ pub(crate) async fn repeat(core: Arc<Core>) {
             biased;
             () = tokio::time::sleep(pause) => {}
             // Soon, but not at once, so that all members can apply the same entries first.
-            () = core.group.doubted() => tokio::time::sleep(PAUSE_FIRST).await,
+            () = core.group.doubted(), if !planted!("state-used-without-confirmation") => tokio::time::sleep(PAUSE_FIRST).await,
         }
         let status = core.group.status();
         let began = (core.clock.now(), Instant::now());

@@ -320,10 +320,10 @@ pub const PLANTED: &[Planted] = &[
     },
     Planted {
         name: "state-used-without-confirmation",
-        what: "a node answers reads although it has started or skipped an entry, and no other has confirmed its state since",
+        what: "a node that has started or skipped an entry uses its state, and leaves the check to the next regular comparison",
         caught_by: "linearizability, order, durability (reads miss acknowledged writes)",
         needs: "a follower with a wrong state, and reads on it before the next comparison",
-        within: 400,
+        within: 200,
     },
     Planted {
         name: "suspect-serves",

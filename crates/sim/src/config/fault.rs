@@ -284,7 +284,7 @@ pub enum Fault {
         /// Whether the running nodes lose power in between, so that there is no leader.
         restart: bool,
     },
-    /// Story: the links of a new node pause while it receives a snapshot.
+    /// Story: the link to a new node pauses while it receives a snapshot.
     SnapshotPause,
 }
 

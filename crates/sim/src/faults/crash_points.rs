@@ -6,6 +6,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use holdfast_types::NodeId;
+use madsim::task::NodeId as Place;
 use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 use tonic::network;
@@ -33,8 +34,8 @@ enum What {
     PowerCut,
     Disk(DiskFailure),
     Reset,
-    /// Nothing. The waiting fault acts itself.
-    Nothing,
+    /// Its link to this machine is cut.
+    CutTo(Place),
 }
 
 /// The crash points that the swarm chooses from.
@@ -133,9 +134,11 @@ pub(crate) fn listen(cluster: &Arc<Cluster>) {
             }
             waiting.remove(0)
         };
-        if let What::Nothing = armed.what {
-            // The fault may no longer wait.
-            let _ = armed.tell.send(id);
+        if let What::CutTo(receiver) = armed.what {
+            if armed.tell.send(id).is_ok() {
+                trace::event("cut", &format!("node={id} point={point}"));
+                cluster.links().cut(cluster.place(id), receiver);
+            }
             return false;
         }
         if let What::Reset = armed.what {
@@ -211,9 +214,10 @@ pub(super) async fn reset_at(run: &Run, point: &str, passes: u64, lasting: Durat
     passed(run, point, passes, What::Reset, lasting).await.is_some()
 }
 
-/// Waits until a node passes the point, and returns it.
-pub(super) async fn noticed(run: &Run, point: &str, at_most: Duration) -> Option<NodeId> {
-    passed(run, point, 0, What::Nothing, at_most).await
+/// Cuts the link to `receiver` from the node that passes the point, and returns that node. The
+/// caller mends the link.
+pub(super) async fn cut_at(run: &Run, point: &str, receiver: Place, at_most: Duration) -> Option<NodeId> {
+    passed(run, point, 0, What::CutTo(receiver), at_most).await
 }
 
 /// Waits until a node has passed the point and the fault has happened to it.

@@ -46,6 +46,15 @@ pub(super) async fn add_node(run: &Run, lasting: Duration) -> bool {
     !run.cluster.change().joining.contains(&id)
 }
 
+/// A new node joins as a learner. [`heal`] makes it a voter.
+pub(super) async fn add_learner(run: &Run, id: NodeId, lasting: Duration) {
+    let until = Instant::now() + lasting;
+    run.cluster.change().joining.insert(id);
+    let cluster = run.cluster.clone();
+    on_operators_machine(run, async move { add_spare(&cluster, id, until).await }).await;
+    sleep_until(until).await;
+}
+
 /// Removes a voter permanently and later switches its machine off. Two operators request the
 /// removal at the same time, based on the same status. Afterwards, an operator tries to add the
 /// node again.

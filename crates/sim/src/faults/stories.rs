@@ -10,7 +10,7 @@ use holdfast_storage::faulty::FaultyDisk;
 use holdfast_types::{Family, NodeId, ShardId};
 use tokio::time::{Instant, sleep};
 
-use super::{Run, crash_points, network, operators};
+use super::{Run, crash_points, operators};
 use crate::config::Target;
 use crate::suspects::was_outvoted;
 use crate::{run_end, trace};
@@ -87,21 +87,24 @@ async fn change_digest(disk: &FaultyDisk) {
     engine.sync().await.expect(SOUND);
 }
 
-/// A new node needs a snapshot, and its links pause for `lasting` in the middle of the transfer.
-/// The transfer must continue, not begin again.
+/// A new node needs a snapshot, and the link to it pauses for `lasting` in the middle of the
+/// transfer. The transfer must continue, not begin again.
 pub(super) async fn snapshot_pause(run: &Run, lasting: Duration) -> bool {
     for id in run.cluster.voters() {
         operators::trigger_snapshot(run, Target::Node(id), LOOK).await;
     }
     let failures = || run_end::reached().get("snapshot.send-failed").copied();
+    let cluster = &run.cluster;
+    let receiver = cluster.add_joiner();
     let pause = async {
-        crash_points::noticed(run, "snapshot.sending", OPERATION).await?;
+        let to = cluster.place(receiver);
+        let sender = crash_points::cut_at(run, "snapshot.sending", to, OPERATION).await?;
         let before = failures();
-        let receiver = *run.cluster.ids().last()?;
-        network::isolate(run, Target::Node(receiver), false, false, lasting).await;
+        sleep(lasting).await;
+        cluster.links().mend(cluster.place(sender), to);
         Some(before)
     };
-    let (before, _) = futures::join!(pause, operators::add_node(run, lasting + OPERATION));
+    let (before, ()) = futures::join!(pause, operators::add_learner(run, receiver, lasting + OPERATION));
     if before.is_some_and(|before| failures() != before) {
         let what = format!("a snapshot was given up because the network paused for {lasting:?}");
         run.violation("snapshots", what);
