@@ -84,6 +84,9 @@ pub struct RealmRules {
     pub deletion_grace_ms: u64,
     /// The maximum age of a request id, in milliseconds.
     pub request_window_ms: u64,
+    /// The number of failed logins in a row after which an account is restricted; 0: none.
+    #[serde(default, skip_serializing_if = "is_zero")]
+    pub login_failures_max: u32,
     /// Whether the realm has search indexes.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub search: bool,
@@ -120,6 +123,9 @@ pub struct Workload {
     /// Whether callers need roles, and a caller's role changes during the run.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub roles: bool,
+    /// Whether further clients use credentials, codes and restrictions.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub logins: bool,
     /// How often each action is chosen, relative to the others. Zero or absent means never.
     pub weights: std::collections::BTreeMap<Action, u32>,
 }

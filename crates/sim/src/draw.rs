@@ -30,6 +30,11 @@ pub fn draw(seed: u64) -> Configuration {
         realm.search = false;
     }
     faults::draw_story(&mut choices, &mut faults, nodes, safety_ms);
+    // The cluster would refuse their calls until the upgrade is final.
+    workload.logins = upgrade_final_after_s.is_none() && choices.below(3) > 0;
+    if workload.logins {
+        realm.login_failures_max = workload::FAILURES_MAX;
+    }
     Configuration {
         seed,
         scenario: "swarm".to_owned(),

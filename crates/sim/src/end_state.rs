@@ -13,7 +13,7 @@ use holdfast_types::{
     Account, AccountState, CanonicalIdentifier, Family, IdentifierKind, Realm, RealmNumber, ShardId,
 };
 
-use crate::history::{AccountView, Change, ChangeKind, ClaimView, EndState, SUPPORT, State};
+use crate::history::{AccountView, Change, ChangeKind, ClaimView, EndState, SUPPORT, State, is_for_logins};
 
 /// The realm that all runs use.
 const REALM: RealmNumber = RealmNumber(1);
@@ -36,7 +36,7 @@ pub fn read(
         message: "there is no realm".into(),
     })?;
     let realm = realm.value;
-    Ok(EndState {
+    let mut end = EndState {
         node,
         applied,
         accounts: schema::account::accounts_after(view, &realm, None)
@@ -61,7 +61,12 @@ pub fn read(
             .into_iter()
             .map(|family| Ok((family.name().to_owned(), checksum(view, family)?)))
             .collect::<Result<_, EngineError>>()?,
-    })
+    };
+    // Their rows are compared between the replicas, but have no counterpart in the operations.
+    end.accounts.retain(|row| !is_for_logins(&row.account));
+    end.claims.retain(|claim| !is_for_logins(&claim.owner));
+    end.changes.retain(|change| !is_for_logins(&change.account));
+    Ok(end)
 }
 
 /// How many rows a family has, and a checksum over all of them.

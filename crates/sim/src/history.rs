@@ -21,6 +21,7 @@ mod end_state;
 mod feed;
 mod input;
 mod lifecycle;
+mod logins;
 mod outcome;
 
 use std::collections::BTreeMap;
@@ -31,6 +32,7 @@ pub use self::end_state::{Change, ChangeKind, ClaimView, EndState, Rules};
 pub use self::feed::{FeedChange, FeedMessage, FeedStart};
 pub use self::input::{Consistency, ImportMode, Input};
 pub use self::lifecycle::{LifecycleChange, SUPPORT};
+pub use self::logins::{LOGIN_ACCOUNTS, LoginEvent, LoginFact, RestrictionEnds, is_for_logins};
 pub use self::outcome::{AccountView, ImportAction, Outcome, Output, RESTRICTING, Reason, State, restricts};
 
 /// All operations of a run, in any order, and the changes that consumers received.
@@ -40,6 +42,8 @@ pub struct History {
     pub operations: Vec<Operation>,
     /// What consumers received of the changes of all accounts, in the order of arrival.
     pub feed: Vec<FeedMessage>,
+    /// What was acknowledged about credentials, codes and restrictions, in the order of arrival.
+    pub logins: Vec<LoginEvent>,
 }
 
 impl History {

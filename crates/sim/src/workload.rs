@@ -29,6 +29,7 @@ mod identifiers;
 mod imports;
 mod lifecycle;
 mod lists;
+mod logins;
 mod merges;
 mod mutations;
 mod prepare;
@@ -58,6 +59,7 @@ use world::World;
 pub use consumers::catch_up;
 pub use draw::draw;
 pub use finale::{final_reads, probe};
+pub(crate) use logins::FAILURES_MAX;
 pub use prepare::prepare;
 pub use record::Recorder;
 pub(crate) use request::REALM;
@@ -133,6 +135,9 @@ pub async fn run(
     }
     if workload.roles {
         clients.push(places[0].spawn(Roles::new(configuration, cluster, recorder).run(until)));
+    }
+    if workload.logins {
+        clients.push(places[1].spawn(logins::run(configuration, cluster, recorder, until)));
     }
     for client in clients {
         match client.await {

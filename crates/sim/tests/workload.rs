@@ -1,7 +1,7 @@
 //! Runs the workload on clusters without faults. Clients must make enough calls, every kind of
 //! action must succeed, no client may hang, and no judge may report a violation.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use std::process::{Command, Output};
 use std::time::Instant;
@@ -13,6 +13,17 @@ use holdfast_sim::runner::regressions::Stored;
 /// Together, these seeds include every action. The first ones are usually enough.
 const SEEDS: std::ops::RangeInclusive<u64> = 1..=24;
 const SAFETY_MS: u64 = 20_000;
+/// The judge of logins sees only successes. Each of these parts of the trace shows one kind.
+const LOGINS: [&str; 8] = [
+    "$argon2id",
+    "passkey-",
+    "authenticator-",
+    "_LOG_IN",
+    "_SET_PASSWORD",
+    "PasswordChanged",
+    "Restricted",
+    "Merged",
+];
 
 /// The seed's configuration without faults.
 fn calm(seed: u64) -> Configuration {
@@ -54,6 +65,7 @@ fn events<'t>(trace: &'t str, name: &str) -> Vec<(u64, BTreeMap<&'t str, &'t str
 #[test]
 fn a_healthy_cluster_completes_every_kind_of_action() {
     let mut succeeded: BTreeMap<Action, u64> = BTreeMap::new();
+    let mut logins = BTreeSet::new();
     for seed in SEEDS {
         let configuration = calm(seed);
         let began = Instant::now();
@@ -93,9 +105,12 @@ fn a_healthy_cluster_completes_every_kind_of_action() {
             let action: Action = serde_json::from_str(facts["kind"]).unwrap();
             *succeeded.entry(action).or_default() += facts["done"].parse::<u64>().unwrap();
         }
-        if succeeded.len() == 21 && succeeded.values().all(|times| *times > 0) {
+        let lines = trace.lines().filter(|line| line.contains(" login account="));
+        logins.extend(lines.flat_map(|line| LOGINS.into_iter().filter(move |part| line.contains(part))));
+        if logins.len() == LOGINS.len() && succeeded.len() == 21 && succeeded.values().all(|times| *times > 0)
+        {
             return;
         }
     }
-    panic!("some actions never succeeded: {succeeded:?}");
+    panic!("some actions never succeeded: {succeeded:?}, and of logins only {logins:?}");
 }

@@ -82,7 +82,7 @@ pub enum ChangeKind {
     Undeleted,
     /// It was purged.
     Purged,
-    /// Its credentials changed. No workload does that yet.
+    /// Its credentials changed. Only the accounts for logins have any.
     CredentialsChanged,
     /// It lost an unverified identifier to an account that has verified it. No workload does that
     /// yet.
@@ -93,6 +93,6 @@ pub enum ChangeKind {
     VerificationRequested,
     /// It has taken over another account, or was merged into another one.
     Merged,
-    /// Its merge with another account was undone. No workload does that yet.
+    /// Its merge with another account was undone. That happens only to the accounts for logins.
     MergeUndone,
 }

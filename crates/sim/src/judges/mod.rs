@@ -12,6 +12,7 @@ pub mod exactly_once;
 pub mod feed;
 pub mod freshness;
 pub mod linearizability;
+pub mod logins;
 #[cfg(all(test, not(madsim)))]
 mod miniature;
 mod model;
@@ -46,6 +47,7 @@ pub fn all(history: &History, ends: &[EndState], rules: &Rules) -> Verdict {
         freshness::judge(history),
         scans::judge(history),
         feed::judge(history, ends),
+        logins::judge(&history.logins),
     ] {
         all.merge(verdict);
     }

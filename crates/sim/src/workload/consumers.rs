@@ -21,7 +21,7 @@ use super::request::REALM;
 use super::{Recorder, convert, nodes, probe};
 use crate::cluster::Cluster;
 use crate::config::Configuration;
-use crate::history::{FeedMessage, FeedStart};
+use crate::history::{FeedMessage, FeedStart, is_for_logins};
 use crate::trace;
 
 /// Separates the random choices of consumers from those of the other clients.
@@ -157,7 +157,13 @@ impl Consumer {
         let mut watch = Box::pin(client.watch_accounts(request, &options)).await?;
         loop {
             let message = Box::pin(watch.next()).await?;
-            let changes: Option<Vec<_>> = message.changes.iter().map(convert::change).collect();
+            let judged = message.changes.iter().filter(|change| {
+                !change
+                    .account
+                    .as_ref()
+                    .is_some_and(|account| is_for_logins(&account.account_id))
+            });
+            let changes: Option<Vec<_>> = judged.map(convert::change).collect();
             let changes = changes.unwrap_or_else(|| {
                 let what = format!("consumer {} received an invalid change", self.number);
                 self.recorder.violation(what);

@@ -78,6 +78,7 @@ pub fn draw(choices: &mut SplitMix64) -> (Workload, RealmRules) {
         calls_max: None,
         consumers: CONSUMERS,
         roles: one_of(choices, &[0, 1]) == 1,
+        logins: false,
         weights,
     };
     let rules = RealmRules {
@@ -86,6 +87,7 @@ pub fn draw(choices: &mut SplitMix64) -> (Workload, RealmRules) {
         // The service allows no window shorter than a minute. Some request ids are created with an
         // old timestamp, so they expire within the run.
         request_window_ms: one_of(choices, &[60_000, 60_000, 75_000, 120_000]),
+        login_failures_max: 0,
         search: one_of(choices, &[0, 1, 1]) == 1,
     };
     (workload, rules)

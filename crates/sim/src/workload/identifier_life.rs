@@ -194,6 +194,7 @@ impl Caller {
             code,
             request_id: id.to_string(),
             context: reason(id),
+            ..v1::RedeemVerificationCodeRequest::default()
         };
         let options = self.options();
         let answer = self

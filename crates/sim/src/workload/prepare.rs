@@ -83,6 +83,7 @@ async fn set(client: &Client, rules: &RealmRules) -> Result<(), ClientError> {
         quarantine: Some(duration(rules.quarantine_ms)),
         deletion_grace: Some(duration(rules.deletion_grace_ms)),
         request_window: Some(duration(rules.request_window_ms)),
+        login_failures_max: rules.login_failures_max,
         search_indexes: match rules.search {
             true => INDEXES.map(Into::into).into(),
             false => Vec::new(),
@@ -102,9 +103,15 @@ async fn set(client: &Client, rules: &RealmRules) -> Result<(), ClientError> {
             ..v1::Realm::default()
         }),
         update_mask: Some(prost_types::FieldMask {
-            paths: ["quarantine", "deletion_grace", "request_window", "search_indexes"]
-                .map(|field| format!("config.{field}"))
-                .to_vec(),
+            paths: [
+                "quarantine",
+                "deletion_grace",
+                "request_window",
+                "login_failures_max",
+                "search_indexes",
+            ]
+            .map(|field| format!("config.{field}"))
+            .to_vec(),
         }),
         etag: realm.etag,
         ..v1::UpdateRealmRequest::default()

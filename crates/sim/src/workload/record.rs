@@ -6,7 +6,7 @@ use holdfast_types::RequestId;
 
 use super::repeats::Late;
 use super::trace_text;
-use crate::history::{FeedMessage, History, Input, Operation, Outcome, RESTRICTING};
+use crate::history::{FeedMessage, History, Input, LoginEvent, Operation, Outcome, RESTRICTING};
 use crate::trace;
 
 /// Collects what clients see. All clones share one history.
@@ -101,6 +101,12 @@ impl Recorder {
         trace::event("feed", &facts);
         inner.history.feed.push(message);
         position
+    }
+
+    /// Records a call about credentials, codes or restrictions that has succeeded.
+    pub(super) fn login(&self, event: LoginEvent) {
+        trace::event("login", &format!("account={} {:?}", event.account, event.fact));
+        self.lock().history.logins.push(event);
     }
 
     /// The positions of all messages that a consumer has received.

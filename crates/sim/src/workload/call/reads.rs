@@ -3,7 +3,7 @@
 use holdfast_client::{ClientError, v1};
 
 use super::{Caller, Freshness, Via};
-use crate::history::{AccountView, Input, Outcome, Output};
+use crate::history::{AccountView, Input, Outcome, Output, is_for_logins};
 use crate::workload::convert::{self, failed_read};
 use crate::workload::record::Call;
 use crate::workload::request::{REALM, Typed, name};
@@ -227,9 +227,11 @@ impl Caller {
     }
 }
 
-/// The accounts, except for merged ones.
+/// The accounts, except for merged ones and those that only the judge of logins knows.
 fn views(accounts: &[v1::Account]) -> Option<Vec<AccountView>> {
-    let there = accounts.iter().filter(|account| !convert::is_merged(account));
+    let there = accounts
+        .iter()
+        .filter(|account| !convert::is_merged(account) && !is_for_logins(&account.account_id));
     there.map(convert::view).collect()
 }
 

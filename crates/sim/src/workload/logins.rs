@@ -1,0 +1,276 @@
+//! A login service, and people who do everything to their two accounts at once.
+//!
+//! A *pair* is two accounts with a password and a few secrets each. Two clients log in to them,
+//! replace, revoke and add credentials, create and redeem codes, merge the accounts and separate
+//! them again. They try what is used up or has ended as readily as what is valid. After some steps
+//! they begin with a new pair. `judges::logins` checks what has succeeded.
+
+mod codes;
+mod credentials;
+
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use holdfast_client::v1::add_restriction_request::End;
+use holdfast_client::{CallOptions, Client, v1};
+use tokio::time::{Instant, sleep};
+
+use self::codes::Code;
+use super::dice::Dice;
+use super::repeats::Late;
+use super::request::{REALM, name, request_id};
+use super::{Recorder, convert};
+use crate::cluster::Cluster;
+use crate::config::Configuration;
+use crate::history::{LOGIN_ACCOUNTS, LoginEvent, LoginFact, RestrictionEnds};
+use crate::trace;
+
+/// Separates the random choices of these clients from those of the others.
+const CHOICES: u64 = 700;
+/// The number of steps that each client takes with one pair.
+const STEPS: u64 = 50;
+/// The number of failed logins in a row after which the realm restricts an account.
+pub(crate) const FAILURES_MAX: u32 = 2;
+/// The codes of restrictions. The second is that of the realm's lockout.
+const RESTRICTIONS: [&str; 2] = ["fraud", "login_failures"];
+/// Restrictions last a multiple of this, which is longer than a lockout and any jump of a clock.
+const RESTRICTION_MS: u64 = 10 * 3_600_000;
+
+/// Works on one pair after the other until the given time. Returns no requests, because it has none
+/// to repeat at the end of the run.
+pub(super) fn run(
+    configuration: &Configuration,
+    cluster: &Arc<Cluster>,
+    recorder: &Recorder,
+    until: Instant,
+) -> impl Future<Output = Vec<Late>> + use<> {
+    let (cluster, recorder, seed) = (Arc::clone(cluster), recorder.clone(), configuration.seed);
+    let options = CallOptions::deadline(Duration::from_millis(configuration.workload.deadline_ms));
+    async move {
+        let mut seeds = Dice::new(seed, CHOICES);
+        let mut number = 0;
+        while Instant::now() < until {
+            number += 1;
+            let pair = Arc::new(Pair {
+                number,
+                first_step: time_step() - 2 * STEPS,
+                codes: Mutex::default(),
+            });
+            let [mut one, other] = [1, 2].map(|person| Person {
+                client: cluster.operators_client(),
+                options: options.clone(),
+                recorder: recorder.clone(),
+                dice: Dice::new(seeds.below(u64::MAX), person),
+                pair: Arc::clone(&pair),
+                read: [Vec::new(), Vec::new()],
+            });
+            match Box::pin(one.open_accounts()).await {
+                Some(()) => drop(futures::join!(
+                    Box::pin(one.live(until)),
+                    Box::pin(other.live(until))
+                )),
+                None => sleep(Duration::from_millis(300)).await,
+            }
+        }
+        Vec::new()
+    }
+}
+
+/// The present time step of authenticator apps.
+fn time_step() -> u64 {
+    let now = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH);
+    now.map_or(0, |now| now.as_secs() / 30)
+}
+
+/// One of the accounts of a pair: 0 for the survivor of merges, 1 for the other.
+type Side = usize;
+
+/// Two accounts.
+struct Pair {
+    number: u64,
+    /// The time steps of its logins follow this one, and are not in the future.
+    first_step: u64,
+    /// The verification codes of both, oldest first.
+    codes: Mutex<Vec<Code>>,
+}
+
+impl Pair {
+    fn account(&self, side: Side) -> String {
+        format!("{LOGIN_ACCOUNTS}{}-{side}", self.number)
+    }
+
+    fn email(&self, side: Side) -> String {
+        format!("{}@example.net", self.account(side))
+    }
+}
+
+/// A client that works on a pair.
+struct Person {
+    client: Client,
+    options: CallOptions,
+    recorder: Recorder,
+    dice: Dice,
+    pair: Arc<Pair>,
+    /// The credentials of each account as this client last read them. They may be out of date.
+    read: [Vec<v1::Credential>; 2],
+}
+
+impl Person {
+    /// Creates both accounts. Every other pair is restricted. `None`: a call has failed.
+    async fn open_accounts(&mut self) -> Option<()> {
+        let is_restricted = self.dice.percent(50);
+        for side in [0, 1] {
+            let email = v1::Identifier {
+                kind: v1::IdentifierKind::Email.into(),
+                value: self.pair.email(side),
+                ..v1::Identifier::default()
+            };
+            let request = v1::CreateAccountRequest {
+                parent: REALM.into(),
+                account_id: self.pair.account(side),
+                account: Some(v1::Account {
+                    identifiers: vec![email],
+                    ..v1::Account::default()
+                }),
+                request_id: self.request_id(),
+                context: None,
+            };
+            self.client.create_account(request, &self.options).await.ok()?;
+            self.add_first_credentials(side).await?;
+            for code in RESTRICTIONS {
+                if is_restricted && self.dice.percent(75) {
+                    self.restrict(side, code).await?;
+                }
+            }
+        }
+        Some(())
+    }
+
+    async fn live(mut self, until: Instant) {
+        for step in 0..STEPS {
+            if Instant::now() >= until {
+                return;
+            }
+            let side = self.dice.below(2) as Side;
+            // A call that fails says nothing that the judge could use.
+            let _ = match self.dice.below(20) {
+                0..=5 => Box::pin(self.log_in(side, step)).await,
+                6..=8 => Box::pin(self.replace_credential(side)).await,
+                9 => Box::pin(self.revoke_and_add(side)).await,
+                10 => Box::pin(self.change_password(side)).await,
+                11..=13 => Box::pin(self.create_code(side)).await,
+                14..=16 => Box::pin(self.redeem_code()).await,
+                17 => Box::pin(self.fail_to_log_in(side)).await,
+                _ => Box::pin(self.merge_or_undo()).await,
+            };
+            sleep(Duration::from_millis(self.dice.between(5, 120))).await;
+        }
+    }
+
+    async fn restrict(&mut self, side: Side, code: &str) -> Option<()> {
+        let lasts_ms = self.dice.below(5) * RESTRICTION_MS;
+        let request = v1::AddRestrictionRequest {
+            name: self.name(side),
+            code: code.into(),
+            end: (lasts_ms > 0).then(|| End::Duration(convert::duration(lasts_ms))),
+            request_id: self.request_id(),
+            ..v1::AddRestrictionRequest::default()
+        };
+        let invoked = trace::now();
+        let answer = self.client.add_restriction(request, &self.options).await.ok()?;
+        self.note(
+            invoked,
+            side,
+            LoginFact::Restricted(ends(&answer.account?.restrictions)),
+        );
+        Some(())
+    }
+
+    /// Fails often enough for a lockout.
+    async fn fail_to_log_in(&mut self, side: Side) -> Option<()> {
+        for _ in 0..FAILURES_MAX {
+            let request = v1::RecordLoginRequest {
+                name: self.name(side),
+                result: v1::LoginResult::Failure.into(),
+                method: "password".into(),
+                request_id: self.request_id(),
+                ..v1::RecordLoginRequest::default()
+            };
+            self.client.record_login(request, &self.options).await.ok()?;
+        }
+        self.read(side).await
+    }
+
+    /// Undoes the merge of the accounts, or merges them if that is refused.
+    async fn merge_or_undo(&mut self) -> Option<()> {
+        let undo = v1::UndoMergeRequest {
+            name: self.name(1),
+            request_id: self.request_id(),
+            context: None,
+        };
+        let invoked = trace::now();
+        if let Ok(answer) = self.client.undo_merge(undo, &self.options).await {
+            self.note(invoked, 1, LoginFact::Seen(ends(&answer.account?.restrictions)));
+            return self.read(0).await;
+        }
+        let merge = v1::MergeAccountsRequest {
+            name: self.name(0),
+            merged_account: self.name(1),
+            request_id: self.request_id(),
+            context: None,
+        };
+        let invoked = trace::now();
+        let answer = self.client.merge_accounts(merge, &self.options).await.ok()?;
+        let merged = LoginFact::Merged {
+            other: self.pair.account(1),
+            restrictions: ends(&answer.account?.restrictions),
+        };
+        self.note(invoked, 0, merged);
+        self.read(0).await
+    }
+
+    /// Reads the credentials and the restrictions of an account.
+    async fn read(&mut self, side: Side) -> Option<()> {
+        use v1::CredentialKind::{Passkey, PasswordHash, RecoveryCodes, Totp};
+        let request = v1::GetLoginRecordRequest {
+            credential_kinds: [PasswordHash, Passkey, Totp, RecoveryCodes]
+                .map(Into::into)
+                .into(),
+            name: self.name(side),
+            ..v1::GetLoginRecordRequest::default()
+        };
+        let invoked = trace::now();
+        let record = self.client.get_login_record(request, &self.options).await.ok()?;
+        if record.state() != v1::AccountState::Merged {
+            self.note(invoked, side, LoginFact::Seen(ends(&record.restrictions)));
+        }
+        self.read[side] = record.credentials;
+        Some(())
+    }
+
+    /// Records a call that has just succeeded.
+    fn note(&self, invoked: u64, side: Side, fact: LoginFact) {
+        self.recorder.login(LoginEvent {
+            invoked,
+            returned: trace::now(),
+            account: self.pair.account(side),
+            fact,
+        });
+    }
+
+    fn name(&self, side: Side) -> String {
+        name(&self.pair.account(side))
+    }
+
+    fn request_id(&mut self) -> String {
+        request_id(&mut self.dice, 0).to_string()
+    }
+}
+
+fn ends(restrictions: &[v1::Restriction]) -> RestrictionEnds {
+    let end = |one: &v1::Restriction| one.expire_time.as_ref().map_or(u64::MAX, convert::millis);
+    restrictions
+        .iter()
+        .map(|one| (one.code.clone(), end(one)))
+        .collect()
+}

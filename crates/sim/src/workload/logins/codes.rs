@@ -1,0 +1,91 @@
+//! Verification codes, and what ends them.
+
+use std::sync::PoisonError;
+
+use holdfast_client::v1;
+use holdfast_client::v1::credential::Value;
+
+use super::{Person, Side};
+use crate::history::LoginFact;
+use crate::trace;
+
+const PURPOSES: [v1::CodePurpose; 3] = [
+    v1::CodePurpose::Verify,
+    v1::CodePurpose::LogIn,
+    v1::CodePurpose::SetPassword,
+];
+/// Clients redeem one of this many newest codes.
+const RECENT: usize = 5;
+
+/// A code that was sent to the email address of an account.
+#[derive(Clone)]
+pub(super) struct Code {
+    side: Side,
+    text: String,
+    purpose: v1::CodePurpose,
+}
+
+impl Person {
+    pub(super) async fn create_code(&mut self, side: Side) -> Option<()> {
+        let purpose = *self.dice.pick(&PURPOSES)?;
+        let request = v1::CreateVerificationCodeRequest {
+            name: self.name(side),
+            identifier: Some(v1::IdentifierReference {
+                kind: v1::IdentifierKind::Email.into(),
+                value: self.pair.email(side),
+                ..v1::IdentifierReference::default()
+            }),
+            method: "email_link".into(),
+            purpose: purpose.into(),
+            request_id: self.request_id(),
+            ..v1::CreateVerificationCodeRequest::default()
+        };
+        let invoked = trace::now();
+        let answer = self.client.create_verification_code(request, &self.options).await;
+        let text = answer.ok()?.code;
+        self.note(invoked, side, LoginFact::CodeCreated { code: text.clone() });
+        let mut codes = self.pair.codes.lock().unwrap_or_else(PoisonError::into_inner);
+        codes.push(Code { side, text, purpose });
+        Some(())
+    }
+
+    /// Redeems a recent code, whatever has happened since it was created.
+    pub(super) async fn redeem_code(&mut self) -> Option<()> {
+        let Code { side, text, purpose } = {
+            let codes = self.pair.codes.lock().unwrap_or_else(PoisonError::into_inner);
+            self.dice
+                .pick(&codes[codes.len().saturating_sub(RECENT)..])?
+                .clone()
+        };
+        let sets_password = purpose == v1::CodePurpose::SetPassword;
+        let request = v1::RedeemVerificationCodeRequest {
+            name: self.name(side),
+            code: text.clone(),
+            purpose: purpose.into(),
+            password_hash: sets_password.then(|| self.new_password()),
+            request_id: self.request_id(),
+            context: None,
+        };
+        let invoked = trace::now();
+        let answer = self.client.redeem_verification_code(request, &self.options).await;
+        answer.ok()?;
+        let redeemed = LoginFact::CodeRedeemed {
+            code: text,
+            purpose: purpose.as_str_name().to_owned(),
+            sets_password,
+        };
+        self.note(invoked, side, redeemed);
+        Some(())
+    }
+
+    pub(super) async fn change_password(&mut self, side: Side) -> Option<()> {
+        self.read(side).await?;
+        let is_password = |one: &&v1::Credential| matches!(one.value, Some(Value::PasswordHash(_)));
+        let id = self.read[side].iter().find(is_password)?.credential_id.clone();
+        let password = Value::PasswordHash(self.new_password());
+        let invoked = trace::now();
+        self.replace(side, id, password).await?;
+        self.note(invoked, side, LoginFact::PasswordChanged);
+        Some(())
+    }
+}

@@ -1,0 +1,226 @@
+//! Recovery codes, passkeys and authenticator apps: their use, and every way to store them again.
+//!
+//! Each account has a small pool of secrets, so replaced and revoked ones soon come back. A secret
+//! reaches the other account only through a merge.
+
+use holdfast_client::v1;
+use holdfast_client::v1::credential::Value;
+use holdfast_client::v1::record_login_request::Used;
+
+use super::{Pair, Person, Side};
+use crate::history::LoginFact;
+use crate::trace;
+
+/// The number of values of each kind in an account's pool.
+const VARIANTS: u64 = 2;
+/// The number of codes in a set. The next set has all but the first, at other positions.
+const SET: u64 = 3;
+
+/// The kinds of credential that a login uses up.
+#[derive(Clone, Copy)]
+enum Kind {
+    RecoveryCodes,
+    Passkey,
+    Totp,
+}
+
+/// A hash in the form of Argon2. `mark`: ten letters or digits.
+fn hash(mark: &str) -> String {
+    format!("$argon2id$v=19$m=19456,t=2,p=1$c2FsdA{mark}$c3RhbmQtaW4gZm9yIGEgaGFzaA")
+}
+
+impl Pair {
+    /// What all secrets of an account contain, and no others.
+    fn origin(&self, side: Side) -> String {
+        format!("p{:05}s{side}", self.number)
+    }
+
+    /// A value from the pool of an account, as if it had never been used.
+    fn value(&self, side: Side, kind: Kind, variant: u64) -> Value {
+        let mark = |number: u64| format!("{}n{number}", self.origin(side));
+        match kind {
+            Kind::RecoveryCodes => {
+                let code = |number| v1::RecoveryCode {
+                    hash: hash(&mark(number)),
+                    use_time: None,
+                };
+                let codes = (variant..variant + SET).map(code).collect();
+                Value::RecoveryCodes(v1::RecoveryCodes { codes })
+            }
+            Kind::Passkey => Value::Passkey(v1::Passkey {
+                raw_id: format!("passkey-{}", mark(variant)).into_bytes().into(),
+                // The shortest thing that looks like a COSE key: a map with a key type.
+                public_key: vec![0xa1, 1, 2].into(),
+                ..v1::Passkey::default()
+            }),
+            Kind::Totp => Value::Totp(v1::Totp {
+                secret: format!("authenticator-{}", mark(variant)).into_bytes().into(),
+                ..v1::Totp::default()
+            }),
+        }
+    }
+
+    /// The kind of a value, and the account from whose pool it is. `None` for a password.
+    fn source(&self, value: &Value) -> Option<(Kind, Side)> {
+        let (kind, secret) = match value {
+            Value::RecoveryCodes(set) => (Kind::RecoveryCodes, set.codes.first()?.hash.clone()),
+            Value::Passkey(passkey) => (Kind::Passkey, text(&passkey.raw_id)),
+            Value::Totp(totp) => (Kind::Totp, text(&totp.secret)),
+            Value::PasswordHash(_) => return None,
+        };
+        Some((kind, Side::from(secret.contains(&self.origin(1)))))
+    }
+}
+
+fn text(bytes: &[u8]) -> String {
+    String::from_utf8_lossy(bytes).into_owned()
+}
+
+impl Person {
+    /// Adds a password and most other kinds. Without recovery codes, an account gets those of the
+    /// other one in a merge.
+    pub(super) async fn add_first_credentials(&mut self, side: Side) -> Option<()> {
+        let password = Value::PasswordHash(self.new_password());
+        self.add(side, password).await?;
+        for kind in [Kind::RecoveryCodes, Kind::Passkey, Kind::Totp] {
+            if self.dice.percent(70) {
+                self.add(side, self.pair.value(side, kind, 0)).await?;
+            }
+        }
+        Some(())
+    }
+
+    pub(super) fn new_password(&mut self) -> v1::PasswordHash {
+        let hash = hash(&format!("{:010x}", self.dice.below(1 << 40)));
+        v1::PasswordHash { hash }
+    }
+
+    /// Logs in with a credential, whether the record says that it is used up or not. Counters and
+    /// time steps rise so slowly with `step` that they often repeat.
+    pub(super) async fn log_in(&mut self, side: Side, step: u64) -> Option<()> {
+        let credential = self.pick(side).await?;
+        let (credential_id, etag) = (credential.credential_id, credential.etag);
+        let count = 1 + step / 12 + self.dice.below(3);
+        let (used, secret, mark) = match credential.value? {
+            Value::RecoveryCodes(set) => {
+                let index = self.dice.below(set.codes.len() as u64) as u32;
+                let used = v1::RecoveryCodeUse {
+                    credential_id,
+                    index,
+                    etag,
+                };
+                (
+                    Used::RecoveryCode(used),
+                    set.codes[index as usize].hash.clone(),
+                    1,
+                )
+            }
+            Value::Passkey(passkey) => {
+                let used = v1::PasskeyUse {
+                    credential_id,
+                    sign_count: count as u32,
+                    etag,
+                    ..v1::PasskeyUse::default()
+                };
+                (Used::Passkey(used), text(&passkey.raw_id), count)
+            }
+            Value::Totp(totp) => {
+                let used = v1::TotpUse {
+                    credential_id,
+                    time_step: self.pair.first_step + count,
+                    etag,
+                };
+                (Used::Totp(used), text(&totp.secret), count)
+            }
+            Value::PasswordHash(_) => return None,
+        };
+        let request = v1::RecordLoginRequest {
+            name: self.name(side),
+            result: v1::LoginResult::Success.into(),
+            method: "second_factor".into(),
+            used: Some(used),
+            request_id: self.request_id(),
+            ..v1::RecordLoginRequest::default()
+        };
+        let invoked = trace::now();
+        self.client.record_login(request, &self.options).await.ok()?;
+        self.note(invoked, side, LoginFact::Used { secret, mark });
+        Some(())
+    }
+
+    /// Writes a credential back as it was read, or replaces it by a value from the same pool.
+    pub(super) async fn replace_credential(&mut self, side: Side) -> Option<()> {
+        let credential = self.pick(side).await?;
+        let mut value = credential.value?;
+        if self.dice.percent(60) {
+            let (kind, owner) = self.pair.source(&value)?;
+            value = self.pair.value(owner, kind, self.dice.below(VARIANTS));
+        }
+        self.replace(side, credential.credential_id, value).await
+    }
+
+    /// Revokes a credential. The account that it came from then gets one from its pool, after the
+    /// merge is undone if there is one.
+    pub(super) async fn revoke_and_add(&mut self, side: Side) -> Option<()> {
+        let credential = self.pick(side).await?;
+        let (kind, owner) = self.pair.source(&credential.value?)?;
+        let request = v1::RevokeCredentialRequest {
+            name: self.name(side),
+            credential_id: credential.credential_id,
+            request_id: self.request_id(),
+            context: None,
+        };
+        self.client.revoke_credential(request, &self.options).await.ok()?;
+        if owner != side {
+            self.merge_or_undo().await?;
+        }
+        let value = self.pair.value(owner, kind, self.dice.below(VARIANTS));
+        self.add(owner, value).await
+    }
+
+    /// A credential of the account other than its password, often from an earlier read.
+    async fn pick(&mut self, side: Side) -> Option<v1::Credential> {
+        if self.read[side].is_empty() || self.dice.percent(60) {
+            self.read(side).await?;
+        }
+        let is_used_up = |one: &&v1::Credential| !matches!(one.value, Some(Value::PasswordHash(_)));
+        let credentials: Vec<_> = self.read[side].iter().filter(is_used_up).collect();
+        self.dice.pick(&credentials).map(|one| (*one).clone())
+    }
+
+    async fn add(&mut self, side: Side, value: Value) -> Option<()> {
+        let request = v1::AddCredentialRequest {
+            name: self.name(side),
+            credential: Some(credential(value)),
+            request_id: self.request_id(),
+            context: None,
+        };
+        self.client
+            .add_credential(request, &self.options)
+            .await
+            .ok()
+            .map(drop)
+    }
+
+    pub(super) async fn replace(&mut self, side: Side, credential_id: String, value: Value) -> Option<()> {
+        let request = v1::ReplaceCredentialRequest {
+            name: self.name(side),
+            credential_id,
+            credential: Some(credential(value)),
+            request_id: self.request_id(),
+            ..v1::ReplaceCredentialRequest::default()
+        };
+        self.client
+            .replace_credential(request, &self.options)
+            .await
+            .ok()
+            .map(drop)
+    }
+}
+
+fn credential(value: Value) -> v1::Credential {
+    v1::Credential {
+        value: Some(value),
+        ..v1::Credential::default()
+    }
+}
