@@ -15,7 +15,7 @@
 //! [`declared`] says which roles each method needs. [`shown`] limits and records how many accounts
 //! a caller gets to see, whatever the method.
 
-mod certificate;
+pub(crate) mod certificate;
 pub(crate) mod declared;
 pub(crate) mod shown;
 

@@ -184,6 +184,8 @@ async fn forward<M: Mutation>(
     message: &M,
     call: &Call,
 ) -> Result<M::Response, Failure> {
+    // An import may outlast its certificate, whose dates the leader does not know.
+    access::certificate::check(core, call)?;
     let answer = ask::<M, M::Response>(core, leader, message, call)?;
     reached!("router.forwarded");
     let result = answer.await;

@@ -14,7 +14,7 @@ use crate::failure::Failure;
 use crate::transport::Presented;
 
 /// Refuses a call because of its certificate, by the rules that this node has applied.
-pub(super) fn check(core: &Core, call: &Call) -> Result<(), Failure> {
+pub(crate) fn check(core: &Core, call: &Call) -> Result<(), Failure> {
     let (Some(certificate), Some(tls)) = (&call.certificate, &core.tls) else {
         return Ok(());
     };

@@ -235,8 +235,9 @@ mod tests {
         let mut listed = Vec::new();
         for row in rows.skip(1) {
             let marks: Vec<bool> = row[1..=roles.len()].iter().map(|cell| !cell.is_empty()).collect();
+            let (_, verbs) = row[0].rsplit_once(": ").unwrap();
             listed.extend(
-                row[0]
+                verbs
                     .split('`')
                     .skip(1)
                     .step_by(2)

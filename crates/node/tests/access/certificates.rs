@@ -9,12 +9,13 @@ use holdfast_wire::v1;
 use holdfast_wire::v1::access_service_client::AccessServiceClient;
 use holdfast_wire::v1::change_service_client::ChangeServiceClient;
 use holdfast_wire::v1::cluster_service_client::ClusterServiceClient;
+use holdfast_wire::v1::import_accounts_request::Payload;
 use tonic::{Code, Status, Streaming};
 
 use super::World;
 use crate::common::http::ask;
 use crate::common::secured::PEER;
-use crate::common::{create, eventually, reason};
+use crate::common::{create, eventually, reason, request_id};
 
 fn serial_number(pem: &str) -> String {
     let (_, pem) = x509_parser::pem::parse_x509_pem(pem.as_bytes()).unwrap();
@@ -43,7 +44,7 @@ impl World {
 }
 
 /// The error with which a stream ends.
-async fn end_of(mut stream: Streaming<v1::WatchAccountsResponse>) -> Status {
+async fn end_of<T>(mut stream: Streaming<T>) -> Status {
     let ended = async {
         loop {
             match stream.message().await {
@@ -245,4 +246,41 @@ async fn the_metrics_port_can_require_a_certificate_and_a_role() {
     .await;
     let plain = tokio::net::TcpStream::connect(port).await.unwrap();
     assert_eq!(ask(plain, "GET /overview.json", &[], b"").await.status, 400);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_import_through_a_follower_ends_once_its_certificate_has_expired() {
+    let mut world = World::with_rules().await;
+    let short = world
+        .authority
+        .sign_for(&["shop.example"], Duration::from_secs(5));
+    world.identities.insert("short", short);
+    let (sender, requests) = futures::channel::mpsc::unbounded();
+    let send = |payload| {
+        let payload = Some(payload);
+        sender
+            .unbounded_send(v1::ImportAccountsRequest { payload })
+            .unwrap();
+    };
+    send(Payload::Options(v1::ImportOptions {
+        parent: "realms/default".into(),
+        import_id: request_id(),
+        mode: v1::ImportMode::Create.into(),
+        ..v1::ImportOptions::default()
+    }));
+    let mut accounts = world.accounts(world.secured.cluster.follower(), "short");
+    let mut answers = accounts.import_accounts(requests).await.unwrap().into_inner();
+    assert!(answers.message().await.unwrap().is_some());
+    eventually("the certificate has expired", || async {
+        let refusal = world.get(1, "short").await.err();
+        refusal.is_some_and(|refusal| reason(&refusal) == "CERTIFICATE_EXPIRED")
+    })
+    .await;
+    let item = v1::ImportItem {
+        index: 1,
+        account: Some(v1::Account::default()),
+        ..v1::ImportItem::default()
+    };
+    send(Payload::Batch(v1::ImportBatch { items: vec![item] }));
+    assert_eq!(reason(&end_of(answers).await), "CERTIFICATE_EXPIRED");
 }
