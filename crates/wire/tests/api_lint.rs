@@ -209,6 +209,8 @@ fn mutations_carry_their_id_and_context_and_reads_their_consistency() {
                     "TransferLeadership" | "Drain" | "FinalizeUpgrade" | "TriggerSnapshot" | "SetLogLevel"
                     | "RecordBackup",
                 ) => assert!(has("context", Type::Message), "{what}"),
+                // Repeating it changes nothing, and no other change of the rules may delay it.
+                ("AccessService", "RevokeCertificate") => assert!(has("context", Type::Message), "{what}"),
                 ("RealmService" | "AccessService", _) => {
                     assert!(
                         has("etag", Type::String) && has("context", Type::Message),
