@@ -10,65 +10,19 @@ The realm has to lock accounts after three failures, and to have an index of nam
 """
 
 import collections
-import hashlib
 import json
 import sys
 import threading
 import time
 import uuid
-from base64 import urlsafe_b64encode
 from concurrent.futures import ThreadPoolExecutor
 from typing import Any
 from urllib.error import HTTPError
-from urllib.parse import urlsplit
 from urllib.request import Request, urlopen
 
-from cryptography.hazmat.primitives.asymmetric import ec
-from cryptography.hazmat.primitives.hashes import SHA256
+from authenticator import Authenticator
 
 Json = dict[str, Any]
-
-
-def encode(value: bytes) -> str:
-    return urlsafe_b64encode(value).decode().rstrip("=")
-
-
-class Authenticator:
-    """A passkey, and the browser that asks for it."""
-
-    def __init__(self, origin: str) -> None:
-        self.origin = origin
-        self.key = ec.generate_private_key(ec.SECP256R1())
-        self.uses = 0
-
-    def respond(self, kind: str, challenge: str, new_key: bytes = b"") -> Json:
-        """What the browser passes on: `response` of a `PublicKeyCredential` as JSON."""
-        facts = {"type": kind, "challenge": challenge, "origin": self.origin}
-        client = json.dumps(facts).encode()
-        site = hashlib.sha256(str(urlsplit(self.origin).hostname).encode()).digest()
-        flags = 0b0100_0101 if new_key else 0b0000_0101
-        data = site + bytes([flags]) + self.uses.to_bytes(4, "big") + new_key
-        self.uses += 1
-        signature = self.key.sign(
-            data + hashlib.sha256(client).digest(), ec.ECDSA(SHA256())
-        )
-        return {
-            "clientDataJSON": encode(client),
-            "authenticatorData": encode(data),
-            "signature": encode(signature),
-        }
-
-    def register(self, challenge: str) -> Json:
-        """Creates the passkey, with its public key as a COSE key."""
-        point = self.key.public_key().public_numbers()
-        x, y = point.x.to_bytes(32, "big"), point.y.to_bytes(32, "big")
-        cose = bytes.fromhex("a5010203262001215820") + x + b"\x22\x58\x20" + y
-        raw_id = uuid.uuid4().bytes
-        new_key = bytes(16) + len(raw_id).to_bytes(2, "big") + raw_id + cose
-        return self.respond("webauthn.create", challenge, new_key)
-
-    def sign(self, challenge: str) -> Json:
-        return self.respond("webauthn.get", challenge)
 
 
 class People:
@@ -112,13 +66,11 @@ class People:
         account = self.post("log_in", **right)["account"]
 
         passkey = Authenticator(self.origin)
-        response = passkey.register("first")
-        self.post("add_passkey", account=account, challenge="first", response=response)
-        use: Json = {"email": email, "challenge": "second"}
-        use["response"] = passkey.sign("second")
+        self.post("add_passkey", account=account, **passkey.register())
+        use = passkey.sign() | {"id": "", "email": email}
         assert self.post("use_passkey", **use)["account"] == account
-        self.post("use_passkey", "CREDENTIAL_USED", **use)
-        use["response"] = Authenticator(self.origin).sign("second")
+        self.post("use_passkey", "LOGIN_FAILED", **use)
+        use = Authenticator(self.origin).sign() | {"id": "", "email": email}
         self.post("use_passkey", "LOGIN_FAILED", **use)
 
         change = {"account": account, "old": email, "new": new_email}

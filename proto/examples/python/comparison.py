@@ -1,136 +1,128 @@
-"""Compares passwords and passkeys with what Holdfast stores, and signs codes.
+"""Compares what a person presents with the credentials that Holdfast stores.
 
-It knows the hashes that come from Auth0 (bcrypt) and Keycloak (Argon2id and PBKDF2). The
-library webauthn knows more kinds of passkeys.
+A comparison that succeeds returns the field of `RecordLogin` that names the credential.
+Holdfast then decides whether the code or signature was used before.
 """
 
-import hashlib
 import hmac
-import json
-import os
+import logging
 import secrets
-from base64 import b64decode, b64encode, urlsafe_b64decode
-from contextlib import suppress
-from typing import Any
+import time
+import uuid
+from base64 import b32encode, b64decode, b64encode
 from urllib.parse import urlsplit
 
-import bcrypt
-from cryptography.exceptions import InvalidKey, InvalidSignature
-from cryptography.hazmat.primitives.asymmetric import ec
-from cryptography.hazmat.primitives.hashes import SHA256
-from cryptography.hazmat.primitives.kdf.argon2 import Argon2id
-
-Json = dict[str, Any]
+import password_hashes
+import pyotp
+import webauthn
+from holdfast_json import Json
+from webauthn.helpers import base64url_to_bytes, bytes_to_base64url
+from webauthn.helpers.exceptions import WebAuthnException
 
 # The scheme and settings of new hashes. Other hashes are replaced at the next login.
 SCRYPT = "$scrypt$ln=14,r=8,p=5$"
-# Has the form of a hash, but is that of no password.
-NO_PASSWORD = f"{SCRYPT}c2FsdA$"
-# The key that signs codes. All processes of the service need the same key.
-KEY = os.environ.get("LOGIN_KEY", "").encode() or os.urandom(32)
-
-
-def sign(*facts: str) -> str:
-    """Returns a signature that only this service can make."""
-    return hmac.new(KEY, repr(facts).encode(), "sha256").hexdigest()
-
-
-def is_signed(signature: str, *facts: str) -> bool:
-    """Checks a signature of the same facts."""
-    return hmac.compare_digest(signature.encode(), sign(*facts).encode())
 
 
 def hash_password(password: str) -> str:
     """Hashes a new password."""
-    salt = b64encode(secrets.token_bytes(18)).decode()
-    return hash_like(f"{SCRYPT}{salt}$", password)
+    secret, salt = password.encode(errors="surrogatepass"), secrets.token_bytes(18)
+    key = password_hashes.scrypt(secret, salt, n=1 << 14, r=8, p=5, length=32)
+    return f"{SCRYPT}{encode(salt)}${encode(key).rstrip('=')}"
 
 
-def is_password(password: str, stored: str) -> bool:
-    """Compares a password with a hash of any kind that is named above."""
-    secret = password.encode()
-    if stored.startswith("$2"):
-        return bcrypt.checkpw(secret[:72], stored.encode())  # bcrypt ignores the rest.
-    if stored.startswith("$argon2id$"):
-        with suppress(InvalidKey):
-            Argon2id.verify_phc_encoded(secret, stored)
-            return True
+def matches(secret: str, stored: str) -> bool:
+    """A hash that cannot be checked matches nothing. Only the log says why."""
+    try:
+        return password_hashes.verify(secret, stored)
+    except password_hashes.UnknownHash as why:
+        logging.getLogger(__name__).warning("a login has failed: %s", why)
         return False
-    return hmac.compare_digest(hash_like(stored, password), stored)
 
 
-def hash_like(stored: str, password: str) -> str:
-    """Hashes a password with the scheme, settings and salt of another hash."""
-    scheme, *rest = stored.removeprefix("$").split("$")
-    if scheme != "scrypt" and not scheme.startswith("pbkdf2-"):
-        raise ValueError(f"hashes of the scheme {scheme} need a library")
-    settings, salt, _ = rest
-    texts = dict(setting.split("=") for setting in settings.split(","))
-    number = {name: int(text) for name, text in texts.items()}
-    secret, raw_salt = password.encode(), b64decode(salt + "==")
-    if scheme == "scrypt":
-        n, r, p = 1 << number["ln"], number["r"], number["p"]
-        digest = hashlib.scrypt(secret, salt=raw_salt, n=n, r=r, p=p, dklen=32)
-    else:
-        name = scheme.removeprefix("pbkdf2-")
-        digest = hashlib.pbkdf2_hmac(name, secret, raw_salt, number["i"], number["l"])
-    return f"${scheme}${settings}${salt}${b64encode(digest).decode().rstrip('=')}"
+def use(credential: Json, /, **details: object) -> Json:
+    """Names a credential as it was read, so that a request fails if it has changed."""
+    return {key: credential[key] for key in ("credentialId", "etag")} | details
+
+
+def check_code(code: str, credentials: list[Json]) -> Json | None:
+    """Compares a code with the authenticator apps, and then with the recovery codes."""
+    for one in credentials:
+        if "totp" in one and (step := time_step(code, one["totp"])):
+            return {"totp": use(one, timeStep=step)}
+    for one in credentials:
+        for index, stored in enumerate(one.get("recoveryCodes", {}).get("codes", [])):
+            if code and "useTime" not in stored and matches(code, stored["hash"]):
+                return {"recoveryCode": use(one, index=index)}
+    return None
+
+
+def time_step(code: str, totp: Json) -> int | None:
+    """Returns the time step of a code. The app's clock may be off by one step."""
+    secret = b32encode(b64decode(totp["secret"])).decode()
+    digest = totp.get("algorithm", "SHA1").removeprefix("TOTP_ALGORITHM_").lower()
+    app = pyotp.TOTP(secret, digits=totp.get("digits", 6), digest=digest)
+    now = int(time.time()) // int(totp.get("period", "30s").removesuffix("s"))
+    for step in (now + 1, now, now - 1):
+        if hmac.compare_digest(app.generate_otp(step).encode(), code.encode()):
+            return step
+    return None
 
 
 def new_passkey(response: Json, challenge: str, origin: str) -> Json:
-    """Reads what `navigator.credentials.create` returned, for `Credential.passkey`.
-
-    `response` is that of the credential's `toJSON()`. Only ES256 keys are supported.
-    """
-    data, _ = signed_data("webauthn.create", response, challenge, origin)
-    end = 55 + int.from_bytes(data[53:55], "big")
-    key = data[end : end + 77]
-    read_key(key)
+    """Checks what `navigator.credentials.create` returned, for `Credential.passkey`."""
+    # The library takes the ID from the attestation object.
+    new = webauthn.verify_registration_response(**ceremony(response, challenge, origin))
     return {
-        "rawId": b64encode(data[55:end]).decode(),
-        "publicKey": b64encode(key).decode(),
-        "signCount": int.from_bytes(data[33:37], "big"),
+        "rawId": encode(new.credential_id),
+        "publicKey": encode(new.credential_public_key),
+        "signCount": new.sign_count,
         "transports": response.get("transports", []),
+        "backupEligible": new.credential_device_type == "multi_device",
+        "backupState": new.credential_backed_up,
+        "userVerified": new.user_verified,
+        "aaguid": encode(uuid.UUID(new.aaguid).bytes),
+        "rpId": urlsplit(origin).hostname,
+        "attestationObject": encode(new.attestation_object),
+        "attestationClientDataJson": response["clientDataJSON"],
     }
 
 
-def sign_count(
-    response: Json, passkey: Json, challenge: str, origin: str
-) -> int | None:
-    """Returns the counter of a signature, or `None` if it is not by this passkey.
-
-    `response` is what `navigator.credentials.get` returned, in the same form as above.
-    """
-    data, signed = signed_data("webauthn.get", response, challenge, origin)
-    key = read_key(b64decode(passkey["publicKey"]))
-    try:
-        key.verify(decode(response["signature"]), signed, ec.ECDSA(SHA256()))
-    except InvalidSignature:
-        return None
-    return int.from_bytes(data[33:37], "big")
-
-
-def signed_data(
-    kind: str, response: Json, challenge: str, origin: str
-) -> tuple[bytes, bytes]:
-    """Returns the authenticator's data, and all that it has signed, if they are for us."""
-    client = decode(response["clientDataJSON"])
-    data = decode(response["authenticatorData"])
-    expected = {"type": kind, "challenge": challenge, "origin": origin}
-    if not expected.items() <= json.loads(client).items():
-        raise ValueError("the passkey was used for another challenge or site")
-    site = hashlib.sha256(str(urlsplit(origin).hostname).encode()).digest()
-    # Bit 0: the person was present. Bit 2: the person has unlocked the passkey.
-    if data[:32] != site or data[32] & 0b101 != 0b101:
-        raise ValueError("the passkey is for another site, or was not unlocked")
-    return data, data + hashlib.sha256(client).digest()
+def check_passkey(
+    response: Json, challenge: str, origin: str, credentials: list[Json]
+) -> Json | None:
+    """Finds the passkey that has signed what `navigator.credentials.get` returned."""
+    handle = base64url_to_bytes(response.get("userHandle") or "")
+    for one in credentials:
+        passkey = one["passkey"]
+        # After a merge, the handle is still that of the registration.
+        stored_handle = b64decode(passkey.get("userHandle", ""))
+        if handle and stored_handle and handle != stored_handle:
+            continue
+        try:
+            signed = webauthn.verify_authentication_response(
+                **ceremony(response, challenge, origin, b64decode(passkey["rawId"])),
+                credential_public_key=b64decode(passkey["publicKey"]),
+                credential_current_sign_count=0,  # RecordLogin compares the counters.
+            )
+        except (WebAuthnException, LookupError, ValueError):
+            continue
+        flags = {"backupState": signed.credential_backed_up, "userVerified": True}
+        return {"passkey": use(one, signCount=signed.new_sign_count, **flags)}
+    return None
 
 
-def read_key(cose: bytes) -> ec.EllipticCurvePublicKey:
-    """Reads a COSE key for ES256, whose coordinates are always at the same places."""
-    point = b"\x04" + cose[10:42] + cose[45:77]
-    return ec.EllipticCurvePublicKey.from_encoded_point(ec.SECP256R1(), point)
+def ceremony(response: Json, challenge: str, origin: str, raw_id: bytes = b"?") -> Json:
+    """The arguments that both checks of the library share."""
+    ids = dict.fromkeys(("id", "rawId"), bytes_to_base64url(raw_id))
+    return {
+        "credential": {"type": "public-key", "response": response, **ids},
+        "expected_challenge": base64url_to_bytes(challenge),
+        "expected_origin": origin,
+        "expected_rp_id": urlsplit(origin).hostname,
+        # A passkey counts as two factors only if the person has unlocked it.
+        "require_user_verification": True,
+    }
 
 
-def decode(text: str) -> bytes:
-    return urlsafe_b64decode(text + "==")
+def encode(value: bytes) -> str:
+    return b64encode(value).decode()

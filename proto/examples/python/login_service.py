@@ -3,126 +3,163 @@
 Usage: login_service.py http://HOST:PORT
 
 It answers `POST /NAME` with JSON, for each method `post_NAME`. Only the web application may
-call it: that keeps the sessions, sends the emails, and knows who works for support.
+call it: that keeps the sessions and the challenges of passkeys, sends the emails, and knows
+who works for support.
 """
 
 import json
 import sys
-from contextlib import suppress
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from urllib.parse import urlsplit
 
 import comparison
 from holdfast_json import CallError, Json, call, change
+from webauthn.helpers.exceptions import WebAuthnException
 
 ORIGIN = sys.argv[1]
 REALM, EMAIL, ACTIVE = "realms/default", "IDENTIFIER_KIND_EMAIL", "ACCOUNT_STATE_ACTIVE"
+# Why Holdfast refuses a login whose comparison has succeeded.
+STALE = ("CREDENTIAL_USED", "CREDENTIAL_NOT_FOUND", "ETAG_MISMATCH")
+BAD_INPUT = (AttributeError, LookupError, TypeError, ValueError, WebAuthnException)
 
 
-def find_login(email: str, kind: str = "PASSWORD_HASH") -> Json:
-    """Reads the account, and the credentials that a login is checked against."""
-    query = {"identifier": email, "credentialKinds": [f"CREDENTIAL_KIND_{kind}"]}
-    return call("CredentialService/GetLoginRecord", parent=REALM, **query)
+@contextmanager
+def unless(*reasons: str) -> Iterator[None]:
+    """Continues after the block if a call in it fails for one of these reasons."""
+    try:
+        yield
+    except CallError as error:
+        if error.reason not in reasons:
+            raise
 
 
-def store_password(record: Json, password: str) -> Json:
-    """Stores a hash, unless the password has changed since the record was read."""
-    value = {"passwordHash": {"hash": comparison.hash_password(password)}}
-    new: Json = {"credential": value}
-    for old in record.get("credentials", []):
-        new |= {"credentialId": old["credentialId"], "etag": old["etag"]}
-    rpc = "ReplaceCredential" if "etag" in new else "AddCredential"
-    return change(f"CredentialService/{rpc}", name=record["name"], **new)
+def find_login(*kinds: str, **query: str) -> Json:
+    """Reads an account and its credentials of these kinds. Without one, it has no state."""
+    record: Json = {"state": None, "credentials": []}
+    wanted = {"credentialKinds": [f"CREDENTIAL_KIND_{kind}" for kind in kinds]}
+    with unless("IDENTIFIER_NOT_FOUND", "CREDENTIAL_NOT_FOUND", "INVALID_FIELD"):
+        record |= call(
+            "CredentialService/GetLoginRecord", parent=REALM, **query, **wanted
+        )
+    return record
 
 
-def admit(record: Json, method: str, is_right: bool, **used: Json) -> Json:
-    """Records a login, and returns the account if the person may be let in."""
+def admit(record: Json, method: str, used: Json | None) -> Json:
+    """Records a login, and returns the account. All failures get the same answer."""
     if record["state"] == ACTIVE:
-        result = "LOGIN_RESULT_SUCCESS" if is_right else "LOGIN_RESULT_FAILURE"
-        login = {"name": record["name"], "method": method, "result": result}
-        record |= change("CredentialService/RecordLogin", **login, **used)
-    if record["state"] != ACTIVE or not is_right:
-        raise CallError(403, "LOGIN_FAILED", "wrong, or the account is locked")
-    return {"account": record["name"]}
+        rpc = "CredentialService/RecordLogin"
+        login = {"name": record["name"], "method": method}
+        with unless(*STALE):
+            if used:
+                now = change(rpc, result="LOGIN_RESULT_SUCCESS", **login, **used)
+                if now["state"] == ACTIVE:
+                    return {"account": record["name"]}
+        change(rpc, result="LOGIN_RESULT_FAILURE", **login)
+    raise CallError(403, "LOGIN_FAILED", "wrong, or the account is locked")
+
+
+def create_account(**account: object) -> str:
+    created = change("AccountService/CreateAccount", parent=REALM, account=account)
+    return str(created["account"]["name"])
+
+
+def create_code(account: str, email: str, purpose: str, **more: Json) -> str:
+    """Returns a code that proves, when it comes back, that a person reads this mail."""
+    identifier = {"kind": EMAIL, "value": email}
+    use = {"identifier": identifier, "method": "email_link", **more}
+    rpc = "IdentifierService/CreateVerificationCode"
+    return str(
+        change(rpc, name=account, purpose=f"CODE_PURPOSE_{purpose}", **use)["code"]
+    )
+
+
+def redeem(account: str, code: str, *purposes: str, **more: Json) -> Json:
+    """Carries out a code, which must have one of these purposes."""
+    rpc, use = "IdentifierService/RedeemVerificationCode", {"code": code, **more}
+    for purpose in purposes:
+        with unless(
+            "VERIFICATION_CODE_NOT_FOUND", "ACCOUNT_NOT_FOUND", "INVALID_FIELD"
+        ):
+            return change(rpc, name=account, purpose=f"CODE_PURPOSE_{purpose}", **use)
+    raise CallError(403, "WRONG_CODE", "the code is for something else")
 
 
 class LoginService(BaseHTTPRequestHandler):
     def post_sign_up(self, email: str, name: str = "") -> Json:
-        """Returns a code to mail. Also for people who have forgotten their password."""
-        identifier = {"kind": EMAIL, "value": email}
-        new = {"displayName": name, "identifiers": [identifier]}
-        try:
-            created = change("AccountService/CreateAccount", parent=REALM, account=new)
-            account = created["account"]["name"]
-        except CallError as error:
-            if error.reason != "IDENTIFIER_UNAVAILABLE":
-                raise
-            account = find_login(email)["name"]
-        use = {"name": account, "identifier": identifier, "method": "email_link"}
-        code = change("IdentifierService/CreateVerificationCode", **use)["code"]
-        return {"code": f"{code}-{comparison.sign(account, code)}"}
+        """Returns a code to mail. Also for people who return, or forgot their password."""
+        account, purpose = "", "SET_PASSWORD"
+        with unless("IDENTIFIER_UNAVAILABLE"):
+            identifier = {"kind": EMAIL, "value": email}
+            account = create_account(displayName=name, identifiers=[identifier])
+        if not account:
+            record = find_login(identifier=email, identifierKind=EMAIL)
+            if record["state"] in (None, "ACCOUNT_STATE_PENDING_DELETION"):
+                purpose = "RETURN"
+            # An address in quarantine has no account. Its code adds it to a new one.
+            account = record.get("name") or create_account(displayName=name)
+        code = create_code(account, email, purpose)
+        return {"code": f"{code}-{account.rpartition('/')[2]}"}
 
-    def post_set_password(self, email: str, code: str, password: str) -> Json:
-        """Redeems the code from a mail, which verifies the address."""
-        record = find_login(email)
-        code, _, signature = code.partition("-")
-        # Codes that support creates have no signature, so they cannot set a password.
-        if not comparison.is_signed(signature, record["name"], code):
-            raise CallError(403, "WRONG_CODE", "the code is not for a password")
-        proof = {"name": record["name"], "code": code}
-        change("IdentifierService/RedeemVerificationCode", **proof)
-        return store_password(record, password)
+    def post_set_password(self, code: str, password: str, email: str = "") -> Json:
+        """Redeems a code of `sign_up`. That names the account, so `email` is not needed."""
+        code, _, account_id = code.partition("-")
+        account = f"{REALM}/accounts/{account_id}"
+        new = {"hash": comparison.hash_password(password)}
+        redeem(account, code, "RETURN", "SET_PASSWORD", passwordHash=new)
+        listed = call("CredentialService/ListCredentials", name=account)["credentials"]
+        [stored] = [one for one in listed if "passwordHash" in one]
+        return {"account": account, "credential": stored}
 
-    def post_log_in(self, email: str, password: str) -> Json:
-        """Compares a password. An outdated hash, such as an imported one, is replaced."""
-        try:
-            record = find_login(email)
-        except CallError as error:
-            if error.reason not in ("IDENTIFIER_NOT_FOUND", "INVALID_FIELD"):
-                raise
-            record = {"state": "there is no such account"}
-        # Neither the answer nor its time must reveal who has an account or a password.
-        stored = comparison.NO_PASSWORD
-        for credential in record.get("credentials", []):
-            stored = credential["passwordHash"]["hash"]
-        is_right = comparison.is_password(password, stored)
-        is_outdated = not stored.startswith(comparison.SCRYPT)
-        if is_outdated and not is_right:
-            comparison.hash_password(password)  # This takes the time of a replacement.
-        answer = admit(record, "password", is_right)
-        if is_outdated:
-            with suppress(CallError):  # The next login tries again.
-                store_password(record, password)
+    def post_log_in(self, email: str, password: str, code: str = "") -> Json:
+        """Compares a password, and a code if the account has a second factor."""
+        record = find_login("PASSWORD_HASH", "TOTP", "RECOVERY_CODES", identifier=email)
+        factors = [one for one in record["credentials"] if "passwordHash" not in one]
+        old: Json = next(
+            (one for one in record["credentials"] if one not in factors), {}
+        )
+        stored, used = old.get("passwordHash", {}).get("hash", ""), None
+        if stored and comparison.matches(password, stored):
+            used = {"password": comparison.use(old)}
+            if factors:
+                used = comparison.check_code(code, factors)
+        if stored.startswith(comparison.SCRYPT):
+            return admit(record, "password", used)
+        # The hash is outdated or missing. A new one is computed even for a failure, because
+        # a quick answer would reveal who has no account.
+        new = {"passwordHash": {"hash": comparison.hash_password(password)}}
+        answer = admit(record, "password", used)
+        with suppress(CallError):  # The next login tries again.
+            replacement = comparison.use(old, name=record["name"], credential=new)
+            change("CredentialService/ReplaceCredential", **replacement)
         return answer
 
-    def post_add_passkey(self, account: str, challenge: str, response: Json) -> Json:
-        """Stores a passkey that a browser has registered."""
-        new = {"passkey": comparison.new_passkey(response, challenge, ORIGIN)}
+    def post_add_passkey(
+        self, account: str, challenge: str, response: Json, user_handle: str = ""
+    ) -> Json:
+        """Stores a passkey that a browser has registered with `user_handle` as `user.id`."""
+        passkey = comparison.new_passkey(response, challenge, ORIGIN)
+        new = {"passkey": passkey | {"userHandle": user_handle}}
         return change("CredentialService/AddCredential", name=account, credential=new)
 
-    def post_use_passkey(self, email: str, challenge: str, response: Json) -> Json:
-        """Lets a person in whose passkey has signed the challenge."""
-        record = find_login(email, "PASSKEY")
-        for one in record.get("credentials", []):
-            count = comparison.sign_count(response, one["passkey"], challenge, ORIGIN)
-            if count is not None:
-                used = {"credentialId": one["credentialId"], "signCount": count}
-                return admit(record, "passkey", True, passkey=used)
-        raise CallError(403, "LOGIN_FAILED", "the account does not have this passkey")
+    def post_use_passkey(
+        self, challenge: str, response: Json, id: str = "", email: str = ""
+    ) -> Json:
+        """Lets a person in whose passkey has signed. Its `id` or `email` finds the account."""
+        query = {"passkeyRawId": id} if id else {"identifier": email}
+        record = find_login("PASSKEY", **query)
+        used = comparison.check_passkey(
+            response, challenge, ORIGIN, record["credentials"]
+        )
+        return admit(record, "passkey", used)
 
     def post_new_email(self, account: str, old: str, new: str, code: str = "") -> Json:
         """Returns a code to mail to the new address. With the code, changes the address."""
-        if not code:
-            return {"code": comparison.sign(account, old, new)}
-        if not comparison.is_signed(code, account, old, new):
-            raise CallError(403, "WRONG_CODE", "the code is for another change")
-        proof = {"state": "VERIFICATION_STATE_VERIFIED", "method": "email_link"}
-        replace = {
-            "oldIdentifier": {"kind": EMAIL, "value": old},
-            "newIdentifier": {"kind": EMAIL, "value": new, "verification": proof},
-        }
-        changes = {"name": account, "changes": [{"replace": replace}]}
-        return change("AccountService/ChangeIdentifiers", **changes)
+        if code:
+            return redeem(account, code, "NEW_IDENTIFIER")
+        replaced = {"replacedIdentifier": {"kind": EMAIL, "value": old}}
+        return {"code": create_code(account, new, "NEW_IDENTIFIER", **replaced)}
 
     def post_find(self, name: str) -> Json:
         """Finds accounts by the beginning of a name, for support."""
@@ -142,7 +179,7 @@ class LoginService(BaseHTTPRequestHandler):
         except CallError as error:
             status = error.status
             answer = {"reason": error.reason, "message": str(error)}
-        except (AttributeError, LookupError, TypeError, ValueError) as error:
+        except BAD_INPUT as error:
             status, answer = 400, {"reason": "BAD_REQUEST", "message": str(error)}
         self.send_response(status)
         self.send_header("Content-Type", "application/json")

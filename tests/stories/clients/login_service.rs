@@ -104,6 +104,24 @@ async fn people_use_the_login_service_while_the_leader_is_killed() {
     assert!(counted["rounds"].as_u64() >= Some(2 * PEOPLE as u64), "{counted}");
 }
 
+/// Old links, people who return, imported hashes, second factors and passkeys.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_login_service_lets_in_owners_and_nobody_else() {
+    const TEST: &str = "the_login_service_lets_in_owners_and_nobody_else";
+    let (service, cases) = match (toolkit::login_service(), toolkit::login_cases()) {
+        (Ok((service, _)), Ok(cases)) => (service, cases),
+        (Err(why), _) | (_, Err(why)) => return skip(TEST, &why),
+    };
+    let cluster = Cluster::single().await;
+    let service = Service::start(&service, &cluster).await;
+    let mut command = cases.command();
+    command
+        .arg(format!("http://{}", service.address))
+        .env("HOLDFAST_ENDPOINTS", addresses(&cluster));
+    let status = command.status().unwrap();
+    assert!(status.success(), "a case has failed; see the output above");
+}
+
 /// Each export is imported with one command, and Auth0's password hashes with another. Cognito
 /// exports no passwords, so its users choose new ones.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

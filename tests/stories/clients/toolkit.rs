@@ -14,12 +14,17 @@ use holdfast_tests::cluster::binary;
 use rustix::fs::{FlockOperation, flock};
 use tempfile::TempDir;
 
-/// Packages of the Python examples. All but the first three are linters and the types that they
-/// need.
-const PYTHON_PACKAGES: [&str; 8] = [
+/// Packages of the Python examples. The examples import the first five. The next two are an
+/// authenticator for tests: later releases of it need an older `cryptography` than `webauthn` does.
+/// The others are linters and the types that they need.
+const PYTHON_PACKAGES: [&str; 12] = [
     "bcrypt",
     "cryptography",
     "grpcio-tools",
+    "pyotp==2.12.5",
+    "webauthn==3.0.1",
+    "fido2==0.9.3",
+    "soft-webauthn==0.1.3",
     "mypy",
     "mypy-protobuf",
     "ruff",
@@ -199,6 +204,15 @@ pub(super) fn login_service() -> Result<(Recipe, Recipe), String> {
     Ok((python.clone().arg(service), python.arg(people)))
 }
 
+/// Checks single cases of the login service, whose address is the first argument. It also calls the
+/// nodes in `HOLDFAST_ENDPOINTS`. See `tests/crowd/login_cases.py`.
+pub(super) fn login_cases() -> Result<Recipe, String> {
+    Ok(Recipe::new(python()?)
+        .env("NO_PROXY", "*")
+        .env("PYTHONPATH", root().join("proto/examples/python"))
+        .arg(root().join("tests/crowd/login_cases.py")))
+}
+
 impl Toolkit {
     pub(super) fn python() -> Result<Self, String> {
         let python = python()?;
@@ -215,6 +229,7 @@ impl Toolkit {
         let tool = Recipe::new(&python).env("PYTHONPATH", &modules);
         let crowds = root().join("tests/crowd");
         let crowd = crowds.join("crowd.py");
+        let typed = std::env::join_paths([generated.path(), &example, &crowds]).unwrap();
         let cache = generated.path().join("cache");
         let ruff = || tool.clone().env("RUFF_NO_CACHE", "true").args(["-m", "ruff"]);
         Ok(Self {
@@ -222,7 +237,7 @@ impl Toolkit {
                 ruff().arg("check").arg(&example).arg(&crowds),
                 ruff().args(["format", "--check"]).arg(&example).arg(&crowds),
                 tool.clone()
-                    .env("MYPYPATH", &modules)
+                    .env("MYPYPATH", &typed)
                     .args([
                         "-m",
                         "mypy",
@@ -232,7 +247,7 @@ impl Toolkit {
                     ])
                     .arg(cache)
                     .args(["sign_up.py", "login_service.py"].map(|name| example.join(name)))
-                    .args(["crowd.py", "people.py"].map(|name| crowds.join(name))),
+                    .args(["crowd.py", "login_cases.py", "people.py"].map(|name| crowds.join(name))),
             ],
             example: tool.clone().arg(example.join("sign_up.py")),
             crowd: tool.arg(crowd),

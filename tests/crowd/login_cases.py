@@ -1,0 +1,273 @@
+"""Single cases of the login service. They also call Holdfast, as support or an import would.
+
+Usage: login_cases.py http://HOST:PORT
+
+HOLDFAST_ENDPOINTS names the nodes. The realm has to have its default rules.
+"""
+
+import hashlib
+import json
+import sys
+import time
+import unittest
+import uuid
+from base64 import b32encode, b64decode, b64encode
+from typing import Any
+from urllib.error import HTTPError
+from urllib.request import Request, urlopen
+
+import pyotp
+from authenticator import MAY_SYNC, SYNCED, UNLOCKED, Authenticator, encode
+from holdfast_json import Json, call, change
+from people import People
+
+ORIGIN, EMAIL = sys.argv[1], "IDENTIFIER_KIND_EMAIL"
+RIGHT, WRONG = "correct horse", "battery staple"
+FAILED, ENDED = "LOGIN_FAILED", "VERIFICATION_CODE_EXPIRED"
+post = People(ORIGIN).post
+
+
+def text(value: bytes) -> str:
+    return b64encode(value).decode().rstrip("=")
+
+
+def quick_hash(secret: str) -> Json:
+    """A hash as an import may store it: with other settings, and 64 bytes long."""
+    key = hashlib.scrypt(secret.encode(), salt=b"some salt", n=16, r=8, p=1, dklen=64)
+    return {"hash": f"$scrypt$ln=4,r=8,p=1${text(b'some salt')}${text(key)}"}
+
+
+def new_address() -> str:
+    return f"{uuid.uuid4().hex}@example.com"
+
+
+def person(**credentials: Json) -> tuple[str, str]:
+    """Creates an account with credentials, and returns its name and its address."""
+    email = new_address()
+    new = {"identifiers": [{"kind": EMAIL, "value": email}]}
+    created = change(
+        "AccountService/CreateAccount", parent="realms/default", account=new
+    )
+    name = created["account"]["name"]
+    for kind, value in credentials.items():
+        change("CredentialService/AddCredential", name=name, credential={kind: value})
+    return name, email
+
+
+def sign_up(email: str) -> str:
+    """Every sign-up has to get a code, and nothing else."""
+    answer = post("sign_up", email=email)
+    assert list(answer) == ["code"], answer
+    return str(answer["code"])
+
+
+def move(account: str, old: str, new: str) -> Json:
+    """Changes an address, and returns the call that did it."""
+    fields = {"account": account, "old": old, "new": new}
+    fields |= post("new_email", **fields)
+    post("new_email", **fields)
+    return fields
+
+
+def log_in(email: str, refusal: str = "", **more: str) -> Any:
+    return post("log_in", refusal, email=email, password=RIGHT, **more).get("account")
+
+
+class Codes(unittest.TestCase):
+    def test_a_new_password_ends_older_links(self) -> None:
+        email = new_address()
+        older, newer = sign_up(email), sign_up(email)
+        post("set_password", code=newer, password=RIGHT)
+        post("set_password", ENDED, code=older, password=WRONG)
+        log_in(email)
+
+    def test_many_sign_ups_do_not_block_the_owner(self) -> None:
+        account, email = person()
+        codes = [sign_up(email) for _ in range(34)]
+        stored = post("set_password", code=codes[-1], password=RIGHT)
+        self.assertEqual(stored["account"], account)
+
+    def test_a_code_for_an_address_works_once(self) -> None:
+        (account, first), second = person(), new_address()
+        there = move(account, first, second)
+        move(account, second, first)
+        post("new_email", "VERIFICATION_CODE_USED", **there)
+        [kept] = call("AccountService/GetAccount", name=account)["account"][
+            "identifiers"
+        ]
+        self.assertEqual(kept["value"], first)
+
+    def test_codes_for_other_purposes_set_no_password(self) -> None:
+        account, email = person()
+        use = {"identifier": {"kind": EMAIL, "value": email}, "method": "email_link"}
+        for other in (
+            change("IdentifierService/CreateVerificationCode", name=account, **use),
+            post("new_email", account=account, old=email, new=new_address()),
+        ):
+            code = f"{other['code']}-{account.rpartition('/')[2]}"
+            post("set_password", "WRONG_CODE", code=code, password=RIGHT)
+
+
+class PeopleWhoReturn(unittest.TestCase):
+    def come_back(self, email: str) -> Any:
+        post("set_password", code=sign_up(email), password=RIGHT)
+        return log_in(email)
+
+    def test_after_a_deletion_the_account_is_restored(self) -> None:
+        account, email = person(passwordHash=quick_hash(WRONG))
+        post("delete", account=account)
+        self.assertEqual(self.come_back(email), account)
+
+    def test_after_a_purge_the_account_is_new(self) -> None:
+        account, email = person()
+        change(
+            "LifecycleService/PurgeAccount", name=account, context={"reason": "asked"}
+        )
+        self.assertNotEqual(self.come_back(email), account)
+
+    def test_a_former_address_does_not_open_its_former_account(self) -> None:
+        account, email = person()
+        move(account, email, new_address())
+        self.assertNotEqual(self.come_back(email), account)
+
+
+class Passwords(unittest.TestCase):
+    def test_an_imported_hash_is_checked_and_replaced(self) -> None:
+        key = hashlib.pbkdf2_hmac("sha256", RIGHT.encode(), b"some salt", 1000)
+        passlib = (
+            f"$pbkdf2-sha256$1000${text(b'some salt')}${text(key).replace('+', '.')}"
+        )
+        for stored in (quick_hash(RIGHT), {"hash": passlib}):
+            account, email = person(passwordHash=stored)
+            self.assertEqual(log_in(email), account)
+            query = {
+                "name": account,
+                "credentialKinds": ["CREDENTIAL_KIND_PASSWORD_HASH"],
+            }
+            [now] = call("CredentialService/GetLoginRecord", **query)["credentials"]
+            self.assertRegex(now["passwordHash"]["hash"], r"^\$scrypt\$ln=14,")
+
+    def test_all_failures_get_the_same_answer(self) -> None:
+        deleted, deleted_email = person(passwordHash=quick_hash(RIGHT))
+        post("delete", account=deleted)
+        yescrypt = {"hash": f"$y$j9T${'a' * 22}${'b' * 43}"}
+        answers = set()
+        for email in (
+            new_address(),
+            "not an address",
+            deleted_email,
+            person()[1],
+            person(passwordHash=quick_hash(WRONG))[1],
+            person(passwordHash=yescrypt)[1],
+            person(passwordHash=quick_hash(RIGHT), totp={"secret": text(bytes(20))})[1],
+        ):
+            body = json.dumps({"email": email, "password": RIGHT}).encode()
+            headers = {"Content-Type": "application/json"}
+            with self.assertRaises(HTTPError) as refused:
+                urlopen(Request(f"{ORIGIN}/log_in", body, headers), timeout=120)
+            with refused.exception as answer:
+                answers.add((answer.code, answer.read()))
+        self.assertEqual([status for status, _ in answers], [403], answers)
+
+
+class SecondFactors(unittest.TestCase):
+    def test_a_code_of_an_app_is_needed_and_works_once(self) -> None:
+        secret = b"twenty bytes, secret"
+        base32 = b32encode(secret).decode()
+        other = {"algorithm": "TOTP_ALGORITHM_SHA256", "digits": 8, "period": "60s"}
+        for settings, app in (
+            ({}, pyotp.TOTP(base32)),
+            (other, pyotp.TOTP(base32, digits=8, digest=hashlib.sha256, interval=60)),
+        ):
+            totp = {"secret": text(secret), **settings}
+            account, email = person(passwordHash=quick_hash(RIGHT), totp=totp)
+            log_in(email, FAILED, code=app.at(int(time.time()) - 600))
+            code = app.now()
+            self.assertEqual(log_in(email, code=code), account)
+            log_in(email, FAILED, code=code)
+
+    def test_a_recovery_code_is_needed_and_works_once(self) -> None:
+        codes = {"codes": [quick_hash("first"), quick_hash("second")]}
+        account, email = person(passwordHash=quick_hash(RIGHT), recoveryCodes=codes)
+        log_in(email, FAILED)
+        post("log_in", FAILED, email=email, password=WRONG, code="second")
+        self.assertEqual(log_in(email, code="second"), account)
+        log_in(email, FAILED, code="second")
+        self.assertEqual(log_in(email, code="first"), account)
+
+
+class Passkeys(unittest.TestCase):
+    def setUp(self) -> None:
+        self.account, _ = person()
+        self.passkey = Authenticator(ORIGIN, UNLOCKED | MAY_SYNC)
+        self.passkey.device.aaguid = b"a model of a key"
+        self.registration = self.passkey.register()
+        post("add_passkey", account=self.account, **self.registration)
+
+    def stored(self) -> Any:
+        query = {"name": self.account, "credentialKinds": ["CREDENTIAL_KIND_PASSKEY"]}
+        [one] = call("CredentialService/GetLoginRecord", **query)["credentials"]
+        return one["passkey"]
+
+    def test_the_whole_record_is_stored(self) -> None:
+        stored, response = self.stored(), self.registration["response"]
+        for field, sent in {
+            "rawId": encode(self.passkey.device.credential_id),
+            "aaguid": encode(self.passkey.device.aaguid),
+            "userHandle": self.registration["user_handle"],
+            "attestationObject": response["attestationObject"],
+            "attestationClientDataJson": response["clientDataJSON"],
+        }.items():
+            self.assertEqual(encode(b64decode(stored[field])), sent, field)
+        rest = ("rpId", "transports", "userVerified", "backupEligible", "backupState")
+        expected = [self.passkey.site, ["internal"], True, True, False]
+        self.assertEqual([stored[field] for field in rest], expected)
+
+    def test_the_id_finds_the_account_and_a_signature_works_once(self) -> None:
+        self.passkey.flags |= SYNCED
+        signed = self.passkey.sign()
+        self.assertEqual(post("use_passkey", **signed)["account"], self.account)
+        post("use_passkey", FAILED, **signed)
+        stored = self.stored()
+        self.assertEqual((stored["signCount"], stored["backupState"]), (1, True))
+
+    def test_wrong_responses_are_refused(self) -> None:
+        stranger = Authenticator(ORIGIN)
+        stranger.device.user_handle = self.passkey.device.user_handle
+        post("use_passkey", FAILED, **stranger.sign())
+        post(
+            "use_passkey", FAILED, **stranger.sign() | {"id": self.passkey.sign()["id"]}
+        )
+        post("use_passkey", FAILED, **self.passkey.sign() | {"challenge": "b3RoZXI"})
+        signed = self.passkey.sign()
+        signed["response"]["userHandle"] = encode(b"someone else")
+        post("use_passkey", FAILED, **signed)
+        self.passkey.flags = 0
+        post("use_passkey", FAILED, **self.passkey.sign())
+        post(
+            "add_passkey",
+            "BAD_REQUEST",
+            account=self.account,
+            **self.passkey.register(),
+        )
+
+    def test_a_second_account_cannot_have_the_id(self) -> None:
+        post(
+            "add_passkey", "CREDENTIAL_EXISTS", account=person()[0], **self.registration
+        )
+        self.assertEqual(
+            post("use_passkey", **self.passkey.sign())["account"], self.account
+        )
+
+    def test_after_a_merge_it_opens_the_survivor(self) -> None:
+        survivor, _ = person()
+        change(
+            "LifecycleService/MergeAccounts", name=survivor, mergedAccount=self.account
+        )
+        self.assertEqual(
+            post("use_passkey", **self.passkey.sign())["account"], survivor
+        )
+
+
+if __name__ == "__main__":
+    unittest.main(argv=sys.argv[:1])
