@@ -178,16 +178,20 @@ impl Rows {
         if !self.has_header {
             firebase::check_row(cells)?;
         }
-        if cells.len() < count && !self.layout().is_some_and(|layout| layout.may_end_after(cells)) {
-            return Err(format!(
-                "the row has {} of {count} cells: if a value contains a line end, put it in quotation marks; \
-                 otherwise add the missing separators",
-                cells.len()
-            ));
-        }
         let is_nameless = |at: &usize| self.names.get(*at).is_none_or(String::is_empty);
         let mut values = (0..cells.len()).filter(|at| !cells[*at].is_empty());
-        values.find(is_nameless).map_or(Ok(()), |at| Err(nameless(at)))
+        if let Some(at) = values.find(is_nameless) {
+            return Err(nameless(at));
+        }
+        let fits = !self.has_header || (count..=self.names.len()).contains(&cells.len());
+        if fits || self.layout().is_some_and(|layout| layout.tolerates(cells)) {
+            return Ok(());
+        }
+        Err(format!(
+            "the row has {} cells, but the header has {count}: if a value contains a line end or a separator, \
+             put it in quotation marks; otherwise give every row as many separators as the header",
+            cells.len()
+        ))
     }
 
     fn fields(&self, cells: Vec<String>) -> Result<Map<String, Value>, String> {
@@ -261,7 +265,7 @@ mod tests {
             ("Roe, Kim", 2)
         );
         let short = rows.record("kim,Kim", 2, true).unwrap().unwrap_err();
-        assert!(short.contains("2 of 4 cells"), "{short}");
+        assert!(short.contains("2 cells, but the header has 4"), "{short}");
     }
 
     #[test]

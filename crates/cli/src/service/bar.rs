@@ -135,7 +135,7 @@ pub(super) fn status(text: &str) -> Effect {
 
 /// Whether the text is a word that bars a login, in whichever column it is.
 pub(super) fn is_barring(text: &str) -> bool {
-    is_among(BARRING, text.trim_start_matches('/')) || text.eq_ignore_ascii_case("deleted")
+    is_among(BARRING, text) || text.eq_ignore_ascii_case("deleted")
 }
 
 /// Whether the text says "no" in any way.

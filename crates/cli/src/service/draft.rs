@@ -21,7 +21,7 @@ use super::mapping::Mapping;
 use super::meaning::Meaning;
 use super::names;
 use super::password::Parts;
-use super::suspect::{Doubt, Suspicion};
+use super::suspect::{self, Doubt, Suspicion};
 use crate::json::{AccountJson, AttributeForm, IdentifierJson, RestrictionJson};
 
 pub(super) use self::identifiers::with_plus;
@@ -86,7 +86,9 @@ impl Draft {
             Effect::Deleted => return Err("this user was deleted, so it is not imported".to_owned()),
             Effect::Unknown => self.suspects.push((name.to_owned(), Suspicion::Bar)),
         }
-        self.attribute(name, Value::from(text));
+        if !suspect::is_secret(name) {
+            self.attribute(name, Value::from(text));
+        }
         Ok(())
     }
 
@@ -183,12 +185,13 @@ impl Draft {
         self.finish_identifiers();
         complete_name(&mut self.account);
         self.clean_name();
-        let settled = self.finish_credentials();
         let is_barred = self
             .account
             .restrictions
             .iter()
             .any(|one| one.expire_time.is_none());
+        // The restriction for a lost factor settles nothing, because it is meant to be lifted.
+        let settled = self.finish_credentials();
         for (field, suspicion) in &self.suspects {
             let is_settled = settled.contains(suspicion) || (is_barred && *suspicion == Suspicion::Bar);
             if !is_settled {

@@ -213,6 +213,26 @@ mod tests {
     }
 
     #[test]
+    fn a_passkey_keeps_its_model_and_its_user_handle() {
+        let data = json!({
+            "credentialId": "_-8=", "counter": 7, "credentialPublicKey": "oQ",
+            "aaguid": "01010101-0101-0101-0101-010101010101",
+        });
+        let user = json!({ "id": "u-1", "credentials": [{ "type": "webauthn", "credentialData": data.to_string() }] });
+        let user = user.as_object().unwrap().clone();
+        let (_, rest) = Service::Keycloak
+            .account(user, &std::sync::Arc::default())
+            .unwrap();
+        let holdfast_client::v1::credential::Value::Passkey(passkey) = &rest.credentials[0].value else {
+            panic!("a passkey")
+        };
+        assert_eq!(
+            (&passkey.aaguid[..], &passkey.user_handle[..]),
+            (&[1; 16][..], &b"u-1"[..])
+        );
+    }
+
+    #[test]
     fn doubt_restricts_a_user() {
         let counted = json!([{ "type": "hotp", "hashedSaltedValue": "twenty random digits" }]);
         for (user, code) in [

@@ -83,10 +83,16 @@ impl Layout {
         }
     }
 
-    /// Whether a row may end after so many cells. Some spreadsheets omit empty cells at the end. But
-    /// a line end in a value also shortens a row, and then a bar or a credential would be lost.
-    pub(crate) fn may_end_after(&self, cells: &[String]) -> bool {
-        let mut missing = self.names.iter().zip(&self.meanings).skip(cells.len());
+    /// Whether a row may have these cells, although they are fewer or more than the columns. Some
+    /// spreadsheets omit or add empty cells at the end. But so does a line end or a separator in a
+    /// value, and then a bar or a credential would be lost.
+    pub(crate) fn tolerates(&self, cells: &[String]) -> bool {
+        let sure = if cells.len() > self.names.len() {
+            0
+        } else {
+            cells.len()
+        };
+        let mut doubtful = self.names.iter().zip(&self.meanings).skip(sure);
         let matters = |(name, meaning): (&String, &Meaning)| match meaning {
             Meaning::Unknown(_) => suspect::may_protect(name),
             meaning => meaning.protects(),
@@ -94,7 +100,7 @@ impl Layout {
         let has_identifier = self.meanings.iter().zip(cells).any(|(meaning, text)| {
             matches!(meaning, Meaning::Field(Column::Identifier(..))) && !text.is_empty()
         });
-        (has_identifier || self.primaries.is_empty()) && !missing.any(matters)
+        (has_identifier || self.primaries.is_empty()) && !doubtful.any(matters)
     }
 
     /// The account in a row, and the data that is not part of it.

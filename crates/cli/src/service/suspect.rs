@@ -14,6 +14,7 @@ use regex::Regex;
 use super::bar::{self, Bar, Effect};
 use super::meaning::Meaning;
 use super::{guess, names};
+use crate::column::Column;
 use crate::{binary, cell};
 
 /// Maximum number of names whose traits are remembered.
@@ -61,7 +62,7 @@ const SIGNS: [(Sign, &str); 10] = [
         |_(login|log_in|logon|signin|sign_in|access|auth|authentication)_(allowed|enabled|permitted|granted|ok)_\
         |_(can|may|allow|enable|has)_(login|log_in|logon|signin|sign_in|access|authenticate)_$|^_(is_)?(access|valid|allowed|authorized)_$"),
     (Sign::Status, "_(status|state|standing|estado|stato|etat|zustand)_"),
-    (Sign::Reference, "(_id|_ids|uuid|guid|_oid|_sub|_ref|etag|_url|_uri|avatar|picture|photo|image|logo|checksum|iban|customer|address|wallet|public_key)_$"),
+    (Sign::Reference, "(_id|_ids|uid|_oid|_sub|_ref|etag|_url|_uri|avatar|picture|photo|image|logo|checksum|iban|customer|address|wallet|public_key)_$"),
     (Sign::Person, "name_$"),
 ];
 
@@ -84,6 +85,8 @@ struct Traits {
     signs: Vec<Sign>,
     /// What the last part of the name would mean as a column.
     guessed: Option<Meaning>,
+    /// Whether the field is not inside another one.
+    is_column: bool,
 }
 
 impl Traits {
@@ -115,6 +118,7 @@ impl Traits {
         Traits {
             signs: signs.map(|(sign, _)| *sign).collect(),
             guessed,
+            is_column: last == name,
         }
     }
 
@@ -127,17 +131,28 @@ impl Traits {
     }
 
     fn may_bar(&self, text: &str) -> bool {
-        let is_closed = || matches!(bar::status(text), Effect::Restrict(..) | Effect::Deleted);
-        let is_flag = || text.parse::<i8>().is_ok() || text.len() > 2 && cell::truth(text).is_ok();
+        let is_closed = |word: &str| matches!(bar::status(word), Effect::Restrict(..) | Effect::Deleted);
+        // In an address, a state is none of these. In a column with `active`, other words are bars.
+        let is_of_account = || {
+            text.parse::<i8>().is_ok()
+                || (text.len() > 3 && cell::truth(text).is_ok())
+                || (self.is_column && ["active", "enabled"].contains(&text.to_lowercase().as_str()))
+        };
         match &self.guessed {
             Some(Meaning::Bar(bar)) => bar.effect(text) != Ok(Effect::None),
             _ if self.has(Sign::Barring) => !bar::is_negation(text),
-            Some(Meaning::Field(crate::column::Column::State)) if is_flag() => true,
-            _ if self.has(Sign::Status) && is_closed() => true,
+            Some(Meaning::Field(Column::State)) if is_of_account() => true,
+            _ if self.has(Sign::Status) && (is_closed(text) || words(text).any(is_closed)) => true,
             _ if self.has(Sign::Allowing) && cell::truth(text) == Ok(false) => !self.has(Sign::About),
-            _ => !self.has(Sign::Person) && bar::is_barring(text),
+            // Sentences, addresses and names are not values that a program compares.
+            _ if self.has(Sign::Person) || self.has(Sign::Reference) || text.contains([' ', '@']) => false,
+            _ => bar::is_barring(text) || words(text).any(bar::is_barring),
         }
     }
+}
+
+fn words(text: &str) -> impl Iterator<Item = &str> {
+    text.split(|c: char| !c.is_alphabetic())
 }
 
 /// What a value of unknown meaning may be.
@@ -230,8 +245,9 @@ impl Doubt {
             Suspicion::Bar => (
                 "may bar a login",
                 format!(
-                    "{} if true or a time bars it, {} to name the values that allow it",
+                    "{} if true or a time bars it, {} for words such as active and suspended, {} to name the values that allow it",
                     map("restrictions.blocked"),
+                    map("status"),
                     map("active:VALUE,VALUE")
                 ),
             ),
@@ -304,6 +320,10 @@ mod tests {
             ("attivo", "0", Bar),
             ("state", "pending", Bar),
             ("state", "2", Bar),
+            ("state", "active", Bar),
+            ("state", "ldap_blocked", Bar),
+            ("member_standing", "temporarily frozen", Bar),
+            ("capabilities", r#"a:1:{s:6:"banned";b:1;}"#, Bar),
         ] {
             assert_eq!(suspicion(name, text), Some(expected), "{name}");
         }
@@ -316,6 +336,8 @@ mod tests {
             ("has_password", "true"),
             ("password_changed_at", "2024-05-01 10:00:00"),
             ("state", "NY"),
+            ("plan.state", "active"),
+            ("bio", "I locked myself out"),
             ("marital_status", "single"),
             ("last_login", "2024-05-01 10:00:00"),
             ("sign_in_count", "0"),

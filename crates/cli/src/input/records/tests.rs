@@ -389,11 +389,16 @@ fn a_row_of_firebase_whose_cells_have_moved_is_rejected() {
 }
 
 #[test]
-fn a_short_row_is_rejected_if_it_may_have_lost_a_bar() {
+fn a_short_or_long_row_is_rejected_if_it_may_have_lost_a_bar() {
     for (text, accepted) in [
         ("email,name,blocked\na@b.example,Ann\n", false),
         ("email,name,ban_reason\na@b.example,Ann\n", false),
         ("name,email,plan\nAnn\n", false),
+        (
+            "email,name,city,blocked,plan\na@b.example,Lee, Ann,,true,\n",
+            false,
+        ),
+        ("email,name\na@b.example,Ann,\n", true),
         ("email,name,plan\na@b.example,Ann\n", true),
     ] {
         let records = records_from(text.as_bytes(), Origin::Table(Arc::default()));

@@ -24,7 +24,7 @@ const SECOND_FACTOR_LOST: &str = "second_factor_lost";
 /// What is known about a user's second factors.
 #[derive(Default)]
 pub(super) struct Factors {
-    /// The first field that shows that the user has one.
+    /// A field that shows that the user has one.
     shown_by: Option<String>,
     /// Whether one has been reported as lost.
     is_lost: bool,
@@ -71,8 +71,8 @@ impl Draft {
     /// Records that a second factor cannot be stored.
     pub(in crate::service) fn lose_factor(&mut self, field: &str, why: &str) {
         self.lose(field, why);
-        if !self.is_ignored(field) {
-            self.has_factor(field);
+        if !self.is_ignored(field) && !self.factors.is_lost {
+            self.factors.shown_by = Some(field.to_owned());
             self.factors.is_lost = true;
         }
     }
