@@ -77,7 +77,7 @@ async fn punctuation_does_not_hide_a_name() {
         )
         .await;
     }
-    for (typed, expected) in [("eva maria", "ba"), ("Eva-M", "ab"), ("mia", "b"), ("花子", "c")] {
+    for (typed, expected) in [("eva maria", "ba"), ("Eva-M", "ba"), ("mia", "b"), ("花子", "c")] {
         let search = ["account", "search", "display_name", typed, "--timeout", "60s"];
         assert_eq!(ids(&cluster, &search).await.concat(), expected, "{typed}");
     }
