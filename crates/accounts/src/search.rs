@@ -40,7 +40,8 @@ pub struct Search {
 }
 
 impl Search {
-    /// The forms of [`wanted`](Self::wanted) that the index may contain. No value is in two of them.
+    /// The forms of [`wanted`](Self::wanted) that the index may contain. No value is in two of
+    /// them.
     pub fn forms(&self) -> Vec<Wanted> {
         let wanted = self.wanted.clone();
         let (SearchField::DisplayName, Wanted::Prefix(typed) | Wanted::Text(typed)) =

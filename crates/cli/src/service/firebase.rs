@@ -70,8 +70,8 @@ pub(crate) fn columns(cells: &[String]) -> Option<Vec<String>> {
     Some(names)
 }
 
-/// Checks that the cells of a row are in their columns. Firebase quotes few values, so a line end in
-/// one splits the row, and a comma moves all later cells.
+/// Checks that the cells of a row are in their columns. Firebase quotes few values, so a line end
+/// in one splits the row, and a comma moves all later cells.
 pub(crate) fn check_row(cells: &[String]) -> Result<(), String> {
     let advice = "a value may contain a comma or a line end; put it in quotation marks, or export JSON";
     // Each provider has four columns, and an empty cell may follow the last one.

@@ -65,8 +65,8 @@ impl Mapping {
         self.given(name).is_some() || (!name.is_empty() && (is_field() || is_of_program()))
     }
 
-    /// The assigned columns that the table does not have. A name such as `data.token` may be that of
-    /// a field in the JSON of a column.
+    /// The assigned columns that the table does not have. A name such as `data.token` may be that
+    /// of a field in the JSON of a column.
     pub(crate) fn missing(&self, names: &[String]) -> Vec<&str> {
         let has = |column: &str| names.iter().any(|name| is_same(name, column));
         let is_inside = |column: &str| column.match_indices('.').any(|(at, _)| has(&column[..at]));

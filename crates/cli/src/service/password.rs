@@ -1,9 +1,9 @@
 //! Turns what another program has of a password into a hash that can be checked by itself.
 //!
-//! A hash in one of the [forms that nodes accept](holdfast_accounts::hash) is stored as it is. A hash
-//! whose salt and settings are in separate fields becomes a PHC string such as
-//! `$pbkdf2-sha256$i=27500,l=32$SALT$HASH`. Nothing is assumed about a missing part, because a wrong
-//! guess would show only when the person cannot log in.
+//! A hash in one of the [forms that nodes accept](holdfast_accounts::hash) is stored as it is. A
+//! hash whose salt and settings are in separate fields becomes a PHC string such as
+//! `$pbkdf2-sha256$i=27500,l=32$SALT$HASH`. Nothing is assumed about a missing part, because a
+//! wrong guess would show only when the person cannot log in.
 
 use std::collections::BTreeMap;
 

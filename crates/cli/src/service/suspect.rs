@@ -71,8 +71,8 @@ static PATTERNS: LazyLock<Vec<(Sign, Regex)>> = LazyLock::new(|| {
     compiled.into()
 });
 
-/// Values that are secrets: JSON Web Tokens, private keys, keys of well-known APIs, addresses with a
-/// password, and text with a named secret in it.
+/// Values that are secrets: JSON Web Tokens, private keys, keys of well-known APIs, addresses with
+/// a password, and text with a named secret in it.
 static SECRET_VALUE: LazyLock<Regex> = LazyLock::new(|| {
     names::pattern(
         r#"eyJ[-\w]{8,}\.[-\w]{8,}\.|PRIVATE KEY|\b(sk_live_|sk_test_|rk_live_|whsec_|gh[opsur]_|github_pat_|glpat-|xox[abpr]-|ya29\.|AKIA[A-Z0-9]{16})|://[^/\s:]+:[^/\s]+@|(?i)(password|passwd|token|secret|api_?key)["']?\s*(=|;s:|["']\s*:)|\$(2[aby]\$\d\d\$|argon2|[PHS]\$[./\w]{31})"#,

@@ -20,8 +20,8 @@ pub(super) struct Foreign {
     /// Import the users that another service has exported.
     ///
     /// What was left out or changed is listed at the end, or before anything is written with
-    /// --dry-run. The import stops before it writes if a field of unknown meaning may bar a login or
-    /// hold a credential. Then --map says what the field is.
+    /// --dry-run. The import stops before it writes if a field of unknown meaning may bar a login
+    /// or hold a credential. Then --map says what the field is.
     #[arg(
         long,
         value_enum,
@@ -35,9 +35,10 @@ pub(super) struct Foreign {
     /// The fields are the columns of a table of accounts, and these: `ignore` leaves a column out.
     /// `restrictions.CODE` restricts the account if the value is true or a time, and
     /// `restriction_ends.CODE` until the time. `active` allows a login only if the value is true,
-    /// `active:A,B` only if it is A or B. `deleted` rejects the line. Credentials are `password_hash`,
-    /// `password_salt`, `password_algorithm`, `password_iterations`, `password_parameters`,
-    /// `totp_secret` and `recovery_codes`. `second_factor` says that the user has one.
+    /// `active:A,B` only if it is A or B. `deleted` rejects the line. Credentials are
+    /// `password_hash`, `password_salt`, `password_algorithm`, `password_iterations`,
+    /// `password_parameters`, `totp_secret` and `recovery_codes`. `second_factor` says that the
+    /// user has one.
     #[arg(
         long = "map",
         value_name = "FIELD=COLUMN",
@@ -50,8 +51,8 @@ pub(super) struct Foreign {
     /// algorithm=sha256,salt_position=suffix,salt_encoding=utf8.
     #[arg(long = "hash", value_name = "SETTING=VALUE", value_parser = pair, value_delimiter = ',', requires = "from", help_heading = "Files of other programs")]
     hash_settings: Vec<(String, String)>,
-    /// What to do with a user whose email address, phone number or user name goes to another user of
-    /// the file. One who has verified it comes first.
+    /// What to do with a user whose email address, phone number or user name goes to another user
+    /// of the file. One who has verified it comes first.
     #[arg(
         long,
         value_enum,

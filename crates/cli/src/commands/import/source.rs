@@ -67,8 +67,8 @@ pub(super) fn refuse_same_file(input: &Path, rejects: &Path) -> Result<(), Failu
     Ok(())
 }
 
-/// Gives the command in a hint such as `gunzip -c FILE | holdfast import -` the options of this one.
-/// `command` is this one, which names the input as `file`.
+/// Gives the command in a hint such as `gunzip -c FILE | holdfast import -` the options of this
+/// one. `command` is this one, which names the input as `file`.
 pub(super) fn with_own_options(
     mut failure: Failure,
     file: &Path,

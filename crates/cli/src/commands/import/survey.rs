@@ -57,7 +57,8 @@ struct Holder {
 /// An identifier of a record that goes to another one.
 pub(super) struct Taken {
     pub(super) message: String,
-    /// Whether the other record comes later. The cluster would then give the identifier to this one.
+    /// Whether the other record comes later. The cluster would then give the identifier to this
+    /// one.
     pub(super) is_ahead: bool,
 }
 
@@ -118,7 +119,8 @@ impl Survey {
         }
     }
 
-    /// Deals with the identifiers of a record that go to other records. Returns one that it still has.
+    /// Deals with the identifiers of a record that go to other records. Returns one that it still
+    /// has.
     pub(super) fn settle(&self, index: u64, account: &mut AccountJson, rest: &mut Rest) -> Option<Taken> {
         if self.holders.is_empty() {
             return None;

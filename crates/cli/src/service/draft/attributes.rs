@@ -1,5 +1,5 @@
-//! The fields of a user that become attributes. Those of unknown meaning are examined first, down to
-//! each value in their lists and objects.
+//! The fields of a user that become attributes. Those of unknown meaning are examined first, down
+//! to each value in their lists and objects.
 
 use holdfast_accounts::limits::{ATTRIBUTES_MAX, STRINGS_MAX};
 use serde_json::Value;

@@ -22,7 +22,8 @@ impl Draft {
     }
 
     /// Adds an email address. One without a full domain, such as `admin@localhost`, becomes an
-    /// attribute. Any other invalid one is kept, so that the import rejects the account and says why.
+    /// attribute. Any other invalid one is kept, so that the import rejects the account and says
+    /// why.
     pub(in crate::service) fn email(&mut self, value: &str, verified: bool) {
         let kind = IdentifierKind::Email;
         if self.identifier(kind, "", value, verified).is_some() {

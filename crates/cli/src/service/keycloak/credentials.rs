@@ -156,8 +156,8 @@ fn passkey(fields: &mut Fields, user: Option<&str>) -> Option<Credential> {
     Some(v1::credential::Value::Passkey(passkey).into())
 }
 
-/// The recovery codes that are left. Each is stored as its SHA-512 digest, which older releases call
-/// `RS512`.
+/// The recovery codes that are left. Each is stored as its SHA-512 digest, which older releases
+/// call `RS512`.
 fn recovery_codes(fields: &mut Fields) -> Option<Credential> {
     let is_known = matches!(fields.take_single("algorithm")?.as_str(), "RS512" | "SHA-512")
         && fields
