@@ -21,7 +21,7 @@ use std::collections::{BTreeMap, HashMap};
 use std::time::Duration;
 
 use holdfast_accounts::{IdentifierChange, IdentifierOperation, Lifecycle, Operation};
-use holdfast_types::{AccountState, FieldViolation, IdentifierKind, Refusal, Rejection};
+use holdfast_types::{AccountState, CodePurpose, FieldViolation, IdentifierKind, Refusal, Rejection};
 use tonic::{Code, Status};
 use tonic_types::{ErrorDetails, StatusExt};
 
@@ -503,11 +503,17 @@ fn missing_identifier(operation: &Operation, index: u32) -> Problem {
         ),
         Operation::Identifier(IdentifierOperation::CreateCode(new)) => (
             Some(new.identifier.kind),
-            "the account does not have this identifier".to_owned(),
+            match new.purpose {
+                CodePurpose::Verify => "the account does not have this identifier",
+                CodePurpose::NewIdentifier => "the account does not have the identifier to replace, or that is the new one",
+                CodePurpose::LogIn | CodePurpose::SetPassword => "the account does not have this identifier, or has verified only others",
+                CodePurpose::Return => "the account has verified only other identifiers, or lacks this one and has credentials",
+            }
+            .to_owned(),
         ),
         Operation::Identifier(IdentifierOperation::RedeemCode(_)) => (
             None,
-            "the account does not have the identifier any more for which this code was created".to_owned(),
+            "the account does not have the identifier any more for which this code was created, or has verified only others".to_owned(),
         ),
         _ => missing_in_changes(operation, index),
     };

@@ -27,6 +27,9 @@ pub(super) fn create<'a, V: View>(
     let realm = draft.ctx.realm;
     let mut list = List::of(&account.identifiers);
     let listed = list.remove(&named);
+    if let Some(listed) = &listed {
+        require_trusted(&account, listed, new.purpose)?;
+    }
     let replaced = replaced
         .map(|old| list.remove(&old).ok_or(NOT_LISTED))
         .transpose()?;
@@ -81,6 +84,16 @@ fn usable<V: View>(draft: &mut Draft<'_, V>, purpose: CodePurpose) -> Result<Acc
 /// lets its holder in must not do so for an account that has an owner.
 fn may_add<V: View>(draft: &mut Draft<'_, V>, purpose: CodePurpose) -> Result<bool, Stop<V::Error>> {
     Ok(purpose.adds_identifier() && (!purpose.lets_in() || draft.credentials()?.is_empty()))
+}
+
+/// An account with a verified identifier has an owner, who may have mistyped another one, or added
+/// that of a stranger. So a code that is sent there must not let anyone in.
+fn require_trusted(account: &Account, to: &Identifier, purpose: CodePurpose) -> Result<(), Refusal> {
+    let has_owner = account.identifiers.iter().any(|one| one.verification.is_some());
+    match purpose.lets_in() && has_owner && to.verification.is_none() {
+        true => Err(NOT_LISTED),
+        false => Ok(()),
+    }
 }
 
 /// Strangers can ask for codes, so a limit that refused one would block the owner. Codes that are
@@ -170,6 +183,7 @@ fn identifiers_after<V: View>(
     }
     match (listed(realm, account, code.identifier), &code.pending) {
         (Some(own), _) => {
+            require_trusted(account, own, code.purpose)?;
             let proof = Verification {
                 method: code.method.clone(),
                 time: now,

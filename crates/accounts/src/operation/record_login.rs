@@ -144,8 +144,8 @@ fn use_step<E>(totp: &mut Totp, step: u64, now: Millis) -> Result<(), Stop<E>> {
     let begin_s = step.saturating_mul(period);
     // All earlier steps would count as used, which would lock the owner out until then. Login
     // services accept the step after the current one, too.
-    if begin_s > now.plus(CLOCK_SKEW_MS_MAX).0 / 1_000 + period {
-        let otherwise = "is in the future; send the seconds since 1970 divided by the period";
+    if step == 0 || begin_s > now.plus(CLOCK_SKEW_MS_MAX).0 / 1_000 + period {
+        let otherwise = "is missing or in the future; send the seconds since 1970 divided by the period";
         let violation = FieldViolation::new("totp.time_step", otherwise);
         return Err(Stop::Rejected(Rejection::Invalid(vec![violation])));
     }
