@@ -158,8 +158,8 @@ impl Person {
                 6..=8 => Box::pin(self.replace_credential(side)).await,
                 9 => Box::pin(self.revoke_and_add(side)).await,
                 10 => Box::pin(self.change_password(side)).await,
-                11..=13 => Box::pin(self.create_code(side)).await,
-                14..=16 => Box::pin(self.redeem_code()).await,
+                11 | 12 => Box::pin(self.create_codes(side)).await,
+                13..=16 => Box::pin(self.redeem_code()).await,
                 17 => Box::pin(self.fail_to_log_in(side)).await,
                 _ => Box::pin(self.merge_or_undo()).await,
             };

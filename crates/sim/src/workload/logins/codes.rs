@@ -15,7 +15,7 @@ const PURPOSES: [v1::CodePurpose; 3] = [
     v1::CodePurpose::SetPassword,
 ];
 /// Clients redeem one of this many newest codes.
-const RECENT: usize = 5;
+const RECENT: usize = 4;
 
 /// A code that was sent to the email address of an account.
 #[derive(Clone)]
@@ -26,8 +26,16 @@ pub(super) struct Code {
 }
 
 impl Person {
-    pub(super) async fn create_code(&mut self, side: Side) -> Option<()> {
+    /// Asks for a code, and often for another one, as someone does whose mail is late.
+    pub(super) async fn create_codes(&mut self, side: Side) -> Option<()> {
         let purpose = *self.dice.pick(&PURPOSES)?;
+        for _ in 0..self.dice.between(1, 2) {
+            self.create_code(side, purpose).await?;
+        }
+        Some(())
+    }
+
+    async fn create_code(&mut self, side: Side, purpose: v1::CodePurpose) -> Option<()> {
         let request = v1::CreateVerificationCodeRequest {
             name: self.name(side),
             identifier: Some(v1::IdentifierReference {
