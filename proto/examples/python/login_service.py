@@ -8,6 +8,7 @@ who works for support.
 """
 
 import json
+import secrets
 import sys
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
@@ -99,7 +100,10 @@ class LoginService(BaseHTTPRequestHandler):
                 purpose = "RETURN"
             # An address in quarantine has no account. Its code adds it to a new one.
             account = record.get("name") or create_account(displayName=name)
-        code = create_code(account, email, purpose)
+        # An unverified second address gets no code, and the answer must not show that.
+        code = secrets.token_hex(16)
+        with unless("IDENTIFIER_NOT_FOUND"):
+            code = create_code(account, email, purpose)
         return {"code": f"{code}-{account.rpartition('/')[2]}"}
 
     def post_set_password(self, code: str, password: str, email: str = "") -> Json:
