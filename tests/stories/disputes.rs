@@ -1,8 +1,8 @@
 //! One voter is down, and another has a damaged state with right checksums, as faulty memory leaves
 //! it. Clients write all the time. No acknowledged write is lost, and no sound node stops.
 //!
-//! `HOLDFAST_DISPUTE_ROUNDS` repeats each story. If `HOLDFAST_PREVIOUS_RELEASE` names the program of
-//! release 0.2.0, one more story runs in the middle of an upgrade from it.
+//! `HOLDFAST_DISPUTE_ROUNDS` repeats each story. If `HOLDFAST_PREVIOUS_RELEASE` names the program
+//! of release 0.2.0, one more story runs in the middle of an upgrade from it.
 
 use std::fs::{self, File};
 use std::io::Write;

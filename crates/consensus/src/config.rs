@@ -31,8 +31,8 @@ impl PeerAddresses {
     }
 }
 
-/// Adds TLS to a connection to a peer, or says why it cannot. The node supplies it, because it knows
-/// which certificates to show and to accept.
+/// Adds TLS to a connection to a peer, or says why it cannot. The node supplies it, because it
+/// knows which certificates to show and to accept.
 #[derive(Clone)]
 pub struct PeerTls(pub Arc<dyn Fn(Endpoint) -> Result<Endpoint, String> + Send + Sync>);
 

@@ -210,8 +210,8 @@ fn return_credentials<V: View>(
     Ok(())
 }
 
-/// The account after the merge is undone. Removes from the survivor what goes back. `others` are the
-/// accounts that stay merged into it.
+/// The account after the merge is undone. Removes from the survivor what goes back. `others` are
+/// the accounts that stay merged into it.
 fn returned(survivor: &mut Account, remains: Remains, others: &[Remains]) -> Account {
     let Remains {
         mut account, moved, ..

@@ -1,6 +1,6 @@
 //! RecordLogin: stores the last logins to an account, and which recovery codes, time steps
-//! and passkey signatures they used up. The account's row does not change, so neither does its etag. The
-//! exception is a realm whose rules restrict an account after too many failures.
+//! and passkey signatures they used up. The account's row does not change, so neither does its
+//! etag. The exception is a realm whose rules restrict an account after too many failures.
 //!
 //! Logins may be reported late, and so out of order.
 

@@ -85,8 +85,8 @@ pub(crate) struct Presented {
 }
 
 impl Presented {
-    /// The certificate of a forwarded call. The node that forwards it has checked its dates. `None`:
-    /// the caller has shown none.
+    /// The certificate of a forwarded call. The node that forwards it has checked its dates.
+    /// `None`: the caller has shown none.
     pub(crate) fn to_another_node(serial: &str) -> Option<Self> {
         if serial.is_empty() {
             return None;

@@ -325,8 +325,8 @@ impl Tls {
         self.0.expiring.warnings(now, |serial| self.is_revoked(serial))
     }
 
-    /// Logs why the certificate of a client or another node was refused, at most once per minute for
-    /// each cause.
+    /// Logs why the certificate of a client or another node was refused, at most once per minute
+    /// for each cause.
     pub(crate) fn log_refusal(&self, from: Option<IpAddr>, why: &str) {
         if self.0.logged.is_new(why, Instant::now()) {
             let from = from.map(tracing::field::display);

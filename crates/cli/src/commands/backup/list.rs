@@ -14,8 +14,8 @@ use crate::progress::thousands;
 
 /// List the backups in a folder or a bucket, the newest last.
 ///
-/// With the archived log, each backup can be continued to any moment up to the one shown. KEY is the
-/// fingerprint of the key that the backup is encrypted with.
+/// With the archived log, each backup can be continued to any moment up to the one shown. KEY is
+/// the fingerprint of the key that the backup is encrypted with.
 #[derive(Debug, Args)]
 pub(crate) struct List {
     /// Folder or bucket with the backups: DIR or s3://BUCKET/PREFIX.

@@ -1,6 +1,7 @@
 //! The file in which `holdfast watch` keeps its position.
 //!
-//! It has the cursor in base64. Until a snapshot is complete, a second line has the snapshot's name.
+//! It has the cursor in base64. Until a snapshot is complete, a second line has the snapshot's
+//! name.
 
 use std::fs::{File, TryLockError};
 use std::io::ErrorKind;

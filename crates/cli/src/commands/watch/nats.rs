@@ -56,7 +56,8 @@ pub(super) struct Nats {
 /// A change that is not stored yet.
 struct Unsent {
     item: Item,
-    /// The end of its message id. It is empty unless the usual id belongs to a message that is gone.
+    /// The end of its message id. It is empty unless the usual id belongs to a message that is
+    /// gone.
     id_suffix: String,
     /// Whether it may have been stored although no acknowledgement has come.
     may_be_stored: bool,
