@@ -189,6 +189,7 @@ forwardable! {
         v1::SearchAccountsRequest = methods::SEARCH_ACCOUNTS.name;
         v1::ListAccountChangesRequest = methods::LIST_ACCOUNT_CHANGES.name;
         v1::ListCredentialsRequest = methods::LIST_CREDENTIALS.name;
+        v1::GetHeldAccountRequest = methods::GET_HELD_ACCOUNT.name;
         v1::GetLoginRecordRequest = methods::GET_LOGIN_RECORD.name;
         v1::CheckIdentifierRequest = methods::CHECK_IDENTIFIER.name;
         v1::GetRealmRequest = methods::GET_REALM.name;

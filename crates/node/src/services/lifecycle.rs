@@ -14,8 +14,9 @@ use super::Service;
 use crate::call::Call;
 use crate::core::Core;
 use crate::failure::Failure;
+use crate::leader_reads::Read;
 use crate::reads::fresh_view;
-use crate::{access, methods, realms};
+use crate::{methods, realms};
 
 #[tonic::async_trait]
 impl LifecycleService for Service {
@@ -51,12 +52,7 @@ impl LifecycleService for Service {
         &self,
         request: Request<v1::GetHeldAccountRequest>,
     ) -> Result<Response<v1::GetHeldAccountResponse>, Status> {
-        self.call(
-            &methods::GET_HELD_ACCOUNT,
-            request,
-            async |message, call, _permit| held(&self.core, message, &call).await,
-        )
-        .await
+        self.read(&methods::GET_HELD_ACCOUNT, request).await
     }
 
     async fn lift_legal_hold(
@@ -92,45 +88,42 @@ impl LifecycleService for Service {
     }
 }
 
-/// An account as a hold keeps it.
-async fn held(
-    core: &Core,
-    message: v1::GetHeldAccountRequest,
-    call: &Call,
-) -> Result<v1::GetHeldAccountResponse, Failure> {
-    let unreadable = |error: EngineError| core.stop_on_unreadable_row(&error);
-    let read = messages::get_held_account(message)?;
-    let fresh = fresh_view(core, &read.freshness, call.deadline).await?;
-    // The caller may have lost its role just before the read.
-    access::require(core, &call.caller, &[])?;
-    let realm = realms::by_name(core, &fresh.view, &read.realm)?;
-    let found =
-        find_account(&RowView::new(fresh.view.clone(), realm.clone()), &read.account).map_err(unreadable)?;
-    let account = found.ok_or_else(|| Problem::not_readable(None))?.value;
-    let hold = account
-        .legal_holds
-        .iter()
-        .find(|hold| hold.case_reference == read.case_reference);
-    let hold = hold.ok_or_else(|| {
-        Failure::new(
-            Reason::LegalHoldNotFound,
-            "the account does not have a legal hold for this case",
-        )
-    })?;
-    let kept = match hold.kept_revision {
-        Some(revision) => {
-            schema::held::read(&*fresh.view, &realm.value, &account.id, revision).map_err(unreadable)?
-        }
-        None => Some(account),
-    };
-    let kept = kept.ok_or_else(|| {
-        Failure::new(
-            Reason::Internal,
-            "the values that this hold keeps are missing; this is a bug in Holdfast, please report it",
-        )
-    })?;
-    Ok(v1::GetHeldAccountResponse {
-        account: Some(accounts::to_message(&realm.value.id, kept)),
-        consistency_token: core.token(realm.value.number, fresh.index),
-    })
+impl Read for v1::GetHeldAccountRequest {
+    type Response = v1::GetHeldAccountResponse;
+
+    async fn answer(self, core: &Core, call: &Call) -> Result<v1::GetHeldAccountResponse, Failure> {
+        let unreadable = |error: EngineError| core.stop_on_unreadable_row(&error);
+        let read = messages::get_held_account(self)?;
+        let fresh = fresh_view(core, &read.freshness, call.deadline).await?;
+        let realm = realms::by_name(core, &fresh.view, &read.realm)?;
+        let found = find_account(&RowView::new(fresh.view.clone(), realm.clone()), &read.account)
+            .map_err(unreadable)?;
+        let account = found.ok_or_else(|| Problem::not_readable(None))?.value;
+        let hold = account
+            .legal_holds
+            .iter()
+            .find(|hold| hold.case_reference == read.case_reference);
+        let hold = hold.ok_or_else(|| {
+            Failure::new(
+                Reason::LegalHoldNotFound,
+                "the account does not have a legal hold for this case",
+            )
+        })?;
+        let kept = match hold.kept_revision {
+            Some(revision) => {
+                schema::held::read(&*fresh.view, &realm.value, &account.id, revision).map_err(unreadable)?
+            }
+            None => Some(account),
+        };
+        let kept = kept.ok_or_else(|| {
+            Failure::new(
+                Reason::Internal,
+                "the values that this hold keeps are missing; this is a bug in Holdfast, please report it",
+            )
+        })?;
+        Ok(v1::GetHeldAccountResponse {
+            account: Some(accounts::to_message(&realm.value.id, kept)),
+            consistency_token: core.token(realm.value.number, fresh.index),
+        })
+    }
 }

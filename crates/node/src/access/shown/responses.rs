@@ -77,6 +77,7 @@ shows! {
     |_| Reach::Named, |_, response| names(&response.account);
     CreateAccountRequest => CreateAccountResponse,
     GetAccountRequest => GetAccountResponse,
+    GetHeldAccountRequest => GetHeldAccountResponse,
     LookupAccountRequest => LookupAccountResponse,
     UpdateAccountRequest => UpdateAccountResponse,
     ChangeIdentifiersRequest => ChangeIdentifiersResponse,
