@@ -46,7 +46,7 @@ impl AppliedLog {
     /// If the log cannot be read. The node then stops.
     pub async fn read(&self, from: u64, bytes_max: usize) -> io::Result<Option<LogPart>> {
         let end = self.applied.next_index();
-        if !self.applied.is_trusted() {
+        if !self.applied.is_trusted() || !self.applied.doubts.is_start_confirmed() {
             return Ok(None);
         }
         let purged = self.log.purged();

@@ -483,11 +483,12 @@ impl StateMachine {
             incoming: snapshot::Progress::default(),
         });
         shared.publish(&stored.state, stored.last);
-        if let Some(last) = stored.last
-            && stored.state.feature_level >= Sequenced::LEVEL
-            && !planted!("state-used-without-confirmation")
-        {
-            shared.doubts.raise(last.index);
+        if let Some(last) = stored.last {
+            shared.doubts.start_at(last.index);
+            if stored.state.feature_level >= Sequenced::LEVEL && !planted!("state-used-without-confirmation")
+            {
+                shared.doubts.raise(last.index);
+            }
         }
         Ok((
             StateMachine {

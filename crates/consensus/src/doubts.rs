@@ -13,9 +13,10 @@ use tokio::sync::{Notify, watch};
 
 use crate::catch_up::Waiting;
 
-/// Both are the index after a log entry, or 0 for none.
+/// Each is the index after a log entry, or 0 for none.
 #[derive(Debug, Default, Clone, Copy)]
 struct Marks {
+    started: u64,
     doubted: u64,
     confirmed: u64,
 }
@@ -29,6 +30,18 @@ pub(crate) struct Doubts {
 }
 
 impl Doubts {
+    /// Notes that this process began with the state after the entry at `index`.
+    pub(crate) fn start_at(&self, index: u64) {
+        self.marks.send_modify(|marks| marks.started = index + 1);
+    }
+
+    /// Whether another member has had the state that this process began with. That is known at
+    /// feature level 1 as well, where a start raises no doubt.
+    pub(crate) fn is_start_confirmed(&self) -> bool {
+        let marks = *self.marks.borrow();
+        marks.confirmed >= marks.started
+    }
+
     /// Puts the state after the entry at `index` in doubt.
     pub(crate) fn raise(&self, index: u64) {
         self.marks
@@ -52,7 +65,9 @@ impl Doubts {
 
     /// Waits until the present doubts have ended. Later ones do not prolong the wait.
     pub(crate) async fn settled(&self) {
-        let Marks { doubted, confirmed } = *self.marks.borrow();
+        let Marks {
+            doubted, confirmed, ..
+        } = *self.marks.borrow();
         if confirmed < doubted {
             let _waiting = Waiting::begin();
             let mut marks = self.marks.subscribe();

@@ -100,6 +100,9 @@ pub(crate) fn confirm_by(core: &Core, other: &Replica) {
     let is_same = |theirs: &&StateDigest| core.group.digest_after(theirs.index) == Some(theirs.digest);
     if let Some(index) = other.digests.iter().filter(is_same).map(|same| same.index).max() {
         core.group.confirm_state(index);
+    } else if other.digests.is_empty() && other.applied > 0 && core.group.is_state_confirmed() {
+        // Release 0.1.0 reports no digests. The archive of the log must not wait for its upgrade.
+        core.group.confirm_state(core.group.applied_index());
     }
 }
 
