@@ -35,7 +35,7 @@ use self::simulated::{Medium, open};
 use crate::BackupError;
 use crate::error::{StoreError, Trouble};
 
-/// Number of files that one request deletes. It is the limit of S3.
+/// S3 deletes at most this many files in one request.
 const DELETES: usize = 1_000;
 
 /// A client of a folder or a bucket.

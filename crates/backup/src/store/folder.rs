@@ -43,8 +43,8 @@ pub(super) fn open(place: &str) -> Result<Opened, String> {
 }
 
 impl Folder {
-    /// Checks that the folder is still there. Otherwise a write would create it again, on a disk
-    /// where nobody looks for backups, and a list would show none.
+    /// Checks that the folder is still there. If its disk is no longer mounted, a write would
+    /// create the folder on the wrong disk, and a list would show no backups.
     pub(super) async fn check(&self) -> Result<(), StoreError> {
         let Folder { path, device } = self.clone();
         blocking(move || {

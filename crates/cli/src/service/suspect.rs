@@ -1,8 +1,8 @@
 //! Finds fields of unknown meaning that must not simply become attributes.
 //!
-//! Attributes are shown and exported, and they bar nobody. So a secret is left out. A field that
-//! may bar a login, hold the password or be a second factor is a [`Doubt`], which stops the import
-//! until the user says what it is. Both the name and the value count.
+//! Attributes are shown and exported, and never block a login. So a secret is left out. A field
+//! that may bar a login, hold the password or be a second factor is a [`Doubt`], which stops the
+//! import until the user says what it is. Both the name and the value count.
 
 use std::cell::RefCell;
 use std::collections::HashMap;

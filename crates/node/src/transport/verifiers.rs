@@ -49,7 +49,7 @@ impl Revoked {
     }
 }
 
-/// Checks the certificates of those who connect to this node.
+/// Checks the certificates of the clients and peers that connect to this node.
 #[derive(Debug)]
 pub(super) struct Incoming {
     pub(super) inner: Arc<dyn ClientCertVerifier>,

@@ -95,7 +95,7 @@ pub(super) struct Report {
     rejected_earlier: BTreeMap<String, u64>,
     /// The values that were left out or changed, in all records of the input.
     remarks: Tally,
-    /// Number of new accounts that nobody can log in to.
+    /// Number of new accounts without an identifier. Their owners cannot log in.
     without_identifier: u64,
     /// Whether nothing is sent to the cluster.
     dry_run: bool,

@@ -4,8 +4,8 @@
 //! log. Here such a word is refused, unless it looks like a target, or the setting also has a level
 //! for all other targets.
 //!
-//! The lines of the audit log are evidence about those who can change the level. So their target
-//! has at least the level `info`, and a running node keeps at least the level of its configuration.
+//! An operator must not be able to silence the audit log. So its target has at least the level
+//! `info`, and a running node keeps at least the level of its configuration.
 
 use tracing_subscriber::EnvFilter;
 use tracing_subscriber::filter::{Directive, LevelFilter};

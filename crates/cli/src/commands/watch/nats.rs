@@ -193,7 +193,7 @@ impl Nats {
         has
     }
 
-    /// Makes a change smaller, so that one large account does not stop all later changes.
+    /// Removes the account from a change that is too large for NATS, so later changes can follow.
     fn omit_account(&self, item: &mut Item, error: &PublishError) -> Result<(), Failure> {
         let advice = "raise max_payload of the NATS server, or max_msg_size of the stream";
         let why = format!(
@@ -275,7 +275,7 @@ fn groups(changes: Vec<v1::AccountChange>) -> Vec<Vec<v1::AccountChange>> {
 /// - The kind of the change, and whether it comes with the account. An account of a snapshot would
 ///   otherwise have the same id as its last change, and be dropped if that was published shortly
 ///   before.
-/// - The name of a snapshot, because whoever begins another one wants all accounts again.
+/// - The name of a snapshot, because a new snapshot must publish all accounts again.
 fn message_id(subject: &str, format: ChangeFormat, change: &v1::AccountChange, origin: &Origin) -> String {
     let time = change.change_time.unwrap_or_default();
     let image = if change.account.is_some() { "+" } else { "" };

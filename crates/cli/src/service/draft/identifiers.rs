@@ -103,8 +103,8 @@ impl Draft {
         }
     }
 
-    /// Nobody could log in to an account whose only identifier became an attribute. So it gets the
-    /// identifier back, and the import rejects it and says why.
+    /// If an account's only identifier became an attribute, its owner could not log in. So the
+    /// account gets the identifier back, and the import rejects the account and says why.
     pub(in crate::service) fn finish_identifiers(&mut self) {
         if let Some(demoted) = self
             .demoted
