@@ -1,4 +1,8 @@
-//! Reads the details of a status, for clients.
+//! Reads the details of a failed call, for clients.
+//!
+//! Every status of a node has one `google.rpc.ErrorInfo` with a reason, an outcome and further
+//! facts. `proto/holdfast/v1/errors.proto` documents them. This module has the names that nodes and
+//! clients must agree on. The crate `wire` builds the statuses.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -7,8 +11,40 @@ use holdfast_types::FieldViolation;
 use tonic::Status;
 use tonic_types::StatusExt;
 
-use super::{DOMAIN, OUTCOME_KEY, OutcomeView, Problem, Reason, THIS_CALL_KEY};
-use crate::v1;
+use crate::v1::{self, Reason};
+
+/// `ErrorInfo.domain` of every error: the package in which the reasons are defined.
+pub const DOMAIN: &str = "holdfast.v1";
+
+/// The key of the outcome in `ErrorInfo.metadata`.
+pub const OUTCOME_KEY: &str = "outcome";
+
+/// A key of `ErrorInfo.metadata`. Its value is `NOT_APPLIED` if the outcome of the request is
+/// unknown, but this call had no effect. Any effect is that of an earlier call with the same
+/// request id.
+pub const THIS_CALL_KEY: &str = "this_call";
+
+/// What a port that needs TLS tells an HTTP/2 client without it.
+pub const TLS_NEEDED: &str = "this port needs TLS";
+
+/// Whether a failed request may have taken effect.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+pub enum OutcomeView {
+    /// It had no effect and never will.
+    NotApplied,
+    /// It may have taken effect, or may still do so.
+    Unknown,
+}
+
+impl OutcomeView {
+    /// The value of the metadata key.
+    pub fn name(self) -> &'static str {
+        match self {
+            OutcomeView::NotApplied => "NOT_APPLIED",
+            OutcomeView::Unknown => "UNKNOWN",
+        }
+    }
+}
 
 /// The details of a status from Holdfast.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -86,22 +122,40 @@ fn take_outcome(metadata: &mut BTreeMap<String, String>) -> OutcomeView {
     }
 }
 
-impl Problem {
-    /// The problem behind a status. `None` if the status does not come from Holdfast, or has a
-    /// reason of a newer release.
-    pub fn of_status(status: &Status) -> Option<Self> {
-        let view = ErrorView::of(status)?;
-        let reason = view.known_reason();
-        if reason == Reason::Unspecified {
-            return None;
-        }
-        Some(Problem {
-            reason,
-            outcome: view.outcome,
-            message: status.message().to_owned(),
-            metadata: view.metadata,
-            violations: view.violations,
-            retry_after: view.retry_after,
-        })
-    }
+/// The name in `ErrorInfo.reason`.
+pub fn reason_name(reason: Reason) -> &'static str {
+    let name = reason.as_str_name();
+    name.strip_prefix("REASON_").unwrap_or(name)
+}
+
+/// Whether this reason decides the outcome of a request id, regardless of earlier calls with it.
+/// That is the case if the request is invalid whenever it is sent. It is also the case if the
+/// failure follows from a state that a quorum has confirmed, after the id's record was looked up.
+/// All other reasons apply to one call only. For example, an expired id decides nothing: its record
+/// may have been deleted, although an earlier call took effect.
+pub fn settles(reason: Reason) -> bool {
+    matches!(
+        reason,
+        Reason::InvalidField
+            | Reason::RequestIdReused
+            | Reason::LimitExceeded
+            | Reason::AccountNotFound
+            | Reason::AccountPurged
+            | Reason::IdentifierNotFound
+            | Reason::RealmNotFound
+            | Reason::AccountExists
+            | Reason::IdentifierUnavailable
+            | Reason::StateForbids
+            | Reason::EtagMismatch
+            | Reason::CredentialNotFound
+            | Reason::CredentialExists
+            | Reason::CredentialUsed
+            | Reason::VerificationCodeNotFound
+            | Reason::VerificationCodeUsed
+            | Reason::VerificationCodeExpired
+            | Reason::RestrictionNotFound
+            | Reason::LegalHoldNotFound
+            | Reason::LegalHold
+            | Reason::MergeForbidden
+    )
 }

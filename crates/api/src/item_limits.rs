@@ -135,7 +135,7 @@ fn count(counted: &mut usize, max: usize, what: &str) -> Result<(), Unreadable> 
 }
 
 /// Why a request is not decoded. It is written like an error of prost, from which
-/// [`crate::status::Problem::from_transport`] takes the field.
+/// `Problem::from_transport` in the crate `wire` takes the field.
 #[derive(Debug)]
 struct Unreadable {
     /// `Message.field: ` for each step, from the inside out.
@@ -173,10 +173,10 @@ impl fmt::Display for Unreadable {
 
 #[cfg(test)]
 mod tests {
+    use holdfast_wire::status::Problem;
     use prost::Message;
 
     use super::*;
-    use crate::status::Problem;
     use crate::v1;
 
     /// The message that a caller gets, if the request is refused.

@@ -1,8 +1,8 @@
 //! The methods of AccessService. If a read's request has no consistency, it gets the one of its
 //! `CallOptions`.
 
-use holdfast_wire::v1;
-use holdfast_wire::v1::access_service_client::AccessServiceClient;
+use holdfast_api::v1;
+use holdfast_api::v1::access_service_client::AccessServiceClient;
 use tonic::transport::Channel;
 
 use crate::call::Effect;

@@ -1,8 +1,8 @@
 //! The methods of AccountService. A mutation without a request id gets a new one. If a read's
 //! request has no consistency, it gets the one of its `CallOptions`.
 
-use holdfast_wire::v1;
-use holdfast_wire::v1::account_service_client::AccountServiceClient;
+use holdfast_api::v1;
+use holdfast_api::v1::account_service_client::AccountServiceClient;
 use tonic::transport::Channel;
 
 use crate::client::{ANSWER_BYTES_MAX, Client};

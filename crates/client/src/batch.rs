@@ -1,8 +1,8 @@
 //! The methods of AccountService that handle many accounts in one call. A call succeeds if each
 //! item has a result, which may be an error.
 
-use holdfast_wire::v1;
-use holdfast_wire::v1::batched_change::Change;
+use holdfast_api::v1;
+use holdfast_api::v1::batched_change::Change;
 
 use crate::account::service;
 use crate::call::Effect;

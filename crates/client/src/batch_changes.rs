@@ -8,9 +8,9 @@
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use holdfast_wire::convert::batch::BATCH_ITEMS_MAX;
-use holdfast_wire::v1;
-use holdfast_wire::v1::batched_change::Change;
+use holdfast_api::BATCH_ITEMS_MAX;
+use holdfast_api::v1;
+use holdfast_api::v1::batched_change::Change;
 use prost::Message;
 use tokio::sync::oneshot;
 use tonic::Code;

@@ -16,8 +16,8 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
+use holdfast_api::v1;
 use holdfast_types::{AccountId, FieldViolation};
-use holdfast_wire::v1;
 use tokio::sync::oneshot;
 use tonic::Code;
 

@@ -5,7 +5,8 @@ use std::collections::BTreeMap;
 use std::future::Future;
 use std::time::Duration;
 
-use holdfast_wire::status::{OutcomeView, Reason, THIS_CALL_KEY, TLS_NEEDED, settles};
+use holdfast_api::errors::{OutcomeView, THIS_CALL_KEY, TLS_NEEDED, settles};
+use holdfast_api::v1::Reason;
 use tokio::time::Instant;
 use tonic::metadata::{Ascii, MetadataMap, MetadataValue};
 use tonic::transport::Channel;

@@ -5,9 +5,9 @@
 
 use std::time::Duration;
 
-use holdfast_wire::v1;
-use holdfast_wire::v1::change_service_client::ChangeServiceClient;
-use holdfast_wire::v1::watch_accounts_request::Start;
+use holdfast_api::v1;
+use holdfast_api::v1::change_service_client::ChangeServiceClient;
+use holdfast_api::v1::watch_accounts_request::Start;
 use tokio::time::Instant;
 use tonic::transport::Channel;
 use tonic::{Code, Status, Streaming};

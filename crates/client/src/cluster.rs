@@ -6,8 +6,8 @@
 //! could not recognize a repeated one. If the outcome of a change is unknown, the client reports
 //! that and does not retry.
 
-use holdfast_wire::v1;
-use holdfast_wire::v1::cluster_service_client::ClusterServiceClient;
+use holdfast_api::v1;
+use holdfast_api::v1::cluster_service_client::ClusterServiceClient;
 use tonic::Code;
 use tonic::transport::Channel;
 

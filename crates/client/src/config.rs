@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
+use holdfast_api::v1;
 use holdfast_types::RequestId;
-use holdfast_wire::v1;
 
 use crate::backoff::Backoff;
 

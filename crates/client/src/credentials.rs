@@ -1,8 +1,8 @@
 //! The methods of CredentialService. A mutation without a request id gets a new one. If a read's
 //! request has no consistency, it gets the one of its `CallOptions`.
 
-use holdfast_wire::v1;
-use holdfast_wire::v1::credential_service_client::CredentialServiceClient;
+use holdfast_api::v1;
+use holdfast_api::v1::credential_service_client::CredentialServiceClient;
 use tonic::transport::Channel;
 
 use crate::client::{ANSWER_BYTES_MAX, Client};

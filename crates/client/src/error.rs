@@ -6,9 +6,9 @@ use std::fmt;
 use std::ops::{Deref, DerefMut};
 use std::time::Duration;
 
+use holdfast_api::errors::{ErrorView, OutcomeView, THIS_CALL_KEY, TLS_NEEDED};
+use holdfast_api::v1;
 use holdfast_types::FieldViolation;
-use holdfast_wire::status::{ErrorView, OutcomeView, THIS_CALL_KEY, TLS_NEEDED};
-use holdfast_wire::v1;
 use tonic::{Code, Status};
 
 /// Whether a failed mutation may have been applied.

@@ -3,8 +3,8 @@
 //! Opening an export is retried like any call. Once it has returned accounts, a failure ends it,
 //! because a new stream would have a different position. The caller then has to start again.
 
-use holdfast_wire::v1;
-use holdfast_wire::v1::export_accounts_response::Payload;
+use holdfast_api::v1;
+use holdfast_api::v1::export_accounts_response::Payload;
 use tonic::{Code, Streaming};
 
 use crate::account::service;

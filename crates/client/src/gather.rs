@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
-use holdfast_wire::v1;
-use holdfast_wire::v1::batched_change::Change;
+use holdfast_api::v1;
+use holdfast_api::v1::batched_change::Change;
 
 use crate::batch_changes::Changes;
 use crate::batch_reads::Reads;

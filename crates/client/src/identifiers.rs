@@ -1,8 +1,8 @@
 //! The methods of IdentifierService. A mutation without a request id gets a new one. If a read's
 //! request has no consistency, it gets the one of its `CallOptions`.
 
-use holdfast_wire::v1;
-use holdfast_wire::v1::identifier_service_client::IdentifierServiceClient;
+use holdfast_api::v1;
+use holdfast_api::v1::identifier_service_client::IdentifierServiceClient;
 use tonic::transport::Channel;
 
 use crate::client::{ANSWER_BYTES_MAX, Client};

@@ -21,10 +21,10 @@ use std::pin::Pin;
 use std::time::Duration;
 
 use futures::{FutureExt, Stream, StreamExt};
+use holdfast_api::v1;
+use holdfast_api::v1::import_accounts_request::Payload as Input;
+use holdfast_api::v1::import_accounts_response::Payload as Output;
 use holdfast_types::RequestId;
-use holdfast_wire::v1;
-use holdfast_wire::v1::import_accounts_request::Payload as Input;
-use holdfast_wire::v1::import_accounts_response::Payload as Output;
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 use tonic::{Code, Request, Streaming};

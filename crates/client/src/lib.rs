@@ -78,7 +78,7 @@ pub use config::{CallOptions, ClientConfig, TlsOptions};
 pub use error::{ClientError, Failure, Outcome};
 pub use export::Export;
 pub use gather::Gather;
-pub use holdfast_wire::v1;
+pub use holdfast_api::v1;
 pub use import::{Import, ImportEvent, ImportOptions};
 pub use request_id::new_request_id;
 pub use state_export::StateExport;

@@ -1,7 +1,7 @@
 //! The methods of LifecycleService. A mutation without a request id gets a new one.
 
-use holdfast_wire::v1;
-use holdfast_wire::v1::lifecycle_service_client::LifecycleServiceClient;
+use holdfast_api::v1;
+use holdfast_api::v1::lifecycle_service_client::LifecycleServiceClient;
 use tonic::transport::Channel;
 
 use crate::client::{ANSWER_BYTES_MAX, Client};

@@ -1,7 +1,7 @@
 //! The methods of RealmService.
 
-use holdfast_wire::v1;
-use holdfast_wire::v1::realm_service_client::RealmServiceClient;
+use holdfast_api::v1;
+use holdfast_api::v1::realm_service_client::RealmServiceClient;
 
 use crate::call::Effect;
 use crate::client::Client;

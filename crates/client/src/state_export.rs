@@ -4,8 +4,8 @@
 //! have another position.
 
 use bytes::Bytes;
-use holdfast_wire::v1;
-use holdfast_wire::v1::export_state_response::Payload;
+use holdfast_api::v1;
+use holdfast_api::v1::export_state_response::Payload;
 use tonic::{Code, Streaming};
 
 use crate::call::Effect;

@@ -5,10 +5,10 @@ use std::pin::Pin;
 use std::sync::{Arc, Mutex};
 
 use futures::{Stream, StreamExt, stream};
+use holdfast_api::v1::change_service_server::{ChangeService, ChangeServiceServer};
+use holdfast_api::v1::watch_accounts_request::Start;
 use holdfast_client::{CallOptions, Client, ClientConfig, v1};
 use holdfast_wire::status::{Problem, Reason};
-use holdfast_wire::v1::change_service_server::{ChangeService, ChangeServiceServer};
-use holdfast_wire::v1::watch_accounts_request::Start;
 use tonic::transport::Server;
 use tonic::transport::server::TcpIncoming;
 use tonic::{Code, Request, Response, Status};

@@ -6,5 +6,6 @@
 #![allow(clippy::unwrap_used, reason = "tests and their helpers may panic")]
 
 mod changes;
+mod dependencies;
 mod page;
 mod scripted;

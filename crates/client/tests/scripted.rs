@@ -10,9 +10,9 @@ mod server;
 
 use std::time::{Duration, Instant};
 
+use holdfast_api::v1::account_service_client::AccountServiceClient;
 use holdfast_client::{Backoff, CallOptions, Client, ClientConfig, ClientError, Outcome, new_request_id, v1};
 use holdfast_wire::status::{Problem, Reason};
-use holdfast_wire::v1::account_service_client::AccountServiceClient;
 use tonic::{Code, Request, Status};
 
 use self::server::{Act, Scripted};

@@ -13,6 +13,7 @@ use std::marker::PhantomData;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD_NO_PAD;
+use holdfast_api::TYPES;
 use prost::Message;
 use prost_reflect::{DynamicMessage, MessageDescriptor, MethodDescriptor};
 use serde::de::DeserializeSeed;
@@ -22,7 +23,6 @@ use tonic::{Code, Status};
 
 pub use self::described::Described;
 use self::unique::Unique;
-use crate::descriptors::TYPES;
 use crate::status::{OutcomeView, Problem, Reason, code_name};
 
 /// A method of the public API.

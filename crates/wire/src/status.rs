@@ -15,7 +15,6 @@
 
 mod lifecycle;
 mod transport;
-mod view;
 
 use std::collections::{BTreeMap, HashMap};
 use std::time::Duration;
@@ -26,44 +25,16 @@ use tonic::{Code, Status};
 use tonic_types::{ErrorDetails, StatusExt};
 
 pub use crate::v1::Reason;
-pub use transport::{MESSAGE, TLS_NEEDED};
-pub use view::ErrorView;
-
-/// `ErrorInfo.domain` of every error: the package in which the reasons are defined.
-pub const DOMAIN: &str = "holdfast.v1";
-
-/// The key of the outcome in `ErrorInfo.metadata`.
-pub const OUTCOME_KEY: &str = "outcome";
-
-/// A key of `ErrorInfo.metadata`. Its value is `NOT_APPLIED` if the outcome of the request is
-/// unknown, but this call had no effect. Any effect is that of an earlier call with the same
-/// request id.
-pub const THIS_CALL_KEY: &str = "this_call";
+pub use holdfast_api::errors::{
+    DOMAIN, ErrorView, OUTCOME_KEY, OutcomeView, THIS_CALL_KEY, TLS_NEEDED, reason_name, settles,
+};
+pub use transport::MESSAGE;
 
 /// The trailer that tells gRPC libraries when to retry, in milliseconds (gRFC A6).
 const PUSHBACK: &str = "grpc-retry-pushback-ms";
 
 /// Maximum size of the violations of a problem, bytes.
 pub const VIOLATIONS_BYTES_MAX: usize = 3 * 1024;
-
-/// Whether a failed request may have taken effect.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-pub enum OutcomeView {
-    /// It had no effect and never will.
-    NotApplied,
-    /// It may have taken effect, or may still do so.
-    Unknown,
-}
-
-impl OutcomeView {
-    /// The value of the metadata key.
-    pub fn name(self) -> &'static str {
-        match self {
-            OutcomeView::NotApplied => "NOT_APPLIED",
-            OutcomeView::Unknown => "UNKNOWN",
-        }
-    }
-}
 
 /// A failure with its facts, before it becomes a status.
 #[derive(Debug, Clone, PartialEq)]
@@ -223,6 +194,24 @@ impl Problem {
         }
     }
 
+    /// The problem behind a status. `None` if the status does not come from Holdfast, or has a
+    /// reason of a newer release.
+    pub fn of_status(status: &Status) -> Option<Self> {
+        let view = ErrorView::of(status)?;
+        let reason = view.known_reason();
+        if reason == Reason::Unspecified {
+            return None;
+        }
+        Some(Problem {
+            reason,
+            outcome: view.outcome,
+            message: status.message().to_owned(),
+            metadata: view.metadata,
+            violations: view.violations,
+            retry_after: view.retry_after,
+        })
+    }
+
     /// A read that found no account, or a purged one.
     pub fn not_readable(state: Option<AccountState>) -> Self {
         match state {
@@ -328,12 +317,6 @@ impl From<Rejection> for Problem {
     }
 }
 
-/// The name in `ErrorInfo.reason`.
-pub fn reason_name(reason: Reason) -> &'static str {
-    let name = reason.as_str_name();
-    name.strip_prefix("REASON_").unwrap_or(name)
-}
-
 /// The name of a code as in the gRPC documentation.
 pub fn code_name(code: Code) -> &'static str {
     match code {
@@ -355,38 +338,6 @@ pub fn code_name(code: Code) -> &'static str {
         Code::DataLoss => "DATA_LOSS",
         Code::Unauthenticated => "UNAUTHENTICATED",
     }
-}
-
-/// Whether this reason decides the outcome of a request id, regardless of earlier calls with it.
-/// That is the case if the request is invalid whenever it is sent. It is also the case if the
-/// failure follows from a state that a quorum has confirmed, after the id's record was looked up.
-/// All other reasons apply to one call only. For example, an expired id decides nothing: its record
-/// may have been deleted, although an earlier call took effect.
-pub fn settles(reason: Reason) -> bool {
-    matches!(
-        reason,
-        Reason::InvalidField
-            | Reason::RequestIdReused
-            | Reason::LimitExceeded
-            | Reason::AccountNotFound
-            | Reason::AccountPurged
-            | Reason::IdentifierNotFound
-            | Reason::RealmNotFound
-            | Reason::AccountExists
-            | Reason::IdentifierUnavailable
-            | Reason::StateForbids
-            | Reason::EtagMismatch
-            | Reason::CredentialNotFound
-            | Reason::CredentialExists
-            | Reason::CredentialUsed
-            | Reason::VerificationCodeNotFound
-            | Reason::VerificationCodeUsed
-            | Reason::VerificationCodeExpired
-            | Reason::RestrictionNotFound
-            | Reason::LegalHoldNotFound
-            | Reason::LegalHold
-            | Reason::MergeForbidden
-    )
 }
 
 /// Whether the client has to wait because other nodes would respond in the same way. Libraries that

@@ -4,15 +4,12 @@
 
 #![allow(clippy::unwrap_used, reason = "tests and their helpers may panic")]
 
-mod api_lint;
 mod credentials;
 mod identifiers;
 mod json;
 mod lifecycle;
 mod many;
-mod released_protocols;
 mod restore;
 mod round_trips;
-mod service_config;
 mod support;
 mod validation;

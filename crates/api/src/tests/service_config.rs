@@ -3,9 +3,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use holdfast_wire::FILE_DESCRIPTOR_SET;
 use prost::Message as _;
 use serde_json::Value;
+
+use crate::FILE_DESCRIPTOR_SET;
 
 fn methods() -> BTreeSet<String> {
     let set = prost_types::FileDescriptorSet::decode(FILE_DESCRIPTOR_SET).unwrap();
@@ -26,7 +27,7 @@ fn methods() -> BTreeSet<String> {
 }
 
 fn config() -> Value {
-    serde_json::from_str(include_str!("../../../proto/holdfast/v1/service_config.json")).unwrap()
+    serde_json::from_str(include_str!("../../../../proto/holdfast/v1/service_config.json")).unwrap()
 }
 
 /// A duration in protobuf's JSON, such as `0.1s`.

@@ -6,7 +6,7 @@
 
 use std::collections::VecDeque;
 
-use holdfast_wire::v1;
+use holdfast_api::v1;
 use prost::Message;
 use tonic::Code;
 

@@ -1,6 +1,6 @@
 //! Calls that handle many accounts at once.
 
-use holdfast_wire::v1::batched_change::Change;
+use holdfast_api::v1::batched_change::Change;
 
 use super::*;
 

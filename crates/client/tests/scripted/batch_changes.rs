@@ -1,8 +1,8 @@
 //! Changes that the client combines into batches.
 
 use futures::future::join_all;
+use holdfast_api::v1::batched_change::Change;
 use holdfast_wire::convert::batch;
-use holdfast_wire::v1::batched_change::Change;
 use tonic::Response;
 
 use super::*;

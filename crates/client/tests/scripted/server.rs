@@ -6,9 +6,9 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use futures::{Stream, StreamExt};
+use holdfast_api::v1::account_service_server::{AccountService, AccountServiceServer};
 use holdfast_client::v1;
 use holdfast_wire::status::{Problem, Reason};
-use holdfast_wire::v1::account_service_server::{AccountService, AccountServiceServer};
 use prost::Message;
 use tonic::transport::Server;
 use tonic::transport::server::TcpIncoming;

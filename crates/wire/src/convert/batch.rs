@@ -15,8 +15,7 @@ use super::time::duration;
 use crate::status::{MESSAGE, OUTCOME_KEY, Problem, VIOLATIONS_BYTES_MAX, reason_name};
 use crate::v1;
 
-/// The maximum number of items in one batch.
-pub const BATCH_ITEMS_MAX: usize = 100;
+pub use holdfast_api::BATCH_ITEMS_MAX;
 
 /// A BatchLookupAccounts request.
 #[derive(Debug, Clone, PartialEq, Eq)]

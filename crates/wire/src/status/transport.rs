@@ -11,9 +11,6 @@ use super::{OutcomeView, Problem, Reason};
 /// The field of a violation that concerns the whole message.
 pub const MESSAGE: &str = "message";
 
-/// What a port that needs TLS tells an HTTP/2 client without it.
-pub const TLS_NEEDED: &str = "this port needs TLS";
-
 impl Problem {
     /// Converts a status from the transport.
     pub fn from_transport(status: &Status) -> Self {

@@ -1,0 +1,24 @@
+//! What clients and nodes share: the messages and services of the gRPC API, and its errors.
+//!
+//! The API is defined in `proto/`, which build.rs compiles into [`v1`], the public API, and
+//! [`internal`], the calls between nodes of one cluster. Clients read a failed call with
+//! [`errors::ErrorView`].
+//!
+//! Every program that uses the Rust client compiles this crate. So it knows no account rules. The
+//! crate `wire` converts the messages for the server.
+#![forbid(unsafe_code)]
+
+mod descriptors;
+pub mod errors;
+mod generated;
+#[cfg(not(madsim))]
+mod item_limits;
+mod secrets;
+#[cfg(test)]
+mod tests;
+
+pub use descriptors::{FILE_DESCRIPTOR_SET, TYPES};
+pub use generated::holdfast::{internal::v1 as internal, v1};
+
+/// The maximum number of items in one batch.
+pub const BATCH_ITEMS_MAX: usize = 100;

@@ -1,0 +1,7 @@
+//! Tests of the protocol files: their style, their compatibility, and the files made from them.
+
+#![allow(clippy::unwrap_used, reason = "tests and their helpers may panic")]
+
+mod api_lint;
+mod released_protocols;
+mod service_config;
