@@ -1,13 +1,13 @@
-//! Makes `docs/configuration.md` from the comments in `crates/node/src/config.rs`.
+//! Makes `docs/configuration.md` from the comments in `crates/node/src/config/mod.rs`.
 
 use std::fs;
 
 use crate::{Failure, workspace};
 
-const SOURCE: &str = "crates/node/src/config.rs";
+const SOURCE: &str = "crates/node/src/config/mod.rs";
 
 const HEAD: &str = "\
-<!-- Made by `cargo xtask pages` from the comments of crates/node/src/config.rs. -->
+<!-- Made by `cargo xtask pages` from the comments of crates/node/src/config/mod.rs. -->
 # Configuration
 
 `holdfast serve --config FILE` reads a TOML file. It needs only `node.id` and `[cluster]`; everything else has a default. An environment

@@ -13,14 +13,16 @@ use holdfast_wire::v1::account_service_server::AccountService;
 use prost::Message;
 use tonic::{Request, Response, Status, Streaming};
 
-use super::{Service, batch, export, import, list, search};
-use crate::call::Call;
+use super::{Service, batch, list, search};
+use crate::base::failure::Failure;
+use crate::base::methods;
+use crate::calls::call::Call;
+use crate::calls::leader_reads::Read;
 use crate::core::Core;
-use crate::failure::Failure;
-use crate::leader_reads::Read;
-use crate::methods;
-use crate::reads::fresh_view;
-use crate::realms;
+use crate::shard::reads::fresh_view;
+use crate::shard::realms;
+use crate::streams::export;
+use crate::streams::import;
 
 /// Maximum size of an answer, so that clients with gRPC's default limit of 4 MiB can receive it.
 pub(super) const ANSWER_BYTES: usize = 3 * 1024 * 1024;

@@ -18,13 +18,13 @@ use holdfast_wire::v1;
 use prost::Message;
 
 use super::account::ANSWER_BYTES;
-use crate::audit::is_stored;
+use crate::base::deadline::Deadline;
+use crate::base::failure::Failure;
+use crate::base::methods;
+use crate::calls::audit::is_stored;
 use crate::core::Core;
-use crate::deadline::Deadline;
-use crate::failure::Failure;
-use crate::methods;
-use crate::reads::fresh_view;
-use crate::realms;
+use crate::shard::reads::fresh_view;
+use crate::shard::realms;
 
 /// A row has the time at which a node made a step of its records. The records are older, usually by
 /// less than a second, and never by more than this.

@@ -21,14 +21,14 @@ use prost::Message;
 
 use super::account::ANSWER_BYTES;
 use super::mutations::{carry_out_all, requests_of};
-use crate::admission::Permit;
-use crate::call::Call;
+use crate::base::admission::Permit;
+use crate::base::deadline::Deadline;
+use crate::base::failure::Failure;
+use crate::calls::call::Call;
+use crate::calls::router::Mutation;
 use crate::core::Core;
-use crate::deadline::Deadline;
-use crate::failure::Failure;
-use crate::reads::fresh_view;
-use crate::realms;
-use crate::router::Mutation;
+use crate::shard::reads::fresh_view;
+use crate::shard::realms;
 
 /// Looks up the identifiers of a batch.
 pub(super) async fn look_up(

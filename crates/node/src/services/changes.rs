@@ -8,12 +8,13 @@ use holdfast_wire::v1;
 use holdfast_wire::v1::change_service_server::ChangeService;
 use tonic::{Request, Response, Status};
 
-use super::{Service, history, watch};
-use crate::call::Call;
+use super::{Service, history};
+use crate::base::failure::Failure;
+use crate::base::methods;
+use crate::calls::call::Call;
+use crate::calls::leader_reads::Read;
 use crate::core::Core;
-use crate::failure::Failure;
-use crate::leader_reads::Read;
-use crate::methods;
+use crate::streams::watch;
 
 #[tonic::async_trait]
 impl ChangeService for Service {
@@ -51,7 +52,7 @@ impl Read for v1::ListAccountChangesRequest {
 
 /// A change for a response. `account`: the account as it is now. It is needed only if the change
 /// has a reason.
-pub(super) fn to_message(realm: &RealmId, change: ChangeRow, account: Option<&Account>) -> v1::AccountChange {
+pub(crate) fn to_message(realm: &RealmId, change: ChangeRow, account: Option<&Account>) -> v1::AccountChange {
     let time = change.event.stamp.millis();
     let mut change = change.event.value;
     if !account.is_some_and(|account| may_have_reason(account, &change, time)) {

@@ -5,10 +5,6 @@
 //! leadership, and `upgrade` the end of an upgrade. `services::state_export` streams the content of
 //! backups, and `backups` records them.
 
-mod backups;
-mod changes;
-mod leadership;
-mod status;
 mod upgrade;
 
 use std::time::Duration;
@@ -21,18 +17,17 @@ use holdfast_wire::v1;
 use holdfast_wire::v1::cluster_service_server::ClusterService;
 use tonic::{Request, Response, Status};
 
-use super::{Service, state_export};
-use crate::call::Call;
+use super::Service;
+use crate::base::failure::Failure;
+use crate::base::lifecycle::Phase;
+use crate::base::methods;
+use crate::calls::call::Call;
 use crate::core::Core;
-use crate::failure::Failure;
-use crate::lifecycle::Phase;
-use crate::methods;
-use crate::overview;
+use crate::observe::overview;
+use crate::streams::state_export;
 
-pub(crate) use changes::take_in_rebuilt;
-pub(crate) use leadership::hand_over;
-use leadership::{not_the_last, step_down};
-pub(crate) use status::{node_status, shard_status, size_of, to_message};
+use crate::members::leadership::{not_the_last, step_down};
+use crate::observe::status::{node_status, shard_status};
 
 /// How long a drain waits for work in progress.
 const LEAVE: Duration = Duration::from_secs(5);
@@ -252,7 +247,7 @@ fn has_other_voters(core: &Core) -> bool {
     voters.count() > 1
 }
 
-fn member(status: &GroupStatus, node: NodeId) -> Result<(), Failure> {
+pub(crate) fn member(status: &GroupStatus, node: NodeId) -> Result<(), Failure> {
     if status.members.iter().any(|member| member.id == node) {
         return Ok(());
     }
@@ -264,7 +259,7 @@ fn member(status: &GroupStatus, node: NodeId) -> Result<(), Failure> {
 
 /// The failure for a refused change. `otherwise`: the reason for a refusal that has no reason of
 /// its own.
-fn refused(core: &Core, error: MembershipError, otherwise: Reason) -> Failure {
+pub(crate) fn refused(core: &Core, error: MembershipError, otherwise: Reason) -> Failure {
     match error {
         MembershipError::NotLeader { .. } => core.not_leader(),
         MembershipError::Changed { found, .. } => changed(&found),
@@ -290,7 +285,7 @@ fn refused(core: &Core, error: MembershipError, otherwise: Reason) -> Failure {
 }
 
 /// The failure for a refused change that gives `member` a vote or the leadership.
-fn refused_member(core: &Core, error: MembershipError, member: Option<NodeId>) -> Failure {
+pub(crate) fn refused_member(core: &Core, error: MembershipError, member: Option<NodeId>) -> Failure {
     let MembershipError::Refused(why) = error else {
         return refused(core, error, Reason::MemberLags);
     };
@@ -305,7 +300,7 @@ fn refused_member(core: &Core, error: MembershipError, member: Option<NodeId>) -
     }
 }
 
-fn changed(current: &str) -> Failure {
+pub(crate) fn changed(current: &str) -> Failure {
     Problem::new(
         Reason::MembershipChanged,
         "the membership is not the one that the request expects",

@@ -20,19 +20,19 @@ use tonic::{Request, Response, Status};
 
 use super::Service;
 use super::mutations::carry_out;
-use crate::admission::Permit;
-use crate::audit;
-use crate::call::Call;
+use crate::base::admission::Permit;
+use crate::base::deadline::Deadline;
+use crate::base::failure::Failure;
+use crate::base::methods;
+use crate::calls::audit;
+use crate::calls::call::Call;
+use crate::calls::leader_reads::{self, Read};
+use crate::calls::router::Mutation;
 use crate::core::Core;
-use crate::deadline::Deadline;
-use crate::failure::Failure;
-use crate::feature_level;
-use crate::leader_reads::{self, Read};
-use crate::methods;
-use crate::reads::fresh_view;
-use crate::realms;
-use crate::router::Mutation;
-use crate::write_path::Done;
+use crate::shard::reads::fresh_view;
+use crate::shard::realms;
+use crate::write::feature_level;
+use crate::write::write_path::Done;
 
 #[tonic::async_trait]
 impl CredentialService for Service {

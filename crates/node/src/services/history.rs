@@ -18,11 +18,11 @@ use prost::Message;
 use super::account::ANSWER_BYTES;
 use super::changes::to_message;
 use super::list::ROWS_PER_TURN;
+use crate::base::deadline::Deadline;
+use crate::base::failure::Failure;
 use crate::core::{Core, SHARD};
-use crate::deadline::Deadline;
-use crate::failure::Failure;
-use crate::reads::fresh_view;
-use crate::realms;
+use crate::shard::reads::fresh_view;
+use crate::shard::realms;
 
 /// One page.
 pub(super) async fn page(

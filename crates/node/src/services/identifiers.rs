@@ -16,15 +16,15 @@ use tonic::{Request, Response, Status};
 
 use super::Service;
 use super::mutations::carry_out;
-use crate::admission::Permit;
-use crate::call::Call;
+use crate::base::admission::Permit;
+use crate::base::failure::Failure;
+use crate::base::methods;
+use crate::calls::call::Call;
+use crate::calls::leader_reads::Read;
+use crate::calls::router::Mutation;
 use crate::core::Core;
-use crate::failure::Failure;
-use crate::leader_reads::Read;
-use crate::methods;
-use crate::reads::fresh_view;
-use crate::realms;
-use crate::router::Mutation;
+use crate::shard::reads::fresh_view;
+use crate::shard::realms;
 
 #[tonic::async_trait]
 impl IdentifierService for Service {

@@ -11,12 +11,13 @@ use holdfast_wire::v1::lifecycle_service_server::LifecycleService;
 use tonic::{Request, Response, Status};
 
 use super::Service;
-use crate::call::Call;
+use crate::base::failure::Failure;
+use crate::base::methods;
+use crate::calls::call::Call;
+use crate::calls::leader_reads::Read;
 use crate::core::Core;
-use crate::failure::Failure;
-use crate::leader_reads::Read;
-use crate::reads::fresh_view;
-use crate::{methods, realms};
+use crate::shard::reads::fresh_view;
+use crate::shard::realms;
 
 #[tonic::async_trait]
 impl LifecycleService for Service {

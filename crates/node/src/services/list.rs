@@ -15,17 +15,17 @@ use holdfast_wire::v1;
 use prost::Message;
 
 use super::account::ANSWER_BYTES;
+use crate::base::deadline::Deadline;
+use crate::base::failure::Failure;
 use crate::core::Core;
-use crate::deadline::Deadline;
-use crate::failure::Failure;
-use crate::reads::fresh_view;
-use crate::realms;
+use crate::shard::reads::fresh_view;
+use crate::shard::realms;
 
 /// Number of records after which other tasks get a chance to run.
-pub(super) const ROWS_PER_TURN: usize = 256;
+pub(crate) const ROWS_PER_TURN: usize = 256;
 
 /// One page.
-pub(super) async fn page(
+pub(crate) async fn page(
     core: &Core,
     list: ListAccounts,
     deadline: Deadline,

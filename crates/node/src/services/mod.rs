@@ -5,30 +5,19 @@
 mod account;
 mod audit_log;
 mod batch;
-mod changes;
-mod cluster;
+pub(crate) mod changes;
+pub(crate) mod cluster;
 mod credentials;
-mod export;
+pub(crate) mod forward;
 mod history;
 mod identifiers;
-mod import;
-mod import_attempts;
-mod import_items;
-mod import_order;
-mod import_progress;
 mod lifecycle;
-mod list;
-mod mutations;
-mod outbox;
-mod pace;
+pub(crate) mod list;
+pub(crate) mod mutations;
 mod realm;
 mod revocation;
 mod roles;
 mod search;
-mod state_export;
-mod watch;
-
-pub(crate) use cluster::{hand_over, node_status, shard_status, take_in_rebuilt, to_message};
 
 use std::future::Future;
 use std::sync::Arc;
@@ -39,18 +28,18 @@ use holdfast_wire::status::{OutcomeView, Problem};
 use prost::Message;
 use tonic::{Request, Response, Status};
 
-use crate::access;
-use crate::access::shown::{Oversight, Shows};
-use crate::admission::Permit;
-use crate::audit;
-use crate::call::Call;
+use crate::base::admission::Permit;
+use crate::base::failure::Failure;
+use crate::base::methods::Method;
+use crate::base::trace::TraceContext;
+use crate::calls::access;
+use crate::calls::access::shown::{Oversight, Shows};
+use crate::calls::audit;
+use crate::calls::call::Call;
+use crate::calls::leader_reads::{self, Read};
+use crate::calls::router::{self, Mutation};
+use crate::calls::telemetry::{ResponseMetadata, observe};
 use crate::core::Core;
-use crate::failure::Failure;
-use crate::leader_reads::{self, Read};
-use crate::methods::Method;
-use crate::router::{self, Mutation};
-use crate::telemetry::{ResponseMetadata, observe};
-use crate::trace::TraceContext;
 
 /// The implementation of all public services.
 #[derive(Clone)]

@@ -10,18 +10,18 @@ use holdfast_wire::convert::{accounts, lifecycle, mutations};
 use holdfast_wire::status::Reason;
 use holdfast_wire::v1;
 
-use crate::admission::Permit;
-use crate::audit;
-use crate::call::Call;
+use crate::base::admission::Permit;
+use crate::base::failure::Failure;
+use crate::base::methods;
+use crate::calls::audit;
+use crate::calls::call::Call;
+use crate::calls::router::Mutation;
 use crate::core::Core;
-use crate::failure::Failure;
-use crate::feature_level;
-use crate::jobs::Answer;
-use crate::methods;
-use crate::reads;
-use crate::realms;
-use crate::router::Mutation;
-use crate::write_path::{self, Done};
+use crate::shard::reads;
+use crate::shard::realms;
+use crate::write::feature_level;
+use crate::write::jobs::Answer;
+use crate::write::write_path::{self, Done};
 
 /// Until an upgrade from the first release is final, this many mutations that arrived together are
 /// in progress at once. They have a single permit, so they must not use much more memory than one.
@@ -31,7 +31,7 @@ const ALONE_AT_ONCE: usize = 16;
 type Changed = (RealmId, Done);
 
 /// The name of the realm, and a request that is ready for the write path.
-pub(super) type Prepared = Result<(RealmId, Request), Failure>;
+pub(crate) type Prepared = Result<(RealmId, Request), Failure>;
 
 /// The mutations that return the account.
 macro_rules! account_mutations {
@@ -76,7 +76,7 @@ account_mutations! {
 }
 
 /// Sends a well-formed mutation down the write path.
-pub(super) async fn carry_out(
+pub(crate) async fn carry_out(
     core: &Arc<Core>,
     mutation: mutations::Mutation,
     call: &Call,
@@ -108,7 +108,7 @@ fn with_holds_audited(core: &Core, call: &Call, is_undo: bool, changed: Changed)
 }
 
 /// The requests for many mutations, for [`carry_out_all`].
-pub(super) async fn requests_of(
+pub(crate) async fn requests_of(
     core: &Core,
     mutations: Vec<Result<mutations::Mutation, Rejection>>,
     call: &Call,
@@ -126,7 +126,7 @@ pub(super) async fn requests_of(
 
 /// Sends many requests down the write path. Returns an answer to each. They take effect in their
 /// order and in one log entry, unless an upgrade from the first release is unfinished.
-pub(super) async fn carry_out_all(
+pub(crate) async fn carry_out_all(
     core: &Arc<Core>,
     prepared: Vec<Prepared>,
     call: &Call,
@@ -180,7 +180,7 @@ fn request_of(mutation: mutations::Mutation, realm: &Realm, call: &Call) -> (Rea
 }
 
 /// The realm with this name, on the leader.
-pub(super) async fn realm_of(
+pub(crate) async fn realm_of(
     core: &Core,
     name: &RealmId,
     call: &Call,

@@ -14,17 +14,17 @@ use tonic::{Request, Response, Status};
 
 use super::Service;
 use super::search::add_progress;
-use crate::admission::Permit;
-use crate::call::Call;
+use crate::base::admission::Permit;
+use crate::base::failure::Failure;
+use crate::base::methods;
+use crate::calls::call::Call;
+use crate::calls::leader_reads::Read;
+use crate::calls::router::Mutation;
 use crate::core::Core;
-use crate::failure::Failure;
-use crate::feature_level;
-use crate::leader_reads::Read;
-use crate::methods;
-use crate::reads::{fresh_view, read_barrier};
-use crate::realms;
-use crate::router::Mutation;
-use crate::write_path::{self, ProposalOutcome, proposal_outcome, propose};
+use crate::shard::reads::{fresh_view, read_barrier};
+use crate::shard::realms;
+use crate::write::feature_level;
+use crate::write::write_path::{self, ProposalOutcome, proposal_outcome, propose};
 
 /// How many times a change is attempted while other requests change the rules, too. After such a
 /// change, the next attempt finds that the etag is stale.

@@ -10,16 +10,16 @@ use holdfast_wire::status::{Problem, Reason};
 use holdfast_wire::v1;
 
 use super::roles::is_certified;
-use crate::admission::Permit;
-use crate::call::Call;
+use crate::base::admission::Permit;
+use crate::base::failure::Failure;
+use crate::calls::call::Call;
+use crate::calls::router::Mutation;
 use crate::core::Core;
-use crate::failure::Failure;
-use crate::feature_level;
-use crate::overview;
-use crate::reads::read_barrier;
-use crate::realms;
-use crate::router::Mutation;
-use crate::write_path::{self, ProposalOutcome, proposal_outcome, propose};
+use crate::observe::overview;
+use crate::shard::reads::read_barrier;
+use crate::shard::realms;
+use crate::write::feature_level;
+use crate::write::write_path::{self, ProposalOutcome, proposal_outcome, propose};
 
 /// The feature level at which all members refuse revoked certificates.
 const LEVEL: u32 = 3;

@@ -19,11 +19,11 @@ use prost::Message;
 
 use super::account::ANSWER_BYTES;
 use super::list::ROWS_PER_TURN;
+use crate::base::deadline::Deadline;
+use crate::base::failure::Failure;
 use crate::core::Core;
-use crate::deadline::Deadline;
-use crate::failure::Failure;
-use crate::reads::fresh_view;
-use crate::realms;
+use crate::shard::reads::fresh_view;
+use crate::shard::realms;
 
 /// How long a client waits before it looks again whether an index is complete.
 const BUILDING: Duration = Duration::from_secs(5);

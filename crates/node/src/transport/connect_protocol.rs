@@ -28,7 +28,7 @@ use tower_layer::Layer;
 
 use super::ready_connection::Client;
 use super::tonic_errors::counted;
-use crate::deadline::GRPC_TIMEOUT;
+use crate::base::deadline::GRPC_TIMEOUT;
 
 /// The header with a caller's deadline, milliseconds.
 const TIMEOUT: &str = "connect-timeout-ms";

@@ -15,22 +15,22 @@ const FILES: [(&str, &str, &str); 4] = [
     (
         "/",
         "text/html; charset=utf-8",
-        include_str!("../console/index.html"),
+        include_str!("console/index.html"),
     ),
     (
         "/console.css",
         "text/css; charset=utf-8",
-        include_str!("../console/console.css"),
+        include_str!("console/console.css"),
     ),
     (
         "/console.js",
         "text/javascript; charset=utf-8",
-        include_str!("../console/console.js"),
+        include_str!("console/console.js"),
     ),
     (
         "/view.js",
         "text/javascript; charset=utf-8",
-        include_str!("../console/view.js"),
+        include_str!("console/view.js"),
     ),
 ];
 

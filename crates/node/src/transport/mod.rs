@@ -22,6 +22,7 @@ mod health;
 mod http;
 #[cfg(not(madsim))]
 mod otlp;
+pub(crate) mod peers;
 #[cfg(not(madsim))]
 mod ready_connection;
 #[cfg(not(madsim))]

@@ -12,9 +12,9 @@ use opentelemetry_proto::tonic::trace::v1::status::StatusCode;
 use opentelemetry_proto::tonic::trace::v1::{ResourceSpans, ScopeSpans, Span, Status};
 use tonic::Code;
 
+use crate::base::spans::RequestSpans;
+use crate::base::stages::Stage;
 use crate::config::Config;
-use crate::spans::RequestSpans;
-use crate::stages::Stage;
 
 /// The node that exports the spans.
 pub(super) fn resource(config: &Config) -> Resource {
@@ -143,8 +143,8 @@ pub(super) mod tests {
     use std::time::SystemTime;
 
     use super::*;
-    use crate::stages::Timeline;
-    use crate::trace::SpanIds;
+    use crate::base::stages::Timeline;
+    use crate::base::trace::SpanIds;
 
     /// A create that this node has forwarded to the leader.
     pub(in crate::transport) fn a_create() -> RequestSpans {

@@ -27,8 +27,8 @@ use super::ready_connection::Client;
 use super::tls::Audience;
 use super::tonic_errors::TonicErrorsLayer;
 use super::{Health, Presented, Probe, Tls, TransportError, http};
-use crate::lifecycle::{Lifecycle, Phase};
-use crate::metric_definitions;
+use crate::base::lifecycle::{Lifecycle, Phase};
+use crate::base::metric_definitions;
 
 /// How often a silent connection is sent a ping, and how long the answer may take.
 const PING: Duration = Duration::from_secs(20);

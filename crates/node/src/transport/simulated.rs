@@ -13,9 +13,9 @@ use tonic::transport::server::Router;
 use tonic::transport::{Channel, Endpoint, Server};
 
 use super::{Expiry, Presented, Probe, Reread, Shown, TransportError};
+use crate::base::lifecycle::{Lifecycle, Phase};
+use crate::base::spans::RequestSpans;
 use crate::config::Config;
-use crate::lifecycle::{Lifecycle, Phase};
-use crate::spans::RequestSpans;
 
 /// How often a silent connection is sent a ping, and how long the answer may take, as in
 /// production.

@@ -23,8 +23,8 @@ use tonic::codegen::Service;
 use tonic::codegen::http::{HeaderMap, Request, Response, header};
 use tower_layer::Layer;
 
-use crate::deadline::{self, GRPC_TIMEOUT};
-use crate::metric_definitions::RPC_UNREAD_TOTAL;
+use crate::base::deadline::{self, GRPC_TIMEOUT};
+use crate::base::metric_definitions::RPC_UNREAD_TOTAL;
 
 /// Services whose errors stay unchanged.
 const STANDARD: [&str; 3] = [

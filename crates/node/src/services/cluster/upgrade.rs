@@ -5,12 +5,12 @@ use std::sync::Arc;
 use holdfast_wire::convert::members;
 use holdfast_wire::v1;
 
-use crate::admission::{Permit, Work};
-use crate::call::Call;
+use crate::base::admission::{Permit, Work};
+use crate::base::failure::Failure;
+use crate::calls::call::Call;
+use crate::calls::router::Mutation;
 use crate::core::Core;
-use crate::failure::Failure;
-use crate::feature_level;
-use crate::router::Mutation;
+use crate::write::feature_level;
 
 impl Mutation for v1::FinalizeUpgradeRequest {
     type Response = v1::FinalizeUpgradeResponse;

@@ -1,0 +1,228 @@
+//! Admission: the limits of the work that a node does at once.
+//!
+//! Under overload, an unbounded queue first makes a node slow and then gets it killed for lack of
+//! memory. So work needs a permit. The number of permits is limited, and so is the memory for all
+//! admitted work. If no permit is free, the work is refused immediately, with RESOURCE_EXHAUSTED
+//! and a hint when to retry. Reads, mutations and streams are counted separately, so that a flood
+//! of one kind does not take the places of the others. Raft's traffic needs no permit.
+
+use std::sync::Arc;
+
+use holdfast_markers::reached;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, TryAcquireError};
+
+use crate::base::metric_definitions::ADMISSION_REFUSED_TOTAL;
+use crate::config::LimitsSection;
+
+/// A kind of work that needs a permit.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Work {
+    /// A unary call that changes nothing.
+    Read,
+    /// A unary call that changes something.
+    Write,
+    /// An import or an export, for as long as it runs.
+    Stream,
+    /// A stream of changes, for as long as it runs. There may be more of them than of other
+    /// streams, because each uses little.
+    Watch,
+    /// An item of an import that another node has admitted. It needs memory, but does not count as
+    /// a mutation: otherwise the imports of other nodes would take the permits of all mutations.
+    Item,
+}
+
+impl Work {
+    fn name(self) -> &'static str {
+        match self {
+            Work::Read => "read",
+            Work::Write => "write",
+            Work::Stream => "stream",
+            Work::Watch => "watch",
+            Work::Item => "item",
+        }
+    }
+}
+
+/// No permit is free. Nothing was done.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct Overloaded;
+
+/// The node's permits.
+#[derive(Debug)]
+pub(crate) struct Admission {
+    reads: Arc<Semaphore>,
+    writes: Arc<Semaphore>,
+    streams: Arc<Semaphore>,
+    watches: Arc<Semaphore>,
+    /// In KiB, because a semaphore counts to 2^29 only.
+    kibibytes: Arc<Semaphore>,
+    kibibytes_max: u32,
+}
+
+/// The permit for one piece of work. Dropping it releases it.
+#[derive(Debug)]
+pub(crate) struct Permit {
+    _count: Option<OwnedSemaphorePermit>,
+    _bytes: OwnedSemaphorePermit,
+}
+
+impl Admission {
+    pub(crate) fn new(limits: &LimitsSection) -> Self {
+        let kibibytes_max = u32::try_from(limits.in_flight_bytes_max() / 1024)
+            .unwrap_or(u32::MAX)
+            .min(u32::try_from(Semaphore::MAX_PERMITS).unwrap_or(u32::MAX));
+        Admission {
+            reads: Arc::new(Semaphore::new(limits.max_in_flight_reads)),
+            writes: Arc::new(Semaphore::new(limits.max_in_flight_writes)),
+            streams: Arc::new(Semaphore::new(limits.max_streams)),
+            watches: Arc::new(Semaphore::new(limits.max_watches)),
+            kibibytes: Arc::new(Semaphore::new(kibibytes_max as usize)),
+            kibibytes_max,
+        }
+    }
+
+    /// Admits work of `bytes`, or fails immediately if no permit is free.
+    pub(crate) fn admit(&self, work: Work, bytes: usize) -> Result<Permit, Overloaded> {
+        let counted = match work {
+            Work::Read => Some(&self.reads),
+            Work::Write => Some(&self.writes),
+            Work::Stream => Some(&self.streams),
+            Work::Watch => Some(&self.watches),
+            Work::Item => None,
+        };
+        let kibibytes = self.kibibytes_of(bytes);
+        let count = counted.map(|counted| counted.clone().try_acquire_owned());
+        let permits = count.transpose().and_then(|count| {
+            Ok(Permit {
+                _count: count,
+                _bytes: self.kibibytes.clone().try_acquire_many_owned(kibibytes)?,
+            })
+        });
+        permits.map_err(|error| {
+            debug_assert_eq!(
+                error,
+                TryAcquireError::NoPermits,
+                "the semaphores are never closed"
+            );
+            reached!("admission.overloaded");
+            metrics::counter!(ADMISSION_REFUSED_TOTAL, "work" => work.name()).increment(1);
+            Overloaded
+        })
+    }
+
+    /// Memory for one more item of an admitted stream, if it is free now.
+    pub(crate) fn room_now(&self, bytes: usize) -> Option<Permit> {
+        let kibibytes = self.kibibytes_of(bytes);
+        let bytes = self.kibibytes.clone().try_acquire_many_owned(kibibytes).ok()?;
+        Some(Permit {
+            _count: None,
+            _bytes: bytes,
+        })
+    }
+
+    /// Like [`Self::room_now`], but waits until the memory is free. The wait slows down only the
+    /// caller of the stream. If the stream already holds memory, it must continue the work that
+    /// holds it during the wait. Otherwise several streams could wait for each other's memory
+    /// indefinitely.
+    pub(crate) async fn wait_for_room(&self, bytes: usize) -> Permit {
+        let kibibytes = self.kibibytes_of(bytes);
+        let unclosed = "the semaphores are never closed";
+        let bytes = self
+            .kibibytes
+            .clone()
+            .acquire_many_owned(kibibytes)
+            .await
+            .expect(unclosed);
+        Permit {
+            _count: None,
+            _bytes: bytes,
+        }
+    }
+
+    /// The memory that a request costs: its message, and about as much again for what is made from
+    /// it. A request that costs more than the whole budget takes all of it. Otherwise it would wait
+    /// indefinitely, and block all requests behind it.
+    fn kibibytes_of(&self, bytes: usize) -> u32 {
+        u32::try_from(bytes / 512 + 1)
+            .unwrap_or(u32::MAX)
+            .min(self.kibibytes_max)
+    }
+
+    /// The permits in use and their limit, for each kind of work that is counted.
+    pub(crate) fn in_flight(&self, limits: &LimitsSection) -> [(&'static str, usize, usize); 4] {
+        [
+            (Work::Read, limits.max_in_flight_reads, &self.reads),
+            (Work::Write, limits.max_in_flight_writes, &self.writes),
+            (Work::Stream, limits.max_streams, &self.streams),
+            (Work::Watch, limits.max_watches, &self.watches),
+        ]
+        .map(|(work, limit, permits)| (work.name(), limit - permits.available_permits(), limit))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn work_is_refused_until_a_permit_is_free() {
+        let limits = LimitsSection {
+            max_in_flight_writes: 2,
+            memory_budget_mib: 64,
+            ..LimitsSection::default()
+        };
+        let admission = Admission::new(&limits);
+        let first = admission.admit(Work::Write, 100).unwrap();
+        let _second = admission.admit(Work::Write, 100).unwrap();
+        assert_eq!(admission.admit(Work::Write, 100).unwrap_err(), Overloaded);
+        // Reads have their own count.
+        assert!(admission.admit(Work::Read, 100).is_ok());
+        assert_eq!(admission.in_flight(&limits)[1], ("write", 2, 2));
+        drop(first);
+        assert!(admission.admit(Work::Write, 100).is_ok());
+    }
+
+    #[test]
+    fn bytes_are_limited_too() {
+        let limits = LimitsSection {
+            memory_budget_mib: 64,
+            ..LimitsSection::default()
+        };
+        let admission = Admission::new(&limits);
+        let held: Vec<_> = (0..100)
+            .map_while(|_| admission.admit(Work::Read, 1024 * 1024).ok())
+            .collect();
+        // Of the 16 MiB in total, each message of 1 MiB takes 2 MiB and 1 KiB. So the eighth does
+        // not fit.
+        assert_eq!(held.len(), 7);
+        assert!(admission.admit(Work::Write, 4 * 1024 * 1024).is_err());
+        drop(held);
+        assert!(admission.admit(Work::Write, 4 * 1024 * 1024).is_ok());
+    }
+
+    #[tokio::test]
+    async fn a_request_above_the_budget_is_admitted_alone() {
+        let limits = LimitsSection {
+            memory_budget_mib: 64,
+            max_message_bytes: 16 * 1024 * 1024,
+            ..LimitsSection::default()
+        };
+        let admission = Admission::new(&limits);
+        let large = admission.wait_for_room(limits.max_message_bytes).await;
+        assert!(admission.room_now(1).is_none());
+        drop(large);
+        assert!(admission.admit(Work::Write, limits.max_message_bytes).is_ok());
+    }
+
+    #[test]
+    fn items_from_other_nodes_do_not_use_permits_of_mutations() {
+        let limits = LimitsSection {
+            max_in_flight_writes: 1,
+            ..LimitsSection::default()
+        };
+        let admission = Admission::new(&limits);
+        let items: Vec<_> = (0..100).map(|_| admission.admit(Work::Item, 100)).collect();
+        assert!(items.iter().all(Result::is_ok));
+        assert!(admission.admit(Work::Write, 100).is_ok());
+    }
+}

@@ -1,0 +1,201 @@
+//! Limits and records which accounts a caller gets to see.
+//!
+//! Reading all accounts is an export, whichever method does it. So the rules here look at the
+//! accounts in a response, not at the method:
+//!
+//! - A caller that may not export has an *allowance* of different accounts per day (`allowance`).
+//!   For programs, only the accounts that lists and searches find count, because a program may have
+//!   to read each of its users by name. For support, every account counts, also in the response to
+//!   a change.
+//! - Lists, searches and batches leave a record with the number of accounts. For the roles in
+//!   `audit.reads_by`, each account gets a record of its own.
+//!
+//! Each request has an entry in `responses`, which says where its response has accounts. A method
+//! without one does not compile. Streams are not covered: only callers that may export get accounts
+//! from them, and they have their own records.
+
+mod allowance;
+mod responses;
+
+use std::time::Duration;
+
+use holdfast_types::OTHER_CALLERS;
+use holdfast_types::Role::{self, Application, Login, Operator, Pipeline, Reader};
+use holdfast_wire::convert::access::{ANONYMOUS, UNVERIFIED};
+use holdfast_wire::status::{Problem, Reason};
+use tokio::time::Instant;
+
+pub(crate) use self::allowance::Allowances;
+pub(crate) use self::responses::Shows;
+use crate::base::failure::Failure;
+use crate::base::methods::Method;
+use crate::calls::audit;
+use crate::calls::call::Call;
+use crate::config::Config;
+use crate::core::Core;
+
+/// The roles that may list accounts. Support may not: it finds them one by one.
+const MAY_LIST: &[Role] = &[Reader, Pipeline, Application, Login];
+
+/// How a request chooses its accounts.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Reach {
+    /// It is not about accounts.
+    Nothing,
+    /// It names them.
+    Named,
+    /// It names many, only to read them.
+    Batch,
+    /// It finds those that match a condition.
+    Found,
+    /// It finds all, without a condition.
+    All,
+}
+
+/// What happens to the accounts in the response of one call.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct Oversight {
+    /// Each account gets a record. Otherwise the call gets one.
+    by_name: bool,
+    /// The caller's allowance and its setting, if these accounts count.
+    limit: Option<(usize, &'static str)>,
+}
+
+impl Oversight {
+    /// `None`: the call is neither limited nor recorded. Refuses a caller that may not list, if the
+    /// request is a list in effect.
+    pub(crate) fn of(core: &Core, call: &Call, reach: Reach) -> Result<Option<Self>, Failure> {
+        if reach == Reach::Nothing {
+            return Ok(None);
+        }
+        if reach == Reach::All {
+            super::require(core, &call.caller, MAY_LIST)?;
+        }
+        let rules = super::rules(core)?.filter(|rules| !rules.value.roles.is_empty());
+        let roles = rules.map(|rules| rules.value.roles_of(call.caller.as_str()));
+        Ok(Self::for_roles(&core.config, roles.as_deref(), reach))
+    }
+
+    /// `roles`: those of the caller, or `None` if no roles are in force.
+    fn for_roles(config: &Config, roles: Option<&[Role]>, reach: Reach) -> Option<Self> {
+        let finds = matches!(reach, Reach::Found | Reach::All);
+        let Some(roles) = roles else {
+            return finds.then_some(Oversight {
+                by_name: false,
+                limit: None,
+            });
+        };
+        let has = |any: &[Role]| any.iter().any(|role| roles.contains(role));
+        let access = &config.access;
+        let limit = if has(&[Pipeline, Operator]) {
+            None
+        } else if has(MAY_LIST) {
+            finds.then_some((access.listed_accounts_per_day_max, "listed_accounts_per_day_max"))
+        } else {
+            Some((
+                access.support_accounts_per_day_max,
+                "support_accounts_per_day_max",
+            ))
+        };
+        let limit = limit.filter(|(accounts, _)| *accounts > 0);
+        let mut audited = config.audit.reads_by.iter();
+        let by_name = audited.any(|name| roles.iter().any(|role| role.name() == name));
+        (by_name || limit.is_some() || reach != Reach::Named).then_some(Oversight { by_name, limit })
+    }
+
+    /// Counts and records the accounts of a read, or refuses to show them.
+    pub(crate) fn read(
+        self,
+        core: &Core,
+        call: &Call,
+        method: &Method,
+        accounts: &[&str],
+    ) -> Result<(), Failure> {
+        if let Some(limit) = self.limit {
+            let taken = core
+                .audit
+                .allowances
+                .take(holder(call), accounts, limit.0, Instant::now());
+            taken.map_err(|left| used_up(call, limit, left))?;
+        }
+        audit::accounts_shown(core, call, method, accounts, self.by_name);
+        Ok(())
+    }
+
+    /// Refuses a change if the allowance is used up. Afterwards it would be too late, because the
+    /// caller must learn what it has changed.
+    pub(crate) fn before_change(self, core: &Core, call: &Call) -> Result<(), Failure> {
+        let Some(limit) = self.limit else { return Ok(()) };
+        let left = core
+            .audit
+            .allowances
+            .has_room(holder(call), limit.0, Instant::now());
+        left.map_err(|left| used_up(call, limit, left).into())
+    }
+
+    /// Counts and records the accounts in the response to a change.
+    pub(crate) fn changed(self, core: &Core, call: &Call, method: &Method, accounts: &[&str]) {
+        if self.limit.is_some() {
+            core.audit.allowances.add(holder(call), accounts, Instant::now());
+        }
+        audit::accounts_shown(core, call, method, accounts, self.by_name);
+    }
+}
+
+/// Whose allowance a call uses. Callers without a certificate share one, because they choose their
+/// names.
+fn holder(call: &Call) -> &str {
+    match call.caller.as_str() {
+        name if name == ANONYMOUS || name.starts_with(UNVERIFIED) => OTHER_CALLERS,
+        name => name,
+    }
+}
+
+/// The refusal of a caller whose allowance is used up, and is renewed after `left`.
+fn used_up(call: &Call, (limit, setting): (usize, &str), left: Duration) -> Problem {
+    let caller = call.caller.as_str();
+    let minutes = left.as_secs().div_ceil(60);
+    let message = format!(
+        "this needs the role pipeline, because {caller:?} would see more than {limit} accounts within a day, which is \
+         an export (access.{setting}); the count begins again in {} h {} min",
+        minutes / 60,
+        minutes % 60
+    );
+    Problem::new(Reason::RoleMissing, message)
+        .fact("caller", caller)
+        .fact("missing_role", Pipeline.name())
+        .fact("sufficient_roles", "pipeline,operator")
+        .fact("limit", limit)
+}
+
+#[cfg(test)]
+mod tests {
+    use holdfast_types::Role::Support;
+
+    use super::*;
+
+    #[test]
+    fn the_roles_and_the_reach_decide() {
+        let config = Config::default();
+        let decided = |roles: Option<&[Role]>, reach| {
+            let oversight = Oversight::for_roles(&config, roles, reach)?;
+            Some((oversight.by_name, oversight.limit.map(|(limit, _)| limit)))
+        };
+        let counted = Some((false, None));
+        assert_eq!(decided(None, Reach::Batch), None);
+        assert_eq!(decided(None, Reach::All), counted);
+        for role in [Reader, Application, Login] {
+            assert_eq!(decided(Some(&[role]), Reach::Named), None);
+            assert_eq!(decided(Some(&[role]), Reach::Batch), counted);
+            assert_eq!(decided(Some(&[role]), Reach::Found), Some((false, Some(100_000))));
+            assert_eq!(decided(Some(&[role, Pipeline]), Reach::All), counted);
+        }
+        for reach in [Reach::Named, Reach::Batch, Reach::Found] {
+            assert_eq!(decided(Some(&[Support]), reach), Some((true, Some(10_000))));
+        }
+        assert_eq!(
+            decided(Some(&[Support, Operator]), Reach::Named),
+            Some((true, None))
+        );
+    }
+}

@@ -1,0 +1,162 @@
+//! What is known about a call besides its message: the caller, the trace and the deadline.
+
+use std::net::IpAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use holdfast_types::{Actor, Caller, FieldViolation};
+use holdfast_wire::convert::access::{ANONYMOUS, UNVERIFIED};
+use holdfast_wire::status::Problem;
+use holdfast_wire::v1;
+use tonic::Request;
+use tonic::metadata::MetadataMap;
+
+use crate::base::deadline::Deadline;
+use crate::base::methods::Method;
+use crate::base::trace::TraceContext;
+use crate::transport::{self, Presented, Shown, Tls};
+
+/// The metadata key with which a caller without a certificate gives its name.
+const CALLER: &str = "holdfast-caller";
+/// Maximum length of the name that a caller gives, bytes.
+const CALLER_BYTES_MAX: usize = 128;
+/// The name under which the cluster itself makes changes.
+pub(crate) const THE_CLUSTER: &str = "holdfast";
+
+/// The context of a call.
+#[derive(Debug, Clone)]
+pub(crate) struct Call {
+    /// The caller. Two callers may use the same request id without a conflict.
+    pub(crate) caller: Caller,
+    /// The certificate that the caller has shown, if any.
+    pub(crate) certificate: Option<Arc<Presented>>,
+    /// Where the call comes from. `None`: not known, as for a forwarded call.
+    pub(crate) address: Option<IpAddr>,
+    /// The trace that the call belongs to.
+    pub(crate) trace: TraceContext,
+    /// When the caller must have its answer.
+    pub(crate) deadline: Deadline,
+}
+
+impl Call {
+    /// Reads the context of a public call. `tls`: this node's certificates, if it has any.
+    ///
+    /// # Errors
+    /// If the name that the caller gives is not valid, or its certificate has no usable name.
+    pub(crate) fn of<T>(
+        tls: Option<&Tls>,
+        request: &Request<T>,
+        method: &Method,
+        trace: &TraceContext,
+    ) -> Result<Self, Problem> {
+        Ok(Call {
+            caller: caller(
+                tls.map_or(Shown::NotAsked, |tls| tls.shown(request.extensions())),
+                request.metadata(),
+            )?,
+            certificate: transport::caller_certificate(request.extensions()),
+            address: transport::caller_address(request.extensions()),
+            trace: trace.clone(),
+            deadline: Deadline::of_call(request.metadata(), method.default, method.most),
+        })
+    }
+
+    /// The context of work that the cluster does by itself.
+    pub(crate) fn of_the_cluster(within: Duration) -> Self {
+        Call {
+            caller: Caller::new(THE_CLUSTER),
+            certificate: None,
+            address: None,
+            trace: TraceContext::fresh(),
+            deadline: Deadline::after(within),
+        }
+    }
+
+    /// The serial number of the caller's certificate. Empty: it has shown none.
+    pub(crate) fn serial_number(&self) -> String {
+        let certificate = self.certificate.as_ref();
+        certificate.map_or_else(String::new, |certificate| certificate.serial.to_string())
+    }
+
+    /// The same call, with a deadline at most `budget` from now.
+    pub(crate) fn at_most(&self, budget: Duration) -> Self {
+        Call {
+            deadline: self.deadline.at_most(budget),
+            ..self.clone()
+        }
+    }
+
+    /// Completes what the change log records about the actor: an actor without a trace id gets that
+    /// of this call.
+    pub(crate) fn complete(&self, actor: &mut Actor) {
+        if actor.trace_id.is_empty() {
+            actor.trace_id.clone_from(&self.trace.trace_id);
+        }
+    }
+}
+
+/// The actor and the reason in a request that the cluster makes by itself.
+pub(crate) fn context_of_the_cluster(reason: &str) -> v1::RequestContext {
+    v1::RequestContext {
+        actor: THE_CLUSTER.to_owned(),
+        reason: reason.to_owned(),
+        ..v1::RequestContext::default()
+    }
+}
+
+/// The name of a caller. With a certificate, it is always the name in the certificate. A name that
+/// is not valid is refused, not replaced: under another name, the caller would not find the records
+/// of its earlier requests.
+pub(crate) fn caller(shown: Shown, metadata: &MetadataMap) -> Result<Caller, Problem> {
+    let apart = match shown {
+        Shown::Name(name) => return Ok(Caller::new(name)),
+        Shown::Nameless => {
+            let otherwise = "must have a DNS name, a URI, an email or IP address, or a common name";
+            return Err(Problem::invalid(vec![FieldViolation::new(
+                "client certificate",
+                otherwise,
+            )]));
+        }
+        Shown::Nothing => UNVERIFIED,
+        Shown::NotAsked => "",
+    };
+    let Some(value) = metadata.get(CALLER) else {
+        return Ok(Caller::new(ANONYMOUS));
+    };
+    match value.to_str() {
+        Ok(name) if (1..=CALLER_BYTES_MAX).contains(&name.len()) => Ok(Caller::new(format!("{apart}{name}"))),
+        _ => {
+            let otherwise = format!("must be 1 to {CALLER_BYTES_MAX} bytes of printable ASCII");
+            Err(Problem::invalid(vec![FieldViolation::new(CALLER, otherwise)]))
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_certificates_name_has_precedence_over_the_given_one() {
+        let mut metadata = MetadataMap::new();
+        let named = |shown: &Shown, metadata: &MetadataMap| {
+            caller(shown.clone(), metadata).map(|caller| caller.as_str().to_owned())
+        };
+        let certificate = Shown::Name("crm.example".into());
+        assert_eq!(named(&Shown::NotAsked, &metadata).unwrap(), "anonymous");
+        assert_eq!(named(&Shown::Nothing, &metadata).unwrap(), "anonymous");
+        metadata.insert(CALLER, "billing".parse().unwrap());
+        assert_eq!(named(&Shown::NotAsked, &metadata).unwrap(), "billing");
+        assert_eq!(named(&certificate, &metadata).unwrap(), "crm.example");
+        // A caller without a certificate cannot take the name in the certificate of another caller.
+        assert_eq!(named(&Shown::Nothing, &metadata).unwrap(), "unverified:billing");
+        let problem = named(&Shown::Nameless, &metadata).unwrap_err();
+        assert_eq!(problem.violations[0].field, "client certificate");
+        for bad in [String::new(), "x".repeat(129)] {
+            metadata.insert(CALLER, bad.parse().unwrap());
+            let problem = named(&Shown::NotAsked, &metadata).unwrap_err();
+            assert_eq!(problem.violations[0].field, CALLER);
+            assert_eq!(named(&certificate, &metadata).unwrap(), "crm.example");
+        }
+    }
+}

@@ -1,0 +1,77 @@
+//! Reads on a node that lags behind the leader.
+//!
+//! Any node answers a read, but first it has to apply the log as far as the read requires. Usually
+//! that takes a few milliseconds. On a node with a slow disk it can take a second, and longer on
+//! one that is catching up. So after a short wait, this node also asks the leader, and returns
+//! whichever answer is ready first: the leader's or its own.
+
+use std::future::Future;
+use std::time::Duration;
+
+use holdfast_consensus::CatchUp;
+use holdfast_markers::reached;
+use holdfast_metrics::handle;
+use holdfast_wire::status::settles;
+use prost::Message;
+
+use crate::base::failure::Failure;
+use crate::base::metric_definitions::READS_FORWARDED_TOTAL;
+use crate::calls::call::Call;
+use crate::calls::router::{self, Forwardable};
+use crate::core::Core;
+
+/// How long a read waits for this node to catch up before the leader is asked. It is much longer
+/// than a healthy node takes, so that under load the leader does not get the reads of all nodes.
+const PATIENCE: Duration = Duration::from_millis(50);
+
+/// A read that any node can answer.
+pub(crate) trait Read: Forwardable + Message + Default + Clone + Sync + 'static {
+    /// The answer.
+    type Response: Message + Default;
+
+    /// Answers it from this node's state.
+    fn answer(self, core: &Core, call: &Call)
+    -> impl Future<Output = Result<Self::Response, Failure>> + Send;
+}
+
+/// Answers a read here, or has the leader answer it if this node lags.
+pub(crate) async fn answer<M: Read>(core: &Core, read: M, call: &Call) -> Result<M::Response, Failure> {
+    if core.leadership().is_me {
+        return read.answer(core, call).await;
+    }
+    let question = read.clone();
+    let catch_up = CatchUp::default();
+    let mut here = std::pin::pin!(catch_up.observe(read.answer(core, call)));
+    tokio::select! {
+        biased;
+        answer = &mut here => return answer,
+        () = catch_up.takes(PATIENCE) => {}
+    }
+    tokio::select! {
+        biased;
+        answer = &mut here => answer,
+        Some(answer) = leaders_answer(core, &question, call) => answer,
+    }
+}
+
+/// The leader's answer. `None` if it cannot answer now, or runs a release that answers no reads of
+/// other nodes.
+async fn leaders_answer<M: Read>(
+    core: &Core,
+    question: &M,
+    call: &Call,
+) -> Option<Result<M::Response, Failure>> {
+    let leader = core.leadership().leader?;
+    if leader == core.node_id() {
+        return None;
+    }
+    reached!("reads.leader-asked");
+    let answer = router::ask::<M, M::Response>(core, leader, question, call).ok()?;
+    match answer.await {
+        Err(failure) if !settles(failure.reason()) => None,
+        answer => {
+            handle!(counter READS_FORWARDED_TOTAL).increment(1);
+            Some(answer)
+        }
+    }
+}

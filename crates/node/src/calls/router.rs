@@ -1,0 +1,255 @@
+//! Where a mutation is carried out: here if this node leads the shard, otherwise on the leader, one
+//! hop away.
+//!
+//! The router hides elections. While there is no leader, it waits. It retries a mutation that
+//! certainly had no effect. It also retries one that may have had an effect, if the request id
+//! makes that harmless. It gives up if there is no leader for [`PATIENCE`], or shortly before the
+//! caller's deadline. Then it reports the true outcome: if one attempt may have had an effect, a
+//! later "no leader" does not hide that. A node that is not a member does not wait, because it will
+//! not hear of a new leader.
+
+use std::future::Future;
+use std::sync::Arc;
+use std::time::Duration;
+
+use holdfast_markers::reached;
+use holdfast_metrics::handle;
+use holdfast_types::NodeId;
+use holdfast_wire::internal::ForwardRequest;
+use holdfast_wire::status::{ErrorView, Problem, Reason, settles};
+use prost::Message;
+
+use crate::base::admission::{Permit, Work};
+use crate::base::failure::Failure;
+use crate::base::metric_definitions::FORWARDED_TOTAL;
+use crate::base::stages::{self, Stage};
+use crate::calls::access;
+use crate::calls::call::Call;
+use crate::core::Core;
+use crate::transport::peers;
+
+/// How long the router waits for a leader before it reports that there is none. Longer than two
+/// elections.
+const PATIENCE: Duration = Duration::from_secs(8);
+/// The pause before the first retry. It doubles up to [`PAUSE_MAX`].
+const PAUSE: Duration = Duration::from_millis(20);
+const PAUSE_MAX: Duration = Duration::from_millis(320);
+/// The time that must be left before the deadline for another attempt.
+const ATTEMPT_MIN: Duration = Duration::from_millis(10);
+
+/// A request that a node can forward to the leader. Implemented by the list in `forward`, so a
+/// mutation that is missing there does not compile.
+pub(crate) trait Forwardable {
+    /// The name that nodes use for this kind of request.
+    fn name() -> &'static str;
+}
+
+/// A request that changes data, as the leader carries it out.
+pub(crate) trait Mutation: Forwardable + Message + Default + Clone + Sync + 'static {
+    /// The answer.
+    type Response: Message + Default;
+    /// Whether sending it twice has only one effect.
+    const REPEATABLE: bool;
+    /// Whether the next leader continues what this one has begun, if the request is sent again.
+    const CONTINUES: bool = Self::REPEATABLE;
+    /// The permit that it needs on the leader if another node forwards it. `None`: no permit, so
+    /// that operators can always act.
+    const WORK: Option<Work> = Some(Work::Write);
+
+    /// Carries it out on the leader. Any other node returns [`Reason::NotLeader`]. `permit` is
+    /// released when the work has ended, which may be after the caller stopped waiting.
+    fn run(
+        self,
+        core: &Arc<Core>,
+        call: &Call,
+        permit: Option<Arc<Permit>>,
+    ) -> impl Future<Output = Result<Self::Response, Failure>> + Send;
+}
+
+/// What the caller is told after the last attempt. `unknown`: whether any attempt may have applied
+/// the mutation.
+fn final_failure(last: Failure, unknown: bool) -> Failure {
+    if unknown && !settles(last.reason()) && !last.may_have_applied() {
+        reached!("router.unknown-not-hidden");
+        Problem::outcome_unknown().into()
+    } else {
+        last
+    }
+}
+
+/// Has the leader carry out a mutation.
+pub(crate) async fn route<M: Mutation>(
+    core: &Arc<Core>,
+    message: &M,
+    call: &Call,
+    permit: Option<Arc<Permit>>,
+) -> Result<M::Response, Failure> {
+    let mut give_up = call.deadline.at_most(PATIENCE);
+    let mut leadership = core.group.leadership();
+    let mut pause = PAUSE;
+    let mut unknown = false;
+    loop {
+        let seen = *leadership.borrow_and_update();
+        if seen.leader.is_none() && !core.is_member() {
+            reached!("router.not-a-member");
+            return Err(not_a_member(unknown));
+        }
+        let attempt = match seen.leader {
+            // As the leader, this node knows the newest access rules. It may not have known them
+            // when it received the call.
+            _ if seen.is_me && seen.ready => match access::admit(core, M::name(), call).await {
+                Ok(()) => message.clone().run(core, call, permit.clone()).await,
+                Err(refusal) => Err(refusal),
+            },
+            _ if seen.is_me => Err(Failure::no_leader(
+                "this node has just been elected and is not ready yet",
+            )),
+            Some(leader) if leader != core.node_id() => {
+                tokio::select! {
+                    biased;
+                    result = forward(core, leader, message, call) => result,
+                    // The leader may be frozen or cut off. Its successor can be asked if repeating
+                    // the mutation is safe.
+                    () = succeeded(core, leader), if M::REPEATABLE => {
+                        reached!("router.successor-asked");
+                        Err(Problem::outcome_unknown().into())
+                    }
+                }
+            }
+            _ => Err(Failure::no_leader("no leader is known")),
+        };
+        let failure = match attempt {
+            Ok(response) => return Ok(response),
+            Err(failure) => failure,
+        };
+        unknown |= failure.may_have_applied();
+        let elsewhere = matches!(failure, Failure::There(_));
+        let again = match failure.reason() {
+            Reason::NotLeader | Reason::NoLeader | Reason::ClockSkew => {
+                if failure.may_have_applied() {
+                    // This leader has worked on the change, perhaps for minutes. The wait for the
+                    // next leader begins now.
+                    give_up = call.deadline.at_most(PATIENCE);
+                }
+                M::CONTINUES || !unknown
+            }
+            // The leader is stopping, and will hand over.
+            Reason::NodeNotServing if elsewhere => M::REPEATABLE || !unknown,
+            Reason::OutcomeUnknown => M::REPEATABLE,
+            _ => false,
+        };
+        if !again || give_up.left() < pause + ATTEMPT_MIN {
+            return Err(final_failure(failure, unknown));
+        }
+        reached!("router.tried-again");
+        if unknown {
+            reached!("router.tried-again-unknown");
+        }
+        stages::enter(Stage::Leader);
+        tokio::select! {
+            biased;
+            _ = leadership.changed() => {}
+            () = tokio::time::sleep(pause) => pause = (pause * 2).min(PAUSE_MAX),
+        }
+    }
+}
+
+/// The failure on a node that will not hear of a leader. `unknown`: an earlier attempt may have had
+/// an effect.
+fn not_a_member(unknown: bool) -> Failure {
+    if unknown {
+        Problem::outcome_unknown().into()
+    } else {
+        Failure::not_a_member()
+    }
+}
+
+/// Waits until a node other than `leader` leads.
+async fn succeeded(core: &Core, leader: NodeId) {
+    let mut leadership = core.group.leadership();
+    let ended = leadership
+        .wait_for(|now| now.leader.is_some_and(|now| now != leader))
+        .await
+        .is_err();
+    if ended {
+        // The group has stopped, which other code reports to the caller.
+        std::future::pending().await
+    }
+}
+
+/// Forwards a mutation to the leader.
+async fn forward<M: Mutation>(
+    core: &Core,
+    leader: NodeId,
+    message: &M,
+    call: &Call,
+) -> Result<M::Response, Failure> {
+    // An import may outlast its certificate, whose dates the leader does not know.
+    access::certificate::check(core, call)?;
+    let answer = ask::<M, M::Response>(core, leader, message, call)?;
+    reached!("router.forwarded");
+    let result = answer.await;
+    match &result {
+        Ok(_) => handle!(counter FORWARDED_TOTAL, "outcome" => "OK").increment(1),
+        Err(failure) => {
+            let reason = holdfast_wire::status::reason_name(failure.reason());
+            metrics::counter!(FORWARDED_TOTAL, "outcome" => reason).increment(1);
+        }
+    }
+    result
+}
+
+/// Sends a request to the leader. Fails if the leader cannot be asked. Otherwise, the result is the
+/// answer to wait for.
+pub(crate) fn ask<M: Forwardable + Message, R: Message + Default>(
+    core: &Core,
+    leader: NodeId,
+    message: &M,
+    call: &Call,
+) -> Result<impl Future<Output = Result<R, Failure>> + Send, Failure> {
+    let address = core.group.with_member(leader, |member| member.peer.clone());
+    let Some(address) = address else {
+        return Err(Failure::no_leader(format!(
+            "node {leader} leads, but its address is not known yet"
+        )));
+    };
+    let budget = call.deadline.for_hop();
+    if budget < ATTEMPT_MIN {
+        return Err(Problem::deadline(holdfast_wire::status::OutcomeView::NotApplied).into());
+    }
+    let span_id = stages::enter(Stage::Forward);
+    let mut client = core.peers.client(&address)?;
+    let mut request = tonic::Request::new(ForwardRequest {
+        header: Some(core.peers.header(leader)),
+        method: M::name().to_owned(),
+        request: message.encode_to_vec().into(),
+        caller: call.caller.as_str().to_owned(),
+        caller_certificate: call.serial_number(),
+        deadline_ms: u32::try_from(budget.as_millis()).unwrap_or(u32::MAX),
+        trace_parent: call.trace.to_next_node(span_id),
+    });
+    request.set_timeout(budget);
+    let trace_id = &call.trace.trace_id;
+    Ok(async move {
+        match tokio::time::timeout(budget, client.forward(request)).await {
+            Err(_) => Err(Problem::outcome_unknown().into()),
+            Ok(Err(status)) => Err(said_by_leader(status)),
+            Ok(Ok(reply)) => R::decode(reply.into_inner().response).map_err(|error| {
+                tracing::error!(%error, leader, trace_id, "the leader's answer cannot be read");
+                Problem::outcome_unknown().into()
+            }),
+        }
+    })
+}
+
+fn said_by_leader(status: tonic::Status) -> Failure {
+    match ErrorView::of(&status) {
+        Some(_) => Failure::There(Box::new(status)),
+        None if peers::never_sent(&status) => {
+            reached!("router.leader-not-there");
+            Failure::no_leader("the last known leader does not respond")
+        }
+        // This is an error of the transport, so the request may have arrived.
+        None => Problem::outcome_unknown().into(),
+    }
+}

@@ -1,0 +1,220 @@
+//! Observes every public call: a span with its trace id, metrics, the log of slow requests, and the
+//! export of traces.
+//!
+//! There is no personal data at any log level: spans have the method and the trace id, metrics the
+//! method and the code.
+
+use std::future::Future;
+use std::time::{Duration, SystemTime};
+
+use holdfast_wire::status::code_name;
+use tokio::time::Instant;
+use tonic::metadata::MetadataValue;
+use tonic::{Code, Response, Status};
+
+use crate::base::admission::Work;
+use crate::base::failure::Failure;
+use crate::base::methods::{Method, Series};
+use crate::base::metric_definitions::SLOW_REQUESTS_TOTAL;
+use crate::base::spans::RequestSpans;
+use crate::base::stages::Timeline;
+use crate::base::trace::{TRACEPARENT, TraceContext};
+use crate::calls::slow_requests::Ended;
+use crate::core::Core;
+
+/// A request in progress. It ends when this is dropped, whether it was answered or given up.
+pub(crate) struct Running<'a> {
+    core: &'a Core,
+    method: &'a str,
+    trace: &'a TraceContext,
+    forwarded: bool,
+    started: Instant,
+    pub(crate) timeline: Timeline,
+    /// The code of the answer, once there is one.
+    pub(crate) code: Code,
+}
+
+impl<'a> Running<'a> {
+    /// `forwarded`: another node has forwarded the request to this one.
+    pub(crate) fn begin(core: &'a Core, method: &'a str, trace: &'a TraceContext, forwarded: bool) -> Self {
+        Running {
+            core,
+            method,
+            trace,
+            forwarded,
+            started: Instant::now(),
+            timeline: match trace.span {
+                Some(_) => Timeline::begin_with_steps(),
+                None => Timeline::begin(),
+            },
+            code: Code::Cancelled,
+        }
+    }
+
+    /// The time since it began.
+    pub(crate) fn elapsed(&self) -> Duration {
+        self.started.elapsed()
+    }
+
+    /// The spans of the request. `None`: it is not exported.
+    fn spans(&self) -> Option<RequestSpans> {
+        Some(RequestSpans {
+            ids: self.trace.span?,
+            trace_id: self.trace.trace_id.clone(),
+            method: self.method.to_owned(),
+            code: self.code,
+            forwarded: self.forwarded,
+            steps: self.timeline.take_steps()?,
+            ended: SystemTime::now(),
+            duration: self.elapsed(),
+        })
+    }
+}
+
+impl Drop for Running<'_> {
+    fn drop(&mut self) {
+        let ended = Ended {
+            method: self.method,
+            trace_id: &self.trace.trace_id,
+            code: self.code,
+            duration: self.elapsed(),
+            forwarded: self.forwarded,
+        };
+        let clock = &self.core.clock;
+        let slow_requests = &self.core.slow_requests;
+        // A forwarded request is counted by the node that received it from the client.
+        if slow_requests.ended(|| clock.now(), &ended, &self.timeline) && !self.forwarded {
+            metrics::counter!(SLOW_REQUESTS_TOTAL).increment(1);
+        }
+        if let Some(exporter) = &self.core.exporter
+            && let Some(spans) = self.spans()
+        {
+            exporter.send(spans);
+        }
+    }
+}
+
+/// Counts a call while it runs and when it ends, even if the caller leaves before the end.
+struct Observed<'a> {
+    core: &'a Core,
+    method: &'static Method,
+    series: &'static Series,
+    request: Running<'a>,
+}
+
+impl<'a> Observed<'a> {
+    fn begin(core: &'a Core, method: &'static Method, trace: &'a TraceContext) -> Self {
+        let series = method.series();
+        series.in_flight.increment(1);
+        Observed {
+            core,
+            method,
+            series,
+            request: Running::begin(core, method.name, trace, false),
+        }
+    }
+}
+
+impl Drop for Observed<'_> {
+    fn drop(&mut self) {
+        let (code, took) = (self.request.code, self.request.elapsed());
+        self.series.in_flight.decrement(1);
+        match code {
+            Code::Ok => self.series.ok.increment(1),
+            code => self.method.requests(code).increment(1),
+        }
+        self.series.duration.record(took.as_secs_f64());
+        if self.method.is_quick() {
+            self.core.load.ended(self.method, code, took);
+        }
+    }
+}
+
+/// The response metadata with the leader's address. Clients can use it to save a hop.
+const LEADER: &str = "holdfast-leader";
+
+/// The metadata that the caller gets with the answer or the error.
+pub(crate) struct ResponseMetadata<L> {
+    /// The trace, if the caller does not know it.
+    pub(crate) traceparent: Option<String>,
+    /// The leader's address, if one is known.
+    pub(crate) leader: L,
+}
+
+/// Runs a call in its span and counts it.
+pub(crate) async fn observe<T>(
+    core: &Core,
+    method: &'static Method,
+    trace: &TraceContext,
+    extra: ResponseMetadata<impl FnOnce() -> Option<String>>,
+    call: impl Future<Output = Result<T, Failure>>,
+) -> Result<Response<T>, Status> {
+    use tracing::Instrument;
+
+    let span = span(method, trace);
+    let mut observed = Observed::begin(core, method, trace);
+    let call = observed.request.timeline.clone().follow(call);
+    let result = call.instrument(span.clone()).await.map_err(Status::from);
+    observed.request.code = result.as_ref().map_or_else(Status::code, |_| Code::Ok);
+    if let Err(status) = &result {
+        let (method, trace_id) = (method.name, &trace.trace_id);
+        match status.code() {
+            Code::Internal | Code::Unknown | Code::DataLoss => {
+                tracing::error!(
+                    method,
+                    trace_id,
+                    code = code_name(status.code()),
+                    why = status.message(),
+                    "call failed"
+                );
+            }
+            code => tracing::debug!(method, trace_id, code = code_name(code), "call refused"),
+        }
+    }
+    let mut answer = result.map(Response::new);
+    let metadata = match &mut answer {
+        Ok(response) => response.metadata_mut(),
+        Err(status) => status.metadata_mut(),
+    };
+    if let Some(Ok(mut value)) = extra.traceparent.map(MetadataValue::try_from) {
+        // Each value occurs only once. `sensitive` keeps it out of the tables with which HTTP/2
+        // compresses headers, where it would displace values that repeat.
+        value.set_sensitive(true);
+        metadata.insert(TRACEPARENT, value);
+    }
+    if let Some(value) = (extra.leader)().and_then(|leader| MetadataValue::try_from(leader).ok()) {
+        metadata.insert(LEADER, value);
+    }
+    answer
+}
+
+/// Account reads and writes get a span only at `debug`, because formatting thousands per second is
+/// expensive. All other calls get one at `info`.
+fn span(method: &Method, trace: &TraceContext) -> tracing::Span {
+    match method.work {
+        Some(Work::Read | Work::Write) if method.is_on_client_port() => {
+            tracing::debug_span!("rpc", method = method.name, trace_id = %trace.trace_id)
+        }
+        _ => tracing::info_span!("rpc", method = method.name, trace_id = %trace.trace_id),
+    }
+}
+
+#[cfg(all(test, not(madsim)))]
+mod tests {
+    use holdfast_metrics::handle;
+
+    use crate::base::metric_definitions::FORWARDED_TOTAL;
+
+    #[test]
+    fn a_metric_that_is_looked_up_once_counts_every_time() {
+        let recorder = metrics_exporter_prometheus::PrometheusBuilder::new().build_recorder();
+        metrics::with_local_recorder(&recorder, || {
+            for _ in 0..3 {
+                handle!(counter FORWARDED_TOTAL, "outcome" => "OK").increment(1);
+            }
+        });
+        let metrics = recorder.handle().render();
+        let line = "\nholdfast_forwarded_total{outcome=\"OK\"} 3\n";
+        assert!(metrics.contains(line), "{metrics}");
+    }
+}

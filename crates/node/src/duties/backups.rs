@@ -1,0 +1,257 @@
+//! Scheduled backups, if the configuration has `[backup]`.
+//!
+//! Nodes do not agree on who makes them. Each looks at the archive of the log regularly, and
+//! continues it if it is the first in turn, or if those before it make no progress (`archiver`). If
+//! two nodes archive the same entries, this costs a little time and nothing else. The node that
+//! archives the log also makes the full backups (`full`) when they are due (`due`).
+//!
+//! Both read the key file again for everything that they write, so the key can be replaced while
+//! the node runs. A full backup then follows, so that the new key alone restores the newest state.
+
+mod archiver;
+mod due;
+mod full;
+mod record;
+
+use std::collections::VecDeque;
+use std::io;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::time::Duration;
+
+use holdfast_backup::{BackupError, Key, Place, time_text};
+use holdfast_types::Millis;
+use holdfast_wire::v1;
+use tokio::time::Instant;
+
+pub(crate) use self::archiver::archive_log;
+pub(crate) use self::full::make_full_backups;
+use crate::base::alarms::Condition;
+use crate::base::metric_definitions::{BACKUP_RUNNING_SECONDS, LOG_ARCHIVE_AGE_SECONDS};
+use crate::config::{BackupSection, Config};
+use crate::core::Core;
+
+/// Maximum number of remembered digests. There is one per second.
+const DIGESTS_MAX: usize = 100_000;
+/// The alarm is raised if the newest archived entry is older than this, milliseconds, and also
+/// older than [`LATE_INTERVALS`].
+const LATE_MS: u64 = 300_000;
+/// The other limit of the same alarm, in intervals of the archive (`log_interval_seconds`).
+const LATE_INTERVALS: u64 = 5;
+
+/// What this node knows about the backups of its cluster.
+#[derive(Debug, Default)]
+pub(crate) struct Backups(Mutex<State>);
+
+#[derive(Debug, Default)]
+struct State {
+    /// The digest of the state after some log entries that are not archived yet.
+    digests: VecDeque<(u64, [u8; 16])>,
+    /// Whether this node archives the log.
+    is_archiver: bool,
+    /// The time of the newest archived entry.
+    archived_until: Option<Millis>,
+    /// Why this node could not look at the archive or continue it the last time.
+    log_problem: Option<Problem>,
+    /// Why this node could not make a full backup the last time.
+    full_problem: Option<String>,
+    /// Why expired backups are still there.
+    deletion_problem: Option<String>,
+    /// When the backups began that this node sends its state to, oldest first.
+    running: Vec<Weak<Instant>>,
+}
+
+/// Why a backup was not made.
+#[derive(Debug, thiserror::Error)]
+enum Problem {
+    #[error(transparent)]
+    Backup(#[from] BackupError),
+    #[error("the log or the state cannot be read: {0}")]
+    Unreadable(#[from] io::Error),
+    #[error("the node has no state yet")]
+    NoState,
+    #[error("entry {0} is no longer in this node's log, and no other node has archived it yet")]
+    Purged(u64),
+    #[error(
+        "after entry {0}, the archive has another history than this cluster, so its data was put back from copies; set \
+         backup.place to another place on all nodes"
+    )]
+    OtherHistory(u64),
+    #[error(
+        "the archive is encrypted, but this node has no backup.key_file, so it takes no part in backups; set it, or \
+         set backup.place to another place on all nodes"
+    )]
+    NoKey,
+}
+
+/// The key that is in the key file now.
+fn present_key(section: &BackupSection) -> Result<Option<Key>, BackupError> {
+    let Some(path) = &section.key_file else {
+        return Ok(None);
+    };
+    let failed = |why: String| BackupError::Key(format!("{}: {why}", path.display()));
+    let text = std::fs::read_to_string(path).map_err(|error| failed(error.to_string()))?;
+    let key = Key::parse(&text).map_err(|error| failed(error.to_string()))?;
+    Ok(Some(key))
+}
+
+/// Opens the configured folder or bucket, as soon as that is possible.
+async fn open_place(core: &Core, section: &BackupSection) -> Place {
+    loop {
+        match Place::open(&section.place) {
+            Ok(place) => return place,
+            Err(error) => core.backups.note_log_problem(Some(error.into())),
+        }
+        tokio::time::sleep(Duration::from_secs(section.log_interval_seconds)).await;
+    }
+}
+
+/// Why the configured backups would fail, as far as that can be seen without a connection. The node
+/// starts nevertheless, and tries again.
+pub fn backup_warning(config: &Config) -> Option<String> {
+    let section = config.backup.as_ref()?;
+    let error = present_key(section)
+        .and_then(|_| Place::open(&section.place))
+        .err()?;
+    Some(format!("[backup]: {error}"))
+}
+
+impl Backups {
+    /// The last moment that the archived log reaches, as far as this node knows.
+    pub(crate) fn archived_until(&self) -> Option<Millis> {
+        self.lock().archived_until
+    }
+
+    fn lock(&self) -> MutexGuard<'_, State> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Counts a backup as running until the result is dropped.
+    pub(crate) fn running(&self) -> Arc<Instant> {
+        let begun = Arc::new(Instant::now());
+        self.lock().running.push(Arc::downgrade(&begun));
+        begun
+    }
+
+    /// For how long the oldest of the running backups has run.
+    fn running_time(&self) -> Duration {
+        let running = &mut self.lock().running;
+        running.retain(|begun| begun.strong_count() > 0);
+        let oldest = running.iter().find_map(Weak::upgrade);
+        oldest.map_or(Duration::ZERO, |begun| begun.elapsed())
+    }
+
+    /// Notes how the last look at the archive ended. The log shows when trouble begins.
+    fn note_log_problem(&self, problem: Option<Problem>) {
+        let mut state = self.lock();
+        // `Purged` is usual for a while after a snapshot.
+        if let (None, Some(problem @ (Problem::Backup(_) | Problem::NoKey))) = (&state.log_problem, &problem)
+        {
+            tracing::warn!(%problem, "this node cannot archive the log, and keeps trying");
+        }
+        state.log_problem = problem;
+    }
+
+    /// Remembers the digest of the state after the entry at `index`.
+    fn note_digest(&self, index: u64, digest: [u8; 16]) {
+        let mut state = self.lock();
+        let digests = &mut state.digests;
+        if digests.back().is_none_or(|(last, _)| *last < index) {
+            digests.push_back((index, digest));
+        }
+        if digests.len() > DIGESTS_MAX {
+            digests.pop_front();
+        }
+    }
+
+    /// The last known digest after one of the entries from `first` to `last`, and its entry.
+    fn last_digest(&self, first: u64, last: u64) -> Option<(u64, [u8; 16])> {
+        let state = self.lock();
+        let digests = &state.digests;
+        let later = digests.partition_point(|(index, _)| *index <= last);
+        let found = digests.get(later.checked_sub(1)?)?;
+        (found.0 >= first).then_some(*found)
+    }
+
+    /// Notes how far the log is archived, and forgets the digests up to there.
+    fn note_archived(&self, index: u64, time: Millis, is_archiver: bool) {
+        let mut state = self.lock();
+        state.digests.retain(|(noted, _)| *noted > index);
+        state.archived_until = Some(time);
+        state.is_archiver = is_archiver;
+    }
+}
+
+/// Remembers the digest of the present state, and keeps the gauges up to date. Called every second.
+pub(crate) fn record(core: &Core) {
+    metrics::gauge!(BACKUP_RUNNING_SECONDS).set(core.backups.running_time().as_secs_f64());
+    if core.config.backup.is_none() {
+        return;
+    }
+    let (index, state) = core.group.applied();
+    core.backups.note_digest(index, state.digest);
+    let until = core.backups.lock().archived_until;
+    let age_ms = until.map(|until| core.clock.now().0.saturating_sub(until.0));
+    let age_s = age_ms.map_or(f64::INFINITY, |age_ms| {
+        Duration::from_millis(age_ms).as_secs_f64()
+    });
+    metrics::gauge!(LOG_ARCHIVE_AGE_SECONDS).set(age_s);
+}
+
+/// The alarm about backups.
+pub(crate) fn condition(core: &Core) -> Option<Condition> {
+    let section = core.config.backup.as_ref()?;
+    let state = core.backups.lock();
+    let limit_ms = LATE_MS.max(section.log_interval_seconds * 1_000 * LATE_INTERVALS);
+    let since = state
+        .archived_until
+        .max(Some(core.started_wall))
+        .unwrap_or_default();
+    let mut found = Vec::new();
+    if since.plus(limit_ms) < core.clock.now() {
+        let until = state.archived_until.map(time_text);
+        let until = until.map_or("nothing of the log is archived".into(), |until| {
+            format!("the log is archived only until {until}")
+        });
+        let why = state.log_problem.as_ref();
+        let why = why.map_or("no node continues the archive".into(), Problem::to_string);
+        found.push(format!("{until}: {why}"));
+    } else if let Some(why @ (Problem::NoKey | Problem::Backup(BackupError::Key(_)))) = &state.log_problem {
+        // Other nodes may hide this until it is this node's turn.
+        found.push(why.to_string());
+    }
+    if let Some(why) = &state.full_problem {
+        found.push(format!("the last full backup failed: {why}"));
+    }
+    if let Some(why) = &state.deletion_problem {
+        found.push(format!(
+            "expired backups are still there, with the accounts that were purged since (if something else deletes \
+             them, set backup.keep_days = 0): {why}"
+        ));
+    }
+    (!found.is_empty()).then(|| Condition {
+        kind: v1::AlarmKind::BackupFails,
+        member: None,
+        what: found.join("; "),
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_last_digest_within_a_file_is_found() {
+        let backups = Backups::default();
+        for index in [3, 3, 7, 12] {
+            backups.note_digest(index, [index as u8; 16]);
+        }
+        let found = |first, last| backups.last_digest(first, last).map(|(index, _)| index);
+        assert_eq!(found(1, 2), None);
+        assert_eq!(found(1, 9), Some(7));
+        assert_eq!(found(8, 11), None);
+        assert_eq!(found(12, 40), Some(12));
+        backups.note_archived(7, Millis(1), true);
+        assert_eq!(found(1, 9), None);
+        assert_eq!(found(1, 12), Some(12));
+    }
+}

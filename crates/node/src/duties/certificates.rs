@@ -1,0 +1,190 @@
+//! Reads certificates at the start and while the node runs, and warns about them.
+//!
+//! The files are read every few seconds, because no signal tells whether a file on a network or
+//! container file system has changed. `transport` has the certificates themselves.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use holdfast_types::{Clock, Millis};
+use holdfast_wire::v1;
+
+use crate::base::alarms::Condition;
+use crate::base::clock::SystemClock;
+use crate::base::lifecycle::Phase;
+use crate::base::metric_definitions::{CERTIFICATE_EXPIRY_SECONDS, CERTIFICATE_FILES_REFUSED};
+use crate::calls::access;
+use crate::config::Config;
+use crate::core::Core;
+use crate::start_error::StartError;
+use crate::transport::{Reread, SpanExporter, Tls, TransportError};
+
+/// How often the files are read.
+const READ: Duration = Duration::from_secs(5);
+/// How often the connections with other nodes learn which certificates are revoked.
+const FOLLOW: Duration = Duration::from_millis(200);
+/// Maximum number of clients that an alarm names.
+const CLIENTS_NAMED_MAX: usize = 5;
+
+/// Reads the configured certificates as a start does, and checks this node's own as other nodes and
+/// clients will.
+///
+/// # Errors
+/// If a certificate is missing or cannot be used, or if others will reject it: it has expired,
+/// lacks a required name or usage, or is from another authority.
+pub fn check_certificates(config: &Config) -> Result<(), StartError> {
+    SpanExporter::check(config)?;
+    let objections = Tls::load(config)?.map_or_else(Vec::new, |tls| tls.objections());
+    if objections.is_empty() {
+        Ok(())
+    } else {
+        Err(StartError::Transport(objections.join("\n  ")))
+    }
+}
+
+/// What an operator should know about certificates that [`check_certificates`] accepts: they expire
+/// soon, or lack the host where clients are told to connect. One sentence each.
+///
+/// # Errors
+/// If a certificate is missing or cannot be used.
+pub fn certificate_warnings(config: &Config) -> Result<Vec<String>, StartError> {
+    let Some(tls) = Tls::load(config)? else {
+        return Ok(Vec::new());
+    };
+    let mut warnings = expiring(&tls, SystemClock.now());
+    warnings.extend(tls.unnamed_hosts());
+    Ok(warnings)
+}
+
+/// A message for each file with a certificate that expires soon.
+fn expiring(tls: &Tls, now: Millis) -> Vec<String> {
+    let expiries = tls.expiries();
+    expiries.iter().filter_map(|expiry| expiry.warning(now)).collect()
+}
+
+/// Reads the configured certificates. An objection to one does not stop the start: others may
+/// accept the certificate, for example if this node's clock is wrong.
+pub(crate) fn load(config: &Config) -> Result<Option<Tls>, TransportError> {
+    let tls = Tls::load(config)?;
+    tls.iter().for_each(log_objections);
+    Ok(tls)
+}
+
+fn log_objections(tls: &Tls) {
+    for objection in tls.objections() {
+        tracing::error!(
+            objection,
+            "other nodes or clients will reject this node's certificate"
+        );
+    }
+}
+
+/// Keeps connections up to date with the files and with revocations, until the node stops.
+pub(crate) async fn keep_up_to_date(core: Arc<Core>) {
+    let Some(tls) = &core.tls else { return };
+    tokio::select! {
+        biased;
+        () = follow_revocations(&core, tls) => {}
+        () = follow_files(&core, tls) => {}
+    }
+}
+
+/// Opens new connections for the next messages to other nodes, with new handshakes.
+fn reconnect(core: &Core, tls: &Tls) {
+    if let Some(certificates) = tls.for_peers() {
+        core.group.replace_tls(certificates);
+    }
+    core.peers.reconnect();
+}
+
+async fn follow_revocations(core: &Core, tls: &Tls) {
+    let mut revision = 0;
+    // An error has stopped the node.
+    while let Ok(rules) = access::rules(core) {
+        if let Some(rules) = rules.filter(|rules| rules.value.revision != revision) {
+            revision = rules.value.revision;
+            if tls.revoke(rules.value.revoked.keys().cloned().collect()) {
+                reconnect(core, tls);
+            }
+        }
+        tokio::time::sleep(FOLLOW).await;
+    }
+}
+
+/// Reads the files again and again, and uses new certificates for new connections.
+async fn follow_files(core: &Core, tls: &Tls) {
+    loop {
+        let asked = tokio::select! {
+            biased;
+            () = core.lifecycle.reached(Phase::Stopping) => return,
+            () = core.read_certificates.notified() => true,
+            () = tokio::time::sleep(READ) => false,
+        };
+        match tls.read_again(asked).await {
+            Reread::Taken => {
+                reconnect(core, tls);
+                tracing::info!("new connections use the certificates that were just read");
+                log_objections(tls);
+            }
+            Reread::Unchanged if asked => tracing::info!("the certificate files have not changed"),
+            // The alarm is logged only when it begins, and then every hour.
+            Reread::Refused(why) if asked => {
+                tracing::error!(
+                    why,
+                    "the certificate files cannot be used; the earlier certificates stay in use"
+                );
+            }
+            Reread::Unchanged | Reread::Changing | Reread::Refused(_) => {}
+        }
+    }
+}
+
+/// The alarms about certificates.
+pub(crate) fn conditions(core: &Core) -> Vec<Condition> {
+    let Some(tls) = &core.tls else { return Vec::new() };
+    let mut found = Vec::new();
+    let mut raise = |kind, what| {
+        let member = None;
+        found.push(Condition { kind, member, what });
+    };
+    let mut expiring = expiring(tls, core.clock.now());
+    if tls.own_is_revoked() {
+        expiring.push("the certificate in tls.cert is revoked".to_owned());
+    }
+    if !expiring.is_empty() {
+        let what = format!(
+            "{}; replace the file, and the node reads it without a restart",
+            expiring.join("; ")
+        );
+        raise(v1::AlarmKind::CertificateExpires, what);
+    }
+    let mut clients = tls.expiring_clients(core.clock.now());
+    if clients.len() > CLIENTS_NAMED_MAX {
+        let more = clients.split_off(CLIENTS_NAMED_MAX).len();
+        clients.push(format!("{more} more expire later"));
+    }
+    if !clients.is_empty() {
+        let what = format!(
+            "{}; give each client a new one, and restart it",
+            clients.join("; ")
+        );
+        raise(v1::AlarmKind::ClientCertificateExpires, what);
+    }
+    if let Some(why) = tls.refused() {
+        let what = format!("the certificate files have changed, but the earlier ones stay in use: {why}");
+        raise(v1::AlarmKind::CertificateRefused, what);
+    }
+    found
+}
+
+/// Keeps the gauges up to date.
+pub(crate) fn record(core: &Core) {
+    let Some(tls) = &core.tls else { return };
+    let now = core.clock.now();
+    for expiry in tls.expiries() {
+        let left_s = expiry.left_s(now) as f64;
+        metrics::gauge!(CERTIFICATE_EXPIRY_SECONDS, "setting" => expiry.setting).set(left_s);
+    }
+    let refused = tls.refused().is_some();
+    metrics::gauge!(CERTIFICATE_FILES_REFUSED).set(f64::from(u8::from(refused)));
+}

@@ -1,0 +1,116 @@
+//! Reads all stored rows from time to time, to find damage while other nodes still have the data.
+//!
+//! Rows that no request reads could otherwise be damaged for years, and on several nodes. The reads
+//! are spread evenly over `automation.scrub_interval_s`, so they cost little. A damaged row stops
+//! the node, as in any other read.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use holdfast_markers::reached;
+use holdfast_storage::engine::Stall;
+use holdfast_types::Family;
+
+use crate::base::metric_definitions::SCRUBBED_BYTES_TOTAL;
+use crate::core::Core;
+
+/// The size of the rows that are read at once, bytes.
+const STEP_BYTES: u64 = 1 << 20;
+/// The shortest pause between two steps. It limits the rate to 50 MiB per second.
+const PAUSE_MIN: Duration = Duration::from_millis(20);
+
+/// Reads step after step, until a read fails.
+pub(crate) async fn repeat(core: Arc<Core>) {
+    let interval = Duration::from_secs(core.config.automation.scrub_interval_s);
+    let Some(mut place) = Place::random().filter(|_| !interval.is_zero()) else {
+        return;
+    };
+    loop {
+        let stored_bytes = core.engine.usage().map_or(0, |usage| usage.disk_bytes);
+        tokio::time::sleep(pause(interval, stored_bytes)).await;
+        if core.engine.stall() != Stall::None {
+            continue;
+        }
+        let from = place.key.clone();
+        let Ok(checked) = core.engine.check_rows(place.family(), from, STEP_BYTES).await else {
+            // The engine has reported the failure, and the node stops.
+            return;
+        };
+        reached!("scrubbing.rows-read");
+        metrics::counter!(SCRUBBED_BYTES_TOTAL).increment(checked.bytes);
+        place.advance(checked.next);
+    }
+}
+
+/// The pause after which all steps together take one interval. Each family needs at least one step.
+fn pause(interval: Duration, stored_bytes: u64) -> Duration {
+    let steps = stored_bytes / STEP_BYTES + Family::ALL.len() as u64;
+    (interval / u32::try_from(steps).unwrap_or(u32::MAX)).max(PAUSE_MIN)
+}
+
+/// Where the next step begins.
+#[derive(Debug, Clone, PartialEq, Eq)]
+struct Place {
+    /// The position of the family in [`Family::ALL`].
+    family: usize,
+    key: Bytes,
+}
+
+impl Place {
+    /// A random place. A node that restarts often would otherwise never get beyond the first rows.
+    /// `None`: the operating system provides no random numbers.
+    fn random() -> Option<Self> {
+        let mut random = [0; 3];
+        getrandom::fill(&mut random).ok()?;
+        let [family, key @ ..] = random;
+        Some(Place {
+            family: usize::from(family) % Family::ALL.len(),
+            key: Bytes::copy_from_slice(&key),
+        })
+    }
+
+    fn family(&self) -> Family {
+        Family::ALL[self.family]
+    }
+
+    /// Continues at this key, or with the next family.
+    fn advance(&mut self, next: Option<Bytes>) {
+        match next {
+            Some(key) => self.key = key,
+            None => {
+                self.family = (self.family + 1) % Family::ALL.len();
+                self.key = Bytes::new();
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn all_steps_together_take_one_interval() {
+        let week = Duration::from_secs(7 * 86_400);
+        let families = Family::ALL.len() as u32;
+        assert_eq!(pause(week, 0), week / families);
+        let steps = 100 * 1_024;
+        let pause_of_100_gib = pause(week, 100 << 30);
+        assert_eq!(pause_of_100_gib, week / (steps + families));
+        assert!(pause_of_100_gib > Duration::from_secs(5));
+        assert_eq!(pause(Duration::from_secs(1), 1 << 40), PAUSE_MIN);
+    }
+
+    #[test]
+    fn after_the_last_family_comes_the_first() {
+        let mut place = Place {
+            family: Family::ALL.len() - 1,
+            key: Bytes::from_static(b"k"),
+        };
+        place.advance(Some(Bytes::from_static(b"l")));
+        assert_eq!((place.family, &place.key[..]), (Family::ALL.len() - 1, &b"l"[..]));
+        place.advance(None);
+        assert_eq!((place.family, &place.key[..]), (0, &b""[..]));
+    }
+}

@@ -1,0 +1,182 @@
+//! Transfers of leadership, and the nodes that must not get it.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::future::join_all;
+use holdfast_consensus::{GroupStatus, MemberRole, MembershipError};
+use holdfast_markers::reached;
+use holdfast_types::NodeId;
+use holdfast_wire::convert::members;
+use holdfast_wire::internal::{ReportReply, ReportRequest};
+use holdfast_wire::status::Reason;
+use holdfast_wire::v1;
+use tokio::time::Instant;
+
+use crate::base::admission::{Permit, Work};
+use crate::base::failure::Failure;
+use crate::base::lifecycle::Phase;
+use crate::calls::call::Call;
+use crate::calls::router::Mutation;
+use crate::core::Core;
+use crate::services::cluster::member;
+use crate::services::cluster::refused_member;
+
+/// How long another member may take to report its state. It is at most a quarter of the time until
+/// the deadline, so that the call can still be answered.
+const REPORT: Duration = Duration::from_secs(1);
+
+/// Hands leadership to another voter, if this node leads and there is one.
+pub(crate) async fn hand_over(core: &Core, deadline: Instant) {
+    if let Err(error) = step_down(core, deadline).await {
+        reached!("leadership.not-handed-over");
+        tracing::warn!(%error, "leadership could not be handed over");
+    }
+}
+
+/// Hands leadership to another voter, if this node leads.
+///
+/// # Errors
+/// If no other voter has taken over.
+pub(crate) async fn step_down(core: &Core, deadline: Instant) -> Result<(), MembershipError> {
+    if !core.leadership().is_me {
+        return Ok(());
+    }
+    match transfer(core, None, deadline).await {
+        Ok(leader) => tracing::info!(leader, "leadership was handed over"),
+        // This node has just lost the leadership.
+        Err(MembershipError::NotLeader { .. }) => {}
+        Err(error) => return Err(error),
+    }
+    Ok(())
+}
+
+/// Hands leadership to `to`. Without `to`, hands it to a voter that answers and is not draining, if
+/// there is one.
+async fn transfer(core: &Core, to: Option<NodeId>, deadline: Instant) -> Result<NodeId, MembershipError> {
+    let avoid = match to {
+        Some(_) => Vec::new(),
+        None => unwilling(core, &core.group.status(), deadline).await,
+    };
+    core.group.transfer_leadership(to, &avoid, deadline).await
+}
+
+impl Mutation for v1::TransferLeadershipRequest {
+    type Response = v1::TransferLeadershipResponse;
+    const REPEATABLE: bool = false;
+    const WORK: Option<Work> = None;
+
+    async fn run(
+        self,
+        core: &Arc<Core>,
+        call: &Call,
+        _permit: Option<Arc<Permit>>,
+    ) -> Result<v1::TransferLeadershipResponse, Failure> {
+        let (to, actor) = members::transfer_leadership(self)?;
+        if !core.leadership().is_me {
+            return Err(core.not_leader());
+        }
+        if let Some(to) = to {
+            let status = core.group.status();
+            member(&status, to)?;
+            not_draining(core, &status, to, call.deadline.at()).await?;
+        }
+        let handed = transfer(core, to, call.deadline.at()).await;
+        let leader_node_id = handed.map_err(|error| refused_member(core, error, to))?;
+        tracing::info!(
+            leader = leader_node_id,
+            actor = actor.actor,
+            reason = actor.reason,
+            "leadership was handed over"
+        );
+        Ok(v1::TransferLeadershipResponse {
+            leader_node_id,
+            term: core.leadership().term,
+        })
+    }
+}
+
+/// Refuses to transfer leadership to a draining node. If the node does not answer, consensus
+/// refuses the transfer.
+async fn not_draining(
+    core: &Core,
+    status: &GroupStatus,
+    node: NodeId,
+    deadline: Instant,
+) -> Result<(), Failure> {
+    let draining = if node == core.node_id() {
+        core.lifecycle.phase() >= Phase::Draining
+    } else {
+        report(core, status, node, deadline)
+            .await
+            .is_some_and(|report| report.draining)
+    };
+    if draining {
+        return Err(Failure::new(
+            Reason::MemberDraining,
+            format!("node {node} is draining; undo the drain first, or choose another node"),
+        ));
+    }
+    Ok(())
+}
+
+/// Refuses to drain this node if it is the last one that clients can use: all other voters that
+/// answer are draining.
+pub(crate) async fn not_the_last(core: &Core, deadline: Instant) -> Result<(), Failure> {
+    let others = other_voters(core, &core.group.status(), deadline).await;
+    if others.iter().any(|(_, draining)| *draining == Some(false)) {
+        return Ok(());
+    }
+    let draining: Vec<String> = others
+        .iter()
+        .filter(|(_, draining)| draining.is_some())
+        .map(|(node, _)| node.to_string())
+        .collect();
+    if draining.is_empty() {
+        return Ok(());
+    }
+    Err(Failure::new(
+        Reason::MemberDraining,
+        format!(
+            "clients would have no node left, because all other voters that answer are draining or stopping: {}. Undo a \
+             drain first, or wait until a stopped node is back",
+            draining.join(", ")
+        ),
+    ))
+}
+
+/// The other voters that are draining or stopping, or do not answer.
+async fn unwilling(core: &Core, status: &GroupStatus, deadline: Instant) -> Vec<NodeId> {
+    let others = other_voters(core, status, deadline).await;
+    others
+        .into_iter()
+        .filter(|(_, draining)| *draining != Some(false))
+        .map(|(node, _)| node)
+        .collect()
+}
+
+/// The other voters, and whether each is draining or stopping. `None`: it does not answer.
+async fn other_voters(core: &Core, status: &GroupStatus, deadline: Instant) -> Vec<(NodeId, Option<bool>)> {
+    let voters = status
+        .members
+        .iter()
+        .filter(|member| member.role == MemberRole::Voter && member.id != core.node_id());
+    let asked = voters.map(|member| async {
+        let answer = report(core, status, member.id, deadline).await;
+        (member.id, answer.map(|report| report.draining))
+    });
+    join_all(asked).await
+}
+
+/// The report of another member, if it answers in time.
+async fn report(core: &Core, status: &GroupStatus, node: NodeId, deadline: Instant) -> Option<ReportReply> {
+    let member = status.members.iter().find(|member| member.id == node)?;
+    let request = ReportRequest {
+        header: Some(core.peers.header(node)),
+        ..ReportRequest::default()
+    };
+    let mut client = core.peers.client(&member.addresses.peer).ok()?;
+    let limit = REPORT.min(deadline.saturating_duration_since(Instant::now()) / 4);
+    let answer = tokio::time::timeout(limit, client.report(request)).await;
+    Some(answer.ok()?.ok()?.into_inner())
+}

@@ -1,0 +1,298 @@
+//! Gives votes to learners without an operator, if the settings in `[automation]` allow it.
+//!
+//! - While there are fewer than `voters` voters, a learner that has caught up gets a vote.
+//! - A voter that has not responded for `replace_after_s` is replaced by a learner that has caught
+//!   up. That includes a damaged node, because it stops by itself.
+//!
+//! Learners that are not needed for this are spares. The leader carries out the same requests that
+//! an operator would send, with the same checks: the voters change only while a majority of them,
+//! before and after the change, stores new log entries.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use holdfast_consensus::{GroupStatus, MemberRole, MemberStatus};
+use holdfast_markers::reached;
+use holdfast_types::NodeId;
+use holdfast_wire::status::Reason;
+use holdfast_wire::v1;
+use tokio::time::Instant;
+
+use crate::base::failure::Failure;
+use crate::calls::call::{Call, context_of_the_cluster};
+use crate::calls::router::Mutation;
+use crate::config::AutomationSection;
+use crate::core::Core;
+use crate::observe::status::to_message;
+
+/// How often the leader looks at the members.
+const LOOK: Duration = Duration::from_secs(2);
+/// The pause after a change was refused, unless another change was the reason.
+const REFUSED: Duration = Duration::from_secs(30);
+/// How long a change may take.
+const CHANGE: Duration = Duration::from_secs(60);
+/// How many log entries a spare may be behind.
+const BEHIND_MAX: u64 = 1_000;
+/// A spare must have responded within this time.
+const SILENCE_MAX: Duration = Duration::from_secs(2);
+
+/// A change of the voters.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Step {
+    Promote(NodeId),
+    Replace { old: NodeId, new: NodeId },
+}
+
+/// Keeps the number of voters that respond, while this node leads.
+pub(crate) async fn keep(core: Arc<Core>) {
+    let automation = &core.config.automation;
+    if automation.voters == 0 && automation.replace_after_s == 0 {
+        return;
+    }
+    let mut leadership = core.group.leadership();
+    let mut leads_since: Option<(u64, Instant)> = None;
+    loop {
+        let Ok(term) = leadership
+            .wait_for(|now| now.is_me && now.ready)
+            .await
+            .map(|now| now.term)
+        else {
+            return;
+        };
+        // A new leader does not know how long members were silent before its term.
+        let since = match leads_since {
+            Some((known, since)) if known == term => since,
+            _ => Instant::now(),
+        };
+        leads_since = Some((term, since));
+        let mut pause = LOOK;
+        let step = next(&core.group.status(), automation, since.elapsed());
+        if let Some(step) = step
+            && let Err(failure) = take(&core, step).await
+        {
+            tracing::warn!(?step, reason = ?failure.reason(), "the voters could not be changed automatically yet");
+            pause = pause_after(failure.reason());
+        }
+        tokio::time::sleep(pause).await;
+    }
+}
+
+/// The pause after a change that failed for this reason.
+fn pause_after(reason: Reason) -> Duration {
+    match reason {
+        Reason::MembershipChanged | Reason::MembershipChangeInProgress => LOOK,
+        _ => REFUSED,
+    }
+}
+
+/// Whether a learner has caught up and responds, so that it can get a vote.
+pub(crate) fn is_ready(status: &GroupStatus, member: &MemberStatus) -> bool {
+    let responds = |silence_ms| Duration::from_millis(silence_ms) <= SILENCE_MAX;
+    member.role == MemberRole::Learner
+        && member.matched.is_some()
+        && member.snapshot.is_none()
+        && status.lag_entries(member) <= BEHIND_MAX
+        && member.last_heard_ms.is_some_and(responds)
+}
+
+/// The change that is due. `leading`: how long this node has led.
+fn next(status: &GroupStatus, automation: &AutomationSection, leading: Duration) -> Option<Step> {
+    if status.membership_changing() || !status.membership_committed {
+        return None;
+    }
+    let silence = |member: &MemberStatus| member.last_heard_ms.map_or(leading, Duration::from_millis);
+    let mut members = status.members.iter();
+    let spare = members.find(|member| is_ready(status, member))?.id;
+    let voters = || {
+        let members = status.members.iter();
+        members.filter(|member| member.role == MemberRole::Voter)
+    };
+    let patience = Duration::from_secs(automation.replace_after_s);
+    // A member that is installing a snapshot does not answer heartbeats.
+    let is_dead = |voter: &&MemberStatus| {
+        voter.id != status.node_id && voter.snapshot.is_none() && silence(voter) >= patience
+    };
+    if !patience.is_zero()
+        && let Some(dead) = voters().find(is_dead)
+    {
+        return Some(Step::Replace {
+            old: dead.id,
+            new: spare,
+        });
+    }
+    ((voters().count() as u64) < automation.voters).then_some(Step::Promote(spare))
+}
+
+/// Carries out a change as if an operator had requested it.
+async fn take(core: &Arc<Core>, step: Step) -> Result<(), Failure> {
+    let call = Call::of_the_cluster(CHANGE);
+    let status = core.group.status();
+    match step {
+        Step::Promote(node_id) => {
+            let why = "there were fewer voters than automation.voters";
+            let request = v1::PromoteMemberRequest {
+                node_id,
+                expected_membership_id: status.membership_id,
+                context: Some(context_of_the_cluster(why)),
+                ..v1::PromoteMemberRequest::default()
+            };
+            Box::pin(request.run(core, &call, None)).await?;
+            reached!("spares.promoted");
+        }
+        Step::Replace { old, new } => {
+            let why = "it had not responded for automation.replace_after_s";
+            replace(core, &call, &status, (old, new), why).await?;
+            reached!("spares.took-over");
+        }
+    }
+    Ok(())
+}
+
+/// Gives the vote of `old` to the member `new` and removes `old`, as if an operator had requested
+/// it. Refused if the membership is no longer the one in `status`. `why` is logged.
+pub(crate) async fn replace(
+    core: &Arc<Core>,
+    call: &Call,
+    status: &GroupStatus,
+    (old, new): (NodeId, NodeId),
+    why: &str,
+) -> Result<(), Failure> {
+    let member = status.members.iter().find(|member| member.id == new);
+    let request = v1::ReplaceMemberRequest {
+        old_node_id: old,
+        new_node_id: new,
+        addresses: member.map(|member| to_message(&member.addresses)),
+        expected_membership_id: status.membership_id.clone(),
+        context: Some(context_of_the_cluster(why)),
+        ..v1::ReplaceMemberRequest::default()
+    };
+    Box::pin(request.run(core, call, None)).await.map(drop)
+}
+
+#[cfg(test)]
+pub(crate) mod testing {
+    use holdfast_consensus::{LogPosition, PeerAddresses, Role};
+
+    use super::*;
+
+    /// A member that responded this many seconds ago, and has the whole log.
+    pub(crate) fn member(id: NodeId, role: MemberRole, silence_s: Option<u64>) -> MemberStatus {
+        MemberStatus {
+            id,
+            role,
+            addresses: PeerAddresses::default(),
+            matched: Some(5_000),
+            last_heard_ms: silence_s.map(|seconds| seconds * 1_000),
+            snapshot: None,
+        }
+    }
+
+    /// What node 1 knows as the leader.
+    pub(crate) fn status(members: Vec<MemberStatus>) -> GroupStatus {
+        let end = Some(LogPosition {
+            term: 2,
+            index: 5_000,
+        });
+        GroupStatus {
+            node_id: 1,
+            role: Role::Leader,
+            term: 2,
+            vote: String::new(),
+            leader: Some(1),
+            last_log: end,
+            committed: end,
+            applied: end,
+            snapshot: None,
+            purged: None,
+            quorum_age_ms: Some(0),
+            members,
+            membership_id: "2-7".to_owned(),
+            membership_committed: true,
+            voter_sets: vec![vec![1, 2, 3]],
+            sync_age_ms: None,
+            log_requests: 0,
+            readers: 0,
+            recovered: true,
+            fatal: None,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::testing::{member, status};
+    use super::*;
+
+    const HOUR: Duration = Duration::from_secs(3_600);
+
+    fn settings(voters: u64, replace_after_s: u64) -> AutomationSection {
+        AutomationSection {
+            voters,
+            replace_after_s,
+            ..AutomationSection::default()
+        }
+    }
+
+    #[test]
+    fn a_voter_that_stays_silent_is_replaced_by_a_spare() {
+        use MemberRole::{Learner, Voter};
+        let silent_for = |silence_s, leading| {
+            let members = vec![
+                member(1, Voter, None),
+                member(2, Voter, Some(0)),
+                member(3, Voter, silence_s),
+                member(4, Learner, Some(0)),
+            ];
+            next(&status(members), &settings(3, 600), leading)
+        };
+        let replaced = Some(Step::Replace { old: 3, new: 4 });
+        assert_eq!(silent_for(Some(600), HOUR), replaced);
+        assert_eq!(silent_for(Some(599), HOUR), None);
+        // It has not responded since this node leads.
+        assert_eq!(silent_for(None, HOUR), replaced);
+        assert_eq!(silent_for(None, Duration::from_secs(599)), None);
+    }
+
+    #[test]
+    fn learners_get_votes_until_there_are_enough_voters() {
+        use MemberRole::{Learner, Voter};
+        let members = vec![
+            member(1, Voter, None),
+            member(2, Voter, Some(9)),
+            member(3, Learner, Some(9)),
+            member(4, Learner, Some(1)),
+        ];
+        let next = |voters, replace_after_s| {
+            next(&status(members.clone()), &settings(voters, replace_after_s), HOUR)
+        };
+        assert_eq!(next(3, 0), Some(Step::Promote(4)), "node 3 does not respond");
+        assert_eq!(next(0, 600), None, "only operators give votes");
+        assert_eq!(next(1, 0), None, "there are enough");
+    }
+
+    #[test]
+    fn a_change_by_an_operator_delays_the_next_one_only_briefly() {
+        assert_eq!(pause_after(Reason::MembershipChanged), LOOK);
+        assert_eq!(pause_after(Reason::MembershipChangeInProgress), LOOK);
+        assert_eq!(pause_after(Reason::QuorumAtRisk), REFUSED);
+    }
+
+    #[test]
+    fn nothing_happens_without_a_spare_or_during_a_change() {
+        use MemberRole::{Learner, Voter};
+        let voters = [1, 2, 3].map(|id| member(id, Voter, None));
+        assert_eq!(next(&status(voters.to_vec()), &settings(5, 600), HOUR), None);
+
+        let mut behind = member(4, Learner, Some(0));
+        behind.matched = Some(10);
+        let mut members = voters.to_vec();
+        members.push(behind);
+        assert_eq!(next(&status(members), &settings(5, 600), HOUR), None);
+
+        let mut members = voters.to_vec();
+        members.push(member(4, Learner, Some(0)));
+        let mut changing = status(members);
+        changing.voter_sets.push(vec![1, 2, 3, 4]);
+        assert_eq!(next(&changing, &settings(5, 600), HOUR), None);
+    }
+}

@@ -1,0 +1,124 @@
+//! Whether clients should use this node. `/readyz`, `grpc.health.v1` and the gauge `holdfast_ready`
+//! all get their answer here.
+//!
+//! An election is no reason to leave a node. The node keeps calls until there is a leader again,
+//! and if all nodes turned clients away, they would have nowhere to go. What counts is whether a
+//! quorum has recently confirmed a leader to this node. A leader that has lost its followers gets
+//! no such confirmation, and neither does a follower that has lost its leader. A suspect
+//! (`replicas`) has no quorum either, because no majority confirms its state.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use holdfast_markers::reached;
+use tokio::time::Instant;
+
+use crate::base::lifecycle::Phase;
+use crate::base::metric_definitions::{READY, STALENESS_SECONDS};
+use crate::core::Core;
+use crate::observe::overview::Newest;
+use crate::transport::{Health, Probe, Readiness};
+
+/// A quorum is asked to confirm the leader at least this often, even if there are no reads.
+const PROBE: Duration = Duration::from_secs(2);
+/// How often the node checks whether a quorum still confirms the leader. Other changes take effect
+/// immediately.
+const CHECK_INTERVAL: Duration = Duration::from_millis(250);
+
+/// Whether clients should use this node now.
+fn readiness(core: &Core) -> Readiness {
+    match core.lifecycle.phase() {
+        Phase::Starting => Readiness::Starting,
+        Phase::Draining => Readiness::Draining,
+        Phase::Stopping | Phase::Stopped => Readiness::Stopping,
+        Phase::Serving if core.group.is_suspect() => Readiness::NoQuorum,
+        Phase::Serving if confirmed_lately(core) => Readiness::Ready,
+        Phase::Serving if core.leadership().leader.is_some() => Readiness::NoQuorum,
+        Phase::Serving => Readiness::NoLeader,
+    }
+}
+
+/// Whether a quorum confirms a leader, or did so within the time that an election may take.
+fn confirmed_lately(core: &Core) -> bool {
+    let election = Duration::from_millis(core.config.raft.election_timeout_ms_max * 4);
+    let age = core.group.staleness();
+    core.group.confirmed_leader().is_some() || age.is_some_and(|age| age <= PROBE + election)
+}
+
+/// Keeps `health` up to date until the node stops.
+pub(crate) async fn keep_up_to_date(core: Arc<Core>, health: Health) {
+    let mut leadership = core.group.leadership();
+    let mut phases = core.lifecycle.phases();
+    let mut last = None;
+    loop {
+        let phase = *phases.borrow_and_update();
+        leadership.mark_unchanged();
+        if phase == Phase::Serving && core.group.confirmed_leader().is_none() {
+            // The node has just started, or a quorum may be back. The regular probe runs only once
+            // a second, so a quorum is asked now.
+            drop(core.group.read_barrier(Instant::now() + CHECK_INTERVAL).await);
+        }
+        let readiness = readiness(&core);
+        if last != Some(readiness) {
+            last = Some(readiness);
+            if readiness == Readiness::NoQuorum {
+                reached!("health.quorum-lost");
+            }
+            tracing::info!(readiness = readiness.text(), "the node's readiness changed");
+            health.set(readiness == Readiness::Ready);
+        }
+        let ready = f64::from(u8::from(readiness == Readiness::Ready));
+        metrics::gauge!(READY).set(ready);
+        let age = core
+            .group
+            .staleness()
+            .map_or(f64::INFINITY, |age| age.as_secs_f64());
+        metrics::gauge!(STALENESS_SECONDS).set(age);
+        if phase >= Phase::Stopping {
+            health.end();
+            return;
+        }
+        tokio::select! {
+            biased;
+            _ = phases.changed() => {}
+            _ = leadership.changed() => {}
+            () = tokio::time::sleep(CHECK_INTERVAL) => {}
+        }
+    }
+}
+
+/// The node's state for the HTTP endpoint.
+#[derive(Clone)]
+#[cfg_attr(madsim, allow(dead_code, reason = "there is no HTTP in simulation"))]
+pub(crate) struct CoreProbe {
+    core: Arc<Core>,
+    newest: Arc<Newest>,
+}
+
+impl CoreProbe {
+    pub(crate) fn new(core: &Arc<Core>) -> Self {
+        CoreProbe {
+            core: core.clone(),
+            newest: Arc::default(),
+        }
+    }
+}
+
+impl Probe for CoreProbe {
+    fn fatal(&self) -> Option<String> {
+        self.core.fatal.reason()
+    }
+
+    fn readiness(&self) -> Readiness {
+        readiness(&self.core)
+    }
+
+    fn admit(&self, extensions: &tonic::Extensions) -> Result<(), tonic::Status> {
+        crate::calls::access::check_observer(&self.core, extensions)
+    }
+
+    async fn overview(&self) -> Result<Bytes, String> {
+        self.newest.json(&self.core).await
+    }
+}

@@ -1,0 +1,316 @@
+//! ForwardService, on the peer port: carries out requests that other nodes forward, if this node
+//! leads. They forward all mutations, and reads while they lag.
+//!
+//! The sending node has authenticated the caller, and this node trusts it, because only nodes of
+//! this cluster can call here. A request is forwarded only once: a node that does not lead refuses
+//! it and names the leader.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use holdfast_machine::FEATURE_LEVEL;
+use holdfast_markers::reached;
+use holdfast_types::{Caller, NodeId};
+use holdfast_wire::internal::forward_service_server::ForwardService;
+use holdfast_wire::internal::{
+    ForwardReply, ForwardRequest, ObserveReply, ObserveRequest, ReportReply, ReportRequest,
+};
+use holdfast_wire::status::{Problem, Reason};
+use holdfast_wire::{internal, v1};
+use prost::Message;
+use tonic::{Code, Request, Response, Status};
+use tracing::Instrument;
+
+use crate::base::admission::{Permit, Work};
+use crate::base::deadline::Deadline;
+use crate::base::failure::Failure;
+use crate::base::lifecycle::Phase;
+use crate::base::methods;
+use crate::base::trace::TraceContext;
+use crate::calls::access;
+use crate::calls::call::Call;
+use crate::calls::leader_reads::Read;
+use crate::calls::router::{Forwardable, Mutation};
+use crate::calls::telemetry::Running;
+use crate::core::Core;
+use crate::members::joining;
+use crate::members::rebuilding;
+use crate::members::replicas;
+use crate::members::roster;
+use crate::observe::overview;
+use crate::transport::Presented;
+
+/// The service.
+#[derive(Clone)]
+pub(crate) struct Forward(pub(crate) Arc<Core>);
+
+#[tonic::async_trait]
+impl ForwardService for Forward {
+    async fn forward(&self, request: Request<ForwardRequest>) -> Result<Response<ForwardReply>, Status> {
+        let message = request.into_inner();
+        self.0
+            .peers
+            .check(message.header.as_ref())
+            .map_err(Failure::for_node)?;
+        let trace = TraceContext::of_forwarded(&message.trace_parent, self.0.exporter.is_some());
+        let span = tracing::info_span!("forwarded", method = message.method, trace_id = %trace.trace_id);
+        let call = Call {
+            caller: Caller::new(message.caller),
+            certificate: Presented::to_another_node(&message.caller_certificate).map(Arc::new),
+            address: None,
+            trace,
+            deadline: Deadline::after(std::time::Duration::from_millis(message.deadline_ms.into())),
+        };
+        let mut running = Running::begin(&self.0, &message.method, &call.trace, true);
+        let work = carry_out(&self.0, &message.method, message.request, &call);
+        let work = running.timeline.clone().follow(work);
+        let ended = holdfast_consensus::traced(call.trace.to_header(), work)
+            .instrument(span)
+            .await;
+        let ended = self.0.unless_failed(ended).map_err(Failure::for_node);
+        running.code = ended.as_ref().map_or_else(Status::code, |_| Code::Ok);
+        Ok(Response::new(ForwardReply { response: ended? }))
+    }
+
+    async fn report(&self, request: Request<ReportRequest>) -> Result<Response<ReportReply>, Status> {
+        let request = request.into_inner();
+        let sender = self.0.peers.check(request.header.as_ref()).map_err(|refusal| {
+            let refusal = joining::to_stranger(&self.0, refusal);
+            rebuilding::with_former_ids(&self.0, refusal).for_node()
+        })?;
+        Ok(Response::new(report(&self.0, sender, &request)))
+    }
+
+    async fn observe(&self, request: Request<ObserveRequest>) -> Result<Response<ObserveReply>, Status> {
+        let header = request.into_inner().header;
+        self.0.peers.check(header.as_ref()).map_err(Failure::for_node)?;
+        let overview = Some(overview::of_this_node(&self.0));
+        Ok(Response::new(ObserveReply { overview }))
+    }
+}
+
+/// Lists the requests that nodes forward, each with the name that nodes use for it.
+macro_rules! forwardable {
+    (
+        mutations { $($message:ty = $name:expr;)* }
+        reads { $($read:ty = $read_name:expr;)* }
+    ) => {
+        $(
+            impl Forwardable for $message {
+                fn name() -> &'static str {
+                    $name
+                }
+            }
+        )*
+        $(
+            impl Forwardable for $read {
+                fn name() -> &'static str {
+                    $read_name
+                }
+            }
+        )*
+
+        /// Finds the request with this name and carries it out.
+        async fn carry_out(
+            core: &Arc<Core>,
+            name: &str,
+            request: Bytes,
+            call: &Call,
+        ) -> Result<Bytes, Failure> {
+            $(
+                if name == $name {
+                    return change::<$message>(core, request, call).await;
+                }
+            )*
+            $(
+                if name == $read_name {
+                    return answer::<$read>(core, request, call).await;
+                }
+            )*
+            Err(Failure::new(
+                Reason::Unimplemented,
+                format!("the leader runs a release that does not support {name:?}; finish the upgrade"),
+            ))
+        }
+
+        #[cfg(test)]
+        fn names() -> Vec<&'static str> {
+            vec![$($name,)* $($read_name,)*]
+        }
+    };
+}
+
+forwardable! {
+    mutations {
+        v1::CreateAccountRequest = methods::CREATE_ACCOUNT.name;
+        v1::UpdateAccountRequest = methods::UPDATE_ACCOUNT.name;
+        v1::ChangeIdentifiersRequest = methods::CHANGE_IDENTIFIERS.name;
+        v1::DeleteAccountRequest = methods::DELETE_ACCOUNT.name;
+        v1::UndeleteAccountRequest = methods::UNDELETE_ACCOUNT.name;
+        v1::BatchChangeAccountsRequest = methods::BATCH_CHANGE_ACCOUNTS.name;
+        v1::AddCredentialRequest = methods::ADD_CREDENTIAL.name;
+        v1::ReplaceCredentialRequest = methods::REPLACE_CREDENTIAL.name;
+        v1::RevokeCredentialRequest = methods::REVOKE_CREDENTIAL.name;
+        v1::RecordLoginRequest = methods::RECORD_LOGIN.name;
+        v1::ReleaseIdentifierRequest = methods::RELEASE_IDENTIFIER.name;
+        v1::CreateVerificationCodeRequest = methods::CREATE_VERIFICATION_CODE.name;
+        v1::RedeemVerificationCodeRequest = methods::REDEEM_VERIFICATION_CODE.name;
+        v1::AddRestrictionRequest = methods::ADD_RESTRICTION.name;
+        v1::RemoveRestrictionRequest = methods::REMOVE_RESTRICTION.name;
+        v1::PlaceLegalHoldRequest = methods::PLACE_LEGAL_HOLD.name;
+        v1::LiftLegalHoldRequest = methods::LIFT_LEGAL_HOLD.name;
+        v1::PurgeAccountRequest = methods::PURGE_ACCOUNT.name;
+        v1::MergeAccountsRequest = methods::MERGE_ACCOUNTS.name;
+        v1::UndoMergeRequest = methods::UNDO_MERGE.name;
+        v1::UpdateRealmRequest = methods::UPDATE_REALM.name;
+        v1::RecordBackupRequest = methods::RECORD_BACKUP.name;
+        v1::UpdateAccessRequest = methods::UPDATE_ACCESS.name;
+        v1::RevokeCertificateRequest = methods::REVOKE_CERTIFICATE.name;
+        v1::AddLearnerRequest = methods::ADD_LEARNER.name;
+        v1::PromoteMemberRequest = methods::PROMOTE_MEMBER.name;
+        v1::RemoveMemberRequest = methods::REMOVE_MEMBER.name;
+        v1::ReplaceMemberRequest = methods::REPLACE_MEMBER.name;
+        v1::SetMemberAddressesRequest = methods::SET_MEMBER_ADDRESSES.name;
+        v1::TransferLeadershipRequest = methods::TRANSFER_LEADERSHIP.name;
+        v1::FinalizeUpgradeRequest = methods::FINALIZE_UPGRADE.name;
+        internal::ImportStep = "holdfast.internal.v1.ImportStep";
+        internal::ExtendedImportStep = "holdfast.internal.v1.ExtendedImportStep";
+        internal::ImportSteps = "holdfast.internal.v1.ImportSteps";
+        internal::ImportCheckpoint = "holdfast.internal.v1.ImportCheckpoint";
+        internal::BackupStep = "holdfast.internal.v1.BackupStep";
+        internal::AuditStep = "holdfast.internal.v1.AuditStep";
+    }
+    reads {
+        v1::GetAccountRequest = methods::GET_ACCOUNT.name;
+        v1::BatchGetAccountsRequest = methods::BATCH_GET_ACCOUNTS.name;
+        v1::LookupAccountRequest = methods::LOOKUP_ACCOUNT.name;
+        v1::BatchLookupAccountsRequest = methods::BATCH_LOOKUP_ACCOUNTS.name;
+        v1::ListAccountsRequest = methods::LIST_ACCOUNTS.name;
+        v1::SearchAccountsRequest = methods::SEARCH_ACCOUNTS.name;
+        v1::ListAccountChangesRequest = methods::LIST_ACCOUNT_CHANGES.name;
+        v1::ListCredentialsRequest = methods::LIST_CREDENTIALS.name;
+        v1::GetHeldAccountRequest = methods::GET_HELD_ACCOUNT.name;
+        v1::GetLoginRecordRequest = methods::GET_LOGIN_RECORD.name;
+        v1::CheckIdentifierRequest = methods::CHECK_IDENTIFIER.name;
+        v1::GetRealmRequest = methods::GET_REALM.name;
+        v1::GetAccessRequest = methods::GET_ACCESS.name;
+        v1::ListAuditRecordsRequest = methods::LIST_AUDIT_RECORDS.name;
+    }
+}
+
+/// Carries out a mutation.
+async fn change<M: Mutation>(core: &Arc<Core>, request: Bytes, call: &Call) -> Result<Bytes, Failure> {
+    let (message, permit) = admit::<M>(core, request, M::WORK, call).await?;
+    let response = message.run(core, call, permit.map(Arc::new)).await?;
+    Ok(response.encode_to_vec().into())
+}
+
+/// Answers a read for a node that lags.
+async fn answer<M: Read>(core: &Core, request: Bytes, call: &Call) -> Result<Bytes, Failure> {
+    let (message, _permit) = admit::<M>(core, request, Some(Work::Read), call).await?;
+    let response = message.answer(core, call).await?;
+    // A leader that was deposed without noticing knew older rules before the read.
+    access::admit(core, M::name(), call).await?;
+    Ok(response.encode_to_vec().into())
+}
+
+/// Admits and decodes a request, if this node leads.
+async fn admit<M: Forwardable + Message + Default>(
+    core: &Core,
+    request: Bytes,
+    work: Option<Work>,
+    call: &Call,
+) -> Result<(M, Option<Permit>), Failure> {
+    if !core.leadership().is_me {
+        reached!("forward.second-hop-refused");
+        return Err(core.not_leader());
+    }
+    core.leading_on()?;
+    // The sender has checked the caller, too, but it may not know the newest rules.
+    access::admit(core, M::name(), call).await?;
+    let permit = match work {
+        Some(work) => Some(core.admit(work, request.len())?),
+        None => None,
+    };
+    let message = M::decode(request).map_err(|error| {
+        let problem = Problem::new(Reason::Internal, "a forwarded request cannot be read");
+        Failure::from(problem.fact("cause", error))
+    })?;
+    Ok((message, permit))
+}
+
+/// The state of this node, reported to `sender`.
+fn report(core: &Core, sender: NodeId, request: &ReportRequest) -> ReportReply {
+    let status = core.group.status();
+    let applied_index = core.group.applied_index();
+    let reported = request.digest.as_ref().and_then(replicas::from_message);
+    if reported.is_some_and(|reported| replicas::is_news(core, sender, reported)) {
+        // This node may be the one that is wrong, and must find out.
+        core.group.doubt();
+    }
+    let digests = core.group.digests().into_iter();
+    let usage = core.engine.usage().unwrap_or_default();
+    ReportReply {
+        node_id: core.node_id(),
+        version: env!("CARGO_PKG_VERSION").to_owned(),
+        wall_ms: core.clock.now().0,
+        uptime_ms: core.started.elapsed().as_millis() as u64,
+        term: status.term.max(core.group.voted_term()),
+        last_log_index: status.last_log.map_or(0, |position| position.index),
+        applied_index,
+        feature_level_max: FEATURE_LEVEL,
+        disk_used_bytes: usage.disk_bytes,
+        disk_free_bytes: usage.disk_free_bytes.unwrap_or(0),
+        disk_total_bytes: usage.disk_total_bytes.unwrap_or(0),
+        memory_bytes: usage.memory_bytes,
+        alarms: core
+            .alarms
+            .standing()
+            .into_iter()
+            .map(|alarm| alarm.message)
+            .collect(),
+        disk_nearly_full: core.disk.nearly_full(),
+        draining: core.lifecycle.phase() >= Phase::Draining,
+        sender_id_used: roster::used(core, sender),
+        joined: joining::joined(core),
+        directory: core.group.directory().to_vec().into(),
+        sender_removed_by: roster::removed_by(core, sender),
+        peer_port: core.config.listen_peer().port().into(),
+        client_port: core.config.listen_client().port().into(),
+        admin_port: core.config.listen_admin().port().into(),
+        digests: digests.map(replicas::to_message).collect(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeSet;
+
+    use crate::base::admission::Work;
+    use crate::base::declared;
+    use crate::base::methods;
+
+    #[test]
+    fn every_forwarded_request_has_its_roles() {
+        for name in super::names() {
+            assert!(
+                declared::is_declared(name),
+                "{name} is missing in access/declared.rs"
+            );
+        }
+    }
+
+    #[test]
+    fn every_write_and_every_read_is_forwarded_under_its_own_name() {
+        let names = super::names();
+        let distinct: BTreeSet<&str> = names.iter().copied().collect();
+        assert_eq!(distinct.len(), names.len(), "{names:?}");
+        // GetCaller says how the node that was asked knows the caller.
+        let forwarded = methods::ALL.iter().filter(|method| {
+            matches!(method.work, Some(Work::Write | Work::Read)) && method.name != methods::GET_CALLER.name
+        });
+        for method in forwarded {
+            assert!(distinct.contains(method.name), "{} is missing", method.name);
+        }
+    }
+}

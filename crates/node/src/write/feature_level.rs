@@ -1,0 +1,362 @@
+//! The feature level: whether all members can read what this node is about to write.
+//!
+//! During a rolling upgrade, members of two releases share one log. An operation whose rows the
+//! older release cannot read needs a higher feature level. The leader raises the cluster's level
+//! only if all members have reported that they support it, and only when the upgrade is *final*.
+//! That is the case when
+//!
+//! - an operator has said so (`FinalizeUpgrade`), or
+//! - all members have run the new release for `automation.finalize_upgrade_after_s` without a
+//!   restart, or
+//! - the cluster was created with this level. Then there is no earlier release to go back to. Such
+//!   a cluster has the level from the start, unless a founder was missing.
+//!
+//! Until then, the upgrade can be undone. Afterwards a release that is too old for the level does
+//! not open the data. Only the very first release does not check that.
+
+use std::collections::BTreeMap;
+use std::sync::{Mutex, PoisonError};
+use std::time::Duration;
+
+use holdfast_accounts::{
+    IdentifierChange, IdentifierOperation, ImportMode, NewAccount, Operation, Past, SAFEGUARDS_LEVEL, Use,
+};
+use holdfast_consensus::EncodedCommand;
+use holdfast_machine::{Body, Command, FEATURE_LEVEL};
+use holdfast_storage::{command, schema};
+use holdfast_types::{CodePurpose, CredentialValue, NodeId, PasskeyDetails, RealmConfig};
+use holdfast_wire::internal::ReportReply;
+use holdfast_wire::status::{Problem, Reason};
+use tokio::time::Instant;
+
+use crate::base::deadline::Deadline;
+use crate::base::failure::Failure;
+use crate::core::Core;
+use crate::write::write_path::{self, ProposalOutcome, proposal_outcome};
+
+/// How long a request waits for reports of members. Each member is asked every two seconds.
+const PATIENCE: Duration = Duration::from_secs(3);
+const PAUSE: Duration = Duration::from_millis(50);
+/// An upgrade becomes final only if each member has reported within this time. A member that is
+/// down may be about to go back to the earlier release.
+const REPORT_AGE_MAX: Duration = Duration::from_secs(10);
+/// How long the leader tries to raise the level by itself, before it tries again.
+const RAISE: Duration = Duration::from_secs(10);
+
+/// What each other member has last reported about its release.
+#[derive(Debug, Default)]
+pub(crate) struct Reported(Mutex<BTreeMap<NodeId, Report>>);
+
+#[derive(Debug, Clone, Copy)]
+struct Report {
+    /// The highest feature level that it supports.
+    level: u32,
+    /// The time since its process started, when it reported.
+    uptime: Duration,
+    at: Instant,
+}
+
+impl Reported {
+    /// Keeps what a member has reported.
+    pub(crate) fn keep(&self, node: NodeId, report: &ReportReply) {
+        let report = Report {
+            level: report.feature_level_max,
+            uptime: Duration::from_millis(report.uptime_ms),
+            at: Instant::now(),
+        };
+        let mut reports = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        reports.insert(node, report);
+    }
+
+    fn of(&self, node: NodeId) -> Option<Report> {
+        let reports = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        reports.get(&node).copied()
+    }
+}
+
+/// The feature level at which the progress of an import with the mode PATCH can be read.
+pub(crate) const PATCHING_IMPORTS: u32 = 2;
+
+/// The feature level that all members must support before there are rules about who may do what.
+pub(crate) const ACCESS_RULES: u32 = 2;
+
+/// The feature level at which the audit log is stored.
+pub(crate) const AUDIT: u32 = 2;
+
+/// The feature level that all members must support before this operation is proposed.
+fn needed(operation: &Operation) -> u32 {
+    match operation {
+        _ if has_safeguards(operation) => SAFEGUARDS_LEVEL,
+        Operation::Import {
+            mode: ImportMode::Patch,
+            ..
+        } => PATCHING_IMPORTS,
+        Operation::Create(account) | Operation::Import { account, .. } if has_new_parts(account) => 2,
+        Operation::Restore { account, past, .. } if has_new_parts(account) || has_new_facts(past) => 2,
+        Operation::Update(update) if !update.restriction_terms.is_empty() => 2,
+        Operation::Create(_)
+        | Operation::Import { .. }
+        | Operation::Restore { .. }
+        | Operation::Update(_)
+        | Operation::Delete { .. }
+        | Operation::Undelete { .. }
+        | Operation::Purge { .. } => 1,
+        Operation::ChangeIdentifiers(change) => {
+            // A leader of the first release would take a retry of a move for an invalid request.
+            let moves = |change: &IdentifierChange| matches!(change, IdentifierChange::Move { .. });
+            if change.changes.iter().any(moves) { 2 } else { 1 }
+        }
+        Operation::AddCredential { .. }
+        | Operation::ReplaceCredential(_)
+        | Operation::RevokeCredential { .. }
+        | Operation::RecordLogin(_)
+        | Operation::Identifier(_)
+        | Operation::Lifecycle(_) => 2,
+    }
+}
+
+/// Whether the operation has a part that release 0.2.0 would drop or misread.
+fn has_safeguards(operation: &Operation) -> bool {
+    let has_details = |value: &CredentialValue| matches!(value, CredentialValue::Passkey(passkey) if *passkey.details != PasskeyDetails::default());
+    match operation {
+        Operation::Import { account, .. } | Operation::Restore { account, .. } => {
+            account.credentials.iter().any(|one| has_details(&one.new.value))
+        }
+        Operation::AddCredential { new, .. } => has_details(&new.value),
+        Operation::ReplaceCredential(replacement) => replacement.value.as_ref().is_some_and(has_details),
+        Operation::RecordLogin(login) => login.used.as_ref().is_some_and(|used| match used.what {
+            Use::Passkey {
+                backup_state,
+                user_verified,
+                ..
+            } => backup_state.is_some() || user_verified,
+            Use::Totp { .. } => true,
+            Use::Password | Use::RecoveryCode { .. } => false,
+        }),
+        Operation::Identifier(IdentifierOperation::CreateCode(new)) => new.purpose != CodePurpose::Verify,
+        _ => false,
+    }
+}
+
+/// Whether the account has something that the first release would drop: credentials, or
+/// restrictions with terms.
+fn has_new_parts(account: &NewAccount) -> bool {
+    !account.restriction_terms.is_empty() || !account.credentials.is_empty()
+}
+
+/// Whether a restored account has legal holds, or restrictions whose actor is known, or was merged.
+fn has_new_facts(past: &Past) -> bool {
+    !past.legal_holds.is_empty() || !past.restriction_actors.is_empty() || past.merged_into.is_some()
+}
+
+/// The feature level that all members must support before these rules are proposed. Earlier
+/// releases would drop the newer ones.
+fn needed_for_rules(config: &RealmConfig) -> u32 {
+    let unset = RealmConfig::default();
+    if config.passkey_counter_may_reset || config.quarantine_by_kind_ms != unset.quarantine_by_kind_ms {
+        return SAFEGUARDS_LEVEL;
+    }
+    let newer = |config: &RealmConfig| {
+        (
+            config.displace_unverified,
+            !config.search.is_unused(),
+            config.login_failures_max,
+            config.login_lockout_ms,
+        )
+    };
+    let is_unset = newer(config) == newer(&unset);
+    if is_unset { 1 } else { 2 }
+}
+
+/// Makes sure that the cluster has the feature level that this operation needs. This node must
+/// lead.
+pub(crate) async fn ensure(core: &Core, operation: &Operation, deadline: Deadline) -> Result<(), Failure> {
+    ensure_level(core, needed(operation), deadline).await
+}
+
+/// Makes sure that the cluster has the feature level that these rules of a realm need. This node
+/// must lead.
+pub(crate) async fn ensure_for_rules(
+    core: &Core,
+    config: &RealmConfig,
+    deadline: Deadline,
+) -> Result<(), Failure> {
+    ensure_level(core, needed_for_rules(config), deadline).await
+}
+
+/// Makes sure that the cluster has this feature level or a higher one. This node must lead.
+pub(crate) async fn ensure_level(core: &Core, level: u32, deadline: Deadline) -> Result<(), Failure> {
+    if core.group.state().feature_level >= level {
+        return Ok(());
+    }
+    if created_with(core)? < level {
+        return Err(not_final());
+    }
+    supported_by_all(core, level, Duration::MAX, deadline).await?;
+    raise(core, level, deadline).await
+}
+
+/// Whether the cluster has this feature level, or gets it as soon as something needs it. While an
+/// upgrade can be undone, it does not get a level that the earlier release does not support.
+pub(crate) fn is_available(core: &Core, level: u32) -> bool {
+    let has = core.group.state().feature_level >= level;
+    has || created_with(core).is_ok_and(|created| created >= level)
+}
+
+/// Finishes an upgrade: raises the cluster's level to the one of this release, and returns it. This
+/// node must lead.
+pub(crate) async fn finalize(core: &Core, deadline: Deadline) -> Result<u32, Failure> {
+    let level = core.group.state().feature_level;
+    if level >= FEATURE_LEVEL {
+        return Ok(level);
+    }
+    supported_by_all(core, FEATURE_LEVEL, REPORT_AGE_MAX, deadline).await?;
+    raise(core, FEATURE_LEVEL, deadline).await?;
+    Ok(FEATURE_LEVEL)
+}
+
+/// Raises the cluster's level to the one of this release if an upgrade has lasted long enough, or
+/// if there was none and a founder was missing until now. A duty of the leader.
+pub(crate) async fn finalize_in_time(core: &Core) {
+    let is_due = match pending(core) {
+        Some(pending) => pending.left == Some(Duration::ZERO),
+        None => {
+            let is_final = core.group.state().feature_level >= FEATURE_LEVEL;
+            !is_final && lacking(core, FEATURE_LEVEL, REPORT_AGE_MAX).is_empty()
+        }
+    };
+    if is_due && let Err(failure) = raise(core, FEATURE_LEVEL, Deadline::after(RAISE)).await {
+        tracing::debug!(reason = ?failure.reason(), "the upgrade did not become final yet; the leader tries again");
+    }
+}
+
+/// An upgrade that can still be undone.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct Pending {
+    /// The feature level that the cluster gets when the upgrade is final.
+    pub(crate) level: u32,
+    /// The time until the upgrade becomes final by itself. `None`: some members do not run the new
+    /// release or have not reported lately, or only an operator may finish the upgrade.
+    pub(crate) left: Option<Duration>,
+}
+
+/// The upgrade that can still be undone, as far as this node knows as the leader.
+pub(crate) fn pending(core: &Core) -> Option<Pending> {
+    let is_final = core.group.state().feature_level >= FEATURE_LEVEL;
+    if is_final || created_with(core).ok()? >= FEATURE_LEVEL {
+        return None;
+    }
+    let wait = Duration::from_secs(core.config.automation.finalize_upgrade_after_s);
+    let is_possible = !wait.is_zero() && lacking(core, FEATURE_LEVEL, REPORT_AGE_MAX).is_empty();
+    Some(Pending {
+        level: FEATURE_LEVEL,
+        left: is_possible.then(|| wait.saturating_sub(shortest_uptime(core))),
+    })
+}
+
+/// How long all members have been running without a restart, as far as they have reported.
+fn shortest_uptime(core: &Core) -> Duration {
+    let members = core.group.members().into_keys();
+    members
+        .filter_map(|node| core.reported_levels.of(node))
+        .map(|report| report.uptime + report.at.elapsed())
+        .fold(core.started.elapsed(), Duration::min)
+}
+
+/// The feature level that the cluster was created with.
+fn created_with(core: &Core) -> Result<u32, Failure> {
+    schema::founding::read(&*core.group.view()).map_err(|error| core.stop_on_unreadable_row(&error))
+}
+
+/// Waits until all members have reported that they support this level. Reports that are older than
+/// `age_max` do not count.
+async fn supported_by_all(
+    core: &Core,
+    level: u32,
+    age_max: Duration,
+    deadline: Deadline,
+) -> Result<(), Failure> {
+    let began = Instant::now();
+    let give_up = deadline.at_most(PATIENCE);
+    loop {
+        let lacking = lacking(core, level, age_max);
+        if lacking.is_empty() {
+            return Ok(());
+        }
+        // Earlier reports do not count against members, which may have been upgraded since.
+        let is_certain = lacking.values().flatten().any(|report| report.at > began);
+        if is_certain || give_up.left() < PAUSE {
+            return Err(unfinished(&lacking));
+        }
+        // Asks them sooner than usual.
+        core.group.doubt();
+        tokio::time::sleep(PAUSE).await;
+    }
+}
+
+/// The other members that do not support this level, with their last reports. `None`: they have not
+/// reported to this node within `age_max`.
+fn lacking(core: &Core, level: u32, age_max: Duration) -> BTreeMap<NodeId, Option<Report>> {
+    let others = core.group.members().into_keys();
+    others
+        .filter(|node| *node != core.node_id())
+        .map(|node| {
+            let report = core.reported_levels.of(node);
+            (node, report.filter(|report| report.at.elapsed() <= age_max))
+        })
+        .filter(|(_, report)| report.is_none_or(|report| report.level < level))
+        .collect()
+}
+
+fn unfinished(lacking: &BTreeMap<NodeId, Option<Report>>) -> Failure {
+    let old = lacking.iter().filter(|(_, report)| report.is_some());
+    let old: Vec<String> = old.map(|(node, _)| node.to_string()).collect();
+    let all: Vec<String> = lacking.keys().map(ToString::to_string).collect();
+    let problem = if old.is_empty() {
+        let message = format!(
+            "members {} have not been reached lately, so it is not known whether their release supports this; start them, \
+             then try again",
+            all.join(", ")
+        );
+        Problem::new(Reason::UpgradeUnfinished, message).retry_after(PATIENCE)
+    } else {
+        let message = format!(
+            "members {} run a release that does not support this; finish the upgrade, then try again",
+            old.join(", ")
+        );
+        Problem::new(Reason::UpgradeUnfinished, message)
+    };
+    problem.fact("node_ids", all.join(",")).into()
+}
+
+/// The failure of a request that would make it impossible to undo an upgrade.
+pub(crate) fn not_final() -> Failure {
+    Failure::new(
+        Reason::UpgradeUnfinished,
+        "the upgrade of this cluster can still be undone, and the earlier release could not read this. Run `holdfast cluster \
+         upgrade --finalize` to finish the upgrade, then try again",
+    )
+}
+
+async fn raise(core: &Core, level: u32, deadline: Deadline) -> Result<(), Failure> {
+    let term = write_path::leading(core)?;
+    let command = Command {
+        epoch: core.group.state().epoch,
+        wall: core.wall(),
+        body: Body::RaiseFeatureLevel { level },
+    };
+    let encoded = EncodedCommand(command::encode(&command));
+    match proposal_outcome(core.group.propose(encoded, term, deadline.at()).await)? {
+        ProposalOutcome::Applied { .. } => {
+            tracing::info!(
+                feature_level = level,
+                "the feature level was raised: members cannot go back to releases that do not support it"
+            );
+            Ok(())
+        }
+        ProposalOutcome::LookAgain => Err(Failure::new(
+            Reason::Contention,
+            "the shard changed while its feature level was being raised",
+        )),
+    }
+}

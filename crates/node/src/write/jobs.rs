@@ -1,0 +1,171 @@
+//! Requests on their way to an answer, through the sequencer.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU8, Ordering};
+
+use holdfast_accounts::{ImportAction, Operation, Request};
+use holdfast_consensus::{Committed, ProposeError};
+use holdfast_machine::Mutation;
+use holdfast_markers::{planted, reached};
+use holdfast_storage::engine::{EngineError, View};
+use holdfast_types::{Account, RealmNumber};
+use holdfast_wire::status::OutcomeView;
+use tokio::sync::oneshot;
+
+use crate::base::admission::Permit;
+use crate::base::deadline::Deadline;
+use crate::base::failure::Failure;
+use crate::base::lifecycle::TaskGuard;
+use crate::base::stages::Timeline;
+
+/// The result of a request.
+#[derive(Debug, Clone)]
+pub(crate) struct Done {
+    /// The account as it is now. If an earlier call carried out the same request, the account may
+    /// have changed since.
+    pub(crate) account: Account,
+    /// The account's revision after the change of this request.
+    pub(crate) revision: u64,
+    /// What an import did with its item. `None` for other requests, and for items that an older
+    /// release imported.
+    pub(crate) action: Option<ImportAction>,
+    /// The realm.
+    pub(crate) realm: RealmNumber,
+    /// A log index at or after the entry of this change.
+    pub(crate) index: u64,
+}
+
+/// The answer to one request.
+pub(crate) type Answer = Result<Done, Failure>;
+
+/// Requests that arrived together and wait for their answers. If the job is dropped, its caller
+/// learns that the node stops.
+pub(crate) struct Job {
+    /// They become a part of the same log entry, in this order.
+    pub(crate) requests: Vec<Request>,
+    pub(crate) deadline: Deadline,
+    pub(crate) progress: Arc<Progress>,
+    /// The timeline of the call that they belong to.
+    pub(crate) timeline: Timeline,
+    /// How often they were evaluated in vain.
+    pub(crate) attempts: u32,
+    /// Receives an answer to each request, in their order.
+    pub(crate) answers: oneshot::Sender<Vec<Answer>>,
+    /// Held until the work has ended, even if the caller stops waiting.
+    pub(crate) _permit: Option<Arc<Permit>>,
+    /// Makes a stop of the node wait for this job.
+    pub(crate) _running: TaskGuard,
+}
+
+impl Job {
+    /// Whether the requests are items of an import.
+    pub(crate) fn is_import(&self) -> bool {
+        let operation = self.requests.first().map(|request| &request.operation);
+        matches!(
+            operation,
+            Some(Operation::Import { .. } | Operation::Restore { .. })
+        )
+    }
+
+    pub(crate) fn finish(self, answers: Vec<Answer>) {
+        // The caller may have left.
+        drop(self.answers.send(answers));
+    }
+
+    /// Gives answers that rest on the log up to `index`.
+    pub(crate) fn finish_at(self, index: u64, answers: Vec<Answer>) {
+        let at_index = |answer: Answer| answer.map(|done| Done { index, ..done });
+        self.finish(answers.into_iter().map(at_index).collect());
+    }
+
+    /// Answers all requests with this failure.
+    pub(crate) fn fail(self, failure: Failure) {
+        let answers = vec![Err(failure); self.requests.len()];
+        self.finish(answers);
+    }
+}
+
+/// Makes a mutation from the rows as they will be. `None`: nothing is left to change. It may be
+/// called more than once.
+pub(crate) type Make = Box<dyn Fn(&dyn View) -> Result<Option<Mutation>, EngineError> + Send + Sync>;
+
+/// A mutation that belongs to no request and waits for its place in the log.
+pub(crate) struct Rows {
+    pub(crate) make: Make,
+    /// The only term in which it may be proposed.
+    pub(crate) term: u64,
+    pub(crate) answer: oneshot::Sender<Result<Committed, ProposeError>>,
+}
+
+impl Rows {
+    pub(crate) fn finish(self, result: Result<Committed, ProposeError>) {
+        drop(self.answer.send(result));
+    }
+}
+
+/// How far a job has come. The task that works on it and the waiting caller share this.
+#[derive(Debug, Default)]
+pub(crate) struct Progress(AtomicU8);
+
+const WAITING: u8 = 0;
+const PROPOSED: u8 = 1;
+const ABANDONED: u8 = 2;
+
+impl Progress {
+    /// Called when the task is about to propose. False: the caller has left and was told that
+    /// nothing happened.
+    pub(crate) fn propose(&self) -> bool {
+        self.0
+            .compare_exchange(WAITING, PROPOSED, Ordering::AcqRel, Ordering::Acquire)
+            .is_ok()
+    }
+
+    /// Called when there was no proposal, or it certainly had no effect. A job that was abandoned
+    /// before remains so.
+    pub(crate) fn undo(&self) {
+        let _ = self
+            .0
+            .compare_exchange(PROPOSED, WAITING, Ordering::AcqRel, Ordering::Acquire);
+    }
+
+    /// Called when the caller leaves. Returns what the caller may be told about the outcome.
+    pub(crate) fn abandon(&self) -> OutcomeView {
+        match self
+            .0
+            .compare_exchange(WAITING, ABANDONED, Ordering::AcqRel, Ordering::Acquire)
+        {
+            Ok(_) => {
+                reached!("write.caller-left-before-proposal");
+                OutcomeView::NotApplied
+            }
+            Err(_) if planted!("unknown-said-to-be-definite") => OutcomeView::NotApplied,
+            Err(_) => {
+                reached!("write.caller-left-after-proposal");
+                OutcomeView::Unknown
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn no_effect_is_reported_only_if_none_can_follow() {
+        let progress = Progress::default();
+        assert_eq!(progress.abandon(), OutcomeView::NotApplied);
+        assert!(!progress.propose(), "the task must not propose after that");
+
+        let progress = Progress::default();
+        assert!(progress.propose());
+        assert_eq!(progress.abandon(), OutcomeView::Unknown);
+
+        let progress = Progress::default();
+        assert!(progress.propose());
+        progress.undo();
+        assert_eq!(progress.abandon(), OutcomeView::NotApplied);
+        progress.undo();
+        assert!(!progress.propose(), "the caller was told that nothing happened");
+    }
+}
