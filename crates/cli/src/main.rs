@@ -1,43 +1,27 @@
 //! The `holdfast` command: `serve` runs a node, `demo` runs a small cluster, `cert` creates
 //! certificates, and most other commands talk to a cluster.
 //!
-//! Each command has a file under [`commands`]. Commands print results on standard output as text or
-//! JSON ([`output`]) and everything else on standard error. They end with an exit code for scripts
-//! ([`exit`]). [`json`] is the JSON form of accounts and changes, which several commands share.
-//! [`input`] reads the files that users pass in. [`mod@column`] and [`cell`] define the tables that
-//! `export` writes and `import` reads. [`service`] reads the users of other services. RocksDB is
-//! linked only here and in `storage-rocksdb`.
+//! Each command has a file under [`commands`], and [`terminal`] has what they share: options,
+//! output and exit codes. The formats of files are in the crate `holdfast-formats`, and the
+//! destinations of changes in `holdfast-sinks`. RocksDB is linked only here and in
+//! `storage-rocksdb`.
 #![forbid(unsafe_code)]
 // Use `note!`, which cannot panic.
 #![warn(clippy::print_stderr)]
 
 #[macro_use]
-mod note;
+mod terminal;
 
-mod args;
-mod binary;
-mod cell;
-mod column;
 mod commands;
-mod exit;
-mod fields;
-mod input;
-mod json;
-mod output;
+mod data_dir;
 #[cfg(test)]
 mod page_examples;
-mod pem;
-mod private;
-mod progress;
-mod restriction_ends;
-mod sent;
-mod service;
-mod signals;
 
 use clap::{Parser, Subcommand};
 
 use crate::commands::cert::Cert;
-use crate::exit::{Exit, Failure};
+use crate::terminal::args;
+use crate::terminal::exit::{self, Exit, Failure};
 
 /// The allocator of the whole process. RocksDB uses it, too, because jemalloc replaces the C
 /// library's `malloc`.

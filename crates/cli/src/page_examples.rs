@@ -6,11 +6,12 @@ use std::path::{Path, PathBuf};
 
 use clap::Parser;
 use clap::error::{ContextKind, ContextValue, ErrorKind};
+use holdfast_formats::json::Take;
+use holdfast_formats::read::one_account;
 use shlex::Shlex;
 
+use crate::Cli;
 use crate::commands::serve;
-use crate::json::Take;
-use crate::{Cli, input};
 
 /// README.md, CHANGELOG.md and the pages in `docs/`, with their text.
 fn pages() -> Vec<(PathBuf, String)> {
@@ -141,7 +142,7 @@ fn the_accounts_on_the_page_about_imports_can_be_imported() {
     assert_eq!(accounts.len(), 2);
     for account in accounts {
         fs::write(&file, account).unwrap();
-        let account = input::one_account(&file).unwrap();
+        let account = one_account(&file).unwrap();
         account.into_account(Take::State).unwrap();
     }
 }

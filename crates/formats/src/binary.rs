@@ -4,13 +4,13 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD_NO_PAD;
 
 /// Decodes Base64 in the standard or the URL-safe alphabet, with or without padding.
-pub(crate) fn base64(text: &str) -> Option<Vec<u8>> {
+pub fn base64(text: &str) -> Option<Vec<u8>> {
     let text = text.trim_end_matches('=').replace('-', "+").replace('_', "/");
     STANDARD_NO_PAD.decode(text).ok()
 }
 
 /// Decodes Base32 (RFC 4648) as authenticator apps show it: in any case, and in groups.
-pub(crate) fn base32(text: &str) -> Option<Vec<u8>> {
+pub fn base32(text: &str) -> Option<Vec<u8>> {
     let (mut bytes, mut buffer, mut bits) = (Vec::new(), 0_u32, 0);
     for digit in text.bytes().filter(|b| !matches!(b, b' ' | b'-' | b'=')) {
         let value = match digit.to_ascii_uppercase() {

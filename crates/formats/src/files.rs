@@ -1,7 +1,11 @@
-//! Files with personal data, or with access to it. Only their owner can read them.
+//! Files with personal data, or with access to it. Only their owner can read what is written here.
+//!
+//! Wherever users name a file, they may also name a standard stream, such as `-` or `/dev/stdout`.
+//! This module recognizes those names.
 
 use std::fs::{File, Metadata, OpenOptions};
-use std::os::unix::fs::{MetadataExt, OpenOptionsExt, PermissionsExt, lchown};
+use std::os::fd::AsFd;
+use std::os::unix::fs::{MetadataExt, OpenOptionsExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 
 /// Read and write for the owner.
@@ -9,7 +13,7 @@ const MODE: u32 = 0o600;
 
 /// Opens a file for reading and writing, and creates it if necessary. Keeps its content, but
 /// removes the access of other users.
-pub(crate) fn open(path: &Path) -> std::io::Result<File> {
+pub fn open(path: &Path) -> std::io::Result<File> {
     let file = OpenOptions::new()
         .read(true)
         .write(true)
@@ -26,7 +30,7 @@ pub(crate) fn open(path: &Path) -> std::io::Result<File> {
 }
 
 /// Writes a new small file. Fails if the file exists.
-pub(crate) fn create(path: &Path, content: &[u8]) -> std::io::Result<()> {
+pub fn create(path: &Path, content: &[u8]) -> std::io::Result<()> {
     let mut file = OpenOptions::new()
         .write(true)
         .create_new(true)
@@ -41,7 +45,7 @@ pub(crate) fn create(path: &Path, content: &[u8]) -> std::io::Result<()> {
 }
 
 /// Replaces a small file atomically: after a crash it has either the old content or the new one.
-pub(crate) fn replace(path: &Path, content: &[u8]) -> std::io::Result<()> {
+pub fn replace(path: &Path, content: &[u8]) -> std::io::Result<()> {
     let new = beside(path, ".new");
     let mut file = open(&new)?;
     file.set_len(0)?;
@@ -50,40 +54,34 @@ pub(crate) fn replace(path: &Path, content: &[u8]) -> std::io::Result<()> {
     std::fs::rename(&new, path)
 }
 
-/// Gives everything in `directory` to the owner of the directory. root may have written it for the
-/// user of a node, who could not open it otherwise. Other users' files already have the right
-/// owner.
-pub(crate) fn give_to_owner(directory: &Path) -> std::io::Result<()> {
-    if !rustix::process::geteuid().is_root() {
-        return Ok(());
-    }
-    let metadata = std::fs::metadata(directory)?;
-    give(directory, (metadata.uid(), metadata.gid()))
+/// Whether a path means standard input.
+pub fn is_stdin(path: &Path) -> bool {
+    matches!(
+        path.to_str(),
+        Some("-" | "/dev/stdin" | "/dev/fd/0" | "/proc/self/fd/0")
+    )
 }
 
-fn give(directory: &Path, owner: (u32, u32)) -> std::io::Result<()> {
-    for entry in std::fs::read_dir(directory)? {
-        let entry = entry?;
-        let metadata = entry.metadata()?;
-        if (metadata.uid(), metadata.gid()) != owner {
-            lchown(entry.path(), Some(owner.0), Some(owner.1))?;
-        }
-        if metadata.is_dir() {
-            give(&entry.path(), owner)?;
-        }
-    }
-    Ok(())
+/// Standard output or standard error, if `path` means one of them. They must not be opened by name:
+/// if they are redirected to a file, that would write over its beginning.
+pub fn output_stream(path: &Path) -> std::io::Result<Option<File>> {
+    let stream = match path.to_str() {
+        Some("-" | "/dev/stdout") => std::io::stdout().as_fd().try_clone_to_owned()?,
+        Some("/dev/stderr") => std::io::stderr().as_fd().try_clone_to_owned()?,
+        _ => return Ok(None),
+    };
+    Ok(Some(File::from(stream)))
 }
 
 /// Whether a path is `-` or the name of an open file, such as `/dev/stdin` or `/dev/fd/3`. It may
 /// lead to a regular file, but nothing can be stored beside it.
-pub(crate) fn is_open_file(path: &Path) -> bool {
+pub fn is_open_file(path: &Path) -> bool {
     let names = ["/dev/stdin", "/dev/stdout", "/dev/stderr", "/dev/fd", "/proc"];
     path.as_os_str() == "-" || names.iter().any(|name| path.starts_with(name))
 }
 
 /// Whether two paths lead to the same regular file, which may have several names.
-pub(crate) fn is_same_file(one: &Path, other: &Path) -> bool {
+pub fn is_same_file(one: &Path, other: &Path) -> bool {
     let identity = |path: &Path| {
         let metadata = std::fs::metadata(path).ok().filter(Metadata::is_file)?;
         Some((metadata.dev(), metadata.ino()))
@@ -92,7 +90,7 @@ pub(crate) fn is_same_file(one: &Path, other: &Path) -> bool {
 }
 
 /// `path` with `suffix` added to its name.
-pub(crate) fn beside(path: &Path, suffix: &str) -> PathBuf {
+pub fn beside(path: &Path, suffix: &str) -> PathBuf {
     let mut name = path.as_os_str().to_owned();
     name.push(suffix);
     PathBuf::from(name)
@@ -126,22 +124,5 @@ mod tests {
         assert_eq!(mode(&second), MODE);
         assert!(create(&second, b"other key").is_err());
         assert_eq!(std::fs::read(&second).unwrap(), b"key");
-    }
-
-    /// Only root can give files away. The files of other users are theirs anyway.
-    #[test]
-    fn files_belong_to_the_owner_of_their_directory() {
-        let directory = tempfile::tempdir().unwrap();
-        let inner = directory.path().join("db");
-        let file = inner.join("log");
-        std::fs::create_dir(&inner).unwrap();
-        std::fs::write(&file, "").unwrap();
-        if rustix::process::geteuid().is_root() {
-            std::os::unix::fs::chown(directory.path(), Some(65_534), Some(65_534)).unwrap();
-        }
-        give_to_owner(directory.path()).unwrap();
-        let owner = |path: &Path| std::fs::metadata(path).unwrap().uid();
-        assert_eq!(owner(&inner), owner(directory.path()));
-        assert_eq!(owner(&file), owner(directory.path()));
     }
 }

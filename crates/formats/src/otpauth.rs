@@ -1,16 +1,13 @@
 //! Reads the address in the QR code of an authenticator app, such as
 //! `otpauth://totp/Shop:ann?secret=JBSWY3DPEHPK3PXP&digits=8`. Error messages never repeat it.
 
-use std::time::Duration;
-
-use holdfast_client::v1;
+use holdfast_wire::v1;
 use percent_encoding::percent_decode_str;
 
-use crate::args::duration_message;
 use crate::binary;
 
 /// Reads an address.
-pub(crate) fn read(address: &str) -> Result<v1::Totp, String> {
+pub fn read(address: &str) -> Result<v1::Totp, String> {
     let (start, query) = address.split_once('?').unwrap_or((address, ""));
     if !start.to_ascii_lowercase().starts_with("otpauth://totp/") {
         return Err("the address must begin with otpauth://totp/; codes that count instead of following the time cannot be stored".to_owned());
@@ -24,7 +21,10 @@ pub(crate) fn read(address: &str) -> Result<v1::Totp, String> {
             "digits" => totp.digits = value.parse().map_err(|_| wrong("a number"))?,
             "period" => {
                 let seconds: u32 = value.parse().map_err(|_| wrong("a number of seconds"))?;
-                totp.period = Some(duration_message(Duration::from_secs(seconds.into())));
+                totp.period = Some(prost_types::Duration {
+                    seconds: seconds.into(),
+                    nanos: 0,
+                });
             }
             "algorithm" => {
                 let name = format!("TOTP_ALGORITHM_{}", value.to_ascii_uppercase().replace('-', ""));

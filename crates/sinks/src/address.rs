@@ -7,36 +7,36 @@ use std::path::Path;
 
 use percent_encoding::percent_decode_str;
 
-use crate::exit::Failure;
+use crate::Error;
 
 /// The parts of a URL.
-pub(super) struct Address {
+pub(crate) struct Address {
     /// Such as `postgres`.
-    pub(super) scheme: String,
+    pub(crate) scheme: String,
     /// Decoded, or `None` if the URL has no user name.
-    pub(super) user: Option<String>,
+    pub(crate) user: Option<String>,
     /// Decoded, or `None` if the URL has no password.
-    pub(super) password: Option<String>,
+    pub(crate) password: Option<String>,
     /// One or more hosts, each with an optional port, separated by commas.
-    pub(super) hosts: String,
+    pub(crate) hosts: String,
     /// The text between the first slash after the hosts and the question mark.
-    pub(super) path: String,
+    pub(crate) path: String,
     /// Names and values after the question mark. The values are not decoded.
     options: Vec<(String, String)>,
 }
 
 impl Address {
     /// Splits a URL into its parts.
-    pub(super) fn parse(url: &str) -> Result<Self, Failure> {
+    pub(crate) fn parse(url: &str) -> Result<Self, Error> {
         let Some((scheme, rest)) = url.split_once("://") else {
-            return Err(Failure::usage(
+            return Err(Error::invalid(
                 "--to is not a URL such as postgres://USER@HOST/DATABASE or nats://HOST/SUBJECT",
             ));
         };
         let (rest, options) = rest.rsplit_once('?').unwrap_or((rest, ""));
         let (credentials, place) = rest.rsplit_once('@').unwrap_or(("", rest));
         if credentials.contains(['@', '/']) || options.contains('@') {
-            return Err(Failure::usage(
+            return Err(Error::invalid(
                 "a user name or password in --to has a special character; write @ as %40, / as %2F and ? as %3F",
             ));
         }
@@ -58,41 +58,41 @@ impl Address {
             path: path.to_owned(),
             options: options
                 .collect::<Option<_>>()
-                .ok_or_else(|| Failure::usage("--to needs NAME=VALUE after the question mark"))?,
+                .ok_or_else(|| Error::invalid("--to needs NAME=VALUE after the question mark"))?,
         })
     }
 
     /// The URL without user name, password and options, for messages.
-    pub(super) fn name(&self) -> String {
+    pub(crate) fn name(&self) -> String {
         format!("{}://{}/{}", self.scheme, self.hosts, self.path)
     }
 
     /// Removes an option and returns its value. If it is repeated, the last one counts, as for
     /// `psql`.
-    pub(super) fn take(&mut self, name: &str) -> Result<Option<String>, Failure> {
+    pub(crate) fn take(&mut self, name: &str) -> Result<Option<String>, Error> {
         let last = self.options.extract_if(.., |(found, _)| found == name).last();
         last.map(|(_, value)| decoded(&value)).transpose()
     }
 
     /// The options that were not taken, as in the URL.
-    pub(super) fn other_options(&self) -> String {
+    pub(crate) fn other_options(&self) -> String {
         let pairs = self.options.iter().map(|(name, value)| format!("{name}={value}"));
         pairs.collect::<Vec<_>>().join("&")
     }
 }
 
-fn decoded(text: &str) -> Result<String, Failure> {
+fn decoded(text: &str) -> Result<String, Error> {
     let text = percent_decode_str(text).decode_utf8();
-    let text = text.map_err(|_| Failure::usage("--to has a part that is not UTF-8"))?;
+    let text = text.map_err(|_| Error::invalid("--to has a part that is not UTF-8"))?;
     Ok(text.into_owned())
 }
 
 /// The first line of a file with a password.
-pub(super) fn password_in(path: &Path) -> Result<String, Failure> {
-    let text = std::fs::read_to_string(path).map_err(|error| Failure::io(path.display(), &error))?;
+pub(crate) fn password_in(path: &Path) -> Result<String, Error> {
+    let text = std::fs::read_to_string(path).map_err(|error| Error::io(path.display(), &error))?;
     match text.lines().next() {
         Some(line) if !line.is_empty() => Ok(line.to_owned()),
-        _ => Err(Failure::usage(format!(
+        _ => Err(Error::invalid(format!(
             "{} has no password in its first line",
             path.display()
         ))),

@@ -4,28 +4,29 @@
 //! name.
 
 use std::fs::{File, TryLockError};
-use std::io::ErrorKind;
+use std::io;
 use std::path::{Path, PathBuf, absolute};
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
+use holdfast_formats::files::{self, beside, is_same_file};
 
-use crate::exit::{Exit, Failure};
-use crate::private::{self, beside, is_same_file};
+use crate::{Error, ErrorKind};
 
 /// How the line with the name of a snapshot begins.
 const SNAPSHOT: &str = "\nsnapshot ";
 
 /// What a cursor file says.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) struct Position {
-    pub(super) cursor: Vec<u8>,
+pub struct Position {
+    /// The cluster's cursor.
+    pub cursor: Vec<u8>,
     /// The name of the snapshot that the cursor is in.
-    pub(super) snapshot: Option<String>,
+    pub snapshot: Option<String>,
 }
 
 /// A cursor file, which no other process can use at the same time.
-pub(super) struct CursorFile {
+pub struct CursorFile {
     path: PathBuf,
     /// The lock is on a file of its own, because each new position replaces the cursor file.
     _lock: File,
@@ -33,13 +34,13 @@ pub(super) struct CursorFile {
 
 impl CursorFile {
     /// Locks the file for a command that writes changes to `output`.
-    pub(super) fn open(path: &Path, output: Option<&Path>) -> Result<Self, Failure> {
+    pub fn open(path: &Path, output: Option<&Path>) -> Result<Self, Error> {
         if output.is_some_and(|output| is_output(path, output)) {
             let why = format!("{} cannot have both the changes and the cursor", path.display());
-            return Err(Failure::usage(why).hint("name another file with --cursor-file"));
+            return Err(Error::invalid(why).hint("name another file with --cursor-file"));
         }
         let locked = beside(path, ".lock");
-        let file = private::open(&locked).map_err(|error| Failure::io(locked.display(), &error))?;
+        let file = files::open(&locked).map_err(|error| Error::io(locked.display(), &error))?;
         lock(&file, path)?;
         Ok(CursorFile {
             path: path.to_owned(),
@@ -48,14 +49,14 @@ impl CursorFile {
     }
 
     /// The stored position. `None`: there is none yet.
-    pub(super) fn read(&self) -> Result<Option<Position>, Failure> {
+    pub fn read(&self) -> Result<Option<Position>, Error> {
         let path = &self.path;
         let text = match std::fs::read_to_string(path) {
             Ok(text) => text,
-            Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
+            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
             // It is not text.
-            Err(error) if error.kind() == ErrorKind::InvalidData => String::new(),
-            Err(error) => return Err(Failure::io(path.display(), &error)),
+            Err(error) if error.kind() == io::ErrorKind::InvalidData => String::new(),
+            Err(error) => return Err(Error::io(path.display(), &error)),
         };
         let (text, snapshot) = match text.split_once(SNAPSHOT) {
             Some((text, name)) => (text, Some(name.trim().to_owned())),
@@ -64,29 +65,29 @@ impl CursorFile {
         // Some editors put a byte order mark in front.
         match STANDARD.decode(text.trim_start_matches('\u{feff}').trim()) {
             Ok(cursor) if !cursor.is_empty() => Ok(Some(Position { cursor, snapshot })),
-            _ => Err(Failure::usage(format!("{} is not a cursor file", path.display()))
+            _ => Err(Error::invalid(format!("{} is not a cursor file", path.display()))
                 .hint("name another file, or delete this one to begin again")),
         }
     }
 
     /// Replaces the stored position.
-    pub(super) fn store(&self, cursor: &str, snapshot: Option<&str>) -> Result<(), Failure> {
+    pub(crate) fn store(&self, cursor: &[u8], snapshot: Option<&str>) -> Result<(), Error> {
+        let cursor = STANDARD.encode(cursor);
         let text = match snapshot {
             Some(name) => format!("{cursor}{SNAPSHOT}{name}\n"),
             None => format!("{cursor}\n"),
         };
-        private::replace(&self.path, text.as_bytes())
-            .map_err(|error| Failure::io(self.path.display(), &error))
+        files::replace(&self.path, text.as_bytes()).map_err(|error| Error::io(self.path.display(), &error))
     }
 }
 
 /// Locks an open file until it is closed. `path` is for the message. Some network file systems have
 /// no locks, and then two commands can still write to one file.
-pub(super) fn lock(file: &File, path: &Path) -> Result<(), Failure> {
+pub(crate) fn lock(file: &File, path: &Path) -> Result<(), Error> {
     match file.try_lock() {
         Err(TryLockError::WouldBlock) => {
             let why = format!("{} is in use by another `holdfast watch`", path.display());
-            Err(Failure::new(Exit::Conflict, why).hint("end that command, or name another file"))
+            Err(Error::new(ErrorKind::Conflict, why).hint("end that command, or name another file"))
         }
         Ok(()) | Err(TryLockError::Error(_)) => Ok(()),
     }
@@ -115,7 +116,7 @@ mod tests {
         for other in [&b""[..], b"notes", b"\xff\xfe\x00"] {
             std::fs::write(&path, other).unwrap();
             let refused = file.read().unwrap_err();
-            assert_eq!(refused.exit, Exit::Usage);
+            assert_eq!(refused.kind, ErrorKind::Invalid);
             assert!(
                 refused.message.contains("not a cursor file"),
                 "{}",
@@ -123,7 +124,7 @@ mod tests {
             );
         }
         for (snapshot, text) in [(None, "BAUG\n"), (Some("7f"), "BAUG\nsnapshot 7f\n")] {
-            file.store("BAUG", snapshot).unwrap();
+            file.store(&[4, 5, 6], snapshot).unwrap();
             assert_eq!(std::fs::read_to_string(&path).unwrap(), text);
             let position = file.read().unwrap().unwrap();
             assert_eq!(
@@ -138,9 +139,9 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("cursor");
         let first = CursorFile::open(&path, None).unwrap();
-        first.store("AQID", None).unwrap();
+        first.store(&[1, 2, 3], None).unwrap();
         let refused = CursorFile::open(&path, None).err().unwrap();
-        assert_eq!(refused.exit, Exit::Conflict);
+        assert_eq!(refused.kind, ErrorKind::Conflict);
         assert!(
             refused.message.contains("cursor is in use"),
             "{}",
@@ -155,10 +156,10 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("changes.jsonl");
         let open = |output: &Path| CursorFile::open(&path, Some(output));
-        assert_eq!(open(&path).err().unwrap().exit, Exit::Usage);
+        assert_eq!(open(&path).err().unwrap().kind, ErrorKind::Invalid);
         std::fs::write(&path, "").unwrap();
         let detour = directory.path().join(".").join("changes.jsonl");
-        assert_eq!(open(&detour).err().unwrap().exit, Exit::Usage);
+        assert_eq!(open(&detour).err().unwrap().kind, ErrorKind::Invalid);
         open(&directory.path().join("other.jsonl")).unwrap();
     }
 }

@@ -1,37 +1,35 @@
 //! The forms in which a change is written.
 
-use clap::ValueEnum;
 use holdfast_client::v1;
+use holdfast_formats::json::ChangeJson;
 use serde::Serialize;
 
-use crate::exit::{Exit, Failure};
-use crate::json::ChangeJson;
+use crate::{Error, ErrorKind};
 
 /// How the line of a change begins, in each form.
-pub(super) const LINE_STARTS: [&[u8]; 2] = [b"{\"account_id\":", b"{\"specversion\":"];
+pub(crate) const LINE_STARTS: [&[u8]; 2] = [b"{\"account_id\":", b"{\"specversion\":"];
 
-/// Form of a change.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
-pub(super) enum ChangeFormat {
+/// Form of a change. Its number is part of the ids of NATS messages, so it must not change.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum ChangeFormat {
     /// A JSON object.
     Json,
     /// The same object in a CloudEvents envelope.
-    #[value(name = "cloudevents")]
     CloudEvents,
 }
 
 /// What tells a change from others with the same account and revision.
 #[derive(Debug, Clone, Default)]
-pub(super) struct Origin {
-    /// The cluster's id. Empty if it is not known.
-    pub(super) cluster_id: String,
+pub struct Origin {
+    /// The cluster's id. Empty if the node has release 0.2.0.
+    pub cluster_id: String,
     /// A name for the snapshot with which the stream began. Each snapshot has another.
-    pub(super) snapshot: String,
+    pub snapshot: String,
 }
 
 impl Origin {
     /// What follows the kind in the id of a change: the snapshot's name, if it is part of one.
-    pub(super) fn id_suffix(&self, change: &v1::AccountChange) -> String {
+    pub(crate) fn id_suffix(&self, change: &v1::AccountChange) -> String {
         match change.kind() {
             v1::ChangeKind::Snapshot => format!("@{}", self.snapshot),
             _ => String::new(),
@@ -39,12 +37,17 @@ impl Origin {
     }
 }
 
+/// A name that nothing else has.
+pub(crate) fn unique_name() -> String {
+    uuid::Uuid::now_v7().simple().to_string()
+}
+
 /// A change to write.
 #[derive(Debug, Clone)]
-pub(super) struct Item {
-    pub(super) change: v1::AccountChange,
+pub(crate) struct Item {
+    pub(crate) change: v1::AccountChange,
     /// Whether its account was removed, because the destination takes nothing so large.
-    pub(super) is_account_omitted: bool,
+    pub(crate) is_account_omitted: bool,
 }
 
 impl From<v1::AccountChange> for Item {
@@ -58,16 +61,16 @@ impl From<v1::AccountChange> for Item {
 
 impl ChangeFormat {
     /// Adds the change to `out`, without a line break.
-    pub(super) fn encode(self, item: Item, origin: &Origin, out: &mut Vec<u8>) -> Result<(), Failure> {
+    pub(crate) fn encode(self, item: Item, origin: &Origin, out: &mut Vec<u8>) -> Result<(), Error> {
         let encoded = match self {
             ChangeFormat::Json => serde_json::to_writer(out, &Data::from(item)),
             ChangeFormat::CloudEvents => serde_json::to_writer(out, &CloudEvent::new(item, origin)),
         };
-        encoded.map_err(|error| Failure::new(Exit::Internal, error.to_string()))
+        encoded.map_err(|error| Error::new(ErrorKind::Internal, error.to_string()))
     }
 
     /// Each change as a line.
-    pub(super) fn lines(self, changes: Vec<v1::AccountChange>, origin: &Origin) -> Result<Vec<u8>, Failure> {
+    pub(crate) fn lines(self, changes: Vec<v1::AccountChange>, origin: &Origin) -> Result<Vec<u8>, Error> {
         let mut lines = Vec::new();
         for change in changes {
             self.encode(change.into(), origin, &mut lines)?;

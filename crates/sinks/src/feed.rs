@@ -8,42 +8,34 @@ use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
 use tonic::Code;
 
+use crate::sink::{Batch, Notify};
+
 /// Maximum length of the queue, and of a batch, in messages of the cluster. Each has about 256 KiB
 /// at most.
 const MESSAGES_MAX: usize = 16;
 
-/// Changes that are written together.
-#[derive(Debug, Default)]
-pub(super) struct Batch {
-    pub(super) changes: Vec<v1::AccountChange>,
-    /// The position after these changes.
-    pub(super) cursor: Vec<u8>,
-    /// Whether more accounts of a snapshot follow.
-    pub(super) is_in_snapshot: bool,
-    /// The cluster's id. Empty if the node has release 0.2.0.
-    pub(super) cluster_id: String,
-}
-
 /// A stream that is being read.
-pub(super) struct Feed {
+pub(crate) struct Feed {
     messages: mpsc::Receiver<v1::WatchAccountsResponse>,
     /// Ends with the error that ended the stream.
     reader: JoinHandle<Option<ClientError>>,
+    snapshot: String,
 }
 
 impl Feed {
-    /// Starts to read `stream`.
-    pub(super) fn start(stream: Watch) -> Self {
+    /// Starts to read `stream`. `snapshot` names the snapshot that it may begin with.
+    pub(crate) fn start(stream: Watch, snapshot: String, notify: Notify) -> Self {
         let (sender, messages) = mpsc::channel(MESSAGES_MAX);
         Feed {
             messages,
-            reader: tokio::spawn(read(stream, sender)),
+            reader: tokio::spawn(read(stream, sender, notify)),
+            snapshot,
         }
     }
 
     /// Waits for the next message, and returns it together with those after it that have arrived.
     /// An error follows after all messages before it.
-    pub(super) async fn next(&mut self) -> Result<Batch, ClientError> {
+    pub(crate) async fn next(&mut self) -> Result<Batch, ClientError> {
         let mut messages = Vec::new();
         if self.messages.recv_many(&mut messages, MESSAGES_MAX).await == 0 {
             let ended = (&mut self.reader).await.ok().flatten();
@@ -53,18 +45,23 @@ impl Feed {
             }));
         }
         let mut batch = Batch::default();
+        batch.origin.snapshot.clone_from(&self.snapshot);
         for message in messages {
             batch.changes.extend(message.changes);
             batch.cursor = message.cursor.to_vec();
             batch.is_in_snapshot = message.complete_time.is_none();
-            batch.cluster_id = message.cluster_id;
+            batch.origin.cluster_id = message.cluster_id;
         }
         Ok(batch)
     }
 }
 
 /// Reads until an error that a retry cannot solve. `None`: the changes are no longer wanted.
-async fn read(mut stream: Watch, messages: mpsc::Sender<v1::WatchAccountsResponse>) -> Option<ClientError> {
+async fn read(
+    mut stream: Watch,
+    messages: mpsc::Sender<v1::WatchAccountsResponse>,
+    notify: Notify,
+) -> Option<ClientError> {
     let mut waits = false;
     loop {
         match stream.next().await {
@@ -74,7 +71,7 @@ async fn read(mut stream: Watch, messages: mpsc::Sender<v1::WatchAccountsRespons
             }
             Err(error) if error.is_retryable() => {
                 if !waits {
-                    note!("no node sends changes ({error}); waiting");
+                    notify(&format!("no node sends changes ({error}); waiting"));
                 }
                 waits = true;
             }

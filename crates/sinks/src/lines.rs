@@ -1,31 +1,33 @@
-//! Where the changes are written: standard output, a file or a pipe.
+//! Writes each change as a line: to standard output, a file or a pipe.
 //!
 //! A file may be moved, emptied or deleted at any time, as log rotation does. Lines count as
 //! written only if the name still leads to the file that has them.
 
 use std::fs::{File, OpenOptions};
-use std::io::{BufReader, ErrorKind, IsTerminal, Read, Seek, SeekFrom, Write};
-use std::ops::ControlFlow;
+use std::io::{self, BufReader, Read, Seek, SeekFrom, Write};
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use async_trait::async_trait;
+use holdfast_formats::files;
 use serde::de::IgnoredAny;
-use tokio::signal::unix::SignalKind;
 
-use super::cursor::lock;
-use super::encoding::LINE_STARTS;
-use crate::exit::{Exit, Failure};
-use crate::{output, private, signals};
+use crate::cursor::lock;
+use crate::encoding::{ChangeFormat, LINE_STARTS};
+use crate::sink::{Batch, Notify, Sink, Written};
+use crate::{Error, ErrorKind};
 
 /// Enough of a line to recognize a change.
 const START_BYTES: u64 = 16;
 
-/// An open output.
-pub(super) struct Sink {
+/// A sink that writes each change as a line of JSON.
+pub struct Lines {
     path: PathBuf,
     file: Arc<File>,
     kind: Kind,
+    format: ChangeFormat,
+    notify: Notify,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -38,84 +40,43 @@ enum Kind {
     Inherited { had_name: bool },
 }
 
-impl Sink {
-    /// Opens a file to append to it. `None` or `-`: standard output.
-    pub(super) fn open(path: Option<&Path>) -> Result<Self, Failure> {
+impl Lines {
+    /// Opens a file to append to it, and locks it. `None` or `-`: standard output.
+    pub fn open(path: Option<&Path>, format: ChangeFormat, notify: Notify) -> Result<Self, Error> {
         let path = path.unwrap_or(Path::new("/dev/stdout"));
-        let failed = |error: std::io::Error| Failure::io(path.display(), &error);
-        if let Some(stream) = output::stream(path).map_err(failed)? {
-            return Self::new(path, stream).map_err(failed);
-        }
-        match std::fs::metadata(path) {
-            Ok(found) if found.is_dir() => Err(Failure::usage(format!(
-                "{} is a directory; name the file to write",
-                path.display()
-            ))),
-            Ok(found) if !found.is_file() => {
-                let opened = OpenOptions::new().write(true).open(path);
-                opened.and_then(|file| Self::new(path, file)).map_err(failed)
-            }
-            _ => {
-                let mut file = private::open(path).map_err(failed)?;
-                lock(&file, path)?;
-                end_last_line(&mut file).map_err(failed)?;
-                // A new file must survive a power cut, as the cursor does. Not every directory can
-                // be opened.
-                let directory = std::fs::canonicalize(path).map_err(failed)?.with_file_name("");
-                if let Ok(directory) = File::open(directory) {
-                    directory.sync_all().map_err(failed)?;
-                }
-                Ok(Sink {
-                    path: path.to_owned(),
-                    file: Arc::new(file),
-                    kind: Kind::Named,
-                })
-            }
-        }
-    }
-
-    /// From now on, SIGHUP does not end a service that writes to a file. Log rotation sends it.
-    pub(super) fn survive_rotation(&self) -> Result<(), Failure> {
-        let has_terminal = std::io::stdin().is_terminal() || std::io::stderr().is_terminal();
-        if self.kind == Kind::Named && !has_terminal {
-            // The handler outlives its stream.
-            drop(signals::listen(SignalKind::hangup())?);
-        }
-        Ok(())
-    }
-
-    fn new(path: &Path, file: File) -> std::io::Result<Self> {
-        let found = file.metadata()?;
-        let had_name = found.nlink() > 0;
-        Ok(Sink {
+        let (file, kind) = open(path)?;
+        Ok(Lines {
             path: path.to_owned(),
             file: Arc::new(file),
-            kind: if found.is_file() {
-                Kind::Inherited { had_name }
-            } else {
-                Kind::Stream
-            },
+            kind,
+            format,
+            notify,
         })
     }
 
-    /// Writes whole lines. When this returns, the next process or the disk has them. Breaks if the
-    /// reader has closed the pipe, as `| head` does.
-    pub(super) async fn write(&mut self, lines: Vec<u8>) -> Result<ControlFlow<()>, Failure> {
+    /// Whether this is a regular file that was opened by its name. Such a file can be rotated.
+    pub fn is_named_file(&self) -> bool {
+        self.kind == Kind::Named
+    }
+
+    /// Writes whole lines. When this returns, the next process or the disk has them. They are
+    /// unwanted if the reader has closed the pipe, as `| head` does.
+    async fn write_lines(&mut self, lines: Vec<u8>) -> Result<Written, Error> {
         let lines = Arc::new(lines);
         self.reopen_if_gone()?;
         loop {
             match self.append(lines.clone()).await {
-                Err(error) if error.kind() == ErrorKind::BrokenPipe => return Ok(ControlFlow::Break(())),
-                other => other.map_err(|error| Failure::io(self.path.display(), &error))?,
+                Err(error) if error.kind() == io::ErrorKind::BrokenPipe => return Ok(Written::Unwanted),
+                other => other.map_err(|error| Error::io(self.path.display(), &error))?,
             }
             if !self.reopen_if_gone()? {
-                return Ok(ControlFlow::Continue(()));
+                return Ok(Written::Stored);
             }
         }
     }
 
     /// A reader that pauses blocks only a thread, so the connection to the cluster stays alive.
-    async fn append(&self, lines: Arc<Vec<u8>>) -> std::io::Result<()> {
+    async fn append(&self, lines: Arc<Vec<u8>>) -> io::Result<()> {
         let (file, kind) = (self.file.clone(), self.kind);
         let written = tokio::task::spawn_blocking(move || {
             // The file may have been emptied.
@@ -129,35 +90,85 @@ impl Sink {
                 file.sync_data()
             }
         });
-        written
-            .await
-            .unwrap_or_else(|ended| Err(std::io::Error::other(ended)))
+        written.await.unwrap_or_else(|ended| Err(io::Error::other(ended)))
     }
 
     /// Opens the file again if its name leads to another one, or to none. Returns whether it did.
-    fn reopen_if_gone(&mut self) -> Result<bool, Failure> {
+    fn reopen_if_gone(&mut self) -> Result<bool, Error> {
         let path = self.path.display();
-        let open = self.file.metadata().map_err(|error| Failure::io(&path, &error))?;
+        let open = self.file.metadata().map_err(|error| Error::io(&path, &error))?;
         let is_open = |named: std::fs::Metadata| (named.dev(), named.ino()) == (open.dev(), open.ino());
         match self.kind {
             Kind::Named if !std::fs::metadata(&self.path).is_ok_and(is_open) => {
-                note!("{path} was moved or deleted; a new file of that name gets the further changes");
-                *self = Self::open(Some(&self.path))?;
+                (self.notify)(&format!(
+                    "{path} was moved or deleted; a new file of that name gets the further changes"
+                ));
+                *self = Self::open(Some(&self.path), self.format, self.notify)?;
                 Ok(true)
             }
             Kind::Inherited { had_name: true } if open.nlink() == 0 => {
                 let why = format!("the file that {path} leads to was deleted");
                 let hint = "give the command the file's name; it then creates the file again";
-                Err(Failure::new(Exit::Conflict, why).hint(hint))
+                Err(Error::new(ErrorKind::Conflict, why).hint(hint))
             }
             _ => Ok(false),
         }
     }
 }
 
+#[async_trait]
+impl Sink for Lines {
+    async fn write(&mut self, batch: Batch) -> Result<Written, Error> {
+        let lines = self.format.lines(batch.changes, &batch.origin)?;
+        self.write_lines(lines).await
+    }
+}
+
+/// Opens the output with this name, so that lines can be appended.
+fn open(path: &Path) -> Result<(File, Kind), Error> {
+    let failed = |error: io::Error| Error::io(path.display(), &error);
+    if let Some(stream) = files::output_stream(path).map_err(failed)? {
+        return with_kind(stream).map_err(failed);
+    }
+    match std::fs::metadata(path) {
+        Ok(found) if found.is_dir() => Err(Error::invalid(format!(
+            "{} is a directory; name the file to write",
+            path.display()
+        ))),
+        Ok(found) if !found.is_file() => {
+            let opened = OpenOptions::new().write(true).open(path);
+            opened.and_then(with_kind).map_err(failed)
+        }
+        _ => {
+            let mut file = files::open(path).map_err(failed)?;
+            lock(&file, path)?;
+            end_last_line(&mut file).map_err(failed)?;
+            // A new file must survive a power cut, as the cursor does. Not every directory can be
+            // opened.
+            let directory = std::fs::canonicalize(path).map_err(failed)?.with_file_name("");
+            if let Ok(directory) = File::open(directory) {
+                directory.sync_all().map_err(failed)?;
+            }
+            Ok((file, Kind::Named))
+        }
+    }
+}
+
+/// Finds the kind of a stream, or of a file that another program has opened.
+fn with_kind(file: File) -> io::Result<(File, Kind)> {
+    let found = file.metadata()?;
+    let had_name = found.nlink() > 0;
+    let kind = if found.is_file() {
+        Kind::Inherited { had_name }
+    } else {
+        Kind::Stream
+    };
+    Ok((file, kind))
+}
+
 /// Prepares a file for further lines. If an earlier run was killed while it wrote, the file ends
 /// with a part of a change, which is removed. Any other last line is kept, also a whole change.
-fn end_last_line(file: &mut File) -> std::io::Result<()> {
+fn end_last_line(file: &mut File) -> io::Result<()> {
     let last = last_line(file)?;
     file.seek(SeekFrom::Start(last))?;
     let mut line_start = Vec::new();
@@ -177,7 +188,7 @@ fn end_last_line(file: &mut File) -> std::io::Result<()> {
 }
 
 /// Whether the text from this position on is valid JSON. Many editors remove the last line break.
-fn is_whole(file: &mut File, start: u64) -> std::io::Result<bool> {
+fn is_whole(file: &mut File, start: u64) -> io::Result<bool> {
     file.seek(SeekFrom::Start(start))?;
     match serde_json::from_reader::<_, IgnoredAny>(BufReader::new(&*file)) {
         Ok(_) => Ok(true),
@@ -187,7 +198,7 @@ fn is_whole(file: &mut File, start: u64) -> std::io::Result<bool> {
 }
 
 /// The position after the last line break, or the start of the file.
-fn last_line(file: &mut File) -> std::io::Result<u64> {
+fn last_line(file: &mut File) -> io::Result<u64> {
     let mut buffer = vec![0; 64 * 1024];
     let mut end = file.seek(SeekFrom::End(0))?;
     while end > 0 {
@@ -207,8 +218,12 @@ fn last_line(file: &mut File) -> std::io::Result<u64> {
 mod tests {
     use super::*;
 
-    async fn write(sink: &mut Sink, lines: &str) {
-        assert!(sink.write(lines.into()).await.unwrap().is_continue());
+    fn opened(path: &Path) -> Result<Lines, Error> {
+        Lines::open(Some(path), ChangeFormat::Json, |_| {})
+    }
+
+    async fn write(sink: &mut Lines, lines: &str) {
+        assert_eq!(sink.write_lines(lines.into()).await.unwrap(), Written::Stored);
     }
 
     #[tokio::test]
@@ -216,7 +231,7 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         let (path, moved) = (directory.path().join("changes"), directory.path().join("moved"));
         let text = |path: &Path| std::fs::read_to_string(path).unwrap();
-        let mut sink = Sink::open(Some(&path)).unwrap();
+        let mut sink = opened(&path).unwrap();
         write(&mut sink, "one\n").await;
         std::fs::rename(&path, &moved).unwrap();
         write(&mut sink, "two\n").await;
@@ -228,11 +243,16 @@ mod tests {
         write(&mut sink, "four\n").await;
         assert_eq!(text(&path), "four\n");
 
-        let mut redirected = Sink::new(Path::new("-"), File::create(&moved).unwrap()).unwrap();
+        let (file, kind) = with_kind(File::create(&moved).unwrap()).unwrap();
+        let mut redirected = Lines {
+            file: Arc::new(file),
+            kind,
+            ..opened(Path::new("-")).unwrap()
+        };
         std::fs::remove_file(&moved).unwrap();
         assert_eq!(
-            redirected.write(b"five\n".into()).await.unwrap_err().exit,
-            Exit::Conflict
+            redirected.write_lines(b"five\n".into()).await.unwrap_err().kind,
+            ErrorKind::Conflict
         );
     }
 
@@ -251,7 +271,7 @@ mod tests {
             ("notes", "notes\nnew\n"),
         ] {
             std::fs::write(&path, before).unwrap();
-            let mut sink = Sink::open(Some(&path)).unwrap();
+            let mut sink = opened(&path).unwrap();
             write(&mut sink, "new\n").await;
             assert_eq!(std::fs::read_to_string(&path).unwrap(), expected);
         }
@@ -261,16 +281,16 @@ mod tests {
     fn two_commands_cannot_write_to_one_file() {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("changes.jsonl");
-        let first = Sink::open(Some(&path)).unwrap();
-        let refused = Sink::open(Some(&path)).err().unwrap();
+        let first = opened(&path).unwrap();
+        let refused = opened(&path).err().unwrap();
         assert!(refused.message.contains("in use"), "{}", refused.message);
         drop(first);
-        Sink::open(Some(&path)).unwrap();
+        opened(&path).unwrap();
     }
 
     #[test]
     fn a_hyphen_means_standard_output() {
-        Sink::open(Some(Path::new("-"))).unwrap();
+        opened(Path::new("-")).unwrap();
         assert!(!Path::new("-").exists());
     }
 }

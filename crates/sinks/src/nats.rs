@@ -13,7 +13,6 @@ use std::collections::BTreeSet;
 use std::error::Error as _;
 use std::future::ready;
 use std::sync::{Arc, Mutex};
-use std::time::Duration;
 
 use async_nats::Event;
 use async_nats::connection::State;
@@ -21,15 +20,17 @@ use async_nats::jetstream::context::{PublishError, PublishErrorKind};
 use async_nats::jetstream::message::PublishMessage;
 use async_nats::jetstream::publish::PublishAck;
 use async_nats::jetstream::{self, Context, ErrorCode};
+use async_trait::async_trait;
 use futures::future::join_all;
 use holdfast_client::v1;
 
-use self::connection::{begin, check, options};
-use super::address::Address;
-use super::encoding::{ChangeFormat, Item, Origin};
-use super::outage::{self, Outage};
-use super::unique_name;
-use crate::exit::{Exit, Failure};
+use self::connection::{begin, check};
+use crate::address::Address;
+use crate::destination::Options;
+use crate::encoding::{ChangeFormat, Item, Origin, unique_name};
+use crate::outage::{self, Outage};
+use crate::sink::{Batch, Notify, Sink, Written};
+use crate::{Error, ErrorKind};
 
 /// Maximum number of changes that await their acknowledgement.
 const UNACKNOWLEDGED_MAX: usize = 256;
@@ -39,7 +40,7 @@ const UNACKNOWLEDGED_MAX: usize = 256;
 type ServerReport = Arc<Mutex<Option<String>>>;
 
 /// A subject that a stream stores.
-pub(super) struct Nats {
+pub(crate) struct Nats {
     /// The URL without user name, password and options, for messages.
     name: String,
     subject: String,
@@ -47,6 +48,7 @@ pub(super) struct Nats {
     context: Context,
     report: ServerReport,
     outage: Outage,
+    notify: Notify,
     /// Whether an earlier run may have published the next changes before it was killed.
     may_repeat: bool,
     /// Whether the user was told that another command has published the same changes.
@@ -64,20 +66,18 @@ struct Unsent {
 }
 
 impl Nats {
-    /// Connects within `patience`. Creates a stream if none stores the subject. `is_continued`: the
-    /// command has a cursor from an earlier run.
-    pub(super) async fn open(
+    /// Connects. Creates a stream if none stores the subject.
+    pub(crate) async fn open(
         mut address: Address,
         password: Option<String>,
-        format: ChangeFormat,
-        is_continued: bool,
-        patience: Duration,
-    ) -> Result<Self, Failure> {
+        options: Options<'_>,
+    ) -> Result<Self, Error> {
+        let Options { patience, notify, .. } = options;
         let (name, subject) = (address.name(), address.path.clone());
         check(&subject)?;
         let wanted = address.take("stream")?;
         let report = ServerReport::default();
-        let options = options(&mut address, password)?.event_callback({
+        let login = connection::options(&mut address, password)?.event_callback({
             let report = report.clone();
             move |event| {
                 if let Event::ServerError(error) = event
@@ -90,45 +90,26 @@ impl Nats {
         });
         let hosts = address.hosts.split(',');
         let servers: Vec<String> = hosts.map(|host| format!("{}://{host}", address.scheme)).collect();
-        let context = outage::first(&name, patience, || {
-            begin(options.clone(), &servers, &subject, wanted.as_deref())
+        let context = outage::first(&name, patience, notify, || {
+            begin(login.clone(), &servers, &subject, wanted.as_deref(), notify)
         })
         .await?;
         Ok(Nats {
             name,
             subject,
-            format,
+            format: options.format.unwrap_or(ChangeFormat::CloudEvents),
             context,
             report,
-            outage: Outage::default(),
-            may_repeat: is_continued,
+            outage: Outage::new(notify),
+            notify,
+            may_repeat: options.is_continued,
             has_reported_duplicates: false,
         })
     }
 
-    /// Publishes the changes. Waits as long as the server is unavailable.
-    pub(super) async fn write(
-        &mut self,
-        changes: Vec<v1::AccountChange>,
-        origin: &Origin,
-    ) -> Result<(), Failure> {
-        for group in groups(changes) {
-            let unsent = |change: v1::AccountChange| Unsent {
-                item: change.into(),
-                id_suffix: String::new(),
-                may_be_stored: self.may_repeat,
-            };
-            let mut unsent: Vec<Unsent> = group.into_iter().map(unsent).collect();
-            while !unsent.is_empty() {
-                unsent = self.publish(unsent, origin).await?;
-            }
-        }
-        Ok(())
-    }
-
     /// Sends each change once. Returns those that must be sent again, after a pause if the server
     /// is in trouble.
-    async fn publish(&mut self, changes: Vec<Unsent>, origin: &Origin) -> Result<Vec<Unsent>, Failure> {
+    async fn publish(&mut self, changes: Vec<Unsent>, origin: &Origin) -> Result<Vec<Unsent>, Error> {
         let messages = changes.iter().map(|change| self.message(change, origin));
         let messages = messages.collect::<Result<Vec<_>, _>>()?;
         let ended = join_all(messages.into_iter().map(|message| self.send(message))).await;
@@ -145,7 +126,7 @@ impl Nats {
                 Err(error) if is_too_large(&error) => self.omit_account(&mut change.item, &error)?,
                 Err(error) if is_lasting(&error) => {
                     let why = format!("{}: the stream refuses changes: {error}", self.name);
-                    return Err(Failure::usage(why).hint("check the settings of the stream"));
+                    return Err(Error::invalid(why).hint("check the settings of the stream"));
                 }
                 Err(error) => {
                     change.may_be_stored = true;
@@ -162,12 +143,12 @@ impl Nats {
     }
 
     /// Waits before the next attempt, and until there is a connection.
-    async fn wait(&mut self, error: &PublishError) -> Result<(), Failure> {
+    async fn wait(&mut self, error: &PublishError) -> Result<(), Error> {
         let report = self.report.lock().ok().and_then(|mut report| report.take());
         let report = report.map_or(String::new(), |report| format!(" ({report})"));
         let why = format!("{}: {error}{report}", self.name);
         if report.to_lowercase().contains("permissions violation") {
-            return Err(Failure::new(Exit::Denied, why));
+            return Err(Error::new(ErrorKind::Denied, why));
         }
         loop {
             self.outage.wait(&why).await;
@@ -185,30 +166,32 @@ impl Nats {
         };
         let has = Box::pin(stream.get_raw_message(ack.sequence)).await.is_ok();
         if has && !std::mem::replace(&mut self.has_reported_duplicates, true) {
-            note!(
+            (self.notify)(&format!(
                 "{}: the stream has some of these changes from another command, so they are not stored again",
                 self.name
-            );
+            ));
         }
         has
     }
 
     /// Removes the account from a change that is too large for NATS, so later changes can follow.
-    fn omit_account(&self, item: &mut Item, error: &PublishError) -> Result<(), Failure> {
+    fn omit_account(&self, item: &mut Item, error: &PublishError) -> Result<(), Error> {
         let advice = "raise max_payload of the NATS server, or max_msg_size of the stream";
         let why = format!(
             "{}: a change of {} is too large: {error}",
             self.name, item.change.name
         );
         if item.change.account.take().is_none() {
-            return Err(Failure::usage(why).hint(advice));
+            return Err(Error::invalid(why).hint(advice));
         }
         item.is_account_omitted = true;
-        note!("warning: {why}; it is published with account_omitted instead of the account; {advice}");
+        (self.notify)(&format!(
+            "warning: {why}; it is published with account_omitted instead of the account; {advice}"
+        ));
         Ok(())
     }
 
-    fn message(&self, unsent: &Unsent, origin: &Origin) -> Result<PublishMessage, Failure> {
+    fn message(&self, unsent: &Unsent, origin: &Origin) -> Result<PublishMessage, Error> {
         let id = message_id(&self.subject, self.format, &unsent.item.change, origin) + &unsent.id_suffix;
         let kind = match self.format {
             ChangeFormat::Json => "application/json",
@@ -226,6 +209,24 @@ impl Nats {
             .send_publish(self.subject.clone(), message)
             .await?
             .await
+    }
+}
+
+#[async_trait]
+impl Sink for Nats {
+    async fn write(&mut self, batch: Batch) -> Result<Written, Error> {
+        for group in groups(batch.changes) {
+            let unsent = |change: v1::AccountChange| Unsent {
+                item: change.into(),
+                id_suffix: String::new(),
+                may_be_stored: self.may_repeat,
+            };
+            let mut unsent: Vec<Unsent> = group.into_iter().map(unsent).collect();
+            while !unsent.is_empty() {
+                unsent = self.publish(unsent, &batch.origin).await?;
+            }
+        }
+        Ok(Written::Stored)
     }
 }
 

@@ -15,6 +15,7 @@ mod tls;
 
 use std::time::Duration;
 
+use async_trait::async_trait;
 use holdfast_client::v1;
 use holdfast_client::v1::watch_accounts_request::Start;
 use holdfast_wire::convert::changes;
@@ -23,17 +24,17 @@ use tokio_postgres::Client;
 use self::rows::Rows;
 use self::server::Server;
 use self::table::{Moved, Table};
-use super::address::Address;
-use super::destination::Written;
-use super::feed::Batch;
-use super::outage::{self, Outage, Trouble};
-use crate::exit::{Exit, Failure};
+use crate::address::Address;
+use crate::destination::Options;
+use crate::outage::{self, Outage, Trouble};
+use crate::sink::{Batch, Notify, RefusedCursor, Sink, Written};
+use crate::{Error, ErrorKind};
 
 /// Maximum length of a transaction. It may wait for a lock.
 const TRANSACTION_MAX: Duration = Duration::from_secs(120);
 
 /// A table that follows the accounts.
-pub(super) struct Postgres {
+pub(crate) struct Postgres {
     server: Server,
     table: Table,
     /// Only accounts in these states have a row. Empty: all that are not purged.
@@ -45,65 +46,38 @@ pub(super) struct Postgres {
     /// Whether the table had rows after the last transaction.
     has_rows: bool,
     outage: Outage,
+    notify: Notify,
 }
 
 impl Postgres {
-    /// Connects within `patience`. Creates the table if it does not exist.
+    /// Connects. Creates the table if it does not exist.
     ///
     /// # Errors
     /// If the table is not a copy of accounts.
-    pub(super) async fn open(
+    pub(crate) async fn open(
         mut address: Address,
         password: Option<String>,
-        states: &[v1::AccountState],
-        patience: Duration,
-    ) -> Result<Self, Failure> {
+        options: Options<'_>,
+    ) -> Result<Self, Error> {
+        let Options { patience, notify, .. } = options;
+        let password = password.or_else(|| std::env::var("PGPASSWORD").ok());
         let table = address.take("table")?;
         let table = Table::named(table.as_deref().unwrap_or("accounts"))?;
         let variable = |name: &str| std::env::var(name).ok().filter(|value| !value.is_empty());
         let server = Server::new(address, password, variable)?;
-        let (connection, cursor) = outage::first(&server.name, patience, || begin(&server, &table)).await?;
+        let (connection, cursor) =
+            outage::first(&server.name, patience, notify, || begin(&server, &table)).await?;
         Ok(Postgres {
             server,
             table,
-            states: states.to_vec(),
+            states: options.states.to_vec(),
             connection: Some(connection),
             // A table without rows has no position.
             has_rows: !cursor.is_empty(),
             cursor,
-            outage: Outage::default(),
+            outage: Outage::new(notify),
+            notify,
         })
-    }
-
-    /// The position after the last written change. `None`: nothing was written yet.
-    pub(super) fn cursor(&self) -> Option<&[u8]> {
-        Some(self.cursor.as_slice()).filter(|cursor| !cursor.is_empty())
-    }
-
-    /// The table's name in SQL.
-    pub(super) fn table(&self) -> &str {
-        &self.table.name
-    }
-
-    /// Writes the changes and their position. Waits as long as the server is unavailable.
-    pub(super) async fn write(&mut self, batch: Batch) -> Result<Written, Failure> {
-        if batch.changes.is_empty() && batch.cursor == self.cursor {
-            return Ok(Written::Stored);
-        }
-        let rows = Rows::new(batch.changes, &self.states)?;
-        let written = loop {
-            let commit = Box::pin(self.commit(&rows, &batch.cursor));
-            let ended = tokio::time::timeout(TRANSACTION_MAX, commit).await;
-            let why = match ended {
-                Ok(Ok(written)) => break written,
-                Ok(Err(Trouble::Lasting(failure))) => return Err(outage::of(&self.server.name, failure)),
-                Ok(Err(Trouble::Passing(why))) => why,
-                Err(_) => format!("a transaction took more than {} s", TRANSACTION_MAX.as_secs()),
-            };
-            self.outage.wait(&format!("{}: {why}", self.server.name)).await;
-        };
-        self.outage.over();
-        Ok(written)
     }
 
     /// Tries one transaction. If it fails, the next one uses a new connection.
@@ -119,17 +93,17 @@ impl Postgres {
             self.cursor = self.table.prepare(&mut client).await?;
             self.has_rows = !self.cursor.is_empty();
             self.connection = Some(client);
-            note!(
+            (self.notify)(&format!(
                 "{}: the table has lost its last changes, as when a standby takes over; writing them again",
                 self.server.name
-            );
+            ));
             return Ok(Written::Behind);
         }
         // New rows would make it look complete when the command starts again.
         if self.has_rows && !self.table.has_rows(&transaction).await? {
             let why = format!("the table {} was emptied or replaced", self.table.name);
             let hint = "run the command again, which copies all accounts";
-            return Err(Trouble::Lasting(Failure::new(Exit::Conflict, why).hint(hint)));
+            return Err(Trouble::Lasting(Error::new(ErrorKind::Conflict, why).hint(hint)));
         }
         match moved {
             Moved::Now => self.table.write(&transaction, rows).await?,
@@ -137,7 +111,7 @@ impl Postgres {
             Moved::Elsewhere(_) => {
                 let why = format!("another process has written to the table {}", self.table.name);
                 let hint = "only one `holdfast watch` at a time can follow the accounts in a table";
-                return Err(Trouble::Lasting(Failure::new(Exit::Conflict, why).hint(hint)));
+                return Err(Trouble::Lasting(Error::new(ErrorKind::Conflict, why).hint(hint)));
             }
         }
         let has_rows = self.table.has_rows(&transaction).await?;
@@ -170,6 +144,53 @@ impl Postgres {
         // The order of a snapshot's accounts is known only to the cluster.
         let order = (theirs.index, theirs.sequence).cmp(&(mine.index, mine.sequence));
         order.is_lt() || order.is_eq() && !theirs.accounts.is_complete()
+    }
+}
+
+#[async_trait]
+impl Sink for Postgres {
+    async fn write(&mut self, batch: Batch) -> Result<Written, Error> {
+        if batch.changes.is_empty() && batch.cursor == self.cursor {
+            return Ok(Written::Stored);
+        }
+        let rows = Rows::new(batch.changes, &self.states)?;
+        let written = loop {
+            let commit = Box::pin(self.commit(&rows, &batch.cursor));
+            let ended = tokio::time::timeout(TRANSACTION_MAX, commit).await;
+            let why = match ended {
+                Ok(Ok(written)) => break written,
+                Ok(Err(Trouble::Lasting(failure))) => return Err(outage::of(&self.server.name, failure)),
+                Ok(Err(Trouble::Passing(why))) => why,
+                Err(_) => format!("a transaction took more than {} s", TRANSACTION_MAX.as_secs()),
+            };
+            self.outage.wait(&format!("{}: {why}", self.server.name)).await;
+        };
+        self.outage.over();
+        Ok(written)
+    }
+
+    fn start(&self) -> Option<Start> {
+        Some(match self.cursor.is_empty() {
+            true => Start::Snapshot(v1::SnapshotStart {}),
+            false => Start::Cursor(self.cursor.clone().into()),
+        })
+    }
+
+    fn needs_accounts(&self) -> bool {
+        true
+    }
+
+    fn advice(&self, refused: RefusedCursor) -> Option<String> {
+        let table = &self.table.name;
+        Some(match refused {
+            RefusedCursor::Expired => {
+                format!("empty the table {table} and run the command again, which copies all accounts")
+            }
+            RefusedCursor::OtherStream => format!(
+                "the table {table} follows another cluster, realm or --state; name another one with ?table=NAME, \
+                 or drop it"
+            ),
+        })
     }
 }
 

@@ -8,10 +8,10 @@ use holdfast_bench::{Class, Holdfast, Measurement, Options, Prepared, Progress, 
 use holdfast_types::{counted, one_or_many};
 use indicatif::ProgressBar;
 
-use crate::args::Global;
-use crate::exit::{Exit, Failure};
-use crate::output::{self, Format};
-use crate::progress::{self, is_visible, thousands};
+use crate::terminal::args::Global;
+use crate::terminal::exit::{Exit, Failure};
+use crate::terminal::output::{self, Format};
+use crate::terminal::progress::{self, is_visible, thousands};
 
 /// Measure the cluster under load.
 ///

@@ -18,8 +18,8 @@ use holdfast_local::{BASE_PORT_MAX, LocalCluster, LocalError, free_base_port, ta
 use uuid::Uuid;
 
 use self::supervisor::Supervisor;
-use crate::exit::{Exit, Failure};
-use crate::output::Format;
+use crate::terminal::exit::{Exit, Failure};
+use crate::terminal::output::Format;
 
 /// Start three nodes on this machine, to try Holdfast.
 ///

@@ -1,41 +1,35 @@
 //! `holdfast export`: writes all accounts as of one position in the change log, as JSON Lines or as
-//! a table for analysis ([`encoder`]).
+//! a table for analysis.
 //!
 //! The file gets its name only when it is complete. `FILE.position.json` beside it has the
 //! position, from which a reader of changes can continue, and the realm's rules, which a restore
 //! can apply. Only the owner can read both files.
 
-mod columns;
-mod csv;
-mod encoder;
-mod parquet;
-mod sink;
 mod target;
+mod writer;
 
-use std::error::Error;
 use std::fs::{File, OpenOptions};
 use std::os::fd::AsFd;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
-use clap::Args;
+use clap::{Args, ValueEnum};
 use holdfast_client::{Client, v1};
+use holdfast_formats::files::{self, beside};
+use holdfast_formats::json::state;
+use holdfast_formats::table::Column;
+use holdfast_formats::write::{Columns, Encoder, USUAL_COLUMNS};
 use holdfast_types::one_or_many;
 use prost_types::FieldMask;
 use serde_json::{Value, json};
 
-use self::columns::Columns;
-use self::encoder::{Encoder, FileFormat};
-use self::sink::Sink;
 use self::target::{Draft, Target};
-use crate::args::{Freshness, Global, Why, token_text};
-use crate::column::Column;
+use self::writer::Writer;
 use crate::commands::realm::rules;
-use crate::exit::{Exit, Failure};
-use crate::fields::Fields;
-use crate::json::state;
-use crate::private::{self, beside};
-use crate::progress::{Progress, is_visible, thousands};
+use crate::terminal::args::{Freshness, Global, Why, token_text};
+use crate::terminal::exit::{Exit, Failure};
+use crate::terminal::fields::Fields;
+use crate::terminal::progress::{Progress, is_visible, thousands};
 
 /// Maximum number of attempts to export to a file.
 const ATTEMPTS_MAX: u32 = 5;
@@ -67,7 +61,7 @@ pub(crate) struct Export {
         value_parser = Column::documented,
         help = format!(
             "Columns of a CSV or Parquet file, such as account_id,email,attributes.country [default: {}]",
-            columns::USUAL
+            USUAL_COLUMNS
         )
     )]
     columns: Vec<Column>,
@@ -88,6 +82,18 @@ pub(crate) struct Export {
     freshness: Freshness,
     #[command(flatten)]
     why: Why,
+}
+
+/// Format of an exported file.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, ValueEnum)]
+enum FileFormat {
+    /// One JSON object per line. The only format with everything that an import can restore.
+    #[default]
+    Json,
+    /// A table for spreadsheets.
+    Csv,
+    /// A table with typed columns, for DuckDB, pandas, Spark and similar tools.
+    Parquet,
 }
 
 /// A running export.
@@ -140,12 +146,12 @@ pub(crate) async fn run(export: &Export, global: &Global) -> Result<(), Failure>
         (Some(path), Target::File(target)) => (path, target),
         (Some(path), Target::Stream) => {
             let into = path.clone();
-            let sink = Sink::new(move || OpenOptions::new().write(true).open(into));
-            return work.to_stream(sink, path).await;
+            let writer = Writer::new(move || OpenOptions::new().write(true).open(into));
+            return work.to_stream(writer, path).await;
         }
         _ => {
-            let sink = Sink::new(|| Ok(File::from(std::io::stdout().as_fd().try_clone_to_owned()?)));
-            return work.to_stream(sink, Path::new("standard output")).await;
+            let writer = Writer::new(|| Ok(File::from(std::io::stdout().as_fd().try_clone_to_owned()?)));
+            return work.to_stream(writer, Path::new("standard output")).await;
         }
     };
     let failed = |error: std::io::Error| Failure::io(path.display(), &error);
@@ -168,7 +174,7 @@ pub(crate) async fn run(export: &Export, global: &Global) -> Result<(), Failure>
         "accounts": exported.accounts,
         "position": exported.position,
     });
-    crate::output::result(global.output, &document, || {
+    crate::terminal::output::result(global.output, &document, || {
         format!(
             "{} {} in {}, position in {}",
             thousands(exported.accounts),
@@ -215,6 +221,15 @@ impl Export {
         }
     }
 
+    fn encoder(&self) -> Result<Encoder, Failure> {
+        let columns = Columns::new(self.columns.clone());
+        Ok(match self.format {
+            FileFormat::Json => Encoder::json(self.restorable),
+            FileFormat::Csv => Encoder::csv(columns)?,
+            FileFormat::Parquet => Encoder::parquet(columns)?,
+        })
+    }
+
     /// The fields to read. A table needs only those of its columns.
     fn read_mask(&self) -> Option<FieldMask> {
         match self.format {
@@ -251,8 +266,8 @@ impl Work<'_> {
     }
 
     /// Writes to a stream, such as a pipe. The position goes to standard error.
-    async fn to_stream(&self, sink: Sink, name: &Path) -> Result<(), Failure> {
-        let exported = self.copy(self.open().await?, sink, name).await?;
+    async fn to_stream(&self, writer: Writer, name: &Path) -> Result<(), Failure> {
+        let exported = self.copy(self.open().await?, writer, name).await?;
         note!("{}", json!({ "position": exported.position }));
         exported.check()
     }
@@ -266,28 +281,25 @@ impl Work<'_> {
     ) -> Result<Exported, Failure> {
         let failed = |error: std::io::Error| Failure::io(path.display(), &error);
         let file = draft.file.try_clone().map_err(failed)?;
-        let exported = self.copy(export, Sink::new(|| Ok(file)), path).await?;
+        let exported = self.copy(export, Writer::new(|| Ok(file)), path).await?;
         // Remove the old position first: after a crash, no position is better than the position of
         // another export.
         let position_path = beside(path, ".position.json");
         let _ = std::fs::remove_file(&position_path);
         draft.publish().map_err(failed)?;
-        private::replace(&position_path, format!("{}\n", exported.position).as_bytes())
+        files::replace(&position_path, format!("{}\n", exported.position).as_bytes())
             .map_err(|error| Failure::io(position_path.display(), &error))?;
         Ok(exported)
     }
 
-    /// Copies one export into `sink`.
+    /// Copies one export into `writer`.
     async fn copy(
         &self,
         mut export: holdfast_client::Export,
-        sink: Sink,
+        writer: Writer,
         name: &Path,
     ) -> Result<Exported, Failure> {
-        let failed = |error: Box<dyn Error>| Failure::new(Exit::Internal, error.to_string());
-        let columns = self.export.columns.clone();
-        let encoder = Encoder::new(self.export.format, self.export.restorable, columns);
-        let mut encoder = encoder.map_err(failed)?;
+        let mut encoder = self.export.encoder()?;
         let mut progress = Progress::new(None, self.visible);
         let mut accounts = 0;
         let mut longest_pause = Duration::ZERO;
@@ -303,9 +315,9 @@ impl Work<'_> {
                 Ok(None) => (encoder.rest(), true),
                 Err(error) => break Some(Failure::from(error)),
             };
-            let part = part.map_err(failed)?;
+            let part = part?;
             let begun = Instant::now();
-            let written = sink.write(&part).await;
+            let written = writer.write(&part).await;
             longest_pause = longest_pause.max(begun.elapsed());
             if ended || !written {
                 break None;
@@ -323,7 +335,7 @@ impl Work<'_> {
                 failure
             });
         }
-        match sink.finish().await {
+        match writer.finish().await {
             Ok(()) => Ok(Exported {
                 position: position(&export.header),
                 accounts,

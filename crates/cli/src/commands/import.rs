@@ -23,6 +23,11 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use clap::{Args, ValueEnum};
 use holdfast_client::{Client, ImportOptions, new_request_id, v1};
+use holdfast_formats::files::beside;
+use holdfast_formats::json::Take;
+use holdfast_formats::providers::{ColumnMeanings, Origin};
+use holdfast_formats::read::Records;
+use holdfast_formats::text::{self, NamedEncoding};
 use holdfast_types::{RequestId, counted};
 
 use self::foreign::Foreign;
@@ -33,14 +38,10 @@ use self::saved_id::{import_id, is_saved, remembered_id};
 use self::saved_progress::SavedProgress;
 use self::source::{Source, is_special, refuse_same_file, with_own_options};
 use self::survey::Survey;
-use crate::args::{Global, Why};
-use crate::exit::{Exit, Failure};
-use crate::input::{self, NamedEncoding, Records};
-use crate::json::Take;
-use crate::output::Format;
-use crate::private::beside;
-use crate::progress::{Progress, is_visible};
-use crate::service::Origin;
+use crate::terminal::args::{Global, Why};
+use crate::terminal::exit::{Exit, Failure};
+use crate::terminal::output::{self, Format};
+use crate::terminal::progress::{Progress, is_visible};
 
 /// Import accounts from JSON Lines, other JSON or a CSV table.
 ///
@@ -70,7 +71,7 @@ pub(crate) struct Import {
     #[arg(long)]
     restore: bool,
     /// Encoding of a file that is not Unicode, such as windows-1252 or cp850.
-    #[arg(long, value_name = "NAME", value_parser = input::encoding)]
+    #[arg(long, value_name = "NAME", value_parser = text::encoding)]
     encoding: Option<NamedEncoding>,
     /// Write rejected lines to this file, as JSON Lines (`-`: standard output). A resumed import
     /// appends to it, and a new one replaces it. A file with other content is refused. Without this
@@ -137,7 +138,7 @@ impl Mode {
             return Ok(records);
         }
         if !records.has_account_ids() {
-            let add = if records.mapping().is_some() {
+            let add = if records.meanings().is_some() {
                 "name the column with --map account_id=COLUMN"
             } else {
                 "add the column"
@@ -254,7 +255,7 @@ impl Input {
     fn open(&self) -> Result<Records, Failure> {
         let records = Records::open_from(&self.path, self.encoding, self.origin.clone());
         let records =
-            records.map_err(|failure| with_own_options(failure, &self.path, std::env::args_os()))?;
+            records.map_err(|error| with_own_options(error.into(), &self.path, std::env::args_os()))?;
         self.mode.checked(records, self.replace)
     }
 
@@ -273,8 +274,8 @@ impl Input {
             Some(records) => records,
             None => self.open()?,
         };
-        if let Some(mapping) = records.mapping() {
-            say(&mapping);
+        if let Some(meanings) = records.meanings() {
+            say(&meanings_text(meanings));
         }
         Ok(records)
     }
@@ -369,6 +370,19 @@ async fn send(
     received.map_err(|failure| import.foreign.explain(failure))?;
     let mut report = report.lock().unwrap_or_else(PoisonError::into_inner);
     report.finish(global.output, import.import_id.is_some())
+}
+
+/// What each column becomes, as a table for people.
+fn meanings_text(meanings: ColumnMeanings) -> String {
+    let rows = meanings
+        .columns
+        .into_iter()
+        .map(|(name, becomes)| vec![name, becomes]);
+    let table = output::table(&["COLUMN", "BECOMES"], rows.collect());
+    match meanings.program {
+        Some(program) => format!("The table is read as with --from {program}.\n{table}"),
+        None => table,
+    }
 }
 
 fn window(text: &str) -> Result<usize, String> {

@@ -1,11 +1,12 @@
 //! `holdfast recover`
 
 use std::collections::BTreeSet;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::Args;
 use holdfast_consensus::{FormerMember, Survivor};
+use holdfast_formats::json::time_text;
 use holdfast_node::Config;
 use holdfast_types::{ShardId, counted};
 use holdfast_wire::convert::time::timestamp;
@@ -14,11 +15,11 @@ use serde_json::{Value, json};
 use tokio::net::TcpStream;
 
 use super::backup::{open_engine, with_advice};
-use crate::args::Global;
 use crate::commands::serve;
-use crate::exit::{Exit, Failure};
-use crate::json::time_text;
-use crate::{output, private};
+use crate::data_dir;
+use crate::terminal::args::Global;
+use crate::terminal::exit::{Exit, Failure};
+use crate::terminal::output;
 
 const SHARD: ShardId = ShardId(0);
 
@@ -55,12 +56,7 @@ pub(crate) async fn run(recover: &Recover, global: &Global) -> Result<(), Failur
     }
     let ended = create(recover, &config, global).await;
     // Reading the old directory creates files there, too.
-    ended.and(give_to_owner(&recover.from))
-}
-
-/// Gives the files in a data directory to the user of its node, if root runs this command.
-fn give_to_owner(directory: &Path) -> Result<(), Failure> {
-    private::give_to_owner(directory).map_err(|error| Failure::io(directory.display(), &error))
+    ended.and(data_dir::give_to_owner(&recover.from))
 }
 
 /// Creates the new cluster, or says what it would have.
@@ -84,7 +80,7 @@ async fn create(recover: &Recover, config: &Config, global: &Global) -> Result<(
     // The node's files contain personal data, so only their owner gets access.
     rustix::process::umask(Mode::RWXG | Mode::RWXO);
     let directory = &config.node.data_dir;
-    serve::make_data_dir(directory)?;
+    data_dir::create(directory)?;
     let copied = engine.checkpoint(directory).await;
     copied.map_err(|error| with_advice(Failure::new(Exit::Conflict, error.to_string())))?;
     drop(engine);
@@ -92,7 +88,7 @@ async fn create(recover: &Recover, config: &Config, global: &Global) -> Result<(
     let founded = holdfast_consensus::found_from_survivor(&*copy, SHARD, &cluster).await;
     founded.map_err(|error| with_advice(Failure::new(Exit::Internal, error.to_string())))?;
     drop(copy);
-    give_to_owner(directory)?;
+    data_dir::give_to_owner(directory)?;
 
     let mut document = document(&survivor);
     document["created"] = json!(true);

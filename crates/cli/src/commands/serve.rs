@@ -12,7 +12,6 @@ mod rebuild;
 mod settings;
 
 use std::io::{IsTerminal, stderr, stdin, stdout};
-use std::os::unix::fs::PermissionsExt;
 use std::panic::AssertUnwindSafe;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -29,9 +28,10 @@ use tokio::signal::unix::{Signal, SignalKind};
 
 use self::logging::Filter;
 use self::settings::{merge, valid};
-use crate::exit::{Exit, Failure};
-use crate::output::{self, Format};
-use crate::signals::{self, Signals};
+use crate::data_dir;
+use crate::terminal::exit::{Exit, Failure};
+use crate::terminal::output::{self, Format};
+use crate::terminal::signals::{self, Signals};
 
 /// Run a node.
 ///
@@ -63,7 +63,7 @@ pub(crate) struct Serve {
     #[arg(long, value_name = "LEVEL")]
     log_level: Option<String>,
     /// Override any setting, as in `--set raft.heartbeat_ms=50`. May be repeated.
-    #[arg(long = "set", value_name = "SETTING=VALUE", value_parser = crate::args::pair)]
+    #[arg(long = "set", value_name = "SETTING=VALUE", value_parser = crate::terminal::args::pair)]
     settings: Vec<(String, String)>,
     /// Stop when this process, the parent, has ended. For `holdfast demo`.
     #[arg(long, value_name = "PID", hide = true)]
@@ -137,7 +137,7 @@ fn run_node(serve: &Serve, settings: config::Config) -> Result<(), Failure> {
     }
     // The node's files contain personal data, so only its own user gets access.
     rustix::process::umask(Mode::RWXG | Mode::RWXO);
-    make_data_dir(&config.node.data_dir)?;
+    data_dir::create(&config.node.data_dir)?;
     let filter = logging::start(&config.log)?;
     for warning in warnings {
         tracing::warn!("{warning}");
@@ -199,38 +199,6 @@ fn stopped(message: String) -> Failure {
     } else {
         Failure::new(Exit::Fatal, message)
     }
-}
-
-/// Creates the data directory. A failure is a mistake in the configuration, not a risk for data.
-pub(crate) fn make_data_dir(path: &Path) -> Result<(), Failure> {
-    std::fs::create_dir_all(path).map_err(|error| {
-        Failure::usage(format!(
-            "node.data_dir: cannot create the directory {}: {error}",
-            path.display()
-        ))
-        .hint("check the path, and whether this user has write permission")
-    })?;
-    let usable = rustix::fs::Access::READ_OK | rustix::fs::Access::WRITE_OK | rustix::fs::Access::EXEC_OK;
-    rustix::fs::access(path, usable).map_err(|error| {
-        Failure::usage(format!(
-            "node.data_dir: no write access to {}: {error}",
-            path.display()
-        ))
-        .hint("check the permissions of this user, and whether the file system is mounted read-only")
-    })?;
-    keep_others_out(path).map_err(|error| Failure::io(format!("node.data_dir: {}", path.display()), &error))
-}
-
-/// Removes other users' access to the data directory. An earlier release, or systemd, may have made
-/// it readable for everyone. If only a group has access, that was given on purpose and is kept. A
-/// directory with files that are not a node's is left unchanged.
-fn keep_others_out(path: &Path) -> std::io::Result<()> {
-    let open_to_all = std::fs::metadata(path)?.permissions().mode() & 0o007 != 0;
-    let ours = path.join("FORMAT").exists() || std::fs::read_dir(path)?.next().is_none();
-    if open_to_all && ours {
-        std::fs::set_permissions(path, std::fs::Permissions::from_mode(0o700))?;
-    }
-    Ok(())
 }
 
 /// Raises the limit on open files and connections to the maximum that the system allows. The
@@ -360,31 +328,6 @@ async fn until_told(signals: &mut Signals, hang_up: Option<Signal>, node: &NodeH
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn other_users_cannot_access_the_data_directory() {
-        let root = tempfile::tempdir().unwrap();
-        let mode = |path: &Path| std::fs::metadata(path).unwrap().permissions().mode() & 0o777;
-        let directory = |name: &str, mode: u32, file: &str| {
-            let path = root.path().join(name);
-            std::fs::create_dir(&path).unwrap();
-            if !file.is_empty() {
-                std::fs::write(path.join(file), "").unwrap();
-            }
-            std::fs::set_permissions(&path, std::fs::Permissions::from_mode(mode)).unwrap();
-            path
-        };
-        let table = [
-            (directory("made-by-systemd", 0o755, ""), 0o700),
-            (directory("of-an-earlier-release", 0o755, "FORMAT"), 0o700),
-            (directory("for-the-backup", 0o750, "FORMAT"), 0o750),
-            (directory("of-others", 0o755, "their-file"), 0o755),
-        ];
-        for (path, expected) in table {
-            make_data_dir(&path).unwrap();
-            assert_eq!(mode(&path), expected, "{}", path.display());
-        }
-    }
 
     /// systemd restarts a node after exit code 5, but not after 2: see `cluster/holdfast.service`.
     #[test]

@@ -13,10 +13,10 @@ use crossterm::{cursor, execute, queue};
 use holdfast_client::CallOptions;
 use tokio::sync::mpsc;
 
-use crate::args::{Global, duration};
-use crate::exit::Failure;
-use crate::output::{self, Format};
-use crate::signals::Signals;
+use crate::terminal::args::{Global, duration};
+use crate::terminal::exit::Failure;
+use crate::terminal::output::{self, Format};
+use crate::terminal::signals::Signals;
 
 /// How long to wait for the nodes before the screen says that they do not respond.
 const PATIENCE: Duration = Duration::from_secs(5);

@@ -1,38 +1,23 @@
-//! `holdfast watch`: follows the changes of accounts and writes them to a [`Destination`].
-//!
-//! The cursor is stored after the changes before it are written, or in the same transaction. So if
-//! this process, a node or the destination is killed, the command continues without a gap. Except
-//! for a table, the last changes may be written again. A reader recognizes them by `account_id` and
-//! `revision`.
+//! `holdfast watch`: follows the changes of accounts and writes them to a [`Sink`].
 
-mod address;
-mod cursor;
-mod destination;
-mod encoding;
-mod feed;
-mod nats;
-mod outage;
-mod postgres;
-mod sink;
-
+use std::io::IsTerminal;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use clap::Args;
+use clap::{Args, ValueEnum};
 use holdfast_client::v1;
 use holdfast_client::v1::watch_accounts_request::Start;
+use holdfast_formats::files::beside;
+use holdfast_formats::json::{change_kind, state};
+use holdfast_sinks::{ChangeFormat, CursorFile, Destination, Lines, Options, Sink, follow};
 use prost_types::Timestamp;
+use tokio::signal::unix::SignalKind;
 
-use self::cursor::CursorFile;
-use self::destination::{Destination, Written};
-use self::encoding::ChangeFormat;
-use self::feed::Feed;
-use crate::args::{Global, Why, field_name, not_empty, since, token_text};
-use crate::exit::Failure;
-use crate::json::{change_kind, state};
-use crate::private::beside;
+use crate::terminal::args::{Global, Why, field_name, not_empty, since};
+use crate::terminal::exit::Failure;
+use crate::terminal::signals;
 
 /// How long to try to connect to the destination when the command starts. Later, it waits until the
 /// destination works again.
@@ -59,7 +44,7 @@ pub(crate) struct Watch {
     password_file: Option<PathBuf>,
     /// Form of each change [default: json, and cloudevents for NATS].
     #[arg(long, value_enum)]
-    format: Option<ChangeFormat>,
+    format: Option<Form>,
     /// File that keeps the position. If it exists, the command continues there.
     #[arg(long, value_name = "FILE")]
     cursor_file: Option<PathBuf>,
@@ -95,64 +80,96 @@ pub(crate) struct Watch {
     why: Why,
 }
 
+/// Form of a change.
+#[derive(Debug, Clone, Copy, ValueEnum)]
+enum Form {
+    /// A JSON object.
+    Json,
+    /// The same object in a CloudEvents envelope.
+    #[value(name = "cloudevents")]
+    CloudEvents,
+}
+
+impl From<Form> for ChangeFormat {
+    fn from(form: Form) -> Self {
+        match form {
+            Form::Json => ChangeFormat::Json,
+            Form::CloudEvents => ChangeFormat::CloudEvents,
+        }
+    }
+}
+
 /// Runs the command until it is interrupted.
 pub(crate) async fn run(watch: &Watch, global: &Global) -> Result<(), Failure> {
     let cursor_file = match &watch.cursor_file {
         Some(path) => Some(CursorFile::open(path, watch.file.as_deref())?),
         None => None,
     };
-    let stored = match &cursor_file {
-        Some(file) => file.read()?,
-        None => None,
+    let is_continued = match &cursor_file {
+        Some(file) => file.read()?.is_some(),
+        None => false,
     };
-    if stored.is_some() {
+    if is_continued {
         watch.warn_of_deleted_copy();
     }
-    let patience = global.timeout.unwrap_or(PATIENCE);
-    let mut destination = Destination::open(watch, stored.is_some(), patience).await?;
-    let snapshot = stored.as_ref().and_then(|stored| stored.snapshot.clone());
-    let snapshot = snapshot.unwrap_or_else(unique_name);
-    let start = match (destination.start(), stored) {
-        (Some(start), _) => Some(start),
-        (None, Some(stored)) => Some(Start::Cursor(stored.cursor.into())),
-        (None, None) => watch.start()?,
-    };
-    let mut request = v1::WatchAccountsRequest {
+    let mut sink = watch.sink(is_continued, global).await?;
+    let request = v1::WatchAccountsRequest {
         parent: global.realm_name(),
-        start,
-        include_accounts: watch.accounts || destination.needs_accounts(),
+        // The export that an earlier run began with may be gone.
+        start: if is_continued { None } else { watch.start()? },
+        include_accounts: watch.accounts,
         kinds: watch.kind.iter().map(|kind| (*kind).into()).collect(),
         fields: watch.field.clone(),
         states: watch.state.iter().map(|state| (*state).into()).collect(),
         consumer: watch.consumer.clone().unwrap_or_default(),
         context: watch.why.context(),
     };
-    let client = global.client()?;
-    loop {
-        let opened = client.watch_accounts(request.clone(), &global.call()).await;
-        let mut feed = Feed::start(opened.map_err(|error| destination.explain(error))?);
-        loop {
-            let batch = feed.next().await.map_err(|error| destination.explain(error))?;
-            let (cursor, is_in_snapshot) = (token_text(&batch.cursor), batch.is_in_snapshot);
-            match destination.write(batch, &snapshot).await? {
-                Written::Stored => {}
-                Written::Unwanted => return Ok(()),
-                Written::Behind => break,
-            }
-            if let Some(file) = &cursor_file {
-                file.store(&cursor, is_in_snapshot.then_some(snapshot.as_str()))?;
-            }
-        }
-        request.start = destination.start();
-    }
+    let (client, call) = (global.client()?, global.call());
+    Ok(follow(&client, request, &call, &mut *sink, cursor_file.as_ref(), notify).await?)
 }
 
-/// A name that nothing else has.
-fn unique_name() -> String {
-    uuid::Uuid::now_v7().simple().to_string()
+fn notify(message: &str) {
+    note!("{message}");
+}
+
+/// From now on, SIGHUP does not end a service that writes to a file. Log rotation sends it.
+fn survive_rotation() -> Result<(), Failure> {
+    if !std::io::stdin().is_terminal() && !std::io::stderr().is_terminal() {
+        // The handler outlives its stream.
+        drop(signals::listen(SignalKind::hangup())?);
+    }
+    Ok(())
 }
 
 impl Watch {
+    /// Opens what the command line names. `is_continued`: an earlier run has stored a cursor.
+    async fn sink(&self, is_continued: bool, global: &Global) -> Result<Box<dyn Sink>, Failure> {
+        let format = self.format.map(ChangeFormat::from);
+        let Some(url) = &self.to else {
+            let lines = Lines::open(self.file.as_deref(), format.unwrap_or(ChangeFormat::Json), notify)?;
+            if lines.is_named_file() {
+                survive_rotation()?;
+            }
+            return Ok(Box::new(lines));
+        };
+        let destination = Destination::parse(url, self.password_file.as_deref())?;
+        if destination.is_table()
+            && let Some(option) = self.option_without_meaning_for_tables()
+        {
+            return Err(Failure::usage(format!(
+                "{option} cannot be used with a table, which holds all accounts and its own position"
+            )));
+        }
+        let options = Options {
+            format,
+            states: &self.state,
+            is_continued,
+            patience: global.timeout.unwrap_or(PATIENCE),
+            notify,
+        };
+        Ok(destination.open(options).await?)
+    }
+
     /// Where to begin without a cursor. `None`: with the next change.
     fn start(&self) -> Result<Option<Start>, Failure> {
         if self.snapshot {

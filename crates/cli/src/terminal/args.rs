@@ -13,9 +13,9 @@ use holdfast_client::{CallOptions, Client, ClientConfig, TlsOptions, v1};
 pub(crate) use self::values::{
     duration, duration_message, duration_with_unit, entries, field_name, not_empty, pair, since, token_text,
 };
-use crate::exit::Failure;
-use crate::output::Format;
-use crate::{pem, sent};
+use crate::terminal::exit::Failure;
+use crate::terminal::output::Format;
+use crate::terminal::{pem, sent};
 
 /// Options of all commands that talk to a cluster. They are the same everywhere, so `-h` hides them
 /// and `--help` lists them after the command's own options.

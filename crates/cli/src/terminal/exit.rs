@@ -3,6 +3,7 @@
 //! The codes are part of the public interface. `holdfast --help` lists them.
 
 mod call_error;
+mod library_error;
 
 use std::io::ErrorKind;
 
@@ -12,8 +13,8 @@ use serde_json::json;
 use tonic::Code;
 
 use self::call_error::retry_text;
-use crate::output::Format;
-use crate::sent;
+use crate::terminal::output::Format;
+use crate::terminal::sent;
 
 /// Exit codes of failed commands. Success is `0`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -43,6 +44,21 @@ pub(crate) enum Exit {
     Fatal = 9,
     /// Interrupted by a signal (128 + SIGINT, the convention of shells).
     Interrupted = 130,
+}
+
+impl Exit {
+    /// A wrong file is the user's mistake. A failing disk is not.
+    fn of_io(kind: ErrorKind) -> Self {
+        match kind {
+            ErrorKind::NotFound
+            | ErrorKind::PermissionDenied
+            | ErrorKind::IsADirectory
+            | ErrorKind::NotADirectory
+            | ErrorKind::InvalidFilename
+            | ErrorKind::InvalidData => Exit::Usage,
+            _ => Exit::Internal,
+        }
+    }
 }
 
 /// The table for `--help`.
@@ -117,16 +133,7 @@ impl Failure {
 
     /// A failure of a file or the terminal.
     pub(crate) fn io(what: impl std::fmt::Display, error: &std::io::Error) -> Self {
-        let exit = match error.kind() {
-            ErrorKind::NotFound
-            | ErrorKind::PermissionDenied
-            | ErrorKind::IsADirectory
-            | ErrorKind::NotADirectory
-            | ErrorKind::InvalidFilename
-            | ErrorKind::InvalidData => Exit::Usage,
-            _ => Exit::Internal,
-        };
-        Self::new(exit, format!("{what}: {error}"))
+        Self::new(Exit::of_io(error.kind()), format!("{what}: {error}"))
     }
 
     /// The failure of a command that the user interrupted. If it had sent a change, the hint says

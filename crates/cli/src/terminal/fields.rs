@@ -3,9 +3,9 @@
 use clap::Args;
 use prost_types::FieldMask;
 
-use crate::args::{Global, field_name};
-use crate::exit::Failure;
-use crate::output::Format;
+use crate::terminal::args::{Global, field_name};
+use crate::terminal::exit::Failure;
+use crate::terminal::output::Format;
 
 /// Which fields of accounts to read.
 #[derive(Debug, Clone, Default, Args)]

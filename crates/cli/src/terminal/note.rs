@@ -8,7 +8,7 @@ use std::io::Write;
 /// code may depend on that.
 macro_rules! note {
     ($($text:tt)*) => {
-        crate::note::write(format_args!($($text)*))
+        crate::terminal::note::write(format_args!($($text)*))
     };
 }
 

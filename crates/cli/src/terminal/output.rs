@@ -1,13 +1,10 @@
 //! Results of commands on standard output: text for people, or one JSON document per line.
 
-use std::fs::File;
 use std::io::Write;
-use std::os::fd::AsFd;
-use std::path::Path;
 
 use serde_json::Value;
 
-use crate::exit::{Exit, Failure};
+use crate::terminal::exit::{Exit, Failure};
 
 /// Output format.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, clap::ValueEnum)]
@@ -46,17 +43,6 @@ fn write(text: &str) -> Result<Reader, Failure> {
 pub(crate) fn write_line(text: &str) -> std::io::Result<()> {
     let mut out = std::io::stdout().lock();
     writeln!(out, "{text}").and_then(|()| out.flush())
-}
-
-/// Standard output or standard error, if `path` means one of them. They must not be opened by name:
-/// if they are redirected to a file, that would write over its beginning.
-pub(crate) fn stream(path: &Path) -> std::io::Result<Option<File>> {
-    let stream = match path.to_str() {
-        Some("-" | "/dev/stdout") => std::io::stdout().as_fd().try_clone_to_owned()?,
-        Some("/dev/stderr") => std::io::stderr().as_fd().try_clone_to_owned()?,
-        _ => return Ok(None),
-    };
-    Ok(Some(File::from(stream)))
 }
 
 /// Prints a result: `json` with `--output json`, otherwise the text that `human` returns. If the

@@ -3,14 +3,14 @@
 
 use std::path::Path;
 
+use holdfast_formats::text;
 use rustls::crypto::ring;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::sign::CertifiedKey;
 use rustls::{Error, InconsistentKeys};
 
-use crate::exit::Failure;
-use crate::input;
+use crate::terminal::exit::Failure;
 
 /// The text of a file with certificates.
 pub(crate) fn certificate(path: &Path) -> Result<String, Failure> {
@@ -47,7 +47,7 @@ fn belongs_to_another(certificate: &str, key: &str) -> bool {
 
 /// Reads a PEM file that must contain `mark`.
 fn read(path: &Path, mark: &str, expected: &str) -> Result<String, Failure> {
-    let text = input::text(path)?;
+    let text = text::read(path)?;
     match text.contains(mark) {
         true => Ok(text),
         false => Err(Failure::usage(format!(

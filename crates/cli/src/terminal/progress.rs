@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use holdfast_types::one_or_many;
 use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
 
-use crate::output::Format;
+use crate::terminal::output::Format;
 
 /// Whether to show progress: only to people, on a terminal, and not with `--no-progress`.
 pub(crate) fn is_visible(format: Format, no_progress: bool) -> bool {

@@ -2,7 +2,7 @@
 
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
-use crate::exit::Failure;
+use crate::terminal::exit::Failure;
 
 /// The signals that stop the process.
 pub(crate) struct Signals {

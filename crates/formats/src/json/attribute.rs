@@ -5,7 +5,7 @@ use std::fmt;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use holdfast_client::v1;
+use holdfast_wire::v1;
 use serde::de::value::MapAccessDeserializer;
 use serde::de::{self, Deserializer, MapAccess, SeqAccess, Visitor};
 use serde::{Deserialize, Serialize};
@@ -17,7 +17,7 @@ use super::{Take, numbers, strict};
 /// An attribute with its type, or a bare value whose type follows from JSON.
 #[derive(Debug, Clone, PartialEq, Serialize)]
 #[serde(untagged)]
-pub(crate) enum AttributeForm {
+pub enum AttributeForm {
     /// `true`
     Bool(bool),
     /// `5`
@@ -35,7 +35,7 @@ pub(crate) enum AttributeForm {
 /// An attribute with its type: exactly one of the first seven fields.
 #[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
-pub(crate) struct AttributeJson {
+pub struct AttributeJson {
     #[serde(skip_serializing_if = "Option::is_none")]
     string: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none", deserialize_with = "strict::number")]
@@ -129,7 +129,7 @@ impl AttributeForm {
     }
 
     /// An attribute from the command line: JSON if the value is valid JSON, otherwise text.
-    pub(crate) fn from_argument(text: &str) -> Result<Self, String> {
+    pub fn from_argument(text: &str) -> Result<Self, String> {
         if serde_json::from_str::<de::IgnoredAny>(text).is_err() {
             return Ok(AttributeForm::String(text.to_owned()));
         }
@@ -141,7 +141,7 @@ impl AttributeForm {
     }
 
     /// The API's message.
-    pub(crate) fn into_proto(self, take: Take) -> Result<v1::Attribute, String> {
+    pub fn into_proto(self, take: Take) -> Result<v1::Attribute, String> {
         let bare = |value| v1::Attribute {
             value: Some(value),
             ..v1::Attribute::default()
@@ -163,7 +163,7 @@ impl AttributeForm {
 
 impl AttributeJson {
     /// Only the value, as JSON.
-    pub(crate) fn value_text(&self) -> String {
+    pub fn value_text(&self) -> String {
         let bare = AttributeJson {
             source: String::new(),
             update_time: None,

@@ -1,39 +1,40 @@
 //! The JSON form of a change.
 
-use holdfast_client::v1;
+use holdfast_wire::v1;
 use serde::Serialize;
 
 use super::names::{change_kind_name, kind_name};
 use super::time::time_text;
 use super::{AccountJson, is_zero};
 
-/// A change as JSON.
+/// A change as JSON, with the fields of [`v1::AccountChange`].
 #[derive(Debug, Clone, PartialEq, Serialize)]
-pub(crate) struct ChangeJson {
-    pub(crate) account_id: String,
-    pub(crate) kind: &'static str,
+#[expect(missing_docs, reason = "the API describes the fields")]
+pub struct ChangeJson {
+    pub account_id: String,
+    pub kind: &'static str,
     #[serde(skip_serializing_if = "is_zero")]
-    pub(crate) revision: u64,
+    pub revision: u64,
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) change_time: Option<String>,
+    pub change_time: Option<String>,
     #[serde(skip_serializing_if = "String::is_empty")]
-    pub(crate) other_account_id: String,
+    pub other_account_id: String,
     #[serde(skip_serializing_if = "Vec::is_empty")]
-    pub(crate) fields: Vec<String>,
+    pub fields: Vec<String>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
-    pub(crate) identifier_kinds: Vec<String>,
+    pub identifier_kinds: Vec<String>,
     #[serde(skip_serializing_if = "String::is_empty")]
-    pub(crate) caller: String,
+    pub caller: String,
     #[serde(skip_serializing_if = "String::is_empty")]
-    pub(crate) actor: String,
+    pub actor: String,
     #[serde(skip_serializing_if = "String::is_empty")]
-    pub(crate) reason: String,
+    pub reason: String,
     #[serde(skip_serializing_if = "String::is_empty")]
-    pub(crate) trace_id: String,
+    pub trace_id: String,
     #[serde(skip_serializing_if = "String::is_empty")]
-    pub(crate) request_id: String,
+    pub request_id: String,
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) account: Option<AccountJson>,
+    pub account: Option<AccountJson>,
 }
 
 impl From<v1::AccountChange> for ChangeJson {
@@ -58,7 +59,7 @@ impl From<v1::AccountChange> for ChangeJson {
 }
 
 /// The id in the name of an account.
-pub(crate) fn account_id(name: &str) -> String {
+pub fn account_id(name: &str) -> String {
     name.rsplit('/').next().unwrap_or_default().to_owned()
 }
 

@@ -1,51 +1,53 @@
 //! The JSON form of restrictions and legal holds.
 
-use holdfast_client::v1;
+use holdfast_wire::v1;
 use serde::{Deserialize, Serialize};
 
 use super::{Take, strict, time, time_text};
 
-/// A restriction as JSON.
+/// A restriction as JSON, with the fields of [`v1::Restriction`].
 #[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub(crate) struct RestrictionJson {
-    pub(crate) code: String,
+#[expect(missing_docs, reason = "the API describes the fields")]
+pub struct RestrictionJson {
+    pub code: String,
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) create_time: Option<String>,
+    pub create_time: Option<String>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) expire_time: Option<String>,
+    pub expire_time: Option<String>,
     #[serde(
         default,
         skip_serializing_if = "String::is_empty",
         deserialize_with = "strict::value"
     )]
-    pub(crate) case_reference: String,
+    pub case_reference: String,
     #[serde(
         default,
         skip_serializing_if = "String::is_empty",
         deserialize_with = "strict::value"
     )]
-    pub(crate) actor: String,
+    pub actor: String,
 }
 
-/// A legal hold as JSON.
+/// A legal hold as JSON, with the fields of [`v1::LegalHold`].
 #[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub(crate) struct LegalHoldJson {
-    pub(crate) case_reference: String,
+#[expect(missing_docs, reason = "the API describes the fields")]
+pub struct LegalHoldJson {
+    pub case_reference: String,
     #[serde(
         default,
         skip_serializing_if = "String::is_empty",
         deserialize_with = "strict::value"
     )]
-    pub(crate) actor: String,
+    pub actor: String,
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) create_time: Option<String>,
+    pub create_time: Option<String>,
 }
 
 impl RestrictionJson {
     /// A restriction with only a code.
-    pub(crate) fn new(code: impl Into<String>) -> Self {
+    pub fn new(code: impl Into<String>) -> Self {
         RestrictionJson {
             code: code.into(),
             ..RestrictionJson::default()

@@ -5,7 +5,7 @@
 //! the service sets, an ordinary import uses only the state and the canonical values of
 //! identifiers. A restore also uses the times ([`Take`]). The resource name supplies a missing
 //! account id. An unknown field is an error, because a misspelt field would otherwise be lost
-//! silently. `null` means that a field is absent ([`strict`]).
+//! silently. `null` means that a field is absent.
 //!
 //! An attribute is a bare value if JSON determines its type (string, integer, number, boolean,
 //! array of strings) and it has no source. Otherwise it is an object that names the type, such as
@@ -23,127 +23,131 @@ mod time;
 
 use std::collections::BTreeMap;
 
-use holdfast_client::v1;
+use holdfast_wire::v1;
 use prost_types::Timestamp;
 use serde::{Deserialize, Serialize};
 
-pub(crate) use self::attribute::AttributeForm;
-pub(crate) use self::change::{ChangeJson, account_id};
-pub(crate) use self::lifecycle::{LegalHoldJson, RestrictionJson};
-pub(crate) use self::names::{change_kind, kind, kind_name, state, state_name};
-pub(crate) use self::read::{account as read, object, of_field};
-pub(crate) use self::time::{time, time_text};
+pub use self::attribute::{AttributeForm, AttributeJson};
+pub use self::change::{ChangeJson, account_id};
+pub use self::lifecycle::{LegalHoldJson, RestrictionJson};
+pub use self::names::{change_kind, kind, kind_name, state, state_name};
+pub use self::read::of_field;
+pub(crate) use self::read::{account as read, object};
+pub use self::time::{time, time_text};
 
 /// Which states and times that the service has set are used.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Take {
+pub enum Take {
     /// The state, but no times. The state of a deleted account keeps it from being created again.
     State,
     /// The state and all times, to restore the account exactly.
     All,
 }
 
-/// An account as JSON.
+/// An account as JSON, with the fields of [`v1::Account`].
 #[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
-pub(crate) struct AccountJson {
+#[expect(missing_docs, reason = "the API describes the fields")]
+pub struct AccountJson {
     #[serde(
         alias = "id",
         skip_serializing_if = "String::is_empty",
         deserialize_with = "strict::value"
     )]
-    pub(crate) account_id: String,
+    pub account_id: String,
     #[serde(skip_serializing_if = "String::is_empty", deserialize_with = "strict::value")]
-    pub(crate) name: String,
+    pub name: String,
     #[serde(skip_serializing_if = "String::is_empty", deserialize_with = "strict::value")]
-    pub(crate) etag: String,
+    pub etag: String,
     #[serde(skip_serializing_if = "is_zero", deserialize_with = "strict::value")]
-    pub(crate) revision: u64,
+    pub revision: u64,
     #[serde(skip_serializing_if = "String::is_empty", deserialize_with = "strict::value")]
-    pub(crate) state: String,
+    pub state: String,
     #[serde(skip_serializing_if = "String::is_empty", deserialize_with = "strict::value")]
-    pub(crate) display_name: String,
+    pub display_name: String,
     #[serde(skip_serializing_if = "String::is_empty", deserialize_with = "strict::value")]
-    pub(crate) locale: String,
+    pub locale: String,
     #[serde(skip_serializing_if = "String::is_empty", deserialize_with = "strict::value")]
-    pub(crate) time_zone: String,
+    pub time_zone: String,
     #[serde(skip_serializing_if = "Vec::is_empty", deserialize_with = "strict::value")]
-    pub(crate) identifiers: Vec<IdentifierJson>,
+    pub identifiers: Vec<IdentifierJson>,
     #[serde(
         skip_serializing_if = "BTreeMap::is_empty",
         deserialize_with = "strict::entries"
     )]
-    pub(crate) attributes: BTreeMap<String, AttributeForm>,
+    pub attributes: BTreeMap<String, AttributeForm>,
     #[serde(
         skip_serializing_if = "BTreeMap::is_empty",
         deserialize_with = "strict::entries"
     )]
-    pub(crate) labels: BTreeMap<String, String>,
+    pub labels: BTreeMap<String, String>,
     #[serde(skip_serializing_if = "Vec::is_empty", deserialize_with = "strict::value")]
-    pub(crate) restrictions: Vec<RestrictionJson>,
+    pub restrictions: Vec<RestrictionJson>,
     #[serde(skip_serializing_if = "Vec::is_empty", deserialize_with = "strict::value")]
-    pub(crate) legal_holds: Vec<LegalHoldJson>,
+    pub legal_holds: Vec<LegalHoldJson>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) create_time: Option<String>,
+    pub create_time: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) update_time: Option<String>,
+    pub update_time: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) delete_time: Option<String>,
+    pub delete_time: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) purge_time: Option<String>,
+    pub purge_time: Option<String>,
     #[serde(skip_serializing_if = "String::is_empty", deserialize_with = "strict::value")]
-    pub(crate) merged_into: String,
+    pub merged_into: String,
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) merge_undo_time: Option<String>,
+    pub merge_undo_time: Option<String>,
 }
 
-/// An identifier as JSON.
+/// An identifier as JSON, with the fields of [`v1::Identifier`].
 #[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub(crate) struct IdentifierJson {
-    pub(crate) kind: String,
+#[expect(missing_docs, reason = "the API describes the fields")]
+pub struct IdentifierJson {
+    pub kind: String,
     #[serde(
         default,
         skip_serializing_if = "String::is_empty",
         deserialize_with = "strict::value"
     )]
-    pub(crate) issuer: String,
-    pub(crate) value: String,
+    pub issuer: String,
+    pub value: String,
     #[serde(
         default,
         skip_serializing_if = "String::is_empty",
         deserialize_with = "strict::value"
     )]
-    pub(crate) canonical_value: String,
+    pub canonical_value: String,
     #[serde(
         default,
         skip_serializing_if = "is_zero_u32",
         deserialize_with = "strict::value"
     )]
-    pub(crate) normalizer_version: u32,
+    pub normalizer_version: u32,
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) primary: Option<bool>,
+    pub primary: Option<bool>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) login_enabled: Option<bool>,
+    pub login_enabled: Option<bool>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) verification: Option<VerificationJson>,
+    pub verification: Option<VerificationJson>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) create_time: Option<String>,
+    pub create_time: Option<String>,
 }
 
-/// A verification as JSON.
+/// A verification as JSON, with the fields of [`v1::Verification`].
 #[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub(crate) struct VerificationJson {
-    pub(crate) state: String,
+#[expect(missing_docs, reason = "the API describes the fields")]
+pub struct VerificationJson {
+    pub state: String,
     #[serde(
         default,
         skip_serializing_if = "String::is_empty",
         deserialize_with = "strict::value"
     )]
-    pub(crate) method: String,
+    pub method: String,
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) verify_time: Option<String>,
+    pub verify_time: Option<String>,
 }
 
 fn is_zero(number: &u64) -> bool {
@@ -157,7 +161,7 @@ fn is_zero_u32(number: &u32) -> bool {
 impl AccountJson {
     /// Converts the account to its API message, or returns the error of a field. `account_id` is
     /// not part of the message, because requests contain it separately.
-    pub(crate) fn into_account(self, take: Take) -> Result<v1::Account, String> {
+    pub fn into_account(self, take: Take) -> Result<v1::Account, String> {
         let state = self.known_state()?;
         let mut identifiers = Vec::with_capacity(self.identifiers.len());
         for (at, identifier) in self.identifiers.into_iter().enumerate() {

@@ -2,7 +2,7 @@
 //! reading, every spelling that Holdfast itself prints is accepted: `email`, `EMAIL`, and the API's
 //! `IDENTIFIER_KIND_EMAIL`.
 
-use holdfast_client::v1;
+use holdfast_wire::v1;
 
 /// A name in upper case, without the prefix of the API's enum.
 fn plain(text: &str, prefix: &str) -> String {
@@ -11,7 +11,7 @@ fn plain(text: &str, prefix: &str) -> String {
 }
 
 /// Parses a kind, such as `email`, `EMAIL` or `IDENTIFIER_KIND_EMAIL`.
-pub(crate) fn kind(text: &str) -> Result<v1::IdentifierKind, String> {
+pub fn kind(text: &str) -> Result<v1::IdentifierKind, String> {
     match plain(text, "IDENTIFIER_KIND_").as_str() {
         "EMAIL" => Ok(v1::IdentifierKind::Email),
         "PHONE" => Ok(v1::IdentifierKind::Phone),
@@ -24,14 +24,14 @@ pub(crate) fn kind(text: &str) -> Result<v1::IdentifierKind, String> {
 }
 
 /// The name of a kind in JSON, such as `email`.
-pub(crate) fn kind_name(kind: v1::IdentifierKind) -> String {
+pub fn kind_name(kind: v1::IdentifierKind) -> String {
     kind.as_str_name()
         .trim_start_matches("IDENTIFIER_KIND_")
         .to_lowercase()
 }
 
 /// The name of a state without its prefix. Empty if it is unspecified.
-pub(crate) fn state_name(state: v1::AccountState) -> &'static str {
+pub fn state_name(state: v1::AccountState) -> &'static str {
     match state {
         v1::AccountState::Unspecified => "",
         state => state.as_str_name().trim_start_matches("ACCOUNT_STATE_"),
@@ -40,7 +40,7 @@ pub(crate) fn state_name(state: v1::AccountState) -> &'static str {
 
 /// Parses a state, such as `pending-deletion`, `PENDING_DELETION` or
 /// `ACCOUNT_STATE_PENDING_DELETION`.
-pub(crate) fn state(text: &str) -> Result<v1::AccountState, String> {
+pub fn state(text: &str) -> Result<v1::AccountState, String> {
     v1::AccountState::from_str_name(&format!("ACCOUNT_STATE_{}", plain(text, "ACCOUNT_STATE_")))
         .filter(|state| *state != v1::AccountState::Unspecified)
         .ok_or_else(|| {
@@ -60,7 +60,7 @@ pub(super) fn change_kind_name(kind: v1::ChangeKind) -> &'static str {
 }
 
 /// Parses a kind of change, such as `identifiers-changed`.
-pub(crate) fn change_kind(text: &str) -> Result<v1::ChangeKind, String> {
+pub fn change_kind(text: &str) -> Result<v1::ChangeKind, String> {
     v1::ChangeKind::from_str_name(&format!("CHANGE_KIND_{}", plain(text, "CHANGE_KIND_")))
         .filter(|kind| !matches!(kind, v1::ChangeKind::Unspecified | v1::ChangeKind::Snapshot))
         .ok_or_else(|| {

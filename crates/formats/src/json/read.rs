@@ -100,7 +100,7 @@ fn not_json(error: &serde_json::Error) -> String {
 }
 
 /// Formats `path: why` as an error of a field.
-pub(crate) fn of_field(why: &str) -> String {
+pub fn of_field(why: &str) -> String {
     match why.split_once(": ") {
         Some((path, why)) if !path.is_empty() => format!("field `{path}`: {why}"),
         _ => why.trim_start_matches(": ").to_owned(),

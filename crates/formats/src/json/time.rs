@@ -12,7 +12,7 @@ use prost_types::Timestamp;
 const EPOCH: DateTime = date(1970, 1, 1).at(0, 0, 0, 0);
 
 /// Formats a time as RFC 3339 in UTC.
-pub(crate) fn time_text(time: Timestamp) -> String {
+pub fn time_text(time: Timestamp) -> String {
     match EPOCH.checked_add(SignedDuration::new(time.seconds, time.nanos)) {
         Ok(utc) if (1..=9999).contains(&utc.year()) => format!("{utc}Z"),
         // RFC 3339 cannot express this time, so print the seconds.
@@ -22,7 +22,7 @@ pub(crate) fn time_text(time: Timestamp) -> String {
 
 /// Reads RFC 3339 with any offset. Also reads seconds since 1970, which exports of release 0.1
 /// contain for the end of year 9999.
-pub(crate) fn time(text: &str) -> Result<Timestamp, String> {
+pub fn time(text: &str) -> Result<Timestamp, String> {
     let example = "a time such as 2026-01-31T12:00:00Z";
     let text = text.trim();
     let since_epoch = match text.strip_suffix('s').map(str::parse) {

@@ -5,7 +5,8 @@
 use serde_json::Value;
 
 use super::{fields, names};
-use crate::{cell, json};
+use crate::json;
+use crate::table::cell;
 
 /// Values of a status with which a person can log in.
 const OPEN: &str = "active activated enabled confirmed verified approved registered ok normal open live valid \

@@ -4,16 +4,15 @@ use std::fmt;
 
 use holdfast_accounts::hash::{self, Reading};
 use holdfast_accounts::limits::CREDENTIAL_NAME_BYTES_MAX;
-use holdfast_client::v1;
-use holdfast_client::v1::credential::Value;
+use holdfast_wire::v1;
+use holdfast_wire::v1::credential::Value;
 
 use super::names;
-use crate::binary;
-use crate::commands::credential::otpauth;
+use crate::{binary, otpauth};
 
 /// A credential to store. It has a secret, so neither messages nor `Debug` show it.
 #[derive(Clone, PartialEq)]
-pub(crate) struct Credential {
+pub struct Credential {
     /// The name by which the user knows the credential, or empty.
     pub(crate) display_name: String,
     /// The value that a login is compared with.
@@ -59,7 +58,7 @@ impl Credential {
     }
 
     /// The API message that stores the credential.
-    pub(crate) fn into_message(self) -> v1::Credential {
+    pub fn into_message(self) -> v1::Credential {
         v1::Credential {
             display_name: self.display_name,
             value: Some(self.value),

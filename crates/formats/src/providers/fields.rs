@@ -9,7 +9,8 @@ use prost_types::Timestamp;
 use serde_json::{Map, Value};
 
 use super::names::plain;
-use crate::{cell, json};
+use crate::json;
+use crate::table::cell;
 
 /// Fields by name. The spelling of a name does not matter: `created_at` also finds `Created At`.
 #[derive(Default)]

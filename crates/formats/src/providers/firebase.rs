@@ -7,12 +7,12 @@
 
 use serde_json::{Map, Value};
 
-use super::Service;
 use super::draft::{Draft, with_plus};
-use super::fields::Fields;
+use super::fields::{self, Fields};
 use super::password::{self, Parts};
-use super::{fields, names};
-use crate::{binary, cell, json};
+use super::{Service, names};
+use crate::table::cell;
+use crate::{binary, json};
 
 /// The columns of a CSV file, except for those of the providers.
 const COLUMNS: [(usize, &str); 12] = [

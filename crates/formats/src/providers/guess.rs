@@ -6,7 +6,7 @@ use regex::Regex;
 
 use super::meaning::Meaning;
 use super::names::{self, plain};
-use crate::column::Column;
+use crate::table::Column;
 
 /// What may stand before the word of a bar: `is_blocked`, `account_status`.
 const WHOSE: &str = "(?:is|has|user|account|login|signin|access|member|customer|konto)*";

@@ -223,7 +223,7 @@ mod tests {
         let (_, rest) = Service::Keycloak
             .account(user, &std::sync::Arc::default())
             .unwrap();
-        let holdfast_client::v1::credential::Value::Passkey(passkey) = &rest.credentials[0].value else {
+        let holdfast_wire::v1::credential::Value::Passkey(passkey) = &rest.credentials[0].value else {
             panic!("a passkey")
         };
         assert_eq!(

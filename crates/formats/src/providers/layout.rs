@@ -10,10 +10,9 @@ use super::mapping::Mapping;
 use super::meaning::Meaning;
 use super::programs::Program;
 use super::{bar, suspect};
-use crate::cell::{self, Content};
-use crate::column::{self, Column};
 use crate::json::AccountJson;
-use crate::{output, restriction_ends};
+use crate::table::cell::{self, Content};
+use crate::table::{Column, column, restriction_ends};
 
 /// What programs other than databases write for a missing value. As an attribute, such a word may
 /// be the value.
@@ -28,6 +27,15 @@ pub(crate) struct Layout {
     meanings: Vec<Meaning>,
     /// The columns of the identifiers that `email_verified` and its like are about.
     primaries: Vec<usize>,
+}
+
+/// How a table is read. People should see this, because some meanings are guessed.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct ColumnMeanings {
+    /// The name of the [`Program`] whose table this is, if it is known.
+    pub program: Option<&'static str>,
+    /// The name of each column, and what it becomes.
+    pub columns: Vec<(String, String)>,
 }
 
 impl Layout {
@@ -62,8 +70,8 @@ impl Layout {
         self.meanings.contains(&Meaning::Field(Column::AccountId))
     }
 
-    /// What each column becomes, as a table for people.
-    pub(crate) fn shown(&self) -> String {
+    /// What each column becomes.
+    pub(crate) fn shown(&self) -> ColumnMeanings {
         let row = |(name, meaning): (&String, &Meaning)| {
             let becomes = match meaning {
                 Meaning::Field(Column::Nameless) => return None,
@@ -73,13 +81,11 @@ impl Layout {
                 }
                 meaning => meaning.name(),
             };
-            Some(vec![name.clone(), becomes])
+            Some((name.clone(), becomes))
         };
-        let rows = self.names.iter().zip(&self.meanings).filter_map(row).collect();
-        let table = output::table(&["COLUMN", "BECOMES"], rows);
-        match self.mapping.program {
-            Some(program) => format!("The table is read as with --from {}.\n{table}", program.name),
-            None => table,
+        ColumnMeanings {
+            program: self.mapping.program.map(|program| program.name),
+            columns: self.names.iter().zip(&self.meanings).filter_map(row).collect(),
         }
     }
 

@@ -10,7 +10,6 @@ use super::credential::Credential;
 use super::fields::is_empty;
 use super::suspect::{Doubt, is_secret};
 use crate::json::{AccountJson, AttributeForm, Take};
-use crate::output;
 
 /// The usual reason.
 pub(super) const NO_FIELD: &str = "Holdfast has no field for it";
@@ -28,7 +27,7 @@ const SECRET: &str = "(secret)";
 
 /// A value that was left out or changed.
 #[derive(Debug, Clone, PartialEq)]
-pub(crate) struct Remark {
+pub struct Remark {
     pub(super) field: String,
     /// The form of a value that was left out, such as `xxxx@xxxxxxx.xxx`, without its content.
     /// `None` if the value was changed.
@@ -38,18 +37,20 @@ pub(crate) struct Remark {
 
 /// The data in a record that is not part of the account.
 #[derive(Debug, Default, PartialEq)]
-pub(crate) struct Rest {
+pub struct Rest {
     /// When the service created the user, in RFC 3339.
     pub(super) create_time: Option<String>,
-    pub(crate) credentials: Vec<Credential>,
+    /// The credentials to store with the account.
+    pub credentials: Vec<Credential>,
     /// The credentials that cannot be stored, by their fields.
-    pub(crate) lost: Vec<FieldViolation>,
+    pub lost: Vec<FieldViolation>,
     /// The fields that keep the account from being imported until their meaning is given.
-    pub(crate) doubts: Vec<Doubt>,
-    pub(crate) remarks: Vec<Remark>,
+    pub doubts: Vec<Doubt>,
+    /// What was left out or changed.
+    pub remarks: Vec<Remark>,
     /// The claim of each identifier of the account, in the same order. Equal claims mean the same
     /// identifier. Empty if only the cluster can tell.
-    pub(crate) claims: Vec<Vec<u8>>,
+    pub claims: Vec<Vec<u8>>,
 }
 
 impl Rest {
@@ -98,7 +99,7 @@ impl Rest {
     }
 
     /// Adds what the import has done with a field.
-    pub(crate) fn note(&mut self, field: &str, what: &'static str) {
+    pub fn note(&mut self, field: &str, what: &'static str) {
         self.remark(field, None, what);
     }
 
@@ -108,7 +109,7 @@ impl Rest {
     }
 
     /// Adds the time of creation to the account: as an attribute, unless the import is a restore.
-    pub(crate) fn store_time(&mut self, account: &mut AccountJson, take: Take) {
+    pub fn store_time(&mut self, account: &mut AccountJson, take: Take) {
         match (self.create_time.take(), take) {
             (None, _) => {}
             (Some(time), Take::All) => account.create_time = Some(time),
@@ -145,17 +146,20 @@ fn form(value: &Value) -> String {
 
 /// Counts remarks by field and reason.
 #[derive(Default)]
-pub(crate) struct Tally {
-    pub(crate) left_out: Counts,
-    pub(crate) changed: Counts,
+pub struct Tally {
+    /// Values that have no place in an account.
+    pub left_out: Counts,
+    /// Values that were changed, or had an effect on the account.
+    pub changed: Counts,
 }
 
 /// For each field and reason, the count and an example.
 #[derive(Default)]
-pub(crate) struct Counts(BTreeMap<(String, &'static str), (u64, Option<String>)>);
+pub struct Counts(BTreeMap<(String, &'static str), (u64, Option<String>)>);
 
 impl Tally {
-    pub(crate) fn add(&mut self, remarks: &[Remark]) {
+    /// Counts the remarks about one record.
+    pub fn add(&mut self, remarks: &[Remark]) {
         for remark in remarks {
             let Counts(counts) = match remark.example {
                 Some(_) => &mut self.left_out,
@@ -171,8 +175,8 @@ impl Tally {
 }
 
 impl Counts {
-    /// The counts as a table for people. `None` if there are none.
-    pub(crate) fn table(&self) -> Option<String> {
+    /// The counts as the head and the rows of a table for people. `None` if there are none.
+    pub fn table(&self) -> Option<(&'static [&'static str], Vec<Vec<String>>)> {
         let rows = self.0.iter().map(|((field, why), (count, example))| {
             let cells = [field.clone(), count.to_string()].into_iter();
             cells.chain(example.clone()).chain([(*why).to_owned()]).collect()
@@ -181,11 +185,11 @@ impl Counts {
             (_, Some(_)) => &["FIELD", "COUNT", "FORM", "REASON"],
             (_, None) => &["FIELD", "COUNT", "REMARK"],
         };
-        Some(output::table(header, rows.collect()))
+        Some((header, rows.collect()))
     }
 
     /// The counts as a JSON array. `None` if there are none.
-    pub(crate) fn to_json(&self) -> Option<Value> {
+    pub fn to_json(&self) -> Option<Value> {
         let entries = self.0.iter().map(|((field, why), (count, example))| {
             let mut entry = json!({ "field": field, "count": count, "reason": why });
             if let Some(example) = example {
@@ -236,7 +240,7 @@ mod tests {
         assert_eq!(tally.left_out.to_json(), Some(expected));
         let changed = json!([{ "field": "name", "count": 2, "reason": "it was changed" }]);
         assert_eq!(tally.changed.to_json(), Some(changed));
-        assert!(tally.left_out.table().unwrap().contains("last_ip"));
+        assert_eq!(tally.left_out.table().unwrap().1[0][0], "last_ip");
     }
 
     #[test]

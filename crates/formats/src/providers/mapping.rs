@@ -7,24 +7,24 @@ use super::meaning::Meaning;
 use super::password::Parts;
 use super::programs::{PROGRAMS, Program};
 use super::{guess, names};
-use crate::column::Column;
+use crate::table::Column;
 
 /// The options that decide how a file is read.
 #[derive(Debug, Clone, Default, PartialEq)]
-pub(crate) struct Mapping {
+pub struct Mapping {
     /// The meanings of columns or fields, with their names.
     given: Vec<(Meaning, String)>,
     /// The settings of hashes that do not state them.
     pub(super) hash: Parts,
     /// The program that wrote the table. `None`: it is recognized by its columns.
-    pub(crate) program: Option<&'static Program>,
+    pub program: Option<&'static Program>,
     /// Whether credentials are left out.
-    pub(crate) without_credentials: bool,
+    pub without_credentials: bool,
 }
 
 impl Mapping {
     /// Reads pairs of a field and the name of its column.
-    pub(crate) fn new(pairs: &[(String, String)]) -> Result<Self, String> {
+    pub fn new(pairs: &[(String, String)]) -> Result<Self, String> {
         let mut given: Vec<(Meaning, String)> = Vec::new();
         for (field, column) in pairs {
             let meaning = Meaning::named(field).map_err(|why| format!("--map {field}: {why}"))?;
@@ -43,12 +43,12 @@ impl Mapping {
     }
 
     /// Adds a setting of the hashes that do not state it.
-    pub(crate) fn add_hash_setting(&mut self, name: &str, value: &str) -> Result<(), String> {
+    pub fn add_hash_setting(&mut self, name: &str, value: &str) -> Result<(), String> {
         self.hash.say(name, value).map_err(|why| format!("--hash: {why}"))
     }
 
     /// An assigned field that only a table can have, because each service has its own place for it.
-    pub(crate) fn field_of_tables(&self) -> Option<String> {
+    pub fn field_of_tables(&self) -> Option<String> {
         let is_of_tables = |meaning: &&Meaning| match meaning {
             Meaning::Field(column) => !matches!(column, Column::Attribute(..) | Column::Label(_)),
             meaning => matches!(meaning, Meaning::VerifiedList(_)),

@@ -2,7 +2,8 @@
 
 use super::bar::Bar;
 use super::password;
-use crate::column::{COLUMN_NAMES, Column};
+use crate::table::Column;
+use crate::table::column::COLUMN_NAMES;
 
 /// The fields of `--map` that a table of Holdfast does not have, for messages.
 const MORE_FIELDS: &str = "ignore, restrictions.CODE, restriction_ends.CODE, deleted, active, active:VALUES, \

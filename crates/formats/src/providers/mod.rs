@@ -1,8 +1,8 @@
 //! Users in the files of other services: Auth0, Amazon Cognito, Firebase Authentication, Keycloak,
 //! and tables of any program.
 //!
-//! Each service has a file that takes the [`Fields`] of a user and builds a [`Draft`] of an
-//! account. A [`Layout`] does the same for the rows of any other table, whose columns get their
+//! Each service has a file that takes the `Fields` of a user and builds a `Draft` of an
+//! account. A `Layout` does the same for the rows of any other table, whose columns get their
 //! meaning from the user's [`Mapping`], from a known [`Program`] or from their names. [`Rest`] has
 //! the user's other data, such as credentials.
 //!
@@ -33,35 +33,40 @@ use serde_json::{Map, Value};
 
 use self::draft::Draft;
 use self::fields::Fields;
-use crate::cell::Content;
-use crate::exit::Failure;
+use crate::Error;
 use crate::json::{self, AccountJson};
+use crate::table::cell::Content;
 
-pub(crate) use self::credential::Credential;
+pub use self::credential::Credential;
+pub use self::layout::ColumnMeanings;
 pub(crate) use self::layout::Layout;
-pub(crate) use self::left_out::{Remark, Rest, Tally};
-pub(crate) use self::mapping::Mapping;
-pub(crate) use self::names::quoted;
-pub(crate) use self::programs::{PROGRAMS, Program};
-pub(crate) use self::suspect::Doubt;
+pub use self::left_out::{Counts, Remark, Rest, Tally};
+pub use self::mapping::Mapping;
+pub use self::programs::{PROGRAMS, Program};
+pub use self::suspect::Doubt;
 
 /// The program that wrote a file.
 #[derive(Debug, Clone, Default)]
-pub(crate) enum Origin {
+pub enum Origin {
     /// Holdfast, or a program that writes its format.
     #[default]
     Holdfast,
     /// Any program, as a table.
     Table(Arc<Mapping>),
+    /// A service, in its own format.
     Service(Service, Arc<Mapping>),
 }
 
 /// A service whose exports can be imported.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Service {
+pub enum Service {
+    /// Auth0.
     Auth0,
+    /// Amazon Cognito.
     Cognito,
+    /// Firebase Authentication.
     Firebase,
+    /// Keycloak.
     Keycloak,
 }
 
@@ -138,7 +143,7 @@ const IDS: [&str; 8] = [
 
 impl Service {
     /// The service's name in commands, and as the issuer of its ids.
-    pub(crate) fn name(self) -> &'static str {
+    pub fn name(self) -> &'static str {
         match self {
             Service::Auth0 => "auth0",
             Service::Cognito => "cognito",
@@ -181,17 +186,17 @@ impl Service {
     }
 
     /// Refuses a file if its fields show that another program wrote it.
-    pub(crate) fn check(self, file: &str, fields: &[String]) -> Result<(), Failure> {
+    pub(crate) fn check(self, file: &str, fields: &[String]) -> Result<(), Error> {
         if fields.iter().any(|field| field == "account_id") {
             let what = format!("{file} has the format of Holdfast, not of {}", self.name());
-            return Err(Failure::usage(what).hint("leave out --from"));
+            return Err(Error::invalid(what).hint("leave out --from"));
         }
         let writers = writers(fields);
         match writers.first() {
             Some(writer) if !writers.contains(&self) => {
                 let (writer, own) = (writer.name(), self.name());
                 let what = format!("{file} looks like an export of {writer}, not of {own}");
-                Err(Failure::usage(what).hint(format!("use --from {writer}")))
+                Err(Error::invalid(what).hint(format!("use --from {writer}")))
             }
             _ => Ok(()),
         }
@@ -252,8 +257,14 @@ mod tests {
     }
 
     pub(super) fn mapping(maps: &[&str]) -> Mapping {
-        let pairs: Vec<_> = maps.iter().map(|map| crate::args::pair(map).unwrap()).collect();
+        let pairs: Vec<_> = maps.iter().copied().map(pair).collect();
         Mapping::new(&pairs).unwrap()
+    }
+
+    /// Splits `NAME=VALUE`.
+    pub(super) fn pair(text: &str) -> (String, String) {
+        let (name, value) = text.split_once('=').unwrap();
+        (name.to_owned(), value.to_owned())
     }
 
     /// The account as JSON, and a list of the fields that were left out, the kinds of the

@@ -102,15 +102,6 @@ pub(super) fn on_one_line(name: &str) -> Option<String> {
     })
 }
 
-/// The text as one argument for a shell.
-pub(crate) fn quoted(text: &str) -> String {
-    let is_plain = |c: char| c.is_alphanumeric() || "-_./:=,@+".contains(c);
-    match !text.is_empty() && text.chars().all(is_plain) {
-        true => text.to_owned(),
-        false => format!("'{}'", text.replace('\'', r"'\''")),
-    }
-}
-
 /// Whether an attribute may have this name.
 fn is_attribute(name: &str) -> bool {
     name.len() <= NAME_BYTES_MAX

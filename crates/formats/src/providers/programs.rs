@@ -7,11 +7,11 @@ use super::names::plain;
 
 /// A program whose table of users is known.
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) struct Program {
+pub struct Program {
     /// Its name after `--from`.
-    pub(crate) name: &'static str,
+    pub name: &'static str,
     /// What to export, for `--help`.
-    pub(crate) about: &'static str,
+    pub about: &'static str,
     /// Sets of columns that only its table has.
     marks: &'static [&'static [&'static str]],
     /// Fields of `--map`, with their columns.
@@ -31,7 +31,8 @@ const USUAL: Program = Program {
     omits_plus: false,
 };
 
-pub(crate) static PROGRAMS: [Program; 7] = [
+/// All known programs.
+pub static PROGRAMS: [Program; 7] = [
     Program {
         name: "aspnet",
         about: "ASP.NET Identity: the table AspNetUsers",

@@ -14,8 +14,9 @@ use regex::Regex;
 use super::bar::{self, Bar, Effect};
 use super::meaning::Meaning;
 use super::{guess, names};
-use crate::column::Column;
-use crate::{binary, cell};
+use crate::binary;
+use crate::table::{Column, cell};
+use crate::text::quoted;
 
 /// Maximum number of names whose traits are remembered.
 const NAMES_MAX: usize = 4_096;
@@ -232,15 +233,16 @@ fn is_random(text: &str) -> bool {
 
 /// A field that the import cannot go on with until the user says what it is.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Doubt {
-    pub(crate) field: String,
+pub struct Doubt {
+    /// The field's name in the file.
+    pub field: String,
     /// What is not certain, and the options that settle it.
-    pub(crate) message: String,
+    pub message: String,
 }
 
 impl Doubt {
     pub(super) fn of(field: &str, suspicion: Suspicion) -> Doubt {
-        let map = |meaning: &str| format!("--map {}", names::quoted(&format!("{meaning}={field}")));
+        let map = |meaning: &str| format!("--map {}", quoted(&format!("{meaning}={field}")));
         let (what, ways) = match suspicion {
             Suspicion::Bar => (
                 "may bar a login",

@@ -7,7 +7,8 @@ use serde::de::IgnoredAny;
 
 use super::rows::Rows;
 use super::table::Header;
-use crate::service::Origin;
+use crate::providers::Origin;
+use crate::text::RECORD_BYTES_MAX;
 
 /// Maximum number of lines searched for a header or a JSON object. Tables often have titles above
 /// them.
@@ -113,7 +114,7 @@ fn of_objects(head: &[u8], all: bool) -> Option<Form> {
 fn continues(head: &[u8], all: bool) -> Option<bool> {
     let Some(line_end) = head.iter().position(|byte| *byte == b'\n') else {
         // There is only one line, and it has not ended.
-        let endless = head.len() > super::RECORD_BYTES_MAX;
+        let endless = head.len() > RECORD_BYTES_MAX;
         return (all || endless).then_some(false);
     };
     let next = head[line_end..]
@@ -138,7 +139,7 @@ fn of_lines(head: &[u8], all: bool, origin: &Origin) -> Option<Form> {
     while at < head.len() {
         let rest = &head[at..];
         let end = rest.iter().position(|byte| matches!(byte, b'\n' | b'\r'));
-        if end.is_none() && !all && head.len() <= super::RECORD_BYTES_MAX {
+        if end.is_none() && !all && head.len() <= RECORD_BYTES_MAX {
             return None;
         }
         let line = &rest[..end.unwrap_or(rest.len())];
@@ -161,7 +162,7 @@ fn of_lines(head: &[u8], all: bool, origin: &Origin) -> Option<Form> {
         }
         at += line.len() + 1;
     }
-    (all || head.len() > super::RECORD_BYTES_MAX).then_some(Form::Unknown)
+    (all || head.len() > RECORD_BYTES_MAX).then_some(Form::Unknown)
 }
 
 #[cfg(test)]
@@ -216,7 +217,7 @@ mod tests {
         assert_eq!(of(b"{\n\"", false), Some(Form::Items));
         assert_eq!(of(b"ema", false), None);
         assert!(matches!(of(b"email\n", false), Some(Form::Table(0, _))));
-        let endless = vec![b'a'; super::super::RECORD_BYTES_MAX + 1];
+        let endless = vec![b'a'; RECORD_BYTES_MAX + 1];
         assert_eq!(of(&endless, false), Some(Form::Unknown));
     }
 }

@@ -6,35 +6,36 @@ use std::io::Read;
 use std::path::Path;
 
 use self::items::Open;
-use super::encoding::{NamedEncoding, Text};
 use super::form::{self, Form, Table};
-use super::split::{Line, Lines, Piece, Row, piece};
-use super::{RECORD_BYTES_MAX, check, open, users};
-use crate::exit::Failure;
+use super::users;
+use crate::Error;
 use crate::json::{self, AccountJson};
-use crate::service::{self, Layout, Origin, Rest, Service};
+use crate::providers::{self, ColumnMeanings, Layout, Origin, Rest, Service};
+use crate::text::encoding::{NamedEncoding, Text};
+use crate::text::split::{Line, Lines, Piece, Row, piece};
+use crate::text::{RECORD_BYTES_MAX, check, open};
 
 /// An account in its original form.
 #[derive(Debug, PartialEq)]
-pub(crate) struct Record {
+pub struct Record {
     /// The record's position in the text: its line number or, if the text is not one record per
     /// line, its number. It is the same when the text is read again.
-    pub(crate) index: u64,
+    pub index: u64,
     /// The line in which the record begins, counted from 1.
-    pub(crate) line: u64,
+    pub line: u64,
     /// Number of bytes of the input that had been read when the record was found.
-    pub(crate) end: u64,
+    pub end: u64,
     /// The record's text without surrounding white space. Empty if it is too long.
-    pub(crate) text: Vec<u8>,
+    pub text: Vec<u8>,
     /// The account, or the error.
-    pub(crate) account: Result<AccountJson, String>,
+    pub account: Result<AccountJson, String>,
     /// The credentials and other data of a user of another service, which are not part of the
     /// account.
-    pub(crate) rest: Rest,
+    pub rest: Rest,
 }
 
 /// The accounts in a text.
-pub(crate) struct Records {
+pub struct Records {
     pub(super) name: String,
     text: Text,
     form: Form,
@@ -54,29 +55,25 @@ pub(crate) struct Records {
 impl Records {
     /// Opens a file (`-`: standard input) and detects its format, for which it waits for the first
     /// line. `encoding` is used only if the text does not indicate its own.
-    pub(crate) fn open(path: &Path, encoding: Option<NamedEncoding>) -> Result<Self, Failure> {
+    pub(crate) fn open(path: &Path, encoding: Option<NamedEncoding>) -> Result<Self, Error> {
         Self::open_from(path, encoding, Origin::Holdfast)
     }
 
     /// Opens the file of another program. If this is a service, waits for the first user, and
     /// refuses the file if another program wrote it.
-    pub(crate) fn open_from(
-        path: &Path,
-        encoding: Option<NamedEncoding>,
-        origin: Origin,
-    ) -> Result<Self, Failure> {
+    pub fn open_from(path: &Path, encoding: Option<NamedEncoding>, origin: Origin) -> Result<Self, Error> {
         let (name, input) = open(path)?;
         Self::of(name, input, encoding, origin)
     }
 
     /// The service that seems to have written a file, judging by the fields of its first user.
     /// `None` also if the file cannot be read.
-    pub(crate) fn writer(path: &Path, encoding: Option<NamedEncoding>) -> Option<Service> {
+    pub fn writer(path: &Path, encoding: Option<NamedEncoding>) -> Option<Service> {
         let (name, input) = open(path).ok()?;
         // Users are found in the same way, whichever service is named here.
         let origin = Origin::Service(Service::Auth0, std::sync::Arc::default());
         let records = Self::unchecked(name, input, encoding, origin).ok()?;
-        service::writer(&records.fields())
+        providers::writer(&records.fields())
     }
 
     fn of(
@@ -84,7 +81,7 @@ impl Records {
         input: Box<dyn Read + Send>,
         encoding: Option<NamedEncoding>,
         origin: Origin,
-    ) -> Result<Self, Failure> {
+    ) -> Result<Self, Error> {
         let records = Self::unchecked(name, input, encoding, origin)?;
         if let Origin::Service(service, _) = records.origin {
             service.check(&records.name, &records.fields())?;
@@ -98,7 +95,7 @@ impl Records {
         input: Box<dyn Read + Send>,
         encoding: Option<NamedEncoding>,
         origin: Origin,
-    ) -> Result<Self, Failure> {
+    ) -> Result<Self, Error> {
         let mut text = Text::open(name.clone(), input, encoding)?;
         let mut form = loop {
             if let Some(form) = form::of(text.ahead(), text.ended(), &origin) {
@@ -123,18 +120,18 @@ impl Records {
         };
         records.begin()?;
         if is_service {
-            records.first = records.next()?;
+            records.first = records.next_record()?;
         }
         Ok(records)
     }
 
     /// Checks the header of a table, and refuses a text in no known format.
-    fn begin(&mut self) -> Result<(), Failure> {
+    fn begin(&mut self) -> Result<(), Error> {
         let is_blank = self.text.ahead().iter().all(u8::is_ascii_whitespace);
         let (above, table) = match &self.form {
             Form::Unknown => {
                 let what = format!("{} contains neither JSON nor a table with a header", self.name);
-                return Err(Failure::usage(what).hint(
+                return Err(Error::invalid(what).hint(
                     "write one JSON object per line, such as {\"account_id\":\"ada\"}, or a table whose \
                      first row names the columns, such as account_id,email,display_name",
                 ));
@@ -143,7 +140,7 @@ impl Records {
                 if matches!(self.origin, Origin::Table(_)) && !is_blank =>
             {
                 let what = format!("{} contains JSON, not a table", self.name);
-                return Err(Failure::usage(what).hint(
+                return Err(Error::invalid(what).hint(
                     "leave out --from if the file has the format of Holdfast, or name the service that wrote it",
                 ));
             }
@@ -154,7 +151,7 @@ impl Records {
                     self.name,
                     self.lines.next()
                 );
-                return Err(Failure::usage(what).hint("remove that text, even if it is only a comment"));
+                return Err(Error::invalid(what).hint("remove that text, even if it is only a comment"));
             }
             Form::Lines | Form::Items => return Ok(()),
             Form::Table(above, table) => (*above, table),
@@ -172,11 +169,11 @@ impl Records {
                     "{}, line {line}: the column names continue in the next line",
                     self.name
                 );
-                return Err(Failure::usage(what)
+                return Err(Error::invalid(what)
                     .hint("add the missing quotation mark, or remove the line ends from the names"));
             }
             if row.is_some_and(|row| row.text.is_none()) {
-                return Err(Failure::usage(format!(
+                return Err(Error::invalid(format!(
                     "{}, line {line}: the column names have more than {RECORD_BYTES_MAX} bytes",
                     self.name
                 )));
@@ -202,9 +199,8 @@ impl Records {
         user.into_iter().flatten().map(|(name, _)| name).collect()
     }
 
-    /// A table for people that shows the meaning of each column. `None` if the meanings are
-    /// certain.
-    pub(crate) fn mapping(&self) -> Option<String> {
+    /// The meaning of each column. `None` if the meanings are certain.
+    pub fn meanings(&self) -> Option<ColumnMeanings> {
         self.layout().map(Layout::shown)
     }
 
@@ -222,7 +218,7 @@ impl Records {
     /// - If no encoding is named, a table must be UTF-8. Otherwise only its rows in plain ASCII
     ///   would be imported, and a second attempt with the right encoding would reject these as
     ///   existing accounts.
-    pub(crate) fn check_encoding(&self, path: &Path) -> Result<(), Failure> {
+    pub fn check_encoding(&self, path: &Path) -> Result<(), Error> {
         let is_named = self.text.is_named();
         let is_guessed = matches!(self.form, Form::Table(..)) && self.text.is_assumed_utf8();
         if !is_named && !is_guessed {
@@ -235,23 +231,23 @@ impl Records {
 
     /// Whether the text is a table whose columns are fields of accounts. A table that another
     /// service exported does not count: its columns are fields of that service's users.
-    pub(crate) fn is_table_of_accounts(&self) -> bool {
+    pub fn is_table_of_accounts(&self) -> bool {
         matches!(self.form, Form::Table(_, Table::Accounts(_))) || self.layout().is_some()
     }
 
     /// Whether this is a table of accounts with a column of their ids.
-    pub(crate) fn has_account_ids(&self) -> bool {
+    pub fn has_account_ids(&self) -> bool {
         matches!(&self.form, Form::Table(_, Table::Accounts(header)) if header.has_account_ids())
             || self.layout().is_some_and(Layout::has_account_ids)
     }
 
     /// Whether records are numbered separately, because the text is not one record per line.
-    pub(crate) fn are_items(&self) -> bool {
+    pub fn are_items(&self) -> bool {
         self.form == Form::Items
     }
 
     /// The next record, or `None` at the end.
-    pub(crate) fn next(&mut self) -> Result<Option<Record>, Failure> {
+    pub fn next_record(&mut self) -> Result<Option<Record>, Error> {
         if let Some(first) = self.first.take() {
             return Ok(Some(first));
         }

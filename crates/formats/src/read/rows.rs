@@ -1,17 +1,17 @@
 //! Reads the tables of other programs. This module finds the cells of a row, and checks that they
-//! are in their columns. [`service`] makes an account of them.
+//! are in their columns. [`providers`] makes an account of them.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use serde_json::{Map, Value};
 
-use super::split::check_quotes;
 use super::table::{COLUMNS_MAX, TRUNCATED, cells, check_row, check_width, header_cells, nameless};
-use crate::cell;
-use crate::exit::Failure;
+use crate::Error;
 use crate::json::AccountJson;
-use crate::service::{self, Layout, Mapping, Rest, Service, firebase};
+use crate::providers::{self, Layout, Mapping, Rest, Service, firebase};
+use crate::table::cell;
+use crate::text::split::check_quotes;
 
 /// Stands for a comma in a value of Cognito while its row is split.
 const COMMA: &str = "\u{1f}";
@@ -50,7 +50,7 @@ impl Rows {
         if let Some((separator, names)) = headless {
             return Some(rows(separator, false, names));
         }
-        let (separator, names) = header_cells(line, service::is_field)?;
+        let (separator, names) = header_cells(line, providers::is_field)?;
         Some(rows(separator, true, names))
     }
 
@@ -83,21 +83,21 @@ impl Rows {
 
     /// Refuses a table that lacks a column of the user's mapping, or that another program seems to
     /// have written.
-    fn check_layout(&self, file: &str, layout: &Layout) -> Result<(), Failure> {
+    fn check_layout(&self, file: &str, layout: &Layout) -> Result<(), Error> {
         let missing = self.mapping.missing(&self.names);
         if !missing.is_empty() {
             let what = format!("{file} has no column {}", missing.join(", "));
             let hint = format!("its columns are {}", self.names.join(", "));
-            return Err(Failure::usage(what).hint(hint));
+            return Err(Error::invalid(what).hint(hint));
         }
         if self.mapping.is_guessed() && self.names.iter().any(|name| name.starts_with("cognito:")) {
             let what = format!("{file} looks like a table of Amazon Cognito");
-            return Err(Failure::usage(what).hint("use --from cognito, or name the columns with --map"));
+            return Err(Error::invalid(what).hint("use --from cognito, or name the columns with --map"));
         }
         match layout.other_writer() {
             Some(writer) => {
                 let what = format!("{file} looks like a table of {writer}");
-                Err(Failure::usage(what).hint(format!("use --from {writer}")))
+                Err(Error::invalid(what).hint(format!("use --from {writer}")))
             }
             None => Ok(()),
         }
@@ -105,7 +105,7 @@ impl Rows {
 
     /// Refuses a table with very many columns. In a service's table, no two may have the same name,
     /// because one value would replace the other.
-    pub(super) fn check(&self, file: &str, line: u64) -> Result<(), Failure> {
+    pub(super) fn check(&self, file: &str, line: u64) -> Result<(), Error> {
         check_width(file, line, self.names.len())?;
         if let Some(layout) = self.layout() {
             return self.check_layout(file, layout);
@@ -114,7 +114,7 @@ impl Rows {
         for name in self.names.iter().filter(|name| !name.is_empty()) {
             if !seen.insert(name) {
                 let what = format!("{file}, line {line}: two columns have the name {name}");
-                return Err(Failure::usage(what).hint("remove one of them"));
+                return Err(Error::invalid(what).hint("remove one of them"));
             }
         }
         Ok(())
@@ -198,7 +198,7 @@ impl Rows {
         let mut fields = Map::new();
         for (name, text) in self.names.iter().zip(cells) {
             if !text.is_empty() && !cell::is_null(&text) {
-                cell::check(&text, service::content(name)).map_err(|why| format!("{name}: {why}"))?;
+                cell::check(&text, providers::content(name)).map_err(|why| format!("{name}: {why}"))?;
                 fields.insert(name.clone(), Value::from(text));
             }
         }

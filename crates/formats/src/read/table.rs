@@ -8,12 +8,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::split::check_quotes;
-use crate::cell;
-use crate::column::{self, COLUMN_NAMES, Column};
-use crate::exit::Failure;
+use crate::Error;
 use crate::json::{AccountJson, IdentifierJson, VerificationJson};
-use crate::restriction_ends;
+use crate::table::column::{self, COLUMN_NAMES};
+use crate::table::{Column, cell, restriction_ends};
+use crate::text::split::check_quotes;
 
 /// Possible separators of cells. If several fit equally well, the first one is used.
 const SEPARATORS: [u8; 4] = [b',', b';', b'\t', b'|'];
@@ -57,7 +56,7 @@ impl Header {
 
     /// Refuses unknown columns, because their values would be lost, duplicate columns, and more
     /// columns than an account can need.
-    pub(super) fn check(&self, name: &str, line: u64) -> Result<(), Failure> {
+    pub(super) fn check(&self, name: &str, line: u64) -> Result<(), Error> {
         check_width(name, line, self.columns.len())?;
         let unknown: Vec<&str> = self
             .columns
@@ -67,7 +66,7 @@ impl Header {
             .collect();
         if !unknown.is_empty() {
             let what = format!("{name}, line {line}: unknown columns: {}", unknown.join(", "));
-            return Err(Failure::usage(what).hint(format!(
+            return Err(Error::invalid(what).hint(format!(
                 "rename or remove them, or use `holdfast import --from csv`, which accepts any columns; valid \
                  names are {COLUMN_NAMES}"
             )));
@@ -77,7 +76,7 @@ impl Header {
             let is_repeatable = matches!(column, Column::Identifier(..) | Column::Nameless);
             if !is_repeatable && !fields.insert(column.field()) {
                 let what = format!("{name}, line {line}: column {} duplicates an earlier one", at + 1);
-                return Err(Failure::usage(what).hint("remove one of them"));
+                return Err(Error::invalid(what).hint("remove one of them"));
             }
         }
         Ok(())
@@ -233,9 +232,9 @@ pub(super) fn cells(row: &[u8], separator: u8) -> Vec<String> {
 }
 
 /// Refuses a table with more columns than an account can need.
-pub(super) fn check_width(file: &str, line: u64, count: usize) -> Result<(), Failure> {
+pub(super) fn check_width(file: &str, line: u64, count: usize) -> Result<(), Error> {
     match count > COLUMNS_MAX {
-        true => Err(Failure::usage(format!(
+        true => Err(Error::invalid(format!(
             "{file}, line {line}: {count} columns, but a table can have only {COLUMNS_MAX}"
         ))),
         false => Ok(()),

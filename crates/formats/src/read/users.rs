@@ -1,8 +1,8 @@
 //! Finds the users in a larger JSON object. Keycloak, Firebase and Cognito write one object with a
 //! list of users, which may follow many other fields.
 
-use super::RECORD_BYTES_MAX;
-use super::split::{Splitter, Step};
+use crate::text::RECORD_BYTES_MAX;
+use crate::text::split::{Splitter, Step};
 
 /// The names of fields with a list of users.
 const LISTS: [&[u8]; 3] = [b"users", b"Users", b"federatedUsers"];

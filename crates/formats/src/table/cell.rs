@@ -8,7 +8,7 @@
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use holdfast_client::v1;
+use holdfast_wire::v1;
 use serde_json::json;
 use v1::attribute::Value;
 

@@ -2,15 +2,20 @@
 
 mod value;
 
-use crate::cell::Content;
+use crate::table::cell::Content;
 
 /// The meaning of a column.
 #[derive(Debug, Clone, PartialEq)]
-pub(crate) enum Column {
+pub enum Column {
+    /// The account's id.
     AccountId,
+    /// The state, such as `ACTIVE`.
     State,
+    /// The name to show.
     DisplayName,
+    /// A language tag.
     Locale,
+    /// A time zone, such as `Europe/Berlin`.
     TimeZone,
     /// An identifier of this kind, with its issuer if it is external. In an export, the primary
     /// one.
@@ -21,10 +26,13 @@ pub(crate) enum Column {
     Verified(&'static str),
     /// An attribute, with its name and the type of its value.
     Attribute(String, String),
+    /// The label with this name.
     Label(String),
+    /// The codes of all restrictions.
     Restrictions,
-    /// When restrictions end by themselves; see [`restriction_ends`](crate::restriction_ends).
+    /// When restrictions end by themselves, such as `fraud=2026-01-31T12:00:00Z`.
     RestrictionEnds,
+    /// The number that grows with each change.
     Revision,
     /// A time that the service sets, with the name of its field.
     Time(&'static str),
@@ -122,7 +130,7 @@ impl Column {
     }
 
     /// The column that has exactly this name in the documentation.
-    pub(crate) fn documented(text: &str) -> Result<Column, String> {
+    pub fn documented(text: &str) -> Result<Column, String> {
         let text = text.trim();
         let column = Column::named(text).ok();
         column
@@ -139,7 +147,7 @@ impl Column {
     }
 
     /// The name of the column without the type of its values.
-    pub(crate) fn field(&self) -> String {
+    pub fn field(&self) -> String {
         match self {
             Column::AccountId => "account_id".to_owned(),
             Column::State => "state".to_owned(),

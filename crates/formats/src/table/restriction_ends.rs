@@ -1,7 +1,7 @@
 //! The column `restriction_ends` of a table. It has the restrictions that end by themselves, each
 //! as its code and its end: `fraud=2026-01-31T12:00:00Z`.
 
-use holdfast_client::v1;
+use holdfast_wire::v1;
 
 use crate::json::{RestrictionJson, time, time_text};
 

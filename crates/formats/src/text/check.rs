@@ -2,7 +2,7 @@
 
 use super::encoding::Text;
 use super::split::Lines;
-use crate::exit::Failure;
+use crate::Error;
 
 /// The result of reading a text as UTF-8.
 #[derive(Debug, PartialEq)]
@@ -18,11 +18,11 @@ enum Found {
 /// Refuses a text that would be imported in the wrong encoding: valid UTF-8 if the user names
 /// another encoding (`is_named`), or anything else if the user names none. `text` is read without
 /// the named encoding.
-pub(super) fn encoding(name: &str, text: Text, is_named: bool) -> Result<(), Failure> {
+pub(crate) fn encoding(name: &str, text: Text, is_named: bool) -> Result<(), Error> {
     match (found(text)?, is_named) {
         (Found::Invalid(line), false) => {
             let what = format!("{name}, line {line}: not valid UTF-8; nothing was imported");
-            Err(Failure::usage(what).hint(
+            Err(Error::invalid(what).hint(
                 "name the encoding of the file, such as --encoding windows-1252, or cp850 for MS-DOS. With \
                  --encoding utf-8, only the invalid lines are rejected",
             ))
@@ -30,7 +30,7 @@ pub(super) fn encoding(name: &str, text: Text, is_named: bool) -> Result<(), Fai
         (Found::Utf8, true) => {
             let what =
                 format!("{name} is UTF-8, but --encoding names another encoding; nothing was imported");
-            Err(Failure::usage(what).hint(
+            Err(Error::invalid(what).hint(
                 "omit --encoding. If the file is not UTF-8 after all, convert it first, for example with iconv",
             ))
         }
@@ -38,7 +38,7 @@ pub(super) fn encoding(name: &str, text: Text, is_named: bool) -> Result<(), Fai
     }
 }
 
-fn found(mut text: Text) -> Result<Found, Failure> {
+fn found(mut text: Text) -> Result<Found, Error> {
     let mut lines = Lines::default();
     lines.count_returns = true;
     let mut found = Found::Ascii;

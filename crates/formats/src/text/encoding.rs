@@ -8,7 +8,7 @@ use std::io::Read;
 
 use encoding_rs::{Decoder, DecoderResult, Encoding, UTF_8, UTF_16BE, UTF_16LE};
 
-use crate::exit::Failure;
+use crate::Error;
 
 /// Number of bytes read at a time.
 const CHUNK: usize = 256 * 1024;
@@ -28,7 +28,7 @@ const CP850: &str = "ÇüéâäàåçêëèïîìÄÅÉæÆôöòûùÿÖÜø£�
 
 /// An encoding that the user has named.
 #[derive(Debug, Clone, Copy, PartialEq)]
-pub(crate) enum NamedEncoding {
+pub enum NamedEncoding {
     /// An encoding that browsers support.
     Web(&'static Encoding),
     /// A code page of MS-DOS, as its characters from 0x80.
@@ -36,7 +36,7 @@ pub(crate) enum NamedEncoding {
 }
 
 /// The text of a file or a stream.
-pub(super) struct Text {
+pub(crate) struct Text {
     name: String,
     input: Box<dyn Read + Send>,
     form: Form,
@@ -63,11 +63,11 @@ enum Form {
 impl Text {
     /// Reads the beginning to detect the encoding. `encoding` is used only if the text does not
     /// indicate its own.
-    pub(super) fn open(
+    pub(crate) fn open(
         name: String,
         input: Box<dyn Read + Send>,
         encoding: Option<NamedEncoding>,
-    ) -> Result<Self, Failure> {
+    ) -> Result<Self, Error> {
         let mut text = Text {
             name,
             input,
@@ -87,9 +87,9 @@ impl Text {
             let file = if text.name == super::STDIN {
                 "FILE".to_owned()
             } else {
-                crate::service::quoted(&text.name)
+                crate::text::quoted(&text.name)
             };
-            return Err(Failure::usage(format!("{} is {what}, not text", text.name))
+            return Err(Error::invalid(format!("{} is {what}, not text", text.name))
                 .hint(remedy.replace("FILE", &file)));
         }
         let is_unknown = matches!(form(&text.raw, None), (Form::Utf8, 0));
@@ -103,32 +103,32 @@ impl Text {
     }
 
     /// The decoded text that has not been consumed yet.
-    pub(super) fn ahead(&self) -> &[u8] {
+    pub(crate) fn ahead(&self) -> &[u8] {
         &self.text[self.at..]
     }
 
     /// Whether the input ends after [`ahead`](Self::ahead).
-    pub(super) fn ended(&self) -> bool {
+    pub(crate) fn ended(&self) -> bool {
         self.ended
     }
 
     /// Whether the text is taken for UTF-8 because neither the text nor the user names an encoding.
-    pub(super) fn is_assumed_utf8(&self) -> bool {
+    pub(crate) fn is_assumed_utf8(&self) -> bool {
         self.is_assumed
     }
 
     /// Whether `--encoding` is the only reason to convert the text.
-    pub(super) fn is_named(&self) -> bool {
+    pub(crate) fn is_named(&self) -> bool {
         self.is_named
     }
 
     /// Consumes this number of bytes.
-    pub(super) fn take(&mut self, count: usize) {
+    pub(crate) fn take(&mut self, count: usize) {
         self.at += count;
     }
 
     /// Reads and decodes more text, if there is any.
-    pub(super) fn more(&mut self) -> Result<(), Failure> {
+    pub(crate) fn more(&mut self) -> Result<(), Error> {
         if self.at > 0 {
             self.text.drain(..self.at);
             self.at = 0;
@@ -139,11 +139,11 @@ impl Text {
     }
 
     /// Number of bytes read from the input, before decoding.
-    pub(super) fn bytes_read(&self) -> u64 {
+    pub(crate) fn bytes_read(&self) -> u64 {
         self.bytes_read
     }
 
-    fn read(&mut self) -> Result<(), Failure> {
+    fn read(&mut self) -> Result<(), Error> {
         let before = self.raw.len();
         self.raw.resize(before + CHUNK, 0);
         let count = loop {
@@ -152,7 +152,7 @@ impl Text {
                 result => break result,
             }
         };
-        let count = count.map_err(|error| Failure::io(&self.name, &error))?;
+        let count = count.map_err(|error| Error::io(&self.name, &error))?;
         self.raw.truncate(before + count);
         self.bytes_read += count as u64;
         self.ended = count == 0;
@@ -270,7 +270,7 @@ fn not_text(head: &[u8]) -> Option<(&'static str, &'static str)> {
 }
 
 /// Finds an encoding by any of its usual names.
-pub(crate) fn encoding(label: &str) -> Result<NamedEncoding, String> {
+pub fn encoding(label: &str) -> Result<NamedEncoding, String> {
     match label.to_ascii_lowercase().as_str() {
         "cp437" | "ibm437" | "437" => return Ok(NamedEncoding::Dos(CP437)),
         "cp850" | "ibm850" | "850" => return Ok(NamedEncoding::Dos(CP850)),

@@ -4,11 +4,11 @@
 
 use super::RECORD_BYTES_MAX;
 use super::encoding::Text;
-use crate::exit::Failure;
+use crate::Error;
 
 /// The position of a byte relative to a record.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Step {
+pub(crate) enum Step {
     /// The byte is part of the record.
     Inside,
     /// The byte is the last one of the record.
@@ -18,7 +18,7 @@ pub(super) enum Step {
 }
 
 /// Finds the end of a record, byte by byte.
-pub(super) trait Splitter {
+pub(crate) trait Splitter {
     fn step(&mut self, byte: u8) -> Step;
 
     /// The number of these bytes that belong to the record, or `None` if the record continues after
@@ -43,30 +43,30 @@ impl<S: Splitter> Splitter for &mut S {
 
 /// A piece of the text.
 #[derive(Debug, PartialEq)]
-pub(super) struct Piece {
+pub(crate) struct Piece {
     /// The bytes of the piece, or `None` if there were more than [`RECORD_BYTES_MAX`].
-    pub(super) text: Option<Vec<u8>>,
+    pub(crate) text: Option<Vec<u8>>,
     /// Whether the piece is complete, and not truncated by the end of the text.
-    pub(super) whole: bool,
+    pub(crate) whole: bool,
 }
 
 /// Counts lines by their ends: `\n` and `\r\n`, and in tables also a single `\r`.
 #[derive(Debug, Default)]
-pub(super) struct Lines {
+pub(crate) struct Lines {
     ended: u64,
-    pub(super) count_returns: bool,
+    pub(crate) count_returns: bool,
     after_return: bool,
 }
 
 impl Lines {
     /// The line number of the next byte, counted from 1.
-    pub(super) fn next(&self) -> u64 {
+    pub(crate) fn next(&self) -> u64 {
         // A `\r` at the end of the last record has ended that line. A `\n` after it would belong to
         // the record.
         self.ended + 1 + u64::from(self.after_return)
     }
 
-    pub(super) fn pass(&mut self, bytes: &[u8]) {
+    pub(crate) fn pass(&mut self, bytes: &[u8]) {
         if !self.count_returns {
             self.ended += bytes.iter().filter(|byte| **byte == b'\n').count() as u64;
             return;
@@ -82,11 +82,11 @@ impl Lines {
 }
 
 /// Consumes the next piece of text. Returns `None` at the end.
-pub(super) fn piece(
+pub(crate) fn piece(
     text: &mut Text,
     lines: &mut Lines,
     mut splitter: impl Splitter,
-) -> Result<Option<Piece>, Failure> {
+) -> Result<Option<Piece>, Error> {
     let mut kept = Vec::new();
     let mut too_long = false;
     loop {
@@ -114,7 +114,7 @@ pub(super) fn piece(
 }
 
 /// A line.
-pub(super) struct Line;
+pub(crate) struct Line;
 
 impl Splitter for Line {
     fn step(&mut self, byte: u8) -> Step {
@@ -128,7 +128,7 @@ impl Splitter for Line {
 
 /// A JSON value that begins with the next byte.
 #[derive(Default)]
-pub(super) struct Value {
+pub(crate) struct Value {
     depth: usize,
     in_text: bool,
     escaped: bool,
@@ -172,7 +172,7 @@ impl Splitter for Value {
 }
 
 /// A row of a table. A quotation mark is special only at the beginning of a cell, as in RFC 4180.
-pub(super) struct Row {
+pub(crate) struct Row {
     separator: u8,
     place: Place,
 }
@@ -192,7 +192,7 @@ enum Place {
 }
 
 impl Row {
-    pub(super) fn new(separator: u8) -> Self {
+    pub(crate) fn new(separator: u8) -> Self {
         Row {
             separator,
             place: Place::CellBegins,
@@ -220,7 +220,7 @@ impl Splitter for Row {
 
 /// Checks the quotation marks of a row that begins in `line`, and returns the error. Where one is
 /// missing, the next rows are taken for a part of the cell, and their accounts would be lost.
-pub(super) fn check_quotes(row: &[u8], separator: u8, line: u64) -> Result<(), String> {
+pub(crate) fn check_quotes(row: &[u8], separator: u8, line: u64) -> Result<(), String> {
     let Some((at, why)) = wrong_quote(row, separator) else {
         return Ok(());
     };

@@ -1,24 +1,22 @@
 //! The columns of an exported table, and the values of accounts in them.
 
-use holdfast_client::v1;
 use holdfast_wire::convert::read_mask::READ_PATHS_MAX;
+use holdfast_wire::v1;
 use prost_types::FieldMask;
 use v1::attribute::Value;
 
-use crate::cell;
-use crate::column::Column;
 use crate::json::state_name;
-use crate::restriction_ends;
+use crate::table::{Column, cell, restriction_ends};
 
 /// The default columns. An import of such a table reads the main fields again. `restrictions` is
 /// among them because an import rejects a suspended account that has none. `restriction_ends` keeps
 /// an import from making them permanent.
-pub(super) const USUAL: &str = "account_id, state, restrictions, display_name, email, email_verified, phone, \
+pub const USUAL_COLUMNS: &str = "account_id, state, restrictions, display_name, email, email_verified, phone, \
                                 phone_verified, username, locale, time_zone, revision, create_time, update_time, \
                                 restriction_ends";
 
 /// The columns of a table.
-pub(super) struct Columns {
+pub struct Columns {
     pub(super) columns: Vec<Column>,
     /// For each column, the number of values that were left out because they have another type.
     left_out: Vec<u64>,
@@ -26,16 +24,20 @@ pub(super) struct Columns {
 
 impl Columns {
     /// The usual columns if `columns` is empty.
-    pub(super) fn new(mut columns: Vec<Column>) -> Self {
+    pub fn new(mut columns: Vec<Column>) -> Self {
         if columns.is_empty() {
-            columns.extend(USUAL.split(',').filter_map(|name| Column::documented(name).ok()));
+            columns.extend(
+                USUAL_COLUMNS
+                    .split(',')
+                    .filter_map(|name| Column::documented(name).ok()),
+            );
         }
         let left_out = vec![0; columns.len()];
         Columns { columns, left_out }
     }
 
     /// The fields that the columns need. `None`: all, because a mask cannot have so many.
-    pub(super) fn read_mask(&self) -> Option<FieldMask> {
+    pub fn read_mask(&self) -> Option<FieldMask> {
         let paths: Vec<String> = self.columns.iter().map(path).collect();
         (paths.len() <= READ_PATHS_MAX).then_some(FieldMask { paths })
     }
@@ -147,7 +149,7 @@ pub(super) mod tests {
     use crate::json::{self, Take};
 
     /// An account in the form of the API, with these attributes in JSON.
-    pub(in crate::commands::export) fn account(attributes: &str) -> v1::Account {
+    pub(in crate::write) fn account(attributes: &str) -> v1::Account {
         let line = format!(
             r#"{{"display_name":"Zoë","identifiers":[
                 {{"kind":"email","value":"a@b.example"}},
@@ -167,7 +169,7 @@ pub(super) mod tests {
         }
     }
 
-    pub(in crate::commands::export) fn columns(names: &str) -> Columns {
+    pub(in crate::write) fn columns(names: &str) -> Columns {
         Columns::new(
             names
                 .split(',')
@@ -234,7 +236,7 @@ pub(super) mod tests {
     fn a_table_has_the_usual_columns_if_none_are_named() {
         let columns = Columns::new(Vec::new());
         let names: Vec<String> = columns.columns.iter().map(Column::name).collect();
-        assert_eq!(names.join(", "), USUAL);
+        assert_eq!(names.join(", "), USUAL_COLUMNS);
     }
 
     #[test]

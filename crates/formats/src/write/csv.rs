@@ -1,11 +1,10 @@
 //! Writes accounts as a table in the format of RFC 4180.
 
-use holdfast_client::v1;
+use holdfast_wire::v1;
 use v1::attribute::Value;
 
 use super::columns::Columns;
-use crate::cell;
-use crate::column::Column;
+use crate::table::{Column, cell};
 
 /// A table with one row per account below the names of its columns.
 pub(super) struct Csv {
@@ -69,8 +68,8 @@ mod tests {
 
     use super::super::columns::tests::{account, columns};
     use super::*;
-    use crate::input::Records;
     use crate::json::Take;
+    use crate::read::Records;
 
     /// The accounts that an import reads from a file.
     fn imported(file: &[u8]) -> Vec<(String, v1::Account)> {
@@ -79,7 +78,7 @@ mod tests {
         std::fs::write(&path, file).unwrap();
         let mut records = Records::open(&path, None).unwrap();
         let mut accounts = Vec::new();
-        while let Some(record) = records.next().unwrap() {
+        while let Some(record) = records.next_record().unwrap() {
             let account = record.account.unwrap();
             let id = account.account_id.clone();
             accounts.push((id, account.into_account(Take::State).unwrap()));

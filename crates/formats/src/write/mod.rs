@@ -1,76 +1,74 @@
-//! The formats of an export. A file is written part by part, while the accounts arrive.
+//! Writes accounts as JSON Lines, CSV or Parquet.
+//!
+//! An [`Encoder`] returns a file part by part, while the accounts arrive. So its memory does not
+//! depend on their number. Only JSON can have everything that an import restores. A table has the
+//! chosen [`Columns`], and counts the values that do not fit them.
 
-use std::error::Error;
+mod columns;
+mod csv;
+mod parquet;
 
-use clap::ValueEnum;
-use holdfast_client::v1;
+use holdfast_wire::v1;
 
-use super::columns::Columns;
-use super::csv::Csv;
-use super::parquet::Parquet;
-use crate::column::Column;
+use self::csv::Csv;
+use self::parquet::Parquet;
+use crate::Error;
 use crate::json::AccountJson;
 
-/// Format of an exported file.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, ValueEnum)]
-pub(super) enum FileFormat {
-    /// One JSON object per line. The only format with everything that an import can restore.
-    #[default]
-    Json,
-    /// A table for spreadsheets.
-    Csv,
-    /// A table with typed columns, for DuckDB, pandas, Spark and similar tools.
-    Parquet,
-}
+pub use self::columns::{Columns, USUAL_COLUMNS};
 
 /// Turns accounts into the bytes of a file.
-pub(super) enum Encoder {
-    /// Whether the lines have everything that can be restored.
-    Json(bool),
+pub struct Encoder(Format);
+
+enum Format {
+    Json { restorable: bool },
     Csv(Csv),
     Parquet(Box<Parquet>),
 }
 
 impl Encoder {
-    /// `restorable` applies to JSON, `columns` to the tables. Without columns, a table has the
-    /// usual ones.
-    pub(super) fn new(
-        format: FileFormat,
-        restorable: bool,
-        columns: Vec<Column>,
-    ) -> Result<Self, Box<dyn Error>> {
-        Ok(match format {
-            FileFormat::Json => Encoder::Json(restorable),
-            FileFormat::Csv => Encoder::Csv(Csv::new(Columns::new(columns))?),
-            FileFormat::Parquet => Encoder::Parquet(Box::new(Parquet::new(Columns::new(columns))?)),
-        })
+    /// One JSON object per line. `restorable`: with everything that can be restored.
+    pub fn json(restorable: bool) -> Self {
+        Encoder(Format::Json { restorable })
+    }
+
+    /// A table for spreadsheets.
+    pub fn csv(columns: Columns) -> Result<Self, Error> {
+        let csv = Csv::new(columns).map_err(Error::internal)?;
+        Ok(Encoder(Format::Csv(csv)))
+    }
+
+    /// A table with typed columns.
+    pub fn parquet(columns: Columns) -> Result<Self, Error> {
+        let parquet = Parquet::new(columns).map_err(Error::internal)?;
+        Ok(Encoder(Format::Parquet(Box::new(parquet))))
     }
 
     /// Adds accounts. Returns the next part of the file.
-    pub(super) fn add(&mut self, accounts: Vec<v1::Account>) -> Result<Vec<u8>, Box<dyn Error>> {
-        Ok(match self {
-            Encoder::Json(restorable) => lines(accounts, *restorable)?,
-            Encoder::Csv(csv) => csv.add(&accounts)?,
-            Encoder::Parquet(parquet) => parquet.add(&accounts)?,
-        })
+    pub fn add(&mut self, accounts: Vec<v1::Account>) -> Result<Vec<u8>, Error> {
+        match &mut self.0 {
+            Format::Json { restorable } => lines(accounts, *restorable).map_err(Error::internal),
+            Format::Csv(csv) => csv.add(&accounts).map_err(Error::internal),
+            Format::Parquet(parquet) => parquet.add(&accounts).map_err(Error::internal),
+        }
     }
 
     /// What remains of the file after the last account.
-    pub(super) fn rest(&mut self) -> Result<Vec<u8>, Box<dyn Error>> {
-        Ok(match self {
-            Encoder::Json(_) => Vec::new(),
-            Encoder::Csv(csv) => csv.rest(),
-            Encoder::Parquet(parquet) => parquet.rest()?,
-        })
+    pub fn rest(&mut self) -> Result<Vec<u8>, Error> {
+        match &mut self.0 {
+            Format::Json { .. } => Ok(Vec::new()),
+            Format::Csv(csv) => Ok(csv.rest()),
+            Format::Parquet(parquet) => parquet.rest().map_err(Error::internal),
+        }
     }
 
     /// The columns from which values were left out because they have another type, with the number
     /// of those values.
-    pub(super) fn left_out(&self) -> Vec<(String, u64)> {
-        match self {
-            Encoder::Json(_) => Vec::new(),
-            Encoder::Csv(csv) => csv.columns.left_out(),
-            Encoder::Parquet(parquet) => parquet.columns.left_out(),
+    pub fn left_out(&self) -> Vec<(String, u64)> {
+        match &self.0 {
+            Format::Json { .. } => Vec::new(),
+            Format::Csv(csv) => csv.columns.left_out(),
+            Format::Parquet(parquet) => parquet.columns.left_out(),
         }
     }
 }

@@ -5,7 +5,7 @@
 
 use std::sync::Arc;
 
-use holdfast_client::v1;
+use holdfast_wire::v1;
 use parquet::basic::{Compression, LogicalType, Repetition, TimeUnit, Type as PhysicalType};
 use parquet::data_type::{BoolType, ByteArray, ByteArrayType, DoubleType, Int64Type};
 use parquet::errors::Result;
@@ -15,7 +15,7 @@ use parquet::schema::types::{Type, TypePtr};
 use v1::attribute::Value;
 
 use super::columns::Columns;
-use crate::column::Column;
+use crate::table::Column;
 
 /// A row group ends when its values take this much memory, in bytes.
 const GROUP_BYTES_MAX: usize = 32 * 1024 * 1024;

@@ -6,19 +6,20 @@ use async_nats::jetstream::context::{CreateStreamErrorKind, GetStreamByNameError
 use async_nats::jetstream::{self, Context, stream};
 use async_nats::{ConnectError, ConnectErrorKind, ConnectOptions};
 
-use super::super::address::Address;
-use super::super::outage::Trouble;
-use crate::exit::{Exit, Failure};
+use crate::address::Address;
+use crate::outage::Trouble;
+use crate::sink::Notify;
+use crate::{Error, ErrorKind};
 
 /// Duplicate window of a stream that this command creates. The server keeps the ids of this time in
 /// memory.
 const DUPLICATE_WINDOW: Duration = Duration::from_secs(600);
 
 /// Checks that a subject can be published to.
-pub(super) fn check(subject: &str) -> Result<(), Failure> {
+pub(super) fn check(subject: &str) -> Result<(), Error> {
     let is_wrong = |token: &str| token.is_empty() || token == "*" || token == ">";
     if subject.split('.').any(is_wrong) || subject.contains(char::is_whitespace) {
-        return Err(Failure::usage(
+        return Err(Error::invalid(
             "the URL needs a subject without wildcards, such as nats://HOST/accounts",
         ));
     }
@@ -26,7 +27,7 @@ pub(super) fn check(subject: &str) -> Result<(), Failure> {
 }
 
 /// Takes everything about login and TLS from the URL.
-pub(super) fn options(address: &mut Address, password: Option<String>) -> Result<ConnectOptions, Failure> {
+pub(super) fn options(address: &mut Address, password: Option<String>) -> Result<ConnectOptions, Error> {
     // Servers that this one names would otherwise be used without TLS.
     let is_tls = address.scheme == "tls";
     let mut options = ConnectOptions::new().name("holdfast").require_tls(is_tls);
@@ -36,16 +37,16 @@ pub(super) fn options(address: &mut Address, password: Option<String>) -> Result
         (None, None) => options,
     };
     if let Some(file) = address.take("creds")? {
-        let text = std::fs::read_to_string(&file).map_err(|error| Failure::io(&file, &error))?;
+        let text = std::fs::read_to_string(&file).map_err(|error| Error::io(&file, &error))?;
         options = options
             .credentials(&text)
-            .map_err(|_| Failure::usage(format!("{file} is not a credentials file of NATS")))?;
+            .map_err(|_| Error::invalid(format!("{file} is not a credentials file of NATS")))?;
     }
     if let Some(file) = address.take("tlsca")? {
         options = options.add_root_certificates(file.into()).require_tls(true);
     }
     if !address.other_options().is_empty() {
-        return Err(Failure::usage(
+        return Err(Error::invalid(
             "a NATS URL can have the options stream, creds and tlsca, but no others",
         ));
     }
@@ -58,13 +59,18 @@ pub(super) async fn begin(
     servers: &[String],
     subject: &str,
     wanted: Option<&str>,
+    notify: Notify,
 ) -> Result<Context, Trouble> {
     let client = Box::pin(options.connect(servers)).await.map_err(unconnected)?;
     let context = jetstream::new(client);
     let found = match context.stream_by_subject(subject).await {
         Ok(found) => found,
         Err(error) if error.kind() == GetStreamByNameErrorKind::NotFound => {
-            create(&context, subject, wanted).await?
+            let name = create(&context, subject, wanted).await?;
+            notify(&format!(
+                "created the stream {name}, which keeps all messages until you limit it"
+            ));
+            name
         }
         Err(error) => {
             let why = format!("cannot ask for the stream of the subject: {error}; is JetStream enabled?");
@@ -72,7 +78,7 @@ pub(super) async fn begin(
         }
     };
     match wanted {
-        Some(wanted) if wanted != found => Err(Trouble::Lasting(Failure::usage(format!(
+        Some(wanted) if wanted != found => Err(Trouble::Lasting(Error::invalid(format!(
             "the subject belongs to the stream {found}, not {wanted}"
         )))),
         _ => Ok(context),
@@ -89,17 +95,14 @@ async fn create(context: &Context, subject: &str, wanted: Option<&str>) -> Resul
         ..stream::Config::default()
     };
     match Box::pin(context.create_stream(config)).await {
-        Ok(_) => {
-            note!("created the stream {name}, which keeps all messages until you limit it");
-            Ok(name)
-        }
+        Ok(_) => Ok(name),
         Err(error) => {
             let why = format!("cannot create the stream {name}: {error}");
             Err(match error.kind() {
                 CreateStreamErrorKind::TimedOut | CreateStreamErrorKind::JetStreamUnavailable => {
                     Trouble::Passing(why)
                 }
-                _ => Trouble::Lasting(Failure::usage(why).hint("name another stream with ?stream=NAME")),
+                _ => Trouble::Lasting(Error::invalid(why).hint("name another stream with ?stream=NAME")),
             })
         }
     }
@@ -109,13 +112,13 @@ fn unconnected(error: ConnectError) -> Trouble {
     let why = error.to_string();
     match error.kind() {
         _ if why.contains("invalid peer certificate") => {
-            Trouble::Lasting(Failure::usage(why).hint("name the server's authority with ?tlsca=FILE"))
+            Trouble::Lasting(Error::invalid(why).hint("name the server's authority with ?tlsca=FILE"))
         }
         ConnectErrorKind::Io | ConnectErrorKind::Dns | ConnectErrorKind::TimedOut => Trouble::Passing(why),
         ConnectErrorKind::Authentication | ConnectErrorKind::AuthorizationViolation => {
-            Trouble::Lasting(Failure::new(Exit::Denied, why))
+            Trouble::Lasting(Error::new(ErrorKind::Denied, why))
         }
-        _ => Trouble::Lasting(Failure::usage(why)),
+        _ => Trouble::Lasting(Error::invalid(why)),
     }
 }
 

@@ -3,10 +3,10 @@
 use std::collections::BTreeMap;
 
 use holdfast_client::v1;
+use holdfast_formats::json::AccountJson;
 use serde_json::Value;
 
-use crate::exit::{Exit, Failure};
-use crate::json::AccountJson;
+use crate::{Error, ErrorKind};
 
 /// The accounts that a batch of changes has altered, in their state after the last change.
 #[derive(Debug, PartialEq)]
@@ -19,12 +19,12 @@ pub(super) struct Rows {
 
 impl Rows {
     /// `states`: only accounts in these states have a row. Empty: all that are not purged.
-    pub(super) fn new(changes: Vec<v1::AccountChange>, states: &[v1::AccountState]) -> Result<Self, Failure> {
+    pub(super) fn new(changes: Vec<v1::AccountChange>, states: &[v1::AccountState]) -> Result<Self, Error> {
         let mut accounts = BTreeMap::new();
         for change in changes {
             let Some(account) = change.account else {
                 let why = "the cluster sent a change without the account";
-                return Err(Failure::new(Exit::Internal, why));
+                return Err(Error::new(ErrorKind::Internal, why));
             };
             // A later change never comes with an older state of the account, so the last one
             // counts.
@@ -38,7 +38,7 @@ impl Rows {
                 continue;
             }
             let account = serde_json::to_value(AccountJson::from(account));
-            let mut account = account.map_err(|error| Failure::new(Exit::Internal, error.to_string()))?;
+            let mut account = account.map_err(|error| Error::new(ErrorKind::Internal, error.to_string()))?;
             replace_nul(&mut account);
             kept.push(account);
         }

@@ -6,13 +6,13 @@ use std::time::Duration;
 
 use tokio_postgres::config::{Host, SslMode};
 use tokio_postgres::error::SqlState;
-use tokio_postgres::{Client, Config, Error};
+use tokio_postgres::{Client, Config};
 use tokio_postgres_rustls::MakeRustlsConnect;
 
-use super::super::address::Address;
-use super::super::outage::Trouble;
 use super::tls;
-use crate::exit::{Exit, Failure};
+use crate::address::Address;
+use crate::outage::Trouble;
+use crate::{Error, ErrorKind};
 
 /// Maximum time to connect and log in.
 const LOGIN_MAX: Duration = Duration::from_secs(20);
@@ -52,11 +52,11 @@ impl Server {
         mut address: Address,
         password: Option<String>,
         variable: impl Fn(&str) -> Option<String>,
-    ) -> Result<Self, Failure> {
+    ) -> Result<Self, Error> {
         for (name, harmless) in UNSUPPORTED {
             if variable(name).is_some_and(|value| !harmless.contains(&value.as_str())) {
                 let why = format!("{name} is set, but `holdfast watch` cannot do what it asks for");
-                return Err(Failure::usage(why).hint("unset it if the connection is safe without it"));
+                return Err(Error::invalid(why).hint("unset it if the connection is safe without it"));
             }
         }
         let name = address.name();
@@ -69,7 +69,7 @@ impl Server {
         );
         let mut config = url
             .parse::<Config>()
-            .map_err(|error| Failure::usage(format!("{name}: {}", describe(&error))))?;
+            .map_err(|error| Error::invalid(format!("{name}: {}", describe(&error))))?;
         if let Some(user) = address.user {
             config.user(user);
         }
@@ -99,7 +99,7 @@ impl Server {
 }
 
 /// Adds what the URL leaves out, from the same variables as `psql`.
-fn add_usual(config: &mut Config, variable: impl Fn(&str) -> Option<String>) -> Result<(), Failure> {
+fn add_usual(config: &mut Config, variable: impl Fn(&str) -> Option<String>) -> Result<(), Error> {
     if config.get_user().is_none()
         && let Some(user) = variable("PGUSER")
     {
@@ -127,14 +127,14 @@ fn add_usual(config: &mut Config, variable: impl Fn(&str) -> Option<String>) -> 
         for port in ports.split(',') {
             let port = port.trim().parse();
             config
-                .port(port.map_err(|_| Failure::usage(format!("PGPORT is `{ports}`, which is not a port")))?);
+                .port(port.map_err(|_| Error::invalid(format!("PGPORT is `{ports}`, which is not a port")))?);
         }
     }
     Ok(())
 }
 
-impl From<Error> for Trouble {
-    fn from(error: Error) -> Self {
+impl From<tokio_postgres::Error> for Trouble {
+    fn from(error: tokio_postgres::Error) -> Self {
         let why = describe(&error);
         let cause = error
             .source()
@@ -143,12 +143,12 @@ impl From<Error> for Trouble {
             Some(rustls::Error::InvalidCertificate(_)) => {
                 let hint = "sslrootcert=FILE names the server's certificate or its authority, and sslmode=verify-ca \
                             accepts any host name";
-                return Trouble::Lasting(Failure::usage(why).hint(hint));
+                return Trouble::Lasting(Error::invalid(why).hint(hint));
             }
             Some(rustls::Error::AlertReceived(rustls::AlertDescription::InternalError)) => {}
             // The server refuses this client's certificate or its versions of TLS.
             Some(rustls::Error::AlertReceived(_) | rustls::Error::PeerIncompatible(_)) => {
-                return Trouble::Lasting(Failure::usage(why));
+                return Trouble::Lasting(Error::invalid(why));
             }
             _ => {}
         }
@@ -158,24 +158,24 @@ impl From<Error> for Trouble {
             return if is_connection {
                 Trouble::Passing(why)
             } else {
-                Trouble::Lasting(Failure::usage(why))
+                Trouble::Lasting(Error::invalid(why))
             };
         };
         match state.get(..2) {
             // Classes of errors, in this order: connection, read-only standby, conflict of
             // transactions, lack of resources, lock, shutdown or cancellation, disk.
             Some("08" | "25" | "40" | "53" | "55" | "57" | "58") => Trouble::Passing(why),
-            Some("28") => Trouble::Lasting(Failure::new(Exit::Denied, why)),
+            Some("28") => Trouble::Lasting(Error::new(ErrorKind::Denied, why)),
             _ if state == SqlState::INSUFFICIENT_PRIVILEGE.code() => {
-                Trouble::Lasting(Failure::new(Exit::Denied, why))
+                Trouble::Lasting(Error::new(ErrorKind::Denied, why))
             }
-            _ => Trouble::Lasting(Failure::usage(why)),
+            _ => Trouble::Lasting(Error::invalid(why)),
         }
     }
 }
 
 /// The text of an error. Leaves out the server's details, which may repeat values of an account.
-fn describe(error: &Error) -> String {
+fn describe(error: &tokio_postgres::Error) -> String {
     if let Some(error) = error.as_db_error() {
         return format!("{} ({})", error.message(), error.code().code());
     }
@@ -192,7 +192,7 @@ fn describe(error: &Error) -> String {
 mod tests {
     use super::*;
 
-    fn server(url: &str) -> Result<Server, Failure> {
+    fn server(url: &str) -> Result<Server, Error> {
         Server::new(Address::parse(url).unwrap(), Some("secret".to_owned()), |_| None)
     }
 
@@ -294,7 +294,7 @@ mod tests {
     #[test]
     fn an_unknown_option_is_refused_by_name() {
         let failure = server("postgres://app@db/crm?tabel=accounts").err().unwrap();
-        assert_eq!(failure.exit, Exit::Usage);
+        assert_eq!(failure.kind, ErrorKind::Invalid);
         assert!(failure.message.contains("tabel"), "{}", failure.message);
     }
 }

@@ -3,9 +3,9 @@
 use tokio_postgres::types::Type;
 use tokio_postgres::{Client, Transaction};
 
-use super::super::outage::Trouble;
 use super::rows::Rows;
-use crate::exit::Failure;
+use crate::Error;
+use crate::outage::Trouble;
 
 /// The table with the cursors of all copies in the same schema.
 const CURSORS: &str = "holdfast_cursors";
@@ -49,7 +49,7 @@ pub(super) enum Moved {
 
 impl Table {
     /// `name` is `TABLE` or `SCHEMA.TABLE`.
-    pub(super) fn named(name: &str) -> Result<Self, Failure> {
+    pub(super) fn named(name: &str) -> Result<Self, Error> {
         let (schema, key) = match name.split_once('.') {
             Some((schema, key)) => (Some(schema), key),
             None => (None, name),
@@ -57,7 +57,7 @@ impl Table {
         let is_wrong =
             |part: &str| part.is_empty() || part.len() > NAME_BYTES_MAX || part.contains(['.', '\0']);
         if is_wrong(key) || schema.is_some_and(is_wrong) {
-            return Err(Failure::usage(format!(
+            return Err(Error::invalid(format!(
                 "the table in --to must be TABLE or SCHEMA.TABLE, each with 1 to {NAME_BYTES_MAX} bytes"
             )));
         }
@@ -210,7 +210,7 @@ impl Table {
     fn refused(&self, why: &str) -> Trouble {
         let why = format!("the table {} is not a copy of accounts: it {why}", self.name);
         let hint = "name another table in the URL with ?table=NAME; it is created if it does not exist";
-        Trouble::Lasting(Failure::usage(why).hint(hint))
+        Trouble::Lasting(Error::invalid(why).hint(hint))
     }
 
     fn definition(&self) -> String {

@@ -19,8 +19,8 @@ use tokio_postgres::config::SslMode;
 use tokio_postgres_rustls::MakeRustlsConnect;
 
 use self::verifier::{Trust, Verifier};
-use super::super::address::Address;
-use crate::exit::{Exit, Failure};
+use crate::address::Address;
+use crate::{Error, ErrorKind};
 
 /// What `psql` trusts if no file is named, below the home directory.
 const USUAL_AUTHORITIES: &str = ".postgresql/root.crt";
@@ -39,10 +39,10 @@ enum Checked {
 pub(super) fn chosen(
     address: &mut Address,
     variable: &impl Fn(&str) -> Option<String>,
-) -> Result<(SslMode, MakeRustlsConnect), Failure> {
+) -> Result<(SslMode, MakeRustlsConnect), Error> {
     let mut setting = |option: &str, name: &str| {
         let value = address.take(option)?;
-        Ok::<_, Failure>(value.or_else(|| variable(name)))
+        Ok::<_, Error>(value.or_else(|| variable(name)))
     };
     let is_required = variable("PGREQUIRESSL").is_some_and(|value| value.starts_with('1'));
     let mode = setting("sslmode", "PGSSLMODE")?.or(is_required.then(|| "require".to_owned()));
@@ -58,7 +58,7 @@ pub(super) fn chosen(
     let (mode, checked) = meaning(mode.as_deref(), named.is_some(), usual.is_some())?;
     if let Some(file) = at_home(USUAL_REVOCATIONS).filter(|_| checked != Checked::Nothing) {
         let why = format!("{file} revokes certificates, but `holdfast watch` would still accept them");
-        return Err(Failure::usage(why).hint("run it as a user without that file, if that is safe"));
+        return Err(Error::invalid(why).hint("run it as a user without that file, if that is safe"));
     }
     let file = named.or(usual).filter(|file| file != "system");
     let provider = Arc::new(ring::default_provider());
@@ -68,17 +68,17 @@ pub(super) fn chosen(
     };
     let config = ClientConfig::builder_with_provider(provider)
         .with_protocol_versions(&versions(version_min.as_deref())?)
-        .map_err(|error| Failure::new(Exit::Internal, format!("cannot use TLS: {error}")))?
+        .map_err(|error| Error::new(ErrorKind::Internal, format!("cannot use TLS: {error}")))?
         .dangerous()
         .with_custom_certificate_verifier(Arc::new(verifier));
     let mut config = match identity {
         (Some(certificate), Some(key)) => config
             .with_client_auth_cert(certificates(&certificate)?, private_key(&key)?)
-            .map_err(|error| Failure::usage(format!("{certificate} and {key} cannot be used: {error}")))?,
+            .map_err(|error| Error::invalid(format!("{certificate} and {key} cannot be used: {error}")))?,
         (None, None) => config.with_no_client_auth(),
         _ => {
             let why = "sslcert (or PGSSLCERT) and sslkey (or PGSSLKEY) must be given together";
-            return Err(Failure::usage(why));
+            return Err(Error::invalid(why));
         }
     };
     config.alpn_protocols = vec![b"postgresql".to_vec()];
@@ -86,7 +86,7 @@ pub(super) fn chosen(
 }
 
 /// What `sslmode` means, if authorities are named or the usual file with them exists.
-fn meaning(mode: Option<&str>, is_named: bool, has_usual: bool) -> Result<(SslMode, Checked), Failure> {
+fn meaning(mode: Option<&str>, is_named: bool, has_usual: bool) -> Result<(SslMode, Checked), Error> {
     Ok(match mode.unwrap_or("prefer") {
         "disable" => (SslMode::Disable, Checked::Nothing),
         "verify-ca" => (SslMode::Require, Checked::Issuer),
@@ -96,26 +96,26 @@ fn meaning(mode: Option<&str>, is_named: bool, has_usual: bool) -> Result<(SslMo
         "require" if has_usual => (SslMode::Require, Checked::Issuer),
         "require" => (SslMode::Require, Checked::Nothing),
         _ => {
-            return Err(Failure::usage(
+            return Err(Error::invalid(
                 "sslmode (or PGSSLMODE) must be disable, allow, prefer, require, verify-ca or verify-full",
             ));
         }
     })
 }
 
-fn versions(min: Option<&str>) -> Result<Vec<&'static SupportedProtocolVersion>, Failure> {
+fn versions(min: Option<&str>) -> Result<Vec<&'static SupportedProtocolVersion>, Error> {
     match min.map(str::to_ascii_lowercase).as_deref() {
         None | Some("tlsv1" | "tlsv1.1" | "tlsv1.2") => Ok(vec![&TLS13, &TLS12]),
         Some("tlsv1.3") => Ok(vec![&TLS13]),
-        Some(_) => Err(Failure::usage(
+        Some(_) => Err(Error::invalid(
             "ssl_min_protocol_version (or PGSSLMINPROTOCOLVERSION) must be TLSv1.2 or TLSv1.3",
         )),
     }
 }
 
 /// Trusts the certificates in a file, or else those that this machine trusts.
-fn trust(checked: Checked, file: Option<&str>) -> Result<Option<Trust>, Failure> {
-    let refused = |why: &str| Failure::usage(why).hint("name a PEM file in the URL with sslrootcert=FILE");
+fn trust(checked: Checked, file: Option<&str>) -> Result<Option<Trust>, Error> {
+    let refused = |why: &str| Error::invalid(why).hint("name a PEM file in the URL with sslrootcert=FILE");
     match (checked, file) {
         (Checked::Nothing, _) => Ok(None),
         (_, Some(file)) => {
@@ -133,23 +133,23 @@ fn trust(checked: Checked, file: Option<&str>) -> Result<Option<Trust>, Failure>
 }
 
 /// The certificates in a PEM file.
-fn certificates(file: &str) -> Result<Vec<CertificateDer<'static>>, Failure> {
-    let pem = std::fs::read(file).map_err(|error| Failure::io(file, &error))?;
+fn certificates(file: &str) -> Result<Vec<CertificateDer<'static>>, Error> {
+    let pem = std::fs::read(file).map_err(|error| Error::io(file, &error))?;
     let found: Vec<_> = CertificateDer::pem_slice_iter(&pem)
         .filter_map(Result::ok)
         .collect();
     if found.is_empty() {
-        return Err(Failure::usage(format!(
+        return Err(Error::invalid(format!(
             "{file} has no certificates in PEM format"
         )));
     }
     Ok(found)
 }
 
-fn private_key(file: &str) -> Result<PrivateKeyDer<'static>, Failure> {
-    let pem = std::fs::read(file).map_err(|error| Failure::io(file, &error))?;
+fn private_key(file: &str) -> Result<PrivateKeyDer<'static>, Error> {
+    let pem = std::fs::read(file).map_err(|error| Error::io(file, &error))?;
     PrivateKeyDer::from_pem_slice(&pem).map_err(|_| {
-        Failure::usage(format!(
+        Error::invalid(format!(
             "{file} has no private key in PEM format without a password"
         ))
     })

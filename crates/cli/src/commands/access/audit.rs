@@ -2,14 +2,14 @@
 
 use clap::{Args, ValueEnum};
 use holdfast_client::v1;
+use holdfast_formats::json::time_text;
 use holdfast_types::counted;
 use prost_types::Timestamp;
 use serde_json::{Value, json};
 
-use crate::args::{Freshness, Global, not_empty, since};
-use crate::exit::Failure;
-use crate::json::time_text;
-use crate::output::{self, Format};
+use crate::terminal::args::{Freshness, Global, not_empty, since};
+use crate::terminal::exit::Failure;
+use crate::terminal::output::{self, Format};
 
 /// Show who has changed the cluster, held, purged, exported or read accounts, or was refused.
 ///

@@ -4,8 +4,8 @@ use clap::Args;
 use holdfast_client::v1;
 
 use super::show;
-use crate::args::{Global, Why};
-use crate::exit::Failure;
+use crate::terminal::args::{Global, Why};
+use crate::terminal::exit::Failure;
 
 /// Remove all rules, so that every caller may do everything again. Certificates stay revoked.
 #[derive(Debug, Args)]

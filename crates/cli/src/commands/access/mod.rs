@@ -9,8 +9,8 @@ mod whoami;
 
 use clap::Subcommand;
 
-use crate::args::Global;
-use crate::exit::Failure;
+use crate::terminal::args::Global;
+use crate::terminal::exit::Failure;
 
 /// Show and change who may do what, and show who has done what.
 #[derive(Debug, Subcommand)]

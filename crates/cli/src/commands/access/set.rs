@@ -4,8 +4,8 @@ use clap::Args;
 use holdfast_client::v1;
 
 use super::show;
-use crate::args::{Global, Why, not_empty};
-use crate::exit::Failure;
+use crate::terminal::args::{Global, Why, not_empty};
+use crate::terminal::exit::Failure;
 
 /// The rule for callers without one of their own.
 const OTHERS: &str = "*";

@@ -1,12 +1,12 @@
 //! Prints rules and the names of roles.
 
 use holdfast_client::v1;
+use holdfast_formats::json::time_text;
 use serde_json::{Value, json};
 
-use crate::args::{Global, token_text};
-use crate::exit::{Exit, Failure};
-use crate::json::time_text;
-use crate::output;
+use crate::terminal::args::{Global, token_text};
+use crate::terminal::exit::{Exit, Failure};
+use crate::terminal::output;
 
 /// The name of a role, such as `reader`.
 pub(super) fn role_name(role: v1::Role) -> String {

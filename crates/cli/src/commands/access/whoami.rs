@@ -2,13 +2,13 @@
 
 use clap::Args;
 use holdfast_client::v1;
+use holdfast_formats::json::time_text;
 use serde_json::json;
 
 use super::show::role_names;
-use crate::args::{Freshness, Global};
-use crate::exit::Failure;
-use crate::json::time_text;
-use crate::output;
+use crate::terminal::args::{Freshness, Global};
+use crate::terminal::exit::Failure;
+use crate::terminal::output;
 
 /// Show the name by which the cluster knows you, and your roles.
 #[derive(Debug, Args)]

@@ -5,13 +5,15 @@ use std::path::PathBuf;
 
 use clap::Args;
 use holdfast_client::v1;
+use holdfast_formats::json::{
+    AccountJson, AttributeForm, IdentifierJson, RestrictionJson, Take, VerificationJson,
+};
+use holdfast_formats::read::one_account;
 
 use super::reference::{issuer_and_subject, value};
 use super::show;
-use crate::args::{Change, Global, entries, not_empty, pair};
-use crate::exit::Failure;
-use crate::input;
-use crate::json::{AccountJson, AttributeForm, IdentifierJson, RestrictionJson, Take, VerificationJson};
+use crate::terminal::args::{Change, Global, entries, not_empty, pair};
+use crate::terminal::exit::Failure;
 
 /// Create an account.
 #[derive(Debug, Args)]
@@ -65,7 +67,7 @@ pub(crate) struct Create {
 pub(crate) async fn run(create: &Create, global: &Global) -> Result<(), Failure> {
     let mut json = match &create.from_json {
         None => AccountJson::default(),
-        Some(path) => input::one_account(path)?,
+        Some(path) => one_account(path)?,
     };
     for (field, value) in [
         (&mut json.account_id, &create.id),

@@ -4,8 +4,8 @@ use clap::Args;
 use holdfast_client::v1;
 
 use super::show;
-use crate::args::{Change, Global, not_empty};
-use crate::exit::Failure;
+use crate::terminal::args::{Change, Global, not_empty};
+use crate::terminal::exit::Failure;
 
 /// Delete an account.
 ///

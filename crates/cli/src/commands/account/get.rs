@@ -4,9 +4,9 @@ use clap::Args;
 use holdfast_client::v1;
 
 use super::show;
-use crate::args::{Freshness, Global};
-use crate::exit::Failure;
-use crate::fields::Fields;
+use crate::terminal::args::{Freshness, Global};
+use crate::terminal::exit::Failure;
+use crate::terminal::fields::Fields;
 
 /// Show an account by its id.
 #[derive(Debug, Args)]

@@ -2,11 +2,11 @@
 
 use clap::Args;
 use holdfast_client::v1;
+use holdfast_formats::json::ChangeJson;
 
-use crate::args::{Freshness, Global};
-use crate::exit::{Exit, Failure};
-use crate::json::ChangeJson;
-use crate::output::{self, Format};
+use crate::terminal::args::{Freshness, Global};
+use crate::terminal::exit::{Exit, Failure};
+use crate::terminal::output::{self, Format};
 
 /// Show what happened to an account, newest first.
 ///

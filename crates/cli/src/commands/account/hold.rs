@@ -4,8 +4,8 @@ use clap::Args;
 use holdfast_client::v1;
 
 use super::show;
-use crate::args::{Change, Global, Why, not_empty};
-use crate::exit::Failure;
+use crate::terminal::args::{Change, Global, Why, not_empty};
+use crate::terminal::exit::Failure;
 
 /// Keep an account from being purged, and keep its values, until the hold is lifted.
 #[derive(Debug, Args)]

@@ -8,8 +8,8 @@ use v1::identifier_change::Change as OneChange;
 use super::reference::{new_value, reference};
 use super::spelling::{is_spelt_like, position, rules};
 use super::{show, taken};
-use crate::args::{Change, Global, not_empty};
-use crate::exit::Failure;
+use crate::terminal::args::{Change, Global, not_empty};
+use crate::terminal::exit::Failure;
 
 /// Add, remove, replace, move and verify identifiers of an account in one step.
 ///

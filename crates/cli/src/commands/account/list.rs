@@ -2,12 +2,12 @@
 
 use clap::Args;
 use holdfast_client::v1;
+use holdfast_formats::json::{AccountJson, state};
 
-use crate::args::{Freshness, Global};
-use crate::exit::{Exit, Failure};
-use crate::fields::Fields;
-use crate::json::{AccountJson, state};
-use crate::output::{self, Format};
+use crate::terminal::args::{Freshness, Global};
+use crate::terminal::exit::{Exit, Failure};
+use crate::terminal::fields::Fields;
+use crate::terminal::output::{self, Format};
 
 /// The fields of an account that the table of a [`Printer`] shows.
 pub(super) const COLUMNS: [&str; 5] = ["account_id", "state", "etag", "display_name", "identifiers"];

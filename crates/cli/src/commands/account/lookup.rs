@@ -2,13 +2,13 @@
 
 use clap::Args;
 use holdfast_client::v1;
+use holdfast_formats::json::kind;
 
 use super::reference::{issuer_and_subject, value};
 use super::{lookup_many, show};
-use crate::args::{Freshness, Global};
-use crate::exit::Failure;
-use crate::fields::Fields;
-use crate::json::kind;
+use crate::terminal::args::{Freshness, Global};
+use crate::terminal::exit::Failure;
+use crate::terminal::fields::Fields;
 
 /// Find accounts by their identifiers.
 #[derive(Debug, Args)]

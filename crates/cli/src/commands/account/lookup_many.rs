@@ -2,16 +2,16 @@
 //! in which they were given.
 
 use holdfast_client::v1;
+use holdfast_formats::json::{AccountJson, IdentifierJson};
 use holdfast_types::counted;
 use holdfast_wire::convert::batch::BATCH_ITEMS_MAX;
 use serde_json::{Value, json};
 
 use super::reference;
-use crate::args::{Freshness, Global};
-use crate::exit::{Exit, Failure};
-use crate::fields::Fields;
-use crate::json::{AccountJson, IdentifierJson};
-use crate::output::{self, Format};
+use crate::terminal::args::{Freshness, Global};
+use crate::terminal::exit::{Exit, Failure};
+use crate::terminal::fields::Fields;
+use crate::terminal::output::{self, Format};
 
 /// Finds the accounts of these identifiers.
 pub(super) async fn run(

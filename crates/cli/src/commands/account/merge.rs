@@ -4,8 +4,8 @@ use clap::Args;
 use holdfast_client::v1;
 
 use super::show;
-use crate::args::{Change, Global};
-use crate::exit::Failure;
+use crate::terminal::args::{Change, Global};
+use crate::terminal::exit::Failure;
 
 /// Merge two accounts of one person.
 ///

@@ -22,8 +22,8 @@ mod update;
 
 use clap::Subcommand;
 
-use crate::args::Global;
-use crate::exit::Failure;
+use crate::terminal::args::Global;
+use crate::terminal::exit::Failure;
 
 /// Create, show and change accounts.
 #[derive(Debug, Subcommand)]

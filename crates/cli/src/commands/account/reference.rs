@@ -1,8 +1,7 @@
 //! Parses identifiers on the command line.
 
 use holdfast_client::v1;
-
-use crate::json::{kind, kind_name};
+use holdfast_formats::json::{kind, kind_name};
 
 /// Parses an identifier such as `email=ada@example.com` or `external:https://id.example=42`.
 pub(crate) fn reference(text: &str) -> Result<v1::IdentifierReference, String> {
@@ -38,7 +37,7 @@ pub(super) fn value(kind: v1::IdentifierKind, text: &str) -> Result<String, Stri
     let Some((prefix, rest)) = text.split_once('=') else {
         return Ok(text.to_owned());
     };
-    match crate::json::kind(prefix) {
+    match holdfast_formats::json::kind(prefix) {
         Ok(named) if named != kind => Err(format!("`{text}` is an identifier of another kind")),
         Ok(_) if rest.is_empty() => Err(format!("`{text}` has no value")),
         Ok(_) => Ok(rest.to_owned()),

@@ -5,12 +5,12 @@ use std::time::Duration;
 use clap::Args;
 use holdfast_client::v1;
 use holdfast_client::v1::add_restriction_request::End;
+use holdfast_formats::json;
 use prost_types::Timestamp;
 
 use super::show;
-use crate::args::{Change, Global, duration_message, duration_with_unit, not_empty};
-use crate::exit::Failure;
-use crate::json;
+use crate::terminal::args::{Change, Global, duration_message, duration_with_unit, not_empty};
+use crate::terminal::exit::Failure;
 
 /// Restrict an account, for a while or until the restriction is removed.
 ///

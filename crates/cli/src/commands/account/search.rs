@@ -3,13 +3,13 @@
 use clap::Args;
 use holdfast_client::v1;
 use holdfast_client::v1::search_accounts_request::Query;
+use holdfast_formats::json::state;
 use prost_types::Timestamp;
 
 use super::list::{COLUMNS, Printer};
-use crate::args::{Freshness, Global, since};
-use crate::exit::Failure;
-use crate::fields::Fields;
-use crate::json::state;
+use crate::terminal::args::{Freshness, Global, since};
+use crate::terminal::exit::Failure;
+use crate::terminal::fields::Fields;
 
 /// The largest number of accounts per request.
 const PAGE: i32 = 500;

@@ -1,12 +1,12 @@
 //! Prints accounts.
 
 use holdfast_client::v1;
+use holdfast_formats::json::{AccountJson, AttributeForm, IdentifierJson, RestrictionJson, account_id};
 use serde_json::json;
 
-use crate::args::{Global, token_text};
-use crate::exit::{Exit, Failure};
-use crate::json::{AccountJson, AttributeForm, IdentifierJson, RestrictionJson, account_id};
-use crate::output;
+use crate::terminal::args::{Global, token_text};
+use crate::terminal::exit::{Exit, Failure};
+use crate::terminal::output;
 
 /// Prints the account in a response. The JSON output includes the response's consistency token.
 pub(crate) fn account(global: &Global, account: Option<v1::Account>, token: &[u8]) -> Result<(), Failure> {

@@ -7,7 +7,7 @@ use holdfast_accounts::normalize::canonicalize;
 use holdfast_client::{CallOptions, Client, v1};
 use holdfast_types::{IdentifierKind, RealmConfig};
 
-use crate::args::Global;
+use crate::terminal::args::Global;
 
 /// How long to wait for the realm's rules. After that, [`rules`] returns a guess.
 const PATIENCE: Duration = Duration::from_secs(2);

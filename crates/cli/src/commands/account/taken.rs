@@ -5,8 +5,8 @@ use holdfast_client::{Client, ClientError, v1};
 use v1::identifier_change::Change;
 
 use super::reference;
-use crate::args::Global;
-use crate::exit::Failure;
+use crate::terminal::args::Global;
+use crate::terminal::exit::Failure;
 
 /// The failure of a change of identifiers. If one of them is not available, the hint names it and
 /// says whether the account already has it.

@@ -9,12 +9,12 @@ use std::collections::BTreeSet;
 
 use clap::Args;
 use holdfast_client::{ClientError, Outcome, v1};
+use holdfast_formats::json::Take;
 
 use super::create::attributes;
 use super::show;
-use crate::args::{Change, Global, entries, not_empty, pair};
-use crate::exit::Failure;
-use crate::json::Take;
+use crate::terminal::args::{Change, Global, entries, not_empty, pair};
+use crate::terminal::exit::Failure;
 
 /// Change the fields and attributes of an account.
 #[derive(Debug, Args)]

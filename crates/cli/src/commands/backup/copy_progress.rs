@@ -2,7 +2,7 @@
 
 use indicatif::ProgressBar;
 
-use crate::progress;
+use crate::terminal::progress;
 
 /// The lowest limit of the rate, in MB per second. With a lower one, the node could give up,
 /// because it waits only for some time until its data is read.

@@ -6,17 +6,17 @@ use std::path::PathBuf;
 use clap::Args;
 use holdfast_backup::{Manifest, Pace, Place, SCHEDULED, Source, Writer};
 use holdfast_client::{Client, StateExport, v1};
+use holdfast_formats::json::time_text;
 use prost_types::Timestamp;
 use rustix::fs::Mode;
 
 use super::copy_progress::{self, CopyProgress};
 use super::{document, failed, patience, read_key};
-use crate::args::{Global, Why, not_empty};
 use crate::commands::cluster::nodes::{self, Found};
-use crate::exit::{Exit, Failure};
-use crate::json::time_text;
-use crate::output::{self, bytes};
-use crate::progress::{is_visible, thousands};
+use crate::terminal::args::{Global, Why, not_empty};
+use crate::terminal::exit::{Exit, Failure};
+use crate::terminal::output::{self, bytes};
+use crate::terminal::progress::{is_visible, thousands};
 
 /// Maximum number of attempts if the node fails during the copy.
 const ATTEMPTS_MAX: u32 = 5;

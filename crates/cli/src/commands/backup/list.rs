@@ -7,10 +7,10 @@ use holdfast_backup::{Backup, Continuation, LogArchive, LogFile, Manifest, Place
 use serde_json::{Value, json};
 
 use super::{failed, patience};
-use crate::args::Global;
-use crate::exit::Failure;
-use crate::output::{self, Format, bytes, table};
-use crate::progress::thousands;
+use crate::terminal::args::Global;
+use crate::terminal::exit::Failure;
+use crate::terminal::output::{self, Format, bytes, table};
+use crate::terminal::progress::thousands;
 
 /// List the backups in a folder or a bucket, the newest last.
 ///

@@ -13,6 +13,7 @@ use std::sync::Arc;
 use clap::{Args, Subcommand};
 use holdfast_backup::{BackupError, Key, Keys, Manifest, Patience, Place, Trouble};
 use holdfast_consensus::{Moment, NewCluster, PeerAddresses, ReplayError, Replayed, RestoreError};
+use holdfast_formats::text;
 use holdfast_node::Config;
 use holdfast_storage::engine::{Engine, says_disk_full};
 use holdfast_storage_rocksdb::{OpenOptions, RocksEngine};
@@ -20,9 +21,8 @@ use serde_json::{Value, json};
 use uuid::Uuid;
 
 use self::moment::Until;
-use crate::args::{Global, not_empty};
-use crate::exit::{Exit, Failure};
-use crate::input;
+use crate::terminal::args::{Global, not_empty};
+use crate::terminal::exit::{Exit, Failure};
 
 /// Memory for loading rows into a data directory.
 const MEMORY_BYTES: u64 = 256 << 20;
@@ -144,7 +144,7 @@ impl Found {
 
 /// The key in a file.
 fn read_key(path: &Path) -> Result<Key, Failure> {
-    Key::parse(&input::text(path)?).map_err(|error| Failure::usage(format!("{}: {error}", path.display())))
+    Key::parse(&text::read(path)?).map_err(|error| Failure::usage(format!("{}: {error}", path.display())))
 }
 
 /// Tells the user why the command waits.

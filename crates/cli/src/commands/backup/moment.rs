@@ -2,11 +2,10 @@
 
 use clap::Args;
 use holdfast_consensus::Moment;
+use holdfast_formats::json;
 use holdfast_types::Millis;
 use jiff::ZonedDateTime;
 use jiff::civil::Time;
-
-use crate::json;
 
 /// The wanted moment.
 #[derive(Debug, Args)]

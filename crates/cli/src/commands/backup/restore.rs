@@ -9,11 +9,12 @@ use serde_json::json;
 
 use super::copy_progress::CopyProgress;
 use super::{Selected, new_cluster, open_engine, with_advice};
-use crate::args::Global;
 use crate::commands::serve;
-use crate::exit::{Exit, Failure};
-use crate::progress::is_visible;
-use crate::{output, private};
+use crate::data_dir;
+use crate::terminal::args::Global;
+use crate::terminal::exit::{Exit, Failure};
+use crate::terminal::output;
+use crate::terminal::progress::is_visible;
 
 /// Restore the state of a moment as the first node of a new cluster.
 ///
@@ -49,7 +50,7 @@ pub(super) async fn run(restore: &Restore, global: &Global) -> Result<(), Failur
     // The node's files contain personal data, so only their owner gets access.
     rustix::process::umask(Mode::RWXG | Mode::RWXO);
     let directory = &config.node.data_dir;
-    serve::make_data_dir(directory)?;
+    data_dir::create(directory)?;
     let engine = open_engine(directory).await?;
 
     let visible = is_visible(global.output, restore.no_progress);
@@ -60,7 +61,7 @@ pub(super) async fn run(restore: &Restore, global: &Global) -> Result<(), Failur
     let (position, state) = (restored.position, restored.restored.state().clone());
     let founded = restored.restored.found(&cluster, position).await;
     founded.map_err(|error| with_advice(Failure::new(Exit::Internal, error.to_string())))?;
-    private::give_to_owner(directory).map_err(|error| Failure::io(directory.display(), &error))?;
+    data_dir::give_to_owner(directory)?;
 
     let log_time = time_text(state.stamp.millis());
     let document = json!({

@@ -8,10 +8,10 @@ use serde_json::json;
 
 use super::copy_progress::CopyProgress;
 use super::{Selected, document, open_engine};
-use crate::args::Global;
-use crate::exit::Failure;
-use crate::output;
-use crate::progress::{is_visible, thousands};
+use crate::terminal::args::Global;
+use crate::terminal::exit::Failure;
+use crate::terminal::output;
+use crate::terminal::progress::{is_visible, thousands};
 
 /// Check what `restore` would restore, in a temporary directory.
 ///

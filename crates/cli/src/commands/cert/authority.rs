@@ -2,14 +2,14 @@
 
 use std::path::{Path, PathBuf};
 
+use holdfast_formats::text;
 use rcgen::{Certificate, CertificateParams, Issuer, KeyPair, PublicKeyData};
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject;
 use x509_parser::prelude::{FromDer, X509Certificate};
 
 use super::{date, not_created};
-use crate::exit::Failure;
-use crate::input;
+use crate::terminal::exit::Failure;
 
 /// An authority, read from its files.
 pub(super) struct Authority {
@@ -77,7 +77,8 @@ impl Authority {
 }
 
 fn read(path: &Path) -> Result<String, Failure> {
-    input::text(path).map_err(|failure| {
+    text::read(path).map_err(|error| {
+        let failure = Failure::from(error);
         if path.exists() {
             return failure;
         }

@@ -9,8 +9,8 @@ use serde_json::json;
 
 use super::files::Files;
 use super::{describe, expires, not_created, toml, validity};
-use crate::exit::Failure;
-use crate::output::{self, Format};
+use crate::terminal::exit::Failure;
+use crate::terminal::output::{self, Format};
 
 /// Create an authority, which signs the certificates of nodes and clients.
 ///

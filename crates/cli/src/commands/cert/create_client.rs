@@ -4,8 +4,8 @@ use clap::Args;
 use rcgen::ExtendedKeyUsagePurpose;
 
 use super::{PEER_NAME, Signing, is_dns_name, named, shell};
-use crate::exit::Failure;
-use crate::output::{self, Format};
+use crate::terminal::exit::Failure;
+use crate::terminal::output::{self, Format};
 
 /// Create the certificate of a client.
 ///

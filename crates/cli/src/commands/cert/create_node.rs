@@ -4,9 +4,9 @@ use clap::Args;
 use rcgen::ExtendedKeyUsagePurpose;
 
 use super::{PEER_NAME, Signing, host, named, toml};
-use crate::args::not_empty;
-use crate::exit::Failure;
-use crate::output::{self, Format};
+use crate::terminal::args::not_empty;
+use crate::terminal::exit::Failure;
+use crate::terminal::output::{self, Format};
 
 /// Create the certificate of a node.
 ///

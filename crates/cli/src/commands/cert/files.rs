@@ -3,8 +3,9 @@
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
-use crate::exit::{Exit, Failure};
-use crate::private;
+use holdfast_formats::files;
+
+use crate::terminal::exit::{Exit, Failure};
 
 /// Absolute paths of a certificate and its private key.
 pub(super) struct Files {
@@ -50,7 +51,7 @@ pub(super) fn absolute(path: &Path) -> Result<PathBuf, Failure> {
 }
 
 fn create(path: &Path, text: &str) -> Result<(), Failure> {
-    private::create(path, text.as_bytes()).map_err(|error| match error.kind() {
+    files::create(path, text.as_bytes()).map_err(|error| match error.kind() {
         ErrorKind::AlreadyExists => exists(path),
         _ => Failure::io(path.display(), &error),
     })

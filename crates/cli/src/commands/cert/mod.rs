@@ -23,9 +23,9 @@ use x509_parser::prelude::{FromDer, X509Certificate};
 
 use self::authority::Authority;
 use self::files::Files;
-use crate::args;
-use crate::exit::{Exit, Failure};
-use crate::output::Format;
+use crate::terminal::args;
+use crate::terminal::exit::{Exit, Failure};
+use crate::terminal::output::Format;
 
 /// The name that gives access to the peer port, unless the nodes are configured with another one.
 const PEER_NAME: &str = "node.holdfast.internal";

@@ -10,9 +10,9 @@ use rustls::pki_types::pem::PemObject;
 use serde_json::json;
 use x509_parser::prelude::{FromDer, X509Certificate};
 
-use crate::args::{Global, Why, token_text};
-use crate::exit::Failure;
-use crate::{output, pem};
+use crate::terminal::args::{Global, Why, token_text};
+use crate::terminal::exit::Failure;
+use crate::terminal::{output, pem};
 
 /// Make the cluster refuse one certificate of a client or a node.
 ///

@@ -4,8 +4,8 @@ use clap::Args;
 use holdfast_client::v1;
 
 use super::membership::{self, Addresses, Guarded};
-use crate::args::Global;
-use crate::exit::Failure;
+use crate::terminal::args::Global;
+use crate::terminal::exit::Failure;
 
 /// Add a node that receives the log but does not vote.
 ///

@@ -5,9 +5,9 @@ use holdfast_client::v1;
 use serde_json::json;
 
 use super::nodes;
-use crate::args::{Global, Why};
-use crate::exit::Failure;
-use crate::output;
+use crate::terminal::args::{Global, Why};
+use crate::terminal::exit::Failure;
+use crate::terminal::output;
 
 /// Prepare a node for a stop without interrupting clients.
 ///

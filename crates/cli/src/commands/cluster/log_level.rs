@@ -5,9 +5,9 @@ use holdfast_client::v1;
 use serde_json::json;
 
 use super::nodes;
-use crate::args::{Global, Why, not_empty};
-use crate::exit::Failure;
-use crate::output;
+use crate::terminal::args::{Global, Why, not_empty};
+use crate::terminal::exit::Failure;
+use crate::terminal::output;
 
 /// Change which lines a node logs, until it restarts.
 #[derive(Debug, Args)]

@@ -4,9 +4,9 @@ use clap::Args;
 use holdfast_client::v1;
 use serde_json::{Value, json};
 
-use crate::args::{Global, Why, not_empty};
-use crate::exit::{Exit, Failure};
-use crate::output;
+use crate::terminal::args::{Global, Why, not_empty};
+use crate::terminal::exit::{Exit, Failure};
+use crate::terminal::output;
 
 /// Options of a membership change.
 #[derive(Debug, Args)]

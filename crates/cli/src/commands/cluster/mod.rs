@@ -16,8 +16,8 @@ mod upgrade;
 
 use clap::Subcommand;
 
-use crate::args::Global;
-use crate::exit::Failure;
+use crate::terminal::args::Global;
+use crate::terminal::exit::Failure;
 
 /// Show the cluster and change its membership.
 #[derive(Debug, Subcommand)]

@@ -6,8 +6,8 @@ use std::time::Duration;
 use holdfast_client::{CallOptions, Client, ClientError, Outcome, v1};
 use tonic::Code;
 
-use crate::args::Global;
-use crate::exit::{Exit, Failure};
+use crate::terminal::args::Global;
+use crate::terminal::exit::{Exit, Failure};
 
 /// A node and its response, or the error.
 pub(in crate::commands) struct Found {

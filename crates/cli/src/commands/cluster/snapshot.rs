@@ -5,9 +5,9 @@ use holdfast_client::v1;
 use serde_json::json;
 
 use super::nodes;
-use crate::args::{Global, Why};
-use crate::exit::{Exit, Failure};
-use crate::output;
+use crate::terminal::args::{Global, Why};
+use crate::terminal::exit::{Exit, Failure};
+use crate::terminal::output;
 
 /// Make nodes write their state to disk, so that they can delete old log entries.
 ///

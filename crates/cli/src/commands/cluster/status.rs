@@ -10,9 +10,9 @@ use serde_json::{Value, json};
 use self::document::document;
 use self::table::text;
 use super::nodes::{self, Found};
-use crate::args::Global;
-use crate::exit::{Exit, Failure};
-use crate::output;
+use crate::terminal::args::Global;
+use crate::terminal::exit::{Exit, Failure};
+use crate::terminal::output;
 
 /// Show the nodes with their roles, progress, disk space and alarms.
 ///

@@ -4,9 +4,9 @@ use clap::Args;
 use holdfast_client::v1;
 use serde_json::json;
 
-use crate::args::{Global, Why};
-use crate::exit::Failure;
-use crate::output;
+use crate::terminal::args::{Global, Why};
+use crate::terminal::exit::Failure;
+use crate::terminal::output;
 
 /// Transfer leadership to another voter.
 #[derive(Debug, Args)]

@@ -6,16 +6,16 @@ use std::time::Duration;
 
 use clap::Args;
 use holdfast_client::v1;
+use holdfast_formats::json::{time, time_text};
+use next::{Due, Release, Step};
 use prost_types::Timestamp;
 use serde_json::json;
 use tokio::time::{Instant, sleep};
 
 use super::nodes;
-use crate::args::{Global, Why};
-use crate::exit::{Exit, Failure};
-use crate::json::{time, time_text};
-use crate::output;
-use next::{Due, Release, Step};
+use crate::terminal::args::{Global, Why};
+use crate::terminal::exit::{Exit, Failure};
+use crate::terminal::output;
 
 /// How often the nodes are asked while the command waits.
 const ASK_AGAIN: Duration = Duration::from_secs(1);

@@ -5,13 +5,15 @@ use std::path::PathBuf;
 
 use clap::Args;
 use holdfast_client::v1;
+use holdfast_formats::files::is_stdin;
+use holdfast_formats::text;
 use serde_json::json;
 
 use super::secret::{self, Kind};
 use super::show;
-use crate::args::{Change, Global, NoSecret, token_text};
-use crate::exit::{Exit, Failure};
-use crate::{input, output};
+use crate::terminal::args::{Change, Global, NoSecret, token_text};
+use crate::terminal::exit::{Exit, Failure};
+use crate::terminal::output;
 
 /// Add a credential to an account.
 ///
@@ -40,10 +42,10 @@ pub(crate) struct Add {
 /// Runs the command.
 pub(crate) async fn run(add: &Add, global: &Global) -> Result<(), Failure> {
     add.secret.check()?;
-    if input::is_stdin(&add.from) && std::io::stdin().is_terminal() {
+    if is_stdin(&add.from) && std::io::stdin().is_terminal() {
         note!("reading {} from standard input", add.kind.what());
     }
-    let text = input::text(&add.from)?;
+    let text = text::read(&add.from)?;
     let value = secret::read(add.kind, &text).map_err(Failure::usage)?;
     let request = v1::AddCredentialRequest {
         name: global.account_name(&add.account),

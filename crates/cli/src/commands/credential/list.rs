@@ -5,9 +5,9 @@ use holdfast_client::v1;
 use serde_json::{Value, json};
 
 use super::show;
-use crate::args::{Freshness, Global, token_text};
-use crate::exit::Failure;
-use crate::output;
+use crate::terminal::args::{Freshness, Global, token_text};
+use crate::terminal::exit::Failure;
+use crate::terminal::output;
 
 /// List the credentials of an account, without their secrets, and its last logins.
 #[derive(Debug, Args)]

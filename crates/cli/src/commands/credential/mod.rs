@@ -2,15 +2,14 @@
 
 mod add;
 mod list;
-pub(crate) mod otpauth;
 mod revoke;
 mod secret;
 mod show;
 
 use clap::Subcommand;
 
-use crate::args::Global;
-use crate::exit::Failure;
+use crate::terminal::args::Global;
+use crate::terminal::exit::Failure;
 
 /// Add, list and revoke the credentials of an account.
 #[derive(Debug, Subcommand)]

@@ -4,9 +4,9 @@ use clap::Args;
 use holdfast_client::v1;
 use serde_json::json;
 
-use crate::args::{Change, Global, token_text};
-use crate::exit::Failure;
-use crate::output;
+use crate::terminal::args::{Change, Global, token_text};
+use crate::terminal::exit::Failure;
+use crate::terminal::output;
 
 /// Remove a credential permanently.
 #[derive(Debug, Args)]

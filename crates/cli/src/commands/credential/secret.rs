@@ -2,10 +2,8 @@
 
 use holdfast_client::v1;
 use holdfast_client::v1::credential::Value;
+use holdfast_formats::{binary, otpauth};
 use serde::Deserialize;
-
-use super::otpauth;
-use crate::binary;
 
 /// Kinds of credential.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]

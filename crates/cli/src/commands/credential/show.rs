@@ -2,11 +2,11 @@
 
 use holdfast_client::v1;
 use holdfast_client::v1::credential::Value as Kind;
+use holdfast_formats::json::time_text;
 use prost_types::Timestamp;
 use serde_json::{Value, json};
 
-use crate::json::time_text;
-use crate::output;
+use crate::terminal::output;
 
 /// The columns of a [`row`].
 pub(super) const HEAD: [&str; 6] = ["CREDENTIAL", "KIND", "NAME", "ADDED", "DETAILS", "LAST USED"];

@@ -8,8 +8,8 @@ use serde_json::json;
 
 use super::failure;
 use super::supervisor::RESTART_DELAY_S;
-use crate::exit::{Exit, Failure};
-use crate::output::{self, Format};
+use crate::terminal::exit::{Exit, Failure};
+use crate::terminal::output::{self, Format};
 
 /// Prints the introduction, or the addresses as JSON.
 pub(super) fn print(

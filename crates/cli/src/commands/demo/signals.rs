@@ -4,8 +4,8 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use tokio::signal::unix::{Signal, SignalKind};
 
-use crate::exit::Failure;
-use crate::signals::{self, Signals};
+use crate::terminal::exit::Failure;
+use crate::terminal::signals::{self, Signals};
 
 /// Number of signals received.
 static RECEIVED: AtomicUsize = AtomicUsize::new(0);

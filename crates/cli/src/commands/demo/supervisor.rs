@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use holdfast_local::{LocalCluster, LocalNode};
 
 use super::{failure, signals};
-use crate::exit::{Exit, Failure};
+use crate::terminal::exit::{Exit, Failure};
 
 /// Time between the end of a node and its next start, seconds. It is long enough to see that the
 /// cluster works without the node.

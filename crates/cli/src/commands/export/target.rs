@@ -6,10 +6,10 @@ use std::os::fd::{AsFd, AsRawFd};
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
+use holdfast_formats::files::{self, beside};
 use rustix::fs::{AtFlags, CWD, Mode, OFlags};
 
-use crate::exit::Failure;
-use crate::private::{self, beside};
+use crate::terminal::exit::Failure;
 
 /// What the path of an export refers to.
 #[derive(Debug, PartialEq)]
@@ -90,7 +90,7 @@ impl Draft {
         let (file, has_name) = match nameless {
             Ok(file) if Path::new("/proc/self/fd").exists() => (File::from(file), false),
             _ => {
-                let file = private::open(&partial)?;
+                let file = files::open(&partial)?;
                 file.set_len(0)?;
                 (file, true)
             }

@@ -1,5 +1,5 @@
 //! Writes on a separate thread. A reader that pauses, such as `less`, can block a write for any
-//! length of time, and the connection to the cluster has to stay alive meanwhile.
+//! length of time, and the connection to the cluster has to stay alive.
 
 use std::io::Write;
 
@@ -12,12 +12,12 @@ const WAITING_MAX: usize = 16;
 const PIECE_BYTES_MAX: usize = 1024 * 1024;
 
 /// Writes the pieces of an export in order.
-pub(super) struct Sink {
+pub(super) struct Writer {
     pieces: mpsc::Sender<Vec<u8>>,
     end: oneshot::Receiver<std::io::Result<()>>,
 }
 
-impl Sink {
+impl Writer {
     /// Writes to the output that `open` returns. Opening a pipe blocks until it has a reader.
     pub(super) fn new<W: Write>(open: impl FnOnce() -> std::io::Result<W> + Send + 'static) -> Self {
         let (pieces, mut waiting) = mpsc::channel::<Vec<u8>>(WAITING_MAX);
@@ -32,7 +32,7 @@ impl Sink {
             });
             let _ = ended.send(result);
         });
-        Sink { pieces, end }
+        Writer { pieces, end }
     }
 
     /// Queues the next part of the export, piece by piece, as soon as there is space. Returns false

@@ -2,13 +2,13 @@
 
 use clap::Args;
 use holdfast_client::v1;
+use holdfast_formats::json::time_text;
 use serde_json::json;
 
-use crate::args::{Freshness, Global, token_text};
 use crate::commands::account::reference::reference;
-use crate::exit::Failure;
-use crate::json::time_text;
-use crate::output;
+use crate::terminal::args::{Freshness, Global, token_text};
+use crate::terminal::exit::Failure;
+use crate::terminal::output;
 
 /// Show whether an identifier is free, taken or in quarantine.
 ///

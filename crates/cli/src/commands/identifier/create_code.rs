@@ -4,14 +4,14 @@ use std::time::Duration;
 
 use clap::Args;
 use holdfast_client::v1;
+use holdfast_formats::json::time_text;
 use serde_json::json;
 
 use super::Purpose;
-use crate::args::{Change, Global, duration_message, duration_with_unit, token_text};
 use crate::commands::account::reference::reference;
-use crate::exit::Failure;
-use crate::json::time_text;
-use crate::output;
+use crate::terminal::args::{Change, Global, duration_message, duration_with_unit, token_text};
+use crate::terminal::exit::Failure;
+use crate::terminal::output;
 
 /// Create a code with which an identifier of an account can be verified.
 ///

@@ -8,8 +8,8 @@ mod release;
 use clap::Subcommand;
 use holdfast_client::v1;
 
-use crate::args::Global;
-use crate::exit::Failure;
+use crate::terminal::args::Global;
+use crate::terminal::exit::Failure;
 
 /// Check, release and verify single identifiers.
 #[derive(Debug, Subcommand)]

@@ -5,12 +5,13 @@ use std::path::PathBuf;
 
 use clap::Args;
 use holdfast_client::v1;
+use holdfast_formats::files::is_stdin;
+use holdfast_formats::text;
 
 use super::Purpose;
-use crate::args::{Change, Global, NoSecret};
 use crate::commands::account::show;
-use crate::exit::Failure;
-use crate::input;
+use crate::terminal::args::{Change, Global, NoSecret};
+use crate::terminal::exit::Failure;
 
 /// Verify the identifier for which a code was created, and carry out its purpose.
 ///
@@ -39,15 +40,11 @@ pub(crate) struct RedeemCode {
 /// Runs the command.
 pub(super) async fn run(redeem: &RedeemCode, global: &Global) -> Result<(), Failure> {
     redeem.code.check()?;
-    if input::is_stdin(&redeem.from) && std::io::stdin().is_terminal() {
+    if is_stdin(&redeem.from) && std::io::stdin().is_terminal() {
         note!("reading a verification code from standard input");
     }
-    let code = input::text(&redeem.from)?;
-    let hash = redeem
-        .password_hash_from
-        .as_deref()
-        .map(input::text)
-        .transpose()?;
+    let code = text::read(&redeem.from)?;
+    let hash = redeem.password_hash_from.as_deref().map(text::read).transpose()?;
     let request = v1::RedeemVerificationCodeRequest {
         name: global.account_name(&redeem.account),
         code: code.trim().to_owned(),

@@ -4,10 +4,10 @@ use clap::Args;
 use holdfast_client::v1;
 use serde_json::json;
 
-use crate::args::{Change, Global, token_text};
 use crate::commands::account::reference::reference;
-use crate::exit::Failure;
-use crate::output;
+use crate::terminal::args::{Change, Global, token_text};
+use crate::terminal::exit::Failure;
+use crate::terminal::output;
 
 /// End the quarantine of an identifier early, so that any account can take it.
 ///

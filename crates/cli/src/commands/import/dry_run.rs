@@ -13,6 +13,7 @@ use holdfast_accounts::{
     Context, EvaluateError, Evaluation, ImportMode, Operation, Outcome, Request, evaluate,
 };
 use holdfast_client::{CallOptions, Client, new_request_id, v1};
+use holdfast_formats::read::Records;
 use holdfast_types::{Caller, Millis, Realm, RealmConfig, RealmNumber, Refusal};
 use holdfast_wire::convert::import::{self, ImportOptions};
 use holdfast_wire::status::Problem;
@@ -22,9 +23,8 @@ use super::lines::{self, Wanted};
 use super::report::Report;
 use super::saved_progress::SavedProgress;
 use super::{Import, Input};
-use crate::args::Global;
-use crate::exit::{Exit, Failure};
-use crate::input::Records;
+use crate::terminal::args::Global;
+use crate::terminal::exit::{Exit, Failure};
 
 /// How long to wait for the realm's rules.
 const PATIENCE: Duration = Duration::from_secs(2);
@@ -98,7 +98,7 @@ fn check_all(
     report: &mut Report,
 ) -> Result<(), Failure> {
     let are_items = records.are_items();
-    while let Some(record) = records.next()? {
+    while let Some(record) = records.next_record()? {
         let (pending, item) = lines::item(record, wanted, are_items);
         report.read(pending);
         if let Some(item) = item {

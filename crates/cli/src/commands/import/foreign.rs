@@ -5,14 +5,15 @@ use std::sync::{Arc, LazyLock};
 
 use clap::builder::PossibleValue;
 use clap::{Args, ValueEnum};
+use holdfast_formats::providers::{Mapping, Origin, PROGRAMS, Program, Service};
+use holdfast_formats::read::Records;
+use holdfast_formats::text::NamedEncoding;
 use tonic::Code;
 
 use super::source::is_special;
 use super::survey::Shared;
-use crate::args::pair;
-use crate::exit::Failure;
-use crate::input::{NamedEncoding, Records};
-use crate::service::{Mapping, Origin, PROGRAMS, Program, Service};
+use crate::terminal::args::pair;
+use crate::terminal::exit::Failure;
 
 /// Which program wrote the file.
 #[derive(Debug, Clone, Default, Args)]

@@ -6,14 +6,14 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use futures::Stream;
 use holdfast_client::v1;
+use holdfast_formats::json::{self, Take};
+use holdfast_formats::providers::Credential;
+use holdfast_formats::read::{Record, Records};
 use tokio::sync::{Semaphore, mpsc};
 
 use super::report::{Pending, Report};
 use super::survey::Survey;
-use crate::exit::Failure;
-use crate::input::{Record, Records};
-use crate::json::{self, Take};
-use crate::service::Credential;
+use crate::terminal::exit::Failure;
 
 /// Maximum number of records read ahead.
 const AHEAD: usize = 1_024;
@@ -90,7 +90,7 @@ fn read_all(
     let room = Arc::new(Semaphore::new(BYTES_MAX));
     let mut records = open()?;
     let are_items = records.are_items();
-    while let Some(record) = records.next()? {
+    while let Some(record) = records.next_record()? {
         let bytes = (record.text.len() + RECORD_BYTES) as u32;
         let Ok(room) = futures::executor::block_on(room.clone().acquire_many_owned(bytes)) else {
             return Ok(());

@@ -8,13 +8,13 @@ use std::path::Path;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
+use holdfast_formats::files;
 use serde::Deserialize;
 use serde::de::IgnoredAny;
 use serde_json::Value;
 
 use super::source::is_special;
-use crate::exit::Failure;
-use crate::{output, private};
+use crate::terminal::exit::Failure;
 
 /// Maximum size of an entry, in bytes. Larger than any record, even if each character is escaped.
 const ENTRY_BYTES_MAX: u64 = 32 * 1024 * 1024;
@@ -75,13 +75,13 @@ impl Rejects {
     /// entries, by reason.
     pub(super) fn open(path: &Path, after: u64) -> std::io::Result<(Self, BTreeMap<String, u64>)> {
         if is_special(path) {
-            let file = match output::stream(path)? {
+            let file = match files::output_stream(path)? {
                 Some(stream) => stream,
                 None => OpenOptions::new().append(true).open(path)?,
             };
             return Ok((Rejects { file, regular: false }, BTreeMap::new()));
         }
-        let mut file = private::open(path)?;
+        let mut file = files::open(path)?;
         let (mut kept, mut kept_bytes) = (BTreeMap::new(), 0);
         if after > 0 {
             let mut entries = BufReader::new(&file);
@@ -141,7 +141,7 @@ mod tests {
     use serde_json::json;
 
     use super::*;
-    use crate::exit::Exit;
+    use crate::terminal::exit::Exit;
 
     #[test]
     fn a_rejected_record_is_written_unchanged() {

@@ -11,6 +11,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::path::PathBuf;
 
 use holdfast_client::v1;
+use holdfast_formats::providers::{Remark, Tally};
 use holdfast_types::{FieldViolation, RequestId};
 use holdfast_wire::convert::import::rejected;
 use holdfast_wire::status::{Problem, code_name};
@@ -19,10 +20,8 @@ use tokio::sync::OwnedSemaphorePermit;
 
 use super::rejects::Rejects;
 use super::saved_progress::{Point, SavedProgress};
-
-use crate::exit::{Exit, Failure};
-use crate::progress::{Progress, thousands};
-use crate::service::{Remark, Tally};
+use crate::terminal::exit::{Exit, Failure};
+use crate::terminal::progress::{Progress, thousands};
 
 /// Reason for rejecting a line that cannot be parsed.
 const MALFORMED: &str = "MALFORMED_LINE";

@@ -6,7 +6,7 @@ use std::sync::{Mutex, PoisonError};
 use holdfast_client::{Import, ImportEvent};
 
 use super::report::Report;
-use crate::exit::{Exit, Failure};
+use crate::terminal::exit::{Exit, Failure};
 
 /// Waits for the first event, which says where the import continues. The report must know it before
 /// the first record is read. Returns the index of the last record that is skipped.

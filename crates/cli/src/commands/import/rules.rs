@@ -10,13 +10,13 @@ use std::path::Path;
 use std::time::Duration;
 
 use holdfast_client::{CallOptions, Client, v1};
+use holdfast_formats::files::beside;
 use holdfast_wire::convert::reads::AT_LEAST_FIELD;
 use serde_json::Value;
 
-use crate::args::Global;
 use crate::commands::realm::rules::{Difference, are_of_first_release, change, differences};
-use crate::exit::Failure;
-use crate::private::beside;
+use crate::terminal::args::Global;
+use crate::terminal::exit::Failure;
 
 /// How long an ordinary import waits for the realm's rules, which it needs only for a warning.
 const PATIENCE: Duration = Duration::from_secs(2);

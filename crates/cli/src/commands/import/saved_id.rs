@@ -12,7 +12,7 @@ use std::path::Path;
 use holdfast_client::new_request_id;
 use holdfast_types::RequestId;
 
-use crate::exit::Failure;
+use crate::terminal::exit::Failure;
 
 /// Returns the id of the import that was started with this file, or generates a new one and stores
 /// it before it is used. The stored digest covers the content at that time. Since the index of an
@@ -97,9 +97,10 @@ fn beginning(file: &Path, length: u64) -> Result<(u64, String), Failure> {
 
 #[cfg(test)]
 mod tests {
+    use holdfast_formats::files::beside;
+
     use super::*;
-    use crate::exit::Exit;
-    use crate::private::beside;
+    use crate::terminal::exit::Exit;
 
     #[test]
     fn the_same_file_resumes_its_import() {

@@ -16,11 +16,10 @@ use std::collections::{BTreeMap, VecDeque};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
+use holdfast_formats::files;
 use holdfast_types::RequestId;
 use rustix::fs::{Access, access};
 use serde::{Deserialize, Serialize};
-
-use crate::private;
 
 /// Time between two points.
 const EVERY: Duration = Duration::from_secs(1);
@@ -58,7 +57,7 @@ impl SavedProgress {
     pub(super) fn open(import_id: RequestId, files: &[&Path]) -> Self {
         let places: Vec<PathBuf> = files
             .iter()
-            .map(|file| private::beside(file, ".import-progress"))
+            .map(|file| files::beside(file, ".import-progress"))
             .collect();
         let read = |place: &PathBuf| -> Option<VecDeque<Point>> {
             let stored: Stored = serde_json::from_slice(&std::fs::read(place).ok()?).ok()?;
@@ -126,7 +125,7 @@ impl SavedProgress {
         let content = serde_json::to_vec(&stored)?;
         let mut result = Ok(());
         for place in &self.places {
-            result = private::replace(place, &content);
+            result = files::replace(place, &content);
             if result.is_ok() {
                 break;
             }

@@ -3,10 +3,10 @@
 use std::ffi::OsString;
 use std::path::Path;
 
-use crate::exit::Failure;
-use crate::input::is_stdin;
-use crate::private::{is_open_file, is_same_file};
-use crate::service::quoted;
+use holdfast_formats::files::{is_open_file, is_same_file, is_stdin};
+use holdfast_formats::text::quoted;
+
+use crate::terminal::exit::Failure;
 
 /// The source of the accounts.
 pub(super) enum Source {
@@ -96,7 +96,7 @@ mod tests {
     use std::os::fd::AsRawFd;
 
     use super::*;
-    use crate::exit::Exit;
+    use crate::terminal::exit::Exit;
 
     #[test]
     fn rejected_lines_are_never_written_to_the_input() {

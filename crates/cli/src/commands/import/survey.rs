@@ -11,11 +11,11 @@ use std::hash::{BuildHasher, RandomState};
 use std::path::Path;
 
 use clap::ValueEnum;
+use holdfast_formats::json::{AccountJson, AttributeForm};
+use holdfast_formats::providers::{Doubt, Rest};
+use holdfast_formats::read::{Record, Records};
 
-use crate::exit::Failure;
-use crate::input::{Record, Records};
-use crate::json::{AccountJson, AttributeForm};
-use crate::service::{Doubt, Rest};
+use crate::terminal::exit::Failure;
 
 /// Maximum number of doubtful fields that the message names.
 const DOUBTS_MAX: usize = 30;
@@ -71,7 +71,7 @@ impl Survey {
             ..Survey::default()
         };
         let mut doubts = BTreeMap::new();
-        while let Some(mut record) = records.next()? {
+        while let Some(mut record) = records.next_record()? {
             for Doubt { field, message } in std::mem::take(&mut record.rest.doubts) {
                 if doubts.len() <= DOUBTS_MAX {
                     doubts.entry(field).or_insert((record.line, message));

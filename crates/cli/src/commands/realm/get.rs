@@ -4,8 +4,8 @@ use clap::Args;
 use holdfast_client::v1;
 
 use super::show;
-use crate::args::{Freshness, Global};
-use crate::exit::Failure;
+use crate::terminal::args::{Freshness, Global};
+use crate::terminal::exit::Failure;
 
 /// Show the rules of the realm.
 #[derive(Debug, Args)]

@@ -7,8 +7,8 @@ mod update;
 
 use clap::Subcommand;
 
-use crate::args::Global;
-use crate::exit::Failure;
+use crate::terminal::args::Global;
+use crate::terminal::exit::Failure;
 
 /// Show and change the rules of the realm.
 #[derive(Debug, Subcommand)]

@@ -4,7 +4,7 @@
 use holdfast_client::v1;
 use serde_json::{Value, json};
 
-use crate::args::{duration, duration_message};
+use crate::terminal::args::{duration, duration_message};
 
 /// Whether the rules are from a node of the first release. Such a node lacks some rules, and cannot
 /// restore accounts.

@@ -4,9 +4,9 @@ use holdfast_client::v1;
 use serde_json::json;
 
 use super::rules;
-use crate::args::{Global, token_text};
-use crate::exit::{Exit, Failure};
-use crate::output;
+use crate::terminal::args::{Global, token_text};
+use crate::terminal::exit::{Exit, Failure};
+use crate::terminal::output;
 
 /// Prints the realm in a response.
 pub(super) fn realm(
@@ -109,7 +109,7 @@ fn quarantines_text(config: &v1::RealmConfig) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::args::{duration, duration_message};
+    use crate::terminal::args::{duration, duration_message};
 
     #[test]
     fn durations_are_printed_in_the_form_that_options_accept() {

@@ -6,8 +6,8 @@ use clap::{Args, ValueEnum};
 use holdfast_client::v1;
 
 use super::show;
-use crate::args::{Global, Why, duration, duration_message, duration_with_unit, not_empty};
-use crate::exit::Failure;
+use crate::terminal::args::{Global, Why, duration, duration_message, duration_with_unit, not_empty};
+use crate::terminal::exit::Failure;
 
 /// Some options cause a warning if their time is shorter than this. It may be a mistake, such as
 /// `30` instead of `30d`.

@@ -10,7 +10,7 @@ use tracing_subscriber::util::SubscriberInitExt;
 use tracing_subscriber::{EnvFilter, Layer, reload};
 
 use super::log_level;
-use crate::exit::{Exit, Failure};
+use crate::terminal::exit::{Exit, Failure};
 
 /// Replaces the filter of the log.
 pub(super) type Filter = Box<dyn Fn(EnvFilter) -> Result<(), reload::Error> + Send + Sync>;

@@ -19,7 +19,7 @@ use holdfast_storage_rocksdb::{RocksEngine, SetAside, without_advice};
 use holdfast_types::NodeId;
 
 use super::{engine_options, stopped};
-use crate::exit::{Exit, Failure};
+use crate::terminal::exit::{Exit, Failure};
 
 /// This is added to the id of a node whenever it begins again. It is larger than the ids that
 /// operators choose, so the new id is unused, and ends with the digits of the old one.

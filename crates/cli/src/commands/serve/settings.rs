@@ -2,12 +2,13 @@
 
 use std::path::Path;
 
+use holdfast_formats::files::is_stdin;
+use holdfast_formats::text;
 use holdfast_node::Config;
 use serde_json::json;
 
 use super::{Serve, invisible, log_level, mistakes};
-use crate::exit::Failure;
-use crate::input::{self, is_stdin};
+use crate::terminal::exit::Failure;
 
 /// Reads and validates the configuration. Returns it with warnings.
 pub(super) fn valid(serve: &Serve, settings: config::Config) -> Result<(Config, Vec<String>), Failure> {
@@ -65,7 +66,7 @@ pub(super) fn merge(
     let mut builder = config::Config::builder();
     let mut text = String::new();
     if let Some(path) = serve.config.as_deref().filter(|path| is_stdin(path)) {
-        text = input::text(path)?;
+        text = text::read(path)?;
         builder = builder.add_source(config::File::from_str(&text, config::FileFormat::Toml));
     } else if let Some(path) = &serve.config {
         if !path.exists() {
@@ -105,7 +106,7 @@ pub(super) fn merge(
             .config
             .as_deref()
             .filter(|path| !is_stdin(path) && path.is_file());
-        let text = file.and_then(|path| input::text(path).ok()).unwrap_or(text);
+        let text = file.and_then(|path| text::read(path).ok()).unwrap_or(text);
         explained(wrong(error), invisible::in_text(&text))
     })
 }
@@ -146,7 +147,7 @@ mod tests {
     use std::path::PathBuf;
 
     use super::*;
-    use crate::exit::Exit;
+    use crate::terminal::exit::Exit;
 
     fn serve(config: Option<PathBuf>) -> Serve {
         Serve {

@@ -4,11 +4,11 @@
 use std::collections::BTreeMap;
 
 use holdfast_client::v1;
+use holdfast_formats::json::time_text;
 use prost_types::{Duration, Timestamp};
 use serde_json::{Value, json};
 
-use crate::json::time_text;
-use crate::output::{bytes, table};
+use crate::terminal::output::{bytes, table};
 
 /// Maximum number of slow requests in the text.
 const SLOW_MAX: usize = 10;

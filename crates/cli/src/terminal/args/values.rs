@@ -5,10 +5,10 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
+use holdfast_formats::json;
 use prost_types::Timestamp;
 
-use crate::exit::Failure;
-use crate::json;
+use crate::terminal::exit::Failure;
 
 /// Parses `500ms`, `10s` or `2m`. A number without a unit means seconds.
 pub(crate) fn duration(text: &str) -> Result<Duration, String> {

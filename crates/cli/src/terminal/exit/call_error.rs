@@ -6,7 +6,7 @@ use holdfast_wire::status::{TLS_NEEDED, code_name};
 use tonic::Code;
 
 use super::{Exit, Failure};
-use crate::sent;
+use crate::terminal::sent;
 
 impl From<ClientError> for Failure {
     fn from(mut error: ClientError) -> Self {

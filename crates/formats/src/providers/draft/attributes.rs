@@ -6,15 +6,15 @@ use serde_json::Value;
 
 use super::Draft;
 use crate::json::{self, AttributeForm};
-use crate::service::fields::{self, Fields, is_empty};
-use crate::service::left_out::NO_FIELD;
-use crate::service::names;
-use crate::service::suspect::{self, Suspicion};
+use crate::providers::fields::{self, Fields, is_empty};
+use crate::providers::left_out::NO_FIELD;
+use crate::providers::names;
+use crate::providers::suspect::{self, Suspicion};
 
 impl Draft {
     /// Adds a field whose meaning the service does not define, such as metadata. An object becomes
     /// an attribute for each of its fields.
-    pub(in crate::service) fn field(&mut self, name: &str, value: Value) -> Result<(), String> {
+    pub(in crate::providers) fn field(&mut self, name: &str, value: Value) -> Result<(), String> {
         let mapping = self.mapping.clone();
         let taken = match (mapping.given(name), value) {
             (Some(meaning), value) => self.take(meaning, name, value),
@@ -39,7 +39,7 @@ impl Draft {
     }
 
     /// Records that these fields cannot be stored.
-    pub(in crate::service) fn leave_out(&mut self, path: &str, fields: Fields) -> Result<(), String> {
+    pub(in crate::providers) fn leave_out(&mut self, path: &str, fields: Fields) -> Result<(), String> {
         let known = self.suspects.len();
         for (name, mut value) in fields.rest() {
             let name = format!("{path}{name}");
@@ -126,7 +126,7 @@ impl Draft {
     }
 
     /// Adds an attribute. A name that is not allowed is replaced by the closest one that is.
-    pub(in crate::service) fn attribute(&mut self, name: &str, value: Value) {
+    pub(in crate::providers) fn attribute(&mut self, name: &str, value: Value) {
         /// One attribute is reserved for the time of creation, which is added last.
         const MAX: usize = ATTRIBUTES_MAX - 1;
         if is_empty(&value) {

@@ -5,18 +5,19 @@
 //! otherwise let a person in.
 
 use holdfast_accounts::hash::{self, Reading};
-use holdfast_client::v1;
 use holdfast_types::FieldViolation;
 use holdfast_wire::convert::import::valid_credentials;
+use holdfast_wire::v1;
 use v1::credential::Value;
 
 use super::Draft;
-use crate::cell;
-use crate::service::credential::{self, Credential};
-use crate::service::meaning::Meaning;
-use crate::service::password::{self, Parts, Unusable};
-use crate::service::suspect::{Doubt, Suspicion};
-use crate::service::{bar, names};
+use crate::providers::credential::{self, Credential};
+use crate::providers::meaning::Meaning;
+use crate::providers::password::{self, Parts, Unusable};
+use crate::providers::suspect::{Doubt, Suspicion};
+use crate::providers::{bar, names};
+use crate::table::cell;
+use crate::text::quoted;
 
 /// The code of the restriction for an account that has lost its second factor.
 const SECOND_FACTOR_LOST: &str = "second_factor_lost";
@@ -39,7 +40,7 @@ pub(super) struct Factors {
 
 impl Draft {
     /// Adds a credential from this field.
-    pub(in crate::service) fn credential(&mut self, field: &str, credential: Credential) {
+    pub(in crate::providers) fn credential(&mut self, field: &str, credential: Credential) {
         let is_password = matches!(credential.value, Value::PasswordHash(_));
         if self.mapping.without_credentials || self.is_ignored(field) {
             return self
@@ -61,7 +62,7 @@ impl Draft {
     }
 
     /// Records that a credential cannot be stored, unless the user does not want it anyway.
-    pub(in crate::service) fn lose(&mut self, field: &str, why: &str) {
+    pub(in crate::providers) fn lose(&mut self, field: &str, why: &str) {
         match self.mapping.without_credentials || self.is_ignored(field) {
             true => self.rest.unwanted(field, self.mapping.without_credentials),
             false => self.rest.lost.push(FieldViolation::new(field, why)),
@@ -69,7 +70,7 @@ impl Draft {
     }
 
     /// Records that a second factor cannot be stored.
-    pub(in crate::service) fn lose_factor(&mut self, field: &str, why: &str) {
+    pub(in crate::providers) fn lose_factor(&mut self, field: &str, why: &str) {
         self.lose(field, why);
         if !self.is_ignored(field) && !self.factors.is_lost {
             self.factors.shown_by = Some(field.to_owned());
@@ -78,19 +79,19 @@ impl Draft {
     }
 
     /// Records that this field shows that the user has a second factor.
-    pub(in crate::service) fn has_factor(&mut self, field: &str) {
+    pub(in crate::providers) fn has_factor(&mut self, field: &str) {
         self.factors.shown_by.get_or_insert_with(|| field.to_owned());
     }
 
     /// Adds a password from its parts.
-    pub(in crate::service) fn password(&mut self, field: &str, parts: Parts) {
+    pub(in crate::providers) fn password(&mut self, field: &str, parts: Parts) {
         match parts.hash(&self.mapping.hash) {
             Ok(hash) => self.password_hash(field, hash),
             Err(unusable) => self.lose(field, &unusable.why()),
         }
     }
 
-    pub(in crate::service) fn password_hash(&mut self, field: &str, hash: String) {
+    pub(in crate::providers) fn password_hash(&mut self, field: &str, hash: String) {
         if hash::read(&hash) == Reading::Unlisted {
             let why = "the hash has a scheme that Holdfast does not list; the login service must know it";
             self.rest.note(field, why);
@@ -98,7 +99,12 @@ impl Draft {
         self.credential(field, Credential::of_password(hash));
     }
 
-    pub(in crate::service) fn password_part(&mut self, field: &str, setting: &'static str, mut text: String) {
+    pub(in crate::providers) fn password_part(
+        &mut self,
+        field: &str,
+        setting: &'static str,
+        mut text: String,
+    ) {
         if setting == "hash" {
             // Unix locks an account with a `!` before its hash.
             if text
@@ -129,7 +135,7 @@ impl Draft {
     }
 
     /// Adds the secret of an authenticator app, in Base32 or as an `otpauth://` address.
-    pub(in crate::service) fn totp(&mut self, field: &str, text: &str) {
+    pub(in crate::providers) fn totp(&mut self, field: &str, text: &str) {
         match credential::totp(text, &self.factors.settings) {
             Ok(totp) => self.credential(field, Value::Totp(totp).into()),
             Err(why) => self.lose_factor(field, &why),
@@ -137,7 +143,7 @@ impl Draft {
     }
 
     /// Adds a value that says whether the user has a second factor.
-    pub(in crate::service) fn second_factor(&mut self, field: &str, text: &str) {
+    pub(in crate::providers) fn second_factor(&mut self, field: &str, text: &str) {
         if !bar::is_negation(text) {
             return self.has_factor(field);
         }
@@ -238,7 +244,7 @@ impl Draft {
             true => "was the user's only second factor",
             false => "shows that the user has a second factor, but the file lacks its secret",
         };
-        let ignore = names::quoted(&format!("ignore={field}"));
+        let ignore = quoted(&format!("ignore={field}"));
         let why = format!(
             "{what}, so the account has the restriction {SECOND_FACTOR_LOST}. Lift it when the user has a new one, \
              or add --map {ignore} to let such users in without"

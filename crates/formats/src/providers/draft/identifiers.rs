@@ -6,14 +6,14 @@ use serde_json::Value;
 
 use super::Draft;
 use crate::json::{IdentifierJson, VerificationJson};
-use crate::service::Service;
-use crate::service::fields::Fields;
+use crate::providers::Service;
+use crate::providers::fields::Fields;
 
 impl Draft {
     /// Uses the service's id for the account, so that references to it stay valid. An id that
     /// Holdfast does not allow becomes an external identifier. So does an id that contains an email
     /// address, because ids appear in logs.
-    pub(in crate::service) fn id(&mut self, service: Service, id: &str) {
+    pub(in crate::providers) fn id(&mut self, service: Service, id: &str) {
         if AccountId::new(id).is_ok() && !id.contains('@') {
             id.clone_into(&mut self.account.account_id);
         } else {
@@ -24,7 +24,7 @@ impl Draft {
     /// Adds an email address. One without a full domain, such as `admin@localhost`, becomes an
     /// attribute. Any other invalid one is kept, so that the import rejects the account and says
     /// why.
-    pub(in crate::service) fn email(&mut self, value: &str, verified: bool) {
+    pub(in crate::providers) fn email(&mut self, value: &str, verified: bool) {
         let kind = IdentifierKind::Email;
         if self.identifier(kind, "", value, verified).is_some() {
             return;
@@ -37,7 +37,7 @@ impl Draft {
 
     /// Adds a phone number. If it is not in international form, it becomes an attribute. `login`
     /// says whether the user could log in with it.
-    pub(in crate::service) fn phone(&mut self, value: &str, verified: bool, login: bool) {
+    pub(in crate::providers) fn phone(&mut self, value: &str, verified: bool, login: bool) {
         let count = self.rest.claims.len();
         match self.identifier(IdentifierKind::Phone, "", value, verified) {
             None => self.demote_identifier(IdentifierKind::Phone, "phone_number", value),
@@ -49,7 +49,7 @@ impl Draft {
     }
 
     /// Adds a phone number that may lack its country code. The realm's default region then decides.
-    pub(in crate::service) fn phone_of_table(&mut self, value: &str, verified: bool) {
+    pub(in crate::providers) fn phone_of_table(&mut self, value: &str, verified: bool) {
         match value.starts_with('+') {
             true => self.phone(value, verified, true),
             false => self.unchecked(IdentifierKind::Phone, "", value, verified),
@@ -59,12 +59,12 @@ impl Draft {
     /// Adds a user name. Many programs allow an email address or a phone number as user name. These
     /// become identifiers of their own kind. Any other name that Holdfast does not allow becomes an
     /// attribute.
-    pub(in crate::service) fn username(&mut self, value: &str) {
+    pub(in crate::providers) fn username(&mut self, value: &str) {
         self.username_of_table(value, false);
     }
 
     /// Like [`Draft::username`]. A verified user name does not verify the address that it may be.
-    pub(in crate::service) fn username_of_table(&mut self, value: &str, verified: bool) {
+    pub(in crate::providers) fn username_of_table(&mut self, value: &str, verified: bool) {
         let kind = match value {
             _ if value.contains('@') => IdentifierKind::Email,
             _ if value.starts_with('+') => IdentifierKind::Phone,
@@ -77,7 +77,7 @@ impl Draft {
     }
 
     /// Adds a subject at another issuer, of which a table does not say whether it is verified.
-    pub(in crate::service) fn external_of_table(&mut self, issuer: &str, subject: &str) {
+    pub(in crate::providers) fn external_of_table(&mut self, issuer: &str, subject: &str) {
         if self
             .identifier(IdentifierKind::External, issuer, subject, false)
             .is_none()
@@ -105,7 +105,7 @@ impl Draft {
 
     /// If an account's only identifier became an attribute, its owner could not log in. So the
     /// account gets the identifier back, and the import rejects the account and says why.
-    pub(in crate::service) fn finish_identifiers(&mut self) {
+    pub(in crate::providers) fn finish_identifiers(&mut self) {
         if let Some(demoted) = self
             .demoted
             .take()
@@ -118,7 +118,7 @@ impl Draft {
 
     /// Adds the user's subject at another issuer. The user has logged in there, so it counts as
     /// verified.
-    pub(in crate::service) fn external(&mut self, issuer: &str, subject: &str) {
+    pub(in crate::providers) fn external(&mut self, issuer: &str, subject: &str) {
         if self
             .identifier(IdentifierKind::External, issuer, subject, true)
             .is_none()
@@ -157,7 +157,7 @@ impl Draft {
     }
 
     /// Takes the email address, and whether it is verified.
-    pub(in crate::service) fn take_email(&mut self, fields: &mut Fields) -> Result<(), String> {
+    pub(in crate::providers) fn take_email(&mut self, fields: &mut Fields) -> Result<(), String> {
         let verified = fields.truth("email_verified")? == Some(true);
         if let Some(email) = fields.text("email")? {
             self.email(&email, verified);
@@ -185,7 +185,7 @@ fn verification() -> VerificationJson {
 
 /// Restores the `+` of a phone number if a spreadsheet has removed it. Only for services that
 /// always store it.
-pub(in crate::service) fn with_plus(number: String) -> String {
+pub(in crate::providers) fn with_plus(number: String) -> String {
     if number.bytes().all(|byte| byte.is_ascii_digit()) {
         format!("+{number}")
     } else {

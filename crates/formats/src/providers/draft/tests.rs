@@ -3,8 +3,8 @@
 use serde_json::json;
 
 use super::*;
-use crate::service::Service;
-use crate::service::tests::{outcome, read, read_with};
+use crate::providers::Service;
+use crate::providers::tests::{outcome, read, read_with};
 
 const BCRYPT: &str = "$2y$05$tAt6lpxaoyGLveI8iX1a1uCHfOnOlHV5Jsfnwy.lBiC3G3XHaGZO2";
 

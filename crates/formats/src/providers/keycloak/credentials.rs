@@ -3,14 +3,14 @@
 //! Since Keycloak 8, their data is JSON in the texts `secretData` and `credentialData`. Older
 //! exports have the same fields in the credential itself.
 
-use holdfast_client::v1;
+use holdfast_wire::v1;
 use serde_json::Value;
 
 use crate::binary;
-use crate::service::credential::{self, Credential};
-use crate::service::draft::Draft;
-use crate::service::fields::{self, Fields};
-use crate::service::password::{self, Parts};
+use crate::providers::credential::{self, Credential};
+use crate::providers::draft::Draft;
+use crate::providers::fields::{self, Fields};
+use crate::providers::password::{self, Parts};
 
 /// Keycloak's parameters of Argon2, with the parts of a password that they are.
 const PARAMETERS: [(&str, &str); 5] = [

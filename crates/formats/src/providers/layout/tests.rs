@@ -3,7 +3,7 @@
 use serde_json::json;
 
 use super::*;
-use crate::service::tests::{mapping, outcome};
+use crate::providers::tests::{mapping, outcome, pair};
 
 const BCRYPT: &str = "$2y$05$tAt6lpxaoyGLveI8iX1a1uCHfOnOlHV5Jsfnwy.lBiC3G3XHaGZO2";
 const APP: &str = "GEZDGNBVGY3TQOJQ";
@@ -11,7 +11,7 @@ const APP: &str = "GEZDGNBVGY3TQOJQ";
 /// Reads a row, given as `COLUMN=VALUE` with `&` between them.
 fn read_with(row: &str, mapping: &Mapping) -> Result<(Value, Vec<String>), String> {
     let row = row.replace("BCRYPT", BCRYPT).replace("APP", APP);
-    let pairs = row.split('&').map(|pair| crate::args::pair(pair).unwrap());
+    let pairs = row.split('&').map(pair);
     let (names, cells): (Vec<_>, Vec<_>) = pairs.unzip();
     Layout::new(mapping, &names).account(cells).map(outcome)
 }

@@ -2,10 +2,10 @@
 //! the other.
 
 use super::{Record, Records};
-use crate::exit::Failure;
-use crate::input::split::{Piece, Value, piece};
-use crate::input::users::{Paging, Seek};
-use crate::service::{Origin, Rest};
+use crate::Error;
+use crate::providers::{Origin, Rest};
+use crate::read::users::{Paging, Seek};
+use crate::text::split::{Piece, Value, piece};
 
 /// A JSON array or object whose elements are read one by one, with the line in which it begins.
 #[derive(Debug, Clone, Copy, PartialEq)]
@@ -17,7 +17,7 @@ pub(super) enum Open {
 
 impl Records {
     /// The next JSON object, inside or outside an array.
-    pub(super) fn next_item(&mut self) -> Result<Option<Record>, Failure> {
+    pub(super) fn next_item(&mut self) -> Result<Option<Record>, Error> {
         loop {
             let Some(byte) = self.text.ahead().first().copied() else {
                 if !self.text.ended() {
@@ -58,7 +58,7 @@ impl Records {
 
     /// Skips an object up to its next list of users. An object without such a list is itself a
     /// user, and is returned.
-    fn seek_users(&mut self, mut seek: Seek) -> Result<Option<Piece>, Failure> {
+    fn seek_users(&mut self, mut seek: Seek) -> Result<Option<Piece>, Error> {
         let line = self.lines.next();
         let is_inside = matches!(self.open.last(), Some(Open::Object(_)));
         let piece = piece(&mut self.text, &mut self.lines, &mut seek)?;

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use super::*;
-use crate::service::Mapping;
+use crate::providers::Mapping;
 
 fn of(service: Service) -> Origin {
     Origin::Service(service, Arc::default())
@@ -13,7 +13,7 @@ fn records(content: &[u8]) -> Vec<Record> {
     records_from(content, Origin::Holdfast)
 }
 
-fn opened(content: &[u8], origin: Origin) -> Result<Records, Failure> {
+fn opened(content: &[u8], origin: Origin) -> Result<Records, Error> {
     let content = std::io::Cursor::new(content.to_vec());
     Records::of("f".to_owned(), Box::new(content), None, origin)
 }
@@ -21,7 +21,7 @@ fn opened(content: &[u8], origin: Origin) -> Result<Records, Failure> {
 fn records_from(content: &[u8], origin: Origin) -> Vec<Record> {
     let mut records = opened(content, origin).unwrap();
     let mut all = Vec::new();
-    while let Some(record) = records.next().unwrap() {
+    while let Some(record) = records.next_record().unwrap() {
         all.push(record);
     }
     all
@@ -308,9 +308,15 @@ fn tables_of_services_and_other_programs_are_read() {
     let mapped = Origin::Table(Arc::default());
     let shown = opened(table.as_bytes(), mapped.clone())
         .unwrap()
-        .mapping()
+        .meanings()
         .unwrap();
-    assert!(shown.contains("attributes.plan"), "{shown}");
+    assert!(
+        shown
+            .columns
+            .iter()
+            .any(|(_, becomes)| becomes == "attributes.plan"),
+        "{shown:?}"
+    );
     let mut records = records_from(table.as_bytes(), mapped);
     let Record { account, rest, .. } = records.remove(0);
     let account = account.unwrap();

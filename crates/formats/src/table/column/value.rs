@@ -3,8 +3,8 @@
 use serde_json::json;
 
 use super::Column;
-use crate::cell;
 use crate::json::{AccountJson, AttributeForm, IdentifierJson, RestrictionJson};
+use crate::table::cell;
 
 impl Column {
     /// Sets the field that the column stands for.

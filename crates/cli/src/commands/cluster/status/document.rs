@@ -1,12 +1,12 @@
 //! The status as programs read it.
 
 use holdfast_client::v1;
+use holdfast_formats::json::time_text;
 use serde_json::{Value, json};
 
 use super::millis;
 use crate::commands::cluster::membership;
 use crate::commands::cluster::nodes::Found;
-use crate::json::time_text;
 
 /// The status of a node, or why it is unknown.
 pub(super) fn document(found: &Found) -> Value {

@@ -1,11 +1,11 @@
 //! The status as people read it.
 
 use holdfast_client::v1;
+use holdfast_formats::json::time_text;
 
 use super::millis;
 use crate::commands::cluster::nodes::Found;
-use crate::json::time_text;
-use crate::output::{self, bytes};
+use crate::terminal::output::{self, bytes};
 
 /// The table of the nodes, and notes below it.
 pub(super) fn text(all: &[Found]) -> String {

@@ -4,9 +4,9 @@ use holdfast_types::{counted, one_or_many};
 use serde_json::{Value, json};
 
 use super::Report;
-use crate::exit::Failure;
-use crate::output::{self, Format};
-use crate::progress::thousands;
+use crate::terminal::exit::Failure;
+use crate::terminal::output::{self, Format};
+use crate::terminal::progress::thousands;
 
 impl Report {
     /// Prints the summary. Returns the number of records rejected in all runs of this import. If
@@ -109,11 +109,13 @@ impl Report {
                 thousands(self.credentials)
             ));
         }
-        if let Some(left_out) = self.remarks.left_out.table() {
-            text.push_str(&format!("\nThese had no place:\n{left_out}"));
-        }
-        if let Some(changed) = self.remarks.changed.table() {
-            text.push_str(&format!("\nThese had an effect or were changed:\n{changed}"));
+        for (title, counts) in [
+            ("These had no place", &self.remarks.left_out),
+            ("These had an effect or were changed", &self.remarks.changed),
+        ] {
+            if let Some((head, rows)) = counts.table() {
+                text.push_str(&format!("\n{title}:\n{}", output::table(head, rows)));
+            }
         }
         if self.dry_run {
             text.push_str("\nThis was a dry run: nothing was written to the cluster.");

@@ -4,7 +4,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use super::*;
-use crate::output::Format;
+use crate::terminal::output::Format;
 
 fn pending(line: u64, wrong: Option<&str>) -> Pending {
     Pending {

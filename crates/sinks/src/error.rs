@@ -1,0 +1,60 @@
+//! Why changes can no longer be written.
+
+use std::fmt::Display;
+
+use holdfast_client::ClientError;
+
+/// A problem that waiting does not solve.
+#[derive(Debug, thiserror::Error)]
+#[error("{message}")]
+pub struct Error {
+    /// Whose fault it is.
+    pub kind: ErrorKind,
+    /// What is wrong, for people. It never contains a password.
+    pub message: String,
+    /// What the user can do about it, if known.
+    pub hint: Option<String>,
+}
+
+/// Whose fault an [`Error`] is.
+#[derive(Debug, PartialEq)]
+pub enum ErrorKind {
+    /// The URL, a file or a setting of the destination is wrong.
+    Invalid,
+    /// Another process uses the destination, or has changed it.
+    Conflict,
+    /// The destination refuses the login, or a permission is missing.
+    Denied,
+    /// The destination did not answer in time when it was opened.
+    Unavailable,
+    /// A file cannot be opened, read or written.
+    Io(std::io::ErrorKind),
+    /// The cluster refuses to send the changes.
+    Cluster(Box<ClientError>),
+    /// A bug, here or in the cluster.
+    Internal,
+}
+
+impl Error {
+    /// An error without a hint.
+    pub fn new(kind: ErrorKind, message: impl Into<String>) -> Self {
+        Error {
+            kind,
+            message: message.into(),
+            hint: None,
+        }
+    }
+
+    pub(crate) fn invalid(message: impl Into<String>) -> Self {
+        Self::new(ErrorKind::Invalid, message)
+    }
+
+    pub(crate) fn io(file: impl Display, error: &std::io::Error) -> Self {
+        Self::new(ErrorKind::Io(error.kind()), format!("{file}: {error}"))
+    }
+
+    pub(crate) fn hint(mut self, hint: impl Into<String>) -> Self {
+        self.hint = Some(hint.into());
+        self
+    }
+}

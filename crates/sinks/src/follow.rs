@@ -1,0 +1,99 @@
+//! Hands the cluster's stream of changes to a sink, and stores the position after each batch.
+
+use holdfast_client::v1::watch_accounts_request::Start;
+use holdfast_client::{CallOptions, Client, ClientError, v1};
+
+use crate::cursor::CursorFile;
+use crate::encoding::unique_name;
+use crate::feed::Feed;
+use crate::sink::{Notify, RefusedCursor, Sink, Written};
+use crate::{Error, ErrorKind};
+
+/// Writes the changes that `request` asks for to `sink`, until its reader wants no more.
+///
+/// The stream begins at the sink's own position, or else at the one in `cursor_file`. The start in
+/// `request` counts only if neither has one. `call` applies to opening the stream.
+///
+/// # Errors
+/// If the stream cannot be opened, or a person must act. Once the stream is open, this waits for a
+/// cluster or a destination that is down.
+pub async fn follow(
+    client: &Client,
+    mut request: v1::WatchAccountsRequest,
+    call: &CallOptions,
+    sink: &mut dyn Sink,
+    cursor_file: Option<&CursorFile>,
+    notify: Notify,
+) -> Result<(), Error> {
+    let mut snapshot = None;
+    if let Some(stored) = cursor_file.map(CursorFile::read).transpose()?.flatten() {
+        request.start = Some(Start::Cursor(stored.cursor.into()));
+        snapshot = stored.snapshot;
+    }
+    let snapshot = snapshot.unwrap_or_else(unique_name);
+    request.include_accounts |= sink.needs_accounts();
+    loop {
+        request.start = sink.start().or(request.start);
+        let opened = client.watch_accounts(request.clone(), call).await;
+        let stream = opened.map_err(|error| explained(error, sink))?;
+        let mut feed = Feed::start(stream, snapshot.clone(), notify);
+        loop {
+            let batch = feed.next().await.map_err(|error| explained(error, sink))?;
+            let (cursor, is_in_snapshot) = (batch.cursor.clone(), batch.is_in_snapshot);
+            match sink.write(batch).await? {
+                Written::Stored => {}
+                Written::Unwanted => return Ok(()),
+                Written::Behind => break,
+            }
+            if let Some(file) = cursor_file {
+                file.store(&cursor, is_in_snapshot.then_some(snapshot.as_str()))?;
+            }
+        }
+    }
+}
+
+/// Adds what to do if the cluster refused the cursor.
+fn explained(error: ClientError, sink: &dyn Sink) -> Error {
+    let is_about_cursor = error.violations.iter().any(|wrong| wrong.field == "cursor");
+    let refused = match error.reason.as_str() {
+        "CURSOR_EXPIRED" => Some(RefusedCursor::Expired),
+        "INVALID_FIELD" if is_about_cursor => Some(RefusedCursor::OtherStream),
+        _ => None,
+    };
+    let advice = |refused| {
+        sink.advice(refused)
+            .unwrap_or_else(|| advice_for_file(refused, &error))
+    };
+    Error {
+        message: error.to_string(),
+        hint: refused.map(advice),
+        kind: ErrorKind::Cluster(Box::new(error)),
+    }
+}
+
+/// What to do if the position does not come from the sink.
+fn advice_for_file(refused: RefusedCursor, error: &ClientError) -> String {
+    match refused {
+        RefusedCursor::Expired => format!(
+            "delete the cursor file, if there is one, and begin again with --snapshot{}",
+            kept_since(error)
+        ),
+        RefusedCursor::OtherStream => {
+            "the cursor file belongs to another cluster, realm or set of filters; name another file, or \
+             delete it and begin again with --snapshot"
+                .to_owned()
+        }
+    }
+}
+
+/// The earliest time for `--since`, if the cluster has said it.
+fn kept_since(error: &ClientError) -> String {
+    let oldest = error
+        .metadata
+        .get("oldest_time_ms")
+        .and_then(|millis| millis.parse().ok());
+    let Some(oldest) = oldest.and_then(|millis| jiff::Timestamp::from_millisecond(millis).ok()) else {
+        return String::new();
+    };
+    format!("; all changes since {oldest} are kept")
+}

@@ -1,0 +1,72 @@
+//! What every destination of changes must do.
+
+use async_trait::async_trait;
+use holdfast_client::v1;
+use holdfast_client::v1::watch_accounts_request::Start;
+
+use crate::Error;
+use crate::encoding::Origin;
+
+/// Shows a line to the user, for example that a server is down and the sink waits for it.
+pub type Notify = fn(&str);
+
+/// An open destination of changes.
+#[async_trait]
+pub trait Sink: Send {
+    /// Writes the changes, those of each account in their order. [`Written::Stored`] promises that
+    /// they survive the end of this process, because the cursor is then moved past them. Waits as
+    /// long as the destination is unavailable.
+    ///
+    /// # Errors
+    /// Only if a person must act. Some of the changes may have been written.
+    async fn write(&mut self, batch: Batch) -> Result<Written, Error>;
+
+    /// Where the stream must begin. `None` if the sink does not store its own position.
+    fn start(&self) -> Option<Start> {
+        None
+    }
+
+    /// Whether each change must come with its account.
+    fn needs_accounts(&self) -> bool {
+        false
+    }
+
+    /// What the user can do if the cluster refuses the sink's own [position](Self::start).
+    fn advice(&self, _refused: RefusedCursor) -> Option<String> {
+        None
+    }
+}
+
+/// Changes that are written together.
+#[derive(Debug, Default)]
+pub struct Batch {
+    /// The changes, oldest first. A batch without any only moves the cursor.
+    pub changes: Vec<v1::AccountChange>,
+    /// The position after these changes.
+    pub cursor: Vec<u8>,
+    /// Whether more accounts of a snapshot follow.
+    pub is_in_snapshot: bool,
+    /// Where the changes come from.
+    pub origin: Origin,
+}
+
+/// What has become of a batch.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Written {
+    /// Its changes are safe, so its cursor can be stored.
+    Stored,
+    /// The reader of a pipe no longer wants changes.
+    Unwanted,
+    /// The destination has lost earlier changes. The stream must begin again at its
+    /// [start](Sink::start).
+    Behind,
+}
+
+/// Why the cluster does not continue at a cursor.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum RefusedCursor {
+    /// The changes after it are no longer kept.
+    Expired,
+    /// It belongs to another cluster, realm or set of filters.
+    OtherStream,
+}
