@@ -1,5 +1,5 @@
-//! `cargo xtask pages`: updates the pages and the OpenAPI document that are generated from the
-//! code, so that they always match the program.
+//! `cargo xtask pages`: updates the pages and the descriptions of the API that are generated from
+//! the code, so that they always match the program.
 
 use std::fs;
 
@@ -8,10 +8,12 @@ use crate::{Failure, metrics, openapi, settings, workspace};
 /// A page, and the function that makes its text.
 type Page = (&'static str, fn() -> Result<String, Failure>);
 
-const PAGES: [Page; 3] = [
+const PAGES: [Page; 5] = [
     ("docs/configuration.md", settings::page),
     ("docs/monitoring.md", metrics::page),
+    (openapi::ROLES_PAGE, openapi::roles_page),
     ("proto/openapi.json", openapi::page),
+    ("proto/holdfast/v1/service_config.json", openapi::service_config),
 ];
 
 /// Writes the pages.

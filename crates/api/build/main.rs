@@ -2,7 +2,9 @@
 //! protox creates two descriptor sets. One contains the public API with its comments, and the node
 //! serves it through reflection. The other contains everything. From it, messages and services are
 //! generated twice, for tonic and for the simulator's tonic. The storage crate compiles the stored
-//! records in `holdfast/storage`.
+//! records in `holdfast/storage`. [`methods`] makes a table from the options of the methods.
+
+mod methods;
 
 use std::error::Error;
 use std::path::{Path, PathBuf};
@@ -33,10 +35,15 @@ fn main() -> Result<(), Box<dyn Error>> {
     let public = files(&root.join("holdfast/v1"))?;
     let internal = files(&root.join("holdfast/internal/v1"))?;
 
-    std::fs::write(out.join("public.bin"), descriptors(&root, &public)?)?;
+    let api = compile(&root, &public)?;
+    std::fs::write(out.join("public.bin"), api.file_descriptor_set().encode_to_vec())?;
+    std::fs::write(out.join("methods.rs"), methods::generate(&api.descriptor_pool())?)?;
     let everything = out.join("everything.bin");
     let all: Vec<PathBuf> = public.into_iter().chain(internal).collect();
-    std::fs::write(&everything, descriptors(&root, &all)?)?;
+    std::fs::write(
+        &everything,
+        compile(&root, &all)?.file_descriptor_set().encode_to_vec(),
+    )?;
 
     // `src/secrets.rs` has a `Debug` for these messages that leaves the secrets out.
     let mut config = prost_build::Config::new();
@@ -80,12 +87,12 @@ fn files(directory: &Path) -> Result<Vec<PathBuf>, Box<dyn Error>> {
     Ok(files)
 }
 
-/// Encodes a descriptor set of these files and everything they import.
-fn descriptors(root: &Path, files: &[PathBuf]) -> Result<Vec<u8>, Box<dyn Error>> {
+/// Compiles these files and everything they import.
+fn compile(root: &Path, files: &[PathBuf]) -> Result<protox::Compiler, Box<dyn Error>> {
     let mut compiler = protox::Compiler::new([root])?;
     compiler
         .include_source_info(true)
         .include_imports(true)
         .open_files(files)?;
-    Ok(compiler.file_descriptor_set().encode_to_vec())
+    Ok(compiler)
 }

@@ -1,4 +1,4 @@
-//! The code that build.rs generates from `proto/`. The modules are nested like the packages,
+//! The code that build/main.rs generates from `proto/`. The modules are nested like the packages,
 //! because the generated code refers to other packages by relative paths.
 #![allow(
     missing_docs,

@@ -1,8 +1,8 @@
 //! What clients and nodes share: the messages and services of the gRPC API, and its errors.
 //!
-//! The API is defined in `proto/`, which build.rs compiles into [`v1`], the public API, and
-//! [`internal`], the calls between nodes of one cluster. Clients read a failed call with
-//! [`errors::ErrorView`].
+//! The API is defined in `proto/`. The build script compiles it into [`v1`], the public API, and
+//! [`internal`], the calls between nodes of one cluster. [`methods`] has what each method declares:
+//! its deadline, permit, roles and more. Clients read a failed call with [`errors::ErrorView`].
 //!
 //! Every program that uses the Rust client compiles this crate. So it knows no account rules. The
 //! crate `wire` converts the messages for the server.
@@ -13,6 +13,7 @@ pub mod errors;
 mod generated;
 #[cfg(not(madsim))]
 mod item_limits;
+pub mod methods;
 mod secrets;
 #[cfg(test)]
 mod tests;

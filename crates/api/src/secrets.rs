@@ -1,5 +1,5 @@
 //! `Debug` for messages with secrets, which must not appear in logs, traces and error messages. The
-//! list is in build.rs.
+//! list is in build/main.rs.
 
 use std::fmt;
 

@@ -3,5 +3,8 @@
 #![allow(clippy::unwrap_used, reason = "tests and their helpers may panic")]
 
 mod api_lint;
+#[path = "../build/methods.rs"]
+mod generator;
+mod method_rules;
 mod released_protocols;
 mod service_config;

@@ -1,14 +1,13 @@
-//! The methods of AccountService that handle many accounts in one call. A call succeeds if each
-//! item has a result, which may be an error.
+//! Many changes in one call. The call succeeds if each change has a result, which may be an error.
 
 use holdfast_api::v1;
 use holdfast_api::v1::batched_change::Change;
 
-use crate::account::service;
 use crate::call::Effect;
 use crate::client::Client;
 use crate::config::CallOptions;
 use crate::error::ClientError;
+use crate::methods::account_service;
 use crate::request_id::new_request_id;
 
 /// The request id of a change.
@@ -33,20 +32,6 @@ pub(crate) fn draw_id(change: &mut Change) -> bool {
 }
 
 impl Client {
-    /// Finds the accounts of up to 100 identifiers. The results are in the order of the
-    /// identifiers.
-    pub async fn batch_lookup_accounts(
-        &self,
-        mut request: v1::BatchLookupAccountsRequest,
-        options: &CallOptions,
-    ) -> Result<v1::BatchLookupAccountsResponse, ClientError> {
-        request.consistency = request.consistency.or_else(|| options.consistency.clone());
-        self.read(request, options, |channel, request| async move {
-            service(channel).batch_lookup_accounts(request).await
-        })
-        .await
-    }
-
     /// Carries out up to 100 changes in one call. Some may fail while others succeed, so check the
     /// `error` of each result. A change without a request id gets a new one.
     /// [`Gather`](crate::Gather) sends the changes of many tasks in this way.
@@ -65,7 +50,7 @@ impl Client {
         };
         let call = self.call(options, effect);
         call.run(request, |channel, request| async move {
-            service(channel).batch_change_accounts(request).await
+            account_service(channel).batch_change_accounts(request).await
         })
         .await
     }

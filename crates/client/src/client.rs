@@ -1,23 +1,24 @@
 //! The client: its configuration, its sets of endpoints, and how it calls methods through them.
 
-use std::future::Future;
 use std::sync::Arc;
 
 use tonic::metadata::{Ascii, MetadataValue};
-use tonic::transport::Channel;
-use tonic::{Request, Response, Status};
 
 use crate::call::{Call, Effect};
 use crate::config::{CallOptions, ClientConfig};
 use crate::endpoints::Endpoints;
 use crate::error::ClientError;
-use crate::request_id::new_request_id;
 use crate::transport::{Connector, InvalidEndpoint};
 
 /// Maximum size of a response, in bytes. The service's own limit is far lower.
 pub(crate) const ANSWER_BYTES_MAX: usize = 16 * 1024 * 1024;
 
 /// A connection to a cluster. Cheap to clone: clones share connections and the known leader.
+///
+/// It has a function for each method of the API. A read without a consistency gets the one of its
+/// [`CallOptions`]. A change of an account without a request id gets a new one. Changes on the admin
+/// port have no request id, and are not retried if their outcome is unknown. Read the state then,
+/// and compare.
 ///
 /// If a process makes dozens of reads at once, two clients that connect separately get more of them
 /// done than one.
@@ -75,7 +76,7 @@ impl Client {
         &self.shared.config.admin_endpoints
     }
 
-    /// A call of AccountService.
+    /// A call on the client port of any node.
     pub(crate) fn call<'a>(&'a self, options: &'a CallOptions, effect: Effect) -> Call<'a> {
         let shared = &*self.shared;
         Call {
@@ -113,47 +114,6 @@ impl Client {
             on_client_port: false,
             ..self.call(options, effect)
         })
-    }
-
-    /// Calls a method that only reads. Any node can handle it.
-    pub(crate) async fn read<M, R, F, S>(
-        &self,
-        message: M,
-        options: &CallOptions,
-        send: S,
-    ) -> Result<R, ClientError>
-    where
-        M: Clone,
-        S: Fn(Channel, Request<M>) -> F,
-        F: Future<Output = Result<Response<R>, Status>>,
-    {
-        self.call(options, Effect::Read).run(message, send).await
-    }
-
-    /// Calls a method that changes something at most once per request id. Generates an id if the
-    /// request has none.
-    pub(crate) async fn mutate<M, R, F, S>(
-        &self,
-        mut message: M,
-        request_id: fn(&mut M) -> &mut String,
-        options: &CallOptions,
-        send: S,
-    ) -> Result<R, ClientError>
-    where
-        M: Clone,
-        S: Fn(Channel, Request<M>) -> F,
-        F: Future<Output = Result<Response<R>, Status>>,
-    {
-        let field = request_id(&mut message);
-        let drawn = field.is_empty() && options.request_id.is_none();
-        if field.is_empty() {
-            *field = options.request_id.unwrap_or_else(new_request_id).to_string();
-        }
-        let effect = Effect::Once {
-            request_id: Some(field.clone()),
-            drawn,
-        };
-        self.call(options, effect).run(message, send).await
     }
 }
 

@@ -7,11 +7,11 @@ use holdfast_api::v1;
 use holdfast_api::v1::export_accounts_response::Payload;
 use tonic::{Code, Streaming};
 
-use crate::account::service;
 use crate::call::Effect;
 use crate::client::Client;
 use crate::config::CallOptions;
 use crate::error::{ClientError, Outcome};
+use crate::methods::account_service;
 use crate::stream::next_of_export;
 
 /// A running export.
@@ -32,7 +32,7 @@ impl Client {
         let (header, stream) = self
             .call(options, Effect::Read)
             .open(request, header_of, |channel, request| async move {
-                service(channel).export_accounts(request).await
+                account_service(channel).export_accounts(request).await
             })
             .await?;
         Ok(Export { header, stream })

@@ -29,12 +29,12 @@ use tokio::sync::mpsc;
 use tokio::time::Instant;
 use tonic::{Code, Request, Streaming};
 
-use crate::account::service;
 use crate::backoff;
 use crate::call::{LEADER_HINT, annotate, error_of, fresh_traceparent, learn, leave_sampling_to_node, text};
 use crate::client::Client;
 use crate::endpoints::{Endpoints, canonical_address};
 use crate::error::{ClientError, Outcome};
+use crate::methods::account_service;
 use window::{BATCH_ITEMS_MAX, Window};
 
 /// The options of an import.
@@ -318,7 +318,7 @@ impl Import {
         );
         leave_sampling_to_node(request.metadata_mut());
         let opening = async {
-            let mut service = service(target.channel);
+            let mut service = account_service(target.channel);
             let response = service.import_accounts(request).await?;
             let leader = text(response.metadata(), LEADER_HINT).map(str::to_owned);
             let mut results = response.into_inner();

@@ -44,8 +44,6 @@
 //! The same code runs in production and in the simulation, except for opening connections.
 #![forbid(unsafe_code)]
 
-mod access;
-mod account;
 mod backoff;
 mod batch;
 mod batch_changes;
@@ -55,15 +53,12 @@ mod changes;
 mod client;
 mod cluster;
 mod config;
-mod credentials;
 mod endpoints;
 mod error;
 mod export;
 mod gather;
-mod identifiers;
 mod import;
-mod lifecycle;
-mod realm;
+mod methods;
 mod request_id;
 pub mod retry;
 mod state_export;

@@ -2,13 +2,11 @@
 
 use std::collections::BTreeMap;
 
+use holdfast_api::methods;
 use prost_reflect::{DescriptorPool, MethodDescriptor, ServiceDescriptor};
 use serde_json::{Map, Value, json};
 
 use crate::schema::{Schemas, comment};
-
-/// Services on the admin port. All others are on the client port.
-const ADMIN: [&str; 3] = ["AccessService", "ClusterService", "RealmService"];
 
 const ABOUT: &str = "\
 Stores customer accounts. Any node answers any request.
@@ -112,7 +110,8 @@ fn operation(service: &ServiceDescriptor, method: &MethodDescriptor, schemas: &m
             "default": { "$ref": "#/components/responses/Error" },
         },
     } });
-    if ADMIN.contains(&service.name()) {
+    let mut on_admin_port = methods::ALL.iter().filter(|one| !one.is_on_client_port());
+    if on_admin_port.any(|one| one.service_and_verb().0 == service.full_name()) {
         item["servers"] = json!([{
             "url": "http://127.0.0.1:7201",
             "description": "The admin port of node 1, if it runs on this machine.",

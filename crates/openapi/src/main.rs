@@ -1,11 +1,17 @@
-//! Prints the OpenAPI description of the API, for clients that send JSON. `cargo xtask pages` keeps
-//! it in `proto/openapi.json`.
+//! Prints one of the published descriptions of the API. `cargo xtask pages` keeps them in files.
 //!
-//! Everything comes from the protocol files: names, types and comments. It depends on nothing else
-//! of Holdfast, so that it compiles quickly.
+//! | argument | prints | for |
+//! |---|---|---|
+//! | `openapi` | the OpenAPI description, for clients that send JSON | `proto/openapi.json` |
+//! | `service-config` | deadlines and retries, for gRPC libraries | `proto/holdfast/v1/service_config.json` |
+//! | `roles` | the roles that each method needs | the table in `docs/access.md` |
+//!
+//! Everything comes from the protocol files: names, types, comments and options.
 
 mod document;
+mod roles;
 mod schema;
+mod service_config;
 
 use std::error::Error;
 use std::path::Path;
@@ -15,10 +21,12 @@ use prost_reflect::DescriptorPool;
 fn main() -> Result<(), Box<dyn Error>> {
     // Read at run time: another clone with the same target directory may have built this program.
     let root = Path::new(&std::env::var("CARGO_MANIFEST_DIR")?).join("../../proto");
-    println!(
-        "{}",
-        serde_json::to_string_pretty(&document::of(&compiled(&root)?)?)?
-    );
+    match std::env::args().nth(1).as_deref() {
+        Some("openapi") => println!("{:#}", document::of(&compiled(&root)?)?),
+        Some("service-config") => println!("{:#}", service_config::document()),
+        Some("roles") => print!("{}", roles::table()),
+        _ => return Err("say what to print: openapi, service-config or roles".into()),
+    }
     Ok(())
 }
 

@@ -303,7 +303,7 @@ fn request_fields_say_how_they_behave() {
         for line in source.lines().map(str::trim) {
             if let Some(opened) = line.strip_suffix(" {") {
                 inside.push(opened.to_owned());
-            } else if line == "}" {
+            } else if line == "}" || line == "};" {
                 inside.pop();
             }
             let in_request = inside.last().is_some_and(|message| {

@@ -1,0 +1,119 @@
+//! The public methods, with all that the protocol declares about them.
+//!
+//! Each method has the option `method_rules` (`proto/holdfast/v1/method_rules.proto`). From it,
+//! the build script makes a static [`Method`], such as [`GET_ACCOUNT`], and implements [`Rpc`] for
+//! the method's request. Nodes and clients keep no lists of methods themselves.
+//!
+//! Code that needs an item for each method passes a macro to
+//! [`for_each_unary_method`](crate::for_each_unary_method). The macro is called with the method's
+//! [`Route`], its names in [`v1`], and its comment:
+//!
+//! ```text
+//! CurrentNode get_account(GetAccountRequest) -> GetAccountResponse,
+//!     account_service_client::AccountServiceClient, " Reads one account."
+//! ```
+
+use std::time::Duration;
+
+use holdfast_types::Role;
+use prost::Message;
+
+use crate::v1;
+pub use crate::v1::method_rules::{Audit, Effect, Permit, Route};
+pub use crate::v1::service_rules::Port;
+
+/// A public method. None of its enums is `Unspecified`.
+#[derive(Debug)]
+pub struct Method {
+    /// Its path without the leading slash, such as `holdfast.v1.AccountService/GetAccount`.
+    pub name: &'static str,
+    /// Its place in [`ALL`]. It differs between releases.
+    pub number: usize,
+    /// Whether its requests or responses are streams.
+    pub is_stream: bool,
+    /// The port that serves it.
+    pub port: Port,
+    /// What a repeated request does.
+    pub effect: Effect,
+    /// Which node answers.
+    pub route: Route,
+    /// The permit that a call needs.
+    pub permit: Permit,
+    /// How long a call without a deadline may take.
+    pub deadline: Duration,
+    /// How long any call may take.
+    pub deadline_max: Duration,
+    /// Who may call it.
+    pub callers: Callers,
+    /// Which calls are in the audit log.
+    pub audit: Audit,
+}
+
+impl Method {
+    /// The full name of its service, and its own name.
+    pub fn service_and_verb(&self) -> (&'static str, &'static str) {
+        self.name.split_once('/').expect("a path has a slash")
+    }
+
+    /// Whether it is served on the client port, like all methods about accounts.
+    pub fn is_on_client_port(&self) -> bool {
+        self.port == Port::Client
+    }
+
+    /// Whether its calls have request ids, which make them safe to repeat. An import resumes in
+    /// its own way.
+    pub fn has_request_id(&self) -> bool {
+        self.effect == Effect::Once && !self.is_stream
+    }
+
+    /// Whether its calls return data of the node that they have a permit of. That is not so for
+    /// imports, and the status of a node needs no permit.
+    pub fn reads(&self) -> bool {
+        self.effect == Effect::Read && self.permit != Permit::None
+    }
+
+    /// Whether its calls should be answered soon. A stream lasts as long as its caller wants, and a
+    /// change of members as long as the data takes.
+    pub fn is_quick(&self) -> bool {
+        matches!(self.permit, Permit::Read | Permit::Write)
+    }
+}
+
+/// Who may call a method.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Callers {
+    /// All callers, even those without a role.
+    All,
+    /// Callers with one of these roles, and operators. The role with the fewest rights comes first.
+    With(&'static [Role]),
+}
+
+impl Callers {
+    /// Whether this role is enough.
+    pub fn include(self, role: Role) -> bool {
+        match self {
+            Callers::All => true,
+            Callers::With(roles) => role == Role::Operator || roles.contains(&role),
+        }
+    }
+}
+
+/// The request of a public method.
+pub trait Rpc: Message + Default + Clone + 'static {
+    /// Its method.
+    const METHOD: &'static Method;
+    /// The method's response.
+    type Response: Message + Default;
+
+    /// Its field `request_id`, if it has one.
+    fn request_id_mut(&mut self) -> Option<&mut String> {
+        None
+    }
+
+    /// Its field `consistency`, if it has one.
+    fn consistency_mut(&mut self) -> Option<&mut Option<v1::Consistency>> {
+        None
+    }
+}
+
+include!(concat!(env!("OUT_DIR"), "/methods.rs"));

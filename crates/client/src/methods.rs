@@ -1,0 +1,104 @@
+//! One function for each method without streams, made from the protocol. The method's options say
+//! which port serves it, and when it may be retried. Its comment is the function's documentation.
+
+use holdfast_api::methods::{self, Rpc};
+use holdfast_api::v1;
+use tonic::transport::Channel;
+use v1::account_service_client::AccountServiceClient;
+
+use crate::call::{Call, Effect};
+use crate::client::{ANSWER_BYTES_MAX, Client};
+use crate::cluster::NodeClient;
+use crate::config::CallOptions;
+use crate::error::ClientError;
+use crate::request_id::new_request_id;
+
+macro_rules! method {
+    // These are written by hand. Two have no argument for their empty request, one is for
+    // followers, and a batch has many request ids.
+    ($route:ident get_status $($rest:tt)*) => {};
+    ($route:ident get_overview $($rest:tt)*) => {};
+    ($route:ident list_account_changes $($rest:tt)*) => {};
+    ($route:ident batch_change_accounts $($rest:tt)*) => {};
+
+    (ChosenNode $($method:tt)*) => { function!(NodeClient $($method)*); };
+    ($route:ident $($method:tt)*) => { function!(Client $($method)*); };
+}
+
+macro_rules! function {
+    ($owner:ident $name:ident($request:ident) -> $response:ident, $module:ident::$stub:ident, $comment:literal) => {
+        impl $owner {
+            #[doc = $comment]
+            pub async fn $name(
+                &self,
+                mut request: v1::$request,
+                options: &CallOptions,
+            ) -> Result<v1::$response, ClientError> {
+                let call = self.prepare(&mut request, options)?;
+                call.run(request, |channel, request| async move {
+                    let stub = v1::$module::$stub::new(channel);
+                    stub.max_decoding_message_size(ANSWER_BYTES_MAX)
+                        .$name(request)
+                        .await
+                })
+                .await
+            }
+        }
+    };
+}
+
+holdfast_api::for_each_unary_method!(method);
+
+/// The stub for imports, exports and batches of changes.
+pub(crate) fn account_service(channel: Channel) -> AccountServiceClient<Channel> {
+    AccountServiceClient::new(channel).max_decoding_message_size(ANSWER_BYTES_MAX)
+}
+
+impl Client {
+    /// Completes a request, and returns its call on the port that serves it.
+    fn prepare<'a, R: Rpc>(
+        &'a self,
+        request: &mut R,
+        options: &'a CallOptions,
+    ) -> Result<Call<'a>, ClientError> {
+        let effect = complete(request, options);
+        if R::METHOD.is_on_client_port() {
+            Ok(self.call(options, effect))
+        } else {
+            self.admin_call(options, effect)
+        }
+    }
+}
+
+impl NodeClient {
+    /// Completes a request, and returns its call on this node.
+    fn prepare<'a, R: Rpc>(
+        &'a self,
+        request: &mut R,
+        options: &'a CallOptions,
+    ) -> Result<Call<'a>, ClientError> {
+        Ok(self.call(options, complete(request, options)))
+    }
+}
+
+/// Gives a request the consistency and the request id that it lacks. Returns what its call may
+/// change.
+fn complete<R: Rpc>(request: &mut R, options: &CallOptions) -> Effect {
+    if let Some(consistency @ None) = request.consistency_mut() {
+        consistency.clone_from(&options.consistency);
+    }
+    match (R::METHOD.effect, request.request_id_mut()) {
+        (methods::Effect::Read, _) => Effect::Read,
+        (methods::Effect::Once, Some(id)) => {
+            let drawn = id.is_empty() && options.request_id.is_none();
+            if id.is_empty() {
+                *id = options.request_id.unwrap_or_else(new_request_id).to_string();
+            }
+            Effect::Once {
+                request_id: Some(id.clone()),
+                drawn,
+            }
+        }
+        _ => Effect::Plain,
+    }
+}

@@ -1,0 +1,32 @@
+//! The manual's table of the roles that may call each method.
+
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+
+use holdfast_api::methods;
+use holdfast_types::Role;
+
+/// The table in Markdown. The methods of a service that admit the same roles share a row. The
+/// services for applications come first, and in each service the methods for the most roles.
+pub(crate) fn table() -> String {
+    let mut rows: BTreeMap<_, Vec<String>> = BTreeMap::new();
+    for method in methods::ALL {
+        let (service, verb) = method.service_and_verb();
+        let admitted = Role::ALL.map(|role| method.callers.include(role));
+        let row = rows.entry((method.port, service, Reverse(admitted)));
+        row.or_default().push(format!("`{verb}`"));
+    }
+    let roles = Role::ALL.map(|role| format!(" `{}` |", role.name())).concat();
+    let mut table = format!(
+        "| service | methods |{roles}\n|---|---|{}\n",
+        ":-:|".repeat(Role::ALL.len())
+    );
+    for ((_, service, Reverse(admitted)), verbs) in rows {
+        let service = service
+            .trim_start_matches("holdfast.v1.")
+            .trim_end_matches("Service");
+        let marks = admitted.map(|may| if may { " ✓ |" } else { " |" }).concat();
+        table += &format!("| {service} | {} |{marks}\n", verbs.join(", "));
+    }
+    table
+}

@@ -1,0 +1,49 @@
+//! The service config, with which plain gRPC libraries balance, wait and retry as Holdfast needs.
+
+use std::collections::BTreeMap;
+
+use holdfast_api::methods::{self, Effect, Method};
+use serde_json::{Value, json};
+
+/// A call that waits for a connection fails only at its deadline. With a longer deadline than this,
+/// a wrong address would go unnoticed for too long.
+const WAIT_S_MAX: u64 = 30;
+
+/// The config. Methods with the same deadline and retries share an entry.
+pub(crate) fn document() -> Value {
+    let mut groups: BTreeMap<(u64, bool), Vec<Value>> = BTreeMap::new();
+    for method in methods::ALL {
+        let (service, verb) = method.service_and_verb();
+        let group = groups.entry((method.deadline.as_secs(), is_retried(method)));
+        group
+            .or_default()
+            .push(json!({ "service": service, "method": verb }));
+    }
+    let entries = groups.into_iter().map(|((deadline_s, is_retried), names)| {
+        let mut entry = json!({ "name": names, "timeout": format!("{deadline_s}s") });
+        if deadline_s <= WAIT_S_MAX {
+            entry["waitForReady"] = true.into();
+        }
+        if is_retried {
+            // Together, the waits outlast an election.
+            entry["retryPolicy"] = json!({
+                "maxAttempts": 5,
+                "initialBackoff": "0.2s",
+                "maxBackoff": "2s",
+                "backoffMultiplier": 2,
+                "retryableStatusCodes": ["UNAVAILABLE"],
+            });
+        }
+        entry
+    });
+    json!({
+        "loadBalancingConfig": [{ "round_robin": {} }],
+        "healthCheckConfig": { "serviceName": "holdfast.v1.AccountService" },
+        "methodConfig": entries.collect::<Vec<_>>(),
+    })
+}
+
+/// Streams have their own ways to resume.
+fn is_retried(method: &Method) -> bool {
+    !method.is_stream && matches!(method.effect, Effect::Read | Effect::Once)
+}
