@@ -1,4 +1,9 @@
-//! What all other folders use: deadlines, failures, permits, guards, traces and the table of methods.
+//! The small parts that all other folders use. None of them knows the node that it belongs to.
+//!
+//! A call has a `deadline`, a `trace` with `stages` and `spans`, and may end in a `failure`.
+//! `methods` says what each kind of call needs, and `admission` limits how many run at once.
+//! `disk` and `clock` guard against a full disk and a wrong clock. `lifecycle` has the phase of the
+//! node, and `alarms` what an operator should look at.
 
 pub(crate) mod admission;
 pub(crate) mod alarms;

@@ -18,15 +18,10 @@
 pub(crate) mod certificate;
 pub(crate) mod shown;
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::Duration;
 
-use holdfast_accounts::Versioned;
 use holdfast_markers::planted;
-use holdfast_storage::engine::{EngineError, View};
-use holdfast_storage::schema;
-use holdfast_types::{AccessRules, Caller, Role};
-use holdfast_wire::status::{Problem, Reason};
+use holdfast_wire::status::Reason;
 use holdfast_wire::v1;
 use tonic::metadata::MetadataMap;
 use tonic::{Extensions, Status};
@@ -35,10 +30,10 @@ use crate::base::alarms::Condition;
 use crate::base::declared::{self, Callers};
 use crate::base::failure::Failure;
 use crate::base::methods;
-use crate::calls::audit;
 use crate::calls::call::{self, Call};
-use crate::core::Core;
-use crate::shard::reads;
+use crate::calls::{Calls, audit};
+use crate::shard::rules::require;
+use crate::shard::{Shard, reads};
 use crate::transport::{self, Shown};
 
 /// How long the confirmation of a refusal may take. Longer than an election.
@@ -46,68 +41,22 @@ const CONFIRM: Duration = Duration::from_secs(3);
 /// How often the caller of a stream is checked.
 const CHECK_STREAM: Duration = Duration::from_secs(1);
 
-/// Caches the rules, because every call needs them. The row is read once per view, and decoded
-/// again only if it has changed.
-#[derive(Default)]
-pub(crate) struct AccessCache(Mutex<Option<LastRead>>);
-
-struct LastRead {
-    rules: Option<Arc<Versioned<AccessRules>>>,
-    /// The view that the rules were read from, which is recognised by its address. While this
-    /// reference exists, no other view can have the same address.
-    view: Weak<dyn View>,
-}
-
-impl AccessCache {
-    /// The rules in this view. `None`: there has never been one.
-    pub(crate) fn read(
-        &self,
-        view: &Arc<dyn View>,
-    ) -> Result<Option<Arc<Versioned<AccessRules>>>, EngineError> {
-        let known = match &*self.lock() {
-            Some(last) if std::ptr::addr_eq(last.view.as_ptr(), Arc::as_ptr(view)) => {
-                return Ok(last.rules.clone());
-            }
-            last => last.as_ref().and_then(|last| last.rules.clone()),
-        };
-        let rules = schema::access::read_again(&**view, known.as_ref())?;
-        *self.lock() = Some(LastRead {
-            rules: rules.clone(),
-            view: Arc::downgrade(view),
-        });
-        Ok(rules)
-    }
-
-    fn lock(&self) -> MutexGuard<'_, Option<LastRead>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-}
-
-/// The rules that this node has applied. `None`: it enforces none.
-pub(crate) fn rules(core: &Core) -> Result<Option<Arc<Versioned<AccessRules>>>, Failure> {
-    if !transport::knows_callers(core.tls.as_ref()) {
-        return Ok(None);
-    }
-    let rules = core.access.read(&core.group.view());
-    rules.map_err(|error| core.stop_on_unreadable_row(&error))
-}
-
 /// Refuses a caller without a valid certificate or a role for this method, by the rules that this
 /// node has applied.
-pub(crate) fn check(core: &Core, method: &str, call: &Call) -> Result<(), Failure> {
-    certificate::check(core, call)?;
+pub(crate) fn check(shard: &Shard, method: &str, call: &Call) -> Result<(), Failure> {
+    certificate::check(shard, call)?;
     match declared::declared(method).callers {
         Callers::All => Ok(()),
-        Callers::With(roles) => require(core, &call.caller, roles),
+        Callers::With(roles) => require(shard, &call.caller, roles),
     }
 }
 
 /// Refuses a request for the console or the metrics, if their port knows its callers. They show the
 /// same as GetOverview, so they need the same role.
 #[cfg_attr(madsim, allow(dead_code, reason = "there is no HTTP in simulation"))]
-pub(crate) fn check_observer(core: &Core, extensions: &Extensions) -> Result<(), Status> {
-    let is_guarded = core.config.tls.as_ref().is_some_and(|tls| tls.metrics);
-    let tls = core.tls.as_ref().filter(|_| is_guarded);
+pub(crate) fn check_observer(calls: &Calls, extensions: &Extensions) -> Result<(), Status> {
+    let is_guarded = calls.node.config.tls.as_ref().is_some_and(|tls| tls.metrics);
+    let tls = calls.node.tls.as_ref().filter(|_| is_guarded);
     let caller = match tls.map_or(Shown::NotAsked, |tls| tls.shown(extensions)) {
         Shown::NotAsked => return Ok(()),
         Shown::Nothing => return Err(Status::unauthenticated("this page needs a client certificate")),
@@ -120,31 +69,20 @@ pub(crate) fn check_observer(core: &Core, extensions: &Extensions) -> Result<(),
         address: transport::caller_address(extensions),
         ..Call::of_the_cluster(method.default)
     };
-    check(core, method.name, &call).map_err(|refusal| {
-        audit::refused(core, &call, method, refusal.reason());
+    check(&calls.shard, method.name, &call).map_err(|refusal| {
+        audit::refused(calls, &call, method, refusal.reason());
         refusal.for_node()
     })
 }
 
-/// Refuses a caller that has none of these roles, by the rules that this node has applied.
-/// Operators always pass. The refusal names the first role.
-pub(crate) fn require(core: &Core, caller: &Caller, roles: &[Role]) -> Result<(), Failure> {
-    match rules(core)? {
-        Some(rules) if !rules.value.allow(caller.as_str(), roles) => {
-            Err(refusal(&rules.value, caller.as_str(), roles).into())
-        }
-        _ => Ok(()),
-    }
-}
-
 /// Refuses a call whose caller has no role for this method. If that cannot be confirmed, the
 /// failure says so.
-pub(crate) async fn admit(core: &Core, method: &str, call: &Call) -> Result<(), Failure> {
-    match check(core, method, call) {
+pub(crate) async fn admit(shard: &Shard, method: &str, call: &Call) -> Result<(), Failure> {
+    match check(shard, method, call) {
         Err(refusal) if refusal.reason() == Reason::RoleMissing && !planted!("refused-by-old-rules") => {
             // Boxed. Otherwise the future of every call would reserve memory for this rare step.
-            Box::pin(reads::read_barrier(core, call.deadline.at_most(CONFIRM))).await?;
-            check(core, method, call)
+            Box::pin(reads::read_barrier(shard, call.deadline.at_most(CONFIRM))).await?;
+            check(shard, method, call)
         }
         checked => checked,
     }
@@ -153,7 +91,7 @@ pub(crate) async fn admit(core: &Core, method: &str, call: &Call) -> Result<(), 
 /// Runs the work of a stream, and ends it when its caller loses the role for this method, or its
 /// certificate is revoked or expires.
 pub(crate) async fn while_allowed(
-    core: &Core,
+    shard: &Shard,
     method: &str,
     call: &Call,
     work: impl Future<Output = Result<(), Failure>>,
@@ -161,7 +99,7 @@ pub(crate) async fn while_allowed(
     let refused = async {
         loop {
             tokio::time::sleep(CHECK_STREAM).await;
-            if let Err(refusal) = check(core, method, call) {
+            if let Err(refusal) = check(shard, method, call) {
                 return refusal;
             }
         }
@@ -173,34 +111,13 @@ pub(crate) async fn while_allowed(
     }
 }
 
-/// The refusal of a caller that has none of these roles. It names the one with the fewest rights.
-fn refusal(rules: &AccessRules, caller: &str, roles: &[Role]) -> Problem {
-    let missing = roles.first().copied().unwrap_or(Role::Operator).name();
-    let has = match rules.roles_of(caller) {
-        roles if roles.is_empty() => "no role".to_owned(),
-        roles => format!("only {}", names(roles).join(", ")),
-    };
-    let sufficient = names(roles.iter().copied().chain([Role::Operator])).join(",");
-    Problem::new(
-        Reason::RoleMissing,
-        format!("this needs the role {missing}, but {caller:?} has {has}"),
-    )
-    .fact("caller", caller)
-    .fact("missing_role", missing)
-    .fact("sufficient_roles", sufficient)
-}
-
-fn names(roles: impl IntoIterator<Item = Role>) -> Vec<&'static str> {
-    roles.into_iter().map(Role::name).collect()
-}
-
 /// The alarm of a node that does not enforce the rules.
-pub(crate) fn conditions(core: &Core) -> Option<Condition> {
-    if transport::knows_callers(core.tls.as_ref()) {
+pub(crate) fn conditions(shard: &Shard) -> Option<Condition> {
+    if transport::knows_callers(shard.node.tls.as_ref()) {
         return None;
     }
-    let rules = core.access.read(&core.group.view());
-    let rules = rules.map_err(|error| core.stop_on_unreadable_row(&error));
+    let rules = shard.access.read(&shard.group.view());
+    let rules = rules.map_err(|error| shard.stop_on_unreadable_row(&error));
     let rules = rules.ok().flatten()?;
     if rules.value.roles.is_empty() {
         return None;
@@ -212,37 +129,4 @@ pub(crate) fn conditions(core: &Core) -> Option<Condition> {
         member: None,
         what: what.to_owned(),
     })
-}
-
-#[cfg(test)]
-mod tests {
-    use std::collections::{BTreeMap, BTreeSet};
-
-    use super::*;
-
-    #[test]
-    fn a_refusal_names_the_missing_role() {
-        let rules = AccessRules {
-            revision: 1,
-            roles: BTreeMap::from([("crm".to_owned(), BTreeSet::from([Role::Pipeline, Role::Reader]))]),
-            revoked: BTreeMap::new(),
-        };
-        let problem = refusal(&rules, "crm", &[Role::Support, Role::Login]);
-        assert!(
-            problem
-                .message
-                .starts_with("this needs the role support, but \"crm\" has only reader, pipeline"),
-            "{}",
-            problem.message
-        );
-        assert_eq!(problem.metadata["missing_role"], "support");
-        assert_eq!(problem.metadata["sufficient_roles"], "support,login,operator");
-        assert_eq!(problem.retry_after, None);
-        let problem = refusal(&rules, "shop", &[]);
-        assert!(
-            problem
-                .message
-                .contains("role operator, but \"shop\" has no role")
-        );
-    }
 }

@@ -36,9 +36,8 @@ use crate::base::methods::{self, Method};
 use crate::base::metric_definitions::AUDIT_RECORDS_LOST_TOTAL;
 use crate::calls::access::shown::Allowances;
 use crate::calls::call::Call;
-use crate::calls::router;
-use crate::core::Core;
-use crate::shard::realms;
+use crate::calls::{Calls, router};
+use crate::shard::{Shard, realms};
 use crate::write::feature_level;
 
 pub(crate) use storage::trim;
@@ -110,16 +109,16 @@ impl Begun {
 
     /// Records the call if it belongs into the log. `error`: why it failed, if it did. `deadline`:
     /// that of the call.
-    pub(crate) async fn ended(self, core: &Arc<Core>, error: Option<Reason>, deadline: Deadline) {
+    pub(crate) async fn ended(self, calls: &Arc<Calls>, error: Option<Reason>, deadline: Deadline) {
         if let Some(reason) = error.filter(|reason| is_refusal(*reason)) {
-            refused(core, &self.call, self.method, reason);
-        } else if self.record(core, error) {
+            refused(calls, &self.call, self.method, reason);
+        } else if self.record(calls, error) {
             // Boxed. Otherwise the future of every call would reserve memory for this rare step.
             Box::pin(async {
                 // If this takes too long, the record is stored later. The answer must still arrive
                 // in time.
                 let patience = PATIENCE.min(deadline.left() / 2);
-                drop(tokio::time::timeout(patience, flush(core)).await);
+                drop(tokio::time::timeout(patience, flush(calls)).await);
             })
             .await;
         }
@@ -127,7 +126,7 @@ impl Begun {
 
     /// Records the call with its request, if the log has all calls of the method. Returns whether
     /// it has.
-    fn record(&self, core: &Core, error: Option<Reason>) -> bool {
+    fn record(&self, calls: &Calls, error: Option<Reason>) -> bool {
         let Some((audited, request)) = &self.request else {
             return false;
         };
@@ -152,7 +151,7 @@ impl Begun {
             Audited::Exports => AuditKind::Export,
             _ => AuditKind::Act,
         };
-        record(core, kind, call, [entry]);
+        record(calls, kind, call, [entry]);
         true
     }
 }
@@ -160,14 +159,14 @@ impl Begun {
 /// Records a call whose caller goes away before the answer, because its change may still take
 /// effect.
 pub(crate) struct Unfinished<'a> {
-    core: &'a Core,
+    calls: &'a Calls,
     begun: Option<&'a Begun>,
 }
 
 impl<'a> Unfinished<'a> {
-    pub(crate) fn new(core: &'a Core, begun: &'a Begun) -> Self {
+    pub(crate) fn new(calls: &'a Calls, begun: &'a Begun) -> Self {
         let begun = Some(begun);
-        Unfinished { core, begun }
+        Unfinished { calls, begun }
     }
 
     /// The work has ended, so [`Begun::ended`] records the call.
@@ -179,7 +178,7 @@ impl<'a> Unfinished<'a> {
 impl Drop for Unfinished<'_> {
     fn drop(&mut self) {
         if let Some(begun) = self.begun {
-            begun.record(self.core, Some(Reason::OutcomeUnknown));
+            begun.record(self.calls, Some(Reason::OutcomeUnknown));
         }
     }
 }
@@ -192,50 +191,50 @@ fn is_refusal(reason: Reason) -> bool {
 }
 
 /// Records that a caller lacked a role or a valid certificate.
-pub(crate) fn refused(core: &Core, call: &Call, method: &Method, reason: Reason) {
+pub(crate) fn refused(calls: &Calls, call: &Call, method: &Method, reason: Reason) {
     let call = AuditedCall {
         error: reason_name(reason).to_owned(),
         ..audited_call(call, method.name)
     };
-    record(core, AuditKind::Refusal, call, [AuditEntry::default()]);
+    record(calls, AuditKind::Refusal, call, [AuditEntry::default()]);
 }
 
 /// Records that a caller has read the credentials of an account.
-pub(crate) fn credentials_read(core: &Core, call: &Call, actor: Actor, account: &str) {
+pub(crate) fn credentials_read(calls: &Calls, call: &Call, actor: Actor, account: &str) {
     let call = AuditedCall {
         actor: actor.actor,
         reason: actor.reason,
         ..audited_call(call, methods::GET_LOGIN_RECORD.name)
     };
-    record(core, AuditKind::CredentialRead, call, [about(account)]);
+    record(calls, AuditKind::CredentialRead, call, [about(account)]);
 }
 
 /// Records what a call has done to an account, if its method alone does not tell.
-pub(crate) fn effect(core: &Core, kind: AuditKind, call: &Call, method: &str, account: &str) {
-    record(core, kind, audited_call(call, method), [about(account)]);
+pub(crate) fn effect(calls: &Calls, kind: AuditKind, call: &Call, method: &str, account: &str) {
+    record(calls, kind, audited_call(call, method), [about(account)]);
 }
 
 /// Records that the cluster has purged an account after its grace period.
-pub(crate) fn purged_in_time(core: &Core, call: &Call, realm: RealmNumber, account: &AccountId) {
+pub(crate) fn purged_in_time(calls: &Calls, call: &Call, realm: RealmNumber, account: &AccountId) {
     // The purge has just read the realm, so this fails only if the node is stopping.
-    if let Ok(realm) = realms::by_number(core, &core.group.view(), realm) {
+    if let Ok(realm) = realms::by_number(&calls.shard, &calls.shard.group.view(), realm) {
         let name = account_name(&realm.value.id, account);
-        effect(core, AuditKind::Purge, call, methods::PURGE_ACCOUNT.name, &name);
+        effect(calls, AuditKind::Purge, call, methods::PURGE_ACCOUNT.name, &name);
     }
 }
 
 /// Records that a caller got these accounts: each `by_name`, or else their number. The record does
 /// not have the request, because the text of a search is personal data.
-pub(crate) fn accounts_shown(core: &Core, call: &Call, method: &Method, accounts: &[&str], by_name: bool) {
+pub(crate) fn accounts_shown(calls: &Calls, call: &Call, method: &Method, accounts: &[&str], by_name: bool) {
     let call = audited_call(call, method.name);
     if by_name {
-        record(core, AuditKind::Read, call, accounts.iter().copied().map(about));
+        record(calls, AuditKind::Read, call, accounts.iter().copied().map(about));
     } else if !accounts.is_empty() {
         let entry = AuditEntry {
             accounts_read: accounts.len() as u64,
             ..AuditEntry::default()
         };
-        record(core, AuditKind::Read, call, [entry]);
+        record(calls, AuditKind::Read, call, [entry]);
     }
 }
 
@@ -260,9 +259,9 @@ fn audited_call(call: &Call, method: &str) -> AuditedCall {
 }
 
 /// Adds entries, each for one call at this time.
-fn record(core: &Core, kind: AuditKind, call: AuditedCall, entries: impl IntoIterator<Item = AuditEntry>) {
-    let time = core.clock.now();
-    let mut collected = core
+fn record(calls: &Calls, kind: AuditKind, call: AuditedCall, entries: impl IntoIterator<Item = AuditEntry>) {
+    let time = calls.node.clock.now();
+    let mut collected = calls
         .audit
         .collected
         .lock()
@@ -285,25 +284,25 @@ fn shortened(text: String, bytes_max: usize) -> String {
 }
 
 /// Stores the records of this node, as long as it runs.
-pub(crate) async fn keep(core: Arc<Core>) {
+pub(crate) async fn keep(calls: Arc<Calls>) {
     loop {
-        storage::measure(&core);
+        storage::measure(&calls.shard);
         for _ in 0..MEASURE_STEPS {
             tokio::time::sleep(COLLECT).await;
-            flush(&core).await;
+            flush(&calls).await;
         }
     }
 }
 
 /// Stores all records, if the cluster can store them now.
-pub(crate) async fn flush(core: &Arc<Core>) {
-    let mut waiting = core.audit.waiting.lock().await;
-    waiting.put_together(core);
-    if !is_stored(core) {
+pub(crate) async fn flush(calls: &Calls) {
+    let mut waiting = calls.audit.waiting.lock().await;
+    waiting.put_together(calls);
+    if !is_stored(&calls.shard) {
         return;
     }
     while let Some((step, _)) = waiting.steps.front() {
-        if let Err(failure) = store(core, step).await {
+        if let Err(failure) = store(calls, step).await {
             tracing::debug!(reason = ?failure.reason(), "records of the audit log could not be stored yet");
             return;
         }
@@ -312,8 +311,8 @@ pub(crate) async fn flush(core: &Arc<Core>) {
 }
 
 /// Whether the cluster stores the audit log.
-pub(crate) fn is_stored(core: &Core) -> bool {
-    feature_level::is_available(core, feature_level::AUDIT)
+pub(crate) fn is_stored(shard: &Shard) -> bool {
+    feature_level::is_available(shard, feature_level::AUDIT)
 }
 
 /// The feature level at which all members can read the records of a kind.
@@ -326,9 +325,9 @@ fn level_of(kind: AuditKind) -> u32 {
     }
 }
 
-async fn store(core: &Arc<Core>, step: &AuditStep) -> Result<(), Failure> {
+async fn store(calls: &Calls, step: &AuditStep) -> Result<(), Failure> {
     let call = Call::of_the_cluster(STORE);
-    match tokio::time::timeout(STORE, router::route(core, step, &call, None)).await {
+    match tokio::time::timeout(STORE, router::route(calls, step, &call, None)).await {
         Ok(stored) => stored.map(drop),
         Err(_) => Err(Problem::outcome_unknown().into()),
     }
@@ -336,9 +335,9 @@ async fn store(core: &Arc<Core>, step: &AuditStep) -> Result<(), Failure> {
 
 impl Waiting {
     /// Takes the new records, logs them, and makes steps of them.
-    fn put_together(&mut self, core: &Core) {
+    fn put_together(&mut self, calls: &Calls) {
         let (parts, mut lost) = {
-            let mut collected = core
+            let mut collected = calls
                 .audit
                 .collected
                 .lock()
@@ -346,14 +345,19 @@ impl Waiting {
             collected.take()
         };
         for part in parts {
-            let now = core.clock.now().max(core.group.state().stamp.millis());
+            let now = calls
+                .node
+                .clock
+                .now()
+                .max(calls.shard.group.state().stamp.millis());
             self.last = now.max(Millis(self.last.0 + 1));
             let (time, records) = (self.last, part.records);
             let mut parts = Vec::new();
             for (kind, groups) in part.by_kind() {
                 log(kind, &groups);
                 // A leader of the release before would refuse the whole step.
-                if level_of(kind) == feature_level::AUDIT || feature_level::is_available(core, level_of(kind))
+                if level_of(kind) == feature_level::AUDIT
+                    || feature_level::is_available(&calls.shard, level_of(kind))
                 {
                     parts.push(AuditPart {
                         kind: kind as u32,
@@ -363,7 +367,7 @@ impl Waiting {
             }
             if !parts.is_empty() {
                 let step = AuditStep {
-                    node_id: core.node_id(),
+                    node_id: calls.node.id(),
                     time_ms: time.0,
                     parts,
                 };
@@ -372,7 +376,7 @@ impl Waiting {
         }
         while self.steps.len() > WAITING_MAX {
             let dropped = self.steps.pop_front().map_or(0, |(_, records)| records as u64);
-            if is_stored(core) {
+            if is_stored(&calls.shard) {
                 lost += dropped;
             }
         }

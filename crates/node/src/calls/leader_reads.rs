@@ -16,9 +16,10 @@ use prost::Message;
 
 use crate::base::failure::Failure;
 use crate::base::metric_definitions::READS_FORWARDED_TOTAL;
+use crate::calls::Calls;
 use crate::calls::call::Call;
 use crate::calls::router::{self, Forwardable};
-use crate::core::Core;
+use crate::shard::Shard;
 
 /// How long a read waits for this node to catch up before the leader is asked. It is much longer
 /// than a healthy node takes, so that under load the leader does not get the reads of all nodes.
@@ -30,18 +31,21 @@ pub(crate) trait Read: Forwardable + Message + Default + Clone + Sync + 'static 
     type Response: Message + Default;
 
     /// Answers it from this node's state.
-    fn answer(self, core: &Core, call: &Call)
-    -> impl Future<Output = Result<Self::Response, Failure>> + Send;
+    fn answer(
+        self,
+        calls: &Calls,
+        call: &Call,
+    ) -> impl Future<Output = Result<Self::Response, Failure>> + Send;
 }
 
 /// Answers a read here, or has the leader answer it if this node lags.
-pub(crate) async fn answer<M: Read>(core: &Core, read: M, call: &Call) -> Result<M::Response, Failure> {
-    if core.leadership().is_me {
-        return read.answer(core, call).await;
+pub(crate) async fn answer<M: Read>(calls: &Calls, read: M, call: &Call) -> Result<M::Response, Failure> {
+    if calls.shard.leadership().is_me {
+        return read.answer(calls, call).await;
     }
     let question = read.clone();
     let catch_up = CatchUp::default();
-    let mut here = std::pin::pin!(catch_up.observe(read.answer(core, call)));
+    let mut here = std::pin::pin!(catch_up.observe(read.answer(calls, call)));
     tokio::select! {
         biased;
         answer = &mut here => return answer,
@@ -50,23 +54,23 @@ pub(crate) async fn answer<M: Read>(core: &Core, read: M, call: &Call) -> Result
     tokio::select! {
         biased;
         answer = &mut here => answer,
-        Some(answer) = leaders_answer(core, &question, call) => answer,
+        Some(answer) = leaders_answer(&calls.shard, &question, call) => answer,
     }
 }
 
 /// The leader's answer. `None` if it cannot answer now, or runs a release that answers no reads of
 /// other nodes.
 async fn leaders_answer<M: Read>(
-    core: &Core,
+    shard: &Shard,
     question: &M,
     call: &Call,
 ) -> Option<Result<M::Response, Failure>> {
-    let leader = core.leadership().leader?;
-    if leader == core.node_id() {
+    let leader = shard.leadership().leader?;
+    if leader == shard.node.id() {
         return None;
     }
     reached!("reads.leader-asked");
-    let answer = router::ask::<M, M::Response>(core, leader, question, call).ok()?;
+    let answer = router::ask::<M, M::Response>(shard, leader, question, call).ok()?;
     match answer.await {
         Err(failure) if !settles(failure.reason()) => None,
         answer => {

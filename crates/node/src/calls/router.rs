@@ -23,9 +23,9 @@ use crate::base::admission::{Permit, Work};
 use crate::base::failure::Failure;
 use crate::base::metric_definitions::FORWARDED_TOTAL;
 use crate::base::stages::{self, Stage};
-use crate::calls::access;
 use crate::calls::call::Call;
-use crate::core::Core;
+use crate::calls::{Calls, access};
+use crate::shard::Shard;
 use crate::transport::peers;
 
 /// How long the router waits for a leader before it reports that there is none. Longer than two
@@ -60,7 +60,7 @@ pub(crate) trait Mutation: Forwardable + Message + Default + Clone + Sync + 'sta
     /// released when the work has ended, which may be after the caller stopped waiting.
     fn run(
         self,
-        core: &Arc<Core>,
+        calls: &Calls,
         call: &Call,
         permit: Option<Arc<Permit>>,
     ) -> impl Future<Output = Result<Self::Response, Failure>> + Send;
@@ -79,38 +79,38 @@ fn final_failure(last: Failure, unknown: bool) -> Failure {
 
 /// Has the leader carry out a mutation.
 pub(crate) async fn route<M: Mutation>(
-    core: &Arc<Core>,
+    calls: &Calls,
     message: &M,
     call: &Call,
     permit: Option<Arc<Permit>>,
 ) -> Result<M::Response, Failure> {
     let mut give_up = call.deadline.at_most(PATIENCE);
-    let mut leadership = core.group.leadership();
+    let mut leadership = calls.shard.group.leadership();
     let mut pause = PAUSE;
     let mut unknown = false;
     loop {
         let seen = *leadership.borrow_and_update();
-        if seen.leader.is_none() && !core.is_member() {
+        if seen.leader.is_none() && !calls.shard.is_member() {
             reached!("router.not-a-member");
             return Err(not_a_member(unknown));
         }
         let attempt = match seen.leader {
             // As the leader, this node knows the newest access rules. It may not have known them
             // when it received the call.
-            _ if seen.is_me && seen.ready => match access::admit(core, M::name(), call).await {
-                Ok(()) => message.clone().run(core, call, permit.clone()).await,
+            _ if seen.is_me && seen.ready => match access::admit(&calls.shard, M::name(), call).await {
+                Ok(()) => message.clone().run(calls, call, permit.clone()).await,
                 Err(refusal) => Err(refusal),
             },
             _ if seen.is_me => Err(Failure::no_leader(
                 "this node has just been elected and is not ready yet",
             )),
-            Some(leader) if leader != core.node_id() => {
+            Some(leader) if leader != calls.node.id() => {
                 tokio::select! {
                     biased;
-                    result = forward(core, leader, message, call) => result,
+                    result = forward(&calls.shard, leader, message, call) => result,
                     // The leader may be frozen or cut off. Its successor can be asked if repeating
                     // the mutation is safe.
-                    () = succeeded(core, leader), if M::REPEATABLE => {
+                    () = succeeded(&calls.shard, leader), if M::REPEATABLE => {
                         reached!("router.successor-asked");
                         Err(Problem::outcome_unknown().into())
                     }
@@ -165,8 +165,8 @@ fn not_a_member(unknown: bool) -> Failure {
 }
 
 /// Waits until a node other than `leader` leads.
-async fn succeeded(core: &Core, leader: NodeId) {
-    let mut leadership = core.group.leadership();
+async fn succeeded(shard: &Shard, leader: NodeId) {
+    let mut leadership = shard.group.leadership();
     let ended = leadership
         .wait_for(|now| now.leader.is_some_and(|now| now != leader))
         .await
@@ -179,14 +179,14 @@ async fn succeeded(core: &Core, leader: NodeId) {
 
 /// Forwards a mutation to the leader.
 async fn forward<M: Mutation>(
-    core: &Core,
+    shard: &Shard,
     leader: NodeId,
     message: &M,
     call: &Call,
 ) -> Result<M::Response, Failure> {
     // An import may outlast its certificate, whose dates the leader does not know.
-    access::certificate::check(core, call)?;
-    let answer = ask::<M, M::Response>(core, leader, message, call)?;
+    access::certificate::check(shard, call)?;
+    let answer = ask::<M, M::Response>(shard, leader, message, call)?;
     reached!("router.forwarded");
     let result = answer.await;
     match &result {
@@ -202,12 +202,12 @@ async fn forward<M: Mutation>(
 /// Sends a request to the leader. Fails if the leader cannot be asked. Otherwise, the result is the
 /// answer to wait for.
 pub(crate) fn ask<M: Forwardable + Message, R: Message + Default>(
-    core: &Core,
+    shard: &Shard,
     leader: NodeId,
     message: &M,
     call: &Call,
 ) -> Result<impl Future<Output = Result<R, Failure>> + Send, Failure> {
-    let address = core.group.with_member(leader, |member| member.peer.clone());
+    let address = shard.group.with_member(leader, |member| member.peer.clone());
     let Some(address) = address else {
         return Err(Failure::no_leader(format!(
             "node {leader} leads, but its address is not known yet"
@@ -218,9 +218,9 @@ pub(crate) fn ask<M: Forwardable + Message, R: Message + Default>(
         return Err(Problem::deadline(holdfast_wire::status::OutcomeView::NotApplied).into());
     }
     let span_id = stages::enter(Stage::Forward);
-    let mut client = core.peers.client(&address)?;
+    let mut client = shard.node.peers.client(&address)?;
     let mut request = tonic::Request::new(ForwardRequest {
-        header: Some(core.peers.header(leader)),
+        header: Some(shard.node.peers.header(leader)),
         method: M::name().to_owned(),
         request: message.encode_to_vec().into(),
         caller: call.caller.as_str().to_owned(),

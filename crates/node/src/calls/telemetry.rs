@@ -19,12 +19,12 @@ use crate::base::metric_definitions::SLOW_REQUESTS_TOTAL;
 use crate::base::spans::RequestSpans;
 use crate::base::stages::Timeline;
 use crate::base::trace::{TRACEPARENT, TraceContext};
+use crate::calls::Calls;
 use crate::calls::slow_requests::Ended;
-use crate::core::Core;
 
 /// A request in progress. It ends when this is dropped, whether it was answered or given up.
 pub(crate) struct Running<'a> {
-    core: &'a Core,
+    calls: &'a Calls,
     method: &'a str,
     trace: &'a TraceContext,
     forwarded: bool,
@@ -36,9 +36,9 @@ pub(crate) struct Running<'a> {
 
 impl<'a> Running<'a> {
     /// `forwarded`: another node has forwarded the request to this one.
-    pub(crate) fn begin(core: &'a Core, method: &'a str, trace: &'a TraceContext, forwarded: bool) -> Self {
+    pub(crate) fn begin(calls: &'a Calls, method: &'a str, trace: &'a TraceContext, forwarded: bool) -> Self {
         Running {
-            core,
+            calls,
             method,
             trace,
             forwarded,
@@ -80,13 +80,13 @@ impl Drop for Running<'_> {
             duration: self.elapsed(),
             forwarded: self.forwarded,
         };
-        let clock = &self.core.clock;
-        let slow_requests = &self.core.slow_requests;
+        let clock = &self.calls.node.clock;
+        let slow_requests = &self.calls.slow_requests;
         // A forwarded request is counted by the node that received it from the client.
         if slow_requests.ended(|| clock.now(), &ended, &self.timeline) && !self.forwarded {
             metrics::counter!(SLOW_REQUESTS_TOTAL).increment(1);
         }
-        if let Some(exporter) = &self.core.exporter
+        if let Some(exporter) = &self.calls.exporter
             && let Some(spans) = self.spans()
         {
             exporter.send(spans);
@@ -96,21 +96,21 @@ impl Drop for Running<'_> {
 
 /// Counts a call while it runs and when it ends, even if the caller leaves before the end.
 struct Observed<'a> {
-    core: &'a Core,
+    calls: &'a Calls,
     method: &'static Method,
     series: &'static Series,
     request: Running<'a>,
 }
 
 impl<'a> Observed<'a> {
-    fn begin(core: &'a Core, method: &'static Method, trace: &'a TraceContext) -> Self {
+    fn begin(calls: &'a Calls, method: &'static Method, trace: &'a TraceContext) -> Self {
         let series = method.series();
         series.in_flight.increment(1);
         Observed {
-            core,
+            calls,
             method,
             series,
-            request: Running::begin(core, method.name, trace, false),
+            request: Running::begin(calls, method.name, trace, false),
         }
     }
 }
@@ -125,7 +125,7 @@ impl Drop for Observed<'_> {
         }
         self.series.duration.record(took.as_secs_f64());
         if self.method.is_quick() {
-            self.core.load.ended(self.method, code, took);
+            self.calls.load.ended(self.method, code, took);
         }
     }
 }
@@ -143,7 +143,7 @@ pub(crate) struct ResponseMetadata<L> {
 
 /// Runs a call in its span and counts it.
 pub(crate) async fn observe<T>(
-    core: &Core,
+    calls: &Calls,
     method: &'static Method,
     trace: &TraceContext,
     extra: ResponseMetadata<impl FnOnce() -> Option<String>>,
@@ -152,7 +152,7 @@ pub(crate) async fn observe<T>(
     use tracing::Instrument;
 
     let span = span(method, trace);
-    let mut observed = Observed::begin(core, method, trace);
+    let mut observed = Observed::begin(calls, method, trace);
     let call = observed.request.timeline.clone().follow(call);
     let result = call.instrument(span.clone()).await.map_err(Status::from);
     observed.request.code = result.as_ref().map_or_else(Status::code, |_| Code::Ok);

@@ -15,20 +15,23 @@ mod record;
 
 use std::collections::VecDeque;
 use std::io;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use holdfast_backup::{BackupError, Key, Place, time_text};
 use holdfast_types::Millis;
 use holdfast_wire::v1;
-use tokio::time::Instant;
 
 pub(crate) use self::archiver::archive_log;
 pub(crate) use self::full::make_full_backups;
+pub(crate) use self::record::backup_message;
 use crate::base::alarms::Condition;
 use crate::base::metric_definitions::{BACKUP_RUNNING_SECONDS, LOG_ARCHIVE_AGE_SECONDS};
+use crate::calls::Calls;
 use crate::config::{BackupSection, Config};
-use crate::core::Core;
+use crate::node::Node;
+use crate::shard::Shard;
+use crate::streams::Streams;
 
 /// Maximum number of remembered digests. There is one per second.
 const DIGESTS_MAX: usize = 100_000;
@@ -39,8 +42,34 @@ const LATE_MS: u64 = 300_000;
 const LATE_INTERVALS: u64 = 5;
 
 /// What this node knows about the backups of its cluster.
+pub(crate) struct Backups {
+    node: Arc<Node>,
+    shard: Arc<Shard>,
+    calls: Arc<Calls>,
+    streams: Arc<Streams>,
+    archive: Archive,
+}
+
+impl Backups {
+    pub(crate) fn new(streams: &Arc<Streams>) -> Self {
+        Backups {
+            node: streams.node.clone(),
+            shard: streams.shard.clone(),
+            calls: streams.calls.clone(),
+            streams: streams.clone(),
+            archive: Archive::default(),
+        }
+    }
+
+    /// The last moment that the archived log reaches, as far as this node knows.
+    pub(crate) fn archived_until(&self) -> Option<Millis> {
+        self.archive.lock().archived_until
+    }
+}
+
+/// How far the backups have come, and what keeps them from going on.
 #[derive(Debug, Default)]
-pub(crate) struct Backups(Mutex<State>);
+struct Archive(Mutex<State>);
 
 #[derive(Debug, Default)]
 struct State {
@@ -56,8 +85,6 @@ struct State {
     full_problem: Option<String>,
     /// Why expired backups are still there.
     deletion_problem: Option<String>,
-    /// When the backups began that this node sends its state to, oldest first.
-    running: Vec<Weak<Instant>>,
 }
 
 /// Why a backup was not made.
@@ -95,11 +122,11 @@ fn present_key(section: &BackupSection) -> Result<Option<Key>, BackupError> {
 }
 
 /// Opens the configured folder or bucket, as soon as that is possible.
-async fn open_place(core: &Core, section: &BackupSection) -> Place {
+async fn open_place(backups: &Backups, section: &BackupSection) -> Place {
     loop {
         match Place::open(&section.place) {
             Ok(place) => return place,
-            Err(error) => core.backups.note_log_problem(Some(error.into())),
+            Err(error) => backups.archive.note_log_problem(Some(error.into())),
         }
         tokio::time::sleep(Duration::from_secs(section.log_interval_seconds)).await;
     }
@@ -115,29 +142,9 @@ pub fn backup_warning(config: &Config) -> Option<String> {
     Some(format!("[backup]: {error}"))
 }
 
-impl Backups {
-    /// The last moment that the archived log reaches, as far as this node knows.
-    pub(crate) fn archived_until(&self) -> Option<Millis> {
-        self.lock().archived_until
-    }
-
+impl Archive {
     fn lock(&self) -> MutexGuard<'_, State> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    /// Counts a backup as running until the result is dropped.
-    pub(crate) fn running(&self) -> Arc<Instant> {
-        let begun = Arc::new(Instant::now());
-        self.lock().running.push(Arc::downgrade(&begun));
-        begun
-    }
-
-    /// For how long the oldest of the running backups has run.
-    fn running_time(&self) -> Duration {
-        let running = &mut self.lock().running;
-        running.retain(|begun| begun.strong_count() > 0);
-        let oldest = running.iter().find_map(Weak::upgrade);
-        oldest.map_or(Duration::ZERO, |begun| begun.elapsed())
     }
 
     /// Notes how the last look at the archive ended. The log shows when trouble begins.
@@ -182,15 +189,15 @@ impl Backups {
 }
 
 /// Remembers the digest of the present state, and keeps the gauges up to date. Called every second.
-pub(crate) fn record(core: &Core) {
-    metrics::gauge!(BACKUP_RUNNING_SECONDS).set(core.backups.running_time().as_secs_f64());
-    if core.config.backup.is_none() {
+pub(crate) fn record(backups: &Backups) {
+    metrics::gauge!(BACKUP_RUNNING_SECONDS).set(backups.streams.running_backups.longest().as_secs_f64());
+    if backups.node.config.backup.is_none() {
         return;
     }
-    let (index, state) = core.group.applied();
-    core.backups.note_digest(index, state.digest);
-    let until = core.backups.lock().archived_until;
-    let age_ms = until.map(|until| core.clock.now().0.saturating_sub(until.0));
+    let (index, state) = backups.shard.group.applied();
+    backups.archive.note_digest(index, state.digest);
+    let until = backups.archive.lock().archived_until;
+    let age_ms = until.map(|until| backups.node.clock.now().0.saturating_sub(until.0));
     let age_s = age_ms.map_or(f64::INFINITY, |age_ms| {
         Duration::from_millis(age_ms).as_secs_f64()
     });
@@ -198,16 +205,16 @@ pub(crate) fn record(core: &Core) {
 }
 
 /// The alarm about backups.
-pub(crate) fn condition(core: &Core) -> Option<Condition> {
-    let section = core.config.backup.as_ref()?;
-    let state = core.backups.lock();
+pub(crate) fn condition(backups: &Backups) -> Option<Condition> {
+    let section = backups.node.config.backup.as_ref()?;
+    let state = backups.archive.lock();
     let limit_ms = LATE_MS.max(section.log_interval_seconds * 1_000 * LATE_INTERVALS);
     let since = state
         .archived_until
-        .max(Some(core.started_wall))
+        .max(Some(backups.node.started_wall))
         .unwrap_or_default();
     let mut found = Vec::new();
-    if since.plus(limit_ms) < core.clock.now() {
+    if since.plus(limit_ms) < backups.node.clock.now() {
         let until = state.archived_until.map(time_text);
         let until = until.map_or("nothing of the log is archived".into(), |until| {
             format!("the log is archived only until {until}")
@@ -241,7 +248,7 @@ mod tests {
 
     #[test]
     fn the_last_digest_within_a_file_is_found() {
-        let backups = Backups::default();
+        let backups = Archive::default();
         for index in [3, 3, 7, 12] {
             backups.note_digest(index, [index as u8; 16]);
         }

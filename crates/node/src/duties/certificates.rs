@@ -13,9 +13,9 @@ use crate::base::alarms::Condition;
 use crate::base::clock::SystemClock;
 use crate::base::lifecycle::Phase;
 use crate::base::metric_definitions::{CERTIFICATE_EXPIRY_SECONDS, CERTIFICATE_FILES_REFUSED};
-use crate::calls::access;
 use crate::config::Config;
-use crate::core::Core;
+use crate::node::Node;
+use crate::shard::{Shard, rules};
 use crate::start_error::StartError;
 use crate::transport::{Reread, SpanExporter, Tls, TransportError};
 
@@ -80,31 +80,31 @@ fn log_objections(tls: &Tls) {
 }
 
 /// Keeps connections up to date with the files and with revocations, until the node stops.
-pub(crate) async fn keep_up_to_date(core: Arc<Core>) {
-    let Some(tls) = &core.tls else { return };
+pub(crate) async fn keep_up_to_date(shard: Arc<Shard>) {
+    let Some(tls) = &shard.node.tls else { return };
     tokio::select! {
         biased;
-        () = follow_revocations(&core, tls) => {}
-        () = follow_files(&core, tls) => {}
+        () = follow_revocations(&shard, tls) => {}
+        () = follow_files(&shard, tls) => {}
     }
 }
 
 /// Opens new connections for the next messages to other nodes, with new handshakes.
-fn reconnect(core: &Core, tls: &Tls) {
+fn reconnect(shard: &Shard, tls: &Tls) {
     if let Some(certificates) = tls.for_peers() {
-        core.group.replace_tls(certificates);
+        shard.group.replace_tls(certificates);
     }
-    core.peers.reconnect();
+    shard.node.peers.reconnect();
 }
 
-async fn follow_revocations(core: &Core, tls: &Tls) {
+async fn follow_revocations(shard: &Shard, tls: &Tls) {
     let mut revision = 0;
     // An error has stopped the node.
-    while let Ok(rules) = access::rules(core) {
+    while let Ok(rules) = rules::enforced(shard) {
         if let Some(rules) = rules.filter(|rules| rules.value.revision != revision) {
             revision = rules.value.revision;
             if tls.revoke(rules.value.revoked.keys().cloned().collect()) {
-                reconnect(core, tls);
+                reconnect(shard, tls);
             }
         }
         tokio::time::sleep(FOLLOW).await;
@@ -112,17 +112,17 @@ async fn follow_revocations(core: &Core, tls: &Tls) {
 }
 
 /// Reads the files again and again, and uses new certificates for new connections.
-async fn follow_files(core: &Core, tls: &Tls) {
+async fn follow_files(shard: &Shard, tls: &Tls) {
     loop {
         let asked = tokio::select! {
             biased;
-            () = core.lifecycle.reached(Phase::Stopping) => return,
-            () = core.read_certificates.notified() => true,
+            () = shard.node.lifecycle.reached(Phase::Stopping) => return,
+            () = shard.node.read_certificates.notified() => true,
             () = tokio::time::sleep(READ) => false,
         };
         match tls.read_again(asked).await {
             Reread::Taken => {
-                reconnect(core, tls);
+                reconnect(shard, tls);
                 tracing::info!("new connections use the certificates that were just read");
                 log_objections(tls);
             }
@@ -140,14 +140,14 @@ async fn follow_files(core: &Core, tls: &Tls) {
 }
 
 /// The alarms about certificates.
-pub(crate) fn conditions(core: &Core) -> Vec<Condition> {
-    let Some(tls) = &core.tls else { return Vec::new() };
+pub(crate) fn conditions(node: &Node) -> Vec<Condition> {
+    let Some(tls) = &node.tls else { return Vec::new() };
     let mut found = Vec::new();
     let mut raise = |kind, what| {
         let member = None;
         found.push(Condition { kind, member, what });
     };
-    let mut expiring = expiring(tls, core.clock.now());
+    let mut expiring = expiring(tls, node.clock.now());
     if tls.own_is_revoked() {
         expiring.push("the certificate in tls.cert is revoked".to_owned());
     }
@@ -158,7 +158,7 @@ pub(crate) fn conditions(core: &Core) -> Vec<Condition> {
         );
         raise(v1::AlarmKind::CertificateExpires, what);
     }
-    let mut clients = tls.expiring_clients(core.clock.now());
+    let mut clients = tls.expiring_clients(node.clock.now());
     if clients.len() > CLIENTS_NAMED_MAX {
         let more = clients.split_off(CLIENTS_NAMED_MAX).len();
         clients.push(format!("{more} more expire later"));
@@ -178,9 +178,9 @@ pub(crate) fn conditions(core: &Core) -> Vec<Condition> {
 }
 
 /// Keeps the gauges up to date.
-pub(crate) fn record(core: &Core) {
-    let Some(tls) = &core.tls else { return };
-    let now = core.clock.now();
+pub(crate) fn record(node: &Node) {
+    let Some(tls) = &node.tls else { return };
+    let now = node.clock.now();
     for expiry in tls.expiries() {
         let left_s = expiry.left_s(now) as f64;
         metrics::gauge!(CERTIFICATE_EXPIRY_SECONDS, "setting" => expiry.setting).set(left_s);

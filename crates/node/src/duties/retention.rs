@@ -1,17 +1,54 @@
-//! Decides which changes are no longer kept.
+//! Deletes the changes that are no longer kept, and the progress of imports that have stopped.
 
+use holdfast_machine::Body;
 use holdfast_storage::engine::{EngineError, View};
 use holdfast_storage::schema;
 use holdfast_storage::schema::change::ChangeLog;
 use holdfast_types::Stamp;
 
-use crate::core::SHARD;
+use super::propose;
+use crate::shard::SHARD;
+use crate::write::Writer;
+use crate::write::change::{Basis, Decision};
+
+/// The progress of an import is deleted if it has not changed for this long.
+const IMPORT_REST_MS: u64 = 30 * 86_400_000;
+
+/// Maximum number of imports deleted in one step.
+const IMPORTS_MAX: usize = 200;
+
+/// Deletes changes that are no longer kept, and the progress of imports that have stopped.
+pub(crate) async fn trim(writer: &Writer) {
+    let by_entries = match writer.node.config.history.change_entries {
+        0 => 0,
+        limit => writer.shard.group.index_before_newest(limit),
+    };
+    let view = writer.shard.group.view_at();
+    let kept = view.and_then(|(view, applied)| first_kept(&*view, applied, by_entries));
+    match kept {
+        Ok(Some(index)) => propose(&writer.shard, Body::TrimChanges { index }).await,
+        Ok(None) => {}
+        Err(error) => drop(writer.shard.stop_on_unreadable_row(&error)),
+    }
+    let before = writer.shard.group.state().stamp.millis().minus(IMPORT_REST_MS);
+    let forgotten = writer.change("the progress of imports", Basis::Applied, |view| {
+        let mutation = schema::import::forget(&**view, before, IMPORTS_MAX);
+        Ok(
+            match mutation.map_err(|error| writer.shard.stop_on_unreadable_row(&error))? {
+                Some(mutation) => Decision::write(mutation, ()),
+                None => Decision::keep(()),
+            },
+        )
+    });
+    // What is not deleted now will be deleted the next time.
+    drop(forgotten.await);
+}
 
 /// The first log index whose changes are kept from now on, by the rules of the realms and by this
 /// node's limit, which allows to delete those before `by_entries`. All realms share one log, so the
 /// most generous rules apply. `None`: there is too little to delete. `view` includes the log up to
 /// `applied`.
-pub(crate) fn first_kept(view: &dyn View, applied: u64, by_entries: u64) -> Result<Option<u64>, EngineError> {
+fn first_kept(view: &dyn View, applied: u64, by_entries: u64) -> Result<Option<u64>, EngineError> {
     let log = ChangeLog::open(view, SHARD, applied)?;
     let (mut retention_ms, mut bytes_max) = (0, 0);
     for realm in schema::realm::all(view) {

@@ -13,7 +13,7 @@ use holdfast_storage::engine::Stall;
 use holdfast_types::Family;
 
 use crate::base::metric_definitions::SCRUBBED_BYTES_TOTAL;
-use crate::core::Core;
+use crate::shard::Shard;
 
 /// The size of the rows that are read at once, bytes.
 const STEP_BYTES: u64 = 1 << 20;
@@ -21,19 +21,19 @@ const STEP_BYTES: u64 = 1 << 20;
 const PAUSE_MIN: Duration = Duration::from_millis(20);
 
 /// Reads step after step, until a read fails.
-pub(crate) async fn repeat(core: Arc<Core>) {
-    let interval = Duration::from_secs(core.config.automation.scrub_interval_s);
+pub(crate) async fn repeat(shard: Arc<Shard>) {
+    let interval = Duration::from_secs(shard.node.config.automation.scrub_interval_s);
     let Some(mut place) = Place::random().filter(|_| !interval.is_zero()) else {
         return;
     };
     loop {
-        let stored_bytes = core.engine.usage().map_or(0, |usage| usage.disk_bytes);
+        let stored_bytes = shard.engine.usage().map_or(0, |usage| usage.disk_bytes);
         tokio::time::sleep(pause(interval, stored_bytes)).await;
-        if core.engine.stall() != Stall::None {
+        if shard.engine.stall() != Stall::None {
             continue;
         }
         let from = place.key.clone();
-        let Ok(checked) = core.engine.check_rows(place.family(), from, STEP_BYTES).await else {
+        let Ok(checked) = shard.engine.check_rows(place.family(), from, STEP_BYTES).await else {
             // The engine has reported the failure, and the node stops.
             return;
         };

@@ -3,29 +3,26 @@
 
 use std::sync::Arc;
 
-use holdfast_consensus::{GroupStatus, MemberRole, MemberStatus, PeerAddresses};
+use holdfast_consensus::{GroupStatus, MemberRole, MemberStatus};
 use holdfast_markers::{crash_point, reached};
 use holdfast_types::{Actor, NodeId};
 use holdfast_wire::convert::members::{self, Terms};
 use holdfast_wire::status::Reason;
 use holdfast_wire::v1;
 
+use super::messages::{from_message, membership, to_message};
+use super::refusals::{changed, member, refused, refused_member};
 use crate::base::admission::{Permit, Work};
 use crate::base::failure::Failure;
+use crate::calls::Calls;
 use crate::calls::call::{Call, THE_CLUSTER};
 use crate::calls::router::Mutation;
-use crate::core::Core;
-use crate::members::joining;
-use crate::members::roster;
-use crate::observe::status::{membership, to_message};
-use crate::services::cluster::changed;
-use crate::services::cluster::member;
-use crate::services::cluster::refused;
-use crate::services::cluster::refused_member;
-use crate::shard::reads;
+use crate::members::{joining, roster};
+use crate::shard::{Shard, reads};
+use crate::write::Writer;
 
 macro_rules! membership_changes {
-    ($($request:ident => $response:ident, $convert:path, $change:path, continues: $continues:literal;)*) => {
+    ($($request:ident => $response:ident, $convert:path, $change:path, on $part:ident, continues: $continues:literal;)*) => {
         $(
             impl Mutation for v1::$request {
                 type Response = v1::$response;
@@ -37,13 +34,13 @@ macro_rules! membership_changes {
 
                 async fn run(
                     self,
-                    core: &Arc<Core>,
+                    calls: &Calls,
                     call: &Call,
                     _permit: Option<Arc<Permit>>,
                 ) -> Result<v1::$response, Failure> {
-                    confirmed(core, call).await?;
-                    let planned: Planned = Box::pin($change(core, call, $convert(self)?)).await?;
-                    let membership = planned.unwrap_or_else(|| membership(&core.group.status()));
+                    confirmed(&calls.shard, call).await?;
+                    let planned: Planned = Box::pin($change(&calls.$part, call, $convert(self)?)).await?;
+                    let membership = planned.unwrap_or_else(|| membership(&calls.shard.group.status()));
                     Ok(v1::$response { membership: Some(membership) })
                 }
             }
@@ -52,26 +49,26 @@ macro_rules! membership_changes {
 }
 
 membership_changes! {
-    AddLearnerRequest => AddLearnerResponse, members::add_learner, add_learner, continues: false;
-    PromoteMemberRequest => PromoteMemberResponse, members::promote_member, promote, continues: false;
-    RemoveMemberRequest => RemoveMemberResponse, members::remove_member, remove, continues: false;
-    ReplaceMemberRequest => ReplaceMemberResponse, members::replace_member, replace, continues: true;
+    AddLearnerRequest => AddLearnerResponse, members::add_learner, add_learner, on shard, continues: false;
+    PromoteMemberRequest => PromoteMemberResponse, members::promote_member, promote, on shard, continues: false;
+    RemoveMemberRequest => RemoveMemberResponse, members::remove_member, remove, on writer, continues: false;
+    ReplaceMemberRequest => ReplaceMemberResponse, members::replace_member, replace, on writer, continues: true;
     SetMemberAddressesRequest => SetMemberAddressesResponse, members::set_member_addresses, set_addresses,
-        continues: false;
+        on shard, continues: false;
 }
 
 /// Checks that this node is still the leader. A leader that was deposed without noticing would
 /// answer from an old membership ("is already a member"). While a change is half done, there may be
 /// no quorum to ask. In that case, consensus asks the nodes that are left before it ends the
 /// change.
-async fn confirmed(core: &Core, call: &Call) -> Result<(), Failure> {
-    if core.leadership().is_me && !core.group.status().membership_changing() {
-        reads::read_barrier(core, call.deadline).await?;
+async fn confirmed(shard: &Shard, call: &Call) -> Result<(), Failure> {
+    if shard.leadership().is_me && !shard.group.status().membership_changing() {
+        reads::read_barrier(shard, call.deadline).await?;
     }
-    if core.leadership().is_me {
+    if shard.leadership().is_me {
         Ok(())
     } else {
-        Err(core.not_leader())
+        Err(shard.not_leader())
     }
 }
 
@@ -88,21 +85,21 @@ fn planned(status: &GroupStatus, change: impl FnOnce(&mut Vec<v1::Member>)) -> P
 }
 
 async fn add_learner(
-    core: &Core,
+    shard: &Shard,
     call: &Call,
     learner: (NodeId, v1::MemberAddresses, Terms),
 ) -> Result<Planned, Failure> {
-    add(core, call, learner, None).await
+    add(shard, call, learner, None).await
 }
 
 /// Adds a learner. If it is to replace the member `replaced`, it may have the same addresses.
 async fn add(
-    core: &Core,
+    shard: &Shard,
     call: &Call,
     (node, addresses, terms): (NodeId, v1::MemberAddresses, Terms),
     replaced: Option<NodeId>,
 ) -> Result<Planned, Failure> {
-    let status = core.group.status();
+    let status = shard.group.status();
     expected(&status, &terms)?;
     let mut addresses = from_message(addresses);
     match status.members.iter().find(|member| member.id == node) {
@@ -120,10 +117,10 @@ async fn add(
         Some(_) if !terms.validate_only => return Ok(None),
         Some(_) => {}
         None => {
-            roster::free(core, node)?;
-            addresses.directory = Some(joining::introduced(core, node, &addresses).await?);
+            roster::free(shard, node)?;
+            addresses.directory = Some(joining::introduced(shard, node, &addresses).await?);
             // The node may have been added and removed in the meantime.
-            roster::free(core, node)?;
+            roster::free(shard, node)?;
         }
     }
     if terms.validate_only {
@@ -137,12 +134,12 @@ async fn add(
             }
         }));
     }
-    let (group, based_on, until) = (&core.group, terms.expected_membership_id, call.deadline.at());
+    let (group, based_on, until) = (&shard.group, terms.expected_membership_id, call.deadline.at());
     let added = match replaced {
         Some(old) => group.add_replacement(node, addresses, old, based_on, until).await,
         None => group.add_learner(node, addresses, based_on, until).await,
     };
-    let id = added.map_err(|error| refused(core, error, Reason::MemberExists))?;
+    let id = added.map_err(|error| refused(shard, error, Reason::MemberExists))?;
     crash_point!("membership.learner-added").await;
     done(&terms.actor, &id, &format!("node {node} was added as a learner"));
     Ok(None)
@@ -151,13 +148,13 @@ async fn add(
 /// Adds a node that was rebuilt as a learner, at the addresses of the member `old` that it was
 /// before. `why` is logged.
 pub(crate) async fn take_in_rebuilt(
-    core: &Core,
+    shard: &Shard,
     call: &Call,
     (old, new): (NodeId, NodeId),
     why: &str,
 ) -> Result<(), Failure> {
-    confirmed(core, call).await?;
-    let status = core.group.status();
+    confirmed(shard, call).await?;
+    let status = shard.group.status();
     let Some(member) = status.members.iter().find(|member| member.id == old) else {
         return Ok(());
     };
@@ -171,7 +168,7 @@ pub(crate) async fn take_in_rebuilt(
         },
     };
     let learner = (new, to_message(&member.addresses), terms);
-    add(core, call, learner, Some(old)).await.map(drop)
+    add(shard, call, learner, Some(old)).await.map(drop)
 }
 
 /// Logs a change of the membership, with its actor and reason.
@@ -180,37 +177,37 @@ fn done(actor: &Actor, membership: &str, what: &str) {
     tracing::info!(membership, actor, reason, "{what}");
 }
 
-async fn promote(core: &Core, call: &Call, (node, terms): (NodeId, Terms)) -> Result<Planned, Failure> {
-    let status = core.group.status();
+async fn promote(shard: &Shard, call: &Call, (node, terms): (NodeId, Terms)) -> Result<Planned, Failure> {
+    let status = shard.group.status();
     expected(&status, &terms)?;
     member(&status, node)?;
     if votes(&status, node) && !status.membership_changing() {
         return Ok(None);
     }
     if terms.validate_only {
-        keeps_quorum(core, call, None, Some(node)).await?;
+        keeps_quorum(shard, call, None, Some(node)).await?;
         return Ok(planned(&status, |members| {
             for member in members.iter_mut().filter(|member| member.node_id == node) {
                 member.set_role(v1::MemberRole::Voter);
             }
         }));
     }
-    let promoted = core
+    let promoted = shard
         .group
         .promote(node, terms.expected_membership_id, call.deadline.at());
     let id = promoted
         .await
-        .map_err(|error| refused_member(core, error, Some(node)))?;
+        .map_err(|error| refused_member(shard, error, Some(node)))?;
     done(&terms.actor, &id, &format!("node {node} was promoted to voter"));
     Ok(None)
 }
 
-async fn remove(core: &Core, call: &Call, (node, terms): (NodeId, Terms)) -> Result<Planned, Failure> {
-    let status = core.group.status();
+async fn remove(writer: &Writer, call: &Call, (node, terms): (NodeId, Terms)) -> Result<Planned, Failure> {
+    let status = writer.shard.group.status();
     expected(&status, &terms)?;
     member(&status, node)?;
     if !status.membership_changing() {
-        keeps_quorum(core, call, Some(node), None).await?;
+        keeps_quorum(&writer.shard, call, Some(node), None).await?;
     }
     if terms.validate_only {
         return Ok(planned(&status, |members| {
@@ -221,45 +218,50 @@ async fn remove(core: &Core, call: &Call, (node, terms): (NodeId, Terms)) -> Res
     // the removal then fails, the member continues as before. While a change is half done, no row
     // can be written, but the mark was written before that change.
     if !status.membership_changing() {
-        roster::remember(core, node, |member| member.retired = true).await?;
+        roster::remember(writer, node, |member| member.retired = true).await?;
     }
     crash_point!("membership.retired-not-removed").await;
-    let removed = core
+    let removed = writer
+        .shard
         .group
         .remove(node, terms.expected_membership_id, call.deadline.at());
     let id = removed
         .await
-        .map_err(|error| refused(core, error, Reason::QuorumAtRisk))?;
+        .map_err(|error| refused(&writer.shard, error, Reason::QuorumAtRisk))?;
     done(&terms.actor, &id, &format!("node {node} was removed"));
     Ok(None)
 }
 
-async fn replace(core: &Core, call: &Call, replace: members::ReplaceMember) -> Result<Planned, Failure> {
+async fn replace(writer: &Writer, call: &Call, replace: members::ReplaceMember) -> Result<Planned, Failure> {
     let members::ReplaceMember {
         old,
         new,
         addresses,
         terms,
     } = replace;
-    let status = core.group.status();
+    let status = writer.shard.group.status();
     expected(&status, &terms)?;
     let known = |node| status.members.iter().any(|member| member.id == node);
     // Either this request repeats one that is complete, or the old node was removed before the
     // replacement was complete. In the second case, only the new node's vote is missing.
-    if known(new) && !known(old) && roster::is_retired(core, old) {
+    if known(new) && !known(old) && roster::is_retired(&writer.shard, old) {
         if !votes(&status, new) {
             reached!("membership.replaced-after-removal");
         }
-        return promote(core, call, (new, terms)).await;
+        return promote(&writer.shard, call, (new, terms)).await;
     }
     member(&status, old)?;
     if status.membership_changing() {
-        let ended = core.group.replace(old, new, None, call.deadline.at()).await;
-        let id = ended.map_err(|error| refused_member(core, error, Some(new)))?;
+        let ended = writer
+            .shard
+            .group
+            .replace(old, new, None, call.deadline.at())
+            .await;
+        let id = ended.map_err(|error| refused_member(&writer.shard, error, Some(new)))?;
         done(&terms.actor, &id, &format!("node {new} has replaced node {old}"));
         return Ok(None);
     }
-    keeps_quorum(core, call, Some(old), Some(new)).await?;
+    keeps_quorum(&writer.shard, call, Some(old), Some(new)).await?;
     if terms.validate_only {
         return Ok(planned(&status, |members| {
             members.retain(|member| ![old, new].contains(&member.node_id));
@@ -276,27 +278,31 @@ async fn replace(core: &Core, call: &Call, replace: members::ReplaceMember) -> R
         expected_membership_id: None,
         ..terms.clone()
     };
-    add(core, call, (new, addresses, terms), Some(old)).await?;
-    let swapped = swap(core, call, &status, (old, new), next).await;
+    add(&writer.shard, call, (new, addresses, terms), Some(old)).await?;
+    let swapped = swap(writer, call, &status, (old, new), next).await;
     swapped.map_err(|failure| failure.after(&format!("node {new} has joined to replace node {old}")))
 }
 
 /// Replaces `old` by the member `new`. `before` is the status from before `new` joined.
 async fn swap(
-    core: &Core,
+    writer: &Writer,
     call: &Call,
     before: &GroupStatus,
     (old, new): (NodeId, NodeId),
     terms: Terms,
 ) -> Result<Planned, Failure> {
     if !votes(before, old) || votes(before, new) {
-        promote(core, call, (new, terms.clone())).await?;
-        return remove(core, call, (old, terms)).await;
+        promote(&writer.shard, call, (new, terms.clone())).await?;
+        return remove(writer, call, (old, terms)).await;
     }
-    roster::remember(core, old, |member| member.retired = true).await?;
+    roster::remember(writer, old, |member| member.retired = true).await?;
     crash_point!("membership.retired-not-replaced").await;
-    let swapped = core.group.replace(old, new, None, call.deadline.at()).await;
-    let id = swapped.map_err(|error| refused_member(core, error, Some(new)))?;
+    let swapped = writer
+        .shard
+        .group
+        .replace(old, new, None, call.deadline.at())
+        .await;
+    let id = swapped.map_err(|error| refused_member(&writer.shard, error, Some(new)))?;
     done(&terms.actor, &id, &format!("node {new} has replaced node {old}"));
     Ok(None)
 }
@@ -304,11 +310,11 @@ async fn swap(
 /// Changes the addresses of a member. It must answer at the new peer address, with the data
 /// directory that it had before.
 async fn set_addresses(
-    core: &Core,
+    shard: &Shard,
     call: &Call,
     (node, addresses, terms): (NodeId, v1::MemberAddresses, Terms),
 ) -> Result<Planned, Failure> {
-    let status = core.group.status();
+    let status = shard.group.status();
     expected(&status, &terms)?;
     member(&status, node)?;
     let addresses = from_message(addresses);
@@ -316,8 +322,8 @@ async fn set_addresses(
     if status.members.iter().any(is_known) && !terms.validate_only {
         return Ok(None);
     }
-    let found = joining::introduced(core, node, &addresses).await?;
-    if core.group.directory_of(node).is_some_and(|known| known != found) {
+    let found = joining::introduced(shard, node, &addresses).await?;
+    if shard.group.directory_of(node).is_some_and(|known| known != found) {
         return Err(Failure::new(
             Reason::MemberExists,
             format!(
@@ -335,12 +341,13 @@ async fn set_addresses(
         }));
     }
     let peer = addresses.peer.clone();
-    let changed = core
-        .group
-        .set_addresses(node, addresses, terms.expected_membership_id, call.deadline.at());
+    let changed =
+        shard
+            .group
+            .set_addresses(node, addresses, terms.expected_membership_id, call.deadline.at());
     let id = changed
         .await
-        .map_err(|error| refused(core, error, Reason::MemberExists))?;
+        .map_err(|error| refused(shard, error, Reason::MemberExists))?;
     done(&terms.actor, &id, &format!("node {node} is now at {peer}"));
     Ok(None)
 }
@@ -363,20 +370,11 @@ fn expected(status: &GroupStatus, terms: &Terms) -> Result<(), Failure> {
 
 /// Refuses a change after which no majority of the voters would answer.
 async fn keeps_quorum(
-    core: &Core,
+    shard: &Shard,
     call: &Call,
     leaves: Option<NodeId>,
     joins: Option<NodeId>,
 ) -> Result<(), Failure> {
-    let checked = core.group.check_quorum(leaves, joins, call.deadline.at()).await;
-    checked.map_err(|error| refused(core, error, Reason::QuorumAtRisk))
-}
-
-fn from_message(addresses: v1::MemberAddresses) -> PeerAddresses {
-    PeerAddresses {
-        peer: addresses.peer,
-        client: addresses.client,
-        admin: addresses.admin,
-        directory: None,
-    }
+    let checked = shard.group.check_quorum(leaves, joins, call.deadline.at()).await;
+    checked.map_err(|error| refused(shard, error, Reason::QuorumAtRisk))
 }

@@ -13,10 +13,9 @@ use holdfast_markers::{planted, reached};
 use holdfast_wire::internal::ReportRequest;
 use tokio::time::Instant;
 
-use crate::core::Core;
-use crate::members::joining;
 use crate::members::leadership::hand_over;
 use crate::members::replicas::{self, Replica};
+use crate::members::{Members, joining};
 
 /// Pause between two rounds.
 const PAUSE: Duration = Duration::from_secs(2);
@@ -66,15 +65,15 @@ impl Round {
 }
 
 /// Compares again and again, and hands over leadership while this clock is far from the others.
-pub(crate) async fn repeat(core: Arc<Core>) {
+pub(crate) async fn repeat(members: Arc<Members>) {
     loop {
         // The pauses are short until a quorum has agreed once, because a leader may have to wait
         // for that.
-        let pause = if planted!("state-used-without-confirmation") && !core.leadership().is_me {
+        let pause = if planted!("state-used-without-confirmation") && !members.shard.leadership().is_me {
             PAUSE
-        } else if !core.clock_guard.confirmed() {
+        } else if !members.node.clock_guard.confirmed() {
             PAUSE_FIRST
-        } else if !core.group.trusts_state() {
+        } else if !members.shard.group.trusts_state() {
             PAUSE_UNTRUSTED
         } else {
             PAUSE
@@ -83,12 +82,15 @@ pub(crate) async fn repeat(core: Arc<Core>) {
             biased;
             () = tokio::time::sleep(pause) => {}
             // Soon, but not at once, so that all members can apply the same entries first.
-            () = core.group.doubted(), if !planted!("state-used-without-confirmation") => tokio::time::sleep(PAUSE_FIRST).await,
+            () = members.shard.group.doubted(), if !planted!("state-used-without-confirmation") => tokio::time::sleep(PAUSE_FIRST).await,
         }
-        let status = core.group.status();
-        let began = (core.clock.now(), Instant::now());
-        let members = status.members.iter().filter(|member| member.id != core.node_id());
-        let asked = members.map(|member| async { (member.role, ask(&core, member).await) });
+        let status = members.shard.group.status();
+        let began = (members.node.clock.now(), Instant::now());
+        let peers = status
+            .members
+            .iter()
+            .filter(|member| member.id != members.node.id());
+        let asked = peers.map(|member| async { (member.role, ask(&members, member).await) });
         let mut round = Round::new();
         let mut others = Vec::new();
         for (role, answered) in join_all(asked).await {
@@ -96,39 +98,45 @@ pub(crate) async fn repeat(core: Arc<Core>) {
             round.count(role, answer);
             others.extend(replica);
         }
-        core.disk.peers_nearly_full(round.disks_nearly_full, round.voters);
-        core.clock_guard.measured(began, round.ahead_ms, round.voters);
-        replicas::compare(&core, others, status.voter_sets).await;
-        if !core.clock_guard.trusted() && core.leadership().is_me {
+        members
+            .node
+            .disk
+            .peers_nearly_full(round.disks_nearly_full, round.voters);
+        members
+            .node
+            .clock_guard
+            .measured(began, round.ahead_ms, round.voters);
+        replicas::compare(&members, others, status.voter_sets).await;
+        if !members.node.clock_guard.trusted() && members.shard.leadership().is_me {
             reached!("clock.leadership-given-up");
             tracing::warn!(
-                ahead_ms = core.clock_guard.offset_ms(),
+                ahead_ms = members.node.clock_guard.offset_ms(),
                 "this node's clock differs too much from its peers' clocks: it hands leadership over"
             );
-            hand_over(&core, Instant::now() + Duration::from_secs(5)).await;
+            hand_over(&members.shard, Instant::now() + Duration::from_secs(5)).await;
         }
     }
 }
 
 /// Asks a member for its clock, its disk and the digests of its state. `None`: it did not answer in
 /// time.
-async fn ask(core: &Core, member: &MemberStatus) -> Option<(Answer, Replica)> {
-    let mut client = core.peers.client(&member.addresses.peer).ok()?;
-    let (index, state) = core.group.applied();
+async fn ask(members: &Members, member: &MemberStatus) -> Option<(Answer, Replica)> {
+    let mut client = members.node.peers.client(&member.addresses.peer).ok()?;
+    let (index, state) = members.shard.group.applied();
     let digest = state.digest;
     let mut request = tonic::Request::new(ReportRequest {
-        header: Some(core.peers.header(member.id)),
+        header: Some(members.node.peers.header(member.id)),
         digest: Some(replicas::to_message(StateDigest { index, digest })),
     });
     request.set_timeout(REPORT);
-    let asked = core.clock.now();
+    let asked = members.node.clock.now();
     let reply = tokio::time::timeout(REPORT, client.report(request)).await.ok()?;
-    core.rebuilding.note(member.id, reply.as_ref().err());
+    members.rebuilding.note(member.id, reply.as_ref().err());
     let report = reply.ok()?.into_inner();
-    joining::heed(core, &report);
-    core.reported_levels.keep(member.id, &report);
+    joining::heed(&members.shard, &report);
+    members.writer.reported_levels.keep(member.id, &report);
     // The member read its clock about halfway through the call.
-    let middle = (asked.0 + core.clock.now().0) / 2;
+    let middle = (asked.0 + members.node.clock.now().0) / 2;
     let answer = Answer {
         ahead_ms: report.wall_ms as i64 - middle as i64,
         disk_nearly_full: report.disk_nearly_full,
@@ -139,7 +147,7 @@ async fn ask(core: &Core, member: &MemberStatus) -> Option<(Answer, Replica)> {
         applied: report.applied_index,
         digests: digests.collect(),
     };
-    replicas::confirm_by(core, &replica);
+    replicas::confirm_by(&members.shard, &replica);
     Some((answer, replica))
 }
 

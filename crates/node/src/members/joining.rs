@@ -22,7 +22,8 @@ use tokio::time::Instant;
 
 use crate::base::failure::Failure;
 use crate::config::InitialMember;
-use crate::core::Core;
+use crate::node::Node;
+use crate::shard::Shard;
 use crate::start_error::StartError;
 use crate::transport::peers::{CLUSTER_ID, NODE_ID};
 
@@ -37,39 +38,39 @@ const JOINED: &str = "joined";
 
 /// Whether this node has ever belonged to a working cluster: its log has an entry of an elected
 /// leader. The founding membership alone proves nothing, because each founder writes it for itself.
-pub(crate) fn joined(core: &Core) -> bool {
-    core.group.status().last_log.is_some_and(|last| last.term > 0)
+pub(crate) fn joined(shard: &Shard) -> bool {
+    shard.group.status().last_log.is_some_and(|last| last.term > 0)
 }
 
 /// Whether this node has any part of a log, even if only the founding membership.
-fn has_data(core: &Core) -> bool {
-    let status = core.group.status();
+fn has_data(shard: &Shard) -> bool {
+    let status = shard.group.status();
     status.last_log.is_some() || !status.members.is_empty()
 }
 
 /// Asks the other founders until this node has joined. Their answers may allow this node to create
 /// the cluster, or show that it can never join. In the second case, the node stops. Once it has
 /// joined, an answer from another cluster can no longer stop it.
-pub(crate) async fn until_joined(core: Arc<Core>) {
-    if core.config.cluster.initial_members.is_empty() {
+pub(crate) async fn until_joined(shard: Arc<Shard>) {
+    if shard.node.config.cluster.initial_members.is_empty() {
         return;
     }
     let mut told_at = Instant::now();
-    while !joined(&core) {
+    while !joined(&shard) {
         tokio::time::sleep(ASK_AGAIN).await;
-        let result = match has_data(&core) {
-            false => found(&core).await,
-            true => hopeless(&core, &ask_founders(&core).await).map_or(Ok(()), Err),
+        let result = match has_data(&shard) {
+            false => found(&shard).await,
+            true => hopeless(&shard, &ask_founders(&shard.node).await).map_or(Ok(()), Err),
         };
         if let Err(error) = result
-            && !joined(&core)
+            && !joined(&shard)
         {
-            core.fatal.report(error.to_string());
+            shard.node.fatal.report(error.to_string());
             return;
         }
-        if !has_data(&core) && told_at.elapsed() >= TELL_OF_WAITING {
+        if !has_data(&shard) && told_at.elapsed() >= TELL_OF_WAITING {
             told_at = Instant::now();
-            tracing::warn!("{}", waits_for(&core).await);
+            tracing::warn!("{}", waits_for(&shard).await);
         }
     }
 }
@@ -77,21 +78,22 @@ pub(crate) async fn until_joined(core: Arc<Core>) {
 /// Creates the cluster, if neither this node nor any other founder has ever belonged to one. All
 /// founders write the same list of members, so none of them has to be first. If this node must wait
 /// for another founder, [`until_joined`] calls this again.
-pub(crate) async fn found(core: &Core) -> Result<(), StartError> {
-    if has_data(core) || core.config.cluster.initial_members.is_empty() {
+pub(crate) async fn found(shard: &Shard) -> Result<(), StartError> {
+    if has_data(shard) || shard.node.config.cluster.initial_members.is_empty() {
         return Ok(());
     }
-    let directories = match may_found(core).await {
+    let directories = match may_found(shard).await {
         Ok(Some(directories)) => directories,
         Ok(None) => {
             reached!("start.waits-for-founders");
             return Ok(());
         }
         // A leader added this node while it asked.
-        Err(StartError::IdUsed { .. }) if has_data(core) => return Ok(()),
+        Err(StartError::IdUsed { .. }) if has_data(shard) => return Ok(()),
         Err(error) => return Err(error),
     };
-    let members: BTreeMap<NodeId, PeerAddresses> = core
+    let members: BTreeMap<NodeId, PeerAddresses> = shard
+        .node
         .config
         .cluster
         .initial_members
@@ -106,7 +108,7 @@ pub(crate) async fn found(core: &Core) -> Result<(), StartError> {
             (member.id, addresses)
         })
         .collect();
-    match core.group.initialize(members).await {
+    match shard.group.initialize(members).await {
         Ok(()) => {
             crash_point!("start.founded").await;
             tracing::info!("this node has stored the first membership of a new cluster");
@@ -136,32 +138,34 @@ struct Founders {
 ///
 /// This node asks twice, because one round of answers is not a consistent snapshot. A founder that
 /// is still empty in the second round was empty throughout the first.
-async fn may_found(core: &Core) -> Result<Option<BTreeMap<NodeId, Directory>>, StartError> {
-    let first = founders(core, &ask_founders(core).await)?;
-    if first.beginners.len() < core.config.cluster.initial_members.len() {
+async fn may_found(shard: &Shard) -> Result<Option<BTreeMap<NodeId, Directory>>, StartError> {
+    let first = founders(shard, &ask_founders(&shard.node).await)?;
+    if first.beginners.len() < shard.node.config.cluster.initial_members.len() {
         return Ok(None);
     }
-    let second = founders(core, &ask_founders(core).await)?;
+    let second = founders(shard, &ask_founders(&shard.node).await)?;
     Ok((first == second).then_some(second.beginners))
 }
 
 /// Sorts the answers of one round.
-fn founders(core: &Core, answers: &[Answer]) -> Result<Founders, StartError> {
-    if let Some(error) = hopeless(core, answers) {
+fn founders(shard: &Shard, answers: &[Answer]) -> Result<Founders, StartError> {
+    if let Some(error) = hopeless(shard, answers) {
         return Err(error);
     }
     let mut found = Founders {
-        beginners: BTreeMap::from([(core.node_id(), core.group.directory())]),
+        beginners: BTreeMap::from([(shard.node.id(), shard.group.directory())]),
         voted: Vec::new(),
     };
-    if core.group.voted_term() > 0 {
-        found.voted.push(core.node_id());
+    if shard.group.voted_term() > 0 {
+        found.voted.push(shard.node.id());
     }
     for answer in answers {
         if let Answer::Known(reply) = answer {
             if reply.sender_id_used {
                 reached!("roster.wiped-node-refused");
-                return Err(StartError::IdUsed { node: core.node_id() });
+                return Err(StartError::IdUsed {
+                    node: shard.node.id(),
+                });
             }
             // If a founder has voted, a leader may already be elected, although no log shows it
             // yet.
@@ -178,14 +182,18 @@ fn founders(core: &Core, answers: &[Answer]) -> Result<Founders, StartError> {
 }
 
 /// What a node without data is waiting for.
-async fn waits_for(core: &Core) -> String {
+async fn waits_for(shard: &Shard) -> String {
     let mut why = String::from(
         "this node has no data and is waiting. It creates the cluster once every node in cluster.initial_members has \
          confirmed that it has no data either, or it joins when a leader adds it",
     );
-    let answers = ask_founders(core).await;
-    why += &obstacles(&core.config.cluster.initial_members, core.node_id(), &answers);
-    if let Ok(Founders { voted, .. }) = founders(core, &answers)
+    let answers = ask_founders(&shard.node).await;
+    why += &obstacles(
+        &shard.node.config.cluster.initial_members,
+        shard.node.id(),
+        &answers,
+    );
+    if let Ok(Founders { voted, .. }) = founders(shard, &answers)
         && !voted.is_empty()
     {
         reached!("roster.waits-for-who-voted");
@@ -241,18 +249,18 @@ impl Answer {
 }
 
 /// Asks the other founders about this node. Founders that do not answer are left out.
-async fn ask_founders(core: &Core) -> Vec<Answer> {
-    let me = core.node_id();
-    let others = core
+async fn ask_founders(node: &Node) -> Vec<Answer> {
+    let me = node.id();
+    let others = node
         .config
         .cluster
         .initial_members
         .iter()
         .filter(|member| member.id != me);
     let asked = futures::future::join_all(others.map(|member| async move {
-        let mut client = core.peers.client(&member.peer).ok()?;
+        let mut client = node.peers.client(&member.peer).ok()?;
         let request = ReportRequest {
-            header: Some(core.peers.header(member.id)),
+            header: Some(node.peers.header(member.id)),
             ..ReportRequest::default()
         };
         match tokio::time::timeout(ASK, client.report(request)).await.ok()? {
@@ -280,14 +288,14 @@ async fn ask_founders(core: &Core) -> Vec<Answer> {
 /// If a single founder belongs to another cluster, that founder may be misconfigured, and this node
 /// can wait until an operator corrects it. So such a founder counts only if it has joined its own
 /// cluster, or if too few other founders are left for a quorum.
-fn hopeless(core: &Core, answers: &[Answer]) -> Option<StartError> {
-    let founders = core.config.cluster.initial_members.len();
+fn hopeless(shard: &Shard, answers: &[Answer]) -> Option<StartError> {
+    let founders = shard.node.config.cluster.initial_members.len();
     let mut strangers = Vec::new();
     for answer in answers {
         match answer {
             Answer::Known(reply) if !reply.sender_removed_by.is_empty() => {
                 return Some(StartError::Removed {
-                    node: core.node_id(),
+                    node: shard.node.id(),
                     membership: reply.sender_removed_by.clone(),
                 });
             }
@@ -304,32 +312,32 @@ fn hopeless(core: &Core, answers: &[Answer]) -> Option<StartError> {
     let no_quorum = founders - strangers.len() < founders / 2 + 1;
     let (id, peer, cluster, _) = settled.or(strangers.first().filter(|_| no_quorum))?;
     Some(StartError::OtherCluster {
-        configured: core.config.cluster_id().to_string(),
+        configured: shard.node.config.cluster_id().to_string(),
         peer: format!("node {id} at {peer}"),
         found: (*cluster).clone(),
-        data_dir: core.config.node.data_dir.display().to_string(),
+        data_dir: shard.node.config.node.data_dir.display().to_string(),
     })
 }
 
 /// Adds to the refusal for a node of another cluster whether this node has joined its own cluster.
 /// If it has, the other node stops, unless that node has joined a cluster, too.
-pub(crate) fn to_stranger(core: &Core, refusal: Failure) -> Failure {
+pub(crate) fn to_stranger(shard: &Shard, refusal: Failure) -> Failure {
     match refusal {
-        Failure::Here(problem) => (*problem).fact(JOINED, joined(core)).into(),
+        Failure::Here(problem) => (*problem).fact(JOINED, joined(shard)).into(),
         there => there,
     }
 }
 
 /// Stops this node if a peer says that it was removed. Otherwise it would wait for a leader
 /// indefinitely.
-pub(crate) fn heed(core: &Core, report: &ReportReply) {
+pub(crate) fn heed(shard: &Shard, report: &ReportReply) {
     if !report.sender_removed_by.is_empty() {
         reached!("roster.told-that-removed");
         let error = StartError::Removed {
-            node: core.node_id(),
+            node: shard.node.id(),
             membership: report.sender_removed_by.clone(),
         };
-        core.fatal.report(error.to_string());
+        shard.node.fatal.report(error.to_string());
     }
 }
 
@@ -337,16 +345,16 @@ pub(crate) fn heed(core: &Core, report: &ReportReply) {
 /// directory. If the address were wrong (another node, a node of another cluster, or no node), the
 /// member would never catch up.
 pub(crate) async fn introduced(
-    core: &Core,
+    shard: &Shard,
     node: NodeId,
     addresses: &PeerAddresses,
 ) -> Result<Directory, Failure> {
     let peer = &addresses.peer;
     let request = ReportRequest {
-        header: Some(core.peers.header(node)),
+        header: Some(shard.node.peers.header(node)),
         ..ReportRequest::default()
     };
-    let mut client = core.peers.client(peer)?;
+    let mut client = shard.node.peers.client(peer)?;
     let silent = |why: &str| {
         Failure::new(
             Reason::NodeNotServing,
@@ -356,7 +364,7 @@ pub(crate) async fn introduced(
     let status = match tokio::time::timeout(ASK, client.report(request)).await {
         Ok(Ok(reply)) => {
             let reply = reply.into_inner();
-            if reply.feature_level_max < core.group.state().feature_level {
+            if reply.feature_level_max < shard.group.state().feature_level {
                 return Err(too_old(node));
             }
             not_mixed_up(&reply, addresses)?;
@@ -368,7 +376,7 @@ pub(crate) async fn introduced(
     let Some(view) = ErrorView::of(&status) else {
         return Err(silent(status.message()));
     };
-    let ours = core.cluster_id();
+    let ours = shard.node.cluster_id();
     let other = |what: String| {
         Problem::new(
             Reason::OtherNodeAnswers,

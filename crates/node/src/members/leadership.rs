@@ -13,22 +13,22 @@ use holdfast_wire::status::Reason;
 use holdfast_wire::v1;
 use tokio::time::Instant;
 
+use super::refusals::{member, refused_member};
 use crate::base::admission::{Permit, Work};
 use crate::base::failure::Failure;
 use crate::base::lifecycle::Phase;
+use crate::calls::Calls;
 use crate::calls::call::Call;
 use crate::calls::router::Mutation;
-use crate::core::Core;
-use crate::services::cluster::member;
-use crate::services::cluster::refused_member;
+use crate::shard::Shard;
 
 /// How long another member may take to report its state. It is at most a quarter of the time until
 /// the deadline, so that the call can still be answered.
 const REPORT: Duration = Duration::from_secs(1);
 
 /// Hands leadership to another voter, if this node leads and there is one.
-pub(crate) async fn hand_over(core: &Core, deadline: Instant) {
-    if let Err(error) = step_down(core, deadline).await {
+pub(crate) async fn hand_over(shard: &Shard, deadline: Instant) {
+    if let Err(error) = step_down(shard, deadline).await {
         reached!("leadership.not-handed-over");
         tracing::warn!(%error, "leadership could not be handed over");
     }
@@ -38,11 +38,11 @@ pub(crate) async fn hand_over(core: &Core, deadline: Instant) {
 ///
 /// # Errors
 /// If no other voter has taken over.
-pub(crate) async fn step_down(core: &Core, deadline: Instant) -> Result<(), MembershipError> {
-    if !core.leadership().is_me {
+pub(crate) async fn step_down(shard: &Shard, deadline: Instant) -> Result<(), MembershipError> {
+    if !shard.leadership().is_me {
         return Ok(());
     }
-    match transfer(core, None, deadline).await {
+    match transfer(shard, None, deadline).await {
         Ok(leader) => tracing::info!(leader, "leadership was handed over"),
         // This node has just lost the leadership.
         Err(MembershipError::NotLeader { .. }) => {}
@@ -53,12 +53,12 @@ pub(crate) async fn step_down(core: &Core, deadline: Instant) -> Result<(), Memb
 
 /// Hands leadership to `to`. Without `to`, hands it to a voter that answers and is not draining, if
 /// there is one.
-async fn transfer(core: &Core, to: Option<NodeId>, deadline: Instant) -> Result<NodeId, MembershipError> {
+async fn transfer(shard: &Shard, to: Option<NodeId>, deadline: Instant) -> Result<NodeId, MembershipError> {
     let avoid = match to {
         Some(_) => Vec::new(),
-        None => unwilling(core, &core.group.status(), deadline).await,
+        None => unwilling(shard, &shard.group.status(), deadline).await,
     };
-    core.group.transfer_leadership(to, &avoid, deadline).await
+    shard.group.transfer_leadership(to, &avoid, deadline).await
 }
 
 impl Mutation for v1::TransferLeadershipRequest {
@@ -68,21 +68,21 @@ impl Mutation for v1::TransferLeadershipRequest {
 
     async fn run(
         self,
-        core: &Arc<Core>,
+        calls: &Calls,
         call: &Call,
         _permit: Option<Arc<Permit>>,
     ) -> Result<v1::TransferLeadershipResponse, Failure> {
         let (to, actor) = members::transfer_leadership(self)?;
-        if !core.leadership().is_me {
-            return Err(core.not_leader());
+        if !calls.shard.leadership().is_me {
+            return Err(calls.shard.not_leader());
         }
         if let Some(to) = to {
-            let status = core.group.status();
+            let status = calls.shard.group.status();
             member(&status, to)?;
-            not_draining(core, &status, to, call.deadline.at()).await?;
+            not_draining(&calls.shard, &status, to, call.deadline.at()).await?;
         }
-        let handed = transfer(core, to, call.deadline.at()).await;
-        let leader_node_id = handed.map_err(|error| refused_member(core, error, to))?;
+        let handed = transfer(&calls.shard, to, call.deadline.at()).await;
+        let leader_node_id = handed.map_err(|error| refused_member(&calls.shard, error, to))?;
         tracing::info!(
             leader = leader_node_id,
             actor = actor.actor,
@@ -91,7 +91,7 @@ impl Mutation for v1::TransferLeadershipRequest {
         );
         Ok(v1::TransferLeadershipResponse {
             leader_node_id,
-            term: core.leadership().term,
+            term: calls.shard.leadership().term,
         })
     }
 }
@@ -99,15 +99,15 @@ impl Mutation for v1::TransferLeadershipRequest {
 /// Refuses to transfer leadership to a draining node. If the node does not answer, consensus
 /// refuses the transfer.
 async fn not_draining(
-    core: &Core,
+    shard: &Shard,
     status: &GroupStatus,
     node: NodeId,
     deadline: Instant,
 ) -> Result<(), Failure> {
-    let draining = if node == core.node_id() {
-        core.lifecycle.phase() >= Phase::Draining
+    let draining = if node == shard.node.id() {
+        shard.node.lifecycle.phase() >= Phase::Draining
     } else {
-        report(core, status, node, deadline)
+        report(shard, status, node, deadline)
             .await
             .is_some_and(|report| report.draining)
     };
@@ -122,8 +122,8 @@ async fn not_draining(
 
 /// Refuses to drain this node if it is the last one that clients can use: all other voters that
 /// answer are draining.
-pub(crate) async fn not_the_last(core: &Core, deadline: Instant) -> Result<(), Failure> {
-    let others = other_voters(core, &core.group.status(), deadline).await;
+pub(crate) async fn not_the_last(shard: &Shard, deadline: Instant) -> Result<(), Failure> {
+    let others = other_voters(shard, &shard.group.status(), deadline).await;
     if others.iter().any(|(_, draining)| *draining == Some(false)) {
         return Ok(());
     }
@@ -146,8 +146,8 @@ pub(crate) async fn not_the_last(core: &Core, deadline: Instant) -> Result<(), F
 }
 
 /// The other voters that are draining or stopping, or do not answer.
-async fn unwilling(core: &Core, status: &GroupStatus, deadline: Instant) -> Vec<NodeId> {
-    let others = other_voters(core, status, deadline).await;
+async fn unwilling(shard: &Shard, status: &GroupStatus, deadline: Instant) -> Vec<NodeId> {
+    let others = other_voters(shard, status, deadline).await;
     others
         .into_iter()
         .filter(|(_, draining)| *draining != Some(false))
@@ -156,26 +156,26 @@ async fn unwilling(core: &Core, status: &GroupStatus, deadline: Instant) -> Vec<
 }
 
 /// The other voters, and whether each is draining or stopping. `None`: it does not answer.
-async fn other_voters(core: &Core, status: &GroupStatus, deadline: Instant) -> Vec<(NodeId, Option<bool>)> {
+async fn other_voters(shard: &Shard, status: &GroupStatus, deadline: Instant) -> Vec<(NodeId, Option<bool>)> {
     let voters = status
         .members
         .iter()
-        .filter(|member| member.role == MemberRole::Voter && member.id != core.node_id());
+        .filter(|member| member.role == MemberRole::Voter && member.id != shard.node.id());
     let asked = voters.map(|member| async {
-        let answer = report(core, status, member.id, deadline).await;
+        let answer = report(shard, status, member.id, deadline).await;
         (member.id, answer.map(|report| report.draining))
     });
     join_all(asked).await
 }
 
 /// The report of another member, if it answers in time.
-async fn report(core: &Core, status: &GroupStatus, node: NodeId, deadline: Instant) -> Option<ReportReply> {
+async fn report(shard: &Shard, status: &GroupStatus, node: NodeId, deadline: Instant) -> Option<ReportReply> {
     let member = status.members.iter().find(|member| member.id == node)?;
     let request = ReportRequest {
-        header: Some(core.peers.header(node)),
+        header: Some(shard.node.peers.header(node)),
         ..ReportRequest::default()
     };
-    let mut client = core.peers.client(&member.addresses.peer).ok()?;
+    let mut client = shard.node.peers.client(&member.addresses.peer).ok()?;
     let limit = REPORT.min(deadline.saturating_duration_since(Instant::now()) / 4);
     let answer = tokio::time::timeout(limit, client.report(request)).await;
     Some(answer.ok()?.ok()?.into_inner())

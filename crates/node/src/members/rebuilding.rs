@@ -11,7 +11,7 @@
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Duration;
 
 use holdfast_consensus::{GroupStatus, MemberRole, MemberStatus};
@@ -22,11 +22,11 @@ use tonic::Status;
 
 use crate::base::alarms::Condition;
 use crate::base::failure::Failure;
+use crate::calls::Calls;
 use crate::calls::call::{Call, context_of_the_cluster};
 use crate::calls::router::Mutation;
-use crate::core::Core;
 use crate::members::changes::take_in_rebuilt;
-use crate::members::spares;
+use crate::members::{Members, spares};
 use crate::transport::peers::NODE_ID;
 
 /// How long a change may take.
@@ -83,8 +83,8 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 }
 
 /// Adds the former ids of this node, if it was rebuilt, to the refusal of a call for another node.
-pub(crate) fn with_former_ids(core: &Core, refusal: Failure) -> Failure {
-    match (core.rebuilding.former_ids.get(), refusal) {
+pub(crate) fn with_former_ids(members: &Members, refusal: Failure) -> Failure {
+    match (members.rebuilding.former_ids.get(), refusal) {
         (Some(former), Failure::Here(problem)) => {
             let former: Vec<String> = former.iter().map(ToString::to_string).collect();
             (*problem).fact(FORMER_IDS, former.join(",")).into()
@@ -115,13 +115,13 @@ enum Step {
 }
 
 /// Makes the next change that brings a rebuilt node back. A duty of the leader.
-pub(crate) async fn bring_back(core: &Arc<Core>) {
-    let status = core.group.status();
-    let rebuilt = lock(&core.rebuilding.rebuilt).clone();
+pub(crate) async fn bring_back(members: &Members) {
+    let status = members.shard.group.status();
+    let rebuilt = lock(&members.rebuilding.rebuilt).clone();
     let Some(step) = next(&status, &rebuilt) else {
         return;
     };
-    if let Err(failure) = take(core, &status, step).await {
+    if let Err(failure) = take(&members.calls, &status, step).await {
         let refusal = failure.for_node();
         let why = refusal.message();
         tracing::warn!(?step, why, "a node that was rebuilt cannot be brought back yet");
@@ -153,11 +153,11 @@ fn next(status: &GroupStatus, rebuilt: &BTreeMap<NodeId, NodeId>) -> Option<Step
 }
 
 /// Carries out a change as if an operator had requested it.
-async fn take(core: &Arc<Core>, status: &GroupStatus, step: Step) -> Result<(), Failure> {
+async fn take(calls: &Calls, status: &GroupStatus, step: Step) -> Result<(), Failure> {
     let call = Call::of_the_cluster(CHANGE);
     match step {
-        Step::TakeIn { old, new } => Box::pin(take_in_rebuilt(core, &call, (old, new), WHY)).await,
-        Step::Replace { old, new } => spares::replace(core, &call, status, (old, new), WHY).await,
+        Step::TakeIn { old, new } => Box::pin(take_in_rebuilt(&calls.shard, &call, (old, new), WHY)).await,
+        Step::Replace { old, new } => spares::replace(calls, &call, status, (old, new), WHY).await,
         Step::Remove(node_id) => {
             let request = v1::RemoveMemberRequest {
                 node_id,
@@ -165,19 +165,19 @@ async fn take(core: &Arc<Core>, status: &GroupStatus, step: Step) -> Result<(), 
                 context: Some(context_of_the_cluster(WHY)),
                 ..v1::RemoveMemberRequest::default()
             };
-            Box::pin(request.run(core, &call, None)).await.map(drop)
+            Box::pin(request.run(calls, &call, None)).await.map(drop)
         }
     }
 }
 
 /// The alarm of a node that was rebuilt. It lasts until the node is a member and an operator has
 /// deleted the damaged data.
-pub(crate) fn condition(core: &Core) -> Option<Condition> {
-    let former = core.rebuilding.former_ids.get()?.last()?;
-    let me = core.node_id();
-    let damaged = lock(&core.rebuilding.damaged_data).clone();
+pub(crate) fn condition(members: &Members) -> Option<Condition> {
+    let former = members.rebuilding.former_ids.get()?.last()?;
+    let me = members.node.id();
+    let damaged = lock(&members.rebuilding.damaged_data).clone();
     let what = match damaged {
-        _ if !core.is_member() => format!(
+        _ if !members.shard.is_member() => format!(
             "the data of node {former} was damaged, so the node begins again as node {me}. It waits until the leader adds it. \
              If node {former} is no longer a member, add this node with `holdfast cluster add-learner {me}`"
         ),

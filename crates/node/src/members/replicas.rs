@@ -25,7 +25,8 @@ use holdfast_types::NodeId;
 use holdfast_wire::{internal, v1};
 
 use crate::base::alarms::Condition;
-use crate::core::Core;
+use crate::members::Members;
+use crate::shard::Shard;
 
 /// What another member has reported about its replica.
 pub(crate) struct Replica {
@@ -96,55 +97,59 @@ impl Comparison {
 
 /// Ends the doubts about this node's state if another member has had the same one. Readers wait for
 /// that, so it is done with each answer, without waiting for those of slower members.
-pub(crate) fn confirm_by(core: &Core, other: &Replica) {
-    let is_same = |theirs: &&StateDigest| core.group.digest_after(theirs.index) == Some(theirs.digest);
+pub(crate) fn confirm_by(shard: &Shard, other: &Replica) {
+    let is_same = |theirs: &&StateDigest| shard.group.digest_after(theirs.index) == Some(theirs.digest);
     if let Some(index) = other.digests.iter().filter(is_same).map(|same| same.index).max() {
-        core.group.confirm_state(index);
-    } else if other.digests.is_empty() && other.applied > 0 && core.group.is_state_confirmed() {
+        shard.group.confirm_state(index);
+    } else if other.digests.is_empty() && other.applied > 0 && shard.group.is_state_confirmed() {
         // Release 0.1.0 reports no digests. The archive of the log must not wait for its upgrade.
-        core.group.confirm_state(core.group.applied_index());
+        shard.group.confirm_state(shard.group.applied_index());
     }
 }
 
 /// Compares this node's state with the others. Begins or ends its disputes, and stops the node if
 /// it is the damaged one. `voter_sets`: those of the membership.
-pub(crate) async fn compare(core: &Core, mut others: Vec<Replica>, voter_sets: Vec<Vec<NodeId>>) {
+pub(crate) async fn compare(members: &Members, mut others: Vec<Replica>, voter_sets: Vec<Vec<NodeId>>) {
     let voters = Voters(voter_sets);
-    if voters.have_majority(|node| node == core.node_id()) {
+    if voters.have_majority(|node| node == members.node.id()) {
         // The only voter needs no one to confirm its state.
-        core.group.confirm_state(core.group.applied_index());
+        members
+            .shard
+            .group
+            .confirm_state(members.shard.group.applied_index());
     }
-    let compared = |others: &[Replica]| comparison(|index| core.group.digest_after(index), others, &voters);
+    let compared =
+        |others: &[Replica]| comparison(|index| members.shard.group.digest_after(index), others, &voters);
     let found = compared(&others);
-    if judge(core, &found, &voters).await {
+    if judge(members, &found, &voters).await {
         return;
     }
-    let reached = hear_witnesses(core, &found, &mut others, &voters).await;
+    let reached = hear_witnesses(members, &found, &mut others, &voters).await;
     let mut found = compared(&others);
     found.agreeing.extend(reached);
-    judge(core, &found, &voters).await;
+    judge(members, &found, &voters).await;
 }
 
 /// Draws the conclusion from a comparison. Returns false if this node needs more evidence.
-async fn judge(core: &Core, found: &Comparison, voters: &Voters) -> bool {
+async fn judge(members: &Members, found: &Comparison, voters: &Voters) -> bool {
     if let Some(index) = found.outvoted_at {
         reached!("replicas.outvoted");
-        drop(core.engine.condemn(format!(
+        drop(members.shard.engine.condemn(format!(
             "after log entry {index}, the state of this node differs from that of a majority of the voters"
         )));
         return true;
     }
-    let mut disputes = core.group.disputes();
+    let mut disputes = members.shard.group.disputes();
     let was_suspect = !disputes.is_empty();
     {
-        let mut known = core.differing.lock();
+        let mut known = members.differing.lock();
         known.nodes = found.differing.keys().copied().collect();
         for (node, index) in &found.differing {
             if voters.contains(*node) && !known.overruled.contains(node) {
                 disputes.entry(*node).or_insert(*index);
             }
         }
-        if found.acquits(core.node_id(), &disputes, voters) {
+        if found.acquits(members.node.id(), &disputes, voters) {
             known.overruled.extend(std::mem::take(&mut disputes).into_keys());
         }
     }
@@ -159,7 +164,7 @@ async fn judge(core: &Core, found: &Comparison, voters: &Voters) -> bool {
         reached!("replicas.acquitted");
         tracing::warn!("a majority of the voters has the state of this node; it serves again");
     }
-    core.group.set_disputes(disputes).await;
+    members.shard.group.set_disputes(disputes).await;
     !is_suspect
 }
 
@@ -167,19 +172,19 @@ async fn judge(core: &Core, found: &Comparison, voters: &Voters) -> bool {
 /// entries. The digests of voters that are behind are added to `others`. Returns the voters that
 /// are ahead with a state that this node's log leads to, and their log indexes.
 async fn hear_witnesses(
-    core: &Core,
+    members: &Members,
     found: &Comparison,
     others: &mut [Replica],
     voters: &Voters,
 ) -> BTreeMap<NodeId, u64> {
-    let disputes = core.group.disputes();
+    let disputes = members.shard.group.disputes();
     let is_witness =
         |node| voters.contains(node) && !disputes.contains_key(&node) && !found.is_backed_by(node, &disputes);
     let (mut reached, mut too_far_behind, mut needs_leader) = (BTreeMap::new(), BTreeSet::new(), false);
     for other in others.iter_mut().filter(|other| is_witness(other.node)) {
-        let applied = core.group.applied_index();
+        let applied = members.shard.group.applied_index();
         if other.applied < applied {
-            match core.group.rehearse_on(other.node, other.applied).await {
+            match members.shard.group.rehearse_on(other.node, other.applied).await {
                 Ok(digest) => other.digests.push(digest),
                 Err(NotRehearsed::NeedsLeader) => needs_leader = true,
                 Err(NotRehearsed::Purged) => drop(too_far_behind.insert(other.node)),
@@ -187,20 +192,20 @@ async fn hear_witnesses(
             }
         } else if let Some(newest) = other.digests.iter().max_by_key(|digest| digest.index)
             && newest.index > applied
-            && core.group.will_reach(*newest).await
+            && members.shard.group.will_reach(*newest).await
         {
             reached.insert(other.node, newest.index);
         }
     }
-    core.group.stand_despite_suspicion(needs_leader);
-    core.differing.lock().too_far_behind = too_far_behind;
+    members.shard.group.stand_despite_suspicion(needs_leader);
+    members.differing.lock().too_far_behind = too_far_behind;
     reached
 }
 
 /// The alarms about members whose state differs from this node's.
-pub(crate) fn conditions(core: &Core) -> Vec<Condition> {
-    let disputes = core.group.disputes();
-    let known = core.differing.lock();
+pub(crate) fn conditions(members: &Members) -> Vec<Condition> {
+    let disputes = members.shard.group.disputes();
+    let known = members.differing.lock();
     let advice = match known.too_far_behind.first() {
         _ if disputes.is_empty() => {
             "the one that differs from a majority of the voters stops by itself".to_owned()
@@ -226,9 +231,9 @@ pub(crate) fn conditions(core: &Core) -> Vec<Condition> {
 }
 
 /// Whether another node's digest shows that its state differs from this node's, which is news.
-pub(crate) fn is_news(core: &Core, node: NodeId, reported: StateDigest) -> bool {
-    let own = core.group.digest_after(reported.index);
-    own.is_some_and(|own| own != reported.digest) && !core.differing.lock().nodes.contains(&node)
+pub(crate) fn is_news(members: &Members, node: NodeId, reported: StateDigest) -> bool {
+    let own = members.shard.group.digest_after(reported.index);
+    own.is_some_and(|own| own != reported.digest) && !members.differing.lock().nodes.contains(&node)
 }
 
 pub(crate) fn to_message(digest: StateDigest) -> internal::StateDigest {

@@ -13,36 +13,35 @@ use holdfast_types::NodeId;
 use holdfast_wire::status::Reason;
 
 use crate::base::failure::Failure;
-use crate::core::Core;
-use crate::write::write_path::{self, ProposalOutcome, proposal_outcome, propose};
-
-/// How many times the change of a row is attempted while other requests change it, too.
-const ATTEMPTS: u32 = 3;
+use crate::shard::Shard;
+use crate::write::Writer;
+use crate::write::change::{Basis, Decision};
 
 /// Whether a node id has held a part of the log or was removed, as far as this node has applied the
 /// log.
-pub(crate) fn used(core: &Core, node: NodeId) -> bool {
-    is_remembered(core, node, |member| member.joined || member.retired)
+pub(crate) fn used(shard: &Shard, node: NodeId) -> bool {
+    is_remembered(shard, node, |member| member.joined || member.retired)
 }
 
 /// Whether a node id was removed, or is about to be, as far as this node has applied the log.
-pub(crate) fn is_retired(core: &Core, node: NodeId) -> bool {
-    is_remembered(core, node, |member| member.retired)
+pub(crate) fn is_retired(shard: &Shard, node: NodeId) -> bool {
+    is_remembered(shard, node, |member| member.retired)
 }
 
-fn is_remembered(core: &Core, node: NodeId, so: fn(&Member) -> bool) -> bool {
-    match row::read(&*core.group.view(), node) {
+fn is_remembered(shard: &Shard, node: NodeId, so: fn(&Member) -> bool) -> bool {
+    match row::read(&*shard.group.view(), node) {
         Ok(found) => found.is_some_and(|found| so(&found.value)),
         Err(error) => {
-            drop(core.stop_on_unreadable_row(&error));
+            drop(shard.stop_on_unreadable_row(&error));
             false
         }
     }
 }
 
 /// Refuses a removed node id.
-pub(crate) fn free(core: &Core, node: NodeId) -> Result<(), Failure> {
-    let found = row::read(&*core.group.view(), node).map_err(|error| core.stop_on_unreadable_row(&error))?;
+pub(crate) fn free(shard: &Shard, node: NodeId) -> Result<(), Failure> {
+    let found =
+        row::read(&*shard.group.view(), node).map_err(|error| shard.stop_on_unreadable_row(&error))?;
     match found {
         Some(found) if found.value.retired => {
             reached!("roster.removed-id-refused");
@@ -58,37 +57,29 @@ pub(crate) fn free(core: &Core, node: NodeId) -> Result<(), Failure> {
 }
 
 /// Changes the record of a node id. On the leader only.
-pub(crate) async fn remember(core: &Core, node: NodeId, change: fn(&mut Member)) -> Result<(), Failure> {
-    for _ in 0..ATTEMPTS {
-        let term = write_path::leading(core)?;
-        let found =
-            row::read(&*core.group.view(), node).map_err(|error| core.stop_on_unreadable_row(&error))?;
+pub(crate) async fn remember(writer: &Writer, node: NodeId, change: fn(&mut Member)) -> Result<(), Failure> {
+    let changed = writer.change("the record of this node", Basis::Applied, |view| {
+        let found = row::read(&**view, node).map_err(|error| writer.shard.stop_on_unreadable_row(&error))?;
         let (before, expect) = match found {
             Some(found) => (found.value, Expect::Stamp(found.stamp)),
             None => (Member::default(), Expect::Absent),
         };
         let mut after = before;
         change(&mut after);
-        if after == before {
-            return Ok(());
-        }
-        let proposal = propose(core, row::mutation(node, after, expect), term, ());
-        if let ProposalOutcome::Applied { .. } = proposal_outcome(proposal.await)? {
-            return Ok(());
-        }
-    }
-    Err(Failure::new(
-        Reason::Contention,
-        "other requests keep changing the record of this node",
-    ))
+        Ok(match after == before {
+            true => Decision::keep(()),
+            false => Decision::write(row::mutation(node, after, expect), ()),
+        })
+    });
+    changed.await.map(drop)
 }
 
 /// Records every member that is known to hold a part of the log. A duty of the leader.
-pub(crate) async fn keep(core: &Core) {
-    for member in core.group.status().members {
-        let holds = member.id == core.node_id() || member.matched.is_some();
+pub(crate) async fn keep(writer: &Writer) {
+    for member in writer.shard.group.status().members {
+        let holds = member.id == writer.node.id() || member.matched.is_some();
         if holds
-            && remember(core, member.id, |member| member.joined = true)
+            && remember(writer, member.id, |member| member.joined = true)
                 .await
                 .is_err()
         {
@@ -102,9 +93,9 @@ pub(crate) async fn keep(core: &Core) {
 ///
 /// An id is marked as retired before its removal is proposed. So the mark alone is not enough: a
 /// committed membership must be without the node.
-pub(crate) fn removed_by(core: &Core, node: NodeId) -> String {
-    let retired = is_retired(core, node);
-    let status = core.group.status();
+pub(crate) fn removed_by(shard: &Shard, node: NodeId) -> String {
+    let retired = is_retired(shard, node);
+    let status = shard.group.status();
     let member = status.members.iter().any(|member| member.id == node);
     if retired && status.membership_committed && !member {
         status.membership_id

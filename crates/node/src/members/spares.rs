@@ -18,12 +18,12 @@ use holdfast_wire::status::Reason;
 use holdfast_wire::v1;
 use tokio::time::Instant;
 
+use super::messages::to_message;
 use crate::base::failure::Failure;
+use crate::calls::Calls;
 use crate::calls::call::{Call, context_of_the_cluster};
 use crate::calls::router::Mutation;
 use crate::config::AutomationSection;
-use crate::core::Core;
-use crate::observe::status::to_message;
 
 /// How often the leader looks at the members.
 const LOOK: Duration = Duration::from_secs(2);
@@ -44,12 +44,12 @@ enum Step {
 }
 
 /// Keeps the number of voters that respond, while this node leads.
-pub(crate) async fn keep(core: Arc<Core>) {
-    let automation = &core.config.automation;
+pub(crate) async fn keep(calls: Arc<Calls>) {
+    let automation = &calls.node.config.automation;
     if automation.voters == 0 && automation.replace_after_s == 0 {
         return;
     }
-    let mut leadership = core.group.leadership();
+    let mut leadership = calls.shard.group.leadership();
     let mut leads_since: Option<(u64, Instant)> = None;
     loop {
         let Ok(term) = leadership
@@ -66,9 +66,9 @@ pub(crate) async fn keep(core: Arc<Core>) {
         };
         leads_since = Some((term, since));
         let mut pause = LOOK;
-        let step = next(&core.group.status(), automation, since.elapsed());
+        let step = next(&calls.shard.group.status(), automation, since.elapsed());
         if let Some(step) = step
-            && let Err(failure) = take(&core, step).await
+            && let Err(failure) = take(&calls, step).await
         {
             tracing::warn!(?step, reason = ?failure.reason(), "the voters could not be changed automatically yet");
             pause = pause_after(failure.reason());
@@ -124,9 +124,9 @@ fn next(status: &GroupStatus, automation: &AutomationSection, leading: Duration)
 }
 
 /// Carries out a change as if an operator had requested it.
-async fn take(core: &Arc<Core>, step: Step) -> Result<(), Failure> {
+async fn take(calls: &Calls, step: Step) -> Result<(), Failure> {
     let call = Call::of_the_cluster(CHANGE);
-    let status = core.group.status();
+    let status = calls.shard.group.status();
     match step {
         Step::Promote(node_id) => {
             let why = "there were fewer voters than automation.voters";
@@ -136,12 +136,12 @@ async fn take(core: &Arc<Core>, step: Step) -> Result<(), Failure> {
                 context: Some(context_of_the_cluster(why)),
                 ..v1::PromoteMemberRequest::default()
             };
-            Box::pin(request.run(core, &call, None)).await?;
+            Box::pin(request.run(calls, &call, None)).await?;
             reached!("spares.promoted");
         }
         Step::Replace { old, new } => {
             let why = "it had not responded for automation.replace_after_s";
-            replace(core, &call, &status, (old, new), why).await?;
+            replace(calls, &call, &status, (old, new), why).await?;
             reached!("spares.took-over");
         }
     }
@@ -151,7 +151,7 @@ async fn take(core: &Arc<Core>, step: Step) -> Result<(), Failure> {
 /// Gives the vote of `old` to the member `new` and removes `old`, as if an operator had requested
 /// it. Refused if the membership is no longer the one in `status`. `why` is logged.
 pub(crate) async fn replace(
-    core: &Arc<Core>,
+    calls: &Calls,
     call: &Call,
     status: &GroupStatus,
     (old, new): (NodeId, NodeId),
@@ -166,7 +166,7 @@ pub(crate) async fn replace(
         context: Some(context_of_the_cluster(why)),
         ..v1::ReplaceMemberRequest::default()
     };
-    Box::pin(request.run(core, call, None)).await.map(drop)
+    Box::pin(request.run(calls, call, None)).await.map(drop)
 }
 
 #[cfg(test)]

@@ -12,7 +12,10 @@ use crate::base::metric_definitions::{
     ADMISSION_IN_FLIGHT, ADMISSION_LIMIT, ALARMS, BACKUP_AGE_SECONDS, DAMAGED_DATA_BYTES, MEMBER_LAG_ENTRIES,
     QUEUE_LENGTH, VOTERS, VOTERS_ANSWERING,
 };
-use crate::core::Core;
+use crate::node::Node;
+use crate::observe::Observer;
+use crate::shard::Shard;
+use crate::write::Writer;
 
 /// The members with a gauge of their lag. A gauge stays until the process ends, so that of a former
 /// member is set, too: to NaN.
@@ -23,14 +26,14 @@ pub(crate) struct Gauges {
 
 impl Gauges {
     /// Sets the gauges.
-    pub(crate) fn record(&mut self, core: &Core) {
-        let status = core.group.status();
-        record_alarms(core);
-        record_quorum(core, &status);
+    pub(crate) fn record(&mut self, observer: &Observer) {
+        let status = observer.shard.group.status();
+        record_alarms(observer);
+        record_quorum(&observer.node, &status);
         self.record_lags(&status);
-        record_queues(core, &status);
-        record_backup(core);
-        metrics::gauge!(DAMAGED_DATA_BYTES).set(core.rebuilding.damaged_bytes() as f64);
+        record_queues(&observer.writer, &status);
+        record_backup(&observer.shard);
+        metrics::gauge!(DAMAGED_DATA_BYTES).set(observer.members.rebuilding.damaged_bytes() as f64);
     }
 
     /// Sets how far each member is behind the leader. Only the leader knows this; other nodes set
@@ -47,14 +50,14 @@ impl Gauges {
 }
 
 /// How long a working member may be silent: for longer than elections take.
-pub(crate) fn patience_ms(core: &Core) -> u64 {
-    core.config.raft.election_timeout_ms_max * 4
+pub(crate) fn patience_ms(node: &Node) -> u64 {
+    node.config.raft.election_timeout_ms_max * 4
 }
 
 /// Whether a member has not answered the leader for too long. A member that is installing a
 /// snapshot does not answer heartbeats, and is not silent.
-pub(crate) fn is_silent(core: &Core, member: &MemberStatus) -> bool {
-    let is_long = |silence_ms: u64| silence_ms > patience_ms(core);
+pub(crate) fn is_silent(node: &Node, member: &MemberStatus) -> bool {
+    let is_long = |silence_ms: u64| silence_ms > patience_ms(node);
     member.snapshot.is_none() && member.last_heard_ms.is_none_or(is_long)
 }
 
@@ -62,8 +65,8 @@ fn leads(status: &GroupStatus) -> bool {
     status.leader == Some(status.node_id)
 }
 
-fn record_alarms(core: &Core) {
-    let active = core.alarms.standing();
+fn record_alarms(observer: &Observer) {
+    let active = observer.alarms.standing();
     let kinds = (1..).map_while(|number| v1::AlarmKind::try_from(number).ok());
     for kind in kinds {
         let count = active.iter().filter(|alarm| alarm.kind() == kind).count();
@@ -72,12 +75,12 @@ fn record_alarms(core: &Core) {
     }
 }
 
-fn record_quorum(core: &Core, status: &GroupStatus) {
+fn record_quorum(node: &Node, status: &GroupStatus) {
     let voters = || {
         let members = status.members.iter();
         members.filter(|member| member.role == MemberRole::Voter)
     };
-    let answers = |member: &&MemberStatus| member.id == status.node_id || !is_silent(core, member);
+    let answers = |member: &&MemberStatus| member.id == status.node_id || !is_silent(node, member);
     let answering = match leads(status) {
         true => voters().filter(answers).count() as f64,
         false => f64::NAN,
@@ -86,31 +89,35 @@ fn record_quorum(core: &Core, status: &GroupStatus) {
     metrics::gauge!(VOTERS_ANSWERING).set(answering);
 }
 
-fn record_queues(core: &Core, status: &GroupStatus) {
-    for (work, in_use, limit) in core.admission.in_flight(&core.config.limits) {
+fn record_queues(writer: &Writer, status: &GroupStatus) {
+    for (work, in_use, limit) in writer.node.admission.in_flight(&writer.node.config.limits) {
         metrics::gauge!(ADMISSION_IN_FLIGHT, "work" => work).set(in_use as f64);
         metrics::gauge!(ADMISSION_LIMIT, "work" => work).set(limit as f64);
     }
-    for (queue, length) in waiting(core, status) {
+    for (queue, length) in waiting(writer, status) {
         metrics::gauge!(QUEUE_LENGTH, "queue" => queue).set(length as f64);
     }
 }
 
 /// What waits on this node: mutations for their turn, reads for a quorum, and writes to the Raft
 /// log.
-fn waiting(core: &Core, status: &GroupStatus) -> [(&'static str, u64); 3] {
+fn waiting(writer: &Writer, status: &GroupStatus) -> [(&'static str, u64); 3] {
     [
-        ("latch", (core.latches.waiting() + core.queue.waiting()) as u64),
+        ("latch", writer.waiting() as u64),
         ("confirm", status.readers),
         ("log", status.log_requests),
     ]
 }
 
 /// The permits in use and the waiting work, for the console.
-pub(crate) fn queues(core: &Core) -> Vec<v1::QueueStatus> {
-    let permits = core.admission.in_flight(&core.config.limits).into_iter();
+pub(crate) fn queues(writer: &Writer) -> Vec<v1::QueueStatus> {
+    let permits = writer
+        .node
+        .admission
+        .in_flight(&writer.node.config.limits)
+        .into_iter();
     let permits = permits.map(|(work, in_use, limit)| (work, in_use as u64, limit as u64));
-    let waiting = waiting(core, &core.group.status()).into_iter();
+    let waiting = waiting(writer, &writer.shard.group.status()).into_iter();
     let waiting = waiting.map(|(queue, length)| (queue, length, 0));
     permits
         .chain(waiting)
@@ -138,11 +145,13 @@ fn described(queue: &'static str) -> &'static str {
     }
 }
 
-fn record_backup(core: &Core) {
-    let age = match backup::read(&*core.group.view()) {
-        Ok(Some(backup)) => core.clock.now().0.saturating_sub(backup.value.state_time.0) as f64 / 1_000.0,
+fn record_backup(shard: &Shard) {
+    let age = match backup::read(&*shard.group.view()) {
+        Ok(Some(backup)) => {
+            shard.node.clock.now().0.saturating_sub(backup.value.state_time.0) as f64 / 1_000.0
+        }
         Ok(None) => f64::INFINITY,
-        Err(error) => return drop(core.stop_on_unreadable_row(&error)),
+        Err(error) => return drop(shard.stop_on_unreadable_row(&error)),
     };
     metrics::gauge!(BACKUP_AGE_SECONDS).set(age);
 }

@@ -16,8 +16,9 @@ use tokio::time::Instant;
 
 use crate::base::lifecycle::Phase;
 use crate::base::metric_definitions::{READY, STALENESS_SECONDS};
-use crate::core::Core;
+use crate::observe::Observer;
 use crate::observe::overview::Newest;
+use crate::shard::Shard;
 use crate::transport::{Health, Probe, Readiness};
 
 /// A quorum is asked to confirm the leader at least this often, even if there are no reads.
@@ -27,39 +28,39 @@ const PROBE: Duration = Duration::from_secs(2);
 const CHECK_INTERVAL: Duration = Duration::from_millis(250);
 
 /// Whether clients should use this node now.
-fn readiness(core: &Core) -> Readiness {
-    match core.lifecycle.phase() {
+fn readiness(shard: &Shard) -> Readiness {
+    match shard.node.lifecycle.phase() {
         Phase::Starting => Readiness::Starting,
         Phase::Draining => Readiness::Draining,
         Phase::Stopping | Phase::Stopped => Readiness::Stopping,
-        Phase::Serving if core.group.is_suspect() => Readiness::NoQuorum,
-        Phase::Serving if confirmed_lately(core) => Readiness::Ready,
-        Phase::Serving if core.leadership().leader.is_some() => Readiness::NoQuorum,
+        Phase::Serving if shard.group.is_suspect() => Readiness::NoQuorum,
+        Phase::Serving if confirmed_lately(shard) => Readiness::Ready,
+        Phase::Serving if shard.leadership().leader.is_some() => Readiness::NoQuorum,
         Phase::Serving => Readiness::NoLeader,
     }
 }
 
 /// Whether a quorum confirms a leader, or did so within the time that an election may take.
-fn confirmed_lately(core: &Core) -> bool {
-    let election = Duration::from_millis(core.config.raft.election_timeout_ms_max * 4);
-    let age = core.group.staleness();
-    core.group.confirmed_leader().is_some() || age.is_some_and(|age| age <= PROBE + election)
+fn confirmed_lately(shard: &Shard) -> bool {
+    let election = Duration::from_millis(shard.node.config.raft.election_timeout_ms_max * 4);
+    let age = shard.group.staleness();
+    shard.group.confirmed_leader().is_some() || age.is_some_and(|age| age <= PROBE + election)
 }
 
 /// Keeps `health` up to date until the node stops.
-pub(crate) async fn keep_up_to_date(core: Arc<Core>, health: Health) {
-    let mut leadership = core.group.leadership();
-    let mut phases = core.lifecycle.phases();
+pub(crate) async fn keep_up_to_date(shard: Arc<Shard>, health: Health) {
+    let mut leadership = shard.group.leadership();
+    let mut phases = shard.node.lifecycle.phases();
     let mut last = None;
     loop {
         let phase = *phases.borrow_and_update();
         leadership.mark_unchanged();
-        if phase == Phase::Serving && core.group.confirmed_leader().is_none() {
+        if phase == Phase::Serving && shard.group.confirmed_leader().is_none() {
             // The node has just started, or a quorum may be back. The regular probe runs only once
             // a second, so a quorum is asked now.
-            drop(core.group.read_barrier(Instant::now() + CHECK_INTERVAL).await);
+            drop(shard.group.read_barrier(Instant::now() + CHECK_INTERVAL).await);
         }
-        let readiness = readiness(&core);
+        let readiness = readiness(&shard);
         if last != Some(readiness) {
             last = Some(readiness);
             if readiness == Readiness::NoQuorum {
@@ -70,7 +71,7 @@ pub(crate) async fn keep_up_to_date(core: Arc<Core>, health: Health) {
         }
         let ready = f64::from(u8::from(readiness == Readiness::Ready));
         metrics::gauge!(READY).set(ready);
-        let age = core
+        let age = shard
             .group
             .staleness()
             .map_or(f64::INFINITY, |age| age.as_secs_f64());
@@ -91,34 +92,34 @@ pub(crate) async fn keep_up_to_date(core: Arc<Core>, health: Health) {
 /// The node's state for the HTTP endpoint.
 #[derive(Clone)]
 #[cfg_attr(madsim, allow(dead_code, reason = "there is no HTTP in simulation"))]
-pub(crate) struct CoreProbe {
-    core: Arc<Core>,
+pub(crate) struct NodeProbe {
+    observer: Arc<Observer>,
     newest: Arc<Newest>,
 }
 
-impl CoreProbe {
-    pub(crate) fn new(core: &Arc<Core>) -> Self {
-        CoreProbe {
-            core: core.clone(),
+impl NodeProbe {
+    pub(crate) fn new(observer: &Arc<Observer>) -> Self {
+        NodeProbe {
+            observer: observer.clone(),
             newest: Arc::default(),
         }
     }
 }
 
-impl Probe for CoreProbe {
+impl Probe for NodeProbe {
     fn fatal(&self) -> Option<String> {
-        self.core.fatal.reason()
+        self.observer.node.fatal.reason()
     }
 
     fn readiness(&self) -> Readiness {
-        readiness(&self.core)
+        readiness(&self.observer.shard)
     }
 
     fn admit(&self, extensions: &tonic::Extensions) -> Result<(), tonic::Status> {
-        crate::calls::access::check_observer(&self.core, extensions)
+        crate::calls::access::check_observer(&self.observer.calls, extensions)
     }
 
     async fn overview(&self) -> Result<Bytes, String> {
-        self.newest.json(&self.core).await
+        self.newest.json(&self.observer).await
     }
 }

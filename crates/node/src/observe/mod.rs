@@ -1,8 +1,39 @@
-//! What a node tells operators.
+//! What a node tells operators and load balancers.
+//!
+//! `measuring` keeps alarms and `gauges` up to date, also those about members that lag
+//! (`stragglers`). `health` tells clients whether to use this node. `status` describes it, and
+//! `overview` all members, for the console and `holdfast top`. `log_level` changes the log while
+//! the node runs.
 
-pub(crate) mod gauges;
+mod gauges;
 pub(crate) mod health;
 pub(crate) mod log_level;
+pub(crate) mod measuring;
 pub(crate) mod overview;
 pub(crate) mod status;
-pub(crate) mod stragglers;
+mod stragglers;
+
+use std::sync::Arc;
+
+use self::log_level::LogLevel;
+use crate::base::alarms::Alarms;
+use crate::calls::Calls;
+use crate::duties::backups::Backups;
+use crate::members::Members;
+use crate::node::Node;
+use crate::shard::Shard;
+use crate::streams::Streams;
+use crate::write::Writer;
+
+/// All parts of a node, and what an operator should know about them.
+pub(crate) struct Observer {
+    pub(crate) node: Arc<Node>,
+    pub(crate) shard: Arc<Shard>,
+    pub(crate) writer: Arc<Writer>,
+    pub(crate) calls: Arc<Calls>,
+    pub(crate) members: Arc<Members>,
+    pub(crate) streams: Arc<Streams>,
+    pub(crate) backups: Arc<Backups>,
+    pub(crate) alarms: Alarms,
+    pub(crate) log_level: LogLevel,
+}

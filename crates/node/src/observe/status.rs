@@ -2,73 +2,69 @@
 
 use std::time::Duration;
 
-use holdfast_consensus::{GroupStatus, MemberRole, PeerAddresses, Role, SnapshotStatus, SnapshotStep};
+use holdfast_consensus::{Role, SnapshotStatus, SnapshotStep};
 use holdfast_machine::FEATURE_LEVEL;
-use holdfast_storage::engine::Usage;
 use holdfast_types::{Family, Millis, Placement};
 use holdfast_wire::convert::time;
 use holdfast_wire::v1;
 
 use crate::base::lifecycle::Phase;
-use crate::core::{Core, SHARD};
+use crate::members::messages::{membership, to_message};
+use crate::observe::Observer;
+use crate::shard::{SHARD, size_of};
 use crate::transport::Tls;
-use crate::write::feature_level;
+use crate::write::{Writer, feature_level};
 
 /// The status of this node.
-pub(crate) fn node_status(core: &Core) -> v1::NodeStatus {
-    let usage = core.engine.usage().unwrap_or_default();
-    let serving = match core.lifecycle.phase() {
+pub(crate) fn node_status(observer: &Observer) -> v1::NodeStatus {
+    let usage = observer.shard.engine.usage().unwrap_or_default();
+    let serving = match observer.node.lifecycle.phase() {
         Phase::Starting => v1::ServingState::Starting,
-        Phase::Serving if core.group.confirmed_leader().is_none() => v1::ServingState::NoQuorum,
+        Phase::Serving if observer.shard.group.confirmed_leader().is_none() => v1::ServingState::NoQuorum,
         Phase::Serving => v1::ServingState::Serving,
         Phase::Draining | Phase::Stopping | Phase::Stopped => v1::ServingState::Draining,
     };
-    let watches = core.watchers.lags(core.group.state().stamp.millis()).into_iter();
+    let watches = observer
+        .streams
+        .watchers
+        .lags(observer.shard.group.state().stamp.millis())
+        .into_iter();
     let watch_status = |(consumer, lag)| v1::WatchStatus {
         consumer,
         lag: Some(time::duration(lag)),
     };
-    let own = core.tls.as_ref().and_then(Tls::serial_number);
+    let own = observer.node.tls.as_ref().and_then(Tls::serial_number);
     v1::NodeStatus {
-        node_id: core.node_id(),
+        node_id: observer.node.id(),
         version: env!("CARGO_PKG_VERSION").to_owned(),
         supported_feature_level: FEATURE_LEVEL,
         serving: serving.into(),
-        start_time: Some(time::timestamp(core.started_wall)),
-        addresses: core.group.with_member(core.node_id(), to_message),
+        start_time: Some(time::timestamp(observer.node.started_wall)),
+        addresses: observer.shard.group.with_member(observer.node.id(), to_message),
         disk: Some(v1::DiskStatus {
-            data_path: core.config.node.data_dir.display().to_string(),
+            data_path: observer.node.config.node.data_dir.display().to_string(),
             total_bytes: usage.disk_total_bytes.unwrap_or(0),
             free_bytes: usage.disk_free_bytes.unwrap_or(0),
             state_bytes: size_of(&usage, &Family::STATE),
             log_bytes: size_of(&usage, &[Family::RaftLog]),
             change_log_bytes: size_of(&usage, &[Family::Change]),
         }),
-        alarms: core.alarms.standing(),
+        alarms: observer.alarms.standing(),
         watches: watches.map(watch_status).collect(),
-        log_level: core.log_level.now(),
+        log_level: observer.log_level.now(),
         certificate_serial_number: own.map(|serial| serial.to_string()).unwrap_or_default(),
-        log_archive_time: core.backups.archived_until().map(time::timestamp),
+        log_archive_time: observer.backups.archived_until().map(time::timestamp),
     }
 }
 
-/// The size of these families together, bytes.
-pub(crate) fn size_of(usage: &Usage, families: &[Family]) -> u64 {
-    let wanted = usage
-        .families
-        .iter()
-        .filter(|(family, _)| families.contains(family));
-    wanted.map(|(_, bytes)| bytes).sum()
-}
-
 /// The state of this node's replica of the shard.
-pub(crate) fn shard_status(core: &Core) -> v1::ShardStatus {
-    let status = core.group.status();
-    let (applied_index, state) = core.group.applied();
+pub(crate) fn shard_status(writer: &Writer) -> v1::ShardStatus {
+    let status = writer.shard.group.status();
+    let (applied_index, state) = writer.shard.group.applied();
     let index =
         |position: Option<holdfast_consensus::LogPosition>| position.map_or(0, |position| position.index);
     let last_log_index = index(status.last_log);
-    let leader = core.group.confirmed_leader();
+    let leader = writer.shard.group.confirmed_leader();
     let role = match status.role {
         Role::Leader if leader.is_none() => v1::ReplicaRole::NoQuorum,
         Role::Leader => v1::ReplicaRole::Leader,
@@ -78,7 +74,7 @@ pub(crate) fn shard_status(core: &Core) -> v1::ShardStatus {
         Role::Stopped => v1::ReplicaRole::Unspecified,
     };
     let leads = status.role == Role::Leader;
-    let upgrade = leads.then(|| feature_level::pending(core)).flatten();
+    let upgrade = leads.then(|| feature_level::pending(writer)).flatten();
     v1::ShardStatus {
         shard: SHARD.0,
         epoch: state.epoch.0,
@@ -95,7 +91,7 @@ pub(crate) fn shard_status(core: &Core) -> v1::ShardStatus {
         purged_index: index(status.purged),
         feature_level: state.feature_level,
         log_time: Some(time::timestamp(state.stamp.millis())),
-        staleness: core.group.staleness().map(time::duration),
+        staleness: writer.shard.group.staleness().map(time::duration),
         membership: Some(membership(&status)),
         progress: status
             .members
@@ -122,7 +118,7 @@ pub(crate) fn shard_status(core: &Core) -> v1::ShardStatus {
         pending_feature_level: upgrade.map_or(0, |upgrade| upgrade.level),
         finalize_time: upgrade
             .and_then(|upgrade| upgrade.left)
-            .map(|left| time::timestamp(Millis(core.clock.now().0 + left.as_millis() as u64))),
+            .map(|left| time::timestamp(Millis(writer.node.clock.now().0 + left.as_millis() as u64))),
     }
 }
 
@@ -138,33 +134,5 @@ fn snapshot_progress(snapshot: SnapshotStatus) -> v1::SnapshotProgress {
         time_left: snapshot
             .left_ms
             .map(|ms| time::duration(Duration::from_millis(ms))),
-    }
-}
-
-pub(crate) fn membership(status: &GroupStatus) -> v1::Membership {
-    v1::Membership {
-        membership_id: status.membership_id.clone(),
-        members: status
-            .members
-            .iter()
-            .map(|member| v1::Member {
-                node_id: member.id,
-                role: match member.role {
-                    MemberRole::Voter => v1::MemberRole::Voter,
-                    MemberRole::Learner => v1::MemberRole::Learner,
-                }
-                .into(),
-                addresses: Some(to_message(&member.addresses)),
-            })
-            .collect(),
-    }
-}
-
-/// The addresses of a member as the API's message.
-pub(crate) fn to_message(addresses: &PeerAddresses) -> v1::MemberAddresses {
-    v1::MemberAddresses {
-        peer: addresses.peer.clone(),
-        client: addresses.client.clone(),
-        admin: addresses.admin.clone(),
     }
 }

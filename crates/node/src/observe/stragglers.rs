@@ -13,7 +13,7 @@ use holdfast_wire::v1;
 use tokio::time::Instant;
 
 use crate::base::alarms::Condition;
-use crate::core::Core;
+use crate::node::Node;
 use crate::observe::gauges;
 
 /// A member that lacks more log entries than this is far behind. A healthy member lacks a few
@@ -42,7 +42,7 @@ struct Straggler {
 
 impl Stragglers {
     /// The conditions of the other members. Only the leader knows any.
-    pub(crate) fn conditions(&mut self, core: &Core, status: &GroupStatus) -> Vec<Condition> {
+    pub(crate) fn conditions(&mut self, node: &Node, status: &GroupStatus) -> Vec<Condition> {
         if status.leader != Some(status.node_id) {
             *self = Stragglers::default();
             return Vec::new();
@@ -54,8 +54,8 @@ impl Stragglers {
         self.update(now, lags);
         let what = |member: &MemberStatus| {
             let id = member.id;
-            let patience = Duration::from_millis(gauges::patience_ms(core));
-            if gauges::is_silent(core, member) && !self.is_new(id, now, patience) {
+            let patience = Duration::from_millis(gauges::patience_ms(node));
+            if gauges::is_silent(node, member) && !self.is_new(id, now, patience) {
                 return Some(format!("node {id} at {} does not answer", member.addresses.peer));
             }
             let behind = status.lag_entries(member);

@@ -16,13 +16,12 @@ use tonic::{Request, Response, Status, Streaming};
 use super::{Service, batch, list, search};
 use crate::base::failure::Failure;
 use crate::base::methods;
+use crate::calls::Calls;
 use crate::calls::call::Call;
 use crate::calls::leader_reads::Read;
-use crate::core::Core;
 use crate::shard::reads::fresh_view;
 use crate::shard::realms;
-use crate::streams::export;
-use crate::streams::import;
+use crate::streams::{export, import};
 
 /// Maximum size of an answer, so that clients with gRPC's default limit of 4 MiB can receive it.
 pub(super) const ANSWER_BYTES: usize = 3 * 1024 * 1024;
@@ -129,7 +128,7 @@ impl AccountService for Service {
         &self,
         request: Request<Streaming<v1::ImportAccountsRequest>>,
     ) -> Result<Response<import::Answers>, Status> {
-        import::start(&self.core, request).await
+        import::start(&self.calls, request).await
     }
 
     type ExportAccountsStream = export::Answers;
@@ -142,7 +141,7 @@ impl AccountService for Service {
             &methods::EXPORT_ACCOUNTS,
             request,
             async |message, call, permit| {
-                export::start(&self.core, reads::export_accounts(message)?, &call, permit).await
+                export::start(&self.streams, reads::export_accounts(message)?, &call, permit).await
             },
         )
         .await
@@ -152,15 +151,15 @@ impl AccountService for Service {
 impl Read for v1::GetAccountRequest {
     type Response = v1::GetAccountResponse;
 
-    async fn answer(self, core: &Core, call: &Call) -> Result<v1::GetAccountResponse, Failure> {
+    async fn answer(self, calls: &Calls, call: &Call) -> Result<v1::GetAccountResponse, Failure> {
         let read = reads::get_account(self)?;
-        let fresh = fresh_view(core, &read.freshness, call.deadline).await?;
-        let realm = realms::by_name(core, &fresh.view, &read.realm)?;
+        let fresh = fresh_view(&calls.shard, &read.freshness, call.deadline).await?;
+        let realm = realms::by_name(&calls.shard, &fresh.view, &read.realm)?;
         let found = accounts::read_account(&RowView::new(fresh.view, realm.clone()), &read.account);
-        let account = readable(found.map_err(|error| core.stop_on_unreadable_row(&error))?)?;
+        let account = readable(found.map_err(|error| calls.shard.stop_on_unreadable_row(&error))?)?;
         Ok(v1::GetAccountResponse {
             account: Some(read.mask.apply(messages::to_message(&realm.value.id, account))),
-            consistency_token: core.token(realm.value.number, fresh.index),
+            consistency_token: calls.shard.token(realm.value.number, fresh.index),
         })
     }
 }
@@ -168,13 +167,13 @@ impl Read for v1::GetAccountRequest {
 impl Read for v1::BatchGetAccountsRequest {
     type Response = v1::BatchGetAccountsResponse;
 
-    async fn answer(self, core: &Core, call: &Call) -> Result<v1::BatchGetAccountsResponse, Failure> {
+    async fn answer(self, calls: &Calls, call: &Call) -> Result<v1::BatchGetAccountsResponse, Failure> {
         let read = reads::batch_get_accounts(self)?;
-        let fresh = fresh_view(core, &read.freshness, call.deadline).await?;
-        let realm = realms::by_name(core, &fresh.view, &read.realm)?;
+        let fresh = fresh_view(&calls.shard, &read.freshness, call.deadline).await?;
+        let realm = realms::by_name(&calls.shard, &fresh.view, &read.realm)?;
         let rows = RowView::new(fresh.view, realm.clone());
         let mut answer = v1::BatchGetAccountsResponse {
-            consistency_token: core.token(realm.value.number, fresh.index),
+            consistency_token: calls.shard.token(realm.value.number, fresh.index),
             ..v1::BatchGetAccountsResponse::default()
         };
         let mut bytes = 0;
@@ -185,7 +184,7 @@ impl Read for v1::BatchGetAccountsRequest {
                 continue;
             }
             let found = accounts::read_account(&rows, id);
-            let found = found.map_err(|error| core.stop_on_unreadable_row(&error))?;
+            let found = found.map_err(|error| calls.shard.stop_on_unreadable_row(&error))?;
             match readable(found) {
                 Ok(account) => {
                     let account = messages::to_message(&realm.value.id, account);
@@ -210,13 +209,13 @@ impl Read for v1::BatchGetAccountsRequest {
 impl Read for v1::LookupAccountRequest {
     type Response = v1::LookupAccountResponse;
 
-    async fn answer(self, core: &Core, call: &Call) -> Result<v1::LookupAccountResponse, Failure> {
+    async fn answer(self, calls: &Calls, call: &Call) -> Result<v1::LookupAccountResponse, Failure> {
         let mut read = reads::lookup_account(self)?;
         let mut again = true;
         loop {
-            let early = planted!("lookup-without-recheck").then(|| core.group.view());
-            let fresh = fresh_view(core, &read.freshness, call.deadline).await?;
-            let realm = realms::by_name(core, &fresh.view, &read.realm)?;
+            let early = planted!("lookup-without-recheck").then(|| calls.shard.group.view());
+            let fresh = fresh_view(&calls.shard, &read.freshness, call.deadline).await?;
+            let realm = realms::by_name(&calls.shard, &fresh.view, &read.realm)?;
             let typed = &read.identifier;
             let named = accounts::normalize::recognize(typed, &realm.value.config)
                 .map_err(|wrong| Rejection::Invalid(vec![FieldViolation::new(LOOKUP_VALUE_FIELD, wrong)]))?;
@@ -224,12 +223,12 @@ impl Read for v1::LookupAccountRequest {
             let rows = RowView::new(fresh.view, realm.clone());
             let claims = early.as_ref().unwrap_or(&rows);
             let looked_up = accounts::look_up(claims, &rows, typed, &named, read.login_only, &realm.value);
-            match looked_up.map_err(|error| core.stop_on_unreadable_row(&error))? {
+            match looked_up.map_err(|error| calls.shard.stop_on_unreadable_row(&error))? {
                 LookedUp::Found(account, matched) => {
                     let account = messages::to_message(&realm.value.id, *account);
                     return Ok(v1::LookupAccountResponse {
                         account: Some(read.mask.apply(account)),
-                        consistency_token: core.token(realm.value.number, fresh.index),
+                        consistency_token: calls.shard.token(realm.value.number, fresh.index),
                         matched_identifier: Some(messages::identifier_to_message(matched)),
                     });
                 }
@@ -254,24 +253,24 @@ impl Read for v1::LookupAccountRequest {
 impl Read for v1::BatchLookupAccountsRequest {
     type Response = v1::BatchLookupAccountsResponse;
 
-    async fn answer(self, core: &Core, call: &Call) -> Result<v1::BatchLookupAccountsResponse, Failure> {
-        batch::look_up(core, batches::look_up_accounts(self)?, call.deadline).await
+    async fn answer(self, calls: &Calls, call: &Call) -> Result<v1::BatchLookupAccountsResponse, Failure> {
+        batch::look_up(&calls.shard, batches::look_up_accounts(self)?, call.deadline).await
     }
 }
 
 impl Read for v1::SearchAccountsRequest {
     type Response = v1::SearchAccountsResponse;
 
-    async fn answer(self, core: &Core, call: &Call) -> Result<v1::SearchAccountsResponse, Failure> {
-        search::page(core, search_accounts(self)?, call.deadline).await
+    async fn answer(self, calls: &Calls, call: &Call) -> Result<v1::SearchAccountsResponse, Failure> {
+        search::page(&calls.shard, search_accounts(self)?, call.deadline).await
     }
 }
 
 impl Read for v1::ListAccountsRequest {
     type Response = v1::ListAccountsResponse;
 
-    async fn answer(self, core: &Core, call: &Call) -> Result<v1::ListAccountsResponse, Failure> {
-        list::page(core, reads::list_accounts(self)?, call.deadline).await
+    async fn answer(self, calls: &Calls, call: &Call) -> Result<v1::ListAccountsResponse, Failure> {
+        list::page(&calls.shard, reads::list_accounts(self)?, call.deadline).await
     }
 }
 

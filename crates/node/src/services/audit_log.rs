@@ -22,9 +22,8 @@ use crate::base::deadline::Deadline;
 use crate::base::failure::Failure;
 use crate::base::methods;
 use crate::calls::audit::is_stored;
-use crate::core::Core;
 use crate::shard::reads::fresh_view;
-use crate::shard::realms;
+use crate::shard::{Shard, realms};
 
 /// A row has the time at which a node made a step of its records. The records are older, usually by
 /// less than a second, and never by more than this.
@@ -32,20 +31,20 @@ const ROW_MS_MAX: u64 = 600_000;
 
 /// One page.
 pub(super) async fn page(
-    core: &Core,
+    shard: &Shard,
     list: ListAuditRecords,
     deadline: Deadline,
 ) -> Result<v1::ListAuditRecordsResponse, Failure> {
-    let fresh = fresh_view(core, &list.freshness, deadline).await?;
+    let fresh = fresh_view(shard, &list.freshness, deadline).await?;
     let filter = &list.filter;
     let mut answer = v1::ListAuditRecordsResponse {
-        consistency_token: core.token(realms::DEFAULT, fresh.index),
-        stores_records: is_stored(core),
+        consistency_token: shard.token(realms::DEFAULT, fresh.index),
+        stores_records: is_stored(shard),
         ..v1::ListAuditRecordsResponse::default()
     };
     let (mut read, mut bytes) = (0, 0);
     for row in Rows::new(&*fresh.view, filter, list.start) {
-        let (place, groups) = row.map_err(|error| core.stop_on_unreadable_row(&error))?;
+        let (place, groups) = row.map_err(|error| shard.stop_on_unreadable_row(&error))?;
         if place.time < filter.since {
             break;
         }
@@ -54,7 +53,7 @@ pub(super) async fn page(
         for (at, (call, entry)) in newest_first(&groups).into_iter().enumerate().skip(skipped) {
             let full = answer.records.len() >= list.page_size || bytes >= ANSWER_BYTES;
             // Each page reads at least one record, so that the caller makes progress.
-            let long = read > 0 && (read >= core.config.limits.scan_budget_rows || deadline.passed());
+            let long = read > 0 && (read >= shard.node.config.limits.scan_budget_rows || deadline.passed());
             if full || long {
                 let skipped = u32::try_from(at).unwrap_or(u32::MAX);
                 answer.next_page_token = Start { place, skipped }.encode(filter);
@@ -63,7 +62,7 @@ pub(super) async fn page(
             read += 1;
             if filter.has(call, entry) {
                 let mut record = to_message(place, call, entry.clone());
-                if !may_have_reason(core, &fresh.view, call, entry)? {
+                if !may_have_reason(shard, &fresh.view, call, entry)? {
                     record
                         .context
                         .iter_mut()
@@ -82,7 +81,7 @@ pub(super) async fn page(
 /// person although it should not. So it is left out once the account is purged or merged, as in the
 /// account's history. The purge itself keeps its reason.
 fn may_have_reason(
-    core: &Core,
+    shard: &Shard,
     view: &Arc<dyn View>,
     call: &AuditedCall,
     entry: &AuditEntry,
@@ -94,12 +93,12 @@ fn may_have_reason(
     let Some((realm, id)) = Check::new().account_name("account", &entry.account) else {
         return Ok(true);
     };
-    let realm = match realms::by_name(core, view, &realm) {
+    let realm = match realms::by_name(shard, view, &realm) {
         Err(failure) if failure.reason() == Reason::RealmNotFound => return Ok(true),
         found => found?,
     };
     let found = find_account(&RowView::new(view.clone(), realm), &id);
-    let found = found.map_err(|error| core.stop_on_unreadable_row(&error))?;
+    let found = found.map_err(|error| shard.stop_on_unreadable_row(&error))?;
     let state = found.map(|account| account.value.state());
     Ok(!matches!(
         state,

@@ -20,32 +20,32 @@ use holdfast_wire::v1;
 use prost::Message;
 
 use super::account::ANSWER_BYTES;
-use super::mutations::{carry_out_all, requests_of};
 use crate::base::admission::Permit;
 use crate::base::deadline::Deadline;
 use crate::base::failure::Failure;
+use crate::calls::Calls;
 use crate::calls::call::Call;
+use crate::calls::mutations::{carry_out_all, requests_of};
 use crate::calls::router::Mutation;
-use crate::core::Core;
 use crate::shard::reads::fresh_view;
-use crate::shard::realms;
+use crate::shard::{Shard, realms};
 
 /// Looks up the identifiers of a batch.
 pub(super) async fn look_up(
-    core: &Core,
+    shard: &Shard,
     mut read: BatchLookup,
     deadline: Deadline,
 ) -> Result<v1::BatchLookupAccountsResponse, Failure> {
     let mut again = true;
     loop {
-        let fresh = fresh_view(core, &read.freshness, deadline).await?;
-        let realm = realms::by_name(core, &fresh.view, &read.realm)?;
+        let fresh = fresh_view(shard, &read.freshness, deadline).await?;
+        let realm = realms::by_name(shard, &fresh.view, &read.realm)?;
         let rows = RowView::new(fresh.view, realm.clone());
         let results = results(&rows, &realm.value, &read, again);
-        if let Some(results) = results.map_err(|error| core.stop_on_unreadable_row(&error))? {
+        if let Some(results) = results.map_err(|error| shard.stop_on_unreadable_row(&error))? {
             return Ok(v1::BatchLookupAccountsResponse {
                 results,
-                consistency_token: core.token(realm.value.number, fresh.index),
+                consistency_token: shard.token(realm.value.number, fresh.index),
             });
         }
         // A claim and its account disagree. As in LookupAccount, a linearizable look decides.
@@ -133,12 +133,12 @@ impl Mutation for v1::BatchChangeAccountsRequest {
 
     async fn run(
         self,
-        core: &Arc<Core>,
+        calls: &Calls,
         call: &Call,
         permit: Option<Arc<Permit>>,
     ) -> Result<v1::BatchChangeAccountsResponse, Failure> {
-        let requests = requests_of(core, batch::changes(self)?, call).await?;
-        let answers = carry_out_all(core, requests, call, permit).await?;
+        let requests = requests_of(&calls.writer, batch::changes(self)?, call).await?;
+        let answers = carry_out_all(calls, requests, call, permit).await?;
         let answers = all_results(answers)?;
         let mut results = Vec::with_capacity(answers.len());
         let mut bytes = 0;
@@ -161,7 +161,7 @@ impl Mutation for v1::BatchChangeAccountsRequest {
                 },
             });
         }
-        let token = newest.map(|(index, realm)| core.token(realm, index));
+        let token = newest.map(|(index, realm)| calls.shard.token(realm, index));
         Ok(v1::BatchChangeAccountsResponse {
             results,
             consistency_token: token.unwrap_or_default(),

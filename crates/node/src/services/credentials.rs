@@ -9,30 +9,27 @@ use holdfast_accounts::{self as accounts, LookedUp, View as _};
 use holdfast_storage::engine::{EngineError, View};
 use holdfast_storage::schema::{RowView, passkey_sweep};
 use holdfast_types::{Account, AccountId, AccountState, CredentialId};
-use holdfast_wire::convert;
 use holdfast_wire::convert::credentials::{self as messages, LoginAccount};
 use holdfast_wire::convert::mutations;
 use holdfast_wire::convert::reads::Freshness;
 use holdfast_wire::status::{Problem, Reason};
-use holdfast_wire::v1;
 use holdfast_wire::v1::credential_service_server::CredentialService;
+use holdfast_wire::{convert, v1};
 use tonic::{Request, Response, Status};
 
 use super::Service;
-use super::mutations::carry_out;
 use crate::base::admission::Permit;
 use crate::base::deadline::Deadline;
 use crate::base::failure::Failure;
 use crate::base::methods;
-use crate::calls::audit;
 use crate::calls::call::Call;
 use crate::calls::leader_reads::{self, Read};
+use crate::calls::mutations::carry_out;
 use crate::calls::router::Mutation;
-use crate::core::Core;
+use crate::calls::{Calls, audit};
 use crate::shard::reads::fresh_view;
-use crate::shard::realms;
-use crate::write::feature_level;
-use crate::write::write_path::Done;
+use crate::shard::{Shard, realms};
+use crate::write::{Done, feature_level};
 
 #[tonic::async_trait]
 impl CredentialService for Service {
@@ -80,10 +77,10 @@ impl CredentialService for Service {
             request,
             async |message: v1::GetLoginRecordRequest, call: Call, _permit| {
                 let read = messages::get_login_record(message.clone())?;
-                let record = leader_reads::answer(&self.core, message, &call).await?;
+                let record = leader_reads::answer(&self.calls, message, &call).await?;
                 // The audit log has it from this node, also if the leader has answered.
                 if !read.kinds.is_empty() {
-                    audit::credentials_read(&self.core, &call, read.actor, &record.name);
+                    audit::credentials_read(&self.calls, &call, read.actor, &record.name);
                 }
                 Ok(record)
             },
@@ -103,29 +100,29 @@ impl CredentialService for Service {
 impl Read for v1::ListCredentialsRequest {
     type Response = v1::ListCredentialsResponse;
 
-    async fn answer(self, core: &Core, call: &Call) -> Result<v1::ListCredentialsResponse, Failure> {
-        list(core, messages::list_credentials(self)?, call.deadline).await
+    async fn answer(self, calls: &Calls, call: &Call) -> Result<v1::ListCredentialsResponse, Failure> {
+        list(&calls.shard, messages::list_credentials(self)?, call.deadline).await
     }
 }
 
 impl Read for v1::GetLoginRecordRequest {
     type Response = v1::GetLoginRecordResponse;
 
-    async fn answer(self, core: &Core, call: &Call) -> Result<v1::GetLoginRecordResponse, Failure> {
-        login_record(core, messages::get_login_record(self)?, call.deadline).await
+    async fn answer(self, calls: &Calls, call: &Call) -> Result<v1::GetLoginRecordResponse, Failure> {
+        login_record(&calls.shard, messages::get_login_record(self)?, call.deadline).await
     }
 }
 
 async fn list(
-    core: &Core,
+    shard: &Shard,
     read: messages::ListCredentials,
     deadline: Deadline,
 ) -> Result<v1::ListCredentialsResponse, Failure> {
-    let unreadable = |error: EngineError| core.stop_on_unreadable_row(&error);
-    let fresh = fresh_view(core, &read.freshness, deadline).await?;
-    let realm = realms::by_name(core, &fresh.view, &read.realm)?;
+    let unreadable = |error: EngineError| shard.stop_on_unreadable_row(&error);
+    let fresh = fresh_view(shard, &read.freshness, deadline).await?;
+    let realm = realms::by_name(shard, &fresh.view, &read.realm)?;
     let rows = RowView::new(fresh.view, realm.clone());
-    let account = readable(core, &rows, &read.account)?;
+    let account = readable(shard, &rows, &read.account)?;
     let credentials = rows.credentials(&account.id).map_err(unreadable)?;
     let credentials = credentials.map(|row| row.value).unwrap_or_default();
     let activity = rows.activity(&account.id).map_err(unreadable)?;
@@ -136,13 +133,13 @@ async fn list(
             .map(|credential| messages::to_message(credential, false))
             .collect(),
         activity: Some(messages::activity_to_message(activity)),
-        consistency_token: core.token(realm.value.number, fresh.index),
+        consistency_token: shard.token(realm.value.number, fresh.index),
     })
 }
 
 /// The account with this id, unless it does not exist or was purged.
-fn readable(core: &Core, rows: &RowView, id: &AccountId) -> Result<Account, Failure> {
-    let found = accounts::find_account(rows, id).map_err(|error| core.stop_on_unreadable_row(&error))?;
+fn readable(shard: &Shard, rows: &RowView, id: &AccountId) -> Result<Account, Failure> {
+    let found = accounts::find_account(rows, id).map_err(|error| shard.stop_on_unreadable_row(&error))?;
     match found.map(|row| row.value) {
         Some(account) if account.state() != AccountState::Deleted => Ok(account),
         other => Err(Problem::not_readable(other.map(|account| account.state())).into()),
@@ -150,8 +147,13 @@ fn readable(core: &Core, rows: &RowView, id: &AccountId) -> Result<Account, Fail
 }
 
 /// The account that has this passkey. After an upgrade, a passkey without a claim may exist.
-fn owner_of_passkey(core: &Core, view: &dyn View, rows: &RowView, raw_id: &[u8]) -> Result<Account, Failure> {
-    let unreadable = |error: EngineError| core.stop_on_unreadable_row(&error);
+fn owner_of_passkey(
+    shard: &Shard,
+    view: &dyn View,
+    rows: &RowView,
+    raw_id: &[u8],
+) -> Result<Account, Failure> {
+    let unreadable = |error: EngineError| shard.stop_on_unreadable_row(&error);
     if let Some(account) = accounts::look_up_passkey(rows, raw_id).map_err(unreadable)? {
         return Ok(account);
     }
@@ -161,7 +163,7 @@ fn owner_of_passkey(core: &Core, view: &dyn View, rows: &RowView, raw_id: &[u8])
             "no account has a passkey with this id",
         ));
     }
-    if !feature_level::is_available(core, accounts::SAFEGUARDS_LEVEL) {
+    if !feature_level::is_available(shard, accounts::SAFEGUARDS_LEVEL) {
         return Err(feature_level::not_final());
     }
     let why = "the leader is still indexing the passkeys; until then, name the account";
@@ -171,19 +173,19 @@ fn owner_of_passkey(core: &Core, view: &dyn View, rows: &RowView, raw_id: &[u8])
 }
 
 async fn login_record(
-    core: &Core,
+    shard: &Shard,
     mut read: messages::GetLoginRecord,
     deadline: Deadline,
 ) -> Result<v1::GetLoginRecordResponse, Failure> {
-    let unreadable = |error: EngineError| core.stop_on_unreadable_row(&error);
+    let unreadable = |error: EngineError| shard.stop_on_unreadable_row(&error);
     let mut again = true;
     loop {
-        let fresh = fresh_view(core, &read.freshness, deadline).await?;
-        let realm = realms::by_name(core, &fresh.view, &read.realm)?;
+        let fresh = fresh_view(shard, &read.freshness, deadline).await?;
+        let realm = realms::by_name(shard, &fresh.view, &read.realm)?;
         let rows = RowView::new(fresh.view.clone(), realm.clone());
         let (account, matched) = match &read.account {
-            LoginAccount::Passkey(raw_id) => (owner_of_passkey(core, &*fresh.view, &rows, raw_id)?, None),
-            LoginAccount::Known(id) => (readable(core, &rows, id)?, None),
+            LoginAccount::Passkey(raw_id) => (owner_of_passkey(shard, &*fresh.view, &rows, raw_id)?, None),
+            LoginAccount::Known(id) => (readable(shard, &rows, id)?, None),
             LoginAccount::Typed(name) => {
                 match accounts::look_up_login(&rows, name, &realm.value).map_err(unreadable)? {
                     LookedUp::Found(account, matched) => (*account, Some(matched)),
@@ -213,7 +215,7 @@ async fn login_record(
         let activity = rows.activity(&account.id).map_err(unreadable)?;
         let activity = activity.map(|row| row.value).unwrap_or_default();
         return Ok(v1::GetLoginRecordResponse {
-            consistency_token: core.token(realm.value.number, fresh.index),
+            consistency_token: shard.token(realm.value.number, fresh.index),
             ..messages::login_record(
                 &realm.value.id,
                 account,
@@ -229,28 +231,28 @@ async fn login_record(
 /// Carries out a mutation, and returns its outcome with the rows as they are afterwards and their
 /// log index.
 async fn changed(
-    core: &Arc<Core>,
+    calls: &Calls,
     mutation: mutations::Mutation,
     call: &Call,
     permit: Option<Arc<Permit>>,
 ) -> Result<(Done, RowView, u64), Failure> {
-    let (_, done) = carry_out(core, mutation, call, permit).await?;
-    let view = core.group.view_at();
-    let (view, index) = view.map_err(|error| core.stop_on_unreadable_row(&error))?;
-    let realm = realms::by_number(core, &view, done.realm)?;
+    let (_, done) = carry_out(calls, mutation, call, permit).await?;
+    let view = calls.shard.group.view_at();
+    let (view, index) = view.map_err(|error| calls.shard.stop_on_unreadable_row(&error))?;
+    let realm = realms::by_number(&calls.shard, &view, done.realm)?;
     Ok((done, RowView::new(view, realm), index))
 }
 
 /// A credential as it is now, without its secrets. `None`: it was revoked.
 fn credential(
-    core: &Core,
+    shard: &Shard,
     rows: &RowView,
     account: &AccountId,
     id: CredentialId,
 ) -> Result<Option<v1::Credential>, Failure> {
     let row = rows
         .credentials(account)
-        .map_err(|error| core.stop_on_unreadable_row(&error))?;
+        .map_err(|error| shard.stop_on_unreadable_row(&error))?;
     let mut credentials = row.map(|row| row.value).unwrap_or_default().into_iter();
     let found = credentials.find(|credential| credential.id == id);
     Ok(found.map(|credential| messages::to_message(credential, false)))
@@ -275,21 +277,21 @@ macro_rules! credential_mutations {
 
                 async fn run(
                     self,
-                    core: &Arc<Core>,
+                    calls: &Calls,
                     call: &Call,
                     permit: Option<Arc<Permit>>,
                 ) -> Result<v1::$response, Failure> {
                     let mutation = $convert(self)?;
                     let id = credential_of(&mutation.operation);
-                    let (done, rows, index) = changed(core, mutation, call, permit).await?;
+                    let (done, rows, index) = changed(calls, mutation, call, permit).await?;
                     let credential = match id {
-                        Some(id) => credential(core, &rows, &done.account.id, id)?,
+                        Some(id) => credential(&calls.shard, &rows, &done.account.id, id)?,
                         None => None,
                     };
                     Ok(v1::$response {
                         credential,
                         revision: done.revision,
-                        consistency_token: core.token(done.realm, index),
+                        consistency_token: calls.shard.token(done.realm, index),
                     })
                 }
             }
@@ -308,14 +310,14 @@ impl Mutation for v1::RevokeCredentialRequest {
 
     async fn run(
         self,
-        core: &Arc<Core>,
+        calls: &Calls,
         call: &Call,
         permit: Option<Arc<Permit>>,
     ) -> Result<v1::RevokeCredentialResponse, Failure> {
-        let (_, done) = carry_out(core, messages::revoke_credential(self)?, call, permit).await?;
+        let (_, done) = carry_out(calls, messages::revoke_credential(self)?, call, permit).await?;
         Ok(v1::RevokeCredentialResponse {
             revision: done.revision,
-            consistency_token: core.token(done.realm, done.index),
+            consistency_token: calls.shard.token(done.realm, done.index),
         })
     }
 }
@@ -326,19 +328,19 @@ impl Mutation for v1::RecordLoginRequest {
 
     async fn run(
         self,
-        core: &Arc<Core>,
+        calls: &Calls,
         call: &Call,
         permit: Option<Arc<Permit>>,
     ) -> Result<v1::RecordLoginResponse, Failure> {
-        let (done, rows, index) = changed(core, messages::record_login(self)?, call, permit).await?;
+        let (done, rows, index) = changed(calls, messages::record_login(self)?, call, permit).await?;
         let row = rows
             .activity(&done.account.id)
-            .map_err(|error| core.stop_on_unreadable_row(&error))?;
+            .map_err(|error| calls.shard.stop_on_unreadable_row(&error))?;
         let activity = row.map(|row| row.value).unwrap_or_default();
         Ok(v1::RecordLoginResponse {
             activity: Some(messages::activity_to_message(activity)),
             state: convert::accounts::state(done.account.state()).into(),
-            consistency_token: core.token(done.realm, index),
+            consistency_token: calls.shard.token(done.realm, index),
         })
     }
 }

@@ -21,38 +21,32 @@ use prost::Message;
 use tonic::{Code, Request, Response, Status};
 use tracing::Instrument;
 
+use super::Service;
 use crate::base::admission::{Permit, Work};
 use crate::base::deadline::Deadline;
 use crate::base::failure::Failure;
 use crate::base::lifecycle::Phase;
 use crate::base::methods;
 use crate::base::trace::TraceContext;
-use crate::calls::access;
 use crate::calls::call::Call;
 use crate::calls::leader_reads::Read;
 use crate::calls::router::{Forwardable, Mutation};
 use crate::calls::telemetry::Running;
-use crate::core::Core;
-use crate::members::joining;
-use crate::members::rebuilding;
-use crate::members::replicas;
-use crate::members::roster;
-use crate::observe::overview;
+use crate::calls::{Calls, access};
+use crate::members::{joining, rebuilding, replicas, roster};
+use crate::observe::{Observer, overview};
+use crate::shard::Shard;
 use crate::transport::Presented;
 
-/// The service.
-#[derive(Clone)]
-pub(crate) struct Forward(pub(crate) Arc<Core>);
-
 #[tonic::async_trait]
-impl ForwardService for Forward {
+impl ForwardService for Service {
     async fn forward(&self, request: Request<ForwardRequest>) -> Result<Response<ForwardReply>, Status> {
         let message = request.into_inner();
-        self.0
+        self.node
             .peers
             .check(message.header.as_ref())
             .map_err(Failure::for_node)?;
-        let trace = TraceContext::of_forwarded(&message.trace_parent, self.0.exporter.is_some());
+        let trace = TraceContext::of_forwarded(&message.trace_parent, self.calls.exporter.is_some());
         let span = tracing::info_span!("forwarded", method = message.method, trace_id = %trace.trace_id);
         let call = Call {
             caller: Caller::new(message.caller),
@@ -61,30 +55,37 @@ impl ForwardService for Forward {
             trace,
             deadline: Deadline::after(std::time::Duration::from_millis(message.deadline_ms.into())),
         };
-        let mut running = Running::begin(&self.0, &message.method, &call.trace, true);
-        let work = carry_out(&self.0, &message.method, message.request, &call);
+        let mut running = Running::begin(&self.calls, &message.method, &call.trace, true);
+        let work = carry_out(&self.calls, &message.method, message.request, &call);
         let work = running.timeline.clone().follow(work);
         let ended = holdfast_consensus::traced(call.trace.to_header(), work)
             .instrument(span)
             .await;
-        let ended = self.0.unless_failed(ended).map_err(Failure::for_node);
+        let ended = self.node.unless_failed(ended).map_err(Failure::for_node);
         running.code = ended.as_ref().map_or_else(Status::code, |_| Code::Ok);
         Ok(Response::new(ForwardReply { response: ended? }))
     }
 
     async fn report(&self, request: Request<ReportRequest>) -> Result<Response<ReportReply>, Status> {
         let request = request.into_inner();
-        let sender = self.0.peers.check(request.header.as_ref()).map_err(|refusal| {
-            let refusal = joining::to_stranger(&self.0, refusal);
-            rebuilding::with_former_ids(&self.0, refusal).for_node()
-        })?;
-        Ok(Response::new(report(&self.0, sender, &request)))
+        let sender = self
+            .node
+            .peers
+            .check(request.header.as_ref())
+            .map_err(|refusal| {
+                let refusal = joining::to_stranger(&self.shard, refusal);
+                rebuilding::with_former_ids(&self.members, refusal).for_node()
+            })?;
+        Ok(Response::new(report(&self.observer, sender, &request)))
     }
 
     async fn observe(&self, request: Request<ObserveRequest>) -> Result<Response<ObserveReply>, Status> {
         let header = request.into_inner().header;
-        self.0.peers.check(header.as_ref()).map_err(Failure::for_node)?;
-        let overview = Some(overview::of_this_node(&self.0));
+        self.node
+            .peers
+            .check(header.as_ref())
+            .map_err(Failure::for_node)?;
+        let overview = Some(overview::of_this_node(&self.observer));
         Ok(Response::new(ObserveReply { overview }))
     }
 }
@@ -112,19 +113,19 @@ macro_rules! forwardable {
 
         /// Finds the request with this name and carries it out.
         async fn carry_out(
-            core: &Arc<Core>,
+            calls: &Calls,
             name: &str,
             request: Bytes,
             call: &Call,
         ) -> Result<Bytes, Failure> {
             $(
                 if name == $name {
-                    return change::<$message>(core, request, call).await;
+                    return change::<$message>(calls, request, call).await;
                 }
             )*
             $(
                 if name == $read_name {
-                    return answer::<$read>(core, request, call).await;
+                    return answer::<$read>(calls, request, call).await;
                 }
             )*
             Err(Failure::new(
@@ -199,37 +200,37 @@ forwardable! {
 }
 
 /// Carries out a mutation.
-async fn change<M: Mutation>(core: &Arc<Core>, request: Bytes, call: &Call) -> Result<Bytes, Failure> {
-    let (message, permit) = admit::<M>(core, request, M::WORK, call).await?;
-    let response = message.run(core, call, permit.map(Arc::new)).await?;
+async fn change<M: Mutation>(calls: &Calls, request: Bytes, call: &Call) -> Result<Bytes, Failure> {
+    let (message, permit) = admit::<M>(&calls.shard, request, M::WORK, call).await?;
+    let response = message.run(calls, call, permit.map(Arc::new)).await?;
     Ok(response.encode_to_vec().into())
 }
 
 /// Answers a read for a node that lags.
-async fn answer<M: Read>(core: &Core, request: Bytes, call: &Call) -> Result<Bytes, Failure> {
-    let (message, _permit) = admit::<M>(core, request, Some(Work::Read), call).await?;
-    let response = message.answer(core, call).await?;
+async fn answer<M: Read>(calls: &Calls, request: Bytes, call: &Call) -> Result<Bytes, Failure> {
+    let (message, _permit) = admit::<M>(&calls.shard, request, Some(Work::Read), call).await?;
+    let response = message.answer(calls, call).await?;
     // A leader that was deposed without noticing knew older rules before the read.
-    access::admit(core, M::name(), call).await?;
+    access::admit(&calls.shard, M::name(), call).await?;
     Ok(response.encode_to_vec().into())
 }
 
 /// Admits and decodes a request, if this node leads.
 async fn admit<M: Forwardable + Message + Default>(
-    core: &Core,
+    shard: &Shard,
     request: Bytes,
     work: Option<Work>,
     call: &Call,
 ) -> Result<(M, Option<Permit>), Failure> {
-    if !core.leadership().is_me {
+    if !shard.leadership().is_me {
         reached!("forward.second-hop-refused");
-        return Err(core.not_leader());
+        return Err(shard.not_leader());
     }
-    core.leading_on()?;
+    shard.node.leading_on()?;
     // The sender has checked the caller, too, but it may not know the newest rules.
-    access::admit(core, M::name(), call).await?;
+    access::admit(shard, M::name(), call).await?;
     let permit = match work {
-        Some(work) => Some(core.admit(work, request.len())?),
+        Some(work) => Some(shard.admit(work, request.len())?),
         None => None,
     };
     let message = M::decode(request).map_err(|error| {
@@ -240,22 +241,22 @@ async fn admit<M: Forwardable + Message + Default>(
 }
 
 /// The state of this node, reported to `sender`.
-fn report(core: &Core, sender: NodeId, request: &ReportRequest) -> ReportReply {
-    let status = core.group.status();
-    let applied_index = core.group.applied_index();
+fn report(observer: &Observer, sender: NodeId, request: &ReportRequest) -> ReportReply {
+    let status = observer.shard.group.status();
+    let applied_index = observer.shard.group.applied_index();
     let reported = request.digest.as_ref().and_then(replicas::from_message);
-    if reported.is_some_and(|reported| replicas::is_news(core, sender, reported)) {
+    if reported.is_some_and(|reported| replicas::is_news(&observer.members, sender, reported)) {
         // This node may be the one that is wrong, and must find out.
-        core.group.doubt();
+        observer.shard.group.doubt();
     }
-    let digests = core.group.digests().into_iter();
-    let usage = core.engine.usage().unwrap_or_default();
+    let digests = observer.shard.group.digests().into_iter();
+    let usage = observer.shard.engine.usage().unwrap_or_default();
     ReportReply {
-        node_id: core.node_id(),
+        node_id: observer.node.id(),
         version: env!("CARGO_PKG_VERSION").to_owned(),
-        wall_ms: core.clock.now().0,
-        uptime_ms: core.started.elapsed().as_millis() as u64,
-        term: status.term.max(core.group.voted_term()),
+        wall_ms: observer.node.clock.now().0,
+        uptime_ms: observer.node.started.elapsed().as_millis() as u64,
+        term: status.term.max(observer.shard.group.voted_term()),
         last_log_index: status.last_log.map_or(0, |position| position.index),
         applied_index,
         feature_level_max: FEATURE_LEVEL,
@@ -263,21 +264,21 @@ fn report(core: &Core, sender: NodeId, request: &ReportRequest) -> ReportReply {
         disk_free_bytes: usage.disk_free_bytes.unwrap_or(0),
         disk_total_bytes: usage.disk_total_bytes.unwrap_or(0),
         memory_bytes: usage.memory_bytes,
-        alarms: core
+        alarms: observer
             .alarms
             .standing()
             .into_iter()
             .map(|alarm| alarm.message)
             .collect(),
-        disk_nearly_full: core.disk.nearly_full(),
-        draining: core.lifecycle.phase() >= Phase::Draining,
-        sender_id_used: roster::used(core, sender),
-        joined: joining::joined(core),
-        directory: core.group.directory().to_vec().into(),
-        sender_removed_by: roster::removed_by(core, sender),
-        peer_port: core.config.listen_peer().port().into(),
-        client_port: core.config.listen_client().port().into(),
-        admin_port: core.config.listen_admin().port().into(),
+        disk_nearly_full: observer.node.disk.nearly_full(),
+        draining: observer.node.lifecycle.phase() >= Phase::Draining,
+        sender_id_used: roster::used(&observer.shard, sender),
+        joined: joining::joined(&observer.shard),
+        directory: observer.shard.group.directory().to_vec().into(),
+        sender_removed_by: roster::removed_by(&observer.shard, sender),
+        peer_port: observer.node.config.listen_peer().port().into(),
+        client_port: observer.node.config.listen_client().port().into(),
+        admin_port: observer.node.config.listen_admin().port().into(),
         digests: digests.map(replicas::to_message).collect(),
     }
 }

@@ -16,23 +16,21 @@ use holdfast_wire::v1;
 use prost::Message;
 
 use super::account::ANSWER_BYTES;
-use super::changes::to_message;
-use super::list::ROWS_PER_TURN;
 use crate::base::deadline::Deadline;
 use crate::base::failure::Failure;
-use crate::core::{Core, SHARD};
-use crate::shard::reads::fresh_view;
-use crate::shard::realms;
+use crate::shard::reads::{ROWS_PER_TURN, fresh_view};
+use crate::shard::{SHARD, Shard, realms};
+use crate::streams::changes::to_message;
 
 /// One page.
 pub(super) async fn page(
-    core: &Core,
+    shard: &Shard,
     list: ListAccountChanges,
     deadline: Deadline,
 ) -> Result<v1::ListAccountChangesResponse, Failure> {
-    let unreadable = |error: EngineError| core.stop_on_unreadable_row(&error);
-    let fresh = fresh_view(core, &list.freshness, deadline).await?;
-    let realm = realms::by_name(core, &fresh.view, &list.realm)?;
+    let unreadable = |error: EngineError| shard.stop_on_unreadable_row(&error);
+    let fresh = fresh_view(shard, &list.freshness, deadline).await?;
+    let realm = realms::by_name(shard, &fresh.view, &list.realm)?;
     let rows = RowView::new(fresh.view.clone(), realm.clone());
     let found = accounts::find_account(&rows, &list.account).map_err(unreadable)?;
     let Some(Versioned {
@@ -46,11 +44,11 @@ pub(super) async fn page(
     let realm = &realm.value;
     let log = ChangeLog::open(&*fresh.view, SHARD, fresh.index).map_err(unreadable)?;
     let mut answer = v1::ListAccountChangesResponse {
-        consistency_token: core.token(realm.number, fresh.index),
+        consistency_token: shard.token(realm.number, fresh.index),
         ..v1::ListAccountChangesResponse::default()
     };
     let mut bytes = 0;
-    let mut searches = core.config.limits.scan_budget_rows / ROWS_PER_TURN;
+    let mut searches = shard.node.config.limits.scan_budget_rows / ROWS_PER_TURN;
     let mut next = Some(list.place.unwrap_or(OlderChange::At(stamp)));
     while let Some(place) = next {
         let full = answer.changes.len() >= list.page_size || bytes >= ANSWER_BYTES;

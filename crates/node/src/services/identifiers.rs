@@ -6,23 +6,22 @@ use holdfast_accounts::{self as accounts, IdentifierOperation, Operation, View a
 use holdfast_storage::engine::EngineError;
 use holdfast_storage::schema::RowView;
 use holdfast_types::{FieldViolation, Rejection, RequestId, Secret};
-use holdfast_wire::convert::identifiers as messages;
 use holdfast_wire::convert::reads::LOOKUP_VALUE_FIELD;
-use holdfast_wire::convert::{accounts as account_messages, time};
+use holdfast_wire::convert::{accounts as account_messages, identifiers as messages, time};
 use holdfast_wire::status::Reason;
 use holdfast_wire::v1;
 use holdfast_wire::v1::identifier_service_server::IdentifierService;
 use tonic::{Request, Response, Status};
 
 use super::Service;
-use super::mutations::carry_out;
 use crate::base::admission::Permit;
 use crate::base::failure::Failure;
 use crate::base::methods;
+use crate::calls::Calls;
 use crate::calls::call::Call;
 use crate::calls::leader_reads::Read;
+use crate::calls::mutations::carry_out;
 use crate::calls::router::Mutation;
-use crate::core::Core;
 use crate::shard::reads::fresh_view;
 use crate::shard::realms;
 
@@ -75,19 +74,19 @@ impl IdentifierService for Service {
 impl Read for v1::CheckIdentifierRequest {
     type Response = v1::CheckIdentifierResponse;
 
-    async fn answer(self, core: &Core, call: &Call) -> Result<v1::CheckIdentifierResponse, Failure> {
+    async fn answer(self, calls: &Calls, call: &Call) -> Result<v1::CheckIdentifierResponse, Failure> {
         let read = messages::check_identifier(self)?;
-        let fresh = fresh_view(core, &read.freshness, call.deadline).await?;
-        let realm = realms::by_name(core, &fresh.view, &read.realm)?;
+        let fresh = fresh_view(&calls.shard, &read.freshness, call.deadline).await?;
+        let realm = realms::by_name(&calls.shard, &fresh.view, &read.realm)?;
         let typed = &read.identifier;
         let named = accounts::normalize::recognize(typed, &realm.value.config)
             .map_err(|wrong| Rejection::Invalid(vec![FieldViolation::new(LOOKUP_VALUE_FIELD, wrong)]))?;
         let rows = RowView::new(fresh.view, realm.clone());
-        let log_clock = core.group.state().stamp.millis();
+        let log_clock = calls.shard.group.state().stamp.millis();
         let found = accounts::availability(&rows, typed, &named, &realm.value, log_clock);
-        let found = found.map_err(|error| core.stop_on_unreadable_row(&error))?;
+        let found = found.map_err(|error| calls.shard.stop_on_unreadable_row(&error))?;
         Ok(v1::CheckIdentifierResponse {
-            consistency_token: core.token(realm.value.number, fresh.index),
+            consistency_token: calls.shard.token(realm.value.number, fresh.index),
             ..messages::checked(&realm.value.id, found)
         })
     }
@@ -99,14 +98,14 @@ impl Mutation for v1::ReleaseIdentifierRequest {
 
     async fn run(
         self,
-        core: &Arc<Core>,
+        calls: &Calls,
         call: &Call,
         permit: Option<Arc<Permit>>,
     ) -> Result<v1::ReleaseIdentifierResponse, Failure> {
-        let (_, done) = carry_out(core, messages::release_identifier(self)?, call, permit).await?;
+        let (_, done) = carry_out(calls, messages::release_identifier(self)?, call, permit).await?;
         Ok(v1::ReleaseIdentifierResponse {
             revision: done.revision,
-            consistency_token: core.token(done.realm, done.index),
+            consistency_token: calls.shard.token(done.realm, done.index),
         })
     }
 }
@@ -117,16 +116,16 @@ impl Mutation for v1::RedeemVerificationCodeRequest {
 
     async fn run(
         self,
-        core: &Arc<Core>,
+        calls: &Calls,
         call: &Call,
         permit: Option<Arc<Permit>>,
     ) -> Result<v1::RedeemVerificationCodeResponse, Failure> {
         let mutation = messages::redeem_verification_code(self)?;
-        let (realm, done) = carry_out(core, mutation, call, permit).await?;
+        let (realm, done) = carry_out(calls, mutation, call, permit).await?;
         Ok(v1::RedeemVerificationCodeResponse {
             account: Some(account_messages::to_message(&realm, done.account)),
             revision: done.revision,
-            consistency_token: core.token(done.realm, done.index),
+            consistency_token: calls.shard.token(done.realm, done.index),
         })
     }
 }
@@ -145,7 +144,7 @@ impl Mutation for v1::CreateVerificationCodeRequest {
 
     async fn run(
         self,
-        core: &Arc<Core>,
+        calls: &Calls,
         call: &Call,
         permit: Option<Arc<Permit>>,
     ) -> Result<v1::CreateVerificationCodeResponse, Failure> {
@@ -156,10 +155,10 @@ impl Mutation for v1::CreateVerificationCodeRequest {
                 "the request does not create a code",
             ));
         };
-        let (_, done) = carry_out(core, mutation, call, permit).await?;
-        let unreadable = |error: EngineError| core.stop_on_unreadable_row(&error);
-        let (view, index) = core.group.view_at().map_err(unreadable)?;
-        let realm = realms::by_number(core, &view, done.realm)?;
+        let (_, done) = carry_out(calls, mutation, call, permit).await?;
+        let unreadable = |error: EngineError| calls.shard.stop_on_unreadable_row(&error);
+        let (view, index) = calls.shard.group.view_at().map_err(unreadable)?;
+        let realm = realms::by_number(&calls.shard, &view, done.realm)?;
         let account = &done.account.id;
         let code = accounts::verification_code(&realm.value, &call.caller, account, &seed);
         let rows = RowView::new(view, realm.clone());
@@ -170,7 +169,7 @@ impl Mutation for v1::CreateVerificationCodeRequest {
             expire_time: stored.map(|stored| time::timestamp(stored.expire_time)),
             code: code.0,
             revision: done.revision,
-            consistency_token: core.token(done.realm, index),
+            consistency_token: calls.shard.token(done.realm, index),
         })
     }
 }

@@ -13,9 +13,9 @@ use tonic::{Request, Response, Status};
 use super::Service;
 use crate::base::failure::Failure;
 use crate::base::methods;
+use crate::calls::Calls;
 use crate::calls::call::Call;
 use crate::calls::leader_reads::Read;
-use crate::core::Core;
 use crate::shard::reads::fresh_view;
 use crate::shard::realms;
 
@@ -92,11 +92,11 @@ impl LifecycleService for Service {
 impl Read for v1::GetHeldAccountRequest {
     type Response = v1::GetHeldAccountResponse;
 
-    async fn answer(self, core: &Core, call: &Call) -> Result<v1::GetHeldAccountResponse, Failure> {
-        let unreadable = |error: EngineError| core.stop_on_unreadable_row(&error);
+    async fn answer(self, calls: &Calls, call: &Call) -> Result<v1::GetHeldAccountResponse, Failure> {
+        let unreadable = |error: EngineError| calls.shard.stop_on_unreadable_row(&error);
         let read = messages::get_held_account(self)?;
-        let fresh = fresh_view(core, &read.freshness, call.deadline).await?;
-        let realm = realms::by_name(core, &fresh.view, &read.realm)?;
+        let fresh = fresh_view(&calls.shard, &read.freshness, call.deadline).await?;
+        let realm = realms::by_name(&calls.shard, &fresh.view, &read.realm)?;
         let found = find_account(&RowView::new(fresh.view.clone(), realm.clone()), &read.account)
             .map_err(unreadable)?;
         let account = found.ok_or_else(|| Problem::not_readable(None))?.value;
@@ -124,7 +124,7 @@ impl Read for v1::GetHeldAccountRequest {
         })?;
         Ok(v1::GetHeldAccountResponse {
             account: Some(accounts::to_message(&realm.value.id, kept)),
-            consistency_token: core.token(realm.value.number, fresh.index),
+            consistency_token: calls.shard.token(realm.value.number, fresh.index),
         })
     }
 }

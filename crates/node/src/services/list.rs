@@ -17,24 +17,20 @@ use prost::Message;
 use super::account::ANSWER_BYTES;
 use crate::base::deadline::Deadline;
 use crate::base::failure::Failure;
-use crate::core::Core;
-use crate::shard::reads::fresh_view;
-use crate::shard::realms;
-
-/// Number of records after which other tasks get a chance to run.
-pub(crate) const ROWS_PER_TURN: usize = 256;
+use crate::shard::reads::{ROWS_PER_TURN, fresh_view};
+use crate::shard::{Shard, realms};
 
 /// One page.
 pub(crate) async fn page(
-    core: &Core,
+    shard: &Shard,
     list: ListAccounts,
     deadline: Deadline,
 ) -> Result<v1::ListAccountsResponse, Failure> {
-    let fresh = fresh_view(core, &list.freshness, deadline).await?;
-    let realm = &realms::by_name(core, &fresh.view, &list.parameters.realm)?.value;
+    let fresh = fresh_view(shard, &list.freshness, deadline).await?;
+    let realm = &realms::by_name(shard, &fresh.view, &list.parameters.realm)?.value;
     let after = list.after.as_ref().map(|position| &position.account);
     let mut answer = v1::ListAccountsResponse {
-        consistency_token: core.token(realm.number, fresh.index),
+        consistency_token: shard.token(realm.number, fresh.index),
         ..v1::ListAccountsResponse::default()
     };
     let token_after = |id: AccountId| {
@@ -46,7 +42,7 @@ pub(crate) async fn page(
     let mut last = None;
     let mut rows = schema::account::accounts_after(&*fresh.view, realm, after).peekable();
     while let Some(row) = rows.next() {
-        let account = row.map_err(|error| core.stop_on_unreadable_row(&error))?.value;
+        let account = row.map_err(|error| shard.stop_on_unreadable_row(&error))?.value;
         scanned += 1;
         let id = account.id.clone();
         if list.parameters.states.contains(&account.state()) {
@@ -62,7 +58,7 @@ pub(crate) async fn page(
             answer.accounts.push(message);
         }
         let full = answer.accounts.len() >= list.page_size;
-        let spent = scanned >= core.config.limits.scan_budget_rows || deadline.passed();
+        let spent = scanned >= shard.node.config.limits.scan_budget_rows || deadline.passed();
         if (full || spent) && rows.peek().is_some() {
             answer.next_page_token = token_after(id);
             break;

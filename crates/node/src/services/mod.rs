@@ -5,15 +5,15 @@
 mod account;
 mod audit_log;
 mod batch;
-pub(crate) mod changes;
-pub(crate) mod cluster;
+mod changes;
+mod cluster;
 mod credentials;
-pub(crate) mod forward;
+mod forward;
 mod history;
 mod identifiers;
 mod lifecycle;
-pub(crate) mod list;
-pub(crate) mod mutations;
+mod list;
+mod mutations;
 mod realm;
 mod revocation;
 mod roles;
@@ -32,24 +32,39 @@ use crate::base::admission::Permit;
 use crate::base::failure::Failure;
 use crate::base::methods::Method;
 use crate::base::trace::TraceContext;
-use crate::calls::access;
 use crate::calls::access::shown::{Oversight, Shows};
-use crate::calls::audit;
 use crate::calls::call::Call;
 use crate::calls::leader_reads::{self, Read};
 use crate::calls::router::{self, Mutation};
 use crate::calls::telemetry::{ResponseMetadata, observe};
-use crate::core::Core;
+use crate::calls::{Calls, access, audit};
+use crate::members::Members;
+use crate::node::Node;
+use crate::observe::Observer;
+use crate::shard::Shard;
+use crate::streams::Streams;
 
 /// The implementation of all public services.
 #[derive(Clone)]
 pub(crate) struct Service {
-    core: Arc<Core>,
+    node: Arc<Node>,
+    shard: Arc<Shard>,
+    calls: Arc<Calls>,
+    members: Arc<Members>,
+    streams: Arc<Streams>,
+    observer: Arc<Observer>,
 }
 
 impl Service {
-    pub(crate) fn new(core: Arc<Core>) -> Self {
-        Service { core }
+    pub(crate) fn new(observer: &Arc<Observer>) -> Self {
+        Service {
+            node: observer.node.clone(),
+            shard: observer.shard.clone(),
+            calls: observer.calls.clone(),
+            members: observer.members.clone(),
+            streams: observer.streams.clone(),
+            observer: observer.clone(),
+        }
     }
 
     /// Runs a call: checks its caller, logs and counts it, and gives it a deadline and, if its
@@ -64,9 +79,9 @@ impl Service {
         M: Message,
         W: Future<Output = Result<T, Failure>>,
     {
-        let trace = TraceContext::of_call(request.metadata(), self.core.sampling_ratio());
+        let trace = TraceContext::of_call(request.metadata(), self.calls.sampling_ratio());
         let body = async {
-            let call = Call::of(self.core.tls.as_ref(), &request, method, &trace)?;
+            let call = Call::of(self.node.tls.as_ref(), &request, method, &trace)?;
             let deadline = call.deadline;
             if deadline.passed() {
                 // For example with `connect-timeout-ms: 0`. Later errors would name other causes.
@@ -74,17 +89,17 @@ impl Service {
             }
             let begun = audit::Begun::new(method, &call, || request.get_ref().encode_to_vec());
             let permit = match method.work {
-                Some(kind) => Some(self.core.admit(kind, request.get_ref().encoded_len())?),
+                Some(kind) => Some(self.shard.admit(kind, request.get_ref().encoded_len())?),
                 None => None,
             };
             let message = request.into_inner();
             let work = || work(message, call, permit);
-            let unfinished = audit::Unfinished::new(&self.core, &begun);
+            let unfinished = audit::Unfinished::new(&self.calls, &begun);
             let ended = self.allowed(method, &begun.call, work).await;
             unfinished.finished();
             let error = ended.as_ref().err().map(Failure::reason);
-            begun.ended(&self.core, error, deadline).await;
-            self.core.unless_failed(ended)
+            begun.ended(&self.calls, error, deadline).await;
+            self.node.unless_failed(ended)
         };
         // Boxed. Otherwise each future around this one would reserve memory for another copy.
         let body = Box::pin(body).map_err(|failure: Failure| failure.for_client(method.has_request_id()));
@@ -94,7 +109,7 @@ impl Service {
             leader: || self.leader_for(method),
         };
         let body = holdfast_consensus::traced(header, body);
-        observe(&self.core, method, &trace, extra, body).await
+        observe(&self.calls, method, &trace, extra, body).await
     }
 
     /// Runs the work of a call if its caller has a role for this method.
@@ -107,11 +122,11 @@ impl Service {
     where
         W: Future<Output = Result<T, Failure>>,
     {
-        access::admit(&self.core, method.name, call).await?;
+        access::admit(&self.shard, method.name, call).await?;
         let ended = work().await;
         if method.reads() {
             // Before the read, this node may not have known the newest rules.
-            access::admit(&self.core, method.name, call).await?;
+            access::admit(&self.shard, method.name, call).await?;
         }
         ended
     }
@@ -127,18 +142,17 @@ impl Service {
         self.call(method, request, |message: M, call, permit| async move {
             // A malformed request is refused even if there is no leader. The leader itself
             // validates the request when it carries it out.
-            let leadership = self.core.leadership();
+            let leadership = self.shard.leadership();
             if !(leadership.is_me && leadership.ready) {
                 check(message.clone())?;
             }
-            let core = &self.core;
-            let oversight = Oversight::of(core, &call, message.reach())?;
+            let oversight = Oversight::of(&self.calls, &call, message.reach())?;
             if let Some(oversight) = oversight {
-                oversight.before_change(core, &call)?;
+                oversight.before_change(&self.calls, &call)?;
             }
-            let response = router::route(core, &message, &call, permit.map(Arc::new)).await?;
+            let response = router::route(&self.calls, &message, &call, permit.map(Arc::new)).await?;
             if let Some(oversight) = oversight {
-                oversight.changed(core, &call, method, &message.shown(&response));
+                oversight.changed(&self.calls, &call, method, &message.shown(&response));
             }
             Ok(response)
         })
@@ -152,12 +166,11 @@ impl Service {
         request: Request<M>,
     ) -> Result<Response<M::Response>, Status> {
         self.call(method, request, async |message: M, call, _permit| {
-            let core = &self.core;
-            let oversight = Oversight::of(core, &call, message.reach())?;
+            let oversight = Oversight::of(&self.calls, &call, message.reach())?;
             let overseen = oversight.map(|oversight| (oversight, Box::new(message.clone())));
-            let response = leader_reads::answer(core, message, &call).await?;
+            let response = leader_reads::answer(&self.calls, message, &call).await?;
             if let Some((oversight, message)) = overseen {
-                oversight.read(core, &call, method, &message.shown(&response))?;
+                oversight.read(&self.calls, &call, method, &message.shown(&response))?;
             }
             Ok(response)
         })
@@ -167,9 +180,9 @@ impl Service {
     /// The leader's address for the port on which this method is served.
     fn leader_for(&self, method: &Method) -> Option<String> {
         if method.is_on_client_port() {
-            self.core.leader_client_address()
+            self.shard.leader_client_address()
         } else {
-            self.core.leader_admin_address()
+            self.shard.leader_admin_address()
         }
     }
 }

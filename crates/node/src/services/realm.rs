@@ -15,20 +15,17 @@ use tonic::{Request, Response, Status};
 use super::Service;
 use super::search::add_progress;
 use crate::base::admission::Permit;
+use crate::base::deadline::Deadline;
 use crate::base::failure::Failure;
 use crate::base::methods;
+use crate::calls::Calls;
 use crate::calls::call::Call;
 use crate::calls::leader_reads::Read;
 use crate::calls::router::Mutation;
-use crate::core::Core;
-use crate::shard::reads::{fresh_view, read_barrier};
-use crate::shard::realms;
+use crate::shard::reads::fresh_view;
+use crate::shard::{Shard, realms};
+use crate::write::change::{Basis, Decision};
 use crate::write::feature_level;
-use crate::write::write_path::{self, ProposalOutcome, proposal_outcome, propose};
-
-/// How many times a change is attempted while other requests change the rules, too. After such a
-/// change, the next attempt finds that the etag is stale.
-const ATTEMPTS: u32 = 3;
 
 #[tonic::async_trait]
 impl RealmService for Service {
@@ -51,15 +48,15 @@ impl RealmService for Service {
 impl Read for v1::GetRealmRequest {
     type Response = v1::GetRealmResponse;
 
-    async fn answer(self, core: &Core, call: &Call) -> Result<v1::GetRealmResponse, Failure> {
+    async fn answer(self, calls: &Calls, call: &Call) -> Result<v1::GetRealmResponse, Failure> {
         let read = reads::get_realm(self)?;
-        let fresh = fresh_view(core, &read.freshness, call.deadline).await?;
-        let realm = &realms::by_name(core, &fresh.view, &read.realm)?.value;
+        let fresh = fresh_view(&calls.shard, &read.freshness, call.deadline).await?;
+        let realm = &realms::by_name(&calls.shard, &fresh.view, &read.realm)?.value;
         let mut message = messages::to_message(realm);
-        add_progress(core, &*fresh.view, realm, &mut message)?;
+        add_progress(&calls.shard, &*fresh.view, realm, &mut message)?;
         Ok(v1::GetRealmResponse {
             realm: Some(message),
-            consistency_token: core.token(realm.number, fresh.index),
+            consistency_token: calls.shard.token(realm.number, fresh.index),
         })
     }
 }
@@ -71,72 +68,69 @@ impl Mutation for v1::UpdateRealmRequest {
 
     async fn run(
         self,
-        core: &Arc<Core>,
+        calls: &Calls,
         call: &Call,
         _permit: Option<Arc<Permit>>,
     ) -> Result<v1::UpdateRealmResponse, Failure> {
         let mut update = messages::update_realm(self)?;
         call.complete(&mut update.actor);
-        for _ in 0..ATTEMPTS {
-            // The etag must be compared with the latest acknowledged rules.
-            read_barrier(core, call.deadline).await?;
-            let term = write_path::leading(core)?;
-            let (view, index) = core
-                .group
-                .view_at()
-                .map_err(|error| core.stop_on_unreadable_row(&error))?;
-            let found = realms::by_name(core, &view, &update.realm)?;
-            let current = messages::etag(&found.value);
-            if current != update.etag {
-                let message = "the realm's rules have changed since this etag was read";
-                return Err(Problem::new(Reason::EtagMismatch, message)
-                    .fact("current_etag", current)
-                    .into());
-            }
-            let config = update.apply(&found.value.config);
-            let mut violations = check_config(&config);
-            violations.extend(fixed_by_accounts(core, &*view, &found.value, &config)?);
-            if !violations.is_empty() {
-                return Err(Rejection::Invalid(violations).into());
-            }
-            let realm = Realm {
-                config,
-                revision: found.value.revision + 1,
-                ..found.value.clone()
-            };
-            let answer = |index| v1::UpdateRealmResponse {
-                realm: Some(messages::to_message(&realm)),
-                consistency_token: core.token(realm.number, index),
-            };
-            if update.validate_only {
-                return Ok(answer(index));
-            }
-            feature_level::ensure_for_rules(core, &realm.config, call.deadline).await?;
-            let mutation = schema::realm::change(&found, &realm);
-            if let ProposalOutcome::Applied { index } =
-                proposal_outcome(propose(core, mutation, term, ()).await)?
-            {
-                tracing::info!(
-                    realm = %realm.id,
-                    revision = realm.revision,
-                    actor = update.actor.actor,
-                    reason = update.actor.reason,
-                    "the realm's rules were changed"
-                );
-                return Ok(answer(index));
-            }
+        let basis = Basis::Acknowledged(call.deadline);
+        let decide = |view: &Arc<dyn View>| decide(&calls.shard, view, &update, call.deadline);
+        let changed = calls.writer.change("the realm's rules", basis, decide).await?;
+        let realm = changed.value;
+        if changed.is_written {
+            tracing::info!(
+                realm = %realm.id,
+                revision = realm.revision,
+                actor = update.actor.actor,
+                reason = update.actor.reason,
+                "the realm's rules were changed"
+            );
         }
-        Err(Failure::new(
-            Reason::Contention,
-            "other requests keep changing the realm's rules",
-        ))
+        Ok(v1::UpdateRealmResponse {
+            realm: Some(messages::to_message(&realm)),
+            consistency_token: calls.shard.token(realm.number, changed.index),
+        })
     }
+}
+
+/// The realm after an update.
+fn decide(
+    shard: &Shard,
+    view: &Arc<dyn View>,
+    update: &messages::UpdateRealm,
+    deadline: Deadline,
+) -> Result<Decision<Realm>, Failure> {
+    let found = realms::by_name(shard, view, &update.realm)?;
+    let current = messages::etag(&found.value);
+    if current != update.etag {
+        let message = "the realm's rules have changed since this etag was read";
+        return Err(Problem::new(Reason::EtagMismatch, message)
+            .fact("current_etag", current)
+            .into());
+    }
+    let config = update.apply(&found.value.config);
+    let mut violations = check_config(&config);
+    violations.extend(fixed_by_accounts(shard, &**view, &found.value, &config)?);
+    if !violations.is_empty() {
+        return Err(Rejection::Invalid(violations).into());
+    }
+    let realm = Realm {
+        config,
+        revision: found.value.revision + 1,
+        ..found.value.clone()
+    };
+    if update.validate_only {
+        return Ok(Decision::keep(realm));
+    }
+    let level = feature_level::needed_for_rules(&realm.config);
+    Ok(Decision::write(schema::realm::change(&found, &realm), realm).needing(level, deadline))
 }
 
 /// Refuses to change some rules once the realm has had an account. They determine the names of
 /// claims, the rows that reserve identifiers. The proposal has a guard for the same condition.
 fn fixed_by_accounts(
-    core: &Core,
+    shard: &Shard,
     view: &dyn View,
     realm: &Realm,
     config: &RealmConfig,
@@ -145,7 +139,7 @@ fn fixed_by_accounts(
         return Ok(None);
     }
     let inhabited = schema::inhabited::read(view, realm.number);
-    if !inhabited.map_err(|error| core.stop_on_unreadable_row(&error))? {
+    if !inhabited.map_err(|error| shard.stop_on_unreadable_row(&error))? {
         return Ok(None);
     }
     Ok(Some(FieldViolation::new(

@@ -12,19 +12,17 @@ use holdfast_wire::v1;
 use super::roles::is_certified;
 use crate::base::admission::Permit;
 use crate::base::failure::Failure;
+use crate::calls::Calls;
 use crate::calls::call::Call;
 use crate::calls::router::Mutation;
-use crate::core::Core;
-use crate::observe::overview;
-use crate::shard::reads::read_barrier;
-use crate::shard::realms;
+use crate::members::overviews;
+use crate::shard::{Shard, realms};
+use crate::transport::Tls;
+use crate::write::change::{Basis, Decision};
 use crate::write::feature_level;
-use crate::write::write_path::{self, ProposalOutcome, proposal_outcome, propose};
 
 /// The feature level at which all members refuse revoked certificates.
 const LEVEL: u32 = 3;
-/// How many times the change is attempted while other requests change the row, too.
-const ATTEMPTS: u32 = 3;
 
 impl Mutation for v1::RevokeCertificateRequest {
     type Response = v1::RevokeCertificateResponse;
@@ -32,48 +30,38 @@ impl Mutation for v1::RevokeCertificateRequest {
 
     async fn run(
         self,
-        core: &Arc<Core>,
+        calls: &Calls,
         call: &Call,
         _permit: Option<Arc<Permit>>,
     ) -> Result<v1::RevokeCertificateResponse, Failure> {
         let revoke = messages::revoke_certificate(self)?;
-        if !is_certified(core, &call.caller) {
+        if !is_certified(&calls.node, &call.caller) {
             let why = "this caller has shown no certificate; use a connection with one, to nodes with tls.ca";
             let problem = Problem::new(Reason::OperatorNeeded, why);
             return Err(problem.fact("caller", call.caller.as_str()).into());
         }
-        feature_level::ensure_level(core, LEVEL, call.deadline).await?;
+        feature_level::ensure_level(&calls.writer, LEVEL, call.deadline).await?;
         if !revoke.undo {
-            refuse_if_in_use(core, call, &revoke.serial).await?;
+            refuse_if_in_use(&calls.shard, call, &revoke.serial).await?;
         }
-        for _ in 0..ATTEMPTS {
-            read_barrier(core, call.deadline).await?;
-            let term = write_path::leading(core)?;
-            let unreadable = |error| core.stop_on_unreadable_row(&error);
-            let (view, index) = core.group.view_at().map_err(unreadable)?;
-            let found = core.access.read(&view).map_err(unreadable)?;
+        let basis = Basis::Acknowledged(call.deadline);
+        let change = calls.writer.change("the rules", basis, |view| {
+            let found = calls.shard.access.read(view);
+            let found = found.map_err(|error| calls.shard.stop_on_unreadable_row(&error))?;
             let mut rules = found
                 .as_ref()
                 .map(|found| found.value.clone())
                 .unwrap_or_default();
-            let index = if change(&mut rules, &revoke, core.wall())? {
-                let mutation = schema::access::change(found.as_deref(), &rules);
-                match proposal_outcome(propose(core, mutation, term, ()).await)? {
-                    ProposalOutcome::Applied { index } => index,
-                    ProposalOutcome::LookAgain => continue,
-                }
-            } else {
-                index
-            };
-            return Ok(v1::RevokeCertificateResponse {
-                access: Some(messages::to_message(&rules)),
-                consistency_token: core.token(realms::DEFAULT, index),
-            });
-        }
-        Err(Failure::new(
-            Reason::Contention,
-            "other requests keep changing the rules",
-        ))
+            Ok(match change(&mut rules, &revoke, calls.shard.wall())? {
+                true => Decision::write(schema::access::change(found.as_deref(), &rules), rules),
+                false => Decision::keep(rules),
+            })
+        });
+        let rules = change.await?;
+        Ok(v1::RevokeCertificateResponse {
+            access: Some(messages::to_message(&rules.value)),
+            consistency_token: calls.shard.token(realms::DEFAULT, rules.index),
+        })
     }
 }
 
@@ -100,19 +88,23 @@ fn change(rules: &mut AccessRules, revoke: &RevokeCertificate, now: Millis) -> R
 
 /// Refuses to lock out the caller, or to cut off running members. Nodes may share a certificate, so
 /// one revocation could otherwise end the quorum that is needed to undo it.
-async fn refuse_if_in_use(core: &Core, call: &Call, serial: &SerialNumber) -> Result<(), Failure> {
+async fn refuse_if_in_use(shard: &Shard, call: &Call, serial: &SerialNumber) -> Result<(), Failure> {
     let in_use = |why: String| Problem::new(Reason::CertificateInUse, why).fact("serial_number", serial);
     if call.serial_number() == serial.as_str() {
         let why = "this is the certificate that you are calling with; create a new one, and revoke this one with that";
         return Err(in_use(why.to_owned()).into());
     }
-    let nodes = overview::of_cluster(core, call.deadline).await?.nodes;
-    let users: Vec<String> = nodes
-        .into_iter()
+    let others = overviews::of_others(shard, call.deadline).await.into_iter();
+    let mut users: Vec<_> = others
         .filter_map(|node| node.status)
         .filter(|status| status.certificate_serial_number == serial.as_str())
-        .map(|status| status.node_id.to_string())
+        .map(|status| status.node_id)
         .collect();
+    if shard.node.tls.as_ref().and_then(Tls::serial_number).as_ref() == Some(serial) {
+        users.push(shard.node.id());
+    }
+    users.sort_unstable();
+    let users: Vec<String> = users.iter().map(ToString::to_string).collect();
     if users.is_empty() {
         return Ok(());
     }

@@ -3,7 +3,6 @@
 
 use std::sync::Arc;
 
-use holdfast_accounts::Versioned;
 use holdfast_storage::schema;
 use holdfast_types::{ACCESS_RULES_MAX, AccessChange, AccessRefusal, AccessRules, Caller};
 use holdfast_wire::convert::{access as messages, audit, time};
@@ -16,19 +15,16 @@ use super::{Service, audit_log};
 use crate::base::admission::Permit;
 use crate::base::failure::Failure;
 use crate::base::methods;
+use crate::calls::Calls;
 use crate::calls::call::Call;
 use crate::calls::leader_reads::Read;
 use crate::calls::router::Mutation;
-use crate::core::Core;
-use crate::shard::reads::{fresh_view, read_barrier};
+use crate::node::Node;
+use crate::shard::reads::fresh_view;
 use crate::shard::realms;
 use crate::transport;
+use crate::write::change::{Basis, Decision};
 use crate::write::feature_level;
-use crate::write::write_path::{self, ProposalOutcome, proposal_outcome, propose};
-
-/// How many times a change is attempted while other requests change the rules, too. After such a
-/// change, the next attempt finds that the etag is stale.
-const ATTEMPTS: u32 = 3;
 
 #[tonic::async_trait]
 impl AccessService for Service {
@@ -36,15 +32,14 @@ impl AccessService for Service {
         &self,
         request: Request<v1::GetCallerRequest>,
     ) -> Result<Response<v1::GetCallerResponse>, Status> {
-        let core = &self.core;
         self.call(
             &methods::GET_CALLER,
             request,
             async |message, call: Call, _permit| {
                 let freshness = messages::get_caller(message)?;
-                let fresh = fresh_view(core, &freshness, call.deadline).await?;
-                let rules = core.access.read(&fresh.view);
-                let rules = rules.map_err(|error| core.stop_on_unreadable_row(&error))?;
+                let fresh = fresh_view(&self.shard, &freshness, call.deadline).await?;
+                let rules = self.shard.access.read(&fresh.view);
+                let rules = rules.map_err(|error| self.shard.stop_on_unreadable_row(&error))?;
                 let none = AccessRules::default();
                 let rules = rules.as_ref().map_or(&none, |rules| &rules.value);
                 let certificate = call.certificate.as_ref();
@@ -52,10 +47,10 @@ impl AccessService for Service {
                 let roles = rules.roles_of(name).into_iter();
                 Ok(v1::GetCallerResponse {
                     name: name.to_owned(),
-                    certified: is_certified(core, &call.caller),
-                    enforced: transport::knows_callers(core.tls.as_ref()) && !rules.roles.is_empty(),
+                    certified: is_certified(&self.node, &call.caller),
+                    enforced: transport::knows_callers(self.node.tls.as_ref()) && !rules.roles.is_empty(),
                     roles: roles.map(|role| messages::role_to_message(role).into()).collect(),
-                    consistency_token: core.token(realms::DEFAULT, fresh.index),
+                    consistency_token: self.shard.token(realms::DEFAULT, fresh.index),
                     certificate_serial_number: call.serial_number(),
                     certificate_expire_time: certificate.map(|shown| time::timestamp(shown.valid_until)),
                 })
@@ -102,17 +97,17 @@ impl AccessService for Service {
 impl Read for v1::GetAccessRequest {
     type Response = v1::GetAccessResponse;
 
-    async fn answer(self, core: &Core, call: &Call) -> Result<v1::GetAccessResponse, Failure> {
+    async fn answer(self, calls: &Calls, call: &Call) -> Result<v1::GetAccessResponse, Failure> {
         let freshness = messages::get_access(self)?;
-        let fresh = fresh_view(core, &freshness, call.deadline).await?;
-        let rules = core.access.read(&fresh.view);
-        let rules = rules.map_err(|error| core.stop_on_unreadable_row(&error))?;
+        let fresh = fresh_view(&calls.shard, &freshness, call.deadline).await?;
+        let rules = calls.shard.access.read(&fresh.view);
+        let rules = rules.map_err(|error| calls.shard.stop_on_unreadable_row(&error))?;
         let none = AccessRules::default();
         Ok(v1::GetAccessResponse {
             access: Some(messages::to_message(
                 rules.as_ref().map_or(&none, |rules| &rules.value),
             )),
-            consistency_token: core.token(realms::DEFAULT, fresh.index),
+            consistency_token: calls.shard.token(realms::DEFAULT, fresh.index),
         })
     }
 }
@@ -120,15 +115,15 @@ impl Read for v1::GetAccessRequest {
 impl Read for v1::ListAuditRecordsRequest {
     type Response = v1::ListAuditRecordsResponse;
 
-    async fn answer(self, core: &Core, call: &Call) -> Result<v1::ListAuditRecordsResponse, Failure> {
-        audit_log::page(core, audit::list_audit_records(self)?, call.deadline).await
+    async fn answer(self, calls: &Calls, call: &Call) -> Result<v1::ListAuditRecordsResponse, Failure> {
+        audit_log::page(&calls.shard, audit::list_audit_records(self)?, call.deadline).await
     }
 }
 
 /// Whether the caller's name is from a certificate.
-pub(super) fn is_certified(core: &Core, caller: &Caller) -> bool {
+pub(super) fn is_certified(node: &Node, caller: &Caller) -> bool {
     let name = caller.as_str();
-    transport::knows_callers(core.tls.as_ref())
+    transport::knows_callers(node.tls.as_ref())
         && name != messages::ANONYMOUS
         && !name.starts_with(messages::UNVERIFIED)
 }
@@ -140,21 +135,15 @@ impl Mutation for v1::UpdateAccessRequest {
 
     async fn run(
         self,
-        core: &Arc<Core>,
+        calls: &Calls,
         call: &Call,
         _permit: Option<Arc<Permit>>,
     ) -> Result<v1::UpdateAccessResponse, Failure> {
         let update = messages::update_access(self)?;
-        for _ in 0..ATTEMPTS {
-            // The etag must be compared with the latest acknowledged rules.
-            read_barrier(core, call.deadline).await?;
-            let term = write_path::leading(core)?;
-            let (view, index) = core
-                .group
-                .view_at()
-                .map_err(|error| core.stop_on_unreadable_row(&error))?;
-            let found = core.access.read(&view);
-            let found = found.map_err(|error| core.stop_on_unreadable_row(&error))?;
+        let basis = Basis::Acknowledged(call.deadline);
+        let change = calls.writer.change("the rules", basis, |view| {
+            let found = calls.shard.access.read(view);
+            let found = found.map_err(|error| calls.shard.stop_on_unreadable_row(&error))?;
             let none = AccessRules::default();
             let current = found.as_ref().map_or(&none, |found| &found.value);
             let etag = messages::etag(current);
@@ -164,46 +153,39 @@ impl Mutation for v1::UpdateAccessRequest {
                     .fact("current_etag", etag)
                     .into());
             }
-            let rules = changed(core, current, &update.change, &call.caller)?;
-            let answer = |index| v1::UpdateAccessResponse {
-                access: Some(messages::to_message(&rules)),
-                consistency_token: core.token(realms::DEFAULT, index),
-            };
+            let rules = changed(&calls.node, current, &update.change, &call.caller)?;
             if update.validate_only {
-                return Ok(answer(index));
+                return Ok(Decision::keep(rules));
             }
-            feature_level::ensure_level(core, feature_level::ACCESS_RULES, call.deadline).await?;
-            let found: Option<&Versioned<AccessRules>> = found.as_deref();
-            let mutation = schema::access::change(found, &rules);
-            if let ProposalOutcome::Applied { index } =
-                proposal_outcome(propose(core, mutation, term, ()).await)?
-            {
-                tracing::info!(
-                    caller = call.caller.as_str(),
-                    rules = rules.roles.len(),
-                    actor = update.actor.actor,
-                    reason = update.actor.reason,
-                    "the rules about who may do what were changed"
-                );
-                return Ok(answer(index));
-            }
+            let mutation = schema::access::change(found.as_deref(), &rules);
+            Ok(Decision::write(mutation, rules).needing(feature_level::ACCESS_RULES, call.deadline))
+        });
+        let rules = change.await?;
+        if rules.is_written {
+            tracing::info!(
+                caller = call.caller.as_str(),
+                rules = rules.value.roles.len(),
+                actor = update.actor.actor,
+                reason = update.actor.reason,
+                "the rules about who may do what were changed"
+            );
         }
-        Err(Failure::new(
-            Reason::Contention,
-            "other requests keep changing the rules",
-        ))
+        Ok(v1::UpdateAccessResponse {
+            access: Some(messages::to_message(&rules.value)),
+            consistency_token: calls.shard.token(realms::DEFAULT, rules.index),
+        })
     }
 }
 
 /// The rules after a change, unless it could lock out the last operator.
 fn changed(
-    core: &Core,
+    node: &Node,
     rules: &AccessRules,
     change: &AccessChange,
     caller: &Caller,
 ) -> Result<AccessRules, Problem> {
     let name = caller.as_str();
-    if !is_certified(core, caller) && *change != AccessChange::RemoveAll {
+    if !is_certified(node, caller) && *change != AccessChange::RemoveAll {
         let why = "roles belong to the names in client certificates, but this caller has shown none; use a connection \
                    with a certificate, to nodes with tls.ca";
         return Err(Problem::new(Reason::OperatorNeeded, why).fact("caller", name));

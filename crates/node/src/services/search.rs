@@ -18,29 +18,27 @@ use holdfast_wire::v1;
 use prost::Message;
 
 use super::account::ANSWER_BYTES;
-use super::list::ROWS_PER_TURN;
 use crate::base::deadline::Deadline;
 use crate::base::failure::Failure;
-use crate::core::Core;
-use crate::shard::reads::fresh_view;
-use crate::shard::realms;
+use crate::shard::reads::{ROWS_PER_TURN, fresh_view};
+use crate::shard::{Shard, realms};
 
 /// How long a client waits before it looks again whether an index is complete.
 const BUILDING: Duration = Duration::from_secs(5);
 
 /// One page.
 pub(super) async fn page(
-    core: &Core,
+    shard: &Shard,
     request: SearchAccounts,
     deadline: Deadline,
 ) -> Result<v1::SearchAccountsResponse, Failure> {
-    let unreadable = |error: EngineError| core.stop_on_unreadable_row(&error);
-    let fresh = fresh_view(core, &request.freshness, deadline).await?;
-    let realm = realms::by_name(core, &fresh.view, &request.realm)?;
-    require_index(core, &*fresh.view, &realm.value, &request.search.field)?;
+    let unreadable = |error: EngineError| shard.stop_on_unreadable_row(&error);
+    let fresh = fresh_view(shard, &request.freshness, deadline).await?;
+    let realm = realms::by_name(shard, &fresh.view, &request.realm)?;
+    require_index(shard, &*fresh.view, &realm.value, &request.search.field)?;
     let accounts = RowView::new(fresh.view.clone(), realm.clone());
     let mut answer = v1::SearchAccountsResponse {
-        consistency_token: core.token(realm.value.number, fresh.index),
+        consistency_token: shard.token(realm.value.number, fresh.index),
         ..v1::SearchAccountsResponse::default()
     };
     let mut bytes = 0;
@@ -68,7 +66,7 @@ pub(super) async fn page(
             answer.accounts.push(message);
         }
         let full = answer.accounts.len() >= request.page_size;
-        let spent = scanned >= core.config.limits.scan_budget_rows || deadline.passed();
+        let spent = scanned >= shard.node.config.limits.scan_budget_rows || deadline.passed();
         if (full || spent) && rows.peek().is_some() {
             answer.next_page_token = request.token_after(&row.position);
             break;
@@ -82,13 +80,13 @@ pub(super) async fn page(
 }
 
 /// Refuses a search unless the realm has a complete index of the field.
-fn require_index(core: &Core, view: &dyn View, realm: &Realm, field: &SearchField) -> Result<(), Failure> {
+fn require_index(shard: &Shard, view: &dyn View, realm: &Realm, field: &SearchField) -> Result<(), Failure> {
     let indexes = &realm.config.search;
     if indexes.ready.contains(field) {
         return Ok(());
     }
     let problem = if indexes.fields.contains(field) {
-        let percent = percent(core, view, realm)?;
+        let percent = percent(shard, view, realm)?;
         let message = format!("the index of {field} is being built ({percent} % done); try again later");
         Problem::new(Reason::IndexNotReady, message)
             .retry_after(BUILDING)
@@ -104,19 +102,19 @@ fn require_index(core: &Core, view: &dyn View, realm: &Realm, field: &SearchFiel
 }
 
 /// How much of the indexes that are being built is done.
-fn percent(core: &Core, view: &dyn View, realm: &Realm) -> Result<u32, Failure> {
-    schema::sweep::percent(view, realm).map_err(|error| core.stop_on_unreadable_row(&error))
+fn percent(shard: &Shard, view: &dyn View, realm: &Realm) -> Result<u32, Failure> {
+    schema::sweep::percent(view, realm).map_err(|error| shard.stop_on_unreadable_row(&error))
 }
 
 /// Adds to a realm how much of its indexes is done.
 pub(super) fn add_progress(
-    core: &Core,
+    shard: &Shard,
     view: &dyn View,
     realm: &Realm,
     message: &mut v1::Realm,
 ) -> Result<(), Failure> {
     if realm.config.search.sweeping {
-        let percent = percent(core, view, realm)?;
+        let percent = percent(shard, view, realm)?;
         let building = message.search_indexes.iter_mut().filter(|index| !index.ready);
         building.for_each(|index| index.progress_percent = percent);
     }

@@ -1,5 +1,183 @@
-//! Reads of the shard.
+//! This node's replica of the shard, for reading.
+//!
+//! `reads` makes the local state as fresh as a caller requires. `realms` and `rules` find the two
+//! rows that every call needs: its realm, and who may do what. Nothing here changes a row; that
+//! takes a [`Writer`](crate::write::Writer).
 
 pub(crate) mod reads;
-pub(crate) mod realm_cache;
+mod realm_cache;
 pub(crate) mod realms;
+pub(crate) mod rules;
+
+use std::sync::Arc;
+
+use holdfast_consensus::{Group, Leadership};
+use holdfast_machine::Sequenced;
+use holdfast_markers::{planted, reached};
+use holdfast_storage::engine::{Engine, Usage};
+use holdfast_types::{ConsistencyToken, Family, Millis, Placement, RealmNumber, ShardId};
+use holdfast_wire::status::{OutcomeView, Problem, Reason};
+
+use self::realm_cache::RealmCache;
+use self::rules::AccessCache;
+use crate::base::admission::{Permit, Work};
+use crate::base::failure::Failure;
+use crate::base::lifecycle::Phase;
+use crate::node::{Node, turned_away};
+
+/// The only shard.
+pub(crate) const SHARD: ShardId = ShardId(0);
+
+/// The Raft group of the shard, its rows and their caches.
+pub(crate) struct Shard {
+    pub(crate) node: Arc<Node>,
+    pub(crate) group: Group,
+    pub(crate) engine: Arc<dyn Engine>,
+    pub(crate) realms: RealmCache,
+    pub(crate) access: AccessCache,
+}
+
+impl Shard {
+    pub(crate) fn new(node: Arc<Node>, group: Group, engine: Arc<dyn Engine>) -> Self {
+        Shard {
+            node,
+            group,
+            engine,
+            realms: RealmCache::default(),
+            access: AccessCache::default(),
+        }
+    }
+
+    /// The time for evaluating and stamping: this node's clock, or the log clock while this node's
+    /// clock is not trusted. Using the log clock does not advance it.
+    pub(crate) fn wall(&self) -> Millis {
+        let log_clock = self.group.state().stamp.millis();
+        let now = self.node.clock.now();
+        if self.node.clock_guard.may_stamp(now, log_clock) {
+            now
+        } else {
+            log_clock
+        }
+    }
+
+    /// The leadership as far as this node knows. A leader is not ready while it does not trust its
+    /// state, because the others might skip what it evaluates on that state.
+    pub(crate) fn leadership(&self) -> Leadership {
+        let mut leadership = *self.group.leadership().borrow();
+        leadership.ready = leadership.ready && self.group.trusts_state();
+        leadership
+    }
+
+    /// Whether changes go through the sequencer. They do as soon as all members can read its log
+    /// entries: from the start, or once an upgrade from the first release is final.
+    pub(crate) fn uses_sequencer(&self) -> bool {
+        self.group.state().feature_level >= Sequenced::LEVEL
+    }
+
+    /// Whether the last membership that this node knows includes it. A new node knows no membership
+    /// until the leader adds it.
+    pub(crate) fn is_member(&self) -> bool {
+        self.group.with_member(self.node.id(), |_| ()).is_some()
+    }
+
+    /// Admits a public call if the node is serving and has capacity for it.
+    pub(crate) fn admit(&self, work: Work, bytes: usize) -> Result<Permit, Failure> {
+        self.serving()?;
+        if planted!("memory-of-calls-kept") {
+            std::mem::forget(vec![1_u8; 256 * 1024]);
+        }
+        if planted!("calls-leave-tasks-behind") {
+            drop(tokio::spawn(std::future::pending::<()>()));
+        }
+        self.node.admission.admit(work, bytes).map_err(|_| {
+            Failure::new(
+                Reason::Overloaded,
+                "this node is already handling as many requests as it allows; back off and retry",
+            )
+        })
+    }
+
+    /// What ends every stream, if the node has failed or is a suspect.
+    pub(crate) fn silence(&self) -> Option<Failure> {
+        let suspected = || Some(self.suspicion()?.outcome(OutcomeView::Unknown).into());
+        self.node.failure().or_else(suspected)
+    }
+
+    /// The answer to every call about accounts while this node is a suspect.
+    fn suspicion(&self) -> Option<Problem> {
+        if !self.group.is_suspect() || planted!("suspect-serves") {
+            return None;
+        }
+        reached!("core.suspect-turns-away");
+        let why = "the state of this node differs from that of another, and no majority has judged yet; use another node";
+        Some(Problem::new(Reason::NodeNotServing, why))
+    }
+
+    /// Stops the node because a stored row cannot be read: the row is damaged, or a newer release
+    /// wrote it. Returns the failure for the caller.
+    pub(crate) fn stop_on_unreadable_row(&self, error: &dyn std::fmt::Display) -> Failure {
+        reached!("core.row-not-readable");
+        self.node
+            .fatal
+            .report(format!("a stored row cannot be read: {error}"));
+        Failure::new(
+            Reason::NodeNotServing,
+            "this node cannot read its state and is stopping",
+        )
+    }
+
+    /// Rejects clients once the node has stopped, and while it is a suspect. While the node starts,
+    /// calls are admitted, and those that need a leader wait for one. While it drains or is about
+    /// to stop, it has told its clients to leave, but still answers those that have not noticed.
+    pub(crate) fn serving(&self) -> Result<(), Failure> {
+        if self.node.lifecycle.phase() >= Phase::Stopped {
+            return Err(turned_away());
+        }
+        self.suspicion().map_or(Ok(()), |problem| Err(problem.into()))
+    }
+
+    /// The consistency token of an answer that reflects the log up to `index`.
+    pub(crate) fn token(&self, realm: RealmNumber, index: u64) -> bytes::Bytes {
+        let token = ConsistencyToken {
+            cluster: self.node.token_cluster(),
+            realm,
+            placement: Placement(0),
+            shard: SHARD,
+            epoch: self.group.state().epoch,
+            index,
+        };
+        token.encode()
+    }
+
+    /// The leader's client address, if a leader is known.
+    pub(crate) fn leader_client_address(&self) -> Option<String> {
+        let leader = self.leadership().leader?;
+        self.group
+            .with_member(leader, |addresses| addresses.client.clone())
+    }
+
+    /// The leader's admin address, if a leader is known.
+    pub(crate) fn leader_admin_address(&self) -> Option<String> {
+        let leader = self.leadership().leader?;
+        self.group
+            .with_member(leader, |addresses| addresses.admin.clone())
+    }
+
+    /// The failure of a node that is not the leader. It names the leader if one is known.
+    pub(crate) fn not_leader(&self) -> Failure {
+        let problem = Problem::new(Reason::NotLeader, "this node is not the leader of the shard");
+        match self.leader_client_address() {
+            Some(leader) => problem.fact("leader", leader).into(),
+            None => problem.into(),
+        }
+    }
+}
+
+/// The size of these families together, bytes.
+pub(crate) fn size_of(usage: &Usage, families: &[Family]) -> u64 {
+    let wanted = usage
+        .families
+        .iter()
+        .filter(|(family, _)| families.contains(family));
+    wanted.map(|(_, bytes)| bytes).sum()
+}

@@ -22,7 +22,7 @@ use holdfast_wire::status::Reason;
 use crate::base::deadline::Deadline;
 use crate::base::failure::Failure;
 use crate::base::stages::{self, Stage};
-use crate::core::{Core, SHARD};
+use crate::shard::{SHARD, Shard};
 
 /// How long a barrier is retried while there is no leader. Longer than two elections.
 const PATIENCE: Duration = Duration::from_secs(8);
@@ -30,6 +30,9 @@ const PATIENCE: Duration = Duration::from_secs(8);
 const PAUSE: Duration = Duration::from_millis(100);
 /// How long a read waits until another member confirms the state. That takes one comparison.
 const CONFIRMATION: Duration = Duration::from_secs(2);
+
+/// Number of records after which other tasks get a chance to run.
+pub(crate) const ROWS_PER_TURN: usize = 256;
 
 /// A view that is fresh enough.
 pub(crate) struct FreshView {
@@ -41,37 +44,37 @@ pub(crate) struct FreshView {
 
 /// Waits until this node's state is as fresh as required, and returns a view of it.
 pub(crate) async fn fresh_view(
-    core: &Core,
+    shard: &Shard,
     freshness: &Freshness,
     deadline: Deadline,
 ) -> Result<FreshView, Failure> {
     if let Some(token) = &freshness.at_least {
-        reach(core, token, deadline).await?;
+        reach(shard, token, deadline).await?;
     }
     match freshness.mode {
-        ReadMode::Linearizable => read_barrier(core, deadline).await?,
+        ReadMode::Linearizable => read_barrier(shard, deadline).await?,
         ReadMode::Stale(None) => {}
-        ReadMode::Stale(Some(bound)) => within(core, bound, deadline).await?,
+        ReadMode::Stale(Some(bound)) => within(shard, bound, deadline).await?,
     }
     stages::enter(Stage::Read);
-    let (view, index) = core
+    let (view, index) = shard
         .group
         .view_at()
-        .map_err(|error| core.stop_on_unreadable_row(&error))?;
+        .map_err(|error| shard.stop_on_unreadable_row(&error))?;
     // A read that accepts any age must also work on a node that reaches no other.
     let accepts_any = freshness.at_least.is_none() && matches!(freshness.mode, ReadMode::Stale(None));
-    if !accepts_any || (!core.group.is_state_confirmed() && core.group.confirmed_leader().is_some()) {
-        confirmed(core, deadline).await?;
+    if !accepts_any || (!shard.group.is_state_confirmed() && shard.group.confirmed_leader().is_some()) {
+        confirmed(shard, deadline).await?;
     }
-    core.serving()?;
+    shard.serving()?;
     Ok(FreshView { view, index })
 }
 
 /// Waits until another member has confirmed the state that this node has now. Usually one has.
-pub(crate) async fn confirmed(core: &Core, deadline: Deadline) -> Result<(), Failure> {
+pub(crate) async fn confirmed(shard: &Shard, deadline: Deadline) -> Result<(), Failure> {
     let give_up = deadline.at_most(CONFIRMATION);
-    let waited = core.group.wait_state_confirmed(give_up.at()).await;
-    core.serving()?;
+    let waited = shard.group.wait_state_confirmed(give_up.at()).await;
+    shard.serving()?;
     waited.map_err(|_| {
         let why = "no other node has confirmed the state of this node yet; use another node";
         Failure::new(Reason::NodeNotServing, why)
@@ -79,17 +82,17 @@ pub(crate) async fn confirmed(core: &Core, deadline: Deadline) -> Result<(), Fai
 }
 
 /// Passes a read barrier, and retries during an election.
-pub(crate) async fn read_barrier(core: &Core, deadline: Deadline) -> Result<(), Failure> {
+pub(crate) async fn read_barrier(shard: &Shard, deadline: Deadline) -> Result<(), Failure> {
     let give_up = deadline.at_most(PATIENCE);
-    let mut leadership = core.group.leadership();
+    let mut leadership = shard.group.leadership();
     if planted!("barrier-skipped") && leadership.borrow().ready {
         return Ok(());
     }
     stages::enter(Stage::Confirm);
     loop {
         leadership.mark_unchanged();
-        let why = match core.group.read_barrier(give_up.at()).await {
-            Ok(_) => return confirmed(core, deadline).await,
+        let why = match shard.group.read_barrier(give_up.at()).await {
+            Ok(_) => return confirmed(shard, deadline).await,
             Err(BarrierError::Stopped) => {
                 return Err(Failure::new(
                     Reason::NodeNotServing,
@@ -101,8 +104,8 @@ pub(crate) async fn read_barrier(core: &Core, deadline: Deadline) -> Result<(), 
             }
             Err(error @ BarrierError::NoLeader { .. }) => error,
         };
-        core.serving()?;
-        if !core.is_member() {
+        shard.serving()?;
+        if !shard.is_member() {
             reached!("reads.not-a-member");
             return Err(Failure::not_a_member());
         }
@@ -118,17 +121,17 @@ pub(crate) async fn read_barrier(core: &Core, deadline: Deadline) -> Result<(), 
     }
 }
 
-async fn within(core: &Core, bound: Duration, deadline: Deadline) -> Result<(), Failure> {
-    let fresh = |core: &Core| core.group.staleness().is_some_and(|age| age <= bound);
-    if fresh(core) {
+async fn within(shard: &Shard, bound: Duration, deadline: Deadline) -> Result<(), Failure> {
+    let fresh = |shard: &Shard| shard.group.staleness().is_some_and(|age| age <= bound);
+    if fresh(shard) {
         return Ok(());
     }
-    if read_barrier(core, deadline).await.is_ok() {
+    if read_barrier(shard, deadline).await.is_ok() {
         reached!("reads.stale-needed-a-barrier");
         return Ok(());
     }
     reached!("reads.too-stale");
-    let age = match core.group.staleness() {
+    let age = match shard.group.staleness() {
         Some(age) => format!("its state may be {} ms old", age.as_millis()),
         None => "it has not heard from a quorum since it started".to_owned(),
     };
@@ -138,16 +141,17 @@ async fn within(core: &Core, bound: Duration, deadline: Deadline) -> Result<(), 
     ))
 }
 
-async fn reach(core: &Core, token: &ConsistencyToken, deadline: Deadline) -> Result<(), Failure> {
+async fn reach(shard: &Shard, token: &ConsistencyToken, deadline: Deadline) -> Result<(), Failure> {
     stages::enter(Stage::Token);
-    if token.cluster != core.token_cluster() || token.shard != SHARD {
+    if token.cluster != shard.node.token_cluster() || token.shard != SHARD {
         let violation = FieldViolation::new(AT_LEAST_FIELD, "is a token of another cluster");
         return Err(Rejection::Invalid(vec![violation]).into());
     }
-    if core.group.applied_index() < token.index {
+    if shard.group.applied_index() < token.index {
         reached!("reads.token-waited-for");
     }
-    core.group
+    shard
+        .group
         .wait_applied(token.index, deadline.at())
         .await
         .map_err(|_| {

@@ -10,37 +10,37 @@ use holdfast_types::{ClaimKey, Realm, RealmConfig, RealmId, RealmNumber};
 use holdfast_wire::status::Reason;
 
 use crate::base::failure::Failure;
-use crate::core::Core;
+use crate::shard::Shard;
 
 /// The number of the realm that exists from the start.
 pub(crate) const DEFAULT: RealmNumber = RealmNumber(1);
 
 /// The realm with this number.
 pub(crate) fn by_number(
-    core: &Core,
+    shard: &Shard,
     view: &Arc<dyn View>,
     number: RealmNumber,
 ) -> Result<Arc<Versioned<Realm>>, Failure> {
-    let found = core
+    let found = shard
         .realms
         .read(view, number)
-        .map_err(|error| core.stop_on_unreadable_row(&error))?;
+        .map_err(|error| shard.stop_on_unreadable_row(&error))?;
     found.ok_or_else(|| Failure::new(Reason::RealmNotFound, "there is no such realm"))
 }
 
 /// The realm with this name.
 pub(crate) fn by_name(
-    core: &Core,
+    shard: &Shard,
     view: &Arc<dyn View>,
     name: &RealmId,
 ) -> Result<Arc<Versioned<Realm>>, Failure> {
-    if let Some(number) = core.realms.number(name) {
-        return by_number(core, view, number);
+    if let Some(number) = shard.realms.number(name) {
+        return by_number(shard, view, number);
     }
     for realm in schema::realm::all(&**view) {
-        let realm = realm.map_err(|error| core.stop_on_unreadable_row(&error))?;
+        let realm = realm.map_err(|error| shard.stop_on_unreadable_row(&error))?;
         if realm.value.id == *name {
-            return by_number(core, view, realm.value.number);
+            return by_number(shard, view, realm.value.number);
         }
     }
     // The first leader creates the default realm. Until then there is none.

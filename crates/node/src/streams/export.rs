@@ -33,10 +33,9 @@ use crate::base::failure::Failure;
 use crate::base::methods;
 use crate::calls::access;
 use crate::calls::call::Call;
-use crate::core::{Core, SHARD};
-use crate::services::list::ROWS_PER_TURN;
-use crate::shard::reads::{FreshView, fresh_view};
-use crate::shard::realms;
+use crate::shard::reads::{FreshView, ROWS_PER_TURN, fresh_view};
+use crate::shard::{SHARD, realms};
+use crate::streams::Streams;
 use crate::streams::bulk_reads::Priority;
 
 /// The stream of answers.
@@ -55,32 +54,32 @@ const BEGIN: Duration = Duration::from_secs(15);
 
 /// Begins an export.
 pub(crate) async fn start(
-    core: &Arc<Core>,
+    streams: &Arc<Streams>,
     export: ExportAccounts,
     call: &Call,
     permit: Option<Permit>,
 ) -> Result<Answers, Failure> {
-    let fresh = fresh_view(core, &export.freshness, call.deadline.at_most(BEGIN)).await?;
-    let realm = realms::by_name(core, &fresh.view, &export.realm)?;
+    let fresh = fresh_view(&streams.shard, &export.freshness, call.deadline.at_most(BEGIN)).await?;
+    let realm = realms::by_name(&streams.shard, &fresh.view, &export.realm)?;
     let outbox = Outbox::new(UNREAD_MAX, READER);
-    let answers = outbox.answers(core.clone());
+    let answers = outbox.answers(streams.shard.clone());
     let work = {
-        let (core, deadline, call) = (core.clone(), call.deadline, call.clone());
+        let (streams, deadline, call) = (streams.clone(), call.deadline, call.clone());
         async move {
             // `send_all` takes the view, so the view is closed before the last batches are read.
-            let export = send_all(&core, fresh, realm, export, deadline, &outbox);
-            let export = access::while_allowed(&core, methods::EXPORT_ACCOUNTS.name, &call, export);
-            let ended = outbox.filled(&core, export).await;
+            let export = send_all(&streams, fresh, realm, export, deadline, &outbox);
+            let export = access::while_allowed(&streams.shard, methods::EXPORT_ACCOUNTS.name, &call, export);
+            let ended = outbox.filled(&streams.shard, export).await;
             outbox.end(ended);
             drop(permit);
         }
     };
-    core.tasks.spawn(work.in_current_span());
+    streams.node.tasks.spawn(work.in_current_span());
     Ok(Box::pin(answers))
 }
 
 async fn send_all(
-    core: &Core,
+    streams: &Streams,
     fresh: FreshView,
     realm: Arc<Versioned<Realm>>,
     export: ExportAccounts,
@@ -89,12 +88,12 @@ async fn send_all(
 ) -> Result<(), Failure> {
     let position = v1::ShardPosition {
         shard: SHARD.0,
-        epoch: core.group.state().epoch.0,
+        epoch: streams.shard.group.state().epoch.0,
         log_index: fresh.index,
     };
     let header = v1::ExportHeader {
         positions: vec![position],
-        consistency_token: core.token(realm.value.number, fresh.index),
+        consistency_token: streams.shard.token(realm.value.number, fresh.index),
         realm: Some(realm_messages::to_message(&realm.value)),
     };
     outbox.send(answer(Payload::Header(header))).await?;
@@ -106,9 +105,9 @@ async fn send_all(
             let (view, realm, export) = (fresh.view.clone(), realm.clone(), export.clone());
             move |filling: &mut Filling| filling.read(&*view, &realm.value, &export)
         };
-        let (returned, has_more) = core.bulk_reads.run(Priority::Lowest, filling, read).await;
+        let (returned, has_more) = streams.bulk_reads.run(Priority::Lowest, filling, read).await;
         filling = returned;
-        let has_more = has_more.map_err(|error| core.stop_on_unreadable_row(&error))?;
+        let has_more = has_more.map_err(|error| streams.shard.stop_on_unreadable_row(&error))?;
         let now = Instant::now();
         let is_last = !has_more && !filling.batch.accounts.is_empty();
         if filling.is_due(now) || is_last {

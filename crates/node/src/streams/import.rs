@@ -2,15 +2,15 @@
 //!
 //! Any node can receive the stream. It sends the items to the leader, so an import continues after
 //! a change of leader. An item's request id is derived from the import's id, the item's index and a
-//! *birth time* (see [`self::progress`]). So a repeated item finds its own request record
+//! *birth time* (see [`progress`]). So a repeated item finds its own request record
 //! and has no second effect. If an attempt has no final result (no leader, overload, an unknown
-//! outcome), the node repeats it with the same request id ([`self::attempts`]). After a
+//! outcome), the node repeats it with the same request id ([`attempts`]). After a
 //! minute without a result the stream ends, and the caller resumes the import with another stream.
 //!
 //! Items of the same account take effect in the order of the stream. The node sends what waits as
 //! one message, which becomes a part of one log entry, and then waits for the results. Until an
 //! upgrade from the first release is final, it sends each item separately, and many are in progress
-//! at the same time. Those of one account wait for each other (see [`crate::write::level1::import_order`]).
+//! at the same time. [`level1`] does that.
 //!
 //! The import's position is stored every second. Each answer carries the last stored position.
 //!
@@ -19,6 +19,7 @@
 
 mod attempts;
 mod items;
+mod level1;
 mod progress;
 
 use std::collections::VecDeque;
@@ -33,7 +34,7 @@ use futures::{FutureExt, Stream, StreamExt};
 use holdfast_markers::{crash_point, reached};
 use holdfast_types::{FieldViolation, Millis, Rejection};
 use holdfast_wire::convert::import;
-use holdfast_wire::internal::{ExtendedImportStep, ImportCheckpoint, ImportState, ImportStep, ImportSteps};
+use holdfast_wire::internal::{ImportCheckpoint, ImportState, ImportSteps};
 use holdfast_wire::status::{Problem, Reason};
 use holdfast_wire::v1;
 use holdfast_wire::v1::import_accounts_request::Payload as Asked;
@@ -50,12 +51,8 @@ use crate::base::failure::Failure;
 use crate::base::methods;
 use crate::base::metric_definitions::IMPORT_ITEMS_TOTAL;
 use crate::base::trace::TraceContext;
-use crate::calls::access;
-use crate::calls::audit;
 use crate::calls::call::Call;
-use crate::calls::router;
-use crate::calls::telemetry;
-use crate::core::Core;
+use crate::calls::{Calls, access, audit, router, telemetry};
 use crate::write::level1::import_order::Order;
 
 /// The stream of answers.
@@ -68,7 +65,7 @@ const CHECKPOINT_ITEMS: u64 = 1_000;
 /// The position is stored after this long, if it has changed.
 const CHECKPOINT: Duration = Duration::from_secs(1);
 /// How many indexes are reserved beyond the newest item. An item starts only once its index is
-/// reserved (see [`self::progress`]).
+/// reserved (see [`progress`]).
 const RESERVE: u64 = 20_000;
 /// Maximum number of items in one message.
 const BATCH_ITEMS_MAX: usize = 1_000;
@@ -89,34 +86,34 @@ const INDEX_MAX: u64 = 1 << 53;
 /// Begins an import. A task of its own handles the items, and reports errors on the stream of
 /// answers.
 pub(crate) async fn start(
-    core: &Arc<Core>,
+    calls: &Arc<Calls>,
     request: Request<Streaming<v1::ImportAccountsRequest>>,
 ) -> Result<Response<Answers>, Status> {
     let method = &methods::IMPORT_ACCOUNTS;
-    let trace = TraceContext::of_call(request.metadata(), core.sampling_ratio());
-    let core = core.clone();
-    let leader = core.leader_client_address();
+    let trace = TraceContext::of_call(request.metadata(), calls.sampling_ratio());
+    let calls = calls.clone();
+    let leader = calls.shard.leader_client_address();
     let begin = async {
-        let call = Call::of(core.tls.as_ref(), &request, method, &trace)?;
+        let call = Call::of(calls.node.tls.as_ref(), &request, method, &trace)?;
         let begun = audit::Begun::new(method, &call, Vec::new);
-        if let Err(refusal) = access::admit(&core, method.name, &call).await {
-            begun.ended(&core, Some(refusal.reason()), call.deadline).await;
+        if let Err(refusal) = access::admit(&calls.shard, method.name, &call).await {
+            begun.ended(&calls, Some(refusal.reason()), call.deadline).await;
             return Err(refusal);
         }
         let asked = request.into_inner();
-        let permit = core.admit(Work::Stream, 0)?;
+        let permit = calls.shard.admit(Work::Stream, 0)?;
         let outbox = Outbox::new(UNREAD_MAX, IDLE);
-        let answers = outbox.answers(core.clone());
+        let answers = outbox.answers(calls.shard.clone());
         let deadline = call.deadline;
         let work = {
-            let core = core.clone();
+            let calls = calls.clone();
             async move {
                 let has_begun = AtomicBool::new(false);
-                let import = Import::new(core.clone(), call, &outbox, &has_begun).run(asked);
-                let ended = outbox.filled(&core, import).await;
+                let import = Import::new(calls.clone(), call, &outbox, &has_begun).run(asked);
+                let ended = outbox.filled(&calls.shard, import).await;
                 // Items with credentials need a role of their own.
                 let error = ended.as_ref().err().map(Failure::reason);
-                begun.ended(&core, error, deadline).await;
+                begun.ended(&calls, error, deadline).await;
                 outbox.end(ended.map_err(|failure| {
                     if has_begun.load(Ordering::Relaxed) {
                         failure.after("items of this stream may have been imported")
@@ -127,14 +124,14 @@ pub(crate) async fn start(
                 drop(permit);
             }
         };
-        core.tasks.spawn(work.in_current_span());
+        calls.node.tasks.spawn(work.in_current_span());
         Ok(Box::pin(answers) as Answers)
     };
     let extra = telemetry::ResponseMetadata {
         traceparent: trace.drawn.then(|| trace.to_header()),
         leader: || leader,
     };
-    telemetry::observe(&core, method, &trace, extra, begin).await
+    telemetry::observe(&calls, method, &trace, extra, begin).await
 }
 
 type Step = BoxFuture<'static, Finished>;
@@ -150,7 +147,7 @@ struct Next {
 
 /// One import stream.
 struct Import<'o> {
-    core: Arc<Core>,
+    calls: Arc<Calls>,
     call: Call,
     outbox: &'o Outbox<v1::ImportAccountsResponse>,
     /// Set once an item has been started. From then on, a failure does not mean that nothing
@@ -175,13 +172,13 @@ struct Import<'o> {
 
 impl<'o> Import<'o> {
     fn new(
-        core: Arc<Core>,
+        calls: Arc<Calls>,
         call: Call,
         outbox: &'o Outbox<v1::ImportAccountsResponse>,
         has_begun: &'o AtomicBool,
     ) -> Self {
         Import {
-            core,
+            calls,
             call,
             outbox,
             has_begun,
@@ -218,7 +215,7 @@ impl<'o> Import<'o> {
         };
         self.answer(Answer::Header(header)).await?;
 
-        let core = self.core.clone();
+        let calls = self.calls.clone();
         let mut ended = false;
         loop {
             self.take_what_fits();
@@ -241,7 +238,7 @@ impl<'o> Import<'o> {
                     self.state = stored?;
                 }
                 Some(finished) = self.steps.next(), if working => self.report_results(finished, ended).await?,
-                permit = core.admission.wait_for_room(starved.map_or(0, |next| next.bytes)), if starved.is_some() => {
+                permit = calls.node.admission.wait_for_room(starved.map_or(0, |next| next.bytes)), if starved.is_some() => {
                     self.take(starved.unwrap_or_default(), permit);
                 }
                 message = next(&mut asked), if room => match message? {
@@ -277,7 +274,7 @@ impl<'o> Import<'o> {
 
     /// Whether items are sent to the leader together.
     fn is_together(&self) -> bool {
-        self.core.uses_sequencer()
+        self.calls.shard.uses_sequencer()
     }
 
     /// Whether another message may be read.
@@ -286,7 +283,7 @@ impl<'o> Import<'o> {
             // These items will be sent together once the results of the last ones are there.
             return self.waiting.len() < TOGETHER_ITEMS_MAX && self.waiting_bytes < TOGETHER_BYTES_MAX;
         }
-        self.waiting.is_empty() && self.steps.len() < self.core.config.limits.import_window
+        self.waiting.is_empty() && self.steps.len() < self.calls.node.config.limits.import_window
     }
 
     /// The items that can start next, as soon as there is memory for them.
@@ -294,7 +291,7 @@ impl<'o> Import<'o> {
         let is_reserved = |item: &&v1::ImportItem| item.index <= self.state.reserved_through_index;
         let first = self.waiting.front().filter(is_reserved)?;
         if !self.is_together() {
-            let is_free = self.steps.len() < self.core.config.limits.import_window;
+            let is_free = self.steps.len() < self.calls.node.config.limits.import_window;
             return is_free.then(|| Next {
                 items: 1,
                 bytes: first.encoded_len(),
@@ -305,7 +302,7 @@ impl<'o> Import<'o> {
             return None;
         }
         let birth = birth_of(&self.state, first.index);
-        let items_max = TOGETHER_ITEMS_MAX.min(self.core.config.limits.import_window);
+        let items_max = TOGETHER_ITEMS_MAX.min(self.calls.node.config.limits.import_window);
         let mut next = Next::default();
         for item in self.waiting.iter().take(items_max).take_while(is_reserved) {
             let bytes = next.bytes + item.encoded_len();
@@ -325,7 +322,7 @@ impl<'o> Import<'o> {
     /// Starts items while there is memory for them.
     fn take_what_fits(&mut self) {
         while let Some(next) = self.next_step()
-            && let Some(permit) = self.core.admission.room_now(next.bytes)
+            && let Some(permit) = self.calls.node.admission.room_now(next.bytes)
         {
             self.take(next, permit);
         }
@@ -341,7 +338,7 @@ impl<'o> Import<'o> {
         self.has_begun.store(true, Ordering::Relaxed);
         let birth_ms = birth_of(&self.state, index).0;
         let attempts = Attempts {
-            core: self.core.clone(),
+            calls: self.calls.clone(),
             call: self.call.clone(),
             permit: Arc::new(permit),
             finished_through: self.state.resume_after_index,
@@ -355,33 +352,6 @@ impl<'o> Import<'o> {
             self.steps.push_back(attempts.together(steps).boxed());
         } else {
             self.take_alone(attempts, birth_ms, items);
-        }
-    }
-
-    /// Starts items that are sent separately.
-    fn take_alone(&mut self, attempts: Attempts, birth_ms: u64, items: Vec<v1::ImportItem>) {
-        for item in items {
-            let (index, turn) = (item.index, self.order.add(&item));
-            let restore = self.options.restore;
-            let is_extended = restore || !item.credentials.is_empty();
-            let step = ImportStep {
-                parent: self.options.parent.clone(),
-                import_id: self.options.import_id.clone(),
-                mode: self.options.mode,
-                context: self.options.context.clone(),
-                birth_ms,
-                item: Some(item),
-            };
-            let attempts = attempts.clone();
-            self.steps.push_back(if is_extended {
-                let step = ExtendedImportStep {
-                    step: Some(step),
-                    restore,
-                };
-                attempts.one(step, index, turn).boxed()
-            } else {
-                attempts.one(step, index, turn).boxed()
-            });
         }
     }
 
@@ -461,8 +431,8 @@ impl<'o> Import<'o> {
             mode: self.options.mode,
             restore: Some(self.options.restore),
         };
-        let (core, call) = (self.core.clone(), self.call.at_most(ITEM));
-        async move { router::route(&core, &checkpoint, &call, None).await }
+        let (calls, call) = (self.calls.clone(), self.call.at_most(ITEM));
+        async move { router::route(&calls, &checkpoint, &call, None).await }
     }
 
     async fn answer(&mut self, payload: Answer) -> Result<(), Failure> {

@@ -1,10 +1,49 @@
-//! Imports, exports and streams of changes.
+//! Calls that last as long as their callers want: `import`, `export`, `watch` and `state_export`.
+//!
+//! Each is a task that fills an `outbox` as fast as its caller reads. They read through
+//! `bulk_reads`, which lets requests go first. `watchers` knows who follows the changes.
 
 pub(crate) mod bulk_reads;
+pub(crate) mod changes;
 pub(crate) mod export;
 pub(crate) mod import;
-pub(crate) mod outbox;
-pub(crate) mod pace;
+mod outbox;
+mod pace;
 pub(crate) mod state_export;
 pub(crate) mod watch;
-pub(crate) mod watchers;
+mod watchers;
+
+use std::sync::Arc;
+
+use self::bulk_reads::BulkReads;
+use self::state_export::RunningBackups;
+use self::watchers::Watchers;
+use crate::calls::Calls;
+use crate::node::Node;
+use crate::shard::Shard;
+
+/// What the streams of a node share.
+pub(crate) struct Streams {
+    pub(crate) node: Arc<Node>,
+    pub(crate) shard: Arc<Shard>,
+    pub(crate) calls: Arc<Calls>,
+    pub(crate) bulk_reads: BulkReads,
+    pub(crate) watchers: Watchers,
+    pub(crate) running_backups: RunningBackups,
+}
+
+impl Streams {
+    /// Starts the threads that read for streams.
+    pub(crate) fn start(calls: &Arc<Calls>) -> Self {
+        let (node, group) = (&calls.node, calls.shard.group.clone());
+        let applied = move || group.applied_index();
+        Streams {
+            node: node.clone(),
+            shard: calls.shard.clone(),
+            calls: calls.clone(),
+            bulk_reads: BulkReads::start(node.config.limits.worker_threads, node.tasks.clone(), applied),
+            watchers: Watchers::default(),
+            running_backups: RunningBackups::default(),
+        }
+    }
+}

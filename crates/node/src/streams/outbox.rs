@@ -18,7 +18,7 @@ use tonic::Status;
 
 use crate::base::failure::Failure;
 use crate::base::lifecycle::Phase;
-use crate::core::Core;
+use crate::shard::Shard;
 
 /// The producer's end of a stream.
 pub(crate) struct Outbox<T> {
@@ -63,12 +63,15 @@ impl<T: Send + 'static> Outbox<T> {
 
     /// The stream that the caller reads. Once the node has failed, the stream ends with an error
     /// instead of the unread answers.
-    pub(crate) fn answers(&self, core: Arc<Core>) -> impl Stream<Item = Result<T, Status>> + Send + 'static {
+    pub(crate) fn answers(
+        &self,
+        shard: Arc<Shard>,
+    ) -> impl Stream<Item = Result<T, Status>> + Send + 'static {
         let reader = self.reader();
         poll_fn(move |context| {
             let mut unread = reader.unread();
             let answer = ready!(unread.poll(context));
-            let silence = answer.as_ref().and_then(|_| core.silence());
+            let silence = answer.as_ref().and_then(|_| shard.silence());
             Poll::Ready(match silence {
                 Some(silence) => {
                     *unread = Unread::Failed(None);
@@ -102,10 +105,10 @@ impl<T: Send + 'static> Outbox<T> {
     /// before `work` is done.
     pub(crate) async fn filled(
         &self,
-        core: &Core,
+        shard: &Shard,
         work: impl Future<Output = Result<(), Failure>>,
     ) -> Result<(), Failure> {
-        let mut stop = std::pin::pin!(core.lifecycle.reached(Phase::Stopping));
+        let mut stop = std::pin::pin!(shard.node.lifecycle.reached(Phase::Stopping));
         tokio::select! {
             biased;
             () = &mut stop => {

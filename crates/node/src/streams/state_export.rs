@@ -5,7 +5,7 @@
 //! compaction from removing old rows. So the node ends the stream if the caller pauses too long.
 
 use std::pin::Pin;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::Duration;
 
 use futures::Stream;
@@ -17,6 +17,7 @@ use holdfast_wire::convert::time;
 use holdfast_wire::status::Reason;
 use holdfast_wire::v1;
 use holdfast_wire::v1::export_state_response::Payload;
+use tokio::time::Instant;
 use tonic::Status;
 use tracing::Instrument;
 
@@ -26,9 +27,9 @@ use crate::base::failure::Failure;
 use crate::base::methods;
 use crate::calls::access;
 use crate::calls::call::Call;
-use crate::core::{Core, SHARD};
-use crate::observe::status::size_of;
 use crate::shard::reads::fresh_view;
+use crate::shard::{SHARD, Shard, size_of};
+use crate::streams::Streams;
 use crate::streams::bulk_reads::Priority;
 
 /// The stream of answers.
@@ -44,14 +45,14 @@ const BEGIN: Duration = Duration::from_secs(15);
 
 /// Begins an export.
 pub(crate) async fn start(
-    core: &Arc<Core>,
+    streams: &Arc<Streams>,
     request: ExportState,
     call: &Call,
     permit: Option<Permit>,
 ) -> Result<Answers, Failure> {
-    let fresh = fresh_view(core, &request.freshness, call.deadline.at_most(BEGIN)).await?;
-    let export = core.group.export_state(fresh.view);
-    let export = export.map_err(|error| core.stop_on_unreadable_row(&error))?;
+    let fresh = fresh_view(&streams.shard, &request.freshness, call.deadline.at_most(BEGIN)).await?;
+    let export = streams.shard.group.export_state(fresh.view);
+    let export = export.map_err(|error| streams.shard.stop_on_unreadable_row(&error))?;
     let export = export.ok_or_else(|| Failure::new(Reason::NodeNotServing, "this node has no state yet"))?;
     tracing::info!(
         caller = call.caller.as_str(),
@@ -61,51 +62,51 @@ pub(crate) async fn start(
         "the whole state is being exported"
     );
     let outbox = Outbox::new(UNREAD_MAX, READER);
-    let answers = outbox.answers(core.clone());
+    let answers = outbox.answers(streams.shard.clone());
     let work = {
-        let (core, call) = (core.clone(), call.clone());
+        let (streams, call) = (streams.clone(), call.clone());
         async move {
-            let _running = core.backups.running();
+            let _running = streams.running_backups.begin();
             // This takes the export and its view, so the view is closed before the last chunks are
             // read.
-            let export = send_all(&core, Box::new(export), &outbox);
-            let export = access::while_allowed(&core, methods::EXPORT_STATE.name, &call, export);
-            let ended = Box::pin(outbox.filled(&core, export)).await;
+            let export = send_all(&streams, Box::new(export), &outbox);
+            let export = access::while_allowed(&streams.shard, methods::EXPORT_STATE.name, &call, export);
+            let ended = Box::pin(outbox.filled(&streams.shard, export)).await;
             outbox.end(ended);
             drop(permit);
         }
     };
-    core.tasks.spawn(work.in_current_span());
+    streams.node.tasks.spawn(work.in_current_span());
     Ok(Box::pin(answers))
 }
 
 async fn send_all(
-    core: &Core,
+    streams: &Streams,
     mut export: Box<StateExport>,
     outbox: &Outbox<v1::ExportStateResponse>,
 ) -> Result<(), Failure> {
     outbox
-        .send(answer(Payload::Header(header(core, &export))))
+        .send(answer(Payload::Header(header(&streams.shard, &export))))
         .await?;
     loop {
-        let reading = core
+        let reading = streams
             .bulk_reads
             .run(Priority::Lowest, export, |export| export.next_chunk());
         let (returned, chunk) = reading.await;
         export = returned;
-        let chunk = chunk.map_err(|error| core.stop_on_unreadable_row(&error))?;
+        let chunk = chunk.map_err(|error| streams.shard.stop_on_unreadable_row(&error))?;
         let Some(chunk) = chunk else { return Ok(()) };
         outbox.send(answer(Payload::Chunk(chunk))).await?;
         tokio::task::yield_now().await;
     }
 }
 
-fn header(core: &Core, export: &StateExport) -> v1::StateHeader {
-    let usage = core.engine.usage().unwrap_or_default();
+fn header(shard: &Shard, export: &StateExport) -> v1::StateHeader {
+    let usage = shard.engine.usage().unwrap_or_default();
     let (position, state) = (export.position(), export.state());
     v1::StateHeader {
-        cluster_id: core.cluster_id().to_string(),
-        node_id: core.node_id(),
+        cluster_id: shard.node.cluster_id().to_string(),
+        node_id: shard.node.id(),
         version: env!("CARGO_PKG_VERSION").to_owned(),
         shard: SHARD.0,
         log_index: position.index,
@@ -120,5 +121,30 @@ fn header(core: &Core, export: &StateExport) -> v1::StateHeader {
 fn answer(payload: Payload) -> v1::ExportStateResponse {
     v1::ExportStateResponse {
         payload: Some(payload),
+    }
+}
+
+/// When the backups began that this node sends its state to, oldest first.
+#[derive(Debug, Default)]
+pub(crate) struct RunningBackups(Mutex<Vec<Weak<Instant>>>);
+
+impl RunningBackups {
+    /// Counts a backup as running until the result is dropped.
+    pub(crate) fn begin(&self) -> Arc<Instant> {
+        let begun = Arc::new(Instant::now());
+        self.lock().push(Arc::downgrade(&begun));
+        begun
+    }
+
+    /// For how long the oldest of them has run.
+    pub(crate) fn longest(&self) -> Duration {
+        let mut running = self.lock();
+        running.retain(|begun| begun.strong_count() > 0);
+        let oldest = running.iter().find_map(Weak::upgrade);
+        oldest.map_or(Duration::ZERO, |begun| begun.elapsed())
+    }
+
+    fn lock(&self) -> MutexGuard<'_, Vec<Weak<Instant>>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -44,9 +44,9 @@ use crate::base::failure::Failure;
 use crate::base::methods;
 use crate::calls::access;
 use crate::calls::call::Call;
-use crate::core::{Core, SHARD};
 use crate::shard::reads::{FreshView, fresh_view};
-use crate::shard::realms;
+use crate::shard::{SHARD, Shard, realms};
+use crate::streams::Streams;
 use crate::streams::bulk_reads::Priority;
 
 /// The stream of messages.
@@ -68,15 +68,20 @@ const STALE: Duration = Duration::from_secs(30);
 
 /// Begins a stream.
 pub(crate) async fn start(
-    core: &Arc<Core>,
+    streams: &Arc<Streams>,
     watch: WatchAccounts,
     call: &Call,
     permit: Option<Permit>,
 ) -> Result<Answers, Failure> {
-    let fresh = fresh_view(core, &Freshness::default(), call.deadline.at_most(BEGIN)).await?;
-    let realm = realms::by_name(core, &fresh.view, &watch.realm)?;
+    let fresh = fresh_view(
+        &streams.shard,
+        &Freshness::default(),
+        call.deadline.at_most(BEGIN),
+    )
+    .await?;
+    let realm = realms::by_name(&streams.shard, &fresh.view, &watch.realm)?;
     let feed = Feed {
-        position: first_position(core, &fresh, &realm.value, watch.start)?,
+        position: first_position(&streams.shard, &fresh, &realm.value, watch.start)?,
         realm,
         filter: watch.filter,
         include_accounts: watch.include_accounts,
@@ -86,30 +91,30 @@ pub(crate) async fn start(
     };
     drop(fresh);
     let outbox = Outbox::new(UNREAD_MAX, READER);
-    let answers = outbox.answers(core.clone());
+    let answers = outbox.answers(streams.shard.clone());
     let work = {
-        let (core, deadline, consumer) = (core.clone(), call.deadline, watch.consumer);
+        let (streams, deadline, consumer) = (streams.clone(), call.deadline, watch.consumer);
         let call = call.clone();
         async move {
-            let feeding = send_all(&core, feed, &consumer, deadline, &outbox);
-            let feeding = access::while_allowed(&core, methods::WATCH_ACCOUNTS.name, &call, feeding);
-            let ended = outbox.filled(&core, feeding).await;
+            let feeding = send_all(&streams, feed, &consumer, deadline, &outbox);
+            let feeding = access::while_allowed(&streams.shard, methods::WATCH_ACCOUNTS.name, &call, feeding);
+            let ended = outbox.filled(&streams.shard, feeding).await;
             outbox.end(ended);
             drop(permit);
         }
     };
-    core.tasks.spawn(work.in_current_span());
+    streams.node.tasks.spawn(work.in_current_span());
     Ok(Box::pin(answers))
 }
 
 /// The position at which a stream begins, if all changes after it are still kept.
 fn first_position(
-    core: &Core,
+    shard: &Shard,
     fresh: &FreshView,
     realm: &Realm,
     start: Start,
 ) -> Result<StreamPosition, Failure> {
-    let unreadable = |error: EngineError| core.stop_on_unreadable_row(&error);
+    let unreadable = |error: EngineError| shard.stop_on_unreadable_row(&error);
     let log = ChangeLog::open(&*fresh.view, SHARD, fresh.index).map_err(unreadable)?;
     let with = |index: u64, accounts| StreamPosition {
         index,
@@ -122,7 +127,7 @@ fn first_position(
         Start::Snapshot => with(next, Delivered::Through(None)),
         Start::Time(time) => {
             if time < complete_from(&log).map_err(unreadable)? {
-                return Err(expired(core, &log));
+                return Err(expired(shard, &log));
             }
             match log.first_at(Stamp::first_of(time)).map_err(unreadable)? {
                 Some(place) => StreamPosition {
@@ -134,13 +139,14 @@ fn first_position(
             }
         }
         Start::Token(token) => {
-            let belongs =
-                token.cluster == core.token_cluster() && token.shard == SHARD && token.realm == realm.number;
+            let belongs = token.cluster == shard.node.token_cluster()
+                && token.shard == SHARD
+                && token.realm == realm.number;
             check_origin(TOKEN_FIELD, belongs, token.index < next)?;
             with(token.index + 1, Delivered::All)
         }
         Start::Cursor(cursor) => {
-            let belongs = cursor.cluster == core.token_cluster()
+            let belongs = cursor.cluster == shard.node.token_cluster()
                 && cursor.shard == SHARD
                 && cursor.realm == realm.number;
             check_origin(CURSOR_FIELD, belongs, cursor.position.index <= next)?;
@@ -148,7 +154,7 @@ fn first_position(
         }
     };
     if position.index < log.kept().start {
-        return Err(expired(core, &log));
+        return Err(expired(shard, &log));
     }
     Ok(position)
 }
@@ -178,10 +184,10 @@ fn complete_from(log: &ChangeLog<'_>) -> Result<Millis, EngineError> {
 }
 
 /// The failure of a stream whose next changes may have been deleted.
-fn expired(core: &Core, log: &ChangeLog<'_>) -> Failure {
+fn expired(shard: &Shard, log: &ChangeLog<'_>) -> Failure {
     let oldest = match complete_from(log) {
         Ok(oldest) => oldest,
-        Err(error) => return core.stop_on_unreadable_row(&error),
+        Err(error) => return shard.stop_on_unreadable_row(&error),
     };
     let why = "the next changes of this stream are no longer kept; begin a new one with a snapshot";
     Problem::new(Reason::CursorExpired, why)
@@ -190,26 +196,28 @@ fn expired(core: &Core, log: &ChangeLog<'_>) -> Failure {
 }
 
 async fn send_all(
-    core: &Core,
+    streams: &Streams,
     mut feed: Feed,
     consumer: &str,
     deadline: Deadline,
     outbox: &Outbox<v1::WatchAccountsResponse>,
 ) -> Result<(), Failure> {
-    let watcher = core.watchers.begin(consumer, core.group.state().stamp.millis());
+    let watcher = streams
+        .watchers
+        .begin(consumer, streams.shard.group.state().stamp.millis());
     let mut pace = Pace::new();
     // The first message is sent at once.
     let mut due = Instant::now();
     loop {
-        let (returned, caught_up) = read_more(core, feed, &mut pace).await?;
+        let (returned, caught_up) = read_more(streams, feed, &mut pace).await?;
         feed = returned;
         let has_all = caught_up && !feed.changes.is_empty();
         if has_all || feed.is_full() || due <= Instant::now() {
-            let applied = core.group.applied_index();
+            let applied = streams.shard.group.applied_index();
             // A damaged node must not move the cursor past entries that only it has skipped.
-            crate::shard::reads::confirmed(core, deadline).await?;
-            outbox.send(feed.message(core)).await?;
-            pace.waited_for_consumer(core.group.changes_after(applied));
+            crate::shard::reads::confirmed(&streams.shard, deadline).await?;
+            outbox.send(feed.message(&streams.shard)).await?;
+            pace.waited_for_consumer(streams.shard.group.changes_after(applied));
             due = Instant::now() + IDLE;
         }
         if let Some(watcher) = &watcher
@@ -221,10 +229,10 @@ async fn send_all(
             return Err(Problem::deadline(OutcomeView::NotApplied).into());
         }
         if caught_up {
-            let term = core.leadership().term;
-            wait_for_more(core, feed.position.index, due).await?;
-            if planted!("changes-skipped-after-election") && core.leadership().term > term {
-                feed.position.index = core.group.applied_index() + 1;
+            let term = streams.shard.leadership().term;
+            wait_for_more(&streams.shard, feed.position.index, due).await?;
+            if planted!("changes-skipped-after-election") && streams.shard.leadership().term > term {
+                feed.position.index = streams.shard.group.applied_index() + 1;
             }
         } else {
             tokio::task::yield_now().await;
@@ -233,10 +241,10 @@ async fn send_all(
 }
 
 /// Reads a little more. Returns the feed, and whether it has everything that there is now.
-async fn read_more(core: &Core, feed: Feed, pace: &mut Pace) -> Result<(Feed, bool), Failure> {
-    let unreadable = |error: EngineError| core.stop_on_unreadable_row(&error);
-    let (view, applied) = core.group.view_at().map_err(unreadable)?;
-    let priority = match pace.priority(core.group.changes_after(feed.position.index)) {
+async fn read_more(streams: &Streams, feed: Feed, pace: &mut Pace) -> Result<(Feed, bool), Failure> {
+    let unreadable = |error: EngineError| streams.shard.stop_on_unreadable_row(&error);
+    let (view, applied) = streams.shard.group.view_at().map_err(unreadable)?;
+    let priority = match pace.priority(streams.shard.group.changes_after(feed.position.index)) {
         // The accounts of a snapshot can wait, like those of an export.
         Priority::Low if !feed.position.accounts.is_complete() => Priority::Lowest,
         priority => priority,
@@ -245,22 +253,22 @@ async fn read_more(core: &Core, feed: Feed, pace: &mut Pace) -> Result<(Feed, bo
         let view = view.clone();
         move |feed: &mut Feed| feed.step(&view, applied)
     };
-    let (feed, step) = core.bulk_reads.run(priority, feed, step).await;
+    let (feed, step) = streams.bulk_reads.run(priority, feed, step).await;
     match step.map_err(unreadable)? {
         Step::Behind => Ok((feed, false)),
         Step::CaughtUp => Ok((feed, true)),
         Step::Expired => {
             let log = ChangeLog::open(&*view, SHARD, applied).map_err(unreadable)?;
-            Err(expired(core, &log))
+            Err(expired(&streams.shard, &log))
         }
     }
 }
 
 /// Waits until this node has applied the entry at `index`, or until `due`.
-async fn wait_for_more(core: &Core, index: u64, due: Instant) -> Result<(), Failure> {
-    if core.group.wait_applied(index, due).await.is_ok() {
+async fn wait_for_more(shard: &Shard, index: u64, due: Instant) -> Result<(), Failure> {
+    if shard.group.wait_applied(index, due).await.is_ok() {
         tokio::time::sleep(GATHER).await;
-    } else if core.group.staleness().is_none_or(|age| age > STALE) {
+    } else if shard.group.staleness().is_none_or(|age| age > STALE) {
         let why = "this node has lost contact with the others; continue on another node";
         return Err(Failure::new(Reason::TooStale, why));
     }

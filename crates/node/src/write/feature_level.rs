@@ -21,9 +21,8 @@ use std::time::Duration;
 use holdfast_accounts::{
     IdentifierChange, IdentifierOperation, ImportMode, NewAccount, Operation, Past, SAFEGUARDS_LEVEL, Use,
 };
-use holdfast_consensus::EncodedCommand;
-use holdfast_machine::{Body, Command, FEATURE_LEVEL};
-use holdfast_storage::{command, schema};
+use holdfast_machine::{Body, FEATURE_LEVEL};
+use holdfast_storage::schema;
 use holdfast_types::{CodePurpose, CredentialValue, NodeId, PasskeyDetails, RealmConfig};
 use holdfast_wire::internal::ReportReply;
 use holdfast_wire::status::{Problem, Reason};
@@ -31,8 +30,9 @@ use tokio::time::Instant;
 
 use crate::base::deadline::Deadline;
 use crate::base::failure::Failure;
-use crate::core::Core;
-use crate::write::write_path::{self, ProposalOutcome, proposal_outcome};
+use crate::shard::Shard;
+use crate::write::proposal::{ProposalOutcome, proposal_outcome};
+use crate::write::{Writer, proposal};
 
 /// How long a request waits for reports of members. Each member is asked every two seconds.
 const PATIENCE: Duration = Duration::from_secs(3);
@@ -151,7 +151,7 @@ fn has_new_facts(past: &Past) -> bool {
 
 /// The feature level that all members must support before these rules are proposed. Earlier
 /// releases would drop the newer ones.
-fn needed_for_rules(config: &RealmConfig) -> u32 {
+pub(crate) fn needed_for_rules(config: &RealmConfig) -> u32 {
     let unset = RealmConfig::default();
     if config.passkey_counter_may_reset || config.quarantine_by_kind_ms != unset.quarantine_by_kind_ms {
         return SAFEGUARDS_LEVEL;
@@ -170,62 +170,56 @@ fn needed_for_rules(config: &RealmConfig) -> u32 {
 
 /// Makes sure that the cluster has the feature level that this operation needs. This node must
 /// lead.
-pub(crate) async fn ensure(core: &Core, operation: &Operation, deadline: Deadline) -> Result<(), Failure> {
-    ensure_level(core, needed(operation), deadline).await
-}
-
-/// Makes sure that the cluster has the feature level that these rules of a realm need. This node
-/// must lead.
-pub(crate) async fn ensure_for_rules(
-    core: &Core,
-    config: &RealmConfig,
+pub(crate) async fn ensure(
+    writer: &Writer,
+    operation: &Operation,
     deadline: Deadline,
 ) -> Result<(), Failure> {
-    ensure_level(core, needed_for_rules(config), deadline).await
+    ensure_level(writer, needed(operation), deadline).await
 }
 
 /// Makes sure that the cluster has this feature level or a higher one. This node must lead.
-pub(crate) async fn ensure_level(core: &Core, level: u32, deadline: Deadline) -> Result<(), Failure> {
-    if core.group.state().feature_level >= level {
+pub(crate) async fn ensure_level(writer: &Writer, level: u32, deadline: Deadline) -> Result<(), Failure> {
+    if writer.shard.group.state().feature_level >= level {
         return Ok(());
     }
-    if created_with(core)? < level {
+    if created_with(&writer.shard)? < level {
         return Err(not_final());
     }
-    supported_by_all(core, level, Duration::MAX, deadline).await?;
-    raise(core, level, deadline).await
+    supported_by_all(writer, level, Duration::MAX, deadline).await?;
+    raise(&writer.shard, level, deadline).await
 }
 
 /// Whether the cluster has this feature level, or gets it as soon as something needs it. While an
 /// upgrade can be undone, it does not get a level that the earlier release does not support.
-pub(crate) fn is_available(core: &Core, level: u32) -> bool {
-    let has = core.group.state().feature_level >= level;
-    has || created_with(core).is_ok_and(|created| created >= level)
+pub(crate) fn is_available(shard: &Shard, level: u32) -> bool {
+    let has = shard.group.state().feature_level >= level;
+    has || created_with(shard).is_ok_and(|created| created >= level)
 }
 
 /// Finishes an upgrade: raises the cluster's level to the one of this release, and returns it. This
 /// node must lead.
-pub(crate) async fn finalize(core: &Core, deadline: Deadline) -> Result<u32, Failure> {
-    let level = core.group.state().feature_level;
+pub(crate) async fn finalize(writer: &Writer, deadline: Deadline) -> Result<u32, Failure> {
+    let level = writer.shard.group.state().feature_level;
     if level >= FEATURE_LEVEL {
         return Ok(level);
     }
-    supported_by_all(core, FEATURE_LEVEL, REPORT_AGE_MAX, deadline).await?;
-    raise(core, FEATURE_LEVEL, deadline).await?;
+    supported_by_all(writer, FEATURE_LEVEL, REPORT_AGE_MAX, deadline).await?;
+    raise(&writer.shard, FEATURE_LEVEL, deadline).await?;
     Ok(FEATURE_LEVEL)
 }
 
 /// Raises the cluster's level to the one of this release if an upgrade has lasted long enough, or
 /// if there was none and a founder was missing until now. A duty of the leader.
-pub(crate) async fn finalize_in_time(core: &Core) {
-    let is_due = match pending(core) {
+pub(crate) async fn finalize_in_time(writer: &Writer) {
+    let is_due = match pending(writer) {
         Some(pending) => pending.left == Some(Duration::ZERO),
         None => {
-            let is_final = core.group.state().feature_level >= FEATURE_LEVEL;
-            !is_final && lacking(core, FEATURE_LEVEL, REPORT_AGE_MAX).is_empty()
+            let is_final = writer.shard.group.state().feature_level >= FEATURE_LEVEL;
+            !is_final && lacking(writer, FEATURE_LEVEL, REPORT_AGE_MAX).is_empty()
         }
     };
-    if is_due && let Err(failure) = raise(core, FEATURE_LEVEL, Deadline::after(RAISE)).await {
+    if is_due && let Err(failure) = raise(&writer.shard, FEATURE_LEVEL, Deadline::after(RAISE)).await {
         tracing::debug!(reason = ?failure.reason(), "the upgrade did not become final yet; the leader tries again");
     }
 }
@@ -241,37 +235,37 @@ pub(crate) struct Pending {
 }
 
 /// The upgrade that can still be undone, as far as this node knows as the leader.
-pub(crate) fn pending(core: &Core) -> Option<Pending> {
-    let is_final = core.group.state().feature_level >= FEATURE_LEVEL;
-    if is_final || created_with(core).ok()? >= FEATURE_LEVEL {
+pub(crate) fn pending(writer: &Writer) -> Option<Pending> {
+    let is_final = writer.shard.group.state().feature_level >= FEATURE_LEVEL;
+    if is_final || created_with(&writer.shard).ok()? >= FEATURE_LEVEL {
         return None;
     }
-    let wait = Duration::from_secs(core.config.automation.finalize_upgrade_after_s);
-    let is_possible = !wait.is_zero() && lacking(core, FEATURE_LEVEL, REPORT_AGE_MAX).is_empty();
+    let wait = Duration::from_secs(writer.node.config.automation.finalize_upgrade_after_s);
+    let is_possible = !wait.is_zero() && lacking(writer, FEATURE_LEVEL, REPORT_AGE_MAX).is_empty();
     Some(Pending {
         level: FEATURE_LEVEL,
-        left: is_possible.then(|| wait.saturating_sub(shortest_uptime(core))),
+        left: is_possible.then(|| wait.saturating_sub(shortest_uptime(writer))),
     })
 }
 
 /// How long all members have been running without a restart, as far as they have reported.
-fn shortest_uptime(core: &Core) -> Duration {
-    let members = core.group.members().into_keys();
+fn shortest_uptime(writer: &Writer) -> Duration {
+    let members = writer.shard.group.members().into_keys();
     members
-        .filter_map(|node| core.reported_levels.of(node))
+        .filter_map(|node| writer.reported_levels.of(node))
         .map(|report| report.uptime + report.at.elapsed())
-        .fold(core.started.elapsed(), Duration::min)
+        .fold(writer.node.started.elapsed(), Duration::min)
 }
 
 /// The feature level that the cluster was created with.
-fn created_with(core: &Core) -> Result<u32, Failure> {
-    schema::founding::read(&*core.group.view()).map_err(|error| core.stop_on_unreadable_row(&error))
+fn created_with(shard: &Shard) -> Result<u32, Failure> {
+    schema::founding::read(&*shard.group.view()).map_err(|error| shard.stop_on_unreadable_row(&error))
 }
 
 /// Waits until all members have reported that they support this level. Reports that are older than
 /// `age_max` do not count.
 async fn supported_by_all(
-    core: &Core,
+    writer: &Writer,
     level: u32,
     age_max: Duration,
     deadline: Deadline,
@@ -279,7 +273,7 @@ async fn supported_by_all(
     let began = Instant::now();
     let give_up = deadline.at_most(PATIENCE);
     loop {
-        let lacking = lacking(core, level, age_max);
+        let lacking = lacking(writer, level, age_max);
         if lacking.is_empty() {
             return Ok(());
         }
@@ -289,19 +283,19 @@ async fn supported_by_all(
             return Err(unfinished(&lacking));
         }
         // Asks them sooner than usual.
-        core.group.doubt();
+        writer.shard.group.doubt();
         tokio::time::sleep(PAUSE).await;
     }
 }
 
 /// The other members that do not support this level, with their last reports. `None`: they have not
 /// reported to this node within `age_max`.
-fn lacking(core: &Core, level: u32, age_max: Duration) -> BTreeMap<NodeId, Option<Report>> {
-    let others = core.group.members().into_keys();
+fn lacking(writer: &Writer, level: u32, age_max: Duration) -> BTreeMap<NodeId, Option<Report>> {
+    let others = writer.shard.group.members().into_keys();
     others
-        .filter(|node| *node != core.node_id())
+        .filter(|node| *node != writer.node.id())
         .map(|node| {
-            let report = core.reported_levels.of(node);
+            let report = writer.reported_levels.of(node);
             (node, report.filter(|report| report.at.elapsed() <= age_max))
         })
         .filter(|(_, report)| report.is_none_or(|report| report.level < level))
@@ -338,15 +332,10 @@ pub(crate) fn not_final() -> Failure {
     )
 }
 
-async fn raise(core: &Core, level: u32, deadline: Deadline) -> Result<(), Failure> {
-    let term = write_path::leading(core)?;
-    let command = Command {
-        epoch: core.group.state().epoch,
-        wall: core.wall(),
-        body: Body::RaiseFeatureLevel { level },
-    };
-    let encoded = EncodedCommand(command::encode(&command));
-    match proposal_outcome(core.group.propose(encoded, term, deadline.at()).await)? {
+async fn raise(shard: &Shard, level: u32, deadline: Deadline) -> Result<(), Failure> {
+    let term = proposal::leading(shard)?;
+    let body = Body::RaiseFeatureLevel { level };
+    match proposal_outcome(proposal::propose_entry(shard, body, term, deadline).await)? {
         ProposalOutcome::Applied { .. } => {
             tracing::info!(
                 feature_level = level,

@@ -24,7 +24,7 @@
 //! of them at most makes the entries after it fail once.
 //!
 //! Until an upgrade from the first release is final, the queue stays empty, and requests take the
-//! other path in [`write_path`](crate::write::write_path).
+//! other path in [`level1`](super::level1).
 
 mod chain;
 mod entry;
@@ -47,10 +47,11 @@ use self::entry::{Entry, Ready};
 use self::tally::Tally;
 use crate::base::failure::Failure;
 use crate::base::stages::Stage;
-use crate::core::Core;
+use crate::shard::Shard;
 use crate::write::jobs::{Answer, Job, Rows};
+use crate::write::proposal::{ProposalOutcome, proposal_outcome};
 use crate::write::queue::{Exit, Waiting};
-use crate::write::write_path::{self, ProposalOutcome, proposal_outcome};
+use crate::write::{Writer, evaluation, proposal};
 
 /// How often to check for a quorum while entries are in progress.
 const QUORUM_CHECK: Duration = Duration::from_millis(250);
@@ -76,11 +77,11 @@ enum Event {
 }
 
 /// Runs until the node stops.
-pub(crate) async fn run(core: Arc<Core>) {
-    let Some(mut queue) = core.queue.exit() else {
+pub(crate) async fn run(writer: Arc<Writer>) {
+    let Some(mut queue) = writer.queue.exit() else {
         return;
     };
-    let mut leadership = core.group.leadership();
+    let mut leadership = writer.shard.group.leadership();
     let mut chain = Chain::default();
     // The entry under construction, if it has to wait for those in progress.
     let mut next: Option<Entry<'_>> = None;
@@ -92,7 +93,7 @@ pub(crate) async fn run(core: Arc<Core>) {
             () = over(&mut leadership, term), if length > 0 => Event::ChainOver,
             is_applied = chain.next_outcome(), if length > 0 => Event::Settled { is_applied },
             waiting = queue.next(), if has_room => Event::Waiting(waiting),
-            () = quorum_lost(&core), if length > 0 => Event::ChainOver,
+            () = quorum_lost(&writer.shard), if length > 0 => Event::ChainOver,
         };
         let is_over = match event {
             Event::ChainOver => true,
@@ -106,7 +107,7 @@ pub(crate) async fn run(core: Arc<Core>) {
             Event::Waiting(Some(first)) => {
                 // Lets others add to the queue first.
                 tokio::task::yield_now().await;
-                next = extended(&core, &mut chain, next.take(), first, &mut queue).await;
+                next = extended(&writer, &mut chain, next.take(), first, &mut queue).await;
                 false
             }
         };
@@ -114,13 +115,14 @@ pub(crate) async fn run(core: Arc<Core>) {
             chain.end();
             // It was evaluated on the chain.
             if let Some(entry) = next.take() {
-                put_back(&core, entry);
+                put_back(&writer, entry);
             }
         }
         if let Some(entry) = next.take_if(|entry| chain.has_place_for(entry)) {
-            propose(&core, &mut chain, entry).await;
+            propose(&writer, &mut chain, entry).await;
         }
-        core.queue
+        writer
+            .queue
             .note_evaluated(next.as_ref().map_or(0, Entry::evaluations));
     }
 }
@@ -137,8 +139,8 @@ async fn over(leadership: &mut watch::Receiver<Leadership>, term: u64) {
 /// Waits until no quorum has confirmed this leader for a while. Then requests must no longer wait
 /// for the entries in progress, which may never be committed. Raft refuses an entry with these
 /// requests at once, so their callers learn that they had no effect.
-async fn quorum_lost(core: &Core) {
-    while core.group.confirmed_leader().is_some() {
+async fn quorum_lost(shard: &Shard) {
+    while shard.group.confirmed_leader().is_some() {
         tokio::time::sleep(QUORUM_CHECK).await;
     }
     reached!("sequencer.quorum-lost");
@@ -146,13 +148,13 @@ async fn quorum_lost(core: &Core) {
 
 /// Evaluates what waits, as a part of this entry or of a new one. Returns the entry.
 async fn extended<'c>(
-    core: &'c Arc<Core>,
+    writer: &'c Arc<Writer>,
     chain: &mut Chain,
     entry: Option<Entry<'c>>,
     first: Waiting,
     queue: &mut Exit,
 ) -> Option<Entry<'c>> {
-    let mut entry = match entry.map_or_else(|| begin(core, chain), Ok) {
+    let mut entry = match entry.map_or_else(|| begin(writer, chain), Ok) {
         Ok(entry) => entry,
         Err(failure) => {
             refuse(first, &failure);
@@ -169,30 +171,30 @@ async fn extended<'c>(
 }
 
 /// Begins an entry on top of those in progress.
-fn begin<'c>(core: &'c Arc<Core>, chain: &mut Chain) -> Result<Entry<'c>, Failure> {
-    let term = write_path::leading(core)?;
+fn begin<'c>(writer: &'c Arc<Writer>, chain: &mut Chain) -> Result<Entry<'c>, Failure> {
+    let term = proposal::leading(&writer.shard)?;
     if chain.term != term {
         chain.end();
     }
-    Entry::begin(core, chain, term)
+    Entry::begin(writer, chain, term)
 }
 
 /// Puts what was evaluated for an entry back into the queue. The entry was not proposed.
-fn put_back(core: &Core, entry: Entry<'_>) {
+fn put_back(writer: &Writer, entry: Entry<'_>) {
     reached!("sequencer.entry-given-up");
     for prepared in entry.into_prepared() {
         match prepared {
             Prepared::Job { job, .. } => {
                 job.progress.undo();
-                core.queue.push(Waiting::Job(job));
+                writer.queue.push(Waiting::Job(job));
             }
-            Prepared::Rows { rows, .. } => core.queue.push(Waiting::Rows(rows)),
+            Prepared::Rows { rows, .. } => writer.queue.push(Waiting::Rows(rows)),
         }
     }
 }
 
 /// Proposes an entry.
-async fn propose(core: &Arc<Core>, chain: &mut Chain, entry: Entry<'_>) {
+async fn propose(writer: &Arc<Writer>, chain: &mut Chain, entry: Entry<'_>) {
     let Ready {
         term,
         base,
@@ -208,9 +210,9 @@ async fn propose(core: &Arc<Core>, chain: &mut Chain, entry: Entry<'_>) {
     // If the state differs, the answers rest on entries in progress, or an entry whose outcome was
     // unknown has been applied since their evaluation. In that case, the entry proposed here has no
     // effect, and its requests are evaluated again.
-    if prepared.iter().all(Prepared::is_mere_answer) && core.group.state().digest == base {
+    if prepared.iter().all(Prepared::is_mere_answer) && writer.shard.group.state().digest == base {
         Prepared::enter(&prepared, Stage::Confirm);
-        tokio::spawn(confirm(core.clone(), prepared, tally, term));
+        tokio::spawn(confirm(writer.clone(), prepared, tally, term));
         return;
     }
     Prepared::enter(&prepared, Stage::Commit);
@@ -218,23 +220,23 @@ async fn propose(core: &Arc<Core>, chain: &mut Chain, entry: Entry<'_>) {
         refused().boxed()
     } else {
         let encoded = EncodedCommand(command::encode(&command));
-        core.group.propose_in_order(encoded, term).await
+        writer.shard.group.propose_in_order(encoded, term).await
     };
     let settle = chain.add(term, tip, written);
-    tokio::spawn(answer(core.clone(), prepared, tally, outcome, settle));
+    tokio::spawn(answer(writer.clone(), prepared, tally, outcome, settle));
 }
 
 /// Answers the requests of an entry once its outcome is known, as far as it ever will be. This is a
 /// task of its own, so these answers wait neither for the evaluation of the next requests nor for
 /// the outcomes of earlier entries.
 async fn answer(
-    core: Arc<Core>,
+    writer: Arc<Writer>,
     prepared: Vec<Prepared>,
     tally: Tally,
     outcome: BoxFuture<'static, Result<Committed, ProposeError>>,
     settle: impl FnOnce(bool),
 ) {
-    let result = tokio::time::timeout(write_path::PROPOSAL_TIMEOUT, outcome).await;
+    let result = tokio::time::timeout(proposal::PROPOSAL_TIMEOUT, outcome).await;
     let timed_out = |_| {
         Err(ProposeError::Unknown {
             why: "it was not committed in time".into(),
@@ -256,13 +258,13 @@ async fn answer(
         tally.count_as_failed();
     }
     for prepared in prepared {
-        prepared.answer(&core, &result);
+        prepared.answer(&writer, &result);
     }
 }
 
 /// Gives answers that rest on applied rows only, once a quorum has confirmed that no other leader
 /// had changed these rows by the time they were read. `term`: the term of the evaluation.
-async fn confirm(core: Arc<Core>, prepared: Vec<Prepared>, tally: Tally, term: u64) {
+async fn confirm(writer: Arc<Writer>, prepared: Vec<Prepared>, tally: Tally, term: u64) {
     let deadlines = prepared.iter().filter_map(|prepared| match prepared {
         Prepared::Job { job, .. } => {
             // Nothing is proposed. A caller that leaves now may be told so.
@@ -274,7 +276,7 @@ async fn confirm(core: Arc<Core>, prepared: Vec<Prepared>, tally: Tally, term: u
     let Some(deadline) = deadlines.max() else {
         return;
     };
-    let confirmed = core.group.read_barrier(deadline).await;
+    let confirmed = writer.shard.group.read_barrier(deadline).await;
     match &confirmed {
         Ok(point) if point.term == Some(term) => tally.count(),
         Ok(_) => tally.count_as_failed(),
@@ -289,21 +291,21 @@ async fn confirm(core: Arc<Core>, prepared: Vec<Prepared>, tally: Tally, term: u
                 reached!("sequencer.answer-confirmed");
                 job.finish_at(point.index, answers);
             }
-            Ok(_) => evaluate_again(&core, job),
+            Ok(_) => evaluate_again(&writer, job),
             Err(error) => job.fail(Failure::no_leader(error)),
         }
     }
 }
 
 /// Puts a job that had no effect back into the queue.
-fn evaluate_again(core: &Core, mut job: Box<Job>) {
+fn evaluate_again(writer: &Writer, mut job: Box<Job>) {
     job.progress.undo();
     job.timeline.enter(Stage::Latch);
     job.attempts += 1;
-    if job.attempts < write_path::ATTEMPTS {
-        core.queue.push(Waiting::Job(job));
+    if job.attempts < evaluation::ATTEMPTS {
+        writer.queue.push(Waiting::Job(job));
     } else {
-        job.fail(write_path::contended());
+        job.fail(evaluation::contended());
     }
 }
 
@@ -341,7 +343,7 @@ impl Prepared {
         matches!(self, Prepared::Job { changes: false, .. })
     }
 
-    fn answer(self, core: &Core, result: &Result<Committed, ProposeError>) {
+    fn answer(self, writer: &Writer, result: &Result<Committed, ProposeError>) {
         match self {
             Prepared::Job {
                 job,
@@ -349,10 +351,10 @@ impl Prepared {
                 answers,
             } => match proposal_outcome(result.clone()) {
                 Ok(ProposalOutcome::Applied { index }) => job.finish_at(index, answers),
-                Ok(ProposalOutcome::LookAgain) => evaluate_again(core, job),
+                Ok(ProposalOutcome::LookAgain) => evaluate_again(writer, job),
                 Err(failure) if changes => job.fail(failure),
                 // The requests had no effect, whatever happened to the entry.
-                Err(_) => job.fail(core.not_leader()),
+                Err(_) => job.fail(writer.shard.not_leader()),
             },
             Prepared::Rows { rows, reply } => match result {
                 Ok(Committed {
@@ -360,7 +362,7 @@ impl Prepared {
                     reply: Reply::Applied { .. },
                 }) => rows.finish(Ok(Committed { index: *index, reply })),
                 // Its guards are checked again.
-                Ok(_) => core.queue.push(Waiting::Rows(rows)),
+                Ok(_) => writer.queue.push(Waiting::Rows(rows)),
                 Err(error) => rows.finish(Err(error.clone())),
             },
         }

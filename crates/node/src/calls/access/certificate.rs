@@ -10,17 +10,17 @@ use holdfast_wire::status::{Problem, Reason};
 
 use crate::base::failure::Failure;
 use crate::calls::call::Call;
-use crate::core::Core;
+use crate::shard::{Shard, rules};
 use crate::transport::Presented;
 
 /// Refuses a call because of its certificate, by the rules that this node has applied.
-pub(crate) fn check(core: &Core, call: &Call) -> Result<(), Failure> {
-    let (Some(certificate), Some(tls)) = (&call.certificate, &core.tls) else {
+pub(crate) fn check(shard: &Shard, call: &Call) -> Result<(), Failure> {
+    let (Some(certificate), Some(tls)) = (&call.certificate, &shard.node.tls) else {
         return Ok(());
     };
-    let rules = super::rules(core)?;
+    let rules = rules::enforced(shard)?;
     let revoked = rules.and_then(|rules| rules.value.revoked.get(&certificate.serial).copied());
-    let (name, now) = (call.caller.as_str(), core.clock.now());
+    let (name, now) = (call.caller.as_str(), shard.node.clock.now());
     match refusal(name, certificate, revoked, now) {
         None => {
             tls.note_use(name, certificate, now);

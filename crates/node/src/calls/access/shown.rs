@@ -29,10 +29,11 @@ pub(crate) use self::allowance::Allowances;
 pub(crate) use self::responses::Shows;
 use crate::base::failure::Failure;
 use crate::base::methods::Method;
+use crate::calls::Calls;
 use crate::calls::audit;
 use crate::calls::call::Call;
 use crate::config::Config;
-use crate::core::Core;
+use crate::shard::rules;
 
 /// The roles that may list accounts. Support may not: it finds them one by one.
 const MAY_LIST: &[Role] = &[Reader, Pipeline, Application, Login];
@@ -64,16 +65,16 @@ pub(crate) struct Oversight {
 impl Oversight {
     /// `None`: the call is neither limited nor recorded. Refuses a caller that may not list, if the
     /// request is a list in effect.
-    pub(crate) fn of(core: &Core, call: &Call, reach: Reach) -> Result<Option<Self>, Failure> {
+    pub(crate) fn of(calls: &Calls, call: &Call, reach: Reach) -> Result<Option<Self>, Failure> {
         if reach == Reach::Nothing {
             return Ok(None);
         }
         if reach == Reach::All {
-            super::require(core, &call.caller, MAY_LIST)?;
+            rules::require(&calls.shard, &call.caller, MAY_LIST)?;
         }
-        let rules = super::rules(core)?.filter(|rules| !rules.value.roles.is_empty());
+        let rules = rules::enforced(&calls.shard)?.filter(|rules| !rules.value.roles.is_empty());
         let roles = rules.map(|rules| rules.value.roles_of(call.caller.as_str()));
-        Ok(Self::for_roles(&core.config, roles.as_deref(), reach))
+        Ok(Self::for_roles(&calls.node.config, roles.as_deref(), reach))
     }
 
     /// `roles`: those of the caller, or `None` if no roles are in force.
@@ -106,27 +107,27 @@ impl Oversight {
     /// Counts and records the accounts of a read, or refuses to show them.
     pub(crate) fn read(
         self,
-        core: &Core,
+        calls: &Calls,
         call: &Call,
         method: &Method,
         accounts: &[&str],
     ) -> Result<(), Failure> {
         if let Some(limit) = self.limit {
-            let taken = core
+            let taken = calls
                 .audit
                 .allowances
                 .take(holder(call), accounts, limit.0, Instant::now());
             taken.map_err(|left| used_up(call, limit, left))?;
         }
-        audit::accounts_shown(core, call, method, accounts, self.by_name);
+        audit::accounts_shown(calls, call, method, accounts, self.by_name);
         Ok(())
     }
 
     /// Refuses a change if the allowance is used up. Afterwards it would be too late, because the
     /// caller must learn what it has changed.
-    pub(crate) fn before_change(self, core: &Core, call: &Call) -> Result<(), Failure> {
+    pub(crate) fn before_change(self, calls: &Calls, call: &Call) -> Result<(), Failure> {
         let Some(limit) = self.limit else { return Ok(()) };
-        let left = core
+        let left = calls
             .audit
             .allowances
             .has_room(holder(call), limit.0, Instant::now());
@@ -134,11 +135,11 @@ impl Oversight {
     }
 
     /// Counts and records the accounts in the response to a change.
-    pub(crate) fn changed(self, core: &Core, call: &Call, method: &Method, accounts: &[&str]) {
+    pub(crate) fn changed(self, calls: &Calls, call: &Call, method: &Method, accounts: &[&str]) {
         if self.limit.is_some() {
-            core.audit.allowances.add(holder(call), accounts, Instant::now());
+            calls.audit.allowances.add(holder(call), accounts, Instant::now());
         }
-        audit::accounts_shown(core, call, method, accounts, self.by_name);
+        audit::accounts_shown(calls, call, method, accounts, self.by_name);
     }
 }
 

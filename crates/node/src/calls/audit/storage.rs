@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use holdfast_storage::engine::View;
 use holdfast_storage::schema;
 use holdfast_types::{AuditKind, AuditPlace, Millis};
 use holdfast_wire::internal::{AuditPart, AuditReply, AuditStep};
@@ -10,11 +11,12 @@ use holdfast_wire::status::Reason;
 use crate::base::admission::{Permit, Work};
 use crate::base::failure::Failure;
 use crate::base::metric_definitions::AUDIT_OLDEST_RECORD_AGE_SECONDS;
+use crate::calls::Calls;
 use crate::calls::call::Call;
 use crate::calls::router::Mutation;
-use crate::core::Core;
-use crate::write::feature_level;
-use crate::write::write_path::{self, ProposalOutcome, proposal_outcome, propose};
+use crate::shard::Shard;
+use crate::write::change::{Basis, Decision};
+use crate::write::{Writer, feature_level};
 
 const DAY_MS: u64 = 86_400_000;
 /// Maximum number of rows of each kind that are deleted at once.
@@ -29,21 +31,24 @@ impl Mutation for AuditStep {
 
     async fn run(
         self,
-        core: &Arc<Core>,
+        calls: &Calls,
         call: &Call,
         _permit: Option<Arc<Permit>>,
     ) -> Result<AuditReply, Failure> {
         let level = self.parts.iter().filter_map(kind_of).map(super::level_of).max();
-        feature_level::ensure_level(core, level.unwrap_or(feature_level::AUDIT), call.deadline).await?;
-        let term = write_path::leading(core)?;
-        let mutation = rows(core, &self)?;
-        match proposal_outcome(propose(core, mutation, term, ()).await)? {
-            ProposalOutcome::Applied { .. } => Ok(AuditReply {}),
-            ProposalOutcome::LookAgain => Err(Failure::new(
-                Reason::Contention,
-                "the shard changed while records of the audit log were being stored",
-            )),
-        }
+        feature_level::ensure_level(
+            &calls.writer,
+            level.unwrap_or(feature_level::AUDIT),
+            call.deadline,
+        )
+        .await?;
+        let stored = calls.writer.change("the audit log", Basis::Applied, |view| {
+            Ok(Decision::write(
+                rows(&calls.shard, &**view, &self)?,
+                AuditReply {},
+            ))
+        });
+        Ok(stored.await?.value)
     }
 }
 
@@ -52,8 +57,7 @@ fn kind_of(part: &AuditPart) -> Option<AuditKind> {
 }
 
 /// The rows of a step.
-fn rows(core: &Core, step: &AuditStep) -> Result<holdfast_machine::Mutation, Failure> {
-    let view = core.group.view();
+fn rows(shard: &Shard, view: &dyn View, step: &AuditStep) -> Result<holdfast_machine::Mutation, Failure> {
     let mut mutation = holdfast_machine::Mutation::default();
     for part in &step.parts {
         let readable = schema::audit::check(&part.records).is_ok();
@@ -66,42 +70,42 @@ fn rows(core: &Core, step: &AuditStep) -> Result<holdfast_machine::Mutation, Fai
             node: step.node_id,
             kind,
         };
-        let write = schema::audit::append(&*view, place, &part.records);
-        let write = write.map_err(|error| core.stop_on_unreadable_row(&error))?;
+        let write = schema::audit::append(view, place, &part.records);
+        let write = write.map_err(|error| shard.stop_on_unreadable_row(&error))?;
         mutation.writes.push(write);
     }
     Ok(mutation)
 }
 
 /// Deletes records that are no longer kept. A duty of the leader.
-pub(crate) async fn trim(core: &Core) {
-    let now = core.group.state().stamp.millis();
-    let mut mutation = holdfast_machine::Mutation::default();
-    for kind in AuditKind::ALL {
-        let (days, mib) = core.config.audit.limits(kind);
-        let oldest = now.minus(days * DAY_MS);
-        let view = core.group.view();
-        match schema::audit::expired(&*view, kind, oldest, mib << 20, DELETES_MAX) {
-            Ok(deletes) => mutation.writes.extend(deletes),
-            Err(error) => return drop(core.stop_on_unreadable_row(&error)),
+pub(crate) async fn trim(writer: &Writer) {
+    let trimmed = writer.change("the audit log", Basis::Applied, |view| {
+        let now = writer.shard.group.state().stamp.millis();
+        let mut mutation = holdfast_machine::Mutation::default();
+        for kind in AuditKind::ALL {
+            let (days, mib) = writer.node.config.audit.limits(kind);
+            let deletes =
+                schema::audit::expired(&**view, kind, now.minus(days * DAY_MS), mib << 20, DELETES_MAX);
+            mutation
+                .writes
+                .extend(deletes.map_err(|error| writer.shard.stop_on_unreadable_row(&error))?);
         }
-    }
-    if mutation.writes.is_empty() {
-        return;
-    }
-    if let Ok(term) = write_path::leading(core) {
-        // What is not deleted now will be deleted the next time.
-        drop(propose(core, mutation, term, ()).await);
-    }
+        Ok(match mutation.writes.is_empty() {
+            true => Decision::keep(()),
+            false => Decision::write(mutation, ()),
+        })
+    });
+    // What is not deleted now will be deleted the next time.
+    drop(trimmed.await);
 }
 
 /// Sets the gauges that show how far back the log reaches.
-pub(super) fn measure(core: &Core) {
-    let (view, now) = (core.group.view(), core.clock.now());
+pub(super) fn measure(shard: &Shard) {
+    let (view, now) = (shard.group.view(), shard.node.clock.now());
     for kind in AuditKind::ALL {
         let age_ms = match schema::audit::oldest(&*view, kind) {
             Ok(oldest) => oldest.map_or(0, |oldest| now.0.saturating_sub(oldest.0)),
-            Err(error) => return drop(core.stop_on_unreadable_row(&error)),
+            Err(error) => return drop(shard.stop_on_unreadable_row(&error)),
         };
         let kind = kind.name().to_ascii_lowercase();
         metrics::gauge!(AUDIT_OLDEST_RECORD_AGE_SECONDS, "kind" => kind).set(age_ms as f64 / 1_000.0);

@@ -10,7 +10,7 @@ use holdfast_types::NodeId;
 
 use super::{Problem, open_place, present_key};
 use crate::config::BackupSection;
-use crate::core::Core;
+use crate::duties::backups::Backups;
 
 /// A file ends once it has this many bytes.
 const FILE_BYTES: usize = 8 << 20;
@@ -19,18 +19,18 @@ const FILE_BYTES: usize = 8 << 20;
 const LOOKS_BEFORE_A_GAP: u32 = 10;
 
 /// Archives the log when it is this node's turn.
-pub(crate) async fn archive_log(core: Arc<Core>) {
-    let Some(section) = &core.config.backup else {
+pub(crate) async fn archive_log(backups: Arc<Backups>) {
+    let Some(section) = &backups.node.config.backup else {
         return;
     };
     let pause = Duration::from_secs(section.log_interval_seconds);
     // Each look continues where the last one has failed.
-    let place = open_place(&core, section).await.briefly();
-    let cluster = core.cluster_id().to_string();
+    let place = open_place(&backups, section).await.briefly();
+    let cluster = backups.node.cluster_id().to_string();
     let mut archiver = Archiver {
-        core: &core,
+        backups: &backups,
         section,
-        log: core.group.applied_log(),
+        log: backups.shard.group.applied_log(),
         archive: LogArchive::new(&place, &cluster),
         end: None,
         is_mine: false,
@@ -38,13 +38,13 @@ pub(crate) async fn archive_log(core: Arc<Core>) {
     };
     loop {
         let looked = archiver.look().await;
-        core.backups.note_log_problem(looked.err());
+        backups.archive.note_log_problem(looked.err());
         tokio::time::sleep(pause).await;
     }
 }
 
 struct Archiver<'c> {
-    core: &'c Core,
+    backups: &'c Backups,
     section: &'c BackupSection,
     log: AppliedLog,
     archive: LogArchive<'c>,
@@ -72,7 +72,7 @@ impl Archiver<'_> {
         }
         self.note_end();
         self.check_key().await?;
-        let patience = patience(&self.core.group.status(), self.is_mine);
+        let patience = patience(&self.backups.shard.group.status(), self.is_mine);
         if patience.is_none_or(|looks| self.quiet_looks < looks) {
             return Ok(());
         }
@@ -97,21 +97,23 @@ impl Archiver<'_> {
     fn note_end(&self) {
         if let Some(end) = &self.end {
             self.log.set_archived(end.last);
-            self.core.backups.note_archived(end.last, end.time, self.is_mine);
+            self.backups
+                .archive
+                .note_archived(end.last, end.time, self.is_mine);
         }
     }
 
     /// Archives what this node has applied since the end of the archive.
     async fn continue_archive(&mut self) -> Result<(), Problem> {
         let mut pace = Pace::new(self.section.rate_mb_max as f64);
-        while !self.core.fatal.has_failed() {
+        while !self.backups.node.fatal.has_failed() {
             let next = self.end.as_ref().map_or(0, |end| end.last + 1);
             let Some(mut part) = self.log.read(next, FILE_BYTES).await? else {
                 break;
             };
             self.check(&part, next)?;
             let has_more = part.bytes() >= FILE_BYTES;
-            let digest = self.core.backups.last_digest(part.first(), part.last().index);
+            let digest = self.backups.archive.last_digest(part.first(), part.last().index);
             match digest {
                 // The file ends at the last entry whose digest is known. A restore compares the
                 // restored state with that digest.

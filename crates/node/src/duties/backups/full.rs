@@ -18,9 +18,10 @@ use tokio::time::Instant;
 use super::due::{Next, Schedule, Why};
 use super::{Problem, open_place, present_key};
 use crate::calls::call::Call;
-use crate::calls::router;
+use crate::calls::{Calls, router};
 use crate::config::BackupSection;
-use crate::core::{Core, SHARD};
+use crate::duties::backups::Backups;
+use crate::shard::SHARD;
 use crate::streams::bulk_reads::Priority;
 
 /// Pause after the start, and the longest tick. At each tick, this node checks whether it archives
@@ -36,20 +37,20 @@ const RETRY: Duration = Duration::from_secs(60);
 const RECORD: Duration = Duration::from_secs(30);
 
 /// Makes a full backup whenever one is due, while this node archives the log.
-pub(crate) async fn make_full_backups(core: Arc<Core>) {
-    let Some(section) = &core.config.backup else {
+pub(crate) async fn make_full_backups(backups: Arc<Backups>) {
+    let Some(section) = &backups.node.config.backup else {
         return;
     };
     let tick = TICK_MAX.min(Duration::from_secs(section.log_interval_seconds));
     let patience = Patience::default()
         .reporting(|error| tracing::warn!(%error, "a request for a backup failed, and is repeated"));
-    let place = open_place(&core, section).await.with_patience(patience);
+    let place = open_place(&backups, section).await.with_patience(patience);
     // A look is repeated anyway, and its failure raises the alarm.
     let brief = place.briefly();
-    let cluster = core.cluster_id().to_string();
+    let cluster = backups.node.cluster_id().to_string();
     let interval_ms = section.full_interval_hours * 3_600_000;
     let mut maker = Maker {
-        core: &core,
+        backups: &backups,
         section,
         place: &place,
         schedule: Schedule::new(&brief, &cluster, interval_ms, tick * SILENT_TICKS),
@@ -61,10 +62,10 @@ pub(crate) async fn make_full_backups(core: Arc<Core>) {
     tokio::time::sleep(TICK_MAX - tick).await;
     loop {
         tokio::time::sleep(tick).await;
-        let is_archiver = core.backups.lock().is_archiver;
+        let is_archiver = backups.archive.lock().is_archiver;
         // Without a leader, the state may be old.
-        if !is_archiver || core.group.confirmed_leader().is_none() {
-            let mut state = core.backups.lock();
+        if !is_archiver || backups.shard.group.confirmed_leader().is_none() {
+            let mut state = backups.archive.lock();
             (state.full_problem, state.deletion_problem) = (None, None);
             (planned, maker.has_deleted) = (None, false);
             continue;
@@ -82,12 +83,12 @@ pub(crate) async fn make_full_backups(core: Arc<Core>) {
             Err(error) => Err(error.into()),
         };
         planned = Some((Instant::now() + *looked.as_ref().unwrap_or(&RETRY), fingerprint));
-        core.backups.lock().full_problem = looked.err().map(|problem| problem.to_string());
+        backups.archive.lock().full_problem = looked.err().map(|problem| problem.to_string());
     }
 }
 
 struct Maker<'c> {
-    core: &'c Arc<Core>,
+    backups: &'c Arc<Backups>,
     section: &'c BackupSection,
     place: &'c Place,
     schedule: Schedule<'c>,
@@ -99,7 +100,7 @@ struct Maker<'c> {
 impl Maker<'_> {
     /// Makes a backup if one is due. Returns the pause until the next look.
     async fn look(&mut self, key: Option<&Key>) -> Result<Duration, Problem> {
-        let (newest, pause) = match self.schedule.next(key, self.core.clock.now()).await? {
+        let (newest, pause) = match self.schedule.next(key, self.backups.node.clock.now()).await? {
             Next::InProgress => return Ok(Duration::ZERO),
             // The node that made it may have failed before the cluster knew of it.
             Next::After(newest) => (*newest, LOOK),
@@ -117,18 +118,21 @@ impl Maker<'_> {
                 (made, if why == Why::Key { Duration::ZERO } else { LOOK })
             }
         };
-        record(self.core, &newest).await;
+        record(&self.backups.calls, &newest).await;
         if self.section.keep_days > 0 && !self.has_deleted {
             let problem = self.delete_old().await;
             self.has_deleted = problem.is_none();
-            self.core.backups.lock().deletion_problem = problem;
+            self.backups.archive.lock().deletion_problem = problem;
         }
         Ok(pause)
     }
 
     /// Deletes what has expired. Returns why some of it is still there.
     async fn delete_old(&self) -> Option<String> {
-        let (now, cluster) = (self.core.clock.now(), self.core.cluster_id().to_string());
+        let (now, cluster) = (
+            self.backups.node.clock.now(),
+            self.backups.node.cluster_id().to_string(),
+        );
         let keep_from = now.minus(self.section.keep_days * 86_400_000);
         let deletion = delete_expired(self.place, &cluster, keep_from, now).await;
         let Deletion { deleted, problems } = deletion.unwrap_or_else(|error| Deletion {
@@ -151,17 +155,17 @@ impl Maker<'_> {
 
     /// Makes a backup of this node's state.
     async fn make(&self, key: Option<&Key>) -> Result<Manifest, Problem> {
-        let core = self.core;
-        let export = core.group.export_state(core.group.view())?;
+        let backups = self.backups;
+        let export = backups.shard.group.export_state(backups.shard.group.view())?;
         let export = export.ok_or(Problem::NoState)?;
-        let _running = core.backups.running();
+        let _running = backups.streams.running_backups.begin();
         // Names and manifests have whole seconds.
-        let now = Millis(core.clock.now().0 / 1_000 * 1_000);
+        let now = Millis(backups.node.clock.now().0 / 1_000 * 1_000);
         let reserved = self.place.reserve(&scheduled_name(now)).await?;
         let source = Source {
             create_time: time_text(now),
-            cluster_id: core.cluster_id().to_string(),
-            node_id: core.node_id(),
+            cluster_id: backups.node.cluster_id().to_string(),
+            node_id: backups.node.id(),
             release: env!("CARGO_PKG_VERSION").to_owned(),
             shard: SHARD.0,
             log_index: export.position().index,
@@ -185,7 +189,7 @@ impl Maker<'_> {
     async fn copy(&self, mut export: Box<StateExport>, mut writer: Writer<'_>) -> Result<Manifest, Problem> {
         let mut pace = Pace::new(self.section.rate_mb_max as f64);
         loop {
-            let reads = &self.core.bulk_reads;
+            let reads = &self.backups.streams.bulk_reads;
             let (returned, chunk) = reads
                 .run(Priority::Lowest, export, |export| export.next_chunk())
                 .await;
@@ -202,7 +206,7 @@ impl Maker<'_> {
 
 /// Tells the cluster about a backup, so that its age can be watched. A failure does not make the
 /// backup useless, and the next look repeats this.
-async fn record(core: &Arc<Core>, manifest: &Manifest) {
+async fn record(calls: &Calls, manifest: &Manifest) {
     let state_time = manifest.shard().ok().and_then(ShardCopy::time);
     let step = BackupStep {
         backup: Some(v1::Backup {
@@ -212,7 +216,7 @@ async fn record(core: &Arc<Core>, manifest: &Manifest) {
         }),
     };
     let call = Call::of_the_cluster(RECORD);
-    if let Err(failure) = Box::pin(router::route(core, &step, &call, None)).await {
+    if let Err(failure) = Box::pin(router::route(calls, &step, &call, None)).await {
         tracing::warn!(
             name = manifest.name,
             reason = ?failure.reason(),

@@ -6,21 +6,16 @@ use std::sync::Arc;
 use holdfast_machine::Expect;
 use holdfast_storage::schema::backup::{self as row, Backup};
 use holdfast_types::{FieldViolation, Rejection};
-use holdfast_wire::convert::members;
+use holdfast_wire::convert::{members, time};
 use holdfast_wire::internal::BackupStep;
-use holdfast_wire::status::Reason;
 use holdfast_wire::v1;
 
 use crate::base::admission::{Permit, Work};
 use crate::base::failure::Failure;
+use crate::calls::Calls;
 use crate::calls::call::{Call, context_of_the_cluster};
 use crate::calls::router::Mutation;
-use crate::core::Core;
-use crate::observe::overview::backup_message;
-use crate::write::write_path::{self, ProposalOutcome, proposal_outcome, propose};
-
-/// How many times the change of the row is attempted while other requests change it, too.
-const ATTEMPTS: u32 = 3;
+use crate::write::change::{Basis, Decision};
 
 impl Mutation for v1::RecordBackupRequest {
     type Response = v1::RecordBackupResponse;
@@ -29,7 +24,7 @@ impl Mutation for v1::RecordBackupRequest {
 
     async fn run(
         self,
-        core: &Arc<Core>,
+        calls: &Calls,
         _call: &Call,
         _permit: Option<Arc<Permit>>,
     ) -> Result<v1::RecordBackupResponse, Failure> {
@@ -39,36 +34,38 @@ impl Mutation for v1::RecordBackupRequest {
             state_time: complete.state_time,
             size_bytes: complete.size_bytes,
         };
-        for _ in 0..ATTEMPTS {
-            let term = write_path::leading(core)?;
-            // A time in the future would hide all later backups.
-            if backup.state_time > core.group.state().stamp.millis() {
-                let violation = FieldViolation::new("backup.state_time", "is later than the cluster's time");
-                return Err(Rejection::Invalid(vec![violation]).into());
-            }
-            let found =
-                row::read(&*core.group.view()).map_err(|error| core.stop_on_unreadable_row(&error))?;
-            let expect = match found {
-                Some(found) if found.value.state_time >= backup.state_time => return Ok(answer(found.value)),
-                Some(found) => Expect::Stamp(found.stamp),
-                None => Expect::Absent,
-            };
-            let proposal = propose(core, row::mutation(&backup, expect), term, ());
-            if let ProposalOutcome::Applied { .. } = proposal_outcome(proposal.await)? {
-                tracing::info!(
-                    backup = backup.name,
-                    size_bytes = backup.size_bytes,
-                    actor = actor.actor,
-                    reason = actor.reason,
-                    "a backup is complete"
-                );
-                return Ok(answer(backup));
-            }
+        let change = calls
+            .writer
+            .change("the record of the newest backup", Basis::Applied, |view| {
+                // A time in the future would hide all later backups.
+                if backup.state_time > calls.shard.group.state().stamp.millis() {
+                    let violation =
+                        FieldViolation::new("backup.state_time", "is later than the cluster's time");
+                    return Err(Rejection::Invalid(vec![violation]).into());
+                }
+                let found = row::read(&**view).map_err(|error| calls.shard.stop_on_unreadable_row(&error))?;
+                let expect = match found {
+                    Some(found) if found.value.state_time >= backup.state_time => {
+                        return Ok(Decision::keep(found.value));
+                    }
+                    Some(found) => Expect::Stamp(found.stamp),
+                    None => Expect::Absent,
+                };
+                Ok(Decision::write(row::mutation(&backup, expect), backup.clone()))
+            });
+        let newest = change.await?;
+        if newest.is_written {
+            tracing::info!(
+                backup = backup.name,
+                size_bytes = backup.size_bytes,
+                actor = actor.actor,
+                reason = actor.reason,
+                "a backup is complete"
+            );
         }
-        Err(Failure::new(
-            Reason::Contention,
-            "other requests keep changing the record of the newest backup",
-        ))
+        Ok(v1::RecordBackupResponse {
+            last_backup: Some(backup_message(newest.value)),
+        })
     }
 }
 
@@ -79,7 +76,7 @@ impl Mutation for BackupStep {
 
     async fn run(
         self,
-        core: &Arc<Core>,
+        calls: &Calls,
         call: &Call,
         permit: Option<Arc<Permit>>,
     ) -> Result<v1::RecordBackupResponse, Failure> {
@@ -87,12 +84,15 @@ impl Mutation for BackupStep {
             backup: self.backup,
             context: Some(context_of_the_cluster("it was scheduled")),
         };
-        request.run(core, call, permit).await
+        request.run(calls, call, permit).await
     }
 }
 
-fn answer(newest: Backup) -> v1::RecordBackupResponse {
-    v1::RecordBackupResponse {
-        last_backup: Some(backup_message(newest)),
+/// A backup as the API describes it.
+pub(crate) fn backup_message(backup: Backup) -> v1::Backup {
+    v1::Backup {
+        name: backup.name,
+        state_time: Some(time::timestamp(backup.state_time)),
+        size_bytes: backup.size_bytes,
     }
 }

@@ -13,62 +13,34 @@ use crate::base::admission::Permit;
 use crate::base::deadline::Deadline;
 use crate::base::failure::Failure;
 use crate::base::lifecycle::Phase;
+use crate::calls::Calls;
 use crate::calls::call::Call;
 use crate::calls::router::{self, Mutation};
-use crate::core::Core;
-use crate::write::level1::import_order::Turn;
 
 /// How long one item is retried.
-pub(crate) const ITEM: Duration = Duration::from_secs(60);
+pub(super) const ITEM: Duration = Duration::from_secs(60);
 /// The pause between two attempts for an item.
 const PAUSE: Duration = Duration::from_millis(250);
 
 /// The final results of consecutive items, and the failure that kept the next one from having one.
-pub(crate) struct Finished {
-    pub(crate) results: Vec<v1::ImportItemResult>,
-    pub(crate) failure: Option<Failure>,
+pub(super) struct Finished {
+    pub(super) results: Vec<v1::ImportItemResult>,
+    pub(super) failure: Option<Failure>,
 }
 
 /// What the attempts for some items need.
 #[derive(Clone)]
-pub(crate) struct Attempts {
-    pub(crate) core: Arc<Core>,
-    pub(crate) call: Call,
-    pub(crate) permit: Arc<Permit>,
+pub(super) struct Attempts {
+    pub(super) calls: Arc<Calls>,
+    pub(super) call: Call,
+    pub(super) permit: Arc<Permit>,
     /// An earlier stream of this import finished the items up to this index.
-    pub(crate) finished_through: u64,
+    pub(super) finished_through: u64,
 }
 
 impl Attempts {
-    /// Waits for an item's turn, then retries the item until it has a final result.
-    pub(crate) async fn one<M>(self, step: M, index: u64, mut turn: Turn) -> Finished
-    where
-        M: Mutation<Response = v1::ImportItemResult>,
-    {
-        turn.comes().await;
-        let give_up = Deadline::after(ITEM);
-        let result = loop {
-            match self.once(&step, give_up).await {
-                Ok(result) => break result,
-                Err(failure) if self.is_forgotten(index, &failure) => break forgotten(index),
-                Err(failure) if self.may_pass(&failure, give_up) => pause().await,
-                Err(failure) => {
-                    return Finished {
-                        results: Vec::new(),
-                        failure: Some(failure),
-                    };
-                }
-            }
-        };
-        turn.finish();
-        Finished {
-            results: vec![result],
-            failure: None,
-        }
-    }
-
     /// Retries items until all of them have a final result. They take effect in their order.
-    pub(crate) async fn together(self, mut steps: ImportSteps) -> Finished {
+    pub(super) async fn together(self, mut steps: ImportSteps) -> Finished {
         let mut results = Vec::with_capacity(steps.items.len());
         let mut give_up = Deadline::after(ITEM);
         while let Some(next) = steps.items.first() {
@@ -97,21 +69,25 @@ impl Attempts {
         }
     }
 
-    async fn once<M: Mutation>(&self, step: &M, give_up: Deadline) -> Result<M::Response, Failure> {
+    pub(super) async fn once<M: Mutation>(
+        &self,
+        step: &M,
+        give_up: Deadline,
+    ) -> Result<M::Response, Failure> {
         let call = Call {
             deadline: give_up,
             ..self.call.clone()
         };
-        router::route(&self.core, step, &call, Some(self.permit.clone())).await
+        router::route(&self.calls, step, &call, Some(self.permit.clone())).await
     }
 
     /// Whether an item was finished before, and its result is no longer known.
-    fn is_forgotten(&self, index: u64, failure: &Failure) -> bool {
+    pub(super) fn is_forgotten(&self, index: u64, failure: &Failure) -> bool {
         index <= self.finished_through && failure.reason() == Reason::RequestIdExpired
     }
 
     /// Whether another attempt may succeed, and there is time for it.
-    fn may_pass(&self, failure: &Failure, give_up: Deadline) -> bool {
+    pub(super) fn may_pass(&self, failure: &Failure, give_up: Deadline) -> bool {
         let passes = matches!(
             failure.reason(),
             Reason::NoLeader
@@ -122,19 +98,19 @@ impl Attempts {
                 | Reason::Contention
                 | Reason::ClockSkew
         );
-        let is_stopping = self.core.lifecycle.phase() >= Phase::Stopping;
+        let is_stopping = self.calls.node.lifecycle.phase() >= Phase::Stopping;
         passes && give_up.left() >= PAUSE * 2 && !is_stopping
     }
 }
 
-async fn pause() {
+pub(super) async fn pause() {
     reached!("import.item-tried-again");
     tokio::time::sleep(PAUSE).await;
 }
 
 /// The result of an item whose first result is forgotten, because it is older than the request
 /// window.
-fn forgotten(index: u64) -> v1::ImportItemResult {
+pub(super) fn forgotten(index: u64) -> v1::ImportItemResult {
     let why = "an earlier stream of this import finished this item, but the request window has passed and the result is \
                forgotten. Nothing was done again. Items up to `resume_after_index` need not be sent";
     import::rejected(index, &Problem::new(Reason::RequestIdExpired, why))

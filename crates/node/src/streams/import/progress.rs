@@ -22,20 +22,17 @@ use holdfast_storage::schema::import::{self as row, ImportProgress, ImportSegmen
 use holdfast_types::{Millis, RequestId};
 use holdfast_wire::convert::import;
 use holdfast_wire::internal::{self, ImportCheckpoint, ImportState};
-use holdfast_wire::status::Reason;
 use holdfast_wire::v1;
 
 use crate::base::admission::{Permit, Work};
 use crate::base::failure::Failure;
+use crate::calls::Calls;
 use crate::calls::call::Call;
 use crate::calls::router::Mutation;
-use crate::core::Core;
 use crate::shard::realms;
-use crate::write::feature_level;
-use crate::write::write_path::{self, ProposalOutcome, proposal_outcome, propose};
+use crate::write::change::{Basis, Decision};
+use crate::write::{feature_level, proposal};
 
-/// How many times a checkpoint is attempted while other streams store theirs.
-const ATTEMPTS: u32 = 5;
 /// Maximum number of stored segments. The oldest are dropped first. Their request ids expired long
 /// ago, because segments begin at least half a request window apart.
 const SEGMENTS_MAX: usize = 64;
@@ -48,7 +45,7 @@ impl Mutation for ImportCheckpoint {
 
     async fn run(
         self,
-        core: &Arc<Core>,
+        calls: &Calls,
         call: &Call,
         _permit: Option<Arc<Permit>>,
     ) -> Result<ImportState, Failure> {
@@ -60,38 +57,36 @@ impl Mutation for ImportCheckpoint {
         })?;
         let mode = import::mode(self.mode());
         if mode == Some(ImportMode::Patch) {
-            write_path::leading(core)?;
+            proposal::leading(&calls.shard)?;
             let level = feature_level::PATCHING_IMPORTS;
-            feature_level::ensure_level(core, level, call.deadline).await?;
+            feature_level::ensure_level(&calls.writer, level, call.deadline).await?;
         }
-        for _ in 0..ATTEMPTS {
-            let term = write_path::leading(core)?;
-            let view = core.group.view();
-            let realm = &realms::by_name(core, &view, &options.realm)?.value;
-            let found = row::read(&*view, realm, options.import_id, &call.caller);
-            let found = found.map_err(|error| core.stop_on_unreadable_row(&error))?;
-            let now = core.clock.now().max(core.group.state().stamp.millis());
-            let window_ms = realm.config.request_window_ms;
-            let before = found.as_ref().map(|found| &found.value);
-            import::same_mode(before.and_then(|before| before.mode), mode)?;
-            import::same_restore(before.and_then(|before| before.restore), self.restore)?;
-            let progress = advanced(before, options.import_id, &self, now, window_ms);
-            if before.is_some_and(|before| same(before, &progress)) {
-                return Ok(state(&progress));
-            }
-            let expect = found
-                .as_ref()
-                .map_or(Expect::Absent, |found| Expect::Stamp(found.stamp));
-            let mutation = row::mutation(realm, options.import_id, &call.caller, &progress, expect);
-            match proposal_outcome(propose(core, mutation, term, ()).await)? {
-                ProposalOutcome::Applied { .. } => return Ok(state(&progress)),
-                ProposalOutcome::LookAgain => reached!("import.position-contended"),
-            }
-        }
-        Err(Failure::new(
-            Reason::Contention,
-            "several streams of this import keep moving its position",
-        ))
+        let change = calls
+            .writer
+            .change("the position of this import", Basis::Applied, |view| {
+                let realm = &realms::by_name(&calls.shard, view, &options.realm)?.value;
+                let found = row::read(&**view, realm, options.import_id, &call.caller);
+                let found = found.map_err(|error| calls.shard.stop_on_unreadable_row(&error))?;
+                let now = calls
+                    .node
+                    .clock
+                    .now()
+                    .max(calls.shard.group.state().stamp.millis());
+                let window_ms = realm.config.request_window_ms;
+                let before = found.as_ref().map(|found| &found.value);
+                import::same_mode(before.and_then(|before| before.mode), mode)?;
+                import::same_restore(before.and_then(|before| before.restore), self.restore)?;
+                let progress = advanced(before, options.import_id, &self, now, window_ms);
+                if before.is_some_and(|before| same(before, &progress)) {
+                    return Ok(Decision::keep(progress));
+                }
+                let expect = found
+                    .as_ref()
+                    .map_or(Expect::Absent, |found| Expect::Stamp(found.stamp));
+                let mutation = row::mutation(realm, options.import_id, &call.caller, &progress, expect);
+                Ok(Decision::write(mutation, progress))
+            });
+        Ok(state(&change.await?.value))
     }
 }
 

@@ -16,8 +16,8 @@ use holdfast_wire::convert::{accounts, time};
 use holdfast_wire::v1;
 use prost::Message;
 
-use crate::core::{Core, SHARD};
-use crate::services::changes::to_message;
+use crate::shard::{SHARD, Shard};
+use crate::streams::changes::to_message;
 
 /// A message is sent once it has this many bytes. The size is small, because there may be many
 /// streams, and each holds a few messages.
@@ -182,12 +182,12 @@ impl Feed {
     }
 
     /// Takes the next message.
-    pub(super) fn message(&mut self, core: &Core) -> v1::WatchAccountsResponse {
+    pub(super) fn message(&mut self, shard: &Shard) -> v1::WatchAccountsResponse {
         let cursor = Cursor {
-            cluster: core.token_cluster(),
+            cluster: shard.node.token_cluster(),
             realm: self.realm.value.number,
             shard: SHARD,
-            epoch: core.group.state().epoch,
+            epoch: shard.group.state().epoch,
             position: self.position.clone(),
         };
         let has_all_accounts = self.position.accounts.is_complete();
@@ -196,8 +196,8 @@ impl Feed {
             changes: std::mem::take(&mut self.changes),
             cursor: cursor.encode(&self.filter),
             complete_time: has_all_accounts.then(|| time::timestamp(self.complete)),
-            from_leader: core.leadership().is_me,
-            cluster_id: core.cluster_id().to_string(),
+            from_leader: shard.leadership().is_me,
+            cluster_id: shard.node.cluster_id().to_string(),
         }
     }
 }

@@ -1,6 +1,6 @@
 //! Latches: while a request is evaluated, no other request is evaluated against the same keys.
 //!
-//! They are used until an upgrade from the first release is final. After that, the
+//! They are used until an upgrade from 0.1.0 is final. After that, the
 //! [`sequencer`](crate::write::sequencer) evaluates all requests in turn.
 //!
 //! Without latches, two such requests would often be evaluated on the same rows. Only the first

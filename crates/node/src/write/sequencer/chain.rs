@@ -90,7 +90,7 @@ mod tests {
     use futures::FutureExt;
 
     use super::*;
-    use crate::core::SHARD;
+    use crate::shard::SHARD;
 
     #[test]
     fn applied_entries_leave_in_their_order() {

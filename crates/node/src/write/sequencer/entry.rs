@@ -22,11 +22,10 @@ use super::tally::Tally;
 use super::{Chain, Prepared, read_ahead};
 use crate::base::failure::Failure;
 use crate::base::stages::Stage;
-use crate::core::{Core, SHARD};
-use crate::shard::realms;
+use crate::shard::{SHARD, Shard, realms};
 use crate::write::jobs::{Answer, Job, Rows};
 use crate::write::queue::Waiting;
-use crate::write::write_path;
+use crate::write::{Writer, evaluation};
 
 /// An entry takes no more jobs once it has this many requests, or rows with this many bytes.
 const ENTRY_REQUESTS: usize = 256;
@@ -48,7 +47,7 @@ const IS_CHECKED: bool = cfg!(any(madsim, debug_assertions));
 
 /// An entry under construction.
 pub(super) struct Entry<'c> {
-    core: &'c Core,
+    writer: &'c Writer,
     term: u64,
     wall: Millis,
     applied: Arc<dyn View>,
@@ -82,18 +81,18 @@ pub(super) struct Ready {
 
 impl<'c> Entry<'c> {
     /// Begins an entry on top of those in progress.
-    pub(super) fn begin(core: &'c Core, chain: &Chain, term: u64) -> Result<Self, Failure> {
+    pub(super) fn begin(writer: &'c Writer, chain: &Chain, term: u64) -> Result<Self, Failure> {
         // Taken now, so it includes every entry that has left the chain.
-        let applied = core.group.view();
+        let applied = writer.shard.group.view();
         let state = match &chain.tip {
             Some(tip) => tip.clone(),
-            None => state_in(core, &*applied)?,
+            None => state_in(&writer.shard, &*applied)?,
         };
         let earlier = chain.written.iter().cloned().collect();
         Ok(Entry {
-            core,
+            writer,
             term,
-            wall: core.wall(),
+            wall: writer.shard.wall(),
             view: Arc::new(ProposedView::new(applied.clone(), earlier)),
             applied,
             state,
@@ -122,7 +121,7 @@ impl<'c> Entry<'c> {
 
     pub(super) async fn take(&mut self, waiting: Waiting) {
         // The entry may have waited for those in progress since it began.
-        self.wall = self.core.wall();
+        self.wall = self.writer.shard.wall();
         match waiting {
             Waiting::Job(job) => self.take_job(job).await,
             Waiting::Rows(rows) => {
@@ -148,7 +147,7 @@ impl<'c> Entry<'c> {
             }
             if at.is_multiple_of(read_ahead::REQUESTS) {
                 let next = &job.requests[at..];
-                keys = read_ahead::read_rows(self.core, &self.applied, &self.view, next).into_iter();
+                keys = read_ahead::read_rows(&self.writer.shard, &self.applied, &self.view, next).into_iter();
             }
             // A request that makes the evaluation panic must not stop the node: its caller would
             // repeat it at the next leader. Rows are written last, so none are left behind.
@@ -194,21 +193,24 @@ impl<'c> Entry<'c> {
     /// Evaluates a request and adds its rows. Returns whether it has any, and the answer for when
     /// the entry is applied. Fails if the request could not be evaluated.
     fn evaluate(&mut self, request: &Request, keys: Option<KnownKeys>) -> Result<(bool, Answer), Failure> {
-        let core = self.core;
+        let writer = self.writer;
         let mut rows = self.rows_of(request.realm)?;
         if let Some(keys) = keys {
             rows = rows.knowing(keys);
         }
         let log_clock = self.state.stamp.millis();
-        let plan = match write_path::evaluate_on(core, &rows, self.wall, log_clock, request)? {
+        let plan = match evaluation::evaluate_on(&writer.shard, &rows, self.wall, log_clock, request)? {
             Ok(Evaluation::Propose(plan)) => *plan,
             Ok(Evaluation::Replay(record)) => {
                 self.tally.add("replayed");
-                return Ok((false, write_path::replayed(core, &rows, request, record)));
+                return Ok((false, evaluation::replayed(&writer.shard, &rows, request, record)));
             }
             Err(rejection) => {
                 self.tally.add("rejected");
-                return Ok((false, Err(write_path::rejected(core, request, &rejection))));
+                return Ok((
+                    false,
+                    Err(evaluation::rejected(&writer.shard, request, &rejection)),
+                ));
             }
         };
         let floor = self.state.request_floor;
@@ -216,19 +218,19 @@ impl<'c> Entry<'c> {
             let rejection = Rejection::RequestIdExpired { oldest: floor };
             return Ok((false, Err(rejection.into())));
         }
-        write_path::room_for(core, request)?;
+        evaluation::room_for(&writer.node, request)?;
         let encode = if IS_CHECKED { encode_plan } else { encode_changes };
-        let mutation = encode(&rows, &plan).map_err(|error| core.stop_on_unreadable_row(&error))?;
-        let answer = write_path::applied(plan, request, 0);
-        self.tally.add(write_path::outcome(&answer));
+        let mutation = encode(&rows, &plan).map_err(|error| writer.shard.stop_on_unreadable_row(&error))?;
+        let answer = evaluation::applied(plan, request, 0);
+        self.tally.add(evaluation::outcome(&answer));
         self.add(mutation);
         Ok((true, answer))
     }
 
     /// The rows of a realm, as they will be.
     fn rows_of(&self, number: RealmNumber) -> Result<RowView, Failure> {
-        let core = self.core;
-        let unreadable = |error: EngineError| core.stop_on_unreadable_row(&error);
+        let writer = self.writer;
+        let unreadable = |error: EngineError| writer.shard.stop_on_unreadable_row(&error);
         let is_changed = self
             .view
             .proposed(Family::Meta, &schema::realm::key(number))
@@ -239,10 +241,10 @@ impl<'c> Entry<'c> {
             let realm = schema::realm::read(&*self.view, number).map_err(unreadable)?;
             realm.map(Arc::new)
         } else {
-            Some(realms::by_number(core, &self.applied, number)?)
+            Some(realms::by_number(&writer.shard, &self.applied, number)?)
         };
         let realm = realm.ok_or_else(|| Failure::new(Reason::RealmNotFound, "there is no such realm"))?;
-        let inhabited = core.realms.inhabited(number);
+        let inhabited = writer.shard.realms.inhabited(number);
         if !inhabited.load(Ordering::Relaxed) {
             if !schema::inhabited::read(&*self.applied, number).map_err(unreadable)? {
                 return Ok(RowView::new(self.view.clone(), realm).for_a_plan(&self.state));
@@ -258,8 +260,8 @@ impl<'c> Entry<'c> {
         if rows.term != self.term {
             return rows.finish(Err(ProposeError::NotAppended { leader: None }));
         }
-        let core = self.core;
-        let made = (rows.make)(&*self.view).map_err(|error| core.stop_on_unreadable_row(&error));
+        let writer = self.writer;
+        let made = (rows.make)(&*self.view).map_err(|error| writer.shard.stop_on_unreadable_row(&error));
         let Ok(reply) = made.and_then(|made| self.add_if_valid(made)) else {
             let why = "this node cannot read its state and is stopping".into();
             return rows.finish(Err(ProposeError::Unknown { why }));
@@ -286,7 +288,7 @@ impl<'c> Entry<'c> {
         if mutation.request_birth.is_some_and(|birth| birth < floor) {
             return Ok(Reply::RequestExpired { floor });
         }
-        let unreadable = |error: &dyn fmt::Display| self.core.stop_on_unreadable_row(error);
+        let unreadable = |error: &dyn fmt::Display| self.writer.shard.stop_on_unreadable_row(error);
         for (at, guard) in mutation.guards.iter().enumerate() {
             let value = self.view.get(guard.family, &guard.key);
             let value = value.map_err(|error| unreadable(&error))?;
@@ -379,10 +381,10 @@ fn left_out() -> Failure {
 }
 
 /// The machine's own state in this view.
-fn state_in(core: &Core, view: &dyn View) -> Result<State, Failure> {
+fn state_in(shard: &Shard, view: &dyn View) -> Result<State, Failure> {
     let stored = view.get(Family::Meta, &layout::state_key(SHARD));
-    match stored.map_err(|error| core.stop_on_unreadable_row(&error))? {
-        Some(stored) => State::decode(&stored).map_err(|error| core.stop_on_unreadable_row(&error)),
+    match stored.map_err(|error| shard.stop_on_unreadable_row(&error))? {
+        Some(stored) => State::decode(&stored).map_err(|error| shard.stop_on_unreadable_row(&error)),
         None => Ok(State::new(SHARD)),
     }
 }

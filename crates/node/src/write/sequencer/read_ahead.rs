@@ -15,8 +15,7 @@ use holdfast_storage::proposed::ProposedView;
 use holdfast_storage::schema::KnownKeys;
 use holdfast_types::{Family, Realm};
 
-use crate::core::Core;
-use crate::shard::realms;
+use crate::shard::{Shard, realms};
 
 /// Number of requests whose rows are read together. Their accounts may exist and have a MiB each.
 pub(super) const REQUESTS: usize = 32;
@@ -29,7 +28,7 @@ const REQUESTS_MIN: usize = 8;
 /// Evaluation reads the rows that are missing here when it needs them. So a failure is ignored: the
 /// evaluation of the request fails too, and reports it.
 pub(super) fn read_rows(
-    core: &Core,
+    shard: &Shard,
     applied: &Arc<dyn View>,
     view: &ProposedView,
     requests: &[Request],
@@ -39,7 +38,7 @@ pub(super) fn read_rows(
         return Vec::new();
     };
     let read = || {
-        let realm = realms::by_number(core, applied, first.realm).ok()?;
+        let realm = realms::by_number(shard, applied, first.realm).ok()?;
         read_rows_in(&realm, view, next).ok()
     };
     let known = catch_unwind(AssertUnwindSafe(read));

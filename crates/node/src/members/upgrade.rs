@@ -7,9 +7,9 @@ use holdfast_wire::v1;
 
 use crate::base::admission::{Permit, Work};
 use crate::base::failure::Failure;
+use crate::calls::Calls;
 use crate::calls::call::Call;
 use crate::calls::router::Mutation;
-use crate::core::Core;
 use crate::write::feature_level;
 
 impl Mutation for v1::FinalizeUpgradeRequest {
@@ -19,12 +19,12 @@ impl Mutation for v1::FinalizeUpgradeRequest {
 
     async fn run(
         self,
-        core: &Arc<Core>,
+        calls: &Calls,
         call: &Call,
         _permit: Option<Arc<Permit>>,
     ) -> Result<v1::FinalizeUpgradeResponse, Failure> {
         let actor = members::finalize_upgrade(self)?;
-        let feature_level = feature_level::finalize(core, call.deadline).await?;
+        let feature_level = feature_level::finalize(&calls.writer, call.deadline).await?;
         tracing::info!(
             feature_level,
             actor = actor.actor,

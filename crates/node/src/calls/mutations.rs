@@ -1,0 +1,135 @@
+//! The way of account mutations into the write path, on the leader.
+
+use std::sync::Arc;
+
+use futures::FutureExt;
+use futures::future::join_all;
+use holdfast_accounts::{ImportAction, Lifecycle, Operation, Request, Versioned};
+use holdfast_types::{AuditKind, Realm, RealmId, Rejection};
+use holdfast_wire::convert::{accounts, mutations};
+use holdfast_wire::status::Reason;
+
+use crate::base::admission::Permit;
+use crate::base::failure::Failure;
+use crate::base::methods;
+use crate::calls::call::Call;
+use crate::calls::{Calls, audit};
+use crate::shard::{Shard, reads, realms};
+use crate::write::{self, Answer, Done, Writer, feature_level, proposal};
+
+/// The name of the realm, and the result of a mutation.
+type Changed = (RealmId, Done);
+
+/// The name of the realm, and a request that is ready for the write path.
+pub(crate) type Prepared = Result<(RealmId, Request), Failure>;
+
+/// Sends a well-formed mutation down the write path.
+pub(crate) async fn carry_out(
+    calls: &Calls,
+    mutation: mutations::Mutation,
+    call: &Call,
+    permit: Option<Arc<Permit>>,
+) -> Result<Changed, Failure> {
+    proposal::leading(&calls.shard)?;
+    let realm = admit(&calls.writer, &mutation, call).await?;
+    let (name, request) = request_of(mutation, &realm.value, call);
+    let is_undo = matches!(request.operation, Operation::Lifecycle(Lifecycle::UndoMerge));
+    let done = write::run(&calls.writer, request, call.deadline, permit).await?;
+    Ok(with_holds_audited(calls, call, is_undo, (name, done)))
+}
+
+/// An account that comes back from a merge or an export may bring legal holds. The audit log has
+/// those, like the ones that are placed.
+fn with_holds_audited(calls: &Calls, call: &Call, is_undo: bool, changed: Changed) -> Changed {
+    let (realm, done) = &changed;
+    let is_back = is_undo || done.action == Some(ImportAction::Created);
+    if is_back && !done.account.legal_holds.is_empty() {
+        let method = if is_undo {
+            &methods::UNDO_MERGE
+        } else {
+            &methods::IMPORT_ACCOUNTS
+        };
+        let account = accounts::account_name(realm, &done.account.id);
+        audit::effect(calls, AuditKind::Act, call, method.name, &account);
+    }
+    changed
+}
+
+/// The requests for many mutations, for [`carry_out_all`].
+pub(crate) async fn requests_of(
+    writer: &Writer,
+    mutations: Vec<Result<mutations::Mutation, Rejection>>,
+    call: &Call,
+) -> Result<Vec<Prepared>, Failure> {
+    proposal::leading(&writer.shard)?;
+    let mutations = mutations.into_iter();
+    let prepare = |mutation: Result<mutations::Mutation, Rejection>| async move {
+        let mutation = mutation?;
+        let realm = admit(writer, &mutation, call).await?;
+        Ok(request_of(mutation, &realm.value, call))
+    };
+    let requests: Vec<_> = mutations.map(|mutation| prepare(mutation).boxed()).collect();
+    Ok(join_all(requests).await)
+}
+
+/// Sends many requests down the write path. Returns an answer to each. They take effect in their
+/// order and in one log entry, unless an upgrade from the first release is unfinished.
+pub(crate) async fn carry_out_all(
+    calls: &Calls,
+    prepared: Vec<Prepared>,
+    call: &Call,
+    permit: Option<Arc<Permit>>,
+) -> Result<Vec<Result<Changed, Failure>>, Failure> {
+    let mut requests = Vec::with_capacity(prepared.len());
+    let mut realms = Vec::with_capacity(prepared.len());
+    for prepared in prepared {
+        realms.push(prepared.map(|(realm, request)| {
+            requests.push(request);
+            realm
+        }));
+    }
+    let answers: Vec<Answer> = if requests.is_empty() {
+        Vec::new()
+    } else {
+        write::run_all(&calls.writer, requests, call.deadline, permit).await?
+    };
+    let mut answers = answers.into_iter();
+    let answered = realms.into_iter().map(|realm| {
+        let realm = realm?;
+        let answer = answers.next().expect("each request has an answer");
+        answer.map(|done| with_holds_audited(calls, call, false, (realm, done)))
+    });
+    Ok(answered.collect())
+}
+
+/// Checks that all members can read the rows of this mutation. Returns the realm.
+async fn admit(
+    writer: &Writer,
+    mutation: &mutations::Mutation,
+    call: &Call,
+) -> Result<Arc<Versioned<Realm>>, Failure> {
+    let realm = realm_of(&writer.shard, &mutation.realm, call).await?;
+    feature_level::ensure(writer, &mutation.operation, call.deadline).await?;
+    Ok(realm)
+}
+
+/// The request for a mutation, and the name of its realm.
+fn request_of(mutation: mutations::Mutation, realm: &Realm, call: &Call) -> (RealmId, Request) {
+    let name = mutation.realm.clone();
+    let mut request = mutation.into_request(realm, call.caller.clone());
+    call.complete(&mut request.actor);
+    (name, request)
+}
+
+/// The realm with this name, on the leader.
+async fn realm_of(shard: &Shard, name: &RealmId, call: &Call) -> Result<Arc<Versioned<Realm>>, Failure> {
+    match realms::by_name(shard, &shard.group.view(), name) {
+        // A leader that was deposed without noticing may not know the realm yet.
+        Err(failure) if failure.reason() == Reason::RealmNotFound => {
+            // Boxed. Otherwise every mutation would reserve memory for this rare step.
+            Box::pin(reads::read_barrier(shard, call.deadline)).await?;
+            realms::by_name(shard, &shard.group.view(), name)
+        }
+        found => found,
+    }
+}

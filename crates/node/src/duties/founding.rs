@@ -1,0 +1,61 @@
+//! Creates the default realm, once.
+
+use holdfast_accounts::normalize::NORMALIZER_VERSION;
+use holdfast_machine::FEATURE_LEVEL;
+use holdfast_markers::unlucky;
+use holdfast_storage::engine::View;
+use holdfast_storage::schema;
+use holdfast_wire::status::Reason;
+
+use super::PROPOSAL_TIMEOUT;
+use crate::base::deadline::Deadline;
+use crate::base::failure::Failure;
+use crate::shard::{Shard, realms};
+use crate::write::change::{Basis, Decision};
+use crate::write::{Writer, feature_level};
+
+/// Creates the realm if there is none. A duty of the leader.
+pub(crate) async fn found_realm(writer: &Writer) {
+    if !matches!(exists(&writer.shard, &*writer.shard.group.view()), Ok(false)) {
+        return;
+    }
+    let founding = if unlucky!("founding.by-the-first-release") {
+        // The simulation imitates clusters whose upgrade from that release is unfinished.
+        realms::found_default(1, 1)
+    } else {
+        // A new cluster has no earlier release to go back to. With the level of this release, no
+        // member stores identifiers by the rules of the first one.
+        let deadline = Deadline::after(PROPOSAL_TIMEOUT);
+        let oldest_normalizer = match feature_level::finalize(writer, deadline).await {
+            Ok(_) => NORMALIZER_VERSION,
+            // A founder runs the first release, or has not been started yet.
+            Err(failure) if failure.reason() == Reason::UpgradeUnfinished => 1,
+            // This duty, or that of the next leader, tries again.
+            Err(_) => return,
+        };
+        realms::found_default(oldest_normalizer, FEATURE_LEVEL)
+    };
+    match founding {
+        Ok(mutation) => {
+            let founded = writer.change("the realm", Basis::Applied, |view| {
+                Ok(match exists(&writer.shard, &**view)? {
+                    true => Decision::keep(()),
+                    false => Decision::write(mutation.clone(), ()),
+                })
+            });
+            if founded.await.is_ok_and(|founded| founded.is_written) {
+                tracing::info!("the default realm was created");
+            }
+        }
+        Err(error) => writer.node.fatal.report(format!(
+            "the operating system provides no random numbers: {error}"
+        )),
+    }
+}
+
+fn exists(shard: &Shard, view: &dyn View) -> Result<bool, Failure> {
+    let realm = schema::realm::read(view, realms::DEFAULT);
+    Ok(realm
+        .map_err(|error| shard.stop_on_unreadable_row(&error))?
+        .is_some())
+}

@@ -1,0 +1,42 @@
+//! The members as the API describes them.
+
+use holdfast_consensus::{GroupStatus, MemberRole, PeerAddresses};
+use holdfast_wire::v1;
+
+/// The members and their roles.
+pub(crate) fn membership(status: &GroupStatus) -> v1::Membership {
+    v1::Membership {
+        membership_id: status.membership_id.clone(),
+        members: status
+            .members
+            .iter()
+            .map(|member| v1::Member {
+                node_id: member.id,
+                role: match member.role {
+                    MemberRole::Voter => v1::MemberRole::Voter,
+                    MemberRole::Learner => v1::MemberRole::Learner,
+                }
+                .into(),
+                addresses: Some(to_message(&member.addresses)),
+            })
+            .collect(),
+    }
+}
+
+/// The addresses of a member as the API's message.
+pub(crate) fn to_message(addresses: &PeerAddresses) -> v1::MemberAddresses {
+    v1::MemberAddresses {
+        peer: addresses.peer.clone(),
+        client: addresses.client.clone(),
+        admin: addresses.admin.clone(),
+    }
+}
+
+pub(crate) fn from_message(addresses: v1::MemberAddresses) -> PeerAddresses {
+    PeerAddresses {
+        peer: addresses.peer,
+        client: addresses.client,
+        admin: addresses.admin,
+        directory: None,
+    }
+}

@@ -1,0 +1,129 @@
+//! What belongs to the process and its machine, whichever data it serves.
+
+use std::sync::Arc;
+
+use holdfast_consensus::FatalSink;
+use holdfast_markers::{planted, reached};
+use holdfast_types::{Clock, ClusterId, Millis, NodeId};
+use holdfast_wire::status::{OutcomeView, Problem, Reason};
+use tokio::sync::Notify;
+use tokio::time::Instant;
+
+use crate::base::admission::Admission;
+use crate::base::clock::ClockGuard;
+use crate::base::disk::DiskGuard;
+use crate::base::failure::Failure;
+use crate::base::lifecycle::{Lifecycle, Phase, Tasks};
+use crate::config::Config;
+use crate::transport::Tls;
+use crate::transport::peers::Peers;
+
+/// The settings of a node, its guards and its connections.
+pub(crate) struct Node {
+    pub(crate) config: Config,
+    pub(crate) clock: Arc<dyn Clock>,
+    pub(crate) clock_guard: ClockGuard,
+    pub(crate) disk: DiskGuard,
+    pub(crate) admission: Admission,
+    pub(crate) fatal: FatalSink,
+    pub(crate) lifecycle: Lifecycle,
+    pub(crate) tasks: Tasks,
+    pub(crate) peers: Peers,
+    pub(crate) tls: Option<Tls>,
+    /// Asks for the certificate files to be read again at once.
+    pub(crate) read_certificates: Notify,
+    pub(crate) started: Instant,
+    pub(crate) started_wall: Millis,
+}
+
+impl Node {
+    pub(crate) fn new(config: Config, clock: Arc<dyn Clock>, tls: Option<Tls>, fatal: FatalSink) -> Self {
+        let message_bytes_max = config.limits.max_message_bytes + 64 * 1024;
+        Node {
+            clock_guard: ClockGuard::new(config.limits.clock_offset_ms_max),
+            disk: DiskGuard::new(&config.disk),
+            admission: Admission::new(&config.limits),
+            fatal,
+            lifecycle: Lifecycle::new(),
+            tasks: Tasks::new(),
+            peers: Peers::new(
+                config.cluster_id(),
+                config.node.id,
+                tls.clone(),
+                message_bytes_max,
+            ),
+            tls,
+            read_certificates: Notify::new(),
+            started: Instant::now(),
+            started_wall: clock.now(),
+            clock,
+            config,
+        }
+    }
+
+    /// This node's id.
+    pub(crate) fn id(&self) -> NodeId {
+        self.config.node.id
+    }
+
+    /// The id of this node's cluster.
+    pub(crate) fn cluster_id(&self) -> ClusterId {
+        self.config.cluster_id()
+    }
+
+    /// Returns `result`, unless the node has failed: then no result can be trusted.
+    pub(crate) fn unless_failed<T>(&self, result: Result<T, Failure>) -> Result<T, Failure> {
+        match self.failure() {
+            Some(silence) => Err(silence),
+            None => result,
+        }
+    }
+
+    /// The answer to every call once the node has failed. `None` until then.
+    pub(crate) fn failure(&self) -> Option<Failure> {
+        if !self.fatal.has_failed() || planted!("doors-left-open-after-failure") {
+            return None;
+        }
+        reached!("core.silent-after-failure");
+        let why = "this node has failed and is shutting down. The outcome of this call is unknown; retry on another node";
+        let silence = Problem::new(Reason::NodeNotServing, why).outcome(OutcomeView::Unknown);
+        Some(silence.into())
+    }
+
+    /// Rejects requests that add data while this node's disk is nearly full, or the disks of too
+    /// many other members are.
+    pub(crate) fn room_to_grow(&self) -> Result<(), Failure> {
+        if self.disk.nearly_full() || self.disk.quorum_nearly_full() {
+            reached!("disk.growth-refused");
+            return Err(Failure::new(
+                Reason::DiskFull,
+                "the disk of the leader, or of too many other nodes, is nearly full: creates and imports are refused until \
+                 there is space again; reads, updates and deletes still work",
+            ));
+        }
+        Ok(())
+    }
+
+    /// Rejects forwarded requests once this node is stopping, so that the sender waits for the next
+    /// leader. A draining node accepts them: if it leads although it has handed over, there may be
+    /// no other node that can.
+    pub(crate) fn leading_on(&self) -> Result<(), Failure> {
+        if self.lifecycle.phase() >= Phase::Stopping {
+            return Err(turned_away());
+        }
+        Ok(())
+    }
+
+    /// The start of the cluster id, which marks this cluster's tokens.
+    pub(crate) fn token_cluster(&self) -> [u8; 8] {
+        let mut cluster = [0; 8];
+        cluster.copy_from_slice(&self.cluster_id().0.as_bytes()[..8]);
+        cluster
+    }
+}
+
+/// The failure of a call that arrives while the node stops.
+pub(crate) fn turned_away() -> Failure {
+    reached!("core.turned-away");
+    Failure::new(Reason::NodeNotServing, "this node is stopping; use another node")
+}

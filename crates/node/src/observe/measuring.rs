@@ -1,0 +1,87 @@
+//! Looks at the node once per second: its disk, its alarms and its gauges.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use holdfast_storage::engine::Stall;
+use holdfast_wire::v1;
+
+use crate::base::alarms::Condition;
+use crate::base::lifecycle::Phase;
+use crate::calls::access;
+use crate::duties::{backups, certificates};
+use crate::members::{rebuilding, replicas};
+use crate::observe::Observer;
+use crate::observe::gauges::{self, Gauges};
+use crate::observe::stragglers::Stragglers;
+
+/// Pause between two measurements of this node.
+const MEASURE: Duration = Duration::from_secs(1);
+
+/// Measures the disk, and keeps alarms and gauges up to date.
+pub(crate) async fn measure(observer: Arc<Observer>) {
+    let mut gauges = Gauges::default();
+    let mut stragglers = Stragglers::default();
+    loop {
+        match observer.shard.engine.usage() {
+            Ok(usage) => observer.node.disk.measured(&usage),
+            Err(error) => observer.node.fatal.report(error.to_string()),
+        }
+        observer
+            .alarms
+            .update(observer.node.clock.now(), conditions(&observer, &mut stragglers));
+        gauges.record(&observer);
+        observer.calls.load.copy();
+        observer.calls.slow_requests.next_second();
+        observer
+            .streams
+            .watchers
+            .record(observer.shard.group.state().stamp.millis());
+        certificates::record(&observer.node);
+        backups::record(&observer.backups);
+        tokio::select! {
+            biased;
+            () = observer.node.lifecycle.reached(Phase::Stopping) => return,
+            () = tokio::time::sleep(MEASURE) => {}
+        }
+    }
+}
+
+/// The conditions that an operator should look at now.
+fn conditions(observer: &Observer, stragglers: &mut Stragglers) -> Vec<Condition> {
+    let mut found = Vec::new();
+    let mut raise = |kind, member, what| found.push(Condition { kind, member, what });
+    let status = observer.shard.group.status();
+    if let Some(message) = observer.node.disk.alarm() {
+        raise(v1::AlarmKind::DiskFull, None, message);
+    }
+    let is_new = observer.node.started.elapsed() < Duration::from_millis(gauges::patience_ms(&observer.node));
+    if observer.shard.group.confirmed_leader().is_none() && !status.members.is_empty() && !is_new {
+        let what = "no majority of the voters confirms a leader, so nothing can be written; check that more than half of them are running";
+        raise(v1::AlarmKind::NoLeader, None, what.to_owned());
+    }
+    if !observer.node.clock_guard.trusted() {
+        let ahead = observer.node.clock_guard.offset_ms();
+        let what =
+            format!("this node's clock is {ahead} ms ahead of its peers' clocks; check time synchronisation");
+        raise(v1::AlarmKind::ClockSkew, None, what);
+    }
+    if let Some(age_ms) = status
+        .sync_age_ms
+        .filter(|age_ms| *age_ms > observer.node.config.raft.election_timeout_ms_max)
+    {
+        let what = format!("a disk sync has been running for {age_ms} ms");
+        raise(v1::AlarmKind::DiskSlow, None, what);
+    }
+    if observer.shard.engine.stall() != Stall::None {
+        let what = "the storage engine is delaying writes";
+        raise(v1::AlarmKind::WriteStall, None, what.to_owned());
+    }
+    found.extend(replicas::conditions(&observer.members));
+    found.extend(stragglers.conditions(&observer.node, &status));
+    found.extend(certificates::conditions(&observer.node));
+    found.extend(backups::condition(&observer.backups));
+    found.extend(access::conditions(&observer.shard));
+    found.extend(rebuilding::condition(&observer.members));
+    found
+}

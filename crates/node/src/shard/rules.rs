@@ -1,0 +1,124 @@
+//! The rules about who may do what, as this node has applied them.
+
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+
+use holdfast_accounts::Versioned;
+use holdfast_storage::engine::{EngineError, View};
+use holdfast_storage::schema;
+use holdfast_types::{AccessRules, Caller, Role};
+use holdfast_wire::status::{Problem, Reason};
+
+use crate::base::failure::Failure;
+use crate::shard::Shard;
+use crate::transport;
+
+/// Caches the rules, because every call needs them. The row is read once per view, and decoded
+/// again only if it has changed.
+#[derive(Default)]
+pub(crate) struct AccessCache(Mutex<Option<LastRead>>);
+
+struct LastRead {
+    rules: Option<Arc<Versioned<AccessRules>>>,
+    /// The view that the rules were read from, which is recognised by its address. While this
+    /// reference exists, no other view can have the same address.
+    view: Weak<dyn View>,
+}
+
+impl AccessCache {
+    /// The rules in this view. `None`: there has never been one.
+    pub(crate) fn read(
+        &self,
+        view: &Arc<dyn View>,
+    ) -> Result<Option<Arc<Versioned<AccessRules>>>, EngineError> {
+        let known = match &*self.lock() {
+            Some(last) if std::ptr::addr_eq(last.view.as_ptr(), Arc::as_ptr(view)) => {
+                return Ok(last.rules.clone());
+            }
+            last => last.as_ref().and_then(|last| last.rules.clone()),
+        };
+        let rules = schema::access::read_again(&**view, known.as_ref())?;
+        *self.lock() = Some(LastRead {
+            rules: rules.clone(),
+            view: Arc::downgrade(view),
+        });
+        Ok(rules)
+    }
+
+    fn lock(&self) -> MutexGuard<'_, Option<LastRead>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// The rules that this node has applied. `None`: it enforces none.
+pub(crate) fn enforced(shard: &Shard) -> Result<Option<Arc<Versioned<AccessRules>>>, Failure> {
+    if !transport::knows_callers(shard.node.tls.as_ref()) {
+        return Ok(None);
+    }
+    let rules = shard.access.read(&shard.group.view());
+    rules.map_err(|error| shard.stop_on_unreadable_row(&error))
+}
+
+/// Refuses a caller that has none of these roles, by the rules that this node has applied.
+/// Operators always pass. The refusal names the first role.
+pub(crate) fn require(shard: &Shard, caller: &Caller, roles: &[Role]) -> Result<(), Failure> {
+    match enforced(shard)? {
+        Some(rules) if !rules.value.allow(caller.as_str(), roles) => {
+            Err(refusal(&rules.value, caller.as_str(), roles).into())
+        }
+        _ => Ok(()),
+    }
+}
+
+/// The refusal of a caller that has none of these roles. It names the one with the fewest rights.
+fn refusal(rules: &AccessRules, caller: &str, roles: &[Role]) -> Problem {
+    let missing = roles.first().copied().unwrap_or(Role::Operator).name();
+    let has = match rules.roles_of(caller) {
+        roles if roles.is_empty() => "no role".to_owned(),
+        roles => format!("only {}", names(roles).join(", ")),
+    };
+    let sufficient = names(roles.iter().copied().chain([Role::Operator])).join(",");
+    Problem::new(
+        Reason::RoleMissing,
+        format!("this needs the role {missing}, but {caller:?} has {has}"),
+    )
+    .fact("caller", caller)
+    .fact("missing_role", missing)
+    .fact("sufficient_roles", sufficient)
+}
+
+fn names(roles: impl IntoIterator<Item = Role>) -> Vec<&'static str> {
+    roles.into_iter().map(Role::name).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::{BTreeMap, BTreeSet};
+
+    use super::*;
+
+    #[test]
+    fn a_refusal_names_the_missing_role() {
+        let rules = AccessRules {
+            revision: 1,
+            roles: BTreeMap::from([("crm".to_owned(), BTreeSet::from([Role::Pipeline, Role::Reader]))]),
+            revoked: BTreeMap::new(),
+        };
+        let problem = refusal(&rules, "crm", &[Role::Support, Role::Login]);
+        assert!(
+            problem
+                .message
+                .starts_with("this needs the role support, but \"crm\" has only reader, pipeline"),
+            "{}",
+            problem.message
+        );
+        assert_eq!(problem.metadata["missing_role"], "support");
+        assert_eq!(problem.metadata["sufficient_roles"], "support,login,operator");
+        assert_eq!(problem.retry_after, None);
+        let problem = refusal(&rules, "shop", &[]);
+        assert!(
+            problem
+                .message
+                .contains("role operator, but \"shop\" has no role")
+        );
+    }
+}

@@ -1,0 +1,317 @@
+//! Starts a node, and stops it without errors for its clients.
+//!
+//! Start:
+//! 1. Bind the ports, so that a port in use is reported before anything else happens.
+//! 2. Start consensus on the engine. It checks which node the data directory belongs to, and
+//!    completes what a crash interrupted.
+//! 3. Serve requests.
+//! 4. Start the background duties.
+//! 5. Create the cluster, if it does not exist yet.
+//!
+//! Stop:
+//! 1. Hand over leadership.
+//! 2. Tell load balancers that this node is leaving, and tell clients to connect to another node
+//!    (HTTP/2's GOAWAY). Answer requests that still arrive, for a limited time.
+//! 3. Finish the work in progress.
+//! 4. Stop consensus and close the other ports.
+//! 5. Send the last traces.
+//!
+//! A node that has failed stops immediately instead, because nothing may be acknowledged after a
+//! failed sync.
+
+mod background;
+mod ports;
+
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+
+use holdfast_consensus::{ConsensusConfig, FailStop, FatalSink, Group, LogWriter};
+use holdfast_markers::{crash_point, planted, reached};
+use holdfast_storage::engine::Engine;
+use holdfast_types::{Clock, NodeId};
+use tokio::task::JoinHandle;
+use tokio::time::Instant;
+
+use self::ports::{Listeners, Servers, serve};
+use crate::base::alarms::Alarms;
+use crate::base::deadline::Deadline;
+use crate::base::lifecycle::Phase;
+use crate::base::metric_definitions::UP_INFO;
+use crate::calls::{Calls, audit};
+use crate::config::Config;
+use crate::duties::backups::Backups;
+use crate::duties::certificates;
+use crate::members::leadership::hand_over;
+use crate::members::rebuilding::DamagedData;
+use crate::members::{Members, joining};
+use crate::node::Node;
+use crate::observe::Observer;
+use crate::observe::log_level::LogLevel;
+use crate::shard::Shard;
+use crate::start_error::StartError;
+use crate::streams::Streams;
+use crate::transport::{self, Health, SpanExporter, Tls};
+use crate::write::Writer;
+
+/// How long a stop waits for another node to take over leadership.
+const HAND_OVER: Duration = Duration::from_secs(5);
+/// How long a stop waits for clients to leave. A client that watches this node's health, or has not
+/// sent anything yet, uses all of this time.
+const LEAVE: Duration = Duration::from_secs(2);
+/// How long a stop waits for work in progress.
+const DRAIN: Duration = Duration::from_secs(10);
+/// How long a stop waits until the last records of the audit log are stored.
+const LAST_RECORDS: Duration = Duration::from_secs(2);
+/// How long a stop waits for the other nodes' connections to close.
+const CLOSE: Duration = Duration::from_secs(2);
+/// How long a stop waits until the collector has the last traces.
+const LAST_TRACES: Duration = Duration::from_secs(2);
+
+/// A running node.
+///
+/// Dropping the handle does not stop the node. Killing the process does, or killing the node in a
+/// simulation, and both are always safe.
+pub struct NodeHandle {
+    observer: Arc<Observer>,
+    background: Mutex<Vec<JoinHandle<()>>>,
+    /// The ports for clients and operators, which close when the node begins to stop.
+    public: Mutex<Vec<JoinHandle<()>>>,
+    /// The ports for other nodes and monitoring, which stay open until the node has stopped.
+    internal: Mutex<Vec<JoinHandle<()>>>,
+}
+
+/// Starts a node on an engine. The node serves when this returns, but requests wait until it has
+/// recovered and there is a leader.
+///
+/// # Errors
+/// If the node must not run: see [`StartError`].
+pub async fn start(
+    config: Config,
+    engine: Arc<dyn Engine>,
+    clock: Arc<dyn Clock>,
+) -> Result<NodeHandle, StartError> {
+    config.validate().map_err(StartError::Config)?;
+    transport::install_recorder();
+    let tls = certificates::load(&config)?;
+    let exporter = SpanExporter::start(&config)?;
+    let listeners = Listeners::bind(&config, tls.as_ref()).await?;
+    let addresses = listeners.addresses();
+
+    let fatal = FatalSink::new();
+    let engine: Arc<dyn Engine> = Arc::new(FailStop::new(engine, fatal.clone()));
+    let group = start_consensus(&config, tls.as_ref(), &engine, &fatal).await?;
+    let node = Arc::new(Node::new(config, clock, tls, fatal));
+    let observer = assemble(Shard::new(node, group, engine), exporter);
+
+    let health = Health::new();
+    let Servers { public, mut internal } = serve(&observer, listeners, &health);
+    internal.push(tokio::spawn(stop_when_fatal(observer.node.clone())));
+    let mut background = background::start(&observer, &health);
+    if let Err(error) = joining::found(&observer.shard).await {
+        observer.node.lifecycle.advance(Phase::Stopped);
+        observer.shard.group.shutdown().await;
+        return Err(error);
+    }
+    background.push(tokio::spawn(log_leaders(observer.shard.clone())));
+    let node = observer.node.id();
+    metrics::gauge!(UP_INFO, "version" => env!("CARGO_PKG_VERSION"), "node" => node.to_string()).set(1);
+    tracing::info!(
+        node,
+        cluster = %observer.node.cluster_id(),
+        client = %addresses.client,
+        admin = %addresses.admin,
+        peer = %addresses.peer,
+        metrics = %addresses.metrics,
+        "the node has started"
+    );
+    Ok(NodeHandle {
+        observer,
+        background: Mutex::new(background),
+        public: Mutex::new(public),
+        internal: Mutex::new(internal),
+    })
+}
+
+async fn start_consensus(
+    config: &Config,
+    tls: Option<&Tls>,
+    engine: &Arc<dyn Engine>,
+    fatal: &FatalSink,
+) -> Result<Group, StartError> {
+    let writer = LogWriter::start(engine.clone(), fatal.clone());
+    let config = consensus_config(config, tls);
+    Ok(Group::start(config, engine.clone(), writer, fatal.clone()).await?)
+}
+
+/// Builds the parts of a node, each on those below it.
+fn assemble(shard: Shard, exporter: Option<SpanExporter>) -> Arc<Observer> {
+    let shard = Arc::new(shard);
+    let writer = Arc::new(Writer::new(&shard));
+    let calls = Arc::new(Calls::new(&writer, exporter));
+    let streams = Arc::new(Streams::start(&calls));
+    Arc::new(Observer {
+        node: shard.node.clone(),
+        members: Arc::new(Members::new(&calls)),
+        backups: Arc::new(Backups::new(&streams)),
+        alarms: Alarms::default(),
+        log_level: LogLevel::new(&shard.node.config.log.level),
+        shard,
+        writer,
+        calls,
+        streams,
+    })
+}
+
+impl NodeHandle {
+    /// The node's Raft group, for comparing replicas.
+    pub fn group(&self) -> &Group {
+        &self.observer.shard.group
+    }
+
+    /// Waits until the node fails, and returns the reason. The caller should then end the process.
+    pub async fn wait_fatal(&self) -> String {
+        self.observer.node.fatal.wait().await
+    }
+
+    /// Reads the certificate files again now, instead of within the next seconds. New connections
+    /// use them. If they cannot be used, the node keeps the earlier ones and raises an alarm.
+    pub fn read_certificates(&self) {
+        self.observer.node.read_certificates.notify_one();
+    }
+
+    /// Gives the node a function that changes which lines the process logs, so that operators can
+    /// do it. The function gets a level as in the setting `log.level`, and returns why it cannot
+    /// use one.
+    pub fn change_log_level_with(&self, change: impl Fn(&str) -> Result<(), String> + Send + Sync + 'static) {
+        self.observer.log_level.changes_with(Box::new(change));
+    }
+
+    /// Tells the node that it was rebuilt because its data was damaged, and which ids it had
+    /// before, the last one at the end. The leader then gives it the vote of the node that it was.
+    /// Only the first call has an effect.
+    pub fn was_rebuilt(&self, former_ids: Vec<NodeId>) {
+        drop(self.observer.members.rebuilding.former_ids.set(former_ids));
+    }
+
+    /// Tells a node that was rebuilt how much damaged data it still keeps. `None`: none.
+    pub fn keeps_damaged_data(&self, damaged: Option<DamagedData>) {
+        self.observer.members.rebuilding.keeps(damaged);
+    }
+
+    /// Stops the node gracefully. It is safe to call this more than once: a later call does what is
+    /// left to do.
+    pub async fn shutdown(&self) {
+        let observer = &self.observer;
+        if observer.node.fatal.reason().is_none() {
+            hand_over(&observer.shard, Instant::now() + HAND_OVER).await;
+            crash_point!("stop.handed-over").await;
+        }
+        observer.node.lifecycle.advance(Phase::Stopping);
+        if observer.node.fatal.reason().is_none() {
+            // Clients that do not leave (a stream that watches, a client that is gone) keep their
+            // connections until the end.
+            let staying = ended(take(&self.public), LEAVE).await;
+            put(&self.public, staying);
+            let left = observer.node.tasks.idle(Deadline::after(DRAIN)).await;
+            crash_point!("stop.drained").await;
+            if left > 0 {
+                reached!("stop.work-left");
+                tracing::warn!(
+                    left,
+                    "some requests did not finish in time; their callers see an unknown outcome"
+                );
+            }
+            drop(tokio::time::timeout(LAST_RECORDS, audit::flush(&observer.calls)).await);
+        }
+        observer.node.lifecycle.advance(Phase::Stopped);
+        for task in take(&self.background) {
+            task.abort();
+        }
+        observer.shard.group.shutdown().await;
+        crash_point!("stop.left-the-group").await;
+        let mut servers = take(&self.public);
+        servers.extend(take(&self.internal));
+        for server in ended(servers, CLOSE).await {
+            server.abort();
+        }
+        if let Some(exporter) = &observer.calls.exporter {
+            exporter.finish(LAST_TRACES).await;
+        }
+        tracing::info!(node = observer.node.id(), "the node has stopped");
+    }
+}
+
+fn take(tasks: &Mutex<Vec<JoinHandle<()>>>) -> Vec<JoinHandle<()>> {
+    std::mem::take(&mut *tasks.lock().unwrap_or_else(PoisonError::into_inner))
+}
+
+fn put(tasks: &Mutex<Vec<JoinHandle<()>>>, more: Vec<JoinHandle<()>>) {
+    tasks.lock().unwrap_or_else(PoisonError::into_inner).extend(more);
+}
+
+/// Waits at most `within` for the servers to end. Returns those that have not.
+async fn ended(servers: Vec<JoinHandle<()>>, within: Duration) -> Vec<JoinHandle<()>> {
+    let deadline = Deadline::after(within);
+    let mut left = Vec::new();
+    for mut server in servers {
+        if tokio::time::timeout(deadline.left(), &mut server).await.is_err() {
+            left.push(server);
+        }
+    }
+    left
+}
+
+fn consensus_config(config: &Config, tls: Option<&Tls>) -> ConsensusConfig {
+    let budget_bytes = usize::try_from(config.limits.memory_budget_mib * 1024 * 1024).unwrap_or(usize::MAX);
+    ConsensusConfig {
+        tls: tls.and_then(Tls::for_peers),
+        heartbeat_interval_ms: config.raft.heartbeat_ms,
+        election_timeout_ms_min: config.raft.election_timeout_ms_min,
+        election_timeout_ms_max: config.raft.election_timeout_ms_max,
+        log_entries_kept: config.history.log_entries / 20,
+        log_entries_kept_max: config.history.log_entries,
+        // The engine has half of the budget, and a quarter of that for memory tables. It flushes by
+        // itself when seven eighths of them are full.
+        flush_bytes: budget_bytes as u64 / 8 * 3 / 4,
+        log_disk_free_bytes_min: config.disk.reserve_mib * 1024 * 1024 * 2,
+        is_log_archived: config.backup.is_some(),
+        log_cache_bytes: budget_bytes / 16,
+        hot_rows_bytes: budget_bytes / 16,
+        ..ConsensusConfig::new(config.cluster_id(), config.node.id)
+    }
+}
+
+/// Closes all ports as soon as the node fails, because no answer is better than a wrong one.
+async fn stop_when_fatal(node: Arc<Node>) {
+    tokio::select! {
+        biased;
+        () = node.lifecycle.reached(Phase::Stopped) => {}
+        reason = node.fatal.wait() => {
+            tracing::error!(reason, "the node has failed and stops serving");
+            if !planted!("doors-left-open-after-failure") {
+                node.lifecycle.advance(Phase::Stopped);
+            }
+        }
+    }
+}
+
+/// Logs the leader and its term whenever they change.
+async fn log_leaders(shard: Arc<Shard>) {
+    let mut leadership = shard.group.leadership();
+    let mut known = None;
+    loop {
+        let now = *leadership.borrow_and_update();
+        if known != Some((now.term, now.leader)) {
+            known = Some((now.term, now.leader));
+            tracing::info!(
+                node = shard.node.id(),
+                term = now.term,
+                leader = now.leader,
+                "the leader or its term changed"
+            );
+        }
+        if leadership.changed().await.is_err() {
+            return;
+        }
+    }
+}

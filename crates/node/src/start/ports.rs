@@ -1,0 +1,130 @@
+//! The ports of a node, and the services on each.
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+
+use holdfast_wire::internal::forward_service_server::ForwardServiceServer;
+use holdfast_wire::v1::access_service_server::AccessServiceServer;
+use holdfast_wire::v1::account_service_server::AccountServiceServer;
+use holdfast_wire::v1::change_service_server::ChangeServiceServer;
+use holdfast_wire::v1::cluster_service_server::ClusterServiceServer;
+use holdfast_wire::v1::credential_service_server::CredentialServiceServer;
+use holdfast_wire::v1::identifier_service_server::IdentifierServiceServer;
+use holdfast_wire::v1::lifecycle_service_server::LifecycleServiceServer;
+use holdfast_wire::v1::realm_service_server::RealmServiceServer;
+use tokio::task::JoinHandle;
+
+use crate::base::lifecycle::Phase;
+use crate::config::Config;
+use crate::observe::Observer;
+use crate::observe::health::NodeProbe;
+use crate::services::Service;
+use crate::transport::{self, Health, Listener, Tls, TransportError};
+
+/// The addresses that a node listens on.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Addresses {
+    pub(super) client: SocketAddr,
+    pub(super) admin: SocketAddr,
+    pub(super) peer: SocketAddr,
+    pub(super) metrics: SocketAddr,
+}
+
+pub(super) struct Listeners {
+    client: Listener,
+    admin: Listener,
+    peer: Listener,
+    metrics: Listener,
+}
+
+impl Listeners {
+    pub(super) async fn bind(config: &Config, tls: Option<&Tls>) -> Result<Self, TransportError> {
+        let most = config.limits.max_connections;
+        let for_metrics = tls.filter(|_| config.tls.as_ref().is_some_and(|tls| tls.metrics));
+        Ok(Listeners {
+            client: Listener::bind("client", config.listen_client(), most, tls).await?,
+            admin: Listener::bind("admin", config.listen_admin(), most, tls).await?,
+            peer: Listener::bind("peer", config.listen_peer(), most, tls).await?,
+            metrics: Listener::bind("metrics", config.listen_metrics(), most, for_metrics).await?,
+        })
+    }
+
+    pub(super) fn addresses(&self) -> Addresses {
+        Addresses {
+            client: self.client.address(),
+            admin: self.admin.address(),
+            peer: self.peer.address(),
+            metrics: self.metrics.address(),
+        }
+    }
+}
+
+/// The tasks that serve a node's ports.
+pub(super) struct Servers {
+    pub(super) public: Vec<JoinHandle<()>>,
+    pub(super) internal: Vec<JoinHandle<()>>,
+}
+
+pub(super) fn serve(observer: &Arc<Observer>, listeners: Listeners, health: &Health) -> Servers {
+    let bytes = observer.node.config.limits.max_message_bytes;
+    let tls = observer.node.tls.as_ref();
+    let service = Service::new(observer);
+    macro_rules! public {
+        ($server:ident) => {
+            $server::new(service.clone())
+                .max_decoding_message_size(bytes)
+                .max_encoding_message_size(usize::MAX)
+        };
+    }
+    // A forwarded request contains a client's request and a header, so it may be larger.
+    let forward = ForwardServiceServer::new(service.clone()).max_decoding_message_size(bytes + 64 * 1024);
+
+    let client = transport::spreading(transport::public_server(bytes))
+        .add_service(public!(AccountServiceServer))
+        .add_service(public!(ChangeServiceServer))
+        .add_service(public!(CredentialServiceServer))
+        .add_service(public!(IdentifierServiceServer))
+        .add_service(public!(LifecycleServiceServer));
+    let client = transport::with_standard(client, health);
+    let admin = transport::public_server(bytes)
+        .add_service(public!(AccessServiceServer))
+        .add_service(public!(ClusterServiceServer))
+        .add_service(public!(RealmServiceServer));
+    let admin = transport::with_standard(admin, health);
+    let peer = transport::peer_server()
+        .add_service(transport::only_peers(observer.shard.group.peer_service(), tls))
+        .add_service(transport::only_peers(forward, tls));
+
+    let past = |phase| {
+        let lifecycle = observer.node.lifecycle.clone();
+        async move { lifecycle.reached(phase).await }
+    };
+    let grpc = |name, router, listener, until| {
+        let (stop, fatal) = (past(until), observer.node.fatal.clone());
+        tokio::spawn(async move {
+            if let Err(error) = transport::serve_grpc(router, listener, stop).await {
+                fatal.report(format!("the {name} port can no longer be served: {error}"));
+            }
+        })
+    };
+    let http = {
+        let (stop, probe) = (past(Phase::Stopped), NodeProbe::new(observer));
+        tokio::spawn(async move {
+            if let Err(error) = transport::serve_http(listeners.metrics, probe, stop).await {
+                tracing::error!(error, "the metrics port can no longer be served");
+            }
+        })
+    };
+    let clients = {
+        let (lifecycle, fatal) = (observer.node.lifecycle.clone(), observer.node.fatal.clone());
+        tokio::spawn(async move {
+            if let Err(error) = transport::serve_clients(client, listeners.client, lifecycle).await {
+                fatal.report(format!("the client port can no longer be served: {error}"));
+            }
+        })
+    };
+    Servers {
+        public: vec![clients, grpc("admin", admin, listeners.admin, Phase::Stopping)],
+        internal: vec![grpc("peer", peer, listeners.peer, Phase::Stopped), http],
+    }
+}

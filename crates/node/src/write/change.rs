@@ -1,0 +1,142 @@
+//! Changes of rows that no request about an account makes: rules, records and sweeps.
+//!
+//! The leader reads the rows, decides, and proposes the new rows with guards for those that it has
+//! read. If another change came first, a guard fails, and the leader decides again.
+
+use std::sync::Arc;
+
+use holdfast_machine::Mutation;
+use holdfast_markers::reached;
+use holdfast_storage::engine::{EngineError, View};
+use holdfast_wire::status::Reason;
+
+use super::proposal::{ProposalOutcome, leading, proposal_outcome, propose};
+use super::{Writer, feature_level};
+use crate::base::deadline::Deadline;
+use crate::base::failure::Failure;
+use crate::shard::reads::read_barrier;
+
+/// How many times a change is attempted while other requests change its rows, too.
+const ATTEMPTS: u32 = 5;
+
+/// The rows on which a change is decided.
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum Basis {
+    /// Those that this node has applied. A leader that was deposed without noticing may lack some
+    /// changes, but it cannot write either.
+    Applied,
+    /// All that were acknowledged. An answer that writes nothing, such as a stale etag, needs this.
+    Acknowledged(Deadline),
+}
+
+/// What a change has decided: the rows to write, if any, and the value for its caller.
+pub(crate) struct Decision<T> {
+    mutation: Option<Mutation>,
+    level: Option<(u32, Deadline)>,
+    value: T,
+}
+
+impl<T> Decision<T> {
+    /// The rows stay as they are.
+    pub(crate) fn keep(value: T) -> Self {
+        Decision {
+            mutation: None,
+            level: None,
+            value,
+        }
+    }
+
+    pub(crate) fn write(mutation: Mutation, value: T) -> Self {
+        let mutation = Some(mutation);
+        Decision {
+            mutation,
+            ..Decision::keep(value)
+        }
+    }
+
+    /// The rows are written only if the cluster has this feature level, or gets it in time.
+    pub(crate) fn needing(self, level: u32, deadline: Deadline) -> Self {
+        let level = Some((level, deadline));
+        Decision { level, ..self }
+    }
+}
+
+/// The result of a change.
+pub(crate) struct Changed<T> {
+    /// The value of the last decision.
+    pub(crate) value: T,
+    /// The log index at which the rows are as decided.
+    pub(crate) index: u64,
+    pub(crate) is_written: bool,
+}
+
+impl Writer {
+    /// Changes rows as `decide` says. It may be called more than once, so it must have no effects.
+    /// `what` names the rows for people. This node must lead.
+    pub(crate) async fn change<T>(
+        &self,
+        what: &str,
+        basis: Basis,
+        decide: impl Fn(&Arc<dyn View>) -> Result<Decision<T>, Failure>,
+    ) -> Result<Changed<T>, Failure> {
+        let shard = &self.shard;
+        for _ in 0..ATTEMPTS {
+            if let Basis::Acknowledged(deadline) = basis {
+                read_barrier(shard, deadline).await?;
+            }
+            let term = leading(shard)?;
+            let view = shard.group.view_at();
+            let (view, mut index) = view.map_err(|error| shard.stop_on_unreadable_row(&error))?;
+            let Decision {
+                mutation,
+                level,
+                value,
+            } = decide(&view)?;
+            drop(view);
+            if let Some((level, deadline)) = level {
+                feature_level::ensure_level(self, level, deadline).await?;
+            }
+            let is_written = mutation.is_some();
+            if let Some(mutation) = mutation {
+                match proposal_outcome(propose(self, mutation, term).await)? {
+                    ProposalOutcome::Applied { index: applied } => index = applied,
+                    ProposalOutcome::LookAgain => {
+                        reached!("change.decided-again");
+                        continue;
+                    }
+                }
+            }
+            return Ok(Changed {
+                value,
+                index,
+                is_written,
+            });
+        }
+        let why = format!("other requests keep changing {what}");
+        Err(Failure::new(Reason::Contention, why))
+    }
+
+    /// Carries out a step of a sweep, which reads rows that requests change all the time. Returns
+    /// whether rows were written. `step` returns `None` if nothing is left to do.
+    ///
+    /// If a request came first, the sequencer repeats the step between two requests. It is not done
+    /// there at once, because all requests would have to wait for it. Sweeps need feature level 2,
+    /// so there is a sequencer.
+    pub(crate) async fn sweep_step(
+        &self,
+        step: impl Fn(&dyn View) -> Result<Option<Mutation>, EngineError> + Send + Sync + 'static,
+    ) -> Result<bool, Failure> {
+        let shard = &self.shard;
+        let term = leading(shard)?;
+        let mutation = step(&*shard.group.view()).map_err(|error| shard.stop_on_unreadable_row(&error))?;
+        let Some(mutation) = mutation else {
+            return Ok(false);
+        };
+        let mut outcome = proposal_outcome(propose(self, mutation, term).await)?;
+        if matches!(outcome, ProposalOutcome::LookAgain) {
+            reached!("indexing.step-repeated");
+            outcome = proposal_outcome(self.queue.make(Box::new(step), term).await)?;
+        }
+        Ok(matches!(outcome, ProposalOutcome::Applied { .. }))
+    }
+}

@@ -1,0 +1,163 @@
+//! The evaluation of a request on the leader, and the answer that follows from it.
+
+use holdfast_accounts::{
+    self as accounts, EvaluateError, Evaluation, Operation, Outcome, Plan, Request, Right,
+};
+use holdfast_storage::schema::RowView;
+use holdfast_types::{Millis, Rejection, Role};
+use holdfast_wire::status::{Problem, Reason};
+
+use crate::base::failure::Failure;
+use crate::base::metric_definitions::EVALUATIONS_TOTAL;
+use crate::node::Node;
+use crate::shard::{Shard, rules};
+use crate::write::jobs::{Answer, Done};
+
+/// How many times a request is evaluated before it fails because of contention.
+pub(crate) const ATTEMPTS: u32 = 6;
+
+/// Evaluates the request on these rows, at this time. Fails if its caller lacks the rights for what
+/// it would do.
+pub(crate) fn evaluate_on(
+    shard: &Shard,
+    rows: &RowView,
+    wall: Millis,
+    log_clock: Millis,
+    request: &Request,
+) -> Result<Result<Evaluation, Rejection>, Failure> {
+    let context = accounts::Context {
+        realm: rows.realm(),
+        now: wall.max(log_clock),
+        log_clock,
+    };
+    match accounts::evaluate(rows, &context, request) {
+        Ok(evaluation) => {
+            if let Evaluation::Propose(plan) = &evaluation {
+                allow(shard, request, plan)?;
+            }
+            Ok(Ok(evaluation))
+        }
+        Err(EvaluateError::Rejected(rejection)) => Ok(Err(rejection)),
+        Err(EvaluateError::View(error)) => Err(shard.stop_on_unreadable_row(&error)),
+        Err(EvaluateError::Inconsistent(what)) => {
+            let trace_id = &request.actor.trace_id;
+            tracing::error!(what, trace_id, "stored rows contradict each other");
+            Err(Failure::new(
+                Reason::Internal,
+                "stored rows contradict each other; see the node's log",
+            ))
+        }
+    }
+}
+
+/// Refuses a plan whose effects need a role that its caller lacks. Every change of an account
+/// passes here, so no method is a detour around the role of another.
+fn allow(shard: &Shard, request: &Request, plan: &Plan) -> Result<(), Failure> {
+    plan.rights.iter().try_for_each(|right| {
+        let roles: &[Role] = match right {
+            Right::LetIn => &[Role::Login],
+            Right::Hold => &[],
+        };
+        rules::require(shard, &request.caller, roles)
+    })
+}
+
+/// Refuses a request that adds data while the disks are nearly full.
+pub(crate) fn room_for(node: &Node, request: &Request) -> Result<(), Failure> {
+    match request.operation {
+        Operation::Create(_) | Operation::Import { .. } | Operation::Restore { .. } => node.room_to_grow(),
+        _ => Ok(()),
+    }
+}
+
+/// The answer to a request whose plan is applied at `index`.
+pub(crate) fn applied(plan: Plan, request: &Request, index: u64) -> Result<Done, Failure> {
+    match (plan.outcome, plan.account_after) {
+        (Outcome::Done { revision, action, .. }, Some(account)) => Ok(Done {
+            account,
+            revision,
+            action,
+            realm: request.realm,
+            index,
+        }),
+        (Outcome::Refused { refusal, .. }, _) => Err(Problem::refused(&refusal, &request.operation).into()),
+        (Outcome::Done { .. }, None) => Err(Failure::new(
+            Reason::Internal,
+            "an accepted change has no account; see the node's log",
+        )),
+    }
+}
+
+/// The answer to a request that an earlier call carried out.
+pub(crate) fn replayed(
+    shard: &Shard,
+    rows: &RowView,
+    request: &Request,
+    record: accounts::RequestRecord,
+) -> Result<Done, Failure> {
+    let (account, revision, action) = match record.outcome {
+        Outcome::Refused { refusal, .. } => {
+            return Err(Problem::refused(&refusal, &request.operation).into());
+        }
+        Outcome::Done {
+            account,
+            revision,
+            action,
+        } => (account, revision, action),
+    };
+    let found =
+        accounts::View::account(rows, &account).map_err(|error| shard.stop_on_unreadable_row(&error))?;
+    let Some(found) = found else {
+        return Err(Failure::new(
+            Reason::Internal,
+            "a recorded change has no account; see the node's log",
+        ));
+    };
+    // This view is `rows` or a later one, so its log index includes everything in `rows`.
+    let (_, index) = shard
+        .group
+        .view_at()
+        .map_err(|error| shard.stop_on_unreadable_row(&error))?;
+    Ok(Done {
+        account: found.value,
+        revision,
+        action,
+        realm: request.realm,
+        index,
+    })
+}
+
+/// The failure for a rejected request. If the request id is expired or from the future, the failure
+/// includes the creation time in the id and this node's time. With these, the caller can find out
+/// whether the clock of its machine is wrong.
+pub(crate) fn rejected(shard: &Shard, request: &Request, rejection: &Rejection) -> Failure {
+    let problem = Problem::rejected(rejection);
+    match (rejection, request.request_id) {
+        (Rejection::RequestIdExpired { .. } | Rejection::RequestIdFromFuture { .. }, Some(id)) => problem
+            .fact("birth_ms", id.birth().0)
+            .fact("now_ms", shard.wall().0)
+            .into(),
+        _ => problem.into(),
+    }
+}
+
+/// The failure of a request that was evaluated too often.
+pub(crate) fn contended() -> Failure {
+    count("contended");
+    Failure::new(
+        Reason::Contention,
+        "other requests kept changing the same records; this request had no effect",
+    )
+}
+
+/// The outcome of an evaluation with this answer from [`applied`], for the metrics.
+pub(crate) fn outcome(answer: &Answer) -> &'static str {
+    match answer {
+        Ok(_) => "applied",
+        Err(_) => "refused",
+    }
+}
+
+pub(crate) fn count(outcome: &'static str) {
+    metrics::counter!(EVALUATIONS_TOTAL, "outcome" => outcome).increment(1);
+}

@@ -1,0 +1,111 @@
+//! Proposals: how the leader gets something into the log, and learns what became of it.
+
+use std::time::Duration;
+
+use holdfast_consensus::{Committed, EncodedCommand, ProposeError};
+use holdfast_machine::{Body, Command, Mutation, Reply};
+use holdfast_markers::reached;
+use holdfast_storage::command;
+use holdfast_types::Rejection;
+use holdfast_wire::status::{Problem, Reason};
+
+use crate::base::deadline::Deadline;
+use crate::base::failure::Failure;
+use crate::base::stages::{self, Stage};
+use crate::shard::Shard;
+use crate::write::Writer;
+
+/// How long to wait for a proposal. Only a leader that is cut off without noticing takes this long.
+pub(crate) const PROPOSAL_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// The term in which this node may evaluate and propose.
+pub(crate) fn leading(shard: &Shard) -> Result<u64, Failure> {
+    let leadership = shard.leadership();
+    if !leadership.is_me || !leadership.ready {
+        return Err(shard.not_leader());
+    }
+    let log_clock = shard.group.state().stamp.millis();
+    if !shard
+        .node
+        .clock_guard
+        .may_stamp(shard.node.clock.now(), log_clock)
+    {
+        reached!("clock.refused-to-stamp");
+        return Err(Failure::new(
+            Reason::ClockSkew,
+            "the leader's clock differs too much from its peers' clocks, or has not been compared with them yet",
+        ));
+    }
+    Ok(leadership.term)
+}
+
+/// Proposes a mutation in this term, and waits for its outcome.
+pub(super) async fn propose(
+    writer: &Writer,
+    mutation: Mutation,
+    term: u64,
+) -> Result<Committed, ProposeError> {
+    stages::enter(Stage::Commit);
+    if writer.shard.uses_sequencer() {
+        return writer.queue.propose(mutation, term).await;
+    }
+    let deadline = Deadline::after(PROPOSAL_TIMEOUT);
+    propose_entry(&writer.shard, Body::Mutate(mutation), term, deadline).await
+}
+
+/// Proposes a log entry of its own in this term, and waits for its outcome.
+pub(crate) async fn propose_entry(
+    shard: &Shard,
+    body: Body,
+    term: u64,
+    deadline: Deadline,
+) -> Result<Committed, ProposeError> {
+    let command = Command {
+        epoch: shard.group.state().epoch,
+        wall: shard.wall(),
+        body,
+    };
+    let encoded = EncodedCommand(command::encode(&command));
+    shard.group.propose(encoded, term, deadline.at()).await
+}
+
+/// The definite outcome of a proposal.
+pub(super) enum ProposalOutcome {
+    /// The proposal took effect at this index.
+    Applied {
+        /// The log index.
+        index: u64,
+    },
+    /// The proposal had no effect, because another change came first. The request must be evaluated
+    /// again.
+    LookAgain,
+}
+
+/// The definite outcome of a proposal, or the failure for the caller.
+pub(super) fn proposal_outcome(result: Result<Committed, ProposeError>) -> Result<ProposalOutcome, Failure> {
+    match result {
+        Ok(Committed {
+            index,
+            reply: Reply::Applied { .. },
+        }) => Ok(ProposalOutcome::Applied { index }),
+        Ok(Committed {
+            reply: Reply::GuardFailed { .. } | Reply::WrongEpoch { .. },
+            ..
+        }) => Ok(ProposalOutcome::LookAgain),
+        Ok(Committed {
+            reply: Reply::RequestExpired { floor },
+            ..
+        }) => {
+            reached!("write.request-expired-at-apply");
+            Err(Rejection::RequestIdExpired { oldest: floor }.into())
+        }
+        Err(ProposeError::NotAppended { .. }) => Err(Failure::new(
+            Reason::NotLeader,
+            "this node lost leadership before it could propose",
+        )),
+        Err(ProposeError::Unknown { why }) => {
+            tracing::debug!(why, "the outcome of a proposal is unknown");
+            Err(Problem::outcome_unknown().into())
+        }
+    }
+}
