@@ -1,8 +1,9 @@
 //! The `holdfast` command: `serve` runs a node, `demo` runs a small cluster, `cert` creates
 //! certificates, and most other commands talk to a cluster.
 //!
-//! Each command has a file under [`commands`], and [`terminal`] has what they share: options,
-//! output and exit codes. The formats of files are in the crate `holdfast-formats`, and the
+//! Each command has a file under [`commands`], and a folder beside it for code that only it uses.
+//! [`terminal`] has what all commands share: options, output and exit codes. [`serve`] is the
+//! process around a node. The formats of files are in the crate `holdfast-formats`, and the
 //! destinations of changes in `holdfast-sinks`. RocksDB is linked only here and in
 //! `storage-rocksdb`.
 #![forbid(unsafe_code)]
@@ -13,9 +14,9 @@
 mod terminal;
 
 mod commands;
-mod data_dir;
 #[cfg(test)]
 mod page_examples;
+mod serve;
 
 use clap::{Parser, Subcommand};
 

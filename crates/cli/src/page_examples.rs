@@ -11,7 +11,7 @@ use holdfast_formats::read::one_account;
 use shlex::Shlex;
 
 use crate::Cli;
-use crate::commands::serve;
+use crate::serve::settings;
 
 /// README.md, CHANGELOG.md and the pages in `docs/`, with their text.
 fn pages() -> Vec<(PathBuf, String)> {
@@ -120,7 +120,7 @@ fn every_configuration_is_valid() {
             // `Cargo.toml`.
             if block.contains("[node]") {
                 fs::write(&file, block).unwrap();
-                if let Err(failure) = serve::configuration(&file) {
+                if let Err(failure) = settings::configuration(&file) {
                     panic!("{}: {}", path.display(), failure.message);
                 }
                 valid += 1;

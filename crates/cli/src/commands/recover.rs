@@ -15,8 +15,7 @@ use serde_json::{Value, json};
 use tokio::net::TcpStream;
 
 use super::backup::{open_engine, with_advice};
-use crate::commands::serve;
-use crate::data_dir;
+use crate::serve::{data_dir, settings};
 use crate::terminal::args::Global;
 use crate::terminal::exit::{Exit, Failure};
 use crate::terminal::output;
@@ -49,7 +48,7 @@ pub(crate) struct Recover {
 
 /// Runs the command.
 pub(crate) async fn run(recover: &Recover, global: &Global) -> Result<(), Failure> {
-    let config = serve::configuration(&recover.config)?;
+    let config = settings::configuration(&recover.config)?;
     if !recover.from.join("FORMAT").exists() {
         let why = format!("{} is not the data directory of a node", recover.from.display());
         return Err(Failure::usage(why));

@@ -1,138 +1,36 @@
-//! `holdfast serve`: runs a node until it receives a signal to stop.
+//! The process around a node: its [`settings`], its log, its [`data_dir`] and its signals.
 //!
-//! Settings come from several sources. Each overrides the previous one: built-in defaults, the TOML
-//! file, environment variables (`HOLDFAST_RAFT__HEARTBEAT_MS` for `raft.heartbeat_ms`), `--set`,
-//! and the other flags.
+//! [`run`] opens RocksDB, starts the node, and waits until a signal stops it or it fails. Commands
+//! that create the data of a node, such as `backup restore`, use the same settings and directory.
 
+pub(crate) mod data_dir;
 mod invisible;
 mod log_level;
 mod logging;
 mod mistakes;
 mod rebuild;
-mod settings;
+pub(crate) mod settings;
 
 use std::io::{IsTerminal, stderr, stdin, stdout};
 use std::panic::AssertUnwindSafe;
-use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use clap::Args;
 use holdfast_node::{Config, NodeHandle, StartError, SystemClock};
 use holdfast_storage::engine::says_disk_full;
 use holdfast_storage_rocksdb::OpenOptions;
-use rebuild::Rebuild;
 use rustix::fs::Mode;
-use serde_json::json;
 use tokio::signal::unix::{Signal, SignalKind};
 
 use self::logging::Filter;
-use self::settings::{merge, valid};
-use crate::data_dir;
+use self::rebuild::Rebuild;
 use crate::terminal::exit::{Exit, Failure};
-use crate::terminal::output::{self, Format};
 use crate::terminal::signals::{self, Signals};
 
-/// Run a node.
-///
-/// Settings come from the configuration file, environment variables such as
-/// HOLDFAST_RAFT__HEARTBEAT_MS for `raft.heartbeat_ms`, `--set`, and the other options. Each of
-/// these overrides the previous one.
-#[derive(Debug, Default, Args)]
-pub(crate) struct Serve {
-    /// Configuration file of the node (TOML; `-`: standard input).
-    #[arg(long, short, value_name = "FILE", env = "HOLDFAST_CONFIG")]
-    config: Option<PathBuf>,
-    /// Check the configuration, report all errors, and exit.
-    #[arg(long)]
-    check_config: bool,
-    /// Allow addresses other than loopback without TLS. Everyone with access to the ports can then
-    /// read and change all data.
-    #[arg(long)]
-    insecure: bool,
-    /// Override `node.id`.
-    #[arg(long, value_name = "N")]
-    node_id: Option<u64>,
-    /// Override `node.data_dir`.
-    #[arg(long, value_name = "DIR")]
-    data_dir: Option<PathBuf>,
-    /// Override `log.format`: human or json.
-    #[arg(long, value_name = "FORMAT")]
-    log_format: Option<String>,
-    /// Override `log.level`, for example with `info` or `info,holdfast_consensus=debug`.
-    #[arg(long, value_name = "LEVEL")]
-    log_level: Option<String>,
-    /// Override any setting, as in `--set raft.heartbeat_ms=50`. May be repeated.
-    #[arg(long = "set", value_name = "SETTING=VALUE", value_parser = crate::terminal::args::pair)]
-    settings: Vec<(String, String)>,
-    /// Stop when this process, the parent, has ended. For `holdfast demo`.
-    #[arg(long, value_name = "PID", hide = true)]
-    end_with: Option<u32>,
-}
-
-/// Runs the node.
-pub(crate) fn run(serve: &Serve, format: Format) -> Result<(), Failure> {
-    let settings = merge(serve, std::env::vars());
-    if serve.check_config {
-        return check(serve, settings, format);
-    }
-    // With a JSON log, the last line has to be JSON as well, whatever ended the node.
-    let json = match &settings {
-        Ok(settings) => settings
-            .get_string("log.format")
-            .is_ok_and(|format| format == "json"),
-        Err(_) => serve.log_format.as_deref() == Some("json"),
-    };
-    let ended = settings.and_then(|settings| run_node(serve, settings));
-    ended.map_err(|failure| if json { failure.logged() } else { failure })
-}
-
-/// Reads the configuration of a node, for a command that does not start it. Settings come from the
-/// same sources as for `serve`, but not from options of the command line.
-pub(crate) fn configuration(file: &Path) -> Result<Config, Failure> {
-    let serve = Serve {
-        config: Some(file.to_owned()),
-        // No port is opened, so it does not matter who could reach it.
-        insecure: true,
-        ..Serve::default()
-    };
-    let settings = merge(&serve, std::env::vars())?;
-    let (config, warnings) = valid(&serve, settings)?;
-    for warning in warnings {
-        note!("warning: {warning}");
-    }
-    Ok(config)
-}
-
-/// Checks whether a node could run with these settings.
-fn check(serve: &Serve, settings: Result<config::Config, Failure>, format: Format) -> Result<(), Failure> {
-    let (config, mut warnings) = valid(serve, settings?)?;
-    let refused = |error: StartError| Failure::usage(error.to_string());
-    holdfast_node::check_certificates(&config).map_err(refused)?;
-    warnings.extend(holdfast_node::certificate_warnings(&config).map_err(refused)?);
-    warnings.extend(holdfast_node::backup_warning(&config));
-    if format == Format::Human {
-        for warning in &warnings {
-            // If standard error is closed, the warning is lost, but the result is still printed.
-            note!("warning: {warning}");
-        }
-    }
-    let document = json!({ "ok": true, "node_id": config.node.id, "warnings": warnings });
-    output::result(format, &document, || {
-        format!(
-            "configuration is valid: node {} of cluster {}, client port {}, admin port {}, data in {}",
-            config.node.id,
-            config.cluster.id,
-            config.listen_client(),
-            config.listen_admin(),
-            config.node.data_dir.display()
-        )
-    })
-}
-
-fn run_node(serve: &Serve, settings: config::Config) -> Result<(), Failure> {
-    let (config, warnings) = valid(serve, settings)?;
-    if let Some(parent) = serve.end_with {
+/// Runs a node until it stops. `warnings` are logged first. With a `parent`, the node also stops when
+/// that process has ended.
+pub(crate) fn run(config: Config, warnings: Vec<String>, parent: Option<u32>) -> Result<(), Failure> {
+    if let Some(parent) = parent {
         end_with(parent)?;
     }
     // The node's files contain personal data, so only its own user gets access.

@@ -1,19 +1,50 @@
 //! Reads a node's settings from all their sources, and checks them.
+//!
+//! Each source overrides the previous one: built-in defaults, the TOML file, environment variables
+//! (`HOLDFAST_RAFT__HEARTBEAT_MS` for `raft.heartbeat_ms`), `--set`, and the other flags.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use holdfast_formats::files::is_stdin;
 use holdfast_formats::text;
 use holdfast_node::Config;
 use serde_json::json;
 
-use super::{Serve, invisible, log_level, mistakes};
+use super::{invisible, log_level, mistakes};
 use crate::terminal::exit::Failure;
 
+/// The sources of settings that the command line names.
+#[derive(Debug, Default)]
+pub(crate) struct Sources {
+    /// The TOML file (`-`: standard input).
+    pub(crate) file: Option<PathBuf>,
+    /// The names and values of `--set`.
+    pub(crate) set: Vec<(String, String)>,
+    /// The settings that have a flag of their own. `None`: it was not given.
+    pub(crate) flags: Vec<(&'static str, Option<config::Value>)>,
+}
+
+/// Reads the configuration of a node, for a command that does not start it. Settings come from the
+/// same sources as for `serve`, but not from options of the command line.
+pub(crate) fn configuration(file: &Path) -> Result<Config, Failure> {
+    let sources = Sources {
+        file: Some(file.to_owned()),
+        // No port is opened, so it does not matter who could reach it.
+        flags: vec![("insecure", Some(true.into()))],
+        ..Sources::default()
+    };
+    let settings = merge(&sources, std::env::vars())?;
+    let (config, warnings) = valid(&sources, settings)?;
+    for warning in warnings {
+        note!("warning: {warning}");
+    }
+    Ok(config)
+}
+
 /// Reads and validates the configuration. Returns it with warnings.
-pub(super) fn valid(serve: &Serve, settings: config::Config) -> Result<(Config, Vec<String>), Failure> {
+pub(crate) fn valid(sources: &Sources, settings: config::Config) -> Result<(Config, Vec<String>), Failure> {
     let given = settings.clone().try_deserialize().unwrap_or_default();
-    checked(serve, settings).map_err(|failure| explained(failure, invisible::in_settings("", &given)))
+    checked(sources, settings).map_err(|failure| explained(failure, invisible::in_settings("", &given)))
 }
 
 /// Adds an invisible character to a failure that it may have caused.
@@ -24,7 +55,7 @@ fn explained(mut failure: Failure, invisible: Option<String>) -> Failure {
     failure
 }
 
-fn checked(serve: &Serve, settings: config::Config) -> Result<(Config, Vec<String>), Failure> {
+fn checked(sources: &Sources, settings: config::Config) -> Result<(Config, Vec<String>), Failure> {
     let mut warnings = mistakes::ignored_variables(&settings, std::env::vars());
     let config = read(settings)?;
     warnings.extend(log_level::warning(&config.log.level));
@@ -37,13 +68,13 @@ fn checked(serve: &Serve, settings: config::Config) -> Result<(Config, Vec<Strin
     if listed.is_empty() {
         return Ok((config, warnings));
     }
-    let source = serve
-        .config
+    let source = sources
+        .file
         .as_deref()
         .map_or("the configuration".into(), |path| path.display().to_string());
     let failure = Failure::usage(format!("{source} is invalid:{}", listed.concat()));
     // This is what a first `holdfast serve` after the installation prints.
-    let is_first = serve.config.is_none() && config.node.id == 0;
+    let is_first = sources.file.is_none() && config.node.id == 0;
     Err(match warnings.is_empty() {
         true if is_first => failure.hint(
             "run `holdfast demo` to try Holdfast on this machine. A real node needs --config FILE; docs/deploying.md and \
@@ -59,16 +90,16 @@ fn wrong(error: config::ConfigError) -> Failure {
 }
 
 /// Merges all sources of settings.
-pub(super) fn merge(
-    serve: &Serve,
+pub(crate) fn merge(
+    sources: &Sources,
     environment: impl Iterator<Item = (String, String)>,
 ) -> Result<config::Config, Failure> {
     let mut builder = config::Config::builder();
     let mut text = String::new();
-    if let Some(path) = serve.config.as_deref().filter(|path| is_stdin(path)) {
+    if let Some(path) = sources.file.as_deref().filter(|path| is_stdin(path)) {
         text = text::read(path)?;
         builder = builder.add_source(config::File::from_str(&text, config::FileFormat::Toml));
-    } else if let Some(path) = &serve.config {
+    } else if let Some(path) = &sources.file {
         if !path.exists() {
             return Err(Failure::usage(format!(
                 "the configuration file {} does not exist",
@@ -81,29 +112,16 @@ pub(super) fn merge(
         .separator("__")
         .source(Some(node_settings(environment)));
     builder = builder.add_source(environment.try_parsing(true));
-    for (name, value) in &serve.settings {
+    for (name, value) in &sources.set {
         builder = builder.set_override(name, scalar(value)).map_err(wrong)?;
     }
-    let flags: [(&str, Option<config::Value>); 5] = [
-        ("node.id", serve.node_id.map(Into::into)),
-        (
-            "node.data_dir",
-            serve
-                .data_dir
-                .as_deref()
-                .map(|path: &Path| path.to_string_lossy().into_owned().into()),
-        ),
-        ("log.format", serve.log_format.clone().map(Into::into)),
-        ("log.level", serve.log_level.clone().map(Into::into)),
-        ("insecure", serve.insecure.then_some(true).map(Into::into)),
-    ];
-    for (name, value) in flags {
-        builder = builder.set_override_option(name, value).map_err(wrong)?;
+    for (name, value) in &sources.flags {
+        builder = builder.set_override_option(name, value.clone()).map_err(wrong)?;
     }
     builder.build().map_err(|error| {
         // A pipe cannot be read again.
-        let file = serve
-            .config
+        let file = sources
+            .file
             .as_deref()
             .filter(|path| !is_stdin(path) && path.is_file());
         let text = file.and_then(|path| text::read(path).ok()).unwrap_or(text);
@@ -144,15 +162,13 @@ fn scalar(text: &str) -> config::Value {
 
 #[cfg(test)]
 mod tests {
-    use std::path::PathBuf;
-
     use super::*;
     use crate::terminal::exit::Exit;
 
-    fn serve(config: Option<PathBuf>) -> Serve {
-        Serve {
-            config,
-            ..Serve::default()
+    fn sources(file: Option<PathBuf>) -> Sources {
+        Sources {
+            file,
+            ..Sources::default()
         }
     }
 
@@ -164,8 +180,11 @@ mod tests {
         pairs.into_iter()
     }
 
-    fn load(serve: &Serve, environment: impl Iterator<Item = (String, String)>) -> Result<Config, Failure> {
-        merge(serve, environment).and_then(read)
+    fn load(
+        sources: &Sources,
+        environment: impl Iterator<Item = (String, String)>,
+    ) -> Result<Config, Failure> {
+        merge(sources, environment).and_then(read)
     }
 
     #[test]
@@ -177,7 +196,7 @@ mod tests {
             "[node]\nid = 1\n[raft]\nheartbeat_ms = 60\nelection_timeout_ms_min = 400\n",
         )
         .unwrap();
-        let mut serve = serve(Some(file));
+        let mut sources = sources(Some(file));
         let variables = [
             ("HOLDFAST_RAFT__HEARTBEAT_MS", "70"),
             ("HOLDFAST_NODE__ID", "2"),
@@ -186,7 +205,7 @@ mod tests {
             ("HOLDFAST_ENDPOINTS", "127.0.0.1:1"),
             ("PATH", "/bin"),
         ];
-        let config = load(&serve, environment(&variables)).unwrap();
+        let config = load(&sources, environment(&variables)).unwrap();
         assert_eq!(
             (
                 config.node.id,
@@ -204,14 +223,16 @@ mod tests {
             "8c1f1e0c-6d0b-4b57-9a42-6f3f0d2f5a10"
         );
 
-        serve.settings = vec![
+        sources.set = vec![
             ("raft.heartbeat_ms".into(), "80".into()),
             ("log.level".into(), "debug".into()),
         ];
-        serve.node_id = Some(3);
-        serve.insecure = true;
-        serve.data_dir = Some("elsewhere".into());
-        let config = load(&serve, environment(&variables)).unwrap();
+        sources.flags = vec![
+            ("node.id", Some(3.into())),
+            ("insecure", Some(true.into())),
+            ("node.data_dir", Some("elsewhere".into())),
+        ];
+        let config = load(&sources, environment(&variables)).unwrap();
         assert_eq!(
             (config.node.id, config.raft.heartbeat_ms, config.insecure),
             (3, 80, true)
@@ -233,12 +254,16 @@ mod tests {
             "[raft\n",
         ] {
             std::fs::write(&file, text).unwrap();
-            let failure = load(&serve(Some(file.clone())), environment(&[])).unwrap_err();
+            let failure = load(&sources(Some(file.clone())), environment(&[])).unwrap_err();
             assert_eq!(failure.exit, Exit::Usage, "{text}");
         }
-        let missing = load(&serve(Some("no/such/file.toml".into())), environment(&[])).unwrap_err();
+        let missing = load(&sources(Some("no/such/file.toml".into())), environment(&[])).unwrap_err();
         assert_eq!(missing.exit, Exit::Usage);
-        let misspelt = load(&serve(None), environment(&[("HOLDFAST_RAFT__HARTBEAT_MS", "1")])).unwrap_err();
+        let misspelt = load(
+            &sources(None),
+            environment(&[("HOLDFAST_RAFT__HARTBEAT_MS", "1")]),
+        )
+        .unwrap_err();
         assert!(misspelt.message.contains("hartbeat_ms"), "{}", misspelt.message);
     }
 
@@ -261,8 +286,8 @@ mod tests {
             ),
         ] {
             std::fs::write(&file, text).unwrap();
-            let serve = serve(Some(file.clone()));
-            let read = merge(&serve, environment(&[])).and_then(|settings| valid(&serve, settings));
+            let sources = sources(Some(file.clone()));
+            let read = merge(&sources, environment(&[])).and_then(|settings| valid(&sources, settings));
             let message = read.unwrap_err().message;
             assert!(message.contains(expected), "{message}");
         }

@@ -9,8 +9,7 @@ use serde_json::json;
 
 use super::copy_progress::CopyProgress;
 use super::{Selected, new_cluster, open_engine, with_advice};
-use crate::commands::serve;
-use crate::data_dir;
+use crate::serve::{data_dir, settings};
 use crate::terminal::args::Global;
 use crate::terminal::exit::{Exit, Failure};
 use crate::terminal::output;
@@ -43,7 +42,7 @@ pub(crate) struct Restore {
 /// Runs the command.
 pub(super) async fn run(restore: &Restore, global: &Global) -> Result<(), Failure> {
     let keys = restore.selected.keys()?;
-    let config = serve::configuration(&restore.config)?;
+    let config = settings::configuration(&restore.config)?;
     let found = restore.selected.find().await?;
     let manifest = &found.manifest;
     let cluster = new_cluster(&config, &manifest.cluster_id)?;
