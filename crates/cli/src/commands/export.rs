@@ -96,6 +96,11 @@ enum FileFormat {
     Parquet,
 }
 
+/// The file beside an export that has its position and the realm's rules.
+pub(super) fn position_file(export: &Path) -> PathBuf {
+    beside(export, ".position.json")
+}
+
 /// A running export.
 struct Work<'a> {
     export: &'a Export,
@@ -180,7 +185,7 @@ pub(crate) async fn run(export: &Export, global: &Global) -> Result<(), Failure>
             thousands(exported.accounts),
             one_or_many(exported.accounts, "account", "accounts"),
             path.display(),
-            beside(path, ".position.json").display()
+            position_file(path).display()
         )
     })
     .map_err(|failure| failure.after("the export is complete"))?;
@@ -284,7 +289,7 @@ impl Work<'_> {
         let exported = self.copy(export, Writer::new(|| Ok(file)), path).await?;
         // Remove the old position first: after a crash, no position is better than the position of
         // another export.
-        let position_path = beside(path, ".position.json");
+        let position_path = position_file(path);
         let _ = std::fs::remove_file(&position_path);
         draft.publish().map_err(failed)?;
         files::replace(&position_path, format!("{}\n", exported.position).as_bytes())

@@ -10,7 +10,6 @@ use holdfast_formats::json::time_text;
 use holdfast_node::Config;
 use holdfast_types::{ShardId, counted};
 use holdfast_wire::convert::time::timestamp;
-use rustix::fs::Mode;
 use serde_json::{Value, json};
 use tokio::net::TcpStream;
 
@@ -76,8 +75,7 @@ async fn create(recover: &Recover, config: &Config, global: &Global) -> Result<(
         });
     }
 
-    // The node's files contain personal data, so only their owner gets access.
-    rustix::process::umask(Mode::RWXG | Mode::RWXO);
+    data_dir::keep_new_files_private();
     let directory = &config.node.data_dir;
     data_dir::create(directory)?;
     let copied = engine.checkpoint(directory).await;

@@ -9,12 +9,12 @@ use base64::engine::general_purpose::STANDARD;
 use clap::{Args, ValueEnum};
 use holdfast_client::v1;
 use holdfast_client::v1::watch_accounts_request::Start;
-use holdfast_formats::files::beside;
 use holdfast_formats::json::{change_kind, state};
 use holdfast_sinks::{ChangeFormat, CursorFile, Destination, Lines, Options, Sink, follow};
 use prost_types::Timestamp;
 use tokio::signal::unix::SignalKind;
 
+use crate::commands::export::position_file;
 use crate::terminal::args::{Global, Why, field_name, not_empty, since};
 use crate::terminal::exit::Failure;
 use crate::terminal::signals;
@@ -215,7 +215,7 @@ impl Watch {
 
 /// The consistency token in the position of an export.
 fn exported_token(export: &Path) -> Result<Vec<u8>, Failure> {
-    let path = beside(export, ".position.json");
+    let path = position_file(export);
     let text = std::fs::read_to_string(&path).map_err(|error| Failure::io(path.display(), &error))?;
     let position: Option<serde_json::Value> = serde_json::from_str(&text).ok();
     let token = position.and_then(|position| {

@@ -3,7 +3,15 @@
 use std::os::unix::fs::{MetadataExt, PermissionsExt, lchown};
 use std::path::Path;
 
+use rustix::fs::Mode;
+
 use crate::terminal::exit::Failure;
+
+/// From now on, only their owner gets access to the files that this process creates. The files of a
+/// node or a backup contain personal data.
+pub(crate) fn keep_new_files_private() {
+    rustix::process::umask(Mode::RWXG | Mode::RWXO);
+}
 
 /// Creates the data directory. A failure is a mistake in the configuration, not a risk for data.
 pub(crate) fn create(path: &Path) -> Result<(), Failure> {

@@ -19,7 +19,6 @@ use std::sync::atomic::Ordering;
 use holdfast_node::{Config, NodeHandle, StartError, SystemClock};
 use holdfast_storage::engine::says_disk_full;
 use holdfast_storage_rocksdb::OpenOptions;
-use rustix::fs::Mode;
 use tokio::signal::unix::{Signal, SignalKind};
 
 use self::logging::Filter;
@@ -33,8 +32,7 @@ pub(crate) fn run(config: Config, warnings: Vec<String>, parent: Option<u32>) ->
     if let Some(parent) = parent {
         end_with(parent)?;
     }
-    // The node's files contain personal data, so only its own user gets access.
-    rustix::process::umask(Mode::RWXG | Mode::RWXO);
+    data_dir::keep_new_files_private();
     data_dir::create(&config.node.data_dir)?;
     let filter = logging::start(&config.log)?;
     for warning in warnings {

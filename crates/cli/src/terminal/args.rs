@@ -9,9 +9,10 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use clap::Args;
 use holdfast_client::{CallOptions, Client, ClientConfig, TlsOptions, v1};
+use holdfast_wire::convert::time;
 
 pub(crate) use self::values::{
-    duration, duration_message, duration_with_unit, entries, field_name, not_empty, pair, since, token_text,
+    duration, duration_with_unit, entries, field_name, not_empty, pair, since, token_text,
 };
 use crate::terminal::exit::Failure;
 use crate::terminal::output::Format;
@@ -288,7 +289,7 @@ impl Freshness {
                 .map_err(|error| Failure::usage(format!("--token is not base64: {error}")))?,
         };
         let mode = self.stale.map(|age| {
-            let max_staleness = (!age.is_zero()).then(|| duration_message(age));
+            let max_staleness = (!age.is_zero()).then(|| time::duration(age));
             v1::consistency::Mode::Stale(v1::StaleRead { max_staleness })
         });
         Ok(Some(v1::Consistency {

@@ -6,7 +6,6 @@ use serde_json::Value;
 use super::Service;
 use super::draft::{Draft, with_plus};
 use super::fields::{self, Fields};
-use super::left_out::NO_FIELD;
 use super::names;
 use super::password::Parts;
 
@@ -83,16 +82,8 @@ pub(super) fn read(draft: &mut Draft, mut fields: Fields) -> Result<(), String> 
     draft.moment("last_login_at", fields.take("last_login"));
     take_credentials(draft, &mut fields)?;
     draft.take_profile(&mut fields);
-    for name in BOOKKEEPING {
-        if let Some(value) = fields.take(name) {
-            draft.rest.leave_out(name, &value, NO_FIELD);
-        }
-    }
     // The remaining fields are metadata, and what other providers said about the user.
-    for (name, value) in fields.rest() {
-        draft.field(&name, value)?;
-    }
-    Ok(())
+    draft.take_remaining(fields, &BOOKKEEPING)
 }
 
 /// The user's id as in Auth0's tokens, such as `auth0|64b7…`. An export of password hashes has only

@@ -5,7 +5,6 @@ use super::Service;
 use super::bar::{self, Effect};
 use super::draft::{Draft, with_plus};
 use super::fields::{self, Fields};
-use super::left_out::NO_FIELD;
 use super::names;
 
 /// Fields that Cognito keeps only for its own use.
@@ -60,15 +59,7 @@ pub(super) fn read(draft: &mut Draft, mut fields: Fields) -> Result<(), String> 
     }
     draft.created(fields.take("UserCreateDate"));
     draft.take_profile(&mut fields);
-    for name in BOOKKEEPING {
-        if let Some(value) = fields.take(name) {
-            draft.rest.leave_out(name, &value, NO_FIELD);
-        }
-    }
-    for (name, value) in fields.rest() {
-        draft.field(&name, value)?;
-    }
-    Ok(())
+    draft.take_remaining(fields, &BOOKKEEPING)
 }
 
 /// Turns the list of names and values into fields, so that JSON has the same fields as CSV.

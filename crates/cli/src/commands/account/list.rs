@@ -35,42 +35,60 @@ pub(crate) struct List {
 pub(crate) async fn run(list: &List, global: &Global) -> Result<(), Failure> {
     let client = global.client()?;
     let read_mask = list.fields.mask_of_table(global, &COLUMNS)?;
-    let mut left = if list.limit == 0 { u64::MAX } else { list.limit };
+    print_pages(
+        global.output,
+        list.limit,
+        list.page_size,
+        async |page_size, page_token| {
+            let request = v1::ListAccountsRequest {
+                parent: global.realm_name(),
+                page_size,
+                page_token,
+                states: list.state.iter().map(|state| (*state).into()).collect(),
+                consistency: list.freshness.consistency()?,
+                read_mask: read_mask.clone(),
+            };
+            let page = client.list_accounts(request, &global.call()).await?;
+            Ok((page.accounts, page.next_page_token))
+        },
+    )
+    .await
+}
+
+/// Prints up to `limit` accounts (0: all). `read` gets the size and the token of a page, and returns
+/// its accounts and the token of the next one.
+pub(super) async fn print_pages(
+    format: Format,
+    limit: u64,
+    page_size_max: i32,
+    read: impl AsyncFn(i32, String) -> Result<(Vec<v1::Account>, String), Failure>,
+) -> Result<(), Failure> {
+    let mut left = if limit == 0 { u64::MAX } else { limit };
     let mut page_token = String::new();
-    let mut printer = Printer::new(global.output);
-    let mut more = false;
-    while left > 0 {
-        let request = v1::ListAccountsRequest {
-            parent: global.realm_name(),
-            page_size: list.page_size.min(i32::try_from(left).unwrap_or(i32::MAX)),
-            page_token,
-            states: list.state.iter().map(|state| (*state).into()).collect(),
-            consistency: list.freshness.consistency()?,
-            read_mask: read_mask.clone(),
-        };
-        let page = client.list_accounts(request, &global.call()).await?;
-        for account in page.accounts {
+    let mut printer = Printer::new(format);
+    loop {
+        let page_size = page_size_max.min(i32::try_from(left).unwrap_or(i32::MAX));
+        let (accounts, next) = read(page_size, page_token).await?;
+        for account in accounts {
             printer.add(account)?;
             left -= 1;
         }
-        page_token = page.next_page_token;
-        more = !page_token.is_empty();
-        if !more {
-            break;
+        if left == 0 || next.is_empty() {
+            return printer.finish(!next.is_empty());
         }
+        page_token = next;
     }
-    printer.finish(more)
 }
 
 /// Prints a list of accounts that arrives in pages.
-pub(super) struct Printer {
+struct Printer {
     format: Format,
     rows: Vec<Vec<String>>,
     is_empty: bool,
 }
 
 impl Printer {
-    pub(super) fn new(format: Format) -> Self {
+    fn new(format: Format) -> Self {
         Printer {
             format,
             rows: Vec::new(),
@@ -79,7 +97,7 @@ impl Printer {
     }
 
     /// Prints an account, or keeps it for the table.
-    pub(super) fn add(&mut self, account: v1::Account) -> Result<(), Failure> {
+    fn add(&mut self, account: v1::Account) -> Result<(), Failure> {
         self.is_empty = false;
         let account = AccountJson::from(account);
         match self.format {
@@ -101,7 +119,7 @@ impl Printer {
     }
 
     /// Prints the remaining rows. `more` says that the cluster has further accounts.
-    pub(super) fn finish(mut self, more: bool) -> Result<(), Failure> {
+    fn finish(mut self, more: bool) -> Result<(), Failure> {
         self.print()?;
         if self.format == Format::Json {
             return Ok(());

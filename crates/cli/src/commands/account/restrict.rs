@@ -6,10 +6,11 @@ use clap::Args;
 use holdfast_client::v1;
 use holdfast_client::v1::add_restriction_request::End;
 use holdfast_formats::json;
+use holdfast_wire::convert::time;
 use prost_types::Timestamp;
 
 use super::show;
-use crate::terminal::args::{Change, Global, duration_message, duration_with_unit, not_empty};
+use crate::terminal::args::{Change, Global, duration_with_unit, not_empty};
 use crate::terminal::exit::Failure;
 
 /// Restrict an account, for a while or until the restriction is removed.
@@ -51,7 +52,7 @@ pub(crate) struct Unrestrict {
 
 /// Runs `account restrict`.
 pub(crate) async fn add(restrict: &Restrict, global: &Global) -> Result<(), Failure> {
-    let lasts = restrict.lasts.map(|lasts| End::Duration(duration_message(lasts)));
+    let lasts = restrict.lasts.map(|lasts| End::Duration(time::duration(lasts)));
     let request = v1::AddRestrictionRequest {
         name: global.account_name(&restrict.account),
         code: restrict.code.clone(),

@@ -6,7 +6,7 @@ use holdfast_client::v1::search_accounts_request::Query;
 use holdfast_formats::json::state;
 use prost_types::Timestamp;
 
-use super::list::{COLUMNS, Printer};
+use super::list::{COLUMNS, print_pages};
 use crate::terminal::args::{Freshness, Global, since};
 use crate::terminal::exit::Failure;
 use crate::terminal::fields::Fields;
@@ -66,28 +66,24 @@ impl Search {
 pub(crate) async fn run(search: &Search, global: &Global) -> Result<(), Failure> {
     let client = global.client()?;
     let read_mask = search.fields.mask_of_table(global, &COLUMNS)?;
-    let mut left = if search.limit == 0 { u64::MAX } else { search.limit };
-    let mut page_token = String::new();
-    let mut printer = Printer::new(global.output);
-    let mut more = true;
-    while more && left > 0 {
-        let request = v1::SearchAccountsRequest {
-            parent: global.realm_name(),
-            field: search.field.clone(),
-            query: search.query(),
-            states: search.state.iter().map(|state| (*state).into()).collect(),
-            page_size: PAGE.min(i32::try_from(left).unwrap_or(i32::MAX)),
-            page_token,
-            consistency: search.freshness.consistency()?,
-            read_mask: read_mask.clone(),
-        };
-        let page = client.search_accounts(request, &global.call()).await?;
-        for account in page.accounts {
-            printer.add(account)?;
-            left -= 1;
-        }
-        page_token = page.next_page_token;
-        more = !page_token.is_empty();
-    }
-    printer.finish(more)
+    print_pages(
+        global.output,
+        search.limit,
+        PAGE,
+        async |page_size, page_token| {
+            let request = v1::SearchAccountsRequest {
+                parent: global.realm_name(),
+                field: search.field.clone(),
+                query: search.query(),
+                states: search.state.iter().map(|state| (*state).into()).collect(),
+                page_size,
+                page_token,
+                consistency: search.freshness.consistency()?,
+                read_mask: read_mask.clone(),
+            };
+            let page = client.search_accounts(request, &global.call()).await?;
+            Ok((page.accounts, page.next_page_token))
+        },
+    )
+    .await
 }

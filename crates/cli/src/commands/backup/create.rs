@@ -8,11 +8,11 @@ use holdfast_backup::{Manifest, Pace, Place, SCHEDULED, Source, Writer};
 use holdfast_client::{Client, StateExport, v1};
 use holdfast_formats::json::time_text;
 use prost_types::Timestamp;
-use rustix::fs::Mode;
 
 use super::copy_progress::{self, CopyProgress};
 use super::{document, failed, patience, read_key};
 use crate::commands::cluster::nodes::{self, Found};
+use crate::serve::data_dir;
 use crate::terminal::args::{Global, Why, not_empty};
 use crate::terminal::exit::{Exit, Failure};
 use crate::terminal::output::{self, bytes};
@@ -59,8 +59,7 @@ pub(crate) struct Create {
 /// Runs the command.
 pub(super) async fn run(create: &Create, global: &Global) -> Result<(), Failure> {
     let key = create.key_file.as_deref().map(read_key).transpose()?;
-    // The files contain personal data, so only their owner gets access.
-    rustix::process::umask(Mode::RWXG | Mode::RWXO);
+    data_dir::keep_new_files_private();
     if create
         .name
         .as_ref()

@@ -4,7 +4,6 @@ use std::path::PathBuf;
 
 use clap::Args;
 use holdfast_backup::{digest_text, time_text};
-use rustix::fs::Mode;
 use serde_json::json;
 
 use super::copy_progress::CopyProgress;
@@ -46,8 +45,7 @@ pub(super) async fn run(restore: &Restore, global: &Global) -> Result<(), Failur
     let found = restore.selected.find().await?;
     let manifest = &found.manifest;
     let cluster = new_cluster(&config, &manifest.cluster_id)?;
-    // The node's files contain personal data, so only their owner gets access.
-    rustix::process::umask(Mode::RWXG | Mode::RWXO);
+    data_dir::keep_new_files_private();
     let directory = &config.node.data_dir;
     data_dir::create(directory)?;
     let engine = open_engine(directory).await?;

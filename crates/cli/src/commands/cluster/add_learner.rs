@@ -26,7 +26,7 @@ pub(super) async fn run(add: &AddLearner, global: &Global) -> Result<(), Failure
     let request = v1::AddLearnerRequest {
         node_id: add.node,
         addresses: add.addresses.message(),
-        expected_membership_id: add.guarded.expected_membership_id.clone().unwrap_or_default(),
+        expected_membership_id: add.guarded.expected_id(),
         validate_only: add.guarded.validate_only,
         context: add.guarded.why.context(),
     };

@@ -16,9 +16,24 @@ pub(super) struct Guarded {
     pub(super) validate_only: bool,
     /// Change only if this is the current membership id, as shown by `cluster status`.
     #[arg(long, value_name = "ID", value_parser = not_empty, help_heading = "Change")]
-    pub(super) expected_membership_id: Option<String>,
+    expected_membership_id: Option<String>,
     #[command(flatten)]
     pub(super) why: Why,
+}
+
+impl Guarded {
+    /// The membership id for the request. Empty: any.
+    pub(super) fn expected_id(&self) -> String {
+        self.expected_membership_id.clone().unwrap_or_default()
+    }
+}
+
+/// The members of a shard, as far as the node knows them.
+pub(super) fn members(shard: &v1::ShardStatus) -> &[v1::Member] {
+    shard
+        .membership
+        .as_ref()
+        .map_or(&[], |membership| &membership.members)
 }
 
 /// Addresses of a node.

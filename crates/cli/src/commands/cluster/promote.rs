@@ -24,7 +24,7 @@ pub(crate) struct Promote {
 pub(super) async fn run(promote: &Promote, global: &Global) -> Result<(), Failure> {
     let request = v1::PromoteMemberRequest {
         node_id: promote.node,
-        expected_membership_id: promote.guarded.expected_membership_id.clone().unwrap_or_default(),
+        expected_membership_id: promote.guarded.expected_id(),
         validate_only: promote.guarded.validate_only,
         context: promote.guarded.why.context(),
     };

@@ -24,7 +24,7 @@ pub(crate) struct Remove {
 pub(super) async fn run(remove: &Remove, global: &Global) -> Result<(), Failure> {
     let request = v1::RemoveMemberRequest {
         node_id: remove.node,
-        expected_membership_id: remove.guarded.expected_membership_id.clone().unwrap_or_default(),
+        expected_membership_id: remove.guarded.expected_id(),
         validate_only: remove.guarded.validate_only,
         context: remove.guarded.why.context(),
     };

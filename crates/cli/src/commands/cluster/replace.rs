@@ -32,7 +32,7 @@ pub(super) async fn run(replace: &Replace, global: &Global) -> Result<(), Failur
         old_node_id: replace.old,
         new_node_id: replace.new,
         addresses: replace.addresses.message(),
-        expected_membership_id: replace.guarded.expected_membership_id.clone().unwrap_or_default(),
+        expected_membership_id: replace.guarded.expected_id(),
         validate_only: replace.guarded.validate_only,
         context: replace.guarded.why.context(),
     };

@@ -27,7 +27,7 @@ pub(super) async fn run(set: &SetAddresses, global: &Global) -> Result<(), Failu
     let request = v1::SetMemberAddressesRequest {
         node_id: set.node,
         addresses: set.addresses.message(),
-        expected_membership_id: set.guarded.expected_membership_id.clone().unwrap_or_default(),
+        expected_membership_id: set.guarded.expected_id(),
         validate_only: set.guarded.validate_only,
         context: set.guarded.why.context(),
     };

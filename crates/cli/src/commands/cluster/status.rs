@@ -9,6 +9,7 @@ use serde_json::{Value, json};
 
 use self::document::document;
 use self::table::text;
+use super::membership;
 use super::nodes::{self, Found};
 use crate::terminal::args::Global;
 use crate::terminal::exit::{Exit, Failure};
@@ -80,11 +81,7 @@ fn led(found: &[Found]) -> bool {
 
 /// Whether a majority of the voters has responded to the leader recently.
 pub(super) fn hears_quorum(leader: &v1::ShardStatus) -> bool {
-    let members = leader
-        .membership
-        .as_ref()
-        .map(|membership| membership.members.as_slice())
-        .unwrap_or_default();
+    let members = membership::members(leader);
     let voters: Vec<u64> = members
         .iter()
         .filter(|member| member.role() == v1::MemberRole::Voter)

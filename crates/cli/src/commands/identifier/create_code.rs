@@ -5,11 +5,12 @@ use std::time::Duration;
 use clap::Args;
 use holdfast_client::v1;
 use holdfast_formats::json::time_text;
+use holdfast_wire::convert::time;
 use serde_json::json;
 
 use super::Purpose;
 use crate::commands::account::reference::reference;
-use crate::terminal::args::{Change, Global, duration_message, duration_with_unit, token_text};
+use crate::terminal::args::{Change, Global, duration_with_unit, token_text};
 use crate::terminal::exit::Failure;
 use crate::terminal::output;
 
@@ -46,7 +47,7 @@ pub(super) async fn run(create: &CreateCode, global: &Global) -> Result<(), Fail
         name: global.account_name(&create.account),
         identifier: Some(create.identifier.clone()),
         method: create.method.clone(),
-        ttl: create.ttl.map(duration_message),
+        ttl: create.ttl.map(time::duration),
         purpose: create.purpose.number(),
         replaced_identifier: create.replaces.clone(),
         request_id: create.change.request_id(),

@@ -10,10 +10,10 @@ use std::path::Path;
 use std::time::Duration;
 
 use holdfast_client::{CallOptions, Client, v1};
-use holdfast_formats::files::beside;
 use holdfast_wire::convert::reads::AT_LEAST_FIELD;
 use serde_json::Value;
 
+use crate::commands::export::position_file;
 use crate::commands::realm::rules::{Difference, are_of_first_release, change, differences};
 use crate::terminal::args::Global;
 use crate::terminal::exit::Failure;
@@ -29,7 +29,7 @@ pub(super) async fn compare(
     file: &Path,
     restore: bool,
 ) -> Result<(), Failure> {
-    let beside = beside(file, ".position.json");
+    let beside = position_file(file);
     let Some(exported) = rules_in(&beside) else {
         if restore {
             note!(

@@ -2,9 +2,10 @@
 //! accounts, and a restore applies them.
 
 use holdfast_client::v1;
+use holdfast_wire::convert::time;
 use serde_json::{Value, json};
 
-use crate::terminal::args::{duration, duration_message};
+use crate::terminal::args::duration;
 
 /// Whether the rules are from a node of the first release. Such a node lacks some rules, and cannot
 /// restore accounts.
@@ -89,7 +90,7 @@ pub(crate) fn change(differences: &[Difference]) -> Result<(v1::RealmConfig, Vec
     for Difference { rule, there, .. } in differences {
         let wrong = || format!("{rule}: {there} is not a valid value for this rule");
         let text = || there.as_str().ok_or_else(wrong);
-        let time = || duration(text()?).map(|time| Some(duration_message(time)));
+        let time = || duration(text()?).map(|time| Some(time::duration(time)));
         let number = || {
             let number = there.as_u64().and_then(|number| u32::try_from(number).ok());
             number.ok_or_else(wrong)
@@ -127,7 +128,7 @@ pub(crate) fn change(differences: &[Difference]) -> Result<(v1::RealmConfig, Vec
                     let length = duration(length.as_str().ok_or_else(wrong)?)?;
                     config
                         .quarantine_by_kind
-                        .insert(kind.clone(), duration_message(length));
+                        .insert(kind.clone(), time::duration(length));
                 }
             }
             "passkey_counter_may_reset" => {
@@ -148,10 +149,10 @@ mod tests {
 
     #[test]
     fn rules_can_be_copied_from_one_realm_to_another() {
-        let time = |seconds| Some(duration_message(Duration::from_secs(seconds)));
+        let time = |seconds| Some(time::duration(Duration::from_secs(seconds)));
         let there = v1::RealmConfig {
             quarantine: time(60),
-            deletion_grace: Some(duration_message(Duration::from_millis(1_500))),
+            deletion_grace: Some(time::duration(Duration::from_millis(1_500))),
             request_window: time(3_600),
             max_record_bytes: 2_048,
             unverified: v1::UnverifiedPolicy::HoldOnly.into(),
@@ -195,7 +196,7 @@ mod tests {
     #[test]
     fn rules_that_the_first_release_lacks_are_not_compared() {
         let there = v1::RealmConfig {
-            change_retention: Some(duration_message(Duration::from_secs(604_800))),
+            change_retention: Some(time::duration(Duration::from_secs(604_800))),
             change_log_bytes_max: 536_870_912,
             ..v1::RealmConfig::default()
         };

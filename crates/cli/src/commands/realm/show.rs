@@ -108,13 +108,15 @@ fn quarantines_text(config: &v1::RealmConfig) -> String {
 
 #[cfg(test)]
 mod tests {
+    use holdfast_wire::convert::time;
+
     use super::*;
-    use crate::terminal::args::{duration, duration_message};
+    use crate::terminal::args::duration;
 
     #[test]
     fn durations_are_printed_in_the_form_that_options_accept() {
         for text in ["30d", "36h", "90m", "15s", "1500ms", "0ms"] {
-            let message = Some(duration_message(duration(text).unwrap()));
+            let message = Some(time::duration(duration(text).unwrap()));
             assert_eq!(duration_text(message), text);
             assert_eq!(duration(&rules::seconds_text(message)), duration(text));
         }

@@ -4,9 +4,10 @@ use std::time::Duration;
 
 use clap::{Args, ValueEnum};
 use holdfast_client::v1;
+use holdfast_wire::convert::time;
 
 use super::show;
-use crate::terminal::args::{Global, Why, duration, duration_message, duration_with_unit, not_empty};
+use crate::terminal::args::{Global, Why, duration, duration_with_unit, not_empty};
 use crate::terminal::exit::Failure;
 
 /// Some options cause a warning if their time is shorter than this. It may be a mistake, such as
@@ -138,7 +139,7 @@ pub(super) async fn run(update: &Update, global: &Global) -> Result<(), Failure>
             match length {
                 Some(length) => config
                     .quarantine_by_kind
-                    .insert(kind.clone(), duration_message(*length)),
+                    .insert(kind.clone(), time::duration(*length)),
                 None => config.quarantine_by_kind.remove(kind),
             };
         }
@@ -215,7 +216,7 @@ fn warnings(update: &Update, before: &v1::RealmConfig) -> Vec<String> {
         let Some(Time { value, has_unit }) = time else {
             continue;
         };
-        let text = show::duration_text(Some(duration_message(value)));
+        let text = show::duration_text(Some(time::duration(value)));
         if !has_unit && !value.is_zero() {
             warnings.push(format!(
                 "--{option} has no unit, and was read as {text}; for days, write 30d"
@@ -265,7 +266,7 @@ fn changes(update: &Update) -> (v1::RealmConfig, Vec<String>) {
         ("login_lockout", &mut config.login_lockout, update.login_lockout),
     ] {
         if let Some(value) = value {
-            *field = Some(duration_message(value.value));
+            *field = Some(time::duration(value.value));
             path(name);
         }
     }

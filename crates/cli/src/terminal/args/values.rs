@@ -89,14 +89,6 @@ pub(crate) fn entries(option: &str, pairs: &[(String, String)]) -> Result<BTreeM
     Ok(entries)
 }
 
-/// Converts a duration to its protobuf message.
-pub(crate) fn duration_message(duration: Duration) -> prost_types::Duration {
-    prost_types::Duration {
-        seconds: duration.as_secs() as i64,
-        nanos: duration.subsec_nanos() as i32,
-    }
-}
-
 /// Consistency tokens are printed and read as Base64.
 pub(crate) fn token_text(token: &[u8]) -> String {
     STANDARD.encode(token)

@@ -12,6 +12,23 @@ use crate::providers::names;
 use crate::providers::suspect::{self, Suspicion};
 
 impl Draft {
+    /// Adds the fields that the reader of a service has not taken. Those in `bookkeeping` are only
+    /// for the service's own use, and are left out.
+    pub(in crate::providers) fn take_remaining(
+        &mut self,
+        mut fields: Fields,
+        bookkeeping: &[&str],
+    ) -> Result<(), String> {
+        for name in bookkeeping {
+            if let Some(value) = fields.take(name) {
+                self.rest.leave_out(name, &value, NO_FIELD);
+            }
+        }
+        fields
+            .rest()
+            .try_for_each(|(name, value)| self.field(&name, value))
+    }
+
     /// Adds a field whose meaning the service does not define, such as metadata. An object becomes
     /// an attribute for each of its fields.
     pub(in crate::providers) fn field(&mut self, name: &str, value: Value) -> Result<(), String> {

@@ -6,6 +6,7 @@ use prost_types::Timestamp;
 
 use super::super::nodes::Found;
 use super::super::status::hears_quorum;
+use crate::commands::cluster::membership;
 
 /// How many log entries a node may be behind while another one restarts.
 const BEHIND_MAX: u64 = 1_000;
@@ -100,11 +101,7 @@ pub(super) fn step(found: &[Found], due: &Due) -> Step {
     if shard.membership_change.is_some() {
         return Step::Wait("a change of the voters is in progress".to_owned());
     }
-    let members = shard
-        .membership
-        .as_ref()
-        .map(|membership| membership.members.as_slice())
-        .unwrap_or_default();
+    let members = membership::members(shard);
     let mut due_nodes = Vec::new();
     let mut troubles = Vec::new();
     for member in members {
