@@ -88,7 +88,7 @@ impl Draft {
 
     fn demote_identifier(&mut self, kind: IdentifierKind, name: &str, value: &str) {
         self.demoted.get_or_insert_with(|| identifier(kind, "", value));
-        let why = "it is not a valid identifier, and became an attribute; nobody can log in with it";
+        let why = "it is not a valid identifier, so it became an attribute and cannot be used to log in";
         self.demote(name, value, why);
     }
 

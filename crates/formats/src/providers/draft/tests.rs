@@ -54,6 +54,7 @@ fn values_that_are_no_identifiers_become_attributes_and_are_counted() {
     let demoted = ["email", "phone_number", "username"];
     assert_eq!(account.attributes.keys().collect::<Vec<_>>(), demoted);
     assert_eq!(noted(&rest), demoted);
+    assert!(rest.remarks[0].why.ends_with("cannot be used to log in"));
 }
 
 #[test]

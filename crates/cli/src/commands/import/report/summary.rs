@@ -23,7 +23,7 @@ impl Report {
         }
         if self.without_identifier > 0 {
             self.progress.say(&format!(
-                "warning: {} no identifier, so nobody can log in to them; name the column with --map \
+                "warning: {} no identifier, which a login needs; name the column with --map \
                  email=COLUMN, username=COLUMN or phone=COLUMN",
                 counted(self.without_identifier, "account has", "accounts have")
             ));
