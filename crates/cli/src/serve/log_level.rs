@@ -120,8 +120,8 @@ fn with_known_name(part: &str) -> String {
     }
 }
 
-/// Replaces `openraft=warn` by `openraft=error`. It was the default of the first release, so many
-/// configuration files contain it.
+/// Replaces `openraft=warn` by `openraft=error`. It was the default of 0.1.0, so many configuration
+/// files contain it.
 fn without_attempts(part: String) -> String {
     match part.eq_ignore_ascii_case("openraft=warn") {
         true => "openraft=error".to_owned(),

@@ -26,8 +26,8 @@ use self::rebuild::Rebuild;
 use crate::terminal::exit::{Exit, Failure};
 use crate::terminal::signals::{self, Signals};
 
-/// Runs a node until it stops. `warnings` are logged first. With a `parent`, the node also stops when
-/// that process has ended.
+/// Runs a node until it stops. `warnings` are logged first. With a `parent`, the node also stops
+/// when that process has ended.
 pub(crate) fn run(config: Config, warnings: Vec<String>, parent: Option<u32>) -> Result<(), Failure> {
     if let Some(parent) = parent {
         end_with(parent)?;

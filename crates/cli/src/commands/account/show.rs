@@ -36,7 +36,7 @@ pub(super) fn matched(global: &Global, found: v1::LookupAccountResponse) -> Resu
         .account
         .ok_or_else(|| Failure::new(Exit::Internal, "the response contains no account"))?;
     let account = AccountJson::from(account);
-    // Nodes of the first release do not say which identifier matched.
+    // Nodes of 0.1.0 do not say which identifier matched.
     let matched = found.matched_identifier.map(IdentifierJson::from);
     let document = json!({
         "account": account,

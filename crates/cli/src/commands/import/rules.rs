@@ -73,8 +73,7 @@ pub(super) async fn compare(
     };
     let rules = realm.config.unwrap_or_default();
     let differences = differences(&exported, &rules);
-    // Nodes of the first release refuse a restore. Do not change the rules for a restore that will
-    // fail.
+    // Nodes of 0.1.0 refuse a restore. Do not change the rules for a restore that will fail.
     if differences.is_empty() || restore && are_of_first_release(&rules) {
         return Ok(());
     }

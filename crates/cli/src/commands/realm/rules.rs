@@ -7,8 +7,8 @@ use serde_json::{Value, json};
 
 use crate::terminal::args::duration;
 
-/// Whether the rules are from a node of the first release. Such a node lacks some rules, and cannot
-/// restore accounts.
+/// Whether the rules are from a node of 0.1.0. Such a node lacks some rules, and cannot restore
+/// accounts.
 pub(crate) fn are_of_first_release(config: &v1::RealmConfig) -> bool {
     config.change_retention.is_none()
 }

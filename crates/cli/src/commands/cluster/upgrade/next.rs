@@ -16,7 +16,7 @@ const BEHIND_MAX: u64 = 1_000;
 pub(super) struct Release {
     /// The numbers of the version, such as 0, 1 and 0.
     version: Vec<u64>,
-    /// The first release has the same version as the next one, but a lower level.
+    /// 0.2.0 reports the same version as 0.1.0, but a higher level.
     feature_level: u32,
 }
 
