@@ -25,8 +25,8 @@ const INNER_ITEMS_MAX: usize = 200_000;
 /// The size of an empty item: its tag and its length.
 const ITEM_BYTES_MIN: usize = 2;
 
-/// A codec or decoder that refuses requests with too many items. build/main.rs puts it around the codec
-/// of every public method.
+/// A codec or decoder that refuses requests with too many items. build/main.rs puts it around the
+/// codec of every public method.
 pub(crate) struct Limited<T>(pub(crate) T);
 
 impl<C: Codec<Decode: Name>> Codec for Limited<C> {

@@ -16,9 +16,9 @@ pub(crate) const ANSWER_BYTES_MAX: usize = 16 * 1024 * 1024;
 /// A connection to a cluster. Cheap to clone: clones share connections and the known leader.
 ///
 /// It has a function for each method of the API. A read without a consistency gets the one of its
-/// [`CallOptions`]. A change of an account without a request id gets a new one. Changes on the admin
-/// port have no request id, and are not retried if their outcome is unknown. Read the state then,
-/// and compare.
+/// [`CallOptions`]. A change of an account without a request id gets a new one. Changes on the
+/// admin port have no request id, and are not retried if their outcome is unknown. Read the state
+/// then, and compare.
 ///
 /// If a process makes dozens of reads at once, two clients that connect separately get more of them
 /// done than one.
