@@ -98,10 +98,9 @@ fn request(method: &MethodDescriptor) -> String {
         None => String::new(),
     };
     format!(
-        "impl Rpc for v1::{} {{ const METHOD: &'static Method = &{}; type Response = v1::{}; {} {} }}\n",
+        "impl Rpc for v1::{} {{ const METHOD: &'static Method = &{}; {} {} }}\n",
         input.name(),
         method.name().to_shouty_snake_case(),
-        method.output().name(),
         accessor("request_id", "String"),
         accessor("consistency", "Option<v1::Consistency>"),
     )

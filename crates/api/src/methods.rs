@@ -66,8 +66,7 @@ impl Method {
         self.effect == Effect::Once && !self.is_stream
     }
 
-    /// Whether its calls return data of the node that they have a permit of. That is not so for
-    /// imports, and the status of a node needs no permit.
+    /// Whether its calls return replicated data. The status of a node is none, and needs no permit.
     pub fn reads(&self) -> bool {
         self.effect == Effect::Read && self.permit != Permit::None
     }
@@ -99,11 +98,9 @@ impl Callers {
 }
 
 /// The request of a public method.
-pub trait Rpc: Message + Default + Clone + 'static {
+pub trait Rpc: Message {
     /// Its method.
     const METHOD: &'static Method;
-    /// The method's response.
-    type Response: Message + Default;
 
     /// Its field `request_id`, if it has one.
     fn request_id_mut(&mut self) -> Option<&mut String> {

@@ -8,6 +8,7 @@
 
 use std::sync::Arc;
 
+use holdfast_api::methods::{self, Method};
 use holdfast_markers::reached;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, TryAcquireError};
 
@@ -32,6 +33,17 @@ pub(crate) enum Work {
 }
 
 impl Work {
+    /// The permit that a method needs. `None`: no permit, so that operators can always act.
+    pub(crate) const fn of(method: &Method) -> Option<Work> {
+        match method.permit {
+            methods::Permit::Read => Some(Work::Read),
+            methods::Permit::Write => Some(Work::Write),
+            methods::Permit::Stream => Some(Work::Stream),
+            methods::Permit::Watch => Some(Work::Watch),
+            methods::Permit::None | methods::Permit::Unspecified => None,
+        }
+    }
+
     fn name(self) -> &'static str {
         match self {
             Work::Read => "read",

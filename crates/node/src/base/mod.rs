@@ -1,7 +1,7 @@
 //! The small parts that all other folders use. None of them knows the node that it belongs to.
 //!
 //! A call has a `deadline`, a `trace` with `stages` and `spans`, and may end in a `failure`.
-//! `methods` says what each kind of call needs, and `admission` limits how many run at once.
+//! `admission` limits how many calls run at once.
 //! `disk` and `clock` guard against a full disk and a wrong clock. `lifecycle` has the phase of the
 //! node, and `alarms` what an operator should look at.
 
@@ -9,11 +9,9 @@ pub(crate) mod admission;
 pub(crate) mod alarms;
 pub(crate) mod clock;
 pub(crate) mod deadline;
-pub(crate) mod declared;
 pub(crate) mod disk;
 pub(crate) mod failure;
 pub(crate) mod lifecycle;
-pub(crate) mod methods;
 pub(crate) mod metric_definitions;
 pub(crate) mod spans;
 pub(crate) mod stages;

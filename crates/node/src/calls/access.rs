@@ -12,14 +12,15 @@
 //!
 //! The same checks refuse a certificate that is revoked or out of date (`certificate`).
 //!
-//! [`declared`] says which roles each method needs. [`shown`] limits and records how many accounts
-//! a caller gets to see, whatever the method.
+//! Each method declares its roles in the protocol. [`shown`] limits and records how many accounts a
+//! caller gets to see, whatever the method.
 
 pub(crate) mod certificate;
 pub(crate) mod shown;
 
 use std::time::Duration;
 
+use holdfast_api::methods::{self, Callers};
 use holdfast_markers::planted;
 use holdfast_wire::status::Reason;
 use holdfast_wire::v1;
@@ -27,9 +28,7 @@ use tonic::metadata::MetadataMap;
 use tonic::{Extensions, Status};
 
 use crate::base::alarms::Condition;
-use crate::base::declared::{self, Callers};
 use crate::base::failure::Failure;
-use crate::base::methods;
 use crate::calls::call::{self, Call};
 use crate::calls::{Calls, audit};
 use crate::shard::rules::require;
@@ -43,9 +42,9 @@ const CHECK_STREAM: Duration = Duration::from_secs(1);
 
 /// Refuses a caller without a valid certificate or a role for this method, by the rules that this
 /// node has applied.
-pub(crate) fn check(shard: &Shard, method: &str, call: &Call) -> Result<(), Failure> {
+pub(crate) fn check(shard: &Shard, callers: Callers, call: &Call) -> Result<(), Failure> {
     certificate::check(shard, call)?;
-    match declared::declared(method).callers {
+    match callers {
         Callers::All => Ok(()),
         Callers::With(roles) => require(shard, &call.caller, roles),
     }
@@ -67,9 +66,9 @@ pub(crate) fn check_observer(calls: &Calls, extensions: &Extensions) -> Result<(
         caller,
         certificate: transport::caller_certificate(extensions),
         address: transport::caller_address(extensions),
-        ..Call::of_the_cluster(method.default)
+        ..Call::of_the_cluster(method.deadline)
     };
-    check(&calls.shard, method.name, &call).map_err(|refusal| {
+    check(&calls.shard, method.callers, &call).map_err(|refusal| {
         audit::refused(calls, &call, method, refusal.reason());
         refusal.for_node()
     })
@@ -77,12 +76,12 @@ pub(crate) fn check_observer(calls: &Calls, extensions: &Extensions) -> Result<(
 
 /// Refuses a call whose caller has no role for this method. If that cannot be confirmed, the
 /// failure says so.
-pub(crate) async fn admit(shard: &Shard, method: &str, call: &Call) -> Result<(), Failure> {
-    match check(shard, method, call) {
+pub(crate) async fn admit(shard: &Shard, callers: Callers, call: &Call) -> Result<(), Failure> {
+    match check(shard, callers, call) {
         Err(refusal) if refusal.reason() == Reason::RoleMissing && !planted!("refused-by-old-rules") => {
             // Boxed. Otherwise the future of every call would reserve memory for this rare step.
             Box::pin(reads::read_barrier(shard, call.deadline.at_most(CONFIRM))).await?;
-            check(shard, method, call)
+            check(shard, callers, call)
         }
         checked => checked,
     }
@@ -92,14 +91,14 @@ pub(crate) async fn admit(shard: &Shard, method: &str, call: &Call) -> Result<()
 /// certificate is revoked or expires.
 pub(crate) async fn while_allowed(
     shard: &Shard,
-    method: &str,
+    callers: Callers,
     call: &Call,
     work: impl Future<Output = Result<(), Failure>>,
 ) -> Result<(), Failure> {
     let refused = async {
         loop {
             tokio::time::sleep(CHECK_STREAM).await;
-            if let Err(refusal) = check(shard, method, call) {
+            if let Err(refusal) = check(shard, callers, call) {
                 return refusal;
             }
         }

@@ -19,6 +19,7 @@ use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
+use holdfast_api::methods::{self, Method};
 use holdfast_storage::schema;
 use holdfast_types::{AccountId, Actor, AuditEntry, AuditGroup, AuditKind, AuditedCall, Millis, RealmNumber};
 use holdfast_wire::convert::accounts::account_name;
@@ -30,9 +31,7 @@ use prost::Message;
 
 use self::collected::Collected;
 use crate::base::deadline::Deadline;
-use crate::base::declared::{Audited, declared};
 use crate::base::failure::Failure;
-use crate::base::methods::{self, Method};
 use crate::base::metric_definitions::AUDIT_RECORDS_LOST_TOTAL;
 use crate::calls::access::shown::Allowances;
 use crate::calls::call::Call;
@@ -85,7 +84,7 @@ pub(crate) struct Begun {
     method: &'static Method,
     pub(crate) call: Call,
     /// The encoded request, if the log has all calls of the method.
-    request: Option<(Audited, Vec<u8>)>,
+    request: Option<Vec<u8>>,
 }
 
 /// The beginning of each request about one account.
@@ -99,11 +98,10 @@ impl Begun {
     /// Keeps what a record of this call would need. `request` encodes the call's request. It is
     /// used only if the log has all calls of the method.
     pub(crate) fn new(method: &'static Method, call: &Call, request: impl FnOnce() -> Vec<u8>) -> Self {
-        let audited = declared(method.name).audited;
         Begun {
             method,
             call: call.clone(),
-            request: (audited != Audited::Refusals).then(|| (audited, request())),
+            request: (method.audit != methods::Audit::Refusals).then(request),
         }
     }
 
@@ -127,7 +125,7 @@ impl Begun {
     /// Records the call with its request, if the log has all calls of the method. Returns whether
     /// it has.
     fn record(&self, calls: &Calls, error: Option<Reason>) -> bool {
-        let Some((audited, request)) = &self.request else {
+        let Some(request) = &self.request else {
             return false;
         };
         let method = json::Method::at(&format!("/{}", self.method.name));
@@ -138,7 +136,8 @@ impl Begun {
             reason: shortened(described.reason, REASON_BYTES_MAX),
             ..audited_call(&self.call, self.method.name)
         };
-        let about = (*audited == Audited::ActsOnAccounts).then(|| AboutAccount::decode(&request[..]));
+        let about =
+            (self.method.audit == methods::Audit::ActsOnAccounts).then(|| AboutAccount::decode(&request[..]));
         let account = about.and_then(Result::ok).map(|about| about.name);
         let entry = AuditEntry {
             request: shortened(described.request, REQUEST_BYTES_MAX),
@@ -147,8 +146,8 @@ impl Begun {
                 .unwrap_or_default(),
             ..AuditEntry::default()
         };
-        let kind = match audited {
-            Audited::Exports => AuditKind::Export,
+        let kind = match self.method.audit {
+            methods::Audit::Exports => AuditKind::Export,
             _ => AuditKind::Act,
         };
         record(calls, kind, call, [entry]);

@@ -4,6 +4,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use holdfast_api::methods::Method;
 use holdfast_types::{Actor, Caller, FieldViolation};
 use holdfast_wire::convert::access::{ANONYMOUS, UNVERIFIED};
 use holdfast_wire::status::Problem;
@@ -12,7 +13,6 @@ use tonic::Request;
 use tonic::metadata::MetadataMap;
 
 use crate::base::deadline::Deadline;
-use crate::base::methods::Method;
 use crate::base::trace::TraceContext;
 use crate::transport::{self, Presented, Shown, Tls};
 
@@ -57,7 +57,7 @@ impl Call {
             certificate: transport::caller_certificate(request.extensions()),
             address: transport::caller_address(request.extensions()),
             trace: trace.clone(),
-            deadline: Deadline::of_call(request.metadata(), method.default, method.most),
+            deadline: Deadline::of_call(request.metadata(), method.deadline, method.deadline_max),
         })
     }
 

@@ -12,13 +12,13 @@ use holdfast_consensus::CatchUp;
 use holdfast_markers::reached;
 use holdfast_metrics::handle;
 use holdfast_wire::status::settles;
-use prost::Message;
 
 use crate::base::failure::Failure;
 use crate::base::metric_definitions::READS_FORWARDED_TOTAL;
 use crate::calls::Calls;
 use crate::calls::call::Call;
-use crate::calls::router::{self, Forwardable};
+use crate::calls::forwardable::Forwardable;
+use crate::calls::router;
 use crate::shard::Shard;
 
 /// How long a read waits for this node to catch up before the leader is asked. It is much longer
@@ -26,10 +26,7 @@ use crate::shard::Shard;
 const PATIENCE: Duration = Duration::from_millis(50);
 
 /// A read that any node can answer.
-pub(crate) trait Read: Forwardable + Message + Default + Clone + Sync + 'static {
-    /// The answer.
-    type Response: Message + Default;
-
+pub(crate) trait Read: Forwardable {
     /// Answers it from this node's state.
     fn answer(
         self,
@@ -70,7 +67,7 @@ async fn leaders_answer<M: Read>(
         return None;
     }
     reached!("reads.leader-asked");
-    let answer = router::ask::<M, M::Response>(shard, leader, question, call).ok()?;
+    let answer = router::ask(shard, leader, question, call).ok()?;
     match answer.await {
         Err(failure) if !settles(failure.reason()) => None,
         answer => {

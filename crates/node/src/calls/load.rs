@@ -9,12 +9,11 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
+use holdfast_api::methods::{self, Method};
 use holdfast_wire::convert::time;
 use holdfast_wire::v1;
 use tokio::time::Instant;
 use tonic::Code;
-
-use crate::base::methods::{self, Method};
 
 /// The rates are averages over about this many seconds. The counters are copied once a second.
 const SECONDS: usize = 10;

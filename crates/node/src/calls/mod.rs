@@ -3,12 +3,14 @@
 //! A `call` has a caller, a trace and a deadline. `access` decides whether the caller may make it,
 //! and `audit` records it. The `router` has the leader carry out a mutation, and waits during
 //! elections. There, `mutations` hands those of accounts to the write path. Any node answers a
-//! read, but one that lags asks the leader, too (`leader_reads`). `telemetry` observes each call,
-//! for metrics and traces, for the recent `load` and for the log of `slow_requests`.
+//! read, but one that lags asks the leader, too (`leader_reads`). `forwardable` says which requests
+//! can go to the leader. `telemetry` observes each call, for metrics and traces, for the recent
+//! `load` and for the log of `slow_requests`.
 
 pub(crate) mod access;
 pub(crate) mod audit;
 pub(crate) mod call;
+pub(crate) mod forwardable;
 pub(crate) mod leader_reads;
 mod load;
 pub(crate) mod mutations;

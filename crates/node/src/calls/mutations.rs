@@ -5,13 +5,13 @@ use std::sync::Arc;
 use futures::FutureExt;
 use futures::future::join_all;
 use holdfast_accounts::{ImportAction, Lifecycle, Operation, Request, Versioned};
+use holdfast_api::methods;
 use holdfast_types::{AuditKind, Realm, RealmId, Rejection};
 use holdfast_wire::convert::{accounts, mutations};
 use holdfast_wire::status::Reason;
 
 use crate::base::admission::Permit;
 use crate::base::failure::Failure;
-use crate::base::methods;
 use crate::calls::call::Call;
 use crate::calls::{Calls, audit};
 use crate::shard::{Shard, reads, realms};

@@ -19,11 +19,12 @@ use holdfast_wire::internal::ForwardRequest;
 use holdfast_wire::status::{ErrorView, Problem, Reason, settles};
 use prost::Message;
 
-use crate::base::admission::{Permit, Work};
+use crate::base::admission::Permit;
 use crate::base::failure::Failure;
 use crate::base::metric_definitions::FORWARDED_TOTAL;
 use crate::base::stages::{self, Stage};
 use crate::calls::call::Call;
+use crate::calls::forwardable::Forwardable;
 use crate::calls::{Calls, access};
 use crate::shard::Shard;
 use crate::transport::peers;
@@ -37,24 +38,10 @@ const PAUSE_MAX: Duration = Duration::from_millis(320);
 /// The time that must be left before the deadline for another attempt.
 const ATTEMPT_MIN: Duration = Duration::from_millis(10);
 
-/// A request that a node can forward to the leader. Implemented by the list in `forward`, so a
-/// mutation that is missing there does not compile.
-pub(crate) trait Forwardable {
-    /// The name that nodes use for this kind of request.
-    fn name() -> &'static str;
-}
-
 /// A request that changes data, as the leader carries it out.
-pub(crate) trait Mutation: Forwardable + Message + Default + Clone + Sync + 'static {
-    /// The answer.
-    type Response: Message + Default;
-    /// Whether sending it twice has only one effect.
-    const REPEATABLE: bool;
+pub(crate) trait Mutation: Forwardable {
     /// Whether the next leader continues what this one has begun, if the request is sent again.
     const CONTINUES: bool = Self::REPEATABLE;
-    /// The permit that it needs on the leader if another node forwards it. `None`: no permit, so
-    /// that operators can always act.
-    const WORK: Option<Work> = Some(Work::Write);
 
     /// Carries it out on the leader. Any other node returns [`Reason::NotLeader`]. `permit` is
     /// released when the work has ended, which may be after the caller stopped waiting.
@@ -97,7 +84,7 @@ pub(crate) async fn route<M: Mutation>(
         let attempt = match seen.leader {
             // As the leader, this node knows the newest access rules. It may not have known them
             // when it received the call.
-            _ if seen.is_me && seen.ready => match access::admit(&calls.shard, M::name(), call).await {
+            _ if seen.is_me && seen.ready => match access::admit(&calls.shard, M::CALLERS, call).await {
                 Ok(()) => message.clone().run(calls, call, permit.clone()).await,
                 Err(refusal) => Err(refusal),
             },
@@ -186,7 +173,7 @@ async fn forward<M: Mutation>(
 ) -> Result<M::Response, Failure> {
     // An import may outlast its certificate, whose dates the leader does not know.
     access::certificate::check(shard, call)?;
-    let answer = ask::<M, M::Response>(shard, leader, message, call)?;
+    let answer = ask(shard, leader, message, call)?;
     reached!("router.forwarded");
     let result = answer.await;
     match &result {
@@ -201,12 +188,12 @@ async fn forward<M: Mutation>(
 
 /// Sends a request to the leader. Fails if the leader cannot be asked. Otherwise, the result is the
 /// answer to wait for.
-pub(crate) fn ask<M: Forwardable + Message, R: Message + Default>(
+pub(crate) fn ask<M: Forwardable>(
     shard: &Shard,
     leader: NodeId,
     message: &M,
     call: &Call,
-) -> Result<impl Future<Output = Result<R, Failure>> + Send, Failure> {
+) -> Result<impl Future<Output = Result<M::Response, Failure>> + Send, Failure> {
     let address = shard.group.with_member(leader, |member| member.peer.clone());
     let Some(address) = address else {
         return Err(Failure::no_leader(format!(
@@ -221,7 +208,7 @@ pub(crate) fn ask<M: Forwardable + Message, R: Message + Default>(
     let mut client = shard.node.peers.client(&address)?;
     let mut request = tonic::Request::new(ForwardRequest {
         header: Some(shard.node.peers.header(leader)),
-        method: M::name().to_owned(),
+        method: M::NAME.to_owned(),
         request: message.encode_to_vec().into(),
         caller: call.caller.as_str().to_owned(),
         caller_certificate: call.serial_number(),
@@ -234,7 +221,7 @@ pub(crate) fn ask<M: Forwardable + Message, R: Message + Default>(
         match tokio::time::timeout(budget, client.forward(request)).await {
             Err(_) => Err(Problem::outcome_unknown().into()),
             Ok(Err(status)) => Err(said_by_leader(status)),
-            Ok(Ok(reply)) => R::decode(reply.into_inner().response).map_err(|error| {
+            Ok(Ok(reply)) => M::Response::decode(reply.into_inner().response).map_err(|error| {
                 tracing::error!(%error, leader, trace_id, "the leader's answer cannot be read");
                 Problem::outcome_unknown().into()
             }),

@@ -9,13 +9,13 @@ use std::collections::VecDeque;
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
+use holdfast_api::methods;
 use holdfast_types::Millis;
 use holdfast_wire::convert::time;
 use holdfast_wire::status::code_name;
 use holdfast_wire::v1;
 use tonic::Code;
 
-use crate::base::methods;
 use crate::base::stages::{Stage, Timeline};
 
 /// How many requests are kept.

@@ -5,17 +5,19 @@
 //! method and the code.
 
 use std::future::Future;
+use std::sync::OnceLock;
 use std::time::{Duration, SystemTime};
 
+use holdfast_api::methods::{self, Method};
 use holdfast_wire::status::code_name;
 use tokio::time::Instant;
 use tonic::metadata::MetadataValue;
 use tonic::{Code, Response, Status};
 
-use crate::base::admission::Work;
 use crate::base::failure::Failure;
-use crate::base::methods::{Method, Series};
-use crate::base::metric_definitions::SLOW_REQUESTS_TOTAL;
+use crate::base::metric_definitions::{
+    RPC_DURATION_SECONDS, RPC_IN_FLIGHT, RPC_REQUESTS_TOTAL, SLOW_REQUESTS_TOTAL,
+};
 use crate::base::spans::RequestSpans;
 use crate::base::stages::Timeline;
 use crate::base::trace::{TRACEPARENT, TraceContext};
@@ -94,6 +96,31 @@ impl Drop for Running<'_> {
     }
 }
 
+/// The metrics of a method.
+struct Series {
+    in_flight: metrics::Gauge,
+    duration: metrics::Histogram,
+    /// Its successful calls.
+    ok: metrics::Counter,
+}
+
+impl Series {
+    /// They are looked up only once, because a lookup costs as much as reading an account.
+    fn of(method: &Method) -> &'static Series {
+        static ALL: [OnceLock<Series>; methods::ALL.len()] = [const { OnceLock::new() }; _];
+        ALL[method.number].get_or_init(|| Series {
+            in_flight: metrics::gauge!(RPC_IN_FLIGHT, "method" => method.name),
+            duration: metrics::histogram!(RPC_DURATION_SECONDS, "method" => method.name),
+            ok: requests(method, Code::Ok),
+        })
+    }
+}
+
+/// The counter of a method's calls that ended with this code.
+fn requests(method: &Method, code: Code) -> metrics::Counter {
+    metrics::counter!(RPC_REQUESTS_TOTAL, "method" => method.name, "code" => code_name(code))
+}
+
 /// Counts a call while it runs and when it ends, even if the caller leaves before the end.
 struct Observed<'a> {
     calls: &'a Calls,
@@ -104,7 +131,7 @@ struct Observed<'a> {
 
 impl<'a> Observed<'a> {
     fn begin(calls: &'a Calls, method: &'static Method, trace: &'a TraceContext) -> Self {
-        let series = method.series();
+        let series = Series::of(method);
         series.in_flight.increment(1);
         Observed {
             calls,
@@ -121,7 +148,7 @@ impl Drop for Observed<'_> {
         self.series.in_flight.decrement(1);
         match code {
             Code::Ok => self.series.ok.increment(1),
-            code => self.method.requests(code).increment(1),
+            code => requests(self.method, code).increment(1),
         }
         self.series.duration.record(took.as_secs_f64());
         if self.method.is_quick() {
@@ -191,11 +218,10 @@ pub(crate) async fn observe<T>(
 /// Account reads and writes get a span only at `debug`, because formatting thousands per second is
 /// expensive. All other calls get one at `info`.
 fn span(method: &Method, trace: &TraceContext) -> tracing::Span {
-    match method.work {
-        Some(Work::Read | Work::Write) if method.is_on_client_port() => {
-            tracing::debug_span!("rpc", method = method.name, trace_id = %trace.trace_id)
-        }
-        _ => tracing::info_span!("rpc", method = method.name, trace_id = %trace.trace_id),
+    if method.is_quick() && method.is_on_client_port() {
+        tracing::debug_span!("rpc", method = method.name, trace_id = %trace.trace_id)
+    } else {
+        tracing::info_span!("rpc", method = method.name, trace_id = %trace.trace_id)
     }
 }
 

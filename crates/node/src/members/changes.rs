@@ -12,7 +12,7 @@ use holdfast_wire::v1;
 
 use super::messages::{from_message, membership, to_message};
 use super::refusals::{changed, member, refused, refused_member};
-use crate::base::admission::{Permit, Work};
+use crate::base::admission::Permit;
 use crate::base::failure::Failure;
 use crate::calls::Calls;
 use crate::calls::call::{Call, THE_CLUSTER};
@@ -22,26 +22,21 @@ use crate::shard::{Shard, reads};
 use crate::write::Writer;
 
 macro_rules! membership_changes {
-    ($($request:ident => $response:ident, $convert:path, $change:path, on $part:ident, continues: $continues:literal;)*) => {
+    ($($request:ident => $convert:path, $change:path, on $part:ident, continues: $continues:literal;)*) => {
         $(
             impl Mutation for v1::$request {
-                type Response = v1::$response;
-                /// Sent again, a request may be refused because its first attempt has changed the
-                /// membership.
-                const REPEATABLE: bool = false;
                 const CONTINUES: bool = $continues;
-                const WORK: Option<Work> = None;
 
                 async fn run(
                     self,
                     calls: &Calls,
                     call: &Call,
                     _permit: Option<Arc<Permit>>,
-                ) -> Result<v1::$response, Failure> {
+                ) -> Result<Self::Response, Failure> {
                     confirmed(&calls.shard, call).await?;
                     let planned: Planned = Box::pin($change(&calls.$part, call, $convert(self)?)).await?;
                     let membership = planned.unwrap_or_else(|| membership(&calls.shard.group.status()));
-                    Ok(v1::$response { membership: Some(membership) })
+                    Ok(Self::Response { membership: Some(membership) })
                 }
             }
         )*
@@ -49,11 +44,11 @@ macro_rules! membership_changes {
 }
 
 membership_changes! {
-    AddLearnerRequest => AddLearnerResponse, members::add_learner, add_learner, on shard, continues: false;
-    PromoteMemberRequest => PromoteMemberResponse, members::promote_member, promote, on shard, continues: false;
-    RemoveMemberRequest => RemoveMemberResponse, members::remove_member, remove, on writer, continues: false;
-    ReplaceMemberRequest => ReplaceMemberResponse, members::replace_member, replace, on writer, continues: true;
-    SetMemberAddressesRequest => SetMemberAddressesResponse, members::set_member_addresses, set_addresses,
+    AddLearnerRequest => members::add_learner, add_learner, on shard, continues: false;
+    PromoteMemberRequest => members::promote_member, promote, on shard, continues: false;
+    RemoveMemberRequest => members::remove_member, remove, on writer, continues: false;
+    ReplaceMemberRequest => members::replace_member, replace, on writer, continues: true;
+    SetMemberAddressesRequest => members::set_member_addresses, set_addresses,
         on shard, continues: false;
 }
 

@@ -14,7 +14,7 @@ use holdfast_wire::v1;
 use tokio::time::Instant;
 
 use super::refusals::{member, refused_member};
-use crate::base::admission::{Permit, Work};
+use crate::base::admission::Permit;
 use crate::base::failure::Failure;
 use crate::base::lifecycle::Phase;
 use crate::calls::Calls;
@@ -62,10 +62,6 @@ async fn transfer(shard: &Shard, to: Option<NodeId>, deadline: Instant) -> Resul
 }
 
 impl Mutation for v1::TransferLeadershipRequest {
-    type Response = v1::TransferLeadershipResponse;
-    const REPEATABLE: bool = false;
-    const WORK: Option<Work> = None;
-
     async fn run(
         self,
         calls: &Calls,

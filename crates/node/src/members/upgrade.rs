@@ -5,7 +5,7 @@ use std::sync::Arc;
 use holdfast_wire::convert::members;
 use holdfast_wire::v1;
 
-use crate::base::admission::{Permit, Work};
+use crate::base::admission::Permit;
 use crate::base::failure::Failure;
 use crate::calls::Calls;
 use crate::calls::call::Call;
@@ -13,10 +13,6 @@ use crate::calls::router::Mutation;
 use crate::write::feature_level;
 
 impl Mutation for v1::FinalizeUpgradeRequest {
-    type Response = v1::FinalizeUpgradeResponse;
-    const REPEATABLE: bool = true;
-    const WORK: Option<Work> = None;
-
     async fn run(
         self,
         calls: &Calls,

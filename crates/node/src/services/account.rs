@@ -15,7 +15,6 @@ use tonic::{Request, Response, Status, Streaming};
 
 use super::{Service, batch, list, search};
 use crate::base::failure::Failure;
-use crate::base::methods;
 use crate::calls::Calls;
 use crate::calls::call::Call;
 use crate::calls::leader_reads::Read;
@@ -32,94 +31,84 @@ impl AccountService for Service {
         &self,
         request: Request<v1::CreateAccountRequest>,
     ) -> Result<Response<v1::CreateAccountResponse>, Status> {
-        self.mutate(&methods::CREATE_ACCOUNT, request, mutations::create_account)
-            .await
+        self.mutate(request, mutations::create_account).await
     }
 
     async fn update_account(
         &self,
         request: Request<v1::UpdateAccountRequest>,
     ) -> Result<Response<v1::UpdateAccountResponse>, Status> {
-        self.mutate(&methods::UPDATE_ACCOUNT, request, mutations::update_account)
-            .await
+        self.mutate(request, mutations::update_account).await
     }
 
     async fn change_identifiers(
         &self,
         request: Request<v1::ChangeIdentifiersRequest>,
     ) -> Result<Response<v1::ChangeIdentifiersResponse>, Status> {
-        self.mutate(
-            &methods::CHANGE_IDENTIFIERS,
-            request,
-            mutations::change_identifiers,
-        )
-        .await
+        self.mutate(request, mutations::change_identifiers).await
     }
 
     async fn delete_account(
         &self,
         request: Request<v1::DeleteAccountRequest>,
     ) -> Result<Response<v1::DeleteAccountResponse>, Status> {
-        self.mutate(&methods::DELETE_ACCOUNT, request, mutations::delete_account)
-            .await
+        self.mutate(request, mutations::delete_account).await
     }
 
     async fn undelete_account(
         &self,
         request: Request<v1::UndeleteAccountRequest>,
     ) -> Result<Response<v1::UndeleteAccountResponse>, Status> {
-        self.mutate(&methods::UNDELETE_ACCOUNT, request, mutations::undelete_account)
-            .await
+        self.mutate(request, mutations::undelete_account).await
     }
 
     async fn batch_change_accounts(
         &self,
         request: Request<v1::BatchChangeAccountsRequest>,
     ) -> Result<Response<v1::BatchChangeAccountsResponse>, Status> {
-        self.mutate(&methods::BATCH_CHANGE_ACCOUNTS, request, batches::changes)
-            .await
+        self.mutate(request, batches::changes).await
     }
 
     async fn get_account(
         &self,
         request: Request<v1::GetAccountRequest>,
     ) -> Result<Response<v1::GetAccountResponse>, Status> {
-        self.read(&methods::GET_ACCOUNT, request).await
+        self.read(request).await
     }
 
     async fn batch_get_accounts(
         &self,
         request: Request<v1::BatchGetAccountsRequest>,
     ) -> Result<Response<v1::BatchGetAccountsResponse>, Status> {
-        self.read(&methods::BATCH_GET_ACCOUNTS, request).await
+        self.read(request).await
     }
 
     async fn lookup_account(
         &self,
         request: Request<v1::LookupAccountRequest>,
     ) -> Result<Response<v1::LookupAccountResponse>, Status> {
-        self.read(&methods::LOOKUP_ACCOUNT, request).await
+        self.read(request).await
     }
 
     async fn batch_lookup_accounts(
         &self,
         request: Request<v1::BatchLookupAccountsRequest>,
     ) -> Result<Response<v1::BatchLookupAccountsResponse>, Status> {
-        self.read(&methods::BATCH_LOOKUP_ACCOUNTS, request).await
+        self.read(request).await
     }
 
     async fn list_accounts(
         &self,
         request: Request<v1::ListAccountsRequest>,
     ) -> Result<Response<v1::ListAccountsResponse>, Status> {
-        self.read(&methods::LIST_ACCOUNTS, request).await
+        self.read(request).await
     }
 
     async fn search_accounts(
         &self,
         request: Request<v1::SearchAccountsRequest>,
     ) -> Result<Response<v1::SearchAccountsResponse>, Status> {
-        self.read(&methods::SEARCH_ACCOUNTS, request).await
+        self.read(request).await
     }
 
     type ImportAccountsStream = import::Answers;
@@ -137,20 +126,14 @@ impl AccountService for Service {
         &self,
         request: Request<v1::ExportAccountsRequest>,
     ) -> Result<Response<export::Answers>, Status> {
-        self.call(
-            &methods::EXPORT_ACCOUNTS,
-            request,
-            async |message, call, permit| {
-                export::start(&self.streams, reads::export_accounts(message)?, &call, permit).await
-            },
-        )
+        self.call(request, async |message, call, permit| {
+            export::start(&self.streams, reads::export_accounts(message)?, &call, permit).await
+        })
         .await
     }
 }
 
 impl Read for v1::GetAccountRequest {
-    type Response = v1::GetAccountResponse;
-
     async fn answer(self, calls: &Calls, call: &Call) -> Result<v1::GetAccountResponse, Failure> {
         let read = reads::get_account(self)?;
         let fresh = fresh_view(&calls.shard, &read.freshness, call.deadline).await?;
@@ -165,8 +148,6 @@ impl Read for v1::GetAccountRequest {
 }
 
 impl Read for v1::BatchGetAccountsRequest {
-    type Response = v1::BatchGetAccountsResponse;
-
     async fn answer(self, calls: &Calls, call: &Call) -> Result<v1::BatchGetAccountsResponse, Failure> {
         let read = reads::batch_get_accounts(self)?;
         let fresh = fresh_view(&calls.shard, &read.freshness, call.deadline).await?;
@@ -207,8 +188,6 @@ impl Read for v1::BatchGetAccountsRequest {
 }
 
 impl Read for v1::LookupAccountRequest {
-    type Response = v1::LookupAccountResponse;
-
     async fn answer(self, calls: &Calls, call: &Call) -> Result<v1::LookupAccountResponse, Failure> {
         let mut read = reads::lookup_account(self)?;
         let mut again = true;
@@ -251,24 +230,18 @@ impl Read for v1::LookupAccountRequest {
 }
 
 impl Read for v1::BatchLookupAccountsRequest {
-    type Response = v1::BatchLookupAccountsResponse;
-
     async fn answer(self, calls: &Calls, call: &Call) -> Result<v1::BatchLookupAccountsResponse, Failure> {
         batch::look_up(&calls.shard, batches::look_up_accounts(self)?, call.deadline).await
     }
 }
 
 impl Read for v1::SearchAccountsRequest {
-    type Response = v1::SearchAccountsResponse;
-
     async fn answer(self, calls: &Calls, call: &Call) -> Result<v1::SearchAccountsResponse, Failure> {
         search::page(&calls.shard, search_accounts(self)?, call.deadline).await
     }
 }
 
 impl Read for v1::ListAccountsRequest {
-    type Response = v1::ListAccountsResponse;
-
     async fn answer(self, calls: &Calls, call: &Call) -> Result<v1::ListAccountsResponse, Failure> {
         list::page(&calls.shard, reads::list_accounts(self)?, call.deadline).await
     }

@@ -8,6 +8,7 @@ use std::iter::Peekable;
 use std::sync::Arc;
 
 use holdfast_accounts::find_account;
+use holdfast_api::methods;
 use holdfast_storage::engine::{EngineError, View};
 use holdfast_storage::schema::{self, RowView};
 use holdfast_types::{AccountState, AuditEntry, AuditGroup, AuditPlace, AuditedCall, Millis, NodeId};
@@ -20,7 +21,6 @@ use prost::Message;
 use super::account::ANSWER_BYTES;
 use crate::base::deadline::Deadline;
 use crate::base::failure::Failure;
-use crate::base::methods;
 use crate::calls::audit::is_stored;
 use crate::shard::reads::fresh_view;
 use crate::shard::{Shard, realms};

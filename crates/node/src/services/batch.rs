@@ -128,9 +128,6 @@ fn too_large(bytes: usize) -> Problem {
 }
 
 impl Mutation for v1::BatchChangeAccountsRequest {
-    type Response = v1::BatchChangeAccountsResponse;
-    const REPEATABLE: bool = true;
-
     async fn run(
         self,
         calls: &Calls,

@@ -7,7 +7,6 @@ use tonic::{Request, Response, Status};
 
 use super::{Service, history};
 use crate::base::failure::Failure;
-use crate::base::methods;
 use crate::calls::Calls;
 use crate::calls::call::Call;
 use crate::calls::leader_reads::Read;
@@ -21,13 +20,9 @@ impl ChangeService for Service {
         &self,
         request: Request<v1::WatchAccountsRequest>,
     ) -> Result<Response<watch::Answers>, Status> {
-        self.call(
-            &methods::WATCH_ACCOUNTS,
-            request,
-            async |message, call, permit| {
-                watch::start(&self.streams, changes::watch_accounts(message)?, &call, permit).await
-            },
-        )
+        self.call(request, async |message, call, permit| {
+            watch::start(&self.streams, changes::watch_accounts(message)?, &call, permit).await
+        })
         .await
     }
 
@@ -35,13 +30,11 @@ impl ChangeService for Service {
         &self,
         request: Request<v1::ListAccountChangesRequest>,
     ) -> Result<Response<v1::ListAccountChangesResponse>, Status> {
-        self.read(&methods::LIST_ACCOUNT_CHANGES, request).await
+        self.read(request).await
     }
 }
 
 impl Read for v1::ListAccountChangesRequest {
-    type Response = v1::ListAccountChangesResponse;
-
     async fn answer(self, calls: &Calls, call: &Call) -> Result<v1::ListAccountChangesResponse, Failure> {
         history::page(&calls.shard, changes::list_account_changes(self)?, call.deadline).await
     }

@@ -12,7 +12,6 @@ use tonic::{Request, Response, Status};
 
 use super::Service;
 use crate::base::lifecycle::Phase;
-use crate::base::methods;
 use crate::calls::call::Call;
 use crate::members::leadership::{not_the_last, step_down};
 use crate::members::refusals::refused_member;
@@ -30,7 +29,7 @@ impl ClusterService for Service {
         &self,
         request: Request<v1::GetStatusRequest>,
     ) -> Result<Response<v1::GetStatusResponse>, Status> {
-        self.call(&methods::GET_STATUS, request, async |_message, _call, _permit| {
+        self.call(request, async |_message, _call, _permit| {
             Ok(v1::GetStatusResponse {
                 cluster_id: self.node.cluster_id().to_string(),
                 node: Some(node_status(&self.observer)),
@@ -44,60 +43,46 @@ impl ClusterService for Service {
         &self,
         request: Request<v1::AddLearnerRequest>,
     ) -> Result<Response<v1::AddLearnerResponse>, Status> {
-        self.mutate(&methods::ADD_LEARNER, request, members::add_learner)
-            .await
+        self.mutate(request, members::add_learner).await
     }
 
     async fn promote_member(
         &self,
         request: Request<v1::PromoteMemberRequest>,
     ) -> Result<Response<v1::PromoteMemberResponse>, Status> {
-        self.mutate(&methods::PROMOTE_MEMBER, request, members::promote_member)
-            .await
+        self.mutate(request, members::promote_member).await
     }
 
     async fn remove_member(
         &self,
         request: Request<v1::RemoveMemberRequest>,
     ) -> Result<Response<v1::RemoveMemberResponse>, Status> {
-        self.mutate(&methods::REMOVE_MEMBER, request, members::remove_member)
-            .await
+        self.mutate(request, members::remove_member).await
     }
 
     async fn replace_member(
         &self,
         request: Request<v1::ReplaceMemberRequest>,
     ) -> Result<Response<v1::ReplaceMemberResponse>, Status> {
-        self.mutate(&methods::REPLACE_MEMBER, request, members::replace_member)
-            .await
+        self.mutate(request, members::replace_member).await
     }
 
     async fn set_member_addresses(
         &self,
         request: Request<v1::SetMemberAddressesRequest>,
     ) -> Result<Response<v1::SetMemberAddressesResponse>, Status> {
-        self.mutate(
-            &methods::SET_MEMBER_ADDRESSES,
-            request,
-            members::set_member_addresses,
-        )
-        .await
+        self.mutate(request, members::set_member_addresses).await
     }
 
     async fn transfer_leadership(
         &self,
         request: Request<v1::TransferLeadershipRequest>,
     ) -> Result<Response<v1::TransferLeadershipResponse>, Status> {
-        self.mutate(
-            &methods::TRANSFER_LEADERSHIP,
-            request,
-            members::transfer_leadership,
-        )
-        .await
+        self.mutate(request, members::transfer_leadership).await
     }
 
     async fn drain(&self, request: Request<v1::DrainRequest>) -> Result<Response<v1::DrainResponse>, Status> {
-        self.call(&methods::DRAIN, request, async |message, call: Call, _permit| {
+        self.call(request, async |message, call: Call, _permit| {
             let (undo, actor) = members::drain(message)?;
             tracing::info!(
                 undo,
@@ -132,45 +117,40 @@ impl ClusterService for Service {
         &self,
         request: Request<v1::FinalizeUpgradeRequest>,
     ) -> Result<Response<v1::FinalizeUpgradeResponse>, Status> {
-        self.mutate(&methods::FINALIZE_UPGRADE, request, members::finalize_upgrade)
-            .await
+        self.mutate(request, members::finalize_upgrade).await
     }
 
     async fn trigger_snapshot(
         &self,
         request: Request<v1::TriggerSnapshotRequest>,
     ) -> Result<Response<v1::TriggerSnapshotResponse>, Status> {
-        self.call(
-            &methods::TRIGGER_SNAPSHOT,
-            request,
-            async |message, call: Call, _permit| {
-                let actor = members::trigger_snapshot(message)?;
-                tracing::info!(
-                    actor = actor.actor,
-                    reason = actor.reason,
-                    "a flush was requested"
-                );
-                let flushed = self.shard.group.trigger_snapshot(call.deadline.at()).await;
-                let snapshot_index = flushed.map_err(|error| {
-                    let why = error.to_string();
-                    match error {
-                        FlushError::Timeout { .. } => {
-                            Problem::new(Reason::DeadlineExceeded, why).outcome(OutcomeView::Unknown)
-                        }
-                        FlushError::Stopped { .. } => Problem::new(Reason::NodeNotServing, why),
+        self.call(request, async |message, call: Call, _permit| {
+            let actor = members::trigger_snapshot(message)?;
+            tracing::info!(
+                actor = actor.actor,
+                reason = actor.reason,
+                "a flush was requested"
+            );
+            let flushed = self.shard.group.trigger_snapshot(call.deadline.at()).await;
+            let snapshot_index = flushed.map_err(|error| {
+                let why = error.to_string();
+                match error {
+                    FlushError::Timeout { .. } => {
+                        Problem::new(Reason::DeadlineExceeded, why).outcome(OutcomeView::Unknown)
                     }
-                })?;
-                Ok(v1::TriggerSnapshotResponse {
-                    snapshot_index,
-                    purged_index: self
-                        .shard
-                        .group
-                        .status()
-                        .purged
-                        .map_or(0, |position| position.index),
-                })
-            },
-        )
+                    FlushError::Stopped { .. } => Problem::new(Reason::NodeNotServing, why),
+                }
+            })?;
+            Ok(v1::TriggerSnapshotResponse {
+                snapshot_index,
+                purged_index: self
+                    .shard
+                    .group
+                    .status()
+                    .purged
+                    .map_or(0, |position| position.index),
+            })
+        })
         .await
     }
 
@@ -178,11 +158,9 @@ impl ClusterService for Service {
         &self,
         request: Request<v1::GetOverviewRequest>,
     ) -> Result<Response<v1::GetOverviewResponse>, Status> {
-        self.call(
-            &methods::GET_OVERVIEW,
-            request,
-            async |_message, call: Call, _permit| overview::of_cluster(&self.observer, call.deadline).await,
-        )
+        self.call(request, async |_message, call: Call, _permit| {
+            overview::of_cluster(&self.observer, call.deadline).await
+        })
         .await
     }
 
@@ -190,22 +168,18 @@ impl ClusterService for Service {
         &self,
         request: Request<v1::SetLogLevelRequest>,
     ) -> Result<Response<v1::SetLogLevelResponse>, Status> {
-        self.call(
-            &methods::SET_LOG_LEVEL,
-            request,
-            async |message, _call, _permit| {
-                let (level, actor) = members::set_log_level(message)?;
-                let log_level = self.observer.log_level.set(level)?;
-                // At `warn`, so that most levels show it.
-                tracing::warn!(
-                    log_level,
-                    actor = actor.actor,
-                    reason = actor.reason,
-                    "the log level was changed"
-                );
-                Ok(v1::SetLogLevelResponse { level: log_level })
-            },
-        )
+        self.call(request, async |message, _call, _permit| {
+            let (level, actor) = members::set_log_level(message)?;
+            let log_level = self.observer.log_level.set(level)?;
+            // At `warn`, so that most levels show it.
+            tracing::warn!(
+                log_level,
+                actor = actor.actor,
+                reason = actor.reason,
+                "the log level was changed"
+            );
+            Ok(v1::SetLogLevelResponse { level: log_level })
+        })
         .await
     }
 
@@ -213,8 +187,7 @@ impl ClusterService for Service {
         &self,
         request: Request<v1::RecordBackupRequest>,
     ) -> Result<Response<v1::RecordBackupResponse>, Status> {
-        self.mutate(&methods::RECORD_BACKUP, request, members::record_backup)
-            .await
+        self.mutate(request, members::record_backup).await
     }
 
     type ExportStateStream = state_export::Answers;
@@ -223,7 +196,7 @@ impl ClusterService for Service {
         &self,
         request: Request<v1::ExportStateRequest>,
     ) -> Result<Response<state_export::Answers>, Status> {
-        self.call(&methods::EXPORT_STATE, request, async |message, call, permit| {
+        self.call(request, async |message, call, permit| {
             state_export::start(&self.streams, reads::export_state(message)?, &call, permit).await
         })
         .await

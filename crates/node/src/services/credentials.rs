@@ -21,7 +21,6 @@ use super::Service;
 use crate::base::admission::Permit;
 use crate::base::deadline::Deadline;
 use crate::base::failure::Failure;
-use crate::base::methods;
 use crate::calls::call::Call;
 use crate::calls::leader_reads::{self, Read};
 use crate::calls::mutations::carry_out;
@@ -37,35 +36,28 @@ impl CredentialService for Service {
         &self,
         request: Request<v1::AddCredentialRequest>,
     ) -> Result<Response<v1::AddCredentialResponse>, Status> {
-        self.mutate(&methods::ADD_CREDENTIAL, request, messages::add_credential)
-            .await
+        self.mutate(request, messages::add_credential).await
     }
 
     async fn replace_credential(
         &self,
         request: Request<v1::ReplaceCredentialRequest>,
     ) -> Result<Response<v1::ReplaceCredentialResponse>, Status> {
-        self.mutate(
-            &methods::REPLACE_CREDENTIAL,
-            request,
-            messages::replace_credential,
-        )
-        .await
+        self.mutate(request, messages::replace_credential).await
     }
 
     async fn revoke_credential(
         &self,
         request: Request<v1::RevokeCredentialRequest>,
     ) -> Result<Response<v1::RevokeCredentialResponse>, Status> {
-        self.mutate(&methods::REVOKE_CREDENTIAL, request, messages::revoke_credential)
-            .await
+        self.mutate(request, messages::revoke_credential).await
     }
 
     async fn list_credentials(
         &self,
         request: Request<v1::ListCredentialsRequest>,
     ) -> Result<Response<v1::ListCredentialsResponse>, Status> {
-        self.read(&methods::LIST_CREDENTIALS, request).await
+        self.read(request).await
     }
 
     async fn get_login_record(
@@ -73,7 +65,6 @@ impl CredentialService for Service {
         request: Request<v1::GetLoginRecordRequest>,
     ) -> Result<Response<v1::GetLoginRecordResponse>, Status> {
         self.call(
-            &methods::GET_LOGIN_RECORD,
             request,
             async |message: v1::GetLoginRecordRequest, call: Call, _permit| {
                 let read = messages::get_login_record(message.clone())?;
@@ -92,22 +83,17 @@ impl CredentialService for Service {
         &self,
         request: Request<v1::RecordLoginRequest>,
     ) -> Result<Response<v1::RecordLoginResponse>, Status> {
-        self.mutate(&methods::RECORD_LOGIN, request, messages::record_login)
-            .await
+        self.mutate(request, messages::record_login).await
     }
 }
 
 impl Read for v1::ListCredentialsRequest {
-    type Response = v1::ListCredentialsResponse;
-
     async fn answer(self, calls: &Calls, call: &Call) -> Result<v1::ListCredentialsResponse, Failure> {
         list(&calls.shard, messages::list_credentials(self)?, call.deadline).await
     }
 }
 
 impl Read for v1::GetLoginRecordRequest {
-    type Response = v1::GetLoginRecordResponse;
-
     async fn answer(self, calls: &Calls, call: &Call) -> Result<v1::GetLoginRecordResponse, Failure> {
         login_record(&calls.shard, messages::get_login_record(self)?, call.deadline).await
     }
@@ -269,18 +255,15 @@ fn credential_of(operation: &accounts::Operation) -> Option<CredentialId> {
 
 /// The mutations that return the credential.
 macro_rules! credential_mutations {
-    ($($request:ident => $response:ident, $convert:path;)*) => {
+    ($($request:ident => $convert:path;)*) => {
         $(
             impl Mutation for v1::$request {
-                type Response = v1::$response;
-                const REPEATABLE: bool = true;
-
                 async fn run(
                     self,
                     calls: &Calls,
                     call: &Call,
                     permit: Option<Arc<Permit>>,
-                ) -> Result<v1::$response, Failure> {
+                ) -> Result<Self::Response, Failure> {
                     let mutation = $convert(self)?;
                     let id = credential_of(&mutation.operation);
                     let (done, rows, index) = changed(calls, mutation, call, permit).await?;
@@ -288,7 +271,7 @@ macro_rules! credential_mutations {
                         Some(id) => credential(&calls.shard, &rows, &done.account.id, id)?,
                         None => None,
                     };
-                    Ok(v1::$response {
+                    Ok(Self::Response {
                         credential,
                         revision: done.revision,
                         consistency_token: calls.shard.token(done.realm, index),
@@ -300,14 +283,11 @@ macro_rules! credential_mutations {
 }
 
 credential_mutations! {
-    AddCredentialRequest => AddCredentialResponse, messages::add_credential;
-    ReplaceCredentialRequest => ReplaceCredentialResponse, messages::replace_credential;
+    AddCredentialRequest => messages::add_credential;
+    ReplaceCredentialRequest => messages::replace_credential;
 }
 
 impl Mutation for v1::RevokeCredentialRequest {
-    type Response = v1::RevokeCredentialResponse;
-    const REPEATABLE: bool = true;
-
     async fn run(
         self,
         calls: &Calls,
@@ -323,9 +303,6 @@ impl Mutation for v1::RevokeCredentialRequest {
 }
 
 impl Mutation for v1::RecordLoginRequest {
-    type Response = v1::RecordLoginResponse;
-    const REPEATABLE: bool = true;
-
     async fn run(
         self,
         calls: &Calls,

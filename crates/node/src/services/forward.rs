@@ -22,15 +22,15 @@ use tonic::{Code, Request, Response, Status};
 use tracing::Instrument;
 
 use super::Service;
-use crate::base::admission::{Permit, Work};
+use crate::base::admission::Permit;
 use crate::base::deadline::Deadline;
 use crate::base::failure::Failure;
 use crate::base::lifecycle::Phase;
-use crate::base::methods;
 use crate::base::trace::TraceContext;
 use crate::calls::call::Call;
+use crate::calls::forwardable::{Forwardable, for_each_step};
 use crate::calls::leader_reads::Read;
-use crate::calls::router::{Forwardable, Mutation};
+use crate::calls::router::Mutation;
 use crate::calls::telemetry::Running;
 use crate::calls::{Calls, access};
 use crate::members::{joining, rebuilding, replicas, roster};
@@ -90,136 +90,57 @@ impl ForwardService for Service {
     }
 }
 
-/// Lists the requests that nodes forward, each with the name that nodes use for it.
-macro_rules! forwardable {
-    (
-        mutations { $($message:ty = $name:expr;)* }
-        reads { $($read:ty = $read_name:expr;)* }
-    ) => {
-        $(
-            impl Forwardable for $message {
-                fn name() -> &'static str {
-                    $name
-                }
+/// Finds the request with this name and carries it out.
+async fn carry_out(calls: &Calls, name: &str, request: Bytes, call: &Call) -> Result<Bytes, Failure> {
+    macro_rules! if_named {
+        ($request:ty, $run:ident) => {
+            if name == <$request>::NAME {
+                return $run::<$request>(calls, request, call).await;
             }
-        )*
-        $(
-            impl Forwardable for $read {
-                fn name() -> &'static str {
-                    $read_name
-                }
-            }
-        )*
-
-        /// Finds the request with this name and carries it out.
-        async fn carry_out(
-            calls: &Calls,
-            name: &str,
-            request: Bytes,
-            call: &Call,
-        ) -> Result<Bytes, Failure> {
-            $(
-                if name == $name {
-                    return change::<$message>(calls, request, call).await;
-                }
-            )*
-            $(
-                if name == $read_name {
-                    return answer::<$read>(calls, request, call).await;
-                }
-            )*
-            Err(Failure::new(
-                Reason::Unimplemented,
-                format!("the leader runs a release that does not support {name:?}; finish the upgrade"),
-            ))
-        }
-
-        #[cfg(test)]
-        fn names() -> Vec<&'static str> {
-            vec![$($name,)* $($read_name,)*]
-        }
-    };
-}
-
-forwardable! {
-    mutations {
-        v1::CreateAccountRequest = methods::CREATE_ACCOUNT.name;
-        v1::UpdateAccountRequest = methods::UPDATE_ACCOUNT.name;
-        v1::ChangeIdentifiersRequest = methods::CHANGE_IDENTIFIERS.name;
-        v1::DeleteAccountRequest = methods::DELETE_ACCOUNT.name;
-        v1::UndeleteAccountRequest = methods::UNDELETE_ACCOUNT.name;
-        v1::BatchChangeAccountsRequest = methods::BATCH_CHANGE_ACCOUNTS.name;
-        v1::AddCredentialRequest = methods::ADD_CREDENTIAL.name;
-        v1::ReplaceCredentialRequest = methods::REPLACE_CREDENTIAL.name;
-        v1::RevokeCredentialRequest = methods::REVOKE_CREDENTIAL.name;
-        v1::RecordLoginRequest = methods::RECORD_LOGIN.name;
-        v1::ReleaseIdentifierRequest = methods::RELEASE_IDENTIFIER.name;
-        v1::CreateVerificationCodeRequest = methods::CREATE_VERIFICATION_CODE.name;
-        v1::RedeemVerificationCodeRequest = methods::REDEEM_VERIFICATION_CODE.name;
-        v1::AddRestrictionRequest = methods::ADD_RESTRICTION.name;
-        v1::RemoveRestrictionRequest = methods::REMOVE_RESTRICTION.name;
-        v1::PlaceLegalHoldRequest = methods::PLACE_LEGAL_HOLD.name;
-        v1::LiftLegalHoldRequest = methods::LIFT_LEGAL_HOLD.name;
-        v1::PurgeAccountRequest = methods::PURGE_ACCOUNT.name;
-        v1::MergeAccountsRequest = methods::MERGE_ACCOUNTS.name;
-        v1::UndoMergeRequest = methods::UNDO_MERGE.name;
-        v1::UpdateRealmRequest = methods::UPDATE_REALM.name;
-        v1::RecordBackupRequest = methods::RECORD_BACKUP.name;
-        v1::UpdateAccessRequest = methods::UPDATE_ACCESS.name;
-        v1::RevokeCertificateRequest = methods::REVOKE_CERTIFICATE.name;
-        v1::AddLearnerRequest = methods::ADD_LEARNER.name;
-        v1::PromoteMemberRequest = methods::PROMOTE_MEMBER.name;
-        v1::RemoveMemberRequest = methods::REMOVE_MEMBER.name;
-        v1::ReplaceMemberRequest = methods::REPLACE_MEMBER.name;
-        v1::SetMemberAddressesRequest = methods::SET_MEMBER_ADDRESSES.name;
-        v1::TransferLeadershipRequest = methods::TRANSFER_LEADERSHIP.name;
-        v1::FinalizeUpgradeRequest = methods::FINALIZE_UPGRADE.name;
-        internal::ImportStep = "holdfast.internal.v1.ImportStep";
-        internal::ExtendedImportStep = "holdfast.internal.v1.ExtendedImportStep";
-        internal::ImportSteps = "holdfast.internal.v1.ImportSteps";
-        internal::ImportCheckpoint = "holdfast.internal.v1.ImportCheckpoint";
-        internal::BackupStep = "holdfast.internal.v1.BackupStep";
-        internal::AuditStep = "holdfast.internal.v1.AuditStep";
+        };
     }
-    reads {
-        v1::GetAccountRequest = methods::GET_ACCOUNT.name;
-        v1::BatchGetAccountsRequest = methods::BATCH_GET_ACCOUNTS.name;
-        v1::LookupAccountRequest = methods::LOOKUP_ACCOUNT.name;
-        v1::BatchLookupAccountsRequest = methods::BATCH_LOOKUP_ACCOUNTS.name;
-        v1::ListAccountsRequest = methods::LIST_ACCOUNTS.name;
-        v1::SearchAccountsRequest = methods::SEARCH_ACCOUNTS.name;
-        v1::ListAccountChangesRequest = methods::LIST_ACCOUNT_CHANGES.name;
-        v1::ListCredentialsRequest = methods::LIST_CREDENTIALS.name;
-        v1::GetHeldAccountRequest = methods::GET_HELD_ACCOUNT.name;
-        v1::GetLoginRecordRequest = methods::GET_LOGIN_RECORD.name;
-        v1::CheckIdentifierRequest = methods::CHECK_IDENTIFIER.name;
-        v1::GetRealmRequest = methods::GET_REALM.name;
-        v1::GetAccessRequest = methods::GET_ACCESS.name;
-        v1::ListAuditRecordsRequest = methods::LIST_AUDIT_RECORDS.name;
+    macro_rules! method {
+        (Leader $name:ident($request:ident) $($rest:tt)*) => {
+            if_named!(v1::$request, change)
+        };
+        (CurrentNode $name:ident($request:ident) $($rest:tt)*) => {
+            if_named!(v1::$request, answer)
+        };
+        ($($not_forwarded:tt)*) => {};
     }
+    macro_rules! step {
+        ($step:ident $($rest:tt)*) => {
+            if_named!(internal::$step, change)
+        };
+    }
+    holdfast_api::for_each_unary_method!(method);
+    for_each_step!(step);
+    Err(Failure::new(
+        Reason::Unimplemented,
+        format!("the leader runs a release that does not support {name:?}; finish the upgrade"),
+    ))
 }
 
 /// Carries out a mutation.
 async fn change<M: Mutation>(calls: &Calls, request: Bytes, call: &Call) -> Result<Bytes, Failure> {
-    let (message, permit) = admit::<M>(&calls.shard, request, M::WORK, call).await?;
+    let (message, permit) = admit::<M>(&calls.shard, request, call).await?;
     let response = message.run(calls, call, permit.map(Arc::new)).await?;
     Ok(response.encode_to_vec().into())
 }
 
 /// Answers a read for a node that lags.
 async fn answer<M: Read>(calls: &Calls, request: Bytes, call: &Call) -> Result<Bytes, Failure> {
-    let (message, _permit) = admit::<M>(&calls.shard, request, Some(Work::Read), call).await?;
+    let (message, _permit) = admit::<M>(&calls.shard, request, call).await?;
     let response = message.answer(calls, call).await?;
     // A leader that was deposed without noticing knew older rules before the read.
-    access::admit(&calls.shard, M::name(), call).await?;
+    access::admit(&calls.shard, M::CALLERS, call).await?;
     Ok(response.encode_to_vec().into())
 }
 
 /// Admits and decodes a request, if this node leads.
-async fn admit<M: Forwardable + Message + Default>(
+async fn admit<M: Forwardable>(
     shard: &Shard,
     request: Bytes,
-    work: Option<Work>,
     call: &Call,
 ) -> Result<(M, Option<Permit>), Failure> {
     if !shard.leadership().is_me {
@@ -228,8 +149,8 @@ async fn admit<M: Forwardable + Message + Default>(
     }
     shard.node.leading_on()?;
     // The sender has checked the caller, too, but it may not know the newest rules.
-    access::admit(shard, M::name(), call).await?;
-    let permit = match work {
+    access::admit(shard, M::CALLERS, call).await?;
+    let permit = match M::WORK {
         Some(work) => Some(shard.admit(work, request.len())?),
         None => None,
     };
@@ -280,38 +201,5 @@ fn report(observer: &Observer, sender: NodeId, request: &ReportRequest) -> Repor
         client_port: observer.node.config.listen_client().port().into(),
         admin_port: observer.node.config.listen_admin().port().into(),
         digests: digests.map(replicas::to_message).collect(),
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use std::collections::BTreeSet;
-
-    use crate::base::admission::Work;
-    use crate::base::declared;
-    use crate::base::methods;
-
-    #[test]
-    fn every_forwarded_request_has_its_roles() {
-        for name in super::names() {
-            assert!(
-                declared::is_declared(name),
-                "{name} is missing in access/declared.rs"
-            );
-        }
-    }
-
-    #[test]
-    fn every_write_and_every_read_is_forwarded_under_its_own_name() {
-        let names = super::names();
-        let distinct: BTreeSet<&str> = names.iter().copied().collect();
-        assert_eq!(distinct.len(), names.len(), "{names:?}");
-        // GetCaller says how the node that was asked knows the caller.
-        let forwarded = methods::ALL.iter().filter(|method| {
-            matches!(method.work, Some(Work::Write | Work::Read)) && method.name != methods::GET_CALLER.name
-        });
-        for method in forwarded {
-            assert!(distinct.contains(method.name), "{} is missing", method.name);
-        }
     }
 }

@@ -16,7 +16,6 @@ use tonic::{Request, Response, Status};
 use super::Service;
 use crate::base::admission::Permit;
 use crate::base::failure::Failure;
-use crate::base::methods;
 use crate::calls::Calls;
 use crate::calls::call::Call;
 use crate::calls::leader_reads::Read;
@@ -31,49 +30,32 @@ impl IdentifierService for Service {
         &self,
         request: Request<v1::CheckIdentifierRequest>,
     ) -> Result<Response<v1::CheckIdentifierResponse>, Status> {
-        self.read(&methods::CHECK_IDENTIFIER, request).await
+        self.read(request).await
     }
 
     async fn release_identifier(
         &self,
         request: Request<v1::ReleaseIdentifierRequest>,
     ) -> Result<Response<v1::ReleaseIdentifierResponse>, Status> {
-        self.mutate(
-            &methods::RELEASE_IDENTIFIER,
-            request,
-            messages::release_identifier,
-        )
-        .await
+        self.mutate(request, messages::release_identifier).await
     }
 
     async fn create_verification_code(
         &self,
         request: Request<v1::CreateVerificationCodeRequest>,
     ) -> Result<Response<v1::CreateVerificationCodeResponse>, Status> {
-        self.mutate(
-            &methods::CREATE_VERIFICATION_CODE,
-            request,
-            messages::create_verification_code,
-        )
-        .await
+        self.mutate(request, messages::create_verification_code).await
     }
 
     async fn redeem_verification_code(
         &self,
         request: Request<v1::RedeemVerificationCodeRequest>,
     ) -> Result<Response<v1::RedeemVerificationCodeResponse>, Status> {
-        self.mutate(
-            &methods::REDEEM_VERIFICATION_CODE,
-            request,
-            messages::redeem_verification_code,
-        )
-        .await
+        self.mutate(request, messages::redeem_verification_code).await
     }
 }
 
 impl Read for v1::CheckIdentifierRequest {
-    type Response = v1::CheckIdentifierResponse;
-
     async fn answer(self, calls: &Calls, call: &Call) -> Result<v1::CheckIdentifierResponse, Failure> {
         let read = messages::check_identifier(self)?;
         let fresh = fresh_view(&calls.shard, &read.freshness, call.deadline).await?;
@@ -93,9 +75,6 @@ impl Read for v1::CheckIdentifierRequest {
 }
 
 impl Mutation for v1::ReleaseIdentifierRequest {
-    type Response = v1::ReleaseIdentifierResponse;
-    const REPEATABLE: bool = true;
-
     async fn run(
         self,
         calls: &Calls,
@@ -111,9 +90,6 @@ impl Mutation for v1::ReleaseIdentifierRequest {
 }
 
 impl Mutation for v1::RedeemVerificationCodeRequest {
-    type Response = v1::RedeemVerificationCodeResponse;
-    const REPEATABLE: bool = true;
-
     async fn run(
         self,
         calls: &Calls,
@@ -139,9 +115,6 @@ fn seed_of(operation: &Operation) -> Option<Secret<RequestId>> {
 }
 
 impl Mutation for v1::CreateVerificationCodeRequest {
-    type Response = v1::CreateVerificationCodeResponse;
-    const REPEATABLE: bool = true;
-
     async fn run(
         self,
         calls: &Calls,

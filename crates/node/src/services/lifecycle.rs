@@ -12,7 +12,6 @@ use tonic::{Request, Response, Status};
 
 use super::Service;
 use crate::base::failure::Failure;
-use crate::base::methods;
 use crate::calls::Calls;
 use crate::calls::call::Call;
 use crate::calls::leader_reads::Read;
@@ -25,73 +24,60 @@ impl LifecycleService for Service {
         &self,
         request: Request<v1::AddRestrictionRequest>,
     ) -> Result<Response<v1::AddRestrictionResponse>, Status> {
-        self.mutate(&methods::ADD_RESTRICTION, request, messages::add_restriction)
-            .await
+        self.mutate(request, messages::add_restriction).await
     }
 
     async fn remove_restriction(
         &self,
         request: Request<v1::RemoveRestrictionRequest>,
     ) -> Result<Response<v1::RemoveRestrictionResponse>, Status> {
-        self.mutate(
-            &methods::REMOVE_RESTRICTION,
-            request,
-            messages::remove_restriction,
-        )
-        .await
+        self.mutate(request, messages::remove_restriction).await
     }
 
     async fn place_legal_hold(
         &self,
         request: Request<v1::PlaceLegalHoldRequest>,
     ) -> Result<Response<v1::PlaceLegalHoldResponse>, Status> {
-        self.mutate(&methods::PLACE_LEGAL_HOLD, request, messages::place_legal_hold)
-            .await
+        self.mutate(request, messages::place_legal_hold).await
     }
 
     async fn get_held_account(
         &self,
         request: Request<v1::GetHeldAccountRequest>,
     ) -> Result<Response<v1::GetHeldAccountResponse>, Status> {
-        self.read(&methods::GET_HELD_ACCOUNT, request).await
+        self.read(request).await
     }
 
     async fn lift_legal_hold(
         &self,
         request: Request<v1::LiftLegalHoldRequest>,
     ) -> Result<Response<v1::LiftLegalHoldResponse>, Status> {
-        self.mutate(&methods::LIFT_LEGAL_HOLD, request, messages::lift_legal_hold)
-            .await
+        self.mutate(request, messages::lift_legal_hold).await
     }
 
     async fn purge_account(
         &self,
         request: Request<v1::PurgeAccountRequest>,
     ) -> Result<Response<v1::PurgeAccountResponse>, Status> {
-        self.mutate(&methods::PURGE_ACCOUNT, request, messages::purge_account)
-            .await
+        self.mutate(request, messages::purge_account).await
     }
 
     async fn merge_accounts(
         &self,
         request: Request<v1::MergeAccountsRequest>,
     ) -> Result<Response<v1::MergeAccountsResponse>, Status> {
-        self.mutate(&methods::MERGE_ACCOUNTS, request, messages::merge_accounts)
-            .await
+        self.mutate(request, messages::merge_accounts).await
     }
 
     async fn undo_merge(
         &self,
         request: Request<v1::UndoMergeRequest>,
     ) -> Result<Response<v1::UndoMergeResponse>, Status> {
-        self.mutate(&methods::UNDO_MERGE, request, messages::undo_merge)
-            .await
+        self.mutate(request, messages::undo_merge).await
     }
 }
 
 impl Read for v1::GetHeldAccountRequest {
-    type Response = v1::GetHeldAccountResponse;
-
     async fn answer(self, calls: &Calls, call: &Call) -> Result<v1::GetHeldAccountResponse, Failure> {
         let unreadable = |error: EngineError| calls.shard.stop_on_unreadable_row(&error);
         let read = messages::get_held_account(self)?;

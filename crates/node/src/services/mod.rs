@@ -23,14 +23,13 @@ use std::future::Future;
 use std::sync::Arc;
 
 use futures::TryFutureExt;
+use holdfast_api::methods::{Method, Rpc};
 use holdfast_types::Rejection;
 use holdfast_wire::status::{OutcomeView, Problem};
-use prost::Message;
 use tonic::{Request, Response, Status};
 
-use crate::base::admission::Permit;
+use crate::base::admission::{Permit, Work};
 use crate::base::failure::Failure;
-use crate::base::methods::Method;
 use crate::base::trace::TraceContext;
 use crate::calls::access::shown::{Oversight, Shows};
 use crate::calls::call::Call;
@@ -71,14 +70,14 @@ impl Service {
     /// method needs one, a permit.
     async fn call<M, T, W>(
         &self,
-        method: &'static Method,
         request: Request<M>,
         work: impl FnOnce(M, Call, Option<Permit>) -> W,
     ) -> Result<Response<T>, Status>
     where
-        M: Message,
+        M: Rpc,
         W: Future<Output = Result<T, Failure>>,
     {
+        let method = M::METHOD;
         let trace = TraceContext::of_call(request.metadata(), self.calls.sampling_ratio());
         let body = async {
             let call = Call::of(self.node.tls.as_ref(), &request, method, &trace)?;
@@ -88,7 +87,7 @@ impl Service {
                 return Err(Failure::from(Problem::deadline(OutcomeView::NotApplied)));
             }
             let begun = audit::Begun::new(method, &call, || request.get_ref().encode_to_vec());
-            let permit = match method.work {
+            let permit = match Work::of(method) {
                 Some(kind) => Some(self.shard.admit(kind, request.get_ref().encoded_len())?),
                 None => None,
             };
@@ -122,24 +121,23 @@ impl Service {
     where
         W: Future<Output = Result<T, Failure>>,
     {
-        access::admit(&self.shard, method.name, call).await?;
+        access::admit(&self.shard, method.callers, call).await?;
         let ended = work().await;
         if method.reads() {
             // Before the read, this node may not have known the newest rules.
-            access::admit(&self.shard, method.name, call).await?;
+            access::admit(&self.shard, method.callers, call).await?;
         }
         ended
     }
 
     /// Runs a call that changes something: has the leader carry it out.
-    async fn mutate<M: Mutation + Shows<M::Response>, Checked>(
+    async fn mutate<M: Mutation + Shows + Rpc, Checked>(
         &self,
-        method: &'static Method,
         request: Request<M>,
         check: fn(M) -> Result<Checked, Rejection>,
     ) -> Result<Response<M::Response>, Status> {
         // Not an async closure, whose future would have a second copy of the message.
-        self.call(method, request, |message: M, call, permit| async move {
+        self.call(request, |message: M, call, permit| async move {
             // A malformed request is refused even if there is no leader. The leader itself
             // validates the request when it carries it out.
             let leadership = self.shard.leadership();
@@ -152,7 +150,7 @@ impl Service {
             }
             let response = router::route(&self.calls, &message, &call, permit.map(Arc::new)).await?;
             if let Some(oversight) = oversight {
-                oversight.changed(&self.calls, &call, method, &message.shown(&response));
+                oversight.changed(&self.calls, &call, M::METHOD, &message.shown(&response));
             }
             Ok(response)
         })
@@ -160,17 +158,16 @@ impl Service {
     }
 
     /// Runs a call that reads. If this node lags behind the leader, the leader answers.
-    async fn read<M: Read + Shows<M::Response>>(
+    async fn read<M: Read + Shows + Rpc>(
         &self,
-        method: &'static Method,
         request: Request<M>,
     ) -> Result<Response<M::Response>, Status> {
-        self.call(method, request, async |message: M, call, _permit| {
+        self.call(request, async |message: M, call, _permit| {
             let oversight = Oversight::of(&self.calls, &call, message.reach())?;
             let overseen = oversight.map(|oversight| (oversight, Box::new(message.clone())));
             let response = leader_reads::answer(&self.calls, message, &call).await?;
             if let Some((oversight, message)) = overseen {
-                oversight.read(&self.calls, &call, method, &message.shown(&response))?;
+                oversight.read(&self.calls, &call, M::METHOD, &message.shown(&response))?;
             }
             Ok(response)
         })

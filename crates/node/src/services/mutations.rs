@@ -13,21 +13,18 @@ use crate::calls::mutations::carry_out;
 use crate::calls::router::Mutation;
 
 macro_rules! account_mutations {
-    ($($request:ident => $response:ident, $convert:path;)*) => {
+    ($($request:ident => $convert:path;)*) => {
         $(
             impl Mutation for v1::$request {
-                type Response = v1::$response;
-                const REPEATABLE: bool = true;
-
                 async fn run(
                     self,
                     calls: &Calls,
                     call: &Call,
                     permit: Option<Arc<Permit>>,
-                ) -> Result<v1::$response, Failure> {
+                ) -> Result<Self::Response, Failure> {
                     let mutation = $convert(self)?;
                     let (realm, done) = carry_out(calls, mutation, call, permit).await?;
-                    Ok(v1::$response {
+                    Ok(Self::Response {
                         account: Some(accounts::to_message(&realm, done.account)),
                         revision: done.revision,
                         consistency_token: calls.shard.token(done.realm, done.index),
@@ -39,16 +36,16 @@ macro_rules! account_mutations {
 }
 
 account_mutations! {
-    CreateAccountRequest => CreateAccountResponse, mutations::create_account;
-    UpdateAccountRequest => UpdateAccountResponse, mutations::update_account;
-    ChangeIdentifiersRequest => ChangeIdentifiersResponse, mutations::change_identifiers;
-    DeleteAccountRequest => DeleteAccountResponse, mutations::delete_account;
-    UndeleteAccountRequest => UndeleteAccountResponse, mutations::undelete_account;
-    AddRestrictionRequest => AddRestrictionResponse, lifecycle::add_restriction;
-    RemoveRestrictionRequest => RemoveRestrictionResponse, lifecycle::remove_restriction;
-    PlaceLegalHoldRequest => PlaceLegalHoldResponse, lifecycle::place_legal_hold;
-    LiftLegalHoldRequest => LiftLegalHoldResponse, lifecycle::lift_legal_hold;
-    PurgeAccountRequest => PurgeAccountResponse, lifecycle::purge_account;
-    MergeAccountsRequest => MergeAccountsResponse, lifecycle::merge_accounts;
-    UndoMergeRequest => UndoMergeResponse, lifecycle::undo_merge;
+    CreateAccountRequest => mutations::create_account;
+    UpdateAccountRequest => mutations::update_account;
+    ChangeIdentifiersRequest => mutations::change_identifiers;
+    DeleteAccountRequest => mutations::delete_account;
+    UndeleteAccountRequest => mutations::undelete_account;
+    AddRestrictionRequest => lifecycle::add_restriction;
+    RemoveRestrictionRequest => lifecycle::remove_restriction;
+    PlaceLegalHoldRequest => lifecycle::place_legal_hold;
+    LiftLegalHoldRequest => lifecycle::lift_legal_hold;
+    PurgeAccountRequest => lifecycle::purge_account;
+    MergeAccountsRequest => lifecycle::merge_accounts;
+    UndoMergeRequest => lifecycle::undo_merge;
 }

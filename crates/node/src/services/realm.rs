@@ -17,7 +17,6 @@ use super::search::add_progress;
 use crate::base::admission::Permit;
 use crate::base::deadline::Deadline;
 use crate::base::failure::Failure;
-use crate::base::methods;
 use crate::calls::Calls;
 use crate::calls::call::Call;
 use crate::calls::leader_reads::Read;
@@ -33,21 +32,18 @@ impl RealmService for Service {
         &self,
         request: Request<v1::GetRealmRequest>,
     ) -> Result<Response<v1::GetRealmResponse>, Status> {
-        self.read(&methods::GET_REALM, request).await
+        self.read(request).await
     }
 
     async fn update_realm(
         &self,
         request: Request<v1::UpdateRealmRequest>,
     ) -> Result<Response<v1::UpdateRealmResponse>, Status> {
-        self.mutate(&methods::UPDATE_REALM, request, messages::update_realm)
-            .await
+        self.mutate(request, messages::update_realm).await
     }
 }
 
 impl Read for v1::GetRealmRequest {
-    type Response = v1::GetRealmResponse;
-
     async fn answer(self, calls: &Calls, call: &Call) -> Result<v1::GetRealmResponse, Failure> {
         let read = reads::get_realm(self)?;
         let fresh = fresh_view(&calls.shard, &read.freshness, call.deadline).await?;
@@ -62,10 +58,6 @@ impl Read for v1::GetRealmRequest {
 }
 
 impl Mutation for v1::UpdateRealmRequest {
-    type Response = v1::UpdateRealmResponse;
-    /// There is no request id, and a repeated request fails because its etag is stale.
-    const REPEATABLE: bool = false;
-
     async fn run(
         self,
         calls: &Calls,

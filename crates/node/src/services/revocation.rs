@@ -25,9 +25,6 @@ use crate::write::feature_level;
 const LEVEL: u32 = 3;
 
 impl Mutation for v1::RevokeCertificateRequest {
-    type Response = v1::RevokeCertificateResponse;
-    const REPEATABLE: bool = true;
-
     async fn run(
         self,
         calls: &Calls,

@@ -14,7 +14,6 @@ use tonic::{Request, Response, Status};
 use super::{Service, audit_log};
 use crate::base::admission::Permit;
 use crate::base::failure::Failure;
-use crate::base::methods;
 use crate::calls::Calls;
 use crate::calls::call::Call;
 use crate::calls::leader_reads::Read;
@@ -32,30 +31,26 @@ impl AccessService for Service {
         &self,
         request: Request<v1::GetCallerRequest>,
     ) -> Result<Response<v1::GetCallerResponse>, Status> {
-        self.call(
-            &methods::GET_CALLER,
-            request,
-            async |message, call: Call, _permit| {
-                let freshness = messages::get_caller(message)?;
-                let fresh = fresh_view(&self.shard, &freshness, call.deadline).await?;
-                let rules = self.shard.access.read(&fresh.view);
-                let rules = rules.map_err(|error| self.shard.stop_on_unreadable_row(&error))?;
-                let none = AccessRules::default();
-                let rules = rules.as_ref().map_or(&none, |rules| &rules.value);
-                let certificate = call.certificate.as_ref();
-                let name = call.caller.as_str();
-                let roles = rules.roles_of(name).into_iter();
-                Ok(v1::GetCallerResponse {
-                    name: name.to_owned(),
-                    certified: is_certified(&self.node, &call.caller),
-                    enforced: transport::knows_callers(self.node.tls.as_ref()) && !rules.roles.is_empty(),
-                    roles: roles.map(|role| messages::role_to_message(role).into()).collect(),
-                    consistency_token: self.shard.token(realms::DEFAULT, fresh.index),
-                    certificate_serial_number: call.serial_number(),
-                    certificate_expire_time: certificate.map(|shown| time::timestamp(shown.valid_until)),
-                })
-            },
-        )
+        self.call(request, async |message, call: Call, _permit| {
+            let freshness = messages::get_caller(message)?;
+            let fresh = fresh_view(&self.shard, &freshness, call.deadline).await?;
+            let rules = self.shard.access.read(&fresh.view);
+            let rules = rules.map_err(|error| self.shard.stop_on_unreadable_row(&error))?;
+            let none = AccessRules::default();
+            let rules = rules.as_ref().map_or(&none, |rules| &rules.value);
+            let certificate = call.certificate.as_ref();
+            let name = call.caller.as_str();
+            let roles = rules.roles_of(name).into_iter();
+            Ok(v1::GetCallerResponse {
+                name: name.to_owned(),
+                certified: is_certified(&self.node, &call.caller),
+                enforced: transport::knows_callers(self.node.tls.as_ref()) && !rules.roles.is_empty(),
+                roles: roles.map(|role| messages::role_to_message(role).into()).collect(),
+                consistency_token: self.shard.token(realms::DEFAULT, fresh.index),
+                certificate_serial_number: call.serial_number(),
+                certificate_expire_time: certificate.map(|shown| time::timestamp(shown.valid_until)),
+            })
+        })
         .await
     }
 
@@ -63,40 +58,32 @@ impl AccessService for Service {
         &self,
         request: Request<v1::GetAccessRequest>,
     ) -> Result<Response<v1::GetAccessResponse>, Status> {
-        self.read(&methods::GET_ACCESS, request).await
+        self.read(request).await
     }
 
     async fn update_access(
         &self,
         request: Request<v1::UpdateAccessRequest>,
     ) -> Result<Response<v1::UpdateAccessResponse>, Status> {
-        self.mutate(&methods::UPDATE_ACCESS, request, messages::update_access)
-            .await
+        self.mutate(request, messages::update_access).await
     }
 
     async fn revoke_certificate(
         &self,
         request: Request<v1::RevokeCertificateRequest>,
     ) -> Result<Response<v1::RevokeCertificateResponse>, Status> {
-        self.mutate(
-            &methods::REVOKE_CERTIFICATE,
-            request,
-            messages::revoke_certificate,
-        )
-        .await
+        self.mutate(request, messages::revoke_certificate).await
     }
 
     async fn list_audit_records(
         &self,
         request: Request<v1::ListAuditRecordsRequest>,
     ) -> Result<Response<v1::ListAuditRecordsResponse>, Status> {
-        self.read(&methods::LIST_AUDIT_RECORDS, request).await
+        self.read(request).await
     }
 }
 
 impl Read for v1::GetAccessRequest {
-    type Response = v1::GetAccessResponse;
-
     async fn answer(self, calls: &Calls, call: &Call) -> Result<v1::GetAccessResponse, Failure> {
         let freshness = messages::get_access(self)?;
         let fresh = fresh_view(&calls.shard, &freshness, call.deadline).await?;
@@ -113,8 +100,6 @@ impl Read for v1::GetAccessRequest {
 }
 
 impl Read for v1::ListAuditRecordsRequest {
-    type Response = v1::ListAuditRecordsResponse;
-
     async fn answer(self, calls: &Calls, call: &Call) -> Result<v1::ListAuditRecordsResponse, Failure> {
         audit_log::page(&calls.shard, audit::list_audit_records(self)?, call.deadline).await
     }
@@ -129,10 +114,6 @@ pub(super) fn is_certified(node: &Node, caller: &Caller) -> bool {
 }
 
 impl Mutation for v1::UpdateAccessRequest {
-    type Response = v1::UpdateAccessResponse;
-    /// There is no request id, and a repeated request fails because its etag is stale.
-    const REPEATABLE: bool = false;
-
     async fn run(
         self,
         calls: &Calls,

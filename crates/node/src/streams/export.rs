@@ -12,6 +12,7 @@ use std::time::Duration;
 
 use futures::Stream;
 use holdfast_accounts::Versioned;
+use holdfast_api::methods;
 use holdfast_markers::crash_point;
 use holdfast_storage::engine::{EngineError, View};
 use holdfast_storage::schema;
@@ -30,7 +31,6 @@ use super::outbox::Outbox;
 use crate::base::admission::Permit;
 use crate::base::deadline::Deadline;
 use crate::base::failure::Failure;
-use crate::base::methods;
 use crate::calls::access;
 use crate::calls::call::Call;
 use crate::shard::reads::{FreshView, ROWS_PER_TURN, fresh_view};
@@ -68,7 +68,8 @@ pub(crate) async fn start(
         async move {
             // `send_all` takes the view, so the view is closed before the last batches are read.
             let export = send_all(&streams, fresh, realm, export, deadline, &outbox);
-            let export = access::while_allowed(&streams.shard, methods::EXPORT_ACCOUNTS.name, &call, export);
+            let export =
+                access::while_allowed(&streams.shard, methods::EXPORT_ACCOUNTS.callers, &call, export);
             let ended = outbox.filled(&streams.shard, export).await;
             outbox.end(ended);
             drop(permit);

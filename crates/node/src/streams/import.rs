@@ -31,6 +31,7 @@ use std::time::Duration;
 use futures::future::BoxFuture;
 use futures::stream::FuturesOrdered;
 use futures::{FutureExt, Stream, StreamExt};
+use holdfast_api::methods;
 use holdfast_markers::{crash_point, reached};
 use holdfast_types::{FieldViolation, Millis, Rejection};
 use holdfast_wire::convert::import;
@@ -48,7 +49,6 @@ use self::attempts::{Attempts, Finished, ITEM};
 use super::outbox::Outbox;
 use crate::base::admission::{Permit, Work};
 use crate::base::failure::Failure;
-use crate::base::methods;
 use crate::base::metric_definitions::IMPORT_ITEMS_TOTAL;
 use crate::base::trace::TraceContext;
 use crate::calls::call::Call;
@@ -96,7 +96,7 @@ pub(crate) async fn start(
     let begin = async {
         let call = Call::of(calls.node.tls.as_ref(), &request, method, &trace)?;
         let begun = audit::Begun::new(method, &call, Vec::new);
-        if let Err(refusal) = access::admit(&calls.shard, method.name, &call).await {
+        if let Err(refusal) = access::admit(&calls.shard, method.callers, &call).await {
             begun.ended(&calls, Some(refusal.reason()), call.deadline).await;
             return Err(refusal);
         }

@@ -9,6 +9,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::Duration;
 
 use futures::Stream;
+use holdfast_api::methods;
 use holdfast_backup::Patience;
 use holdfast_consensus::StateExport;
 use holdfast_types::Family;
@@ -24,7 +25,6 @@ use tracing::Instrument;
 use super::outbox::Outbox;
 use crate::base::admission::Permit;
 use crate::base::failure::Failure;
-use crate::base::methods;
 use crate::calls::access;
 use crate::calls::call::Call;
 use crate::shard::reads::fresh_view;
@@ -70,7 +70,7 @@ pub(crate) async fn start(
             // This takes the export and its view, so the view is closed before the last chunks are
             // read.
             let export = send_all(&streams, Box::new(export), &outbox);
-            let export = access::while_allowed(&streams.shard, methods::EXPORT_STATE.name, &call, export);
+            let export = access::while_allowed(&streams.shard, methods::EXPORT_STATE.callers, &call, export);
             let ended = Box::pin(outbox.filled(&streams.shard, export)).await;
             outbox.end(ended);
             drop(permit);

@@ -23,6 +23,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::Stream;
+use holdfast_api::methods;
 use holdfast_markers::planted;
 use holdfast_storage::engine::EngineError;
 use holdfast_storage::schema::change::ChangeLog;
@@ -41,7 +42,6 @@ use super::pace::Pace;
 use crate::base::admission::Permit;
 use crate::base::deadline::Deadline;
 use crate::base::failure::Failure;
-use crate::base::methods;
 use crate::calls::access;
 use crate::calls::call::Call;
 use crate::shard::reads::{FreshView, fresh_view};
@@ -97,7 +97,8 @@ pub(crate) async fn start(
         let call = call.clone();
         async move {
             let feeding = send_all(&streams, feed, &consumer, deadline, &outbox);
-            let feeding = access::while_allowed(&streams.shard, methods::WATCH_ACCOUNTS.name, &call, feeding);
+            let feeding =
+                access::while_allowed(&streams.shard, methods::WATCH_ACCOUNTS.callers, &call, feeding);
             let ended = outbox.filled(&streams.shard, feeding).await;
             outbox.end(ended);
             drop(permit);

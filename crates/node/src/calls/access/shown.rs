@@ -19,6 +19,7 @@ mod responses;
 
 use std::time::Duration;
 
+use holdfast_api::methods::Method;
 use holdfast_types::OTHER_CALLERS;
 use holdfast_types::Role::{self, Application, Login, Operator, Pipeline, Reader};
 use holdfast_wire::convert::access::{ANONYMOUS, UNVERIFIED};
@@ -28,7 +29,6 @@ use tokio::time::Instant;
 pub(crate) use self::allowance::Allowances;
 pub(crate) use self::responses::Shows;
 use crate::base::failure::Failure;
-use crate::base::methods::Method;
 use crate::calls::Calls;
 use crate::calls::audit;
 use crate::calls::call::Call;

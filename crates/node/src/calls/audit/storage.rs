@@ -8,7 +8,7 @@ use holdfast_types::{AuditKind, AuditPlace, Millis};
 use holdfast_wire::internal::{AuditPart, AuditReply, AuditStep};
 use holdfast_wire::status::Reason;
 
-use crate::base::admission::{Permit, Work};
+use crate::base::admission::Permit;
 use crate::base::failure::Failure;
 use crate::base::metric_definitions::AUDIT_OLDEST_RECORD_AGE_SECONDS;
 use crate::calls::Calls;
@@ -23,12 +23,6 @@ const DAY_MS: u64 = 86_400_000;
 const DELETES_MAX: usize = 500;
 
 impl Mutation for AuditStep {
-    type Response = AuditReply;
-    /// A repeated step replaces its rows with equal ones.
-    const REPEATABLE: bool = true;
-    /// Needs no permit, because each node sends one step at a time.
-    const WORK: Option<Work> = None;
-
     async fn run(
         self,
         calls: &Calls,

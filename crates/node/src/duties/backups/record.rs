@@ -10,7 +10,7 @@ use holdfast_wire::convert::{members, time};
 use holdfast_wire::internal::BackupStep;
 use holdfast_wire::v1;
 
-use crate::base::admission::{Permit, Work};
+use crate::base::admission::Permit;
 use crate::base::failure::Failure;
 use crate::calls::Calls;
 use crate::calls::call::{Call, context_of_the_cluster};
@@ -18,10 +18,6 @@ use crate::calls::router::Mutation;
 use crate::write::change::{Basis, Decision};
 
 impl Mutation for v1::RecordBackupRequest {
-    type Response = v1::RecordBackupResponse;
-    const REPEATABLE: bool = true;
-    const WORK: Option<Work> = None;
-
     async fn run(
         self,
         calls: &Calls,
@@ -70,10 +66,6 @@ impl Mutation for v1::RecordBackupRequest {
 }
 
 impl Mutation for BackupStep {
-    type Response = v1::RecordBackupResponse;
-    const REPEATABLE: bool = true;
-    const WORK: Option<Work> = None;
-
     async fn run(
         self,
         calls: &Calls,

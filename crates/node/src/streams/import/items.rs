@@ -13,7 +13,7 @@ use holdfast_wire::v1;
 use tonic::Code;
 
 use super::level1;
-use crate::base::admission::{Permit, Work};
+use crate::base::admission::Permit;
 use crate::base::failure::Failure;
 use crate::calls::Calls;
 use crate::calls::call::Call;
@@ -23,10 +23,6 @@ use crate::write::{Answer, Done};
 
 /// The results are those of the first items. The others have to be sent again.
 impl Mutation for ImportSteps {
-    type Response = v1::ImportResultBatch;
-    const REPEATABLE: bool = true;
-    const WORK: Option<Work> = Some(Work::Item);
-
     async fn run(
         self,
         calls: &Calls,

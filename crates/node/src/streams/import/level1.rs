@@ -12,7 +12,7 @@ use holdfast_wire::v1;
 use super::Import;
 use super::attempts::{Attempts, Finished, ITEM, forgotten, pause};
 use super::items::result_of;
-use crate::base::admission::{Permit, Work};
+use crate::base::admission::Permit;
 use crate::base::deadline::Deadline;
 use crate::base::failure::Failure;
 use crate::calls::Calls;
@@ -84,10 +84,6 @@ impl Attempts {
 }
 
 impl Mutation for ImportStep {
-    type Response = v1::ImportItemResult;
-    const REPEATABLE: bool = true;
-    const WORK: Option<Work> = Some(Work::Item);
-
     async fn run(
         self,
         calls: &Calls,
@@ -99,10 +95,6 @@ impl Mutation for ImportStep {
 }
 
 impl Mutation for ExtendedImportStep {
-    type Response = v1::ImportItemResult;
-    const REPEATABLE: bool = true;
-    const WORK: Option<Work> = Some(Work::Item);
-
     async fn run(
         self,
         calls: &Calls,

@@ -24,7 +24,7 @@ use holdfast_wire::convert::import;
 use holdfast_wire::internal::{self, ImportCheckpoint, ImportState};
 use holdfast_wire::v1;
 
-use crate::base::admission::{Permit, Work};
+use crate::base::admission::Permit;
 use crate::base::failure::Failure;
 use crate::calls::Calls;
 use crate::calls::call::Call;
@@ -38,11 +38,6 @@ use crate::write::{feature_level, proposal};
 const SEGMENTS_MAX: usize = 64;
 
 impl Mutation for ImportCheckpoint {
-    type Response = ImportState;
-    const REPEATABLE: bool = true;
-    /// A checkpoint needs no permit, because it is small and each stream sends one at a time.
-    const WORK: Option<Work> = None;
-
     async fn run(
         self,
         calls: &Calls,

@@ -4,27 +4,28 @@ use holdfast_wire::v1;
 use holdfast_wire::v1::search_accounts_request::Query;
 
 use super::Reach;
+use crate::calls::forwardable::Forwardable;
 
-/// A request whose response `R` may show accounts.
-pub(crate) trait Shows<R> {
+/// A request whose response may show accounts.
+pub(crate) trait Shows: Forwardable {
     /// How it chooses its accounts.
     fn reach(&self) -> Reach;
 
     /// The names of the accounts that the response shows something of.
-    fn shown<'a>(&'a self, response: &'a R) -> Vec<&'a str>;
+    fn shown<'a>(&'a self, response: &'a Self::Response) -> Vec<&'a str>;
 }
 
 macro_rules! shows {
-    ($reach:expr, $shown:expr; $($request:ident => $response:ident,)+) => {
+    ($reach:expr, $shown:expr; $($request:ident,)+) => {
         $(
-            impl Shows<v1::$response> for v1::$request {
+            impl Shows for v1::$request {
                 fn reach(&self) -> Reach {
                     let reach: fn(&Self) -> Reach = $reach;
                     reach(self)
                 }
 
-                fn shown<'a>(&'a self, response: &'a v1::$response) -> Vec<&'a str> {
-                    let shown: fn(&'a Self, &'a v1::$response) -> Vec<&'a str> = $shown;
+                fn shown<'a>(&'a self, response: &'a Self::Response) -> Vec<&'a str> {
+                    let shown: fn(&'a Self, &'a Self::Response) -> Vec<&'a str> = $shown;
                     shown(self, response)
                 }
             }
@@ -50,80 +51,80 @@ fn reach_of_search(search: &v1::SearchAccountsRequest) -> Reach {
 
 shows! {
     |_| Reach::All, |_, response| names(&response.accounts);
-    ListAccountsRequest => ListAccountsResponse,
+    ListAccountsRequest,
 }
 
 shows! {
     reach_of_search, |_, response| names(&response.accounts);
-    SearchAccountsRequest => SearchAccountsResponse,
+    SearchAccountsRequest,
 }
 
 shows! {
     |_| Reach::Batch, |_, response| names(&response.accounts);
-    BatchGetAccountsRequest => BatchGetAccountsResponse,
+    BatchGetAccountsRequest,
 }
 
 shows! {
     |_| Reach::Batch, |_, response| names(response.results.iter().flat_map(|result| &result.account));
-    BatchLookupAccountsRequest => BatchLookupAccountsResponse,
+    BatchLookupAccountsRequest,
 }
 
 shows! {
     |_| Reach::Named, |_, response| names(response.results.iter().flat_map(|result| &result.account));
-    BatchChangeAccountsRequest => BatchChangeAccountsResponse,
+    BatchChangeAccountsRequest,
 }
 
 shows! {
     |_| Reach::Named, |_, response| names(&response.account);
-    CreateAccountRequest => CreateAccountResponse,
-    GetAccountRequest => GetAccountResponse,
-    GetHeldAccountRequest => GetHeldAccountResponse,
-    LookupAccountRequest => LookupAccountResponse,
-    UpdateAccountRequest => UpdateAccountResponse,
-    ChangeIdentifiersRequest => ChangeIdentifiersResponse,
-    DeleteAccountRequest => DeleteAccountResponse,
-    UndeleteAccountRequest => UndeleteAccountResponse,
-    RedeemVerificationCodeRequest => RedeemVerificationCodeResponse,
-    AddRestrictionRequest => AddRestrictionResponse,
-    RemoveRestrictionRequest => RemoveRestrictionResponse,
-    PlaceLegalHoldRequest => PlaceLegalHoldResponse,
-    LiftLegalHoldRequest => LiftLegalHoldResponse,
-    PurgeAccountRequest => PurgeAccountResponse,
-    MergeAccountsRequest => MergeAccountsResponse,
-    UndoMergeRequest => UndoMergeResponse,
+    CreateAccountRequest,
+    GetAccountRequest,
+    GetHeldAccountRequest,
+    LookupAccountRequest,
+    UpdateAccountRequest,
+    ChangeIdentifiersRequest,
+    DeleteAccountRequest,
+    UndeleteAccountRequest,
+    RedeemVerificationCodeRequest,
+    AddRestrictionRequest,
+    RemoveRestrictionRequest,
+    PlaceLegalHoldRequest,
+    LiftLegalHoldRequest,
+    PurgeAccountRequest,
+    MergeAccountsRequest,
+    UndoMergeRequest,
 }
 
 shows! {
     |_| Reach::Named, |request, _| vec![request.name.as_str()];
-    ListAccountChangesRequest => ListAccountChangesResponse,
-    ListCredentialsRequest => ListCredentialsResponse,
+    ListAccountChangesRequest,
+    ListCredentialsRequest,
 }
 
 shows! {
     |_| Reach::Named, |_, response| Some(response.name.as_str()).into_iter().filter(|name| !name.is_empty()).collect();
-    CheckIdentifierRequest => CheckIdentifierResponse,
+    CheckIdentifierRequest,
 }
 
 shows! {
     |_| Reach::Nothing, |_, _| Vec::new();
-    AddCredentialRequest => AddCredentialResponse,
-    ReplaceCredentialRequest => ReplaceCredentialResponse,
-    RevokeCredentialRequest => RevokeCredentialResponse,
-    RecordLoginRequest => RecordLoginResponse,
-    ReleaseIdentifierRequest => ReleaseIdentifierResponse,
-    CreateVerificationCodeRequest => CreateVerificationCodeResponse,
-    GetRealmRequest => GetRealmResponse,
-    UpdateRealmRequest => UpdateRealmResponse,
-    RecordBackupRequest => RecordBackupResponse,
-    AddLearnerRequest => AddLearnerResponse,
-    PromoteMemberRequest => PromoteMemberResponse,
-    RemoveMemberRequest => RemoveMemberResponse,
-    ReplaceMemberRequest => ReplaceMemberResponse,
-    SetMemberAddressesRequest => SetMemberAddressesResponse,
-    TransferLeadershipRequest => TransferLeadershipResponse,
-    FinalizeUpgradeRequest => FinalizeUpgradeResponse,
-    GetAccessRequest => GetAccessResponse,
-    UpdateAccessRequest => UpdateAccessResponse,
-    RevokeCertificateRequest => RevokeCertificateResponse,
-    ListAuditRecordsRequest => ListAuditRecordsResponse,
+    AddCredentialRequest,
+    ReplaceCredentialRequest,
+    RevokeCredentialRequest,
+    RecordLoginRequest,
+    ReleaseIdentifierRequest,
+    CreateVerificationCodeRequest,
+    GetRealmRequest,
+    UpdateRealmRequest,
+    RecordBackupRequest,
+    AddLearnerRequest,
+    PromoteMemberRequest,
+    RemoveMemberRequest,
+    ReplaceMemberRequest,
+    SetMemberAddressesRequest,
+    TransferLeadershipRequest,
+    FinalizeUpgradeRequest,
+    GetAccessRequest,
+    UpdateAccessRequest,
+    RevokeCertificateRequest,
+    ListAuditRecordsRequest,
 }

@@ -1,0 +1,109 @@
+//! The requests that a node can forward to the leader, and what is declared about each.
+//!
+//! A public request is forwardable if the `route` of its method says so, and the method's other
+//! options say the rest. A *step* is a request that a node sends on behalf of a stream or of
+//! itself. Steps are listed here. `services::forward` carries both out, and does not compile until
+//! each has its implementation of `Mutation` or `Read`.
+
+use holdfast_api::methods::{Callers, Effect, IMPORT_ACCOUNTS, Rpc};
+use holdfast_wire::{internal, v1};
+use prost::Message;
+
+use crate::base::admission::Work;
+
+/// A request that a node can forward to the leader.
+pub(crate) trait Forwardable: Message + Default + Clone + Sync + 'static {
+    /// The answer.
+    type Response: Message + Default;
+    /// The name that nodes use for it. Nodes of other releases rely on it.
+    const NAME: &'static str;
+    /// Who may send it.
+    const CALLERS: Callers;
+    /// Whether sending it twice has only one effect.
+    const REPEATABLE: bool;
+    /// The permit that it needs on the leader if another node forwards it.
+    const WORK: Option<Work>;
+}
+
+macro_rules! method {
+    (AnyNode $($method:tt)*) => {};
+    (ChosenNode $($method:tt)*) => {};
+    ($route:ident $name:ident($request:ident) -> $response:ident, $($rest:tt)*) => {
+        impl Forwardable for v1::$request {
+            type Response = v1::$response;
+            const NAME: &'static str = Self::METHOD.name;
+            const CALLERS: Callers = Self::METHOD.callers;
+            const REPEATABLE: bool = !matches!(Self::METHOD.effect, Effect::Unrepeatable);
+            const WORK: Option<Work> = Work::of(Self::METHOD);
+        }
+    };
+}
+
+holdfast_api::for_each_unary_method!(method);
+
+/// Calls a macro once for each step, with its answer, its callers and its permit. Every step must
+/// be safe to repeat.
+macro_rules! for_each_step {
+    ($each:ident) => {
+        $each! { ImportStep -> v1::ImportItemResult, IMPORT_ACCOUNTS.callers, Some(Work::Item) }
+        $each! { ExtendedImportStep -> v1::ImportItemResult, IMPORT_ACCOUNTS.callers, Some(Work::Item) }
+        $each! { ImportSteps -> v1::ImportResultBatch, IMPORT_ACCOUNTS.callers, Some(Work::Item) }
+        // These need no permit, because a stream or a node sends one at a time.
+        $each! { ImportCheckpoint -> internal::ImportState, IMPORT_ACCOUNTS.callers, None }
+        $each! { BackupStep -> v1::RecordBackupResponse, Callers::All, None }
+        // A repeated one replaces its rows with equal ones.
+        $each! { AuditStep -> internal::AuditReply, Callers::All, None }
+    };
+}
+pub(crate) use for_each_step;
+
+macro_rules! step {
+    ($step:ident -> $response:ty, $callers:expr, $work:expr) => {
+        impl Forwardable for internal::$step {
+            type Response = $response;
+            const NAME: &'static str = concat!("holdfast.internal.v1.", stringify!($step));
+            const CALLERS: Callers = $callers;
+            const REPEATABLE: bool = true;
+            const WORK: Option<Work> = $work;
+        }
+    };
+}
+
+for_each_step!(step);
+
+#[cfg(test)]
+mod tests {
+    use holdfast_types::Role::{Application, Login};
+
+    use super::*;
+
+    fn declared<M: Forwardable>() -> (&'static str, Callers) {
+        (M::NAME, M::CALLERS)
+    }
+
+    #[test]
+    fn requests_keep_their_names_and_their_roles() {
+        let importers = Callers::With(&[Application, Login]);
+        let found = [
+            declared::<v1::CreateAccountRequest>(),
+            declared::<v1::GetAccessRequest>(),
+            declared::<internal::ImportStep>(),
+            declared::<internal::ExtendedImportStep>(),
+            declared::<internal::ImportSteps>(),
+            declared::<internal::ImportCheckpoint>(),
+            declared::<internal::BackupStep>(),
+            declared::<internal::AuditStep>(),
+        ];
+        let promised = [
+            ("holdfast.v1.AccountService/CreateAccount", importers),
+            ("holdfast.v1.AccessService/GetAccess", Callers::With(&[])),
+            ("holdfast.internal.v1.ImportStep", importers),
+            ("holdfast.internal.v1.ExtendedImportStep", importers),
+            ("holdfast.internal.v1.ImportSteps", importers),
+            ("holdfast.internal.v1.ImportCheckpoint", importers),
+            ("holdfast.internal.v1.BackupStep", Callers::All),
+            ("holdfast.internal.v1.AuditStep", Callers::All),
+        ];
+        assert_eq!(found, promised);
+    }
+}
