@@ -1,17 +1,17 @@
-//! Clusters of real `holdfast` processes.
+//! Clusters of real `holdfast` processes. `holdfast-local` starts and ends them. This module gives
+//! each test its own addresses, waits for leaders, and keeps the files of a test that has failed.
 
-use std::collections::BTreeMap;
-use std::fmt::Write as _;
-use std::fs::{self, File};
+use std::fs;
 use std::net::Ipv4Addr;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, ExitStatus, Stdio};
+use std::process::{Command, ExitStatus};
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::{Duration, Instant};
 
 use holdfast_client::{Client, ClientConfig};
+pub use holdfast_local::wait_exit;
+use holdfast_local::{BASE_PORT_DEFAULT, Endpoint, Layout, LocalNode, Processes};
 use holdfast_wire::v1;
-use rustix::process::{Pid, Signal, kill_process};
 
 use crate::{api, pause};
 
@@ -63,7 +63,7 @@ pub struct Cluster {
     /// The cluster id in the nodes' configurations.
     pub cluster_id: uuid::Uuid,
     options: Options,
-    children: BTreeMap<u64, Child>,
+    processes: Processes,
 }
 
 impl Cluster {
@@ -98,7 +98,7 @@ impl Cluster {
             address: options.address.unwrap_or_else(fresh_address),
             cluster_id: options.cluster_id.unwrap_or_else(uuid::Uuid::now_v7),
             options,
-            children: BTreeMap::new(),
+            processes: Processes::default(),
         };
         for id in cluster.founders() {
             cluster.write_config(id, true, &cluster.data_dir(id));
@@ -116,74 +116,58 @@ impl Cluster {
         self.directory.as_ref().unwrap().path()
     }
 
+    fn layout(&self) -> Layout {
+        Layout {
+            host: self.address,
+            base_port: BASE_PORT_DEFAULT,
+            cluster_id: self.cluster_id.to_string(),
+            founders: self.options.nodes,
+        }
+    }
+
+    fn node(&self, id: u64) -> LocalNode {
+        LocalNode::new(id, self.path())
+    }
+
     /// The data directory of node `id`.
     pub fn data_dir(&self, id: u64) -> PathBuf {
-        self.path().join(format!("node{id}"))
+        self.node(id).data_dir()
     }
 
     /// The configuration file of node `id`.
     pub fn config_path(&self, id: u64) -> PathBuf {
-        self.path().join(format!("node{id}.toml"))
+        self.node(id).config()
     }
 
     /// Everything that node `id` has printed, including earlier processes.
     pub fn log(&self, id: u64) -> String {
-        fs::read_to_string(self.path().join(format!("node{id}.log"))).unwrap_or_default()
+        fs::read_to_string(self.node(id).log()).unwrap_or_default()
     }
 
     /// `host:port` of a node's client port.
     pub fn client_address(&self, id: u64) -> String {
-        format!("{}:{}", self.address, 7100 + id)
+        self.layout().address(Endpoint::Client, id)
     }
 
     /// `host:port` of a node's admin port.
     pub fn admin_address(&self, id: u64) -> String {
-        format!("{}:{}", self.address, 7200 + id)
+        self.layout().address(Endpoint::Admin, id)
     }
 
     /// `host:port` of a node's peer port.
     pub fn peer_address(&self, id: u64) -> String {
-        format!("{}:{}", self.address, 7300 + id)
+        self.layout().address(Endpoint::Peer, id)
     }
 
     /// `host:port` of a node's metrics port.
     pub fn metrics_address(&self, id: u64) -> String {
-        format!("{}:{}", self.address, 7400 + id)
+        self.layout().address(Endpoint::Metrics, id)
     }
 
     /// Writes the configuration of node `id` with data directory `data`. Only a founder's
     /// configuration lists the initial members.
     pub fn write_config(&self, id: u64, founder: bool, data: &Path) {
-        let mut text = format!(
-            "[node]\nid = {id}\ndata_dir = \"{}\"\n\n[cluster]\nid = \"{}\"\n",
-            data.display(),
-            self.cluster_id
-        );
-        if founder {
-            text.push_str("initial_members = [\n");
-            for member in self.founders() {
-                let (peer, client, admin) = (
-                    self.peer_address(member),
-                    self.client_address(member),
-                    self.admin_address(member),
-                );
-                writeln!(
-                    text,
-                    "  {{ id = {member}, peer = \"{peer}\", client = \"{client}\", admin = \"{admin}\" }},"
-                )
-                .unwrap();
-            }
-            text.push_str("]\n");
-        }
-        write!(
-            text,
-            "\n[listen]\nclient = \"{}\"\nadmin = \"{}\"\npeer = \"{}\"\nmetrics = \"{}\"\n",
-            self.client_address(id),
-            self.admin_address(id),
-            self.peer_address(id),
-            self.metrics_address(id)
-        )
-        .unwrap();
+        let mut text = self.layout().configuration(id, data, founder);
         // The default reserve is meant for servers. On a test machine with a nearly full disk, the
         // node would refuse creates.
         if !self.options.extra.contains("[disk]") {
@@ -192,31 +176,19 @@ impl Cluster {
         if !self.options.extra.contains("[limits]") {
             text.push_str("\n[limits]\nmemory_budget_mib = 256\n");
         }
-        writeln!(text, "\n{}", self.options.extra).unwrap();
-        fs::write(self.config_path(id), text).unwrap();
+        fs::write(self.config_path(id), format!("{text}\n{}\n", self.options.extra)).unwrap();
     }
 
     /// The command that runs node `id`. Its output goes to the node's log.
     pub fn serve_command(&self, id: u64) -> Command {
-        let mut command = Command::new(binary());
-        command.arg("serve").arg("--config").arg(self.config_path(id));
+        let mut command = self.node(id).serve_command(&binary());
         self.log_output(id, &mut command);
         command
     }
 
     /// Redirects the output of `command` to the log of node `id`.
     pub fn log_output(&self, id: u64, command: &mut Command) {
-        let log = File::options()
-            .create(true)
-            .append(true)
-            .open(self.path().join(format!("node{id}.log")))
-            .unwrap();
-        let errors = log.try_clone().unwrap();
-        command
-            .current_dir(self.path())
-            .stdin(Stdio::null())
-            .stdout(log)
-            .stderr(errors);
+        self.node(id).log_output(command).unwrap();
     }
 
     /// Starts the process of node `id`.
@@ -226,12 +198,8 @@ impl Cluster {
     }
 
     /// Starts `command` as the process of node `id`.
-    pub fn spawn_command(&mut self, id: u64, mut command: Command) {
-        assert!(!self.children.contains_key(&id), "node {id} is already running");
-        let child = command
-            .spawn()
-            .unwrap_or_else(|why| panic!("cannot start {command:?}: {why}"));
-        self.children.insert(id, child);
+    pub fn spawn_command(&mut self, id: u64, command: Command) {
+        self.processes.spawn(id, command).unwrap();
     }
 
     /// Starts node `id` and expects it to fail. Returns its exit status and what it printed this
@@ -250,77 +218,55 @@ impl Cluster {
         (status, output)
     }
 
-    fn signal(&self, id: u64, signal: Signal) {
-        let child = self
-            .children
-            .get(&id)
-            .unwrap_or_else(|| panic!("node {id} is not running"));
-        kill_process(Pid::from_child(child), signal).unwrap();
-    }
-
     /// The process id of node `id`.
     pub fn pid(&self, id: u64) -> u32 {
-        self.children[&id].id()
+        self.processes.pid(id).unwrap()
     }
 
     /// Ids of the nodes that have a process.
     pub fn running(&self) -> Vec<u64> {
-        self.children.keys().copied().collect()
+        self.processes.running()
     }
 
     /// Sends SIGKILL and waits until the process has ended.
     pub fn kill(&mut self, id: u64) {
-        self.signal(id, Signal::KILL);
-        self.children.remove(&id).unwrap().wait().unwrap();
+        self.processes.kill(id).unwrap();
     }
 
     /// Sends SIGKILL to all nodes at once.
     pub fn kill_all(&mut self) {
-        for child in self.children.values() {
-            let _ = kill_process(Pid::from_child(child), Signal::KILL);
-        }
-        for (_, mut child) in std::mem::take(&mut self.children) {
-            child.wait().unwrap();
-        }
+        self.processes.kill_all();
     }
 
     /// Sends SIGTERM and waits for the graceful stop.
     pub fn terminate(&mut self, id: u64, limit: Duration) -> ExitStatus {
-        self.signal(id, Signal::TERM);
-        let mut child = self.children.remove(&id).unwrap();
-        wait_exit(&mut child, limit).unwrap_or_else(|| {
-            let _ = child.kill();
-            let _ = child.wait();
-            panic!("node {id} did not stop within {limit:?} of SIGTERM");
-        })
+        self.processes.stop(id, "TERM", limit).unwrap()
     }
 
     /// Sends SIGSTOP: the process still exists, but does not run.
     pub fn freeze(&self, id: u64) {
-        self.signal(id, Signal::STOP);
+        self.processes.signal(id, "STOP").unwrap();
     }
 
     /// Sends SIGCONT, which ends a [`freeze`](Self::freeze).
     pub fn thaw(&self, id: u64) {
-        self.signal(id, Signal::CONT);
+        self.processes.signal(id, "CONT").unwrap();
     }
 
     /// Sends SIGHUP: the node reads its certificates again.
     pub fn hang_up(&self, id: u64) {
-        self.signal(id, Signal::HUP);
+        self.processes.signal(id, "HUP").unwrap();
     }
 
     /// Waits until the process of node `id` ends by itself. Returns `None` if it still runs after
     /// `limit`.
     pub fn wait_stopped(&mut self, id: u64, limit: Duration) -> Option<ExitStatus> {
-        let status = wait_exit(self.children.get_mut(&id)?, limit)?;
-        self.children.remove(&id);
-        Some(status)
+        self.processes.wait(id, limit)
     }
 
     /// Deletes the data directory of node `id`.
     pub fn wipe(&self, id: u64) {
-        assert!(!self.children.contains_key(&id), "node {id} is running");
+        assert!(!self.running().contains(&id), "node {id} is running");
         fs::remove_dir_all(self.data_dir(id)).unwrap();
     }
 
@@ -462,18 +408,4 @@ pub fn fresh_address() -> Ipv4Addr {
     let pid = std::process::id();
     let round = COUNTER.fetch_add(1, Ordering::Relaxed) % 200;
     Ipv4Addr::new(127, 16 + round as u8, (pid >> 8) as u8, pid as u8)
-}
-
-/// Waits until `child` ends. Returns `None` if it still runs after `limit`.
-pub fn wait_exit(child: &mut Child, limit: Duration) -> Option<ExitStatus> {
-    let end = Instant::now() + limit;
-    loop {
-        if let Some(status) = child.try_wait().unwrap() {
-            return Some(status);
-        }
-        if Instant::now() >= end {
-            return None;
-        }
-        std::thread::sleep(Duration::from_millis(20));
-    }
 }

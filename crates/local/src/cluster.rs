@@ -2,13 +2,13 @@
 
 use std::fs;
 use std::path::{Path, PathBuf};
-use std::process::{Command, Output};
+use std::process::Output;
 use std::time::Duration;
 
-use crate::configuration::{self, Endpoint, NODES};
 use crate::error::LocalError;
+use crate::layout::Endpoint;
 use crate::node::LocalNode;
-use crate::{environment, wait_until};
+use crate::{configuration, environment, wait_until};
 
 /// The id of the account that shows that the cluster works.
 pub const FIRST_ACCOUNT: &str = "first-account";
@@ -60,7 +60,7 @@ impl LocalCluster {
 
     /// Its nodes, whether they are running or not.
     pub fn nodes(&self) -> [LocalNode; 3] {
-        NODES.map(|id| LocalNode::new(id, &self.home))
+        [1, 2, 3].map(|id| LocalNode::new(id, &self.home))
     }
 
     /// The nodes that are running.
@@ -131,12 +131,8 @@ impl LocalCluster {
     /// Runs `holdfast` with these arguments against this cluster. Variables in the environment that
     /// name another cluster have no effect.
     pub fn run(&self, binary: &Path, arguments: &[&str]) -> Result<Output, LocalError> {
-        let mut command = Command::new(binary);
-        environment::forget(&mut command, |_| true);
-        command
+        environment::client_command(binary, &self.endpoints()?, &self.admin_endpoints()?)
             .args(arguments)
-            .env("HOLDFAST_ENDPOINTS", self.endpoints()?.join(","))
-            .env("HOLDFAST_ADMIN_ENDPOINTS", self.admin_endpoints()?.join(","))
             .output()
             .map_err(|why| LocalError::io(format!("cannot run {}", binary.display()), why))
     }
@@ -190,11 +186,7 @@ impl LocalCluster {
             return Err(LocalError::Interrupted);
         }
         match ended {
-            Some(node) => Err(LocalError::NodeEnded {
-                node: node.id,
-                log: node.log(),
-                last_lines: node.last_lines(),
-            }),
+            Some(node) => Err(node.ended()),
             None => Ok(was_done),
         }
     }

@@ -1,6 +1,19 @@
-//! Removes environment variables that are meant for another cluster.
+//! The environment of `holdfast` commands, without the variables that are meant for another
+//! cluster.
 
+use std::path::Path;
 use std::process::Command;
+
+/// A `holdfast` command for the cluster with these addresses. Variables in the environment that
+/// name another cluster have no effect.
+pub fn client_command(binary: &Path, endpoints: &[String], admin_endpoints: &[String]) -> Command {
+    let mut command = Command::new(binary);
+    forget(&mut command, |_| true);
+    command
+        .env("HOLDFAST_ENDPOINTS", endpoints.join(","))
+        .env("HOLDFAST_ADMIN_ENDPOINTS", admin_endpoints.join(","));
+    command
+}
 
 /// Removes variables from the environment of `command`. `unwanted` gets the part of the name after
 /// `HOLDFAST_`, and decides.

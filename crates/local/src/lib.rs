@@ -1,12 +1,16 @@
-//! Three nodes on one machine, for trials and development.
+//! Clusters of real processes on one machine, for trials, tests and benchmarks. A node can be
+//! killed like a machine that fails.
 //!
-//! `holdfast demo` runs such a cluster until Ctrl-C. `cargo xtask up` leaves one running until
-//! `cargo xtask down`. Both start real processes, so a node can be killed like a machine that
-//! fails.
+//! A [`Layout`] gives the nodes their addresses, and a [`LocalNode`] has the files and the command
+//! of one node. There are two ways to run them:
+//!
+//! - A [`LocalCluster`] has three nodes, which it finds again by their pid files. `holdfast demo`
+//!   runs one until Ctrl-C. `cargo xtask up` leaves one running until `cargo xtask down`.
+//! - [`Processes`] end with their owner. The tests and the benchmarks use them.
 //!
 //! All files of a cluster are in one directory, its *home*. For node 1 they are `node1.toml` (the
-//! configuration), `node1/` (the data), `node1.log` and `node1.pid`. A configuration is written
-//! once and then left alone, so users can change it.
+//! configuration), `node1/` (the data), `node1.log` and `node1.pid`. A [`LocalCluster`] writes a
+//! configuration once and then leaves it alone, so users can change it.
 //!
 //! This crate talks to running nodes only through the `holdfast` command, as a user would.
 #![forbid(unsafe_code)]
@@ -15,11 +19,18 @@ mod cluster;
 mod configuration;
 mod environment;
 mod error;
+mod layout;
 mod node;
+mod processes;
 mod wait;
 
 pub use cluster::{FIRST_ACCOUNT, LocalCluster, Stopped};
-pub use configuration::{BASE_PORT_DEFAULT, BASE_PORT_MAX, free_base_port, taken_port};
+pub use environment::client_command;
 pub use error::LocalError;
+pub use layout::{
+    BASE_PORT_DEFAULT, BASE_PORT_MAX, Endpoint, FOUNDERS, Layout, free_base_port, free_base_port_from,
+    taken_port,
+};
 pub use node::LocalNode;
-pub use wait::wait_until;
+pub use processes::Processes;
+pub use wait::{wait_exit, wait_until};

@@ -9,7 +9,7 @@ use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
 use crate::error::LocalError;
-use crate::{environment, wait_until};
+use crate::{environment, processes, wait_until};
 
 /// Sections of the configuration that differ between nodes. `HOLDFAST_` variables for them are
 /// meant for another node, and are removed. Others, such as `HOLDFAST_LOG__LEVEL`, apply to these
@@ -19,16 +19,17 @@ const SECTIONS_OF_OTHER_NODES: [&str; 4] = ["NODE__", "CLUSTER__", "LISTEN__", "
 /// Lines of a log in an error message.
 const LAST_LINES: usize = 15;
 
-/// A node of a [`LocalCluster`](crate::LocalCluster).
+/// A node of a cluster on this machine.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct LocalNode {
-    /// The node's number, from 1 to 3.
+    /// The node's number, from 1.
     pub id: u64,
     home: PathBuf,
 }
 
 impl LocalNode {
-    pub(crate) fn new(id: u64, home: &Path) -> Self {
+    /// Node `id` of the cluster whose files are in `home`, an absolute path.
+    pub fn new(id: u64, home: &Path) -> Self {
         LocalNode {
             id,
             home: home.to_owned(),
@@ -42,6 +43,11 @@ impl LocalNode {
     /// Path of its configuration.
     pub fn config(&self) -> PathBuf {
         self.file("toml")
+    }
+
+    /// Path of its data directory.
+    pub fn data_dir(&self) -> PathBuf {
+        self.home.join(format!("node{}", self.id))
     }
 
     /// Path of its log.
@@ -67,45 +73,59 @@ impl LocalNode {
         is_ours.then_some(pid)
     }
 
-    /// Starts the node in its own process group, so that Ctrl-C in the terminal does not stop it.
-    /// `arguments` are added to `holdfast serve --config FILE`. `binary` is an absolute path.
-    ///
-    /// The caller may drop the returned process. The node then runs on.
-    pub fn start(&self, binary: &Path, arguments: &[&str]) -> Result<Child, LocalError> {
-        let problem = |what: &str, why| LocalError::io(format!("node {}: {what}", self.id), why);
-        let log = File::options()
-            .create(true)
-            .append(true)
-            .open(self.log())
-            .map_err(|why| problem("cannot open its log", why))?;
-        let errors = log
-            .try_clone()
-            .map_err(|why| problem("cannot share its log", why))?;
-        let mut pid_file =
-            File::create(self.pid_file()).map_err(|why| problem("cannot create its pid file", why))?;
+    /// The command `holdfast serve --config FILE` for this node. `binary` is an absolute path.
+    pub fn serve_command(&self, binary: &Path) -> Command {
         let mut command = Command::new(binary);
         environment::forget(&mut command, |name| {
             SECTIONS_OF_OTHER_NODES
                 .iter()
                 .any(|section| name.starts_with(section))
         });
-        let mut child = command
-            .arg("serve")
-            .arg("--config")
-            .arg(self.config())
-            .args(arguments)
+        command.arg("serve").arg("--config").arg(self.config());
+        command
+    }
+
+    /// Lets `command` run in the cluster's home, and append its output to the node's log.
+    pub fn log_output(&self, command: &mut Command) -> Result<(), LocalError> {
+        let log = File::options()
+            .create(true)
+            .append(true)
+            .open(self.log())
+            .map_err(|why| self.problem("cannot open its log", why))?;
+        let errors = log
+            .try_clone()
+            .map_err(|why| self.problem("cannot share its log", why))?;
+        command
             .current_dir(&self.home)
             .stdin(Stdio::null())
             .stdout(log)
-            .stderr(errors)
+            .stderr(errors);
+        Ok(())
+    }
+
+    fn problem(&self, what: &str, why: std::io::Error) -> LocalError {
+        LocalError::io(format!("node {}: {what}", self.id), why)
+    }
+
+    /// Starts the node in its own process group, so that Ctrl-C in the terminal does not stop it.
+    /// `arguments` are added to `holdfast serve --config FILE`. `binary` is an absolute path.
+    ///
+    /// The caller may drop the returned process. The node then runs on.
+    pub fn start(&self, binary: &Path, arguments: &[&str]) -> Result<Child, LocalError> {
+        let mut command = self.serve_command(binary);
+        self.log_output(&mut command)?;
+        let mut pid_file =
+            File::create(self.pid_file()).map_err(|why| self.problem("cannot create its pid file", why))?;
+        let mut child = command
+            .args(arguments)
             .process_group(0)
             .spawn()
-            .map_err(|why| problem("cannot start it", why))?;
+            .map_err(|why| self.problem("cannot start it", why))?;
         if let Err(why) = writeln!(pid_file, "{}", child.id()) {
             // Without its id, the process could not be stopped later.
             let _ = child.kill();
             let _ = child.wait();
-            return Err(problem("cannot write its pid file", why));
+            return Err(self.problem("cannot write its pid file", why));
         }
         // The command line, by which `pid` recognises the process, may take a moment to appear.
         wait_until(Duration::from_secs(1), || {
@@ -119,14 +139,19 @@ impl LocalNode {
         let _ = fs::remove_file(self.pid_file());
     }
 
-    /// Sends a signal to the node's process. This uses the shell's built-in `kill`, because the
-    /// program `kill` may not be installed.
+    /// Sends a signal to the process that [`start`](Self::start) has started, if it is running.
     pub(crate) fn signal(&self, signal: &str) {
         if let Some(pid) = self.pid() {
-            let _ = Command::new("sh")
-                .args(["-c", &format!("kill -{signal} {pid}")])
-                .stderr(Stdio::null())
-                .status();
+            let _ = processes::send(pid, signal);
+        }
+    }
+
+    /// The error for a node that has ended unexpectedly, with the end of its log.
+    pub fn ended(&self) -> LocalError {
+        LocalError::NodeEnded {
+            node: self.id,
+            log: self.log(),
+            last_lines: self.last_lines(),
         }
     }
 

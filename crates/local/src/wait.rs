@@ -1,9 +1,24 @@
 //! Waiting for other processes.
 
+use std::process::{Child, ExitStatus};
 use std::time::{Duration, Instant};
 
 /// Calls `done` until it returns `true`. Returns `false` if that takes longer than `limit`.
-pub fn wait_until(limit: Duration, mut done: impl FnMut() -> bool) -> bool {
+pub fn wait_until(limit: Duration, done: impl FnMut() -> bool) -> bool {
+    poll(limit, Duration::from_millis(100), done)
+}
+
+/// Waits until `child` ends. Returns `None` if it still runs after `limit`.
+pub fn wait_exit(child: &mut Child, limit: Duration) -> Option<ExitStatus> {
+    let mut status = None;
+    poll(limit, Duration::from_millis(20), || {
+        status = child.try_wait().ok().flatten();
+        status.is_some()
+    });
+    status
+}
+
+fn poll(limit: Duration, pause: Duration, mut done: impl FnMut() -> bool) -> bool {
     let end = Instant::now() + limit;
     loop {
         if done() {
@@ -12,6 +27,6 @@ pub fn wait_until(limit: Duration, mut done: impl FnMut() -> bool) -> bool {
         if Instant::now() >= end {
             return false;
         }
-        std::thread::sleep(Duration::from_millis(100));
+        std::thread::sleep(pause);
     }
 }
