@@ -3,7 +3,7 @@
 //! `cargo xtask bench` runs them. `write_path` measures the CPU time of a write by part:
 //! normalizing, evaluating, encoding, decoding and applying. `engine` measures the storage engine
 //! on a real directory. `consensus` measures Raft on a single node with a real directory: appending
-//! and applying entries, and passing read barriers. `benches/peers` measures whole clusters,
+//! and applying entries, and passing read barriers. `benches/scenarios` measures whole clusters,
 //! including the network.
 
 use std::sync::Arc;

@@ -4,7 +4,7 @@
 //! Each day starts with a new cluster and a load with a fixed rate of operations (an open loop).
 //! Latency counts from when an operation was due. During the load, something happens: a leader
 //! dies, nodes are restarted one after the other, or an export runs. The results of each day are a
-//! line of JSON, from which `benches/peers` makes the table and the plots.
+//! line of JSON, from which `benches/scenarios` makes the table and the plots.
 //!
 //! The soak is also a day. It lasts an hour, and nothing happens. It shows whether memory and
 //! latency stay stable.

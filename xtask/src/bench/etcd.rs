@@ -5,7 +5,7 @@ use std::path::Path;
 use super::store::{Store, loopback};
 
 /// The settings that all nodes share.
-const COMMON: &str = include_str!("../../../benches/peers/settings/etcd.yml");
+const COMMON: &str = include_str!("../../../benches/scenarios/settings/etcd.yml");
 
 /// The configuration of one node.
 pub(crate) fn configuration(place: usize, data: &Path) -> String {

@@ -11,7 +11,7 @@
 //! - `index`: writes with and without a search index;
 //! - `feed`: sending changes to one and to many consumers, and writes with and without consumers.
 //!
-//! Each result is a line of JSON, from which `benches/peers` makes one table.
+//! Each result is a line of JSON, from which `benches/scenarios` makes one table.
 
 mod comparison;
 mod feed;
@@ -56,7 +56,7 @@ Prints one table in Markdown with the medians, below the command and the machine
 loads take twelve minutes. Nothing else should be running. The disk needs space for the data of five nodes.
 In practice, consumers of changes and backups run on other machines. So they get a lower priority here
 (`nice`) than the nodes and the load.
-`cargo xtask bench figures DIRECTORY` copies the table to benches/peers/figures.
+`cargo xtask bench figures DIRECTORY` copies the table to benches/scenarios/figures.
 ";
 
 /// Time for background work, such as compactions and deleting files, before each part.

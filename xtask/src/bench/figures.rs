@@ -9,7 +9,7 @@ use crate::{Failure, workspace};
 
 const USAGE: &str = "\
 cargo xtask bench figures                run all measurements but the soak and `features`, and update
-                                         benches/peers/figures. Takes two and a half hours on two
+                                         benches/scenarios/figures. Takes two and a half hours on two
                                          cores and 25 GB of disk. Nothing else should be running
 cargo xtask bench figures --soak         run only the soak, which takes an hour
 cargo xtask bench figures DIRECTORY ...  copy the results of earlier `bench peers`, `days`, `growth`,
@@ -17,7 +17,7 @@ cargo xtask bench figures DIRECTORY ...  copy the results of earlier `bench peer
 ";
 
 /// The directory of the tables and plots.
-const FIGURES: &str = "benches/peers/figures";
+const FIGURES: &str = "benches/scenarios/figures";
 
 /// A command whose results are in the repository.
 struct Part {

@@ -1,6 +1,6 @@
 //! `cargo xtask bench growth`: how Holdfast behaves with more clients and more accounts.
 //!
-//! The command has five parts. Each result is a line of JSON, from which `benches/peers` makes the
+//! The command has five parts. Each result is a line of JSON, from which `benches/scenarios` makes the
 //! tables and plots:
 //!
 //! - `clients`: closed loops of 1 to 1,024 clients on few accounts;

@@ -5,7 +5,7 @@ use std::path::Path;
 use super::store::{Store, loopback};
 
 /// The settings that all nodes share.
-const COMMON: &str = include_str!("../../../benches/peers/settings/holdfast.toml");
+const COMMON: &str = include_str!("../../../benches/scenarios/settings/holdfast.toml");
 
 /// The id of the cluster.
 const CLUSTER_ID: &str = "3c0b8a38-2f6e-4c0a-9d44-1d5f5f0c7b11";

@@ -5,7 +5,7 @@
 //! apart, and a slow minute of the machine affects them all. At the end, the round kills the
 //! leaders that a store can replace, stops the stores and removes their data.
 //!
-//! This module only controls the order. The program in `benches/peers` generates the load for all
+//! This module only controls the order. The program in `benches/scenarios` generates the load for all
 //! stores and measures it. The results go to the target directory, as lines of JSON, a Markdown
 //! page and a JSON file.
 

@@ -14,7 +14,7 @@ use super::store::Store;
 use crate::{Failure, local, prerequisites};
 
 /// The settings that all nodes share.
-const COMMON: &str = include_str!("../../../benches/peers/settings/postgresql.conf");
+const COMMON: &str = include_str!("../../../benches/scenarios/settings/postgresql.conf");
 
 /// Time limit for a server to accept connections after its start.
 const ACCEPT_LIMIT: Duration = Duration::from_secs(30);

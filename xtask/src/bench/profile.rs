@@ -1,7 +1,7 @@
 //! `cargo xtask bench profile`: where nodes spend CPU time.
 //!
 //! For each workload, this runs a closed loop against a new cluster while `perf` samples all nodes.
-//! `benches/peers` assigns the samples to parts of the work, and makes the table.
+//! `benches/scenarios` assigns the samples to parts of the work, and makes the table.
 
 use std::fs;
 use std::path::{Path, PathBuf};

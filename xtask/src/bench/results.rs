@@ -128,7 +128,7 @@ fn commit() -> String {
             "HEAD",
             "--",
             ".",
-            ":(exclude)benches/peers/figures",
+            ":(exclude)benches/scenarios/figures",
         ])
         .current_dir(workspace::root())
         .status()

@@ -10,7 +10,7 @@ use std::process::Command;
 use crate::Failure;
 
 /// Source of the library.
-const SOURCE: &str = include_str!("../../../benches/peers/slow_syncs.c");
+const SOURCE: &str = include_str!("../../../benches/scenarios/slow_syncs.c");
 
 /// Compiles the library into this directory.
 pub(super) fn library(directory: &Path) -> Result<PathBuf, Failure> {

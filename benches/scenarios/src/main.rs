@@ -22,8 +22,10 @@ mod days;
 mod deletions;
 mod each_account;
 mod echo;
+#[path = "stores/etcd/driver.rs"]
 mod etcd;
 mod features;
+#[path = "stores/etcd/generated.rs"]
 mod generated;
 mod growth;
 mod holdfast;
@@ -36,13 +38,17 @@ mod outcome;
 mod page;
 mod plain;
 mod plot;
+#[path = "stores/postgres/driver.rs"]
 mod postgres;
+#[path = "usage.rs"]
 mod processes;
 mod profile;
 mod report;
 mod service_config;
+#[path = "steps/short_timeout.rs"]
 mod short_timeout;
 mod statistics;
+#[path = "stores/etcd/status.rs"]
 mod status;
 mod subchannel;
 mod table;

@@ -61,7 +61,7 @@ struct Sql {
 }
 
 const BARE: Sql = Sql {
-    schema: include_str!("../settings/schema_bare.sql"),
+    schema: include_str!("../../../settings/schema_bare.sql"),
     create: "INSERT INTO accounts (id, email, username, payload) VALUES ($1, $2, $3, $4)",
     update: "UPDATE accounts SET payload = $3, version = version + 1 WHERE id = $1 AND version = $2",
     overwrite: "UPDATE accounts SET payload = $2, version = version + 1 WHERE id = $1",
@@ -74,7 +74,7 @@ const BARE: Sql = Sql {
 };
 
 const EQUIVALENT: Sql = Sql {
-    schema: include_str!("../settings/schema_equivalent.sql"),
+    schema: include_str!("../../../settings/schema_equivalent.sql"),
     create: "WITH account AS (INSERT INTO accounts (id, payload) VALUES ($1, $4)), \
              names AS (INSERT INTO identifiers (kind, value, account_id) VALUES (1, $2, $1), (2, $3, $1)), \
              request AS (INSERT INTO requests (request_id, account_id, version) VALUES ($5, $1, 1)) \
