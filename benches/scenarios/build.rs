@@ -1,4 +1,4 @@
-//! Compiles the used part of etcd's API and the echo service, without `protoc`.
+//! Compiles the used part of etcd's API, without `protoc`.
 
 use std::error::Error;
 use std::path::{Path, PathBuf};
@@ -11,10 +11,10 @@ fn main() -> Result<(), Box<dyn Error>> {
     let out = PathBuf::from(std::env::var("OUT_DIR")?);
     println!("cargo::rerun-if-changed={}", root.display());
 
-    let files = ["etcd.proto", "echo.proto"].map(|name| root.join(name));
+    let files = [root.join("etcd.proto")];
     let mut compiler = protox::Compiler::new([&root])?;
     compiler.include_imports(true).open_files(&files)?;
-    let descriptors = out.join("peers.bin");
+    let descriptors = out.join("etcd.bin");
     std::fs::write(&descriptors, compiler.file_descriptor_set().encode_to_vec())?;
     // Bytes fields share the receive buffer, to keep the load generator's own cost low.
     tonic_build::configure()

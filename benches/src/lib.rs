@@ -1,6 +1,6 @@
 //! Shared by the benchmarks: a realm, requests, and a leader's work without a network or a disk.
 //!
-//! `cargo xtask bench` runs them. `write_path` measures the CPU time of a write by part:
+//! `cargo xtask bench parts` runs them. `write_path` measures the CPU time of a write by part:
 //! normalizing, evaluating, encoding, decoding and applying. `engine` measures the storage engine
 //! on a real directory. `consensus` measures Raft on a single node with a real directory: appending
 //! and applying entries, and passing read barriers. `benches/scenarios` measures whole clusters,

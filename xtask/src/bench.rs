@@ -1,69 +1,47 @@
-//! `cargo xtask bench`: criterion benchmarks of single parts, the comparison with other stores,
-//! latencies on bad days (when nodes fail, for example), growth, single features, and profiles.
+//! `cargo xtask bench`: builds and starts the benchmarks. The program in `benches/scenarios`
+//! measures whole clusters, and criterion measures single parts.
 
-mod baseline;
-mod calls;
-mod cluster;
-mod compactions;
-mod day_run;
-mod days;
-mod etcd;
-mod features;
-mod figures;
-mod growth;
-mod holdfast;
-mod install;
-mod peers;
-mod points;
-mod postgres;
-mod profile;
-mod results;
-mod slow_syncs;
-mod store;
+use std::process::Command;
 
-use crate::{Failure, workspace};
+use crate::{Failure, prerequisites, workspace};
 
 const USAGE: &str = "\
-cargo xtask bench [FILTER]         benchmark the parts: writes, the storage engine, Raft (criterion)
-                                   FILTER: only benchmarks with this text in their name
-cargo xtask bench --save NAME [FILTER]
-                                   run these benchmarks and save the results under NAME
-cargo xtask bench --against NAME [FILTER]
-                                   run them again and compare with the saved results
-cargo xtask bench peers            compare Holdfast with etcd and PostgreSQL under the same load
-cargo xtask bench days             measure clients while a leader dies, nodes restart, a disk is slow
-cargo xtask bench growth           measure Holdfast with more and more clients and accounts
-cargo xtask bench features         measure exports, backups, logins, searches and the change feed
-cargo xtask bench profile          show where nodes spend CPU time
-cargo xtask bench figures          run `peers`, `days`, `growth` and `profile`, and update the tables and plots
-                                   in the repository
-
-The last six have options: `cargo xtask bench peers --help`.
+cargo xtask bench SCENARIO [OPTION ...]   measure clusters; `cargo xtask bench SCENARIO --help` builds the
+                                          program, and lists its scenarios and options
+  peers             Holdfast beside etcd and PostgreSQL
+  days              what clients see while a leader dies, nodes restart or a disk is slow
+  growth            more clients and more accounts
+  features          exports, backups, logins, searches and the change feed
+  --debug-build     build like `cargo xtask up`, to try the command; the results are too slow
+cargo xtask bench parts [FILTER]          measure writes, the storage engine and Raft alone; this takes
+                                          criterion's options, such as --save-baseline and --baseline
 ";
 
 pub(crate) fn run(args: &[String]) -> Result<(), Failure> {
-    match args.split_first() {
-        Some((first, rest)) if first == "peers" => peers::run(rest).map(drop),
-        Some((first, rest)) if first == "days" => days::run(rest).map(drop),
-        Some((first, rest)) if first == "growth" => growth::run(rest).map(drop),
-        Some((first, rest)) if first == "features" => features::run(rest).map(drop),
-        Some((first, rest)) if first == "profile" => profile::run(rest).map(drop),
-        Some((first, rest)) if first == "figures" => figures::run(rest),
-        Some((option, [name, rest @ ..])) if option == "--save" => baseline::save(name, rest),
-        Some((option, [name, rest @ ..])) if option == "--against" => baseline::against(name, rest),
-        Some((option, [])) if option == "--save" || option == "--against" => {
-            Err(format!("`{option}` needs a name for the saved results"))
-        }
-        _ if args.iter().any(|arg| arg == "--help") => {
+    match args.first().map(String::as_str) {
+        None | Some("-h" | "--help") => {
             print!("{USAGE}");
             Ok(())
         }
-        Some((filter, _)) if !filter.starts_with('-') => {
-            println!(
-                "Running benchmarks with `{filter}` in their name. For other commands, see `cargo xtask bench --help`."
-            );
-            workspace::bench(args)
+        Some("parts") => {
+            prerequisites::ensure()?;
+            let criterion = ["bench", "--package", "holdfast-benches", "--"];
+            workspace::run(workspace::cargo().args(criterion).args(&args[1..]))
         }
-        _ => workspace::bench(args),
+        Some(_) => scenario(args),
     }
+}
+
+fn scenario(args: &[String]) -> Result<(), Failure> {
+    let has = |option: &str| args.iter().any(|arg| arg.split('=').next() == Some(option));
+    let release = !has("--debug-build");
+    prerequisites::ensure()?;
+    let program = workspace::build("holdfast-scenarios", "holdfast-scenarios", release)?;
+    let mut command = Command::new(program);
+    command.args(args.iter().filter(|arg| *arg != "--debug-build"));
+    if !["--holdfast", "--help", "-h"].into_iter().any(has) {
+        let holdfast = workspace::build("holdfast-cli", "holdfast", release)?;
+        command.arg("--holdfast").arg(holdfast);
+    }
+    workspace::run(&mut command)
 }

@@ -3,7 +3,6 @@
 
 use std::path::PathBuf;
 
-pub(crate) use holdfast_local::wait_until;
 use holdfast_local::{BASE_PORT_DEFAULT, LocalCluster};
 
 use crate::{Failure, workspace};

@@ -52,11 +52,10 @@ cargo xtask COMMAND
   sim --planted [BUG ...]
                      plant bugs on purpose and count the seeds until a check finds them
   sim help           list all commands of the simulation: also show, pairs, regressions and ledger
-  bench [FILTER]     benchmark the parts: writes, the storage engine, Raft (criterion)
-  bench peers | days | growth | features | profile | figures
-                     compare with etcd and PostgreSQL, measure bad days, growth, single features and CPU time, or
-                     update the figures in the repository
-  bench --help       list all benchmarks, and how to save and compare results
+  bench peers | days | growth | features
+                     compare with etcd and PostgreSQL, or measure bad days, growth and single features
+  bench parts        benchmark writes, the storage engine and Raft alone (criterion)
+  bench --help       list the benchmarks and their options
   month [--accounts N] [--programs DIR]
                      do what operators do in a month, and print how long each task takes
   generate N [--seed N] [--out FILE] [--clean]

@@ -137,17 +137,3 @@ pub(crate) fn build(package: &str, binary: &str, release: bool) -> Result<PathBu
     let profile = if release { "release" } else { "debug" };
     Ok(target_dir()?.join(profile).join(binary))
 }
-
-/// Runs the benchmarks and passes `args` to criterion.
-pub(crate) fn bench(args: &[String]) -> Result<(), Failure> {
-    let status = cargo()
-        .args(["bench", "--package", "holdfast-benches", "--"])
-        .args(args)
-        .status()
-        .map_err(|why| format!("cannot run cargo: {why}"))?;
-    if status.success() {
-        Ok(())
-    } else {
-        Err(format!("the benchmarks ended with {status}"))
-    }
-}

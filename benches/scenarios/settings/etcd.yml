@@ -1,4 +1,4 @@
-# Settings for each of three etcd 3.5.1 nodes. `cargo xtask bench peers` adds the lines that differ
+# Settings for each of three etcd nodes. The benchmark adds the lines that differ
 # between nodes: name, data directory, addresses and members. All other settings have etcd's
 # defaults. Most settings below are defaults too, and are here because they matter for the
 # comparison. Every write is synced by a majority before it is acknowledged. No setting here weakens

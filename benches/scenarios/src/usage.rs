@@ -9,43 +9,52 @@ use std::fs;
 use std::io;
 use std::path::Path;
 
-use serde::{Deserialize, Serialize};
+use anyhow::Result;
+
+use crate::slow_disk::SlowDisk;
 
 /// The unit of CPU time in `/proc/PID/stat`: USER_HZ, which is 100 on every Linux that Rust
 /// supports.
 const TICKS_PER_SECOND: f64 = 100.0;
 
 /// Resources that nodes have used.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, Default, PartialEq)]
 pub(crate) struct Used {
     /// CPU time in seconds.
     pub(crate) cpu_seconds: f64,
-    /// CPU time in seconds of the node that used the most. 0 in results of earlier versions.
-    #[serde(default)]
+    /// CPU time in seconds of the node that used the most.
     pub(crate) busiest_cpu_seconds: f64,
     /// Bytes written to disk, including those still in the page cache.
     pub(crate) written_bytes: u64,
+    /// Bytes that had to be read from the disk.
+    pub(crate) read_bytes: u64,
+    /// Positioned reads of files. Only a [`SlowDisk`] counts them.
+    pub(crate) file_reads: Option<u64>,
 }
 
-/// Memory and disk that a node uses at one moment.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Serialize, Deserialize)]
-pub(crate) struct Occupied {
-    /// Memory in bytes. Memory shared by several processes counts once. Mapped files count if they
-    /// are in memory.
-    pub(crate) memory_bytes: u64,
-    /// The part of the memory that does not belong to files.
-    pub(crate) anonymous_bytes: u64,
-    /// Size of the data directory in allocated bytes.
-    pub(crate) disk_bytes: u64,
+/// Reads what some nodes have used.
+#[derive(Debug, Clone)]
+pub(crate) struct Meter {
+    /// The id of each node, and that of its first process.
+    pub(crate) pids: Vec<(u64, u32)>,
+    pub(crate) slow_disk: Option<SlowDisk>,
+}
+
+impl Meter {
+    /// What each node has used since its start.
+    pub(crate) fn read(&self) -> Result<Vec<Used>> {
+        let of_node = |&(node, pid): &(u64, u32)| {
+            Ok(Used {
+                file_reads: self.slow_disk.as_ref().map(|disk| disk.reads(node)).transpose()?,
+                ..Used::by(pid)?
+            })
+        };
+        self.pids.iter().map(of_node).collect()
+    }
 }
 
 impl Used {
-    /// What each of these nodes has used since its start.
-    pub(crate) fn by(roots: &[u32]) -> io::Result<Vec<Used>> {
-        roots.iter().map(|root| Used::by_one(*root)).collect()
-    }
-
-    fn by_one(root: u32) -> io::Result<Used> {
+    fn by(root: u32) -> io::Result<Used> {
         let mut used = Used::default();
         for pid in families(&[root])? {
             // If a process has just ended, its parent's usage includes it.
@@ -55,6 +64,7 @@ impl Used {
             used.cpu_seconds += cpu_seconds(&stat).ok_or_else(|| unreadable(pid, "stat"))?;
             let io = fs::read_to_string(format!("/proc/{pid}/io")).unwrap_or_default();
             used.written_bytes += value_of(&io, "write_bytes:").unwrap_or(0);
+            used.read_bytes += value_of(&io, "read_bytes:").unwrap_or(0);
         }
         Ok(used)
     }
@@ -68,27 +78,30 @@ impl Used {
             used.cpu_seconds += cpu_seconds;
             used.busiest_cpu_seconds = used.busiest_cpu_seconds.max(cpu_seconds);
             used.written_bytes += last.written_bytes.saturating_sub(first.written_bytes);
+            used.read_bytes += last.read_bytes.saturating_sub(first.read_bytes);
+            if let (Some(first), Some(last)) = (first.file_reads, last.file_reads) {
+                *used.file_reads.get_or_insert(0) += last.saturating_sub(first);
+            }
         }
         used
     }
 }
 
-impl Occupied {
-    /// Memory and disk of one node.
-    pub(crate) fn by(root: u32, directory: &Path) -> io::Result<Occupied> {
-        let mut occupied = Occupied {
-            disk_bytes: allocated(directory)?,
-            ..Occupied::default()
-        };
-        for pid in families(&[root])? {
-            let Ok(rollup) = fs::read_to_string(format!("/proc/{pid}/smaps_rollup")) else {
-                continue;
-            };
-            occupied.memory_bytes += 1024 * value_of(&rollup, "Pss:").unwrap_or(0);
-            occupied.anonymous_bytes += 1024 * value_of(&rollup, "Pss_Anon:").unwrap_or(0);
-        }
-        Ok(occupied)
-    }
+/// The memory of a node. Memory shared by several processes counts once. Mapped files count if they
+/// are in memory.
+pub(crate) fn memory_bytes(root: u32) -> io::Result<u64> {
+    let of_process = |pid| {
+        value_of(
+            &fs::read_to_string(format!("/proc/{pid}/smaps_rollup")).ok()?,
+            "Pss:",
+        )
+    };
+    Ok(1024 * families(&[root])?.into_iter().filter_map(of_process).sum::<u64>())
+}
+
+/// The most memory that a running process has had.
+pub(crate) fn peak_memory_bytes(pid: u32) -> Option<u64> {
+    Some(1024 * value_of(&fs::read_to_string(format!("/proc/{pid}/status")).ok()?, "VmHWM:")?)
 }
 
 /// These processes and all their descendants.
@@ -146,7 +159,8 @@ fn value_of(text: &str, name: &str) -> Option<u64> {
         .ok()
 }
 
-fn allocated(path: &Path) -> io::Result<u64> {
+/// The bytes that a file, or a folder with all its files, takes on the disk.
+pub(crate) fn allocated(path: &Path) -> io::Result<u64> {
     use std::os::unix::fs::MetadataExt;
     let meta = match fs::symlink_metadata(path) {
         Ok(meta) => meta,
@@ -186,12 +200,13 @@ mod tests {
             seconds.map(|cpu_seconds| Used {
                 cpu_seconds,
                 written_bytes: cpu_seconds as u64,
+                file_reads: Some(2 * cpu_seconds as u64),
                 ..Used::default()
             })
         };
         let used = Used::between(&reading([10.0, 20.0, 30.0]), &reading([11.0, 25.0, 32.0]));
         assert_eq!((used.cpu_seconds, used.busiest_cpu_seconds), (8.0, 5.0));
-        assert_eq!(used.written_bytes, 8);
+        assert_eq!((used.written_bytes, used.file_reads), (8, Some(16)));
     }
 
     #[test]
@@ -210,7 +225,7 @@ mod tests {
         child.kill().unwrap();
         child.wait().unwrap();
         assert!(!families(&[std::process::id()]).unwrap().contains(&child.id()));
-        let occupied = Occupied::by(std::process::id(), Path::new("src")).unwrap();
-        assert!(occupied.disk_bytes >= 4096, "{occupied:?}");
+        assert!(allocated(Path::new("src")).unwrap() >= 4096);
+        assert!(memory_bytes(std::process::id()).unwrap() >= 1 << 20);
     }
 }

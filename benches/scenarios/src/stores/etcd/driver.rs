@@ -19,11 +19,10 @@ use holdfast_bench::{Change, Class, Existing, Failure, Found, Record, Session, S
 use prost::Message;
 use tonic::transport::{Channel, Endpoint};
 
-use crate::Setup;
-use crate::generated::etcdserverpb as pb;
-use crate::generated::etcdserverpb::kv_client::KvClient;
-use crate::generated::etcdserverpb::maintenance_client::MaintenanceClient;
-use crate::status::{channels, failure};
+use super::generated::etcdserverpb as pb;
+use super::generated::etcdserverpb::kv_client::KvClient;
+use super::generated::etcdserverpb::maintenance_client::MaintenanceClient;
+use super::status::{channels, failure};
 
 /// 42 accounts of three keys fit into one transaction, because etcd's default for `--max-txn-ops`
 /// is 128.
@@ -43,15 +42,14 @@ struct Stored {
 
 /// An etcd cluster.
 pub(crate) struct Etcd {
-    setup: Setup,
     channels: Vec<Channel>,
 }
 
 impl Etcd {
     /// Prepares the connections. The first call opens them.
-    pub(crate) fn new(setup: Setup) -> Result<Self, Failure> {
-        let channels = channels(&setup.endpoints, setup.connections)?;
-        Ok(Etcd { setup, channels })
+    pub(crate) fn new(endpoints: &[String], connections: usize) -> Result<Self, Failure> {
+        let channels = channels(endpoints, connections)?;
+        Ok(Etcd { channels })
     }
 }
 
@@ -63,7 +61,7 @@ impl Store for Etcd {
     }
 
     fn settings(&self) -> BTreeMap<String, String> {
-        self.setup.describe()
+        BTreeMap::from([("connections".to_owned(), self.channels.len().to_string())])
     }
 
     async fn session(&self, client: usize) -> Result<EtcdSession, Failure> {

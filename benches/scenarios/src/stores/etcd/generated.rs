@@ -14,8 +14,3 @@
 pub(crate) mod etcdserverpb {
     tonic::include_proto!("etcdserverpb");
 }
-
-/// The echo service.
-pub(crate) mod echo {
-    tonic::include_proto!("holdfast.echo");
-}

@@ -1,4 +1,4 @@
-//! gRPC for the drivers: connections, and the meaning of a status for the load generator.
+//! gRPC for the driver: connections, and the meaning of a status for the load generator.
 
 use std::error::Error;
 use std::time::Duration;

@@ -3,7 +3,7 @@
 //! `settings/schema_*.sql` describe both, and what they leave out.
 //!
 //! Every operation is one prepared statement, with one message in each direction. A create in the
-//! equivalent layout inserts five rows into four tables. It is still one statement, because
+//! equivalent schema inserts five rows into four tables. It is still one statement, because
 //! data-modifying common table expressions commit together without `BEGIN` and `COMMIT`. Six
 //! statements in a pipeline do the same, but take more of the server's time (on two cores with
 //! pgbench: 7,000 transactions per second instead of 7,600, with 190 us of CPU time each instead of
@@ -12,8 +12,8 @@
 //! Clients take connections from a pool and use one exclusively for each statement, as with every
 //! PostgreSQL pool. During a commit, a backend waits for the standby, so writes need many
 //! connections. Reads do not wait, and more concurrent backends only cause more context switches,
-//! so fewer connections may read concurrently. Both numbers are in the results. The defaults are
-//! the fastest of those tried on two cores.
+//! so fewer connections may read concurrently. Both numbers are the fastest of those tried on two
+//! cores.
 //!
 //! [`Session::gathered_get`] and [`Session::gathered_create`] use a feature of tokio-postgres that
 //! hardly any pool offers: clients share a few connections, on which concurrent statements are
@@ -34,19 +34,20 @@ use tokio_postgres::error::SqlState;
 use tokio_postgres::{Client, Error, NoTls, Statement};
 use uuid::Uuid;
 
-use crate::Setup;
+/// Number of connections that gathered reads and creates share.
+const SHARED_CONNECTIONS: usize = 8;
 
 /// The tables to use.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Layout {
+pub(crate) enum Schema {
     /// One table.
     Bare,
     /// Accounts, identifiers, requests and an outbox.
     Equivalent,
 }
 
-/// The statements of a layout. The parameters `$n` have the same order in both layouts. The request
-/// id, which only [`Layout::Equivalent`] has, is the last.
+/// The statements of a schema. The parameters `$n` have the same order in both schemas. The request
+/// id, which only [`Schema::Equivalent`] has, is the last.
 struct Sql {
     schema: &'static str,
     create: &'static str,
@@ -107,31 +108,32 @@ const EQUIVALENT: Sql = Sql {
              INSERT INTO outbox (account_id, version, kind) SELECT id, 1, 1 FROM item",
 };
 
-impl Layout {
+impl Schema {
     fn sql(self) -> &'static Sql {
         match self {
-            Layout::Bare => &BARE,
-            Layout::Equivalent => &EQUIVALENT,
+            Schema::Bare => &BARE,
+            Schema::Equivalent => &EQUIVALENT,
         }
     }
 
     /// Whether writes include the id of their request.
     fn remembers_requests(self) -> bool {
-        self == Layout::Equivalent
+        self == Schema::Equivalent
     }
 
-    fn name(self) -> &'static str {
+    pub(super) fn name(self) -> &'static str {
         match self {
-            Layout::Bare => "postgres-bare",
-            Layout::Equivalent => "postgres-equivalent",
+            Schema::Bare => "postgres-bare",
+            Schema::Equivalent => "postgres-equivalent",
         }
     }
 }
 
 /// A primary and its standbys.
 pub(crate) struct Postgres {
-    setup: Setup,
-    layout: Layout,
+    /// `HOST:PORT` of the primary.
+    primary: String,
+    schema: Schema,
     pool: Arc<Pool>,
     /// Shared connections. Client `n` uses the one at index `n` modulo their number.
     shared: Vec<OnceCell<Arc<Connection>>>,
@@ -212,20 +214,17 @@ struct Connection {
 
 impl Postgres {
     /// Opens no connections yet. Each session opens those that it needs.
-    pub(crate) fn new(setup: Setup, layout: Layout) -> Self {
-        let connections = setup.connections.max(1);
+    pub(crate) fn new(primary: String, schema: Schema, connections: usize, readers: usize) -> Self {
         Postgres {
             pool: Arc::new(Pool {
                 permits: Semaphore::new(0),
-                read_permits: Semaphore::new(setup.readers.max(1)),
+                read_permits: Semaphore::new(readers.max(1)),
                 idle: Mutex::new(Vec::new()),
                 unopened: AtomicUsize::new(connections),
             }),
-            shared: (0..setup.shared_connections.max(1))
-                .map(|_| OnceCell::new())
-                .collect(),
-            setup,
-            layout,
+            shared: (0..SHARED_CONNECTIONS).map(|_| OnceCell::new()).collect(),
+            primary,
+            schema,
         }
     }
 
@@ -233,13 +232,13 @@ impl Postgres {
     pub(crate) async fn create_tables(&self) -> Result<(), Failure> {
         let client = self.open().await?;
         client
-            .batch_execute(self.layout.sql().schema)
+            .batch_execute(self.schema.sql().schema)
             .await
             .map_err(|error| failure(&error))
     }
 
     async fn open(&self) -> Result<Client, Failure> {
-        let (host, port) = self.setup.endpoints[0].rsplit_once(':').unwrap_or(("", "5432"));
+        let (host, port) = self.primary.rsplit_once(':').unwrap_or(("", "5432"));
         let options = format!("host={host} port={port} user=postgres dbname=postgres connect_timeout=5");
         let (client, connection) = tokio_postgres::connect(&options, NoTls)
             .await
@@ -251,7 +250,7 @@ impl Postgres {
 
     async fn connection(&self) -> Result<Arc<Connection>, Failure> {
         let client = self.open().await?;
-        let sql = self.layout.sql();
+        let sql = self.schema.sql();
         let prepare = async {
             Ok::<_, Error>(Connection {
                 create: client.prepare(sql.create).await?,
@@ -271,15 +270,11 @@ impl Store for Postgres {
     type Session = PostgresSession;
 
     fn name(&self) -> &str {
-        self.layout.name()
+        self.schema.name()
     }
 
     fn settings(&self) -> BTreeMap<String, String> {
-        let mut settings = self.setup.describe();
-        let number = |number: usize| number.to_string();
-        settings.insert("readers".into(), number(self.setup.readers));
-        settings.insert("shared_connections".into(), number(self.setup.shared_connections));
-        settings
+        BTreeMap::from([("primary".to_owned(), self.primary.clone())])
     }
 
     async fn session(&self, client: usize) -> Result<PostgresSession, Failure> {
@@ -295,7 +290,7 @@ impl Store for Postgres {
         }
         let shared = &self.shared[client % self.shared.len()];
         Ok(PostgresSession {
-            layout: self.layout,
+            schema: self.schema,
             pool: self.pool.clone(),
             shared: shared.get_or_try_init(|| self.connection()).await?.clone(),
         })
@@ -303,7 +298,7 @@ impl Store for Postgres {
 }
 
 pub(crate) struct PostgresSession {
-    layout: Layout,
+    schema: Schema,
     pool: Arc<Pool>,
     shared: Arc<Connection>,
 }
@@ -322,7 +317,7 @@ impl Connection {
         }))
     }
 
-    async fn insert(&self, record: Record, layout: Layout) -> Result<u64, Failure> {
+    async fn insert(&self, record: Record, schema: Schema) -> Result<u64, Failure> {
         let Record {
             id,
             email,
@@ -330,7 +325,7 @@ impl Connection {
             payload,
             ..
         } = record;
-        let made = if layout.remembers_requests() {
+        let made = if schema.remembers_requests() {
             let request = Uuid::now_v7();
             self.client
                 .execute(&self.create, &[&id, &email, &username, &payload, &request])
@@ -348,7 +343,7 @@ impl Connection {
 impl Session for PostgresSession {
     async fn create(&mut self, record: Record) -> Result<u64, Failure> {
         let borrowed = self.pool.borrow().await?;
-        borrowed.get()?.insert(record, self.layout).await
+        borrowed.get()?.insert(record, self.schema).await
     }
 
     async fn update(&mut self, change: Change<'_>) -> Result<Updated, Failure> {
@@ -357,7 +352,7 @@ impl Session for PostgresSession {
         let client = &connection.client;
         let Change { id, version, payload } = change;
         let expected = i64::try_from(version).unwrap_or(i64::MAX);
-        let made = if self.layout.remembers_requests() {
+        let made = if self.schema.remembers_requests() {
             let request = Uuid::now_v7();
             client
                 .execute(&connection.update, &[&id, &expected, &payload, &request])
@@ -377,7 +372,7 @@ impl Session for PostgresSession {
         let borrowed = self.pool.borrow().await?;
         let connection = borrowed.get()?;
         let (client, statement) = (&connection.client, &connection.overwrite);
-        let made = if self.layout.remembers_requests() {
+        let made = if self.schema.remembers_requests() {
             let request = Uuid::now_v7();
             client.execute(statement, &[&id, &payload, &request]).await
         } else {
@@ -406,14 +401,14 @@ impl Session for PostgresSession {
     }
 
     async fn gathered_create(&mut self, record: Record) -> Result<u64, Failure> {
-        self.shared.insert(record, self.layout).await
+        self.shared.insert(record, self.schema).await
     }
 
     async fn import(&mut self, records: Vec<Record>, existing: Existing) -> Result<(), Failure> {
         let borrowed = self.pool.borrow().await?;
         let connection = borrowed.get()?;
         let client = &connection.client;
-        let sql = self.layout.sql();
+        let sql = self.schema.sql();
         let prepare = || async {
             Ok((
                 client.prepare(sql.import).await?,
@@ -438,7 +433,7 @@ impl Session for PostgresSession {
             payloads.push(record.payload);
             requests.push(Uuid::now_v7());
         }
-        let made = if self.layout.remembers_requests() {
+        let made = if self.schema.remembers_requests() {
             client
                 .execute(statement, &[&ids, &emails, &usernames, &payloads, &requests])
                 .await

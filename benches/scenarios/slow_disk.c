@@ -1,0 +1,61 @@
+/* Simulates a slow disk in the process that preloads this library. src/slow_disk.rs compiles it.
+ * HOLDFAST_SLOW_DISK names a file with the fields of `struct disk`. All processes of a node and the
+ * benchmark share that file, so the delays can change while the node runs.
+ */
+#define _GNU_SOURCE
+#include <dlfcn.h>
+#include <errno.h>
+#include <fcntl.h>
+#include <stdint.h>
+#include <stdlib.h>
+#include <sys/mman.h>
+#include <sys/uio.h>
+#include <time.h>
+#include <unistd.h>
+
+struct disk {
+    _Atomic uint64_t sync_delay_us, read_delay_us, reads;
+};
+
+/* Other libraries may read files before this one is set up. */
+static struct disk unset, *disk = &unset;
+
+__attribute__((constructor)) static void set_up(void) {
+    const char *path = getenv("HOLDFAST_SLOW_DISK");
+    int file = path ? open(path, O_RDWR | O_CLOEXEC) : -1;
+    disk = mmap(NULL, sizeof *disk, PROT_READ | PROT_WRITE, MAP_SHARED, file, 0);
+    /* A node with a fast disk would give wrong results. */
+    if (disk == MAP_FAILED) abort();
+    close(file);
+}
+
+static void delay(uint64_t us) {
+    struct timespec left = {us / 1000000, us % 1000000 * 1000};
+    while (us > 0 && nanosleep(&left, &left) != 0 && errno == EINTR) {}
+}
+
+#define REAL(name) \
+    static __typeof__(name) *real; \
+    if (!real) real = dlsym(RTLD_NEXT, #name)
+
+#define SYNC(name) \
+    int name(int file) { \
+        REAL(name); \
+        delay(disk->sync_delay_us); \
+        return real(file); \
+    }
+
+#define READ(name, Buffer, Count) \
+    ssize_t name(int file, Buffer buffer, Count count, off_t offset) { \
+        REAL(name); \
+        disk->reads++; \
+        delay(disk->read_delay_us); \
+        return real(file, buffer, count, offset); \
+    }
+
+SYNC(fsync)
+SYNC(fdatasync)
+READ(pread, void *, size_t)
+READ(pread64, void *, size_t)
+READ(preadv, const struct iovec *, int)
+READ(preadv64, const struct iovec *, int)

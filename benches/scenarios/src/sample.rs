@@ -1,0 +1,125 @@
+//! The one form of all results: a number, and what it is about.
+
+use std::fs::File;
+use std::io::Write;
+use std::path::Path;
+
+use anyhow::{Context, Result};
+use serde::{Deserialize, Serialize};
+
+/// One measured number.
+#[derive(Debug, Clone, PartialEq, Serialize)]
+pub(crate) struct Sample {
+    pub(crate) part: String,
+    pub(crate) round: u32,
+    pub(crate) store: &'static str,
+    /// What was done, as the tables name it.
+    pub(crate) row: String,
+    pub(crate) figure: Figure,
+    pub(crate) value: f64,
+}
+
+/// What a number means. [`Figure::title`] has the units.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum Figure {
+    /// The rate of an open loop.
+    Due,
+    PerSecond,
+    /// What a cluster could do if each node had a machine with one core to itself.
+    PerCore,
+    /// Throughput, divided by that of the load that it is measured against.
+    Ratio,
+    P50,
+    P99,
+    Slowest,
+    WriteGap,
+    /// Operations that failed, or that were due but never started.
+    Errors,
+    GeneratorBusy,
+    /// Of all nodes together, like the next three.
+    CpuTime,
+    BytesWritten,
+    /// What the nodes did not find in the page cache.
+    BytesRead,
+    /// Positioned reads, cached or not. A store that maps its files into memory makes none.
+    FileReads,
+    Seconds,
+    /// The mean of the nodes, or the peak of a command.
+    Memory,
+    /// The mean of the nodes, or what a command has written.
+    Disk,
+    IdleCpu,
+}
+
+impl Figure {
+    /// The name in tables.
+    pub(crate) fn title(self) -> &'static str {
+        match self {
+            Figure::Due => "due per second",
+            Figure::PerSecond => "per second",
+            Figure::PerCore => "per second and core of the busiest node",
+            Figure::Ratio => "ratio",
+            Figure::P50 => "median, ms",
+            Figure::P99 => "99th percentile, ms",
+            Figure::Slowest => "slowest, ms",
+            Figure::WriteGap => "longest time without a write, ms",
+            Figure::Errors => "errors",
+            Figure::GeneratorBusy => "load generator busy, %",
+            Figure::CpuTime => "CPU time per operation, µs",
+            Figure::BytesWritten => "bytes written per operation",
+            Figure::BytesRead => "bytes read from the disk per operation",
+            Figure::FileReads => "reads of files per operation",
+            Figure::Seconds => "seconds",
+            Figure::Memory => "memory, MiB",
+            Figure::Disk => "disk, MiB",
+            Figure::IdleCpu => "CPU time of the idle nodes, % of a core",
+        }
+    }
+}
+
+impl Sample {
+    /// Whether the sample casts doubt on the others. Tables then show it without being asked.
+    pub(crate) fn is_warning(&self) -> bool {
+        match self.figure {
+            Figure::Errors => self.value > 0.0,
+            Figure::GeneratorBusy => self.value > 90.0,
+            _ => false,
+        }
+    }
+}
+
+/// Bytes in the unit of [`Figure::Memory`] and [`Figure::Disk`].
+pub(crate) fn mib(bytes: u64) -> f64 {
+    bytes as f64 / f64::from(1 << 20)
+}
+
+/// The samples so far.
+pub(crate) struct Samples {
+    all: Vec<Sample>,
+    file: Option<File>,
+}
+
+impl Samples {
+    /// If there is a path, each sample is written to it at once.
+    pub(crate) fn new(path: Option<&Path>) -> Result<Samples> {
+        let create =
+            |path: &Path| File::create(path).with_context(|| format!("cannot create {}", path.display()));
+        Ok(Samples {
+            all: Vec::new(),
+            file: path.map(create).transpose()?,
+        })
+    }
+
+    pub(crate) fn add(&mut self, sample: Sample) -> Result<()> {
+        if let Some(file) = &mut self.file {
+            writeln!(file, "{}", serde_json::to_string(&sample)?).context("cannot write a sample")?;
+        }
+        self.all.push(sample);
+        Ok(())
+    }
+
+    pub(crate) fn all(&self) -> &[Sample] {
+        &self.all
+    }
+}

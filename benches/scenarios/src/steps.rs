@@ -1,0 +1,328 @@
+//! The steps that scenarios are made of. In a file, a step is a table whose key `do` has the name
+//! of a [`Step`], such as `{ do = "kill", nodes = "leader" }`.
+//!
+//! A step with a `row` reports samples under that name. The other stores skip the steps that need
+//! Holdfast.
+
+pub(crate) mod job;
+
+mod command;
+mod feed;
+mod load;
+mod passwords;
+mod rest;
+mod short_timeout;
+
+use std::thread::sleep;
+use std::time::{Duration, Instant};
+
+use anyhow::{Context, Result, ensure};
+use serde::Deserialize;
+
+use self::command::Call;
+use self::feed::Consumers;
+use self::load::Load;
+use crate::cluster::{Cluster, Nodes, STOP_LIMIT, WORK_LIMIT};
+use crate::sample::{Figure, Sample, Samples};
+use crate::scenario::Part;
+use crate::stores::{System, holdfast, output_of};
+use crate::tables::number;
+use crate::task::Task;
+
+/// Something that is done with a cluster.
+#[derive(Debug, Deserialize)]
+#[serde(tag = "do", rename_all = "kebab-case", deny_unknown_fields)]
+pub(crate) enum Step {
+    /// Creates the part's accounts in batches.
+    Fill { row: Option<String> },
+    /// Puts the store under load.
+    Load(Box<Load>),
+    /// Lets the store flush and finish its background work. Measures its idle CPU time.
+    Settle { row: Option<String> },
+    /// Measures the memory and disk of the nodes.
+    Size { row: String },
+    /// Measures how long other steps take.
+    Time {
+        row: String,
+        steps: Vec<Step>,
+        beside: Option<Beside>,
+    },
+    /// Runs other steps several times.
+    Repeat { times: u32, steps: Vec<Step> },
+    /// Waits for a fixed time.
+    Pause { ms: u64 },
+    /// Waits until this share of the surrounding load is over.
+    Wait { until: f64 },
+    /// Ends nodes with `kill -9`.
+    Kill { nodes: Nodes },
+    /// Asks nodes to stop, one after the other, and waits until they have.
+    Stop { nodes: Nodes },
+    /// Starts the nodes that are not running, and waits until they have caught up.
+    Start {},
+    /// Replaces the cluster with an empty one. Files of commands stay.
+    Renew {},
+    /// Makes each sync and each read of these nodes take longer, until the next such step.
+    SlowDisk {
+        nodes: Nodes,
+        #[serde(default)]
+        sync_us: u64,
+        #[serde(default)]
+        read_us: u64,
+    },
+    /// Adds an empty node to Holdfast as a learner, and waits until it has caught up.
+    Join {},
+    /// Runs a command of `holdfast`.
+    Holdfast(Call),
+    /// Gives this many of Holdfast's accounts a password hash.
+    Passwords { accounts: u64 },
+    /// Measures consumers of Holdfast's changes.
+    Consume { row: String, consumers: Consumers },
+}
+
+/// Work that goes on for as long as a step takes.
+#[derive(Debug, Deserialize)]
+#[serde(tag = "do", rename_all = "kebab-case", deny_unknown_fields)]
+pub(crate) enum Beside {
+    /// A load. Only its errors are reported.
+    Load(Box<Load>),
+    /// A command of `holdfast`, again and again. `{n}` in it is the number of the run.
+    Holdfast { command: String },
+    /// Consumers of Holdfast's changes.
+    Consume { consumers: Consumers },
+}
+
+impl Step {
+    /// This step, and all steps in it.
+    pub(crate) fn with_inner_steps(&self) -> Vec<&Step> {
+        let inner: Vec<&Step> = match self {
+            Step::Time { steps, .. } | Step::Repeat { steps, .. } => steps.iter().collect(),
+            _ => self.loads().into_iter().flat_map(|load| &load.during).collect(),
+        };
+        let inner = inner.into_iter().flat_map(Step::with_inner_steps);
+        [self].into_iter().chain(inner).collect()
+    }
+
+    /// The loads that this step measures.
+    fn loads(&self) -> Vec<&Load> {
+        match self {
+            Step::Load(load) => [&**load].into_iter().chain(load.against.as_deref()).collect(),
+            _ => Vec::new(),
+        }
+    }
+
+    fn besides(&self) -> Vec<&Beside> {
+        match self {
+            Step::Time { beside, .. } => beside.iter().collect(),
+            _ => self.loads().into_iter().flat_map(|load| &load.beside).collect(),
+        }
+    }
+
+    /// Checks the values of this step, without those of the steps in it.
+    pub(crate) fn check(&self) -> Result<()> {
+        if let Step::Wait { until } = self {
+            ensure!(
+                (0.0..1.0).contains(until),
+                "`until` must be at least 0, and less than 1"
+            );
+        }
+        for beside in self.besides() {
+            if let Beside::Load(load) = beside {
+                let is_plain = load.during.is_empty() && load.beside.is_none() && load.against.is_none();
+                ensure!(
+                    is_plain,
+                    "a load beside a step cannot have `during`, `beside` or `against`"
+                );
+                load.check()?;
+            }
+        }
+        self.loads().into_iter().try_for_each(Load::check)
+    }
+
+    /// Whether a store can do this step and all steps in it.
+    fn suits(&self, store: &'static dyn System) -> bool {
+        let is_holdfast = store.name() == holdfast::Holdfast.name();
+        self.with_inner_steps().into_iter().all(|step| {
+            let needs_holdfast = matches!(
+                step,
+                Step::Join {} | Step::Holdfast(_) | Step::Passwords { .. } | Step::Consume { .. }
+            ) || step
+                .besides()
+                .iter()
+                .any(|beside| !matches!(beside, Beside::Load(_)));
+            (is_holdfast || !needs_holdfast) && step.loads().iter().all(|load| !load.except.contains(&store))
+        })
+    }
+}
+
+/// One cluster's turn at a step.
+pub(crate) struct Turn<'a> {
+    part: &'a Part,
+    round: u32,
+    cluster: &'a mut Cluster,
+    samples: &'a mut Samples,
+    /// When the measurement of the surrounding load began.
+    load_began: Option<Instant>,
+}
+
+impl<'a> Turn<'a> {
+    pub(crate) fn new(
+        part: &'a Part,
+        round: u32,
+        cluster: &'a mut Cluster,
+        samples: &'a mut Samples,
+    ) -> Self {
+        Turn {
+            part,
+            round,
+            cluster,
+            samples,
+            load_began: None,
+        }
+    }
+
+    /// Does the step, if it suits the store.
+    pub(crate) fn take(&mut self, step: &Step) -> Result<()> {
+        if !step.suits(self.cluster.site.system) {
+            return Ok(());
+        }
+        let done = self.perform(step);
+        // If a node has crashed, its log explains more than the error of a client.
+        self.cluster.check_processes().and(done)
+    }
+
+    fn take_all(&mut self, steps: &[Step]) -> Result<()> {
+        steps.iter().try_for_each(|step| self.take(step))
+    }
+
+    fn perform(&mut self, step: &Step) -> Result<()> {
+        match step {
+            Step::Fill { row } => self.fill(row.as_deref())?,
+            Step::Load(load) => self.load(load)?,
+            Step::Settle { row } => self.settle(row.as_deref())?,
+            Step::Size { row } => self.size(row)?,
+            Step::Time { row, steps, beside } => {
+                let took = self.with(beside.as_ref(), row, |turn| {
+                    let began = Instant::now();
+                    turn.take_all(steps).map(|()| began.elapsed())
+                })?;
+                self.report(row, &[(Figure::Seconds, took.as_secs_f64())])?;
+            }
+            Step::Repeat { times, steps } => (0..*times).try_for_each(|_| self.take_all(steps))?,
+            Step::Pause { ms } => sleep(Duration::from_millis(*ms)),
+            Step::Wait { until } => {
+                let began = self
+                    .load_began
+                    .context("`wait` belongs in the `during` of a load")?;
+                sleep(self.part.length().mul_f64(*until).saturating_sub(began.elapsed()));
+            }
+            Step::Kill { nodes } => {
+                for id in self.cluster.ids(*nodes)? {
+                    self.cluster.kill(id)?;
+                }
+            }
+            Step::Stop { nodes } => {
+                for id in self.cluster.ids(*nodes)? {
+                    self.cluster.processes.stop(id, "TERM", STOP_LIMIT)?;
+                }
+            }
+            Step::Start {} => self.cluster.restart()?,
+            Step::Renew {} => self.cluster.renew()?,
+            Step::SlowDisk {
+                nodes,
+                sync_us,
+                read_us,
+            } => {
+                let disk = self
+                    .cluster
+                    .slow_disk
+                    .as_ref()
+                    .context("the nodes have no slow disk")?;
+                for id in self.cluster.ids(*nodes)? {
+                    disk.delay(id, *sync_us, *read_us)?;
+                }
+            }
+            Step::Join {} => {
+                let id = self.cluster.add_node()?;
+                let site = &self.cluster.site;
+                output_of(&mut holdfast::command(site, &holdfast::add_learner(site, id)))?;
+                self.cluster.wait_for(id, WORK_LIMIT)?;
+            }
+            Step::Holdfast(call) => self.call(call)?,
+            Step::Passwords { accounts } => {
+                passwords::add(&self.cluster.site, self.part.accounts.min(*accounts))?
+            }
+            Step::Consume { row, consumers } => self.consume(row, *consumers)?,
+        }
+        Ok(())
+    }
+
+    /// Does `work` while `beside` goes on. Failed operations of `beside` are reported in a row of
+    /// their own.
+    fn with<T>(
+        &mut self,
+        beside: Option<&Beside>,
+        row: &str,
+        work: impl FnOnce(&mut Self) -> Result<T>,
+    ) -> Result<T> {
+        let (site, accounts) = (self.cluster.site.clone(), self.part.accounts);
+        let task: Task<u64> = match beside {
+            None => return work(self),
+            Some(Beside::Load(load)) => self.endless_load(load)?,
+            Some(Beside::Holdfast { command }) => command::again_and_again(site, command.clone()),
+            Some(&Beside::Consume { consumers }) => {
+                Task::start(move |signals| consumers.run(&site, accounts, signals).map(|_| 0))
+            }
+        };
+        let done = work(self)?;
+        let errors = task.stop().context("the work beside the step failed")?;
+        if errors > 0 {
+            self.report(&format!("beside: {row}"), &[(Figure::Errors, errors as f64)])?;
+        }
+        Ok(done)
+    }
+
+    /// Keeps these figures as samples, and prints those that the tables will show.
+    fn report(&mut self, row: &str, figures: &[(Figure, f64)]) -> Result<()> {
+        let store = self.cluster.site.system.name();
+        let mut shown = String::new();
+        // A figure per operation does not exist if no operation has succeeded.
+        for &(figure, value) in figures.iter().filter(|(_, value)| value.is_finite()) {
+            let sample = Sample {
+                part: self.part.name.clone(),
+                round: self.round,
+                store,
+                row: row.to_owned(),
+                figure,
+                value,
+            };
+            if self.part.show.contains(&figure) || sample.is_warning() {
+                shown += &format!("; {}: {}", figure.title(), number(value));
+            }
+            self.samples.add(sample)?;
+        }
+        eprintln!("{store:>20}  {row}{shown}");
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::stores::named;
+
+    #[test]
+    fn a_store_skips_a_step_unless_it_can_do_all_of_it() {
+        let takers = |text: &str| {
+            let step: Step = toml::from_str(text).unwrap();
+            ["holdfast", "etcd", "postgres-bare"].map(|store| step.suits(named(store).unwrap()))
+        };
+        let load = "do = 'load'\nworkload = 'get'\n";
+        assert_eq!(takers(load), [true, true, true]);
+        assert_eq!(takers(&format!("{load}except = ['etcd']")), [true, false, true]);
+        let backups = "beside = { do = 'holdfast', command = 'backup create here' }";
+        assert_eq!(takers(&format!("{load}{backups}")), [true, false, false]);
+        // Otherwise the other stores would seem to need no time.
+        let timed = "do = 'time'\nrow = 'a new node'\nsteps = [{ do = 'join' }]";
+        assert_eq!(takers(timed), [true, false, false]);
+    }
+}

@@ -1,0 +1,112 @@
+//! Commands of `holdfast`: their time, their memory, and the size of what they write.
+
+use std::fs::{self, File};
+use std::path::PathBuf;
+use std::process::Stdio;
+use std::thread::sleep;
+use std::time::Instant;
+
+use anyhow::{Context, Result, bail, ensure};
+use serde::Deserialize;
+
+use super::Turn;
+use crate::cluster::{Site, WORK_LIMIT};
+use crate::sample::{Figure, mib};
+use crate::stores::holdfast;
+use crate::task::{POLL, Task, as_if_remote};
+use crate::usage::{allocated, peak_memory_bytes};
+
+/// A command of `holdfast`. Its paths are relative to the cluster's home.
+#[derive(Debug, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct Call {
+    row: Option<String>,
+    /// The words after `holdfast`.
+    command: String,
+    /// Repeat the command until its output contains this text.
+    until: Option<String>,
+    /// The file or folder that it writes.
+    writes: Option<PathBuf>,
+}
+
+/// A command that has ended, or was stopped.
+struct Ended {
+    output: String,
+    /// `None` if it ended before the first reading.
+    peak_memory_bytes: Option<u64>,
+}
+
+impl Turn<'_> {
+    pub(super) fn call(&mut self, call: &Call) -> Result<()> {
+        let (site, began) = (&self.cluster.site, Instant::now());
+        let ended = loop {
+            let ended = run(site, &call.command, &|| false)?;
+            if call.until.as_ref().is_none_or(|text| ended.output.contains(text)) {
+                break ended;
+            }
+            ensure!(
+                began.elapsed() < WORK_LIMIT,
+                "the output is still: {}",
+                ended.output
+            );
+            sleep(10 * POLL);
+        };
+        let mut figures = vec![(Figure::Seconds, began.elapsed().as_secs_f64())];
+        figures.extend(ended.peak_memory_bytes.map(|bytes| (Figure::Memory, mib(bytes))));
+        if let Some(path) = call.writes.as_ref().map(|path| site.home.join(path)) {
+            ensure!(path.exists(), "the command has not written {}", path.display());
+            figures.push((Figure::Disk, mib(allocated(&path)?)));
+        }
+        call.row.as_ref().map_or(Ok(()), |row| self.report(row, &figures))
+    }
+}
+
+/// Repeats a command until the task is stopped. The task fails if the command does.
+pub(super) fn again_and_again(site: Site, words: String) -> Task<u64> {
+    Task::start(move |signals| {
+        as_if_remote()?;
+        signals.begin();
+        for number in (1_u64..).take_while(|_| !signals.must_stop()) {
+            run(&site, &words.replace("{n}", &number.to_string()), &|| {
+                signals.must_stop()
+            })?;
+        }
+        Ok(0)
+    })
+}
+
+/// Runs a command to its end. It is killed as soon as `must_stop` returns `true`.
+fn run(site: &Site, words: &str, must_stop: &dyn Fn() -> bool) -> Result<Ended> {
+    // A pipe would block the command once it is full.
+    let output = tempfile::NamedTempFile::new_in(&site.home)?;
+    let file = || File::options().append(true).open(&output);
+    let mut child = holdfast::command(site, words)
+        .stdin(Stdio::null())
+        .stdout(file()?)
+        .stderr(file()?)
+        .spawn()
+        .with_context(|| format!("cannot run `holdfast {words}`"))?;
+    let (began, mut peak) = (Instant::now(), None);
+    let status = loop {
+        if let Some(status) = child.try_wait()? {
+            break Some(status);
+        }
+        // The kernel reports the peak only while the process exists.
+        peak = peak.max(peak_memory_bytes(child.id()));
+        if must_stop() || began.elapsed() > WORK_LIMIT {
+            child.kill()?;
+            child.wait()?;
+            ensure!(must_stop(), "`holdfast {words}` took longer than {WORK_LIMIT:?}");
+            break None;
+        }
+        sleep(POLL);
+    };
+    let output = String::from_utf8_lossy(&fs::read(&output)?).into_owned();
+    if let Some(status) = status.filter(|status| !status.success()) {
+        bail!("`holdfast {words}` ended with {status}: {}", output.trim());
+    }
+    Ok(Ended {
+        output,
+        peak_memory_bytes: peak,
+    })
+}

@@ -1,0 +1,90 @@
+//! One run of the load generator with the driver of any store. It also reads what the nodes have
+//! used at the start and at the end of the measurement.
+
+use std::cell::Cell;
+use std::time::{Duration, Instant};
+
+use anyhow::Result;
+use holdfast_bench::{Measurement, Options, Progress, Stage, Store};
+
+use super::short_timeout::ShortTimeout;
+use crate::task::{Signals, block_on};
+use crate::usage::{Meter, Used};
+
+/// A load, or the creation of accounts if the options have no workload.
+pub(crate) struct Job<'a> {
+    pub(super) options: Options,
+    /// After this time, clients give up on a call.
+    pub(super) timeout: Option<Duration>,
+    /// Whether nodes may fail during the load, so that its clients must know all of them.
+    pub(crate) has_events: bool,
+    pub(super) meter: Meter,
+    pub(super) signals: &'a Signals,
+}
+
+/// How a job has ended.
+pub(crate) enum Done {
+    /// The accounts exist.
+    Filled { took: Duration, used: Used },
+    /// The load has run to its end.
+    Measured {
+        measurement: Box<Measurement>,
+        used: Used,
+    },
+    /// The load was stopped early, after this many failed operations.
+    Stopped { errors: u64 },
+}
+
+impl Job<'_> {
+    /// Number of concurrent clients.
+    pub(crate) fn clients(&self) -> usize {
+        self.options.clients as usize
+    }
+
+    /// Runs the job on this thread, with the driver that `connect` returns.
+    pub(crate) fn run<S: Store>(self, connect: impl AsyncFnOnce() -> Result<S>) -> Result<Done> {
+        block_on(async {
+            let store = connect().await?;
+            match self.timeout {
+                Some(limit) => self.drive(&ShortTimeout { store, limit }).await,
+                None => self.drive(&store).await,
+            }
+        })
+    }
+
+    async fn drive(&self, store: &impl Store) -> Result<Done> {
+        // Reading takes milliseconds, so it runs on another thread and does not delay the clients.
+        let read = || {
+            let meter = self.meter.clone();
+            tokio::task::spawn_blocking(move || meter.read())
+        };
+        let Some(plan) = self.options.plan() else {
+            let (first, began) = (read().await??, Instant::now());
+            holdfast_bench::prepare(store, &self.options, self.options.accounts.unwrap_or(0), |_| {}).await?;
+            let (took, used) = (began.elapsed(), Used::between(&first, &read().await??));
+            return Ok(Done::Filled { took, used });
+        };
+        let (mut first, mut last, errors) = (None, None, Cell::new(0));
+        let mut reports_left = (plan.warm_up + plan.measured).as_secs_f64().ceil() as u64;
+        // The generator reports each second, at the end of the warm-up, and at the end.
+        let watch = |progress: Progress| {
+            errors.set(progress.errors);
+            reports_left = reports_left.saturating_sub(1);
+            if progress.stage == Stage::WarmingUp && progress.done >= plan.warm_up.as_secs() {
+                first = Some(read());
+                self.signals.begin();
+            } else if reports_left == 0 {
+                last = Some(read());
+            }
+        };
+        let measurement = tokio::select! {
+            measurement = holdfast_bench::run(store, &plan, watch) => Box::new(measurement?),
+            () = self.signals.stopped() => return Ok(Done::Stopped { errors: errors.get() }),
+        };
+        let (Some(first), Some(last)) = (first, last) else {
+            anyhow::bail!("the load generator has not reported its start and its end");
+        };
+        let used = Used::between(&first.await??, &last.await??);
+        Ok(Done::Measured { measurement, used })
+    }
+}

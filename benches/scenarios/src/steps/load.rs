@@ -1,0 +1,302 @@
+//! The steps `fill` and `load`, and the figures that they report.
+
+use std::time::{Duration, Instant};
+
+use anyhow::{Result, bail, ensure};
+use holdfast_bench::{Distribution, Measurement, Options, Workload};
+use serde::Deserialize;
+
+use super::job::{Done, Job};
+use super::{Beside, Step, Turn};
+use crate::run::in_order;
+use crate::sample::Figure;
+use crate::stores::System;
+use crate::task::{Signals, Task};
+use crate::usage::Used;
+
+/// Size of each account's payload of random bytes.
+const RECORD_BYTES: u32 = 1024;
+/// Accounts per batch, in imports and in `fill`.
+const BATCH: u32 = 500;
+/// Clients of a closed loop, unless the load has another number.
+const CLIENTS: u32 = 64;
+/// Clients of an open loop, enough for all concurrent operations.
+const OPEN_CLIENTS: u32 = 512;
+/// Maximum length of the closed loop that finds the rate of an open loop.
+const SATURATION_MAX: Duration = Duration::from_secs(5);
+/// Length of one run of an endless load. Its memory grows with this.
+const ENDLESS_RUN: Duration = Duration::from_secs(600);
+
+/// What clients do.
+#[derive(Debug, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct Load {
+    /// The default is the workload with its number of clients.
+    row: Option<String>,
+    workload: Workload,
+    clients: Option<u32>,
+    #[serde(default)]
+    distribution: Distribution,
+    /// Use at most this many of the part's accounts.
+    accounts: Option<u64>,
+    /// Create new accounts for this load. Clients assume that an account has its first version, so
+    /// their first update of an account that earlier loads have updated would be a conflict.
+    #[serde(default)]
+    fresh: bool,
+    /// Start operations at a fixed rate (an open loop), which is this share of what a closed loop
+    /// has reached just before. Latency then counts from when an operation was due.
+    share: Option<f64>,
+    /// Clients give up on a call after this time.
+    timeout_ms: Option<u64>,
+    /// The stores that cannot do this.
+    #[serde(default)]
+    pub(super) except: Vec<&'static dyn System>,
+    /// Steps that run while the load is measured.
+    #[serde(default)]
+    pub(super) during: Vec<Step>,
+    pub(super) beside: Option<Beside>,
+    /// A second load. The two take turns at being first, and this one reports their ratio.
+    pub(super) against: Option<Box<Load>>,
+}
+
+impl Load {
+    pub(super) fn check(&self) -> Result<()> {
+        let is_share = |share| (0.01..=100.0).contains(&share);
+        ensure!(
+            self.share.is_none_or(is_share),
+            "`share` must be between 0.01 and 100"
+        );
+        let has_third = self
+            .against
+            .as_ref()
+            .is_some_and(|second| second.against.is_some());
+        ensure!(!has_third, "the load in `against` cannot have `against` itself");
+        let counts = [self.clients.map(u64::from), self.accounts, self.timeout_ms];
+        ensure!(
+            !counts.contains(&Some(0)),
+            "`clients`, `accounts` and `timeout_ms` must be at least 1"
+        );
+        Ok(())
+    }
+
+    fn row(&self) -> String {
+        let (workload, clients) = (self.workload.name(), self.clients.unwrap_or(CLIENTS));
+        let usual = || {
+            format!(
+                "{workload}, {clients} client{}",
+                if clients == 1 { "" } else { "s" }
+            )
+        };
+        self.row.clone().unwrap_or_else(usual)
+    }
+}
+
+impl Turn<'_> {
+    pub(super) fn fill(&mut self, row: Option<&str>) -> Result<()> {
+        let figures = self.create_accounts(self.part.accounts, 1)?;
+        row.map_or(Ok(()), |row| self.report(row, &figures))
+    }
+
+    fn create_accounts(&mut self, accounts: u64, seed: u32) -> Result<Vec<(Figure, f64)>> {
+        let Done::Filled { took, used } = self.start(self.options(accounts, seed), None)?.finish()? else {
+            bail!("the accounts were not created");
+        };
+        self.wait_until_idle()?;
+        let (accounts, seconds) = (accounts as f64, took.as_secs_f64());
+        let mut figures = vec![
+            (Figure::Seconds, seconds),
+            (Figure::PerSecond, accounts / seconds),
+        ];
+        figures.extend(per_operation(used, accounts));
+        Ok(figures)
+    }
+
+    pub(super) fn load(&mut self, load: &Load) -> Result<()> {
+        let Some(against) = &load.against else {
+            return self.measure(load).map(drop);
+        };
+        let mut per_second = [0.0; 2];
+        for (side, load) in in_order(vec![(0, load), (1, against)], self.round) {
+            per_second[side] = self.measure(load)?;
+        }
+        self.report(&load.row(), &[(Figure::Ratio, per_second[0] / per_second[1])])
+    }
+
+    /// Runs one load, and returns its operations per second.
+    fn measure(&mut self, load: &Load) -> Result<f64> {
+        let (options, row) = (self.prepare(load)?, load.row());
+        let nodes = self.cluster.meter()?.pids;
+        let due = options.rate;
+        let (measurement, used) = self.with(load.beside.as_ref(), &row, |turn| {
+            let task = turn.start(options, Some(load))?;
+            if !task.has_ended() {
+                turn.during(&load.during)?;
+            }
+            measured(task)
+        })?;
+        for (class, errors) in &measurement.errors_by_class {
+            eprintln!(
+                "{:>22}{} x {class}, for example: {}",
+                "", errors.count, errors.first
+            );
+        }
+        let mut figures = of_clients(&measurement);
+        figures.extend(due.map(|due| (Figure::Due, due)));
+        // The counters of a process end with it.
+        if nodes == self.cluster.meter()?.pids {
+            figures.extend(per_operation(used, measurement.throughput * measurement.seconds));
+        }
+        self.report(&row, &figures)?;
+        self.wait_until_idle()?;
+        Ok(measurement.throughput)
+    }
+
+    /// Runs the steps of a load whose measurement has just begun.
+    fn during(&mut self, steps: &[Step]) -> Result<()> {
+        let began = Instant::now();
+        self.load_began = Some(began);
+        self.take_all(steps)?;
+        self.load_began = None;
+        let took = began.elapsed();
+        ensure!(
+            took <= self.part.length(),
+            "the load ended before its steps, which took {took:.1?}; give it more --seconds"
+        );
+        Ok(())
+    }
+
+    /// Starts a load that runs until it is stopped, and then returns the number of its errors.
+    pub(super) fn endless_load(&mut self, load: &Load) -> Result<Task<u64>> {
+        let options = Options {
+            seconds: ENDLESS_RUN,
+            ..self.prepare(load)?
+        };
+        let drive = self.driver(options, Some(load))?;
+        Ok(Task::start(move |signals| {
+            let mut all_errors = 0;
+            loop {
+                match drive(signals)? {
+                    Done::Measured { measurement, .. } => all_errors += measurement.errors,
+                    Done::Stopped { errors } => return Ok(all_errors + errors),
+                    Done::Filled { .. } => bail!("the load has no workload"),
+                }
+            }
+        }))
+    }
+
+    /// Creates the load's accounts and finds its rate, if it needs that. Returns its options.
+    fn prepare(&mut self, load: &Load) -> Result<Options> {
+        let accounts = self.part.accounts.min(load.accounts.unwrap_or(u64::MAX));
+        let mut options = Options {
+            workload: Some(load.workload),
+            clients: load.clients.unwrap_or(CLIENTS),
+            distribution: load.distribution,
+            ..self.options(accounts, 1)
+        };
+        if load.fresh {
+            self.cluster.last_seed += 1;
+            options.seed = self.cluster.last_seed;
+            self.create_accounts(accounts, options.seed)?;
+        }
+        if let Some(share) = load.share {
+            let closed = Options {
+                seconds: options.seconds.min(SATURATION_MAX),
+                ..options.clone()
+            };
+            let (reached, _) = measured(self.start(closed, None)?)?;
+            options.rate = Some((reached.throughput * share).max(1.0));
+            options.clients = OPEN_CLIENTS;
+        }
+        Ok(options)
+    }
+
+    /// The options that all loads share. Without a workload, they create the accounts.
+    fn options(&self, accounts: u64, seed: u32) -> Options {
+        Options {
+            workload: None,
+            clients: CLIENTS,
+            rate: None,
+            seconds: self.part.length(),
+            warm_up: Duration::from_secs(self.part.warm_up_seconds),
+            accounts: Some(accounts),
+            distribution: Distribution::Uniform,
+            prepare: None,
+            record_bytes: RECORD_BYTES,
+            batch: BATCH,
+            seed,
+            first_new: None,
+        }
+    }
+
+    /// Starts the load generator, and waits until its measurement begins.
+    fn start(&self, options: Options, load: Option<&Load>) -> Result<Task<Done>> {
+        Ok(Task::start(self.driver(options, load)?))
+    }
+
+    /// A function that runs the load generator against this cluster, on any thread.
+    fn driver(
+        &self,
+        options: Options,
+        load: Option<&Load>,
+    ) -> Result<impl Fn(&Signals) -> Result<Done> + use<>> {
+        let (site, meter) = (self.cluster.site.clone(), self.cluster.meter()?);
+        let timeout = load.and_then(|load| load.timeout_ms).map(Duration::from_millis);
+        let has_events = load.is_some_and(|load| !load.during.is_empty());
+        Ok(move |signals: &Signals| {
+            let job = Job {
+                options: options.clone(),
+                timeout,
+                has_events,
+                meter: meter.clone(),
+                signals,
+            };
+            site.system.drive(&site, job)
+        })
+    }
+}
+
+/// Waits for the end of a load.
+fn measured(task: Task<Done>) -> Result<(Box<Measurement>, Used)> {
+    match task.finish()? {
+        Done::Measured { measurement, used } => Ok((measurement, used)),
+        Done::Filled { .. } | Done::Stopped { .. } => bail!("the load was not measured"),
+    }
+}
+
+/// What the clients have seen.
+fn of_clients(measurement: &Measurement) -> Vec<(Figure, f64)> {
+    let ms = |us: u64| us as f64 / 1e3;
+    let generator_busy = measurement.generator.cpu_seconds / measurement.seconds;
+    let mut figures = vec![
+        (Figure::PerSecond, measurement.throughput),
+        (Figure::P50, ms(measurement.all.p50_us)),
+        (Figure::P99, ms(measurement.all.p99_us)),
+        (Figure::Slowest, ms(measurement.all.max_us)),
+        (
+            Figure::Errors,
+            (measurement.errors + measurement.never_begun) as f64,
+        ),
+        (Figure::GeneratorBusy, 100.0 * generator_busy),
+    ];
+    figures.extend(
+        measurement
+            .longest_without_write_ms
+            .map(|gap| (Figure::WriteGap, gap as f64)),
+    );
+    figures
+}
+
+/// What the nodes have used for each of these operations.
+fn per_operation(used: Used, operations: f64) -> Vec<(Figure, f64)> {
+    let mut figures = vec![
+        (Figure::PerCore, operations / used.busiest_cpu_seconds),
+        (Figure::CpuTime, used.cpu_seconds * 1e6 / operations),
+        (Figure::BytesWritten, used.written_bytes as f64 / operations),
+        (Figure::BytesRead, used.read_bytes as f64 / operations),
+    ];
+    figures.extend(
+        used.file_reads
+            .map(|reads| (Figure::FileReads, reads as f64 / operations)),
+    );
+    figures
+}

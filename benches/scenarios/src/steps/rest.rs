@@ -1,0 +1,85 @@
+//! Nodes at rest: waiting until they are idle, and what they occupy.
+
+use std::thread::sleep;
+use std::time::{Duration, Instant};
+
+use anyhow::Result;
+
+use super::Turn;
+use crate::sample::{Figure, mib};
+use crate::usage::{Used, allocated, memory_bytes};
+
+/// Time between two readings. The kernel counts CPU time in steps of 10 ms.
+const WINDOW: Duration = Duration::from_millis(400);
+/// What all nodes together may use in a window and still be idle. Heartbeats and timers need less,
+/// and a single compaction needs more.
+const CPU_SECONDS_MAX: f64 = 0.08;
+const WRITTEN_BYTES_MAX: u64 = 1 << 20;
+/// The nodes may work off a load for this many times its length, and at most for the time below.
+const PATIENCE: u32 = 20;
+const PATIENCE_MAX: Duration = Duration::from_secs(600);
+
+impl Turn<'_> {
+    /// Waits until the nodes are idle, so that the next load is not charged for background work of
+    /// this one. Nodes that stay busy are reported, but are no error.
+    pub(super) fn wait_until_idle(&self) -> Result<()> {
+        let (began, limit) = (Instant::now(), PATIENCE_MAX.min(PATIENCE * self.part.length()));
+        while !is_idle(self.used_in(WINDOW)?) {
+            if began.elapsed() >= limit {
+                eprintln!("{:>22}the nodes are still busy after {limit:?}", "");
+                break;
+            }
+        }
+        Ok(())
+    }
+
+    fn used_in(&self, time: Duration) -> Result<Used> {
+        let meter = self.cluster.meter()?;
+        let first = meter.read()?;
+        sleep(time);
+        Ok(Used::between(&first, &meter.read()?))
+    }
+
+    pub(super) fn settle(&mut self, row: Option<&str>) -> Result<()> {
+        self.cluster.site.system.flush(&self.cluster.site)?;
+        self.wait_until_idle()?;
+        let Some(row) = row else { return Ok(()) };
+        let cores = self.used_in(self.part.length())?.cpu_seconds / self.part.seconds;
+        self.report(row, &[(Figure::IdleCpu, 100.0 * cores)])
+    }
+
+    pub(super) fn size(&mut self, row: &str) -> Result<()> {
+        let pids = self.cluster.meter()?.pids;
+        let (mut memory, mut disk) = (0, 0);
+        for (id, pid) in &pids {
+            memory += memory_bytes(*pid)?;
+            disk += allocated(&self.cluster.site.node(*id).data_dir())?;
+        }
+        let mean = |bytes| mib(bytes) / pids.len() as f64;
+        self.report(row, &[(Figure::Memory, mean(memory)), (Figure::Disk, mean(disk))])
+    }
+}
+
+fn is_idle(in_window: Used) -> bool {
+    in_window.cpu_seconds <= CPU_SECONDS_MAX && in_window.written_bytes <= WRITTEN_BYTES_MAX
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn nodes_that_compute_or_write_are_not_idle() {
+        let used = |cpu_seconds, written_bytes| Used {
+            cpu_seconds,
+            written_bytes,
+            ..Used::default()
+        };
+        assert!(is_idle(used(0.02, 16 << 10)), "heartbeats");
+        assert!(!is_idle(used(0.4, 0)), "one busy core");
+        assert!(
+            !is_idle(used(0.02, 20 << 20)),
+            "a compaction that waits for the disk"
+        );
+    }
+}

@@ -1,0 +1,110 @@
+//! The stores that can be measured.
+//!
+//! A store is one implementation of [`System`], and one entry in [`ALL`]. It says how its nodes are
+//! set up and started. Its *driver* implements the load generator's [`holdfast_bench::Store`], and
+//! does what an application would do with that store.
+
+pub(crate) mod holdfast;
+
+mod etcd;
+mod postgres;
+
+use std::fmt::Debug;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use anyhow::{Context, Result, ensure};
+use holdfast_local::LocalNode;
+use serde::{Deserialize, Deserializer};
+
+use crate::cluster::Site;
+use crate::steps::job::{Done, Job};
+
+/// All stores.
+static ALL: [&dyn System; 4] = [
+    &holdfast::Holdfast,
+    &etcd::Etcd,
+    &postgres::Schema::Bare,
+    &postgres::Schema::Equivalent,
+];
+
+/// A kind of store. It has three nodes, and a majority syncs each write before it is acknowledged.
+pub(crate) trait System: Debug + Sync {
+    /// The name in scenarios and tables.
+    fn name(&self) -> &'static str;
+
+    /// The program of its server, which answers `--version`. The error says how to install it.
+    /// `holdfast` is the program that the command line names.
+    fn program(&self, holdfast: &Path) -> Result<PathBuf>;
+
+    /// Creates the files of a new node. The nodes with lower ids have been started.
+    fn lay_out(&self, site: &Site, node: &LocalNode) -> Result<()>;
+
+    /// The command that runs a node until it gets SIGTERM.
+    fn server(&self, site: &Site, node: &LocalNode) -> Command;
+
+    /// Succeeds if the node serves requests and has caught up. This tries only once.
+    fn check_node(&self, site: &Site, node: u64) -> Result<()>;
+
+    /// The id of the leader. This tries only once.
+    fn leader(&self, site: &Site) -> Result<u64>;
+
+    /// Calls [`Job::run`] with the store's driver.
+    fn drive(&self, site: &Site, job: Job<'_>) -> Result<Done>;
+
+    /// Prepares an empty cluster for accounts.
+    fn create_schema(&self, _site: &Site) -> Result<()> {
+        Ok(())
+    }
+
+    /// Writes what is only in memory and in the log to the data files, if the store would otherwise
+    /// do that much later.
+    fn flush(&self, _site: &Site) -> Result<()> {
+        Ok(())
+    }
+
+    /// The signal that ends a node at once, if SIGKILL would leave some of its processes running.
+    fn crash_signal(&self) -> Option<&'static str> {
+        None
+    }
+}
+
+/// The store with this name.
+pub(crate) fn named(name: &str) -> Result<&'static dyn System> {
+    let found = ALL.into_iter().find(|store| store.name() == name);
+    let names = ALL.map(System::name).join(", ");
+    found.with_context(|| format!("there is no store `{name}`; the stores are {names}"))
+}
+
+impl PartialEq for dyn System {
+    fn eq(&self, other: &Self) -> bool {
+        self.name() == other.name()
+    }
+}
+
+impl<'de> Deserialize<'de> for &'static dyn System {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        named(&String::deserialize(deserializer)?).map_err(serde::de::Error::custom)
+    }
+}
+
+/// The program with this name in the `PATH`, without symbolic links.
+fn in_path(name: &str) -> Option<PathBuf> {
+    let path = std::env::var_os("PATH")?;
+    std::env::split_paths(&path).find_map(|directory| directory.join(name).canonicalize().ok())
+}
+
+/// The output of a command that must succeed.
+pub(crate) fn output_of(command: &mut Command) -> Result<String> {
+    let output = command
+        .output()
+        .with_context(|| format!("cannot run {command:?}"))?;
+    let why = String::from_utf8_lossy(&output.stderr);
+    ensure!(
+        output.status.success(),
+        "{command:?} ended with {}: {}",
+        output.status,
+        why.trim()
+    );
+    Ok(String::from_utf8_lossy(&output.stdout).into_owned())
+}

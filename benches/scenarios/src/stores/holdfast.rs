@@ -1,0 +1,158 @@
+//! Holdfast's nodes. Its driver is the one of `holdfast bench`.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::time::Duration;
+
+use anyhow::{Context, Result, bail, ensure};
+use holdfast_client::{CallOptions, Client, ClientConfig, v1};
+use holdfast_local::{Endpoint, Layout, LocalNode, client_command};
+
+use super::System;
+use crate::cluster::Site;
+use crate::steps::job::{Done, Job};
+use crate::task::{POLL, block_on};
+
+/// Time limit for one call, the same as for the other stores.
+pub(crate) const CALL_LIMIT: Duration = Duration::from_secs(10);
+/// Time limit for reading a status. A starting node may accept a connection but respond late.
+const STATUS_LIMIT: Duration = Duration::from_millis(500);
+/// Maximum number of SDK clients of a load. Each has one connection to the leader.
+const CLIENTS_MAX: usize = 2;
+
+/// The store that all this is about.
+#[derive(Debug)]
+pub(crate) struct Holdfast;
+
+impl System for Holdfast {
+    fn name(&self) -> &'static str {
+        "holdfast"
+    }
+
+    fn program(&self, holdfast: &Path) -> Result<PathBuf> {
+        Ok(holdfast.to_owned())
+    }
+
+    fn lay_out(&self, site: &Site, node: &LocalNode) -> Result<()> {
+        let common = include_str!("../../settings/holdfast.toml");
+        let limits = format!("[limits]\nmemory_budget_mib = {}\n", site.tuning.memory_mib);
+        let is_founder = node.id <= site.layout.founders;
+        let own = site.layout.configuration(node.id, &node.data_dir(), is_founder);
+        fs::write(node.config(), format!("{own}\n{limits}\n{common}"))?;
+        if node.id == 1 {
+            // `holdfast backup restore` needs the configuration of a new cluster.
+            let other = Layout::new(site.layout.base_port, &uuid::Uuid::now_v7().to_string());
+            let own = other.configuration(1, &site.home.join("restored"), true);
+            fs::write(
+                site.home.join("restored.toml"),
+                format!("{own}\n{limits}\n{common}"),
+            )?;
+        }
+        Ok(())
+    }
+
+    fn server(&self, site: &Site, node: &LocalNode) -> Command {
+        node.serve_command(&site.program)
+    }
+
+    fn check_node(&self, site: &Site, node: u64) -> Result<()> {
+        block_on(async {
+            let client = client(site)?;
+            let (_, leader) = leader(site, &client).await?;
+            // Under load, a follower learns of a commit a moment after the leader.
+            tokio::time::sleep(POLL).await;
+            let shard = shard_of(site, &client, node).await?;
+            ensure!(
+                has_caught_up(&shard, leader.committed_index),
+                "it has not caught up"
+            );
+            Ok(())
+        })
+    }
+
+    fn leader(&self, site: &Site) -> Result<u64> {
+        block_on(async { Ok(leader(site, &client(site)?).await?.0) })
+    }
+
+    fn drive(&self, site: &Site, job: Job<'_>) -> Result<Done> {
+        let clients = job.clients().min(CLIENTS_MAX);
+        job.run(async || {
+            let clients = (0..clients).map(|_| client(site)).collect::<Result<_>>()?;
+            let options = CallOptions::deadline(CALL_LIMIT);
+            Ok(holdfast_bench::Holdfast::new(clients, "default", options))
+        })
+    }
+}
+
+/// One SDK client. This must be called in a runtime.
+pub(crate) fn client(site: &Site) -> Result<Client> {
+    Ok(Client::connect(ClientConfig {
+        endpoints: site.layout.addresses(Endpoint::Client),
+        admin_endpoints: site.layout.addresses(Endpoint::Admin),
+        ..ClientConfig::default()
+    })?)
+}
+
+/// A `holdfast` command for this cluster, which runs in its home. Spaces separate the `words`.
+pub(crate) fn command(site: &Site, words: &str) -> Command {
+    let [endpoints, admin] =
+        [Endpoint::Client, Endpoint::Admin].map(|endpoint| site.layout.addresses(endpoint));
+    let mut command = client_command(&site.program, &endpoints, &admin);
+    command.args(words.split_whitespace()).current_dir(&site.home);
+    command
+}
+
+/// The words of the command that adds a new node to the cluster.
+pub(crate) fn add_learner(site: &Site, node: u64) -> String {
+    let [peer, client, admin] = [Endpoint::Peer, Endpoint::Client, Endpoint::Admin]
+        .map(|endpoint| site.layout.address(endpoint, node));
+    format!("cluster add-learner {node} --peer {peer} --client {client} --admin {admin}")
+}
+
+fn has_caught_up(node: &v1::ShardStatus, committed: u64) -> bool {
+    use v1::ReplicaRole::{Follower, Leader, Learner};
+    matches!(node.role(), Leader | Follower | Learner) && node.applied_index >= committed
+}
+
+/// The status of a node's shard. Fails until the node serves requests.
+async fn shard_of(site: &Site, client: &Client, node: u64) -> Result<v1::ShardStatus> {
+    let once = CallOptions {
+        attempts_max: Some(1),
+        ..CallOptions::deadline(STATUS_LIMIT)
+    };
+    let address = site.layout.address(Endpoint::Admin, node);
+    let status = client.get_status_of(&address, &once).await?;
+    let serves = |node: v1::NodeStatus| node.serving() == v1::ServingState::Serving;
+    ensure!(status.node.is_some_and(serves), "it does not serve requests");
+    status.shards.into_iter().next().context("it has no shard")
+}
+
+async fn leader(site: &Site, client: &Client) -> Result<(u64, v1::ShardStatus)> {
+    for node in site.layout.founder_ids() {
+        if let Ok(shard) = shard_of(site, client, node).await
+            && shard.role() == v1::ReplicaRole::Leader
+        {
+            return Ok((node, shard));
+        }
+    }
+    bail!("there is no leader")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_node_has_caught_up_once_it_has_applied_all_committed_entries() {
+        let shard = |role: v1::ReplicaRole, applied_index| v1::ShardStatus {
+            role: role.into(),
+            applied_index,
+            ..Default::default()
+        };
+        assert!(has_caught_up(&shard(v1::ReplicaRole::Learner, 90), 90));
+        assert!(has_caught_up(&shard(v1::ReplicaRole::Follower, 95), 90));
+        assert!(!has_caught_up(&shard(v1::ReplicaRole::Learner, 89), 90));
+        assert!(!has_caught_up(&shard(v1::ReplicaRole::Unspecified, 90), 90));
+    }
+}

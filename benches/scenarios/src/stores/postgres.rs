@@ -1,0 +1,182 @@
+//! PostgreSQL's nodes: node 1 is the primary, and the others are its standbys.
+//!
+//! A database cluster that the distribution has created is not touched. The server refuses to run
+//! as root, so for root it runs as an unprivileged user.
+
+mod driver;
+
+use std::fs::{self, Permissions};
+use std::os::unix::fs::{PermissionsExt, chown};
+use std::os::unix::process::CommandExt;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use anyhow::{Context, Result, ensure};
+use holdfast_local::{Endpoint, LocalNode, wait_until};
+
+use self::driver::Postgres;
+pub(super) use self::driver::Schema;
+use super::{System, in_path, output_of};
+use crate::cluster::{START_LIMIT, Site};
+use crate::steps::job::{Done, Job};
+use crate::task::block_on;
+
+const PRIMARY: u64 = 1;
+
+/// Maximum size of the connection pool. With more connections, the cost of the server's additional
+/// processes outweighs the gain from larger group commits.
+const CONNECTIONS_MAX: usize = 64;
+
+/// The user and the group that own no files on Linux.
+const UNPRIVILEGED: u32 = 65_534;
+
+impl System for Schema {
+    fn name(&self) -> &'static str {
+        Schema::name(*self)
+    }
+
+    fn program(&self, _holdfast: &Path) -> Result<PathBuf> {
+        in_path("postgres").or_else(newest_of_debian).context(
+            "PostgreSQL is not in the PATH. Install it (Debian and conda-forge: postgresql), or choose other stores with --store",
+        )
+    }
+
+    fn lay_out(&self, site: &Site, node: &LocalNode) -> Result<()> {
+        let data = node.data_dir();
+        fs::create_dir(&data)?;
+        fs::set_permissions(&data, Permissions::from_mode(0o700))?;
+        chown(&data, other_user(), other_user())?;
+        if node.id != PRIMARY {
+            let is_ready = wait_until(START_LIMIT, || self.check_node(site, PRIMARY).is_ok());
+            ensure!(
+                is_ready,
+                "the primary is not ready:\n\n{}",
+                site.node(PRIMARY).last_lines()
+            );
+            // The copy has the primary's settings. `-R` makes it a standby.
+            let mut copy = client(site, "pg_basebackup", PRIMARY);
+            return output_of(copy.args(["-X", "stream", "-c", "fast", "-R", "-D"]).arg(data)).map(drop);
+        }
+        let options = [
+            "--no-locale",
+            "--encoding=UTF8",
+            "--auth=trust",
+            "--username=postgres",
+            "-D",
+        ];
+        output_of(tool(site, "initdb").args(options).arg(&data))?;
+        let path = data.join("postgresql.conf");
+        let text = format!(
+            "{}\n{}\nshared_buffers = {}MB\nlisten_addresses = '{}'\nunix_socket_directories = ''\n",
+            fs::read_to_string(&path)?,
+            include_str!("../../settings/postgresql.conf"),
+            site.tuning.memory_mib,
+            site.layout.host,
+        );
+        Ok(fs::write(path, text)?)
+    }
+
+    fn server(&self, site: &Site, node: &LocalNode) -> Command {
+        let port = |node| site.layout.port(Endpoint::Client, node);
+        let mut command = tool(site, "postgres");
+        command
+            .arg("-D")
+            .arg(node.data_dir())
+            .arg(format!("--port={}", port(node.id)));
+        if node.id != PRIMARY {
+            command.arg(format!(
+                "--primary_conninfo=host={} port={} user=postgres application_name=standby{}",
+                site.layout.host,
+                port(PRIMARY),
+                node.id - PRIMARY
+            ));
+        }
+        command
+    }
+
+    fn check_node(&self, site: &Site, node: u64) -> Result<()> {
+        let committed = sql(site, PRIMARY, "SELECT pg_current_wal_flush_lsn()")?;
+        if node != PRIMARY {
+            let question = format!("SELECT pg_last_wal_replay_lsn() >= '{committed}'");
+            ensure!(sql(site, node, &question)? == "t", "it has not caught up");
+        }
+        Ok(())
+    }
+
+    fn leader(&self, _site: &Site) -> Result<u64> {
+        Ok(PRIMARY)
+    }
+
+    fn drive(&self, site: &Site, job: Job<'_>) -> Result<Done> {
+        let connections = job.clients().min(CONNECTIONS_MAX);
+        job.run(async || Ok(driver(site, *self, connections)))
+    }
+
+    fn create_schema(&self, site: &Site) -> Result<()> {
+        block_on(async { Ok(driver(site, *self, 1).create_tables().await?) })
+    }
+
+    fn flush(&self, site: &Site) -> Result<()> {
+        let mut nodes = site.layout.founder_ids();
+        nodes.try_for_each(|node| sql(site, node, "CHECKPOINT").map(drop))
+    }
+
+    /// An immediate shutdown. After SIGKILL, the server's other processes would run on for a while.
+    fn crash_signal(&self) -> Option<&'static str> {
+        Some("QUIT")
+    }
+}
+
+fn driver(site: &Site, schema: Schema, connections: usize) -> Postgres {
+    let primary = site.layout.address(Endpoint::Client, PRIMARY);
+    Postgres::new(primary, schema, connections, site.tuning.readers)
+}
+
+/// Debian keeps the servers out of the `PATH`, in one directory for each major version.
+fn newest_of_debian() -> Option<PathBuf> {
+    let entries = fs::read_dir("/usr/lib/postgresql").ok()?.flatten();
+    let versions = entries.filter_map(|entry| entry.file_name().to_str()?.parse::<u32>().ok());
+    let server = |version| PathBuf::from(format!("/usr/lib/postgresql/{version}/bin/postgres"));
+    versions
+        .filter(|version| server(*version).exists())
+        .max()
+        .map(server)
+}
+
+/// The user that runs the server, unless it is the user of this process.
+fn other_user() -> Option<u32> {
+    rustix::process::geteuid().is_root().then_some(UNPRIVILEGED)
+}
+
+/// One of PostgreSQL's programs, with a user that may run it.
+fn tool(site: &Site, name: &str) -> Command {
+    let mut command = Command::new(site.program.with_file_name(name));
+    command.current_dir(&site.home);
+    if let Some(user) = other_user() {
+        command.uid(user).gid(user);
+    }
+    command
+}
+
+/// A program that connects to a node.
+fn client(site: &Site, name: &str, node: u64) -> Command {
+    let mut command = tool(site, name);
+    command.arg("--username=postgres");
+    command.arg(format!("--host={}", site.layout.host));
+    command.arg(format!("--port={}", site.layout.port(Endpoint::Client, node)));
+    command
+}
+
+/// Runs a statement on a node, and returns its result as text.
+fn sql(site: &Site, node: u64, statement: &str) -> Result<String> {
+    let options = [
+        "--no-psqlrc",
+        "--no-align",
+        "--tuples-only",
+        "--command",
+        statement,
+    ];
+    Ok(output_of(client(site, "psql", node).args(options))?
+        .trim()
+        .to_owned())
+}
