@@ -6,15 +6,15 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use holdfast_markers::planted;
 use holdfast_types::{
-    Account, AccountId, CanonicalIdentifier, Credential, Expect, IdentifierKind, LoginActivity, Refusal,
-    Rejection, RequestId, RetiredSecret, Stamp, VerificationCode,
+    Account, AccountId, CanonicalIdentifier, Credential, Expect, IdentifierKind, Refusal, Rejection,
+    RequestId, Stamp,
 };
 
 use crate::check::Check;
 use crate::limits::RECORD_BYTES_MAX;
 use crate::{
-    ChangeKind, Claim, Context, DueAction, DueKey, Lifecycle, Operation, Outcome, Plan, Remains, Request,
-    RequestKey, RequestRecord, Right, Row, RowKey, SAFEGUARDS_LEVEL, Versioned, View,
+    ChangeKind, Claim, Context, Kind, Lifecycle, Operation, Outcome, Plan, Request, Right, Row, RowKey,
+    SAFEGUARDS_LEVEL, Versioned, View, kind,
 };
 
 pub(crate) use losses::Loser;
@@ -130,6 +130,37 @@ impl<'a, V: View> Draft<'a, V> {
         }
     }
 
+    /// A row as it is stored, or `None`. The plan depends on it from now on.
+    pub(crate) fn find<K: Kind>(&mut self, key: &K::Key) -> Result<Option<K::Value>, Stop<V::Error>> {
+        self.read::<K>(key).map_err(Stop::View)
+    }
+
+    /// Like [`Self::find`], for the kinds whose rows are absent while they are empty.
+    pub(crate) fn as_stored<K: Kind<Value: Default>>(
+        &mut self,
+        key: &K::Key,
+    ) -> Result<K::Value, Stop<V::Error>> {
+        Ok(self.find::<K>(key)?.unwrap_or_default())
+    }
+
+    /// Such a row as the plan leaves it so far.
+    pub(crate) fn as_planned<K: Kind<Value: Default>>(
+        &mut self,
+        key: &K::Key,
+    ) -> Result<K::Value, Stop<V::Error>> {
+        match self.written(&K::key(key.clone())) {
+            Some(row) => Ok(row.cloned().map(K::value).unwrap_or_default()),
+            None => self.as_stored::<K>(key),
+        }
+    }
+
+    /// Like [`Self::find`], for use outside an operation.
+    pub(crate) fn read<K: Kind>(&mut self, key: &K::Key) -> Result<Option<K::Value>, V::Error> {
+        let key = K::key(key.clone());
+        let row = self.view.row(&key)?;
+        Ok(self.guard(key, row).map(K::value))
+    }
+
     /// The request's account, or its tombstone if it was purged.
     pub(crate) fn account(&mut self) -> Result<Option<Account>, Stop<V::Error>> {
         self.account_named(&self.request.account)
@@ -137,16 +168,14 @@ impl<'a, V: View> Draft<'a, V> {
 
     /// The account with this id, or its tombstone if it was purged.
     pub(crate) fn account_named(&mut self, id: &AccountId) -> Result<Option<Account>, Stop<V::Error>> {
-        let row = self.view.account(id).map_err(Stop::View)?;
-        Ok(self.guard(RowKey::Account(id.clone()), row))
+        self.find::<kind::Account>(id)
     }
 
     pub(crate) fn claim(
         &mut self,
         identifier: &CanonicalIdentifier,
     ) -> Result<Option<Claim>, Stop<V::Error>> {
-        let row = self.view.claim(identifier).map_err(Stop::View)?;
-        Ok(self.guard(RowKey::Claim(identifier.clone()), row))
+        self.find::<kind::Claim>(identifier)
     }
 
     /// Whether the plan already writes this claim.
@@ -171,16 +200,6 @@ impl<'a, V: View> Draft<'a, V> {
         Ok(row.map(|row| row.value))
     }
 
-    pub(crate) fn record(&mut self, key: RequestKey) -> Result<Option<RequestRecord>, V::Error> {
-        let row = self.view.request(&key)?;
-        Ok(self.guard(RowKey::Request(key), row))
-    }
-
-    pub(crate) fn due(&mut self, key: DueKey) -> Result<Option<DueAction>, Stop<V::Error>> {
-        let row = self.view.due(&key).map_err(Stop::View)?;
-        Ok(self.guard(RowKey::Due(key), row))
-    }
-
     /// The credentials of the request's account.
     pub(crate) fn credentials(&mut self) -> Result<Vec<Credential>, Stop<V::Error>> {
         let request = self.request;
@@ -189,10 +208,7 @@ impl<'a, V: View> Draft<'a, V> {
 
     /// The credentials of this account, as they are stored.
     pub(crate) fn credentials_of(&mut self, id: &AccountId) -> Result<Vec<Credential>, Stop<V::Error>> {
-        let row = self.view.credentials(id).map_err(Stop::View)?;
-        let found = self
-            .guard(RowKey::Credentials(id.clone()), row)
-            .unwrap_or_default();
+        let found = self.as_stored::<kind::Credentials>(id)?;
         self.credentials_read.insert(id.clone(), found.clone());
         Ok(found)
     }
@@ -219,52 +235,6 @@ impl<'a, V: View> Draft<'a, V> {
             }
         };
         accounts.into_iter().map(change).collect()
-    }
-
-    /// The secrets that this account no longer has, as they are stored.
-    pub(crate) fn retired(&mut self, id: &AccountId) -> Result<Vec<RetiredSecret>, Stop<V::Error>> {
-        let row = self.view.retired(id).map_err(Stop::View)?;
-        Ok(self.guard(RowKey::Retired(id.clone()), row).unwrap_or_default())
-    }
-
-    /// The logins to the request's account.
-    pub(crate) fn activity(&mut self) -> Result<LoginActivity, Stop<V::Error>> {
-        let request = self.request;
-        self.activity_of(&request.account)
-    }
-
-    /// The logins to this account, as the plan leaves them so far.
-    pub(crate) fn activity_of(&mut self, id: &AccountId) -> Result<LoginActivity, Stop<V::Error>> {
-        match self.written(&RowKey::Activity(id.clone())) {
-            Some(Some(Row::Activity(written))) => return Ok(written.clone()),
-            Some(_) => return Ok(LoginActivity::default()),
-            None => {}
-        }
-        let row = self.view.activity(id).map_err(Stop::View)?;
-        let found = self.guard(RowKey::Activity(id.clone()), row);
-        Ok(found.unwrap_or_default())
-    }
-
-    /// The verification codes of this account, as the plan leaves them so far.
-    pub(crate) fn verification_codes(
-        &mut self,
-        id: &AccountId,
-    ) -> Result<Vec<VerificationCode>, Stop<V::Error>> {
-        match self.written(&RowKey::VerificationCodes(id.clone())) {
-            Some(Some(Row::VerificationCodes(written))) => return Ok(written.clone()),
-            Some(_) => return Ok(Vec::new()),
-            None => {}
-        }
-        let row = self.view.verification_codes(id).map_err(Stop::View)?;
-        let found = self.guard(RowKey::VerificationCodes(id.clone()), row);
-        Ok(found.unwrap_or_default())
-    }
-
-    /// The data with which merges into this account can be undone.
-    pub(crate) fn remains(&mut self, survivor: &AccountId) -> Result<Vec<Remains>, Stop<V::Error>> {
-        let row = self.view.remains(survivor).map_err(Stop::View)?;
-        let found = self.guard(RowKey::Remains(survivor.clone()), row);
-        Ok(found.unwrap_or_default())
     }
 
     /// The stamp of a row that was read. `None`: it does not exist, or was not read.

@@ -10,7 +10,7 @@ use crate::lookup::stored_id;
 use crate::size::record_bytes;
 use crate::{
     ChangeEvent, ChangeKind, Context, EvaluateError, Evaluation, ImportAction, Operation, Outcome, Plan,
-    Request, RequestKey, RequestRecord, Row, RowKey, View, event, operation, settle,
+    Request, RequestKey, RequestRecord, Row, RowKey, View, event, kind, operation, settle,
 };
 
 /// Evaluates a request against a view of the stored rows.
@@ -59,7 +59,7 @@ fn evaluate_as_stored<V: View>(
     let digest = digest(ctx.realm, request);
     let record_key = RequestKey::of(request);
     if let Some(key) = &record_key {
-        match draft.record(key.clone()).map_err(EvaluateError::View)? {
+        match draft.read::<kind::Request>(key).map_err(EvaluateError::View)? {
             Some(record) if record.digest == digest || planted!("digest-of-request-ignored") => {
                 reached!("request.replayed");
                 return Ok(Evaluation::Replay(record));

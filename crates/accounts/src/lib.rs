@@ -60,6 +60,7 @@ mod plan;
 mod realm;
 mod record;
 mod request;
+mod rows;
 mod search;
 mod secrets;
 mod settle;
@@ -91,8 +92,9 @@ pub use request::{
     NewVerificationCode, Operation, Past, Redemption, ReplaceCredential, Request, Update, Use,
     UsedCredential,
 };
+pub use rows::{DueKey, HeldKey, Kind, RequestKey, Row, RowKey, kind};
 pub use search::{IndexedValue, Search, Wanted, indexed_values, search_field, searched_text};
 pub use secrets::{passkey_claim, passkey_claims};
 pub use size::record_bytes;
 pub use verification::{is_code, recorded_id, verification_code};
-pub use view::{DueKey, RequestKey, Row, RowKey, SAFEGUARDS_LEVEL, Versioned, View};
+pub use view::{SAFEGUARDS_LEVEL, Versioned, View};

@@ -4,14 +4,10 @@
 use std::collections::BTreeMap;
 use std::convert::Infallible;
 
-use holdfast_types::{
-    Account, AccountId, CanonicalIdentifier, Credential, Expect, LoginActivity, Millis, RealmNumber,
-    RetiredSecret, Stamp, VerificationCode,
-};
+use holdfast_types::{Account, AccountId, Expect, Millis, Stamp};
 
 use crate::{
-    Claim, DueAction, DueKey, Plan, Remains, RequestKey, RequestRecord, Row, RowKey, SAFEGUARDS_LEVEL,
-    Versioned, View,
+    Claim, DueKey, Plan, Remains, RequestKey, RequestRecord, Row, RowKey, SAFEGUARDS_LEVEL, Versioned, View,
 };
 
 /// An invented hash of a password or recovery code. It contains `mark`, which must consist of
@@ -32,33 +28,15 @@ pub struct MemoryView {
 /// The storage key of a row. Claims are identified by the bytes whose keyed hash is the stored key.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 enum Name {
-    Account(AccountId),
     Claim(Vec<u8>),
-    Request(RequestKey),
-    Due(DueKey),
-    Realm(RealmNumber),
-    Credentials(AccountId),
-    Activity(AccountId),
-    VerificationCodes(AccountId),
-    Remains(AccountId),
-    Retired(AccountId),
-    Held(AccountId, u64),
+    Other(RowKey),
 }
 
 impl Name {
     fn of(key: &RowKey) -> Self {
         match key {
-            RowKey::Account(id) => Name::Account(id.clone()),
             RowKey::Claim(identifier) => Name::Claim(identifier.claim_bytes()),
-            RowKey::Request(key) => Name::Request(key.clone()),
-            RowKey::Due(key) => Name::Due(key.clone()),
-            RowKey::Realm(number) => Name::Realm(*number),
-            RowKey::Credentials(id) => Name::Credentials(id.clone()),
-            RowKey::Activity(id) => Name::Activity(id.clone()),
-            RowKey::VerificationCodes(id) => Name::VerificationCodes(id.clone()),
-            RowKey::Remains(id) => Name::Remains(id.clone()),
-            RowKey::Retired(id) => Name::Retired(id.clone()),
-            RowKey::Held(id, revision) => Name::Held(id.clone(), *revision),
+            other => Name::Other(other.clone()),
         }
     }
 }
@@ -129,18 +107,16 @@ impl MemoryView {
     /// Every deadline.
     pub fn deadlines(&self) -> impl Iterator<Item = &DueKey> {
         self.rows.keys().filter_map(|name| match name {
-            Name::Due(key) => Some(key),
+            Name::Other(RowKey::Due(key)) => Some(key),
             _ => None,
         })
     }
 
-    /// The accounts that have credentials, retired secrets, logins or verification codes.
+    /// The accounts that have rows [beside](RowKey::beside) their own.
     pub fn used_accounts(&self) -> impl Iterator<Item = &AccountId> {
         self.rows.keys().filter_map(|name| match name {
-            Name::Credentials(id) | Name::Activity(id) | Name::VerificationCodes(id) | Name::Retired(id) => {
-                Some(id)
-            }
-            _ => None,
+            Name::Other(key) => key.beside_of(),
+            Name::Claim(_) => None,
         })
     }
 
@@ -149,7 +125,7 @@ impl MemoryView {
         self.rows
             .iter()
             .filter_map(|(name, row)| match (name, &row.value) {
-                (Name::Remains(id), Row::Remains(remains)) => Some((id, &remains[..])),
+                (Name::Other(RowKey::Remains(id)), Row::Remains(remains)) => Some((id, &remains[..])),
                 _ => None,
             })
     }
@@ -167,92 +143,17 @@ impl MemoryView {
         self.rows
             .iter()
             .filter_map(|(name, row)| match (name, &row.value) {
-                (Name::Request(key), Row::Request(record)) => Some((key, record)),
+                (Name::Other(RowKey::Request(key)), Row::Request(record)) => Some((key, record)),
                 _ => None,
             })
-    }
-
-    fn get<T>(&self, name: Name, unwrap: impl Fn(&Row) -> Option<&T>) -> Option<Versioned<T>>
-    where
-        T: Clone,
-    {
-        let row = self.rows.get(&name)?;
-        Some(Versioned {
-            value: unwrap(&row.value)?.clone(),
-            stamp: row.stamp,
-        })
     }
 }
 
 impl View for MemoryView {
     type Error = Infallible;
 
-    fn account(&self, id: &AccountId) -> Result<Option<Versioned<Account>>, Infallible> {
-        Ok(self.get(Name::Account(id.clone()), |row| match row {
-            Row::Account(account) => Some(account),
-            _ => None,
-        }))
-    }
-
-    fn claim(&self, identifier: &CanonicalIdentifier) -> Result<Option<Versioned<Claim>>, Infallible> {
-        Ok(self.get(Name::Claim(identifier.claim_bytes()), |row| match row {
-            Row::Claim(claim) => Some(claim),
-            _ => None,
-        }))
-    }
-
-    fn request(&self, key: &RequestKey) -> Result<Option<Versioned<RequestRecord>>, Infallible> {
-        Ok(self.get(Name::Request(key.clone()), |row| match row {
-            Row::Request(record) => Some(record),
-            _ => None,
-        }))
-    }
-
-    fn due(&self, key: &DueKey) -> Result<Option<Versioned<DueAction>>, Infallible> {
-        Ok(self.get(Name::Due(key.clone()), |row| match row {
-            Row::Due(action) => Some(action),
-            _ => None,
-        }))
-    }
-
-    fn credentials(&self, account: &AccountId) -> Result<Option<Versioned<Vec<Credential>>>, Infallible> {
-        Ok(self.get(Name::Credentials(account.clone()), |row| match row {
-            Row::Credentials(credentials) => Some(credentials),
-            _ => None,
-        }))
-    }
-
-    fn activity(&self, account: &AccountId) -> Result<Option<Versioned<LoginActivity>>, Infallible> {
-        Ok(self.get(Name::Activity(account.clone()), |row| match row {
-            Row::Activity(activity) => Some(activity),
-            _ => None,
-        }))
-    }
-
-    fn verification_codes(
-        &self,
-        account: &AccountId,
-    ) -> Result<Option<Versioned<Vec<VerificationCode>>>, Infallible> {
-        Ok(
-            self.get(Name::VerificationCodes(account.clone()), |row| match row {
-                Row::VerificationCodes(codes) => Some(codes),
-                _ => None,
-            }),
-        )
-    }
-
-    fn remains(&self, survivor: &AccountId) -> Result<Option<Versioned<Vec<Remains>>>, Infallible> {
-        Ok(self.get(Name::Remains(survivor.clone()), |row| match row {
-            Row::Remains(remains) => Some(remains),
-            _ => None,
-        }))
-    }
-
-    fn retired(&self, account: &AccountId) -> Result<Option<Versioned<Vec<RetiredSecret>>>, Infallible> {
-        Ok(self.get(Name::Retired(account.clone()), |row| match row {
-            Row::Retired(secrets) => Some(secrets),
-            _ => None,
-        }))
+    fn row(&self, key: &RowKey) -> Result<Option<Versioned<Row>>, Infallible> {
+        Ok(self.rows.get(&Name::of(key)).cloned())
     }
 
     fn feature_level(&self) -> u32 {

@@ -564,7 +564,7 @@ impl History {
                 primaries.values().all(|count| *count == 1),
                 "one primary a kind: {primaries:?}"
             );
-            let credentials = view.credentials(&account.id).unwrap();
+            let credentials = view.get::<kind::Credentials>(&account.id).unwrap();
             for passkey in passkey_claims(&credentials.map(|row| row.value).unwrap_or_default()) {
                 let other = listed.insert(passkey.claim_bytes(), (&account.id, false));
                 assert_eq!(other, None, "a passkey belongs to one account");

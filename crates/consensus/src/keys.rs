@@ -1,24 +1,11 @@
-//! The rows that consensus itself keeps.
-//!
-//! | family | key | value |
-//! |---|---|---|
-//! | raft_log | shard (4), index (8) | entry |
-//! | raft_meta | shard (4), `v` | vote |
-//! | raft_meta | shard (4), `p` | the last purged log id |
-//! | raft_meta | shard (4), `i` | the snapshot being installed |
-//! | raft_meta | shard (4), `k`, node (8) | the last committed index that a member certainly has, 8 bytes |
-//! | raft_meta | shard (4), `x`, node (8) | a log index after which a voter had another state, until a majority has judged, 8 bytes |
-//! | raft_meta | shard (4), `s`, family (1), key | a row of a snapshot that is not installed yet |
-//! | raft_meta | `ff ff ff ff`, `n` | the directory's identity |
-//! | raft_meta | `ff ff ff ff`, `d`, node (8) | the data directory another node first came with |
-//! | raft_meta | `ff ff ff ff`, `f`, node (8) | the data directory of a founder |
-//! | meta | shard (4), `a` | the last applied log id |
-//! | meta | shard (4), `m` | the membership as of that entry |
-//!
-//! The state machine's own row is beside the last two, under `s`. Numbers are big-endian.
+//! The keys of the rows that consensus itself keeps. [`RowKind`] lists them, and `codec` and
+//! `entry` have their values.
 
 use bytes::{BufMut, Bytes, BytesMut};
-use holdfast_types::{Family, NodeId, ShardId};
+use holdfast_types::{Family, NodeId, RowKind, ShardId};
+
+/// Stands for the shard in keys that are about the whole data directory.
+const DIRECTORY: ShardId = ShardId(u32::MAX);
 
 /// The row of a log entry.
 pub(crate) fn log(shard: ShardId, index: u64) -> Bytes {
@@ -34,19 +21,19 @@ pub(crate) fn log_index(key: &[u8]) -> Option<u64> {
     Some(u64::from_be_bytes(index.try_into().ok()?))
 }
 
-fn tagged(shard: ShardId, tag: u8) -> Bytes {
-    let mut key = BytesMut::with_capacity(5);
-    key.put_u32(shard.0);
-    key.put_u8(tag);
-    key.freeze()
+fn single(kind: RowKind, shard: ShardId) -> Bytes {
+    Bytes::copy_from_slice(&kind.prefix(shard))
 }
 
-fn of_node(shard: ShardId, tag: u8, node: NodeId) -> Bytes {
-    let mut key = BytesMut::with_capacity(13);
-    key.put_u32(shard.0);
-    key.put_u8(tag);
-    key.put_u64(node);
-    key.freeze()
+fn of_node(kind: RowKind, shard: ShardId, node: NodeId) -> Bytes {
+    [&kind.prefix(shard)[..], &node.to_be_bytes()].concat().into()
+}
+
+fn range(kind: RowKind, shard: ShardId) -> (Bytes, Bytes) {
+    (
+        single(kind, shard),
+        Bytes::copy_from_slice(&kind.prefix_end(shard)),
+    )
 }
 
 /// The node id in the key of a row about a node.
@@ -55,42 +42,41 @@ pub(crate) fn node(key: &[u8]) -> Option<NodeId> {
 }
 
 pub(crate) fn vote(shard: ShardId) -> Bytes {
-    tagged(shard, b'v')
+    single(RowKind::Vote, shard)
 }
 
 pub(crate) fn purged(shard: ShardId) -> Bytes {
-    tagged(shard, b'p')
+    single(RowKind::Purged, shard)
 }
 
 pub(crate) fn installing(shard: ShardId) -> Bytes {
-    tagged(shard, b'i')
+    single(RowKind::Installing, shard)
 }
 
 /// The row that says how much of the log a member holds.
 pub(crate) fn held(shard: ShardId, node: NodeId) -> Bytes {
-    of_node(shard, b'k', node)
+    of_node(RowKind::HeldLog, shard, node)
 }
 
 /// The row that says that a voter has another state.
 pub(crate) fn dispute(shard: ShardId, node: NodeId) -> Bytes {
-    of_node(shard, b'x', node)
+    of_node(RowKind::Dispute, shard, node)
 }
 
 /// The first key of a shard's disputes, and the first key after them.
 pub(crate) fn dispute_range(shard: ShardId) -> (Bytes, Bytes) {
-    (tagged(shard, b'x'), tagged(shard, b'x' + 1))
+    range(RowKind::Dispute, shard)
 }
 
 /// The first key of a shard's staged rows, and the first key after them.
 pub(crate) fn staged_range(shard: ShardId) -> (Bytes, Bytes) {
-    (tagged(shard, b's'), tagged(shard, b's' + 1))
+    range(RowKind::Staged, shard)
 }
 
 /// The key of a *staged* row: a snapshot's row, until the snapshot is installed.
 pub(crate) fn staged(shard: ShardId, family: Family, key: &[u8]) -> Bytes {
     let mut out = BytesMut::with_capacity(6 + key.len());
-    out.put_u32(shard.0);
-    out.put_u8(b's');
+    out.put_slice(&RowKind::Staged.prefix(shard));
     out.put_u8(family as u8);
     out.put_slice(key);
     out.freeze()
@@ -102,28 +88,56 @@ pub(crate) fn unstage(key: &Bytes) -> Option<(Family, Bytes)> {
 }
 
 pub(crate) fn identity() -> Bytes {
-    tagged(ShardId(u32::MAX), b'n')
+    single(RowKind::Identity, DIRECTORY)
 }
 
 /// The row that records another node's directory.
 pub(crate) fn peer_directory(node: NodeId) -> Bytes {
-    of_node(ShardId(u32::MAX), b'd', node)
+    of_node(RowKind::PeerDirectory, DIRECTORY, node)
 }
 
 /// The data directory of a founder.
 pub(crate) fn founder(node: NodeId) -> Bytes {
-    of_node(ShardId(u32::MAX), b'f', node)
+    of_node(RowKind::Founder, DIRECTORY, node)
 }
 
 pub(crate) fn applied(shard: ShardId) -> Bytes {
-    tagged(shard, b'a')
+    single(RowKind::Applied, shard)
 }
 
 pub(crate) fn membership(shard: ShardId) -> Bytes {
-    tagged(shard, b'm')
+    single(RowKind::Membership, shard)
 }
 
 /// A key above every row of every family, because no row's key has this many `ff` bytes.
 pub(crate) fn above_all() -> Bytes {
     Bytes::from_static(&[0xff; 64])
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn golden_bytes() {
+        let shard = ShardId(1);
+        let keys: [(Bytes, &[u8]); 13] = [
+            (vote(shard), b"\0\0\0\x01v"),
+            (purged(shard), b"\0\0\0\x01p"),
+            (installing(shard), b"\0\0\0\x01i"),
+            (applied(shard), b"\0\0\0\x01a"),
+            (membership(shard), b"\0\0\0\x01m"),
+            (held(shard, 2), b"\0\0\0\x01k\0\0\0\0\0\0\0\x02"),
+            (dispute(shard, 2), b"\0\0\0\x01x\0\0\0\0\0\0\0\x02"),
+            (dispute_range(shard).1, b"\0\0\0\x01y"),
+            (staged(shard, Family::Claim, b"key"), b"\0\0\0\x01s\x04key"),
+            (staged_range(shard).1, b"\0\0\0\x01t"),
+            (identity(), b"\xff\xff\xff\xffn"),
+            (peer_directory(2), b"\xff\xff\xff\xffd\0\0\0\0\0\0\0\x02"),
+            (founder(2), b"\xff\xff\xff\xfff\0\0\0\0\0\0\0\x02"),
+        ];
+        for (key, golden) in keys {
+            assert_eq!(key, golden);
+        }
+    }
 }

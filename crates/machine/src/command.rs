@@ -4,7 +4,7 @@ use std::fmt;
 
 use bytes::Bytes;
 pub use holdfast_types::Expect;
-use holdfast_types::{Bucket, Family, Millis, ShardEpoch};
+use holdfast_types::{Bucket, Content, Family, Millis, RowKind, ShardEpoch};
 
 use crate::Sequenced;
 
@@ -119,8 +119,8 @@ pub enum Write {
     },
 }
 
-/// Leaves out what must not appear in logs: the bodies of credential rows, and the keys and bodies
-/// of search index rows.
+/// Leaves out what must not appear in logs: the bodies in families that have secrets, and the keys
+/// and bodies in families that have personal keys.
 impl fmt::Debug for Write {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let (name, family, key) = match self {
@@ -129,14 +129,13 @@ impl fmt::Debug for Write {
         };
         let mut write = f.debug_struct(name);
         write.field("family", family);
-        if *family == Family::Txn {
+        if RowKind::hides_keys_of(*family) {
             return write.finish_non_exhaustive();
         }
         write.field("key", key);
+        let has_secrets = RowKind::in_family(*family).any(|kind| kind.record_content() == Content::Secret);
         match self {
-            Write::Put { key_id, .. } if *family == Family::Credential => {
-                write.field("key_id", key_id).finish_non_exhaustive()
-            }
+            Write::Put { key_id, .. } if has_secrets => write.field("key_id", key_id).finish_non_exhaustive(),
             Write::Put { key_id, body, .. } => write.field("key_id", key_id).field("body", body).finish(),
             Write::Delete { .. } => write.finish(),
         }

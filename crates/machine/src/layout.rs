@@ -2,7 +2,7 @@
 //! storage schema defines them.
 
 use bytes::{BufMut, Bytes, BytesMut};
-use holdfast_types::{Bucket, Millis, ShardId};
+use holdfast_types::{Bucket, Millis, RowKind, ShardId};
 
 /// A change event: shard, log index, sequence within the entry.
 pub fn change_key(shard: ShardId, index: u64, sequence: u32) -> Bytes {
@@ -37,10 +37,7 @@ pub fn request_birth_key(bucket: Bucket, birth: Millis) -> Bytes {
 
 /// The key of a shard's [`State`](crate::State), in the meta family.
 pub fn state_key(shard: ShardId) -> Bytes {
-    let mut key = BytesMut::with_capacity(5);
-    key.put_u32(shard.0);
-    key.put_u8(b's');
-    key.freeze()
+    Bytes::copy_from_slice(&RowKind::State.prefix(shard))
 }
 
 #[cfg(test)]

@@ -83,7 +83,7 @@ impl Kind {
         match family {
             Family::Account | Family::Credential => Kind::Record,
             Family::Activity | Family::Claim => Kind::Index,
-            Family::Request | Family::Due | Family::Change | Family::Txn | Family::Intent => Kind::Queue,
+            Family::Request | Family::Due | Family::Change | Family::Search | Family::Audit => Kind::Queue,
             Family::RaftLog => Kind::Log,
             Family::Meta | Family::RaftMeta => Kind::Small,
         }

@@ -147,7 +147,7 @@ async fn ingested_rows_replace_and_survive_a_crash() {
         .ingest(vec![
             (Family::Account, rows("a")),
             (Family::Due, rows("d")),
-            (Family::Txn, vec![]),
+            (Family::Search, vec![]),
         ])
         .await
         .unwrap();

@@ -162,7 +162,7 @@ fn work_without_room(disk: &Path, work: &str) {
                 "flush" => drop(engine.flush().await?),
                 "ingest" => {
                     let rows = (0..20).map(|n| (key(n), Bytes::from(noise(n)))).collect();
-                    engine.ingest(vec![(Family::Txn, rows)]).await?;
+                    engine.ingest(vec![(Family::Search, rows)]).await?;
                 }
                 _ => engine.checkpoint(&disk.join(format!("copy-{written}"))).await?,
             }

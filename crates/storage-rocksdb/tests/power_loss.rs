@@ -245,7 +245,7 @@ fn damage_below_the_synced_length_of_a_recycled_log() {
 fn an_ingest_hides_no_missing_batches() {
     let live = memory_directory();
     let engine = open(live.path()).unwrap();
-    let rows = || vec![(Family::Txn, vec![("key".into(), "value".into())])];
+    let rows = || vec![(Family::Search, vec![("key".into(), "value".into())])];
     runtime().block_on(async {
         // Twice, because an ingest that replaces nothing gets no sequence number.
         engine.ingest(rows()).await.unwrap();

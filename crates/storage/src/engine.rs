@@ -10,7 +10,7 @@ use std::ops::Bound;
 
 use async_trait::async_trait;
 use bytes::Bytes;
-use holdfast_types::Family;
+use holdfast_types::{Family, RowKind};
 
 /// An engine's write sequence number, which increases with each batch. A batch is durable once a
 /// sync has returned its sequence or a higher one.
@@ -80,9 +80,9 @@ pub enum Op {
 /// indexes, which contain personal data too.
 impl fmt::Debug for Op {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let shown = |family: &Family, key: &Bytes| match family {
-            Family::Txn => format!("{} bytes", key.len()),
-            _ => format!("{key:?}"),
+        let shown = |family: &Family, key: &Bytes| match RowKind::hides_keys_of(*family) {
+            true => format!("{} bytes", key.len()),
+            false => format!("{key:?}"),
         };
         match self {
             Op::Put(family, key, value) => {

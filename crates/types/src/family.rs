@@ -1,5 +1,5 @@
 //! The tables of a node (column families in RocksDB). They are listed once here, so that every
-//! storage engine has the same tables.
+//! storage engine has the same tables. [`RowKind`](crate::RowKind) lists the rows in each.
 
 /// A table. The discriminant is stored and must never change.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -20,14 +20,10 @@ pub enum Family {
     Due = 6,
     /// The change log.
     Change = 7,
-    /// Search indexes. Their keys contain personal data, which must not appear in logs. The first
-    /// release reserved this family for cross-shard transactions. The family keeps that name,
-    /// because the first release does not open a data directory with a family that it does not
-    /// know.
-    Txn = 8,
-    /// The audit log. The first release reserved this family for cross-shard write intents. It
-    /// keeps its name for the same reason as [`Family::Txn`].
-    Intent = 9,
+    /// Search indexes. Their keys contain personal data, which must not appear in logs.
+    Search = 8,
+    /// The audit log.
+    Audit = 9,
     /// Per-shard metadata: applied log id, membership, clock, epoch, feature level, realms.
     Meta = 10,
     /// Raft log entries.
@@ -37,6 +33,10 @@ pub enum Family {
 }
 
 impl Family {
+    /// The former name of [`Family::Search`].
+    #[allow(non_upper_case_globals)]
+    pub const Txn: Family = Family::Search;
+
     /// Every family, in discriminant order.
     pub const ALL: [Family; 12] = [
         Family::Account,
@@ -46,8 +46,8 @@ impl Family {
         Family::Request,
         Family::Due,
         Family::Change,
-        Family::Txn,
-        Family::Intent,
+        Family::Search,
+        Family::Audit,
         Family::Meta,
         Family::RaftLog,
         Family::RaftMeta,
@@ -62,8 +62,8 @@ impl Family {
         Family::Request,
         Family::Due,
         Family::Change,
-        Family::Txn,
-        Family::Intent,
+        Family::Search,
+        Family::Audit,
         Family::Meta,
     ];
 
@@ -77,8 +77,10 @@ impl Family {
             Family::Request => "request",
             Family::Due => "due",
             Family::Change => "change",
-            Family::Txn => "txn",
-            Family::Intent => "intent",
+            // Release 0.1.0 reserved these two for transactions across shards. They keep their
+            // names, because it does not open a data directory with a family that it does not know.
+            Family::Search => "txn",
+            Family::Audit => "intent",
             Family::Meta => "meta",
             Family::RaftLog => "raft_log",
             Family::RaftMeta => "raft_meta",

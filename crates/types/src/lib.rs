@@ -10,6 +10,7 @@
 //! - [`refusal`]: why a request can be rejected.
 //! - [`access`] and [`audit`]: who may do what, and the log of who has done what.
 //! - [`placement`]: which shard stores a row. [`family`]: the tables of a node.
+//! - [`row_kind`]: every kind of row in them.
 //! - [`token`] and [`position`]: what a client passes from a response to a later request.
 //! - [`ids`] and [`clock`]: names, numbers and time.
 //! - [`plural`]: nouns that follow a number in a message.
@@ -28,6 +29,7 @@ pub mod plural;
 pub mod position;
 pub mod realm;
 pub mod refusal;
+pub mod row_kind;
 pub mod search;
 pub mod token;
 pub mod verification;
@@ -53,6 +55,7 @@ pub use plural::{counted, one_or_many};
 pub use position::{Delivered, OlderChange, StreamPosition};
 pub use realm::{ClaimKey, Realm, RealmConfig, UnverifiedPolicy};
 pub use refusal::{FieldViolation, MergeObstacle, Refusal, Rejection};
+pub use row_kind::{Content, Owner, RowKind};
 pub use search::{SearchField, SearchIndexes};
 pub use token::ConsistencyToken;
 pub use verification::{CodePurpose, PendingIdentifier, VerificationCode};

@@ -14,7 +14,7 @@ use crate::identifiers::List;
 use crate::limits::VERIFICATION_CODES_MAX;
 use crate::settle::{end_codes, store_codes};
 use crate::verification::{hash_of_code, hash_of_identifier, is_code, verification_code};
-use crate::{ChangeKind, NewIdentifier, NewVerification, NewVerificationCode, Redemption, Right, View};
+use crate::{ChangeKind, NewIdentifier, NewVerification, NewVerificationCode, Redemption, Right, View, kind};
 
 const NOT_LISTED: Refusal = Refusal::IdentifierNotFound { index: 0 };
 
@@ -47,7 +47,7 @@ pub(super) fn create<'a, V: View>(
         }
         None => return Err(Stop::Refused(NOT_LISTED)),
     };
-    let mut codes = draft.verification_codes(&account.id)?;
+    let mut codes = draft.as_planned::<kind::VerificationCodes>(&account.id)?;
     make_room(&mut codes, new.purpose, draft.ctx.log_clock);
     let code = verification_code(realm, &draft.request.caller, &account.id, &new.seed);
     codes.push(VerificationCode {
@@ -143,7 +143,7 @@ fn take<V: View>(
     account: &Account,
     redemption: &Redemption,
 ) -> Result<VerificationCode, Stop<V::Error>> {
-    let mut codes = draft.verification_codes(&account.id)?;
+    let mut codes = draft.as_planned::<kind::VerificationCodes>(&account.id)?;
     let is_it = |stored: &&mut VerificationCode| {
         is_code(stored, &redemption.code) && stored.purpose == redemption.purpose
     };

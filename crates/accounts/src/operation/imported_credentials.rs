@@ -11,7 +11,7 @@ use super::credentials::{added, replace, store};
 use crate::draft::{Draft, Stop};
 use crate::limits::CREDENTIALS_MAX;
 use crate::secrets::{has_same_secrets, is_retired};
-use crate::{ImportedCredential, View};
+use crate::{ImportedCredential, View, kind};
 
 /// Stores the credentials of a new account.
 pub(super) fn add<V: View>(draft: &mut Draft<'_, V>, imported: &[ImportedCredential]) {
@@ -32,7 +32,7 @@ pub(super) fn update<V: View>(
     }
     let before = draft.credentials()?;
     let account = &draft.request.account;
-    let retired = draft.retired(account)?;
+    let retired = draft.as_stored::<kind::Retired>(account)?;
     let is_outdated = |value: &CredentialValue| is_retired(draft.ctx.realm, value, &retired);
     let after = merged(&before, imported, is_outdated, draft.ctx.now);
     at_most(CREDENTIALS_MAX, "credentials", after.len())?;

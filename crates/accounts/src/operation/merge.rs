@@ -20,7 +20,7 @@ use crate::draft::{Draft, Effect, Stop};
 use crate::identifiers::List;
 use crate::limits::{CREDENTIALS_MAX, MERGES_MAX, RESTRICTIONS_MAX};
 use crate::secrets::is_retired;
-use crate::{ChangeKind, DueAction, DueKey, Moved, Remains, Row, RowKey, View};
+use crate::{ChangeKind, DueAction, DueKey, Moved, Remains, Row, RowKey, View, kind};
 
 /// If the survivor has a legal hold when the merge becomes final, the rest of the other account is
 /// kept. The hold is checked again after this many milliseconds.
@@ -36,13 +36,13 @@ pub(super) fn merge<V: View>(draft: &mut Draft<'_, V>, merged: &AccountId) -> Re
     }
     let survivor = super::changeable(draft, None)?;
     let other = mergeable(draft, &merged)?;
-    let mut all_remains = draft.remains(&survivor.id)?;
+    let mut all_remains = draft.as_stored::<kind::Remains>(&survivor.id)?;
     at_most(MERGES_MAX, "merges", all_remains.len() + 1)?;
     let mut after = survivor.clone();
     let mut remains = Remains {
         account: other.clone(),
         credentials: Vec::new(),
-        activity: draft.activity_of(&other.id)?,
+        activity: draft.as_planned::<kind::Activity>(&other.id)?,
         moved: Moved::default(),
     };
     move_credentials(draft, &survivor.id, &mut remains)?;
@@ -80,7 +80,7 @@ fn mergeable<V: View>(draft: &mut Draft<'_, V>, id: &AccountId) -> Result<Accoun
     }
     // Accounts were merged into this one, and the data with which that can be undone would have to
     // move, too.
-    if !draft.remains(id)?.is_empty() {
+    if !draft.as_stored::<kind::Remains>(id)?.is_empty() {
         return forbidden(MergeObstacle::HasMerges);
     }
     Ok(account)
@@ -160,7 +160,7 @@ pub(super) fn undo<V: View>(draft: &mut Draft<'_, V>) -> Result<Effect, Stop<V::
     if merge.undo_time.is_none_or(|time| draft.ctx.log_clock >= time) {
         return forbidden(MergeObstacle::Final);
     }
-    let mut all_remains = draft.remains(&merge.survivor)?;
+    let mut all_remains = draft.as_stored::<kind::Remains>(&merge.survivor)?;
     let at = all_remains
         .iter()
         .position(|remains| remains.account.id == before.id);
@@ -192,7 +192,7 @@ fn return_credentials<V: View>(
     remains: &Remains,
 ) -> Result<(), Stop<V::Error>> {
     let is_moved = |one: &Credential| remains.moved.credentials.contains(&one.id);
-    let retired = draft.retired(survivor)?;
+    let retired = draft.as_stored::<kind::Retired>(survivor)?;
     // The survivor had the same secret, and has replaced or revoked it since.
     let is_current = |one: &&Credential| !is_retired(draft.ctx.realm, &one.value, &retired);
     let mut credentials: Vec<Credential> = remains.credentials.iter().filter(is_current).cloned().collect();
@@ -259,7 +259,7 @@ pub(super) fn end<V: View>(draft: &mut Draft<'_, V>, deadline: Millis) -> Result
         subject: account.id.clone(),
         action: DueAction::EndMerge,
     };
-    let is_due = draft.due(due(deadline))?.is_some() && draft.ctx.log_clock >= deadline;
+    let is_due = draft.find::<kind::Due>(&due(deadline))?.is_some() && draft.ctx.log_clock >= deadline;
     let (true, Some(merge)) = (is_due, &account.merge) else {
         return Err(Stop::Refused(Refusal::StateForbids {
             state: account.state(),
@@ -271,7 +271,7 @@ pub(super) fn end<V: View>(draft: &mut Draft<'_, V>, deadline: Millis) -> Result
         let later = due(draft.ctx.now.plus(HELD_MS));
         draft.put(RowKey::Due(later), Row::Due(DueAction::EndMerge));
     } else {
-        let mut all_remains = draft.remains(&merge.survivor)?;
+        let mut all_remains = draft.as_stored::<kind::Remains>(&merge.survivor)?;
         all_remains.retain(|remains| remains.account.id != account.id);
         store_remains(draft, &merge.survivor, all_remains);
     }

@@ -10,7 +10,7 @@ use holdfast_types::{Account, AccountState, Deletion, Millis, Refusal};
 
 use crate::draft::{Draft, Effect, Stop};
 use crate::identifiers::List;
-use crate::{ChangeKind, DueAction, DueKey, RowKey, View};
+use crate::{ChangeKind, DueAction, DueKey, RowKey, View, kind};
 
 /// Purges an account whose grace period is over.
 pub(crate) fn purge<V: View>(draft: &mut Draft<'_, V>, deadline: Millis) -> Result<Effect, Stop<V::Error>> {
@@ -21,7 +21,7 @@ pub(crate) fn purge<V: View>(draft: &mut Draft<'_, V>, deadline: Millis) -> Resu
         subject: before.id.clone(),
         action: DueAction::PurgeAccount,
     };
-    let planned = draft.due(due)?.is_some();
+    let planned = draft.find::<kind::Due>(&due)?.is_some();
     if !planned || draft.ctx.log_clock < deadline {
         reached!("account.purge-not-due-any-more");
         return Err(Stop::Refused(Refusal::StateForbids {
@@ -79,12 +79,7 @@ fn erase<V: View>(
     // The claims on its passkeys end with the credentials that were read.
     draft.credentials()?;
     // These rows are deleted even if they do not exist now: a login could be recorded before this
-    // plan is applied, and must not outlive the account. The last row has data of accounts that
-    // were merged into this one, and so of the same person.
-    draft.delete(RowKey::Credentials(before.id.clone()));
-    draft.delete(RowKey::Activity(before.id.clone()));
-    draft.delete(RowKey::VerificationCodes(before.id.clone()));
-    draft.delete(RowKey::Retired(before.id.clone()));
-    draft.delete(RowKey::Remains(before.id.clone()));
+    // plan is applied, and must not outlive the account.
+    RowKey::beside(&before.id).for_each(|row| draft.delete(row));
     Ok(Effect::new(ChangeKind::Purged, Some(before), after))
 }

@@ -12,7 +12,7 @@ use holdfast_types::{
 
 use crate::draft::{Draft, Effect, Stop};
 use crate::limits::{CLOCK_SKEW_MS_MAX, LOGIN_RESOLUTION_MS, RESTRICTIONS_MAX};
-use crate::{ChangeKind, Context, Login, Row, RowKey, Use, UsedCredential, View};
+use crate::{ChangeKind, Context, Login, Row, RowKey, Use, UsedCredential, View, kind};
 
 /// The code of the restriction after too many failures.
 pub(crate) const LOCKED_OUT: &str = "login_failures";
@@ -33,7 +33,7 @@ pub(crate) fn record_login<V: View>(
     if let Some(used) = &login.used {
         use_up(draft, used, attempt.time)?;
     }
-    let before = draft.activity()?;
+    let before = draft.as_planned::<kind::Activity>(&draft.request.account)?;
     let mut activity = before.clone();
     record(&mut activity, login.succeeded, attempt);
     let is_counted = activity.failures > before.failures;

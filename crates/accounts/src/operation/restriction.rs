@@ -8,7 +8,7 @@ use holdfast_types::{Account, Millis, Refusal, Restriction};
 
 use crate::draft::{Draft, Effect, Stop};
 use crate::limits::RESTRICTIONS_MAX;
-use crate::{ChangeKind, DueAction, DueKey, NewRestriction, RestrictionEnd, View};
+use crate::{ChangeKind, DueAction, DueKey, NewRestriction, RestrictionEnd, View, kind};
 
 pub(super) fn add<V: View>(draft: &mut Draft<'_, V>, new: &NewRestriction) -> Result<Effect, Stop<V::Error>> {
     draft.check.new_restriction(new);
@@ -54,7 +54,7 @@ pub(super) fn end<V: View>(draft: &mut Draft<'_, V>, deadline: Millis) -> Result
         action: DueAction::EndRestrictions,
     };
     let log_clock = draft.ctx.log_clock;
-    if draft.due(due)?.is_none() || log_clock < deadline {
+    if draft.find::<kind::Due>(&due)?.is_none() || log_clock < deadline {
         return Err(Stop::Refused(Refusal::StateForbids {
             state: before.state(),
         }));

@@ -8,7 +8,7 @@ use holdfast_types::{Account, AccountId, CodePurpose, Identifier, VerificationCo
 
 use crate::draft::{Draft, Stop};
 use crate::verification::hash_of_identifier;
-use crate::{Row, RowKey, View};
+use crate::{Row, RowKey, View, kind};
 
 /// Ends the codes that a change of the account's record makes obsolete. A deletion, and its
 /// undoing, end all. An identifier that comes or goes ends those that are about it, so a code does
@@ -68,7 +68,7 @@ pub(crate) fn end_codes<V: View>(
     is_obsolete: impl Fn(&VerificationCode) -> bool,
 ) -> Result<(), Stop<V::Error>> {
     let log_clock = draft.ctx.log_clock;
-    let mut codes = draft.verification_codes(account)?;
+    let mut codes = draft.as_planned::<kind::VerificationCodes>(account)?;
     let mut has_ended = false;
     for code in codes
         .iter_mut()

@@ -9,7 +9,7 @@ use std::collections::BTreeSet;
 use holdfast_types::{Account, LegalHold};
 
 use crate::draft::Draft;
-use crate::{Right, Row, RowKey, View};
+use crate::{HeldKey, Right, Row, RowKey, View};
 
 pub(super) fn settle<V: View>(draft: &mut Draft<'_, V>, before: Option<&Account>, after: &mut Account) {
     let had = before.map_or(&[][..], |before| &before.legal_holds);
@@ -22,14 +22,15 @@ pub(super) fn settle<V: View>(draft: &mut Draft<'_, V>, before: Option<&Account>
         hold.kept_revision = earlier.and_then(|old| old.kept_revision.or(copy.map(|copy| copy.revision)));
     }
     let (kept, keeps) = (revisions(had), revisions(&after.legal_holds));
+    let key = |revision| {
+        let account = after.id.clone();
+        RowKey::Held(HeldKey { account, revision })
+    };
     for revision in kept.difference(&keeps) {
-        draft.delete(RowKey::Held(after.id.clone(), *revision));
+        draft.delete(key(*revision));
     }
     if let Some(copy) = copy.filter(|copy| keeps.contains(&copy.revision)) {
-        draft.put(
-            RowKey::Held(copy.id.clone(), copy.revision),
-            Row::Held(copy.clone()),
-        );
+        draft.put(key(copy.revision), Row::Held(copy.clone()));
     }
 }
 

@@ -16,7 +16,7 @@ use holdfast_types::{Account, AccountId, AccountState, Credential, CredentialVal
 use crate::draft::{Draft, Effect, Stop};
 use crate::operation::LOCKED_OUT;
 use crate::secrets::secrets;
-use crate::{ChangeKind, Right, Row, RowKey, View};
+use crate::{ChangeKind, Right, Row, RowKey, View, kind};
 
 pub(crate) use codes::{end_codes, store_codes};
 
@@ -77,7 +77,7 @@ fn password(credentials: &[Credential]) -> Option<&Secret<String>> {
 
 /// Starts the count of failed logins anew. Otherwise one typing error could lock the account again.
 fn forget_failures<V: View>(draft: &mut Draft<'_, V>, account: &AccountId) -> Result<(), Stop<V::Error>> {
-    let activity = draft.activity_of(account)?;
+    let activity = draft.as_planned::<kind::Activity>(account)?;
     if activity.failures > 0 {
         let activity = LoginActivity {
             failures: 0,

@@ -13,7 +13,7 @@ use crate::draft::{CredentialChange, Draft, Effect, Stop};
 use crate::limits::RETIRED_SECRETS_MAX;
 use crate::operation::store_credentials;
 use crate::secrets::{raise_use, uses};
-use crate::{ChangeKind, Row, RowKey, View};
+use crate::{ChangeKind, Row, RowKey, View, kind};
 
 pub(super) fn settle<V: View>(
     draft: &mut Draft<'_, V>,
@@ -34,7 +34,10 @@ pub(super) fn settle<V: View>(
         draft.has_safeguards() && effect.before.is_some() && (is_of_two || changes.iter().any(comes_or_goes));
     let mut stored = BTreeMap::new();
     for change in changes.iter().filter(|_| remembers) {
-        stored.insert(change.account.clone(), draft.retired(&change.account)?);
+        stored.insert(
+            change.account.clone(),
+            draft.as_stored::<kind::Retired>(&change.account)?,
+        );
     }
     // The accounts of a merge belong to one person, so they share what they remember.
     let mut retired: Vec<RetiredSecret> = stored.values().flatten().copied().collect();

@@ -89,7 +89,11 @@ impl World {
     }
 
     pub(super) fn credentials(&self, id: &str) -> Vec<String> {
-        match self.view.credentials(&AccountId::new(id).unwrap()).unwrap() {
+        match self
+            .view
+            .get::<kind::Credentials>(&AccountId::new(id).unwrap())
+            .unwrap()
+        {
             Some(row) => row.value.iter().map(|one| self.credential(one)).collect(),
             None => vec!["none".into()],
         }
@@ -124,7 +128,10 @@ impl World {
     }
 
     pub(super) fn logins(&self, id: &str) -> Vec<String> {
-        let row = self.view.activity(&AccountId::new(id).unwrap()).unwrap();
+        let row = self
+            .view
+            .get::<kind::Activity>(&AccountId::new(id).unwrap())
+            .unwrap();
         let activity = row.map(|row| row.value).unwrap_or_default();
         let last = |attempt: Option<LoginAttempt>| match attempt {
             Some(attempt) => format!("{} at {}", attempt.method, self.time(attempt.time)),

@@ -211,7 +211,7 @@ impl World {
             RowKey::VerificationCodes(id) => format!("codes {id}"),
             RowKey::Remains(id) => format!("remains {id}"),
             RowKey::Retired(id) => format!("retired {id}"),
-            RowKey::Held(id, revision) => format!("held {id}@{revision}"),
+            RowKey::Held(key) => format!("held {}@{}", key.account, key.revision),
         }
     }
 

@@ -42,7 +42,7 @@ pub(crate) const FATAL: i32 = 70;
 
 /// Families that batches write to, and families that only ingests write to.
 const BATCHED: [Family; 4] = [Family::Account, Family::Claim, Family::RaftLog, Family::RaftMeta];
-const INGESTED: [Family; 2] = [Family::Txn, Family::Intent];
+const INGESTED: [Family; 2] = [Family::Search, Family::Audit];
 
 /// The row that contains the number of batches, and how many rows an ingest adds to each family.
 const COUNT: &[u8] = b"count";

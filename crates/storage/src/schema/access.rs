@@ -7,15 +7,15 @@ use std::sync::Arc;
 use bytes::Bytes;
 use holdfast_accounts::Versioned;
 use holdfast_machine::{Expect, Mutation};
-use holdfast_types::{AccessRules, Family, Millis, Role, SerialNumber};
+use holdfast_types::{AccessRules, Family, Millis, Role, RowKind, SerialNumber};
 
-use super::{Damaged, bytes, get_again, message, put_if};
+use super::{Damaged, SHARD, bytes, message, row};
 use crate::engine::{EngineError, View};
 use crate::proto;
 
-const FAMILY: Family = Family::Meta;
-/// Shard 0, then the letter that marks this row.
-const KEY: [u8; 5] = [0, 0, 0, 0, b'w'];
+const KIND: RowKind = RowKind::Access;
+const FAMILY: Family = KIND.family();
+const KEY: [u8; 5] = KIND.prefix(SHARD);
 
 /// The rules, or `None` if there has never been one. Returns `known` if the row has not changed
 /// since it was read, and otherwise decodes the row.
@@ -23,13 +23,13 @@ pub fn read_again(
     view: &dyn View,
     known: Option<&Arc<Versioned<AccessRules>>>,
 ) -> Result<Option<Arc<Versioned<AccessRules>>>, EngineError> {
-    get_again(view, FAMILY, &KEY, known, decode)
+    row::get_again(view, KIND, &KEY, known, decode)
 }
 
 /// The mutation that changes the rules from what was read.
 pub fn change(before: Option<&Versioned<AccessRules>>, after: &AccessRules) -> Mutation {
     let expect = before.map_or(Expect::Absent, |before| Expect::Stamp(before.stamp));
-    put_if(FAMILY, Bytes::from_static(&KEY), expect, encode(after))
+    row::put_if(KIND, Bytes::from_static(&KEY), expect, encode(after))
 }
 
 /// Encodes the record of the rules.

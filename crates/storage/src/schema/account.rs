@@ -11,15 +11,16 @@ use bytes::{BufMut, Bytes, BytesMut};
 use holdfast_accounts::Versioned;
 use holdfast_types::{
     Account, AccountId, Attribute, AttributeValue, CanonicalIdentifier, Deletion, Family, Identifier, Millis,
-    Realm, RealmNumber, Slot, Verification,
+    Realm, RealmNumber, RowKind, Slot, Verification,
 };
 
 use super::cursor::Cursor;
-use super::{Damaged, PLACEMENT, bytes, identifier_kind, lifecycle, merge, message, open};
+use super::{Damaged, PLACEMENT, bytes, identifier_kind, lifecycle, merge, message, row};
 use crate::engine::{EngineError, View};
 use crate::proto;
 
-const FAMILY: Family = Family::Account;
+const KIND: RowKind = RowKind::Account;
+const FAMILY: Family = KIND.family();
 
 /// The parts of a key.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -160,17 +161,17 @@ fn decode_body(id: AccountId, header: proto::Account) -> Result<Account, Damaged
     })
 }
 
-/// Decodes a stored value.
-pub(super) fn read(id: AccountId, value: &Bytes) -> Result<Versioned<Account>, Damaged> {
-    read_body(id, read_header(value)?)
+/// Decodes the stored row of the account with this id.
+pub(super) fn read(id: AccountId, key: &[u8], value: &Bytes) -> Result<Versioned<Account>, Damaged> {
+    read_body(id, read_header(key, value)?)
 }
 
 /// An account whose header is decoded. Its body is still encoded.
 pub(super) type Header = Versioned<proto::Account>;
 
 /// Decodes only the header of a stored value.
-pub(super) fn read_header(value: &Bytes) -> Result<Header, Damaged> {
-    open(FAMILY, value, |record| message(FAMILY, record))
+pub(super) fn read_header(key: &[u8], value: &Bytes) -> Result<Header, Damaged> {
+    row::open(KIND, key, value, |record| message(FAMILY, record))
 }
 
 /// Decodes the rest of a stored value.
@@ -220,12 +221,12 @@ enum Step {
 /// Reads one row. If it belongs to another realm, jumps to the next position where this realm can
 /// have a row.
 fn step(realm: RealmNumber, rows: &mut Cursor<'_>) -> Result<Step, EngineError> {
-    let Some((key, value)) = rows.next().transpose()? else {
+    let Some((stored, value)) = rows.next().transpose()? else {
         return Ok(Step::End);
     };
-    let key = decode_key(&key)?;
+    let key = decode_key(&stored)?;
     if key.realm == realm {
-        return Ok(Step::Found(Box::new(read(key.id, &value)?)));
+        return Ok(Step::Found(Box::new(read(key.id, &stored, &value)?)));
     }
     if key.realm < realm {
         rows.seek(&prefix(key.slot, realm, b""));

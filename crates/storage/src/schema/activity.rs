@@ -2,13 +2,13 @@
 //! login leaves the account's row as it is.
 
 use bytes::Bytes;
-use holdfast_accounts::Versioned;
-use holdfast_types::{Family, LoginActivity, LoginAttempt, Millis};
+use holdfast_types::{Family, LoginActivity, LoginAttempt, Millis, RowKind};
 
-use super::{Damaged, bytes, message, open};
+use super::{Damaged, bytes, message};
 use crate::proto;
 
-const FAMILY: Family = Family::Activity;
+const KIND: RowKind = RowKind::Activity;
+const FAMILY: Family = KIND.family();
 
 /// Encodes the logins to an account.
 pub fn encode(activity: &LoginActivity) -> Bytes {
@@ -35,11 +35,6 @@ pub fn decode(record: Bytes) -> Result<LoginActivity, Damaged> {
         last_failure: row.last_failure.map(attempt),
         failures: row.failures,
     })
-}
-
-/// Decodes a stored value.
-pub(super) fn read(value: &Bytes) -> Result<Versioned<LoginActivity>, Damaged> {
-    open(FAMILY, value, decode)
 }
 
 #[cfg(test)]

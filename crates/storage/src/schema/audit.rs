@@ -1,5 +1,5 @@
-//! The audit log. Key: shard 0 (4 bytes), `u`, kind (1), time (8), node (8), in the family
-//! `intent`. It exists only at feature level 2 and above.
+//! The audit log. Key: shard 0 (4 bytes), `u`, kind (1), time (8), node (8), in the audit
+//! family. It exists only at feature level 2 and above.
 //!
 //! A row has the records that one node has collected within about a second. Each kind has its own
 //! range of keys and its own limits, so that frequent records do not displace rare ones.
@@ -11,15 +11,15 @@ use std::ops::Bound;
 
 use bytes::{BufMut, Bytes, BytesMut};
 use holdfast_machine::Write;
-use holdfast_types::{AuditEntry, AuditGroup, AuditKind, AuditPlace, AuditedCall, Family, Millis};
+use holdfast_types::{AuditEntry, AuditGroup, AuditKind, AuditPlace, AuditedCall, Family, Millis, RowKind};
 
-use super::{Damaged, bytes, message, open};
+use super::{Damaged, SHARD, bytes, message, row};
 use crate::engine::{Direction, EngineError, Row, View};
 use crate::proto;
 
-const FAMILY: Family = Family::Intent;
-/// Shard 0, then the letter that marks rows of the audit log. The family may get other rows later.
-const PREFIX: [u8; 5] = [0, 0, 0, 0, b'u'];
+const KIND: RowKind = RowKind::Audit;
+const FAMILY: Family = KIND.family();
+const PREFIX: [u8; 5] = KIND.prefix(SHARD);
 /// Length of a key.
 const KEY_LEN: usize = 22;
 /// Number of newest rows that are searched for the one that was stored last. It may have an earlier
@@ -56,15 +56,11 @@ pub fn append(view: &dyn View, place: AuditPlace, records: &Bytes) -> Result<Wri
         bytes_before: bytes_stored(view, place.kind)?,
         ..proto::AuditRecords::default()
     });
-    Ok(Write::Put {
-        family: FAMILY,
-        key: key(place),
-        key_id: 0,
-        // Two protobuf messages that are encoded one after the other are one message with the
-        // fields of both. So the size is added without decoding the records, and their fields that
-        // only a later release knows are kept.
-        body: [&records[..], &size[..]].concat().into(),
-    })
+    // Two protobuf messages that are encoded one after the other are one message with the fields of
+    // both. So the size is added without decoding the records, and their fields that only a later
+    // release knows are kept.
+    let record = [&records[..], &size[..]].concat();
+    Ok(row::put(KIND, key(place), record.into()))
 }
 
 /// Deletes of the oldest rows of a kind, at most `limit`. A row is deleted if it is older than
@@ -87,10 +83,7 @@ pub fn expired(
         if place.time >= oldest && end.saturating_sub(records.bytes_before) <= bytes_max {
             break;
         }
-        deletes.push(Write::Delete {
-            family: FAMILY,
-            key: row.0,
-        });
+        deletes.push(row::delete(KIND, row.0));
     }
     Ok(deletes)
 }
@@ -152,7 +145,7 @@ fn bytes_stored(view: &dyn View, kind: AuditKind) -> Result<u64, EngineError> {
 
 fn read((key, value): &Row) -> Result<(AuditPlace, proto::AuditRecords), Damaged> {
     let place = place(key).ok_or_else(|| Damaged::new(FAMILY, "its key has the wrong format"))?;
-    let records = open(FAMILY, value, |record| message(FAMILY, record))?;
+    let records = row::open(KIND, key, value, |record| message(FAMILY, record))?;
     Ok((place, records.value))
 }
 

@@ -7,15 +7,15 @@
 use bytes::Bytes;
 use holdfast_accounts::Versioned;
 use holdfast_machine::{Expect, Mutation};
-use holdfast_types::{Family, Millis};
+use holdfast_types::{Family, Millis, RowKind};
 
-use super::{Damaged, bytes, get, message, put_if};
+use super::{Damaged, SHARD, bytes, message, row};
 use crate::engine::{EngineError, View};
 use crate::proto;
 
-const FAMILY: Family = Family::Meta;
-/// Shard 0, then the letter that marks this row.
-const KEY: [u8; 5] = [0, 0, 0, 0, b'b'];
+const KIND: RowKind = RowKind::Backup;
+const FAMILY: Family = KIND.family();
+const KEY: [u8; 5] = KIND.prefix(SHARD);
 
 /// A complete backup.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
@@ -35,12 +35,12 @@ pub fn key() -> Bytes {
 
 /// The newest backup, or `None` if none has been reported.
 pub fn read(view: &dyn View) -> Result<Option<Versioned<Backup>>, EngineError> {
-    get(view, FAMILY, &KEY, decode)
+    row::get(view, KIND, &KEY, decode)
 }
 
 /// The mutation that records a backup. `expect` is the row's state when it was read.
 pub fn mutation(backup: &Backup, expect: Expect) -> Mutation {
-    put_if(FAMILY, key(), expect, encode(backup))
+    row::put_if(KIND, key(), expect, encode(backup))
 }
 
 /// Encodes the record.

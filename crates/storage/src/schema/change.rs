@@ -12,17 +12,18 @@ use std::ops::Bound;
 use bytes::Bytes;
 use holdfast_accounts::{ChangeEvent, ChangeKind, Versioned};
 use holdfast_machine::layout;
-use holdfast_types::{AccountId, Actor, Caller, Family, RealmNumber, RequestId, ShardId, Stamp};
+use holdfast_types::{AccountId, Actor, Caller, Family, RealmNumber, RequestId, RowKind, ShardId, Stamp};
 use uuid::Uuid;
 
 use super::cursor::Cursor;
-use super::{Damaged, array, bytes, identifier_kind, message, open};
+use super::{Damaged, array, bytes, identifier_kind, message, row};
 use crate::engine::{EngineError, Row, View};
 use crate::proto;
 
 pub use self::log::{ChangeLog, Found, Place};
 
-const FAMILY: Family = Family::Change;
+const KIND: RowKind = RowKind::Change;
+const FAMILY: Family = KIND.family();
 
 /// A change, as read from the change log.
 #[derive(Debug, Clone, PartialEq)]
@@ -162,7 +163,7 @@ fn read_row((key, value): &Row) -> Result<ChangeRow, Damaged> {
     let Versioned {
         value: (realm, event),
         stamp,
-    } = open(FAMILY, value, decode)?;
+    } = row::open(KIND, key, value, decode)?;
     Ok(ChangeRow {
         index,
         sequence,

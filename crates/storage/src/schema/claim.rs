@@ -11,14 +11,15 @@ use std::cell::RefCell;
 
 use bytes::{BufMut, Bytes, BytesMut};
 use hmac::{Hmac, KeyInit, Mac};
-use holdfast_accounts::{Claim, ClaimState, Versioned};
-use holdfast_types::{AccountId, CanonicalIdentifier, ClaimKey, Family, Millis, Realm, Slot};
+use holdfast_accounts::{Claim, ClaimState};
+use holdfast_types::{AccountId, CanonicalIdentifier, ClaimKey, Family, Millis, Realm, RowKind, Slot};
 use sha2::Sha256;
 
-use super::{Damaged, PLACEMENT, bytes, message, open};
+use super::{Damaged, PLACEMENT, bytes, message};
 use crate::proto;
 
-const FAMILY: Family = Family::Claim;
+const KIND: RowKind = RowKind::Claim;
+const FAMILY: Family = KIND.family();
 
 /// The key generation for new claims.
 pub fn newest(realm: &Realm) -> &ClaimKey {
@@ -100,11 +101,6 @@ pub fn decode(record: Bytes) -> Result<Claim, Damaged> {
             },
         },
     })
-}
-
-/// Decodes a stored value.
-pub(super) fn read(value: &Bytes) -> Result<Versioned<Claim>, Damaged> {
-    open(FAMILY, value, decode)
 }
 
 #[cfg(test)]

@@ -2,16 +2,16 @@
 //! never load credentials. One row has all credentials of an account.
 
 use bytes::Bytes;
-use holdfast_accounts::Versioned;
 use holdfast_types::{
     AccountId, Credential, CredentialId, CredentialValue, Family, Millis, Passkey, PasskeyDetails, Realm,
-    RecoveryCode, Secret, Totp, TotpAlgorithm,
+    RecoveryCode, RowKind, Secret, Totp, TotpAlgorithm,
 };
 
-use super::{Damaged, account, array, bytes, message, open};
+use super::{Damaged, account, array, bytes, message};
 use crate::proto;
 
-const FAMILY: Family = Family::Credential;
+const KIND: RowKind = RowKind::Credentials;
+const FAMILY: Family = KIND.family();
 
 /// The key of another row beside an account's credentials. `suffix` begins with a `/`, which no
 /// account id contains, so no credentials have the same key.
@@ -30,11 +30,6 @@ pub fn encode(credentials: &[Credential]) -> Bytes {
 pub fn decode(record: Bytes) -> Result<Vec<Credential>, Damaged> {
     let row: proto::Credentials = message(FAMILY, record)?;
     row.credentials.into_iter().map(from_proto).collect()
-}
-
-/// Decodes a stored value.
-pub(super) fn read(value: &Bytes) -> Result<Versioned<Vec<Credential>>, Damaged> {
-    open(FAMILY, value, decode)
 }
 
 fn to_proto(credential: &Credential) -> proto::Credential {

@@ -9,14 +9,15 @@ use std::ops::Bound;
 
 use bytes::{BufMut, Bytes, BytesMut};
 use holdfast_accounts::{DueAction, DueKey, Versioned};
-use holdfast_types::{AccountId, Bucket, Family, Millis, Realm, RealmNumber};
+use holdfast_types::{AccountId, Bucket, Family, Millis, Realm, RealmNumber, RowKind};
 
 use super::cursor::Cursor;
-use super::{Damaged, account, bytes, message, open};
+use super::{Damaged, account, bytes, message, row};
 use crate::engine::{EngineError, View};
 use crate::proto;
 
-const FAMILY: Family = Family::Due;
+const KIND: RowKind = RowKind::Due;
+const FAMILY: Family = KIND.family();
 
 /// A stored deadline.
 #[derive(Debug, Clone, PartialEq)]
@@ -108,11 +109,6 @@ pub fn decode(record: Bytes) -> Result<DueAction, Damaged> {
     }
 }
 
-/// Decodes a stored value.
-pub(super) fn read(value: &Bytes) -> Result<Versioned<DueAction>, Damaged> {
-    open(FAMILY, value, decode)
-}
-
 /// Everything due at `now`, in all realms: bucket by bucket, and by deadline within a bucket. Later
 /// deadlines are skipped, so the cost depends only on what is due and on the number of buckets with
 /// rows.
@@ -143,15 +139,15 @@ enum Step {
 }
 
 fn step(now: Millis, rows: &mut Cursor<'_>) -> Result<Step, EngineError> {
-    let Some((key, value)) = rows.next().transpose()? else {
+    let Some((stored, value)) = rows.next().transpose()? else {
         return Ok(Step::End);
     };
-    let (bucket, realm, key) = decode_key(&key)?;
+    let (bucket, realm, key) = decode_key(&stored)?;
     if key.deadline <= now {
         return Ok(Step::Found(DueRow {
             realm,
             key,
-            action: read(&value)?,
+            action: row::open(KIND, &stored, &value, decode)?,
         }));
     }
     match bucket.0.checked_add(1) {

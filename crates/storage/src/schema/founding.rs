@@ -8,15 +8,15 @@
 
 use bytes::Bytes;
 use holdfast_machine::Write;
-use holdfast_types::Family;
+use holdfast_types::{Family, RowKind};
 
-use super::{Damaged, bytes, get, message, put};
+use super::{Damaged, SHARD, bytes, message, row};
 use crate::engine::{EngineError, View};
 use crate::proto;
 
-const FAMILY: Family = Family::Meta;
-/// Shard 0, then the letter that marks this row.
-const KEY: [u8; 5] = [0, 0, 0, 0, b'f'];
+const KIND: RowKind = RowKind::Founding;
+const FAMILY: Family = KIND.family();
+const KEY: [u8; 5] = KIND.prefix(SHARD);
 
 /// The level of clusters without this row, which the first release created.
 const FIRST_LEVEL: u32 = 1;
@@ -24,12 +24,12 @@ const FIRST_LEVEL: u32 = 1;
 /// The write that records the level.
 pub fn write(feature_level: u32) -> Write {
     let body = bytes(&proto::Founding { feature_level });
-    put(FAMILY, Bytes::from_static(&KEY), body)
+    row::put(KIND, Bytes::from_static(&KEY), body)
 }
 
 /// The feature level that the cluster was created with.
 pub fn read(view: &dyn View) -> Result<u32, EngineError> {
-    let founding = get(view, FAMILY, &KEY, decode)?;
+    let founding = row::get(view, KIND, &KEY, decode)?;
     Ok(founding.map_or(FIRST_LEVEL, |founding| founding.value))
 }
 

@@ -2,13 +2,13 @@
 //! by `/h` and the revision (8 bytes). The record is that of an account.
 
 use bytes::Bytes;
-use holdfast_types::{Account, AccountId, Family, Realm};
+use holdfast_types::{Account, AccountId, Realm, RowKind};
 
-use super::{account, credential, get};
+use super::{account, credential, row};
 use crate::engine::{EngineError, View};
 
-const FAMILY: Family = Family::Credential;
-const SUFFIX: &[u8] = b"/h";
+const KIND: RowKind = RowKind::Held;
+const SUFFIX: &[u8] = &KIND.suffix();
 
 /// The key of a kept revision.
 pub fn key(realm: &Realm, account: &AccountId, revision: u64) -> Bytes {
@@ -23,7 +23,7 @@ pub fn read(
     revision: u64,
 ) -> Result<Option<Account>, EngineError> {
     let decode = |record| account::decode(id.clone(), record);
-    let row = get(view, FAMILY, &key(realm, id, revision), decode)?;
+    let row = row::get(view, KIND, &key(realm, id, revision), decode)?;
     Ok(row.map(|row| row.value))
 }
 

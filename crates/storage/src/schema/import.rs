@@ -9,19 +9,18 @@ use std::ops::Bound;
 
 use bytes::{BufMut, Bytes, BytesMut};
 use holdfast_accounts::{ImportMode, Versioned};
-use holdfast_machine::{Expect, Guard, Mutation, Write};
-use holdfast_types::{Caller, Family, Millis, Realm, RequestId};
+use holdfast_machine::{Expect, Mutation};
+use holdfast_types::{Caller, Family, Millis, Realm, RequestId, RowKind};
 
 use super::cursor::Cursor;
-use super::{Damaged, bytes, get, message, open, put_if, request};
+use super::{Damaged, SHARD, bytes, message, request, row};
 use crate::engine::{EngineError, View};
 use crate::proto;
 
-const FAMILY: Family = Family::Meta;
-/// Shard 0, then the letter that marks imports.
-const PREFIX: [u8; 5] = [0, 0, 0, 0, b'i'];
-/// Shard 0, then the next letter. Sorts after all imports.
-const END: [u8; 5] = [0, 0, 0, 0, b'i' + 1];
+const KIND: RowKind = RowKind::Import;
+const FAMILY: Family = KIND.family();
+const PREFIX: [u8; 5] = KIND.prefix(SHARD);
+const END: [u8; 5] = KIND.prefix_end(SHARD);
 
 /// The progress of an import.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -67,7 +66,7 @@ pub fn read(
     import: RequestId,
     caller: &Caller,
 ) -> Result<Option<Versioned<ImportProgress>>, EngineError> {
-    get(view, FAMILY, &key(realm, import, caller), decode)
+    row::get(view, KIND, &key(realm, import, caller), decode)
 }
 
 /// The mutation that stores an import's progress. `expect` is the row's state when it was read.
@@ -78,7 +77,7 @@ pub fn mutation(
     progress: &ImportProgress,
     expect: Expect,
 ) -> Mutation {
-    put_if(FAMILY, key(realm, import, caller), expect, encode(progress))
+    row::put_if(KIND, key(realm, import, caller), expect, encode(progress))
 }
 
 /// The mutation that deletes up to `limit` imports that have not advanced since `before`. `None` if
@@ -89,15 +88,11 @@ pub fn forget(view: &dyn View, before: Millis, limit: usize) -> Result<Option<Mu
     let mut mutation = Mutation::default();
     for row in Cursor::new(view, FAMILY, from, end) {
         let (key, value) = row?;
-        let progress = open(FAMILY, &value, decode)?;
+        let progress = row::open(KIND, &key, &value, decode)?;
         if progress.value.update_time < before {
             let expect = Expect::Stamp(progress.stamp);
-            mutation.guards.push(Guard {
-                family: FAMILY,
-                key: key.clone(),
-                expect,
-            });
-            mutation.writes.push(Write::Delete { family: FAMILY, key });
+            mutation.guards.push(row::guard(KIND, key.clone(), expect));
+            mutation.writes.push(row::delete(KIND, key));
         }
         if mutation.writes.len() >= limit {
             break;

@@ -18,16 +18,15 @@ use std::ops::{Bound, Range};
 use bytes::{BufMut, Bytes, BytesMut};
 use holdfast_accounts::limits::INDEXED_TEXT_BYTES_MAX;
 use holdfast_accounts::{IndexedValue, Search, Wanted};
-use holdfast_types::{AccountId, AccountState, Family, RealmNumber, SearchField};
+use holdfast_types::{AccountId, AccountState, Family, RealmNumber, RowKind, SearchField};
 
 use super::cursor::Cursor;
-use super::{Damaged, indexed};
+use super::{Damaged, SHARD, indexed};
 use crate::engine::{EngineError, View};
 
-/// See [`Family::Txn`].
-pub(super) const FAMILY: Family = Family::Txn;
-/// Shard 0, then the letter that marks index rows.
-const PREFIX: [u8; 5] = [0, 0, 0, 0, b'i'];
+const KIND: RowKind = RowKind::Index;
+const FAMILY: Family = KIND.family();
+const PREFIX: [u8; 5] = KIND.prefix(SHARD);
 
 const TEXT: u8 = 1;
 const TIME: u8 = 2;

@@ -12,15 +12,15 @@ use bytes::{BufMut, Bytes, BytesMut};
 use holdfast_accounts::{Versioned, indexed_values};
 use holdfast_machine::{Expect, Guard, Write};
 use holdfast_markers::planted;
-use holdfast_types::{Account, AccountId, AccountState, Realm, RealmNumber, SearchIndexes};
+use holdfast_types::{Account, AccountId, AccountState, Family, Realm, RealmNumber, RowKind, SearchIndexes};
 
-use super::index::{self, FAMILY};
-use super::{Damaged, bytes, get, message, put};
+use super::{Damaged, SHARD, bytes, index, message, row};
 use crate::engine::{EngineError, View};
 use crate::proto;
 
-/// Shard 0, then the letter that marks these rows.
-const PREFIX: [u8; 5] = [0, 0, 0, 0, b'a'];
+const KIND: RowKind = RowKind::Indexed;
+const FAMILY: Family = KIND.family();
+const PREFIX: [u8; 5] = KIND.prefix(SHARD);
 
 /// The key of an account's list.
 pub fn key(realm: RealmNumber, account: &AccountId) -> Bytes {
@@ -51,7 +51,7 @@ pub fn read(
     realm: RealmNumber,
     account: &AccountId,
 ) -> Result<Option<Versioned<BTreeSet<Bytes>>>, EngineError> {
-    get(view, FAMILY, &key(realm, account), decode)
+    row::get(view, KIND, &key(realm, account), decode)
 }
 
 /// The changes after which an account has the right index rows.
@@ -81,29 +81,22 @@ pub fn changes(
     let wanted = wanted.unwrap_or_default();
     let mut writes = Vec::new();
     if !planted!("index-row-left-behind") {
-        writes.extend(has.difference(&wanted).map(|entry| Write::Delete {
-            family: FAMILY,
-            key: index::key(realm.number, entry, id),
-        }));
+        writes.extend(
+            has.difference(&wanted)
+                .map(|entry| row::delete(RowKind::Index, index::key(realm.number, entry, id))),
+        );
     }
     writes.extend(
         wanted
             .difference(&has)
-            .map(|entry| put(FAMILY, index::key(realm.number, entry, id), Bytes::new())),
+            .map(|entry| row::put(RowKind::Index, index::key(realm.number, entry, id), Bytes::new())),
     );
     if wanted.is_empty() && !has.is_empty() {
-        writes.push(Write::Delete {
-            family: FAMILY,
-            key: key.clone(),
-        });
+        writes.push(row::delete(KIND, key.clone()));
     } else if wanted != has {
-        writes.push(put(FAMILY, key.clone(), encode(&wanted)));
+        writes.push(row::put(KIND, key.clone(), encode(&wanted)));
     }
-    let guard = Guard {
-        family: FAMILY,
-        key,
-        expect,
-    };
+    let guard = row::guard(KIND, key, expect);
     Ok(Changes { guard, writes })
 }
 

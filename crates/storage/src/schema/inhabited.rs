@@ -11,14 +11,13 @@
 
 use bytes::{BufMut, Bytes, BytesMut};
 use holdfast_machine::{Expect, Guard, Write};
-use holdfast_types::{Family, RealmNumber};
+use holdfast_types::{RealmNumber, RowKind};
 
-use super::put;
+use super::{SHARD, row};
 use crate::engine::{EngineError, View};
 
-const FAMILY: Family = Family::Meta;
-/// Shard 0, then the letter that marks these rows.
-const PREFIX: [u8; 5] = [0, 0, 0, 0, b'a'];
+const KIND: RowKind = RowKind::Inhabited;
+const PREFIX: [u8; 5] = KIND.prefix(SHARD);
 
 /// The key of a realm's row.
 pub fn key(realm: RealmNumber) -> Bytes {
@@ -30,22 +29,18 @@ pub fn key(realm: RealmNumber) -> Bytes {
 
 /// Whether the realm has had an account.
 pub fn read(view: &dyn View, realm: RealmNumber) -> Result<bool, EngineError> {
-    Ok(view.get(FAMILY, &key(realm))?.is_some())
+    Ok(view.get(KIND.family(), &key(realm))?.is_some())
 }
 
 /// The write that the first create adds. It needs no guard: if several accounts are created at
 /// once, they all write the same row.
 pub(super) fn write(realm: RealmNumber) -> Write {
-    put(FAMILY, key(realm), Bytes::new())
+    row::put(KIND, key(realm), Bytes::new())
 }
 
 /// A guard that holds while the realm has had no account.
 pub(super) fn none_yet(realm: RealmNumber) -> Guard {
-    Guard {
-        family: FAMILY,
-        key: key(realm),
-        expect: Expect::Absent,
-    }
+    row::guard(KIND, key(realm), Expect::Absent)
 }
 
 #[cfg(test)]

@@ -8,15 +8,15 @@
 use bytes::{BufMut, Bytes, BytesMut};
 use holdfast_accounts::Versioned;
 use holdfast_machine::{Expect, Mutation};
-use holdfast_types::{Family, NodeId};
+use holdfast_types::{Family, NodeId, RowKind};
 
-use super::{Damaged, bytes, get, message, put_if};
+use super::{Damaged, SHARD, bytes, message, row};
 use crate::engine::{EngineError, View};
 use crate::proto;
 
-const FAMILY: Family = Family::Meta;
-/// Shard 0, then the letter that marks members.
-const PREFIX: [u8; 5] = [0, 0, 0, 0, b'n'];
+const KIND: RowKind = RowKind::Member;
+const FAMILY: Family = KIND.family();
+const PREFIX: [u8; 5] = KIND.prefix(SHARD);
 
 /// What is recorded about a node id.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
@@ -38,19 +38,18 @@ pub fn key(node: NodeId) -> Bytes {
 
 /// The first key of all node ids, and the first key after them.
 pub fn range() -> (Bytes, Bytes) {
-    let [.., tag] = PREFIX;
-    let end = [0, 0, 0, 0, tag + 1];
+    let end = KIND.prefix_end(SHARD);
     (Bytes::from_static(&PREFIX), Bytes::copy_from_slice(&end))
 }
 
 /// What is recorded about a node id, or `None` if it never belonged to a member.
 pub fn read(view: &dyn View, node: NodeId) -> Result<Option<Versioned<Member>>, EngineError> {
-    get(view, FAMILY, &key(node), decode)
+    row::get(view, KIND, &key(node), decode)
 }
 
 /// The mutation that records a node id. `expect` is the row's state when it was read.
 pub fn mutation(node: NodeId, member: Member, expect: Expect) -> Mutation {
-    put_if(FAMILY, key(node), expect, encode(member))
+    row::put_if(KIND, key(node), expect, encode(member))
 }
 
 /// Encodes the record of a node id.

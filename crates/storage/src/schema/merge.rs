@@ -4,14 +4,15 @@
 //! The key is that of the survivor's credentials, followed by `/m`.
 
 use bytes::Bytes;
-use holdfast_accounts::{Moved, Remains, Versioned};
-use holdfast_types::{AccountId, CredentialId, Family, Merge, MergeObstacle, Millis, Realm};
+use holdfast_accounts::{Moved, Remains};
+use holdfast_types::{AccountId, CredentialId, Family, Merge, MergeObstacle, Millis, Realm, RowKind};
 
-use super::{Damaged, account, activity, array, bytes, credential, lifecycle, message, open};
+use super::{Damaged, account, activity, array, bytes, credential, lifecycle, message};
 use crate::proto;
 
-const FAMILY: Family = Family::Credential;
-const SUFFIX: &[u8] = b"/m";
+const KIND: RowKind = RowKind::Remains;
+const FAMILY: Family = KIND.family();
+const SUFFIX: &[u8] = &KIND.suffix();
 
 /// The key of the data with which merges into this account can be undone.
 pub fn key(realm: &Realm, survivor: &AccountId) -> Bytes {
@@ -29,11 +30,6 @@ pub fn encode(remains: &[Remains]) -> Bytes {
 pub fn decode(record: Bytes) -> Result<Vec<Remains>, Damaged> {
     let row: proto::Merges = message(FAMILY, record)?;
     row.remains.into_iter().map(from_proto).collect()
-}
-
-/// Decodes a stored value.
-pub(super) fn read(value: &Bytes) -> Result<Versioned<Vec<Remains>>, Damaged> {
-    open(FAMILY, value, decode)
 }
 
 fn to_proto(remains: &Remains) -> proto::Remains {

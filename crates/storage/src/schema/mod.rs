@@ -2,31 +2,9 @@
 //! contains the format of the key, the conversion of the record to and from protobuf
 //! (`proto/holdfast/storage/v1`), and the scans of these rows.
 //!
-//! | family | key | record |
-//! |---|---|---|
-//! | account | placement, slot, realm, account id | [`account`]: plaintext header, body; the result of the request that created it |
-//! | credential | as for the account | [`credential`]: the account's credentials |
-//! | credential | as for the account, then `/v` | [`verification`]: codes that verify identifiers |
-//! | credential | as for the account, then `/m` | [`merge`]: data to undo merges into the account |
-//! | credential | as for the account, then `/r` | [`retired`]: the secrets that it no longer has |
-//! | credential | as for the account, then `/h`, revision | [`held`]: the account as a legal hold keeps it |
-//! | activity | as for the account | [`activity`]: the account's last logins |
-//! | claim | placement, slot, realm, login namespace, key id, HMAC | [`claim`]: the owner of an identifier or a passkey |
-//! | request | bucket, request id, realm, caller's hash | [`request`]: digest and outcome of any other request |
-//! | due | bucket, deadline, realm, subject, kind | [`due`]: the action to take |
-//! | change | shard, log index, sequence | [`change`]: what changed |
-//! | meta | shard 0, `r`, realm | [`realm`]: rules and keys |
-//! | meta | shard 0, `a`, realm | [`inhabited`]: it has had an account |
-//! | meta | shard 0, `i`, realm, import id, caller's hash | [`import`]: its progress |
-//! | meta | shard 0, `n`, node id | [`member`]: node ids are never reused |
-//! | meta | shard 0, `b` | [`backup`]: the newest backup |
-//! | meta | shard 0, `x`, realm | [`sweep`]: how far search indexes have been built |
-//! | meta | shard 0, `p` | [`passkey_sweep`]: how far older passkeys have been given claims |
-//! | txn | shard 0, `i`, realm, field, state, value, account id | [`index`]: empty |
-//! | txn | shard 0, `a`, realm, account id | [`indexed`]: the account's rows in [`index`] |
-//! | meta | shard 0, `f` | [`founding`]: the feature level that the cluster was created with |
-//! | meta | shard 0, `w` | [`access`]: who may do what |
-//! | intent | shard 0, `u`, kind, time, node id | [`audit`]: a part of the audit log |
+//! [`RowKind`](holdfast_types::RowKind) lists all kinds, with their families and prefixes. `row`
+//! has the one function that writes a record and the one that opens it. The table at the end of
+//! this file connects the rows of the account rules with their files.
 //!
 //! Numbers are big-endian with a fixed width, so keys sort like their parts. `placement` is always
 //! 0 today. Values that callers can choose are hashed only with a key: slots come from BLAKE3 keyed
@@ -64,24 +42,24 @@ mod plan;
 pub mod realm;
 pub mod request;
 pub mod retired;
+mod row;
 mod row_view;
 pub mod sweep;
 pub mod verification;
 
-use std::sync::Arc;
-
 use bytes::{Buf, Bytes};
-use holdfast_accounts::{Row, RowKey, Versioned};
-use holdfast_machine::{Expect, Guard, Mutation, Write, envelope};
-use holdfast_types::{Family, IdentifierKind, Placement, Realm, counted};
+use holdfast_accounts::{Kind, Row, RowKey, kind};
+use holdfast_types::{Family, IdentifierKind, Placement, Realm, ShardId, counted};
 
-use crate::engine::{EngineError, View};
+use crate::engine::EngineError;
 
 pub use plan::{encode_changes, encode_plan};
 pub use row_view::{KnownKeys, RowView};
 
 /// The placement of all data, until there are regions.
 const PLACEMENT: Placement = Placement(0);
+/// The shard of all rows that have no slot.
+const SHARD: ShardId = ShardId(0);
 
 /// A stored row cannot be read: it is damaged, or a newer release wrote it.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -110,115 +88,6 @@ impl From<Damaged> for EngineError {
     }
 }
 
-/// The storage key of a row. For a claim it is the one under the newest claim key; [`claim::keys`]
-/// returns all.
-pub fn key(realm: &Realm, row: &RowKey) -> (Family, Bytes) {
-    match row {
-        RowKey::Account(id) => (Family::Account, account::key(realm, id)),
-        RowKey::Claim(identifier) => (Family::Claim, claim::key(realm, claim::newest(realm), identifier)),
-        RowKey::Request(key) => (Family::Request, request::key(realm, key)),
-        RowKey::Due(key) => (Family::Due, due::key(realm, key)),
-        RowKey::Realm(number) => (Family::Meta, realm::key(*number)),
-        RowKey::Credentials(id) => (Family::Credential, account::key(realm, id)),
-        RowKey::Activity(id) => (Family::Activity, account::key(realm, id)),
-        RowKey::VerificationCodes(id) => (Family::Credential, verification::key(realm, id)),
-        RowKey::Remains(id) => (Family::Credential, merge::key(realm, id)),
-        RowKey::Retired(id) => (Family::Credential, retired::key(realm, id)),
-        RowKey::Held(id, revision) => (Family::Credential, held::key(realm, id, *revision)),
-    }
-}
-
-/// Encodes the record of a row.
-pub fn encode(row: &Row) -> Bytes {
-    match row {
-        Row::Account(account) | Row::Held(account) => account::encode(account),
-        Row::Claim(claim) => claim::encode(claim),
-        Row::Request(record) => request::encode(record),
-        Row::Due(action) => due::encode(*action),
-        Row::Realm(realm) => realm::encode(realm),
-        Row::Credentials(credentials) => credential::encode(credentials),
-        Row::Activity(activity) => activity::encode(activity),
-        Row::VerificationCodes(codes) => verification::encode(codes),
-        Row::Remains(remains) => merge::encode(remains),
-        Row::Retired(secrets) => retired::encode(secrets),
-    }
-}
-
-/// Reads the row with this key.
-fn get<T>(
-    view: &dyn View,
-    family: Family,
-    key: &[u8],
-    decode: impl FnOnce(Bytes) -> Result<T, Damaged>,
-) -> Result<Option<Versioned<T>>, EngineError> {
-    let value = view.get(family, key)?;
-    Ok(value.map(|value| open(family, &value, decode)).transpose()?)
-}
-
-/// Reads the row with this key again. Returns `known` if the row has not changed since that was
-/// read, and otherwise decodes the row.
-fn get_again<T>(
-    view: &dyn View,
-    family: Family,
-    key: &[u8],
-    known: Option<&Arc<Versioned<T>>>,
-    decode: impl FnOnce(Bytes) -> Result<T, Damaged>,
-) -> Result<Option<Arc<Versioned<T>>>, EngineError> {
-    let Some(value) = view.get(family, key)? else {
-        return Ok(None);
-    };
-    let stamp = envelope::decode(&value).map(|envelope| envelope.stamp).ok();
-    if let Some(known) = known
-        && stamp == Some(known.stamp)
-    {
-        return Ok(Some(known.clone()));
-    }
-    Ok(Some(Arc::new(open(family, &value, decode)?)))
-}
-
-/// The write that stores a record.
-fn put(family: Family, key: Bytes, body: Bytes) -> Write {
-    Write::Put {
-        family,
-        key,
-        key_id: 0,
-        body,
-    }
-}
-
-/// The mutation that stores a record if its row is as `expect` says.
-fn put_if(family: Family, key: Bytes, expect: Expect, body: Bytes) -> Mutation {
-    Mutation {
-        guards: vec![Guard {
-            family,
-            key: key.clone(),
-            expect,
-        }],
-        writes: vec![put(family, key, body)],
-        ..Mutation::default()
-    }
-}
-
-/// Removes the envelope from a stored value and decodes its record.
-fn open<T>(
-    family: Family,
-    value: &Bytes,
-    decode: impl FnOnce(Bytes) -> Result<T, Damaged>,
-) -> Result<Versioned<T>, Damaged> {
-    let envelope = envelope::decode(value).map_err(|error| Damaged::new(family, error.to_string()))?;
-    if envelope.key_id != 0 {
-        let what = format!(
-            "it is encrypted with key {}, which this build does not know",
-            envelope.key_id
-        );
-        return Err(Damaged::new(family, what));
-    }
-    Ok(Versioned {
-        value: decode(envelope.body)?,
-        stamp: envelope.stamp,
-    })
-}
-
 /// Decodes a record's protobuf message.
 fn message<M: prost::Message + Default>(family: Family, body: impl Buf) -> Result<M, Damaged> {
     M::decode(body).map_err(|error| Damaged::new(family, error.to_string()))
@@ -243,4 +112,69 @@ fn array<const N: usize>(family: Family, what: &str, bytes: &[u8]) -> Result<[u8
         let found = counted(bytes.len(), "byte", "bytes");
         Damaged::new(family, format!("{what} has {found} instead of {N}"))
     })
+}
+
+/// The functions with which a kind of row is stored.
+struct Codec<K: Kind> {
+    key: fn(&Realm, &K::Key) -> Bytes,
+    encode: fn(&K::Value) -> Bytes,
+    decode: Decode<K::Key, K::Value>,
+}
+
+/// Decodes the record of the row with this key.
+type Decode<Key, Value> = fn(&Key, Bytes) -> Result<Value, Damaged>;
+
+/// Makes the three functions that treat all rows of the account rules alike. They do not compile
+/// while a kind is missing.
+macro_rules! codecs {
+    ($($kind:ident: $key:expr, $encode:expr, $decode:expr;)*) => {
+        $(impl Stored for kind::$kind {
+            const CODEC: Codec<Self> = Codec { key: $key, encode: $encode, decode: $decode };
+        })*
+
+        /// The family and the storage key of a row. For a claim it is the key under the newest
+        /// claim key; [`claim::keys`] returns all.
+        pub fn key(realm: &Realm, row: &RowKey) -> (Family, Bytes) {
+            let key = match row {
+                $(RowKey::$kind(key) => (kind::$kind::CODEC.key)(realm, key),)*
+            };
+            (row.kind().family(), key)
+        }
+
+        /// Encodes the record of a row.
+        fn encode(row: &Row) -> Bytes {
+            match row {
+                $(Row::$kind(value) => (kind::$kind::CODEC.encode)(value),)*
+            }
+        }
+
+        /// Decodes the record of the row with this key.
+        fn decode(row: &RowKey, record: Bytes) -> Result<Row, Damaged> {
+            match row {
+                $(RowKey::$kind(key) => (kind::$kind::CODEC.decode)(key, record).map(Row::$kind),)*
+            }
+        }
+    };
+}
+
+/// A kind of row that has a line in the table below.
+trait Stored: Kind + Sized {
+    const CODEC: Codec<Self>;
+}
+
+// Kind: its key, how it is encoded, how it is decoded.
+codecs! {
+    Account: account::key, account::encode, |id, record| account::decode(id.clone(), record);
+    Claim: |realm, identifier| claim::key(realm, claim::newest(realm), identifier),
+        claim::encode, |_, record| claim::decode(record);
+    Request: request::key, request::encode, |_, record| request::decode(record);
+    Due: due::key, |action| due::encode(*action), |_, record| due::decode(record);
+    Realm: |_, number| realm::key(*number), realm::encode, |_, record| realm::decode(record);
+    Held: |realm, key| held::key(realm, &key.account, key.revision),
+        account::encode, |key, record| account::decode(key.account.clone(), record);
+    Credentials: account::key, |all| credential::encode(all), |_, record| credential::decode(record);
+    Activity: account::key, activity::encode, |_, record| activity::decode(record);
+    VerificationCodes: verification::key, |all| verification::encode(all), |_, record| verification::decode(record);
+    Retired: retired::key, |all| retired::encode(all), |_, record| retired::decode(record);
+    Remains: merge::key, |all| merge::encode(all), |_, record| merge::decode(record);
 }

@@ -10,24 +10,22 @@ use std::ops::Bound;
 
 use bytes::Bytes;
 use holdfast_accounts::{Claim, ClaimState, Versioned, passkey_claims};
-use holdfast_machine::{Expect, Guard, Mutation};
-use holdfast_types::Family;
+use holdfast_machine::{Expect, Mutation};
+use holdfast_types::{Family, RowKind};
 
 use super::cursor::Cursor;
-use super::{Damaged, account, bytes, claim, credential, get, message, put, put_if, realm};
+use super::{Damaged, SHARD, account, bytes, claim, credential, message, realm, row};
 use crate::engine::{EngineError, Row, View};
 use crate::proto;
 
-const FAMILY: Family = Family::Meta;
-/// Shard 0, then the letter that marks this row.
-const KEY: [u8; 5] = [0, 0, 0, 0, b'p'];
+const KIND: RowKind = RowKind::PasskeySweep;
+const FAMILY: Family = KIND.family();
+const KEY: [u8; 5] = KIND.prefix(SHARD);
 /// The maximum number of rows that a step visits.
 const ROWS_MAX: usize = 256;
-/// The part of an account's key before its id.
-const KEY_HEAD_BYTES: usize = 8;
 
 fn read(view: &dyn View) -> Result<Option<Versioned<proto::PasskeySweep>>, EngineError> {
-    get(view, FAMILY, &KEY, |record| message(FAMILY, record))
+    row::get(view, KIND, &KEY, |record| message(FAMILY, record))
 }
 
 /// Whether all passkeys have been visited.
@@ -49,11 +47,10 @@ pub fn step(view: &dyn View) -> Result<Option<Mutation>, EngineError> {
         last_key: rows.last().map(|(key, _)| key.clone()).unwrap_or_default(),
         complete: rows.len() < ROWS_MAX,
     };
-    let mut step = put_if(FAMILY, Bytes::from_static(&KEY), expect, bytes(&sweep));
+    let mut step = row::put_if(KIND, Bytes::from_static(&KEY), expect, bytes(&sweep));
     let mut claimed = BTreeSet::new();
     for row in rows {
-        // Other rows of the family have a `/` after the account's id.
-        if !row.0.iter().skip(KEY_HEAD_BYTES).any(|byte| *byte == b'/') {
+        if RowKind::Credentials.has_key(&row.0) {
             claim_passkeys(view, row, &mut claimed, &mut step)?;
         }
     }
@@ -67,7 +64,7 @@ fn claim_passkeys(
     claimed: &mut BTreeSet<Bytes>,
     step: &mut Mutation,
 ) -> Result<(), EngineError> {
-    let credentials = credential::read(&value)?;
+    let credentials = row::open(RowKind::Credentials, &key, &value, credential::decode)?;
     let passkeys = passkey_claims(&credentials.value);
     if passkeys.is_empty() {
         return Ok(());
@@ -79,11 +76,11 @@ fn claim_passkeys(
         owner: owner.id,
         state: ClaimState::Held { verified: false },
     });
-    step.guards.push(Guard {
-        family: Family::Credential,
+    step.guards.push(row::guard(
+        RowKind::Credentials,
         key,
-        expect: Expect::Stamp(credentials.stamp),
-    });
+        Expect::Stamp(credentials.stamp),
+    ));
     for passkey in passkeys {
         let keys: Vec<Bytes> = claim::keys(&realm.value, &passkey).collect();
         let found = view.multi_get(
@@ -92,12 +89,11 @@ fn claim_passkeys(
         )?;
         if found.iter().all(Option::is_none) && claimed.insert(keys[0].clone()) {
             step.writes
-                .push(put(Family::Claim, keys[0].clone(), held.clone()));
-            step.guards.extend(keys.into_iter().map(|key| Guard {
-                family: Family::Claim,
-                key,
-                expect: Expect::Absent,
-            }));
+                .push(row::put(RowKind::Claim, keys[0].clone(), held.clone()));
+            step.guards.extend(
+                keys.into_iter()
+                    .map(|key| row::guard(RowKind::Claim, key, Expect::Absent)),
+            );
         }
     }
     Ok(())

@@ -3,9 +3,9 @@
 use bytes::Bytes;
 use holdfast_accounts::{Plan, Row, RowKey};
 use holdfast_machine::{Expect, Guard, Mutation, Write};
-use holdfast_types::{CanonicalIdentifier, Family};
+use holdfast_types::{CanonicalIdentifier, RowKind};
 
-use super::{RowView, account, change, claim, encode, indexed, inhabited, realm};
+use super::{RowView, account, change, claim, encode, indexed, inhabited, realm, row};
 use crate::engine::EngineError;
 use crate::proto;
 
@@ -26,14 +26,7 @@ pub fn encode_plan(view: &RowView, plan: &Plan) -> Result<Mutation, EngineError>
                 let (_, newest) = view.key(row);
                 guard_claim(view, identifier, newest, *expect, &mut guards);
             }
-            row => {
-                let (family, key) = view.key(row);
-                guards.push(Guard {
-                    family,
-                    key,
-                    expect: *expect,
-                });
-            }
+            name => guards.push(row::guard(name.kind(), view.key(name).1, *expect)),
         }
     }
     guards.push(realm::guard(view.realm_as_read()));
@@ -57,22 +50,14 @@ fn changes(view: &RowView, plan: &Plan, guards: &mut Vec<Guard>) -> Result<Mutat
         if creation.is_some() && matches!(row, RowKey::Request(_)) {
             continue;
         }
-        let (family, key) = view.key(row);
+        let (_, key) = view.key(row);
         writes.push(match value {
-            Some(value) => Write::Put {
-                family,
-                key,
-                key_id: 0,
-                body: encoded(view, row, value, creation.as_ref()),
-            },
-            None => Write::Delete { family, key },
+            Some(value) => row::put(row.kind(), key, encoded(view, row, value, creation.as_ref())),
+            None => row::delete(row.kind(), key),
         });
         if let RowKey::Claim(identifier) = row {
             let older = claim::older_keys(realm, identifier);
-            writes.extend(older.map(|key| Write::Delete {
-                family: Family::Claim,
-                key,
-            }));
+            writes.extend(older.map(|key| row::delete(RowKind::Claim, key)));
         }
     }
     if creates(plan) && !view.is_inhabited()? {
@@ -125,11 +110,7 @@ fn guard_claim(
     expect: Expect,
     guards: &mut Vec<Guard>,
 ) {
-    let guard = |key| Guard {
-        family: Family::Claim,
-        key,
-        expect,
-    };
+    let guard = |key| row::guard(RowKind::Claim, key, expect);
     match expect {
         Expect::Absent => {
             guards.push(guard(newest));
@@ -145,16 +126,7 @@ fn encoded(view: &RowView, name: &RowKey, row: &Row, creation: Option<&proto::Cr
     let fits = match (name, row) {
         (RowKey::Account(id), Row::Account(account)) => *id == account.id,
         (RowKey::Realm(number), Row::Realm(realm)) => *number == realm.number,
-        (RowKey::Claim(_), Row::Claim(_))
-        | (RowKey::Request(_), Row::Request(_))
-        | (RowKey::Due(_), Row::Due(_))
-        | (RowKey::Credentials(_), Row::Credentials(_))
-        | (RowKey::Activity(_), Row::Activity(_))
-        | (RowKey::Retired(_), Row::Retired(_))
-        | (RowKey::Held(..), Row::Held(_))
-        | (RowKey::VerificationCodes(_), Row::VerificationCodes(_))
-        | (RowKey::Remains(_), Row::Remains(_)) => true,
-        _ => false,
+        _ => name.kind() == row.kind(),
     };
     assert!(fits, "a plan writes a row under the key of another kind of row");
     let (Row::Account(written), Some(creations)) = (row, view.creations()) else {
@@ -172,11 +144,11 @@ mod tests {
     use std::sync::Arc;
 
     use holdfast_accounts::{
-        Claim, ClaimState, ImportAction, Outcome, RequestKey, RequestRecord, Versioned, View as _,
+        Claim, ClaimState, ImportAction, Outcome, RequestKey, RequestRecord, Versioned, View as _, kind,
     };
     use holdfast_machine::{Body, Command, Reply, Sequenced, State, apply};
     use holdfast_types::{
-        Account, AccountId, Caller, ClaimKey, IdentifierKind, Millis, Realm, RealmNumber, RequestId,
+        Account, AccountId, Caller, ClaimKey, Family, IdentifierKind, Millis, Realm, RealmNumber, RequestId,
         ShardEpoch, ShardId,
     };
 
@@ -303,7 +275,10 @@ mod tests {
         assert_eq!((found.value, found.stamp), (account.clone(), stamp));
         assert!(rows.has_account(&account.id).unwrap());
         assert_eq!(rows.claim(&identifier()).unwrap().unwrap().value, held(true));
-        assert_eq!(rows.request(&request).unwrap().unwrap().value, record);
+        assert_eq!(
+            rows.get::<kind::Request>(&request).unwrap().unwrap().value,
+            record
+        );
         let stranger = AccountId::new("bob").unwrap();
         let both = rows.accounts(&[stranger, account.id.clone()]).unwrap();
         assert_eq!(
@@ -327,7 +302,7 @@ mod tests {
         assert_eq!(rows.account(&account.id).unwrap(), None);
         assert!(!rows.has_account(&account.id).unwrap());
         assert_eq!(rows.claim(&identifier()).unwrap(), None);
-        assert_eq!(rows.request(&request).unwrap(), None);
+        assert_eq!(rows.get::<kind::Request>(&request).unwrap(), None);
     }
 
     #[test]
@@ -387,7 +362,7 @@ mod tests {
         assert_eq!(engine.view().get(family, &key).unwrap(), None, "it has no row");
 
         let found = |state: &State, request: &RequestKey| {
-            let found = view_in(&engine, state).request(request).unwrap();
+            let found = view_in(&engine, state).get::<kind::Request>(request).unwrap();
             found.map(|found| found.value)
         };
         let other = RequestKey {

@@ -13,20 +13,18 @@ use bytes::{BufMut, Bytes, BytesMut};
 use holdfast_accounts::{Versioned, renames_claims};
 use holdfast_machine::{Expect, Guard, Mutation};
 use holdfast_types::{
-    ClaimKey, Family, IdentifierKind, Realm, RealmConfig, RealmId, RealmNumber, SearchField, SearchIndexes,
-    UnverifiedPolicy,
+    ClaimKey, Family, IdentifierKind, Realm, RealmConfig, RealmId, RealmNumber, RowKind, SearchField,
+    SearchIndexes, UnverifiedPolicy,
 };
 
 use super::cursor::Cursor;
-use super::{
-    Damaged, array, bytes, get, get_again, identifier_kind, inhabited, message, open, put_if, sweep,
-};
+use super::{Damaged, SHARD, array, bytes, identifier_kind, inhabited, message, row, sweep};
 use crate::engine::{EngineError, View};
 use crate::proto;
 
-const FAMILY: Family = Family::Meta;
-/// Shard 0, then the letter that marks realms.
-const PREFIX: [u8; 5] = [0, 0, 0, 0, b'r'];
+const KIND: RowKind = RowKind::Realm;
+const FAMILY: Family = KIND.family();
+const PREFIX: [u8; 5] = KIND.prefix(SHARD);
 
 /// The key of a realm.
 pub fn key(realm: RealmNumber) -> Bytes {
@@ -38,7 +36,7 @@ pub fn key(realm: RealmNumber) -> Bytes {
 
 /// The mutation that stores a realm. `expect` is the row's state when it was read.
 pub fn mutation(realm: &Realm, expect: Expect) -> Mutation {
-    put_if(FAMILY, key(realm.number), expect, encode(realm))
+    row::put_if(KIND, key(realm.number), expect, encode(realm))
 }
 
 /// The mutation that changes a realm from what was read. If the change would alter the keys of
@@ -58,16 +56,12 @@ pub fn change(before: &Versioned<Realm>, after: &Realm) -> Mutation {
 /// A guard that holds while the realm is as it was read. Everything evaluated under its rules and
 /// keys relies on that.
 pub fn guard(realm: &Versioned<Realm>) -> Guard {
-    Guard {
-        family: FAMILY,
-        key: key(realm.value.number),
-        expect: Expect::Stamp(realm.stamp),
-    }
+    row::guard(KIND, key(realm.value.number), Expect::Stamp(realm.stamp))
 }
 
 /// The realm with this number.
 pub fn read(view: &dyn View, realm: RealmNumber) -> Result<Option<Versioned<Realm>>, EngineError> {
-    get(view, FAMILY, &key(realm), decode)
+    row::get(view, KIND, &key(realm), decode)
 }
 
 /// The realm with this number. Returns `known` if the row has not changed since it was read, and
@@ -78,14 +72,17 @@ pub fn read_again(
     known: Option<&Arc<Versioned<Realm>>>,
 ) -> Result<Option<Arc<Versioned<Realm>>>, EngineError> {
     let known = known.filter(|known| known.value.number == realm);
-    get_again(view, FAMILY, &key(realm), known, decode)
+    row::get_again(view, KIND, &key(realm), known, decode)
 }
 
 /// All realms, sorted by number.
 pub fn all(view: &dyn View) -> impl Iterator<Item = Result<Versioned<Realm>, EngineError>> + Send {
     let from = Bound::Included(Bytes::from_static(&PREFIX));
     let end = Bound::Included(key(RealmNumber(u32::MAX)));
-    Cursor::new(view, FAMILY, from, end).map(|row| Ok(open(FAMILY, &row?.1, decode)?))
+    Cursor::new(view, FAMILY, from, end).map(|found| {
+        let (key, value) = found?;
+        Ok(row::open(KIND, &key, &value, decode)?)
+    })
 }
 
 /// Encodes the record of a realm.

@@ -7,13 +7,14 @@
 //! not limited.
 
 use bytes::{BufMut, Bytes, BytesMut};
-use holdfast_accounts::{ImportAction, Outcome, RequestKey, RequestRecord, Versioned};
-use holdfast_types::{AccountId, AccountState, Caller, Family, Realm, Refusal};
+use holdfast_accounts::{ImportAction, Outcome, RequestKey, RequestRecord};
+use holdfast_types::{AccountId, AccountState, Caller, Family, Realm, Refusal, RowKind};
 
-use super::{Damaged, account, array, bytes, identifier_kind, merge, message, open};
+use super::{Damaged, account, array, bytes, identifier_kind, merge, message};
 use crate::proto;
 
-const FAMILY: Family = Family::Request;
+const KIND: RowKind = RowKind::Request;
+const FAMILY: Family = KIND.family();
 
 /// The key of a request record.
 pub fn key(realm: &Realm, request: &RequestKey) -> Bytes {
@@ -80,11 +81,6 @@ pub fn decode(record: Bytes) -> Result<RequestRecord, Damaged> {
             },
         },
     })
-}
-
-/// Decodes a stored value.
-pub(super) fn read(value: &Bytes) -> Result<Versioned<RequestRecord>, Damaged> {
-    open(FAMILY, value, decode)
 }
 
 fn account_id(id: String) -> Result<AccountId, Damaged> {

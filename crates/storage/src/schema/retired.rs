@@ -1,14 +1,14 @@
 //! The secrets that an account no longer has. Key: that of its credentials, followed by `/r`.
 
 use bytes::Bytes;
-use holdfast_accounts::Versioned;
-use holdfast_types::{AccountId, Family, Realm, RetiredSecret};
+use holdfast_types::{AccountId, Family, Realm, RetiredSecret, RowKind};
 
-use super::{Damaged, array, bytes, credential, message, open};
+use super::{Damaged, array, bytes, credential, message};
 use crate::proto;
 
-const FAMILY: Family = Family::Credential;
-const SUFFIX: &[u8] = b"/r";
+const KIND: RowKind = RowKind::Retired;
+const FAMILY: Family = KIND.family();
+const SUFFIX: &[u8] = &KIND.suffix();
 
 /// The key of an account's retired secrets.
 pub fn key(realm: &Realm, account: &AccountId) -> Bytes {
@@ -36,11 +36,6 @@ pub fn decode(record: Bytes) -> Result<Vec<RetiredSecret>, Damaged> {
         })
     };
     row.secrets.into_iter().map(secret).collect()
-}
-
-/// Decodes a stored value.
-pub(super) fn read(value: &Bytes) -> Result<Versioned<Vec<RetiredSecret>>, Damaged> {
-    open(FAMILY, value, decode)
 }
 
 #[cfg(test)]

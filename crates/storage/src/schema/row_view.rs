@@ -5,21 +5,14 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 
 use bytes::Bytes;
-use holdfast_accounts::{
-    self as accounts, Claim, DueAction, DueKey, Remains, RequestKey, RequestRecord, RowKey, Versioned,
-};
+use holdfast_accounts::{self as accounts, RequestKey, Row, RowKey, Versioned};
 use holdfast_machine::State;
 use holdfast_markers::planted;
-use holdfast_types::{
-    Account, AccountId, CanonicalIdentifier, Credential, Family, LoginActivity, Realm, RetiredSecret,
-    VerificationCode,
-};
+use holdfast_types::{Account, AccountId, CanonicalIdentifier, Family, Realm};
 
 use super::account::Header;
 use super::creation::Creations;
-use super::{
-    account, activity, claim, credential, due, inhabited, key, merge, request, retired, verification,
-};
+use super::{account, claim, decode, inhabited, key, row};
 use crate::engine::{EngineError, View};
 
 /// One realm's rows in a snapshot. A request is evaluated on this view, and then its plan is
@@ -32,7 +25,7 @@ pub struct RowView {
     older_claims: Mutex<BTreeMap<Vec<u8>, Bytes>>,
     /// Whether the realm is known to have had an account.
     inhabited: Arc<AtomicBool>,
-    /// The keys of the rows that were read, if this view keeps them.
+    /// The keys that were computed, if this view keeps them.
     keys: Option<Mutex<Keys>>,
     /// What the view of a plan knows of the requests that created accounts.
     creations: Option<Creations>,
@@ -122,27 +115,61 @@ impl RowView {
         &self.realm.value
     }
 
-    /// The storage key of a row; for a claim, the one under the newest claim key.
+    /// The storage key of a row; for a claim, the one under the newest claim key. If this view keeps
+    /// keys, each is computed once.
     pub(super) fn key(&self, row: &RowKey) -> (Family, Bytes) {
-        let kept = self.keys.as_ref().and_then(|keys| {
-            let keys = keys.lock().unwrap_or_else(PoisonError::into_inner);
-            let kept = keys.iter().find(|(known, _)| known == row);
-            kept.map(|(_, key)| key.clone())
-        });
-        kept.unwrap_or_else(|| key(self.realm(), row))
+        let Some(keys) = &self.keys else {
+            return key(self.realm(), row);
+        };
+        let mut keys = keys.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some((_, kept)) = keys.iter().find(|(known, _)| known == row) {
+            return kept.clone();
+        }
+        let key = key(self.realm(), row);
+        keys.push((row.clone(), key.clone()));
+        key
     }
 
-    /// The storage key of a row to read. If this view keeps keys, the key is kept under `row`.
-    /// Otherwise `compute` makes it, and the row's name need not be copied.
-    fn key_to_read(&self, row: impl FnOnce() -> RowKey, compute: impl FnOnce(&Realm) -> Bytes) -> Bytes {
-        let Some(keys) = &self.keys else {
-            return compute(self.realm());
-        };
-        let row = row();
-        let (family, key) = self.key(&row);
-        let mut keys = keys.lock().unwrap_or_else(PoisonError::into_inner);
-        keys.push((row, (family, key.clone())));
-        key
+    /// Reads the row `name`, which has this storage key.
+    fn read(&self, name: &RowKey, key: &[u8]) -> Result<Option<Versioned<Row>>, EngineError> {
+        row::get(&*self.view, name.kind(), key, |record| decode(name, record))
+    }
+
+    /// Reads a claim under the newest claim key that has it.
+    fn read_claim(
+        &self,
+        name: &RowKey,
+        identifier: &CanonicalIdentifier,
+    ) -> Result<Option<Versioned<Row>>, EngineError> {
+        if let Some(claim) = self.read(name, &self.key(name).1)? {
+            return Ok(Some(claim));
+        }
+        for key in claim::older_keys(self.realm(), identifier) {
+            if let Some(claim) = self.read(name, &key)? {
+                let mut older = self.older_claims.lock().unwrap_or_else(PoisonError::into_inner);
+                older.insert(identifier.claim_bytes(), key);
+                return Ok(Some(claim));
+            }
+        }
+        Ok(None)
+    }
+
+    /// Reads the record of a request, which may be a part of the account that it created.
+    fn read_request(
+        &self,
+        name: &RowKey,
+        request: &RequestKey,
+    ) -> Result<Option<Versioned<Row>>, EngineError> {
+        let (_, key) = self.key(name);
+        // The account comes first: if the ID was used again, for another account of the bucket, the
+        // row is about that use.
+        if let Some(creations) = &self.creations
+            && let Some(account) = self.account_header(&request.home)?
+            && let Some(record) = creations.record(request, &key, account)?
+        {
+            return Ok(Some(record.map(Row::Request)));
+        }
+        self.read(name, &key)
     }
 
     /// What this view knows of the requests that created accounts, if it is that of a plan.
@@ -159,12 +186,18 @@ impl RowView {
         if let Some(account) = known {
             return Ok(account);
         }
-        let key = self.key_to_read(|| RowKey::Account(id.clone()), |realm| account::key(realm, id));
+        let key = match self.keys {
+            Some(_) => self.key(&RowKey::Account(id.clone())).1,
+            // Most reads come this way, which does not copy the id.
+            None => account::key(self.realm(), id),
+        };
         let value = match self.view.get(Family::Account, &key) {
             Err(EngineError::Damaged { .. }) if planted!("damage-taken-for-absence") => None,
             read => read?,
         };
-        let account = value.map(|value| account::read_header(&value)).transpose()?;
+        let account = value
+            .map(|value| account::read_header(&key, &value))
+            .transpose()?;
         if let Some(creations) = &self.creations {
             creations.remember(id, &account);
         }
@@ -186,10 +219,12 @@ impl RowView {
         let keys: Vec<Bytes> = ids.iter().map(|id| account::key(self.realm(), id)).collect();
         let keys: Vec<&[u8]> = keys.iter().map(|key| &key[..]).collect();
         let values = self.view.multi_get(Family::Account, &keys)?;
-        let read = |(id, value): (&AccountId, Option<Bytes>)| {
-            Ok(value.map(|value| account::read(id.clone(), &value)).transpose()?)
+        let read = |((id, key), value): ((&AccountId, &[u8]), Option<Bytes>)| {
+            Ok(value
+                .map(|value| account::read(id.clone(), key, &value))
+                .transpose()?)
         };
-        ids.iter().zip(values).map(read).collect()
+        ids.iter().zip(keys).zip(values).map(read).collect()
     }
 
     /// The key under which the claim was read, if that was an older claim key.
@@ -202,6 +237,15 @@ impl RowView {
 impl accounts::View for RowView {
     type Error = EngineError;
 
+    fn row(&self, name: &RowKey) -> Result<Option<Versioned<Row>>, EngineError> {
+        match name {
+            RowKey::Account(id) => Ok(self.account(id)?.map(|account| account.map(Row::Account))),
+            RowKey::Claim(identifier) => self.read_claim(name, identifier),
+            RowKey::Request(request) => self.read_request(name, request),
+            _ => self.read(name, &self.key(name).1),
+        }
+    }
+
     fn account(&self, id: &AccountId) -> Result<Option<Versioned<Account>>, EngineError> {
         let header = self.account_header(id)?;
         Ok(header
@@ -211,79 +255,6 @@ impl accounts::View for RowView {
 
     fn has_account(&self, id: &AccountId) -> Result<bool, EngineError> {
         Ok(self.account_header(id)?.is_some())
-    }
-
-    fn claim(&self, identifier: &CanonicalIdentifier) -> Result<Option<Versioned<Claim>>, EngineError> {
-        let newest = self.key_to_read(
-            || RowKey::Claim(identifier.clone()),
-            |realm| claim::key(realm, claim::newest(realm), identifier),
-        );
-        let older = claim::older_keys(self.realm(), identifier);
-        for (age, key) in std::iter::once(newest).chain(older).enumerate() {
-            if let Some(value) = self.view.get(Family::Claim, &key)? {
-                if age > 0 {
-                    let mut older = self.older_claims.lock().unwrap_or_else(PoisonError::into_inner);
-                    older.insert(identifier.claim_bytes(), key);
-                }
-                return Ok(Some(claim::read(&value)?));
-            }
-        }
-        Ok(None)
-    }
-
-    fn request(&self, key: &RequestKey) -> Result<Option<Versioned<RequestRecord>>, EngineError> {
-        let row = self.key_to_read(|| RowKey::Request(key.clone()), |realm| request::key(realm, key));
-        // The account comes first: if the ID was used again, for another account of the bucket, the
-        // row is about that use.
-        if let Some(creations) = &self.creations
-            && let Some(account) = self.account_header(&key.home)?
-            && let Some(record) = creations.record(key, &row, account)?
-        {
-            return Ok(Some(record));
-        }
-        let value = self.view.get(Family::Request, &row)?;
-        Ok(value.map(|value| request::read(&value)).transpose()?)
-    }
-
-    fn due(&self, key: &DueKey) -> Result<Option<Versioned<DueAction>>, EngineError> {
-        let value = self.view.get(Family::Due, &due::key(self.realm(), key))?;
-        Ok(value.map(|value| due::read(&value)).transpose()?)
-    }
-
-    fn credentials(&self, account: &AccountId) -> Result<Option<Versioned<Vec<Credential>>>, EngineError> {
-        let value = self
-            .view
-            .get(Family::Credential, &account::key(self.realm(), account))?;
-        Ok(value.map(|value| credential::read(&value)).transpose()?)
-    }
-
-    fn activity(&self, account: &AccountId) -> Result<Option<Versioned<LoginActivity>>, EngineError> {
-        let value = self
-            .view
-            .get(Family::Activity, &account::key(self.realm(), account))?;
-        Ok(value.map(|value| activity::read(&value)).transpose()?)
-    }
-
-    fn verification_codes(
-        &self,
-        account: &AccountId,
-    ) -> Result<Option<Versioned<Vec<VerificationCode>>>, EngineError> {
-        let key = verification::key(self.realm(), account);
-        let value = self.view.get(Family::Credential, &key)?;
-        Ok(value.map(|value| verification::read(&value)).transpose()?)
-    }
-
-    fn remains(&self, survivor: &AccountId) -> Result<Option<Versioned<Vec<Remains>>>, EngineError> {
-        let key = merge::key(self.realm(), survivor);
-        let value = self.view.get(Family::Credential, &key)?;
-        Ok(value.map(|value| merge::read(&value)).transpose()?)
-    }
-
-    fn retired(&self, account: &AccountId) -> Result<Option<Versioned<Vec<RetiredSecret>>>, EngineError> {
-        let value = self
-            .view
-            .get(Family::Credential, &retired::key(self.realm(), account))?;
-        Ok(value.map(|value| retired::read(&value)).transpose()?)
     }
 
     fn feature_level(&self) -> u32 {

@@ -11,16 +11,16 @@
 
 use bytes::{BufMut, Bytes, BytesMut};
 use holdfast_accounts::Versioned;
-use holdfast_machine::{Expect, Guard, Mutation, Write};
-use holdfast_types::{AccountId, Family, Realm, RealmNumber};
+use holdfast_machine::{Expect, Mutation, Write};
+use holdfast_types::{AccountId, Family, Realm, RealmNumber, RowKind};
 
-use super::{Damaged, account, bytes, get, indexed, message, put, realm};
+use super::{Damaged, SHARD, account, bytes, indexed, message, realm, row};
 use crate::engine::{EngineError, View};
 use crate::proto;
 
-const FAMILY: Family = Family::Meta;
-/// Shard 0, then the letter that marks sweeps.
-const PREFIX: [u8; 5] = [0, 0, 0, 0, b'x'];
+const KIND: RowKind = RowKind::Sweep;
+const FAMILY: Family = KIND.family();
+const PREFIX: [u8; 5] = KIND.prefix(SHARD);
 
 /// The maximum number of accounts that a step visits.
 const ACCOUNTS_MAX: usize = 256;
@@ -59,15 +59,12 @@ pub fn decode(record: Bytes) -> Result<AccountId, Damaged> {
 
 /// The last account visited. `None`: no account was visited yet, or no sweep is due.
 fn read(view: &dyn View, realm: RealmNumber) -> Result<Option<Versioned<AccountId>>, EngineError> {
-    get(view, FAMILY, &key(realm), decode)
+    row::get(view, KIND, &key(realm), decode)
 }
 
 /// The write that makes a sweep begin again.
 pub(super) fn restart(realm: RealmNumber) -> Write {
-    Write::Delete {
-        family: FAMILY,
-        key: key(realm),
-    }
+    row::delete(KIND, key(realm))
 }
 
 /// How much of the sweep is done, in percent. Accounts are visited in the order of their slots,
@@ -89,13 +86,12 @@ pub fn step(view: &dyn View, realm: &Versioned<Realm>) -> Result<Option<Step>, E
     let last = read(view, number)?;
     let mut step = Step {
         mutation: Mutation {
-            guards: vec![Guard {
-                family: FAMILY,
-                key: key(number),
-                expect: last
-                    .as_ref()
+            guards: vec![row::guard(
+                KIND,
+                key(number),
+                last.as_ref()
                     .map_or(Expect::Absent, |last| Expect::Stamp(last.stamp)),
-            }],
+            )],
             ..Mutation::default()
         },
         accounts: Vec::new(),
@@ -113,11 +109,11 @@ pub fn step(view: &dyn View, realm: &Versioned<Realm>) -> Result<Option<Step>, E
         }
         // The index rows change only together with the account or in a sweep, so the guards of the
         // account and of the sweep protect them, too.
-        step.mutation.guards.push(Guard {
-            family: Family::Account,
-            key: account::key(&realm.value, id),
-            expect: Expect::Stamp(found.stamp),
-        });
+        step.mutation.guards.push(row::guard(
+            RowKind::Account,
+            account::key(&realm.value, id),
+            Expect::Stamp(found.stamp),
+        ));
         step.accounts.push(id.clone());
         size += changes.writes.iter().map(size_of_write).sum::<usize>();
         step.mutation.writes.extend(changes.writes);
@@ -128,7 +124,7 @@ pub fn step(view: &dyn View, realm: &Versioned<Realm>) -> Result<Option<Step>, E
     match visited {
         Some(last) => {
             step.mutation.guards.push(realm::guard(realm));
-            let visited = put(FAMILY, key(number), encode(&last));
+            let visited = row::put(KIND, key(number), encode(&last));
             step.mutation.writes.push(visited);
         }
         None => finish(&mut step.mutation, realm),

@@ -1,16 +1,16 @@
 //! Verification codes. Key: that of the account's credentials, followed by `/v`.
 
 use bytes::Bytes;
-use holdfast_accounts::Versioned;
 use holdfast_types::{
-    AccountId, CodePurpose, Family, Millis, PendingIdentifier, Realm, Secret, VerificationCode,
+    AccountId, CodePurpose, Family, Millis, PendingIdentifier, Realm, RowKind, Secret, VerificationCode,
 };
 
-use super::{Damaged, array, bytes, credential, identifier_kind, message, open};
+use super::{Damaged, array, bytes, credential, identifier_kind, message};
 use crate::proto;
 
-const FAMILY: Family = Family::Credential;
-const SUFFIX: &[u8] = b"/v";
+const KIND: RowKind = RowKind::VerificationCodes;
+const FAMILY: Family = KIND.family();
+const SUFFIX: &[u8] = &KIND.suffix();
 
 /// The key of an account's verification codes.
 pub fn key(realm: &Realm, account: &AccountId) -> Bytes {
@@ -81,11 +81,6 @@ fn pending_from_proto(pending: proto::PendingIdentifier) -> Result<PendingIdenti
         value: pending.value,
         replaces: replaces.transpose()?,
     })
-}
-
-/// Decodes a stored value.
-pub(super) fn read(value: &Bytes) -> Result<Versioned<Vec<VerificationCode>>, Damaged> {
-    open(FAMILY, value, decode)
 }
 
 #[cfg(test)]

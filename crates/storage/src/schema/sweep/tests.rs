@@ -106,7 +106,7 @@ impl Replica {
     fn rows(&self) -> usize {
         let all = std::ops::Bound::Unbounded;
         self.view()
-            .scan(index::FAMILY, all, all, Direction::Forward)
+            .scan(Family::Search, all, all, Direction::Forward)
             .count()
     }
 

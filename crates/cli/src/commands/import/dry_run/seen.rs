@@ -5,11 +5,8 @@ use std::collections::{BTreeMap, HashMap, HashSet};
 use std::hash::{BuildHasher, RandomState};
 
 use holdfast_accounts::normalize::NORMALIZER_VERSION;
-use holdfast_accounts::{
-    Claim, ClaimState, DueAction, DueKey, Plan, Remains, RequestKey, RequestRecord, Row, RowKey, Versioned,
-    View,
-};
-use holdfast_types::{Account, AccountId, CanonicalIdentifier, Identifier, LoginActivity, Millis, Stamp};
+use holdfast_accounts::{Claim, ClaimState, Plan, Row, RowKey, Versioned, View};
+use holdfast_types::{Account, AccountId, CanonicalIdentifier, Identifier, Millis, Stamp};
 
 /// The accounts and identifiers that were checked so far. Only their hashes are kept, because the
 /// input may be very large.
@@ -70,15 +67,20 @@ impl Seen {
 impl View for Seen {
     type Error = String;
 
-    fn account(&self, id: &AccountId) -> Result<Option<Versioned<Account>>, String> {
-        let others = self.others.borrow();
-        Ok(others.get(id).map(|account| Versioned {
-            value: account.clone(),
-            stamp: Stamp::default(),
-        }))
+    fn row(&self, key: &RowKey) -> Result<Option<Versioned<Row>>, String> {
+        let row = match key {
+            RowKey::Account(id) => self.others.borrow().get(id).cloned().map(Row::Account),
+            RowKey::Claim(identifier) => self.claim_of_another(identifier)?.map(Row::Claim),
+            _ => None,
+        };
+        let stamp = Stamp::default();
+        Ok(row.map(|value| Versioned { value, stamp }))
     }
+}
 
-    fn claim(&self, identifier: &CanonicalIdentifier) -> Result<Option<Versioned<Claim>>, String> {
+impl Seen {
+    /// The claim on an identifier that an earlier account has.
+    fn claim_of_another(&self, identifier: &CanonicalIdentifier) -> Result<Option<Claim>, String> {
         let claim = self.hasher.hash_one(identifier.claim_bytes());
         let owner = self.owners.get(&claim);
         let Some(owner) = owner.filter(|owner| owner.account != self.current) else {
@@ -90,46 +92,12 @@ impl View for Seen {
             let account = account_with(other.clone(), identifier);
             self.others.borrow_mut().insert(other.clone(), account);
         }
-        let value = Claim {
+        Ok(Some(Claim {
             owner: other,
             state: ClaimState::Held {
                 verified: owner.verified,
             },
-        };
-        Ok(Some(Versioned {
-            value,
-            stamp: Stamp::default(),
         }))
-    }
-
-    fn request(&self, _: &RequestKey) -> Result<Option<Versioned<RequestRecord>>, String> {
-        Ok(None)
-    }
-
-    fn due(&self, _: &DueKey) -> Result<Option<Versioned<DueAction>>, String> {
-        Ok(None)
-    }
-
-    fn credentials(
-        &self,
-        _: &AccountId,
-    ) -> Result<Option<Versioned<Vec<holdfast_types::Credential>>>, String> {
-        Ok(None)
-    }
-
-    fn activity(&self, _: &AccountId) -> Result<Option<Versioned<LoginActivity>>, String> {
-        Ok(None)
-    }
-
-    fn verification_codes(
-        &self,
-        _: &AccountId,
-    ) -> Result<Option<Versioned<Vec<holdfast_types::VerificationCode>>>, String> {
-        Ok(None)
-    }
-
-    fn remains(&self, _: &AccountId) -> Result<Option<Versioned<Vec<Remains>>>, String> {
-        Ok(None)
     }
 }
 

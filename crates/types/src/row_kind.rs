@@ -1,0 +1,316 @@
+//! Every kind of row that a node stores, in one table. It says where the rows of a kind are, what
+//! they belong to, and how sensitive they are. All crates build their keys from this table, and a
+//! test checks that no two kinds can have the same key.
+//!
+//! The rest of a key and the record are defined beside the code that uses them: in
+//! `storage/src/schema` for the replicated state, and in `consensus` for Raft. Numbers in keys are
+//! big-endian with a fixed width, so keys sort like their parts.
+
+use crate::{Family, ShardId};
+
+/// The length of a prefix: a shard and a letter.
+const PREFIX_BYTES: usize = 5;
+/// The part of an account's key before its id: placement, slot and realm.
+const ACCOUNT_HEAD_BYTES: usize = 8;
+/// Ends an account id in a key. No id contains it.
+const SEPARATOR: u8 = b'/';
+
+/// What tells the keys of a kind from the others in its family. The letters are stored, and must
+/// never change.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum KeyForm {
+    /// The family has no other kind.
+    Any,
+    /// A shard and this letter are the whole key.
+    Single(u8),
+    /// A shard and this letter, then more.
+    Prefix(u8),
+    /// The key of an account.
+    OfAccount,
+    /// The key of an account, `/` and this letter, perhaps with more.
+    Suffix(u8),
+}
+
+/// What a row belongs to.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Owner {
+    /// One account.
+    Account,
+    /// One realm, but no single account.
+    Realm,
+    /// The replicated state, but no single realm.
+    Cluster,
+    /// This node. Snapshots and backups do not contain the row.
+    Node,
+}
+
+/// How sensitive some bytes are. Each level may also contain what the lower ones do.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Content {
+    /// Ids, times, counts, rules and keyed hashes.
+    Plain,
+    /// Data about a person, or free text that may be.
+    Personal,
+    /// Key material, or data that helps to log in to an account.
+    Secret,
+}
+
+/// A line of the table.
+struct Shape {
+    family: Family,
+    form: KeyForm,
+    owner: Owner,
+    key: Content,
+    record: Content,
+}
+
+macro_rules! row_kinds {
+    ($($(#[$doc:meta])* $kind:ident: $family:ident, $form:expr, $owner:ident, $key:ident, $record:ident;)*) => {
+        /// A kind of row. Each one's text ends with the parts of its key.
+        #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
+        pub enum RowKind {
+            $($(#[$doc])* $kind,)*
+        }
+
+        impl RowKind {
+            /// Every kind.
+            pub const ALL: &[RowKind] = &[$(RowKind::$kind),*];
+
+            const fn shape(self) -> Shape {
+                use KeyForm::*;
+                match self {
+                    $(RowKind::$kind => Shape {
+                        family: Family::$family,
+                        form: $form,
+                        owner: Owner::$owner,
+                        key: Content::$key,
+                        record: Content::$record,
+                    },)*
+                }
+            }
+        }
+    };
+}
+
+// Kind: family, form of the key, owner, content of the key, content of the record.
+row_kinds! {
+    /// An account, or its tombstone. Placement, slot, realm, account id.
+    Account: Account, Any, Account, Plain, Personal;
+    /// The credentials of an account. The account's key.
+    Credentials: Credential, OfAccount, Account, Plain, Secret;
+    /// The verification codes of an account. The account's key, suffix.
+    VerificationCodes: Credential, Suffix(b'v'), Account, Plain, Secret;
+    /// The secrets that an account no longer has. The account's key, suffix.
+    Retired: Credential, Suffix(b'r'), Account, Plain, Secret;
+    /// The data with which merges can be undone. The survivor's key, suffix.
+    Remains: Credential, Suffix(b'm'), Account, Plain, Secret;
+    /// An account as a legal hold keeps it. The account's key, suffix, revision.
+    Held: Credential, Suffix(b'h'), Account, Plain, Personal;
+    /// The last logins to an account. The account's key.
+    Activity: Activity, Any, Account, Plain, Personal;
+    /// The owner of an identifier or a passkey. Placement, slot, realm, namespace, key id, HMAC.
+    Claim: Claim, Any, Account, Plain, Personal;
+    /// The outcome of a request. Bucket, request id, realm, the caller's hash.
+    Request: Request, Any, Account, Plain, Plain;
+    /// A deadline. Bucket, deadline, realm, account id, action.
+    Due: Due, Any, Account, Plain, Plain;
+    /// A change of an account, with its actor and reason. Shard, log index, sequence.
+    Change: Change, Any, Account, Plain, Personal;
+
+    /// An entry of a search index. Prefix, realm, field, state, value, account id.
+    Index: Search, Prefix(b'i'), Account, Personal, Plain;
+    /// The list of an account's index entries. Prefix, realm, account id.
+    Indexed: Search, Prefix(b'a'), Account, Plain, Personal;
+    /// A part of the audit log. Prefix, kind of call, time, node id.
+    Audit: Audit, Prefix(b'u'), Cluster, Plain, Personal;
+
+    /// The rules and keys of a realm. Prefix, realm.
+    Realm: Meta, Prefix(b'r'), Realm, Plain, Secret;
+    /// The mark of a realm that has had an account. Prefix, realm.
+    Inhabited: Meta, Prefix(b'a'), Realm, Plain, Plain;
+    /// The progress of an import. Prefix, realm, import id, the caller's hash.
+    Import: Meta, Prefix(b'i'), Realm, Plain, Plain;
+    /// How far the search indexes have been built. Prefix, realm.
+    Sweep: Meta, Prefix(b'x'), Realm, Plain, Plain;
+    /// How far older passkeys have been given claims. Prefix.
+    PasskeySweep: Meta, Single(b'p'), Cluster, Plain, Plain;
+    /// A node id that was used. Prefix, node id.
+    Member: Meta, Prefix(b'n'), Cluster, Plain, Plain;
+    /// The newest backup. Prefix.
+    Backup: Meta, Single(b'b'), Cluster, Plain, Plain;
+    /// The feature level that the cluster was created with. Prefix.
+    Founding: Meta, Single(b'f'), Cluster, Plain, Plain;
+    /// The roles of callers, and revoked certificates. Prefix.
+    Access: Meta, Single(b'w'), Cluster, Plain, Plain;
+    /// The state machine's clock, epoch, floors and feature level. Prefix.
+    State: Meta, Single(b's'), Cluster, Plain, Plain;
+    /// The id of the last applied log entry. Prefix.
+    Applied: Meta, Single(b'a'), Cluster, Plain, Plain;
+    /// The membership as of that entry. Prefix.
+    Membership: Meta, Single(b'm'), Cluster, Plain, Plain;
+
+    /// An entry of Raft's log, which may contain any row. Shard, log index.
+    LogEntry: RaftLog, Any, Node, Plain, Secret;
+    /// Raft's vote. Prefix.
+    Vote: RaftMeta, Single(b'v'), Node, Plain, Plain;
+    /// The id of the last purged log entry. Prefix.
+    Purged: RaftMeta, Single(b'p'), Node, Plain, Plain;
+    /// The snapshot that is being installed. Prefix.
+    Installing: RaftMeta, Single(b'i'), Node, Plain, Plain;
+    /// A row of a snapshot that is not installed yet. Prefix, the row's family and key.
+    Staged: RaftMeta, Prefix(b's'), Node, Personal, Secret;
+    /// The last committed index that a member certainly has. Prefix, node id.
+    HeldLog: RaftMeta, Prefix(b'k'), Node, Plain, Plain;
+    /// A log index after which a voter had another state. Prefix, node id.
+    Dispute: RaftMeta, Prefix(b'x'), Node, Plain, Plain;
+    /// The identity of the data directory. Prefix.
+    Identity: RaftMeta, Single(b'n'), Node, Plain, Plain;
+    /// The data directory that another node first came with. Prefix, node id.
+    PeerDirectory: RaftMeta, Prefix(b'd'), Node, Plain, Plain;
+    /// The data directory of a founder. Prefix, node id.
+    Founder: RaftMeta, Prefix(b'f'), Node, Plain, Plain;
+}
+
+impl RowKind {
+    /// The family that has these rows.
+    pub const fn family(self) -> Family {
+        self.shape().family
+    }
+
+    /// What a row belongs to.
+    pub const fn owner(self) -> Owner {
+        self.shape().owner
+    }
+
+    /// How sensitive the key of a row is.
+    pub const fn key_content(self) -> Content {
+        self.shape().key
+    }
+
+    /// How sensitive the record of a row is.
+    pub const fn record_content(self) -> Content {
+        self.shape().record
+    }
+
+    /// The first bytes of the keys in this shard: the shard and the kind's letter.
+    ///
+    /// # Panics
+    /// If the kind has no prefix. In a constant, that is a compile error.
+    pub const fn prefix(self, shard: ShardId) -> [u8; PREFIX_BYTES] {
+        let (KeyForm::Single(letter) | KeyForm::Prefix(letter)) = self.shape().form else {
+            panic!("this kind of row has no prefix");
+        };
+        let [a, b, c, d] = shard.0.to_be_bytes();
+        [a, b, c, d, letter]
+    }
+
+    /// The first key after all that begin with the [prefix](Self::prefix).
+    pub const fn prefix_end(self, shard: ShardId) -> [u8; PREFIX_BYTES] {
+        let [a, b, c, d, letter] = self.prefix(shard);
+        [a, b, c, d, letter + 1]
+    }
+
+    /// The bytes that follow the key of the account.
+    ///
+    /// # Panics
+    /// If the kind has no suffix. In a constant, that is a compile error.
+    pub const fn suffix(self) -> [u8; 2] {
+        let KeyForm::Suffix(letter) = self.shape().form else {
+            panic!("this kind of row has no suffix");
+        };
+        [SEPARATOR, letter]
+    }
+
+    /// Whether a key in the kind's family belongs to this kind.
+    pub fn has_key(self, key: &[u8]) -> bool {
+        let after_id = || {
+            let id = key.get(ACCOUNT_HEAD_BYTES..)?;
+            Some(&id[id.iter().position(|byte| *byte == SEPARATOR)?..])
+        };
+        match self.shape().form {
+            KeyForm::Any => true,
+            KeyForm::Single(letter) => key.len() == PREFIX_BYTES && key[PREFIX_BYTES - 1] == letter,
+            KeyForm::Prefix(letter) => key.len() > PREFIX_BYTES && key[PREFIX_BYTES - 1] == letter,
+            KeyForm::OfAccount => after_id().is_none(),
+            KeyForm::Suffix(letter) => after_id().is_some_and(|rest| rest.get(1) == Some(&letter)),
+        }
+    }
+
+    /// The kinds of a family.
+    pub fn in_family(family: Family) -> impl Iterator<Item = RowKind> {
+        let all = RowKind::ALL.iter().copied();
+        all.filter(move |kind| kind.family() == family)
+    }
+
+    /// Whether a family may have keys that must not appear in logs.
+    pub fn hides_keys_of(family: Family) -> bool {
+        RowKind::in_family(family).any(|kind| kind.key_content() > Content::Plain)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::KeyForm::*;
+    use super::*;
+
+    /// Whether no key of one form is a key of the other, or lies in a scan of the other's prefix.
+    fn are_apart(one: KeyForm, other: KeyForm) -> bool {
+        match (one, other) {
+            (Single(one) | Prefix(one), Single(other) | Prefix(other)) => one != other,
+            (Suffix(one), Suffix(other)) => one != other,
+            (OfAccount, Suffix(_)) | (Suffix(_), OfAccount) => true,
+            _ => false,
+        }
+    }
+
+    /// A key of this kind. The realm in an account's key is 47, which is also the byte for `/`.
+    fn example(kind: RowKind) -> Vec<u8> {
+        let account = &b"\0\0\0\0\0\0\0/ann"[..];
+        match kind.shape().form {
+            Any | OfAccount => account.to_vec(),
+            Single(_) => kind.prefix(ShardId(0)).to_vec(),
+            Prefix(_) => [&kind.prefix(ShardId(0))[..], &[0]].concat(),
+            Suffix(_) => [account, &kind.suffix()].concat(),
+        }
+    }
+
+    #[test]
+    fn no_two_kinds_collide() {
+        let mut sharing = Vec::new();
+        for one in RowKind::ALL {
+            for other in RowKind::in_family(one.family()).filter(|other| other > one) {
+                if !are_apart(one.shape().form, other.shape().form) {
+                    sharing.push((*one, other));
+                }
+            }
+        }
+        // These two have shared a letter since 0.1.0. Their keys differ in length, and no code
+        // scans their prefix. Do not add to this list.
+        assert_eq!(sharing, [(RowKind::Inhabited, RowKind::Applied)]);
+    }
+
+    #[test]
+    fn a_key_belongs_to_one_kind() {
+        for kind in RowKind::ALL {
+            let key = example(*kind);
+            let kinds = RowKind::in_family(kind.family()).filter(|kind| kind.has_key(&key));
+            assert_eq!(kinds.collect::<Vec<_>>(), [*kind]);
+        }
+    }
+
+    #[test]
+    fn snapshots_have_all_rows_but_those_of_the_node() {
+        for kind in RowKind::ALL {
+            let is_replicated = Family::STATE.contains(&kind.family());
+            assert_eq!(is_replicated, kind.owner() != Owner::Node, "{kind:?}");
+        }
+    }
+
+    #[test]
+    fn search_keys_are_hidden_also_while_they_are_staged() {
+        let hidden = Family::ALL
+            .into_iter()
+            .filter(|family| RowKind::hides_keys_of(*family));
+        assert_eq!(hidden.collect::<Vec<_>>(), [Family::Search, Family::RaftMeta]);
+    }
+}
