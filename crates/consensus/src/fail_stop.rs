@@ -18,7 +18,7 @@ use holdfast_storage::engine::{
 };
 use holdfast_types::Family;
 
-use crate::FatalSink;
+use crate::fatal::FatalSink;
 
 /// The engine that all modules of a node share.
 pub struct FailStop {

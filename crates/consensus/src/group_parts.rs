@@ -4,8 +4,8 @@ use std::sync::Arc;
 
 use tokio::sync::watch;
 
-use crate::log_store::LogStore;
-use crate::peers::Peers;
+use crate::log::store::LogStore;
+use crate::network::peers::Peers;
 use crate::type_config::Raft;
 
 /// The shared parts. The failures that must stop the node go to [`Peers::fatal`].

@@ -35,84 +35,51 @@
 //! | `runtime` | the seam at which the simulator replaces tokio |
 //! | `trace` | finds a request in the logs of all members |
 
-mod applied_log;
 mod apply;
-mod backoff_reset;
-mod barrier;
-mod catch_up;
-mod change_count;
-mod codec;
-mod commit_notices;
 mod config;
-mod convert;
-mod doubts;
-mod entry;
+mod disk;
 mod error;
 mod fail_stop;
 mod fatal;
-mod flushes;
 mod group;
 mod group_parts;
-mod half_done;
-mod hot_rows;
-mod identity;
-mod keys;
-mod leader_rounds;
-mod log_store;
-mod log_writer;
-mod maintenance;
-mod membership;
+mod log;
+mod members;
 mod metric_definitions;
 mod network;
-mod new_cluster;
-mod peer_service;
-mod peers;
-mod quorum;
-mod recent_digests;
-mod recovery;
-mod rehearsal;
-mod replay;
-mod request_stream;
+mod reads;
 mod restore;
-mod rollback_guard;
 mod runtime;
 mod snapshot;
-mod snapshot_deliveries;
-mod snapshot_stream;
-mod snapshot_turns;
-mod stand_ins;
-mod start;
-mod state_export;
 mod status;
-mod suspicion;
 mod trace;
 mod type_config;
 
 #[cfg(any(test, feature = "testing"))]
 pub mod testing;
 
-pub use applied_log::{AppliedLog, LogPart};
-pub use catch_up::CatchUp;
+pub use apply::catch_up::CatchUp;
+pub use apply::recent_digests::StateDigest;
+pub use apply::suspicion::Disputes;
 pub use config::{ConsensusConfig, Directory, PeerAddresses, PeerTls};
 pub use error::{
     BarrierError, FlushError, InitializeError, MembershipError, ProposeError, StartError, Timeout,
 };
 pub use fail_stop::FailStop;
 pub use fatal::FatalSink;
+pub use group::peer_service::PeerService;
 pub use group::{Group, NotRehearsed, PeerServer};
-pub use log_writer::LogWriter;
+pub use log::writer::LogWriter;
 pub use metric_definitions::describe_metrics;
-pub use new_cluster::NewCluster;
-pub use peer_service::PeerService;
-pub use recent_digests::StateDigest;
-pub use recovery::{FormerMember, Survivor, found_from_survivor};
-pub use replay::{Moment, Replay, ReplayError, Replayed};
-pub use restore::{Restoration, RestoreError, Restored};
-pub use state_export::{DamagedChunk, RowsSummary, StateChecks, StateExport};
+pub use restore::applied_log::{AppliedLog, LogPart};
+pub use restore::from_backup::{Restoration, RestoreError, Restored};
+pub use restore::new_cluster::NewCluster;
+pub use restore::recovery::{FormerMember, Survivor, found_from_survivor};
+pub use restore::replay::{Moment, Replay, ReplayError, Replayed};
+pub use restore::state_export::{DamagedChunk, RowsSummary, StateChecks, StateExport};
 pub use status::{
     Committed, GroupStatus, Leadership, LogPosition, MemberRole, MemberStatus, ReadPoint, Role,
     SnapshotStatus, SnapshotStep,
 };
-pub use suspicion::Disputes;
 pub use trace::traced;
 pub use type_config::EncodedCommand;

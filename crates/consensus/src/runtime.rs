@@ -28,7 +28,7 @@ use pin_project_lite::pin_project;
 use tokio::sync as tokio_sync;
 use tracing::Instrument;
 
-use crate::FatalSink;
+use crate::fatal::FatalSink;
 
 tokio::task_local! {
     /// Receives a report if the current task panics.

@@ -3,7 +3,7 @@
 use holdfast_types::NodeId;
 use serde::Serialize;
 
-use crate::PeerAddresses;
+use crate::config::PeerAddresses;
 use crate::type_config::LogId;
 
 /// The current leader, as far as this node knows.

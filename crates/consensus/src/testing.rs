@@ -8,10 +8,10 @@ use holdfast_types::ShardId;
 use openraft::StorageError;
 use openraft::testing::log::{StoreBuilder, Suite};
 
-use crate::FatalSink;
 use crate::apply::StateMachine;
-use crate::log_store::LogStore;
-use crate::log_writer::LogWriter;
+use crate::fatal::FatalSink;
+use crate::log::store::LogStore;
+use crate::log::writer::LogWriter;
 use crate::type_config::TypeConfig;
 
 struct Builder<F>(F);

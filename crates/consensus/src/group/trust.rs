@@ -11,11 +11,13 @@ use tokio::time::Instant;
 use tonic::Code;
 
 use super::Group;
-use crate::peers::Purpose;
-use crate::rehearsal::{Rehearsal, RehearsalError};
+use crate::apply::recent_digests::StateDigest;
+use crate::apply::rehearsal::{Rehearsal, RehearsalError};
+use crate::apply::suspicion::Disputes;
+use crate::disk::entry;
+use crate::error::Timeout;
+use crate::network::peers::Purpose;
 use crate::runtime::{timeout, timeout_at};
-use crate::suspicion::Disputes;
-use crate::{StateDigest, Timeout, entry};
 
 /// Number of bytes of entries that are read at a time.
 const READ_BYTES: usize = 1 << 20;

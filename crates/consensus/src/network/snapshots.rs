@@ -18,12 +18,15 @@ use tokio::time::Instant;
 use tonic::{Code, Response, Status};
 
 use super::{Network, RpcError};
-use crate::peers::{Peers, Purpose};
+use crate::apply::suspicion;
+use crate::config::PeerAddresses;
+use crate::disk::codec;
+use crate::network::convert;
+use crate::network::peers::{Peers, Purpose};
 use crate::runtime::{lock, timeout};
+use crate::snapshot::stream::{Chunks, bytes_of};
 use crate::snapshot::{SnapshotData, Walk};
-use crate::snapshot_stream::{Chunks, bytes_of};
 use crate::type_config::{LeaderTerm, SnapshotMeta, TypeConfig, Vote};
-use crate::{PeerAddresses, codec, convert, suspicion};
 
 /// How often the progress of a snapshot is checked.
 const LOOK: Duration = Duration::from_secs(1);

@@ -1,0 +1,101 @@
+//! Knows whether another member has confirmed this replica's state.
+//!
+//! A sequenced entry takes effect only on the state that its leader had. A replica *skips* it
+//! otherwise. Nearly always all replicas do, because the leader has lost an earlier entry. But a
+//! damaged replica skips entries that the others apply, and so lacks acknowledged writes.
+//!
+//! So the state is in doubt after it has skipped an entry of another node. It is also in doubt
+//! after a start, because the last process may have ended in doubt. The doubt ends as soon as
+//! another member is known to have the same state: its entry takes effect here, or it reports the
+//! same digest.
+
+use tokio::sync::{Notify, watch};
+
+use crate::apply::catch_up::Waiting;
+
+/// Each is the index after a log entry, or 0 for none.
+#[derive(Debug, Default, Clone, Copy)]
+struct Marks {
+    started: u64,
+    doubted: u64,
+    confirmed: u64,
+}
+
+/// The doubts about the state of this replica.
+#[derive(Debug, Default)]
+pub(crate) struct Doubts {
+    marks: watch::Sender<Marks>,
+    /// Notified when there is a reason to compare this replica with the others.
+    pub(crate) compare: Notify,
+}
+
+impl Doubts {
+    /// Notes that this process began with the state after the entry at `index`.
+    pub(crate) fn start_at(&self, index: u64) {
+        self.marks.send_modify(|marks| marks.started = index + 1);
+    }
+
+    /// Whether another member has had the state that this process began with. That is known at
+    /// feature level 1 as well, where a start raises no doubt.
+    pub(crate) fn is_start_confirmed(&self) -> bool {
+        let marks = *self.marks.borrow();
+        marks.confirmed >= marks.started
+    }
+
+    /// Puts the state after the entry at `index` in doubt.
+    pub(crate) fn raise(&self, index: u64) {
+        self.marks
+            .send_modify(|marks| marks.doubted = marks.doubted.max(index + 1));
+    }
+
+    /// Notes that another member had the same state after the entry at `index`. Digests are
+    /// chained, so that confirms all earlier states, too.
+    pub(crate) fn confirm(&self, index: u64) {
+        self.marks.send_if_modified(|marks| {
+            let is_awaited = marks.confirmed < marks.doubted;
+            marks.confirmed = marks.confirmed.max(index + 1);
+            is_awaited
+        });
+    }
+
+    pub(crate) fn are_settled(&self) -> bool {
+        let marks = *self.marks.borrow();
+        marks.confirmed >= marks.doubted
+    }
+
+    /// Waits until the present doubts have ended. Later ones do not prolong the wait.
+    pub(crate) async fn settled(&self) {
+        let Marks {
+            doubted, confirmed, ..
+        } = *self.marks.borrow();
+        if confirmed < doubted {
+            let _waiting = Waiting::begin();
+            let mut marks = self.marks.subscribe();
+            // The sender is in `self`, so waiting cannot fail.
+            drop(marks.wait_for(|marks| marks.confirmed >= doubted).await);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use futures::FutureExt;
+
+    use super::*;
+
+    #[test]
+    fn only_a_state_that_includes_the_doubted_entry_ends_the_doubt() {
+        let doubts = Doubts::default();
+        assert!(doubts.are_settled());
+        doubts.raise(7);
+        let mut reader = doubts.settled().boxed();
+        doubts.confirm(6);
+        assert!(!doubts.are_settled() && (&mut reader).now_or_never().is_none());
+        doubts.raise(9);
+        doubts.confirm(7);
+        assert!(reader.now_or_never().is_some(), "it began before entry 9");
+        assert!(!doubts.are_settled());
+        doubts.confirm(10);
+        assert!(doubts.are_settled());
+    }
+}

@@ -1,0 +1,997 @@
+//! Applies committed entries by the rules of `holdfast_machine`, in one atomic batch after the
+//! other.
+//!
+//! A batch holds the rows of many commands, the machine's own [`State`], the last applied log id
+//! and, if it changed, the membership. So a crash never leaves one without the others. A batch is
+//! written only after the *log* writes of its entries ([`LogStore::wait_written`]). Both are in one
+//! write-ahead log, so whatever part of it survives a crash, the state is never ahead of the log.
+//! Replies are sent only after the batch is written.
+//!
+//! An entry that cannot be applied stops the node. Another replica may have applied it, so
+//! continuing could make the replicas diverge.
+
+pub(crate) mod catch_up;
+pub(crate) mod doubts;
+pub(crate) mod hot_rows;
+pub(crate) mod recent_digests;
+pub(crate) mod rehearsal;
+pub(crate) mod suspicion;
+
+use std::io;
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, RwLock};
+use std::time::Instant;
+
+use futures::{Stream, StreamExt};
+use holdfast_machine::{
+    ApplyError, Body, Command, FEATURE_LEVEL, Guard, Reply, Sequenced, State, Tables, layout,
+};
+use holdfast_markers::{crash_point, planted, reached};
+use holdfast_metrics::handle;
+use holdfast_storage::command;
+use holdfast_storage::engine::{Batch, Engine, EngineError, Stall, Usage, View};
+use holdfast_storage::overlay::{InOrder, Staged};
+use holdfast_types::{Family, Millis, ShardId};
+use openraft::OptionalSend;
+use openraft::storage::{ApplyResponder, EntryResponder, RaftStateMachine, Snapshot};
+use tokio::sync::watch;
+
+use crate::apply::catch_up::Waiting;
+use crate::apply::doubts::Doubts;
+use crate::apply::hot_rows::{HotRows, HotView};
+use crate::apply::recent_digests::{RecentDigests, StateDigest};
+use crate::apply::suspicion::Suspicion;
+use crate::disk::codec::{self, Installing};
+use crate::disk::keys;
+use crate::fatal::FatalSink;
+use crate::log::change_count::ChangeCount;
+use crate::log::store::LogStore;
+use crate::log::writer::writes_flow;
+use crate::metric_definitions::{APPLY_SECONDS, RAFT_APPLIED_INDEX, RAFT_SNAPSHOTS_INSTALLED_TOTAL};
+use crate::runtime::lock;
+use crate::snapshot::{self, SnapshotBuilder, SnapshotData, Walk};
+use crate::trace;
+use crate::type_config::{
+    ApplyReply, LogEntry, LogId, Membership, Payload, SnapshotMeta, StoredMembership, TypeConfig,
+};
+
+/// Maximum number of entries and bytes in one batch.
+const BATCH_ENTRIES_MAX: usize = 256;
+const BATCH_BYTES_MAX: usize = 1 << 20;
+
+/// The applied state, for all its readers.
+pub(crate) struct Applied {
+    engine: Arc<dyn Engine>,
+    shard: ShardId,
+    /// The last applied index, plus one; 0 before the first.
+    next_index: watch::Sender<u64>,
+    state: RwLock<State>,
+    view: RwLock<SharedView>,
+    hot: Arc<HotRows>,
+    /// The digests that the state had after recent entries.
+    digests: Mutex<RecentDigests>,
+    /// Digests from the last rehearsal. One suspect may have the entries that the other lacks.
+    rehearsed: Mutex<Vec<StateDigest>>,
+    changes: Mutex<ChangeCount>,
+    /// The last entry that a flush covers.
+    flushed: Mutex<Option<LogId>>,
+    pub(crate) doubts: Doubts,
+    pub(crate) suspicion: Suspicion,
+    /// Progress of the snapshot that this node is receiving or installing.
+    pub(crate) incoming: snapshot::Progress,
+}
+
+/// A view and the index of the last entry that it includes.
+#[derive(Clone)]
+struct Picture {
+    view: Arc<dyn View>,
+    /// Read from the view on first use.
+    index: Arc<OnceLock<u64>>,
+}
+
+/// The view of the state that readers share.
+#[derive(Default)]
+struct SharedView {
+    /// The current view, until something else is applied. Readers share it, because opening a view
+    /// of the engine costs more than most reads.
+    last: Option<Picture>,
+    /// True while a snapshot is being installed. Until it is complete, readers get the state before
+    /// it.
+    frozen: bool,
+    /// Grows with each write that readers can see. A new view gets this number, by which
+    /// [`HotRows`] knows the rows that are valid for the view.
+    generation: u64,
+}
+
+impl Applied {
+    /// A consistent view of the applied state.
+    pub(crate) fn view(&self) -> Arc<dyn View> {
+        self.picture().view
+    }
+
+    /// A consistent view of the applied state, and the index of the last entry that it includes.
+    /// The view includes all entries up to this index, and none after it.
+    ///
+    /// The index is read from the view itself. An index that is read separately
+    /// ([`Applied::next_index`]) may be older, because a batch becomes visible a moment before its
+    /// index is published.
+    pub(crate) fn view_at(&self) -> Result<(Arc<dyn View>, u64), EngineError> {
+        let Picture { view, index } = self.picture();
+        if let Some(index) = index.get() {
+            return Ok((view, *index));
+        }
+        let applied = view.get(Family::Meta, &keys::applied(self.shard))?;
+        let applied = applied.map(|bytes| codec::decode::<LogId>(&bytes)).transpose();
+        let applied = applied.map_err(|error| EngineError::Damaged {
+            message: error.to_string(),
+        })?;
+        let read = applied.map_or(0, |id| id.index);
+        Ok((view, *index.get_or_init(|| read)))
+    }
+
+    fn picture(&self) -> Picture {
+        if let Some(picture) = &self.read_view().last {
+            return picture.clone();
+        }
+        // Locked while the view is taken. So the view is at least as new as the write that removed
+        // the previous one, and no install can begin in between.
+        let mut shared = self.lock_view();
+        let generation = shared.generation;
+        let picture = shared.last.get_or_insert_with(|| self.take_view(generation));
+        picture.clone()
+    }
+
+    /// Sizes of the stored data and the free disk space; empty if the engine cannot tell.
+    pub(crate) fn usage(&self) -> Usage {
+        self.engine.usage().unwrap_or_default()
+    }
+
+    /// Flushes the memory tables, which include everything up to `snapshot`.
+    pub(crate) async fn flush(&self, snapshot: Option<LogId>) -> Result<(), EngineError> {
+        crash_point!("snapshot.not-flushed").await;
+        self.engine.flush().await?;
+        crash_point!("snapshot.flushed").await;
+        self.note_flushed(snapshot);
+        Ok(())
+    }
+
+    /// The last entry that a flush covers.
+    pub(crate) fn flushed(&self) -> Option<LogId> {
+        *lock(&self.flushed)
+    }
+
+    fn note_flushed(&self, last: Option<LogId>) {
+        let mut flushed = lock(&self.flushed);
+        *flushed = last.max(*flushed);
+    }
+
+    /// Whether the engine has stopped writes.
+    pub(crate) fn writes_stopped(&self) -> bool {
+        self.engine.stall() == Stall::Stopped
+    }
+
+    fn take_view(&self, generation: u64) -> Picture {
+        let view = HotView {
+            view: self.engine.view(),
+            hot: self.hot.clone(),
+            generation,
+        };
+        Picture {
+            view: Arc::new(view),
+            index: Arc::default(),
+        }
+    }
+
+    /// Removes the rows that `batch` changes from [`HotRows`]. This must happen before the batch is
+    /// written.
+    fn writing(&self, batch: &Batch) {
+        let generation = self.read_view().generation + 1;
+        self.hot.writing(batch, generation);
+    }
+
+    /// Makes the last write visible to new readers.
+    fn renew_view(&self) {
+        let mut shared = self.lock_view();
+        shared.generation += 1;
+        if !shared.frozen {
+            shared.last = None;
+        }
+    }
+
+    fn read_view(&self) -> std::sync::RwLockReadGuard<'_, SharedView> {
+        self.view
+            .read()
+            .unwrap_or_else(std::sync::PoisonError::into_inner)
+    }
+
+    fn lock_view(&self) -> std::sync::RwLockWriteGuard<'_, SharedView> {
+        self.view
+            .write()
+            .unwrap_or_else(std::sync::PoisonError::into_inner)
+    }
+
+    /// The state machine's own [`State`]: the log clock, the digest and so on, but no rows.
+    pub(crate) fn state(&self) -> State {
+        self.state
+            .read()
+            .unwrap_or_else(std::sync::PoisonError::into_inner)
+            .clone()
+    }
+
+    /// The state machine's own [`State`], and the index after the last entry that it includes.
+    pub(crate) fn position(&self) -> (State, u64) {
+        let state = self
+            .state
+            .read()
+            .unwrap_or_else(std::sync::PoisonError::into_inner);
+        (state.clone(), self.next_index())
+    }
+
+    /// The index after the last applied one.
+    pub(crate) fn next_index(&self) -> u64 {
+        *self.next_index.borrow()
+    }
+
+    /// The digest of the state after the entry at `index`. `None`: the entry is not applied yet, or
+    /// it was applied long ago.
+    pub(crate) fn digest_after(&self, index: u64) -> Option<[u8; 16]> {
+        lock(&self.digests).after(index)
+    }
+
+    /// Some of the digests that the state had after recent entries, for other members to compare.
+    /// Those that it will have after rehearsed entries are included.
+    pub(crate) fn digests(&self) -> Vec<StateDigest> {
+        let next_index = self.next_index();
+        let mut rehearsed = lock(&self.rehearsed);
+        rehearsed.retain(|digest| digest.index >= next_index);
+        [lock(&self.digests).to_compare(), rehearsed.clone()].concat()
+    }
+
+    /// Keeps the digests that the state will have after committed entries.
+    pub(crate) fn note_rehearsed(&self, digests: Vec<StateDigest>) {
+        *lock(&self.rehearsed) = digests;
+    }
+
+    /// Whether another member has confirmed the state, and no voter disputes it.
+    pub(crate) fn is_trusted(&self) -> bool {
+        self.doubts.are_settled() && !self.suspicion.is_raised()
+    }
+
+    /// The number of changes in the log. Applying an entry waits until the guard is dropped.
+    pub(crate) fn changes(&self) -> MutexGuard<'_, ChangeCount> {
+        lock(&self.changes)
+    }
+
+    /// Waits until the entry at `index` is applied.
+    pub(crate) async fn wait(&self, index: u64) {
+        let mut next = self.next_index.subscribe();
+        let _waiting = Waiting::begin();
+        while *next.borrow_and_update() <= index {
+            if next.changed().await.is_err() {
+                // This cannot happen, because the sender is in `self`.
+                std::future::pending::<()>().await;
+            }
+        }
+    }
+
+    /// The state of a node that has applied nothing.
+    #[cfg(test)]
+    pub(crate) fn nothing() -> Arc<Applied> {
+        let engine: Arc<dyn Engine> = Arc::new(holdfast_storage::faulty::FaultyDisk::new(1).open().unwrap());
+        let (fatal, shard) = (FatalSink::new(), ShardId(0));
+        let writer = crate::log::writer::LogWriter::start(engine.clone(), fatal.clone());
+        let log = LogStore::open(engine.clone(), writer, shard, 0).unwrap();
+        StateMachine::open(engine, shard, log, 1 << 20, fatal).unwrap().1
+    }
+
+    /// Pretends that everything up to `index` is applied.
+    #[cfg(test)]
+    pub(crate) fn reach(&self, index: u64) {
+        self.publish(&self.state(), Some(crate::type_config::log_id(1, index)));
+    }
+
+    fn freeze(&self) {
+        let mut shared = self.lock_view();
+        shared.last = Some(self.take_view(shared.generation));
+        shared.frozen = true;
+    }
+
+    fn publish(&self, state: &State, last: Option<LogId>) {
+        if let Some(last) = last {
+            let mut digests = lock(&self.digests);
+            // At a start and after an install, nothing is known of the entries before.
+            if digests.after(last.index).is_none() {
+                digests.add(last.index, state.digest);
+            }
+            lock(&self.changes).reach(last.index, last.index + state.extra_changes);
+        }
+        let mut shared = self
+            .state
+            .write()
+            .unwrap_or_else(std::sync::PoisonError::into_inner);
+        *shared = state.clone();
+        // The state is still locked, so [`Applied::position`] returns a state and an index that
+        // match.
+        self.next_index.send_replace(last.map_or(0, |id| id.index + 1));
+        drop(shared);
+        handle!(gauge RAFT_APPLIED_INDEX).set(last.map_or(0, |id| id.index) as f64);
+    }
+
+    fn thaw(&self) {
+        let mut shared = self.lock_view();
+        let generation = shared.generation + 1;
+        self.hot.forget_all(generation);
+        *shared = SharedView {
+            generation,
+            ..SharedView::default()
+        };
+    }
+}
+
+/// The stored facts about the applied state.
+pub(crate) struct Stored {
+    pub(crate) state: State,
+    /// The last applied entry.
+    pub(crate) last: Option<LogId>,
+    pub(crate) membership: StoredMembership,
+}
+
+impl Stored {
+    /// Reads the shard's own state, even if this release does not support its feature level.
+    pub(crate) fn state(view: &dyn View, shard: ShardId) -> io::Result<State> {
+        let stored = view.get(Family::Meta, &layout::state_key(shard));
+        match stored.map_err(io::Error::other)? {
+            Some(bytes) => State::decode(&bytes).map_err(io::Error::other),
+            None => Ok(State::new(shard)),
+        }
+    }
+
+    /// Reads everything. Fails if this release does not support the feature level.
+    pub(crate) fn load(view: &dyn View, shard: ShardId) -> io::Result<Self> {
+        let read = |key: &[u8]| view.get(Family::Meta, key).map_err(io::Error::other);
+        let state = Self::state(view, shard)?;
+        if state.feature_level > FEATURE_LEVEL {
+            let level = state.feature_level;
+            return Err(io::Error::other(ApplyError::<EngineError>::FeatureLevel {
+                level,
+            }));
+        }
+        let last = read(&keys::applied(shard))?
+            .map(|bytes| codec::decode::<LogId>(&bytes))
+            .transpose()
+            .map_err(io::Error::other)?;
+        let membership = read(&keys::membership(shard))?
+            .map(|bytes| codec::decode::<StoredMembership>(&bytes))
+            .transpose()
+            .map_err(io::Error::other)?
+            .unwrap_or_default();
+        Ok(Stored {
+            state,
+            last,
+            membership,
+        })
+    }
+}
+
+/// The decoded content of an entry.
+enum Content {
+    Blank,
+    Command(Command),
+    Membership(Membership),
+}
+
+impl Content {
+    fn of(entry: LogEntry) -> io::Result<Self> {
+        let index = entry.log_id.index;
+        Ok(match entry.payload {
+            Payload::Blank => Content::Blank,
+            Payload::Normal(encoded) => {
+                let command = command::decode(&encoded.0).map_err(|error| not_applied(index, &error))?;
+                Content::Command(command)
+            }
+            Payload::Membership(membership) => Content::Membership(membership),
+        })
+    }
+
+    /// The rows that are checked when the entry is applied.
+    fn guards(&self) -> &[Guard] {
+        match self {
+            Content::Command(Command {
+                body: Body::Mutate(mutation),
+                ..
+            }) => &mutation.guards,
+            _ => &[],
+        }
+    }
+
+    /// Whether applying the entry may read rows. A sequenced command reads some only if it has
+    /// changes to check.
+    fn reads_rows(&self) -> bool {
+        match self {
+            Content::Blank | Content::Membership(_) => false,
+            Content::Command(command) => match &command.body {
+                Body::Sequenced(sequenced) => !sequenced.evaluated.is_empty(),
+                _ => true,
+            },
+        }
+    }
+
+    fn is_sequenced(&self) -> bool {
+        matches!(
+            self,
+            Content::Command(Command {
+                body: Body::Sequenced(_),
+                ..
+            })
+        )
+    }
+}
+
+/// A decoded entry, and where to send the reply if this node has proposed it.
+type Decoded = (LogId, Content, Option<ApplyResponder<TypeConfig>>);
+
+/// The result of executing a batch of entries, apart from the rows that they write.
+#[derive(Default)]
+struct Executed {
+    replies: Vec<(ApplyResponder<TypeConfig>, ApplyReply)>,
+    /// The digest of the state after each entry, by log index.
+    digests: Vec<(u64, [u8; 16])>,
+    /// Whether a sequenced command had no effect, because it was evaluated on another state. The
+    /// reason is nearly always that its leader lost an entry. It may also be that this replica
+    /// differs from the leader's.
+    other_state: bool,
+    /// The last such command that another node has proposed.
+    skipped: Option<u64>,
+    /// The last sequenced command of another node that took effect. That node had the same state.
+    shared: Option<u64>,
+}
+
+fn not_applied(index: u64, why: &dyn std::fmt::Display) -> io::Error {
+    io::Error::other(format!("log entry {index} cannot be applied: {why}"))
+}
+
+/// The state machine for openraft, which calls it from one task.
+pub(crate) struct StateMachine {
+    engine: Arc<dyn Engine>,
+    shard: ShardId,
+    log: LogStore,
+    fatal: FatalSink,
+    shared: Arc<Applied>,
+    stored: Stored,
+    /// The last index that the log had at the start. This node may have proposed these entries
+    /// itself, so they do not confirm its state.
+    tail: Option<u64>,
+}
+
+impl StateMachine {
+    /// Reads the applied state. If a snapshot is partly installed, the installation must be
+    /// completed before this call.
+    pub(crate) fn open(
+        engine: Arc<dyn Engine>,
+        shard: ShardId,
+        log: LogStore,
+        hot_rows_bytes: usize,
+        fatal: FatalSink,
+    ) -> io::Result<(Self, Arc<Applied>)> {
+        let stored = Stored::load(&*engine.view(), shard)?;
+        let shared = Arc::new(Applied {
+            engine: engine.clone(),
+            shard,
+            next_index: watch::channel(0).0,
+            state: RwLock::new(stored.state.clone()),
+            view: RwLock::default(),
+            hot: Arc::new(HotRows::new(hot_rows_bytes)),
+            digests: Mutex::default(),
+            rehearsed: Mutex::default(),
+            changes: Mutex::default(),
+            // The engine flushes what it recovers.
+            flushed: Mutex::new(stored.last),
+            doubts: Doubts::default(),
+            suspicion: Suspicion::open(engine.clone(), shard)?,
+            incoming: snapshot::Progress::default(),
+        });
+        shared.publish(&stored.state, stored.last);
+        if let Some(last) = stored.last {
+            shared.doubts.start_at(last.index);
+            if stored.state.feature_level >= Sequenced::LEVEL && !planted!("state-used-without-confirmation")
+            {
+                shared.doubts.raise(last.index);
+            }
+        }
+        Ok((
+            StateMachine {
+                tail: log.last_log_id().map(|id| id.index),
+                engine,
+                shard,
+                log,
+                fatal,
+                shared: shared.clone(),
+                stored,
+            },
+            shared,
+        ))
+    }
+
+    /// The last entry that is part of the state.
+    pub(crate) fn last_applied(&self) -> Option<LogId> {
+        self.stored.last
+    }
+
+    /// The shard's own state.
+    pub(crate) fn state(&self) -> &State {
+        &self.stored.state
+    }
+
+    /// Executes entries without storing their rows, to learn the digest of the state after them.
+    /// The state in memory is then ahead of the stored rows, so nothing can be applied afterwards.
+    pub(crate) fn digest_after(&mut self, entries: Vec<LogEntry>) -> io::Result<[u8; 16]> {
+        let entries = entries.into_iter().map(|entry| (entry, None)).collect();
+        self.execute(entries, &mut Batch::default())?;
+        Ok(self.stored.state.digest)
+    }
+
+    fn meta(&self) -> SnapshotMeta {
+        SnapshotMeta {
+            last_log_id: self.stored.last,
+            last_membership: self.stored.membership.clone(),
+        }
+    }
+
+    /// Applies a batch of entries and sends the replies to their proposers.
+    async fn apply_batch(&mut self, entries: Vec<EntryResponder<TypeConfig>>) -> io::Result<()> {
+        let Some(last) = entries.last().map(|(entry, _)| entry.log_id) else {
+            return Ok(());
+        };
+        let started = Instant::now();
+        let mut batch = Batch::default();
+        let executed = self.execute(entries, &mut batch)?;
+        batch.put(
+            Family::Meta,
+            layout::state_key(self.shard),
+            self.stored.state.encode(),
+        );
+        let applied = if planted!("double-apply-on-restart") {
+            self.stored.last.unwrap_or(last)
+        } else {
+            last
+        };
+        let apart = planted!("applied-id-written-apart");
+        if !apart {
+            batch.put(Family::Meta, keys::applied(self.shard), codec::encode(&applied));
+        }
+        self.log.wait_written(last.index).await?;
+        writes_flow(&*self.engine).await;
+        if let Some(reason) = self.fatal.reason() {
+            reached!("apply.silent-after-failure");
+            return Err(io::Error::other(reason));
+        }
+        // First, so that no reader gets the new state without the doubt.
+        if let Some(index) = executed.skipped
+            && !planted!("state-used-without-confirmation")
+        {
+            self.shared.doubts.raise(index);
+        }
+        if let Some(index) = executed.shared {
+            self.shared.doubts.confirm(index);
+        }
+        self.shared.writing(&batch);
+        self.engine.write(batch).map_err(io::Error::other)?;
+        if apart {
+            let mut id = Batch::default();
+            id.put(Family::Meta, keys::applied(self.shard), codec::encode(&applied));
+            self.engine.write(id).map_err(io::Error::other)?;
+        }
+        self.shared.renew_view();
+        crash_point!("apply.written-not-answered").await;
+        self.stored.last = Some(last);
+        let mut digests = lock(&self.shared.digests);
+        for (index, digest) in executed.digests {
+            digests.add(index, digest);
+        }
+        drop(digests);
+        self.shared.publish(&self.stored.state, Some(last));
+        for (responder, reply) in executed.replies {
+            responder.send(reply);
+        }
+        if executed.other_state {
+            self.shared.doubts.compare.notify_one();
+        }
+        handle!(histogram APPLY_SECONDS).record(started.elapsed().as_secs_f64());
+        Ok(())
+    }
+
+    /// Executes entries on the applied state, and adds the rows that they write to `batch`. The
+    /// replies may be sent once these are written.
+    fn execute(
+        &mut self,
+        entries: Vec<EntryResponder<TypeConfig>>,
+        batch: &mut Batch,
+    ) -> io::Result<Executed> {
+        let entries = entries
+            .into_iter()
+            .map(|(entry, responder)| Ok((entry.log_id, Content::of(entry)?, responder)))
+            .collect::<io::Result<Vec<_>>>()?;
+        if !entries.iter().any(|(_, content, _)| content.reads_rows()) {
+            let mut rows = InOrder::default();
+            let executed = self.execute_on(&mut rows, entries, batch)?;
+            rows.drain(batch);
+            return Ok(executed);
+        }
+        let view = self.engine.view();
+        let mut staged = Staged::new(&*view);
+        let guards = entries.iter().flat_map(|(_, content, _)| content.guards());
+        staged
+            .fetch(guards.map(|guard| (guard.family, guard.key.clone())))
+            .map_err(io::Error::other)?;
+        let executed = self.execute_on(&mut staged, entries, batch)?;
+        staged.drain(batch);
+        Ok(executed)
+    }
+
+    /// Executes decoded entries on these tables. Rows that do not belong to the machine go into
+    /// `batch`.
+    fn execute_on(
+        &mut self,
+        tables: &mut impl Tables<Error = EngineError>,
+        entries: Vec<Decoded>,
+        batch: &mut Batch,
+    ) -> io::Result<Executed> {
+        let mut executed = Executed::default();
+        let mut next = self.stored.last.map(|last| last.index + 1);
+        for (log_id, content, responder) in entries {
+            // Check that no entry is missing. A release build of openraft does not detect a gap,
+            // and this replica would continue without the missing entries. An empty log is allowed,
+            // because openraft's test suite applies entries that are in no log.
+            if next.is_some_and(|next| next != log_id.index) && !self.log.is_empty() {
+                let expected = next.unwrap_or_default();
+                return Err(not_applied(log_id.index, &format!("entry {expected} comes next")));
+            }
+            next = Some(log_id.index + 1);
+            let is_sequenced = content.is_sequenced();
+            let reply = self.apply_entry(tables, batch, log_id, content)?;
+            let has_effect = matches!(reply, ApplyReply::Command(Reply::Applied { .. }));
+            executed.other_state |= is_sequenced && !has_effect;
+            if is_sequenced && responder.is_none() {
+                if !has_effect {
+                    executed.skipped = Some(log_id.index);
+                } else if Some(log_id.index) > self.tail {
+                    executed.shared = Some(log_id.index);
+                }
+            }
+            executed.digests.push((log_id.index, self.stored.state.digest));
+            if let Some(responder) = responder {
+                executed.replies.push((responder, reply));
+            }
+        }
+        Ok(executed)
+    }
+
+    fn apply_entry(
+        &mut self,
+        tables: &mut impl Tables<Error = EngineError>,
+        batch: &mut Batch,
+        log_id: LogId,
+        content: Content,
+    ) -> io::Result<ApplyReply> {
+        let index = log_id.index;
+        match content {
+            // A new leader begins with a blank entry, and `quorum::hold` writes one to see which
+            // members store it.
+            Content::Blank => {
+                if planted!("request-record-forgotten-after-leader-change") {
+                    tables.delete_range(Family::Request, bytes::Bytes::new(), keys::above_all());
+                }
+                if planted!("change-event-dropped-at-leader-change") {
+                    let last = layout::change_key(self.shard, index.saturating_sub(1), 0);
+                    tables.delete_range(Family::Change, last, layout::change_key(self.shard, index, 0));
+                }
+                Ok(ApplyReply::Nothing)
+            }
+            Content::Command(mut command) => {
+                if planted!("expiry-by-local-clock") {
+                    expire_by_own_clock(&mut command);
+                }
+                if tracing::enabled!(tracing::Level::DEBUG) {
+                    for trace_id in trace::of_command(&command) {
+                        tracing::debug!(index, trace_id, "an entry is applied");
+                    }
+                }
+                let reply = holdfast_machine::apply(&mut self.stored.state, tables, index, &command)
+                    .map_err(|error| not_applied(index, &error))?;
+                Ok(ApplyReply::Command(reply))
+            }
+            Content::Membership(membership) => {
+                self.stored.membership = StoredMembership::new(Some(log_id), membership);
+                let value = codec::encode(&self.stored.membership);
+                batch.put(Family::Meta, keys::membership(self.shard), value);
+                Ok(ApplyReply::Nothing)
+            }
+        }
+    }
+
+    /// Stores the rows of a snapshot beside the current ones until it is installed. Only openraft's
+    /// test suite passes a snapshot without a network.
+    fn stage(&self, view: Box<dyn View>) -> Result<(), EngineError> {
+        snapshot::clear_staged(&*self.engine, self.shard)?;
+        let mut walk = Walk::new(view, self.shard);
+        while let Some((family, rows)) = walk.next_chunk()? {
+            snapshot::stage(&*self.engine, self.shard, family, rows)?;
+        }
+        Ok(())
+    }
+
+    async fn install(&mut self, meta: &SnapshotMeta) -> io::Result<()> {
+        // openraft may have truncated the log before this install. Wait until the truncation is
+        // written. Otherwise a crash could keep the install and lose the truncation.
+        self.log.wait_all_written().await?;
+        let mark = Installing {
+            last_log_id: meta.last_log_id,
+            membership: meta.last_membership.clone(),
+        };
+        snapshot::mark_installing(&*self.engine, self.shard, &mark, &self.shared.incoming)
+            .await
+            .map_err(io::Error::other)?;
+        snapshot::finish_install(&*self.engine, self.shard, &self.shared.incoming).await?;
+        self.stored = Stored::load(&*self.engine.view(), self.shard)?;
+        if self.stored.last != meta.last_log_id {
+            return Err(io::Error::other(
+                "the installed snapshot is not the one that was sent",
+            ));
+        }
+        Ok(())
+    }
+}
+
+/// A planted bug: request ids expire by the local clock instead of the replicated one.
+fn expire_by_own_clock(command: &mut Command) {
+    if let Body::ExpireRequests { before, .. } = &mut command.body {
+        let window_ms = command.wall.0.saturating_sub(before.0);
+        let since_epoch = std::time::SystemTime::now()
+            .duration_since(std::time::UNIX_EPOCH)
+            .unwrap_or_default();
+        *before = Millis(since_epoch.as_millis() as u64).minus(window_ms);
+    }
+}
+
+impl RaftStateMachine<TypeConfig> for StateMachine {
+    type SnapshotData = SnapshotData;
+    type SnapshotBuilder = SnapshotBuilder;
+
+    async fn applied_state(&mut self) -> Result<(Option<LogId>, StoredMembership), io::Error> {
+        Ok((self.stored.last, self.stored.membership.clone()))
+    }
+
+    async fn apply<Strm>(&mut self, mut entries: Strm) -> Result<(), io::Error>
+    where
+        Strm: Stream<Item = Result<EntryResponder<TypeConfig>, io::Error>> + Unpin + OptionalSend,
+    {
+        let result = async {
+            let mut waiting = Vec::new();
+            let mut bytes = 0;
+            while let Some(item) = entries.next().await {
+                let (entry, responder) = item?;
+                bytes += entry.encoded.as_ref().map_or(0, bytes::Bytes::len);
+                waiting.push((entry, responder));
+                if waiting.len() >= BATCH_ENTRIES_MAX || bytes >= BATCH_BYTES_MAX {
+                    bytes = 0;
+                    self.apply_batch(std::mem::take(&mut waiting)).await?;
+                }
+            }
+            self.apply_batch(waiting).await
+        }
+        .await;
+        result.inspect_err(|error: &io::Error| {
+            reached!("apply.failed");
+            self.fatal
+                .report(format!("applying the Raft log failed: {error}"))
+        })
+    }
+
+    async fn get_snapshot_builder(&mut self) -> SnapshotBuilder {
+        SnapshotBuilder {
+            engine: self.engine.clone(),
+            view: Some(self.engine.view()),
+            meta: self.meta(),
+        }
+    }
+
+    async fn install_snapshot(
+        &mut self,
+        meta: &SnapshotMeta,
+        snapshot: SnapshotData,
+    ) -> Result<(), io::Error> {
+        // The rows of a snapshot from the network are already stored beside the current ones. The
+        // guard keeps other snapshots from replacing them until they are installed.
+        let _staging = match snapshot {
+            SnapshotData::Incoming(guard) => Some(guard),
+            SnapshotData::Outgoing(view) => {
+                self.stage(view).map_err(io::Error::other)?;
+                None
+            }
+        };
+        self.shared.freeze();
+        let result = self.install(meta).await;
+        match result {
+            Ok(()) => {
+                // First the view, then the index, because a reader that sees the new index must not
+                // get the old view.
+                self.shared.thaw();
+                *lock(&self.shared.digests) = RecentDigests::default();
+                // A snapshot is installed as files.
+                self.shared.note_flushed(self.stored.last);
+                self.shared.publish(&self.stored.state, self.stored.last);
+                reached!("snapshot.installed");
+                metrics::counter!(RAFT_SNAPSHOTS_INSTALLED_TOTAL).increment(1);
+                Ok(())
+            }
+            Err(error) => {
+                reached!("snapshot.install-failed");
+                self.fatal
+                    .report(format!("installing a snapshot failed: {error}"));
+                Err(error)
+            }
+        }
+    }
+
+    async fn get_current_snapshot(
+        &mut self,
+    ) -> Result<
+        Option<Snapshot<crate::type_config::LeaderTerm, u64, crate::config::PeerAddresses, SnapshotData>>,
+        io::Error,
+    > {
+        // This returns the present state. No older snapshot is kept, because opening a view costs
+        // little compared with sending it.
+        if self.stored.last.is_none() {
+            return Ok(None);
+        }
+        Ok(Some(Snapshot {
+            meta: self.meta(),
+            snapshot: SnapshotData::Outgoing(self.engine.view()),
+        }))
+    }
+}
+
+// Needed because Clippy, which lets tests unwrap, recognizes a test module only by a plain
+// `cfg(test)`.
+#[allow(clippy::unwrap_used)]
+#[cfg(all(test, not(madsim)))]
+mod tests {
+    use bytes::BytesMut;
+    use holdfast_machine::{Sequenced, add_row, envelope};
+    use holdfast_storage::faulty::FaultyDisk;
+    use openraft::entry::RaftEntry;
+    use openraft::storage::{IOFlushed, RaftLogStorage};
+
+    use super::*;
+    use crate::log::writer::LogWriter;
+    use crate::type_config::{EncodedCommand, log_id};
+
+    fn machine() -> (LogStore, StateMachine, Arc<Applied>, FatalSink) {
+        let disk = FaultyDisk::new(1);
+        let engine: Arc<dyn Engine> = Arc::new(disk.open().unwrap());
+        let (fatal, shard) = (FatalSink::new(), ShardId(0));
+        let writer = LogWriter::start(engine.clone(), fatal.clone());
+        let log = LogStore::open(engine.clone(), writer, shard, 0).unwrap();
+        let (machine, applied) =
+            StateMachine::open(engine, shard, log.clone(), 1 << 20, fatal.clone()).unwrap();
+        (log, machine, applied, fatal)
+    }
+
+    #[tokio::test]
+    async fn an_entry_behind_a_gap_stops_the_node() {
+        let (mut log, mut machine, applied, fatal) = machine();
+        let entries = |indexes: &[u64]| -> Vec<_> {
+            let entry = |index| LogEntry::new(log_id(1, index), Payload::Blank);
+            indexes.iter().map(|index| entry(*index)).collect()
+        };
+        log.append(entries(&[0, 1, 2, 3]), IOFlushed::noop())
+            .await
+            .unwrap();
+        let stream = |entries: Vec<LogEntry>| {
+            futures::stream::iter(entries.into_iter().map(|entry| Ok((entry, None))))
+        };
+        machine.apply(stream(entries(&[0, 1]))).await.unwrap();
+        let refused = machine.apply(stream(entries(&[3]))).await.unwrap_err();
+        assert!(refused.to_string().contains("entry 2 comes next"), "{refused}");
+        assert_eq!(applied.next_index(), 2);
+        assert!(fatal.has_failed());
+    }
+
+    #[tokio::test]
+    async fn nothing_is_applied_after_a_failure() {
+        let (mut log, mut machine, applied, fatal) = machine();
+        let entry = LogEntry::new(log_id(1, 0), Payload::Blank);
+        log.append([entry.clone()], IOFlushed::noop()).await.unwrap();
+        log.wait_written(0).await.unwrap();
+
+        fatal.report("something else failed");
+        let refused = machine.apply(futures::stream::iter([Ok((entry, None))])).await;
+        assert!(refused.is_err());
+        assert_eq!(applied.next_index(), 0);
+    }
+
+    /// Releases write such commands. In the builds of all other tests, they have changes to check.
+    #[tokio::test]
+    async fn sequenced_commands_need_no_changes_to_check() {
+        let (mut log, mut machine, applied, _) = machine();
+        let mut state = applied.state();
+        let mut entries = Vec::new();
+        for (index, value) in [(0, "first"), (1, "second")] {
+            let stamp = state.stamp.next(Millis(1));
+            let mut rows = BytesMut::new();
+            let value = envelope::encode(0, stamp, value.as_bytes());
+            add_row(&mut rows, Family::Account, b"k", Some(&value));
+            let sequenced = Sequenced {
+                base: state.digest,
+                stamp,
+                rows: rows.freeze(),
+                ..Sequenced::default()
+            };
+            state.stamp = stamp;
+            state.digest = sequenced.digest();
+            let command = Command {
+                epoch: state.epoch,
+                wall: Millis(1),
+                body: Body::Sequenced(sequenced),
+            };
+            let encoded = EncodedCommand(command::encode(&command));
+            entries.push(LogEntry::new(log_id(1, index), Payload::Normal(encoded)));
+        }
+        log.append(entries.clone(), IOFlushed::noop()).await.unwrap();
+        let entries = entries.into_iter().map(|entry| Ok((entry, None)));
+        machine.apply(futures::stream::iter(entries)).await.unwrap();
+        assert_eq!(applied.state(), state);
+        let stored = applied.view().get(Family::Account, b"k").unwrap().unwrap();
+        assert_eq!(envelope::decode(&stored).unwrap().body, "second");
+    }
+
+    #[tokio::test]
+    async fn a_skipped_entry_and_a_start_put_the_state_in_doubt() {
+        let (mut log, mut machine, applied, fatal) = machine();
+        let mut apply = async |index, body| {
+            let (epoch, wall) = (applied.state().epoch, Millis(1));
+            let encoded = EncodedCommand(command::encode(&Command { epoch, wall, body }));
+            let entry = LogEntry::new(log_id(1, index), Payload::Normal(encoded));
+            log.append([entry.clone()], IOFlushed::noop()).await.unwrap();
+            let entries = futures::stream::iter([Ok((entry, None))]);
+            machine.apply(entries).await.unwrap();
+            applied.is_trusted()
+        };
+        let on = |base| {
+            Body::Sequenced(Sequenced {
+                base,
+                ..Sequenced::default()
+            })
+        };
+        let level = Sequenced::LEVEL;
+        assert!(apply(0, Body::RaiseFeatureLevel { level }).await);
+        assert!(!apply(1, on([9; 16])).await);
+        assert!(!apply(2, Body::Tick).await, "every state accepts a tick");
+        assert!(apply(3, on(applied.state().digest)).await);
+
+        let (_, restarted) = StateMachine::open(applied.engine.clone(), ShardId(0), log, 0, fatal).unwrap();
+        assert!(!restarted.is_trusted());
+        restarted.doubts.confirm(3);
+        assert!(restarted.is_trusted());
+    }
+
+    /// A reader arrives between the write of a batch and the publication of its index.
+    #[tokio::test]
+    async fn a_view_has_the_index_of_what_it_shows() {
+        let disk = FaultyDisk::new(1);
+        let engine: Arc<dyn Engine> = Arc::new(disk.open().unwrap());
+        let (fatal, shard) = (FatalSink::new(), ShardId(0));
+        let writer = LogWriter::start(engine.clone(), fatal.clone());
+        let log = LogStore::open(engine.clone(), writer, shard, 0).unwrap();
+        let (_machine, applied) = StateMachine::open(engine.clone(), shard, log, 1 << 20, fatal).unwrap();
+        assert_eq!(applied.view_at().unwrap().1, 0);
+        for index in [7, 8] {
+            let mut batch = Batch::default();
+            let id = codec::encode(&log_id(1, index));
+            batch.put(Family::Meta, keys::applied(shard), id);
+            engine.write(batch).unwrap();
+            applied.renew_view();
+            assert_eq!(applied.next_index(), 0, "nothing is published yet");
+            assert_eq!(applied.view_at().unwrap().1, index);
+        }
+    }
+}

@@ -1,0 +1,216 @@
+//! Finds out which digest this replica will have after entries that it has not applied.
+//!
+//! A voter that was down can judge between two suspects only once it has reached the entry after
+//! which they differ. No leader brings it there, because suspects do not stand for election and its
+//! own log is too short to win one. So a suspect sends it the committed entries, and it executes
+//! them in memory, on its own state. Nothing is stored, and Raft knows nothing of it.
+//!
+//! It does not matter which suspect sends them, because committed entries are the same everywhere.
+//! An entry that was evaluated on a damaged state has no effect here, as on every sound replica.
+
+use bytes::Bytes;
+use holdfast_machine::{Body, State, Tables};
+use holdfast_storage::command;
+use holdfast_storage::engine::View;
+use holdfast_storage::overlay::Staged;
+use holdfast_types::{Family, ShardId};
+
+use crate::apply::Stored;
+use crate::apply::recent_digests::{RecentDigests, StateDigest};
+use crate::type_config::{LogEntry, Payload};
+
+/// Maximum size of the written rows that are kept, bytes. Only the guards of an unfinished upgrade
+/// from the first release read them. Other entries can be rehearsed in any number.
+const ROWS_BYTES_MAX: usize = 64 << 20;
+
+/// Why entries cannot be rehearsed.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum RehearsalError {
+    #[error("the entries read more rows of each other than fit into memory")]
+    TooLong,
+    #[error("{0}")]
+    Failed(String),
+}
+
+fn failed(error: impl std::fmt::Display) -> RehearsalError {
+    RehearsalError::Failed(error.to_string())
+}
+
+/// A state in memory that is ahead of the applied one.
+pub(crate) struct Rehearsal<'v> {
+    rows: Rows<'v>,
+    state: State,
+    /// The last entry that the state includes.
+    index: u64,
+    digests: RecentDigests,
+}
+
+impl<'v> Rehearsal<'v> {
+    /// Begins on a view that includes the entries up to `index`.
+    pub(crate) fn begin(view: &'v dyn View, index: u64, shard: ShardId) -> Result<Self, RehearsalError> {
+        let rows = Rows {
+            staged: Some(Staged::new(view)),
+            room_bytes: ROWS_BYTES_MAX,
+        };
+        let state = Stored::state(view, shard).map_err(failed)?;
+        Ok(Rehearsal {
+            rows,
+            state,
+            index,
+            digests: RecentDigests::default(),
+        })
+    }
+
+    /// Executes the next entry. One that the state already includes is ignored.
+    pub(crate) fn execute(&mut self, entry: &LogEntry) -> Result<(), RehearsalError> {
+        let index = entry.log_id.index;
+        if index <= self.index {
+            return Ok(());
+        }
+        if index != self.index + 1 {
+            return Err(failed(format!("entry {} is missing", self.index + 1)));
+        }
+        if let Payload::Normal(encoded) = &entry.payload {
+            let mut command = command::decode(&encoded.0).map_err(failed)?;
+            if let Body::Sequenced(sequenced) = &mut command.body {
+                // These checks of test builds would read rows, and do not change the digest.
+                sequenced.evaluated.clear();
+            }
+            match holdfast_machine::apply(&mut self.state, &mut self.rows, index, &command) {
+                Ok(_) => {}
+                Err(holdfast_machine::ApplyError::Tables(error)) => return Err(error),
+                Err(error) => return Err(failed(error)),
+            }
+        }
+        self.index = index;
+        self.digests.add(index, self.state.digest);
+        Ok(())
+    }
+
+    /// Some of the digests after the executed entries, for other members to compare.
+    pub(crate) fn to_compare(&self) -> Vec<StateDigest> {
+        self.digests.to_compare()
+    }
+
+    /// The digest after the last entry.
+    pub(crate) fn digest(&self) -> StateDigest {
+        StateDigest {
+            index: self.index,
+            digest: self.state.digest,
+        }
+    }
+}
+
+/// The rows of a rehearsal.
+struct Rows<'v> {
+    /// `None`: too many were written, so none can be read any more.
+    staged: Option<Staged<'v>>,
+    room_bytes: usize,
+}
+
+impl<'v> Rows<'v> {
+    fn with_room_for(&mut self, bytes: usize) -> Option<&mut Staged<'v>> {
+        match self.room_bytes.checked_sub(bytes) {
+            Some(left) => self.room_bytes = left,
+            None => self.staged = None,
+        }
+        self.staged.as_mut()
+    }
+}
+
+impl Tables for Rows<'_> {
+    type Error = RehearsalError;
+
+    fn get(&self, family: Family, key: &[u8]) -> Result<Option<Bytes>, RehearsalError> {
+        let staged = self.staged.as_ref().ok_or(RehearsalError::TooLong)?;
+        Tables::get(staged, family, key).map_err(failed)
+    }
+
+    fn put(&mut self, family: Family, key: Bytes, value: Bytes) {
+        if let Some(staged) = self.with_room_for(key.len() + value.len()) {
+            staged.put(family, key, value);
+        }
+    }
+
+    fn delete(&mut self, family: Family, key: Bytes) {
+        if let Some(staged) = self.with_room_for(key.len()) {
+            staged.delete(family, key);
+        }
+    }
+
+    fn delete_range(&mut self, family: Family, from: Bytes, to: Bytes) {
+        if let Some(staged) = self.with_room_for(from.len() + to.len()) {
+            staged.delete_range(family, from, to);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use bytes::BytesMut;
+    use holdfast_machine::{Command, Expect, Guard, Mutation, Sequenced, add_row, envelope};
+    use holdfast_storage::engine::Engine;
+    use holdfast_storage::faulty::FaultyDisk;
+    use holdfast_types::{Millis, ShardEpoch, Stamp};
+    use openraft::entry::RaftEntry;
+
+    use super::*;
+    use crate::type_config::{EncodedCommand, log_id};
+
+    fn entry(index: u64, body: Body) -> LogEntry {
+        let command = Command {
+            epoch: ShardEpoch(1),
+            wall: Millis(1),
+            body,
+        };
+        let encoded = EncodedCommand(command::encode(&command));
+        LogEntry::new(log_id(1, index), Payload::Normal(encoded))
+    }
+
+    fn on(base: [u8; 16]) -> Sequenced {
+        let mut rows = BytesMut::new();
+        let value = envelope::encode(0, Stamp(1), b"value");
+        add_row(&mut rows, Family::Account, b"k", Some(&value));
+        Sequenced {
+            base,
+            rows: rows.freeze(),
+            ..Sequenced::default()
+        }
+    }
+
+    #[test]
+    fn entries_of_a_damaged_state_have_no_effect_and_none_may_be_missing() {
+        let view = FaultyDisk::new(1).open().unwrap().view();
+        let mut rehearsal = Rehearsal::begin(&*view, 0, ShardId(0)).unwrap();
+        let sound = on([0; 16]);
+        let digest = sound.digest();
+        rehearsal.execute(&entry(1, Body::Sequenced(sound))).unwrap();
+        rehearsal.execute(&entry(1, Body::Tick)).unwrap();
+        let damaged = Body::Sequenced(on([9; 16]));
+        rehearsal.execute(&entry(2, damaged)).unwrap();
+        assert_eq!(rehearsal.digest(), StateDigest { index: 2, digest });
+        let gap = rehearsal.execute(&entry(4, Body::Tick)).unwrap_err();
+        assert_eq!(gap.to_string(), "entry 3 is missing");
+    }
+
+    #[test]
+    fn only_guards_need_the_rows_that_did_not_fit() {
+        let view = FaultyDisk::new(1).open().unwrap().view();
+        let mut rehearsal = Rehearsal::begin(&*view, 0, ShardId(0)).unwrap();
+        rehearsal.rows.room_bytes = 3;
+        rehearsal
+            .execute(&entry(1, Body::Sequenced(on([0; 16]))))
+            .unwrap();
+        let guard = Guard {
+            family: Family::Account,
+            key: Bytes::from_static(b"k"),
+            expect: Expect::Absent,
+        };
+        let guarded = Body::Mutate(Mutation {
+            guards: vec![guard],
+            ..Mutation::default()
+        });
+        let result = rehearsal.execute(&entry(2, guarded));
+        assert!(matches!(result, Err(RehearsalError::TooLong)), "{result:?}");
+    }
+}

@@ -1,0 +1,126 @@
+//! Remembers that this replica differs from other voters, until a majority has judged.
+//!
+//! Such a replica is a *suspect*: it may be the damaged one. It still stores entries, and it votes
+//! for candidates that it has no dispute with, because its log is not in question. But it does not
+//! stand for election, accept leadership, confirm reads or send its state to anyone. The disputes
+//! are stored, so a restart does not end them.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::ops::Bound;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex};
+
+use holdfast_markers::planted;
+use holdfast_storage::engine::{Batch, Direction, Engine, EngineError};
+use holdfast_types::{Family, NodeId, ShardId};
+
+use crate::disk::keys;
+use crate::log::writer::writes_flow;
+use crate::runtime::lock;
+
+/// Voters whose state differs from this node's, each with a log index after which it did.
+pub type Disputes = BTreeMap<NodeId, u64>;
+
+/// Why a suspect refuses something.
+pub(crate) const REFUSAL: &str =
+    "the state of this node differs from that of another voter, and no majority has judged yet";
+
+/// The disputes that no majority has judged.
+pub(crate) struct Suspicion {
+    engine: Arc<dyn Engine>,
+    shard: ShardId,
+    disputes: Mutex<Disputes>,
+    /// Whether there are any. Every request asks, so this needs no lock.
+    is_raised: AtomicBool,
+}
+
+impl Suspicion {
+    /// Reads the stored disputes.
+    pub(crate) fn open(engine: Arc<dyn Engine>, shard: ShardId) -> io::Result<Self> {
+        let mut disputes = Disputes::new();
+        let (from, to) = keys::dispute_range(shard);
+        let view = engine.view();
+        let (from, to) = (Bound::Included(&from[..]), Bound::Excluded(&to[..]));
+        for row in view.scan(Family::RaftMeta, from, to, Direction::Forward) {
+            let (key, value) = row.map_err(io::Error::other)?;
+            let (Some(node), Ok(index)) = (keys::node(&key), <[u8; 8]>::try_from(&value[..])) else {
+                let what = "the record of a member whose state differs is not readable";
+                return Err(io::Error::other(what));
+            };
+            disputes.insert(node, u64::from_be_bytes(index));
+        }
+        drop(view);
+        if planted!("suspicion-forgotten-at-restart") {
+            disputes.clear();
+        }
+        Ok(Suspicion {
+            engine,
+            shard,
+            is_raised: AtomicBool::new(!disputes.is_empty()),
+            disputes: Mutex::new(disputes),
+        })
+    }
+
+    pub(crate) fn is_raised(&self) -> bool {
+        self.is_raised.load(Ordering::Acquire)
+    }
+
+    pub(crate) fn disputes(&self) -> Disputes {
+        lock(&self.disputes).clone()
+    }
+
+    /// Replaces the disputes in memory. Returns whether they have changed, and so must be stored.
+    pub(crate) fn replace(&self, disputes: Disputes) -> bool {
+        let mut known = lock(&self.disputes);
+        self.is_raised.store(!disputes.is_empty(), Ordering::Release);
+        std::mem::replace(&mut *known, disputes) != *known
+    }
+
+    /// Stores the disputes. They are durable when this returns.
+    pub(crate) async fn store(&self) -> Result<(), EngineError> {
+        writes_flow(&*self.engine).await;
+        let mut batch = Batch::default();
+        let (from, to) = keys::dispute_range(self.shard);
+        batch.delete_range(Family::RaftMeta, from, to);
+        for (node, index) in self.disputes() {
+            let key = keys::dispute(self.shard, node);
+            batch.put(Family::RaftMeta, key, index.to_be_bytes().to_vec());
+        }
+        self.engine.write(batch)?;
+        self.engine.sync().await.map(drop)
+    }
+}
+
+#[cfg(test)]
+#[cfg(not(madsim))]
+mod tests {
+    use holdfast_storage::faulty::FaultyDisk;
+
+    use super::*;
+
+    fn open(disk: &FaultyDisk) -> Suspicion {
+        Suspicion::open(Arc::new(disk.open().unwrap()), ShardId(0)).unwrap()
+    }
+
+    #[tokio::test]
+    async fn disputes_and_their_end_survive_a_power_cut() {
+        let disk = FaultyDisk::new(1);
+        let suspicion = open(&disk);
+        assert!(suspicion.replace([(2, 300)].into()));
+        assert!(!suspicion.replace([(2, 300)].into()));
+        suspicion.store().await.unwrap();
+        let key = b"\0\0\0\0x\0\0\0\0\0\0\0\x02";
+        let stored = disk.durable().get(Family::RaftMeta, key).unwrap();
+        assert_eq!(stored.as_deref(), Some(&[0, 0, 0, 0, 0, 0, 1, 44][..]));
+        disk.crash();
+
+        let suspicion = open(&disk);
+        assert!(suspicion.is_raised());
+        assert_eq!(suspicion.disputes(), [(2, 300)].into());
+        suspicion.replace(Disputes::new());
+        suspicion.store().await.unwrap();
+        disk.crash();
+        assert!(!open(&disk).is_raised());
+    }
+}

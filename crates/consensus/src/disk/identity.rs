@@ -1,0 +1,326 @@
+//! The identity of this node's data directory, and of the directories its peers use.
+//!
+//! The identity is written at the first start and checked at every later one, so that a directory
+//! stays with its node and keeps the node's promises. A node that has lost its directory has also
+//! forgotten its vote and its log, so it must not take part under its old id (Alagappan et al.,
+//! *Protocol-Aware Recovery for Consensus-Based Storage*, FAST'18). Therefore each directory gets a
+//! random name. A node that comes with a different directory than before is refused and told why.
+//! The other nodes know the names as follows:
+//!
+//! - The directories of the founders are known to every node that has a part of the log. Each
+//!   founder stores them durably with its founding membership. Every message between nodes carries
+//!   their names, so a node learns them before it stores any part of the log.
+//! - The directory of a member that joined later is part of the membership.
+//! - In addition, each node stores the directory with which it first met each other node.
+//!
+//! The names alone do not stop every node that has lost its directory. Such a node has forgotten
+//! its last vote and its log, but a candidate that has never contacted it before would accept its
+//! vote. So a node without data ignores any sender that does not already know the name of its
+//! directory. All legitimate senders know it.
+
+use std::collections::BTreeMap;
+use std::ops::Bound;
+use std::sync::{Arc, Mutex, MutexGuard};
+
+use bytes::Bytes;
+use holdfast_markers::{crash_point, reached};
+use holdfast_storage::engine::{Batch, Direction, Engine, EngineError};
+use holdfast_types::{ClusterId, Family, NodeId};
+use holdfast_wire::internal as wire;
+use uuid::Uuid;
+
+use crate::config::Directory;
+use crate::disk::codec::{self, Identity};
+use crate::disk::keys;
+use crate::error::StartError;
+use crate::runtime::lock;
+
+/// The format of everything in the directory. This release reads and writes only this one.
+pub(crate) const FORMAT: u32 = 1;
+
+/// The format of a directory into which a backup is being restored. No release starts a node with
+/// it.
+pub(crate) const UNFINISHED: u32 = u32::MAX;
+
+/// Checks the directory's identity. An empty directory gets one, durably. Returns the directory's
+/// name.
+pub(crate) async fn check(
+    engine: &dyn Engine,
+    cluster_id: ClusterId,
+    node_id: NodeId,
+) -> Result<Directory, StartError> {
+    let stored = engine.view().get(Family::RaftMeta, &keys::identity())?;
+    let Some(stored) = stored else {
+        let identity = Identity {
+            cluster_id: *cluster_id.0.as_bytes(),
+            node_id,
+            directory: *Uuid::now_v7().as_bytes(),
+            format: FORMAT,
+        };
+        let mut batch = Batch::default();
+        batch.put(Family::RaftMeta, keys::identity(), codec::encode(&identity));
+        engine.write(batch)?;
+        crash_point!("start.identity-not-synced").await;
+        engine.sync().await?;
+        crash_point!("start.identity-written").await;
+        return Ok(identity.directory);
+    };
+    let found: Identity = codec::decode(&stored).map_err(|error| StartError::Damaged(error.to_string()))?;
+    if found.format == UNFINISHED {
+        return Err(StartError::NotRestored);
+    }
+    if found.format > FORMAT {
+        return Err(StartError::NewerFormat {
+            found: found.format,
+            known: FORMAT,
+        });
+    }
+    if found.cluster_id != *cluster_id.0.as_bytes() {
+        reached!("identity.other-cluster");
+        return Err(StartError::OtherCluster {
+            found: Uuid::from_bytes(found.cluster_id).to_string(),
+            configured: cluster_id.to_string(),
+        });
+    }
+    if found.node_id != node_id {
+        reached!("identity.other-node");
+        return Err(StartError::OtherNode {
+            found: found.node_id,
+            configured: node_id,
+        });
+    }
+    Ok(found.directory)
+}
+
+/// A node came with a different directory than before.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct OtherDirectory;
+
+/// The list of founders in a peer's message was not accepted.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum LearnError {
+    /// It is not a list of directories.
+    #[error("a founder's data directory is not readable")]
+    Unreadable,
+    /// It could not be stored.
+    #[error(transparent)]
+    Engine(#[from] EngineError),
+}
+
+/// The directories of the other nodes.
+pub(crate) struct Directories {
+    /// This node's own.
+    pub(crate) own: Directory,
+    engine: Arc<dyn Engine>,
+    known: Mutex<Known>,
+    /// Held while a new directory is stored, because callers may continue only once it is stored.
+    /// `known` is a separate lock, because every message needs it and the engine may block a write
+    /// for seconds.
+    writing: Mutex<()>,
+}
+
+#[derive(Default)]
+struct Known {
+    /// The founders of the cluster, if this node is one or has been told.
+    founders: BTreeMap<NodeId, Directory>,
+    /// `founders` in the form in which every message carries them.
+    told: Vec<wire::Founder>,
+    /// The directory with which each other node was first met.
+    met: BTreeMap<NodeId, Directory>,
+}
+
+impl Known {
+    fn set_founders(&mut self, founders: BTreeMap<NodeId, Directory>) {
+        self.told = founders
+            .iter()
+            .map(|(node, directory)| wire::Founder {
+                node: *node,
+                directory: Bytes::copy_from_slice(directory),
+            })
+            .collect();
+        self.founders = founders;
+    }
+
+    fn of(&self, node: NodeId) -> Option<Directory> {
+        self.founders.get(&node).or_else(|| self.met.get(&node)).copied()
+    }
+}
+
+impl Directories {
+    pub(crate) fn open(own: Directory, engine: Arc<dyn Engine>) -> Result<Self, StartError> {
+        let view = engine.view();
+        let stored = |key: fn(NodeId) -> Bytes| {
+            let (from, to) = (key(0), key(NodeId::MAX));
+            let rows = view.scan(
+                Family::RaftMeta,
+                Bound::Included(&from[..]),
+                Bound::Included(&to[..]),
+                Direction::Forward,
+            );
+            rows.map(|row| {
+                let (key, value) = row?;
+                match (keys::node(&key), Directory::try_from(&value[..])) {
+                    (Some(node), Ok(directory)) => Ok((node, directory)),
+                    _ => Err(StartError::Damaged("a peer's directory is not readable".into())),
+                }
+            })
+            .collect::<Result<BTreeMap<_, _>, StartError>>()
+        };
+        let mut known = Known {
+            met: stored(keys::peer_directory)?,
+            ..Known::default()
+        };
+        known.set_founders(stored(keys::founder)?);
+        drop(view);
+        Ok(Directories {
+            own,
+            engine,
+            known: Mutex::new(known),
+            writing: Mutex::default(),
+        })
+    }
+
+    /// The known directory of `node`.
+    pub(crate) fn of(&self, node: NodeId) -> Option<Directory> {
+        self.lock().of(node)
+    }
+
+    /// The founders as they are sent in every message.
+    pub(crate) fn told(&self) -> Vec<wire::Founder> {
+        self.lock().told.clone()
+    }
+
+    /// Stores the directory of a node when the node is first met. Returns an error if the node
+    /// comes with another directory later.
+    ///
+    /// The row is written but not synced. If it is lost, the next message counts as the first.
+    pub(crate) fn meet(
+        &self,
+        node: NodeId,
+        directory: Directory,
+    ) -> Result<Result<(), OtherDirectory>, EngineError> {
+        let compare = |before: Directory| {
+            if before == directory {
+                Ok(())
+            } else {
+                Err(OtherDirectory)
+            }
+        };
+        if let Some(before) = self.of(node) {
+            return Ok(compare(before));
+        }
+        let _writing = lock(&self.writing);
+        if let Some(before) = self.of(node) {
+            return Ok(compare(before));
+        }
+        let mut batch = Batch::default();
+        batch.put(Family::RaftMeta, keys::peer_directory(node), directory.to_vec());
+        self.engine.write(batch)?;
+        self.lock().met.insert(node, directory);
+        Ok(Ok(()))
+    }
+
+    /// Stores the directories of the cluster's founders durably.
+    pub(crate) async fn found(&self, founders: BTreeMap<NodeId, Directory>) -> Result<(), EngineError> {
+        {
+            let _writing = lock(&self.writing);
+            self.write_founders(founders)?;
+        }
+        self.engine.sync().await.map(drop)
+    }
+
+    /// Stores the founders named by a peer. If this node has `joined` a working cluster, it keeps
+    /// the founders that it knows. Otherwise it replaces them, because they may be from a founding
+    /// that was never completed.
+    ///
+    /// The rows are written but not synced. They are durable before any part of the log is, because
+    /// both are in one write-ahead log.
+    pub(crate) fn learn(&self, told: &[wire::Founder], joined: bool) -> Result<(), LearnError> {
+        let nothing_new = || {
+            let known = self.lock();
+            told.is_empty() || known.told == told || (joined && !known.founders.is_empty())
+        };
+        if nothing_new() {
+            return Ok(());
+        }
+        let _writing = lock(&self.writing);
+        if nothing_new() {
+            return Ok(());
+        }
+        let founders = told
+            .iter()
+            .map(|founder| Some((founder.node, Directory::try_from(&founder.directory[..]).ok()?)))
+            .collect::<Option<_>>()
+            .ok_or(LearnError::Unreadable)?;
+        reached!("identity.founders-learned");
+        Ok(self.write_founders(founders)?)
+    }
+
+    fn write_founders(&self, founders: BTreeMap<NodeId, Directory>) -> Result<(), EngineError> {
+        let mut batch = Batch::default();
+        for node in self.lock().founders.keys() {
+            batch.delete(Family::RaftMeta, keys::founder(*node));
+        }
+        for (node, directory) in &founders {
+            batch.put(Family::RaftMeta, keys::founder(*node), directory.to_vec());
+        }
+        self.engine.write(batch)?;
+        self.lock().set_founders(founders);
+        Ok(())
+    }
+
+    fn lock(&self) -> MutexGuard<'_, Known> {
+        lock(&self.known)
+    }
+}
+
+#[cfg(all(test, not(madsim)))]
+mod tests {
+    use holdfast_storage::faulty::FaultyDisk;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn a_directory_is_remembered_over_restarts_and_another_is_refused() {
+        let disk = FaultyDisk::new(1);
+        let open = || Directories::open([1; 16], Arc::new(disk.open().unwrap())).unwrap();
+        let directories = open();
+        assert_eq!(directories.of(2), None);
+        assert_eq!(directories.meet(2, [2; 16]).unwrap(), Ok(()));
+        // A directory that was met before the founding is ignored. What founders store is durable.
+        let founders = [(2, [22; 16]), (3, [3; 16])];
+        directories.found(founders.into()).await.unwrap();
+        disk.crash();
+
+        let directories = open();
+        assert_eq!(directories.meet(2, [2; 16]).unwrap(), Err(OtherDirectory));
+        assert_eq!(directories.meet(2, [22; 16]).unwrap(), Ok(()));
+        assert_eq!(directories.of(3), Some([3; 16]));
+    }
+
+    #[tokio::test]
+    async fn founders_are_learned_once_and_again_by_a_node_that_has_not_joined() {
+        let open = || {
+            let engine = FaultyDisk::new(1).open().unwrap();
+            Directories::open([1; 16], Arc::new(engine)).unwrap()
+        };
+        let (first, other) = (open(), open());
+        first.found([(2, [2; 16])].into()).await.unwrap();
+        other.found([(2, [22; 16]), (3, [3; 16])].into()).await.unwrap();
+
+        let learner = open();
+        learner.learn(&first.told(), true).unwrap();
+        learner.learn(&other.told(), true).unwrap();
+        assert_eq!((learner.of(2), learner.of(3)), (Some([2; 16]), None));
+        learner.learn(&[], false).unwrap();
+        let mut broken = other.told();
+        broken[0].directory.truncate(3);
+        assert!(matches!(
+            learner.learn(&broken, false),
+            Err(LearnError::Unreadable)
+        ));
+        assert_eq!(learner.told(), first.told());
+        learner.learn(&other.told(), false).unwrap();
+        assert_eq!(learner.told(), other.told());
+    }
+}

@@ -1,0 +1,638 @@
+//! Background work of a group: it publishes the current leader, purges the log, hands over
+//! leadership when this node's disk does not respond, completes membership changes that a failed
+//! leader left half done, and detects that Raft has failed.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use holdfast_markers::{crash_point, reached};
+use holdfast_storage::engine::Usage;
+use holdfast_types::NodeId;
+use openraft::async_runtime::WatchReceiver;
+use openraft::errors::Fatal;
+use openraft::metrics::RaftServerMetrics;
+use openraft::{ChangeMembers, Precondition, RaftMetrics};
+use tokio::sync::watch;
+use tokio::time::Instant;
+
+use crate::config::ConsensusConfig;
+use crate::fatal::FatalSink;
+use crate::log::change_count::ChangeCount;
+use crate::log::store::LogStore;
+use crate::log::writer::LogWriter;
+use crate::members::best_successor;
+use crate::members::quorum::{heard_since, hold, is_majority};
+use crate::metric_definitions::{
+    LEADER_CHANGES_TOTAL, RAFT_IS_LEADER, RAFT_SLOW_DISK_HANDOVERS_TOTAL, RAFT_TERM,
+};
+use crate::network::peers::Peers;
+use crate::reads::barrier::Barrier;
+use crate::runtime::{Watcher, run_aside};
+use crate::snapshot::turns::SnapshotTurns;
+use crate::status::Leadership;
+use crate::type_config::{LogId, Raft, TypeConfig};
+
+/// How long a membership change may stay half done before the leader completes it.
+const JOINT_REST_MAX: Duration = Duration::from_secs(5);
+
+/// Without enough disk space, this many times `log_entries_kept_max` changes are kept for members
+/// that are catching up.
+const RECEIVER_SHARE: u64 = 4;
+/// How often the free disk space is checked.
+const LOOK_FOR_ROOM: Duration = Duration::from_secs(1);
+/// The minimum time between two log messages about missing disk space.
+const TELL_OF_ROOM: Duration = Duration::from_secs(600);
+/// How often the rollback guard stores how much of the log each member holds.
+const STORE_EVERY: Duration = Duration::from_secs(5);
+
+/// Keeps [`Leadership`] up to date. A leader is `ready` once a barrier of its own term has been
+/// passed.
+pub(crate) async fn watch_leadership(
+    raft: Raft,
+    barrier: Barrier,
+    sender: Arc<watch::Sender<Leadership>>,
+    peers: Arc<Peers>,
+    barrier_ttl: Duration,
+) {
+    let mut receiver = raft.metrics();
+    // Most metrics change several times with each log entry. These change only with the leader, the
+    // vote and the members, so they do not wake this task in between.
+    let mut server = raft.server_metrics();
+    // If the term is the one from before the start, its leader may have been elected long ago.
+    let remembered = receiver.borrow_and_update().current_term;
+    loop {
+        let Some((term, leader, is_me)) = present_leader(&mut receiver, &mut server).await else {
+            return;
+        };
+        let changed = sender.send_if_modified(|current| {
+            let ready = is_me && current.ready && current.term == term;
+            let next = Leadership {
+                term,
+                leader,
+                is_me,
+                ready,
+            };
+            let changed = *current != next;
+            *current = next;
+            changed
+        });
+        if changed {
+            metrics::counter!(LEADER_CHANGES_TOTAL).increment(1);
+            metrics::gauge!(RAFT_TERM).set(term as f64);
+            if leader.is_some() && term > remembered {
+                // A majority has just elected the leader.
+                peers.confirmed.note(Instant::now());
+            }
+            tracing::info!(term, leader, is_me, "leadership changed");
+            crash_point!("leadership.changed").await;
+        }
+        if is_me && !sender.borrow().ready {
+            if let Ok(point) = barrier.pass(Instant::now() + barrier_ttl).await
+                && point.term == Some(term)
+            {
+                sender.send_if_modified(|current| {
+                    let still = current.is_me && current.term == term;
+                    current.ready = still;
+                    still
+                });
+            }
+            // `ready` is read again here, because the barrier may have failed, or the term may have
+            // ended since the last check.
+            if !sender.borrow().ready {
+                reached!("leadership.own-barrier-missed");
+                tokio::time::sleep(Duration::from_millis(5)).await;
+                continue;
+            }
+        }
+        if server.changed().await.is_err() {
+            return;
+        }
+    }
+}
+
+/// The term, the leader, and whether that is this node. `None`: Raft has stopped.
+///
+/// openraft updates `server` first and the other metrics a moment later. So this waits until both
+/// agree. Otherwise it might miss the newest leader, because only `server` wakes the caller.
+async fn present_leader(
+    metrics: &mut Watcher<RaftMetrics<TypeConfig>>,
+    server: &mut Watcher<RaftServerMetrics<TypeConfig>>,
+) -> Option<(u64, Option<NodeId>, bool)> {
+    loop {
+        let (present, known) = {
+            let now = metrics.borrow_and_update();
+            let is_me = now.current_leader == Some(now.id);
+            let present = (now.current_term, now.current_leader, is_me);
+            (present, (now.current_leader, now.vote))
+        };
+        let newest = {
+            let now = server.borrow_and_update();
+            (now.current_leader, now.vote)
+        };
+        if newest == known {
+            return Some(present);
+        }
+        metrics.changed().await.ok()?;
+    }
+}
+
+/// Waits until the log with which this node started is either committed and reapplied, or
+/// truncated.
+///
+/// openraft's own `wait_for_recovery` compares with the growing log, so under steady load the
+/// commit index of a follower never reaches it.
+pub(crate) async fn watch_recovery(raft: Raft, tail: Option<u64>, recovered: watch::Sender<bool>) {
+    let mut receiver = raft.metrics();
+    loop {
+        let done = {
+            let metrics = receiver.borrow_and_update();
+            let index = |id: Option<LogId>| id.map(|id| id.index);
+            // A leader may have truncated the end of the log.
+            let target = tail.min(metrics.last_log_index);
+            let committed = index(metrics.cluster_committed);
+            committed.is_some() && committed >= target && index(metrics.last_applied) >= target
+        };
+        if done {
+            recovered.send_replace(true);
+            return;
+        }
+        reached!("recovery.waited");
+        if receiver.changed().await.is_err() {
+            return;
+        }
+    }
+}
+
+/// Keeps the maximum age of this node's state up to date, even if the node gets no reads.
+pub(crate) async fn probe_staleness(barrier: Barrier, every: Duration) {
+    loop {
+        tokio::time::sleep(every).await;
+        if barrier.staleness().is_none_or(|age| age >= every) {
+            // An error is ignored: without a leader the maximum age grows, which is correct.
+            drop(barrier.pass(Instant::now() + every).await);
+        }
+    }
+}
+
+/// Stops Raft after a failure, whichever module reported it, so that a failed node does not vote,
+/// lead or send heartbeats.
+pub(crate) async fn stop_when_fatal(raft: Raft, fatal: FatalSink) {
+    fatal.wait().await;
+    reached!("raft.stopped-by-failure");
+    if let Err(error) = raft.shutdown().await {
+        tracing::warn!(%error, "Raft did not stop cleanly");
+    }
+}
+
+/// The work that is done at regular intervals.
+pub(crate) struct Maintenance {
+    pub(crate) config: Arc<ConsensusConfig>,
+    pub(crate) raft: Raft,
+    pub(crate) log: LogStore,
+    pub(crate) writer: LogWriter,
+    pub(crate) peers: Arc<Peers>,
+    pub(crate) fatal: FatalSink,
+    pub(crate) stopping: watch::Receiver<bool>,
+}
+
+impl Maintenance {
+    pub(crate) async fn run(self) {
+        let every = Duration::from_millis(self.config.heartbeat_interval_ms);
+        let mut turns = SnapshotTurns::default();
+        let mut snapshot_asked_at = None;
+        let mut purge_asked_at = None;
+        let mut handed_over_at: Option<Instant> = None;
+        let mut joint_since: Option<(u64, Instant)> = None;
+        let mut stored_at = Instant::now();
+        let mut room = Room::default();
+        let mut membership = None;
+        loop {
+            tokio::time::sleep(every).await;
+            let metrics = self.raft.metrics().borrow_watched().clone();
+            let newest = *metrics.membership_config.log_id();
+            if membership != newest {
+                membership = newest;
+                self.peers.keep_addresses(metrics.membership_config.nodes());
+            }
+            if let Err(error) = &metrics.running_state {
+                if !*self.stopping.borrow() {
+                    self.fatal.report(died(error));
+                }
+                return;
+            }
+            let snapshot = metrics.snapshot.map_or(0, |id| id.index);
+            let due = {
+                let changes = self.peers.applied.changes();
+                let average = || self.log.average_change_bytes(&changes);
+                turns.is_due(&metrics, &self.config, &changes, average)
+            };
+            if due && snapshot_asked_at != Some(snapshot) {
+                snapshot_asked_at = Some(snapshot);
+                drop(self.fatal.unless_failed(self.raft.trigger().snapshot()).await);
+            }
+            let positions = self.positions(&metrics);
+            let lacking = positions.lacking(&self.peers.applied.changes());
+            let kept = room.for_log(&positions, lacking, &self.config, || self.peers.applied.usage());
+            let upto = purge_upto(&positions, &self.config, kept, &self.peers.applied.changes());
+            // A voter that was down may need the log to judge this node's state.
+            if let Some(upto) = upto.filter(|_| self.peers.applied.is_trusted())
+                && purge_asked_at != Some(upto)
+            {
+                purge_asked_at = Some(upto);
+                drop(
+                    self.fatal
+                        .unless_failed(self.raft.trigger().purge_log(upto))
+                        .await,
+                );
+            }
+            self.note_own(&metrics);
+            self.note_quorum(&metrics);
+            if stored_at.elapsed() >= STORE_EVERY && self.fatal.reason().is_none() {
+                stored_at = Instant::now();
+                self.store_acknowledged();
+            }
+            if metrics.current_leader != Some(metrics.id) {
+                joint_since = None;
+                continue;
+            }
+            self.hand_over_if_stuck(&metrics, &mut handed_over_at).await;
+            self.finish_joint(&metrics, &mut joint_since);
+        }
+    }
+
+    /// Collects the positions of all members.
+    fn positions(&self, metrics: &RaftMetrics<TypeConfig>) -> Positions {
+        let index = |id: Option<LogId>| id.map_or(0, |id| id.index);
+        let matched = metrics.replication.as_ref();
+        let matched_by = |node| matched.and_then(|matched| matched.get(&node).copied().flatten());
+        let purged = index(metrics.purged);
+        let mut catching_up = self
+            .peers
+            .deliveries
+            .needed(|node| matched_by(node).map(|id| id.index));
+        let lately = Duration::from_millis(self.config.election_timeout_ms_max) * 4;
+        if let Some(since) = Instant::now().checked_sub(lately).filter(|_| matched.is_some()) {
+            // A member that needs entries which are already purged will get a snapshot, so no log
+            // is kept for it.
+            let followers = heard_since(metrics, since)
+                .into_iter()
+                .map(|node| (node, index(matched_by(node))))
+                .filter(|(_, matched)| *matched >= purged);
+            for (node, matched) in followers {
+                catching_up.entry(node).or_insert(matched);
+            }
+        }
+        Positions {
+            snapshot: index(metrics.snapshot),
+            applied: index(metrics.last_applied),
+            purged,
+            needed: matched.and_then(|matched| matched.values().map(|id| index(*id)).min()),
+            catching_up: catching_up.into_iter().min_by_key(|(_, index)| *index),
+            archived: self.log.archived(),
+        }
+    }
+
+    /// Records when a quorum last confirmed this leader, for health, status and metrics.
+    fn note_quorum(&self, metrics: &RaftMetrics<TypeConfig>) {
+        if let Some(acknowledged) = &metrics.last_quorum_acked {
+            self.peers.confirmed.note(acknowledged.0);
+        }
+        let leads = metrics.current_leader == Some(metrics.id) && self.peers.confirmed.lately();
+        metrics::gauge!(RAFT_IS_LEADER).set(f64::from(u8::from(leads)));
+    }
+
+    /// Stores how much of the log each member holds. This runs on a separate thread, because the
+    /// engine may block a write for a long time if it has stopped writes or is ingesting rows. If
+    /// writes are stopped, this is skipped until the next time.
+    fn store_acknowledged(&self) {
+        if self.peers.applied.writes_stopped() {
+            return;
+        }
+        let (peers, fatal) = (self.peers.clone(), self.fatal.clone());
+        run_aside(move || {
+            if let Err(error) = peers.rollback_guard.store() {
+                fatal.report(format!(
+                    "storing how much of the log the members hold failed: {error}"
+                ));
+            }
+        });
+    }
+
+    /// Records the leader's own position, because its log counts for its quorums too. The positions
+    /// of its followers are recorded when their answers arrive.
+    fn note_own(&self, metrics: &RaftMetrics<TypeConfig>) {
+        if metrics.current_leader != Some(metrics.id) {
+            return;
+        }
+        let term = metrics.current_term;
+        if let Some(committed) = metrics.cluster_committed {
+            self.peers.rollback_guard.committed(term, committed.index);
+        }
+        let own = metrics
+            .replication
+            .as_ref()
+            .and_then(|replication| replication.get(&metrics.id).copied().flatten());
+        if let Some(own) = own {
+            self.peers.rollback_guard.matched(term, metrics.id, own.index);
+        }
+    }
+
+    /// Hands over leadership if this node's disk does not respond. Heartbeats need no disk, so the
+    /// node would otherwise remain the leader and commit nothing.
+    async fn hand_over_if_stuck(
+        &self,
+        metrics: &RaftMetrics<TypeConfig>,
+        handed_over_at: &mut Option<Instant>,
+    ) {
+        let limit = Duration::from_millis(self.config.election_timeout_ms_max);
+        let stuck = self.writer.sync_age().is_some_and(|age| age > limit);
+        let recently = handed_over_at.is_some_and(|at| at.elapsed() < limit);
+        if !stuck || recently {
+            return;
+        }
+        // The other members stop following this node whether or not the new leader is available, so
+        // the new leader must have answered lately.
+        let heard = Instant::now()
+            .checked_sub(limit)
+            .map(|since| heard_since(metrics, since));
+        let answers = |node: &NodeId| heard.as_ref().is_none_or(|heard| heard.contains(node));
+        let Some(to) = best_successor(metrics, &[]).filter(answers) else {
+            return;
+        };
+        reached!("leadership.handed-over-for-slow-disk");
+        tracing::warn!(
+            to,
+            "the disk has not finished a write or a sync for {limit:?}; handing leadership over"
+        );
+        metrics::counter!(RAFT_SLOW_DISK_HANDOVERS_TOTAL).increment(1);
+        *handed_over_at = Some(Instant::now());
+        drop(
+            self.fatal
+                .unless_failed(self.raft.trigger().transfer_leader(to))
+                .await,
+        );
+    }
+
+    /// Completes a membership change if its leader failed between the two entries.
+    fn finish_joint(&self, metrics: &RaftMetrics<TypeConfig>, since: &mut Option<(u64, Instant)>) {
+        let membership = &metrics.membership_config;
+        let committed = membership.log_id() == metrics.committed_membership_config.log_id();
+        // A leader that is no longer a member soon steps down. It must not begin another change
+        // until then.
+        let is_member = membership.get_node(&metrics.id).is_some();
+        let Some(id) = membership
+            .log_id()
+            .filter(|_| membership.get_joint_config().len() > 1 && committed && is_member)
+            .filter(|_| !self.peers.stand_ins.are_there())
+        else {
+            *since = None;
+            return;
+        };
+        match since {
+            Some((index, began)) if *index == id.index => {
+                if began.elapsed() < JOINT_REST_MAX {
+                    return;
+                }
+                *began = Instant::now();
+                reached!("membership.half-done-change-finished");
+                tracing::info!("finishing a half-done membership change");
+                let (raft, fatal) = (self.raft.clone(), self.fatal.clone());
+                let after = membership.get_joint_config().last().cloned().unwrap_or_default();
+                // The half-done change is the precondition. If another request has ended it,
+                // openraft rejects this proposal.
+                let precondition = Precondition::LastMembershipLogId {
+                    last_membership_log_id: Some(id),
+                };
+                tokio::spawn(async move {
+                    // The change cannot be reverted once the earlier voters no longer count, so a
+                    // majority of the new ones must answer first.
+                    let enough = |holders: &BTreeSet<NodeId>| is_majority(&after, holders);
+                    if hold(&raft, &fatal, JOINT_REST_MAX / 2, enough).await.is_err() {
+                        tracing::warn!(
+                            voters = ?after,
+                            "a half-done membership change cannot finish, because no majority of its new voters answers; \
+                             start them again, or revert the change with the opposite request"
+                        );
+                        return;
+                    }
+                    let nothing = ChangeMembers::<NodeId, _>::AddVoterIds(Default::default());
+                    let changed = raft.change_membership_if(nothing, false, [precondition]).await;
+                    if let Err(error) = changed {
+                        tracing::warn!(%error, "could not finish a half-done membership change yet");
+                    }
+                });
+            }
+            _ => *since = Some((id.index, Instant::now())),
+        }
+    }
+}
+
+fn died(error: &Fatal<TypeConfig>) -> String {
+    match error {
+        Fatal::Stopped => "Raft stopped unexpectedly".into(),
+        error => format!("Raft failed: {error}"),
+    }
+}
+
+/// The positions that decide how far the log may be purged.
+#[derive(Debug, Default)]
+struct Positions {
+    snapshot: u64,
+    applied: u64,
+    purged: u64,
+    /// The last log index of the member that is furthest behind, if this node leads.
+    needed: Option<u64>,
+    /// Among the members that answer or are receiving a snapshot, the one that is furthest behind,
+    /// and the index after which it needs the log.
+    catching_up: Option<(NodeId, u64)>,
+    /// The index up to which the log is archived, if it is.
+    archived: Option<u64>,
+}
+
+impl Positions {
+    /// Number of changes that the member in `catching_up` or the archive lacks, whichever lacks
+    /// more.
+    fn lacking(&self, changes: &ChangeCount) -> u64 {
+        let of_member = self.catching_up.map(|(_, index)| index);
+        let has = of_member.into_iter().chain(self.archived).min();
+        let has = changes.up_to(has.unwrap_or(self.applied));
+        changes.up_to(self.applied).saturating_sub(has)
+    }
+}
+
+/// The index up to which the log may be purged now, if that removes enough changes to be worth a
+/// write. The log keeps what any member still needs, plus a reserve for members after a short
+/// absence. Members that do not answer and are too far behind are ignored; they get a snapshot. For
+/// members that are catching up, up to `kept` changes are kept, so that a snapshot is not out of
+/// date when it is installed. As many are kept for the archive.
+fn purge_upto(at: &Positions, config: &ConsensusConfig, kept: u64, changes: &ChangeCount) -> Option<u64> {
+    let before_newest = |count| changes.before_newest(count, at.applied);
+    let mut upto = before_newest(config.log_entries_kept);
+    if let Some(needed) = at.needed {
+        let too_old = before_newest(config.log_entries_kept_max);
+        if needed < too_old {
+            reached!("log.purged-past-a-laggard");
+        }
+        upto = upto.min(needed.max(too_old));
+    }
+    if let Some((_, index)) = at.catching_up {
+        upto = upto.min(index.max(before_newest(kept)));
+    }
+    if let Some(archived) = at.archived {
+        upto = upto.min(archived.max(before_newest(kept)));
+    }
+    let upto = upto.min(at.snapshot);
+    // Purging a tenth of the reserve at a time keeps purges rare.
+    let purged = changes.up_to(at.purged) + config.log_entries_kept / 10;
+    (changes.up_to(upto) > purged).then_some(upto)
+}
+
+/// Whether the disk has enough free space to keep more of the log than usual.
+#[derive(Default)]
+struct Room {
+    looked_at: Option<Instant>,
+    is_there: bool,
+    told_at: Option<Instant>,
+}
+
+impl Room {
+    /// The number of changes that may be kept for members that are catching up and for the archive.
+    /// With enough disk space there is no limit. `lacking`: see [`Positions::lacking`]. `usage` is
+    /// called at most once per [`LOOK_FOR_ROOM`], and only if more than the reserve is needed.
+    fn for_log(
+        &mut self,
+        at: &Positions,
+        lacking: u64,
+        config: &ConsensusConfig,
+        usage: impl FnOnce() -> Usage,
+    ) -> u64 {
+        let reserve = config.log_entries_kept_max.saturating_mul(RECEIVER_SHARE);
+        if lacking <= reserve {
+            return reserve;
+        }
+        if self.looked_at.is_none_or(|at| at.elapsed() >= LOOK_FOR_ROOM) {
+            self.looked_at = Some(Instant::now());
+            let free = usage().disk_free_bytes;
+            self.is_there = free.is_none_or(|free| free >= config.log_disk_free_bytes_min);
+        }
+        if self.is_there {
+            return u64::MAX;
+        }
+        if self.told_at.is_none_or(|at| at.elapsed() >= TELL_OF_ROOM) {
+            self.told_at = Some(Instant::now());
+            reached!("log.no-room-for-a-receiver");
+            let node = at.catching_up.map(|(node, _)| node);
+            let free_mib_min = config.log_disk_free_bytes_min >> 20;
+            tracing::warn!(
+                node,
+                free_mib_min,
+                entries = reserve,
+                "the disk is too full to keep more of the log for a member that is catching up or for the log archive, so the \
+                 member may need another snapshot, or the archive may miss entries; free some space on this disk, or raise \
+                 history.log_entries"
+            );
+        }
+        reserve
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use holdfast_types::ClusterId;
+    use uuid::Uuid;
+
+    use super::*;
+
+    #[test]
+    fn the_log_keeps_a_reserve_and_what_a_silent_member_lacks() {
+        let config = ConsensusConfig {
+            log_entries_kept: 10,
+            log_entries_kept_max: 100,
+            ..ConsensusConfig::new(ClusterId(Uuid::nil()), 1)
+        };
+        let purge = |needed, snapshot| {
+            let at = Positions {
+                snapshot,
+                applied: 1_000,
+                needed,
+                ..Positions::default()
+            };
+            purge_upto(&at, &config, 0, &ChangeCount::default())
+        };
+        assert_eq!(purge(None, 1_000), Some(990), "a follower");
+        assert_eq!(purge(Some(1_000), 1_000), Some(990), "no member lags");
+        assert_eq!(purge(Some(950), 1_000), Some(950), "it lacks 50 entries");
+        assert_eq!(purge(Some(5), 1_000), Some(900), "it lacks too many");
+        assert_eq!(purge(None, 500), Some(500), "the rest is not flushed yet");
+    }
+
+    #[test]
+    fn the_log_behind_a_snapshot_is_kept_for_its_receiver() {
+        let config = ConsensusConfig {
+            log_entries_kept: 10,
+            log_entries_kept_max: 100,
+            ..ConsensusConfig::new(ClusterId(Uuid::nil()), 1)
+        };
+        let mut at = Positions {
+            snapshot: 1_000,
+            applied: 1_000,
+            needed: Some(5),
+            ..Positions::default()
+        };
+        let mut room = Room::default();
+        let mut purge = |at: &Positions, free: Option<u64>| {
+            room.looked_at = None;
+            let usage = || Usage {
+                disk_free_bytes: free,
+                ..Usage::default()
+            };
+            let one_each = ChangeCount::default();
+            let kept = room.for_log(at, at.lacking(&one_each), &config, usage);
+            purge_upto(at, &config, kept, &one_each)
+        };
+        assert_eq!(purge(&at, None), Some(900), "past the hopeless");
+        at.catching_up = Some((4, 700));
+        assert_eq!(purge(&at, None), Some(700));
+        at.catching_up = Some((4, 5));
+        assert_eq!(purge(&at, None), Some(5), "for as long as it takes");
+        assert_eq!(purge(&at, Some(config.log_disk_free_bytes_min)), Some(5));
+        assert_eq!(purge(&at, Some(1 << 20)), Some(600), "not on a full disk");
+        at.purged = 600;
+        assert_eq!(purge(&at, Some(1 << 20)), None);
+    }
+
+    #[test]
+    fn the_log_is_kept_until_it_is_archived() {
+        let config = ConsensusConfig {
+            log_entries_kept: 10,
+            log_entries_kept_max: 100,
+            ..ConsensusConfig::new(ClusterId(Uuid::nil()), 1)
+        };
+        let purge = |archived, free_bytes| {
+            let at = Positions {
+                snapshot: 1_000,
+                applied: 1_000,
+                archived,
+                ..Positions::default()
+            };
+            let usage = || Usage {
+                disk_free_bytes: Some(free_bytes),
+                ..Usage::default()
+            };
+            let one_each = ChangeCount::default();
+            let kept = Room::default().for_log(&at, at.lacking(&one_each), &config, usage);
+            purge_upto(&at, &config, kept, &one_each)
+        };
+        let enough = config.log_disk_free_bytes_min;
+        assert_eq!(purge(None, enough), Some(990), "there is no archive");
+        assert_eq!(purge(Some(0), enough), None, "nothing is archived yet");
+        assert_eq!(purge(Some(300), enough), Some(300));
+        assert_eq!(purge(Some(300), 1 << 20), Some(600), "the disk is full");
+        assert_eq!(
+            purge(Some(2_000), enough),
+            Some(990),
+            "another node has archived more"
+        );
+    }
+}

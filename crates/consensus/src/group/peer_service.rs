@@ -1,0 +1,656 @@
+//! The service for this node's peers.
+//!
+//! Every call is checked first: it must come from a node of the same cluster, and be addressed to
+//! this node and this shard. If Raft rejects a request, the rejection is a normal answer. Only
+//! errors become a gRPC status.
+
+use std::future::Future;
+use std::sync::Arc;
+use std::task::Poll;
+use std::time::Duration;
+
+use futures::StreamExt;
+use futures::stream::BoxStream;
+use holdfast_markers::{crash_point, planted, reached};
+use holdfast_storage::engine::Engine;
+use holdfast_types::NodeId;
+use holdfast_wire::internal as wire;
+use holdfast_wire::internal::peer_service_server;
+use openraft::raft::{TransferLeaderError, TransferLeaderRequest, VoteRequest};
+use openraft::storage::Snapshot;
+use tokio::sync::watch;
+use tonic::{Request, Response, Status, Streaming};
+
+use crate::apply::rehearsal::{Rehearsal, RehearsalError};
+use crate::apply::suspicion;
+use crate::config::Directory;
+use crate::disk::identity::{LearnError, OtherDirectory};
+use crate::disk::rollback_guard::{forgotten, put_back};
+use crate::disk::{codec, entry};
+use crate::fatal::FatalSink;
+use crate::group_parts::GroupParts;
+use crate::log::store::LogStore;
+use crate::log::writer::writes_flow;
+use crate::network::convert;
+use crate::network::peers::Peers;
+use crate::reads::leader_rounds::{LeaderError, LeaderRounds, Vouched};
+use crate::runtime::{stopped, timeout};
+use crate::snapshot::stream::{Checks, bytes_of};
+use crate::snapshot::{self, SnapshotData};
+use crate::trace;
+use crate::type_config::{Raft, SnapshotMeta, StoredMembership, TypeConfig};
+
+/// If the sender of a snapshot or of entries to rehearse sends nothing for this long, the receiver
+/// gives up.
+const SNAPSHOT_SILENCE_MAX: Duration = Duration::from_secs(20);
+
+/// The service on the peer port.
+#[derive(Clone)]
+pub struct PeerService {
+    inner: Arc<Inner>,
+}
+
+struct Inner {
+    peers: Arc<Peers>,
+    raft: Raft,
+    log: LogStore,
+    engine: Arc<dyn Engine>,
+    rounds: LeaderRounds,
+    /// True once this node is stopping.
+    stopping: watch::Receiver<bool>,
+    fatal: FatalSink,
+    /// Held while a snapshot is received and installed, so that there is only one at a time.
+    staging: Arc<tokio::sync::Mutex<()>>,
+}
+
+impl PeerService {
+    pub(crate) fn new(parts: GroupParts, engine: Arc<dyn Engine>, rounds: LeaderRounds) -> Self {
+        PeerService {
+            inner: Arc::new(Inner {
+                fatal: parts.peers.fatal.clone(),
+                peers: parts.peers,
+                raft: parts.raft,
+                log: parts.log,
+                engine,
+                rounds,
+                stopping: parts.stopping,
+                staging: Arc::default(),
+            }),
+        }
+    }
+
+    /// Rejects messages that are not from a node of this cluster, or are meant for another node or
+    /// shard.
+    fn check(&self, header: Option<wire::PeerHeader>, what: &'static str) -> Result<(), Status> {
+        let config = &self.inner.peers.config;
+        unless_failed(&self.inner.fatal)?;
+        let header = header.ok_or_else(|| Status::invalid_argument("the header is missing"))?;
+        if header.cluster_id[..] != config.cluster_id.0.as_bytes()[..] {
+            reached!("peer.stranger-refused");
+            return Err(Status::failed_precondition(format!(
+                "node {} belongs to cluster {}, not to the caller's cluster; check the addresses",
+                config.node_id, config.cluster_id
+            )));
+        }
+        if header.to_node != config.node_id {
+            return Err(Status::failed_precondition(format!(
+                "this address belongs to node {}, not to node {}; check the addresses",
+                config.node_id, header.to_node
+            )));
+        }
+        if header.from_node == config.node_id {
+            return Err(Status::failed_precondition(format!(
+                "two nodes use the id {}; give each node an id of its own",
+                config.node_id
+            )));
+        }
+        if header.shard != config.shard.0 {
+            return Err(Status::failed_precondition(format!(
+                "this node does not serve shard {}",
+                header.shard
+            )));
+        }
+        self.check_directories(&header)?;
+        self.check_epoch(&header)?;
+        self.check_acknowledged(&header)?;
+        if !header.trace_parent.is_empty() {
+            tracing::debug!(
+                node = config.node_id,
+                from = header.from_node,
+                trace_id = trace::id(&header.trace_parent),
+                "{what}"
+            );
+        }
+        Ok(())
+    }
+
+    /// Rejects nodes that have lost their data directory, and detects that this node has lost its
+    /// own.
+    fn check_directories(&self, header: &wire::PeerHeader) -> Result<(), Status> {
+        let Inner { peers, fatal, .. } = &*self.inner;
+        let Peers {
+            config, directories, ..
+        } = &**peers;
+        let wiped = |node: NodeId| {
+            format!(
+                "node {node} has a different data directory than before, so its votes and acknowledged data are \
+                 missing. Start the machine with a new node id and an empty directory, and replace node {node} with it: \
+                 `holdfast cluster replace`"
+            )
+        };
+        if !header.to_directory.is_empty() && header.to_directory[..] != directories.own {
+            reached!("peer.told-that-wiped");
+            fatal.report(wiped(config.node_id));
+            return Err(Status::failed_precondition(wiped(config.node_id)));
+        }
+        // This node has no data. Either it is new, or it has lost everything, including its votes.
+        // Every legitimate sender knows the directory of a new node, so this sender is rejected.
+        if header.to_directory.is_empty() && self.inner.log.is_empty() {
+            reached!("peer.unknown-without-data");
+            return Err(Status::failed_precondition(format!(
+                "node {} has no data, and node {} does not know its data directory",
+                config.node_id, header.from_node
+            )));
+        }
+        let from = Directory::try_from(&header.from_directory[..])
+            .map_err(|_| Status::invalid_argument("the sender's directory is missing"))?;
+        // Learn the founders' directories before the sender's directory is checked. Otherwise it
+        // might be compared with one that is left from a founding that was never completed.
+        match directories.learn(&header.founders, self.inner.log.joined()) {
+            Ok(()) => {}
+            Err(error @ LearnError::Unreadable) => return Err(Status::invalid_argument(error.to_string())),
+            Err(LearnError::Engine(error)) => {
+                fatal.report(format!("storing the founders' directories failed: {error}"));
+                return Err(Status::unavailable(error.to_string()));
+            }
+        }
+        match directories.meet(header.from_node, from) {
+            Ok(Ok(())) => Ok(()),
+            Ok(Err(OtherDirectory)) => {
+                reached!("peer.wiped-refused");
+                Err(Status::failed_precondition(wiped(header.from_node)))
+            }
+            Err(error) => {
+                fatal.report(format!("storing a peer's directory failed: {error}"));
+                Err(Status::unavailable(error.to_string()))
+            }
+        }
+    }
+
+    /// Rejects senders whose shard has a different history.
+    ///
+    /// Only a log entry can change the epoch. So a different epoch in a message is usually valid:
+    /// one side has applied the change and the other has not yet, and a lagging follower must
+    /// accept the entries that contain the change. It is certainly invalid if the side that has
+    /// applied less is in the later epoch, or if both have applied the same index and are in
+    /// different epochs. Then the same log had two results, or there are two logs.
+    fn check_epoch(&self, header: &wire::PeerHeader) -> Result<(), Status> {
+        let (state, next) = self.inner.peers.applied.position();
+        if epochs_contradict((header.applied_next, header.shard_epoch), (next, state.epoch.0)) {
+            return Err(Status::failed_precondition(format!(
+                "node {} is in epoch {} of shard {} before log index {}, but this node {} is in epoch {} before {}: \
+                 their logs are not the same",
+                header.from_node,
+                header.shard_epoch,
+                header.shard,
+                header.applied_next,
+                header.to_node,
+                state.epoch.0,
+                next
+            )));
+        }
+        Ok(())
+    }
+
+    /// Calls Raft, unless the node has failed or fails meanwhile.
+    async fn ask<T, E: std::fmt::Display>(
+        &self,
+        work: impl Future<Output = Result<T, E>>,
+    ) -> Result<T, Status> {
+        match self.inner.fatal.unless_failed(work).await {
+            Some(answer) => answer.map_err(raft_stopped),
+            None => Err(failed(self.inner.fatal.reason())),
+        }
+    }
+
+    fn unless_suspect(&self) -> Result<(), Status> {
+        if self.inner.peers.applied.suspicion.is_raised() {
+            return Err(Status::unavailable(suspicion::REFUSAL));
+        }
+        Ok(())
+    }
+
+    /// Returns the reply, unless the node has failed meanwhile.
+    fn answer<T>(&self, reply: T) -> Result<Response<T>, Status> {
+        unless_failed(&self.inner.fatal)?;
+        Ok(Response::new(reply))
+    }
+
+    /// Detects that this node's directory was restored from an older copy. This comes before Raft
+    /// sees the message. Raft would answer that its log is shorter than the leader knows it to be.
+    /// A leader takes such an answer for a bug in openraft, and debug builds panic.
+    fn check_acknowledged(&self, header: &wire::PeerHeader) -> Result<(), Status> {
+        let Inner {
+            peers, log, fatal, ..
+        } = &*self.inner;
+        let (highest, term) = (log.highest_index(), log.voted_term());
+        // After a snapshot was installed, the log may end before the applied index.
+        let last = highest.max(peers.applied.next_index().checked_sub(1));
+        if let Some(index) = forgotten(header, last, term) {
+            let why = put_back(peers.config.node_id, last, index);
+            fatal.report(&*why);
+            return Err(Status::failed_precondition(why));
+        }
+        peers.rollback_guard.heard(header);
+        Ok(())
+    }
+
+    /// Checks a request for a vote. Rejects a candidate whose directory was restored from an older
+    /// copy. Otherwise nodes that hold no more of the log than it does could elect it. Also rejects
+    /// a candidate whose state is in dispute, because release 0.2.0 stands for election even then.
+    fn checked_vote_request(
+        &self,
+        mut request: wire::VoteRequest,
+        what: &'static str,
+    ) -> Result<VoteRequest<TypeConfig>, Status> {
+        let candidate = request.header.as_ref().map(|header| header.from_node);
+        self.check(request.header.take(), what)?;
+        let disputes = self.inner.peers.applied.suspicion.disputes();
+        if candidate.is_some_and(|id| disputes.contains_key(&id)) && !planted!("suspect-stands-for-election")
+        {
+            return Err(Status::unavailable(suspicion::REFUSAL));
+        }
+        let last = request.last_log_id.map(|id| id.index);
+        let held = candidate.and_then(|id| Some((id, self.inner.peers.rollback_guard.held_by(id)?)));
+        match held {
+            Some((id, held)) if last < Some(held) => {
+                Err(Status::failed_precondition(put_back(id, last, held)))
+            }
+            _ => convert::vote_request_from_wire(request),
+        }
+    }
+
+    /// The log index that a follower must apply before it answers the reads for which it asks. It
+    /// includes every write that was acknowledged before these reads began.
+    async fn answer_read_index(
+        &self,
+        request: wire::ReadIndexRequest,
+    ) -> Result<wire::ReadIndexReply, Status> {
+        use wire::read_index_reply::Result as Kind;
+        let wire::ReadIndexRequest { header, voted_term } = request;
+        let (node, deadline_ms) = header
+            .as_ref()
+            .map_or((0, 0), |header| (header.from_node, header.deadline_ms));
+        self.check(header, "read_index")?;
+        self.unless_suspect()?;
+        let vouched = Vouched {
+            node,
+            term: voted_term,
+        };
+        let ttl = Duration::from_millis(u64::from(deadline_ms));
+        let result = match timeout(ttl, self.inner.rounds.join_vouching(vouched)).await {
+            Ok(Ok(id)) => {
+                self.inner.peers.commit_notices.hurry(id.index);
+                Kind::ReadLogId(convert::log_id_to_wire(&id))
+            }
+            Ok(Err(LeaderError::NotLeader(leader))) => Kind::NotLeader(wire::NotLeader {
+                leader: leader.unwrap_or_default(),
+            }),
+            Ok(Err(LeaderError::Failed(why))) => return Err(Status::unavailable(why)),
+            Err(_) => {
+                reached!("peer.read-index-late");
+                return Err(Status::deadline_exceeded(
+                    "no quorum confirmed the leader in time",
+                ));
+            }
+        };
+        unless_failed(&self.inner.fatal)?;
+        Ok(wire::ReadIndexReply { result: Some(result) })
+    }
+
+    /// Receives and stages a complete snapshot, and checks every chunk.
+    async fn receive(
+        &self,
+        mut chunks: Streaming<wire::SnapshotChunk>,
+    ) -> Result<(wire::SnapshotStart, SnapshotData), Status> {
+        use wire::snapshot_chunk::Part;
+        let engine = &*self.inner.engine;
+        let shard = self.inner.peers.config.shard;
+        let storage = |error: holdfast_storage::engine::EngineError| {
+            self.inner
+                .fatal
+                .report(format!("staging a snapshot failed: {error}"));
+            Status::unavailable(error.to_string())
+        };
+
+        let Some(Part::Start(mut start)) = next_part(&mut chunks).await? else {
+            return Err(Status::invalid_argument(
+                "a snapshot must begin with its start message",
+            ));
+        };
+        self.check(start.header.take(), "install_snapshot")?;
+        let guard = self.inner.staging.clone().try_lock_owned().map_err(|_| {
+            reached!("snapshot.second-refused");
+            Status::aborted("another snapshot is being received; try again")
+        })?;
+        let progress = &self.inner.peers.applied.incoming;
+        progress.begin();
+        writes_flow(engine).await;
+        snapshot::clear_staged(engine, shard).map_err(storage)?;
+
+        let mut checks = Checks::default();
+        loop {
+            match next_part(&mut chunks).await? {
+                Some(Part::Rows(chunk)) => {
+                    let family = checks.rows(&chunk)?;
+                    let bytes = bytes_of(&chunk);
+                    let rows = chunk.rows.into_iter().map(|row| (row.key, row.value));
+                    writes_flow(engine).await;
+                    snapshot::stage(engine, shard, family, rows).map_err(storage)?;
+                    progress.received(bytes);
+                    crash_point!("snapshot.chunk-staged").await;
+                }
+                Some(Part::End(end)) => {
+                    checks.end(&end)?;
+                    crash_point!("snapshot.received").await;
+                    return Ok((start, SnapshotData::Incoming(guard)));
+                }
+                Some(Part::Start(_)) => {
+                    return Err(Status::invalid_argument("a snapshot has a second start message"));
+                }
+                None => return Err(Status::aborted("the snapshot stream ended early")),
+            }
+        }
+    }
+}
+
+async fn next_part(
+    chunks: &mut Streaming<wire::SnapshotChunk>,
+) -> Result<Option<wire::snapshot_chunk::Part>, Status> {
+    match timeout(SNAPSHOT_SILENCE_MAX, chunks.message()).await {
+        Ok(Ok(Some(chunk))) => match chunk.part {
+            Some(part) => Ok(Some(part)),
+            None => Err(Status::invalid_argument(
+                "this release does not know this kind of snapshot chunk",
+            )),
+        },
+        Ok(Ok(None)) => Ok(None),
+        Ok(Err(status)) => Err(status),
+        Err(_) => Err(Status::deadline_exceeded(
+            "the sender of a snapshot stopped sending",
+        )),
+    }
+}
+
+/// Whether two replicas cannot have the same log. Each is given as its next index to apply and its
+/// epoch.
+fn epochs_contradict(one: (u64, u64), other: (u64, u64)) -> bool {
+    let (less, more) = (one.min(other), one.max(other));
+    less.1 > more.1 || (less.0 == more.0 && less.1 != more.1)
+}
+
+/// Returns an error if the node has failed. It must then tell its peers nothing, not even what was
+/// true before the failure.
+fn unless_failed(fatal: &FatalSink) -> Result<(), Status> {
+    match fatal.reason() {
+        Some(reason) => Err(failed(Some(reason))),
+        None => Ok(()),
+    }
+}
+
+fn failed(reason: Option<String>) -> Status {
+    reached!("peer.silent-after-failure");
+    Status::unavailable(format!("this node has failed: {}", reason.unwrap_or_default()))
+}
+
+async fn first_message<T>(requests: &mut Streaming<T>) -> Result<T, Status> {
+    let first = requests.message().await?;
+    first.ok_or_else(|| Status::invalid_argument("the stream ended before it began"))
+}
+
+fn not_rehearsed(error: RehearsalError) -> Status {
+    match error {
+        RehearsalError::TooLong => Status::resource_exhausted(error.to_string()),
+        RehearsalError::Failed(why) => Status::aborted(why),
+    }
+}
+
+fn raft_stopped(error: impl std::fmt::Display) -> Status {
+    Status::unavailable(format!("Raft has stopped on this node: {error}"))
+}
+
+#[tonic::async_trait]
+impl peer_service_server::PeerService for PeerService {
+    type StreamAppendStream = BoxStream<'static, Result<wire::AppendReply, Status>>;
+
+    async fn stream_append(
+        &self,
+        request: Request<Streaming<wire::AppendRequest>>,
+    ) -> Result<Response<Self::StreamAppendStream>, Status> {
+        let mut requests = request.into_inner();
+        let mut first = first_message(&mut requests).await?;
+        self.check(first.header.take(), "stream_append")?;
+        let first = convert::append_from_wire(first)?;
+        let node = self.inner.peers.config.node_id;
+        trace::arrived(node, &first.entries);
+        // A request that does not decode ends the stream. Raft answers all requests before it, and
+        // none after it.
+        let rest = requests.scan((), move |(), request| {
+            let request = request.and_then(convert::append_from_wire);
+            futures::future::ready(match request {
+                Ok(request) => {
+                    trace::arrived(node, &request.entries);
+                    Some(request)
+                }
+                Err(status) => {
+                    tracing::warn!(%status, "a replication stream failed");
+                    None
+                }
+            })
+        });
+        let requests = futures::stream::once(async { first }).chain(rest);
+        let mut replies = self
+            .inner
+            .raft
+            .stream_append(requests)
+            .map(|result| result.map(convert::append_reply_to_wire).map_err(raft_stopped))
+            .boxed();
+        // Raft may have produced a reply before the node failed. The reply must not be sent after
+        // the failure.
+        let fatal = self.inner.fatal.clone();
+        let replies = futures::stream::poll_fn(move |context| match unless_failed(&fatal) {
+            Ok(()) => replies.poll_next_unpin(context),
+            Err(failed) => Poll::Ready(Some(Err(failed))),
+        });
+        Ok(Response::new(replies.boxed()))
+    }
+
+    async fn append(
+        &self,
+        request: Request<wire::AppendRequest>,
+    ) -> Result<Response<wire::AppendReply>, Status> {
+        let mut request = request.into_inner();
+        self.check(request.header.take(), "append")?;
+        let request = convert::append_from_wire(request)?;
+        let prev = request.prev_log_id;
+        let last = request.entries.last().map(|entry| entry.log_id).or(prev);
+        let reply = self.ask(self.inner.raft.append_entries(request)).await?;
+        self.answer(convert::append_reply_to_wire(
+            reply.into_stream_result(prev, last),
+        ))
+    }
+
+    type ConfirmLeaderStream = BoxStream<'static, Result<wire::ConfirmLeaderReply, Status>>;
+
+    async fn confirm_leader(
+        &self,
+        request: Request<Streaming<wire::ConfirmLeaderRequest>>,
+    ) -> Result<Response<Self::ConfirmLeaderStream>, Status> {
+        let mut requests = request.into_inner();
+        let mut first = first_message(&mut requests).await?;
+        self.check(first.header.take(), "confirm_leader")?;
+        let Inner {
+            log, fatal, stopping, ..
+        } = &*self.inner;
+        let (log, fatal, stopping) = (log.clone(), fatal.clone(), stopping.clone());
+        let replies = futures::stream::once(async { Ok(first) })
+            .chain(requests)
+            .map(move |request| {
+                unless_failed(&fatal)?;
+                Ok(wire::ConfirmLeaderReply {
+                    round: request?.round,
+                    voted_term: log.voted_term(),
+                })
+            });
+        // The stream must end when this node stops, because a stopping node waits for all streams
+        // that it serves, and the leader keeps this one open.
+        Ok(Response::new(replies.take_until(stopped(stopping)).boxed()))
+    }
+
+    async fn vote(&self, request: Request<wire::VoteRequest>) -> Result<Response<wire::VoteReply>, Status> {
+        let request = self.checked_vote_request(request.into_inner(), "vote")?;
+        let reply = self.ask(self.inner.raft.vote(request)).await?;
+        self.answer(convert::vote_reply_to_wire(&reply))
+    }
+
+    async fn pre_vote(
+        &self,
+        request: Request<wire::VoteRequest>,
+    ) -> Result<Response<wire::VoteReply>, Status> {
+        let request = self.checked_vote_request(request.into_inner(), "pre_vote")?;
+        let reply = self.ask(self.inner.raft.pre_vote(request)).await?;
+        self.answer(convert::vote_reply_to_wire(&reply))
+    }
+
+    async fn install_snapshot(
+        &self,
+        request: Request<Streaming<wire::SnapshotChunk>>,
+    ) -> Result<Response<wire::SnapshotReply>, Status> {
+        let received = self.receive(request.into_inner()).await;
+        let (start, snapshot) = received.inspect_err(|_| reached!("snapshot.not-received"))?;
+        let vote = convert::vote_from_wire(start.vote)?;
+        let last_membership = codec::decode::<StoredMembership>(&start.membership)
+            .map_err(|error| Status::data_loss(error.to_string()))?;
+        let meta = SnapshotMeta {
+            last_log_id: start.last_log_id.map(convert::log_id_from_wire),
+            last_membership,
+        };
+        let snapshot = Snapshot { meta, snapshot };
+        let installed = self.inner.raft.install_full_snapshot(vote, snapshot);
+        let reply = self.ask(installed).await?;
+        self.answer(wire::SnapshotReply {
+            vote: Some(convert::vote_to_wire(&reply.vote)),
+        })
+    }
+
+    async fn snapshot_progress(
+        &self,
+        request: Request<wire::SnapshotProgressRequest>,
+    ) -> Result<Response<wire::SnapshotProgressReply>, Status> {
+        self.check(request.into_inner().header.take(), "snapshot_progress")?;
+        let applied = &self.inner.peers.applied;
+        // `busy` is read first: if it is false, everything received has been applied by the time
+        // the index is read.
+        let busy = self.inner.staging.try_lock().is_err();
+        let (steps, received_bytes, installed_bytes) = applied.incoming.read();
+        self.answer(wire::SnapshotProgressReply {
+            applied_next: applied.next_index(),
+            busy,
+            steps,
+            received_bytes,
+            installed_bytes,
+        })
+    }
+
+    async fn transfer_leader(
+        &self,
+        request: Request<wire::TransferLeaderRequest>,
+    ) -> Result<Response<wire::TransferLeaderReply>, Status> {
+        use wire::transfer_leader_reply::Result as Kind;
+        let mut request = request.into_inner();
+        self.check(request.header.take(), "transfer_leader")?;
+        if request.to_node == self.inner.peers.config.node_id {
+            self.unless_suspect()?;
+        }
+        let request = TransferLeaderRequest::new(
+            convert::vote_from_wire(request.from_leader)?,
+            request.to_node,
+            request.last_log_id.map(convert::log_id_from_wire),
+        );
+        let result = match self.ask(self.inner.raft.handle_transfer_leader(request)).await? {
+            Ok(()) => Kind::Accepted(wire::TransferAccepted {}),
+            Err(TransferLeaderError::VoteChanged { actual, .. }) => {
+                reached!("leadership.offer-outdated");
+                Kind::VoteChanged(convert::vote_to_wire(&actual))
+            }
+            Err(TransferLeaderError::LogNotFlushed { actual, .. }) => {
+                reached!("leadership.offered-before-log");
+                Kind::LogNotFlushed(wire::Matched {
+                    log_id: actual.as_ref().map(convert::log_id_to_wire),
+                })
+            }
+        };
+        self.answer(wire::TransferLeaderReply { result: Some(result) })
+    }
+
+    async fn rehearse(
+        &self,
+        request: Request<Streaming<wire::RehearseRequest>>,
+    ) -> Result<Response<wire::RehearseReply>, Status> {
+        let mut requests = request.into_inner();
+        let mut first = first_message(&mut requests).await?;
+        self.check(first.header.take(), "rehearse")?;
+        let peers = &self.inner.peers;
+        let view = peers.applied.view_at();
+        let (view, applied) = view.map_err(|error| Status::unavailable(error.to_string()))?;
+        let mut rehearsal = Rehearsal::begin(&*view, applied, peers.config.shard).map_err(not_rehearsed)?;
+        let mut next = Some(first);
+        while let Some(request) = next {
+            for stored in &request.entries {
+                let entry = entry::decode(stored).map_err(|error| Status::data_loss(error.to_string()))?;
+                rehearsal.execute(&entry).map_err(not_rehearsed)?;
+            }
+            tokio::task::yield_now().await;
+            let message = timeout(SNAPSHOT_SILENCE_MAX, requests.message()).await;
+            next = message.map_err(|_| Status::deadline_exceeded("the sender stopped sending entries"))??;
+        }
+        reached!("peer.rehearsed");
+        peers.applied.note_rehearsed(rehearsal.to_compare());
+        let reached = rehearsal.digest();
+        self.answer(wire::RehearseReply {
+            index: reached.index,
+            digest: reached.digest.to_vec().into(),
+        })
+    }
+
+    type ReadIndexStream = BoxStream<'static, Result<wire::ReadIndexReply, Status>>;
+
+    async fn read_index(
+        &self,
+        request: Request<Streaming<wire::ReadIndexRequest>>,
+    ) -> Result<Response<Self::ReadIndexStream>, Status> {
+        let service = self.clone();
+        let replies = request.into_inner().then(move |request| {
+            let service = service.clone();
+            async move { service.answer_read_index(request?).await }
+        });
+        let stopping = stopped(self.inner.stopping.clone());
+        Ok(Response::new(replies.take_until(stopping).boxed()))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::epochs_contradict;
+
+    #[test]
+    fn replicas_of_one_log_may_lag_but_not_contradict() {
+        assert!(!epochs_contradict((10, 1), (20, 2)), "a laggard");
+        assert!(!epochs_contradict((20, 2), (10, 1)), "the other way round");
+        assert!(!epochs_contradict((10, 2), (10, 2)));
+        assert!(!epochs_contradict((0, 1), (10, 1)));
+        assert!(epochs_contradict((10, 2), (20, 1)));
+        assert!(epochs_contradict((20, 1), (10, 2)));
+        assert!(epochs_contradict((10, 1), (10, 2)));
+    }
+}

@@ -1,0 +1,275 @@
+//! Ends a change of the voters that is half done.
+//!
+//! A change passes through a *joint* membership, in which every entry needs a majority of the
+//! voters before the change and one of those after it. If one of these majorities is lost at that
+//! moment, nothing can be committed any more, not even the end of the change. Raft would let the
+//! leader end the change, but openraft appends nothing unless both majorities have answered lately.
+//! So the leader *stands in* for the lost members: it answers openraft in their place until the
+//! change has been completed or reverted.
+//!
+//! The *goal* is the set of voters that remains. No acknowledged entry is lost and no second leader
+//! can be elected, because:
+//!
+//! - An entry counts as stored by a lost member only once a majority of the goal has really stored
+//!   it.
+//! - The change is *reverted* only if no other node can have completed it. That is certain if the
+//!   joint membership is from this leader's term, or if this leader has committed an entry since
+//!   its election. Then every later leader needs a majority of the voters before the change.
+//! - The change is *completed* only if the joint membership is committed. Then every later leader
+//!   needs a majority of the voters after the change.
+//!
+//! Only the leader that lost its quorum can do this, and only while it keeps running. A new leader
+//! would need the votes of both majorities.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::{Stream, StreamExt};
+use holdfast_markers::reached;
+use holdfast_types::NodeId;
+use openraft::async_runtime::WatchReceiver;
+use openraft::errors::{ChangeMembershipError, ClientWriteError, NetworkError, RaftError};
+use openraft::raft::AppendEntriesRequest;
+use openraft::{ChangeMembers, Precondition};
+use tokio::time::Instant;
+
+use crate::error::MembershipError;
+use crate::members::quorum::{heard_since, is_majority, name};
+use crate::network::peers::Peers;
+use crate::network::stand_ins::StandIn;
+use crate::runtime::{timeout, timeout_at};
+use crate::status::show_id;
+use crate::type_config::{AppendResult, LogId, Raft, TypeConfig};
+
+/// The pause before openraft is asked again to end the change.
+const ASK_AGAIN: Duration = Duration::from_millis(200);
+/// The pause before checking again whether a majority has an entry.
+const LOOK_AGAIN: Duration = Duration::from_millis(10);
+
+/// A request made while a change is half done.
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum Ask {
+    Promote(NodeId),
+    Remove(NodeId),
+    Replace { old: NodeId, new: NodeId },
+}
+
+/// The voters that remain when a half-done change has ended, and whether that reverts the change.
+#[derive(Debug, PartialEq, Eq)]
+struct Goal {
+    voters: BTreeSet<NodeId>,
+    is_back: bool,
+}
+
+impl Ask {
+    /// How this request ends the change from `before` to `after`. The request that began the change
+    /// completes it, and the opposite request reverts it. `None`: the request is about another
+    /// change.
+    fn goal(self, before: &BTreeSet<NodeId>, after: &BTreeSet<NodeId>) -> Option<Goal> {
+        let leaves = |node| before.contains(&node) && !after.contains(&node);
+        let joins = |node| after.contains(&node) && !before.contains(&node);
+        let is_back = match self {
+            Ask::Promote(node) if joins(node) => false,
+            Ask::Promote(node) if leaves(node) => true,
+            Ask::Remove(node) if leaves(node) => false,
+            Ask::Remove(node) if joins(node) => true,
+            Ask::Replace { old, new } if leaves(old) && joins(new) => false,
+            _ => return None,
+        };
+        let voters = if is_back { before } else { after };
+        Some(Goal {
+            voters: voters.clone(),
+            is_back,
+        })
+    }
+}
+
+/// Ends the half-done change as `ask` requires, and returns the new membership id. Works only on
+/// the leader of the change.
+pub(crate) async fn end(
+    raft: &Raft,
+    peers: &Peers,
+    ask: Ask,
+    deadline: Instant,
+) -> Result<String, MembershipError> {
+    let metrics = raft.metrics().borrow_watched().clone();
+    let (joint, term) = (metrics.membership_config.clone(), metrics.current_term);
+    let [before, after] = &joint.get_joint_config()[..] else {
+        return Err(MembershipError::Busy);
+    };
+    let goal = ask.goal(before, after).ok_or(MembershipError::Busy)?;
+    let is_own = |id: &Option<LogId>| id.is_some_and(|id| id.leader_id.term == term);
+    let is_committed = metrics.committed_membership_config.log_id() == joint.log_id();
+    let is_possible = if goal.is_back {
+        is_own(joint.log_id()) || is_own(&metrics.cluster_committed)
+    } else {
+        is_committed
+    };
+    if !is_possible || peers.stand_ins.are_there() {
+        return Err(MembershipError::Busy);
+    }
+
+    let heard = answering(raft, peers, &goal.voters).await;
+    if !is_majority(&goal.voters, &heard) {
+        let silent: BTreeSet<_> = goal.voters.difference(&heard).copied().collect();
+        let why = format!(
+            "the voters would be {}, but {} of them do not answer, so there would be no majority",
+            name(&goal.voters),
+            silent.len()
+        );
+        return Err(MembershipError::QuorumAtRisk {
+            silent: silent.into_iter().collect(),
+            why,
+        });
+    }
+    let lost: BTreeSet<_> = before
+        .union(after)
+        .copied()
+        .filter(|node| !heard.contains(node))
+        .collect();
+    tracing::warn!(
+        ?ask,
+        taken_back = goal.is_back,
+        without = ?lost,
+        "ending a half-done membership change"
+    );
+    reached!("membership.half-done-change-ended");
+    let standing = peers.stand_ins.start(StandIn {
+        term,
+        lost: lost.clone(),
+        goal: goal.voters.clone(),
+    });
+    drop(raft.trigger().reset_backoff(lost.iter().copied()).await);
+    let ended = timeout_at(deadline, propose(raft, &goal, joint.log_id())).await;
+    for node in &lost {
+        // openraft believes that the member has stored more of the log than it has. So it must
+        // accept that the member's log seems to become shorter.
+        drop(raft.trigger().allow_next_revert(node, true).await);
+    }
+    drop(standing);
+    ended.unwrap_or_else(|_| {
+        Err(MembershipError::Unknown {
+            why: "the half-done change did not end before the deadline".into(),
+        })
+    })
+}
+
+/// This node and the voters that answer its heartbeats. A leader without a quorum sends heartbeats
+/// only from time to time, so this may take a while.
+async fn answering(raft: &Raft, peers: &Peers, goal: &BTreeSet<NodeId>) -> BTreeSet<NodeId> {
+    let election = Duration::from_millis(peers.config.election_timeout_ms_max);
+    let began = Instant::now();
+    let mut receiver = raft.metrics();
+    let majority = async {
+        while !is_majority(goal, &heard_since(&receiver.borrow_and_update(), began)) {
+            if receiver.changed().await.is_err() {
+                return;
+            }
+        }
+    };
+    if timeout(election * 5, majority).await.is_ok() {
+        // Gives the other voters time to answer too.
+        tokio::time::sleep(election / 2).await;
+    }
+    heard_since(&raft.metrics().borrow_watched(), began)
+}
+
+/// Proposes the membership that remains after the change.
+async fn propose(raft: &Raft, goal: &Goal, joint: &Option<LogId>) -> Result<String, MembershipError> {
+    loop {
+        let voters = ChangeMembers::ReplaceAllVoters(goal.voters.clone());
+        let precondition = Precondition::LastMembershipLogId {
+            last_membership_log_id: *joint,
+        };
+        // If the change is reverted, a member that was to become a voter stays a learner. If the
+        // change is completed, a member that was to leave is removed.
+        let changed = raft
+            .change_membership_if(voters, goal.is_back, [precondition])
+            .await;
+        match changed {
+            Ok(response) => return Ok(show_id(Some(&response.log_id))),
+            // openraft accepts the change only once it has seen a quorum and the joint membership
+            // is committed.
+            Err(RaftError::APIError(
+                ClientWriteError::ForwardToLeader(_)
+                | ClientWriteError::ChangeMembershipError(ChangeMembershipError::InProgress(_)),
+            )) => tokio::time::sleep(ASK_AGAIN).await,
+            Err(error) => {
+                return Err(MembershipError::Unknown {
+                    why: error.to_string(),
+                });
+            }
+        }
+    }
+}
+
+/// The answers that openraft gets in place of a lost member's. They say that the member has stored
+/// an entry, but only once a majority of the remaining voters has really stored it.
+pub(crate) fn replies<S>(
+    peers: Arc<Peers>,
+    stand_in: Arc<StandIn>,
+    requests: S,
+) -> impl Stream<Item = AppendResult>
+where
+    S: Stream<Item = AppendEntriesRequest<TypeConfig>> + Unpin,
+{
+    let over = || Err(NetworkError::from_string("this node no longer stands in for the member").into());
+    futures::stream::unfold(Some(requests), move |requests| {
+        let (peers, stand_in) = (peers.clone(), stand_in.clone());
+        async move {
+            let mut requests = requests?;
+            let reply = tokio::select! {
+                biased;
+                () = peers.stand_ins.wait_for_end() => None,
+                reply = async {
+                    let request = requests.next().await?;
+                    let last = request.entries.last().map(|entry| entry.log_id).or(request.prev_log_id);
+                    if let Some(last) = last {
+                        let is_stored =
+                            || peers.rollback_guard.is_matched_by(stand_in.term, &stand_in.goal, last.index);
+                        while !is_stored() {
+                            tokio::time::sleep(LOOK_AGAIN).await;
+                        }
+                    }
+                    Some(last)
+                } => reply,
+            };
+            match reply {
+                Some(last) => Some((Ok(Ok(last)), Some(requests))),
+                None => Some((over(), None)),
+            }
+        }
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_opposite_takes_a_change_back() {
+        let set = |nodes: &[NodeId]| -> BTreeSet<NodeId> { nodes.iter().copied().collect() };
+        let ends = |ask: Ask, before: &[NodeId], after: &[NodeId]| {
+            let goal = ask.goal(&set(before), &set(after))?;
+            assert_eq!(goal.voters, set(if goal.is_back { before } else { after }));
+            Some(goal.is_back)
+        };
+        // Node 2 is being removed.
+        assert_eq!(ends(Ask::Remove(2), &[1, 2, 3], &[1, 3]), Some(false));
+        assert_eq!(ends(Ask::Promote(2), &[1, 2, 3], &[1, 3]), Some(true));
+        assert_eq!(
+            ends(Ask::Promote(3), &[1, 2, 3], &[1, 3]),
+            None,
+            "the change is not about node 3"
+        );
+        // Node 4 is getting its vote.
+        assert_eq!(ends(Ask::Promote(4), &[1, 2, 3], &[1, 2, 3, 4]), Some(false));
+        assert_eq!(ends(Ask::Remove(4), &[1, 2, 3], &[1, 2, 3, 4]), Some(true));
+        // Node 4 takes the place of node 3.
+        let replace = Ask::Replace { old: 3, new: 4 };
+        assert_eq!(ends(replace, &[1, 2, 3], &[1, 2, 4]), Some(false));
+        assert_eq!(ends(Ask::Remove(4), &[1, 2, 3], &[1, 2, 4]), Some(true));
+        assert_eq!(ends(Ask::Remove(3), &[1, 2, 3], &[1, 2, 4]), Some(false));
+    }
+}

@@ -1,0 +1,704 @@
+//! Changes of the membership, and transfers of leadership.
+//!
+//! A change of the voters uses Raft's joint consensus and takes two entries. It begins only if a
+//! majority of the voters before it and of those after it store an entry written at that moment
+//! ([`quorum`](crate::members::quorum)). Otherwise a voter that is down, does not respond or lags
+//! could keep the change from completing, and block all writes. The caller may name the membership
+//! that its decision is based on. If that is no longer in force, nothing happens. A change
+//! continues even if its caller gives up. If the leader fails meanwhile, the next one completes the
+//! change ([`maintenance`](crate::group::maintenance)). If a majority is lost meanwhile, an
+//! operator ends it ([`half_done`](crate::members::half_done)).
+
+pub(crate) mod half_done;
+pub(crate) mod quorum;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use holdfast_markers::{crash_point, reached};
+use holdfast_types::NodeId;
+use openraft::async_runtime::WatchReceiver;
+use openraft::errors::{ChangeMembershipError, ClientWriteError, PreconditionFailed, RaftError};
+use openraft::{ChangeMembers, Precondition, RaftMetrics};
+use tokio::time::Instant;
+
+use crate::config::PeerAddresses;
+use crate::error::MembershipError;
+use crate::members::half_done::Ask;
+use crate::members::quorum::{Missing, TooFew, is_majority, name};
+use crate::network::peers::Peers;
+use crate::runtime::{timeout, timeout_at};
+use crate::status::{SnapshotStep, show_id};
+use crate::type_config::{LogId, Raft, TypeConfig, log_id};
+
+/// How many entries a learner may be behind when it becomes a voter.
+const CAUGHT_UP_ENTRIES: u64 = 1_000;
+
+fn parse_id(text: &str) -> Result<Option<LogId>, MembershipError> {
+    if text.is_empty() {
+        return Ok(None);
+    }
+    let parsed = text
+        .split_once('-')
+        .and_then(|(term, index)| Some(log_id(term.parse().ok()?, index.parse().ok()?)));
+    match parsed {
+        Some(id) => Ok(Some(id)),
+        None => Err(MembershipError::Refused(format!(
+            "{text:?} is not a membership id; one looks like \"3-1042\""
+        ))),
+    }
+}
+
+/// The leader's view of the group, for one change.
+pub(crate) struct Change {
+    raft: Raft,
+    peers: Arc<Peers>,
+    expected: Option<String>,
+    deadline: Instant,
+    metrics: RaftMetrics<TypeConfig>,
+}
+
+/// How long members may take to store an entry before they count as not answering.
+fn patience(peers: &Peers) -> Duration {
+    Duration::from_millis(peers.config.election_timeout_ms_max) * 2
+}
+
+/// Ends a half-done change that does not end by itself. `None` means that no change is half done,
+/// so the caller's change may begin.
+pub(crate) async fn end_half_done(
+    raft: &Raft,
+    peers: &Peers,
+    ask: Ask,
+    expected: Option<&str>,
+    deadline: Instant,
+) -> Option<Result<String, MembershipError>> {
+    let checked = {
+        let receiver = raft.metrics();
+        let metrics = receiver.borrow_watched();
+        let leads = metrics.current_leader == Some(metrics.id);
+        if !leads || metrics.membership_config.get_joint_config().len() < 2 {
+            return None;
+        }
+        as_expected(&metrics, expected)
+    };
+    if let Err(changed) = checked {
+        return Some(Err(changed));
+    }
+    // Wait first, because most changes are half done only for a moment.
+    let mut receiver = raft.metrics();
+    let ended = async {
+        while receiver
+            .borrow_and_update()
+            .membership_config
+            .get_joint_config()
+            .len()
+            > 1
+        {
+            if receiver.changed().await.is_err() {
+                return;
+            }
+        }
+    };
+    Some(match timeout(patience(peers), ended).await {
+        Ok(()) => Err(MembershipError::Busy),
+        Err(_) => half_done::end(raft, peers, ask, deadline).await,
+    })
+}
+
+impl Change {
+    /// Checks that this node is the leader and that the membership is the expected one.
+    pub(crate) fn begin(
+        raft: &Raft,
+        peers: &Arc<Peers>,
+        expected: Option<String>,
+        deadline: Instant,
+    ) -> Result<Change, MembershipError> {
+        let metrics = raft.metrics().borrow_watched().clone();
+        may_change(&metrics, expected.as_deref())?;
+        Ok(Change {
+            raft: raft.clone(),
+            peers: peers.clone(),
+            expected,
+            deadline,
+            metrics,
+        })
+    }
+
+    fn voters(&self) -> BTreeSet<NodeId> {
+        self.metrics.membership_config.voter_ids().collect()
+    }
+
+    /// Checks that a majority of the voters would answer after `leaves` was removed and `joins` was
+    /// added.
+    pub(crate) async fn check_quorum(
+        &self,
+        leaves: Option<NodeId>,
+        joins: Option<NodeId>,
+    ) -> Result<(), MembershipError> {
+        let leaves = leaves.filter(|node| self.is_voter(*node));
+        let joins = joins.filter(|node| !self.is_voter(*node));
+        if leaves.is_none() && joins.is_none() {
+            return Ok(());
+        }
+        let stay = self.voters().into_iter().filter(|voter| Some(*voter) != leaves);
+        let after: BTreeSet<_> = stay.chain(joins).collect();
+        if after.is_empty() {
+            return Err(MembershipError::Refused(format!(
+                "{} is the only voter; promote another before removing it",
+                name(&self.voters())
+            )));
+        }
+        // The new voter counts as answering here. Later the change waits until it has caught up,
+        // and checks again.
+        self.quorum_of(&after, |holders| {
+            let holders: BTreeSet<_> = holders.iter().copied().chain(joins).collect();
+            is_majority(&after, &holders)
+        })
+        .await
+    }
+
+    /// Checks that a majority of the voters, and `enough` of those after the change, store an entry
+    /// written now.
+    async fn quorum_of(
+        &self,
+        after: &BTreeSet<NodeId>,
+        enough: impl Fn(&BTreeSet<NodeId>) -> bool,
+    ) -> Result<(), MembershipError> {
+        let before = self.voters();
+        let patience = patience(&self.peers).min(self.deadline.saturating_duration_since(Instant::now()));
+        let both = |holders: &BTreeSet<NodeId>| is_majority(&before, holders) && enough(holders);
+        match quorum::hold(&self.raft, &self.peers.fatal, patience, both).await {
+            Ok(()) => Ok(()),
+            Err(TooFew::NotLeader(leader)) => Err(MembershipError::NotLeader { leader }),
+            Err(TooFew::Missing(missing)) => Err(at_risk(after, missing.among(&(&before | after)))),
+        }
+    }
+
+    fn current_id(&self) -> String {
+        show_id(self.metrics.membership_config.log_id().as_ref())
+    }
+
+    fn is_voter(&self, id: NodeId) -> bool {
+        self.metrics
+            .membership_config
+            .voter_ids()
+            .any(|voter| voter == id)
+    }
+
+    fn node(&self, id: NodeId) -> Option<&PeerAddresses> {
+        self.metrics.membership_config.get_node(&id)
+    }
+
+    /// Adds a member without a vote. It may have the addresses of the member that it will replace.
+    pub(crate) async fn add_learner(
+        self,
+        id: NodeId,
+        addresses: PeerAddresses,
+        replaced: Option<NodeId>,
+    ) -> Result<String, MembershipError> {
+        match self.node(id) {
+            Some(known) if known.same_ports(&addresses) => return Ok(self.current_id()),
+            Some(known) => {
+                return Err(MembershipError::Refused(format!(
+                    "node {id} is already a member, at {}; a node id is never reused",
+                    known.peer
+                )));
+            }
+            None => {}
+        }
+        self.not_in_use(&addresses.peer, replaced)?;
+        self.run(ChangeMembers::AddNodes(BTreeMap::from([(id, addresses)])), true)
+            .await
+    }
+
+    /// Refuses a peer address that a member other than `replaced` has.
+    fn not_in_use(&self, peer: &str, replaced: Option<NodeId>) -> Result<(), MembershipError> {
+        let mut members = self.metrics.membership_config.nodes();
+        match members.find(|(id, node)| node.peer == peer && Some(**id) != replaced) {
+            Some((other, _)) => Err(MembershipError::Refused(format!(
+                "node {other} already has the peer address {peer}"
+            ))),
+            None => Ok(()),
+        }
+    }
+
+    /// Changes the addresses of a member, which keeps its data directory. The caller has checked
+    /// that the member answers there. Another node at this address would reject all messages,
+    /// because they name the member and its directory.
+    pub(crate) async fn set_addresses(
+        self,
+        id: NodeId,
+        addresses: PeerAddresses,
+    ) -> Result<String, MembershipError> {
+        let Some(known) = self.node(id).cloned() else {
+            return Err(MembershipError::Refused(format!("node {id} is not a member")));
+        };
+        if known.same_ports(&addresses) {
+            return Ok(self.current_id());
+        }
+        if known.peer != addresses.peer {
+            self.not_in_use(&addresses.peer, None)?;
+        }
+        let addresses = PeerAddresses {
+            directory: known.directory,
+            ..addresses
+        };
+        self.run(ChangeMembers::SetNodes(BTreeMap::from([(id, addresses)])), true)
+            .await
+    }
+
+    /// Makes a learner a voter once it is close to the end of the log.
+    pub(crate) async fn promote(self, id: NodeId) -> Result<String, MembershipError> {
+        if self.is_voter(id) {
+            return Ok(self.current_id());
+        }
+        if self.node(id).is_none() {
+            return Err(MembershipError::Refused(format!(
+                "node {id} is not a member; add it as a learner first"
+            )));
+        }
+        self.check_quorum(None, Some(id)).await?;
+        self.caught_up(id).await?;
+        let after = self.voters().into_iter().chain([id]).collect();
+        self.quorum_with(&after, id).await?;
+        self.run(ChangeMembers::AddVoterIds(BTreeSet::from([id])), true)
+            .await
+    }
+
+    /// Checks the quorum after a change that makes `new` a voter. `new` itself must answer, because
+    /// a voter that is down only makes a quorum harder to reach.
+    async fn quorum_with(&self, after: &BTreeSet<NodeId>, new: NodeId) -> Result<(), MembershipError> {
+        self.quorum_of(after, |holders| {
+            holders.contains(&new) && is_majority(after, holders)
+        })
+        .await
+    }
+
+    /// Replaces the voter `old` by the learner `new`. This is a single change, so the number of
+    /// voters stays the same.
+    pub(crate) async fn replace(self, old: NodeId, new: NodeId) -> Result<String, MembershipError> {
+        if !self.is_voter(old) {
+            return Err(MembershipError::Refused(format!(
+                "node {old} is not a voter, so it cannot be replaced"
+            )));
+        }
+        if self.node(new).is_none() {
+            return Err(MembershipError::Refused(format!(
+                "node {new} is not a member; add it as a learner first"
+            )));
+        }
+        self.check_quorum(Some(old), Some(new)).await?;
+        self.caught_up(new).await?;
+        let stay = self.voters().into_iter().filter(|voter| *voter != old);
+        let voters: BTreeSet<_> = stay.chain([new]).collect();
+        self.quorum_with(&voters, new).await?;
+        self.run(ChangeMembers::ReplaceAllVoters(voters), false).await
+    }
+
+    /// Waits until a learner is close to the end of the log. Gives up if the learner stops
+    /// answering.
+    async fn caught_up(&self, id: NodeId) -> Result<(), MembershipError> {
+        let began = Instant::now();
+        let caught_up = async {
+            loop {
+                let behind = self.behind(id)?;
+                if behind <= CAUGHT_UP_ENTRIES {
+                    return Ok(());
+                }
+                self.still_answers(id, began)?;
+                reached!("membership.waited-for-catch-up");
+                tokio::time::sleep(Duration::from_millis(50)).await;
+            }
+        };
+        match timeout_at(self.deadline, caught_up).await {
+            Ok(result) => {
+                crash_point!("membership.caught-up").await;
+                result
+            }
+            Err(_) => {
+                reached!("membership.not-caught-up");
+                let lag = match (self.peers.deliveries.status(id), self.behind(id)?) {
+                    (Some(snapshot), _) => {
+                        let percent = (snapshot.share * 100.0) as u32;
+                        match snapshot.step {
+                            SnapshotStep::Sending => format!("has been sent {percent} % of the state"),
+                            SnapshotStep::Installing => format!("has installed {percent} % of the state"),
+                        }
+                    }
+                    // For a node that has never accepted an entry, the distance is unknown.
+                    (None, u64::MAX) => "has not accepted any log entry from this leader yet".to_owned(),
+                    (None, behind) => format!("is still {behind} log entries behind"),
+                };
+                Err(MembershipError::Refused(format!(
+                    "node {id} {lag}. It is still catching up, so try again later (`holdfast cluster status` shows its \
+                     progress)"
+                )))
+            }
+        }
+    }
+
+    /// Returns an error if the learner does not answer. A member that is installing a snapshot
+    /// cannot answer heartbeats. Instead it reports its progress, which also counts as an answer.
+    fn still_answers(&self, id: NodeId, began: Instant) -> Result<(), MembershipError> {
+        let silence_max = patience(&self.peers) * 2;
+        let Some(silent_since) = Instant::now()
+            .checked_sub(silence_max)
+            .filter(|since| *since > began)
+        else {
+            return Ok(());
+        };
+        let receiver = self.raft.metrics();
+        let heard = quorum::heard_since(&receiver.borrow_watched(), silent_since);
+        if heard.contains(&id) || self.peers.deliveries.status(id).is_some() {
+            return Ok(());
+        }
+        reached!("membership.learner-silent");
+        let missing = Missing {
+            silent: [id].into(),
+            behind: Vec::new(),
+        };
+        let after = self.voters().into_iter().chain([id]).collect();
+        Err(at_risk(&after, missing))
+    }
+
+    fn behind(&self, id: NodeId) -> Result<u64, MembershipError> {
+        let receiver = self.raft.metrics();
+        let metrics = receiver.borrow_watched();
+        let Some(replication) = &metrics.replication else {
+            return Err(MembershipError::NotLeader {
+                leader: metrics.current_leader,
+            });
+        };
+        let next = |index: Option<u64>| index.map_or(0, |index| index + 1);
+        let matched = replication
+            .get(&id)
+            .and_then(|matched| matched.map(|id| id.index));
+        // A node without any entry does not count as caught up, even if the log is short.
+        Ok(match matched {
+            Some(_) => next(metrics.last_log_index).saturating_sub(next(matched)),
+            None => u64::MAX,
+        })
+    }
+
+    /// Removes a member, voter or not.
+    pub(crate) async fn remove(self, id: NodeId) -> Result<String, MembershipError> {
+        if self.node(id).is_none() {
+            return Ok(self.current_id());
+        }
+        if !self.is_voter(id) {
+            return self
+                .run(ChangeMembers::RemoveNodes(BTreeSet::from([id])), false)
+                .await;
+        }
+        self.check_quorum(Some(id), None).await?;
+        self.run(ChangeMembers::RemoveVoters(BTreeSet::from([id])), false)
+            .await
+    }
+
+    /// Commits a change. The task continues if the caller gives up, because a change must not stop
+    /// half way.
+    async fn run(
+        self,
+        members: ChangeMembers<NodeId, PeerAddresses>,
+        retain: bool,
+    ) -> Result<String, MembershipError> {
+        let before = *self.metrics.membership_config.log_id();
+        // The checks so far are about this membership. If another change has come first, this one
+        // must not begin.
+        let precondition = Precondition::LastMembershipLogId {
+            last_membership_log_id: before,
+        };
+        let (raft, peers) = (self.raft.clone(), self.peers.clone());
+        let task = tokio::spawn(async move {
+            tokio::select! {
+                biased;
+                // An operator's request ends the change in another way.
+                () = peers.stand_ins.wait_for_start() => None,
+                changed = raft.change_membership_if(members, retain, [precondition]) => {
+                    crash_point!("membership.change-ended").await;
+                    Some(changed)
+                }
+            }
+        });
+        let unknown = |why: String| MembershipError::Unknown { why };
+        let error = match timeout_at(self.deadline, task).await {
+            Err(_) => {
+                reached!("membership.change-outlived-caller");
+                return Err(unknown(
+                    "the deadline passed before the change was complete. It continues; the opposite request reverts it"
+                        .into(),
+                ));
+            }
+            Ok(Err(join)) => return Err(unknown(join.to_string())),
+            Ok(Ok(None)) => return Err(unknown("another request ended the change".into())),
+            Ok(Ok(Some(Ok(response)))) => return Ok(show_id(Some(&response.log_id))),
+            Ok(Ok(Some(Err(error)))) => error,
+        };
+        let now = *self.raft.metrics().borrow_watched().membership_config.log_id();
+        let first_step_done = now != before;
+        match error {
+            RaftError::APIError(ClientWriteError::PreconditionFailed(
+                PreconditionFailed::LastMembershipLogIdMismatch { actual, .. },
+            )) => Err(MembershipError::Changed {
+                expected: self.expected.unwrap_or_else(|| show_id(before.as_ref())),
+                found: show_id(actual.as_ref()),
+            }),
+            // Either the second of the two entries failed, or another change came first. The caller
+            // must look at the membership.
+            error if first_step_done => Err(unknown(error.to_string())),
+            RaftError::APIError(ClientWriteError::ForwardToLeader(forward)) => {
+                Err(MembershipError::NotLeader {
+                    leader: forward.leader_id,
+                })
+            }
+            RaftError::APIError(ClientWriteError::ChangeMembershipError(
+                ChangeMembershipError::InProgress(_),
+            )) => {
+                reached!("membership.busy");
+                Err(MembershipError::Busy)
+            }
+            RaftError::APIError(ClientWriteError::ChangeMembershipError(error)) => {
+                Err(MembershipError::Refused(error.to_string()))
+            }
+            error => Err(unknown(error.to_string())),
+        }
+    }
+}
+
+/// The error for a change that would leave the voters without a quorum.
+fn at_risk(after: &BTreeSet<NodeId>, missing: Missing) -> MembershipError {
+    reached!("membership.quorum-at-risk");
+    let why = format!(
+        "the voters would be {}, but {missing}. Voters can change only while a majority of them and every new voter \
+         answer. Start or replace the missing nodes first",
+        name(after)
+    );
+    MembershipError::QuorumAtRisk {
+        silent: missing.silent.into_iter().collect(),
+        why,
+    }
+}
+
+/// Checks whether a node with this view of the group may change its membership, and whether the
+/// membership is the `expected` one. The result still holds when the change is proposed, because
+/// the proposal names this membership as its precondition.
+fn may_change(metrics: &RaftMetrics<TypeConfig>, expected: Option<&str>) -> Result<(), MembershipError> {
+    if metrics.current_leader != Some(metrics.id) {
+        return Err(MembershipError::NotLeader {
+            leader: metrics.current_leader,
+        });
+    }
+    let membership = &metrics.membership_config;
+    // A leader that has removed itself continues for a moment, so that the others learn of the
+    // removal. It must not make another change, because it is no longer a member. Debug builds of
+    // openraft assert against that.
+    if membership.get_node(&metrics.id).is_none() {
+        reached!("membership.leader-is-no-member");
+        return Err(MembershipError::NotLeader { leader: None });
+    }
+    as_expected(metrics, expected)?;
+    // openraft would accept another change on top of a half-done one. But then `Change::voters`
+    // would include voters that are about to leave, and the leader may be one of them. So the
+    // caller must wait. The leader soon completes the half-done change, even if an earlier leader
+    // began it.
+    if membership.get_joint_config().len() > 1 {
+        reached!("membership.half-done-change-in-the-way");
+        return Err(MembershipError::Busy);
+    }
+    Ok(())
+}
+
+/// Checks that the membership is the `expected` one, if the caller named one.
+fn as_expected(metrics: &RaftMetrics<TypeConfig>, expected: Option<&str>) -> Result<(), MembershipError> {
+    let Some(expected) = expected else { return Ok(()) };
+    let found = show_id(metrics.membership_config.log_id().as_ref());
+    // Parsed first, so that "03-1" and "3-1" are equal.
+    if show_id(parse_id(expected)?.as_ref()) == found {
+        return Ok(());
+    }
+    reached!("membership.not-as-expected");
+    Err(MembershipError::Changed {
+        expected: expected.to_owned(),
+        found,
+    })
+}
+
+/// The voter with the longest log other than this node. A voter in `avoid` is chosen only if there
+/// is no other.
+pub(crate) fn best_successor(metrics: &RaftMetrics<TypeConfig>, avoid: &[NodeId]) -> Option<NodeId> {
+    let replication = metrics.replication.as_ref()?;
+    metrics
+        .membership_config
+        .voter_ids()
+        .filter(|id| *id != metrics.id)
+        .filter_map(|id| {
+            let matched = replication.get(&id).copied().flatten()?;
+            Some((!avoid.contains(&id), matched, std::cmp::Reverse(id)))
+        })
+        .max()
+        .map(|(_, _, std::cmp::Reverse(id))| id)
+}
+
+/// A voter that can become the leader now, because it has stored an entry written after the call.
+/// This is `to` if given. Otherwise it is the voter with the longest log; one in `avoid` is chosen
+/// only if there is no other. At least half of the time until the deadline is left for the transfer
+/// itself, or to report that there is no such voter.
+async fn successor(
+    raft: &Raft,
+    peers: &Peers,
+    to: Option<NodeId>,
+    avoid: &[NodeId],
+    deadline: Instant,
+) -> Result<NodeId, MembershipError> {
+    let metrics = raft.metrics().borrow_watched().clone();
+    let others: BTreeSet<_> = metrics
+        .membership_config
+        .voter_ids()
+        .filter(|id| *id != metrics.id)
+        .collect();
+    let wanted: BTreeSet<_> = match to {
+        Some(to) => [to].into(),
+        None if others.is_empty() => {
+            let why = "there is no other voter that could lead";
+            return Err(MembershipError::Refused(why.into()));
+        }
+        None if others.iter().all(|id| avoid.contains(id)) => others.clone(),
+        None => others.iter().copied().filter(|id| !avoid.contains(id)).collect(),
+    };
+    let enough = |holders: &BTreeSet<NodeId>| !holders.is_disjoint(&wanted);
+    let patience = patience(peers).min(deadline.saturating_duration_since(Instant::now()) / 2);
+    let missing = match quorum::hold(raft, &peers.fatal, patience, enough).await {
+        Ok(()) => Missing::default(),
+        Err(TooFew::NotLeader(leader)) => return Err(MembershipError::NotLeader { leader }),
+        Err(TooFew::Missing(missing)) => missing,
+    };
+    let metrics = raft.metrics().borrow_watched().clone();
+    let ready =
+        |id: &NodeId| !missing.silent.contains(id) && missing.behind.iter().all(|(behind, _)| behind != id);
+    match to {
+        Some(to) if ready(&to) => Ok(to),
+        None => best_successor(&metrics, avoid)
+            .filter(|best| ready(best))
+            .ok_or(missing.among(&others)),
+        Some(_) => Err(missing.among(&wanted)),
+    }
+    .map_err(|missing| {
+        reached!("leadership.no-successor-answers");
+        MembershipError::Refused(format!("{missing}, so this node remains the leader"))
+    })
+}
+
+/// Transfers leadership and waits until another node leads. The new leader must answer now, because
+/// the other members stop following this node whether or not the new leader is available.
+pub(crate) async fn transfer_leadership(
+    raft: &Raft,
+    peers: &Peers,
+    to: Option<NodeId>,
+    avoid: &[NodeId],
+    deadline: Instant,
+    attempt_ttl: Duration,
+) -> Result<NodeId, MembershipError> {
+    let metrics = raft.metrics().borrow_watched().clone();
+    let me = metrics.id;
+    if metrics.current_leader != Some(me) {
+        return Err(MembershipError::NotLeader {
+            leader: metrics.current_leader,
+        });
+    }
+    match to {
+        Some(id) if id == me => return Ok(me),
+        Some(id) if !metrics.membership_config.voter_ids().any(|voter| voter == id) => {
+            return Err(MembershipError::Refused(format!(
+                "node {id} is not a voter, so it cannot lead"
+            )));
+        }
+        _ => {}
+    }
+    let target = successor(raft, peers, to, avoid, deadline).await?;
+    loop {
+        raft.trigger()
+            .transfer_leader(target)
+            .await
+            .map_err(|error| MembershipError::Unknown {
+                why: error.to_string(),
+            })?;
+        let mut receiver = raft.metrics();
+        let changed = async {
+            loop {
+                let leader = receiver.borrow_and_update().current_leader;
+                if let Some(leader) = leader.filter(|leader| *leader != me) {
+                    return Some(leader);
+                }
+                if receiver.changed().await.is_err() {
+                    return None;
+                }
+            }
+        };
+        let remaining = deadline.saturating_duration_since(Instant::now());
+        match timeout(remaining.min(attempt_ttl), changed).await {
+            Ok(Some(leader)) if to.is_none_or(|to| to == leader) => return Ok(leader),
+            Ok(Some(leader)) => {
+                reached!("leadership.another-took-over");
+                return Err(MembershipError::Unknown {
+                    why: format!("node {leader} became the leader instead of node {target}"),
+                });
+            }
+            Ok(None) => {
+                return Err(MembershipError::Unknown {
+                    why: "this node is stopping".into(),
+                });
+            }
+            Err(_) if Instant::now() >= deadline => {
+                reached!("leadership.not-taken-over");
+                return Err(MembershipError::Unknown {
+                    why: format!("node {target} did not become the leader before the deadline"),
+                });
+            }
+            Err(_) => reached!("leadership.offered-again"),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::type_config::{Membership, StoredMembership};
+
+    /// The metrics of node 1 as the leader of a group with these voters.
+    fn leading(configurations: &[&[u64]]) -> RaftMetrics<TypeConfig> {
+        let sets = configurations.iter().map(|set| set.iter().copied().collect());
+        let sets: Vec<BTreeSet<u64>> = sets.collect();
+        let nodes: BTreeMap<u64, PeerAddresses> = sets
+            .iter()
+            .flatten()
+            .map(|id| (*id, PeerAddresses::default()))
+            .collect();
+        let mut metrics = RaftMetrics::<TypeConfig>::new_initial(1);
+        metrics.current_leader = Some(1);
+        let membership = Membership::new(sets, nodes).unwrap();
+        metrics.membership_config =
+            std::sync::Arc::new(StoredMembership::new(Some(log_id(3, 7)), membership));
+        metrics
+    }
+
+    #[test]
+    fn a_change_waits_for_the_end_of_the_one_before() {
+        assert_eq!(may_change(&leading(&[&[1, 2, 3]]), Some("3-7")), Ok(()));
+        // Node 1's own removal was left half done, and it was elected again. It must not begin
+        // another change.
+        let half = leading(&[&[1, 2, 3], &[2, 3]]);
+        assert_eq!(may_change(&half, None), Err(MembershipError::Busy));
+        let changed = may_change(&half, Some("3-6"));
+        assert!(
+            matches!(changed, Err(MembershipError::Changed { .. })),
+            "{changed:?}"
+        );
+    }
+
+    #[test]
+    fn a_node_that_is_not_a_member_changes_nothing() {
+        let refused = may_change(&leading(&[&[2, 3]]), None);
+        assert_eq!(refused, Err(MembershipError::NotLeader { leader: None }));
+    }
+}

@@ -1,0 +1,255 @@
+//! Connections to the other members.
+//!
+//! Each peer has one channel for everything that is answered quickly. Heartbeats have a separate
+//! channel, so that no backlog delays them. Snapshots have one too, so that they do not delay other
+//! messages. Channels connect on first use and reconnect by themselves.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use bytes::Bytes;
+use holdfast_markers::planted;
+use holdfast_types::NodeId;
+use holdfast_wire::internal as wire;
+use holdfast_wire::internal::peer_service_client::PeerServiceClient;
+use tokio::time::Instant;
+use tonic::Status;
+use tonic::transport::{Channel, Endpoint};
+
+use crate::apply::Applied;
+use crate::config::{ConsensusConfig, PeerAddresses, PeerTls};
+use crate::disk::identity::Directories;
+use crate::disk::rollback_guard::RollbackGuard;
+use crate::fatal::FatalSink;
+use crate::members::quorum::Confirmed;
+use crate::network::backoff_reset::BackoffReset;
+use crate::network::commit_notices::CommitNotices;
+use crate::network::stand_ins::StandIns;
+use crate::runtime::lock;
+use crate::snapshot::deliveries::Deliveries;
+
+/// Maximum size of a message in either direction.
+pub(crate) const MESSAGE_BYTES_MAX: usize = 64 << 20;
+
+/// The minimum time between two log messages about a member that rejects this node.
+const TELL_OF_REFUSALS: Duration = Duration::from_secs(60);
+/// The minimum time between two log messages about a member that cannot be sent a snapshot.
+const TELL_OF_SNAPSHOTS: Duration = Duration::from_secs(600);
+
+/// When a failure of each member was last logged.
+pub(crate) struct Told {
+    every: Duration,
+    at: Mutex<BTreeMap<NodeId, Instant>>,
+}
+
+impl Told {
+    fn every(every: Duration) -> Self {
+        Told {
+            every,
+            at: Mutex::default(),
+        }
+    }
+
+    /// Whether to log a failure of `node` now: the first one, and then one per interval, because
+    /// Raft retries all the time.
+    pub(crate) fn due(&self, node: NodeId, now: Instant) -> bool {
+        let mut told = lock(&self.at);
+        let due = told
+            .get(&node)
+            .is_none_or(|told| now.duration_since(*told) >= self.every);
+        if due {
+            told.insert(node, now);
+        }
+        due
+    }
+}
+
+/// What a channel is for.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Purpose {
+    /// Replication, votes, read indexes.
+    Common,
+    /// Heartbeats.
+    Heartbeat,
+    /// Snapshots, which are large.
+    Snapshot,
+}
+
+/// Everything needed to send messages to the members.
+pub(crate) struct Peers {
+    pub(crate) config: Arc<ConsensusConfig>,
+    pub(crate) applied: Arc<Applied>,
+    pub(crate) directories: Arc<Directories>,
+    pub(crate) rollback_guard: Arc<RollbackGuard>,
+    pub(crate) backoff_reset: BackoffReset,
+    /// Receives the failures that must stop this node.
+    pub(crate) fatal: FatalSink,
+    /// The W3C trace parent of the request that asked for the current transfer of leadership.
+    pub(crate) transferring: Mutex<String>,
+    /// When a quorum last confirmed a leader.
+    pub(crate) confirmed: Confirmed,
+    /// The messages that only tell members of a commit.
+    pub(crate) commit_notices: CommitNotices,
+    /// The snapshots being sent to members.
+    pub(crate) deliveries: Deliveries,
+    /// The lost members in whose place this node answers openraft, while it ends a half-done change
+    /// of the voters.
+    pub(crate) stand_ins: StandIns,
+    /// The peer addresses in the newest membership.
+    addresses: Mutex<BTreeMap<NodeId, String>>,
+    channels: Mutex<BTreeMap<(String, Purpose), Channel>>,
+    /// The certificates for new channels.
+    tls: Mutex<Option<PeerTls>>,
+    /// Limits the log messages about members that reject this node.
+    pub(crate) told_of_refusals: Told,
+    /// Limits the log messages about members that cannot be sent a snapshot.
+    pub(crate) told_of_snapshots: Told,
+}
+
+impl Peers {
+    pub(crate) fn new(
+        config: Arc<ConsensusConfig>,
+        applied: Arc<Applied>,
+        directories: Arc<Directories>,
+        rollback_guard: Arc<RollbackGuard>,
+        backoff_reset: BackoffReset,
+        fatal: FatalSink,
+    ) -> Self {
+        Peers {
+            confirmed: Confirmed::new(&config),
+            tls: Mutex::new(config.tls.clone()),
+            config,
+            applied,
+            directories,
+            rollback_guard,
+            backoff_reset,
+            fatal,
+            transferring: Mutex::default(),
+            commit_notices: CommitNotices::default(),
+            deliveries: Deliveries::default(),
+            stand_ins: StandIns::default(),
+            addresses: Mutex::default(),
+            channels: Mutex::new(BTreeMap::new()),
+            told_of_refusals: Told::every(TELL_OF_REFUSALS),
+            told_of_snapshots: Told::every(TELL_OF_SNAPSHOTS),
+        }
+    }
+
+    /// The header of a message to `to`. `membership` is the receiver's data directory according to
+    /// the membership, which does not name the directories of founders.
+    pub(crate) fn header(
+        &self,
+        to: NodeId,
+        membership: Option<crate::config::Directory>,
+        deadline: Duration,
+    ) -> wire::PeerHeader {
+        let (state, applied_next) = self.applied.position();
+        let mut header = wire::PeerHeader {
+            cluster_id: Bytes::copy_from_slice(self.config.cluster_id.0.as_bytes()),
+            from_node: self.config.node_id,
+            to_node: to,
+            shard: self.config.shard.0,
+            shard_epoch: state.epoch.0,
+            deadline_ms: u32::try_from(deadline.as_millis()).unwrap_or(u32::MAX),
+            trace_parent: String::new(),
+            applied_next,
+            from_directory: Bytes::copy_from_slice(&self.directories.own),
+            to_directory: membership
+                .or_else(|| self.directories.of(to))
+                .map_or_else(Bytes::new, |directory| Bytes::copy_from_slice(&directory)),
+            held: Vec::new(),
+            acknowledged: None,
+            founders: self.directories.told(),
+        };
+        self.rollback_guard.tell(to, &mut header);
+        header
+    }
+
+    /// Keeps the peer addresses of the members in the newest membership.
+    pub(crate) fn keep_addresses<'a>(&self, members: impl Iterator<Item = (&'a NodeId, &'a PeerAddresses)>) {
+        let addresses = members.map(|(node, member)| (*node, member.peer.clone()));
+        *lock(&self.addresses) = addresses.collect();
+    }
+
+    /// The peer address of a member, if it is known.
+    pub(crate) fn address_of(&self, node: NodeId) -> Option<String> {
+        lock(&self.addresses).get(&node).cloned()
+    }
+
+    /// Uses other certificates from now on. The next message to each member opens a new connection.
+    /// Calls and streams that have begun end on the old one.
+    pub(crate) fn replace_tls(&self, tls: PeerTls) {
+        *lock(&self.tls) = Some(tls);
+        lock(&self.channels).clear();
+    }
+
+    /// A client for the peer at `address`.
+    pub(crate) fn client(
+        &self,
+        address: &str,
+        purpose: Purpose,
+    ) -> Result<PeerServiceClient<Channel>, Status> {
+        let mut channels = lock(&self.channels);
+        let key = (address.to_owned(), purpose);
+        let channel = match channels.get(&key) {
+            Some(channel) => channel.clone(),
+            None => {
+                let channel = self.connect(address, purpose)?;
+                channels.insert(key, channel.clone());
+                channel
+            }
+        };
+        Ok(PeerServiceClient::new(channel)
+            .max_decoding_message_size(MESSAGE_BYTES_MAX)
+            .max_encoding_message_size(MESSAGE_BYTES_MAX))
+    }
+
+    fn connect(&self, address: &str, purpose: Purpose) -> Result<Channel, Status> {
+        let tls = lock(&self.tls).clone();
+        let scheme = if tls.is_some() { "https" } else { "http" };
+        let timeout = Duration::from_millis(self.config.rpc_timeout_ms);
+        let alive = Duration::from_millis(self.config.election_timeout_ms_max);
+        let pong = match purpose {
+            Purpose::Common | Purpose::Heartbeat => alive * 2,
+            Purpose::Snapshot if planted!("snapshot-pings-impatient") => alive * 2,
+            // A ping waits behind the chunks, and a broken connection undoes the whole transfer.
+            Purpose::Snapshot => Duration::from_millis(self.config.snapshot_silence_ms_max).max(alive * 2),
+        };
+        let endpoint = Endpoint::from_shared(format!("{scheme}://{address}"))
+            .map_err(|error| {
+                Status::invalid_argument(format!("the peer address {address:?} is not valid: {error}"))
+            })?
+            .connect_timeout(timeout)
+            .tcp_nodelay(true)
+            .http2_keep_alive_interval(alive)
+            .keep_alive_timeout(pong)
+            .keep_alive_while_idle(true);
+        let endpoint = match &tls {
+            Some(PeerTls(with_tls)) => with_tls(endpoint).map_err(|error| {
+                Status::internal(format!("the peer TLS settings cannot be used: {error}"))
+            })?,
+            None => endpoint,
+        };
+        Ok(tonic::connect_lazy(&endpoint))
+    }
+}
+
+#[cfg(all(test, not(madsim)))]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_refusal_is_told_at_once_and_then_once_a_minute() {
+        let told = Told::every(TELL_OF_REFUSALS);
+        let began = Instant::now();
+        assert!(told.due(2, began));
+        assert!(told.due(3, began), "each member's for itself");
+        let later = (1..=1_800).map(|n| began + Duration::from_millis(100) * n);
+        assert_eq!(
+            later.filter(|now| told.due(2, *now)).count(),
+            3,
+            "in three minutes"
+        );
+    }
+}

@@ -1,0 +1,69 @@
+//! The lost members in whose place the leader answers openraft while it ends a half-done change of
+//! the voters ([`half_done`](crate::members::half_done)).
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use holdfast_types::NodeId;
+use tokio::sync::watch;
+
+/// What the leader needs to know to answer in place of lost members.
+#[derive(Debug)]
+pub(crate) struct StandIn {
+    /// The term that this node leads.
+    pub(crate) term: u64,
+    /// The members that do not answer.
+    pub(crate) lost: BTreeSet<NodeId>,
+    /// The voters that remain after the change.
+    pub(crate) goal: BTreeSet<NodeId>,
+}
+
+/// The current stand-in, if there is one.
+pub(crate) struct StandIns(watch::Sender<Option<Arc<StandIn>>>);
+
+impl Default for StandIns {
+    fn default() -> Self {
+        StandIns(watch::channel(None).0)
+    }
+}
+
+impl StandIns {
+    /// Stands in for the lost members until the result is dropped.
+    pub(crate) fn start(&self, stand_in: StandIn) -> Standing<'_> {
+        self.0.send_replace(Some(Arc::new(stand_in)));
+        Standing(self)
+    }
+
+    /// The stand-in that answers in place of `node`, if there is one.
+    pub(crate) fn of(&self, node: NodeId) -> Option<Arc<StandIn>> {
+        let stand_in = self.0.borrow();
+        stand_in.clone().filter(|stand_in| stand_in.lost.contains(&node))
+    }
+
+    /// Whether a half-done change is being ended.
+    pub(crate) fn are_there(&self) -> bool {
+        self.0.borrow().is_some()
+    }
+
+    /// Waits until an operator's request begins to end the half-done change.
+    pub(crate) async fn wait_for_start(&self) {
+        let mut receiver = self.0.subscribe();
+        // The sender is in `self`, so waiting cannot fail.
+        let _ = receiver.wait_for(Option::is_some).await;
+    }
+
+    /// Waits until the half-done change has ended.
+    pub(crate) async fn wait_for_end(&self) {
+        let mut receiver = self.0.subscribe();
+        let _ = receiver.wait_for(Option::is_none).await;
+    }
+}
+
+/// Ends the stand-in when it is dropped.
+pub(crate) struct Standing<'a>(&'a StandIns);
+
+impl Drop for Standing<'_> {
+    fn drop(&mut self) {
+        self.0.0.send_replace(None);
+    }
+}

@@ -1,0 +1,478 @@
+//! Confirms that this node is still the leader.
+//!
+//! A leader may answer a read from its own state if no later leader was elected before the read
+//! began (ReadIndex; Ongaro's dissertation, 6.4). So it asks the other voters for the term of their
+//! vote. A vote is recorded ([`LogStore::voted_term`](crate::log::store::LogStore::voted_term))
+//! before the candidate learns of it. So a voter that answers with this leader's term or an earlier
+//! one has not yet helped to elect a later leader. A later leader needs a quorum, and that includes
+//! one of the voters that answered.
+//!
+//! openraft's own rounds send a heartbeat to every member, as a call that passes through Raft
+//! there. These rounds use a message on a stream that stays open, and ask just enough voters for a
+//! quorum. The voters that have answered most recently are asked first. The others are asked as
+//! soon as one of these is slow or has voted in a later term. A follower that asks for an index
+//! sends the term of its own vote, read after its reads began. With three voters, the follower and
+//! the leader are a quorum, so no other node needs to be asked.
+
+use std::future::poll_fn;
+use std::sync::Arc;
+use std::task::{Context, Poll, ready};
+use std::time::Duration;
+
+use holdfast_markers::{planted, reached};
+use holdfast_types::NodeId;
+use holdfast_wire::internal as wire;
+use openraft::async_runtime::WatchReceiver;
+use openraft::{RaftState, ServerState};
+use tokio::sync::{mpsc, oneshot, watch};
+use tokio::time::Instant;
+use tonic::Status;
+
+use crate::config::PeerAddresses;
+use crate::fatal::FatalSink;
+use crate::group_parts::GroupParts;
+use crate::network::peers::{Peers, Purpose};
+use crate::network::request_stream::RequestStream;
+use crate::runtime::{Shared, stopped, timeout};
+use crate::type_config::{LogId, Raft, StoredMembership, TypeConfig};
+
+/// Number of rounds that run at once. With one, all readers would wait for the same answer, be
+/// served together and ask again together, so either the node or its clients would be idle. With
+/// two, some readers are served while others wait. More rounds bring no further gain.
+pub(crate) const ROUNDS_AT_ONCE: usize = 2;
+
+/// How long the leader waits for the voters it asked first before it asks the others too.
+const PATIENCE: Duration = Duration::from_millis(10);
+
+/// Why a leader's round failed.
+#[derive(Debug, Clone)]
+pub(crate) enum LeaderError {
+    /// This node is not the leader; the given node may be.
+    NotLeader(Option<NodeId>),
+    /// This node leads, but no quorum confirmed it or it is stopping.
+    Failed(String),
+}
+
+type LeaderReply = oneshot::Sender<Result<LogId, LeaderError>>;
+
+/// The term of the vote of a follower that asks for a read index. The follower looks up this term
+/// after its reads have begun. So it had not voted in a later term when they began.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Vouched {
+    pub(crate) node: NodeId,
+    pub(crate) term: u64,
+}
+
+/// The leader's quorum rounds.
+#[derive(Clone)]
+pub(crate) struct LeaderRounds {
+    queue: mpsc::UnboundedSender<LeaderReply>,
+    core: Core,
+}
+
+impl LeaderRounds {
+    pub(crate) fn start(parts: &GroupParts) -> Self {
+        let (queue, waiting) = mpsc::unbounded_channel::<LeaderReply>();
+        let peers = &parts.peers;
+        let core = Core {
+            raft: parts.raft.clone(),
+            node: peers.config.node_id,
+            fatal: peers.fatal.clone(),
+        };
+        let waiting = Shared::new(waiting);
+        for _ in 0..ROUNDS_AT_ONCE {
+            let rounds = Rounds {
+                core: core.clone(),
+                peers: peers.clone(),
+                number: 0,
+                membership: None,
+                voters: Vec::new(),
+            };
+            let serves = rounds.serve(waiting.clone(), parts.stopping.clone());
+            tokio::spawn(peers.fatal.clone().guard("the leader's rounds", serves));
+        }
+        LeaderRounds { queue, core }
+    }
+
+    /// Waits for a round that begins after this call.
+    pub(crate) async fn join(&self) -> Result<LogId, LeaderError> {
+        let stopped = || LeaderError::Failed("this node is stopping".into());
+        let (sender, receiver) = oneshot::channel();
+        self.queue.send(sender).map_err(|_| stopped())?;
+        receiver.await.map_err(|_| stopped())?
+    }
+
+    /// Like [`join`](Self::join), for a follower that sends the term of its vote. If this vote
+    /// confirms the leader, and the two nodes are a quorum, no other voter is asked.
+    pub(crate) async fn join_vouching(&self, vouched: Vouched) -> Result<LogId, LeaderError> {
+        let standing = self.core.standing().await?;
+        if standing.is_confirmed_by(vouched.term) && standing.is_quorum(&[self.core.node, vouched.node]) {
+            reached!("barrier.vouched-for");
+            return Ok(standing.read);
+        }
+        self.join().await
+    }
+}
+
+/// Access to Raft's state, to ask whether this node leads.
+#[derive(Clone)]
+struct Core {
+    raft: Raft,
+    node: NodeId,
+    fatal: FatalSink,
+}
+
+impl Core {
+    /// Whether this node still leads according to Raft's metrics, which may lag slightly.
+    fn seems_to_lead(&self, term: u64) -> bool {
+        let receiver = self.raft.metrics();
+        let metrics = receiver.borrow_watched();
+        metrics.current_term == term && metrics.current_leader == Some(self.node)
+    }
+
+    /// The state of this node as a leader, at a moment after the call. An error if it does not
+    /// lead.
+    async fn standing(&self) -> Result<Standing, LeaderError> {
+        let node = self.node;
+        let asked = self.raft.with_raft_state(move |state| Standing::of(state, node));
+        match self.fatal.unless_failed(asked).await {
+            Some(Ok(Some(standing))) => Ok(standing),
+            Some(Ok(None)) => {
+                reached!("barrier.deposed");
+                let leader = self.raft.metrics().borrow_watched().current_leader;
+                Err(LeaderError::NotLeader(leader.filter(|leader| *leader != node)))
+            }
+            Some(Err(error)) => Err(LeaderError::Failed(error.to_string())),
+            None => Err(LeaderError::Failed("this node has failed".into())),
+        }
+    }
+}
+
+/// The state of a leader at one moment.
+struct Standing {
+    term: u64,
+    /// At that moment, no node had applied or acknowledged an entry after this one. So a state that
+    /// includes this entry is up to date.
+    read: LogId,
+    membership: Arc<StoredMembership>,
+}
+
+impl Standing {
+    /// The state of `node` as a leader, or `None` if it does not lead.
+    fn of(state: &RaftState<TypeConfig>, node: NodeId) -> Option<Self> {
+        let vote = state.vote_ref();
+        let leads = state.server_state == ServerState::Leader && vote.committed;
+        if !leads || vote.leader_id.voted_for != node {
+            return None;
+        }
+        let term = vote.leader_id.term;
+        // The leader knows everything that earlier leaders committed only once the first entry of
+        // its own term is committed, because that entry comes after theirs. Until then, its last
+        // entry is used.
+        let committed = state
+            .cluster_committed()
+            .filter(|id| id.leader_id.term == term || planted!("read-before-own-entry-committed"));
+        Some(Standing {
+            term,
+            read: *committed.or(state.log_ids.last())?,
+            membership: state.membership_state.effective().clone(),
+        })
+    }
+
+    /// Whether a voter whose vote has this term confirms the leader, because it has not helped to
+    /// elect a later one.
+    fn is_confirmed_by(&self, voted_term: u64) -> bool {
+        voted_term <= self.term || planted!("later-vote-overlooked")
+    }
+
+    fn is_quorum(&self, nodes: &[NodeId]) -> bool {
+        self.is_quorum_of(|id| nodes.contains(id))
+    }
+
+    /// Whether the voters other than `nodes` are enough for a quorum.
+    fn can_be_confirmed_without(&self, nodes: &[NodeId]) -> bool {
+        self.is_quorum_of(|id| !nodes.contains(id))
+    }
+
+    fn is_quorum_of(&self, counts: impl Fn(&NodeId) -> bool) -> bool {
+        let configs = self.membership.get_joint_config();
+        configs.iter().all(|config| {
+            let counted = config.iter().filter(|id| counts(id)).count();
+            counted * 2 > config.len()
+        })
+    }
+}
+
+struct Rounds {
+    core: Core,
+    peers: Arc<Peers>,
+    /// The number of the last round.
+    number: u64,
+    /// The membership that `voters` belongs to.
+    membership: Option<Arc<StoredMembership>>,
+    /// All voters but this node. Those that have answered most recently come first.
+    voters: Vec<Voter>,
+}
+
+impl Rounds {
+    /// Runs one round after another, each for all readers that wait when it begins.
+    async fn serve(mut self, waiting: Shared<LeaderReply>, stopping: watch::Receiver<bool>) {
+        let mut stopped = std::pin::pin!(stopped(stopping));
+        loop {
+            let readers = tokio::select! {
+                biased;
+                () = &mut stopped => return,
+                readers = waiting.take_after_others() => readers,
+            };
+            let Some(mut readers) = readers else { return };
+            // All readers may have given up before the round began.
+            readers.retain(|reader| !reader.is_closed());
+            if readers.is_empty() {
+                reached!("barrier.all-readers-gave-up");
+                continue;
+            }
+            if readers.len() > 1 {
+                reached!("barrier.round-shared");
+            }
+            let result = self.run().await;
+            if planted!("round-answers-later-readers") {
+                readers.extend(waiting.take_waiting());
+            }
+            for reader in readers {
+                // A reader that gave up meanwhile needs no answer.
+                drop(reader.send(result.clone()));
+            }
+        }
+    }
+
+    /// Returns the index that a read must wait for if it began before this call.
+    async fn run(&mut self) -> Result<LogId, LeaderError> {
+        let standing = self.core.standing().await;
+        if let Err(LeaderError::NotLeader(_)) = standing {
+            self.membership = None;
+            self.voters.clear();
+        }
+        let standing = standing?;
+        self.number += 1;
+        self.meet(&standing.membership);
+
+        let ends = Instant::now() + Duration::from_millis(self.peers.config.election_timeout_ms_max);
+        let mut confirmed = vec![self.core.node];
+        let mut asked = confirmed.clone();
+        let mut voted_later = Vec::new();
+        for voter in &mut self.voters {
+            if standing.is_quorum(&asked) {
+                break;
+            }
+            voter.ask(&self.peers, self.number);
+            asked.push(voter.id);
+        }
+        while !standing.is_quorum(&confirmed) {
+            if Instant::now() >= ends {
+                reached!("barrier.no-quorum");
+                return Err(LeaderError::Failed("no quorum confirmed this leader".into()));
+            }
+            let answer = timeout(PATIENCE, answer(&mut self.voters, self.number)).await;
+            let waited = answer.is_err();
+            match answer {
+                Ok((voter, Ok(term))) if standing.is_confirmed_by(term) => {
+                    confirmed.push(self.voters[voter].id);
+                    self.voters[..=voter].rotate_right(1);
+                    continue;
+                }
+                Ok((voter, Ok(term))) => {
+                    reached!("barrier.voted-for-another");
+                    tracing::debug!(
+                        node = self.voters[voter].id,
+                        term,
+                        "a voter has voted in a later term"
+                    );
+                    voted_later.push(self.voters[voter].id);
+                    if !standing.can_be_confirmed_without(&voted_later) {
+                        reached!("barrier.a-quorum-voted-later");
+                        return Err(LeaderError::Failed(
+                            "a quorum may have voted for a later leader".into(),
+                        ));
+                    }
+                }
+                Ok((voter, Err(status))) => {
+                    tracing::debug!(node = self.voters[voter].id, %status, "a voter does not answer");
+                }
+                Err(_) => {
+                    reached!("barrier.voters-slow");
+                    // If this leader has been deposed, the voters' answers are useless.
+                    if !self.core.seems_to_lead(standing.term) {
+                        self.core.standing().await?;
+                    }
+                }
+            }
+            for voter in &mut self.voters {
+                // A voter whose stream has failed is asked again only after a pause, because the
+                // next stream may fail at once, too.
+                if voter.asked_in != self.number || (waited && voter.stream.is_none()) {
+                    reached!("barrier.others-asked-too");
+                    voter.ask(&self.peers, self.number);
+                }
+            }
+        }
+        Ok(standing.read)
+    }
+
+    /// Sets `voters` to the voters of `membership`, and keeps the streams that are open to them.
+    fn meet(&mut self, membership: &Arc<StoredMembership>) {
+        if self
+            .membership
+            .as_ref()
+            .is_some_and(|known| Arc::ptr_eq(known, membership))
+        {
+            return;
+        }
+        let mut known = std::mem::take(&mut self.voters);
+        let others = membership.voter_ids().filter(|id| *id != self.core.node);
+        for id in others {
+            let addresses = membership.get_node(&id).cloned().unwrap_or_default();
+            let same = known
+                .iter()
+                .position(|voter| voter.id == id && voter.addresses == addresses);
+            self.voters.push(match same {
+                Some(at) => known.swap_remove(at),
+                None => Voter {
+                    id,
+                    addresses,
+                    asked_in: 0,
+                    stream: None,
+                },
+            });
+        }
+        self.membership = Some(membership.clone());
+    }
+}
+
+/// Another voter.
+struct Voter {
+    id: NodeId,
+    addresses: PeerAddresses,
+    /// The last round in which it was asked.
+    asked_in: u64,
+    /// The stream to the voter, if it is open.
+    stream: Option<RequestStream<wire::ConfirmLeaderRequest, wire::ConfirmLeaderReply>>,
+}
+
+impl Voter {
+    /// Asks the voter in a round. Errors appear when its answer is awaited.
+    fn ask(&mut self, peers: &Peers, round: u64) {
+        self.asked_in = round;
+        let silence_max = Duration::from_millis(peers.config.rpc_timeout_ms);
+        if self
+            .stream
+            .as_ref()
+            .is_some_and(|stream| stream.silent_for() > silence_max)
+        {
+            reached!("barrier.silent-stream-closed");
+            self.stream = None;
+        }
+        let mut header = None;
+        if self.stream.is_none() {
+            header = Some(peers.header(self.id, self.addresses.directory, Duration::ZERO));
+            self.stream = peers
+                .client(&self.addresses.peer, Purpose::Heartbeat)
+                .ok()
+                .map(|mut client| {
+                    RequestStream::open(|questions| async move { client.confirm_leader(questions).await })
+                });
+        }
+        let asked = self
+            .stream
+            .as_mut()
+            .is_some_and(|stream| stream.ask(wire::ConfirmLeaderRequest { header, round }));
+        if !asked {
+            self.stream = None;
+        }
+    }
+
+    /// The voter's answer in this round.
+    fn poll_answer(&mut self, context: &mut Context<'_>, round: u64) -> Poll<Result<u64, Status>> {
+        let Some(stream) = &mut self.stream else {
+            return Poll::Pending;
+        };
+        loop {
+            match ready!(stream.poll_answer(context)) {
+                Ok(answer) if answer.round == round => return Poll::Ready(Ok(answer.voted_term)),
+                Ok(_) => reached!("barrier.late-answer-ignored"),
+                Err(status) => {
+                    self.stream = None;
+                    return Poll::Ready(Err(status));
+                }
+            }
+        }
+    }
+}
+
+/// The next answer in this round, and the position of the voter that gave it.
+async fn answer(voters: &mut [Voter], round: u64) -> (usize, Result<u64, Status>) {
+    poll_fn(|context| {
+        for (at, voter) in voters.iter_mut().enumerate() {
+            if let Poll::Ready(answer) = voter.poll_answer(context, round) {
+                return Poll::Ready((at, answer));
+            }
+        }
+        Poll::Pending
+    })
+    .await
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::{BTreeMap, BTreeSet};
+
+    use super::*;
+    use crate::type_config::{Membership, log_id};
+
+    fn leading(term: u64, configs: &[&[NodeId]]) -> Standing {
+        let sets: Vec<BTreeSet<NodeId>> = configs
+            .iter()
+            .map(|config| config.iter().copied().collect())
+            .collect();
+        let nodes: BTreeMap<NodeId, PeerAddresses> =
+            (1..=9).map(|id| (id, PeerAddresses::default())).collect();
+        let membership = Membership::new(sets, nodes).unwrap();
+        Standing {
+            term,
+            read: log_id(term, 5),
+            membership: Arc::new(StoredMembership::new(Some(log_id(1, 1)), membership)),
+        }
+    }
+
+    #[test]
+    fn a_quorum_is_a_majority_of_each_config_and_learners_do_not_count() {
+        let three = leading(2, &[&[1, 2, 3]]);
+        assert!(three.is_quorum(&[1, 3]) && !three.is_quorum(&[1]));
+        assert!(!three.is_quorum(&[1, 8, 9]), "learners");
+        assert!(!three.is_quorum(&[1, 1]), "twice the same");
+        let joint = leading(2, &[&[1, 2, 3], &[3, 4, 5]]);
+        assert!(!joint.is_quorum(&[1, 2]) && !joint.is_quorum(&[3, 4]));
+        assert!(joint.is_quorum(&[1, 3, 4]));
+        assert!(leading(2, &[&[1]]).is_quorum(&[1]), "alone");
+        assert!(
+            !leading(2, &[&[2, 3]]).is_quorum(&[1]),
+            "a leader that is being removed"
+        );
+    }
+
+    #[test]
+    fn when_a_quorum_has_voted_later_the_others_cannot_confirm() {
+        let three = leading(2, &[&[1, 2, 3]]);
+        assert!(three.can_be_confirmed_without(&[2]), "it may have been cut off");
+        assert!(!three.can_be_confirmed_without(&[2, 3]));
+        let joint = leading(2, &[&[1, 2, 3], &[3, 4, 5]]);
+        assert!(joint.can_be_confirmed_without(&[3]));
+        assert!(!joint.can_be_confirmed_without(&[4, 5]));
+    }
+
+    #[test]
+    fn a_node_that_has_voted_in_a_later_term_does_not_confirm() {
+        let leader = leading(7, &[&[1, 2, 3]]);
+        assert!(leader.is_confirmed_by(7) && leader.is_confirmed_by(6));
+        assert!(!leader.is_confirmed_by(8));
+    }
+}

@@ -1,0 +1,12 @@
+//! Takes the data out of one cluster, and makes a new cluster from it.
+//!
+//! `state_export` and `applied_log` read the state and the log for a backup. `from_backup` loads
+//! such a state into an empty data directory, and `replay` brings it to a later moment. `recovery`
+//! starts from the directory of a surviving node instead. Both ways end in `new_cluster`.
+
+pub(crate) mod applied_log;
+pub(crate) mod from_backup;
+pub(crate) mod new_cluster;
+pub(crate) mod recovery;
+pub(crate) mod replay;
+pub(crate) mod state_export;

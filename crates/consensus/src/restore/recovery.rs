@@ -1,0 +1,258 @@
+//! Makes a new cluster from the data directory of one node, after a majority was lost for good.
+//!
+//! The node's log may have entries that it has not applied, because it did not know that they were
+//! committed. Their writes may have been acknowledged. So the new cluster keeps all of them: its
+//! first membership is appended to the log, and its leader commits everything before it.
+//!
+//! The ids of the old cluster's nodes are free in the new one, and it has no backup yet. So another
+//! entry is appended, which deletes the rows about both. They must not be deleted earlier, because
+//! entries that are not applied yet have been evaluated on these rows.
+//!
+//! The log up to the applied state is purged. So nodes that join receive a snapshot, and never
+//! repeat the old cluster's log.
+
+use std::collections::BTreeSet;
+use std::io;
+use std::ops::Bound;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use holdfast_machine::{Body, Command, Mutation, Write};
+use holdfast_storage::command;
+use holdfast_storage::engine::{Batch, Direction, Engine, EngineError, Row, View};
+use holdfast_storage::schema::{backup, member};
+use holdfast_types::{ClusterId, Family, Millis, NodeId, ShardEpoch, ShardId};
+use openraft::entry::RaftEntry;
+use uuid::Uuid;
+
+use crate::apply::Stored;
+use crate::config::PeerAddresses;
+use crate::disk::codec::{self, Identity};
+use crate::disk::identity::FORMAT;
+use crate::disk::rollback_guard::RollbackGuard;
+use crate::disk::{entry, keys};
+use crate::restore::new_cluster::NewCluster;
+use crate::snapshot::{self, Progress};
+use crate::status::LogPosition;
+use crate::type_config::{EncodedCommand, LogEntry, LogId, Membership, Payload, Vote, log_id};
+
+/// Another member of the old cluster.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct FormerMember {
+    /// The node.
+    pub id: NodeId,
+    /// Its addresses.
+    pub addresses: PeerAddresses,
+    /// The last committed log index that it certainly had. `None`: unknown.
+    pub held: Option<u64>,
+}
+
+/// What the data directory of a stopped node has of its cluster.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Survivor {
+    /// The old cluster.
+    pub cluster_id: ClusterId,
+    /// The node.
+    pub node_id: NodeId,
+    /// The last entry of its log.
+    pub last_log: LogPosition,
+    /// When that entry or one shortly before it was proposed.
+    pub log_time: Millis,
+    /// The other members.
+    pub others: Vec<FormerMember>,
+}
+
+impl Survivor {
+    /// Reads the directory. Like a start, this completes a snapshot that was being installed.
+    ///
+    /// # Errors
+    /// If the directory is damaged, or has never belonged to a working cluster.
+    pub async fn read(engine: &Arc<dyn Engine>, shard: ShardId) -> io::Result<Self> {
+        snapshot::finish_install(&**engine, shard, &Progress::default()).await?;
+        let view = engine.view();
+        let identity = view
+            .get(Family::RaftMeta, &keys::identity())
+            .map_err(io::Error::other)?
+            .ok_or_else(|| io::Error::other("it does not belong to a node"))?;
+        let identity: Identity = codec::decode(&identity).map_err(io::Error::other)?;
+        if identity.format != FORMAT {
+            return Err(io::Error::other(
+                "its restore was not completed, or a newer release wrote it",
+            ));
+        }
+        let log = Log::read(&*view, shard)?;
+        let guard = RollbackGuard::open(engine.clone(), shard).map_err(io::Error::other)?;
+        let others = log.membership.nodes().filter(|(id, _)| **id != identity.node_id);
+        let others = others.map(|(id, addresses)| FormerMember {
+            id: *id,
+            addresses: addresses.clone(),
+            held: guard.held_by(*id),
+        });
+        Ok(Survivor {
+            cluster_id: ClusterId(Uuid::from_bytes(identity.cluster_id)),
+            node_id: identity.node_id,
+            last_log: LogPosition::of(&log.last),
+            log_time: log.time,
+            others: others.collect(),
+        })
+    }
+}
+
+/// Makes the directory of a stopped node that of the only member of a new cluster. Use it on a
+/// copy, because the node can never return to its old cluster.
+pub async fn found_from_survivor(
+    engine: &dyn Engine,
+    shard: ShardId,
+    cluster: &NewCluster,
+) -> io::Result<()> {
+    let batch = takeover(&*engine.view(), shard, cluster)?;
+    engine.write(batch).map_err(io::Error::other)?;
+    engine.sync().await.map(drop).map_err(io::Error::other)
+}
+
+fn takeover(view: &dyn View, shard: ShardId, cluster: &NewCluster) -> io::Result<Batch> {
+    let log = Log::read(view, shard)?;
+    let vote = view
+        .get(Family::RaftMeta, &keys::vote(shard))
+        .map_err(io::Error::other)?;
+    let vote = vote.map(|bytes| codec::decode::<Vote>(&bytes)).transpose();
+    let voted = vote
+        .map_err(io::Error::other)?
+        .map_or(0, |vote| vote.leader_id.term);
+    let term = voted.max(log.last.leader_id.term) + 1;
+    let forget = EncodedCommand(command::encode(&log.forget_old_cluster()));
+    let appended = [Payload::Normal(forget), Payload::Membership(cluster.membership())];
+
+    let mut batch = Batch::default();
+    // What the node knew about the members of the old cluster is deleted.
+    let of_members = [
+        (keys::peer_directory(0), keys::peer_directory(NodeId::MAX)),
+        (keys::founder(0), keys::founder(NodeId::MAX)),
+        (keys::held(shard, 0), keys::held(shard, NodeId::MAX)),
+        keys::dispute_range(shard),
+    ];
+    for (from, to) in of_members {
+        batch.delete_range(Family::RaftMeta, from, to);
+    }
+    let (first, unapplied) = (keys::log(shard, 0), keys::log(shard, log.applied.index + 1));
+    batch.delete_range(Family::RaftLog, first, unapplied);
+    batch.put(Family::RaftMeta, keys::purged(shard), codec::encode(&log.applied));
+    for (index, payload) in (log.last.index + 1..).zip(appended) {
+        let entry = LogEntry::new(log_id(term, index), payload);
+        batch.put(Family::RaftLog, keys::log(shard, index), entry::encode(&entry));
+    }
+    cluster.take_over(&mut batch, shard, term + 1);
+    Ok(batch)
+}
+
+/// The end of a log.
+struct Log {
+    applied: LogId,
+    last: LogId,
+    time: Millis,
+    epoch: ShardEpoch,
+    /// The newest membership, committed or not.
+    membership: Membership,
+    /// Keys of all rows about node ids, including those that unapplied entries write.
+    node_ids: BTreeSet<Bytes>,
+}
+
+impl Log {
+    fn read(view: &dyn View, shard: ShardId) -> io::Result<Self> {
+        let stored = Stored::load(view, shard)?;
+        let applied = stored.last.filter(|last| last.leader_id.term > 0);
+        let applied = applied.ok_or_else(|| io::Error::other("its node has never joined a cluster"))?;
+        let mut log = Log {
+            applied,
+            last: applied,
+            time: stored.state.stamp.millis(),
+            epoch: stored.state.epoch,
+            membership: stored.membership.membership().clone(),
+            node_ids: BTreeSet::new(),
+        };
+        let (from, to) = member::range();
+        for row in rows(view, Family::Meta, &from, &to) {
+            log.node_ids.insert(row.map_err(io::Error::other)?.0);
+        }
+        let (from, to) = (keys::log(shard, applied.index + 1), keys::log(shard, u64::MAX));
+        for row in rows(view, Family::RaftLog, &from, &to) {
+            let (_, value) = row.map_err(io::Error::other)?;
+            log.add(entry::decode(&value).map_err(io::Error::other)?)?;
+        }
+        Ok(log)
+    }
+
+    fn add(&mut self, entry: LogEntry) -> io::Result<()> {
+        let next = self.last.index + 1;
+        if entry.log_id.index != next {
+            return Err(io::Error::other(format!(
+                "its log is damaged: entry {next} is missing"
+            )));
+        }
+        self.last = entry.log_id;
+        match entry.payload {
+            Payload::Blank => {}
+            Payload::Normal(command) => {
+                let command = command::decode(&command.0).map_err(io::Error::other)?;
+                self.time = command.wall;
+                match command.body {
+                    Body::Mutate(mutation) => self.note_node_ids(mutation.writes.iter().map(key_of)),
+                    Body::Sequenced(sequenced) => {
+                        let rows = sequenced.decode_rows().collect::<Result<Vec<_>, _>>();
+                        let rows = rows.map_err(io::Error::other)?;
+                        self.note_node_ids(rows.iter().map(|(family, key, _)| (*family, key)));
+                    }
+                    Body::Tick
+                    | Body::ExpireRequests { .. }
+                    | Body::TrimChanges { .. }
+                    | Body::RaiseFeatureLevel { .. } => {}
+                }
+            }
+            Payload::Membership(membership) => self.membership = membership,
+        }
+        Ok(())
+    }
+
+    /// Keeps the keys that are about node ids.
+    fn note_node_ids<'k>(&mut self, keys: impl Iterator<Item = (Family, &'k Bytes)>) {
+        let (from, to) = member::range();
+        let about_node_ids = from..to;
+        let keys = keys.filter(|(family, key)| *family == Family::Meta && about_node_ids.contains(*key));
+        self.node_ids.extend(keys.map(|(_, key)| key.clone()));
+    }
+
+    /// The command that deletes the rows about the old cluster: its node ids and its backup.
+    fn forget_old_cluster(&self) -> Command {
+        let keys = self.node_ids.iter().cloned().chain([backup::key()]);
+        let writes = keys.map(|key| Write::Delete {
+            family: Family::Meta,
+            key,
+        });
+        Command {
+            epoch: self.epoch,
+            wall: self.time,
+            body: Body::Mutate(Mutation {
+                writes: writes.collect(),
+                ..Mutation::default()
+            }),
+        }
+    }
+}
+
+/// The rows of a family from `from` (inclusive) to `to` (exclusive).
+fn rows<'v>(
+    view: &'v dyn View,
+    family: Family,
+    from: &Bytes,
+    to: &Bytes,
+) -> impl Iterator<Item = Result<Row, EngineError>> + use<'v> {
+    let (from, to) = (Bound::Included(&from[..]), Bound::Excluded(&to[..]));
+    view.scan(family, from, to, Direction::Forward)
+}
+
+/// The row that is written.
+fn key_of(write: &Write) -> (Family, &Bytes) {
+    match write {
+        Write::Put { family, key, .. } | Write::Delete { family, key } => (*family, key),
+    }
+}

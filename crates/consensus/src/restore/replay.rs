@@ -1,0 +1,299 @@
+//! Applies archived log entries to a restored state, so that it becomes the state of a later
+//! moment.
+//!
+//! The entries go through the state machine that nodes use. A moment is a time of the log clock, so
+//! the result does not depend on when or where entries were archived.
+//!
+//! An archive has digests of the cluster's state after some of its entries. If the wanted moment
+//! lies between two of these entries, a replay also executes the entries up to the next digest,
+//! without storing their rows, and compares the digest there. Each digest covers everything applied
+//! before it, so an equal one also proves the state at the wanted moment.
+
+use std::io;
+
+use bytes::Bytes;
+use holdfast_machine::{Body, Command, State};
+use holdfast_storage::command;
+use holdfast_storage::engine::{Batch, EngineError};
+use holdfast_types::{Family, Millis};
+use openraft::storage::RaftStateMachine;
+
+use crate::apply::StateMachine;
+use crate::disk::{codec, entry, keys};
+use crate::fatal::FatalSink;
+use crate::log::store::LogStore;
+use crate::log::writer::LogWriter;
+use crate::restore::from_backup::Restored;
+use crate::status::LogPosition;
+use crate::type_config::{LogEntry, Payload, log_id};
+
+/// Memory for recently read rows. A replay serves no readers, so a little is enough.
+const HOT_ROWS_BYTES: usize = 1 << 20;
+/// Maximum size of the entries after the wanted moment that are executed to reach the next digest.
+const AFTERWARDS_BYTES_MAX: usize = 256 << 20;
+
+/// The moment whose state is wanted.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Moment {
+    /// After this log entry.
+    Index(u64),
+    /// After the last entry whose time on the log clock is not later than this.
+    Time(Millis),
+    /// After the last entry that is archived.
+    Newest,
+}
+
+/// Why archived entries cannot be applied.
+#[derive(Debug, thiserror::Error)]
+pub enum ReplayError {
+    /// An entry is damaged or missing.
+    #[error("the archived log is damaged: {0}")]
+    Damaged(String),
+    /// The cluster's data directories were restored from older copies. Then the cluster wrote other
+    /// entries under the same indexes.
+    #[error(
+        "after log entry {index}, the archived log has entries of another history; only moments until then can be restored"
+    )]
+    OtherHistory {
+        /// The last entry before those of the other history.
+        index: u64,
+    },
+    /// The state machine refused an entry.
+    #[error("the archived log cannot be applied: {0}")]
+    NotApplied(io::Error),
+    /// The state is not the one that the cluster had.
+    #[error("after log entry {index}, the restored state differs from the state that the cluster had")]
+    Differs {
+        /// The entry.
+        index: u64,
+    },
+    /// The disk failed or is full.
+    #[error(transparent)]
+    Engine(#[from] EngineError),
+}
+
+/// A state to which archived entries are being applied.
+pub struct Replay {
+    restored: Restored,
+    machine: StateMachine,
+    until: Moment,
+    /// The last entry that was read.
+    last: LogPosition,
+    /// The state and the position at the wanted moment, once it is reached.
+    reached: Option<(State, LogPosition)>,
+    /// Entries after the wanted moment, which are executed only to compare the next digest.
+    afterwards: Vec<LogEntry>,
+    afterwards_bytes: usize,
+    /// The last entry after which the digests were equal.
+    compared: u64,
+}
+
+/// The state of a moment.
+pub struct Replayed {
+    /// The state. No node can start with its directory yet.
+    pub restored: Restored,
+    /// The last log entry that it includes.
+    pub position: LogPosition,
+    /// Whether the wanted moment was reached. Otherwise the archive ended before it.
+    pub is_complete: bool,
+    /// Whether a digest in the archive proves the state. There is none if the archive ends too
+    /// early.
+    pub is_proven: bool,
+}
+
+impl Replay {
+    /// Continues the state of a backup. `position` is the last log entry that it includes.
+    pub fn begin(restored: Restored, position: LogPosition, until: Moment) -> Result<Self, ReplayError> {
+        let (engine, shard) = (restored.engine.clone(), restored.shard);
+        let mut batch = Batch::default();
+        let last = log_id(position.term, position.index);
+        batch.put(Family::Meta, keys::applied(shard), codec::encode(&last));
+        engine.write(batch)?;
+        // The replayed entries are in no log, so the state machine does not wait for a log writer.
+        let log = LogStore::open(engine.clone(), LogWriter::closed(), shard, 0);
+        let log = log.map_err(ReplayError::NotApplied)?;
+        let machine = StateMachine::open(engine, shard, log, HOT_ROWS_BYTES, FatalSink::new());
+        let (machine, _) = machine.map_err(ReplayError::NotApplied)?;
+        let is_reached = until == Moment::Index(position.index);
+        Ok(Replay {
+            reached: is_reached.then(|| (restored.state.clone(), position)),
+            restored,
+            machine,
+            until,
+            last: position,
+            afterwards: Vec::new(),
+            afterwards_bytes: 0,
+            compared: position.index,
+        })
+    }
+
+    /// Adds the entries of one file of the archive, in their stored form. Entries that are part of
+    /// the state are skipped. `previous_term` is the term of the entry before the first one, and
+    /// `digest` that of the cluster's state after the last one.
+    pub async fn add(
+        &mut self,
+        previous_term: u64,
+        stored: Vec<Bytes>,
+        digest: Option<[u8; 16]>,
+    ) -> Result<(), ReplayError> {
+        let mut entries = self.following(previous_term, stored)?;
+        let digest = digest.filter(|_| !entries.is_empty());
+        if self.reached.is_none() {
+            let later = self.apply_until_moment(entries).await?;
+            let is_last = self.until == Moment::Index(self.last_applied().index);
+            if is_last || !later.is_empty() {
+                self.reached = Some((self.machine.state().clone(), self.last_applied()));
+            }
+            entries = later;
+        }
+        let sizes = entries
+            .iter()
+            .map(|entry| entry.encoded.as_ref().map_or(0, Bytes::len));
+        self.afterwards_bytes += sizes.sum::<usize>();
+        self.afterwards.extend(entries);
+        match digest {
+            Some(digest) => self.compare(digest),
+            None => Ok(()),
+        }
+    }
+
+    /// Whether no more entries are needed: the moment is reached, and its state is proven, or the
+    /// next digest is too far away.
+    pub fn is_done(&self) -> bool {
+        let is_enough = self.is_proven() || self.afterwards_bytes > AFTERWARDS_BYTES_MAX;
+        self.reached.is_some() && is_enough
+    }
+
+    /// The state at the wanted moment, or after the last entry if the archive ended before.
+    pub fn finish(self) -> Replayed {
+        let is_proven = self.is_proven();
+        let is_complete = self.reached.is_some() || self.until == Moment::Newest;
+        let now = (self.machine.state().clone(), self.last_applied());
+        let (state, position) = self.reached.unwrap_or(now);
+        Replayed {
+            restored: Restored {
+                state,
+                ..self.restored
+            },
+            position,
+            is_complete,
+            is_proven,
+        }
+    }
+
+    fn last_applied(&self) -> LogPosition {
+        let last = self.machine.last_applied();
+        last.map_or(self.last, |last| LogPosition::of(&last))
+    }
+
+    /// Whether an equal digest was found at the end of the state or after it.
+    fn is_proven(&self) -> bool {
+        let reached = self.reached.as_ref().map(|(_, position)| *position);
+        self.compared >= reached.unwrap_or(self.last_applied()).index
+    }
+
+    /// Decodes the entries that come next, and checks that they continue the same log.
+    fn following(&mut self, previous_term: u64, stored: Vec<Bytes>) -> Result<Vec<LogEntry>, ReplayError> {
+        let mut term = previous_term;
+        let mut entries = Vec::with_capacity(stored.len());
+        for bytes in stored {
+            let entry = entry::decode(&bytes).map_err(|error| ReplayError::Damaged(error.to_string()))?;
+            let position = LogPosition::of(&entry.log_id);
+            if position.index > self.last.index {
+                let next = self.last.index + 1;
+                if position.index != next {
+                    return Err(ReplayError::Damaged(format!("entry {next} is missing")));
+                }
+                // Two Raft logs are equal up to an entry if both have it with the same index and
+                // term.
+                if term != self.last.term {
+                    let index = self.last.index;
+                    return Err(ReplayError::OtherHistory { index });
+                }
+                self.last = position;
+                entries.push(entry);
+            }
+            term = position.term;
+        }
+        Ok(entries)
+    }
+
+    /// Applies the entries that belong to the state at the wanted moment, and returns the others.
+    async fn apply_until_moment(&mut self, mut entries: Vec<LogEntry>) -> Result<Vec<LogEntry>, ReplayError> {
+        let later = match self.until {
+            Moment::Newest => Vec::new(),
+            Moment::Index(index) => {
+                entries.split_off(entries.partition_point(|entry| entry.log_id.index <= index))
+            }
+            Moment::Time(time) => entries.split_off(self.surely_until(time, &entries)?),
+        };
+        self.apply(entries).await?;
+        let Moment::Time(time) = self.until else {
+            return Ok(later);
+        };
+        let mut later = later.into_iter();
+        while let Some(entry) = later.as_slice().first() {
+            let state = self.machine.state();
+            let clock = command_of(entry)?.map_or(state.stamp, |command| state.clock_after(&command));
+            if clock.millis() > time {
+                break;
+            }
+            let next = later.next().into_iter().collect();
+            self.apply(next).await?;
+        }
+        Ok(later.collect())
+    }
+
+    /// How many of the entries certainly happened until this time. What the log clock shows after a
+    /// sequenced command depends on whether it has an effect, which only its application tells. So
+    /// the latest possible time counts.
+    fn surely_until(&self, time: Millis, entries: &[LogEntry]) -> Result<usize, ReplayError> {
+        let mut latest = self.machine.state().stamp;
+        for (at, entry) in entries.iter().enumerate() {
+            if let Some(command) = command_of(entry)? {
+                latest = latest.next(command.wall);
+                if let Body::Sequenced(sequenced) = &command.body {
+                    latest = latest.max(sequenced.stamp);
+                }
+            }
+            if latest.millis() > time {
+                return Ok(at);
+            }
+        }
+        Ok(entries.len())
+    }
+
+    async fn apply(&mut self, entries: Vec<LogEntry>) -> Result<(), ReplayError> {
+        let entries = entries.into_iter().map(|entry| Ok((entry, None)));
+        let applied = self.machine.apply(futures::stream::iter(entries)).await;
+        applied.map_err(ReplayError::NotApplied)
+    }
+
+    /// Compares the digest of the state after the last entry.
+    fn compare(&mut self, digest: [u8; 16]) -> Result<(), ReplayError> {
+        let found = if self.afterwards.is_empty() {
+            self.machine.state().digest
+        } else {
+            let afterwards = std::mem::take(&mut self.afterwards);
+            let found = self.machine.digest_after(afterwards);
+            found.map_err(ReplayError::NotApplied)?
+        };
+        let index = self.last.index;
+        if found != digest {
+            return Err(ReplayError::Differs { index });
+        }
+        self.compared = index;
+        Ok(())
+    }
+}
+
+/// The command in this entry, if it has one.
+fn command_of(entry: &LogEntry) -> Result<Option<Command>, ReplayError> {
+    let Payload::Normal(encoded) = &entry.payload else {
+        return Ok(None);
+    };
+    let command = command::decode(&encoded.0);
+    command
+        .map(Some)
+        .map_err(|error| ReplayError::NotApplied(io::Error::other(error)))
+}

@@ -1,0 +1,237 @@
+//! The progress of snapshots that are sent to members.
+//!
+//! First the leader *sends* the rows. Then the member *installs* them, which may take as long
+//! again, and continues from the log. The whole has no time limit; only the time without progress
+//! is limited ([`network`](crate::network)). The log after the snapshot is kept until the member
+//! has continued from it ([`maintenance`](crate::group::maintenance)).
+
+use std::collections::BTreeMap;
+use std::sync::{Mutex, MutexGuard};
+use std::time::Duration;
+
+use holdfast_markers::reached;
+use holdfast_types::NodeId;
+use tokio::time::Instant;
+
+use crate::metric_definitions::{RAFT_SNAPSHOT_RATIO, RAFT_SNAPSHOT_SENT_BYTES, RAFT_SNAPSHOTS_SENT_TOTAL};
+use crate::runtime::lock;
+use crate::status::{SnapshotStatus, SnapshotStep};
+
+/// The remaining time of a step is estimated only once the step has lasted this long.
+const ESTIMATE_AFTER: Duration = Duration::from_secs(2);
+/// If a member has been silent for this long, its status shows no snapshot. The transfer may still
+/// succeed, because the member may be restarting.
+const SILENCE_MAX: Duration = Duration::from_secs(20);
+
+/// The snapshots that this node sends as a leader.
+#[derive(Default)]
+pub(crate) struct Deliveries(Mutex<BTreeMap<NodeId, Delivery>>);
+
+struct Delivery {
+    /// The snapshot's last log index.
+    last: u64,
+    /// The member has installed the snapshot but has not yet been seen to continue from the log.
+    installed: bool,
+    step: SnapshotStep,
+    since: Instant,
+    /// When the member last took a part of the snapshot or reported its progress.
+    heard_at: Instant,
+    sent_bytes: u64,
+    /// The share of the step that is done, from 0 to 1.
+    share: f64,
+}
+
+impl Deliveries {
+    /// Notes that a snapshot up to the log index `last` is being sent to `node`.
+    pub(crate) fn begins(&self, node: NodeId, last: u64) {
+        let now = Instant::now();
+        let delivery = Delivery {
+            last,
+            installed: false,
+            step: SnapshotStep::Sending,
+            since: now,
+            heard_at: now,
+            sent_bytes: 0,
+            share: 0.0,
+        };
+        self.lock().insert(node, delivery);
+        tracing::info!(node, last, "sending a snapshot to a member");
+    }
+
+    /// Notes that `bytes` more were sent. About `share` of the snapshot has now been sent, from 0
+    /// to 1.
+    pub(crate) fn sent(&self, node: NodeId, bytes: u64, share: f64) {
+        if let Some(delivery) = self.lock().get_mut(&node) {
+            delivery.heard_at = Instant::now();
+            delivery.sent_bytes += bytes;
+            delivery.share = share;
+            tell(node, delivery);
+        }
+    }
+
+    /// Notes that the member answered a question about its progress.
+    pub(crate) fn heard(&self, node: NodeId) {
+        if let Some(delivery) = self.lock().get_mut(&node) {
+            delivery.heard_at = Instant::now();
+        }
+    }
+
+    /// Notes that the member has received everything and has installed this share of it.
+    pub(crate) fn installs(&self, node: NodeId, share: f64) {
+        if let Some(delivery) = self.lock().get_mut(&node) {
+            if delivery.step == SnapshotStep::Sending {
+                delivery.step = SnapshotStep::Installing;
+                delivery.since = Instant::now();
+            }
+            delivery.share = share;
+            tell(node, delivery);
+        }
+    }
+
+    /// Notes that the member has installed the snapshot.
+    pub(crate) fn arrived(&self, node: NodeId) {
+        if let Some(delivery) = self.lock().get_mut(&node) {
+            reached!("snapshot.arrived");
+            delivery.installed = true;
+            delivery.share = 1.0;
+            tell(node, delivery);
+            metrics::counter!(RAFT_SNAPSHOTS_SENT_TOTAL).increment(1);
+            tracing::info!(
+                node,
+                sent_bytes = delivery.sent_bytes,
+                "a member has installed the snapshot"
+            );
+        }
+    }
+
+    /// Notes that the transfer failed. Returns whether it had begun.
+    pub(crate) fn failed(&self, node: NodeId) -> bool {
+        self.lock().remove(&node).is_some()
+    }
+
+    /// The last log index of each member's snapshot, after which the member needs the log.
+    /// `matched` returns the index up to which a member is known to have the log. Once that index
+    /// includes the snapshot, the delivery is removed.
+    pub(crate) fn needed(&self, matched: impl Fn(NodeId) -> Option<u64>) -> BTreeMap<NodeId, u64> {
+        let mut deliveries = self.lock();
+        deliveries.retain(|node, delivery| !delivery.installed || matched(*node) < Some(delivery.last));
+        deliveries
+            .iter()
+            .map(|(node, delivery)| (*node, delivery.last))
+            .collect()
+    }
+
+    /// The progress of the snapshot for `node`, if the node is receiving or installing one.
+    pub(crate) fn status(&self, node: NodeId) -> Option<SnapshotStatus> {
+        self.status_at(node, Instant::now())
+    }
+
+    fn status_at(&self, node: NodeId, now: Instant) -> Option<SnapshotStatus> {
+        let deliveries = self.lock();
+        let delivery = deliveries
+            .get(&node)
+            .filter(|delivery| !delivery.installed && now.duration_since(delivery.heard_at) < SILENCE_MAX)?;
+        Some(SnapshotStatus {
+            step: delivery.step,
+            sent_bytes: delivery.sent_bytes,
+            share: delivery.share,
+            left_ms: left(now.duration_since(delivery.since), delivery.share)
+                .map(|left| u64::try_from(left.as_millis()).unwrap_or(u64::MAX)),
+        })
+    }
+
+    fn lock(&self) -> MutexGuard<'_, BTreeMap<NodeId, Delivery>> {
+        lock(&self.0)
+    }
+}
+
+fn tell(node: NodeId, delivery: &Delivery) {
+    let node = node.to_string();
+    metrics::gauge!(RAFT_SNAPSHOT_SENT_BYTES, "member" => node.clone()).set(delivery.sent_bytes as f64);
+    let step = match delivery.step {
+        SnapshotStep::Sending => "sending",
+        SnapshotStep::Installing => "installing",
+    };
+    metrics::gauge!(RAFT_SNAPSHOT_RATIO, "member" => node, "step" => step).set(delivery.share);
+}
+
+/// The remaining time of a step, from its duration so far and the share that is done.
+fn left(took: Duration, share: f64) -> Option<Duration> {
+    if took < ESTIMATE_AFTER || share < 0.01 {
+        return None;
+    }
+    let share = share.min(1.0);
+    Some(took.mul_f64((1.0 - share) / share))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_log_behind_a_snapshot_is_needed_until_the_member_takes_it() {
+        let deliveries = Deliveries::default();
+        deliveries.begins(4, 700);
+        let needed = |matched| deliveries.needed(|_| matched);
+        assert_eq!(needed(None), BTreeMap::from([(4, 700)]));
+        deliveries.arrived(4);
+        assert_eq!(
+            needed(None),
+            BTreeMap::from([(4, 700)]),
+            "Raft has not heard of it yet"
+        );
+        assert_eq!(needed(Some(700)), BTreeMap::new());
+
+        deliveries.begins(4, 900);
+        assert!(deliveries.failed(4));
+        assert!(!deliveries.failed(4), "no other transfer has begun");
+        assert_eq!(needed(None), BTreeMap::new());
+    }
+
+    #[test]
+    fn what_is_left_follows_from_what_is_done() {
+        let seconds = Duration::from_secs;
+        assert_eq!(left(seconds(60), 0.25), Some(seconds(180)));
+        assert_eq!(left(seconds(60), 1.0), Some(seconds(0)));
+        assert_eq!(left(seconds(1), 0.5), None, "too early to tell");
+        assert_eq!(left(seconds(60), 0.0), None);
+    }
+
+    #[test]
+    fn a_delivery_tells_how_far_it_is() {
+        let deliveries = Deliveries::default();
+        assert_eq!(deliveries.status(4), None);
+        deliveries.begins(4, 700);
+        deliveries.sent(4, 1_000, 0.25);
+        deliveries.sent(4, 1_000, 0.5);
+        let status = deliveries.status(4).unwrap();
+        assert_eq!(
+            (status.step, status.sent_bytes, status.share),
+            (SnapshotStep::Sending, 2_000, 0.5)
+        );
+        deliveries.installs(4, 0.1);
+        let status = deliveries.status(4).unwrap();
+        assert_eq!(
+            (status.step, status.sent_bytes, status.share),
+            (SnapshotStep::Installing, 2_000, 0.1)
+        );
+        deliveries.arrived(4);
+        assert_eq!(deliveries.status(4), None);
+    }
+
+    #[test]
+    fn a_member_that_falls_silent_is_not_receiving_a_snapshot() {
+        let deliveries = Deliveries::default();
+        deliveries.begins(4, 700);
+        deliveries.sent(4, 1_000, 1.0);
+        let later = Instant::now() + SILENCE_MAX;
+        assert_eq!(deliveries.status_at(4, later), None);
+        assert_eq!(
+            deliveries.needed(|_| None),
+            BTreeMap::from([(4, 700)]),
+            "it may complete the installation after a restart"
+        );
+        deliveries.heard(4);
+        assert!(deliveries.status(4).is_some());
+    }
+}
