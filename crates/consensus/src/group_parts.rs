@@ -4,9 +4,9 @@ use std::sync::Arc;
 
 use tokio::sync::watch;
 
+use crate::apply::Raft;
 use crate::log::store::LogStore;
 use crate::network::peers::Peers;
-use crate::type_config::Raft;
 
 /// The shared parts. The failures that must stop the node go to [`Peers::fatal`].
 pub(crate) struct GroupParts {

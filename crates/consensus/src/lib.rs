@@ -8,32 +8,29 @@
 //!
 //! 1. [`Group::propose`] gives the encoded command to Raft, which accepts it only if this node
 //!    still leads in the term in which the command was evaluated.
-//! 2. `log_store` keeps the entry in memory and queues it for `log_writer`. A node has one log
+//! 2. `log::store` keeps the entry in memory and queues it for `log::writer`. A node has one log
 //!    writer, which combines everything in the queue into one batch and one sync.
-//! 3. `network` streams the entry to the followers. Their `peer_service` passes it to Raft, which
-//!    appends it to their logs.
+//! 3. `network` streams the entry to the followers. Their `group::peer_service` passes it to Raft,
+//!    which appends it to their logs.
 //! 4. Once a quorum has synced the entry, `apply` executes it by the machine's rules, in one atomic
 //!    batch. Then the proposer gets the reply.
 //!
-//! | module | what it does |
+//! A folder uses only those above it:
+//!
+//! | folder | what it does |
 //! |---|---|
-//! | `barrier`, `leader_rounds` | one quorum round for all waiting reads |
-//! | `catch_up` | shows that a read waits for this node, not for the leader |
-//! | `commit_notices` | lets the news of a commit travel with the next entry |
-//! | `hot_rows` | keeps recently read rows in memory |
-//! | `recent_digests` | tells whether two members have the same state |
-//! | `doubts`, `suspicion`, `rehearsal` | keep a state out of use until another member has confirmed it, or while it differs from another; let a voter judge without a leader |
-//! | `snapshot`, `snapshot_stream`, `snapshot_deliveries` | bring the whole state to members that are too far behind for the log: the rows, their form on the network, and the progress |
-//! | `membership`, `quorum`, `half_done` | changes of members, whether a majority answers, and ending a change that lost its majority |
-//! | `change_count` | counts the changes in the log, by which history is limited |
-//! | `maintenance`, `snapshot_turns`, `flushes` | background work: purging the log, finishing changes, handing over leadership; when to take a snapshot and flush |
-//! | `codec`, `entry`, `keys` | the stored bytes |
-//! | `identity`, `rollback_guard` | detect data directories that were swapped, lost or restored from an older copy |
-//! | `state_export`, `restore`, `new_cluster` | backups: the state as a stream, and a new cluster made from it |
-//! | `applied_log`, `replay` | backups: log entries for an archive, and the state of a later moment made from them |
-//! | `recovery` | a new cluster from one node, after a majority was lost for good |
-//! | `runtime` | the seam at which the simulator replaces tokio |
-//! | `trace` | finds a request in the logs of all members |
+//! | `disk` | the stored bytes, and the identity of the data directory |
+//! | `log` | Raft's log and the vote |
+//! | `snapshot` | brings the whole state to members that are too far behind for the log |
+//! | `apply` | the state machine, the applied state, and whether that may be trusted |
+//! | `network` | connections, and messages to other members |
+//! | `reads` | one quorum round for all waiting reads |
+//! | `members` | changes of members, and transfers of leadership |
+//! | `restore` | the state and the log for backups, and a new cluster from a backup or a survivor |
+//! | `group` | puts all of this together, serves the peers, and does the background work |
+//!
+//! The single files are shared. Among them, `runtime` is the seam at which the simulator replaces
+//! tokio, and `trace` finds a request in the logs of all members.
 
 mod apply;
 mod config;

@@ -1,8 +1,5 @@
 //! The types with which Holdfast uses openraft. This is standard Raft with one leader per term, so
 //! a log id consists of a term and an index.
-//!
-//! This module and `apply` need each other, because openraft's `Raft` type includes the state
-//! machine.
 
 use std::fmt;
 
@@ -12,7 +9,6 @@ use openraft::errors::RPCError;
 use openraft::raft::StreamAppendResult;
 use openraft::vote::leader_id_std;
 
-use crate::apply::StateMachine;
 use crate::config::PeerAddresses;
 use crate::runtime::Runtime;
 
@@ -30,7 +26,6 @@ openraft::declare_raft_types!(
         AsyncRuntime = Runtime,
 );
 
-pub(crate) type Raft = openraft::Raft<TypeConfig, StateMachine>;
 pub(crate) type LogId = openraft::type_config::alias::LogIdOf<TypeConfig>;
 pub(crate) type Vote = openraft::type_config::alias::VoteOf<TypeConfig>;
 pub(crate) type LeaderTerm = openraft::type_config::alias::CommittedLeaderIdOf<TypeConfig>;

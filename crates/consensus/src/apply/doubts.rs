@@ -16,7 +16,6 @@ use crate::apply::catch_up::Waiting;
 /// Each is the index after a log entry, or 0 for none.
 #[derive(Debug, Default, Clone, Copy)]
 struct Marks {
-    started: u64,
     doubted: u64,
     confirmed: u64,
 }
@@ -24,22 +23,27 @@ struct Marks {
 /// The doubts about the state of this replica.
 #[derive(Debug, Default)]
 pub(crate) struct Doubts {
+    /// The index after the last entry that this process began with, or 0 for none.
+    start: u64,
     marks: watch::Sender<Marks>,
     /// Notified when there is a reason to compare this replica with the others.
     pub(crate) compare: Notify,
 }
 
 impl Doubts {
-    /// Notes that this process began with the state after the entry at `index`.
-    pub(crate) fn start_at(&self, index: u64) {
-        self.marks.send_modify(|marks| marks.started = index + 1);
+    /// No doubts yet, in a process that begins with the state after the entry at `last`.
+    pub(crate) fn starting_at(last: Option<u64>) -> Self {
+        Doubts {
+            start: last.map_or(0, |index| index + 1),
+            ..Doubts::default()
+        }
     }
 
-    /// Whether another member has had the state that this process began with. That is known at
-    /// feature level 1 as well, where a start raises no doubt.
+    /// Whether another member has had the state that this process began with. This differs from
+    /// [`Self::are_settled`] only at feature level 1. There a start raises no doubt, because
+    /// members with release 0.1.0 could not end it. Reads go on, but the archive must still wait.
     pub(crate) fn is_start_confirmed(&self) -> bool {
-        let marks = *self.marks.borrow();
-        marks.confirmed >= marks.started
+        self.marks.borrow().confirmed >= self.start
     }
 
     /// Puts the state after the entry at `index` in doubt.
@@ -65,9 +69,7 @@ impl Doubts {
 
     /// Waits until the present doubts have ended. Later ones do not prolong the wait.
     pub(crate) async fn settled(&self) {
-        let Marks {
-            doubted, confirmed, ..
-        } = *self.marks.borrow();
+        let Marks { doubted, confirmed } = *self.marks.borrow();
         if confirmed < doubted {
             let _waiting = Waiting::begin();
             let mut marks = self.marks.subscribe();
@@ -97,5 +99,15 @@ mod tests {
         assert!(!doubts.are_settled());
         doubts.confirm(10);
         assert!(doubts.are_settled());
+    }
+
+    #[test]
+    fn a_start_without_a_doubt_is_still_unconfirmed() {
+        assert!(Doubts::starting_at(None).is_start_confirmed());
+        let doubts = Doubts::starting_at(Some(7));
+        doubts.confirm(6);
+        assert!(doubts.are_settled() && !doubts.is_start_confirmed());
+        doubts.confirm(7);
+        assert!(doubts.is_start_confirmed());
     }
 }

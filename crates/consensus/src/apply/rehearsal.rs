@@ -15,7 +15,7 @@ use holdfast_storage::engine::View;
 use holdfast_storage::overlay::Staged;
 use holdfast_types::{Family, ShardId};
 
-use crate::apply::Stored;
+use crate::apply::applied::Stored;
 use crate::apply::recent_digests::{RecentDigests, StateDigest};
 use crate::type_config::{LogEntry, Payload};
 

@@ -13,10 +13,11 @@ use std::time::Duration;
 use openraft::async_runtime::WatchReceiver;
 use tokio::time::Instant;
 
+use crate::apply::Raft;
 use crate::error::FlushError;
 use crate::network::peers::Peers;
 use crate::runtime::timeout;
-use crate::type_config::{LogId, Raft};
+use crate::type_config::LogId;
 
 /// How long to wait for a requested snapshot before requesting it again.
 const ASK_AGAIN: Duration = Duration::from_millis(200);

@@ -16,6 +16,7 @@ use openraft::{ChangeMembers, Precondition, RaftMetrics};
 use tokio::sync::watch;
 use tokio::time::Instant;
 
+use crate::apply::Raft;
 use crate::config::ConsensusConfig;
 use crate::fatal::FatalSink;
 use crate::log::change_count::ChangeCount;
@@ -31,7 +32,7 @@ use crate::reads::barrier::Barrier;
 use crate::runtime::{Watcher, run_aside};
 use crate::snapshot::turns::SnapshotTurns;
 use crate::status::Leadership;
-use crate::type_config::{LogId, Raft, TypeConfig};
+use crate::type_config::{LogId, TypeConfig};
 
 /// How long a membership change may stay half done before the leader completes it.
 const JOINT_REST_MAX: Duration = Duration::from_secs(5);

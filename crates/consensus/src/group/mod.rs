@@ -1,4 +1,8 @@
 //! One Raft group on one node. This is the interface of the crate.
+//!
+//! `start` opens the group, and `peer_service` receives the messages of other members. In the
+//! background, `maintenance` purges the log, completes changes and hands over leadership, and
+//! `flushes` follows each snapshot. `trust` says whether this replica's state may be used.
 
 pub(crate) mod flushes;
 pub(crate) mod maintenance;
@@ -29,8 +33,10 @@ use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
 pub use self::trust::NotRehearsed;
+use crate::apply::Raft;
+use crate::apply::applied::Applied;
 use crate::apply::recent_digests::StateDigest;
-use crate::apply::{Applied, suspicion};
+use crate::apply::suspicion;
 use crate::config::{ConsensusConfig, Directory, PeerAddresses, PeerTls};
 use crate::disk::identity::Directories;
 use crate::error::{
@@ -57,7 +63,7 @@ use crate::status::{
     Committed, GroupStatus, Leadership, LogPosition, MemberRole, MemberStatus, ReadPoint, Role, show_id,
 };
 use crate::trace;
-use crate::type_config::{ApplyReply, EncodedCommand, Raft, TypeConfig};
+use crate::type_config::{ApplyReply, EncodedCommand, TypeConfig};
 
 /// The service on the peer port, as tonic expects it.
 #[cfg(not(madsim))]

@@ -21,6 +21,7 @@ use openraft::storage::Snapshot;
 use tokio::sync::watch;
 use tonic::{Request, Response, Status, Streaming};
 
+use crate::apply::Raft;
 use crate::apply::rehearsal::{Rehearsal, RehearsalError};
 use crate::apply::suspicion;
 use crate::config::Directory;
@@ -38,7 +39,7 @@ use crate::runtime::{stopped, timeout};
 use crate::snapshot::stream::{Checks, bytes_of};
 use crate::snapshot::{self, SnapshotData};
 use crate::trace;
-use crate::type_config::{Raft, SnapshotMeta, StoredMembership, TypeConfig};
+use crate::type_config::{SnapshotMeta, StoredMembership, TypeConfig};
 
 /// If the sender of a snapshot or of entries to rehearse sends nothing for this long, the receiver
 /// gives up.

@@ -8,7 +8,9 @@ use openraft::SnapshotPolicy;
 use openraft::storage::RaftLogStorage;
 use tracing::Instrument;
 
-use crate::apply::{Applied, StateMachine};
+use crate::apply::Raft;
+use crate::apply::StateMachine;
+use crate::apply::applied::Applied;
 use crate::config::ConsensusConfig;
 use crate::disk::identity::{self, Directories};
 use crate::disk::rollback_guard::RollbackGuard;
@@ -20,7 +22,6 @@ use crate::network::NetworkFactory;
 use crate::network::peers::Peers;
 use crate::runtime::raising;
 use crate::snapshot;
-use crate::type_config::Raft;
 
 /// What a node has stored of its group.
 pub(crate) struct Stored {

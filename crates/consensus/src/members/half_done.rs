@@ -22,30 +22,26 @@
 //! would need the votes of both majorities.
 
 use std::collections::BTreeSet;
-use std::sync::Arc;
 use std::time::Duration;
 
-use futures::{Stream, StreamExt};
 use holdfast_markers::reached;
 use holdfast_types::NodeId;
 use openraft::async_runtime::WatchReceiver;
-use openraft::errors::{ChangeMembershipError, ClientWriteError, NetworkError, RaftError};
-use openraft::raft::AppendEntriesRequest;
+use openraft::errors::{ChangeMembershipError, ClientWriteError, RaftError};
 use openraft::{ChangeMembers, Precondition};
 use tokio::time::Instant;
 
+use crate::apply::Raft;
 use crate::error::MembershipError;
 use crate::members::quorum::{heard_since, is_majority, name};
 use crate::network::peers::Peers;
 use crate::network::stand_ins::StandIn;
 use crate::runtime::{timeout, timeout_at};
 use crate::status::show_id;
-use crate::type_config::{AppendResult, LogId, Raft, TypeConfig};
+use crate::type_config::LogId;
 
 /// The pause before openraft is asked again to end the change.
 const ASK_AGAIN: Duration = Duration::from_millis(200);
-/// The pause before checking again whether a majority has an entry.
-const LOOK_AGAIN: Duration = Duration::from_millis(10);
 
 /// A request made while a change is half done.
 #[derive(Debug, Clone, Copy)]
@@ -202,45 +198,6 @@ async fn propose(raft: &Raft, goal: &Goal, joint: &Option<LogId>) -> Result<Stri
             }
         }
     }
-}
-
-/// The answers that openraft gets in place of a lost member's. They say that the member has stored
-/// an entry, but only once a majority of the remaining voters has really stored it.
-pub(crate) fn replies<S>(
-    peers: Arc<Peers>,
-    stand_in: Arc<StandIn>,
-    requests: S,
-) -> impl Stream<Item = AppendResult>
-where
-    S: Stream<Item = AppendEntriesRequest<TypeConfig>> + Unpin,
-{
-    let over = || Err(NetworkError::from_string("this node no longer stands in for the member").into());
-    futures::stream::unfold(Some(requests), move |requests| {
-        let (peers, stand_in) = (peers.clone(), stand_in.clone());
-        async move {
-            let mut requests = requests?;
-            let reply = tokio::select! {
-                biased;
-                () = peers.stand_ins.wait_for_end() => None,
-                reply = async {
-                    let request = requests.next().await?;
-                    let last = request.entries.last().map(|entry| entry.log_id).or(request.prev_log_id);
-                    if let Some(last) = last {
-                        let is_stored =
-                            || peers.rollback_guard.is_matched_by(stand_in.term, &stand_in.goal, last.index);
-                        while !is_stored() {
-                            tokio::time::sleep(LOOK_AGAIN).await;
-                        }
-                    }
-                    Some(last)
-                } => reply,
-            };
-            match reply {
-                Some(last) => Some((Ok(Ok(last)), Some(requests))),
-                None => Some((over(), None)),
-            }
-        }
-    })
 }
 
 #[cfg(test)]

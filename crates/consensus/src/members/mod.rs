@@ -23,6 +23,7 @@ use openraft::errors::{ChangeMembershipError, ClientWriteError, PreconditionFail
 use openraft::{ChangeMembers, Precondition, RaftMetrics};
 use tokio::time::Instant;
 
+use crate::apply::Raft;
 use crate::config::PeerAddresses;
 use crate::error::MembershipError;
 use crate::members::half_done::Ask;
@@ -30,7 +31,7 @@ use crate::members::quorum::{Missing, TooFew, is_majority, name};
 use crate::network::peers::Peers;
 use crate::runtime::{timeout, timeout_at};
 use crate::status::{SnapshotStep, show_id};
-use crate::type_config::{LogId, Raft, TypeConfig, log_id};
+use crate::type_config::{LogId, TypeConfig, log_id};
 
 /// How many entries a learner may be behind when it becomes a voter.
 const CAUGHT_UP_ENTRIES: u64 = 1_000;

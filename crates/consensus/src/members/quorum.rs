@@ -1,14 +1,13 @@
 //! Finds out whether a majority of the voters answers.
 //!
 //! There are two questions. *Recently?* is asked all the time, for health, status and metrics, so
-//! it must cost nothing: everything that proves a quorum updates [`Confirmed`]. *Now?* is asked
-//! before the voters change and before leadership is transferred: [`hold`] writes an empty entry
-//! and counts the members that have stored it. A heartbeat would not be enough, because a member
-//! whose log is far behind answers heartbeats but does not help to commit anything.
+//! it must cost nothing: everything that proves a quorum updates `network::confirmed`. *Now?* is
+//! asked before the voters change and before leadership is transferred: [`hold`] writes an empty
+//! entry and counts the members that have stored it. A heartbeat would not be enough, because a
+//! member whose log is far behind answers heartbeats but does not help to commit anything.
 
 use std::collections::BTreeSet;
 use std::fmt;
-use std::sync::Mutex;
 use std::time::Duration;
 
 use holdfast_markers::reached;
@@ -17,40 +16,10 @@ use openraft::RaftMetrics;
 use openraft::async_runtime::WatchReceiver;
 use tokio::time::Instant;
 
-use crate::config::ConsensusConfig;
+use crate::apply::Raft;
 use crate::fatal::FatalSink;
-use crate::runtime::{lock, timeout_at};
-use crate::type_config::{Raft, TypeConfig};
-
-/// When a quorum last confirmed a leader, as far as this node knows.
-pub(crate) struct Confirmed {
-    at: Mutex<Option<Instant>>,
-    /// How long a confirmation is valid.
-    lasts: Duration,
-}
-
-impl Confirmed {
-    /// A confirmation is valid for longer than an ordinary election takes, and for longer than the
-    /// pause between two staleness probes, so that neither looks like a lost quorum.
-    pub(crate) fn new(config: &ConsensusConfig) -> Self {
-        Confirmed {
-            at: Mutex::default(),
-            lasts: Duration::from_millis(2 * (config.election_timeout_ms_max + config.staleness_probe_ms)),
-        }
-    }
-
-    /// Notes that a quorum confirmed a leader at this moment or later.
-    pub(crate) fn note(&self, at: Instant) {
-        let mut last = lock(&self.at);
-        *last = last.max(Some(at));
-    }
-
-    /// Whether the last confirmation is still valid.
-    pub(crate) fn lately(&self) -> bool {
-        let last = *lock(&self.at);
-        last.is_some_and(|last| last.elapsed() < self.lasts)
-    }
-}
+use crate::runtime::timeout_at;
+use crate::type_config::TypeConfig;
 
 /// Whether more than half of these voters are among `nodes`.
 pub(crate) fn is_majority(voters: &BTreeSet<NodeId>, nodes: &BTreeSet<NodeId>) -> bool {
@@ -212,21 +181,5 @@ mod tests {
         missing.silent.extend([1, 2]);
         let some = missing.among(&[1, 2, 3, 4].into());
         assert_eq!(some.to_string(), "nodes 1, 2 and 3 do not answer");
-    }
-
-    #[test]
-    fn a_confirmation_does_not_last() {
-        let mut config = ConsensusConfig::new(holdfast_types::ClusterId(uuid::Uuid::nil()), 1);
-        let confirmed = Confirmed::new(&config);
-        assert!(!confirmed.lately(), "nothing was heard yet");
-        let now = Instant::now();
-        confirmed.note(now);
-        confirmed.note(now - Duration::from_secs(1));
-        assert!(confirmed.lately(), "the newest counts");
-        config.election_timeout_ms_max = 0;
-        config.staleness_probe_ms = 0;
-        let brief = Confirmed::new(&config);
-        brief.note(now);
-        assert!(!brief.lately());
     }
 }

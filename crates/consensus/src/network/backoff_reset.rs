@@ -12,8 +12,8 @@ use holdfast_markers::reached;
 use holdfast_types::NodeId;
 use tokio::sync::mpsc;
 
+use crate::apply::Raft;
 use crate::runtime::lock;
-use crate::type_config::Raft;
 
 /// The members that did not receive entries and have not answered a heartbeat since.
 pub(crate) struct BackoffReset {

@@ -4,13 +4,18 @@
 //! arrive in order. The stream has no deadline, but it ends if a request stays unanswered for too
 //! long. Snapshots have their own limits ([`snapshots`]). Everything else is a call with a
 //! deadline, so that an unresponsive peer never blocks this node.
+//!
+//! `peers` has the connections, and what the senders of messages share. Messages from other members
+//! arrive in `group::peer_service`.
 
 pub(crate) mod backoff_reset;
 pub(crate) mod commit_notices;
+pub(crate) mod confirmed;
 pub(crate) mod convert;
 pub(crate) mod peers;
 pub(crate) mod request_stream;
 mod snapshots;
+mod stand_in_replies;
 pub(crate) mod stand_ins;
 
 use std::collections::VecDeque;
@@ -39,7 +44,6 @@ use tonic::{Code, Response, Status, Streaming};
 
 use crate::config::PeerAddresses;
 use crate::log::store::LogStore;
-use crate::members::half_done;
 use crate::network::peers::{Peers, Purpose};
 use crate::runtime::{lock, timeout};
 use crate::snapshot::SnapshotData;
@@ -212,7 +216,7 @@ impl Network {
         let input = self.peers.commit_notices.delay(&first, input);
         let input = futures::stream::iter([first]).chain(input);
         if let Some(stand_in) = self.peers.stand_ins.of(self.target) {
-            let replies = half_done::replies(self.peers.clone(), stand_in, input);
+            let replies = stand_in_replies::replies(self.peers.clone(), stand_in, input);
             let held = replies.inspect(move |_| {
                 let _open = &hold;
             });

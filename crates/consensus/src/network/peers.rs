@@ -17,14 +17,14 @@ use tokio::time::Instant;
 use tonic::Status;
 use tonic::transport::{Channel, Endpoint};
 
-use crate::apply::Applied;
+use crate::apply::applied::Applied;
 use crate::config::{ConsensusConfig, PeerAddresses, PeerTls};
 use crate::disk::identity::Directories;
 use crate::disk::rollback_guard::RollbackGuard;
 use crate::fatal::FatalSink;
-use crate::members::quorum::Confirmed;
 use crate::network::backoff_reset::BackoffReset;
 use crate::network::commit_notices::CommitNotices;
+use crate::network::confirmed::Confirmed;
 use crate::network::stand_ins::StandIns;
 use crate::runtime::lock;
 use crate::snapshot::deliveries::Deliveries;

@@ -31,7 +31,8 @@ use openraft::async_runtime::WatchReceiver;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::Instant;
 
-use crate::apply::Applied;
+use crate::apply::Raft;
+use crate::apply::applied::Applied;
 use crate::config::ConsensusConfig;
 use crate::error::BarrierError;
 use crate::group_parts::GroupParts;
@@ -44,7 +45,6 @@ use crate::reads::leader_rounds::{LeaderError, LeaderRounds, ROUNDS_AT_ONCE};
 use crate::runtime::{Shared, lock, stopped, timeout, timeout_at};
 use crate::status::ReadPoint;
 use crate::trace;
-use crate::type_config::Raft;
 
 /// The pause before a round is retried.
 const RETRY_PAUSE: Duration = Duration::from_millis(10);

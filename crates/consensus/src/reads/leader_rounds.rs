@@ -28,13 +28,14 @@ use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::Instant;
 use tonic::Status;
 
+use crate::apply::Raft;
 use crate::config::PeerAddresses;
 use crate::fatal::FatalSink;
 use crate::group_parts::GroupParts;
 use crate::network::peers::{Peers, Purpose};
 use crate::network::request_stream::RequestStream;
 use crate::runtime::{Shared, stopped, timeout};
-use crate::type_config::{LogId, Raft, StoredMembership, TypeConfig};
+use crate::type_config::{LogId, StoredMembership, TypeConfig};
 
 /// Number of rounds that run at once. With one, all readers would wait for the same answer, be
 /// served together and ask again together, so either the node or its clients would be idle. With

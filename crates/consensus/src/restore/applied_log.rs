@@ -10,7 +10,7 @@ use bytes::Bytes;
 use holdfast_storage::command;
 use holdfast_types::Millis;
 
-use crate::apply::Applied;
+use crate::apply::applied::Applied;
 use crate::disk::entry;
 use crate::log::store::LogStore;
 use crate::status::LogPosition;

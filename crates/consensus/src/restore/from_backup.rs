@@ -22,7 +22,7 @@ use holdfast_storage::schema::{backup, member};
 use holdfast_types::{ClusterId, Family, NodeId, ShardId};
 use uuid::Uuid;
 
-use crate::apply::Stored;
+use crate::apply::applied::Stored;
 use crate::disk::codec::{self, Identity};
 use crate::disk::identity::UNFINISHED;
 use crate::disk::keys;

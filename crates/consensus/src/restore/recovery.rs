@@ -25,7 +25,7 @@ use holdfast_types::{ClusterId, Family, Millis, NodeId, ShardEpoch, ShardId};
 use openraft::entry::RaftEntry;
 use uuid::Uuid;
 
-use crate::apply::Stored;
+use crate::apply::applied::Stored;
 use crate::config::PeerAddresses;
 use crate::disk::codec::{self, Identity};
 use crate::disk::identity::FORMAT;

@@ -17,7 +17,7 @@ use holdfast_wire::internal::snapshot_chunk::Part;
 use prost::Message;
 use tonic::Status;
 
-use crate::apply::Stored;
+use crate::apply::applied::Stored;
 use crate::snapshot::Walk;
 use crate::snapshot::stream::{Checks, Chunks};
 use crate::status::LogPosition;

@@ -1,0 +1,374 @@
+//! The applied state as the rest of the crate reads it: views of the rows, the last applied index,
+//! and the digests that members compare.
+//!
+//! Only the state machine changes it. Readers share one view until the next batch is written, and
+//! keep the old one while a snapshot is being installed.
+
+use std::io;
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, RwLock};
+
+use holdfast_machine::{ApplyError, FEATURE_LEVEL, Sequenced, State, layout};
+use holdfast_markers::{crash_point, planted};
+use holdfast_metrics::handle;
+use holdfast_storage::engine::{Batch, Engine, EngineError, Stall, Usage, View};
+use holdfast_types::{Family, ShardId};
+use tokio::sync::watch;
+
+use crate::apply::catch_up::Waiting;
+use crate::apply::doubts::Doubts;
+use crate::apply::hot_rows::{HotRows, HotView};
+use crate::apply::recent_digests::{RecentDigests, StateDigest};
+use crate::apply::suspicion::Suspicion;
+use crate::disk::codec::{self};
+use crate::disk::keys;
+use crate::log::change_count::ChangeCount;
+use crate::metric_definitions::RAFT_APPLIED_INDEX;
+use crate::runtime::lock;
+use crate::snapshot::{self};
+use crate::type_config::{LogId, StoredMembership};
+
+/// The applied state, for all its readers.
+pub(crate) struct Applied {
+    pub(super) engine: Arc<dyn Engine>,
+    shard: ShardId,
+    /// The last applied index, plus one; 0 before the first.
+    next_index: watch::Sender<u64>,
+    state: RwLock<State>,
+    view: RwLock<SharedView>,
+    hot: Arc<HotRows>,
+    /// The digests that the state had after recent entries.
+    pub(super) digests: Mutex<RecentDigests>,
+    /// Digests from the last rehearsal. One suspect may have the entries that the other lacks.
+    rehearsed: Mutex<Vec<StateDigest>>,
+    changes: Mutex<ChangeCount>,
+    /// The last entry that a flush covers.
+    flushed: Mutex<Option<LogId>>,
+    pub(crate) doubts: Doubts,
+    pub(crate) suspicion: Suspicion,
+    /// Progress of the snapshot that this node is receiving or installing.
+    pub(crate) incoming: snapshot::Progress,
+}
+
+/// A view and the index of the last entry that it includes.
+#[derive(Clone)]
+struct Picture {
+    view: Arc<dyn View>,
+    /// Read from the view on first use.
+    index: Arc<OnceLock<u64>>,
+}
+
+/// The view of the state that readers share.
+#[derive(Default)]
+struct SharedView {
+    /// The current view, until something else is applied. Readers share it, because opening a view
+    /// of the engine costs more than most reads.
+    last: Option<Picture>,
+    /// True while a snapshot is being installed. Until it is complete, readers get the state before
+    /// it.
+    frozen: bool,
+    /// Grows with each write that readers can see. A new view gets this number, by which
+    /// [`HotRows`] knows the rows that are valid for the view.
+    generation: u64,
+}
+
+impl Applied {
+    /// The state that a process begins with.
+    pub(super) fn open(
+        engine: Arc<dyn Engine>,
+        shard: ShardId,
+        stored: &Stored,
+        hot_rows_bytes: usize,
+    ) -> io::Result<Self> {
+        let last = stored.last.map(|last| last.index);
+        let applied = Applied {
+            suspicion: Suspicion::open(engine.clone(), shard)?,
+            engine,
+            shard,
+            next_index: watch::channel(0).0,
+            state: RwLock::new(stored.state.clone()),
+            view: RwLock::default(),
+            hot: Arc::new(HotRows::new(hot_rows_bytes)),
+            digests: Mutex::default(),
+            rehearsed: Mutex::default(),
+            changes: Mutex::default(),
+            // The engine flushes what it recovers.
+            flushed: Mutex::new(stored.last),
+            doubts: Doubts::starting_at(last),
+            incoming: snapshot::Progress::default(),
+        };
+        applied.publish(&stored.state, stored.last);
+        if let Some(last) = last
+            && stored.state.feature_level >= Sequenced::LEVEL
+            && !planted!("state-used-without-confirmation")
+        {
+            applied.doubts.raise(last);
+        }
+        Ok(applied)
+    }
+
+    /// A consistent view of the applied state.
+    pub(crate) fn view(&self) -> Arc<dyn View> {
+        self.picture().view
+    }
+
+    /// A consistent view of the applied state, and the index of the last entry that it includes.
+    /// The view includes all entries up to this index, and none after it.
+    ///
+    /// The index is read from the view itself. An index that is read separately
+    /// ([`Applied::next_index`]) may be older, because a batch becomes visible a moment before its
+    /// index is published.
+    pub(crate) fn view_at(&self) -> Result<(Arc<dyn View>, u64), EngineError> {
+        let Picture { view, index } = self.picture();
+        if let Some(index) = index.get() {
+            return Ok((view, *index));
+        }
+        let applied = view.get(Family::Meta, &keys::applied(self.shard))?;
+        let applied = applied.map(|bytes| codec::decode::<LogId>(&bytes)).transpose();
+        let applied = applied.map_err(|error| EngineError::Damaged {
+            message: error.to_string(),
+        })?;
+        let read = applied.map_or(0, |id| id.index);
+        Ok((view, *index.get_or_init(|| read)))
+    }
+
+    fn picture(&self) -> Picture {
+        if let Some(picture) = &self.read_view().last {
+            return picture.clone();
+        }
+        // Locked while the view is taken. So the view is at least as new as the write that removed
+        // the previous one, and no install can begin in between.
+        let mut shared = self.lock_view();
+        let generation = shared.generation;
+        let picture = shared.last.get_or_insert_with(|| self.take_view(generation));
+        picture.clone()
+    }
+
+    /// Sizes of the stored data and the free disk space; empty if the engine cannot tell.
+    pub(crate) fn usage(&self) -> Usage {
+        self.engine.usage().unwrap_or_default()
+    }
+
+    /// Flushes the memory tables, which include everything up to `snapshot`.
+    pub(crate) async fn flush(&self, snapshot: Option<LogId>) -> Result<(), EngineError> {
+        crash_point!("snapshot.not-flushed").await;
+        self.engine.flush().await?;
+        crash_point!("snapshot.flushed").await;
+        self.note_flushed(snapshot);
+        Ok(())
+    }
+
+    /// The last entry that a flush covers.
+    pub(crate) fn flushed(&self) -> Option<LogId> {
+        *lock(&self.flushed)
+    }
+
+    pub(super) fn note_flushed(&self, last: Option<LogId>) {
+        let mut flushed = lock(&self.flushed);
+        *flushed = last.max(*flushed);
+    }
+
+    /// Whether the engine has stopped writes.
+    pub(crate) fn writes_stopped(&self) -> bool {
+        self.engine.stall() == Stall::Stopped
+    }
+
+    fn take_view(&self, generation: u64) -> Picture {
+        let view = HotView {
+            view: self.engine.view(),
+            hot: self.hot.clone(),
+            generation,
+        };
+        Picture {
+            view: Arc::new(view),
+            index: Arc::default(),
+        }
+    }
+
+    /// Removes the rows that `batch` changes from [`HotRows`]. This must happen before the batch is
+    /// written.
+    pub(super) fn writing(&self, batch: &Batch) {
+        let generation = self.read_view().generation + 1;
+        self.hot.writing(batch, generation);
+    }
+
+    /// Makes the last write visible to new readers.
+    pub(super) fn renew_view(&self) {
+        let mut shared = self.lock_view();
+        shared.generation += 1;
+        if !shared.frozen {
+            shared.last = None;
+        }
+    }
+
+    fn read_view(&self) -> std::sync::RwLockReadGuard<'_, SharedView> {
+        self.view
+            .read()
+            .unwrap_or_else(std::sync::PoisonError::into_inner)
+    }
+
+    fn lock_view(&self) -> std::sync::RwLockWriteGuard<'_, SharedView> {
+        self.view
+            .write()
+            .unwrap_or_else(std::sync::PoisonError::into_inner)
+    }
+
+    /// The state machine's own [`State`]: the log clock, the digest and so on, but no rows.
+    pub(crate) fn state(&self) -> State {
+        self.state
+            .read()
+            .unwrap_or_else(std::sync::PoisonError::into_inner)
+            .clone()
+    }
+
+    /// The state machine's own [`State`], and the index after the last entry that it includes.
+    pub(crate) fn position(&self) -> (State, u64) {
+        let state = self
+            .state
+            .read()
+            .unwrap_or_else(std::sync::PoisonError::into_inner);
+        (state.clone(), self.next_index())
+    }
+
+    /// The index after the last applied one.
+    pub(crate) fn next_index(&self) -> u64 {
+        *self.next_index.borrow()
+    }
+
+    /// The digest of the state after the entry at `index`. `None`: the entry is not applied yet, or
+    /// it was applied long ago.
+    pub(crate) fn digest_after(&self, index: u64) -> Option<[u8; 16]> {
+        lock(&self.digests).after(index)
+    }
+
+    /// Some of the digests that the state had after recent entries, for other members to compare.
+    /// Those that it will have after rehearsed entries are included.
+    pub(crate) fn digests(&self) -> Vec<StateDigest> {
+        let next_index = self.next_index();
+        let mut rehearsed = lock(&self.rehearsed);
+        rehearsed.retain(|digest| digest.index >= next_index);
+        [lock(&self.digests).to_compare(), rehearsed.clone()].concat()
+    }
+
+    /// Keeps the digests that the state will have after committed entries.
+    pub(crate) fn note_rehearsed(&self, digests: Vec<StateDigest>) {
+        *lock(&self.rehearsed) = digests;
+    }
+
+    /// Whether another member has confirmed the state, and no voter disputes it.
+    pub(crate) fn is_trusted(&self) -> bool {
+        self.doubts.are_settled() && !self.suspicion.is_raised()
+    }
+
+    /// The number of changes in the log. Applying an entry waits until the guard is dropped.
+    pub(crate) fn changes(&self) -> MutexGuard<'_, ChangeCount> {
+        lock(&self.changes)
+    }
+
+    /// Waits until the entry at `index` is applied.
+    pub(crate) async fn wait(&self, index: u64) {
+        let mut next = self.next_index.subscribe();
+        let _waiting = Waiting::begin();
+        while *next.borrow_and_update() <= index {
+            if next.changed().await.is_err() {
+                // This cannot happen, because the sender is in `self`.
+                std::future::pending::<()>().await;
+            }
+        }
+    }
+
+    /// The state of a node that has applied nothing.
+    #[cfg(test)]
+    pub(crate) fn nothing() -> Arc<Applied> {
+        let engine: Arc<dyn Engine> = Arc::new(holdfast_storage::faulty::FaultyDisk::new(1).open().unwrap());
+        let stored = Stored::load(&*engine.view(), ShardId(0)).unwrap();
+        Arc::new(Applied::open(engine, ShardId(0), &stored, 1 << 20).unwrap())
+    }
+
+    /// Pretends that everything up to `index` is applied.
+    #[cfg(test)]
+    pub(crate) fn reach(&self, index: u64) {
+        self.publish(&self.state(), Some(crate::type_config::log_id(1, index)));
+    }
+
+    pub(super) fn freeze(&self) {
+        let mut shared = self.lock_view();
+        shared.last = Some(self.take_view(shared.generation));
+        shared.frozen = true;
+    }
+
+    pub(super) fn publish(&self, state: &State, last: Option<LogId>) {
+        if let Some(last) = last {
+            let mut digests = lock(&self.digests);
+            // At a start and after an install, nothing is known of the entries before.
+            if digests.after(last.index).is_none() {
+                digests.add(last.index, state.digest);
+            }
+            lock(&self.changes).reach(last.index, last.index + state.extra_changes);
+        }
+        let mut shared = self
+            .state
+            .write()
+            .unwrap_or_else(std::sync::PoisonError::into_inner);
+        *shared = state.clone();
+        // The state is still locked, so [`Applied::position`] returns a state and an index that
+        // match.
+        self.next_index.send_replace(last.map_or(0, |id| id.index + 1));
+        drop(shared);
+        handle!(gauge RAFT_APPLIED_INDEX).set(last.map_or(0, |id| id.index) as f64);
+    }
+
+    pub(super) fn thaw(&self) {
+        let mut shared = self.lock_view();
+        let generation = shared.generation + 1;
+        self.hot.forget_all(generation);
+        *shared = SharedView {
+            generation,
+            ..SharedView::default()
+        };
+    }
+}
+
+/// The stored facts about the applied state.
+pub(crate) struct Stored {
+    pub(crate) state: State,
+    /// The last applied entry.
+    pub(crate) last: Option<LogId>,
+    pub(crate) membership: StoredMembership,
+}
+
+impl Stored {
+    /// Reads the shard's own state, even if this release does not support its feature level.
+    pub(crate) fn state(view: &dyn View, shard: ShardId) -> io::Result<State> {
+        let stored = view.get(Family::Meta, &layout::state_key(shard));
+        match stored.map_err(io::Error::other)? {
+            Some(bytes) => State::decode(&bytes).map_err(io::Error::other),
+            None => Ok(State::new(shard)),
+        }
+    }
+
+    /// Reads everything. Fails if this release does not support the feature level.
+    pub(crate) fn load(view: &dyn View, shard: ShardId) -> io::Result<Self> {
+        let read = |key: &[u8]| view.get(Family::Meta, key).map_err(io::Error::other);
+        let state = Self::state(view, shard)?;
+        if state.feature_level > FEATURE_LEVEL {
+            let level = state.feature_level;
+            return Err(io::Error::other(ApplyError::<EngineError>::FeatureLevel {
+                level,
+            }));
+        }
+        let last = read(&keys::applied(shard))?
+            .map(|bytes| codec::decode::<LogId>(&bytes))
+            .transpose()
+            .map_err(io::Error::other)?;
+        let membership = read(&keys::membership(shard))?
+            .map(|bytes| codec::decode::<StoredMembership>(&bytes))
+            .transpose()
+            .map_err(io::Error::other)?
+            .unwrap_or_default();
+        Ok(Stored {
+            state,
+            last,
+            membership,
+        })
+    }
+}

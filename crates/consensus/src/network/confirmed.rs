@@ -1,0 +1,61 @@
+//! Remembers when a quorum last confirmed a leader. Health, status and metrics ask for that all the
+//! time, so every message that proves a quorum notes it here.
+
+use std::sync::Mutex;
+use std::time::Duration;
+
+use tokio::time::Instant;
+
+use crate::config::ConsensusConfig;
+use crate::runtime::lock;
+
+/// When a quorum last confirmed a leader, as far as this node knows.
+pub(crate) struct Confirmed {
+    at: Mutex<Option<Instant>>,
+    /// How long a confirmation is valid.
+    lasts: Duration,
+}
+
+impl Confirmed {
+    /// A confirmation is valid for longer than an ordinary election takes, and for longer than the
+    /// pause between two staleness probes, so that neither looks like a lost quorum.
+    pub(crate) fn new(config: &ConsensusConfig) -> Self {
+        Confirmed {
+            at: Mutex::default(),
+            lasts: Duration::from_millis(2 * (config.election_timeout_ms_max + config.staleness_probe_ms)),
+        }
+    }
+
+    /// Notes that a quorum confirmed a leader at this moment or later.
+    pub(crate) fn note(&self, at: Instant) {
+        let mut last = lock(&self.at);
+        *last = last.max(Some(at));
+    }
+
+    /// Whether the last confirmation is still valid.
+    pub(crate) fn lately(&self) -> bool {
+        let last = *lock(&self.at);
+        last.is_some_and(|last| last.elapsed() < self.lasts)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_confirmation_does_not_last() {
+        let mut config = ConsensusConfig::new(holdfast_types::ClusterId(uuid::Uuid::nil()), 1);
+        let confirmed = Confirmed::new(&config);
+        assert!(!confirmed.lately(), "nothing was heard yet");
+        let now = Instant::now();
+        confirmed.note(now);
+        confirmed.note(now - Duration::from_secs(1));
+        assert!(confirmed.lately(), "the newest counts");
+        config.election_timeout_ms_max = 0;
+        config.staleness_probe_ms = 0;
+        let brief = Confirmed::new(&config);
+        brief.note(now);
+        assert!(!brief.lately());
+    }
+}
