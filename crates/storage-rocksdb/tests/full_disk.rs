@@ -216,6 +216,6 @@ fn write_row(engine: &RocksEngine, n: u64) -> Result<(), EngineError> {
 }
 
 fn noise(n: u64) -> Vec<u8> {
-    let mut random = holdfast_storage::choices::SplitMix64::new(n);
+    let mut random = holdfast_types::SplitMix64::new(n);
     (0..4096).flat_map(|_| random.next_u64().to_be_bytes()).collect()
 }

@@ -10,7 +10,7 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
-use holdfast_storage::choices::SplitMix64;
+use holdfast_types::SplitMix64;
 
 use crate::support::child::{FaultyLibc, Stored, was_killed};
 

@@ -10,7 +10,10 @@
 //! This crate awaits only engines, and does not depend on RocksDB, openraft or a file system.
 #![forbid(unsafe_code)]
 
-pub mod choices;
+/// The former path of [`holdfast_types::SplitMix64`].
+pub mod choices {
+    pub use holdfast_types::SplitMix64;
+}
 pub mod command;
 pub mod contract;
 pub mod engine;

@@ -14,6 +14,7 @@
 //! - [`token`] and [`position`]: what a client passes from a response to a later request.
 //! - [`ids`] and [`clock`]: names, numbers and time.
 //! - [`plural`]: nouns that follow a number in a message.
+//! - [`split_mix`]: numbers from a seed, for runs that can be repeated.
 #![forbid(unsafe_code)]
 
 pub mod access;
@@ -31,6 +32,7 @@ pub mod realm;
 pub mod refusal;
 pub mod row_kind;
 pub mod search;
+pub mod split_mix;
 pub mod token;
 pub mod verification;
 
@@ -57,5 +59,6 @@ pub use realm::{ClaimKey, Realm, RealmConfig, UnverifiedPolicy};
 pub use refusal::{FieldViolation, MergeObstacle, Refusal, Rejection};
 pub use row_kind::{Content, Owner, RowKind};
 pub use search::{SearchField, SearchIndexes};
+pub use split_mix::SplitMix64;
 pub use token::ConsistencyToken;
 pub use verification::{CodePurpose, PendingIdentifier, VerificationCode};

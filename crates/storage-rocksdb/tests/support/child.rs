@@ -17,7 +17,7 @@ use std::os::unix::process::ExitStatusExt;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Stdio};
 
-use holdfast_storage::choices::SplitMix64;
+use holdfast_types::SplitMix64;
 
 use super::load::{self, Model};
 use super::{copy, files, memory_directory, open, wal};

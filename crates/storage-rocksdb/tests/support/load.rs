@@ -26,10 +26,9 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
-use holdfast_storage::choices::SplitMix64;
 use holdfast_storage::engine::{Batch, Direction, Engine, EngineError, Op, Row, View};
 use holdfast_storage_rocksdb::RocksEngine;
-use holdfast_types::Family;
+use holdfast_types::{Family, SplitMix64};
 
 use super::{key, log_file, open};
 

@@ -10,11 +10,10 @@ use std::sync::{Arc, Mutex};
 
 use async_trait::async_trait;
 use bytes::Bytes;
-use holdfast_storage::choices::SplitMix64;
 use holdfast_storage::contract::{Factory, Subject};
 use holdfast_storage::engine::{Batch, Checked, Engine, EngineError, Row, Seq, Stall, Usage, View};
 use holdfast_storage_rocksdb::RocksEngine;
-use holdfast_types::Family;
+use holdfast_types::{Family, SplitMix64};
 
 use super::wal::Log;
 use super::{copy, damage_tables, log_file, memory_directory, open};

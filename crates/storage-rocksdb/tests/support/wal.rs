@@ -11,7 +11,7 @@ use std::fs;
 use std::ops::Range;
 use std::path::Path;
 
-use holdfast_storage::choices::SplitMix64;
+use holdfast_types::SplitMix64;
 
 const BLOCK: usize = 32 * 1024;
 

@@ -14,11 +14,10 @@ use std::ops::Bound;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use holdfast_types::Family;
+use holdfast_types::{Family, SplitMix64};
 
 use super::Subject;
 use super::duties::{ingest, scan, write};
-use crate::choices::SplitMix64;
 use crate::engine::{Batch, Direction, Engine, Op, Row, View};
 
 /// Enough families to notice if they are mixed up. They include each use that engines treat

@@ -8,13 +8,12 @@ use std::sync::{Arc, Condvar, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
-use holdfast_types::Family;
+use holdfast_types::{Family, SplitMix64};
 use tokio::sync::Notify;
 
 use super::FaultyEngine;
 use super::engine::FaultyView;
 use super::image::Image;
-use crate::choices::SplitMix64;
 use crate::engine::{Batch, EngineError, Op, Row, Seq, Stall, View};
 
 /// The current faults of a disk. The default is a healthy disk. [`FaultyDisk::configure`] changes

@@ -1,5 +1,5 @@
-//! Deterministic random choices for the fault-injecting engine and the contract suite. They depend
-//! only on the seed, so a run can be repeated.
+//! Choices that look random and depend only on a seed, so that a run can be repeated. Simulations,
+//! tests and generated accounts use them. They must never make a key, an id or a secret.
 
 /// A stream of numbers derived from a seed (SplitMix64; Steele, Lea and Flood, *Fast Splittable
 /// Pseudorandom Number Generators*, 2014).
