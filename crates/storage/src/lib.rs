@@ -4,8 +4,10 @@
 //! defines the key and the record of each typed row. [`overlay`] collects the writes of applied
 //! commands, until they are written to the engine as one batch. [`proposed`] shows the leader rows
 //! that it has proposed and not applied yet. [`command`] is the stored form of the commands in the
-//! Raft log. [`faulty`] is an engine that injects faults, and [`contract`] is the test suite that
-//! every engine must pass.
+//! Raft log.
+//!
+//! The feature `testing` adds `faulty`, an engine that injects faults, and `contract`, the test
+//! suite that every engine must pass.
 //!
 //! This crate awaits only engines, and does not depend on RocksDB, openraft or a file system.
 #![forbid(unsafe_code)]
@@ -15,8 +17,10 @@ pub mod choices {
     pub use holdfast_types::SplitMix64;
 }
 pub mod command;
+#[cfg(any(test, feature = "testing"))]
 pub mod contract;
 pub mod engine;
+#[cfg(any(test, feature = "testing"))]
 pub mod faulty;
 pub mod overlay;
 pub mod proposed;

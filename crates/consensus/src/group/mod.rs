@@ -330,14 +330,6 @@ impl Group {
         recovered.wait_for(|recovered| *recovered).await.is_ok()
     }
 
-    /// Like [`recovered`](Self::recovered), until `deadline` at the latest.
-    pub async fn wait_recovered(&self, deadline: Instant) -> Result<(), Timeout> {
-        match timeout_at(deadline, self.recovered()).await {
-            Ok(true) => Ok(()),
-            _ => Err(Timeout),
-        }
-    }
-
     /// The maximum age of the state in a view taken now. The view includes every write that was
     /// acknowledged longer ago than this. `None` if no maximum has been known since the start.
     pub fn staleness(&self) -> Option<Duration> {
