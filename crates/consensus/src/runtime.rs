@@ -58,11 +58,6 @@ pub(crate) fn run_aside(work: impl FnOnce() + Send + 'static) {
     work();
 }
 
-/// Locks a mutex, even if another thread has panicked while holding the lock.
-pub(crate) fn lock<T>(mutex: &std::sync::Mutex<T>) -> std::sync::MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(std::sync::PoisonError::into_inner)
-}
-
 /// A queue from which several tasks, its *servers*, take items. One server at a time takes
 /// everything that is waiting.
 pub(crate) struct Shared<T>(Arc<tokio_sync::Mutex<tokio_sync::mpsc::UnboundedReceiver<T>>>);

@@ -4,7 +4,6 @@ use std::fs;
 use std::io;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
-use std::sync::PoisonError;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use bytes::Bytes;
@@ -86,7 +85,7 @@ pub(crate) fn ingest(core: &Core, rows: Vec<(Family, Vec<Row>)>) -> Result<(), E
     };
     flush(core)?;
 
-    let _alone = core.writers.write().unwrap_or_else(PoisonError::into_inner);
+    let _alone = core.writers.write();
     touch(core, *first_family, first_key)?;
     let mut options = IngestExternalFileOptions::default();
     options.set_move_files(true);

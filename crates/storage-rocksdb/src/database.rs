@@ -1,8 +1,7 @@
 //! The open database, and what belongs to it.
 
-use std::sync::RwLock;
-
 use holdfast_types::Family;
+use parking_lot::RwLock;
 use rocksdb::{ColumnFamily, DBWithThreadMode, SingleThreaded};
 
 use crate::ballast::Ballast;

@@ -7,7 +7,7 @@
 
 use std::fmt;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, PoisonError, RwLock};
+use std::sync::Arc;
 use std::time::Instant;
 
 use async_trait::async_trait;
@@ -15,6 +15,7 @@ use bytes::Bytes;
 use holdfast_metrics::handle;
 use holdfast_storage::engine::{Batch, Checked, Engine, EngineError, Row, Seq, Stall, Usage, View};
 use holdfast_types::Family;
+use parking_lot::RwLock;
 
 use crate::ballast::Ballast;
 use crate::blocking::DiskReads;
@@ -221,7 +222,7 @@ impl Engine for RocksEngine {
         core.failure_state.check()?;
         let started = Instant::now();
         if !batch.is_empty() {
-            let _among_writers = core.writers.read().unwrap_or_else(PoisonError::into_inner);
+            let _among_writers = core.writers.read();
             write_through(core, &batch)?;
         }
         // This number is at or above that of the batch. If another writer came in between, the

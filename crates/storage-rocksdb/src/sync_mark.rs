@@ -17,9 +17,9 @@
 use std::fs::File;
 use std::os::unix::fs::FileExt;
 use std::path::Path;
-use std::sync::{Mutex, PoisonError};
 
 use holdfast_storage::engine::EngineError;
+use parking_lot::Mutex;
 
 use crate::errors::{damaged, io_error, with_remedy};
 
@@ -89,12 +89,12 @@ impl SyncMark {
 
     /// The sequence number that recovery of the log must reach.
     pub(crate) fn sequence(&self) -> u64 {
-        self.last.lock().unwrap_or_else(PoisonError::into_inner).sequence
+        self.last.lock().sequence
     }
 
     /// Raises the mark; a lower sequence changes nothing. Not synced: see [`SyncMark::sync`].
     pub(crate) fn raise(&self, sequence: u64) -> Result<(), EngineError> {
-        let mut last = self.last.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut last = self.last.lock();
         if sequence <= last.sequence {
             return Ok(());
         }

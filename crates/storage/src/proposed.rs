@@ -8,10 +8,11 @@
 use std::cmp::Ordering;
 use std::collections::{BTreeMap, HashMap};
 use std::ops::{Bound, RangeBounds};
-use std::sync::{Arc, PoisonError, RwLock};
+use std::sync::Arc;
 
 use bytes::Bytes;
 use holdfast_types::Family;
+use parking_lot::RwLock;
 
 use crate::engine::{Direction, EngineError, Row, View};
 
@@ -71,31 +72,31 @@ impl ProposedView {
         let borrowed: Vec<&[u8]> = keys.iter().map(|key| &key[..]).collect();
         let values = self.applied.multi_get(family, &borrowed)?;
         let values = keys.into_iter().zip(values).collect();
-        let mut read_ahead = self.read_ahead.write().unwrap_or_else(PoisonError::into_inner);
+        let mut read_ahead = self.read_ahead.write();
         read_ahead.insert(family, values);
         Ok(())
     }
 
     /// The applied row, if it was read in advance; the outer `None` if it was not.
     fn known(&self, family: Family, key: &[u8]) -> Option<Option<Bytes>> {
-        let read_ahead = self.read_ahead.read().unwrap_or_else(PoisonError::into_inner);
+        let read_ahead = self.read_ahead.read();
         read_ahead.get(&family)?.get(key).cloned()
     }
 
     /// Adds a row to the current entry. `None` deletes it.
     pub fn write(&self, family: Family, key: Bytes, value: Option<Bytes>) {
-        let mut current = self.current.write().unwrap_or_else(PoisonError::into_inner);
+        let mut current = self.current.write();
         current.0.entry(family).or_default().insert(key, value);
     }
 
     /// The rows of the current entry. The view then no longer has them.
     pub fn take(&self) -> Written {
-        std::mem::take(&mut *self.current.write().unwrap_or_else(PoisonError::into_inner))
+        std::mem::take(&mut *self.current.write())
     }
 
     /// The row as an entry in progress writes it; the outer `None` if none does.
     pub fn proposed(&self, family: Family, key: &[u8]) -> Option<Option<Bytes>> {
-        let current = self.current.read().unwrap_or_else(PoisonError::into_inner);
+        let current = self.current.read();
         let earlier = self.earlier.iter().rev().map(|entry| &**entry);
         let found = std::iter::once(&*current)
             .chain(earlier)
@@ -121,7 +122,7 @@ impl View for ProposedView {
     ) -> Box<dyn Iterator<Item = Result<Row, EngineError>> + Send + 'v> {
         let mut proposed: BTreeMap<Bytes, Option<Bytes>> = BTreeMap::new();
         {
-            let current = self.current.read().unwrap_or_else(PoisonError::into_inner);
+            let current = self.current.read();
             let oldest_first = self.earlier.iter().map(|entry| &**entry).chain([&*current]);
             let rows = oldest_first.filter_map(|entry| entry.0.get(&family)).flatten();
             let inside = rows.filter(|(key, _)| RangeBounds::<[u8]>::contains(&(from, to), &key[..]));

@@ -1,12 +1,13 @@
 //! Places in memory, which all nodes of a simulation share. They survive the end of every node.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use object_store::Error;
 use object_store::memory::InMemory;
 use object_store::path::Path;
+use parking_lot::Mutex;
 
 use super::{Opened, Variables};
 use crate::BackupError;
@@ -20,7 +21,7 @@ pub(super) struct Medium;
 
 /// Opens a place. All places exist.
 pub(super) fn open(place: &str, _variables: &Variables) -> Result<Opened, BackupError> {
-    let mut stores = STORES.lock().unwrap_or_else(PoisonError::into_inner);
+    let mut stores = STORES.lock();
     let client: Arc<InMemory> = stores.entry(place.to_owned()).or_default().clone();
     Ok(Opened {
         client,

@@ -5,13 +5,14 @@
 //! keep the old one while a snapshot is being installed.
 
 use std::io;
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, RwLock};
+use std::sync::{Arc, OnceLock};
 
 use holdfast_machine::{ApplyError, FEATURE_LEVEL, Sequenced, State, layout};
 use holdfast_markers::{crash_point, planted};
 use holdfast_metrics::handle;
 use holdfast_storage::engine::{Batch, Engine, EngineError, Stall, Usage, View};
 use holdfast_types::{Family, ShardId};
+use parking_lot::{Mutex, MutexGuard, RwLock};
 use tokio::sync::watch;
 
 use crate::apply::catch_up::Waiting;
@@ -23,7 +24,6 @@ use crate::disk::codec::{self};
 use crate::disk::keys;
 use crate::log::change_count::ChangeCount;
 use crate::metric_definitions::RAFT_APPLIED_INDEX;
-use crate::runtime::lock;
 use crate::snapshot::{self};
 use crate::type_config::{LogId, StoredMembership};
 
@@ -159,11 +159,11 @@ impl Applied {
 
     /// The last entry that a flush covers.
     pub(crate) fn flushed(&self) -> Option<LogId> {
-        *lock(&self.flushed)
+        *self.flushed.lock()
     }
 
     pub(super) fn note_flushed(&self, last: Option<LogId>) {
-        let mut flushed = lock(&self.flushed);
+        let mut flushed = self.flushed.lock();
         *flushed = last.max(*flushed);
     }
 
@@ -200,32 +200,22 @@ impl Applied {
         }
     }
 
-    fn read_view(&self) -> std::sync::RwLockReadGuard<'_, SharedView> {
-        self.view
-            .read()
-            .unwrap_or_else(std::sync::PoisonError::into_inner)
+    fn read_view(&self) -> parking_lot::RwLockReadGuard<'_, SharedView> {
+        self.view.read()
     }
 
-    fn lock_view(&self) -> std::sync::RwLockWriteGuard<'_, SharedView> {
-        self.view
-            .write()
-            .unwrap_or_else(std::sync::PoisonError::into_inner)
+    fn lock_view(&self) -> parking_lot::RwLockWriteGuard<'_, SharedView> {
+        self.view.write()
     }
 
     /// The state machine's own [`State`]: the log clock, the digest and so on, but no rows.
     pub(crate) fn state(&self) -> State {
-        self.state
-            .read()
-            .unwrap_or_else(std::sync::PoisonError::into_inner)
-            .clone()
+        self.state.read().clone()
     }
 
     /// The state machine's own [`State`], and the index after the last entry that it includes.
     pub(crate) fn position(&self) -> (State, u64) {
-        let state = self
-            .state
-            .read()
-            .unwrap_or_else(std::sync::PoisonError::into_inner);
+        let state = self.state.read();
         (state.clone(), self.next_index())
     }
 
@@ -237,21 +227,21 @@ impl Applied {
     /// The digest of the state after the entry at `index`. `None`: the entry is not applied yet, or
     /// it was applied long ago.
     pub(crate) fn digest_after(&self, index: u64) -> Option<[u8; 16]> {
-        lock(&self.digests).after(index)
+        self.digests.lock().after(index)
     }
 
     /// Some of the digests that the state had after recent entries, for other members to compare.
     /// Those that it will have after rehearsed entries are included.
     pub(crate) fn digests(&self) -> Vec<StateDigest> {
         let next_index = self.next_index();
-        let mut rehearsed = lock(&self.rehearsed);
+        let mut rehearsed = self.rehearsed.lock();
         rehearsed.retain(|digest| digest.index >= next_index);
-        [lock(&self.digests).to_compare(), rehearsed.clone()].concat()
+        [self.digests.lock().to_compare(), rehearsed.clone()].concat()
     }
 
     /// Keeps the digests that the state will have after committed entries.
     pub(crate) fn note_rehearsed(&self, digests: Vec<StateDigest>) {
-        *lock(&self.rehearsed) = digests;
+        *self.rehearsed.lock() = digests;
     }
 
     /// Whether another member has confirmed the state, and no voter disputes it.
@@ -261,7 +251,7 @@ impl Applied {
 
     /// The number of changes in the log. Applying an entry waits until the guard is dropped.
     pub(crate) fn changes(&self) -> MutexGuard<'_, ChangeCount> {
-        lock(&self.changes)
+        self.changes.lock()
     }
 
     /// Waits until the entry at `index` is applied.
@@ -298,17 +288,16 @@ impl Applied {
 
     pub(super) fn publish(&self, state: &State, last: Option<LogId>) {
         if let Some(last) = last {
-            let mut digests = lock(&self.digests);
+            let mut digests = self.digests.lock();
             // At a start and after an install, nothing is known of the entries before.
             if digests.after(last.index).is_none() {
                 digests.add(last.index, state.digest);
             }
-            lock(&self.changes).reach(last.index, last.index + state.extra_changes);
+            self.changes
+                .lock()
+                .reach(last.index, last.index + state.extra_changes);
         }
-        let mut shared = self
-            .state
-            .write()
-            .unwrap_or_else(std::sync::PoisonError::into_inner);
+        let mut shared = self.state.write();
         *shared = state.clone();
         // The state is still locked, so [`Applied::position`] returns a state and an index that
         // match.

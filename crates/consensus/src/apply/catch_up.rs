@@ -1,12 +1,11 @@
 //! Shows whether a read is waiting for this node to catch up with the leader.
 
 use std::future::Future;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tokio::time::Instant;
-
-use crate::runtime::lock;
 
 tokio::task_local! {
     /// The read that the current task works for.
@@ -26,7 +25,7 @@ impl CatchUp {
     /// Waits until the observed read has been waiting for this long. Never returns if it does not.
     pub async fn takes(&self, patience: Duration) {
         loop {
-            let waited = lock(&self.0).map_or(Duration::ZERO, |since| since.elapsed());
+            let waited = self.0.lock().map_or(Duration::ZERO, |since| since.elapsed());
             if waited >= patience {
                 return;
             }
@@ -42,7 +41,7 @@ impl Waiting {
     pub(crate) fn begin() -> Self {
         let read = READ.try_with(CatchUp::clone).ok();
         if let Some(read) = &read {
-            *lock(&read.0) = Some(Instant::now());
+            *read.0.lock() = Some(Instant::now());
         }
         Waiting(read)
     }
@@ -51,7 +50,7 @@ impl Waiting {
 impl Drop for Waiting {
     fn drop(&mut self) {
         if let Some(read) = &self.0 {
-            *lock(&read.0) = None;
+            *read.0.lock() = None;
         }
     }
 }

@@ -49,7 +49,6 @@ use crate::fatal::FatalSink;
 use crate::log::store::LogStore;
 use crate::log::writer::writes_flow;
 use crate::metric_definitions::{APPLY_SECONDS, RAFT_SNAPSHOTS_INSTALLED_TOTAL};
-use crate::runtime::lock;
 use crate::snapshot::{self, SnapshotBuilder, SnapshotData, Walk};
 use crate::trace;
 use crate::type_config::{
@@ -251,7 +250,7 @@ impl StateMachine {
         self.shared.renew_view();
         crash_point!("apply.written-not-answered").await;
         self.stored.last = Some(last);
-        let mut digests = lock(&self.shared.digests);
+        let mut digests = self.shared.digests.lock();
         for (index, digest) in executed.digests {
             digests.add(index, digest);
         }
@@ -483,7 +482,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
                 // First the view, then the index, because a reader that sees the new index must not
                 // get the old view.
                 self.shared.thaw();
-                *lock(&self.shared.digests) = RecentDigests::default();
+                *self.shared.digests.lock() = RecentDigests::default();
                 // A snapshot is installed as files.
                 self.shared.note_flushed(self.stored.last);
                 self.shared.publish(&self.stored.state, self.stored.last);

@@ -8,16 +8,16 @@
 use std::collections::BTreeMap;
 use std::io;
 use std::ops::Bound;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex};
 
 use holdfast_markers::planted;
 use holdfast_storage::engine::{Batch, Direction, Engine, EngineError};
 use holdfast_types::{Family, NodeId, ShardId};
+use parking_lot::Mutex;
 
 use crate::disk::keys;
 use crate::log::writer::writes_flow;
-use crate::runtime::lock;
 
 /// Voters whose state differs from this node's, each with a log index after which it did.
 pub type Disputes = BTreeMap<NodeId, u64>;
@@ -67,12 +67,12 @@ impl Suspicion {
     }
 
     pub(crate) fn disputes(&self) -> Disputes {
-        lock(&self.disputes).clone()
+        self.disputes.lock().clone()
     }
 
     /// Replaces the disputes in memory. Returns whether they have changed, and so must be stored.
     pub(crate) fn replace(&self, disputes: Disputes) -> bool {
-        let mut known = lock(&self.disputes);
+        let mut known = self.disputes.lock();
         self.is_raised.store(!disputes.is_empty(), Ordering::Release);
         std::mem::replace(&mut *known, disputes) != *known
     }

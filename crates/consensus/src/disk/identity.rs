@@ -20,20 +20,20 @@
 
 use std::collections::BTreeMap;
 use std::ops::Bound;
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::Arc;
 
 use bytes::Bytes;
 use holdfast_markers::{crash_point, reached};
 use holdfast_storage::engine::{Batch, Direction, Engine, EngineError};
 use holdfast_types::{ClusterId, Family, NodeId};
 use holdfast_wire::internal as wire;
+use parking_lot::{Mutex, MutexGuard};
 use uuid::Uuid;
 
 use crate::config::Directory;
 use crate::disk::codec::{self, Identity};
 use crate::disk::keys;
 use crate::error::StartError;
-use crate::runtime::lock;
 
 /// The format of everything in the directory. This release reads and writes only this one.
 pub(crate) const FORMAT: u32 = 1;
@@ -209,7 +209,7 @@ impl Directories {
         if let Some(before) = self.of(node) {
             return Ok(compare(before));
         }
-        let _writing = lock(&self.writing);
+        let _writing = self.writing.lock();
         if let Some(before) = self.of(node) {
             return Ok(compare(before));
         }
@@ -223,7 +223,7 @@ impl Directories {
     /// Stores the directories of the cluster's founders durably.
     pub(crate) async fn found(&self, founders: BTreeMap<NodeId, Directory>) -> Result<(), EngineError> {
         {
-            let _writing = lock(&self.writing);
+            let _writing = self.writing.lock();
             self.write_founders(founders)?;
         }
         self.engine.sync().await.map(drop)
@@ -243,7 +243,7 @@ impl Directories {
         if nothing_new() {
             return Ok(());
         }
-        let _writing = lock(&self.writing);
+        let _writing = self.writing.lock();
         if nothing_new() {
             return Ok(());
         }
@@ -270,7 +270,7 @@ impl Directories {
     }
 
     fn lock(&self) -> MutexGuard<'_, Known> {
-        lock(&self.known)
+        self.known.lock()
     }
 }
 

@@ -28,15 +28,15 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::Arc;
 
 use holdfast_storage::engine::{Batch, Direction, Engine, EngineError};
 use holdfast_types::{Family, NodeId, ShardId};
 use holdfast_wire::internal as wire;
+use parking_lot::{Mutex, MutexGuard};
 
 use crate::disk::keys;
 use crate::error::StartError;
-use crate::runtime::lock;
 
 /// The known state of the members' logs.
 pub(crate) struct RollbackGuard {
@@ -216,7 +216,7 @@ impl RollbackGuard {
     }
 
     fn lock(&self) -> MutexGuard<'_, Known> {
-        lock(&self.known)
+        self.known.lock()
     }
 }
 

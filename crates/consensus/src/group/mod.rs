@@ -12,7 +12,7 @@ mod trust;
 
 use std::collections::BTreeMap;
 use std::io;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures::FutureExt;
@@ -28,6 +28,7 @@ use openraft::errors::{ClientWriteError, InitializeError as RaftInitializeError,
 use openraft::impls::ProgressResponder;
 use openraft::raft::ClientWriteResult;
 use openraft::{RaftMetrics, ServerState};
+use parking_lot::Mutex;
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
@@ -58,7 +59,7 @@ use crate::reads::barrier::Barrier;
 use crate::reads::leader_rounds::LeaderRounds;
 use crate::restore::applied_log::AppliedLog;
 use crate::restore::state_export::StateExport;
-use crate::runtime::{lock, timeout_at};
+use crate::runtime::timeout_at;
 use crate::status::{
     Committed, GroupStatus, Leadership, LogPosition, MemberRole, MemberStatus, ReadPoint, Role, show_id,
 };
@@ -633,7 +634,7 @@ impl Group {
         deadline: Instant,
     ) -> Result<NodeId, MembershipError> {
         let attempt_ttl = Duration::from_millis(self.inner.config.election_timeout_ms_max) * 2;
-        *lock(&self.inner.peers.transferring) = trace::current();
+        *self.inner.peers.transferring.lock() = trace::current();
         let (raft, peers) = (&self.inner.raft, &self.inner.peers);
         members::transfer_leadership(raft, peers, to, avoid, deadline, attempt_ttl).await
     }
@@ -666,7 +667,7 @@ impl Group {
         if let Err(error) = self.inner.raft.shutdown().await {
             tracing::warn!(%error, "Raft did not stop cleanly");
         }
-        let tasks = std::mem::take(&mut *lock(&self.inner.tasks));
+        let tasks = std::mem::take(&mut *self.inner.tasks.lock());
         for task in tasks {
             task.abort();
         }

@@ -10,7 +10,7 @@ use std::collections::VecDeque;
 use std::fmt::Debug;
 use std::io;
 use std::ops::{Bound, RangeBounds};
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::Arc;
 
 use futures::Stream;
 use holdfast_markers::{crash_point, planted, reached};
@@ -19,13 +19,13 @@ use holdfast_types::{Family, ShardId};
 use openraft::raft::AppendEntriesRequest;
 use openraft::storage::{IOFlushed, LogState, RaftLogReader, RaftLogStorage};
 use openraft::{OptionalSend, storage::LeaderBoundedStreamError};
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::oneshot;
 
 use crate::disk::entry::{self, EntryError};
 use crate::disk::{codec, keys};
 use crate::log::change_count::ChangeCount;
 use crate::log::writer::{Done, LogWriter};
-use crate::runtime::lock;
 use crate::type_config::{LogEntry, LogId, TypeConfig, Vote};
 
 /// One read for replication or apply stops after this many bytes.
@@ -242,7 +242,7 @@ impl LogStore {
     }
 
     fn lock(&self) -> MutexGuard<'_, Log> {
-        lock(&self.inner.log)
+        self.inner.log.lock()
     }
 
     /// Entries with `start <= index < end`, as far as the log has them. Returns about `bytes_max`

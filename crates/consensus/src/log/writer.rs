@@ -16,19 +16,20 @@
 //! and the node is told to stop.
 
 use std::io;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
 use holdfast_markers::{crash_point, planted, reached};
 use holdfast_metrics::handle;
 use holdfast_storage::engine::{Batch, Engine, EngineError, Op, Stall};
 use openraft::storage::IOFlushed;
+use parking_lot::Mutex;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot, watch};
 use tokio::time::Instant;
 
 use crate::fatal::FatalSink;
 use crate::metric_definitions::{LOG_BATCH_ENTRIES, LOG_SYNC_SECONDS, RAFT_LOG_QUEUE_BYTES};
-use crate::runtime::{lock, others_first};
+use crate::runtime::others_first;
 use crate::type_config::TypeConfig;
 
 /// Maximum number of bytes in one sync.
@@ -169,7 +170,7 @@ impl LogWriter {
     /// Queues a request and returns its ticket, a number by which callers can wait for it. Requests
     /// are executed in the order of the calls.
     pub(crate) fn enqueue(&self, room: Room, ops: Vec<Op>, entries: usize, done: Done) -> io::Result<u64> {
-        let mut next = lock(&self.next_ticket);
+        let mut next = self.next_ticket.lock();
         let ticket = *next;
         let request = Request {
             ticket,
@@ -205,7 +206,7 @@ impl LogWriter {
 
     /// The ticket of the last request in the queue.
     pub(crate) fn last_ticket(&self) -> u64 {
-        *lock(&self.next_ticket) - 1
+        *self.next_ticket.lock() - 1
     }
 
     /// Waits until the request with this ticket is in the engine, synced or not.
@@ -227,7 +228,7 @@ impl LogWriter {
 
     /// Duration of the running write and sync so far, including the wait for a stalled engine.
     pub(crate) fn sync_age(&self) -> Option<Duration> {
-        lock(&self.busy_since).map(|started| started.elapsed())
+        self.busy_since.lock().map(|started| started.elapsed())
     }
 }
 
@@ -236,14 +237,14 @@ struct Busy<'a>(&'a Mutex<Option<Instant>>);
 
 impl<'a> Busy<'a> {
     fn begin(since: &'a Mutex<Option<Instant>>) -> Self {
-        *lock(since) = Some(Instant::now());
+        *since.lock() = Some(Instant::now());
         Busy(since)
     }
 }
 
 impl Drop for Busy<'_> {
     fn drop(&mut self) {
-        *lock(self.0) = None;
+        *self.0.lock() = None;
     }
 }
 

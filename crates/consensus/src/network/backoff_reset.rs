@@ -6,14 +6,13 @@
 //! answers a heartbeat, openraft need not wait any longer.
 
 use std::collections::BTreeSet;
-use std::sync::{Mutex, MutexGuard};
 
 use holdfast_markers::reached;
 use holdfast_types::NodeId;
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::mpsc;
 
 use crate::apply::Raft;
-use crate::runtime::lock;
 
 /// The members that did not receive entries and have not answered a heartbeat since.
 pub(crate) struct BackoffReset {
@@ -44,7 +43,7 @@ impl BackoffReset {
     }
 
     fn lock(&self) -> MutexGuard<'_, BTreeSet<NodeId>> {
-        lock(&self.failed)
+        self.failed.lock()
     }
 }
 

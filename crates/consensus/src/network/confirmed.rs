@@ -1,13 +1,12 @@
 //! Remembers when a quorum last confirmed a leader. Health, status and metrics ask for that all the
 //! time, so every message that proves a quorum notes it here.
 
-use std::sync::Mutex;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use crate::config::ConsensusConfig;
-use crate::runtime::lock;
 
 /// When a quorum last confirmed a leader, as far as this node knows.
 pub(crate) struct Confirmed {
@@ -28,13 +27,13 @@ impl Confirmed {
 
     /// Notes that a quorum confirmed a leader at this moment or later.
     pub(crate) fn note(&self, at: Instant) {
-        let mut last = lock(&self.at);
+        let mut last = self.at.lock();
         *last = last.max(Some(at));
     }
 
     /// Whether the last confirmation is still valid.
     pub(crate) fn lately(&self) -> bool {
-        let last = *lock(&self.at);
+        let last = *self.at.lock();
         last.is_some_and(|last| last.elapsed() < self.lasts)
     }
 }

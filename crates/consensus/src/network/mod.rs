@@ -21,8 +21,8 @@ pub(crate) mod stand_ins;
 use std::collections::VecDeque;
 use std::future::Future;
 use std::pin::Pin;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex};
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
@@ -39,13 +39,14 @@ use openraft::raft::{
     TransferLeaderRequest, TransferLeaderResponse, VoteRequest, VoteResponse,
 };
 use openraft::{OptionalSend, storage::Snapshot};
+use parking_lot::Mutex;
 use tokio::time::Instant;
 use tonic::{Code, Response, Status, Streaming};
 
 use crate::config::PeerAddresses;
 use crate::log::store::LogStore;
 use crate::network::peers::{Peers, Purpose};
-use crate::runtime::{lock, timeout};
+use crate::runtime::timeout;
 use crate::snapshot::SnapshotData;
 use crate::trace;
 use crate::type_config::{AppendResult, LeaderTerm, LogId, TypeConfig, Vote};
@@ -229,7 +230,7 @@ impl Network {
         let mut header = Some(header);
         let peers = self.peers.clone();
         let requests = input.map(move |request| {
-            lock(&sent).push_back(Instant::now());
+            sent.lock().push_back(Instant::now());
             this_leader_committed(&peers, &request);
             convert::append_to_wire(request, header.take())
         });
@@ -355,7 +356,7 @@ impl RaftNetworkV2<TypeConfig> for Network {
         use wire::transfer_leader_reply::Result as Kind;
         let ttl = self.stream_ttl();
         let mut header = self.header(ttl);
-        header.trace_parent.clone_from(&lock(&self.peers.transferring));
+        header.trace_parent.clone_from(&self.peers.transferring.lock());
         let request = wire::TransferLeaderRequest {
             header: Some(header),
             from_leader: Some(convert::vote_to_wire(req.from_leader())),
@@ -473,13 +474,13 @@ impl Replies {
             if let Ok(answer) = timeout(ttl, self.answers.message()).await {
                 break answer;
             }
-            let oldest = lock(&self.unanswered).front().copied();
+            let oldest = self.unanswered.lock().front().copied();
             if oldest.is_some_and(|sent| sent.elapsed() >= ttl) {
                 reached!("network.replication-unanswered");
                 return Some((Err(self.network.timed_out(RPCTypes::AppendEntries, ttl)), None));
             }
         };
-        lock(&self.unanswered).pop_front();
+        self.unanswered.lock().pop_front();
         match answer.and_then(|answer| answer.map(convert::append_reply_from_wire).transpose()) {
             Ok(Some(Ok(matched))) => {
                 self.network.note_matched(self.term, matched.as_ref());
@@ -516,7 +517,7 @@ impl Open {
     /// Returns the next request, or the end if the stream is closed. The lock is held
     /// until `next` returns, so the stream cannot close while `next` reads the log.
     fn unless_closed<T>(&self, next: impl FnOnce() -> Poll<Option<T>>) -> Poll<Option<T>> {
-        let open = lock(&self.0);
+        let open = self.0.lock();
         if *open {
             return next();
         }
@@ -527,7 +528,7 @@ impl Open {
 
 impl Drop for Hold {
     fn drop(&mut self) {
-        *lock(&self.0.0) = false;
+        *self.0.0.lock() = false;
     }
 }
 

@@ -5,7 +5,7 @@
 //! messages. Channels connect on first use and reconnect by themselves.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -13,6 +13,7 @@ use holdfast_markers::planted;
 use holdfast_types::NodeId;
 use holdfast_wire::internal as wire;
 use holdfast_wire::internal::peer_service_client::PeerServiceClient;
+use parking_lot::Mutex;
 use tokio::time::Instant;
 use tonic::Status;
 use tonic::transport::{Channel, Endpoint};
@@ -26,7 +27,6 @@ use crate::network::backoff_reset::BackoffReset;
 use crate::network::commit_notices::CommitNotices;
 use crate::network::confirmed::Confirmed;
 use crate::network::stand_ins::StandIns;
-use crate::runtime::lock;
 use crate::snapshot::deliveries::Deliveries;
 
 /// Maximum size of a message in either direction.
@@ -54,7 +54,7 @@ impl Told {
     /// Whether to log a failure of `node` now: the first one, and then one per interval, because
     /// Raft retries all the time.
     pub(crate) fn due(&self, node: NodeId, now: Instant) -> bool {
-        let mut told = lock(&self.at);
+        let mut told = self.at.lock();
         let due = told
             .get(&node)
             .is_none_or(|told| now.duration_since(*told) >= self.every);
@@ -169,19 +169,19 @@ impl Peers {
     /// Keeps the peer addresses of the members in the newest membership.
     pub(crate) fn keep_addresses<'a>(&self, members: impl Iterator<Item = (&'a NodeId, &'a PeerAddresses)>) {
         let addresses = members.map(|(node, member)| (*node, member.peer.clone()));
-        *lock(&self.addresses) = addresses.collect();
+        *self.addresses.lock() = addresses.collect();
     }
 
     /// The peer address of a member, if it is known.
     pub(crate) fn address_of(&self, node: NodeId) -> Option<String> {
-        lock(&self.addresses).get(&node).cloned()
+        self.addresses.lock().get(&node).cloned()
     }
 
     /// Uses other certificates from now on. The next message to each member opens a new connection.
     /// Calls and streams that have begun end on the old one.
     pub(crate) fn replace_tls(&self, tls: PeerTls) {
-        *lock(&self.tls) = Some(tls);
-        lock(&self.channels).clear();
+        *self.tls.lock() = Some(tls);
+        self.channels.lock().clear();
     }
 
     /// A client for the peer at `address`.
@@ -190,7 +190,7 @@ impl Peers {
         address: &str,
         purpose: Purpose,
     ) -> Result<PeerServiceClient<Channel>, Status> {
-        let mut channels = lock(&self.channels);
+        let mut channels = self.channels.lock();
         let key = (address.to_owned(), purpose);
         let channel = match channels.get(&key) {
             Some(channel) => channel.clone(),
@@ -206,7 +206,7 @@ impl Peers {
     }
 
     fn connect(&self, address: &str, purpose: Purpose) -> Result<Channel, Status> {
-        let tls = lock(&self.tls).clone();
+        let tls = self.tls.lock().clone();
         let scheme = if tls.is_some() { "https" } else { "http" };
         let timeout = Duration::from_millis(self.config.rpc_timeout_ms);
         let alive = Duration::from_millis(self.config.election_timeout_ms_max);

@@ -3,7 +3,7 @@
 //! A snapshot may take any time, as long as the member reports progress when the leader asks.
 
 use std::future::Future;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
 use holdfast_markers::{crash_point, reached};
@@ -14,6 +14,7 @@ use openraft::errors::{NetworkError, ReplicationClosed, StreamingError};
 use openraft::network::RPCTypes;
 use openraft::raft::SnapshotResponse;
 use openraft::storage::Snapshot;
+use parking_lot::Mutex;
 use tokio::time::Instant;
 use tonic::{Code, Response, Status};
 
@@ -23,7 +24,7 @@ use crate::config::PeerAddresses;
 use crate::disk::codec;
 use crate::network::convert;
 use crate::network::peers::{Peers, Purpose};
-use crate::runtime::{lock, timeout};
+use crate::runtime::timeout;
 use crate::snapshot::stream::{Chunks, bytes_of};
 use crate::snapshot::{SnapshotData, Walk};
 use crate::type_config::{LeaderTerm, SnapshotMeta, TypeConfig, Vote};
@@ -91,7 +92,7 @@ impl Network {
                 }
             }
         }
-        if let Some(why) = lock(&progress).unreadable.take() {
+        if let Some(why) = progress.lock().unreadable.take() {
             return Err(NetworkError::from_string(format!("cannot read the snapshot: {why}")).into());
         }
         let vote = match reply? {
@@ -128,7 +129,7 @@ impl Network {
                 }
             }
             let (at, ended) = {
-                let progress = lock(progress);
+                let progress = progress.lock();
                 (progress.at, progress.ended)
             };
             if !ended {
@@ -277,7 +278,7 @@ impl SendingSnapshot {
         };
         let share = self.chunks.share();
         {
-            let mut progress = lock(&self.progress);
+            let mut progress = self.progress.lock();
             progress.at = Instant::now();
             progress.ended = matches!(part, Part::End(_));
         }
@@ -296,7 +297,7 @@ impl SendingSnapshot {
             "the state cannot be read to send it to node {}: {why}",
             self.target
         ));
-        lock(&self.progress).unreadable = Some(why);
+        self.progress.lock().unreadable = Some(why);
     }
 }
 

@@ -19,8 +19,8 @@
 //! another round, because that index may never be committed.
 
 use std::collections::VecDeque;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use holdfast_markers::{planted, reached};
@@ -28,6 +28,7 @@ use holdfast_metrics::handle;
 use holdfast_types::NodeId;
 use holdfast_wire::internal as wire;
 use openraft::async_runtime::WatchReceiver;
+use parking_lot::Mutex;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::Instant;
 
@@ -42,7 +43,7 @@ use crate::network::convert;
 use crate::network::peers::{Peers, Purpose};
 use crate::network::request_stream::RequestStream;
 use crate::reads::leader_rounds::{LeaderError, LeaderRounds, ROUNDS_AT_ONCE};
-use crate::runtime::{Shared, lock, stopped, timeout, timeout_at};
+use crate::runtime::{Shared, stopped, timeout, timeout_at};
 use crate::status::ReadPoint;
 use crate::trace;
 
@@ -222,7 +223,7 @@ impl Barrier {
 
     /// Time since the start of the newest round whose index is applied here.
     pub(crate) fn staleness(&self) -> Option<Duration> {
-        let newest = lock(&self.points).newest_applied(self.applied.next_index());
+        let newest = self.points.lock().newest_applied(self.applied.next_index());
         newest.map(|began| began.elapsed())
     }
 }
@@ -318,7 +319,7 @@ impl Rounds {
                     handle!(histogram BARRIER_SECONDS).record(began.elapsed().as_secs_f64());
                     self.peers.confirmed.note(began);
                     let next_index = self.peers.applied.next_index();
-                    lock(&self.points).note(began, point.index, next_index);
+                    self.points.lock().note(began, point.index, next_index);
                     return Ok(point);
                 }
                 Err(error) => why = error,

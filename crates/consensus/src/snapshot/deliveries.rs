@@ -6,15 +6,14 @@
 //! has continued from it ([`maintenance`](crate::group::maintenance)).
 
 use std::collections::BTreeMap;
-use std::sync::{Mutex, MutexGuard};
 use std::time::Duration;
 
 use holdfast_markers::reached;
 use holdfast_types::NodeId;
+use parking_lot::{Mutex, MutexGuard};
 use tokio::time::Instant;
 
 use crate::metric_definitions::{RAFT_SNAPSHOT_RATIO, RAFT_SNAPSHOT_SENT_BYTES, RAFT_SNAPSHOTS_SENT_TOTAL};
-use crate::runtime::lock;
 use crate::status::{SnapshotStatus, SnapshotStep};
 
 /// The remaining time of a step is estimated only once the step has lasted this long.
@@ -141,7 +140,7 @@ impl Deliveries {
     }
 
     fn lock(&self) -> MutexGuard<'_, BTreeMap<NodeId, Delivery>> {
-        lock(&self.0)
+        self.0.lock()
     }
 }
 

@@ -4,11 +4,12 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::fmt;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Condvar, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use bytes::Bytes;
 use holdfast_types::{Family, SplitMix64};
+use parking_lot::{Condvar, Mutex, MutexGuard};
 use tokio::sync::Notify;
 
 use super::FaultyEngine;
@@ -344,7 +345,7 @@ impl FaultyDisk {
 impl Shared {
     /// The contents. They stay valid if a thread panics, because every change is made in one step.
     pub(super) fn lock(&self) -> MutexGuard<'_, Disk> {
-        self.disk.lock().unwrap_or_else(PoisonError::into_inner)
+        self.disk.lock()
     }
 
     /// Wakes all waiting tasks and threads after a change.
@@ -362,7 +363,7 @@ impl Shared {
         let generation = disk.generation;
         disk.held_up += 1;
         while disk.faults.stall == Stall::Stopped && disk.generation == generation {
-            disk = self.woken.wait(disk).unwrap_or_else(PoisonError::into_inner);
+            self.woken.wait(&mut disk);
         }
         disk.held_up -= 1;
     }

@@ -3,12 +3,13 @@
 use std::fmt;
 use std::ops::Bound;
 use std::path::Path;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use async_trait::async_trait;
 use bytes::Bytes;
 use holdfast_markers::planted;
 use holdfast_types::Family;
+use parking_lot::{Mutex, MutexGuard};
 
 use super::disk::{Disk, Flipped, Shared};
 use super::image::Image;
@@ -53,7 +54,7 @@ impl FaultyEngine {
     }
 
     fn stopped(&self) -> MutexGuard<'_, Option<String>> {
-        self.stopped.lock().unwrap_or_else(PoisonError::into_inner)
+        self.stopped.lock()
     }
 
     /// Stops this engine.

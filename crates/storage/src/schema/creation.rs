@@ -6,12 +6,11 @@
 //! ([`State::request_floor`]). The account rules know nothing of this: [`RowView`] finds the record
 //! where it is, and the encoding of a plan puts it there.
 
-use std::sync::{Mutex, PoisonError};
-
 use bytes::Bytes;
 use holdfast_accounts::{Outcome, Plan, RequestKey, RequestRecord, Row, RowKey, Versioned};
 use holdfast_machine::{Sequenced, State, layout};
 use holdfast_types::{AccountId, Bucket, Family, Millis, Realm};
+use parking_lot::Mutex;
 
 use super::account::Header;
 use super::{Damaged, RowView, array, request};
@@ -44,14 +43,14 @@ impl Creations {
 
     /// An account that was read before; the outer `None` if it was not.
     pub(super) fn account(&self, id: &AccountId) -> Option<Option<Header>> {
-        let read = self.read.lock().unwrap_or_else(PoisonError::into_inner);
+        let read = self.read.lock();
         let found = read.iter().find(|(known, _)| known == id);
         found.map(|(_, account)| account.clone())
     }
 
     /// Remembers an account that was read.
     pub(super) fn remember(&self, id: &AccountId, account: &Option<Header>) {
-        let mut read = self.read.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut read = self.read.lock();
         read.push((id.clone(), account.clone()));
     }
 

@@ -1,14 +1,15 @@
 //! Typed reads for the account rules, on a snapshot of one realm's rows.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
 
 use bytes::Bytes;
 use holdfast_accounts::{self as accounts, RequestKey, Row, RowKey, Versioned};
 use holdfast_machine::State;
 use holdfast_markers::planted;
 use holdfast_types::{Account, AccountId, CanonicalIdentifier, Family, Realm};
+use parking_lot::Mutex;
 
 use super::account::Header;
 use super::creation::Creations;
@@ -121,7 +122,7 @@ impl RowView {
         let Some(keys) = &self.keys else {
             return key(self.realm(), row);
         };
-        let mut keys = keys.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut keys = keys.lock();
         if let Some((_, kept)) = keys.iter().find(|(known, _)| known == row) {
             return kept.clone();
         }
@@ -146,7 +147,7 @@ impl RowView {
         }
         for key in claim::older_keys(self.realm(), identifier) {
             if let Some(claim) = self.read(name, &key)? {
-                let mut older = self.older_claims.lock().unwrap_or_else(PoisonError::into_inner);
+                let mut older = self.older_claims.lock();
                 older.insert(identifier.claim_bytes(), key);
                 return Ok(Some(claim));
             }
@@ -229,7 +230,7 @@ impl RowView {
 
     /// The key under which the claim was read, if that was an older claim key.
     pub(super) fn older_claim(&self, identifier: &CanonicalIdentifier) -> Option<Bytes> {
-        let older = self.older_claims.lock().unwrap_or_else(PoisonError::into_inner);
+        let older = self.older_claims.lock();
         older.get(&identifier.claim_bytes()).cloned()
     }
 }
