@@ -27,6 +27,7 @@ mod usage;
 use std::fs::{self, Permissions};
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
+use std::process::ExitCode;
 
 use anyhow::{Context, Result};
 use clap::Parser;
@@ -59,8 +60,17 @@ struct Program {
     samples: Option<PathBuf>,
 }
 
-fn main() -> Result<()> {
-    let program = Program::parse();
+fn main() -> ExitCode {
+    match measure(&Program::parse()) {
+        Ok(()) => ExitCode::SUCCESS,
+        Err(why) => {
+            eprintln!("error: {why:#}");
+            ExitCode::FAILURE
+        }
+    }
+}
+
+fn measure(program: &Program) -> Result<()> {
     let scenario = Scenario::find(&program.scenario)?.with(&program.choices)?;
     let holdfast = fs::canonicalize(&program.holdfast)
         .with_context(|| format!("cannot find {}", program.holdfast.display()))?;

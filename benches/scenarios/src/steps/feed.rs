@@ -1,22 +1,23 @@
 //! Consumers that catch up with the changes of all accounts. Each has a client of its own, as if it
 //! were another process.
 
+use std::convert::Infallible;
 use std::num::NonZeroU32;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Instant;
 
-use anyhow::Result;
+use anyhow::{Result, ensure};
 use holdfast_client::v1::watch_accounts_request::Start;
 use holdfast_client::{CallOptions, Client, v1};
 use serde::Deserialize;
 use tokio::task::JoinSet;
 
 use super::Turn;
-use crate::cluster::Site;
+use crate::cluster::{START_LIMIT, Site};
 use crate::sample::Figure;
 use crate::stores::holdfast;
-use crate::task::{Signals, Task, as_if_remote};
+use crate::task::{POLL, Signals, Task, as_if_remote};
 
 /// Consumers that read the changes of the step `fill`, again and again.
 #[derive(Debug, Clone, Copy, Deserialize)]
@@ -49,18 +50,30 @@ impl Consumers {
             for _ in 0..self.count.get() {
                 consumers.spawn(self.consume(holdfast::client(site)?, accounts, received.clone()));
             }
-            let began = Instant::now();
-            signals.begin();
+            let measuring = async {
+                // The time until the first change is that of connecting.
+                let limit = Instant::now() + START_LIMIT;
+                while received.swap(0, Ordering::Relaxed) == 0 {
+                    ensure!(
+                        Instant::now() < limit,
+                        "there are no changes; a `fill` must come first"
+                    );
+                    tokio::time::sleep(POLL).await;
+                }
+                let began = Instant::now();
+                signals.begin();
+                signals.stopped().await;
+                Ok(received.load(Ordering::Relaxed) as f64 / began.elapsed().as_secs_f64())
+            };
             tokio::select! {
-                Some(failed) = consumers.join_next() => failed??,
-                () = signals.stopped() => {}
+                Some(ended) = consumers.join_next() => ended?.map(|never| match never {}),
+                per_second = measuring => per_second,
             }
-            Ok(received.load(Ordering::Relaxed) as f64 / began.elapsed().as_secs_f64())
         })
     }
 
     /// One consumer. It ends only if it fails.
-    async fn consume(self, client: Client, changes: u64, received: Arc<AtomicU64>) -> Result<()> {
+    async fn consume(self, client: Client, changes: u64, received: Arc<AtomicU64>) -> Result<Infallible> {
         let request = v1::WatchAccountsRequest {
             parent: "realms/default".to_owned(),
             // 1970, so the oldest change is the first one.
