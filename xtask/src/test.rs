@@ -8,9 +8,9 @@
 //! It is then listed and counted as skipped rather than passed.
 
 mod columns;
-mod first_release;
 mod links;
 mod modules;
+mod releases;
 mod tally;
 mod tour;
 
@@ -183,7 +183,7 @@ fn step(name: &str, skips: &Path, tally: &mut Tally) -> Result<StepEnd, Failure>
             });
         }
         "e2e" => end_to_end_tests()?,
-        "upgrade" => match first_release::program()? {
+        "upgrade" => match releases::program()? {
             Ok(program) => upgrade_test(&program)?,
             Err(why) => return Ok(StepEnd::Skipped(why)),
         },
