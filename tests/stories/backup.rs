@@ -3,7 +3,7 @@
 
 mod bucket;
 mod keys;
-mod moments;
+pub(crate) mod moments;
 mod node;
 mod proxy;
 mod s3;
@@ -27,7 +27,7 @@ use self::bucket::Bucket;
 use crate::disk_full::namespaces_refused;
 
 /// Runs `holdfast backup ARGS`.
-async fn backup(cluster: &Cluster, args: &[&str]) -> CommandOutput {
+pub(crate) async fn backup(cluster: &Cluster, args: &[&str]) -> CommandOutput {
     let args = [&["backup"][..], args, &["--output", "json"]].concat();
     cli::run(cluster, &args).await
 }

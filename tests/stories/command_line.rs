@@ -178,6 +178,10 @@ async fn the_cluster_is_shown_as_a_table_and_as_json() {
         .await
         .json();
     assert_eq!(document["nodes"].as_array().unwrap().len(), 3, "{document}");
+    let version = env!("CARGO_PKG_VERSION");
+    assert_eq!(document["nodes"][0]["version"], version, "{document}");
+    let program = cli::run(&cluster, &["--version"]).await;
+    assert_eq!(program.stdout.trim(), format!("holdfast {version}"));
 
     // With two nodes down, the third still answers. The exit code says that there is no leader.
     let leader = cluster.leader().await;

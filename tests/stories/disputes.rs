@@ -1,20 +1,21 @@
 //! One voter is down, and another has a damaged state with right checksums, as faulty memory leaves
 //! it. Clients write all the time. No acknowledged write is lost, and no sound node stops.
 //!
-//! `HOLDFAST_DISPUTE_ROUNDS` repeats each story. If `HOLDFAST_PREVIOUS_RELEASE` names the program
-//! of release 0.2.0, one more story runs in the middle of an upgrade from it.
+//! `HOLDFAST_DISPUTE_ROUNDS` repeats each story. `cargo xtask test upgrade` runs one more story, in
+//! the middle of an upgrade.
 
 use std::fs::{self, File};
 use std::io::Write;
 use std::ops::Range;
 use std::path::Path;
-use std::process::Command;
 use std::time::Duration;
 
-use holdfast_tests::cluster::{Cluster, LEADER_LIMIT, Options};
+use holdfast_tests::cluster::{Cluster, LEADER_LIMIT, Options, binary};
 use holdfast_tests::load::{self, Load};
-use holdfast_tests::{api, eventually, skip};
+use holdfast_tests::{api, eventually};
 use holdfast_wire::v1;
+
+use crate::upgrade::{previous_release, serve};
 
 /// With these settings, a node leaves the election to another one.
 const PATIENT: &str = "[raft]\nelection_timeout_ms_min = 2000\nelection_timeout_ms_max = 2500\n";
@@ -104,12 +105,7 @@ async fn is_suspect(cluster: &Cluster, node: u64) {
 
 /// Starts a node with the program of the previous release, or else with this one.
 fn spawn(cluster: &mut Cluster, node: u64, previous: Option<&Path>) {
-    let Some(program) = previous else {
-        return cluster.spawn(node);
-    };
-    let mut command = Command::new(program);
-    command.args(["serve", "--config"]).arg(cluster.config_path(node));
-    cluster.log_output(node, &mut command);
+    let command = serve(cluster, node, previous.unwrap_or(&binary()));
     cluster.spawn_command(node, command);
 }
 
@@ -181,13 +177,7 @@ async fn a_returning_voter_judges_against_a_damaged_leader() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs an earlier release; `cargo xtask test upgrade` builds it"]
 async fn a_returning_voter_of_the_previous_release_judges_too() {
-    let Some(program) = std::env::var_os("HOLDFAST_PREVIOUS_RELEASE") else {
-        let test = "a_returning_voter_of_the_previous_release_judges_too";
-        return skip(
-            test,
-            "HOLDFAST_PREVIOUS_RELEASE does not name the program of release 0.2.0",
-        );
-    };
-    rounds(Damaged::Leader, Some(Path::new(&program))).await;
+    rounds(Damaged::Leader, Some(&previous_release())).await;
 }

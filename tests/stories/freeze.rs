@@ -97,7 +97,7 @@ fn warnings(cluster: &Cluster, nodes: &[(u64, usize)]) -> Vec<String> {
 }
 
 /// Raft tries again and again to reach a silent member. Holdfast logs one alarm and no attempt,
-/// even if the configuration has the first release's default of `log.level`.
+/// even if the configuration has the default of `log.level` from release 0.1.0.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_silent_member_does_not_fill_the_log() {
     let cluster = Cluster::start_with(Options {

@@ -1,12 +1,13 @@
-//! Compatibility with earlier releases: their stores open, and commands and configurations written
-//! for them still work.
+//! Compatibility with earlier releases: their stores open, their backups can be restored, and
+//! commands and configurations written for them still work.
 //!
-//! The files of release NAME are in `tests/released/NAME`. Its story, `story.txt`, is a list of
+//! The files of a release are in `tests/released/VERSION`. Its story, `story.txt`, is a list of
 //! commands with their exit codes. They filled the release's store, and must still work on top of
 //! it. The README in `tests/released` says how the files were made.
 
 mod answers;
 mod command_help;
+mod cursor;
 mod story;
 
 use std::collections::BTreeSet;
@@ -17,16 +18,17 @@ use std::process::Command;
 use std::time::Instant;
 
 use holdfast_tests::api::{self, http_get};
-use holdfast_tests::cli;
 use holdfast_tests::cluster::{Cluster, LEADER_LIMIT, Options, binary};
 use holdfast_tests::pause;
 use serde_json::Value;
 use tonic::Code;
 
 use self::answers::{answers, assert_complete, assert_has_all_of, forget_old_records};
+use crate::backup::backup;
+use crate::backup::moments::archived;
 use crate::clients::run;
 use crate::tls::Authority;
-use crate::upgrade::add_credential;
+use crate::upgrade::finalize;
 
 /// The address in the membership of the stored clusters. Other tests only use addresses from
 /// 127.16.0.0.
@@ -37,6 +39,9 @@ const CLUSTER_ID: uuid::Uuid = uuid::uuid!("019b3263-5a00-7000-8000-848f7c800001
 /// and the second one runs on top of it.
 const STORED_RUN: u8 = 1;
 const TODAYS_RUN: u8 = 2;
+
+/// The settings of a cluster that archives its log. It deletes nothing, however old the sample is.
+const ARCHIVING: &str = "[backup]\nplace = \"backups\"\nlog_interval_seconds = 1\nkeep_days = 0\n";
 
 /// The folders of the releases that have this file. While a release is being added, some of its
 /// files are missing.
@@ -55,6 +60,79 @@ fn lay_out() -> Cluster {
         address: Some(ADDRESS),
         ..Options::default()
     })
+}
+
+/// Packs these folders of the cluster's directory.
+fn pack(cluster: &Cluster, folders: &[&str], file: &Path) {
+    let mut tar = Command::new("tar");
+    tar.args([
+        "--create",
+        "--gzip",
+        "--exclude=ballast",
+        "--exclude=LOG*",
+        "--file",
+    ]);
+    run(tar.arg(file).args(folders).current_dir(cluster.path())).unwrap();
+}
+
+fn unpack(file: &Path, cluster: &Cluster) {
+    let mut tar = Command::new("tar");
+    run(tar
+        .args(["--extract", "--file"])
+        .arg(file)
+        .current_dir(cluster.path()))
+    .unwrap();
+}
+
+fn backups(cluster: &Cluster) -> String {
+    cluster.path().join("backups").display().to_string()
+}
+
+/// Starts all nodes anew, so that they archive the log in the folder [`backups`].
+async fn start_archiving(cluster: &mut Cluster) {
+    cluster.kill_all();
+    fs::create_dir_all(backups(cluster)).unwrap();
+    for id in cluster.founders() {
+        let config = fs::read_to_string(cluster.config_path(id)).unwrap();
+        fs::write(cluster.config_path(id), config + ARCHIVING).unwrap();
+        cluster.spawn(id);
+    }
+    cluster.leader().await;
+}
+
+/// Waits until the whole log is archived. Then applies all of it to the oldest backup, and compares
+/// the result with the digests that the cluster had.
+async fn prove_archive(cluster: &Cluster) {
+    let place = backups(cluster);
+    let index = cluster.shard(cluster.leader().await).await.unwrap().applied_index;
+    archived(cluster, &place, index).await;
+    let listed = backup(cluster, &["list", &place]).await.json();
+    let oldest = listed["backups"][0]["name"].as_str().unwrap();
+    let verify = ["verify", &place, oldest, "--to-index", &index.to_string()];
+    assert_eq!(backup(cluster, &verify).await.json()["proven"], true);
+}
+
+/// What the release said about its store.
+struct Then {
+    answers: Value,
+    /// The request that created the account `twice`.
+    request_id: Value,
+    /// The last answer of the story.
+    last_answer: Value,
+}
+
+impl Then {
+    fn read(release: &Path) -> Self {
+        let text = fs::read_to_string(release.join("answers.json")).unwrap();
+        let mut answers: Value = serde_json::from_str(&text).unwrap();
+        forget_old_records(&mut answers);
+        let mut take = |key| answers.as_object_mut().unwrap().remove(key).unwrap_or_default();
+        Self {
+            request_id: take("request_id"),
+            last_answer: take("last_answer"),
+            answers,
+        }
+    }
 }
 
 /// The names of all metrics of the running nodes.
@@ -118,48 +196,20 @@ async fn wait_until_purged(cluster: &Cluster, id: &str) {
     }
 }
 
-/// Makes the upgrade final. The first release could not read credentials, so they are refused until
-/// then.
-async fn finish_upgrade(cluster: &Cluster) {
-    let done = cli::run(cluster, &["cluster", "upgrade", "--output", "json"]).await;
-    let done = done.json();
-    assert_eq!(done["done"], true, "{done}");
-    if done["pending_feature_level"] == 0 {
-        return;
-    }
-    let is_first_release = done["feature_level"] == 1;
-    if is_first_release {
-        let refused = add_credential(cluster, "ada1").await.unwrap_err();
-        assert_eq!(refused.reason, "UPGRADE_UNFINISHED", "{refused:?}");
-    }
-    let last = cli::run(cluster, &["cluster", "upgrade", "--finalize", "--output", "json"]).await;
-    assert_eq!(last.json()["feature_level"], done["pending_feature_level"]);
-    if is_first_release {
-        add_credential(cluster, "ada1").await.unwrap();
-    }
-}
-
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_store_of_a_release_opens_and_its_commands_still_work() {
     for release in releases_with("store.tar.gz") {
         let mut cluster = lay_out();
-        run(Command::new("tar")
-            .arg("--extract")
-            .arg("--file")
-            .arg(release.join("store.tar.gz"))
-            .arg("--directory")
-            .arg(cluster.path()))
-        .unwrap();
+        unpack(&release.join("store.tar.gz"), &cluster);
         for id in cluster.founders() {
             cluster.spawn(id);
         }
-        let then = fs::read_to_string(release.join("answers.json")).unwrap();
-        let mut then: Value = serde_json::from_str(&then).unwrap();
-        let request_id = then["request_id"].take();
-        let last_answer = then["last_answer"].take();
-        forget_old_records(&mut then);
-        assert_has_all_of(&then, &answers(&cluster).await, "");
-        repeat_create(&cluster, request_id.as_str().unwrap()).await;
+        let then = Then::read(&release);
+        assert_has_all_of(&then.answers, &answers(&cluster).await, "");
+        repeat_create(&cluster, then.request_id.as_str().unwrap()).await;
+        if release.join(cursor::FILE).exists() {
+            cursor::assert_continues_with(&cluster, &release, "twice").await;
+        }
 
         // The ids and emails in the store stay reserved. The story asserts that for those of its
         // own run, and this loop for the stored ones.
@@ -177,20 +227,48 @@ async fn a_store_of_a_release_opens_and_its_commands_still_work() {
             api::assert_status(answer, Code::AlreadyExists, reason);
         }
 
+        // This release continues the archive of the earlier one.
+        let archive = release.join("backups.tar.gz");
+        if archive.exists() {
+            unpack(&archive, &cluster);
+            start_archiving(&mut cluster).await;
+        }
         let later = release.join("later.txt");
         if later.exists() {
-            story::run(&mut cluster, &later, STORED_RUN, last_answer).await;
+            story::run(&mut cluster, &later, STORED_RUN, then.last_answer).await;
         }
         let story = release.join("story.txt");
         story::run(&mut cluster, &story, TODAYS_RUN, Value::Null).await;
         wait_until_purged(&cluster, "gone2").await;
-        finish_upgrade(&cluster).await;
+        finalize(&cluster, "ada1").await;
+        if archive.exists() {
+            prove_archive(&cluster).await;
+        }
         let missing = missing(&release.join("metrics.txt"), &metrics(&cluster).await);
         assert!(
             missing.is_empty(),
             "metrics missing since {}: {missing:#?}",
             release.display()
         );
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_backup_of_a_release_and_its_log_become_a_cluster_with_the_same_state() {
+    for release in releases_with("backups.tar.gz") {
+        let mut cluster = Cluster::lay_out(Options::one_node());
+        unpack(&release.join("backups.tar.gz"), &cluster);
+        let (place, config) = (backups(&cluster), cluster.config_path(1));
+        let restore = ["restore", &place, "--config", config.to_str().unwrap()];
+        assert_eq!(backup(&cluster, &restore).await.json()["proven"], true);
+        cluster.spawn(1);
+
+        let mut then = Then::read(&release);
+        // The backups are the old cluster's.
+        then.answers["backup"] = Value::Null;
+        assert_has_all_of(&then.answers, &answers(&cluster).await, "");
+        repeat_create(&cluster, then.request_id.as_str().unwrap()).await;
+        finalize(&cluster, "ada1").await;
     }
 }
 
@@ -229,10 +307,10 @@ fn configurations_of_a_release_are_valid() {
     }
 }
 
-/// Creates the files of `tests/released/NAME` with the program of that release, except for those
+/// Creates the files of `tests/released/VERSION` with the program of that release, except for those
 /// that are written by hand and `proto.binpb`.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "run it for a new release only, with HOLDFAST_BIN and HOLDFAST_RELEASE=NAME"]
+#[ignore = "run it for a new release only, with HOLDFAST_BIN and HOLDFAST_RELEASE=VERSION"]
 async fn keep_a_release() {
     let name = std::env::var("HOLDFAST_RELEASE").unwrap();
     let release = Path::new(env!("CARGO_MANIFEST_DIR")).join("released").join(name);
@@ -243,37 +321,31 @@ async fn keep_a_release() {
     .unwrap();
 
     let mut cluster = lay_out();
-    for id in cluster.founders() {
-        cluster.spawn(id);
-    }
-    cluster.leader().await;
+    start_archiving(&mut cluster).await;
+    // The first backup comes before the story, so that the archived log has every kind of entry.
+    archived(&cluster, &backups(&cluster), 0).await;
     let story = release.join("story.txt");
     let last_answer = story::run(&mut cluster, &story, STORED_RUN, Value::Null).await;
     wait_until_purged(&cluster, "gone1").await;
+    cursor::keep(&cluster, &release).await;
     let request_id = api::request_id();
     repeat_create(&cluster, &request_id).await;
     fs::write(release.join("metrics.txt"), lines(&metrics(&cluster).await)).unwrap();
     let mut answers = answers(&cluster).await;
-    assert_complete(&answers);
+    assert_complete(&answers, &release.join("proto.binpb"));
     answers["request_id"] = request_id.into();
     answers["last_answer"] = last_answer;
     let answers = serde_json::to_string_pretty(&answers).unwrap();
     fs::write(release.join("answers.json"), answers + "\n").unwrap();
 
+    prove_archive(&cluster).await;
     // The nodes are killed, so that opening the store has to recover the log.
     cluster.converge().await;
     cluster.kill_all();
-    run(Command::new("tar")
-        .args([
-            "--create",
-            "--gzip",
-            "--exclude=ballast",
-            "--exclude=LOG*",
-            "--file",
-        ])
-        .arg(release.join("store.tar.gz"))
-        .arg("--directory")
-        .arg(cluster.path())
-        .args(cluster.founders().iter().map(|id| format!("node{id}"))))
-    .unwrap();
+    pack(
+        &cluster,
+        &["node1", "node2", "node3"],
+        &release.join("store.tar.gz"),
+    );
+    pack(&cluster, &["backups"], &release.join("backups.tar.gz"));
 }

@@ -1,6 +1,6 @@
 //! `cargo xtask test`: runs all checks of CI, ordered so that common mistakes are found early.
 //!
-//! `cargo xtask test upgrade` builds the first release, so it runs only when it is named.
+//! `cargo xtask test upgrade` builds the earlier releases, so it runs only when it is named.
 //!
 //! The command stops at the first step that fails. The last line, `N passed, N failed, N skipped`,
 //! adds up the results of all test runners. A test that cannot run on this machine, for example
@@ -38,7 +38,7 @@ const STEPS: [(&str, &str); 12] = [
         "simulated clusters: stored runs, repeated runs, seeds derived from the commit, planted bugs",
     ),
     ("e2e", "end-to-end tests with real processes"),
-    ("upgrade", "an upgrade from the first release, and the way back"),
+    ("upgrade", "an upgrade from each release, and the way back"),
     ("tour", "the commands of the README and the pages in docs/"),
     ("docs", "documentation, warnings denied"),
 ];
@@ -183,10 +183,7 @@ fn step(name: &str, skips: &Path, tally: &mut Tally) -> Result<StepEnd, Failure>
             });
         }
         "e2e" => end_to_end_tests()?,
-        "upgrade" => match releases::program()? {
-            Ok(program) => upgrade_test(&program)?,
-            Err(why) => return Ok(StepEnd::Skipped(why)),
-        },
+        "upgrade" => return test_upgrades(tally),
         "tour" => return take_tour(tally),
         "docs" => {
             let mut command = cargo(&["doc", "--workspace", "--no-deps"]);
@@ -253,15 +250,29 @@ fn end_to_end_tests() -> Result<Command, Failure> {
     Ok(command)
 }
 
-/// The test that needs the program of the first release.
-fn upgrade_test(first_release: &Path) -> Result<Command, Failure> {
-    let mut command = cargo(&["test"]);
-    command
-        .args(STORIES)
-        .args(["--", "--ignored", "upgrade::"])
-        .env("HOLDFAST_BIN", workspace::build_holdfast()?)
-        .env("HOLDFAST_FIRST_RELEASE", first_release);
-    Ok(command)
+/// Runs the stories that need the program of an earlier release, once for each release.
+fn test_upgrades(tally: &mut Tally) -> Result<StepEnd, Failure> {
+    let holdfast = workspace::build_holdfast()?;
+    for release in releases::RELEASES {
+        let version = release.version;
+        let Some(program) = release.program()? else {
+            return Ok(StepEnd::Skipped(format!(
+                "the history of this clone lacks release {version} (git fetch --unshallow)"
+            )));
+        };
+        println!("Upgrading from release {version}.");
+        let mut command = cargo(&["test"]);
+        command
+            .args(STORIES)
+            .args(["--", "--ignored"])
+            .args(release.stories)
+            .env("HOLDFAST_BIN", &holdfast)
+            .env("HOLDFAST_PREVIOUS_RELEASE", program);
+        if let StepEnd::Failed(why) = stream(&mut command, tally)? {
+            return Ok(StepEnd::Failed(format!("from release {version}: {why}")));
+        }
+    }
+    Ok(StepEnd::Passed)
 }
 
 /// Runs the commands of the README and the pages in `docs/`.

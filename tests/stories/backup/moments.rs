@@ -23,7 +23,7 @@ async fn start(place: &str) -> Cluster {
 }
 
 /// Waits until the newest backup can be continued up to this log entry.
-pub(super) async fn archived(cluster: &Cluster, place: &str, index: u64) {
+pub(crate) async fn archived(cluster: &Cluster, place: &str, index: u64) {
     let end = Instant::now() + LIMIT;
     loop {
         let listed = backup(cluster, &["list", place]).await.json();

@@ -17,7 +17,7 @@ struct Node {
 }
 
 /// Starts a node that breaks off this many exports of its state. Then it does not know the method,
-/// as a node of the first release. Returns its admin address.
+/// as a node of release 0.1.0. Returns its admin address.
 pub(super) fn start(interruptions: u32) -> String {
     let incoming = TcpIncoming::bind("127.0.0.1:0".parse().unwrap()).unwrap();
     let address = incoming.local_addr().unwrap().to_string();

@@ -3,6 +3,8 @@
 //! Lists to which a later release may add something become objects, whose keys stay the same.
 
 use std::collections::BTreeMap;
+use std::fs;
+use std::path::Path;
 use std::sync::LazyLock;
 use std::time::{Duration, SystemTime};
 
@@ -10,7 +12,7 @@ use holdfast_client::{CallOptions, Client, v1};
 use holdfast_tests::api;
 use holdfast_tests::cluster::{Cluster, LEADER_LIMIT};
 use prost::Message;
-use prost_reflect::{DescriptorPool, DynamicMessage};
+use prost_reflect::{DescriptorPool, DynamicMessage, EnumDescriptor};
 use prost_types::Timestamp;
 use serde_json::{Value, json};
 
@@ -203,16 +205,19 @@ pub(super) fn forget_old_records(then: &mut Value) {
 }
 
 /// Fails if the answers lack a kind of change, or of record in the audit log. A sample should have
-/// everything that its release can store.
-pub(super) fn assert_complete(answers: &Value) {
-    let changes = (1_i32..).map_while(|number| v1::ChangeKind::try_from(number).ok());
+/// everything that its release can store. `protocols` has the descriptors of that release.
+pub(super) fn assert_complete(answers: &Value, protocols: &Path) {
+    let protocols = DescriptorPool::decode(fs::read(protocols).unwrap().as_slice()).unwrap();
+    let enums = ["holdfast.v1.ChangeKind", "holdfast.v1.AuditKind"];
+    let enums = enums.map(|name| protocols.get_enum_by_name(name).unwrap());
+    let kinds = enums.iter().flat_map(EnumDescriptor::values);
+    let kinds = kinds
+        .filter(|kind| kind.number() != 0)
+        .map(|kind| kind.name().to_owned());
     // An account in a snapshot is not a change, and is not stored as one.
-    let changes = changes.filter(|kind| *kind != v1::ChangeKind::Snapshot);
-    let records = (1_i32..).map_while(|number| v1::AuditKind::try_from(number).ok());
-    let changes = changes.map(|kind| kind.as_str_name());
-    let kinds = changes.chain(records.map(|kind| kind.as_str_name()));
+    let kinds = kinds.filter(|kind| kind != v1::ChangeKind::Snapshot.as_str_name());
     let text = answers.to_string();
-    let missing: Vec<&str> = kinds.filter(|kind| !text.contains(*kind)).collect();
+    let missing: Vec<String> = kinds.filter(|kind| !text.contains(kind)).collect();
     assert!(missing.is_empty(), "the store has no {missing:?}");
 }
 

@@ -1,6 +1,7 @@
-//! Builds the program of the first release, for the test of upgrades.
+//! Builds the programs of earlier releases from the history, for the tests of upgrades.
 //!
-//! This takes some minutes, so the program is kept in the target directory.
+//! Each build takes some minutes, so the programs are kept in the target directory, as
+//! `releases/holdfast-VERSION`.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -8,62 +9,86 @@ use std::process::Command;
 
 use crate::{Failure, workspace};
 
-/// The commit that was the first release.
-const COMMIT: &str = "848f7c8115c7a3e3b04d0abd7bfb070898fe11d9";
-
-/// The program, or the reason why it cannot be built from this clone.
-pub(super) fn program() -> Result<Result<PathBuf, String>, Failure> {
-    let target = workspace::target_dir()?;
-    let directory = target.join("first-release");
-    let program = directory.join("holdfast");
-    if program.exists() {
-        return Ok(Ok(program));
-    }
-    let source = directory.join("source");
-    let _ = fs::remove_dir_all(&source);
-    fs::create_dir_all(&source).map_err(|why| format!("cannot create {}: {why}", source.display()))?;
-    if !unpack(&directory, &source)? {
-        return Ok(Err(
-            "the history of this clone lacks the first release (git fetch --unshallow)".to_owned(),
-        ));
-    }
-    println!("Building the first release once. This takes some minutes.");
-    build(&source, &target)?;
-    // Keep a copy, because the next build of this workspace overwrites the program.
-    fs::copy(target.join("debug/holdfast"), &program)
-        .map_err(|why| format!("cannot copy the program of the first release: {why}"))?;
-    let _ = fs::remove_dir_all(&source);
-    Ok(Ok(program))
+/// A release that clusters can be upgraded from.
+pub(super) struct Release {
+    pub(super) version: &'static str,
+    commit: &'static str,
+    /// The modules of `tests/stories` whose ignored tests run with this release's program.
+    pub(super) stories: &'static [&'static str],
 }
 
-/// Writes the files of the commit to `source`. Returns false if git does not know the commit.
-fn unpack(directory: &Path, source: &Path) -> Result<bool, Failure> {
-    let archive = directory.join("source.tar");
-    let mut git = Command::new("git");
-    git.current_dir(workspace::root())
-        .args(["archive", "--format=tar", "--output"])
-        .arg(&archive)
-        .arg(COMMIT);
-    if !git.status().is_ok_and(|status| status.success()) {
-        return Ok(false);
+/// All releases, the newest first.
+pub(super) const RELEASES: [Release; 2] = [
+    Release {
+        version: "0.2.0",
+        commit: "f63f912395bb0afe4a01c86bc612aea9133ead93",
+        stories: &["upgrade::", "disputes::"],
+    },
+    Release {
+        version: "0.1.0",
+        commit: "848f7c8115c7a3e3b04d0abd7bfb070898fe11d9",
+        // Its nodes do not compare their states, so they cannot judge a dispute.
+        stories: &["upgrade::"],
+    },
+];
+
+/// The tests need no fast program, and an optimized one takes several times as long to build.
+const UNOPTIMIZED: [&str; 3] = [
+    "profile.dev.opt-level=0",
+    "profile.dev.debug=false",
+    "profile.dev.package.\"*\".opt-level=0",
+];
+
+impl Release {
+    /// The program, or `None` if the history of this clone lacks the release.
+    pub(super) fn program(&self) -> Result<Option<PathBuf>, Failure> {
+        let releases = workspace::target_dir()?.join("releases");
+        let program = releases.join(format!("holdfast-{}", self.version));
+        if program.exists() {
+            return Ok(Some(program));
+        }
+        if workspace::git(&["cat-file", "-e", self.commit]).is_err() {
+            return Ok(None);
+        }
+        println!("Building release {} once. This takes some minutes.", self.version);
+        let source = releases.join(self.version);
+        self.unpack(&source)?;
+        fs::rename(build(&source)?, &program)
+            .map_err(|why| format!("cannot create {}: {why}", program.display()))?;
+        let _ = fs::remove_dir_all(&source);
+        Ok(Some(program))
     }
-    let mut tar = Command::new("tar");
-    tar.arg("--extract").arg("--file").arg(&archive);
-    tar.arg("--directory").arg(source);
-    workspace::run(&mut tar)?;
-    let _ = fs::remove_file(&archive);
-    Ok(true)
+
+    /// Writes the files of the release to `source`.
+    fn unpack(&self, source: &Path) -> Result<(), Failure> {
+        fs::create_dir_all(source).map_err(|why| format!("cannot create {}: {why}", source.display()))?;
+        let archive = source.join("source.tar");
+        let mut git = Command::new("git");
+        git.current_dir(workspace::root())
+            .args(["archive", "--format=tar", "--output"])
+            .arg(&archive)
+            .arg(self.commit);
+        workspace::run(&mut git)?;
+        let mut tar = Command::new("tar");
+        tar.arg("--extract").arg("--file").arg(&archive);
+        workspace::run(tar.arg("--directory").arg(source))
+    }
 }
 
-/// Builds the program in this workspace's target directory, because both releases share most
-/// dependencies.
-fn build(source: &Path, target: &Path) -> Result<(), Failure> {
+/// Builds the program in `source`, and returns its path. The build has a target directory of its
+/// own, because it would overwrite the program of this workspace.
+fn build(source: &Path) -> Result<PathBuf, Failure> {
+    let target = source.join("target");
     let mut cargo = workspace::cargo();
-    cargo.current_dir(source).env("CARGO_TARGET_DIR", target);
-    // Both releases have the same RocksDB.
+    cargo.current_dir(source).env("CARGO_TARGET_DIR", &target);
+    cargo.env("CARGO_INCREMENTAL", "0");
+    // All releases have the same RocksDB.
     let rocksdb = workspace::root().join(".cargo/rocksdb.toml");
     if rocksdb.exists() {
         cargo.arg("--config").arg(rocksdb);
+    }
+    for setting in UNOPTIMIZED {
+        cargo.args(["--config", setting]);
     }
     cargo.args([
         "build",
@@ -73,5 +98,6 @@ fn build(source: &Path, target: &Path) -> Result<(), Failure> {
         "--bin",
         "holdfast",
     ]);
-    workspace::run(&mut cargo)
+    workspace::run(&mut cargo)?;
+    Ok(target.join("debug/holdfast"))
 }
