@@ -10,6 +10,7 @@ use holdfast_machine::{Body, Command, Mutation};
 use holdfast_storage::{command, schema};
 use holdfast_types::{AccountId, Actor, Millis, RealmNumber, ShardEpoch};
 use tokio::time::Instant;
+use tracing::subscriber::NoSubscriber;
 use tracing::{Dispatch, dispatcher};
 
 use crate::support::{Cluster, soon};
@@ -55,8 +56,16 @@ fn parent(trace_id: &str) -> String {
     format!("00-{trace_id}-00f067aa0ba902b7-01")
 }
 
-#[test]
-fn a_trace_is_found_on_every_member() {
+/// Runs in simulated time, so that a busy machine cannot cause an election.
+#[tokio::test(start_paused = true)]
+async fn a_trace_is_found_on_every_member() {
+    // Tokio jumps to its next timer whenever it looks at the sockets, even if a message has
+    // arrived. This timer is always near.
+    tokio::spawn(async {
+        loop {
+            tokio::time::sleep(Duration::from_millis(1)).await;
+        }
+    });
     let log = Log::default();
     let sink = log.clone();
     let subscriber = tracing_subscriber::fmt()
@@ -64,16 +73,11 @@ fn a_trace_is_found_on_every_member() {
         .with_ansi(false)
         .with_writer(move || sink.clone())
         .finish();
-    let output = Dispatch::new(subscriber);
-    // Other tests run in this process, so only the threads of this one write to the log.
-    let workers_output = output.clone();
-    let runtime = tokio::runtime::Builder::new_multi_thread()
-        .worker_threads(2)
-        .enable_all()
-        .on_thread_start(move || std::mem::forget(dispatcher::set_default(&workers_output)))
-        .build()
-        .unwrap();
-    dispatcher::with_default(&output, || runtime.block_on(follow_requests(&log)));
+    // While there is only one subscriber, `tracing` lets the first thread that reaches a log line
+    // decide for all whether it is wanted. That thread may belong to another test.
+    let _second = Dispatch::new(NoSubscriber::new());
+    let _only_on_this_thread = dispatcher::set_default(&Dispatch::new(subscriber));
+    follow_requests(&log).await;
 }
 
 async fn follow_requests(log: &Log) {

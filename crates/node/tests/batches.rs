@@ -220,7 +220,7 @@ async fn changes_of_a_batch_are_independent() {
 }
 
 /// Until the upgrade is final, each change has a log entry of its own.
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn changes_of_a_batch_are_independent_during_an_upgrade() {
     let cluster = during_an_upgrade().await;
     each_change_succeeds_or_fails_by_itself_and_once(&cluster).await;
@@ -236,7 +236,7 @@ fn violations(status: &Status) -> Vec<(String, String)> {
     violations.map(|wrong| (wrong.field, wrong.description)).collect()
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_batch_with_too_many_items_is_refused_with_the_limit() {
     let cluster = Cluster::started(1).await;
     let mut accounts = cluster.accounts(1);
@@ -336,7 +336,7 @@ async fn exported(cluster: &Cluster, request: v1::ExportAccountsRequest) -> Resu
     Ok(accounts)
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_patching_import_changes_only_what_its_items_have() {
     use v1::import_accounts_request::Payload as Asked;
     use v1::import_accounts_response::Payload as Answer;

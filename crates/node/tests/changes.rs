@@ -15,6 +15,7 @@ use holdfast_wire::v1::watch_accounts_request::Start;
 use tokio::time::{Instant, timeout};
 use tonic::{Code, Status, Streaming};
 
+use crate::common::time::TestClock;
 use crate::common::{Cluster, create, eventually, reason, request_id};
 
 const REALM: &str = "realms/default";
@@ -219,7 +220,7 @@ async fn a_stream_begins_where_it_is_asked_to() {
     create_account(&cluster, "ann").await;
     let token = create_account(&cluster, "bob").await.consistency_token;
     tokio::time::sleep(Duration::from_millis(20)).await;
-    let time = holdfast_node::SystemClock.now();
+    let time = TestClock.now();
     let request = v1::WatchAccountsRequest {
         parent: REALM.into(),
         ..v1::WatchAccountsRequest::default()
@@ -260,7 +261,7 @@ async fn a_stream_begins_where_it_is_asked_to() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_stream_that_begins_in_the_future_has_no_earlier_changes() {
     let cluster = Cluster::started(1).await;
-    let begin = holdfast_node::SystemClock.now().plus(4_000);
+    let begin = TestClock.now().plus(4_000);
     let start = from(Start::StartTime(timestamp(begin)));
     let mut watch = Watch::open(&cluster, 1, start).await.unwrap();
     watch.read().await;
@@ -268,7 +269,7 @@ async fn a_stream_that_begins_in_the_future_has_no_earlier_changes() {
     let cursor = from(Start::Cursor(watch.last.cursor.clone()));
     let mut resumed = Watch::open(&cluster, 1, cursor).await.unwrap();
     create_account(&cluster, "early").await;
-    let wait = begin.0.saturating_sub(holdfast_node::SystemClock.now().0);
+    let wait = begin.0.saturating_sub(TestClock.now().0);
     tokio::time::sleep(Duration::from_millis(wait)).await;
     create_account(&cluster, "late").await;
     for watch in [&mut watch, &mut resumed] {
@@ -459,7 +460,7 @@ async fn a_stream_whose_next_changes_are_deleted_is_refused() {
     let newest = log.last_before(applied + 1).unwrap().unwrap();
     let trim = Command {
         epoch: group.state().epoch,
-        wall: holdfast_node::SystemClock.now(),
+        wall: TestClock.now(),
         body: Body::TrimChanges { index: newest.index },
     };
     let term = group.leadership().borrow().term;

@@ -1,17 +1,17 @@
 //! Three nodes in one process, over real sockets: any node answers any request, and no request
 //! takes effect twice.
 
-use std::net::SocketAddr;
 use std::time::Duration;
 
 use futures::future::join_all;
 use holdfast_wire::status::{ErrorView, OutcomeView};
 use holdfast_wire::v1;
-use prost::Message;
-use tonic::{Code, Request, Status};
+use tonic::Code;
 
-use crate::common::{Cluster, create, eventually, lookup, reason, request_id};
-use crate::transport::{CREATE, LOOKUP, answer_within};
+use crate::common::{Cluster, create, eventually, lookup, reason, request_id, within};
+
+/// The deadline of calls that cannot succeed. The node's own error must arrive before it.
+const SOON: Duration = Duration::from_secs(2);
 
 /// The leader carries out a create that was sent to a follower. Then every node can read the
 /// account: by name, by identifier, and with the consistency token even without asking another
@@ -238,16 +238,12 @@ async fn writes_continue_after_the_leader_stops() {
 
 /// A leader that has lost its followers may have been deposed, and its state may be out of date. So
 /// it does not repeat a recorded answer, and it does not claim that the request had no effect.
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_recorded_answer_is_returned_only_with_a_quorum() {
     let mut cluster = Cluster::started(3).await;
     let leader = cluster.leader().unwrap();
     let request = create("ann@example.com");
-    let soon = |message| {
-        let mut request = Request::new(message);
-        request.set_timeout(Duration::from_secs(2));
-        request
-    };
+    let soon = |message| within(SOON, message);
     let mut client = cluster.accounts(leader);
     client.create_account(soon(request.clone())).await.unwrap();
     let again = client.create_account(soon(request.clone())).await.unwrap();
@@ -255,14 +251,14 @@ async fn a_recorded_answer_is_returned_only_with_a_quorum() {
     for id in (1..=3).filter(|id| *id != leader) {
         cluster.stop(id).await;
     }
-    let port = cluster.configs[&leader].listen_client();
-    let error = answer_within("2S", port, CREATE, &request).await;
+    let error = client.create_account(soon(request.clone())).await.unwrap_err();
     let view = ErrorView::of(&error).unwrap();
     assert_eq!(view.outcome, OutcomeView::Unknown, "{error:?}");
     // A node that restarts alone does not repeat the recorded answer either.
     cluster.stop(leader).await;
     cluster.start(leader).await;
-    let error = answer_within("2S", port, CREATE, &request).await;
+    let mut client = cluster.accounts(leader);
+    let error = client.create_account(soon(request.clone())).await.unwrap_err();
     let view = ErrorView::of(&error).unwrap();
     assert_eq!(view.outcome, OutcomeView::Unknown, "{error:?}");
     for id in (1..=3).filter(|id| *id != leader) {
@@ -280,7 +276,7 @@ async fn a_recorded_answer_is_returned_only_with_a_quorum() {
 
 /// A request id from before the request window may have been used and forgotten, or may come from a
 /// machine whose clock is slow.
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn the_outcome_of_an_expired_request_id_is_unknown() {
     let cluster = Cluster::started(1).await;
     let request = v1::CreateAccountRequest {
@@ -301,22 +297,22 @@ async fn the_outcome_of_an_expired_request_id_is_unknown() {
     );
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_follower_without_a_quorum_refuses_calls_by_their_deadline() {
     let cluster = Cluster::started(3).await;
     let follower = cluster.follower();
     refuses_calls_when_alone(cluster, follower).await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_leader_without_a_quorum_refuses_calls_by_their_deadline() {
     let cluster = Cluster::started(3).await;
     let leader = cluster.leader().unwrap();
     refuses_calls_when_alone(cluster, leader).await;
 }
 
-/// Stops all nodes but `last`. Then no call hangs: it is answered by its deadline, with the true
-/// outcome.
+/// Stops all nodes but `last`. Then no call hangs: it is answered before its deadline, with the
+/// true outcome.
 async fn refuses_calls_when_alone(mut cluster: Cluster, last: u64) {
     for id in (1..=3).filter(|id| *id != last) {
         cluster.stop(id).await;
@@ -328,13 +324,15 @@ async fn refuses_calls_when_alone(mut cluster: Cluster, last: u64) {
         group.confirmed_leader().is_none()
     })
     .await;
-    let port = cluster.configs[&last].listen_client();
-    let error = timely_answer(port, CREATE, &create("lost@example.com")).await;
+    let mut client = cluster.accounts(last);
+    let request = within(SOON, create("lost@example.com"));
+    let error = client.create_account(request).await.unwrap_err();
     assert_eq!(error.code(), Code::Unavailable, "{error:?}");
     let view = ErrorView::of(&error).unwrap();
     assert!(view.retry_after.is_some() && !view.this_call_may_have_applied());
 
-    let error = timely_answer(port, LOOKUP, &lookup("lost@example.com")).await;
+    let request = within(SOON, lookup("lost@example.com"));
+    let error = client.lookup_account(request).await.unwrap_err();
     assert_eq!(error.code(), Code::Unavailable, "{error:?}");
     assert_eq!(ErrorView::of(&error).unwrap().outcome, OutcomeView::NotApplied);
     // Malformed requests are refused even without a quorum.
@@ -344,16 +342,4 @@ async fn refuses_calls_when_alone(mut cluster: Cluster, last: u64) {
         .await
         .unwrap_err();
     assert_eq!(error.code(), Code::InvalidArgument);
-}
-
-/// Sends a call with a deadline of two seconds, until its handler answers in time. The handler
-/// gives up just before the deadline. On a busy machine, the deadline sometimes passes first.
-async fn timely_answer(port: SocketAddr, path: &'static str, message: &impl Message) -> Status {
-    for _ in 0..5 {
-        let error = answer_within("2S", port, path, message).await;
-        if error.code() != Code::DeadlineExceeded {
-            return error;
-        }
-    }
-    panic!("the handler of {path} never answered before the deadline");
 }

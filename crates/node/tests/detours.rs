@@ -14,7 +14,7 @@ use tonic::{Code, Status};
 
 use crate::common::imports::import_all;
 use crate::common::secured::{Authority, PEER, Secured};
-use crate::common::{create, eventually, reason, request_id};
+use crate::common::{code_for_a_password, create, eventually, reason, request_id};
 
 /// Three nodes with the accounts `ann` and `bob`. Each role has a caller that is named after it.
 struct World {
@@ -176,20 +176,8 @@ async fn only_a_login_service_opens_a_way_into_an_account() {
         .unwrap();
     for caller in ["support", "application"] {
         assert_eq!(missing(world.merge(caller).await), "login");
-        let code = v1::CreateVerificationCodeRequest {
-            name: name("ann"),
-            identifier: Some(v1::IdentifierReference {
-                kind: v1::IdentifierKind::Email.into(),
-                value: "ann@example.com".into(),
-                ..v1::IdentifierReference::default()
-            }),
-            method: "email_link".into(),
-            purpose: v1::CodePurpose::SetPassword.into(),
-            request_id: request_id(),
-            ..v1::CreateVerificationCodeRequest::default()
-        };
         let created = IdentifierServiceClient::new(world.of(caller))
-            .create_verification_code(code)
+            .create_verification_code(code_for_a_password(&name("ann")))
             .await;
         assert_eq!(missing(created), "login");
     }

@@ -9,12 +9,12 @@ use tokio::time::{Instant, sleep};
 use tonic::Code;
 
 use crate::common::stored::during_an_upgrade;
-use crate::common::{Cluster, create, eventually, lookup, reason, request_id};
-use crate::transport::{CREATE, answer_within};
+use crate::common::{Cluster, create, eventually, lookup, reason, request_id, within};
 
-/// While the disk stalls, admitted requests are answered by their deadline with an unknown outcome,
-/// and others are refused immediately. Afterwards, the same request ids have one effect each.
-#[tokio::test(flavor = "multi_thread")]
+/// While the disk stalls, admitted requests are answered before their deadline with an unknown
+/// outcome, and others are refused immediately. Afterwards, the same request ids have one effect
+/// each.
+#[tokio::test(start_paused = true)]
 async fn no_request_hangs_on_a_stalled_disk() {
     let mut cluster = Cluster::new(1);
     cluster.configs.get_mut(&1).unwrap().limits.max_in_flight_writes = 2;
@@ -23,11 +23,11 @@ async fn no_request_hangs_on_a_stalled_disk() {
     cluster.disks[&1].configure(|faults| faults.sync_stalled = true);
 
     let requests: Vec<_> = (0..6).map(|n| create(&format!("user{n}@example.com"))).collect();
-    let port = cluster.configs[&1].listen_client();
+    let deadline = Duration::from_secs(2);
     let began = Instant::now();
-    let errors = join_all(requests.iter().map(|request| async move {
-        let error = answer_within("2S", port, CREATE, request).await;
-        (error, began.elapsed())
+    let errors = join_all(requests.iter().map(|request| {
+        let (mut client, request) = (cluster.accounts(1), within(deadline, request.clone()));
+        async move { (client.create_account(request).await.unwrap_err(), began.elapsed()) }
     }))
     .await;
     let mut refused = 0;
@@ -38,7 +38,7 @@ async fn no_request_hangs_on_a_stalled_disk() {
             Code::ResourceExhausted => {
                 assert_eq!(view.reason, "OVERLOADED");
                 assert!(!view.this_call_may_have_applied());
-                assert!(took < Duration::from_secs(1), "at once, not after {took:?}");
+                assert!(took < Duration::from_millis(20), "at once, not after {took:?}");
                 refused += 1;
             }
             _ => {
@@ -47,8 +47,8 @@ async fn no_request_hangs_on_a_stalled_disk() {
                     (Code::Unavailable, OutcomeView::Unknown),
                     "{error:?}"
                 );
-                // Without a deadline of its own, a create has ten seconds.
-                assert!(took < Duration::from_secs(7), "{took:?}");
+                let early = deadline.saturating_sub(took);
+                assert!(!early.is_zero() && early < Duration::from_millis(100), "{took:?}");
                 unknown.push(at);
             }
         }
@@ -67,7 +67,7 @@ async fn no_request_hangs_on_a_stalled_disk() {
 
 /// While disk space is low, requests that add data are refused, and requests that help to free
 /// space still work. Once there is space again, all requests work.
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_nearly_full_disk_refuses_only_writes_that_add_data() {
     let mut cluster = Cluster::new(1);
     cluster.configs.get_mut(&1).unwrap().disk.reserve_mib = 8;
@@ -135,7 +135,7 @@ async fn a_nearly_full_disk_refuses_only_writes_that_add_data() {
 
 /// A failed sync stops its node immediately and with one message. The other nodes continue with the
 /// same request ids.
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_failed_sync_stops_only_its_node() {
     let cluster = Cluster::started(3).await;
     cluster
@@ -172,25 +172,27 @@ async fn a_failed_sync_stops_only_its_node() {
 
 /// A leader that has lost its followers cannot complete the change in progress. It refuses the
 /// changes after it, and says that they had no effect.
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn changes_after_one_without_a_quorum_are_refused() {
     let cluster = Cluster::started(3).await;
     let leader = cluster.leader().unwrap();
     for (_, disk) in cluster.disks.iter().filter(|(id, _)| **id != leader) {
         disk.configure(|faults| faults.fail_next_sync = true);
     }
-    let port = cluster.configs[&leader].listen_client();
-    let group = cluster.nodes[&leader].group();
-    let newest = || group.status().last_log.map(|last| last.index);
-    let before = newest();
-    let (ann, ben) = (create("ann@example.com"), create("ben@example.com"));
-    let first = answer_within("5S", port, CREATE, &ann);
+    let create_within = async |seconds, email| {
+        let request = within(Duration::from_secs(seconds), create(email));
+        cluster
+            .accounts(leader)
+            .create_account(request)
+            .await
+            .unwrap_err()
+    };
+    let first = create_within(5, "ann@example.com");
     let second = async {
-        eventually("the log has a new entry", || async { newest() > before }).await;
-        // In case that it is one of the leader's own.
+        // The first one is proposed by then.
         sleep(Duration::from_millis(300)).await;
         let began = Instant::now();
-        let error = answer_within("20S", port, CREATE, &ben).await;
+        let error = create_within(20, "ben@example.com").await;
         (error, began.elapsed())
     };
     let (first, (second, took)) = tokio::join!(first, second);
@@ -242,7 +244,7 @@ async fn updates_of_one_account_do_not_starve_each_other() {
 }
 
 /// A deletion's grace period passes on the log clock, so the purge needs no other requests.
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_purge_needs_no_other_requests() {
     let cluster = Cluster::started(1).await;
     let mut realms = cluster.realms(1);

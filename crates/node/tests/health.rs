@@ -26,7 +26,7 @@ async fn drain(cluster: &Cluster, id: u64, undo: bool) {
     cluster.cluster(id).drain(request).await.unwrap();
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn only_nodes_that_can_answer_report_themselves_healthy() {
     let mut cluster = Cluster::new(3);
     cluster.start(1).await;
@@ -67,7 +67,7 @@ async fn only_nodes_that_can_answer_report_themselves_healthy() {
 
 /// A change of leader is no reason for clients to leave: the node keeps their calls until there is
 /// a new leader.
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_node_stays_healthy_during_an_election() {
     let cluster = Cluster::started(3).await;
     let follower = cluster.follower();

@@ -112,7 +112,7 @@ async fn an_identifier_moves_in_one_step() {
     assert_eq!(reason(&itself), "INVALID_FIELD");
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_released_identifier_is_free_at_once() {
     let cluster = with_accounts(&["ann", "bob"]).await;
     let taken = check(&cluster, "ANN@example.com").await;
@@ -228,7 +228,7 @@ async fn a_code_verifies_an_identifier_once() {
 }
 
 /// Once `displace_unverified` is set, a verified address displaces an unverified one.
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_verified_identifier_displaces_an_unverified_one() {
     let cluster = with_accounts(&["ann", "bob"]).await;
     let verified = Change::Add(v1::Identifier {

@@ -9,7 +9,7 @@ use tonic::Code;
 
 use crate::common::{Cluster, create, lookup, reason, request_id};
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn a_login_finds_only_identifiers_with_login_enabled() {
     let cluster = Cluster::started(1).await;
     let mut client = cluster.accounts(1);
@@ -54,7 +54,7 @@ async fn a_login_finds_only_identifiers_with_login_enabled() {
     );
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn a_uuid_finds_its_account_in_upper_and_lower_case() {
     const UPPER: &str = "E621E1F8-C36C-495A-93FC-0C247A3E6E5F";
     let cluster = Cluster::started(1).await;
@@ -95,9 +95,9 @@ async fn a_uuid_finds_its_account_in_upper_and_lower_case() {
     assert_eq!(batch.not_found_names, [name("nobody")]);
 }
 
-/// No member of the first release can store identifiers here, so creates need not look for them.
+/// No member of release 0.1.0 can store identifiers here, so creates need not look for them.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_new_cluster_has_no_identifiers_of_the_first_release() {
+async fn a_new_cluster_has_no_identifiers_of_older_rules() {
     let cluster = Cluster::started(3).await;
     let group = cluster.nodes[&cluster.leader().unwrap()].group();
     assert!(group.state().feature_level >= 2);

@@ -66,7 +66,7 @@ fn seconds(seconds: i64) -> prost_types::Duration {
 
 /// Support suspends an account for a second. It comes back into use without a further request, and
 /// its history has both changes.
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_restriction_ends_by_itself() {
     let (cluster, name) = with_an_account(3).await;
     let request = v1::AddRestrictionRequest {
@@ -123,13 +123,13 @@ async fn a_restriction_ends_by_itself() {
     );
 }
 
-/// The realm locks an account after three failures, for three seconds.
-#[tokio::test(flavor = "multi_thread")]
+/// The realm locks an account after three failures, for a second.
+#[tokio::test(start_paused = true)]
 async fn failed_logins_restrict_an_account_for_a_while() {
     let (cluster, name) = with_an_account(1).await;
     let rules = v1::RealmConfig {
         login_failures_max: 3,
-        login_lockout: Some(seconds(3)),
+        login_lockout: Some(seconds(1)),
         ..v1::RealmConfig::default()
     };
     update_realm(&cluster, &["login_failures_max", "login_lockout"], rules).await;
@@ -158,7 +158,7 @@ async fn failed_logins_restrict_an_account_for_a_while() {
 
 /// While a legal hold is in place, neither the end of the grace period nor a purge at once deletes
 /// the account.
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_legal_hold_blocks_purges_until_it_is_lifted() {
     let (cluster, name) = with_an_account(1).await;
     let at_once = v1::RealmConfig {
@@ -211,7 +211,7 @@ async fn a_legal_hold_blocks_purges_until_it_is_lifted() {
 }
 
 /// A person asks in writing that everything is deleted now.
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn an_account_is_purged_at_once_and_only_once() {
     let (cluster, name) = with_an_account(3).await;
     let purge = |context| v1::PurgeAccountRequest {
@@ -244,7 +244,7 @@ async fn an_account_is_purged_at_once_and_only_once() {
 
 /// A person has two accounts. Support merges the wrong way round, and undoes it. The second merge
 /// becomes final at once, because the realm has no grace period.
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn two_accounts_are_merged_and_separated_again() {
     let (cluster, ann) = with_an_account(3).await;
     let created = cluster

@@ -1,6 +1,7 @@
 //! Tests of nodes in one process: real sockets on loopback, engines in memory.
 //!
 //! They are one program, because each program would compile and link the same generic code again.
+//! Tests that wait or have deadlines run in simulated time, which `common/time.rs` describes.
 
 #![cfg(not(madsim))]
 #![allow(clippy::unwrap_used, reason = "tests and their helpers may panic")]

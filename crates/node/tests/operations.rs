@@ -152,7 +152,7 @@ async fn a_replacement_becomes_a_voter_even_if_the_old_node_was_removed_meanwhil
 
 /// If a replacement fails after the new node has joined, its outcome is unknown. The same request
 /// continues it.
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_replacement_that_has_begun_is_not_reported_as_without_effect() {
     let mut cluster = with_a_learner().await;
     let leader = cluster.leader().unwrap();
@@ -182,7 +182,7 @@ async fn a_replacement_that_has_begun_is_not_reported_as_without_effect() {
 
 /// An address of another node is a mistake, and waiting does not correct it. An address at which no
 /// node answers yet may be correct.
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn the_address_of_a_new_member_is_checked() {
     let cluster = Cluster::started(3).await;
     let mut stranger = Cluster::new(1);
@@ -229,7 +229,7 @@ async fn the_address_of_a_new_member_is_checked() {
 }
 
 /// Otherwise clients and operators would not find the node.
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_new_member_is_not_added_with_swapped_addresses() {
     let cluster = with_a_newcomer().await;
     let right = cluster.addresses(4);
@@ -283,7 +283,7 @@ async fn a_voter_is_not_promoted_again() {
 }
 
 /// The answer names the index that this flush covers, not that of an earlier one.
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_flush_returns_after_it_is_complete() {
     let cluster = Cluster::started(1).await;
     let mut admin = cluster.cluster(1);
@@ -463,7 +463,7 @@ async fn the_last_node_that_is_not_draining_cannot_be_drained() {
 
 /// If the node that serves fails, a drained node has to lead. It then carries out what the others
 /// forward.
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_drained_node_that_has_to_lead_serves_all_clients() {
     let mut cluster = Cluster::started(3).await;
     let leader = cluster.leader().unwrap();
@@ -484,7 +484,7 @@ async fn a_drained_node_that_has_to_lead_serves_all_clients() {
 
 /// A leader is not drained while no other voter can lead. But the only voter of a cluster can be
 /// drained.
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_leader_that_no_node_can_replace_is_not_drained() {
     let mut cluster = Cluster::new(3);
     for config in cluster.configs.values_mut() {
@@ -528,7 +528,7 @@ async fn a_leader_that_no_node_can_replace_is_not_drained() {
 }
 
 /// Rules that determine the owner of an address are fixed once the realm has its first account.
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn the_rule_for_emails_is_fixed_after_the_first_account() {
     let cluster = Cluster::started(1).await;
     let update = async |insensitive| {
@@ -730,7 +730,7 @@ async fn durations_are_histograms_in_seconds() {
 }
 
 /// A node keeps a twentieth of `history.log_entries` for members that were away for a moment.
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn the_log_is_trimmed_to_its_configured_length() {
     let mut cluster = Cluster::new(1);
     cluster.configs.get_mut(&1).unwrap().history.log_entries = 1_000;
@@ -767,7 +767,7 @@ fn http(cluster: &Cluster, id: u64, path: &str) -> (String, String) {
 }
 
 /// A founder that restarts without its data is told to use another id. The others continue.
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_wiped_node_cannot_restart_with_its_old_id() {
     let mut cluster = Cluster::started(3).await;
     let wiped = cluster.follower();

@@ -118,7 +118,7 @@ async fn rename(cluster: &Cluster, id: &str, name: &str) {
     cluster.accounts(1).update_account(request).await.unwrap();
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn support_finds_people_by_what_it_hears() {
     let cluster = Cluster::started(3).await;
     for (id, name) in [("a", "Zoë Müller"), ("b", "Anna-Lena Smith"), ("c", "Zoe Smith")] {
@@ -179,7 +179,7 @@ async fn support_finds_people_by_what_it_hears() {
     assert_eq!(all, ["a", "b", "c"]);
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn another_leader_completes_an_index() {
     let mut cluster = Cluster::started(3).await;
     let count = 600;
@@ -207,7 +207,7 @@ fn rows(cluster: &Cluster, node: u64) -> usize {
     view.scan(Family::Txn, all, all, Direction::Forward).count()
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_purge_and_a_dropped_index_leave_no_rows() {
     let cluster = Cluster::started(1).await;
     create_named(&cluster, 1, "before", "Ann Lee").await;

@@ -4,7 +4,6 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use futures::stream;
-use holdfast_node::SystemClock;
 use holdfast_types::Clock;
 use holdfast_wire::v1;
 use holdfast_wire::v1::batched_change::Change;
@@ -13,6 +12,7 @@ use holdfast_wire::v1::import_accounts_response::Payload as Answer;
 use tokio::time::sleep;
 
 use crate::common::stored::during_an_upgrade;
+use crate::common::time::TestClock;
 use crate::common::{Cluster, create, reason, request_id};
 
 /// Number of items in an import.
@@ -21,11 +21,15 @@ const ITEMS: u64 = 1_000;
 const ACCOUNTS: u64 = 40;
 
 /// Each request is sent twice at once, through different nodes, and has one effect.
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn concurrent_requests_share_log_entries() {
     const REQUESTS: usize = 300;
     let cluster = Cluster::started(3).await;
     let leader = cluster.leader().unwrap();
+    // Requests gather while the entry before theirs is being synced.
+    for disk in cluster.disks.values() {
+        disk.configure(|faults| faults.sync_delay = Duration::from_millis(10));
+    }
     let clients = [1, 2, 3].map(|id| cluster.accounts(id));
     let before = cluster.nodes[&leader].group().applied_index();
     let requests: Vec<_> = (0..REQUESTS)
@@ -144,7 +148,7 @@ async fn every_login_of_an_entry_counts() {
 
 /// A slow disk holds up one create. So the log entry with the next ones is under construction for a
 /// while.
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn an_account_is_not_older_than_its_request() {
     let cluster = Cluster::started(1).await;
     let send = |email: &str| {
@@ -158,7 +162,7 @@ async fn an_account_is_not_older_than_its_request() {
     sleep(Duration::from_millis(100)).await;
     let first = send("cid@example.com");
     sleep(Duration::from_millis(400)).await;
-    let asked = SystemClock.now();
+    let asked = TestClock.now();
     let last = send("dan@example.com");
     sleep(Duration::from_millis(100)).await;
     cluster.disks[&1].configure(|faults| faults.sync_stalled = false);
@@ -286,7 +290,7 @@ async fn items_of_an_import_share_log_entries() {
 }
 
 /// Until the upgrade is final, each item is a message and a log entry of its own.
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn items_of_an_import_keep_their_order_during_an_upgrade() {
     import_twice(&during_an_upgrade().await).await;
 }

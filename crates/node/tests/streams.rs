@@ -15,7 +15,8 @@ use tonic::{Code, Status};
 use uuid::Uuid;
 
 use crate::common::stored::during_an_upgrade;
-use crate::common::{Cluster, create, eventually, lookup, reason, request_id};
+use crate::common::time::TestClock;
+use crate::common::{Cluster, create, eventually, lookup, new_uuid, reason, request_id};
 
 fn options(import_id: Uuid, mode: v1::ImportMode) -> v1::ImportAccountsRequest {
     begin(import_id.to_string(), mode, false)
@@ -180,7 +181,7 @@ async fn list_all(cluster: &Cluster, page_size: i32) -> Vec<String> {
 async fn an_import_takes_effect_once() {
     let cluster = Cluster::started(3).await;
     let follower = cluster.follower();
-    let import_id = Uuid::now_v7();
+    let import_id = new_uuid();
     let mut messages = vec![options(import_id, v1::ImportMode::Create)];
     // Every tenth address occurs twice, and one item is malformed.
     messages.extend((1..=500_u64).map(|index| match index {
@@ -250,7 +251,7 @@ async fn items_of_the_same_account_take_effect_in_order() {
             ..v1::ImportItem::default()
         });
         let messages = vec![
-            options(Uuid::now_v7(), v1::ImportMode::Upsert),
+            options(new_uuid(), v1::ImportMode::Upsert),
             batch(items.collect()),
         ];
         let imported = import(&cluster, node, messages).await.unwrap();
@@ -269,7 +270,7 @@ async fn items_of_the_same_account_take_effect_in_order() {
 
 /// Results say which action was taken, even if items are sent again. Indexes must increase, and
 /// options come first.
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn import_results_name_the_action_taken() {
     let cluster = Cluster::started(1).await;
     let named = |index, name: &str| {
@@ -294,7 +295,7 @@ async fn import_results_name_the_action_taken() {
         (v1::ImportMode::Skip, "c"),
         (v1::ImportMode::Create, "d"),
     ] {
-        let messages = vec![options(Uuid::now_v7(), mode), named(1, name)];
+        let messages = vec![options(new_uuid(), mode), named(1, name)];
         let imported = import(&cluster, 1, messages.clone()).await.unwrap();
         actions.push((imported.results[0].action(), imported.results[0].revision));
         let again = import(&cluster, 1, messages).await.unwrap();
@@ -312,7 +313,7 @@ async fn import_results_name_the_action_taken() {
         ]
     );
 
-    let options = || options(Uuid::now_v7(), v1::ImportMode::Create);
+    let options = || options(new_uuid(), v1::ImportMode::Create);
     for bad in [
         vec![named(1, "a")],
         vec![options(), options()],
@@ -330,10 +331,10 @@ async fn import_results_name_the_action_taken() {
 }
 
 /// Once an item has been taken, a failed stream does not report that nothing was applied.
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn an_import_that_fails_after_an_item_has_an_unknown_outcome() {
     let mut cluster = Cluster::started(1).await;
-    let begin = || options(Uuid::now_v7(), v1::ImportMode::Create);
+    let begin = || options(new_uuid(), v1::ImportMode::Create);
     let told = |error: &Status| (reason(error), ErrorView::of(error).unwrap().outcome);
     for (bad, outcome) in [
         (vec![begin(), item(0, "ann@example.com")], OutcomeView::NotApplied),
@@ -364,10 +365,10 @@ async fn an_import_that_fails_after_an_item_has_an_unknown_outcome() {
 
 /// Ten thousand tiny items, sent as fast as possible. With one message per item, the test would
 /// fail.
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn items_and_results_are_sent_in_batches() {
     let cluster = Cluster::started(1).await;
-    let mut messages = vec![options(Uuid::now_v7(), v1::ImportMode::Skip)];
+    let mut messages = vec![options(new_uuid(), v1::ImportMode::Skip)];
     for first in (1..=10_000_u64).step_by(1_000) {
         let items = (first..first + 1_000).map(|index| v1::ImportItem {
             index,
@@ -414,7 +415,7 @@ async fn an_import_larger_than_the_memory_budget_completes() {
             ..v1::ImportItem::default()
         }])
     };
-    let mut messages = vec![options(Uuid::now_v7(), v1::ImportMode::Create)];
+    let mut messages = vec![options(new_uuid(), v1::ImportMode::Create)];
     messages.extend((1..=80).map(large));
     let importing = import(&cluster, 1, messages);
     let imported = tokio::time::timeout(std::time::Duration::from_secs(60), importing)
@@ -427,10 +428,10 @@ async fn an_import_larger_than_the_memory_budget_completes() {
 
 /// An import cannot continue in another mode, because its earlier results were made in the first
 /// mode.
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn an_import_is_resumed_in_its_own_mode() {
     let cluster = Cluster::started(1).await;
-    let import_id = Uuid::now_v7();
+    let import_id = new_uuid();
     let begin = |mode| vec![options(import_id, mode), item(1, "ann@example.com")];
     let first = import(&cluster, 1, begin(v1::ImportMode::Create)).await.unwrap();
     assert_eq!(first.results.len(), 1);
@@ -505,7 +506,7 @@ async fn refuses_deleted_accounts(
     exported: &[v1::Account],
     items: v1::ImportAccountsRequest,
 ) {
-    let ordinary = vec![options(Uuid::now_v7(), v1::ImportMode::Create), items];
+    let ordinary = vec![options(new_uuid(), v1::ImportMode::Create), items];
     let imported = import(cluster, 1, ordinary).await.unwrap();
     for (result, account) in imported.results.iter().zip(exported) {
         let fields: Vec<_> = result
@@ -600,20 +601,20 @@ async fn a_restore_brings_accounts_back_as_they_were() {
 }
 
 /// A purge that became due between export and restore is carried out after the restore.
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_restored_account_is_purged_at_its_original_time() {
     restore_and_purge(&Cluster::started(3).await).await;
 }
 
 /// Until the upgrade is final, the leader receives each item in a message of its own.
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_restored_account_is_purged_at_its_original_time_during_an_upgrade() {
     restore_and_purge(&during_an_upgrade().await).await;
 }
 
 /// Restores an account through a follower, and waits for its purge.
 async fn restore_and_purge(cluster: &Cluster) {
-    let now = holdfast_node::SystemClock.now();
+    let now = TestClock.now();
     let day = 86_400_000;
     let account = v1::Account {
         state: v1::AccountState::PendingDeletion.into(),
@@ -647,11 +648,11 @@ async fn restore_and_purge(cluster: &Cluster) {
 
 /// If the record of an item's first result has expired, the new result says so, and the import
 /// continues.
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn an_expired_result_does_not_end_the_import() {
     let cluster = Cluster::started(1).await;
     // The birth time of items is that of their import, here 20 minutes ago.
-    let born = Millis(holdfast_node::SystemClock.now().0 - 20 * 60_000);
+    let born = Millis(TestClock.now().0 - 20 * 60_000);
     let import_id = RequestId::from_parts(born, [7; 10]);
     let options = || begin(import_id.to_string(), v1::ImportMode::Create, false);
     let first = import(&cluster, 1, vec![options(), item(10, "ann@example.com")])
@@ -681,7 +682,7 @@ async fn an_expired_result_does_not_end_the_import() {
 }
 
 /// A follower forwards items to the leader, so its own disk does not matter.
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_follower_with_a_nearly_full_disk_accepts_imports() {
     let mut cluster = Cluster::new(3);
     for id in 1..=3 {
@@ -701,7 +702,7 @@ async fn a_follower_with_a_nearly_full_disk_accepts_imports() {
     })
     .await;
     let messages = vec![
-        options(Uuid::now_v7(), v1::ImportMode::Create),
+        options(new_uuid(), v1::ImportMode::Create),
         item(1, "ann@example.com"),
     ];
     let imported = import(&cluster, follower, messages).await.unwrap();

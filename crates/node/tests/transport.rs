@@ -14,8 +14,7 @@ use tonic::{Code, Status};
 
 use crate::common::Cluster;
 
-pub(crate) const CREATE: &str = "/holdfast.v1.AccountService/CreateAccount";
-pub(crate) const LOOKUP: &str = "/holdfast.v1.AccountService/LookupAccount";
+const CREATE: &str = "/holdfast.v1.AccountService/CreateAccount";
 const BATCH: &str = "/holdfast.v1.AccountService/BatchChangeAccounts";
 const IMPORT: &str = "/holdfast.v1.AccountService/ImportAccounts";
 
@@ -56,6 +55,8 @@ fn frame(bytes: &[u8]) -> Vec<u8> {
 /// Sends the call and reads the status from the headers or the trailers.
 async fn send(address: SocketAddr, raw: Raw) -> (HeaderMap, Status) {
     let socket = TcpStream::connect(address).await.unwrap();
+    // The kernel would hold back small writes for some real time.
+    socket.set_nodelay(true).unwrap();
     let (client, connection) = h2::client::handshake(socket).await.unwrap();
     tokio::spawn(connection);
     let mut request = Request::post(format!("http://{address}{}", raw.path));
@@ -66,7 +67,7 @@ async fn send(address: SocketAddr, raw: Raw) -> (HeaderMap, Status) {
     let (response, mut body) = client.send_request(request.body(()).unwrap(), false).unwrap();
     // The node may have answered and reset the stream before all of it was sent.
     let _ = body.send_data(raw.body.into(), raw.ends);
-    let response = tokio::time::timeout(std::time::Duration::from_secs(30), response)
+    let response = tokio::time::timeout(std::time::Duration::from_secs(10), response)
         .await
         .expect("an answer")
         .unwrap();
@@ -81,20 +82,6 @@ async fn send(address: SocketAddr, raw: Raw) -> (HeaderMap, Status) {
     }
     let trailers = answer.trailers().await.unwrap().expect("a status");
     (headers, Status::from_header_map(&trailers).unwrap())
-}
-
-/// Sends a message with this `grpc-timeout`, and returns the status, even if it arrives late.
-///
-/// A node answers at most 50 ms before the deadline. On a busy machine, that may be too late for
-/// tonic's client, which then ends the call with an error of its own.
-pub(crate) async fn answer_within(
-    timeout: &'static str,
-    address: SocketAddr,
-    path: &'static str,
-    message: &impl Message,
-) -> Status {
-    let raw = Raw::new(path, frame(&message.encode_to_vec())).header("grpc-timeout", timeout);
-    send(address, raw).await.1
 }
 
 /// Asserts what every error must have, and returns the details.
@@ -141,7 +128,7 @@ const LONG_NAME: &str = concat!(
     "x",
 );
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn errors_before_any_method_runs_have_details_too() {
     let cluster = Cluster::started(1).await;
     let client = cluster.configs[&1].listen_client();
@@ -230,7 +217,7 @@ async fn a_million_empty_items_are_refused_before_they_are_decoded() {
     );
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn a_deadline_holds_while_the_request_is_still_arriving() {
     let cluster = Cluster::started(1).await;
     for given in ["300m", "1n"] {
@@ -245,7 +232,7 @@ async fn a_deadline_holds_while_the_request_is_still_arriving() {
 }
 
 /// Clients of the standard health service do not know the details of Holdfast's errors.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn the_standard_services_return_standard_errors() {
     let cluster = Cluster::started(1).await;
     // HealthCheckRequest.service = "x"

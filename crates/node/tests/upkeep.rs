@@ -10,7 +10,7 @@ use holdfast_storage::faulty::FaultyDisk;
 use holdfast_wire::status::ErrorView;
 use holdfast_wire::v1;
 
-use crate::common::stored::{change_state, of_the_first_release};
+use crate::common::stored::{change_state, of_level};
 use crate::common::{Cluster, create, eventually, reason, request_id};
 
 async fn finalize(cluster: &Cluster) -> Result<u32, tonic::Status> {
@@ -35,9 +35,9 @@ async fn voters(cluster: &Cluster) -> Vec<u64> {
     voters.map(|member| member.node_id).collect()
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn what_the_earlier_release_cannot_read_waits_until_the_upgrade_is_final() {
-    let mut cluster = of_the_first_release().await;
+    let mut cluster = of_level(1).await;
     cluster.start(1).await;
     cluster.start(2).await;
     cluster.wait_ready().await;
@@ -83,9 +83,9 @@ async fn what_the_earlier_release_cannot_read_waits_until_the_upgrade_is_final()
     cluster.credentials(1).add_credential(add).await.unwrap();
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn an_upgrade_becomes_final_by_itself() {
-    let mut cluster = of_the_first_release().await;
+    let mut cluster = of_level(1).await;
     for id in 1..=3 {
         let config = cluster.configs.get_mut(&id).unwrap();
         config.automation.finalize_upgrade_after_s = 2;
@@ -101,7 +101,7 @@ async fn an_upgrade_becomes_final_by_itself() {
 
 /// A member keeps its data directory on another machine. A machine with an empty directory cannot
 /// take its place.
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_member_moves_to_other_addresses() {
     // Node 4 is never started, and only lends its addresses.
     let mut cluster = Cluster::new(4);
@@ -160,7 +160,7 @@ async fn a_member_moves_to_other_addresses() {
 
 /// An error in memory shows only in the digest of the state. The checksums on disk are right,
 /// because they were computed after it.
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_replica_that_differs_from_the_majority_stops() {
     let mut cluster = Cluster::started(3).await;
     let damaged = cluster.follower();
@@ -178,7 +178,7 @@ async fn a_replica_that_differs_from_the_majority_stops() {
     accounts.create_account(create("ann@example.com")).await.unwrap();
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_spare_takes_the_place_of_a_voter_that_stays_away() {
     let mut cluster = Cluster::new(4);
     for (id, config) in &mut cluster.configs {
@@ -210,7 +210,7 @@ async fn start_in_place_of(cluster: &mut Cluster, old: u64, new: u64) {
     cluster.start(new).await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_new_node_may_have_the_addresses_of_the_one_that_it_replaces() {
     let mut cluster = Cluster::started(3).await;
     let old = cluster.follower();
@@ -232,7 +232,7 @@ async fn a_new_node_may_have_the_addresses_of_the_one_that_it_replaces() {
 
 /// A node whose data was damaged begins again without data and under a new id, at its old
 /// addresses. It gets its vote back without an operator.
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_rebuilt_node_takes_the_place_of_the_node_that_it_was() {
     let mut cluster = Cluster::started(3).await;
     let old = cluster.follower();
@@ -273,7 +273,7 @@ async fn a_rebuilt_node_takes_the_place_of_the_node_that_it_was() {
     .await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn learners_get_votes_until_there_are_enough_voters() {
     let mut cluster = Cluster::new(3);
     for (id, config) in &mut cluster.configs {

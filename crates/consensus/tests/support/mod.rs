@@ -84,7 +84,7 @@ async fn listen(address: SocketAddr) -> TcpIncoming {
     let until = soon();
     loop {
         match TcpIncoming::bind(address) {
-            Ok(incoming) => return incoming,
+            Ok(incoming) => return incoming.with_nodelay(Some(true)),
             Err(error) => assert!(Instant::now() < until, "cannot listen on {address}: {error}"),
         }
         tokio::time::sleep(Duration::from_millis(20)).await;

@@ -4,6 +4,7 @@ pub(crate) mod http;
 pub(crate) mod imports;
 pub(crate) mod secured;
 pub(crate) mod stored;
+pub(crate) mod time;
 
 use std::collections::BTreeMap;
 use std::future::Future;
@@ -13,8 +14,9 @@ use std::sync::atomic::{AtomicU16, Ordering};
 use std::time::Duration;
 
 use holdfast_node::config::{ClusterSection, InitialMember, ListenSection, NodeSection};
-use holdfast_node::{Config, NodeHandle, StartError, SystemClock, start};
+use holdfast_node::{Config, NodeHandle, StartError, start};
 use holdfast_storage::faulty::FaultyDisk;
+use holdfast_types::{Clock, Millis};
 use holdfast_wire::status::ErrorView;
 use holdfast_wire::v1;
 use holdfast_wire::v1::account_service_client::AccountServiceClient;
@@ -27,9 +29,11 @@ use holdfast_wire::v1::import_accounts_response::Payload as Answer;
 use holdfast_wire::v1::lifecycle_service_client::LifecycleServiceClient;
 use holdfast_wire::v1::realm_service_client::RealmServiceClient;
 use tokio::time::{Instant, sleep};
-use tonic::Status;
 use tonic::transport::{Channel, Endpoint};
-use uuid::Uuid;
+use tonic::{Request, Status};
+use uuid::{NoContext, Timestamp, Uuid};
+
+use self::time::TestClock;
 
 /// A cluster in this process.
 pub(crate) struct Cluster {
@@ -41,6 +45,7 @@ pub(crate) struct Cluster {
 impl Cluster {
     /// Configures `count` nodes with short election timeouts.
     pub(crate) fn new(count: u64) -> Self {
+        time::pass_in_small_steps();
         let addresses: Vec<_> = (0..count * 4).map(|_| fresh_address()).collect();
         let address = |id: u64, kind: usize| addresses[(id as usize - 1) * 4 + kind].to_string();
         let initial_members: Vec<_> = (1..=count)
@@ -97,7 +102,7 @@ impl Cluster {
 
     pub(crate) async fn try_start(&mut self, id: u64) -> Result<(), StartError> {
         let engine = Arc::new(self.disks[&id].open().unwrap());
-        let node = start(self.configs[&id].clone(), engine, Arc::new(SystemClock)).await?;
+        let node = start(self.configs[&id].clone(), engine, Arc::new(TestClock)).await?;
         self.nodes.insert(id, node);
         Ok(())
     }
@@ -202,8 +207,22 @@ where
     }
 }
 
+/// A new ID with the time of the test.
+pub(crate) fn new_uuid() -> Uuid {
+    let Millis(now) = TestClock.now();
+    let (seconds, nanos) = (now / 1_000, (now % 1_000) as u32 * 1_000_000);
+    Uuid::new_v7(Timestamp::from_unix(NoContext, seconds, nanos))
+}
+
 pub(crate) fn request_id() -> String {
-    Uuid::now_v7().to_string()
+    new_uuid().to_string()
+}
+
+/// A request with a deadline.
+pub(crate) fn within<T>(deadline: Duration, message: T) -> Request<T> {
+    let mut request = Request::new(message);
+    request.set_timeout(deadline);
+    request
 }
 
 /// A create with one email address.
@@ -222,6 +241,22 @@ pub(crate) fn create(email: &str) -> v1::CreateAccountRequest {
         }),
         request_id: request_id(),
         context: None,
+    }
+}
+
+/// Asks for a code that sets the password of the account with the address `ann@example.com`.
+pub(crate) fn code_for_a_password(name: &str) -> v1::CreateVerificationCodeRequest {
+    v1::CreateVerificationCodeRequest {
+        name: name.into(),
+        identifier: Some(v1::IdentifierReference {
+            kind: v1::IdentifierKind::Email.into(),
+            value: "ann@example.com".into(),
+            ..v1::IdentifierReference::default()
+        }),
+        method: "email_link".into(),
+        purpose: v1::CodePurpose::SetPassword.into(),
+        request_id: request_id(),
+        ..v1::CreateVerificationCodeRequest::default()
     }
 }
 

@@ -8,13 +8,8 @@ use holdfast_types::{Family, ShardId, Stamp};
 
 use super::{Cluster, eventually};
 
-/// The nodes 1 to 3, stopped, whose cluster was created by the first release. Such a cluster has
-/// its feature level, and no record of the level that it was created with.
-pub(crate) async fn of_the_first_release() -> Cluster {
-    of_level(1).await
-}
-
 /// The nodes 1 to 3, stopped, whose cluster was created by the release with this feature level.
+/// Release 0.1.0 has level 1, and left no record of that.
 pub(crate) async fn of_level(level: u32) -> Cluster {
     let mut cluster = Cluster::started(3).await;
     eventually("all nodes have the level and the record", || async {
@@ -43,9 +38,9 @@ pub(crate) async fn of_level(level: u32) -> Cluster {
     cluster
 }
 
-/// Three nodes whose upgrade from the first release is unfinished.
+/// Three nodes whose upgrade from release 0.1.0 is unfinished.
 pub(crate) async fn during_an_upgrade() -> Cluster {
-    let mut cluster = of_the_first_release().await;
+    let mut cluster = of_level(1).await;
     for id in 1..=3 {
         cluster.start(id).await;
     }

@@ -9,7 +9,7 @@ use tonic::Status;
 use super::{account_in, add, hash_of, login, typed, with_an_account};
 use crate::common::imports::import_all;
 use crate::common::stored::of_level;
-use crate::common::{Cluster, create, eventually, reason, request_id};
+use crate::common::{Cluster, code_for_a_password, create, eventually, reason, request_id};
 
 fn passkey(raw_id: &str) -> v1::Passkey {
     v1::Passkey {
@@ -31,21 +31,6 @@ async fn by_passkey(cluster: &Cluster, raw_id: &str) -> Result<v1::GetLoginRecor
         .get_login_record(request)
         .await;
     record.map(tonic::Response::into_inner)
-}
-
-fn code_for_a_password(name: &str) -> v1::CreateVerificationCodeRequest {
-    v1::CreateVerificationCodeRequest {
-        name: name.into(),
-        identifier: Some(v1::IdentifierReference {
-            kind: v1::IdentifierKind::Email.into(),
-            value: "ann@example.com".into(),
-            ..v1::IdentifierReference::default()
-        }),
-        method: "email_link".into(),
-        purpose: v1::CodePurpose::SetPassword.into(),
-        request_id: request_id(),
-        ..v1::CreateVerificationCodeRequest::default()
-    }
 }
 
 async fn bob_in(cluster: &Cluster) -> String {
@@ -179,7 +164,7 @@ async fn a_passkey_keeps_its_whole_record_and_leads_to_its_account() {
 
 /// While an upgrade from 0.2.0 can be undone, its requests work and nothing newer is stored.
 /// Afterwards its passkeys are found, also more than one step of the sweep visits.
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn passkeys_of_the_release_before_are_found_after_the_upgrade() {
     const MANY: u64 = 300;
     let mut cluster = of_level(2).await;

@@ -79,7 +79,7 @@ async fn is_judged(cluster: &Cluster, damaged: u64) {
     }
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_follower_that_skips_entries_never_denies_an_acknowledged_write() {
     let mut cluster = Cluster::started(3).await;
     let [leader, damaged, absent] = one_down(&mut cluster).await;
@@ -109,7 +109,7 @@ async fn a_follower_that_skips_entries_never_denies_an_acknowledged_write() {
     assert!(read.is_ok() || !is_acknowledged, "{read:?}");
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_suspect_accepts_no_leadership() {
     let mut cluster = Cluster::started(3).await;
     let [leader, damaged, _] = one_down(&mut cluster).await;
@@ -151,12 +151,12 @@ async fn judged_without_a_leader(mut cluster: Cluster) {
     );
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn suspicion_survives_a_restart_until_the_absent_voter_has_judged() {
     judged_without_a_leader(Cluster::started(3).await).await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn entries_with_guards_are_judged_too() {
     judged_without_a_leader(during_an_upgrade().await).await;
 }
