@@ -196,19 +196,21 @@ fn a_lost_table_is_refused() {
     drop(engine);
     let all = tables(root.path());
     assert!(all.len() > 48, "{all:?}");
-    let kept = root.path().with_extension("sst");
+    // Each table is lost in a copy, because RocksDB may merge tables while the store is open.
+    let mut checked = 0;
     for table in all.iter().step_by(7) {
-        // RocksDB may have merged it with others while the store was open.
-        if !table.exists() {
-            continue;
-        }
-        fs::rename(table, &kept).unwrap();
-        assert_refused(root.path());
-        fs::rename(&kept, table).unwrap();
-        drop(open(root.path()).unwrap());
+        let damaged = tempfile::tempdir().unwrap();
+        copy(root.path(), damaged.path());
+        let table = damaged.path().join(table.strip_prefix(root.path()).unwrap());
+        let kept = damaged.path().with_extension("sst");
+        fs::rename(&table, &kept).unwrap();
+        assert_refused(damaged.path());
+        fs::rename(&kept, &table).unwrap();
+        drop(open(damaged.path()).unwrap());
+        checked += 1;
     }
-    let first = tables(root.path()).remove(0);
-    let file = File::options().append(true).open(first).unwrap();
+    assert!(checked >= 7, "only {checked} tables");
+    let file = File::options().append(true).open(&all[0]).unwrap();
     file.set_len(file.metadata().unwrap().len() + 1).unwrap();
     assert_refused(root.path());
 }
