@@ -32,8 +32,8 @@ pub(super) async fn assert_continues_with(cluster: &Cluster, release: &Path, acc
     assert_eq!(first["kind"], "CREATED", "{first}");
 }
 
-/// Follows the changes until one of this account has come, and returns them. Without a cursor file,
-/// they begin an hour ago.
+/// Follows the changes until the cursor is behind one of this account, and returns them. Without a
+/// cursor file, they begin an hour ago.
 async fn watch_until(cluster: &Cluster, account: &str) -> String {
     let arguments = ["watch", "changes.jsonl", "--cursor-file", FILE, "--since", "1h"];
     let mut command = cli::command(cluster, &arguments);
@@ -41,12 +41,19 @@ async fn watch_until(cluster: &Cluster, account: &str) -> String {
     let watch = command.spawn().unwrap();
     let changes = || fs::read_to_string(cluster.path().join("changes.jsonl")).unwrap_or_default();
     let has_come = || changes().contains(&format!("\"account_id\":\"{account}\""));
+    // The command saves its cursor some time after the changes.
+    let written = |file| {
+        fs::metadata(cluster.path().join(file))
+            .and_then(|file| file.modified())
+            .ok()
+    };
+    let is_saved = || has_come() && written(FILE) >= written("changes.jsonl");
     let end = Instant::now() + LEADER_LIMIT;
-    while !has_come() && Instant::now() < end {
+    while !is_saved() && Instant::now() < end {
         pause().await;
     }
     kill_process(Pid::from_child(&watch), Signal::TERM).unwrap();
     let output = cli::CommandOutput::from(watch.wait_with_output().unwrap());
-    assert!(has_come(), "{}", output.stderr);
+    assert!(is_saved(), "{}", output.stderr);
     changes()
 }
