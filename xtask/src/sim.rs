@@ -7,12 +7,11 @@
 
 use std::path::PathBuf;
 use std::process::Command;
-use std::time::Duration;
 
 use crate::{Failure, workspace};
 
-/// Number of planted bugs that CI tests per run. Each commit tests different ones.
-const ROTATING_BUGS: usize = 3;
+/// Number of new seeds that CI runs.
+const FRESH_SEEDS: u64 = 100;
 /// Number of seeds that CI runs twice, to check that both runs are identical.
 const PAIRS: u64 = 4;
 
@@ -67,9 +66,9 @@ pub(crate) fn run(args: &[String]) -> Result<(), Failure> {
     program()?.call(command, &passed_on)
 }
 
-/// Runs the simulations for CI: stored runs that once failed, pairs of identical runs, new seeds
-/// for about `time`, and planted bugs. Returns how many of these four passed.
-pub(crate) fn continuous_integration(time: Duration) -> Result<u64, Failure> {
+/// Runs the simulations for CI: stored runs that once failed, pairs of identical runs, new seeds,
+/// and some planted bugs. Returns how many of these four passed.
+pub(crate) fn continuous_integration() -> Result<u64, Failure> {
     let first = first_fresh_seed()?;
     let program = program()?;
     let reports = ["--reports".to_owned(), reports()?.display().to_string()];
@@ -80,31 +79,9 @@ pub(crate) fn continuous_integration(time: Duration) -> Result<u64, Failure> {
             .into()
     };
     program.call("pairs", &seeds(PAIRS))?;
-    let minutes = (time.as_secs_f64() / 60.0).to_string();
-    let mut fresh = ["--first", &first.to_string(), "--minutes", &minutes]
-        .map(str::to_owned)
-        .to_vec();
-    fresh.extend(reports);
-    program.call("swarm", &fresh)?;
-    let bugs = planted_bugs()?;
-    let from = usize::try_from(first).unwrap_or(0);
-    let chosen: Vec<String> = (0..ROTATING_BUGS.min(bugs.len()))
-        .map(|number| bugs[from.wrapping_add(number) % bugs.len()].clone())
-        .collect();
-    program.call("planted", &chosen)?;
+    program.call("swarm", &[seeds(FRESH_SEEDS), reports.into()].concat())?;
+    program.call("planted", &["--pick".to_owned(), first.to_string()])?;
     Ok(4)
-}
-
-/// The names in the table of planted bugs.
-fn planted_bugs() -> Result<Vec<String>, Failure> {
-    let path = workspace::root().join("crates/sim/src/planted.rs");
-    let text =
-        std::fs::read_to_string(&path).map_err(|why| format!("cannot read {}: {why}", path.display()))?;
-    Ok(text
-        .split("name: \"")
-        .skip(1)
-        .filter_map(|rest| Some(rest.split('"').next()?.to_owned()))
-        .collect())
 }
 
 /// The first of the new seeds that CI runs. It is the first 12 hexadecimal digits of the commit, so

@@ -28,12 +28,12 @@ holdfast-sim [swarm] [--minutes M] [--count N] [--first SEED] [--jobs J] [--repo
 holdfast-sim run --seed N           one seed, with its whole trace
 holdfast-sim run --scenario NAME    a stored run: a file of regressions/, without `.toml`
 holdfast-sim run --configuration FILE
-                                    a stored run
+                                    a stored run; with --seed, other timing and requests under the same faults
              [--logs LEVEL] [--quiet] [--reports DIR] [--planted BUG]
 holdfast-sim show --seed N          the configuration of a seed, as it would be stored
 holdfast-sim shrink --seed N|--configuration FILE [--planted BUG] --out FILE
                                     the smallest run found that still fails
-holdfast-sim planted [BUG ...] [--first SEED]
+holdfast-sim planted [BUG ...|--pick NUMBER] [--first SEED]
                                     plant each bug in turn, and print how many seeds it takes to catch it
 holdfast-sim pairs --first SEED --count N
                                     run each seed twice in different environments and compare every byte
@@ -83,6 +83,7 @@ struct Options {
     quiet: bool,
     reports: Option<PathBuf>,
     planted: Option<String>,
+    pick: Option<u64>,
     minutes: Option<f64>,
     count: Option<u64>,
     first: Option<u64>,
@@ -116,6 +117,7 @@ impl Options {
                 "--logs" => options.logs = Some(value.parse().map_err(|_| bad())?),
                 "--reports" => options.reports = Some(value.into()),
                 "--planted" => options.planted = Some(value),
+                "--pick" => options.pick = Some(value.parse().map_err(|_| bad())?),
                 "--minutes" => options.minutes = Some(value.parse().map_err(|_| bad())?),
                 "--count" => options.count = Some(value.parse().map_err(|_| bad())?),
                 "--first" => options.first = Some(value.parse().map_err(|_| bad())?),
@@ -142,7 +144,11 @@ impl Options {
 
     fn read(&self) -> Result<config::Configuration, Failure> {
         let mut configuration = match (&self.configuration, self.seed) {
-            (Some(path), _) => Stored::read(path)?.configuration,
+            (Some(path), seed) => {
+                let stored = Stored::read(path)?.configuration;
+                let seed = seed.unwrap_or(stored.seed);
+                config::Configuration { seed, ..stored }
+            }
             (None, Some(seed)) => draw::draw(seed),
             (None, None) => {
                 return Err(format!(
@@ -161,7 +167,8 @@ fn run(options: &Options) -> Result<bool, Failure> {
     create(options.reports.as_deref())?;
     let configuration = options.stored()?;
     let what = match (&options.configuration, options.seed) {
-        (Some(path), _) => What::Stored(path),
+        (Some(path), None) => What::Stored(path),
+        (Some(path), Some(seed)) => What::Varied(path, seed),
         (None, seed) => What::Seed(seed.unwrap_or(configuration.seed)),
     };
     let replay = what.replay(configuration.planted.as_deref());
@@ -269,7 +276,8 @@ fn run_planted(options: &Options) -> Result<bool, Failure> {
     if cfg!(not(feature = "planted")) {
         return Err("this build contains no planted bugs: use `cargo xtask sim --planted`".to_owned());
     }
-    let catches = planted::hunt(&options.words, options.first.unwrap_or(1))?;
+    let names = options.pick.map_or_else(|| options.words.clone(), planted::pick);
+    let catches = planted::hunt(&names, options.first.unwrap_or(1))?;
     println!("\n{}", planted::table(&catches));
     Ok(catches.iter().all(|catch| catch.seeds.is_some()))
 }

@@ -15,6 +15,9 @@ pub struct Planted {
     pub caught_by: &'static str,
     /// What a run needs to show it.
     pub needs: &'static str,
+    /// The stored run that has these faults, if drawn runs hardly ever do. Seeds then vary only its
+    /// timing and its requests.
+    pub scenario: Option<&'static str>,
     /// The maximum number of seeds until a judge must notice it.
     pub within: u64,
 }
@@ -26,6 +29,7 @@ pub const PLANTED: &[Planted] = &[
         what: "the log writer reports entries as durable once they are written, before they are synced",
         caught_by: "quorum, durability, leader completeness",
         needs: "writes; power cuts, best at `log.written-not-synced`, or slow syncs",
+        scenario: None,
         within: 20,
     },
     Planted {
@@ -33,6 +37,7 @@ pub const PLANTED: &[Planted] = &[
         what: "a vote is sent once it is queued, before it is synced",
         caught_by: "monotonic (the term goes back at a restart), election safety",
         needs: "power cut of a voter right after an election: at `leadership.changed`, or while its syncs are slow",
+        scenario: None,
         within: 400,
     },
     Planted {
@@ -40,6 +45,7 @@ pub const PLANTED: &[Planted] = &[
         what: "the stored mark of a purge names the last entry of the log instead of the last purged one",
         caught_by: "replicas, process (a restarted node lacks entries)",
         needs: "a snapshot during writes",
+        scenario: None,
         within: 20,
     },
     Planted {
@@ -47,6 +53,7 @@ pub const PLANTED: &[Planted] = &[
         what: "a follower answers linearizable reads from its own state, without asking the leader",
         caught_by: "linearizability, order by tokens",
         needs: "reads through followers that lag: partitions, slow or lossy links, slow syncs, pauses",
+        scenario: None,
         within: 20,
     },
     Planted {
@@ -54,6 +61,7 @@ pub const PLANTED: &[Planted] = &[
         what: "a leader answers linearizable reads without confirming its leadership with a quorum",
         caught_by: "linearizability, order by tokens",
         needs: "a leader that is cut off or paused while another is elected, and that clients can still reach",
+        scenario: None,
         within: 100,
     },
     Planted {
@@ -61,6 +69,7 @@ pub const PLANTED: &[Planted] = &[
         what: "a voter's answer confirms a leader even if the voter has voted in a later term",
         caught_by: "linearizability, order by tokens",
         needs: "a leader that is paused, or receives only answers, while another is elected, and that clients can still reach",
+        scenario: None,
         within: 1_500,
     },
     Planted {
@@ -68,6 +77,7 @@ pub const PLANTED: &[Planted] = &[
         what: "a new leader uses the commit index from before its election, although more may be committed",
         caught_by: "linearizability, order by tokens",
         needs: "reads from a new leader that had not yet learned of the last commit",
+        scenario: None,
         within: 1_500,
     },
     Planted {
@@ -75,6 +85,7 @@ pub const PLANTED: &[Planted] = &[
         what: "a quorum round also answers readers that arrived after it began",
         caught_by: "linearizability, order by tokens",
         needs: "a write that is acknowledged during a round, and a read of it on a lagging node",
+        scenario: None,
         within: 2_000,
     },
     Planted {
@@ -82,6 +93,7 @@ pub const PLANTED: &[Planted] = &[
         what: "a write does not invalidate the account or claim in memory",
         caught_by: "linearizability, order by tokens, exactly once (changes based on outdated reads)",
         needs: "a row that is read, changed and read again on one node",
+        scenario: None,
         within: 5,
     },
     Planted {
@@ -89,6 +101,7 @@ pub const PLANTED: &[Planted] = &[
         what: "a restarted leader continues without an election, and serves reads before it has reapplied its log",
         caught_by: "linearizability, durability (reads miss acknowledged writes), replicas",
         needs: "a power cut of the leader or of all nodes, a restart before an election timeout, and immediate reads",
+        scenario: None,
         within: 400,
     },
     Planted {
@@ -96,6 +109,7 @@ pub const PLANTED: &[Planted] = &[
         what: "a new leader's first entry deletes the request records",
         caught_by: "exactly once, linearizability",
         needs: "a change of leader between a request and its retry: retry storms, late duplicates",
+        scenario: None,
         within: 20,
     },
     Planted {
@@ -103,6 +117,7 @@ pub const PLANTED: &[Planted] = &[
         what: "a refusal is returned but not stored under its request id",
         caught_by: "exactly once (an effect after a refusal)",
         needs: "a refused request that is sent again after its obstacle is gone: freed identifiers, undeletions",
+        scenario: None,
         within: 50,
     },
     Planted {
@@ -110,6 +125,7 @@ pub const PLANTED: &[Planted] = &[
         what: "the applied log id is written in a separate batch after the data",
         caught_by: "replicas (an entry applied twice), exactly once",
         needs: "power cuts during writes, so that the data survives and the id does not",
+        scenario: None,
         within: 50,
     },
     Planted {
@@ -117,6 +133,7 @@ pub const PLANTED: &[Planted] = &[
         what: "a removed identifier keeps its claim",
         caught_by: "uniqueness (orphan claims), linearizability per identifier",
         needs: "identifiers that are removed, and requested for other accounts after the quarantine; no fault",
+        scenario: None,
         within: 10,
     },
     Planted {
@@ -124,6 +141,7 @@ pub const PLANTED: &[Planted] = &[
         what: "an account that changes or is purged keeps its index rows",
         caught_by: "search (rows that no account lists)",
         needs: "search indexes, and accounts that change; no fault",
+        scenario: None,
         within: 10,
     },
     Planted {
@@ -133,6 +151,7 @@ pub const PLANTED: &[Planted] = &[
         needs: "a cluster whose upgrade from the first release is unfinished, and concurrent creates with the same \
                 identifier or the same request, while the unlikely branch `write.latches-skipped` is taken; otherwise \
                 latches hide the bug",
+        scenario: None,
         within: 200,
     },
     Planted {
@@ -140,6 +159,7 @@ pub const PLANTED: &[Planted] = &[
         what: "a new leader's change log begins at its own first entry, and the entry before that is lost",
         caught_by: "durability and feed: the change log has a gap in an account's revisions",
         needs: "a change of leader during writes, and no trimming of the change log since",
+        scenario: None,
         within: 20,
     },
     Planted {
@@ -147,6 +167,7 @@ pub const PLANTED: &[Planted] = &[
         what: "a stream of changes that waits during an election continues after the entries applied since, not before them",
         caught_by: "feed (a change is missing)",
         needs: "an election, and writes right after it",
+        scenario: None,
         within: 50,
     },
     Planted {
@@ -154,6 +175,7 @@ pub const PLANTED: &[Planted] = &[
         what: "after the accounts of a snapshot, a stream continues with the last entry that they include, not after it",
         caught_by: "feed (a change that the snapshot included comes again)",
         needs: "a snapshot during writes; no fault",
+        scenario: None,
         within: 20,
     },
     Planted {
@@ -161,6 +183,7 @@ pub const PLANTED: &[Planted] = &[
         what: "`complete_time` is that of the whole change log, although the stream has read only a part of it",
         caught_by: "feed (a change from before `complete_time` comes later)",
         needs: "a consumer that is more than one message behind; no fault",
+        scenario: None,
         within: 10,
     },
     Planted {
@@ -168,6 +191,7 @@ pub const PLANTED: &[Planted] = &[
         what: "a batch is stored with the applied id of the batch before it",
         caught_by: "replicas",
         needs: "any restart during writes",
+        scenario: None,
         within: 10,
     },
     Planted {
@@ -175,6 +199,7 @@ pub const PLANTED: &[Planted] = &[
         what: "a failed sync is retried, and the second result is trusted",
         caught_by: "fail-stop, durability, quorum",
         needs: "failed syncs; for the loss itself, a later restart or power cut of that node",
+        scenario: None,
         within: 50,
     },
     Planted {
@@ -182,6 +207,7 @@ pub const PLANTED: &[Planted] = &[
         what: "the membership of an installed snapshot is not stored",
         caught_by: "replicas (memberships differ), liveness (a node waits for a cluster it does not know)",
         needs: "an absence long enough for a snapshot, and a restart of that node after it",
+        scenario: None,
         within: 300,
     },
     Planted {
@@ -189,6 +215,7 @@ pub const PLANTED: &[Planted] = &[
         what: "a read of a damaged row returns that there is no such row",
         caught_by: "fail-stop (the disk has reported damage, and the node continues)",
         needs: "a bit flipped in an account that is read or written again",
+        scenario: None,
         within: 300,
     },
     Planted {
@@ -196,6 +223,7 @@ pub const PLANTED: &[Planted] = &[
         what: "a node that must stop continues to serve until its process is ended",
         caught_by: "fail-stop (an answer after the disk's failure)",
         needs: "a failing disk, and stale reads",
+        scenario: None,
         within: 100,
     },
     Planted {
@@ -203,6 +231,7 @@ pub const PLANTED: &[Planted] = &[
         what: "each call leaks 256 KiB of memory",
         caught_by: "bounds (memory)",
         needs: "calls; no fault",
+        scenario: None,
         within: 5,
     },
     Planted {
@@ -210,6 +239,7 @@ pub const PLANTED: &[Planted] = &[
         what: "each call leaks a task that never ends",
         caught_by: "bounds (tasks)",
         needs: "calls; no fault",
+        scenario: None,
         within: 5,
     },
     Planted {
@@ -218,6 +248,7 @@ pub const PLANTED: &[Planted] = &[
         caught_by: "replicas, durability, uniqueness",
         needs: "a power cut during the install of a snapshot, at `install.cleared`, `install.partly-ingested` or \
                 `install.ingested`",
+        scenario: None,
         within: 300,
     },
     Planted {
@@ -225,6 +256,7 @@ pub const PLANTED: &[Planted] = &[
         what: "each replica expires request records by its own clock",
         caught_by: "replicas, exactly once",
         needs: "log time beyond the request window; clock offsets make it more likely",
+        scenario: None,
         within: 20,
     },
     Planted {
@@ -232,6 +264,7 @@ pub const PLANTED: &[Planted] = &[
         what: "a request id that is reused with different content returns the outcome of the first request",
         caught_by: "exactly once, linearizability (an acknowledged write that never becomes visible)",
         needs: "a request id that is reused with different content; no fault",
+        scenario: None,
         within: 50,
     },
     Planted {
@@ -239,6 +272,7 @@ pub const PLANTED: &[Planted] = &[
         what: "if the deadline passes after the proposal, the caller is told that nothing happened",
         caught_by: "exactly once, linearizability (an effect after a refusal)",
         needs: "short deadlines together with slow syncs, slow links or elections",
+        scenario: None,
         within: 200,
     },
     Planted {
@@ -246,6 +280,7 @@ pub const PLANTED: &[Planted] = &[
         what: "a look-up reads the claim during the barrier and the account after it, and does not compare them",
         caught_by: "linearizability per identifier, uniqueness (an answer that does not list the identifier)",
         needs: "identifiers that are moved and looked up at the same time, through lagging followers",
+        scenario: None,
         within: 50,
     },
     Planted {
@@ -253,6 +288,7 @@ pub const PLANTED: &[Planted] = &[
         what: "the leader still evaluates requests on rows that it proposed earlier, although their entries had no effect or belong to an earlier term",
         caught_by: "the guards that each replica checks (a panic)",
         needs: "an entry that fails or whose leader changes, and another change of the same records",
+        scenario: None,
         within: 20,
     },
     Planted {
@@ -260,6 +296,7 @@ pub const PLANTED: &[Planted] = &[
         what: "an entry of the sequencer takes effect although the state is not the one that it was evaluated on",
         caught_by: "the guards that each replica checks (a panic), durability, uniqueness, exactly once",
         needs: "two entries in progress, while the unlikely branch `sequencer.entry-refused` is taken",
+        scenario: None,
         within: 50,
     },
     Planted {
@@ -267,6 +304,7 @@ pub const PLANTED: &[Planted] = &[
         what: "the recorded outcome of an earlier call is returned before the entry with the record is committed",
         caught_by: "linearizability, order, exactly once",
         needs: "the same request several times at once",
+        scenario: None,
         within: 50,
     },
     Planted {
@@ -274,6 +312,7 @@ pub const PLANTED: &[Planted] = &[
         what: "a node refuses a caller by the rules that it has applied, without checking that they are the newest",
         caught_by: "clients (a caller cannot use a role that it has got)",
         needs: "a caller that gets a role, and then calls a follower that lags",
+        scenario: None,
         within: 150,
     },
     Planted {
@@ -281,6 +320,7 @@ pub const PLANTED: &[Planted] = &[
         what: "a secret that is stored again does not get the marks of its earlier use",
         caught_by: "logins (something that was used up is accepted)",
         needs: "a login, and the same secret written back or added again; no fault",
+        scenario: None,
         within: 20,
     },
     Planted {
@@ -288,6 +328,7 @@ pub const PLANTED: &[Planted] = &[
         what: "the time step of an authenticator app is accepted again",
         caught_by: "logins (something that was used up is accepted)",
         needs: "two logins with one time step; no fault",
+        scenario: None,
         within: 20,
     },
     Planted {
@@ -295,6 +336,7 @@ pub const PLANTED: &[Planted] = &[
         what: "redeeming a code ends no other code",
         caught_by: "logins (a code that had ended is redeemed)",
         needs: "two codes with one purpose, both redeemed; no fault",
+        scenario: None,
         within: 20,
     },
     Planted {
@@ -302,6 +344,7 @@ pub const PLANTED: &[Planted] = &[
         what: "a new password ends no code",
         caught_by: "logins (a code that had ended is redeemed)",
         needs: "a code that is redeemed after the password was changed; no fault",
+        scenario: None,
         within: 20,
     },
     Planted {
@@ -309,6 +352,7 @@ pub const PLANTED: &[Planted] = &[
         what: "a merge or a lockout keeps the earlier of two ends",
         caught_by: "logins (a restriction is shortened)",
         needs: "a merge of accounts with the same restriction, or a lockout of a restricted account; no fault",
+        scenario: None,
         within: 20,
     },
     Planted {
@@ -316,6 +360,7 @@ pub const PLANTED: &[Planted] = &[
         what: "a leader uses its wall clock although it has jumped since it was last compared with others",
         caught_by: "liveness (every request id is older than the window), uniqueness (quarantines end early)",
         needs: "a leader's clock that jumps ahead by more than the window",
+        scenario: None,
         within: 400,
     },
     Planted {
@@ -323,35 +368,40 @@ pub const PLANTED: &[Planted] = &[
         what: "a node that has started or skipped an entry uses its state, and leaves the check to the next regular comparison",
         caught_by: "linearizability, order, durability (reads miss acknowledged writes)",
         needs: "a follower with a wrong state, and reads on it before the next comparison",
-        within: 1_000,
+        scenario: Some("damaged-follower-while-a-voter-is-down"),
+        within: 20,
     },
     Planted {
         name: "suspect-serves",
         what: "a node that knows that its state differs admits calls",
         caught_by: "suspects",
         needs: "a wrong state while a voter is down, and stale reads",
-        within: 600,
+        scenario: Some("damaged-follower-while-a-voter-is-down"),
+        within: 20,
     },
     Planted {
         name: "suspect-stands-for-election",
         what: "a node that knows that its state differs asks for votes and gives them",
         caught_by: "suspects",
         needs: "a wrong state while a voter is down, and a restart of the leader",
-        within: 400,
+        scenario: Some("damaged-follower-while-a-voter-is-down"),
+        within: 20,
     },
     Planted {
         name: "suspicion-forgotten-at-restart",
         what: "a node does not read its stored disputes",
         caught_by: "suspects",
         needs: "a wrong state while a voter is down, and a restart of the damaged node",
-        within: 400,
+        scenario: Some("damaged-follower-while-a-voter-is-down"),
+        within: 20,
     },
     Planted {
         name: "snapshot-pings-impatient",
         what: "the connection of a snapshot ends as soon as the others if a ping is not answered",
         caught_by: "snapshots (the transfer begins again)",
         needs: "a pause of the network during a snapshot",
-        within: 600,
+        scenario: Some("snapshot-across-a-pause"),
+        within: 20,
     },
 ];
 

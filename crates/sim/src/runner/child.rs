@@ -22,13 +22,21 @@ pub enum What<'a> {
     Seed(u64),
     /// A stored configuration.
     Stored(&'a Path),
+    /// A stored configuration with another seed.
+    Varied(&'a Path, u64),
 }
 
-impl What<'_> {
+impl<'a> What<'a> {
+    /// The run of a seed: a variation of `scenario`, or else a drawn one.
+    pub fn of_seed(scenario: Option<&'a Path>, seed: u64) -> Self {
+        scenario.map_or(What::Seed(seed), |path| What::Varied(path, seed))
+    }
+
     /// The command that repeats the run.
     pub fn replay(&self, planted: Option<&str>) -> String {
         let mut replay = match self {
             What::Seed(seed) => format!("cargo xtask sim --seed {seed}"),
+            What::Varied(path, seed) => format!("{} --seed {seed}", What::Stored(path).replay(None)),
             What::Stored(path) => match super::regressions::name_of(path) {
                 Some(name) => format!("cargo xtask sim --scenario {name}"),
                 None => format!("cargo xtask sim --configuration {}", path.display()),
@@ -62,6 +70,10 @@ pub fn command(what: &What<'_>, how: &How<'_>) -> Result<Command, Failure> {
     match what {
         What::Seed(seed) => command.args(["--seed", &seed.to_string()]),
         What::Stored(path) => command.arg("--configuration").arg(path),
+        What::Varied(path, seed) => command
+            .arg("--configuration")
+            .arg(path)
+            .args(["--seed", &seed.to_string()]),
     };
     if let Some(bug) = how.planted {
         command.args(["--planted", bug]);
@@ -118,7 +130,7 @@ pub fn run(what: &What<'_>, how: &How<'_>) -> Result<Summary, Failure> {
         let last_messages: Vec<&str> = err.lines().rev().take(12).collect();
         let last_messages: Vec<&str> = last_messages.into_iter().rev().collect();
         let seed = match what {
-            What::Seed(seed) => *seed,
+            What::Seed(seed) | What::Varied(_, seed) => *seed,
             What::Stored(_) => 0,
         };
         Summary {

@@ -2,9 +2,14 @@
 
 use std::fmt::Write as _;
 
-use super::{Failure, child, swarm};
+use super::{Failure, child, regressions, swarm};
 use crate::planted::{PLANTED, Planted};
 use crate::summary::Summary;
+
+/// Number of bugs that [`pick`] chooses, and the most seeds that each may need. A rarer bug can
+/// take longer than all other checks together.
+const PICKED: usize = 3;
+const PICKED_WITHIN_MAX: u64 = 100;
 
 /// The result for one planted bug.
 #[derive(Debug, Clone)]
@@ -17,6 +22,17 @@ pub struct Catch {
     pub seeds: Option<u64>,
     /// The judges that noticed the bug in the first run that failed because of it.
     pub by: String,
+}
+
+/// The names of a few bugs that are caught soon. Different numbers choose different ones.
+pub fn pick(number: u64) -> Vec<String> {
+    let quick: Vec<_> = PLANTED
+        .iter()
+        .filter(|bug| bug.within <= PICKED_WITHIN_MAX)
+        .collect();
+    let first = (number % quick.len() as u64) as usize;
+    let picked = quick.iter().cycle().skip(first).take(PICKED);
+    picked.map(|bug| bug.name.to_owned()).collect()
 }
 
 /// Plants each bug in turn, or only those named, and runs seeds until one fails.
@@ -39,12 +55,14 @@ pub fn hunt(names: &[String], first: u64) -> Result<Vec<Catch>, Failure> {
 
 fn hunt_one(bug: &Planted, first: u64) -> Result<Catch, Failure> {
     let end = first.saturating_add(bug.within);
+    let scenario = bug.scenario.map(regressions::named);
     let mut from = first;
     let mut found = None;
     while found.is_none() && from < end {
         let swarm = swarm::run(&swarm::Plan {
             first: from,
             count: Some(end - from),
+            scenario: scenario.clone(),
             planted: Some(bug.name.to_owned()),
             stop_at_failure: true,
             progress: false,
@@ -53,7 +71,8 @@ fn hunt_one(bug: &Planted, first: u64) -> Result<Catch, Failure> {
         from = swarm.next;
         for run in swarm.failures {
             // A seed that also fails without the bug proves nothing.
-            let healthy = child::run(&child::What::Seed(run.seed), &child::How::default())?;
+            let what = child::What::of_seed(scenario.as_deref(), run.seed);
+            let healthy = child::run(&what, &child::How::default())?;
             if healthy.violations.is_empty() {
                 found = Some(run);
                 break;

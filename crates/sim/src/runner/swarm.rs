@@ -27,6 +27,8 @@ pub struct Plan {
     pub time: Option<Duration>,
     /// The number of concurrent runs.
     pub jobs: usize,
+    /// The stored run that the seeds vary. `None`: each seed draws its own configuration.
+    pub scenario: Option<PathBuf>,
     /// A bug to plant in each run.
     pub planted: Option<String>,
     /// The directory for reports of failed runs.
@@ -45,6 +47,7 @@ impl Default for Plan {
             count: None,
             time: None,
             jobs: std::thread::available_parallelism().map_or(1, usize::from),
+            scenario: None,
             planted: None,
             reports: None,
             stop_at_failure: false,
@@ -162,7 +165,7 @@ fn work(plan: &Plan, next: &AtomicU64, began: Instant, shared: &Mutex<Shared>) {
             planted: plan.planted.as_deref(),
             reports: plan.reports.as_deref(),
         };
-        let result = child::run(&child::What::Seed(seed), &how);
+        let result = child::run(&child::What::of_seed(plan.scenario.as_deref(), seed), &how);
         let mut shared = lock(shared);
         shared.running.remove(&seed);
         shared.swarm.done.insert(seed);
