@@ -7,6 +7,8 @@
 //! without Python or user namespaces, writes the reason to the file named by `HOLDFAST_TEST_SKIPS`.
 //! It is then listed and counted as skipped rather than passed.
 
+mod background;
+mod circles;
 mod columns;
 mod links;
 mod modules;
@@ -22,11 +24,15 @@ use std::sync::mpsc;
 use std::time::{Duration, Instant};
 
 use crate::{Failure, pages, prerequisites, sim, workspace};
+use background::Background;
 use tally::Tally;
 
 /// The steps in order, each with its name on the command line and a description.
 const STEPS: [(&str, &str); 12] = [
-    ("fmt", "formatting, and files that are never compiled"),
+    (
+        "fmt",
+        "formatting, files that are never compiled, and circles of imports",
+    ),
     ("pages", "links between pages, and pages made from the code"),
     ("clippy", "lints, warnings denied"),
     ("deny", "licences, bans, sources"),
@@ -55,8 +61,10 @@ const SIMULATED_PACKAGES: [&str; 3] = ["holdfast-sim", "holdfast-rpc", "holdfast
 /// features.
 const STORIES: [&str; 3] = ["--workspace", "--test", "stories"];
 
-/// How long to run simulations with new seeds.
-const FRESH_SEEDS: Duration = Duration::from_secs(6 * 60);
+/// The steps that run in the background if none is named. They begin with this step, once the
+/// quick checks have passed.
+const IN_THE_BACKGROUND: [&str; 2] = ["sim", "seeds"];
+const BACKGROUND_BEGINS: &str = "unit";
 
 /// The result of a step.
 enum StepEnd {
@@ -75,52 +83,81 @@ pub(crate) fn run(args: &[String]) -> Result<(), Failure> {
         ));
     }
     prerequisites::ensure()?;
-    let skips = workspace::target_dir()?.join("holdfast-test-skips.txt");
-    if let Some(parent) = skips.parent() {
-        fs::create_dir_all(parent).map_err(|why| format!("cannot create {}: {why}", parent.display()))?;
-    }
+    let target = workspace::target_dir()?;
+    fs::create_dir_all(&target).map_err(|why| format!("cannot create {}: {why}", target.display()))?;
+    let skips = target.join(format!("holdfast-test-skips-{}.txt", std::process::id()));
     fs::write(&skips, "").map_err(|why| format!("cannot write {}: {why}", skips.display()))?;
 
     let began = Instant::now();
-    let mut tally = Tally::default();
-    let mut timings = Vec::new();
-    let mut failure = None;
+    let mut results = Results::default();
+    let mut background = None;
     for (name, what) in STEPS.into_iter().filter(|(name, _)| is_wanted(name, args)) {
+        if args.is_empty() && name == BACKGROUND_BEGINS {
+            background = Some(Background::start(&IN_THE_BACKGROUND)?);
+        }
+        results.run(name, what, |tally| step(name, &skips, tally))?;
+        if results.failure.is_some() {
+            background = None;
+            break;
+        }
+    }
+    if let Some(background) = background {
+        results.run("background", "the rest of its steps, and their output", |tally| {
+            Ok(match background.finish(tally)? {
+                true => StepEnd::Passed,
+                false => StepEnd::Failed("one of its steps failed".to_owned()),
+            })
+        })?;
+    }
+    close(&skips, results.tally, &results.timings, began.elapsed());
+    results.failure.map_or(Ok(()), Err)
+}
+
+/// The results of the steps so far.
+#[derive(Default)]
+struct Results {
+    tally: Tally,
+    /// The name of each step, how long it took, and how it ended.
+    timings: Vec<(&'static str, Duration, String)>,
+    failure: Option<Failure>,
+}
+
+impl Results {
+    /// Runs a step, and adds its result.
+    fn run(
+        &mut self,
+        name: &'static str,
+        what: &str,
+        step: impl FnOnce(&mut Tally) -> Result<StepEnd, Failure>,
+    ) -> Result<(), Failure> {
         println!("\n==> {name}: {what}");
-        let step_began = Instant::now();
-        let failed_before = tally.failed;
-        let end = step(name, &skips, &mut tally)?;
-        let took = step_began.elapsed();
-        let word = match end {
+        let (began, failed_before) = (Instant::now(), self.tally.failed);
+        let word = match step(&mut self.tally)? {
             StepEnd::Passed => "ok".to_owned(),
             StepEnd::Skipped(why) => {
                 println!("skipped: {why}");
-                tally.skipped += 1;
+                self.tally.skipped += 1;
                 format!("skipped: {why}")
             }
             StepEnd::Failed(why) => {
                 // If the step counted no failed test, it runs none or ended early. Then count the
                 // step itself.
-                if tally.failed == failed_before {
-                    tally.failed += 1;
+                if self.tally.failed == failed_before {
+                    self.tally.failed += 1;
                 }
-                failure = Some(format!("{name}: {why}"));
+                self.failure = Some(format!("{name}: {why}"));
                 "FAILED".to_owned()
             }
         };
-        timings.push((name, took, word));
-        if failure.is_some() {
-            break;
-        }
+        self.timings.push((name, began.elapsed(), word));
+        Ok(())
     }
-    close(&skips, tally, &timings, began.elapsed());
-    failure.map_or(Ok(()), Err)
 }
 
-/// Whether to run this step. `args` are the steps on the command line.
+/// Whether this process runs this step. `args` are the steps on the command line.
 fn is_wanted(name: &str, args: &[String]) -> bool {
     if args.is_empty() {
-        !ONLY_BY_NAME.contains(&name)
+        !ONLY_BY_NAME.contains(&name) && !IN_THE_BACKGROUND.contains(&name)
     } else {
         args.iter().any(|arg| arg == name)
     }
@@ -139,16 +176,17 @@ fn close(skips: &Path, mut tally: Tally, timings: &[(&str, Duration, String)], t
         tally.passed = tally.passed.saturating_sub(1);
         tally.skipped += 1;
     }
-    println!(
-        "{} passed, {} failed, {} skipped",
-        tally.passed, tally.failed, tally.skipped
-    );
+    let _ = fs::remove_file(skips);
+    println!("{tally}");
 }
 
 fn step(name: &str, skips: &Path, tally: &mut Tally) -> Result<StepEnd, Failure> {
     let mut command = match name {
         "fmt" => {
-            if let Err(why) = columns::check().and_then(|()| modules::check()) {
+            if let Err(why) = columns::check()
+                .and_then(|()| modules::check())
+                .and_then(|()| circles::check())
+            {
                 return Ok(StepEnd::Failed(why));
             }
             cargo(&["fmt", "--all", "--check"])
@@ -174,7 +212,7 @@ fn step(name: &str, skips: &Path, tally: &mut Tally) -> Result<StepEnd, Failure>
         "doc-tests" => cargo(&["test", "--workspace", "--doc"]),
         "sim" => simulated_tests()?,
         "seeds" => {
-            return Ok(match sim::continuous_integration(FRESH_SEEDS) {
+            return Ok(match sim::continuous_integration() {
                 Ok(parts) => {
                     tally.passed += parts;
                     StepEnd::Passed

@@ -1,5 +1,7 @@
 //! Adds up the results in the closing lines of test runners.
 
+use std::fmt;
+
 /// Number of tests by result.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(crate) struct Tally {
@@ -8,7 +10,35 @@ pub(crate) struct Tally {
     pub(crate) skipped: u64,
 }
 
+/// The last line of `cargo xtask test`.
+impl fmt::Display for Tally {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(
+            f,
+            "{} passed, {} failed, {} skipped",
+            self.passed, self.failed, self.skipped
+        )
+    }
+}
+
 impl Tally {
+    /// Reads what [`fmt::Display`] writes. `None`: it is another line.
+    pub(crate) fn of_last_line(line: &str) -> Option<Self> {
+        let (passed, rest) = line.split_once(" passed, ")?;
+        let (failed, skipped) = rest.strip_suffix(" skipped")?.split_once(" failed, ")?;
+        Some(Tally {
+            passed: passed.parse().ok()?,
+            failed: failed.parse().ok()?,
+            skipped: skipped.parse().ok()?,
+        })
+    }
+
+    pub(crate) fn add(&mut self, other: &Tally) {
+        self.passed += other.passed;
+        self.failed += other.failed;
+        self.skipped += other.skipped;
+    }
+
     /// Adds `line` if it is a closing line of `cargo test` or nextest.
     ///
     /// ```text
@@ -69,6 +99,18 @@ mod tests {
             tally.read(line);
         }
         (tally.passed, tally.failed, tally.skipped)
+    }
+
+    #[test]
+    fn the_last_line_is_read_back_and_no_other() {
+        let tally = Tally {
+            passed: 12,
+            failed: 1,
+            skipped: 3,
+        };
+        assert_eq!(Tally::of_last_line(&tally.to_string()), Some(tally));
+        let runner = "     Summary [   0.713s] 41 tests run: 38 passed, 1 failed, 2 skipped";
+        assert_eq!(Tally::of_last_line(runner), None);
     }
 
     #[test]
