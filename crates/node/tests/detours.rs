@@ -258,7 +258,7 @@ async fn the_history_has_the_caller_and_loses_the_reason_with_the_survivor() {
     );
     assert_eq!(merged.context.unwrap().reason, "Bob Lee called");
     let refused = world.purge("bob").await.unwrap_err();
-    assert!(refused.message().contains("purge that one"), "{refused:?}");
+    assert!(refused.message().contains("purge that account"), "{refused:?}");
     world.purge("ann").await.unwrap();
     assert_eq!(world.last_change("bob").await.context.unwrap().reason, "");
 }

@@ -433,7 +433,7 @@ fn forbidden(operation: &Operation, state: AccountState) -> String {
             return "the grace period is over, so this deletion can no longer be undone".to_owned();
         }
         (Operation::Lifecycle(Lifecycle::PurgeNow { .. }), AccountState::Merged) => {
-            "; its data is with the account in `merged_into`: purge that one, or undo the merge first"
+            "; its data is with the account in `merged_into`: purge that account, or undo the merge first"
         }
         (_, AccountState::Merged) => "; use the account in `merged_into`, or undo the merge first",
         (_, AccountState::PendingDeletion) => "; undo the deletion first, while its grace period lasts",
