@@ -11,7 +11,7 @@ const NOT_HERE: &[(&str, &str, &str)] = &[
     (
         "barrier.index-never-committed",
         "a leader must give a follower's reader the index of an uncommitted entry, and fail before any other node has that entry; one run in thousands",
-        "crates/consensus/src/barrier.rs: an_index_that_is_never_committed_is_not_waited_for",
+        "crates/consensus/src/reads/barrier.rs: an_index_that_is_never_committed_is_not_waited_for",
     ),
     (
         "write.request-expired-at-apply",
@@ -40,7 +40,7 @@ const NOT_HERE: &[(&str, &str, &str)] = &[
     (
         "peer.wiped-refused",
         "a node that lost its directory sends nothing before it is told to stop; this check is for swapped directories",
-        "crates/consensus/src/identity.rs: a_directory_is_remembered_over_restarts_and_another_is_refused",
+        "crates/consensus/src/disk/identity.rs: a_directory_is_remembered_over_restarts_and_another_is_refused",
     ),
     (
         "account.purge-not-due-any-more",
@@ -50,12 +50,12 @@ const NOT_HERE: &[(&str, &str, &str)] = &[
     (
         "log.failed-elsewhere-during-sync",
         "something else must fail during a successful sync; one run in thousands",
-        "crates/consensus/src/log_store.rs: nothing_is_reported_after_a_failure_elsewhere",
+        "crates/consensus/src/log/store.rs: nothing_is_reported_after_a_failure_elsewhere",
     ),
     (
         "apply.silent-after-failure",
         "the node must fail between the sync of the log and the apply; one run in thousands",
-        "crates/consensus/src/apply.rs: nothing_is_applied_after_a_failure",
+        "crates/consensus/src/apply/mod.rs: nothing_is_applied_after_a_failure",
     ),
     (
         "engine.closed-after-failure",
@@ -65,13 +65,13 @@ const NOT_HERE: &[(&str, &str, &str)] = &[
     (
         "log.purged-before-it-was-sent",
         "a stream ends with its replies, before the log that it reads is purged; this is a second check behind that",
-        "crates/consensus/src/log_store.rs: entries_can_be_read_while_the_disk_hangs_and_never_once_truncated",
+        "crates/consensus/src/log/store.rs: entries_can_be_read_while_the_disk_hangs_and_never_once_truncated",
     ),
     (
         "network.replies-not-read",
         "the connection must ask for another request between the end of the replies and the end of the stream; here both \
          happen in one step of the scheduler",
-        "crates/consensus/src/network.rs: a_stream_ends_when_its_replies_are_not_read",
+        "crates/consensus/src/network/mod.rs: a_stream_ends_when_its_replies_are_not_read",
     ),
     (
         "peer.unknown-without-data",
@@ -102,7 +102,7 @@ const NOT_HERE: &[(&str, &str, &str)] = &[
     (
         "log.no-room-for-a-receiver",
         "a disk must be nearly full while another member installs a snapshot",
-        "crates/consensus/src/maintenance.rs: the_log_behind_a_snapshot_is_kept_for_its_receiver",
+        "crates/consensus/src/group/maintenance.rs: the_log_behind_a_snapshot_is_kept_for_its_receiver",
     ),
     (
         "snapshot.install-rests",
