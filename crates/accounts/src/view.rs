@@ -56,30 +56,6 @@ pub trait View {
         self.get::<kind::Claim>(identifier)
     }
 
-    /// The former name of [`View::get`] for this kind.
-    fn credentials(
-        &self,
-        account: &AccountId,
-    ) -> Result<Option<Versioned<Vec<holdfast_types::Credential>>>, Self::Error> {
-        self.get::<kind::Credentials>(account)
-    }
-
-    /// The former name of [`View::get`] for this kind.
-    fn activity(
-        &self,
-        account: &AccountId,
-    ) -> Result<Option<Versioned<holdfast_types::LoginActivity>>, Self::Error> {
-        self.get::<kind::Activity>(account)
-    }
-
-    /// The former name of [`View::get`] for this kind.
-    fn verification_codes(
-        &self,
-        account: &AccountId,
-    ) -> Result<Option<Versioned<Vec<holdfast_types::VerificationCode>>>, Self::Error> {
-        self.get::<kind::VerificationCodes>(account)
-    }
-
     /// The feature level of the state. A plan has no rows that need a higher one.
     fn feature_level(&self) -> u32 {
         SAFEGUARDS_LEVEL

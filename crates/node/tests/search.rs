@@ -204,7 +204,7 @@ async fn another_leader_completes_an_index() {
 fn rows(cluster: &Cluster, node: u64) -> usize {
     let all = Bound::Unbounded;
     let view = cluster.nodes[&node].group().view();
-    view.scan(Family::Txn, all, all, Direction::Forward).count()
+    view.scan(Family::Search, all, all, Direction::Forward).count()
 }
 
 #[tokio::test(start_paused = true)]

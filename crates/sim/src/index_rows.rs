@@ -38,7 +38,7 @@ pub(crate) fn check(view: &dyn View) -> Result<Vec<String>, EngineError> {
     }
     let all = Bound::Unbounded;
     let stored: BTreeSet<Bytes> = view
-        .scan(Family::Txn, all, all, Direction::Forward)
+        .scan(Family::Search, all, all, Direction::Forward)
         .map(|row| Ok(row?.0))
         .collect::<Result<_, EngineError>>()?;
     let (lost, left) = (expected.difference(&stored), stored.difference(&expected));

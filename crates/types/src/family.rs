@@ -33,10 +33,6 @@ pub enum Family {
 }
 
 impl Family {
-    /// The former name of [`Family::Search`].
-    #[allow(non_upper_case_globals)]
-    pub const Txn: Family = Family::Search;
-
     /// Every family, in discriminant order.
     pub const ALL: [Family; 12] = [
         Family::Account,

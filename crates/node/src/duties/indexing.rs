@@ -40,7 +40,7 @@ async fn step(writer: &Writer, number: RealmNumber) -> Result<bool, Failure> {
     }
     // The view may have rows that are only proposed, which must not get into the cache of realms.
     let step = move |view: &dyn View| match schema::realm::read(view, number)? {
-        Some(realm) => Ok(schema::sweep::step(view, &realm)?.map(|step| step.mutation)),
+        Some(realm) => schema::sweep::step(view, &realm),
         None => Ok(None),
     };
     writer.sweep_step(step).await

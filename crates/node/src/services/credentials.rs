@@ -5,7 +5,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use holdfast_accounts::{self as accounts, LookedUp, View as _};
+use holdfast_accounts::{self as accounts, LookedUp, View as _, kind};
 use holdfast_storage::engine::{EngineError, View};
 use holdfast_storage::schema::{RowView, passkey_sweep};
 use holdfast_types::{Account, AccountId, AccountState, CredentialId};
@@ -109,9 +109,9 @@ async fn list(
     let realm = realms::by_name(shard, &fresh.view, &read.realm)?;
     let rows = RowView::new(fresh.view, realm.clone());
     let account = readable(shard, &rows, &read.account)?;
-    let credentials = rows.credentials(&account.id).map_err(unreadable)?;
+    let credentials = rows.get::<kind::Credentials>(&account.id).map_err(unreadable)?;
     let credentials = credentials.map(|row| row.value).unwrap_or_default();
-    let activity = rows.activity(&account.id).map_err(unreadable)?;
+    let activity = rows.get::<kind::Activity>(&account.id).map_err(unreadable)?;
     let activity = activity.map(|row| row.value).unwrap_or_default();
     Ok(v1::ListCredentialsResponse {
         credentials: credentials
@@ -193,12 +193,12 @@ async fn login_record(
         let mut credentials = match read.kinds.is_empty() {
             true => Vec::new(),
             false => {
-                let row = rows.credentials(&account.id).map_err(unreadable)?;
+                let row = rows.get::<kind::Credentials>(&account.id).map_err(unreadable)?;
                 row.map(|row| row.value).unwrap_or_default()
             }
         };
         credentials.retain(|credential| read.kinds.contains(&credential.value.kind()));
-        let activity = rows.activity(&account.id).map_err(unreadable)?;
+        let activity = rows.get::<kind::Activity>(&account.id).map_err(unreadable)?;
         let activity = activity.map(|row| row.value).unwrap_or_default();
         return Ok(v1::GetLoginRecordResponse {
             consistency_token: shard.token(realm.value.number, fresh.index),
@@ -237,7 +237,7 @@ fn credential(
     id: CredentialId,
 ) -> Result<Option<v1::Credential>, Failure> {
     let row = rows
-        .credentials(account)
+        .get::<kind::Credentials>(account)
         .map_err(|error| shard.stop_on_unreadable_row(&error))?;
     let mut credentials = row.map(|row| row.value).unwrap_or_default().into_iter();
     let found = credentials.find(|credential| credential.id == id);
@@ -311,7 +311,7 @@ impl Mutation for v1::RecordLoginRequest {
     ) -> Result<v1::RecordLoginResponse, Failure> {
         let (done, rows, index) = changed(calls, messages::record_login(self)?, call, permit).await?;
         let row = rows
-            .activity(&done.account.id)
+            .get::<kind::Activity>(&done.account.id)
             .map_err(|error| calls.shard.stop_on_unreadable_row(&error))?;
         let activity = row.map(|row| row.value).unwrap_or_default();
         Ok(v1::RecordLoginResponse {

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use holdfast_accounts::{self as accounts, IdentifierOperation, Operation, View as _};
+use holdfast_accounts::{self as accounts, IdentifierOperation, Operation, View as _, kind};
 use holdfast_storage::engine::EngineError;
 use holdfast_storage::schema::RowView;
 use holdfast_types::{FieldViolation, Rejection, RequestId, Secret};
@@ -135,7 +135,7 @@ impl Mutation for v1::CreateVerificationCodeRequest {
         let account = &done.account.id;
         let code = accounts::verification_code(&realm.value, &call.caller, account, &seed);
         let rows = RowView::new(view, realm.clone());
-        let codes = rows.verification_codes(account).map_err(unreadable)?;
+        let codes = rows.get::<kind::VerificationCodes>(account).map_err(unreadable)?;
         let codes = codes.map(|row| row.value).unwrap_or_default();
         let stored = codes.iter().find(|stored| accounts::is_code(stored, &code));
         Ok(v1::CreateVerificationCodeResponse {

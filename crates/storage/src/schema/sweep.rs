@@ -27,15 +27,6 @@ const ACCOUNTS_MAX: usize = 256;
 /// A step ends once its writes have this size, in bytes.
 const WRITES_BYTES: usize = 256 * 1024;
 
-/// A step of a sweep.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Step {
-    /// The mutation to propose.
-    pub mutation: Mutation,
-    /// The accounts that it guards.
-    pub accounts: Vec<AccountId>,
-}
-
 /// The key of a realm's sweep.
 pub fn key(realm: RealmNumber) -> Bytes {
     let mut key = BytesMut::with_capacity(9);
@@ -78,23 +69,20 @@ pub fn percent(view: &dyn View, realm: &Realm) -> Result<u32, EngineError> {
 }
 
 /// The next step of the realm's sweep. `None`: no sweep is due.
-pub fn step(view: &dyn View, realm: &Versioned<Realm>) -> Result<Option<Step>, EngineError> {
+pub fn step(view: &dyn View, realm: &Versioned<Realm>) -> Result<Option<Mutation>, EngineError> {
     if !realm.value.config.search.sweeping {
         return Ok(None);
     }
     let number = realm.value.number;
     let last = read(view, number)?;
-    let mut step = Step {
-        mutation: Mutation {
-            guards: vec![row::guard(
-                KIND,
-                key(number),
-                last.as_ref()
-                    .map_or(Expect::Absent, |last| Expect::Stamp(last.stamp)),
-            )],
-            ..Mutation::default()
-        },
-        accounts: Vec::new(),
+    let mut step = Mutation {
+        guards: vec![row::guard(
+            KIND,
+            key(number),
+            last.as_ref()
+                .map_or(Expect::Absent, |last| Expect::Stamp(last.stamp)),
+        )],
+        ..Mutation::default()
     };
     let mut visited = None;
     let mut size = 0;
@@ -109,25 +97,24 @@ pub fn step(view: &dyn View, realm: &Versioned<Realm>) -> Result<Option<Step>, E
         }
         // The index rows change only together with the account or in a sweep, so the guards of the
         // account and of the sweep protect them, too.
-        step.mutation.guards.push(row::guard(
+        step.guards.push(row::guard(
             RowKind::Account,
             account::key(&realm.value, id),
             Expect::Stamp(found.stamp),
         ));
-        step.accounts.push(id.clone());
         size += changes.writes.iter().map(size_of_write).sum::<usize>();
-        step.mutation.writes.extend(changes.writes);
+        step.writes.extend(changes.writes);
         if size >= WRITES_BYTES {
             break;
         }
     }
     match visited {
         Some(last) => {
-            step.mutation.guards.push(realm::guard(realm));
+            step.guards.push(realm::guard(realm));
             let visited = row::put(KIND, key(number), encode(&last));
-            step.mutation.writes.push(visited);
+            step.writes.push(visited);
         }
-        None => finish(&mut step.mutation, realm),
+        None => finish(&mut step, realm),
     }
     Ok(Some(step))
 }

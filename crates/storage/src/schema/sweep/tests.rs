@@ -88,13 +88,13 @@ impl Replica {
         assert!(self.apply(mutation));
     }
 
-    fn step(&self) -> Option<Step> {
+    fn step(&self) -> Option<Mutation> {
         step(&*self.view(), &self.realm()).unwrap()
     }
 
     fn sweep(&mut self) {
         while let Some(step) = self.step() {
-            assert!(self.apply(step.mutation));
+            assert!(self.apply(step));
         }
     }
 
@@ -144,6 +144,11 @@ fn purged(id: &str) -> Account {
     }
 }
 
+fn guarded_accounts(step: &Mutation) -> usize {
+    let guards = step.guards.iter();
+    guards.filter(|guard| guard.family == Family::Account).count()
+}
+
 #[test]
 fn golden_bytes() {
     assert_eq!(hex(&key(RealmNumber(7))), "000000007800000007");
@@ -175,19 +180,16 @@ fn an_index_is_built_while_accounts_change() {
     }
     replica.declare(&["display_name"]);
     let outdated = replica.step().unwrap();
-    assert_eq!(outdated.accounts.len(), 3);
+    assert_eq!(guarded_accounts(&outdated), 3);
     replica.store(&named("b", "Bob"));
     replica.store(&named("d", "Ann"));
-    assert!(
-        !replica.apply(outdated.mutation),
-        "it would bring back the old name"
-    );
+    assert!(!replica.apply(outdated), "it would bring back the old name");
 
     let next = replica.step().unwrap();
-    assert_eq!(next.accounts.len(), 2, "b and d have their rows already");
+    assert_eq!(guarded_accounts(&next), 2, "b and d have their rows already");
     let twin = next.clone();
-    assert!(replica.apply(next.mutation));
-    assert!(!replica.apply(twin.mutation), "another leader has made this step");
+    assert!(replica.apply(next));
+    assert!(!replica.apply(twin), "another leader has made this step");
     assert!(replica.realm().value.config.search.ready.is_empty());
     replica.sweep();
     assert_eq!(replica.realm().value.config.search.ready.len(), 1);
@@ -206,7 +208,7 @@ fn nothing_of_a_purged_account_remains() {
     replica.declare(&["display_name"]);
     let late = replica.step().unwrap();
     replica.store(&purged("b"));
-    assert!(!replica.apply(late.mutation));
+    assert!(!replica.apply(late));
     replica.sweep();
     assert_eq!(replica.rows(), 3, "two words and their list");
     replica.store(&purged("a"));
@@ -247,12 +249,12 @@ fn a_sweep_begins_again_when_the_indexes_change() {
     replica.declare(&["display_name"]);
     assert_eq!(replica.percent(), 0);
     let step = replica.step().unwrap();
-    assert_eq!(step.accounts.len(), ACCOUNTS_MAX);
-    assert!(replica.apply(step.mutation));
+    assert_eq!(guarded_accounts(&step), ACCOUNTS_MAX);
+    assert!(replica.apply(step));
     let done = replica.percent();
     assert!((80..100).contains(&done), "{done}");
     replica.declare(&["create_time"]);
-    assert_eq!(replica.step().unwrap().accounts.len(), ACCOUNTS_MAX);
+    assert_eq!(guarded_accounts(&replica.step().unwrap()), ACCOUNTS_MAX);
     replica.sweep();
     assert_eq!(replica.rows(), 2 * (ACCOUNTS_MAX + 10));
 }
