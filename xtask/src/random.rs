@@ -1,27 +1,25 @@
-//! A random number generator: SplitMix64 (Steele, Lea, Flood 2014). The same seed always gives the
-//! same accounts, on every machine.
+//! Random choices. The same seed always gives the same accounts, on every machine.
+
+// Included as a file: a dependency on `types` would compile that crate and its libraries once more,
+// before any task can start.
+#[allow(unreachable_pub)]
+#[path = "../../crates/types/src/split_mix.rs"]
+mod split_mix;
+
+use split_mix::SplitMix64;
 
 /// A sequence of numbers that depends only on its seed.
-pub(crate) struct Random(u64);
+pub(crate) struct Random(SplitMix64);
 
 impl Random {
     /// Starts the sequence of this seed.
     pub(crate) fn new(seed: u64) -> Self {
-        Self(seed)
-    }
-
-    /// The next 64 bits.
-    pub(crate) fn next(&mut self) -> u64 {
-        self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
-        let mut z = self.0;
-        z = (z ^ (z >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-        z = (z ^ (z >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-        z ^ (z >> 31)
+        Self(SplitMix64::new(seed))
     }
 
     /// A number in `0..bound`. For the small bounds used here, the bias is below one in 2^32.
     pub(crate) fn below(&mut self, bound: usize) -> usize {
-        (self.next() % bound as u64) as usize
+        self.0.below(bound as u64) as usize
     }
 
     /// A random element of `items`.

@@ -5,6 +5,8 @@
 //! neighbouring numbers are far apart in every index. Payloads are random bytes, because real
 //! payloads, such as encrypted data or photos, do not compress either.
 
+use holdfast_types::SplitMix64;
+
 /// The accounts of one seed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Population {
@@ -73,32 +75,20 @@ impl Population {
     /// A payload for account `number`. Each edition has other bytes. An account is created with
     /// edition 1, and updates choose an edition at random.
     pub fn payload(&self, number: u64, edition: u64) -> Vec<u8> {
-        let mut state = scatter(number ^ scatter(edition ^ (u64::from(self.seed) << 32)));
+        let mut bytes = SplitMix64::new(scatter(number ^ scatter(edition ^ (u64::from(self.seed) << 32))));
         let mut payload = Vec::with_capacity(self.payload_bytes + 8);
         while payload.len() < self.payload_bytes {
-            state = state.wrapping_add(GOLDEN);
-            payload.extend_from_slice(&finish(state).to_le_bytes());
+            payload.extend_from_slice(&bytes.next_u64().to_le_bytes());
         }
         payload.truncate(self.payload_bytes);
         payload
     }
 }
 
-/// The increment of SplitMix64 (Steele, Lea and Flood).
-const GOLDEN: u64 = 0x9e37_79b9_7f4a_7c15;
-
-/// The output function of SplitMix64. It is one-to-one.
-fn finish(state: u64) -> u64 {
-    let mut z = state;
-    z = (z ^ (z >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-    z = (z ^ (z >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-    z ^ (z >> 31)
-}
-
 /// Spreads neighbouring numbers over the whole range. The function is one-to-one, so no two
 /// accounts get the same id.
 fn scatter(number: u64) -> u64 {
-    finish(number.wrapping_add(GOLDEN))
+    SplitMix64::new(number).next_u64()
 }
 
 #[cfg(test)]

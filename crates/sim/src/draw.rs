@@ -3,7 +3,7 @@
 //! Any change here changes the meaning of every seed. Stored runs are not affected, because they
 //! keep their configuration.
 
-use holdfast_storage::choices::SplitMix64;
+use holdfast_types::SplitMix64;
 
 use crate::config::{Configuration, Disk, Network};
 use crate::{faults, workload};

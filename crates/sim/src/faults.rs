@@ -22,8 +22,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use holdfast_storage::choices::SplitMix64;
-use holdfast_types::NodeId;
+use holdfast_types::{NodeId, SplitMix64};
 use tokio::time::sleep;
 
 use crate::cluster::Cluster;

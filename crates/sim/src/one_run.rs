@@ -20,7 +20,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use holdfast_storage::choices::SplitMix64;
+use holdfast_types::SplitMix64;
 use madsim::runtime::{Handle, Runtime};
 use tokio::time::sleep;
 use tracing::Level;

@@ -12,10 +12,6 @@
 //! This crate awaits only engines, and does not depend on RocksDB, openraft or a file system.
 #![forbid(unsafe_code)]
 
-/// The former path of [`holdfast_types::SplitMix64`].
-pub mod choices {
-    pub use holdfast_types::SplitMix64;
-}
 pub mod command;
 #[cfg(any(test, feature = "testing"))]
 pub mod contract;

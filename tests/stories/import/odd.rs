@@ -4,22 +4,19 @@
 use std::collections::BTreeMap;
 
 use holdfast_client::v1;
+use holdfast_types::SplitMix64;
 use v1::attribute::Value;
 
-/// A random number generator: SplitMix64 (Steele, Lea and Flood, 2014).
-pub(super) struct Dice(pub(super) u64);
+/// Random choices that depend only on a seed.
+pub(super) struct Dice(SplitMix64);
 
 impl Dice {
-    fn draw(&mut self) -> u64 {
-        self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
-        let mut mixed = self.0;
-        mixed = (mixed ^ (mixed >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-        mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-        mixed ^ (mixed >> 31)
+    pub(super) fn new(seed: u64) -> Self {
+        Self(SplitMix64::new(seed))
     }
 
     fn below(&mut self, limit: u64) -> u64 {
-        self.draw() % limit
+        self.0.below(limit)
     }
 
     fn one_of<T: Clone>(&mut self, values: &[T]) -> T {
@@ -65,8 +62,8 @@ impl Dice {
                 97.03530008941863,
                 9_007_199_254_740_993.0,
             ]),
-            1 => (self.draw() as f64 / u64::MAX as f64) * 360.0 - 180.0,
-            _ => Some(f64::from_bits(self.draw()))
+            1 => (self.0.next_u64() as f64 / u64::MAX as f64) * 360.0 - 180.0,
+            _ => Some(f64::from_bits(self.0.next_u64()))
                 .filter(|number| number.is_finite())
                 .unwrap_or(0.5),
         }
@@ -75,7 +72,7 @@ impl Dice {
     fn whole(&mut self) -> i64 {
         match self.below(2) {
             0 => self.one_of(&[i64::MIN, i64::MAX, 0, -1, (1 << 53) + 1, -(1 << 53) - 1]),
-            _ => self.draw() as i64,
+            _ => self.0.next_u64() as i64,
         }
     }
 
@@ -102,7 +99,7 @@ impl Dice {
             4 => Value::TimestampValue(self.instant()),
             5 => Value::BytesValue(
                 (0..self.below(20))
-                    .map(|_| self.draw() as u8)
+                    .map(|_| self.0.next_u64() as u8)
                     .collect::<Vec<u8>>()
                     .into(),
             ),

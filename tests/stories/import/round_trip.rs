@@ -65,7 +65,7 @@ fn comparable(account: &v1::Account, with_times: bool) -> String {
 async fn odd_accounts_are_unchanged_after_export_and_import() {
     let origin = Cluster::single().await;
     let client = origin.client();
-    let mut dice = odd::Dice(20_261_218);
+    let mut dice = odd::Dice::new(20_261_218);
     let items: Vec<v1::ImportItem> = (1..=1_000)
         .map(|index| v1::ImportItem {
             index,

@@ -2,10 +2,9 @@
 
 use std::time::Duration;
 
-use holdfast_storage::choices::SplitMix64;
 use holdfast_storage::engine::Stall;
 use holdfast_storage::faulty::Faults;
-use holdfast_types::{Family, NodeId};
+use holdfast_types::{Family, NodeId, SplitMix64};
 use tokio::time::{Instant, sleep, sleep_until};
 
 use super::{Run, network, operators};

@@ -6,7 +6,7 @@
 
 use std::collections::BTreeSet;
 
-use holdfast_storage::choices::SplitMix64;
+use holdfast_types::SplitMix64;
 
 use crate::config::{Ending, Fault, FoundingCrash, Misnamed, Node, Part, Scheduled, Target};
 

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
-use holdfast_storage::choices::SplitMix64;
+use holdfast_types::SplitMix64;
 use madsim::task::NodeId as Place;
 use tokio::time::{Instant, sleep};
 use tonic::network;

@@ -70,7 +70,7 @@ impl Model for Register {
 /// A history of a register. Its calls take effect at random moments, and then some answers are
 /// replaced by others that may be wrong.
 fn random_history(seed: u64) -> Vec<Timed<Op>> {
-    let mut random = Random(seed);
+    let mut random = Random::new(seed);
     let mut clients = [0_u64; 3];
     let mut moments: Vec<(u64, Timed<Op>)> = Vec::new();
     for id in 1..=1 + random.below(9) {

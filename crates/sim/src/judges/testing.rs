@@ -1,5 +1,6 @@
 //! Helpers for writing the small histories in the judges' tests.
 
+use holdfast_types::SplitMix64;
 use proptest::test_runner::Config as ProptestConfig;
 
 use crate::history::*;
@@ -162,21 +163,17 @@ impl History {
     }
 }
 
-/// A random number generator: SplitMix64 by Steele, Lea & Flood.
-pub(crate) struct Random(pub(crate) u64);
+/// Random choices that depend only on a seed.
+pub(crate) struct Random(SplitMix64);
 
 impl Random {
-    pub(crate) fn next(&mut self) -> u64 {
-        self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
-        let mut z = self.0;
-        z = (z ^ (z >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-        z = (z ^ (z >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-        z ^ (z >> 31)
+    pub(crate) fn new(seed: u64) -> Self {
+        Self(SplitMix64::new(seed))
     }
 
     /// A number below `limit`.
     pub(crate) fn below(&mut self, limit: u64) -> u64 {
-        self.next() % limit
+        self.0.below(limit)
     }
 
     pub(crate) fn chance(&mut self, percent: u64) -> bool {

@@ -1,6 +1,6 @@
 //! Random choices from one stream of numbers.
 
-use holdfast_storage::choices::SplitMix64;
+use holdfast_types::SplitMix64;
 
 /// A stream of random choices. Each client has its own, so its choices never depend on the speed of
 /// others.

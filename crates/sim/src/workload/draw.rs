@@ -4,7 +4,7 @@
 
 use std::collections::BTreeMap;
 
-use holdfast_storage::choices::SplitMix64;
+use holdfast_types::SplitMix64;
 
 use crate::config::{Action, RealmRules, Workload};
 

@@ -18,7 +18,7 @@ pub(crate) fn random_run(seed: u64, calls: usize) -> Run {
 /// A run with this many calls by five clients, on a few accounts and identifiers. At the end, every
 /// account is read.
 pub(crate) fn run_with(bug: Option<Bug>, seed: u64, calls: usize) -> Run {
-    let mut random = Random(seed);
+    let mut random = Random::new(seed);
     let mut service = Service {
         bug,
         ..Service::default()
