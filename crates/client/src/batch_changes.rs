@@ -6,11 +6,12 @@
 //! again as a call of its own. It has the same request id, so it takes effect once.
 
 use std::collections::VecDeque;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use holdfast_api::BATCH_ITEMS_MAX;
 use holdfast_api::v1;
 use holdfast_api::v1::batched_change::Change;
+use parking_lot::{Mutex, MutexGuard};
 use prost::Message;
 use tokio::sync::oneshot;
 use tonic::Code;
@@ -224,8 +225,7 @@ impl Changes {
     }
 
     fn lock(&self) -> MutexGuard<'_, State> {
-        // No code panics while holding the lock.
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 }
 

@@ -14,10 +14,11 @@
 //! rules. If it refuses a batch, the names of the batch are read one by one.
 
 use std::collections::{BTreeMap, VecDeque};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use holdfast_api::v1;
 use holdfast_types::{AccountId, FieldViolation};
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::oneshot;
 use tonic::Code;
 
@@ -188,8 +189,7 @@ impl Reads {
     }
 
     fn lock(&self) -> MutexGuard<'_, State> {
-        // No code panics while holding the lock.
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 }
 

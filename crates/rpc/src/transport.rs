@@ -4,12 +4,13 @@
 use std::collections::BTreeMap;
 use std::fmt;
 use std::net::{IpAddr, SocketAddr};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures::FutureExt;
 use futures::future::{BoxFuture, Shared};
 use madsim::task::NodeId as Place;
+use parking_lot::Mutex;
 
 use crate::Status;
 use crate::codegen::StdError;
@@ -225,7 +226,7 @@ impl Channel {
     pub(crate) async fn connection(&self) -> Result<Arc<Held>, Status> {
         let here = madsim::plugin::node();
         let opening = {
-            let mut connections = self.connections.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut connections = self.connections.lock();
             match connections.get(&here) {
                 Some(opening) if may_serve(opening) => opening.clone(),
                 _ => {

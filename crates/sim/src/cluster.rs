@@ -9,7 +9,7 @@
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use holdfast_client::{Client, ClientConfig};
@@ -19,6 +19,7 @@ use holdfast_storage::faulty::{Faults, FaultyDisk};
 use holdfast_types::NodeId;
 use holdfast_wire::v1;
 use madsim::runtime::{Handle, NodeHandle as MachineHandle};
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::{Notify, mpsc};
 
 use crate::config::{Configuration, Disk, Fault, Misnamed};
@@ -398,5 +399,5 @@ fn outsider(handle: &Handle, name: &str, number: u8) -> MachineHandle {
 }
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+    mutex.lock()
 }

@@ -10,10 +10,10 @@
 //! [`FaultyDisk::witness`]: holdfast_storage::faulty::FaultyDisk::witness
 
 use std::collections::BTreeMap;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use holdfast_storage::engine::{EngineError, Seq};
+use parking_lot::{Mutex, MutexGuard};
 use tokio::time::Instant;
 use tonic::Code;
 use tonic::network::{Overheard, Said};
@@ -208,7 +208,7 @@ impl FailStop {
     }
 
     fn lock(&self) -> MutexGuard<'_, Inner> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 

@@ -19,10 +19,11 @@ mod process;
 mod stories;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use holdfast_types::{NodeId, SplitMix64};
+use parking_lot::{Mutex, MutexGuard};
 use tokio::time::sleep;
 
 use crate::cluster::Cluster;
@@ -164,7 +165,7 @@ pub fn heal_fully(cluster: &Arc<Cluster>) {
 
 impl Run {
     fn happened(&self) -> MutexGuard<'_, Happened> {
-        self.happened.lock().unwrap_or_else(PoisonError::into_inner)
+        self.happened.lock()
     }
 
     fn violation(&self, judge: &str, message: String) {

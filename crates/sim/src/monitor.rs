@@ -11,12 +11,13 @@
 mod stored;
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use holdfast_consensus::{GroupStatus, Role};
 use holdfast_storage::engine::View;
 use holdfast_types::Family;
+use parking_lot::{Mutex, MutexGuard};
 
 use self::stored::{EntryId, durably_applied, durably_purged, entries, holds_durably, vote_in};
 use crate::cluster::Cluster;
@@ -455,5 +456,5 @@ impl Seen {
 }
 
 fn lock(seen: &Mutex<Seen>) -> MutexGuard<'_, Seen> {
-    seen.lock().unwrap_or_else(PoisonError::into_inner)
+    seen.lock()
 }

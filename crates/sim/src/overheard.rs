@@ -3,8 +3,9 @@
 
 use std::collections::VecDeque;
 use std::fmt::Write as _;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
+use parking_lot::Mutex;
 use tonic::network::{self, Said};
 
 use crate::cluster::Cluster;
@@ -22,7 +23,7 @@ pub(crate) fn listen(cluster: &Arc<Cluster>, fail_stop: &Arc<FailStop>) {
     network::overhear(move |overheard| {
         fail_stop.heard(&cluster, &overheard);
         cluster.suspects().heard(&cluster, &overheard);
-        let mut latest = LATEST.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut latest = LATEST.lock();
         if latest.len() == KEPT_MAX {
             latest.pop_front();
         }
@@ -33,7 +34,7 @@ pub(crate) fn listen(cluster: &Arc<Cluster>, fail_stop: &Arc<FailStop>) {
 /// Removes and returns the messages kept, formatted like lines of the trace. Machines are named by
 /// the simulator's numbers.
 pub(crate) fn take() -> Vec<String> {
-    let Ok(mut latest) = LATEST.try_lock() else {
+    let Some(mut latest) = LATEST.try_lock() else {
         return vec!["the messages are lost, because the run panicked while it recorded one".to_owned()];
     };
     let lines = std::mem::take(&mut *latest).into_iter().map(|(at, overheard)| {

@@ -4,9 +4,9 @@
 //! suspect remains one, whatever happens to its process. Only damaged nodes are outvoted.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use parking_lot::{Mutex, MutexGuard};
 use tokio::time::Instant;
 use tonic::network::{Overheard, Said};
 
@@ -127,7 +127,7 @@ impl Suspects {
     }
 
     fn lock(&self) -> MutexGuard<'_, Inner> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 

@@ -2,8 +2,8 @@
 //! bytes.
 
 use std::fmt;
-use std::sync::{Mutex, TryLockError};
 
+use parking_lot::Mutex;
 use tracing::Level;
 use tracing_subscriber::fmt::format::Writer;
 use tracing_subscriber::fmt::time::FormatTime;
@@ -26,16 +26,15 @@ pub(crate) fn now_ms() -> u64 {
 /// Adds a line. `facts` are `key=value` pairs. They must not contain anything that differs between
 /// runs of the same seed.
 pub fn event(what: &str, facts: &str) {
-    let mut lines = LINES.lock().unwrap_or_else(std::sync::PoisonError::into_inner);
+    let mut lines = LINES.lock();
     lines.push(format!("{:>14} {what} {facts}", now()));
 }
 
 /// Removes and returns all lines so far. They are lost if the run panicked while it added a line.
 pub fn take() -> Vec<String> {
     match LINES.try_lock() {
-        Ok(mut lines) => std::mem::take(&mut lines),
-        Err(TryLockError::Poisoned(lines)) => std::mem::take(&mut lines.into_inner()),
-        Err(TryLockError::WouldBlock) => {
+        Some(mut lines) => std::mem::take(&mut lines),
+        None => {
             vec!["the trace is lost, because the run panicked while it added a line".to_owned()]
         }
     }
@@ -52,7 +51,7 @@ pub fn capture_logs(level: Level) {
     struct Sink;
     impl std::io::Write for Sink {
         fn write(&mut self, bytes: &[u8]) -> std::io::Result<usize> {
-            let mut lines = LINES.lock().unwrap_or_else(std::sync::PoisonError::into_inner);
+            let mut lines = LINES.lock();
             lines.push(String::from_utf8_lossy(bytes).trim_end().to_owned());
             Ok(bytes.len())
         }

@@ -18,8 +18,8 @@ mod source;
 mod survey;
 
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
-use std::sync::{Arc, Mutex, PoisonError};
 
 use clap::{Args, ValueEnum};
 use holdfast_client::{Client, ImportOptions, new_request_id, v1};
@@ -29,6 +29,7 @@ use holdfast_formats::providers::{ColumnMeanings, Origin};
 use holdfast_formats::read::Records;
 use holdfast_formats::text::{self, NamedEncoding};
 use holdfast_types::{RequestId, counted};
+use parking_lot::Mutex;
 
 use self::foreign::Foreign;
 use self::lines::Wanted;
@@ -347,7 +348,7 @@ async fn send(
     let open = move || {
         input.records(|mapping| {
             if let Some(report) = shown {
-                report.lock().unwrap_or_else(PoisonError::into_inner).say(mapping);
+                report.lock().say(mapping);
             }
         })
     };
@@ -363,12 +364,12 @@ async fn send(
     }
     let after = results::begin(&mut events, &report, &resume_after).await?;
     if after > 0 && !is_recorded && import.import_id.is_some() {
-        let report = report.lock().unwrap_or_else(PoisonError::into_inner);
+        let report = report.lock();
         report.doubt_input();
     }
     let received = results::receive(&mut events, &report).await;
     received.map_err(|failure| import.foreign.explain(failure))?;
-    let mut report = report.lock().unwrap_or_else(PoisonError::into_inner);
+    let mut report = report.lock();
     report.finish(global.output, import.import_id.is_some())
 }
 

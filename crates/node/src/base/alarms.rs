@@ -1,11 +1,10 @@
 //! Alarms: conditions that an operator should look at, and since when each is active. An alarm is
 //! logged when it is raised, and again every hour while it is active.
 
-use std::sync::{Mutex, PoisonError};
-
 use holdfast_types::{Millis, NodeId};
 use holdfast_wire::convert::time;
 use holdfast_wire::v1;
+use parking_lot::Mutex;
 
 /// How often an active alarm is logged again.
 const LOG_AGAIN_MS: u64 = 3_600_000;
@@ -41,7 +40,7 @@ impl Alarms {
     /// Replaces the active conditions with those found now. A condition that was already active
     /// keeps its start time. New conditions are logged, and those that last are logged again.
     pub(crate) fn update(&self, now: Millis, conditions: Vec<Condition>) {
-        let mut standing = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut standing = self.0.lock();
         let before = std::mem::take(&mut *standing);
         for ended in before
             .iter()
@@ -81,7 +80,7 @@ impl Alarms {
 
     /// The active alarms.
     pub(crate) fn standing(&self) -> Vec<v1::Alarm> {
-        let standing = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let standing = self.0.lock();
         standing
             .iter()
             .map(|standing| v1::Alarm {
@@ -134,7 +133,7 @@ mod tests {
         for minute in 0..=150 {
             let now = Millis(minute * 60_000);
             alarms.update(now, vec![condition(Some(2), "it does not answer")]);
-            if alarms.0.lock().unwrap()[0].logged == now {
+            if alarms.0.lock()[0].logged == now {
                 logged.push(minute);
             }
         }

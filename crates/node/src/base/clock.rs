@@ -15,11 +15,11 @@
 //! [`LEAP_MS_MAX`]: after a power cut, a machine's clock may be years ahead.
 
 use std::sync::atomic::{AtomicI64, Ordering};
-use std::sync::{Mutex, PoisonError};
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use holdfast_markers::{planted, reached};
 use holdfast_types::{Clock, Millis};
+use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use crate::base::metric_definitions::{CLOCK_OFFSET_MILLISECONDS, CLOCK_OFFSET_SECONDS};
@@ -71,7 +71,7 @@ impl ClockGuard {
         let near = |ahead: &&i64| ahead.abs() <= self.offset_ms_max;
         let agreeing = 1 + ahead_ms.iter().filter(near).count();
         if agreeing > voters / 2 {
-            *self.confirmed.lock().unwrap_or_else(PoisonError::into_inner) = Some(began);
+            *self.confirmed.lock() = Some(began);
         }
         let offset = match ahead_ms[..] {
             [] => return,
@@ -114,7 +114,7 @@ impl ClockGuard {
     }
 
     fn confirmation(&self) -> Option<(Millis, Instant)> {
-        *self.confirmed.lock().unwrap_or_else(PoisonError::into_inner)
+        *self.confirmed.lock()
     }
 
     /// How far this clock is ahead of the median of its peers' clocks, milliseconds. Negative: it

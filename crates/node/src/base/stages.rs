@@ -4,9 +4,10 @@
 //! until the next call counts for that stage. So the times add up to the whole, and a request that
 //! is given up shows where it waited.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use crate::base::trace::new_span_id;
@@ -184,7 +185,7 @@ impl Timeline {
 
     /// Begins another stage. If it becomes a span, returns the span's id.
     pub(crate) fn enter(&self, stage: Stage) -> Option<u64> {
-        let mut times = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut times = self.0.lock();
         let now = Instant::now();
         let (last, since) = (times.stage, times.since);
         times.spent[last as usize] += now.duration_since(since);
@@ -196,7 +197,7 @@ impl Timeline {
     /// Ends the last step and takes all steps. A task that still works for the request adds no
     /// more. `None`: the request is not exported.
     pub(crate) fn take_steps(&self) -> Option<Steps> {
-        let mut times = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut times = self.0.lock();
         let mut steps = times.steps.take()?;
         steps.end_current(Instant::now());
         Some(steps)
@@ -204,7 +205,7 @@ impl Timeline {
 
     /// The time in each stage until now, by discriminant.
     pub(crate) fn spent(&self) -> [Duration; Stage::ALL.len()] {
-        let times = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let times = self.0.lock();
         let mut spent = times.spent;
         spent[times.stage as usize] += times.since.elapsed();
         spent

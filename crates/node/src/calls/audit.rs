@@ -16,7 +16,7 @@ mod collected;
 mod storage;
 
 use std::collections::VecDeque;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use holdfast_api::methods::{self, Method};
@@ -27,6 +27,7 @@ use holdfast_wire::convert::check::Check;
 use holdfast_wire::internal::{AuditPart, AuditStep};
 use holdfast_wire::json;
 use holdfast_wire::status::{Problem, Reason, reason_name};
+use parking_lot::Mutex;
 use prost::Message;
 
 use self::collected::Collected;
@@ -260,11 +261,7 @@ fn audited_call(call: &Call, method: &str) -> AuditedCall {
 /// Adds entries, each for one call at this time.
 fn record(calls: &Calls, kind: AuditKind, call: AuditedCall, entries: impl IntoIterator<Item = AuditEntry>) {
     let time = calls.node.clock.now();
-    let mut collected = calls
-        .audit
-        .collected
-        .lock()
-        .unwrap_or_else(PoisonError::into_inner);
+    let mut collected = calls.audit.collected.lock();
     for entry in entries {
         let entry = AuditEntry {
             time,
@@ -336,11 +333,7 @@ impl Waiting {
     /// Takes the new records, logs them, and makes steps of them.
     fn put_together(&mut self, calls: &Calls) {
         let (parts, mut lost) = {
-            let mut collected = calls
-                .audit
-                .collected
-                .lock()
-                .unwrap_or_else(PoisonError::into_inner);
+            let mut collected = calls.audit.collected.lock();
             collected.take()
         };
         for part in parts {

@@ -6,12 +6,12 @@
 
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use holdfast_api::methods::{self, Method};
 use holdfast_wire::convert::time;
 use holdfast_wire::v1;
+use parking_lot::Mutex;
 use tokio::time::Instant;
 use tonic::Code;
 
@@ -80,7 +80,7 @@ impl Load {
             at: Instant::now(),
             methods: self.methods.iter().map(Counters::read).collect(),
         };
-        let mut copies = self.copies.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut copies = self.copies.lock();
         copies.push_back(copied);
         if copies.len() > SECONDS {
             copies.pop_front();
@@ -89,7 +89,7 @@ impl Load {
 
     /// The time since the oldest copy, and the methods that were called in it.
     pub(crate) fn recent(&self) -> (Duration, Vec<v1::MethodLoad>) {
-        let copies = self.copies.lock().unwrap_or_else(PoisonError::into_inner);
+        let copies = self.copies.lock();
         let Some(oldest) = copies.front() else {
             return (Duration::ZERO, Vec::new());
         };

@@ -6,7 +6,6 @@
 //! more line says how many requests are missing in the log.
 
 use std::collections::VecDeque;
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use holdfast_api::methods;
@@ -14,6 +13,7 @@ use holdfast_types::Millis;
 use holdfast_wire::convert::time;
 use holdfast_wire::status::code_name;
 use holdfast_wire::v1;
+use parking_lot::Mutex;
 use tonic::Code;
 
 use crate::base::stages::{Stage, Timeline};
@@ -70,7 +70,7 @@ impl SlowRequests {
         }
         let spent = timeline.spent();
         let logged = {
-            let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut state = self.state.lock();
             state.latest.truncate(KEPT - 1);
             state.latest.push_front(message(now(), request, &spent));
             state.in_this_second += 1;
@@ -85,7 +85,7 @@ impl SlowRequests {
     /// Begins another second, and logs how many requests were not logged in the last one.
     pub(crate) fn next_second(&self) {
         let ended = {
-            let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut state = self.state.lock();
             std::mem::take(&mut state.in_this_second)
         };
         if let Some(unlogged @ 1..) = ended.checked_sub(LINES_PER_SECOND) {
@@ -95,7 +95,7 @@ impl SlowRequests {
 
     /// The latest slow requests, newest first.
     pub(crate) fn latest(&self) -> Vec<v1::RequestTiming> {
-        let state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
+        let state = self.state.lock();
         state.latest.iter().cloned().collect()
     }
 }
@@ -182,7 +182,7 @@ mod tests {
             (50, 60, 11)
         );
         slow.next_second();
-        assert_eq!(slow.state.lock().unwrap().in_this_second, 0);
+        assert_eq!(slow.state.lock().in_this_second, 0);
     }
 
     #[test]

@@ -15,12 +15,13 @@ mod record;
 
 use std::collections::VecDeque;
 use std::io;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use holdfast_backup::{BackupError, Key, Place, time_text};
 use holdfast_types::Millis;
 use holdfast_wire::v1;
+use parking_lot::{Mutex, MutexGuard};
 
 pub(crate) use self::archiver::archive_log;
 pub(crate) use self::full::make_full_backups;
@@ -144,7 +145,7 @@ pub fn backup_warning(config: &Config) -> Option<String> {
 
 impl Archive {
     fn lock(&self) -> MutexGuard<'_, State> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 
     /// Notes how the last look at the archive ended. The log shows when trouble begins.

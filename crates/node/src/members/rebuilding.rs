@@ -11,13 +11,14 @@
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
-use std::sync::{Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::OnceLock;
 use std::time::Duration;
 
 use holdfast_consensus::{GroupStatus, MemberRole, MemberStatus};
 use holdfast_types::NodeId;
 use holdfast_wire::status::ErrorView;
 use holdfast_wire::v1;
+use parking_lot::{Mutex, MutexGuard};
 use tonic::Status;
 
 use crate::base::alarms::Condition;
@@ -79,7 +80,7 @@ impl Rebuilding {
 }
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+    mutex.lock()
 }
 
 /// Adds the former ids of this node, if it was rebuilt, to the refusal of a call for another node.

@@ -16,13 +16,13 @@
 //! it rehearse the entries that it lacks.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
 use holdfast_consensus::{Disputes, NotRehearsed, StateDigest};
 use holdfast_markers::reached;
 use holdfast_types::NodeId;
 use holdfast_wire::{internal, v1};
+use parking_lot::{Mutex, MutexGuard};
 
 use crate::base::alarms::Condition;
 use crate::members::Members;
@@ -54,7 +54,7 @@ struct Found {
 
 impl Differing {
     fn lock(&self) -> MutexGuard<'_, Found> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 

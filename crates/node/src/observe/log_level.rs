@@ -1,10 +1,9 @@
 //! Which lines the process logs. The program that runs the node has installed the log, and gives
 //! the node a function that changes its level.
 
-use std::sync::{Mutex, PoisonError};
-
 use holdfast_types::{FieldViolation, Rejection};
 use holdfast_wire::status::Reason;
+use parking_lot::Mutex;
 
 use crate::base::failure::Failure;
 
@@ -64,8 +63,8 @@ impl LogLevel {
         Ok(level)
     }
 
-    fn lock(&self) -> std::sync::MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    fn lock(&self) -> parking_lot::MutexGuard<'_, State> {
+        self.state.lock()
     }
 }
 

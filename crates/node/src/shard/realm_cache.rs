@@ -3,12 +3,13 @@
 
 use std::collections::BTreeMap;
 use std::sync::atomic::AtomicBool;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 
 use holdfast_accounts::Versioned;
 use holdfast_storage::engine::{EngineError, View};
 use holdfast_storage::schema;
 use holdfast_types::{Realm, RealmId, RealmNumber};
+use parking_lot::{Mutex, MutexGuard};
 
 /// The realms that this node has read.
 #[derive(Default)]
@@ -67,6 +68,6 @@ impl RealmCache {
     }
 
     fn lock(&self) -> MutexGuard<'_, BTreeMap<RealmNumber, LastRead>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }

@@ -1,12 +1,13 @@
 //! The rules about who may do what, as this node has applied them.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 
 use holdfast_accounts::Versioned;
 use holdfast_storage::engine::{EngineError, View};
 use holdfast_storage::schema;
 use holdfast_types::{AccessRules, Caller, Role};
 use holdfast_wire::status::{Problem, Reason};
+use parking_lot::{Mutex, MutexGuard};
 
 use crate::base::failure::Failure;
 use crate::shard::Shard;
@@ -45,7 +46,7 @@ impl AccessCache {
     }
 
     fn lock(&self) -> MutexGuard<'_, Option<LastRead>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 

@@ -22,13 +22,14 @@
 mod background;
 mod ports;
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use holdfast_consensus::{ConsensusConfig, FailStop, FatalSink, Group, LogWriter};
 use holdfast_markers::{crash_point, planted, reached};
 use holdfast_storage::engine::Engine;
 use holdfast_types::{Clock, NodeId};
+use parking_lot::Mutex;
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
@@ -242,11 +243,11 @@ impl NodeHandle {
 }
 
 fn take(tasks: &Mutex<Vec<JoinHandle<()>>>) -> Vec<JoinHandle<()>> {
-    std::mem::take(&mut *tasks.lock().unwrap_or_else(PoisonError::into_inner))
+    std::mem::take(&mut *tasks.lock())
 }
 
 fn put(tasks: &Mutex<Vec<JoinHandle<()>>>, more: Vec<JoinHandle<()>>) {
-    tasks.lock().unwrap_or_else(PoisonError::into_inner).extend(more);
+    tasks.lock().extend(more);
 }
 
 /// Waits at most `within` for the servers to end. Returns those that have not.

@@ -5,13 +5,14 @@
 //! answers pings. So the producer waits for space only for a limited time. The error that then ends
 //! the stream does not wait: if there is no space for it, it replaces the unread answers.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use futures::Stream;
 use futures::stream::poll_fn;
 use holdfast_wire::status::{OutcomeView, Problem, Reason};
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::mpsc;
 use tokio::sync::mpsc::error::TrySendError;
 use tonic::Status;
@@ -163,8 +164,7 @@ impl<T> Unread<T> {
 }
 
 fn lock<T>(unread: &Mutex<Unread<T>>) -> MutexGuard<'_, Unread<T>> {
-    // Nothing panics while it holds this lock, so the lock is never poisoned.
-    unread.lock().unwrap_or_else(PoisonError::into_inner)
+    unread.lock()
 }
 
 #[cfg(test)]

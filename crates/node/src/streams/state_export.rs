@@ -5,7 +5,7 @@
 //! compaction from removing old rows. So the node ends the stream if the caller pauses too long.
 
 use std::pin::Pin;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use futures::Stream;
@@ -18,6 +18,7 @@ use holdfast_wire::convert::time;
 use holdfast_wire::status::Reason;
 use holdfast_wire::v1;
 use holdfast_wire::v1::export_state_response::Payload;
+use parking_lot::{Mutex, MutexGuard};
 use tokio::time::Instant;
 use tonic::Status;
 use tracing::Instrument;
@@ -145,6 +146,6 @@ impl RunningBackups {
     }
 
     fn lock(&self) -> MutexGuard<'_, Vec<Weak<Instant>>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }

@@ -1,10 +1,11 @@
 //! The named consumers of changes that this node serves, for metrics and status.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use holdfast_types::Millis;
+use parking_lot::{Mutex, MutexGuard};
 
 use crate::base::metric_definitions::{WATCH_LAG_SECONDS, WATCH_STREAMS};
 
@@ -106,8 +107,7 @@ impl Watchers {
     }
 
     fn lock(&self) -> MutexGuard<'_, State> {
-        // Nothing panics while it holds this lock, so the lock is never poisoned.
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 

@@ -3,11 +3,11 @@
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use holdfast_types::{Millis, SerialNumber};
 use holdfast_wire::convert::time;
+use parking_lot::{Mutex, MutexGuard};
 
 use super::Presented;
 
@@ -96,7 +96,7 @@ impl Expiring {
     }
 
     fn lock(&self) -> MutexGuard<'_, BTreeMap<SerialNumber, Used>> {
-        self.used.lock().unwrap_or_else(PoisonError::into_inner)
+        self.used.lock()
     }
 }
 
@@ -107,7 +107,7 @@ pub(super) struct Logged(Mutex<BTreeMap<String, Instant>>);
 impl Logged {
     /// Whether this cause should be logged now.
     pub(super) fn is_new(&self, why: &str, now: Instant) -> bool {
-        let mut logged = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut logged = self.0.lock();
         logged.retain(|_, at| now < *at + LOG_INTERVAL);
         let is_new = !logged.contains_key(why) && logged.len() < REMEMBERED_MAX;
         if is_new {

@@ -1,7 +1,6 @@
 //! Calls to other nodes' peer ports, besides Raft's: forwarding and reports.
 
 use std::collections::BTreeMap;
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -9,6 +8,7 @@ use holdfast_types::{ClusterId, NodeId};
 use holdfast_wire::internal::ForwardHeader;
 use holdfast_wire::internal::forward_service_client::ForwardServiceClient;
 use holdfast_wire::status::{Problem, Reason};
+use parking_lot::Mutex;
 use tokio::time::Instant;
 use tonic::Status;
 use tonic::transport::Channel;
@@ -48,15 +48,12 @@ impl Peers {
     /// Opens new connections for the next calls, because this node's certificates have changed.
     /// Calls that have begun end on the old ones.
     pub(crate) fn reconnect(&self) {
-        self.channels
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .clear();
+        self.channels.lock().clear();
     }
 
     /// A client for the node at `address`.
     pub(crate) fn client(&self, address: &str) -> Result<ForwardServiceClient<Channel>, Failure> {
-        let mut channels = self.channels.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut channels = self.channels.lock();
         let channel = match channels.get(address) {
             Some(channel) => channel.clone(),
             None => {
@@ -110,10 +107,7 @@ impl Peers {
     fn stranger(&self, header: &ForwardHeader) -> Failure {
         let theirs = uuid::Uuid::from_slice(&header.cluster_id)
             .map_or_else(|_| "with an unreadable id".to_owned(), |id| id.to_string());
-        let mut logged = self
-            .stranger_logged
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner);
+        let mut logged = self.stranger_logged.lock();
         if logged.is_none_or(|logged| logged.elapsed() >= STRANGER_LOG_INTERVAL) {
             *logged = Some(Instant::now());
             tracing::warn!(

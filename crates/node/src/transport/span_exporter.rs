@@ -5,8 +5,8 @@
 //! further spans are dropped. They are counted, and the log says why.
 
 use std::fs;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use holdfast_wire::status::code_name;
@@ -15,6 +15,7 @@ use opentelemetry_proto::tonic::collector::trace::v1::{
     ExportTraceServiceRequest, ExportTraceServiceResponse,
 };
 use opentelemetry_proto::tonic::resource::v1::Resource;
+use parking_lot::Mutex;
 use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
@@ -90,7 +91,7 @@ impl SpanExporter {
 
     /// Puts the spans of a request into the queue, or drops them if it is full.
     pub(crate) fn send(&self, request: RequestSpans) {
-        let queue = self.queue.lock().unwrap_or_else(PoisonError::into_inner);
+        let queue = self.queue.lock();
         let Some(queue) = &*queue else { return };
         let spans = request.count();
         if queue.try_send(request).is_err() {
@@ -101,8 +102,8 @@ impl SpanExporter {
     /// Sends what is left in the queue, but takes no longer than `within`.
     pub(crate) async fn finish(&self, within: Duration) {
         // Without a sender, the task ends as soon as the queue is empty.
-        drop(self.queue.lock().unwrap_or_else(PoisonError::into_inner).take());
-        let task = self.task.lock().unwrap_or_else(PoisonError::into_inner).take();
+        drop(self.queue.lock().take());
+        let task = self.task.lock().take();
         let Some(mut task) = task else { return };
         if timeout(within, &mut task).await.is_err() {
             task.abort();

@@ -9,11 +9,12 @@ use std::collections::BTreeSet;
 use std::fs;
 use std::net::IpAddr;
 use std::path::Path;
-use std::sync::{Arc, Mutex, PoisonError, RwLock};
+use std::sync::Arc;
 use std::time::Instant;
 
 use holdfast_consensus::PeerTls;
 use holdfast_types::{Millis, SerialNumber};
+use parking_lot::{Mutex, RwLock};
 use rustls::client::WebPkiServerVerifier;
 use rustls::crypto::ring;
 use rustls::pki_types::{PrivateKeyDer, UnixTime};
@@ -207,11 +208,7 @@ impl Tls {
     }
 
     fn in_use(&self) -> Arc<Loaded> {
-        self.0
-            .in_use
-            .read()
-            .unwrap_or_else(PoisonError::into_inner)
-            .clone()
+        self.0.in_use.read().clone()
     }
 
     /// Reads the files again, and uses them for new connections if they have changed. Files may be
@@ -228,7 +225,7 @@ impl Tls {
                 Reread::Refused(why) => Some(why.clone()),
                 _ => None,
             };
-            *self.0.refused.lock().unwrap_or_else(PoisonError::into_inner) = refused;
+            *self.0.refused.lock() = refused;
         }
         result
     }
@@ -236,7 +233,7 @@ impl Tls {
     fn compare(&self, at_once: bool) -> Reread {
         let in_use = self.in_use();
         let found = Files::read(&self.0.section);
-        let mut seen = self.0.seen.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut seen = self.0.seen.lock();
         if found.as_ref().is_ok_and(|files| *files == in_use.files) {
             *seen = None;
             return Reread::Unchanged;
@@ -248,7 +245,7 @@ impl Tls {
         match found.and_then(|files| self.replacement(files, &in_use)) {
             Ok(loaded) => {
                 *seen = None;
-                *self.0.in_use.write().unwrap_or_else(PoisonError::into_inner) = Arc::new(loaded);
+                *self.0.in_use.write() = Arc::new(loaded);
                 Reread::Taken
             }
             Err(why) => Reread::Refused(why),
@@ -268,11 +265,7 @@ impl Tls {
 
     /// Why the files are not in use, if they have changed and cannot be used.
     pub(crate) fn refused(&self) -> Option<String> {
-        self.0
-            .refused
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .clone()
+        self.0.refused.lock().clone()
     }
 
     /// Why other nodes or clients will reject this node's certificate, one sentence per reason.

@@ -1,10 +1,11 @@
 //! What this node adds to the usual checks of a TLS handshake.
 
 use std::collections::BTreeSet;
-use std::sync::{Arc, PoisonError, RwLock};
+use std::sync::Arc;
 use std::time::Duration;
 
 use holdfast_types::{Millis, SerialNumber};
+use parking_lot::RwLock;
 use rustls::client::WebPkiServerVerifier;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
@@ -34,15 +35,12 @@ pub(super) struct Revoked(Arc<RwLock<BTreeSet<SerialNumber>>>);
 
 impl Revoked {
     pub(super) fn has(&self, serial: &SerialNumber) -> bool {
-        self.0
-            .read()
-            .unwrap_or_else(PoisonError::into_inner)
-            .contains(serial)
+        self.0.read().contains(serial)
     }
 
     /// Replaces them. Returns whether that is a change.
     pub(super) fn replace(&self, serials: BTreeSet<SerialNumber>) -> bool {
-        let mut revoked = self.0.write().unwrap_or_else(PoisonError::into_inner);
+        let mut revoked = self.0.write();
         let is_change = *revoked != serials;
         *revoked = serials;
         is_change

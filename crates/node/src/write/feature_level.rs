@@ -15,7 +15,6 @@
 //! not open the data. Only the very first release does not check that.
 
 use std::collections::BTreeMap;
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use holdfast_accounts::{
@@ -26,6 +25,7 @@ use holdfast_storage::schema;
 use holdfast_types::{CodePurpose, CredentialValue, NodeId, PasskeyDetails, RealmConfig};
 use holdfast_wire::internal::ReportReply;
 use holdfast_wire::status::{Problem, Reason};
+use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use crate::base::deadline::Deadline;
@@ -64,12 +64,12 @@ impl Reported {
             uptime: Duration::from_millis(report.uptime_ms),
             at: Instant::now(),
         };
-        let mut reports = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut reports = self.0.lock();
         reports.insert(node, report);
     }
 
     fn of(&self, node: NodeId) -> Option<Report> {
-        let reports = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let reports = self.0.lock();
         reports.get(&node).copied()
     }
 }

@@ -4,12 +4,13 @@
 //! many other changes first. So a single change is soon carried out, even while imports have
 //! thousands of items waiting.
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
 
 use holdfast_consensus::{Committed, ProposeError};
 use holdfast_machine::Mutation;
 use holdfast_metrics::handle;
+use parking_lot::Mutex;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::Instant;
 
@@ -115,7 +116,7 @@ impl Queue {
 
     /// The end at which items leave the queue. `None` after the first call.
     pub(crate) fn exit(&self) -> Option<Exit> {
-        self.exit.lock().unwrap_or_else(PoisonError::into_inner).take()
+        self.exit.lock().take()
     }
 }
 

@@ -31,7 +31,7 @@ type Asking = (PathAndQuery, Request<BoxMessageStream>);
 type Answering = BoxFuture<'static, Result<Response<BoxMessageStream>, Status>>;
 
 /// The handler of a named service.
-type Handler = Arc<std::sync::Mutex<dyn FnMut(Asking) -> Answering + Send>>;
+type Handler = Arc<parking_lot::Mutex<dyn FnMut(Asking) -> Answering + Send>>;
 
 impl Server {
     /// The default settings.
@@ -89,7 +89,7 @@ impl Router {
             + Send
             + 'static,
     {
-        let handler = Arc::new(std::sync::Mutex::new(move |asking| service.call(asking)));
+        let handler = Arc::new(parking_lot::Mutex::new(move |asking| service.call(asking)));
         self.services.insert(S::NAME, handler);
         self
     }
@@ -245,7 +245,7 @@ impl Serving {
         request.set_tcp_connect_info(self.address, client);
         let name = path.path().split('/').nth(1).unwrap_or_default();
         let handling = self.services.get(name).map(|service| {
-            let mut service = service.lock().unwrap_or_else(std::sync::PoisonError::into_inner);
+            let mut service = service.lock();
             service((path.clone(), request))
         });
         let response = match handling {

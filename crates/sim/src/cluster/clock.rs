@@ -1,8 +1,7 @@
 //! The clock of a machine. The simulator itself gives all machines the same time.
 
-use std::sync::{Mutex, PoisonError};
-
 use holdfast_types::{Clock, Millis};
+use parking_lot::Mutex;
 
 /// A clock that can have an offset, and can run too fast or too slow.
 #[derive(Debug, Default)]
@@ -48,8 +47,8 @@ impl SkewedClock {
         self.lock().offset_at(true_ms())
     }
 
-    fn lock(&self) -> std::sync::MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    fn lock(&self) -> parking_lot::MutexGuard<'_, State> {
+        self.state.lock()
     }
 }
 

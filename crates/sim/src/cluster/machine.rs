@@ -1,6 +1,6 @@
 //! One machine, and the process on it.
 
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::Arc;
 use std::time::Duration;
 
 use holdfast_node::{Config, NodeHandle, StartError};
@@ -8,6 +8,7 @@ use holdfast_storage::engine::EngineError;
 use holdfast_storage::faulty::FaultyDisk;
 use holdfast_types::NodeId;
 use madsim::runtime::{Handle, NodeHandle as MachineHandle};
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::{Notify, mpsc};
 use tonic::network;
 

@@ -1,11 +1,11 @@
 //! Which nodes are members, and which of them may be lost or removed.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::MutexGuard;
 
 use holdfast_consensus::{GroupStatus, MemberRole};
 use holdfast_types::NodeId;
 use holdfast_wire::v1;
+use parking_lot::MutexGuard;
 
 use super::{Cluster, lock};
 

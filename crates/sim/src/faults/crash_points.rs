@@ -2,11 +2,12 @@
 //! named point in the code.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use holdfast_types::NodeId;
 use madsim::task::NodeId as Place;
+use parking_lot::Mutex;
 use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 use tonic::network;
@@ -121,7 +122,7 @@ pub(crate) fn listen(cluster: &Arc<Cluster>) {
         };
         cluster.passed(id, point);
         let armed = {
-            let mut all = cluster.armed().lock().unwrap_or_else(PoisonError::into_inner);
+            let mut all = cluster.armed().lock();
             let Some(waiting) = all.get_mut(point) else {
                 return false;
             };
@@ -174,11 +175,7 @@ pub(crate) fn listen(cluster: &Arc<Cluster>) {
 
 /// Removes all faults that wait for a crash point.
 pub(super) fn disarm(cluster: &Cluster) {
-    cluster
-        .armed()
-        .lock()
-        .unwrap_or_else(PoisonError::into_inner)
-        .clear();
+    cluster.armed().lock().clear();
 }
 
 /// Cuts the power of the node that passes the point, after `passes` earlier passes.
@@ -224,7 +221,7 @@ pub(super) async fn cut_at(run: &Run, point: &str, receiver: Place, at_most: Dur
 async fn passed(run: &Run, point: &str, passes: u64, what: What, at_most: Duration) -> Option<NodeId> {
     let (tell, told) = oneshot::channel();
     {
-        let mut armed = run.cluster.armed().lock().unwrap_or_else(PoisonError::into_inner);
+        let mut armed = run.cluster.armed().lock();
         let waiting = armed.entry(point.to_owned()).or_default();
         waiting.push(Waiting { passes, what, tell });
     }

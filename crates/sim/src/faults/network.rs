@@ -1,11 +1,11 @@
 //! Network faults: links that are cut, slow or lossy, and broken connections.
 
 use std::collections::BTreeMap;
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use holdfast_types::SplitMix64;
 use madsim::task::NodeId as Place;
+use parking_lot::Mutex;
 use tokio::time::{Instant, sleep};
 use tonic::network;
 
@@ -23,7 +23,7 @@ impl Links {
     /// Blocks messages from one machine to another until [`mend`](Self::mend) has been called as
     /// often as `cut`.
     pub(crate) fn cut(&self, from: Place, to: Place) {
-        let mut cuts = self.cuts.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut cuts = self.cuts.lock();
         let count = cuts.entry((from, to)).or_default();
         *count += 1;
         if *count == 1 {
@@ -33,7 +33,7 @@ impl Links {
 
     /// Undoes one [`cut`](Self::cut).
     pub(crate) fn mend(&self, from: Place, to: Place) {
-        let mut cuts = self.cuts.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut cuts = self.cuts.lock();
         if let Some(count) = cuts.get_mut(&(from, to)) {
             *count -= 1;
             if *count == 0 {
@@ -45,7 +45,7 @@ impl Links {
 
     /// Restores all links.
     pub(crate) fn mend_all(&self) {
-        let cuts = std::mem::take(&mut *self.cuts.lock().unwrap_or_else(PoisonError::into_inner));
+        let cuts = std::mem::take(&mut *self.cuts.lock());
         for (from, to) in cuts.into_keys() {
             network::mend(from, to);
         }
@@ -72,7 +72,7 @@ impl Slowdowns {
 
     /// Ends all faults that affect the whole network.
     pub(crate) fn end_all(&self) {
-        let mut factors = self.factors.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut factors = self.factors.lock();
         factors.clear();
         self.set_latencies(&factors);
         network::change_weather(|weather| {
@@ -83,14 +83,14 @@ impl Slowdowns {
     }
 
     fn begin(&self, factor: u32) {
-        let mut factors = self.factors.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut factors = self.factors.lock();
         factors.push(factor);
         self.set_latencies(&factors);
     }
 
     /// Undoes one [`begin`](Self::begin).
     fn end(&self, factor: u32) {
-        let mut factors = self.factors.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut factors = self.factors.lock();
         if let Some(at) = factors.iter().position(|other| *other == factor) {
             factors.swap_remove(at);
         }

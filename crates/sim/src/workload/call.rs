@@ -11,12 +11,13 @@
 
 use std::collections::BTreeMap;
 use std::future::Future;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use holdfast_client::v1::account_service_client::AccountServiceClient;
 use holdfast_client::{CallOptions, Client, ClientConfig, ClientError, Outcome as Known, v1};
+use parking_lot::Mutex;
 use tonic::transport::{Channel, Endpoint as Address};
 use tonic::{Code, Request, Response, Status};
 
@@ -314,7 +315,7 @@ impl Caller {
     }
 
     fn service(&self, node: &Endpoint) -> Result<Service, ClientError> {
-        let mut services = self.services.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut services = self.services.lock();
         if let Some(service) = services.get(&node.client) {
             return Ok(service.clone());
         }

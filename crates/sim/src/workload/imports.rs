@@ -3,13 +3,14 @@
 //! pending deletion.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures::StreamExt;
 use holdfast_client::{ImportEvent, ImportOptions, v1};
 use holdfast_types::{Millis, RequestId};
 use holdfast_wire::convert::time;
+use parking_lot::Mutex;
 use tokio::time::sleep;
 
 use super::call::{Caller, GRACE};
@@ -258,7 +259,6 @@ fn outcome(result: &v1::ImportItemResult) -> Outcome {
     }
 }
 
-fn lock(open: &Mutex<Open>) -> std::sync::MutexGuard<'_, Open> {
-    // No code panics while it holds the lock.
-    open.lock().unwrap_or_else(PoisonError::into_inner)
+fn lock(open: &Mutex<Open>) -> parking_lot::MutexGuard<'_, Open> {
+    open.lock()
 }

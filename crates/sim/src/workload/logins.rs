@@ -8,11 +8,12 @@
 mod codes;
 mod credentials;
 
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
 use holdfast_client::v1::add_restriction_request::End;
 use holdfast_client::{CallOptions, Client, v1};
+use parking_lot::Mutex;
 use tokio::time::{Instant, sleep};
 
 use self::codes::Code;

@@ -1,8 +1,9 @@
 //! Records the history: one operation for each call, with its start and its end.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, TryLockError};
+use std::sync::Arc;
 
 use holdfast_types::RequestId;
+use parking_lot::{Mutex, MutexGuard};
 
 use super::repeats::Late;
 use super::trace_text;
@@ -42,11 +43,7 @@ impl Recorder {
     /// The history for a run that ends with a panic. `None` if the panic happened while the history
     /// was being changed.
     pub(crate) fn history_if_free(&self) -> Option<History> {
-        match self.0.try_lock() {
-            Ok(inner) => Some(inner.history.clone()),
-            Err(TryLockError::Poisoned(inner)) => Some(inner.into_inner().history.clone()),
-            Err(TryLockError::WouldBlock) => None,
-        }
+        self.0.try_lock().map(|inner| inner.history.clone())
     }
 
     /// The number of calls so far.
@@ -159,7 +156,6 @@ impl Recorder {
     }
 
     fn lock(&self) -> MutexGuard<'_, Inner> {
-        // No code panics while it holds the lock.
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }

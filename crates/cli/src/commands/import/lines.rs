@@ -1,14 +1,15 @@
 //! Turns the records of a file into items of an import. A separate thread reads and parses them, a
 //! limited number of records ahead.
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
 
 use futures::Stream;
 use holdfast_client::v1;
 use holdfast_formats::json::{self, Take};
 use holdfast_formats::providers::Credential;
 use holdfast_formats::read::{Record, Records};
+use parking_lot::Mutex;
 use tokio::sync::{Semaphore, mpsc};
 
 use super::report::{Pending, Report};
@@ -57,7 +58,7 @@ pub(super) fn items(
             async move {
                 loop {
                     let read = receiver.recv().await?;
-                    let mut report = report.lock().unwrap_or_else(PoisonError::into_inner);
+                    let mut report = report.lock();
                     match read {
                         // The import ends here and reports this failure.
                         Err(failure) => {

@@ -1,9 +1,9 @@
 //! Receives the results of an import, in the order of the records.
 
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Mutex, PoisonError};
 
 use holdfast_client::{Import, ImportEvent};
+use parking_lot::Mutex;
 
 use super::report::Report;
 use crate::terminal::exit::{Exit, Failure};
@@ -18,7 +18,7 @@ pub(super) async fn begin(
     let failure = match events.next().await {
         Some(Ok(ImportEvent::Resumed { after_index })) => {
             resume_after.store(after_index, Ordering::Relaxed);
-            let mut report = report.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut report = report.lock();
             return report.begin(after_index).map(|()| after_index);
         }
         Some(Err(error)) => Failure::from(error),
@@ -31,7 +31,7 @@ pub(super) async fn begin(
 
 /// Adds each result to the report, until the import ends.
 pub(super) async fn receive(events: &mut Import, report: &Mutex<Report>) -> Result<(), Failure> {
-    let lock = || report.lock().unwrap_or_else(PoisonError::into_inner);
+    let lock = || report.lock();
     let failed = loop {
         match events.next().await {
             Some(Ok(ImportEvent::Result(result))) => {
@@ -53,7 +53,7 @@ pub(super) async fn receive(events: &mut Import, report: &Mutex<Report>) -> Resu
 
 /// The failure of an import that can be resumed.
 fn stopped(report: &Mutex<Report>, mut failure: Failure) -> Failure {
-    report.lock().unwrap_or_else(PoisonError::into_inner).stop();
+    report.lock().stop();
     failure.hint.get_or_insert_with(|| {
         "results so far are kept; run the same command again to resume the import".to_owned()
     });

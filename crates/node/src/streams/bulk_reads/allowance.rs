@@ -3,8 +3,9 @@
 //! The kernel lets requests go before these reads. But what is read is also encoded and sent, and
 //! it fills the CPUs' caches. So consumers that catch up on old changes would still delay writes.
 
-use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
+
+use parking_lot::Mutex;
 
 /// The share of the node's cores that the reads may use while it writes.
 const SHARE: f64 = 0.2;
@@ -52,7 +53,7 @@ impl Allowance {
     /// How long a stream has to rest at `now`, after a read that took this long.
     pub(super) fn rest(&self, now: Instant, read: Duration) -> Duration {
         let applied = (self.applied)();
-        let mut used = self.used.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut used = self.used.lock();
         if used.applied != applied {
             used.applied = applied;
             used.written = now;

@@ -1,10 +1,11 @@
 //! The threads that read for streams.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
-use std::sync::{Arc, Mutex, PoisonError, mpsc};
+use std::sync::{Arc, mpsc};
 use std::thread;
 use std::time::Instant;
 
+use parking_lot::Mutex;
 use tokio::sync::oneshot;
 
 use super::Priority;
@@ -111,7 +112,7 @@ fn start_threads(name: &str, threads: usize, nice: i32) -> mpsc::Sender<Piece> {
 
 fn carry_out(pieces: &Mutex<mpsc::Receiver<Piece>>) {
     loop {
-        let next = pieces.lock().unwrap_or_else(PoisonError::into_inner).recv();
+        let next = pieces.lock().recv();
         let Ok(piece) = next else { return };
         // After a panic, the caller gets no result and panics as well.
         drop(catch_unwind(AssertUnwindSafe(piece)));

@@ -16,9 +16,10 @@
 
 use std::collections::{HashMap, VecDeque};
 use std::hash::{DefaultHasher, Hash, Hasher};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use holdfast_markers::reached;
+use parking_lot::Mutex;
 use tokio::sync::oneshot;
 
 /// The latches of one node.
@@ -110,9 +111,8 @@ pub(crate) fn hashed(key: impl Hash) -> Hashed {
 }
 
 impl Queues {
-    fn lock(&self) -> std::sync::MutexGuard<'_, HashMap<Hashed, VecDeque<oneshot::Sender<Held>>>> {
-        // Nothing panics while it holds this lock, so the lock is never poisoned.
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    fn lock(&self) -> parking_lot::MutexGuard<'_, HashMap<Hashed, VecDeque<oneshot::Sender<Held>>>> {
+        self.0.lock()
     }
 }
 
@@ -161,17 +161,17 @@ mod tests {
             let (latches, order) = (latches.clone(), order.clone());
             tasks.push(tokio::spawn(async move {
                 let _guard = latches.acquire(["b"]).await;
-                order.lock().unwrap().push(name);
+                order.lock().push(name);
             }));
             tokio::task::yield_now().await;
             tokio::time::sleep(Duration::from_millis(5)).await;
         }
-        assert!(order.lock().unwrap().is_empty());
+        assert!(order.lock().is_empty());
         drop(first);
         for task in tasks {
             task.await.unwrap();
         }
-        assert_eq!(*order.lock().unwrap(), [0, 1, 2, 3]);
+        assert_eq!(*order.lock(), [0, 1, 2, 3]);
         assert_eq!(latches.held(), 0);
     }
 

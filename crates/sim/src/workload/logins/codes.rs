@@ -1,7 +1,5 @@
 //! Verification codes, and what ends them.
 
-use std::sync::PoisonError;
-
 use holdfast_client::v1;
 use holdfast_client::v1::credential::Value;
 
@@ -52,7 +50,7 @@ impl Person {
         let answer = self.client.create_verification_code(request, &self.options).await;
         let text = answer.ok()?.code;
         self.note(invoked, side, LoginFact::CodeCreated { code: text.clone() });
-        let mut codes = self.pair.codes.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut codes = self.pair.codes.lock();
         codes.push(Code { side, text, purpose });
         Some(())
     }
@@ -60,7 +58,7 @@ impl Person {
     /// Redeems a recent code, whatever has happened since it was created.
     pub(super) async fn redeem_code(&mut self) -> Option<()> {
         let Code { side, text, purpose } = {
-            let codes = self.pair.codes.lock().unwrap_or_else(PoisonError::into_inner);
+            let codes = self.pair.codes.lock();
             self.dice
                 .pick(&codes[codes.len().saturating_sub(RECENT)..])?
                 .clone()

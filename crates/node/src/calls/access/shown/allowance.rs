@@ -5,9 +5,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{DefaultHasher, Hash, Hasher};
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tokio::time::Instant;
 
 /// How long after a caller's first account its count begins again.
@@ -58,7 +58,7 @@ impl Allowances {
     }
 
     fn with<T>(&self, caller: &str, now: Instant, change: impl FnOnce(&mut Seen) -> T) -> T {
-        let mut callers = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut callers = self.0.lock();
         callers.retain(|_, seen| seen.until > now);
         change(callers.entry(caller.to_owned()).or_insert_with(|| Seen {
             until: now + DAY,
