@@ -42,7 +42,7 @@ cargo xtask COMMAND
   down [--wipe]      stop the nodes; --wipe also deletes their data
   test [STEP ...]    run all checks of CI in order, or only these steps:
                      fmt, pages, clippy, deny, unit, doc-tests, sim, seeds, e2e, tour, docs
-  test upgrade       build the first release, and test an upgrade from it and the way back
+  test upgrade       build each release, and test an upgrade from it and the way back
   sim [--minutes M] [--ledger FILE]
                      run simulated clusters with different seeds on all cores, by default for a minute
   sim --seed N | --scenario NAME

@@ -27,8 +27,8 @@ pub fn evaluate<V: View>(
     ctx: &Context<'_>,
     request: &Request,
 ) -> Result<Evaluation, EvaluateError<V::Error>> {
-    // The first release allowed accounts whose UUIDs differ only in case. A restore keeps them
-    // apart, so it uses the id exactly as it is spelled.
+    // Release 0.1.0 allowed accounts whose UUIDs differ only in case. A restore keeps them apart,
+    // so it uses the id exactly as it is spelled.
     if let Operation::Restore { .. } = request.operation {
         return evaluate_as_stored(view, ctx, request);
     }

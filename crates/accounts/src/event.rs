@@ -25,7 +25,7 @@ pub struct ChangeEvent {
     /// The request id. `None` for changes that Holdfast makes by itself.
     pub request_id: Option<RequestId>,
     /// The stamp of the account's row before the change. It leads to the account's previous event.
-    /// `None`: there was no row, or the first release wrote the event.
+    /// `None`: there was no row, or release 0.1.0 wrote the event.
     pub previous: Option<Stamp>,
     /// The other account of a merge.
     pub other_account: Option<AccountId>,

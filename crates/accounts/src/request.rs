@@ -44,7 +44,7 @@ pub enum Operation {
         account: NewAccount,
     },
     /// One item of an import that restores accounts. Here a UUID in another spelling is another id,
-    /// because the first release allowed an account for each spelling.
+    /// because release 0.1.0 allowed an account for each spelling.
     Restore {
         /// If the account exists, leave it unchanged instead of refusing the item.
         skip_existing: bool,

@@ -67,7 +67,7 @@ fn a_number_typed_at_home_abroad_and_with_its_country_code_is_one() {
     assert!(regions.len() > 240, "{}", regions.len());
 }
 
-/// The rules of the first release rejected each of these, or misread it as another person's number.
+/// The rules of release 0.1.0 rejected each of these, or misread it as another person's number.
 #[test]
 fn numbers_that_were_once_taken_for_others() {
     for (region, typed, e164) in [

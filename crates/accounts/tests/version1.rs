@@ -1,5 +1,5 @@
-//! Accounts stored by the first release, with its canonical forms. Their owners must still find
-//! them, and other accounts must not be able to take their identifiers.
+//! Accounts stored by release 0.1.0, with its canonical forms. Their owners must still find them,
+//! and other accounts must not be able to take their identifiers.
 
 use std::collections::BTreeMap;
 
@@ -39,7 +39,7 @@ impl World {
         }
     }
 
-    /// Stores an account as the first release did.
+    /// Stores an account as release 0.1.0 did.
     fn stored(&mut self, id: &str, kind: IdentifierKind, value: &str, canonical: &str) {
         let id = AccountId::new(id).unwrap();
         let canonical = CanonicalIdentifier {
@@ -408,7 +408,7 @@ fn what_is_stored_is_not_read_again() {
             }),
             ..new(Phone, value)
         };
-        // The old identifier is named by its canonical value, as the first release's command does,
+        // The old identifier is named by its canonical value, as the command of release 0.1.0 does,
         // and by its spelling.
         for old in [e164, value] {
             let outcome = world.change(
@@ -542,8 +542,8 @@ fn an_exported_canonical_value_counts_if_the_spelling_can_mean_it() {
             1,
             "ann@example.com",
         ),
-        // Accepted by the first release and rejected today. An exported account that has it can
-        // still be created.
+        // Accepted by release 0.1.0 and rejected today. An exported account that has it can still
+        // be created.
         (
             Email,
             "\u{430}nn@example.com",

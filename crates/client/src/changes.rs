@@ -28,7 +28,7 @@ fn service(channel: Channel) -> ChangeServiceClient<Channel> {
     ChangeServiceClient::new(channel).max_decoding_message_size(ANSWER_BYTES_MAX)
 }
 
-/// Makes the client try another node if this one has no ChangeService, as in the first release.
+/// Makes the client try another node if this one has no ChangeService, as in release 0.1.0.
 fn try_elsewhere(status: Status) -> Status {
     match status.code() {
         Code::Unimplemented => Status::unavailable(

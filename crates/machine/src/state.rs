@@ -131,7 +131,7 @@ mod tests {
             change_floor: 9,
             ..State::new(ShardId(2))
         };
-        assert_eq!(state.encode()[0], 1, "the first release reads this");
+        assert_eq!(state.encode()[0], 1, "release 0.1.0 reads this");
         for extra_changes in [0, 5] {
             let state = State {
                 extra_changes,

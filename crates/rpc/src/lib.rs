@@ -40,6 +40,6 @@ pub mod write_coalescing;
 pub use connector::connect_lazy;
 #[cfg(madsim)]
 pub use transport::connect_lazy;
-// The module's name in the first release.
+// The module's name in release 0.1.0.
 #[cfg(not(madsim))]
 pub use write_coalescing as gathered;

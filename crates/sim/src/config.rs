@@ -32,8 +32,8 @@ pub struct Configuration {
     pub disk: Disk,
     /// The realm's rules that affect what clients see.
     pub realm: RealmRules,
-    /// The first release created the cluster, and the upgrade from it becomes final once all nodes
-    /// have run for this long without a restart, in seconds. 0: it stays unfinished. `None`: this
+    /// Release 0.1.0 created the cluster, and the upgrade from it becomes final once all nodes have
+    /// run for this long without a restart, in seconds. 0: it stays unfinished. `None`: this
     /// release created the cluster.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub upgrade_final_after_s: Option<u64>,

@@ -52,9 +52,9 @@ pub fn draw(seed: u64) -> Configuration {
     }
 }
 
-/// See [`Configuration::upgrade_final_after_s`]. In a third of the runs, the first release created
-/// the cluster. In half of these, the upgrade becomes final during the run, unless nodes restart
-/// too often.
+/// See [`Configuration::upgrade_final_after_s`]. In a third of the runs, release 0.1.0 created the
+/// cluster. In half of these, the upgrade becomes final during the run, unless nodes restart too
+/// often.
 fn upgrade(choices: &mut SplitMix64) -> Option<u64> {
     let soon = 6 + choices.below(20);
     [None, None, None, None, Some(0), Some(soon)][choices.below(6) as usize]

@@ -50,8 +50,8 @@ const MEMORY_MAX_MIB: u64 = 400;
 /// normal, such as streams to former members. More than this is a leak.
 const TASKS_MORE_MAX: usize = 40;
 
-/// The mark at which a new cluster begins as if the first release had created it.
-const BY_THE_FIRST_RELEASE: &str = "founding.by-the-first-release";
+/// The mark at which a new cluster begins as if release 0.1.0 had created it.
+const FOUNDED_AT_LEVEL_1: &str = "founding.at-level-1";
 
 /// Runs a configuration in this process, prints its trace and its summary, and writes a report if
 /// it fails. Then ends the process, with exit code 0 if the run passed, and 1 if it failed.
@@ -110,13 +110,13 @@ fn on_a_fresh_thread<T: Send>(act: impl FnOnce() -> T + Send) -> T {
 
 /// Production code uses `unlucky!` where an unlikely but allowed event can happen. In runs with an
 /// odd seed, this makes one in four of them happen. In the others, none does. The configuration
-/// decides about [`BY_THE_FIRST_RELEASE`].
+/// decides about [`FOUNDED_AT_LEVEL_1`].
 fn draw_luck(configuration: &Configuration) {
-    let by_the_first_release = configuration.upgrade_final_after_s.is_some();
+    let founded_at_level_1 = configuration.upgrade_final_after_s.is_some();
     let has_bad_luck = !configuration.seed.is_multiple_of(2);
     let mut choices = SplitMix64::new(configuration.seed ^ 0x6c75_636b);
     holdfast_markers::simulated::set_luck_hook(Box::new(move |name| match name {
-        BY_THE_FIRST_RELEASE => by_the_first_release,
+        FOUNDED_AT_LEVEL_1 => founded_at_level_1,
         _ => has_bad_luck && choices.below(4) == 0,
     }));
 }

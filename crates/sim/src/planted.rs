@@ -148,7 +148,7 @@ pub const PLANTED: &[Planted] = &[
         name: "absence-guard-dropped",
         what: "a plan guards only rows that exist, not those that are absent",
         caught_by: "uniqueness, exactly once, linearizability per identifier",
-        needs: "a cluster whose upgrade from the first release is unfinished, and concurrent creates with the same \
+        needs: "a cluster whose upgrade from release 0.1.0 is unfinished, and concurrent creates with the same \
                 identifier or the same request, while the unlikely branch `write.latches-skipped` is taken; otherwise \
                 latches hide the bug",
         scenario: None,

@@ -46,8 +46,8 @@ impl Delivered {
 pub enum OlderChange {
     /// It has this stamp.
     At(Stamp),
-    /// It is somewhere before this place in the log. Changes written by the first release do not
-    /// record the stamp of the previous one.
+    /// It is somewhere before this place in the log. Changes written by release 0.1.0 do not record
+    /// the stamp of the previous one.
     Before {
         /// Log index.
         index: u64,

@@ -25,7 +25,7 @@ pub struct Realm {
     /// Grows by one with each change of the rules.
     pub revision: u64,
     /// The lowest [`normalizer`](crate::CanonicalIdentifier::normalizer) that an identifier of this
-    /// realm can have. 1 if members of the first release may have stored identifiers here.
+    /// realm can have. 1 if members of release 0.1.0 may have stored identifiers here.
     pub oldest_normalizer: u32,
 }
 

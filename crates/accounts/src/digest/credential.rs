@@ -9,7 +9,7 @@ use crate::{ImportedCredential, Login, NewCredential, ReplaceCredential, Use, Us
 const IMPORTED: u8 = 0xfa;
 
 impl Hash {
-    /// Credentials are hashed only if there are any, because the requests of the first release had
+    /// Credentials are hashed only if there are any, because the requests of release 0.1.0 had
     /// none, and must keep their digests. The ids of the credentials follow from that of the
     /// request, which the digest leaves out.
     pub(super) fn imported_credentials(&mut self, credentials: &[ImportedCredential]) {

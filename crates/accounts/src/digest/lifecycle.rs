@@ -1,7 +1,7 @@
 //! The parts of a digest that cover restrictions with terms, legal holds, immediate purges and
 //! merges.
 //!
-//! The first release had none of these, and its requests must keep their digests. So if such a part
+//! Release 0.1.0 had none of these, and its requests must keep their digests. So if such a part
 //! belongs to an older operation, it is hashed only if the request has it. It begins with a tag of
 //! its own that no other data at that place can begin with. So two different requests still never
 //! have the same bytes.

@@ -20,7 +20,7 @@ use crate::apply::recent_digests::{RecentDigests, StateDigest};
 use crate::type_config::{LogEntry, Payload};
 
 /// Maximum size of the written rows that are kept, bytes. Only the guards of an unfinished upgrade
-/// from the first release read them. Other entries can be rehearsed in any number.
+/// from release 0.1.0 read them. Other entries can be rehearsed in any number.
 const ROWS_BYTES_MAX: usize = 64 << 20;
 
 /// Why entries cannot be rehearsed.

@@ -73,7 +73,7 @@ pub(crate) async fn requests_of(
 }
 
 /// Sends many requests down the write path. Returns an answer to each. They take effect in their
-/// order and in one log entry, unless an upgrade from the first release is unfinished.
+/// order and in one log entry, unless an upgrade from release 0.1.0 is unfinished.
 pub(crate) async fn carry_out_all(
     calls: &Calls,
     prepared: Vec<Prepared>,

@@ -19,7 +19,7 @@ pub(crate) async fn found_realm(writer: &Writer) {
     if !matches!(exists(&writer.shard, &*writer.shard.group.view()), Ok(false)) {
         return;
     }
-    let founding = if unlucky!("founding.by-the-first-release") {
+    let founding = if unlucky!("founding.at-level-1") {
         // The simulation imitates clusters whose upgrade from that release is unfinished.
         realms::found_default(1, 1)
     } else {
@@ -28,7 +28,7 @@ pub(crate) async fn found_realm(writer: &Writer) {
         let deadline = Deadline::after(PROPOSAL_TIMEOUT);
         let oldest_normalizer = match feature_level::finalize(writer, deadline).await {
             Ok(_) => NORMALIZER_VERSION,
-            // A founder runs the first release, or has not been started yet.
+            // A founder runs release 0.1.0, or has not been started yet.
             Err(failure) if failure.reason() == Reason::UpgradeUnfinished => 1,
             // This duty, or that of the next leader, tries again.
             Err(_) => return,

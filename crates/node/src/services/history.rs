@@ -1,7 +1,7 @@
 //! ListAccountChanges: one account's changes, newest first.
 //!
 //! The account's row has the stamp of its last change, and each change the stamp of the one before.
-//! The changes that the first release recorded lack it, and are searched for in the change log, a
+//! The changes that release 0.1.0 recorded lack it, and are searched for in the change log, a
 //! limited number of rows per page.
 
 use holdfast_accounts::{self as accounts, Versioned};

@@ -69,7 +69,7 @@ impl Shard {
     }
 
     /// Whether changes go through the sequencer. They do as soon as all members can read its log
-    /// entries: from the start, or once an upgrade from the first release is final.
+    /// entries: from the start, or once an upgrade from release 0.1.0 is final.
     pub(crate) fn uses_sequencer(&self) -> bool {
         self.group.state().feature_level >= Sequenced::LEVEL
     }

@@ -9,8 +9,8 @@
 //!
 //! Items of the same account take effect in the order of the stream. The node sends what waits as
 //! one message, which becomes a part of one log entry, and then waits for the results. Until an
-//! upgrade from the first release is final, it sends each item separately, and many are in progress
-//! at the same time. [`level1`] does that.
+//! upgrade from release 0.1.0 is final, it sends each item separately, and many are in progress at
+//! the same time. [`level1`] does that.
 //!
 //! The import's position is stored every second. Each answer carries the last stored position.
 //!

@@ -12,7 +12,7 @@
 //!   a cluster has the level from the start, unless a founder was missing.
 //!
 //! Until then, the upgrade can be undone. Afterwards a release that is too old for the level does
-//! not open the data. Only the very first release does not check that.
+//! not open the data. Only release 0.1.0 does not check that.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -102,7 +102,7 @@ fn needed(operation: &Operation) -> u32 {
         | Operation::Undelete { .. }
         | Operation::Purge { .. } => 1,
         Operation::ChangeIdentifiers(change) => {
-            // A leader of the first release would take a retry of a move for an invalid request.
+            // A leader of release 0.1.0 would take a retry of a move for an invalid request.
             let moves = |change: &IdentifierChange| matches!(change, IdentifierChange::Move { .. });
             if change.changes.iter().any(moves) { 2 } else { 1 }
         }
@@ -138,8 +138,8 @@ fn has_safeguards(operation: &Operation) -> bool {
     }
 }
 
-/// Whether the account has something that the first release would drop: credentials, or
-/// restrictions with terms.
+/// Whether the account has something that release 0.1.0 would drop: credentials, or restrictions
+/// with terms.
 fn has_new_parts(account: &NewAccount) -> bool {
     !account.restriction_terms.is_empty() || !account.credentials.is_empty()
 }

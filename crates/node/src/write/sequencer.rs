@@ -23,8 +23,8 @@
 //! Ticks, expiry, trimming and membership changes do not pass through here. They are rare, and each
 //! of them at most makes the entries after it fail once.
 //!
-//! Until an upgrade from the first release is final, the queue stays empty, and requests take the
-//! other path in [`level1`](super::level1).
+//! Until an upgrade from release 0.1.0 is final, the queue stays empty, and requests take the other
+//! path in [`level1`](super::level1).
 
 mod chain;
 mod entry;

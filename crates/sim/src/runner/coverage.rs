@@ -91,7 +91,7 @@ const NOT_HERE: &[(&str, &str, &str)] = &[
     ),
     (
         "claim.in-an-older-form",
-        "only accounts that the first release stored have claims in an older form",
+        "only accounts that release 0.1.0 stored have claims in an older form",
         "crates/accounts/tests/version1.rs",
     ),
     (

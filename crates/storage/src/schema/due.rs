@@ -43,7 +43,7 @@ pub fn key(realm: &Realm, due: &DueKey) -> Bytes {
 /// The end of the key of a deadline with this action.
 fn suffix(action: DueAction) -> &'static str {
     match action {
-        // The only action of the first release, whose keys have no suffix.
+        // The only action of release 0.1.0, whose keys have no suffix.
         DueAction::PurgeAccount => "",
         DueAction::EndRestrictions => "/r",
         DueAction::EndMerge => "/m",

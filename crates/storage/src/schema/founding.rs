@@ -18,7 +18,7 @@ const KIND: RowKind = RowKind::Founding;
 const FAMILY: Family = KIND.family();
 const KEY: [u8; 5] = KIND.prefix(SHARD);
 
-/// The level of clusters without this row, which the first release created.
+/// The level of clusters without this row, which release 0.1.0 created.
 const FIRST_LEVEL: u32 = 1;
 
 /// The write that records the level.
@@ -48,7 +48,7 @@ mod tests {
     use crate::faulty::FaultyDisk;
 
     #[test]
-    fn a_cluster_without_the_row_is_of_the_first_release() {
+    fn a_cluster_without_the_row_has_level_1() {
         let engine = FaultyDisk::new(0).open().unwrap();
         assert_eq!(read(&*engine.view()).unwrap(), 1);
         let Write::Put {

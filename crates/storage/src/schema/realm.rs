@@ -125,7 +125,7 @@ pub fn encode(realm: &Realm) -> Bytes {
             passkey_counter_may_reset: config.passkey_counter_may_reset,
         }),
         revision: realm.revision,
-        // The first version is stored as 0, like a record of the first release.
+        // The first version is stored as 0, like a record of release 0.1.0.
         oldest_normalizer: match realm.oldest_normalizer {
             1 => 0,
             later => later,
@@ -142,7 +142,7 @@ pub fn decode(record: Bytes) -> Result<Realm, Damaged> {
     if realm.claim_keys.is_empty() {
         return Err(Damaged::new(FAMILY, "a realm has no claim key"));
     }
-    // The first release did not write all rules.
+    // Release 0.1.0 did not write all rules.
     let unset = RealmConfig::default();
     Ok(Realm {
         id: RealmId::new(realm.id).map_err(|error| Damaged::new(FAMILY, error.reason))?,

@@ -1,4 +1,4 @@
-//! Identifiers stored by version 1 of the rules, which the first release used.
+//! Identifiers stored by version 1 of the rules, which release 0.1.0 used.
 //!
 //! These identifiers keep their canonical values and claims. A lookup must find them in any
 //! spelling that people type today, and other accounts must not take them. So lookups and new

@@ -14,7 +14,7 @@ use holdfast_wire::convert::reads::AT_LEAST_FIELD;
 use serde_json::Value;
 
 use crate::commands::export::position_file;
-use crate::commands::realm::rules::{Difference, are_of_first_release, change, differences};
+use crate::commands::realm::rules::{Difference, are_of_release_0_1, change, differences};
 use crate::terminal::args::Global;
 use crate::terminal::exit::Failure;
 
@@ -74,7 +74,7 @@ pub(super) async fn compare(
     let rules = realm.config.unwrap_or_default();
     let differences = differences(&exported, &rules);
     // Nodes of 0.1.0 refuse a restore. Do not change the rules for a restore that will fail.
-    if differences.is_empty() || restore && are_of_first_release(&rules) {
+    if differences.is_empty() || restore && are_of_release_0_1(&rules) {
         return Ok(());
     }
     if restore && is_empty {

@@ -9,7 +9,7 @@ use crate::terminal::args::duration;
 
 /// Whether the rules are from a node of 0.1.0. Such a node lacks some rules, and cannot restore
 /// accounts.
-pub(crate) fn are_of_first_release(config: &v1::RealmConfig) -> bool {
+pub(crate) fn are_of_release_0_1(config: &v1::RealmConfig) -> bool {
     config.change_retention.is_none()
 }
 
@@ -24,7 +24,7 @@ pub(crate) fn to_json(config: &v1::RealmConfig) -> Value {
         "email_local_part_case_insensitive": config.email_local_part_case_insensitive,
         "default_phone_region": config.default_phone_region,
     });
-    if !are_of_first_release(config) {
+    if !are_of_release_0_1(config) {
         rules["change_retention"] = seconds_text(config.change_retention).into();
         rules["change_log_bytes_max"] = config.change_log_bytes_max.into();
         rules["displace_unverified"] = config.displace_unverified.into();
@@ -194,14 +194,14 @@ mod tests {
     }
 
     #[test]
-    fn rules_that_the_first_release_lacks_are_not_compared() {
+    fn rules_that_release_0_1_lacks_are_not_compared() {
         let there = v1::RealmConfig {
             change_retention: Some(time::duration(Duration::from_secs(604_800))),
             change_log_bytes_max: 536_870_912,
             ..v1::RealmConfig::default()
         };
-        let first_release = v1::RealmConfig::default();
-        assert!(differences(&to_json(&there), &first_release).is_empty());
-        assert!(differences(&to_json(&first_release), &there).is_empty());
+        let of_release_0_1 = v1::RealmConfig::default();
+        assert!(differences(&to_json(&there), &of_release_0_1).is_empty());
+        assert!(differences(&to_json(&of_release_0_1), &there).is_empty());
     }
 }

@@ -21,8 +21,8 @@ use crate::calls::mutations::carry_out;
 use crate::calls::router::Mutation;
 use crate::write::level1::import_order::Turn;
 
-/// Until an upgrade from the first release is final here, items that arrive together are carried
-/// out one after the other. This is the number of results that the sender waits for.
+/// Until an upgrade from release 0.1.0 is final here, items that arrive together are carried out
+/// one after the other. This is the number of results that the sender waits for.
 const ALONE_MAX: usize = 8;
 
 impl Import<'_> {

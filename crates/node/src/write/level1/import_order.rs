@@ -1,5 +1,5 @@
-//! The order in which the items of an import stream take effect until an upgrade from the first
-//! release is final. After that, items are sent together and keep their order.
+//! The order in which the items of an import stream take effect until an upgrade from release 0.1.0
+//! is final. After that, items are sent together and keep their order.
 //!
 //! Many items are in progress at once, and the leader may finish them in any order. That order must
 //! not decide which of two items for the same account wins. So an item waits until all earlier

@@ -354,7 +354,7 @@ mod tests {
             (4, "bob", 1, None),
             (5, "bob", 2, None),
             (6, "bob", 3, None),
-            // The first release did not say where the previous change is.
+            // Release 0.1.0 did not say where the previous change is.
             (7, "ann", 2, None),
             (9, "ann", 3, Some(7)),
             (12, "bob", 4, Some(6)),

@@ -14,7 +14,7 @@ const BEHIND_MAX: u64 = 1_000;
 /// The release of a program. Newer ones are greater.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Default)]
 pub(super) struct Release {
-    /// The numbers of the version, such as 0, 1 and 0.
+    /// The numbers of the version, such as 0, 3 and 0.
     version: Vec<u64>,
     /// 0.2.0 reports the same version as 0.1.0, but a higher level.
     feature_level: u32,
