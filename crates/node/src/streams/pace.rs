@@ -1,10 +1,10 @@
 //! Whether a stream of changes keeps up.
 //!
-//! Streams are read with the CPU time that requests leave (see [`crate::streams::bulk_reads`]). On a busy
-//! machine, this may be too little even for the new changes. So a stream may fall behind only by a
-//! limited number of changes. Then it is read with the priority of requests, until it has made up
-//! for that. Thus a consumer keeps pace with new changes. It catches up on old ones when there is
-//! time, and only slowly while the node writes.
+//! Streams are read with the CPU time that requests leave (see [`crate::streams::bulk_reads`]). On
+//! a busy machine, this may be too little even for the new changes. So a stream may fall behind
+//! only by a limited number of changes. Then it is read with the priority of requests, until it has
+//! made up for that. Thus a consumer keeps pace with new changes. It catches up on old ones when
+//! there is time, and only slowly while the node writes.
 
 use crate::streams::bulk_reads::Priority;
 

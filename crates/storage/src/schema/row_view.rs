@@ -116,8 +116,8 @@ impl RowView {
         &self.realm.value
     }
 
-    /// The storage key of a row; for a claim, the one under the newest claim key. If this view keeps
-    /// keys, each is computed once.
+    /// The storage key of a row; for a claim, the one under the newest claim key. If this view
+    /// keeps keys, each is computed once.
     pub(super) fn key(&self, row: &RowKey) -> (Family, Bytes) {
         let Some(keys) = &self.keys else {
             return key(self.realm(), row);
