@@ -13,6 +13,7 @@ mod calls;
 pub mod config;
 mod duties;
 mod members;
+mod metric_definitions;
 mod node;
 mod observe;
 mod services;

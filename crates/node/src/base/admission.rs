@@ -12,8 +12,8 @@ use holdfast_api::methods::{self, Method};
 use holdfast_markers::reached;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, TryAcquireError};
 
-use crate::base::metric_definitions::ADMISSION_REFUSED_TOTAL;
 use crate::config::LimitsSection;
+use crate::metric_definitions::ADMISSION_REFUSED_TOTAL;
 
 /// A kind of work that needs a permit.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -22,7 +22,7 @@ use holdfast_types::{Clock, Millis};
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-use crate::base::metric_definitions::{CLOCK_OFFSET_MILLISECONDS, CLOCK_OFFSET_SECONDS};
+use crate::metric_definitions::{CLOCK_OFFSET_MILLISECONDS, CLOCK_OFFSET_SECONDS};
 
 /// How far a node may move the log clock before a quorum has agreed with its own clock,
 /// milliseconds.

@@ -10,8 +10,8 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use holdfast_markers::reached;
 use holdfast_storage::engine::Usage;
 
-use crate::base::metric_definitions::DISK_NEARLY_FULL;
 use crate::config::DiskSection;
+use crate::metric_definitions::DISK_NEARLY_FULL;
 
 /// Whether there is space for more data, as last measured.
 #[derive(Debug)]

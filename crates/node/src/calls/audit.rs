@@ -33,10 +33,10 @@ use prost::Message;
 use self::collected::Collected;
 use crate::base::deadline::Deadline;
 use crate::base::failure::Failure;
-use crate::base::metric_definitions::AUDIT_RECORDS_LOST_TOTAL;
 use crate::calls::access::shown::Allowances;
 use crate::calls::call::Call;
 use crate::calls::{Calls, router};
+use crate::metric_definitions::AUDIT_RECORDS_LOST_TOTAL;
 use crate::shard::{Shard, realms};
 use crate::write::feature_level;
 

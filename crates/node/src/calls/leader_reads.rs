@@ -14,11 +14,11 @@ use holdfast_metrics::handle;
 use holdfast_wire::status::settles;
 
 use crate::base::failure::Failure;
-use crate::base::metric_definitions::READS_FORWARDED_TOTAL;
 use crate::calls::Calls;
 use crate::calls::call::Call;
 use crate::calls::forwardable::Forwardable;
 use crate::calls::router;
+use crate::metric_definitions::READS_FORWARDED_TOTAL;
 use crate::shard::Shard;
 
 /// How long a read waits for this node to catch up before the leader is asked. It is much longer

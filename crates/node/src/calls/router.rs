@@ -21,11 +21,11 @@ use prost::Message;
 
 use crate::base::admission::Permit;
 use crate::base::failure::Failure;
-use crate::base::metric_definitions::FORWARDED_TOTAL;
 use crate::base::stages::{self, Stage};
 use crate::calls::call::Call;
 use crate::calls::forwardable::Forwardable;
 use crate::calls::{Calls, access};
+use crate::metric_definitions::FORWARDED_TOTAL;
 use crate::shard::Shard;
 use crate::transport::peers;
 

@@ -15,14 +15,14 @@ use tonic::metadata::MetadataValue;
 use tonic::{Code, Response, Status};
 
 use crate::base::failure::Failure;
-use crate::base::metric_definitions::{
-    RPC_DURATION_SECONDS, RPC_IN_FLIGHT, RPC_REQUESTS_TOTAL, SLOW_REQUESTS_TOTAL,
-};
 use crate::base::spans::RequestSpans;
 use crate::base::stages::Timeline;
 use crate::base::trace::{TRACEPARENT, TraceContext};
 use crate::calls::Calls;
 use crate::calls::slow_requests::Ended;
+use crate::metric_definitions::{
+    RPC_DURATION_SECONDS, RPC_IN_FLIGHT, RPC_REQUESTS_TOTAL, SLOW_REQUESTS_TOTAL,
+};
 
 /// A request in progress. It ends when this is dropped, whether it was answered or given up.
 pub(crate) struct Running<'a> {
@@ -229,7 +229,7 @@ fn span(method: &Method, trace: &TraceContext) -> tracing::Span {
 mod tests {
     use holdfast_metrics::handle;
 
-    use crate::base::metric_definitions::FORWARDED_TOTAL;
+    use crate::metric_definitions::FORWARDED_TOTAL;
 
     #[test]
     fn a_metric_that_is_looked_up_once_counts_every_time() {

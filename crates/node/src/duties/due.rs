@@ -8,9 +8,9 @@ use holdfast_types::{Actor, Caller};
 use holdfast_wire::status::Reason;
 
 use super::PROPOSAL_TIMEOUT;
-use crate::base::metric_definitions::{PURGED_ACCOUNTS_TOTAL, PURGES_FAILED_TOTAL};
 use crate::calls::call::{Call, THE_CLUSTER};
 use crate::calls::{Calls, audit};
+use crate::metric_definitions::{PURGED_ACCOUNTS_TOTAL, PURGES_FAILED_TOTAL};
 use crate::write;
 
 /// Maximum number of due changes in one sweep.

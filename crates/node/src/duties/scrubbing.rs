@@ -12,7 +12,7 @@ use holdfast_markers::reached;
 use holdfast_storage::engine::Stall;
 use holdfast_types::Family;
 
-use crate::base::metric_definitions::SCRUBBED_BYTES_TOTAL;
+use crate::metric_definitions::SCRUBBED_BYTES_TOTAL;
 use crate::shard::Shard;
 
 /// The size of the rows that are read at once, bytes.

@@ -8,7 +8,7 @@ use holdfast_storage::schema::backup;
 use holdfast_types::NodeId;
 use holdfast_wire::v1;
 
-use crate::base::metric_definitions::{
+use crate::metric_definitions::{
     ADMISSION_IN_FLIGHT, ADMISSION_LIMIT, ALARMS, BACKUP_AGE_SECONDS, DAMAGED_DATA_BYTES, MEMBER_LAG_ENTRIES,
     QUEUE_LENGTH, VOTERS, VOTERS_ANSWERING,
 };

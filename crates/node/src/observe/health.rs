@@ -15,7 +15,7 @@ use holdfast_markers::reached;
 use tokio::time::Instant;
 
 use crate::base::lifecycle::Phase;
-use crate::base::metric_definitions::{READY, STALENESS_SECONDS};
+use crate::metric_definitions::{READY, STALENESS_SECONDS};
 use crate::observe::Observer;
 use crate::observe::overview::Newest;
 use crate::shard::Shard;

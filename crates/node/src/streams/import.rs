@@ -49,10 +49,10 @@ use self::attempts::{Attempts, Finished, ITEM};
 use super::outbox::Outbox;
 use crate::base::admission::{Permit, Work};
 use crate::base::failure::Failure;
-use crate::base::metric_definitions::IMPORT_ITEMS_TOTAL;
 use crate::base::trace::TraceContext;
 use crate::calls::call::Call;
 use crate::calls::{Calls, access, audit, router, telemetry};
+use crate::metric_definitions::IMPORT_ITEMS_TOTAL;
 use crate::write::level1::import_order::Order;
 
 /// The stream of answers.

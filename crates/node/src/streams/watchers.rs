@@ -7,7 +7,7 @@ use std::time::Duration;
 use holdfast_types::Millis;
 use parking_lot::{Mutex, MutexGuard};
 
-use crate::base::metric_definitions::{WATCH_LAG_SECONDS, WATCH_STREAMS};
+use crate::metric_definitions::{WATCH_LAG_SECONDS, WATCH_STREAMS};
 
 /// Maximum number of names in the metrics. A series stays until the process ends, and callers
 /// choose the names.

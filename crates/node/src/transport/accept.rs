@@ -23,9 +23,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::{Instant, Sleep};
 use tonic::write_coalescing::Gathered;
 
-use crate::base::metric_definitions::{
-    ACCEPT_ERRORS_TOTAL, CONNECTIONS_REFUSED_TOTAL, CONNECTIONS_SILENT_TOTAL,
-};
+use crate::metric_definitions::{ACCEPT_ERRORS_TOTAL, CONNECTIONS_REFUSED_TOTAL, CONNECTIONS_SILENT_TOTAL};
 
 /// The pause after an accept that failed.
 const PAUSE: Duration = Duration::from_millis(200);

@@ -27,7 +27,7 @@ use super::accept::{Connection, Connections};
 use super::ready_connection::{Encrypted, ReadyConnection, address_of};
 use super::tls::{Audience, Tls};
 use super::verifiers::presented;
-use crate::base::metric_definitions::CONNECTIONS_SILENT_TOTAL;
+use crate::metric_definitions::CONNECTIONS_SILENT_TOTAL;
 
 /// The first byte of a TLS handshake.
 const HANDSHAKE: [u8; 1] = [0x16];

@@ -28,7 +28,7 @@ use super::tls::Audience;
 use super::tonic_errors::TonicErrorsLayer;
 use super::{Health, Presented, Probe, Tls, TransportError, http};
 use crate::base::lifecycle::{Lifecycle, Phase};
-use crate::base::metric_definitions;
+use crate::metric_definitions;
 
 /// How often a silent connection is sent a ping, and how long the answer may take.
 const PING: Duration = Duration::from_secs(20);

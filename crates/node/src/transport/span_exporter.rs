@@ -24,9 +24,9 @@ use tonic::{Code, Status};
 
 use super::certificates::Certificates;
 use super::{TransportError, otlp};
-use crate::base::metric_definitions::TRACE_SPANS_DROPPED_TOTAL;
 use crate::base::spans::RequestSpans;
 use crate::config::{Config, TracesSection};
+use crate::metric_definitions::TRACE_SPANS_DROPPED_TOTAL;
 
 /// Maximum number of requests in the queue. Most have a handful of spans, so they take a few MB.
 const QUEUE_REQUESTS: usize = 4_096;

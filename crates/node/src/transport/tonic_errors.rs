@@ -24,7 +24,7 @@ use tonic::codegen::http::{HeaderMap, Request, Response, header};
 use tower_layer::Layer;
 
 use crate::base::deadline::{self, GRPC_TIMEOUT};
-use crate::base::metric_definitions::RPC_UNREAD_TOTAL;
+use crate::metric_definitions::RPC_UNREAD_TOTAL;
 
 /// Services whose errors stay unchanged.
 const STANDARD: [&str; 3] = [

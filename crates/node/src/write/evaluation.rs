@@ -8,7 +8,7 @@ use holdfast_types::{Millis, Rejection, Role};
 use holdfast_wire::status::{Problem, Reason};
 
 use crate::base::failure::Failure;
-use crate::base::metric_definitions::EVALUATIONS_TOTAL;
+use crate::metric_definitions::EVALUATIONS_TOTAL;
 use crate::node::Node;
 use crate::shard::{Shard, rules};
 use crate::write::jobs::{Answer, Done};

@@ -14,7 +14,7 @@ use parking_lot::Mutex;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::Instant;
 
-use crate::base::metric_definitions::LATCH_WAIT_SECONDS;
+use crate::metric_definitions::LATCH_WAIT_SECONDS;
 use crate::write::jobs::{Job, Make, Rows};
 
 /// An item of the queue.

@@ -10,10 +10,10 @@ use holdfast_wire::status::Reason;
 
 use crate::base::admission::Permit;
 use crate::base::failure::Failure;
-use crate::base::metric_definitions::AUDIT_OLDEST_RECORD_AGE_SECONDS;
 use crate::calls::Calls;
 use crate::calls::call::Call;
 use crate::calls::router::Mutation;
+use crate::metric_definitions::AUDIT_OLDEST_RECORD_AGE_SECONDS;
 use crate::shard::Shard;
 use crate::write::change::{Basis, Decision};
 use crate::write::{Writer, feature_level};

@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::base::metric_definitions::EVALUATIONS_TOTAL;
+use crate::metric_definitions::EVALUATIONS_TOTAL;
 
 /// Number of requests, by the outcome of their evaluation.
 #[derive(Default)]
