@@ -38,6 +38,8 @@ pub(crate) enum Bar {
     Active,
     /// Only these values allow a login. `*` is any value.
     ActiveWith(Vec<String>),
+    /// The account may be used until the time.
+    ActiveUntil,
     /// A word such as `active` or `suspended`.
     Status,
 }
@@ -69,6 +71,7 @@ impl Bar {
             ("restriction_ends", name) if !name.is_empty() => code(name).map(Bar::Until),
             ("deleted", "") => Ok(Bar::Deleted),
             ("active", "") => Ok(Bar::Active),
+            ("active_until", "") => Ok(Bar::ActiveUntil),
             ("status", "") => Ok(Bar::Status),
             _ => return None,
         })
@@ -81,6 +84,7 @@ impl Bar {
             Bar::Deleted => "deleted".to_owned(),
             Bar::Active => "active".to_owned(),
             Bar::ActiveWith(values) => format!("active:{}", values.join(",")),
+            Bar::ActiveUntil => "active_until".to_owned(),
             Bar::Status => "status".to_owned(),
         }
     }
@@ -109,6 +113,11 @@ impl Bar {
                     known => known,
                 }
             }
+            // No time means no end. A restriction until a time that has passed has no effect.
+            Bar::ActiveUntil => when(
+                until("expired", text)? == Effect::None && is_set(text)?,
+                restrict("expired"),
+            ),
             Bar::Status => status(text),
         })
     }

@@ -87,7 +87,12 @@ pub(super) fn totp(text: &str, settings: &[(&str, String)]) -> Result<v1::Totp, 
     if text.starts_with("otpauth://") {
         return otpauth::read(text);
     }
-    let secret = binary::base32(text).ok_or("is not a secret in Base32; it may be encrypted")?;
+    let secret = binary::base32(text).ok_or_else(|| match bytes(text, "hex") {
+        Some(_) => {
+            "is hexadecimal, not Base32; unless it is encrypted, name it with --map totp_secret_hex=COLUMN"
+        }
+        None => "is not a secret in Base32; it may be encrypted",
+    })?;
     totp_of(secret, settings)
 }
 

@@ -6,6 +6,7 @@
 mod attributes;
 mod credentials;
 mod identifiers;
+mod yaml;
 
 use std::sync::Arc;
 
@@ -14,7 +15,7 @@ use serde_json::Value;
 use unicode_segmentation::UnicodeSegmentation;
 
 use self::credentials::Factors;
-use super::bar::{Bar, Effect};
+use super::bar::{self, Bar, Effect};
 use super::fields::{self, Fields};
 use super::left_out::Rest;
 use super::mapping::Mapping;
@@ -39,6 +40,10 @@ pub(super) struct Draft {
     factors: Factors,
     /// Fields of unknown meaning that matter unless other fields settle the same question.
     suspects: Vec<(String, Suspicion)>,
+    /// The codes and ends that columns such as `banned_until` have. `None`: it never ends.
+    ends: Vec<(String, Option<String>)>,
+    /// A field which says that the user logs in at another provider.
+    provider: Option<String>,
 }
 
 impl Draft {
@@ -74,6 +79,8 @@ impl Draft {
             Meaning::Totp(part) => self.totp_part(name, part, text),
             Meaning::RecoveryCodes => self.recovery_codes(name, &text),
             Meaning::SecondFactor => self.second_factor(name, &text),
+            Meaning::FactorStatus if self.factor_status(&text) => {}
+            Meaning::FactorStatus => self.bar(&Bar::Status, name, &text)?,
         }
         Ok(())
     }
@@ -81,8 +88,19 @@ impl Draft {
     /// Adds a value that says whether the user may log in. It also stays as an attribute.
     fn bar(&mut self, bar: &Bar, name: &str, text: &str) -> Result<(), String> {
         match bar.effect(text)? {
+            Effect::None if *bar == Bar::ActiveUntil && bar::is_set(text) == Ok(true) => {
+                self.rest.note(
+                    name,
+                    "it became an attribute; Holdfast does not restrict the account at this time",
+                );
+            }
             Effect::None => {}
-            Effect::Restrict(code, end) => self.restrict_until(name, &code, end),
+            Effect::Restrict(code, end) => {
+                if matches!(bar, Bar::Until(_)) {
+                    self.ends.push((code.clone(), end.clone()));
+                }
+                self.restrict_until(name, &code, end);
+            }
             Effect::Deleted => return Err("this user was deleted, so it is not imported".to_owned()),
             Effect::Unknown => self.suspects.push((name.to_owned(), Suspicion::Bar)),
         }
@@ -185,6 +203,16 @@ impl Draft {
         self.finish_identifiers();
         complete_name(&mut self.account);
         self.clean_name();
+        self.end_bans();
+        let is_external = |one: &IdentifierJson| one.kind == "external";
+        if let Some(field) = self
+            .provider
+            .take()
+            .filter(|_| !self.account.identifiers.iter().any(is_external))
+        {
+            let why = "the login at this provider was not imported; name the column of its id with --map external:ISSUER=COLUMN";
+            self.rest.note(&field, why);
+        }
         let is_barred = self
             .account
             .restrictions
@@ -199,6 +227,23 @@ impl Draft {
             }
         }
         (self.account, self.rest)
+    }
+
+    /// Gives a flag such as `banned` the end in `banned_until`. A lock is different: many programs
+    /// have a flag that an operator sets, and an unrelated end of a lock after failed logins.
+    fn end_bans(&mut self) {
+        for restriction in self
+            .account
+            .restrictions
+            .iter_mut()
+            .filter(|one| one.code != "locked")
+        {
+            let ends = self.ends.iter().filter(|(code, _)| *code == restriction.code);
+            let ends: Option<Vec<&String>> = ends.map(|(_, end)| end.as_ref()).collect();
+            if let Some(last) = ends.into_iter().flatten().max() {
+                restriction.expire_time = Some(last.clone());
+            }
+        }
     }
 
     /// Changes a display name that would cost the account.

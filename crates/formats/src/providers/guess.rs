@@ -37,6 +37,8 @@ const NAMES: &[(&str, &str)] = &[
     ("restrictions.$1", "<WHOSE>(blocked|disabled|suspended|banned|locked|deactivated|inactive|frozen|archived|terminated|compromised|gesperrt|deaktiviert)(?:out)?<SINCE>"),
     ("restriction_ends.$1", "<WHOSE>(blocked|disabled|suspended|banned|locked|frozen|gesperrt)(?:out)?(?:until|till|bis)<SINCE>"),
     ("restriction_ends.locked", "lockout(?:end|until)<SINCE>"),
+    ("restriction_ends.locked", "unlocks?(?:at|on|date|time)(?:utc)?"),
+    ("restriction_ends.banned", "ban(?:expires|expiry|expiration|ends?|until)<SINCE>"),
     ("deleted", "<WHOSE>(?:soft)?(?:deleted|removed|discarded|erased|anonymized|geloscht)<SINCE>|deletetime"),
     ("active", "<WHOSE>(?:active|enabled|activated|approved|aktiv|actif|activo|canlogin|nonlocked|nonexpired)(?:flag|yn)?|(?:login|signin)allowed|allowlogin"),
     ("active:*", "<WHOSE>(?:activated|approved)(?:at|on)"),
@@ -49,8 +51,8 @@ const NAMES: &[(&str, &str)] = &[
     ("password_parameters", "(?:password|passwordhash|hash)(?:parameters|params)"),
     ("totp_secret", "<FACTOR>(?:secret|seed|key|secretkey|uri|url)?|otpauth(?:uri|url)?"),
     ("totp_$1", "<FACTOR>(digits|period|algorithm)"),
-    ("recovery_codes", "(?:<FACTOR>)?(?:backup|recovery|scratch)codes?"),
-    ("second_factor", "(?:is|has|uses?|requires?|enable)<FACTOR>(?:enabled)?|<FACTOR>(?:enabled|required|requiredforlogin|active|enrolled|confirmed|method|type)(?:at)?"),
+    ("recovery_codes", "(?:<FACTOR>)?(?:backup|recovery|scratch|emergency)codes?"),
+    ("second_factor", "(?:is|has|uses?|requires?|enable)<FACTOR>(?:enabled)?|<FACTOR>(?:enabled|required|requiredforlogin|active|enrolled|confirmed|method|type)(?:at)?|factortype"),
 ];
 
 static PATTERNS: LazyLock<Vec<(&str, Regex)>> = LazyLock::new(|| {
@@ -77,6 +79,38 @@ pub(super) fn meaning(name: &str) -> Option<Meaning> {
         pattern.captures(&name)?.expand(field, &mut named);
         Meaning::named(&named).ok()
     })
+}
+
+/// Corrects the guesses for columns whose meaning depends on other columns. `is_guessed` says
+/// whether a column has its meaning only from its name.
+pub(super) fn in_context(names: &[String], meanings: &mut [Meaning], is_guessed: impl Fn(&str) -> bool) {
+    let is_secret = |meaning: &Meaning| matches!(meaning, Meaning::Totp("secret" | "secret_hex"));
+    // A flag such as `mfa_enabled` is a column of the users. The type is one of their factors.
+    let joined_at = names.iter().position(|name| is_factor_type(name));
+    for (at, name) in names.iter().enumerate().filter(|(_, name)| is_guessed(name)) {
+        let is_joined = joined_at.is_some_and(|joined_at| joined_at < at);
+        let mut secrets_before = meanings[..at]
+            .iter()
+            .filter(|one| is_secret(one) || **one == Meaning::Password("hash"));
+        let follows_secret = secrets_before.next_back().is_some_and(is_secret);
+        let has_secret = meanings.iter().any(is_secret);
+        let meaning = match plain(name).as_str() {
+            "secret" if joined_at.is_some() && !has_secret => Meaning::Totp("secret"),
+            "status" if is_joined => Meaning::FactorStatus,
+            "algorithm" if follows_secret => Meaning::Totp("algorithm"),
+            "digits" if has_secret => Meaning::Totp("digits"),
+            "period" | "step" | "timestep" | "interval" if has_secret => Meaning::Totp("period"),
+            _ => continue,
+        };
+        if !meanings.contains(&meaning) {
+            meanings[at] = meaning;
+        }
+    }
+}
+
+/// Whether the column says of which type a factor is, in a table that was joined with the users.
+pub(super) fn is_factor_type(name: &str) -> bool {
+    plain(name) == "factortype"
 }
 
 #[cfg(test)]

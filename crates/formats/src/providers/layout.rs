@@ -185,7 +185,7 @@ fn value_of(draft: &mut Draft, name: &str, meaning: &Meaning, text: String) -> R
     let content = match meaning {
         Meaning::Field(column) => column.content(),
         Meaning::Unknown(_) => Content::Text,
-        Meaning::Bar(_) | Meaning::VerifiedList(_) => Content::Other,
+        Meaning::Bar(_) | Meaning::FactorStatus | Meaning::VerifiedList(_) => Content::Other,
         // No message may repeat a secret.
         _ if cell::is_null(&text) || PLACEHOLDERS.contains(&text.as_str()) => return Ok(String::new()),
         _ => return Ok(text),

@@ -28,7 +28,9 @@ impl Mapping {
         let mut given: Vec<(Meaning, String)> = Vec::new();
         for (field, column) in pairs {
             let meaning = Meaning::named(field).map_err(|why| format!("--map {field}: {why}"))?;
-            if given.iter().any(|(known, _)| known.collides(&meaning)) {
+            // Some users may still have their password in an older column.
+            let may_repeat = meaning == Meaning::Password("hash");
+            if !may_repeat && given.iter().any(|(known, _)| known.collides(&meaning)) {
                 return Err(format!("--map has two columns for {field}"));
             }
             if given.iter().any(|(_, known)| is_same(known, column)) {
@@ -108,14 +110,18 @@ impl Mapping {
             };
             meanings.push(meaning);
         }
+        let is_guessed = |name: &str| {
+            self.given(name).is_none() && program.is_none_or(|program| program.field(name).is_none())
+        };
+        guess::in_context(names, &mut meanings, is_guessed);
         // Without the secret that it would belong to, a column such as `rounds` is something else.
         for (at, name) in names.iter().enumerate() {
-            let secret = match meanings[at] {
-                Meaning::Password(_) => Meaning::Password("hash"),
-                Meaning::Totp(_) => Meaning::Totp("secret"),
+            let secrets: &[Meaning] = match meanings[at] {
+                Meaning::Password(_) => &[Meaning::Password("hash")],
+                Meaning::Totp(_) => &[Meaning::Totp("secret"), Meaning::Totp("secret_hex")],
                 _ => continue,
             };
-            if !meanings.contains(&secret) && self.given(name).is_none() {
+            if !secrets.iter().any(|secret| meanings.contains(secret)) && self.given(name).is_none() {
                 meanings[at] = Meaning::Unknown(self.free_attribute(name, &meanings));
             }
         }

@@ -7,12 +7,13 @@ use crate::table::column::COLUMN_NAMES;
 
 /// The fields of `--map` that a table of Holdfast does not have, for messages.
 const MORE_FIELDS: &str = "ignore, restrictions.CODE, restriction_ends.CODE, deleted, active, active:VALUES, \
-                           status, password_hash, password_salt, password_algorithm, password_iterations, \
-                           password_parameters, totp_secret, totp_digits, totp_period, totp_algorithm, \
-                           recovery_codes, second_factor, verified_emails and verified_phones";
+                           active_until, status, password_hash, password_salt, password_algorithm, \
+                           password_iterations, password_parameters, totp_secret, totp_secret_hex, totp_digits, \
+                           totp_period, totp_algorithm, recovery_codes, second_factor, second_factor_status, \
+                           verified_emails and verified_phones";
 
 /// The parts of an authenticator app's secret.
-const TOTP_PARTS: [&str; 4] = ["secret", "digits", "period", "algorithm"];
+const TOTP_PARTS: [&str; 5] = ["secret", "secret_hex", "digits", "period", "algorithm"];
 
 /// The meaning of a column or field.
 #[derive(Debug, Clone, PartialEq)]
@@ -32,6 +33,8 @@ pub(crate) enum Meaning {
     RecoveryCodes,
     /// The values say whether the person has a second factor.
     SecondFactor,
+    /// The values say whether the person has finished setting up the factor of this row.
+    FactorStatus,
     /// All verified identifiers of this kind.
     VerifiedList(&'static str),
 }
@@ -56,6 +59,7 @@ impl Meaning {
             "ignore" => Meaning::Ignore,
             "recovery_codes" => Meaning::RecoveryCodes,
             "second_factor" => Meaning::SecondFactor,
+            "second_factor_status" => Meaning::FactorStatus,
             "verified_emails" => Meaning::VerifiedList("email"),
             "verified_phones" => Meaning::VerifiedList("phone"),
             _ => Meaning::Field(Column::documented(field).map_err(|_| {
@@ -75,6 +79,7 @@ impl Meaning {
             Meaning::Totp(part) => format!("totp_{part}"),
             Meaning::RecoveryCodes => "recovery_codes".to_owned(),
             Meaning::SecondFactor => "second_factor".to_owned(),
+            Meaning::FactorStatus => "second_factor_status".to_owned(),
             Meaning::VerifiedList(kind) => format!("verified_{kind}s"),
         }
     }

@@ -30,6 +30,10 @@ enum Sign {
     Password,
     /// A secret that no login needs.
     Token,
+    /// A secret whose purpose is known, and is not a second factor.
+    OtherPurpose,
+    /// A secret whose name says nothing about its purpose.
+    Unexplained,
     /// A fact about a secret, such as the time at which it was changed.
     About,
     Factor,
@@ -46,18 +50,23 @@ enum Sign {
 
 /// Patterns for names in the form `_app_metadata_api_key_`.
 #[rustfmt::skip]
-const SIGNS: [(Sign, &str); 10] = [
-    (Sign::Secret, "passw(or)?[dt]|kennwort|contrasena|mot_de_passe|token|secrets?_|api_?key|private_?key|credential\
+const SIGNS: [(Sign, &str); 12] = [
+    (Sign::Secret, "passw(or)?[dt]|kennwort|contrasena|mot_de_passe|_clave_|token|secrets?_|api_?key|private_?key|credential\
         |_(pass|pwd|pw|passphrase|passcode|pin|senha|salt|pepper|hash|digest|cookie|jwt|nonce|seed|bearer|cvv|cvc)_\
         |_(access|activation|auth|reset|encryption|signing|secret|session|recovery|license|master|security|remember)_?keys?_\
         |_(reset|verification|verify|confirmation|confirm|activation|recovery|backup|auth|access|security|login|invite|invitation|unlock|remember)_?codes?_\
-        |security_?(stamp|answer)|secret_?answer|session_?id|_session_$|magic_?link|reset_?(link|url)"),
-    (Sign::Password, "passw(or)?[dt]|kennwort|contrasena|mot_de_passe|_(pass|pwd|pw|passphrase|senha|credential)_|^_(hash|digest|secret)_$"),
-    (Sign::Token, "token|reset|_(key|codes?|hint|question|answer|salt|history|old|previous|pin)_"),
+        |security_?(stamp|answer)|secret_?answer|session_?id|_session_$|magic_?link|reset_?(link|url)\
+        |_(remember_?me|sid|sessid|phpsessid)_|^_auth_$|mother_?s?_?maiden|(security|secret)_?question"),
+    (Sign::Password, "passw(or)?[dt]|kennwort|contrasena|mot_de_passe|_(pass|pwd|pw|passphrase|senha|clave|credential)_|^_(hash|digest|secret)_$"),
+    (Sign::Token, "token|reset|_(key|codes?|hint|question|answer|salt|history|pin)_"),
+    (Sign::OtherPurpose, "stamp|reset|confirm|verif|activat|invit|unlock|remember|session|refresh|access|api|licen[sc]e|salt|passw|change|recovery|client|webhook"),
+    (Sign::Unexplained, "^_((shared|user)_?)?(secret|seed)(_?key)?_$"),
     (Sign::About, "_(at|on|date|time|count|expires|expiry|expiration|changed|updated|set|sent|used|length|policy|strength|attempts|balance)_$"),
-    (Sign::Factor, "_([th]?otp|mfa|(x_)?2_?fa|tfa|two_?fa|u2_?f|fido2?|yubikey|authy|duo)_|(two|multi|second)_?factor|two_?step|webauthn|passkey|authenticator"),
+    (Sign::Factor, "_([th]?otp|mfa|(x_)?2_?fa|tfa|(x_)?2_?sv|two_?fa|u2_?f|fido2?|yubikey|authy|duo)_|(two|multi|second)_?factor|two_?step|webauthn|passkey|authenticator\
+        |_sms_?(login|auth|authentication)_|_factor_?(type|kind|method)_|zwei(ter)?_?faktor|(segundo|doble)_?factor|(double|deuxieme|second)_?facteur"),
     (Sign::Barring, "_(ban|banned|bans|block|blocked|lock|locked|lockout|frozen|freeze|closed|archived|restricted|removed|denied|spam|spammer|fraud|silenced|barred|kicked|rejected|cancell?ed|retired|dormant|hold)_\
-        |banned|quarantin|offboard|blo[ck]+[aeio][rtw]|blokk|banni|verrouill|desactiv|suspen|disab|deactiv|inactiv|delet|terminat|revok|deprovision|(black|block|deny)_?list|sperr|bloque|no_?login|user_?account_?control\
+        |banned|quarantin|offboard|blo[ck]+[aeio][rtw]|blokk|banni|verrouill|desactiv|suspen|disab|deact|inactiv|delet|terminat|revok|deprovision|(black|block|deny)_?list|sperr|bloque|no_?login|user_?account_?control\
+        |_unlocks?_(at|on|date|time)_|^_(is_?)?del(_?(flag|flg|yn|at|date|time))?_$\
         |^_((is|user|account|login|access|shadow)_)*(expir[a-z]*|valid_(until|to|thru))_((at|on|date|time)_)?$"),
     (Sign::Allowing, "_(active|activated|approved|aktiv[a-z]*|actie?f|activ[oa]|att?iv[oa]|aktywn[ya]|habilitado)_\
         |_(login|log_in|logon|signin|sign_in|access|auth|authentication)_(allowed|enabled|permitted|granted|ok)_\
@@ -145,11 +154,17 @@ impl Traits {
             Some(Meaning::Field(Column::State)) if is_of_account() => true,
             _ if self.has(Sign::Status) && (is_closed(text) || words(text).any(is_closed)) => true,
             _ if self.has(Sign::Allowing) && cell::truth(text) == Ok(false) => !self.has(Sign::About),
+            _ if self.has(Sign::Allowing) && is_closed(text) => true,
             // Sentences, addresses and names are not values that a program compares.
-            _ if self.has(Sign::Person) || self.has(Sign::Reference) || text.contains([' ', '@']) => false,
+            _ if self.has(Sign::Person) || self.has(Sign::Reference) || is_prose(text) => false,
             _ => bar::is_barring(text) || words(text).any(bar::is_barring),
         }
     }
+}
+
+/// Whether the text is an address, or longer than a label such as `Suspended User`.
+fn is_prose(text: &str) -> bool {
+    text.contains('@') || text.split(' ').nth(3).is_some()
 }
 
 fn words(text: &str) -> impl Iterator<Item = &str> {
@@ -165,6 +180,8 @@ pub(crate) enum Suspicion {
     Password,
     /// It is the secret of an authenticator app.
     Totp,
+    /// It looks like the secret of an authenticator app, but its name does not say so.
+    AppSecret,
     RecoveryCodes,
     Factor,
     Bar,
@@ -177,6 +194,11 @@ pub(super) fn suspicion(name: &str, text: &str) -> Option<Suspicion> {
     let is_hash = matches!(hash::read(text), Reading::Whole(_) | Reading::Unlisted);
     let is_flag_or_time = says_no || bar::is_set(text).is_ok();
     let is_app_secret = text.len() >= 16 && binary::base32(text).is_some();
+    let may_be_app_secret = || {
+        let is_unexplained = traits.has(Sign::Unexplained) && traits.is_column;
+        let is_open = traits.is_secret() && !traits.has(Sign::OtherPurpose);
+        (is_unexplained && (is_app_secret || is_random(text))) || (is_open && is_base32(text))
+    };
     Some(match traits.guessed {
         _ if text.starts_with("otpauth://") => Suspicion::Totp,
         Some(Meaning::Totp("secret")) if is_app_secret => Suspicion::Totp,
@@ -185,6 +207,7 @@ pub(super) fn suspicion(name: &str, text: &str) -> Option<Suspicion> {
         _ if traits.has(Sign::Factor) => Suspicion::Factor,
         _ if is_hash && traits.has(Sign::Token) => Suspicion::Secret,
         _ if is_hash => Suspicion::Password,
+        _ if may_be_app_secret() => Suspicion::AppSecret,
         _ if traits.is_secret() && !is_flag_or_time => {
             match traits.has(Sign::Password) && !traits.has(Sign::Token) {
                 true => Suspicion::Password,
@@ -205,6 +228,12 @@ pub(super) fn is_secret(name: &str) -> bool {
     Traits::of(name).is_secret()
 }
 
+/// Whether a field with this name is suspect even if each value inside it is harmless.
+pub(super) fn is_suspect_as_a_whole(name: &str) -> bool {
+    let traits = Traits::of(name);
+    traits.is_secret() || traits.guessed.is_some_and(|guessed| guessed.protects())
+}
+
 /// Whether a field with this name may bar a login or hold a credential.
 pub(super) fn may_protect(name: &str) -> bool {
     let traits = Traits::of(name);
@@ -223,12 +252,27 @@ fn is_random(text: &str) -> bool {
         count(u8::is_ascii_lowercase),
     );
     let is_hexadecimal = text.len() >= 32 && all(u8::is_ascii_hexdigit) && digits < text.len();
-    let is_base32 = text.len() >= 16 && digits > 0 && all(|b| matches!(b, b'A'..=b'Z' | b'2'..=b'7'));
     let is_base64 = text.len() >= 20
         && all(|b| b.is_ascii_alphanumeric() || b"+/-_".contains(b))
         && digits > 0
         && upper.min(lower) * 5 >= text.len();
-    is_hexadecimal || is_base32 || is_base64
+    is_hexadecimal || is_base32(text) || is_base64
+}
+
+/// Whether the text looks like random bytes in Base32.
+fn is_base32(text: &str) -> bool {
+    let text = text.trim_end_matches('=');
+    let is_digit = |c: char| matches!(c, '2'..='7');
+    let has_only = |is_letter: fn(&char) -> bool| text.chars().all(|c| is_letter(&c) || is_digit(c));
+    // In lower case, a name such as `annsmithlondon23` has the same letters, but more vowels.
+    let is_no_name = || {
+        text.len().is_multiple_of(8)
+            && text.trim_end_matches(is_digit).contains(is_digit)
+            && text.matches(['a', 'e', 'i', 'o', 'u']).count() * 5 < text.len()
+    };
+    text.len() >= 16
+        && text.contains(is_digit)
+        && (has_only(char::is_ascii_uppercase) || (has_only(char::is_ascii_lowercase) && is_no_name()))
 }
 
 /// A field that the import cannot go on with until the user says what it is.
@@ -247,13 +291,15 @@ impl Doubt {
             Suspicion::Bar => (
                 "may bar a login",
                 format!(
-                    "{} if true or a time bars it, {} for words such as active and suspended, {} to name the values that allow it",
+                    "{} if true or a time bars it, {} if a bar ends at this time, {} if access ends at this time, {} for words such as active and suspended, {} to name the values that allow it",
                     map("restrictions.blocked"),
+                    map("restriction_ends.blocked"),
+                    map("active_until"),
                     map("status"),
                     map("active:VALUE,VALUE")
                 ),
             ),
-            Suspicion::Totp | Suspicion::RecoveryCodes | Suspicion::Factor => (
+            Suspicion::Totp | Suspicion::AppSecret | Suspicion::RecoveryCodes | Suspicion::Factor => (
                 "may be a second factor",
                 format!(
                     "{} if it is an authenticator app's secret, {} if it shows that the user has one",
@@ -318,6 +364,28 @@ mod tests {
             ("membership_active", "false", Bar),
             ("role", "Banned", Bar),
             ("shadowbanned", "1", Bar),
+            ("kind", "Blocked Member", Bar),
+            ("profile.unlock_time", "2999-01-01", Bar),
+            ("deact", "Y", Bar),
+            ("del_flag", "1", Bar),
+            ("IsDel", "1", Bar),
+            ("access", "revoked", Bar),
+            ("2SV", "1", Factor),
+            ("sms_login", "true", Factor),
+            ("Zweiter Faktor", "ja", Factor),
+            ("emergency_codes", "12345678,87654321", RecoveryCodes),
+            ("remember_me", "abc", Secret),
+            ("sid", "abc", Secret),
+            ("auth", "abc", Secret),
+            ("mothers_maiden_name", "Kowalska", Secret),
+            ("clave", "abc", Password),
+            ("c7", "gezdgnbvgy3tqojq", Random),
+            ("secret", "GEZDGNBVGY3TQOJQ", AppSecret),
+            ("seed", "gezd gnbv gy3t qojq", AppSecret),
+            ("secret_key", "5f4dcc3b5aa765d61d8327deb882cf99", AppSecret),
+            ("app_token", "GEZDGNBVGY3TQOJQ", AppSecret),
+            ("SecurityStamp", "GEZDGNBVGY3TQOJQGEZDGNBVGY3TQOJQ", Secret),
+            ("old_hash", BCRYPT, Password),
             ("заблокирован", "1", Bar),
             ("attivo", "0", Bar),
             ("state", "pending", Bar),
@@ -355,6 +423,10 @@ mod tests {
             ("team", "3e9b6c1d-8a47-4f02-9d35-b7c0e1f2a684"),
             ("passport_country", "CH"),
             ("price", "$5"),
+            ("slug", "annsmithlondon23"),
+            ("nombre_del_equipo", "Norte"),
+            ("access", "granted"),
+            ("remember_me", "true"),
         ] {
             assert_eq!(suspicion(name, text), None, "{name}");
         }

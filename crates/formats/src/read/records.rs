@@ -137,12 +137,14 @@ impl Records {
                 ));
             }
             Form::Lines | Form::Items | Form::ItemsBelow(_)
-                if matches!(self.origin, Origin::Table(_)) && !is_blank =>
+                if let Origin::Table(mapping) = &self.origin
+                    && !is_blank =>
             {
                 let what = format!("{} contains JSON, not a table", self.name);
-                return Err(Error::invalid(what).hint(
-                    "leave out --from if the file has the format of Holdfast, or name the service that wrote it",
-                ));
+                return Err(Error::invalid(what).hint(match mapping.program {
+                    Some(program) => format!("export the users as CSV with a header ({})", program.about),
+                    None => "leave out --from if the file has the format of Holdfast, or name the service that wrote it".to_owned(),
+                }));
             }
             Form::ItemsBelow(above) => {
                 self.lines.pass(&self.text.ahead()[..*above]);

@@ -4,6 +4,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use holdfast_accounts::hash::{self, Reading};
 use serde_json::{Map, Value};
 
 use super::table::{COLUMNS_MAX, TRUNCATED, cells, check_row, check_width, header_cells, nameless};
@@ -132,11 +133,44 @@ impl Rows {
             Ok(cells) => cells,
             Err(why) => return Some(Err(why)),
         };
+        if let Some(below) = self.swallowed_row(row) {
+            return Some(Err(format!(
+                "line {} looks like another user, but is inside a value of this row: a quotation mark is missing or \
+                 too many. Correct it, or remove the line end from the value",
+                line + below
+            )));
+        }
         let checked = check_row(&cells, &self.names)?.and_then(|()| self.check_cells(&cells, is_ended));
         Some(checked.and_then(|()| match &self.reader {
             Reader::Service(service) => service.user(self.fields(cells)?, &self.mapping),
             Reader::Layout(layout) => layout.account(cells),
         }))
+    }
+
+    /// How many lines below its first one a row has a line that looks like a row itself. Two stray
+    /// quotation marks turn all that is between them into one value.
+    fn swallowed_row(&self, row: &str) -> Option<u64> {
+        let separator = char::from(self.separator);
+        let is_number = |text: &str| {
+            text.split(separator)
+                .next()
+                .is_some_and(|id| id.parse::<u64>().is_ok())
+        };
+        let is_row = |line: &str| {
+            let cells = || line.split(separator).map(str::trim);
+            let count = cells().count();
+            let is_hash = |cell: &str| matches!(hash::read(cell), Reading::Whole(_));
+            let is_address = |cell: &str| cell.contains('@') && !cell.contains(' ');
+            count > 1
+                && (cells().any(is_hash)
+                    || (count >= self.names.len() && cells().any(is_address))
+                    || (count == self.names.len() && is_number(row) && is_number(line)))
+        };
+        let lines = row.lines().flat_map(|line| line.split('\r'));
+        (0..)
+            .zip(lines)
+            .skip(1)
+            .find_map(|(below, line)| is_row(line).then_some(below))
     }
 
     /// Splits a row as the program that wrote it does.

@@ -4,7 +4,7 @@
 use holdfast_accounts::limits::{ATTRIBUTES_MAX, STRINGS_MAX};
 use serde_json::Value;
 
-use super::Draft;
+use super::{Draft, yaml};
 use crate::json::{self, AttributeForm};
 use crate::providers::fields::{self, Fields, is_empty};
 use crate::providers::left_out::NO_FIELD;
@@ -108,9 +108,35 @@ impl Draft {
                     *text = examined.to_string();
                 }
             }
+            Value::String(text) if yaml::is_yaml(text) => {
+                *text = self.examine_yaml(name, text)?;
+                if suspect::is_suspect_as_a_whole(name) {
+                    self.examine_single(name, value);
+                }
+            }
             _ => self.examine_single(name, value),
         }
         Ok(())
+    }
+
+    /// Examines each value in a text with YAML. Returns the lines from which none was taken out.
+    fn examine_yaml(&mut self, name: &str, text: &str) -> Result<String, String> {
+        let mut kept = String::new();
+        for line in yaml::lines(name, text) {
+            let mut is_harmless = true;
+            for (path, text) in line.values {
+                let mut value = Value::from(text);
+                match self.mapping.clone().given(&path).filter(|_| path != name) {
+                    Some(meaning) => self.take(meaning, &path, value.take())?,
+                    None => self.examine_single(&path, &mut value),
+                }
+                is_harmless &= !value.is_null();
+            }
+            if is_harmless {
+                kept.push_str(line.text);
+            }
+        }
+        Ok(kept)
     }
 
     /// Examines a field inside another one. Returns whether it was taken out.
@@ -125,6 +151,10 @@ impl Draft {
 
     fn examine_single(&mut self, name: &str, value: &mut Value) {
         let text = fields::text(value).unwrap_or_default();
+        let is_provider = ["provider", "providers"].iter().any(|end| name.ends_with(end));
+        if is_provider && names::issuer(&text).is_some() {
+            self.provider.get_or_insert_with(|| name.to_owned());
+        }
         let Some(suspicion) = suspect::suspicion(name, text.trim()) else {
             return;
         };
@@ -133,7 +163,7 @@ impl Draft {
             Suspicion::RecoveryCodes => self.recovery_code(name, text.trim()),
             Suspicion::Secret => self.rest.leave_out_secret(name),
             // The doubt may be settled, and a secret must not be stored even then.
-            Suspicion::Password | Suspicion::Factor => {
+            Suspicion::Password | Suspicion::Factor | Suspicion::AppSecret => {
                 self.rest.leave_out_secret(name);
                 self.suspects.push((name.to_owned(), suspicion));
             }

@@ -15,7 +15,7 @@ use crate::providers::credential::{self, Credential};
 use crate::providers::meaning::Meaning;
 use crate::providers::password::{self, Parts, Unusable};
 use crate::providers::suspect::{Doubt, Suspicion};
-use crate::providers::{bar, names};
+use crate::providers::{bar, guess, names};
 use crate::table::cell;
 use crate::text::quoted;
 
@@ -33,6 +33,7 @@ pub(super) struct Factors {
     is_off: bool,
     /// The secret of an authenticator app with its field, and its settings.
     secret: Option<(String, String)>,
+    is_hex: bool,
     settings: Vec<(&'static str, String)>,
     /// Recovery codes with their field.
     codes: Option<(String, Vec<String>)>,
@@ -117,6 +118,13 @@ impl Draft {
             if password::is_absent(&text) {
                 return self.rest.note(field, "the user has no password");
             }
+            if self.password.0.get("hash").is_some() {
+                let other = "another column has the user's current password";
+                if !is_former(&self.password.1) || is_former(field) {
+                    return self.rest.leave_out_credential(field, other);
+                }
+                self.rest.leave_out_credential(&self.password.1, other);
+            }
             field.clone_into(&mut self.password.1);
         }
         self.password.0.set(setting, text);
@@ -130,13 +138,21 @@ impl Draft {
             }
             "secret" if self.factors.secret.is_some() => self.totp(field, &text),
             "secret" => self.factors.secret = Some((field.to_owned(), text)),
+            "secret_hex" => {
+                self.factors.is_hex = true;
+                self.factors.secret = Some((field.to_owned(), text));
+            }
             _ => self.factors.settings.push((part, text)),
         }
     }
 
     /// Adds the secret of an authenticator app, in Base32 or as an `otpauth://` address.
     pub(in crate::providers) fn totp(&mut self, field: &str, text: &str) {
-        match credential::totp(text, &self.factors.settings) {
+        self.add_totp(field, credential::totp(text, &self.factors.settings));
+    }
+
+    fn add_totp(&mut self, field: &str, totp: Result<v1::Totp, String>) {
+        match totp {
             Ok(totp) => self.credential(field, Value::Totp(totp).into()),
             Err(why) => self.lose_factor(field, &why),
         }
@@ -150,6 +166,20 @@ impl Draft {
         // The flag of another kind of factor says nothing about an authenticator app.
         let name = names::plain(field);
         self.factors.is_off |= !["sms", "mail", "phone"].iter().any(|kind| name.contains(kind));
+    }
+
+    /// Adds the status of the factor whose type this row has. Returns false if the value is not
+    /// about that factor, and may be the status of the account.
+    pub(super) fn factor_status(&mut self, text: &str) -> bool {
+        let is_only_sign = self.factors.shown_by.as_deref().is_none_or(guess::is_factor_type);
+        let has_factor = self.factors.shown_by.is_some() || self.factors.secret.is_some();
+        let is_unfinished = ["unverified", "unconfirmed"].contains(&names::plain(text).as_str());
+        if !(is_unfinished && has_factor && is_only_sign) {
+            return bar::status(text) == bar::Effect::None;
+        }
+        self.factors.shown_by = None;
+        self.factors.is_off = true;
+        true
     }
 
     /// Adds recovery codes from a list in JSON, as PostgreSQL writes it, or with separators.
@@ -187,6 +217,11 @@ impl Draft {
         let unused = "the user has not turned the second factor on";
         match self.factors.secret.take() {
             Some((field, _)) if is_unused => self.rest.leave_out_credential(&field, unused),
+            Some((field, text)) if self.factors.is_hex => {
+                let secret = credential::bytes(&text, "hex").ok_or_else(|| "is not hexadecimal".to_owned());
+                let totp = secret.and_then(|secret| credential::totp_of(secret, &self.factors.settings));
+                self.add_totp(&field, totp);
+            }
             Some((field, text)) => self.totp(&field, &text),
             None => {}
         }
@@ -202,17 +237,19 @@ impl Draft {
             None => {}
         }
         if self.mapping.without_credentials {
-            return vec![Suspicion::Password, Suspicion::Factor];
+            return vec![Suspicion::Password, Suspicion::Factor, Suspicion::AppSecret];
         }
         let has = |is: fn(&Value) -> bool| self.rest.credentials.iter().any(|one| is(&one.value));
         let has_password = has(|value| matches!(value, Value::PasswordHash(_)));
         let has_factor = has(|value| matches!(value, Value::Totp(_) | Value::Passkey(_)));
+        let has_app = has(|value| matches!(value, Value::Totp(_)));
         let shown_by = self.factors.shown_by.take();
         if let Some(field) = shown_by.as_ref().filter(|_| !has_factor) {
             self.restrict_for_lost_factor(field);
         }
         let settled = [
             (Suspicion::Password, has_password),
+            (Suspicion::AppSecret, has_app || is_unused),
             (Suspicion::Factor, has_factor || is_unused || shown_by.is_some()),
         ];
         settled
@@ -245,10 +282,22 @@ impl Draft {
             false => "shows that the user has a second factor, but the file lacks its secret",
         };
         let ignore = quoted(&format!("ignore={field}"));
+        let price = match self.factors.is_lost {
+            true => ". That also leaves out this field of all other users, even if it could be stored",
+            false => "",
+        };
         let why = format!(
             "{what}, so the account has the restriction {SECOND_FACTOR_LOST}. Lift it when the user has a new one, \
-             or add --map {ignore} to let such users in without"
+             or add --map {ignore} to let such users in without{price}"
         );
         self.lose(field, &why);
     }
+}
+
+/// Whether the name says that a column has the password from before a change.
+fn is_former(field: &str) -> bool {
+    let name = names::plain(field);
+    ["old", "legacy", "prev", "former"]
+        .iter()
+        .any(|word| name.contains(word))
 }

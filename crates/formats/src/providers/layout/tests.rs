@@ -1,5 +1,6 @@
 //! Tests of the tables of other programs.
 
+use holdfast_wire::v1;
 use serde_json::json;
 
 use super::*;
@@ -217,4 +218,174 @@ fn times_and_languages_are_converted() {
         account["attributes"]["created_at"]["timestamp"],
         "2020-10-06T15:35:35Z"
     );
+}
+
+#[test]
+fn a_joined_table_of_factors_loses_none() {
+    for (row, besides, restrictions) in [
+        (
+            "password=BCRYPT&secret=APP",
+            &["secret", "password (bcrypt)", "doubt secret"][..],
+            "",
+        ),
+        (
+            "has_mfa=t&seed=APP",
+            &["seed", "lost has_mfa", "doubt seed"],
+            "[second_factor_lost]",
+        ),
+        (
+            "factor_type=totp&status=verified&secret=APP",
+            &["one-time codes"],
+            "",
+        ),
+        (
+            "factor_type=phone&status=verified&secret=",
+            &["lost factor_type"],
+            "[second_factor_lost]",
+        ),
+        ("factor_type=totp&status=unverified&secret=APP", &["secret"], ""),
+        // These are the status of the account.
+        (
+            "factor_type=totp&status=banned&secret=APP",
+            &["one-time codes"],
+            "[banned]",
+        ),
+        ("factor_type=&status=unverified&secret=", &[], "[unverified]"),
+        (
+            "status=unverified&factor_type=totp&secret=APP",
+            &["one-time codes"],
+            "[unverified]",
+        ),
+    ] {
+        let (account, rest) = read(row);
+        assert_eq!(rest, besides, "{row}");
+        assert_eq!(gist(&account), restrictions, "{row}");
+    }
+}
+
+/// The first credential in a row, which is read with these arguments of `--map`.
+fn credential(row: &str, maps: &[&str]) -> v1::credential::Value {
+    let (names, cells): (Vec<_>, Vec<_>) = row.split('&').map(pair).unzip();
+    let (_, mut rest) = Layout::new(&mapping(maps), &names).account(cells).unwrap();
+    assert!(rest.doubts.is_empty() && rest.lost.is_empty(), "{row}: {rest:?}");
+    rest.credentials.remove(0).value
+}
+
+#[test]
+fn the_secret_of_an_app_has_the_settings_beside_it() {
+    let mut expected = v1::Totp {
+        secret: b"12345678901234567890".to_vec().into(),
+        digits: 8,
+        period: Some(prost_types::Duration {
+            seconds: 60,
+            nanos: 0,
+        }),
+        ..v1::Totp::default()
+    };
+    expected.set_algorithm(v1::TotpAlgorithm::Sha256);
+    let expected = v1::credential::Value::Totp(expected);
+    let base32 = format!("digits=8&totp_secret={APP}{APP}&step=60&algorithm=SHA256");
+    assert!(credential(&base32, &[]) == expected);
+    let hex = "key=3132333435363738393031323334353637383930&step=60&digits=8&algorithm=SHA256";
+    assert!(credential(hex, &["totp_secret_hex=key"]) == expected);
+    assert_eq!(
+        read("digits=8&step=2").0["attributes"],
+        json!({ "digits": "8", "step": "2" })
+    );
+}
+
+#[test]
+fn a_password_may_be_in_one_of_two_columns() {
+    assert_eq!(
+        read("password=&old_hash=BCRYPT").1,
+        ["old_hash", "doubt old_hash"]
+    );
+    assert_eq!(
+        read("password=BCRYPT&old_hash=BCRYPT").1,
+        ["old_hash", "password (bcrypt)"]
+    );
+    let other = BCRYPT.replace("tAt6", "uBu7");
+    let maps = ["password_hash=old_hash", "password_hash=password"];
+    for row in [
+        format!("old_hash={BCRYPT}&password="),
+        format!("old_hash={other}&password={BCRYPT}"),
+        format!("password={BCRYPT}&old_hash={other}"),
+    ] {
+        let expected = v1::credential::Value::PasswordHash(v1::PasswordHash {
+            hash: BCRYPT.to_owned(),
+        });
+        assert!(credential(&row, &maps) == expected, "{row}");
+    }
+}
+
+#[test]
+fn yaml_is_examined_like_json() {
+    for (yaml, besides, kept) in [
+        (
+            "---\n:otp_secret: APP\n:theme: dark",
+            &["one-time codes"][..],
+            "---\n:theme: dark",
+        ),
+        (
+            "---\ncrm:\n  api_token: abc\n",
+            &["c.crm.api_token"],
+            "---\ncrm:\n",
+        ),
+        (
+            "a: 1\npassword: abc",
+            &["c.password", "doubt c.password"],
+            "a: 1\n",
+        ),
+        ("---\nbanned: true", &["doubt c.banned"], "---\nbanned: true"),
+        (
+            "---\nbanned: false\nplan: gold",
+            &[],
+            "---\nbanned: false\nplan: gold",
+        ),
+    ] {
+        let (account, rest) = read(&format!("c={yaml}"));
+        assert_eq!(rest, besides, "{yaml}");
+        assert_eq!(account["attributes"]["c"], kept, "{yaml}");
+    }
+    let mapped = read_with("c=---\nbanned: true", &mapping(&["restrictions.banned=c.banned"]));
+    assert_eq!(gist(&mapped.unwrap().0), "[banned]");
+}
+
+#[test]
+fn bars_have_their_ends() {
+    let end = "2999-01-01T00:00:00Z";
+    for (row, code, expected) in [
+        ("banned=1&banned_until=END", "banned", json!(end)),
+        ("banned=1&banned_until=", "banned", Value::Null),
+        ("banned=1&banned_until=2001-01-01", "banned", Value::Null),
+        ("locked=1&locked_until=END", "locked", Value::Null),
+        ("ban_expires=END", "banned", json!(end)),
+        ("unlock_at=END", "locked", json!(end)),
+    ] {
+        let restriction = &read(&row.replace("END", end)).0["restrictions"][0];
+        assert_eq!(
+            (&restriction["code"], &restriction["expire_time"]),
+            (&json!(code), &expected),
+            "{row}"
+        );
+    }
+    for (time, expected) in [("2001-01-01", "[expired]"), (end, ""), ("", ""), ("infinity", "")] {
+        let read = read_with(
+            &format!("valid_until={time}"),
+            &mapping(&["active_until=valid_until"]),
+        );
+        assert_eq!(gist(&read.unwrap().0), expected, "{time}");
+    }
+}
+
+#[test]
+fn a_login_at_a_provider_is_imported_or_reported() {
+    let is_reported = |maps: &[&str]| {
+        let names = ["meta", "subject"].map(str::to_owned);
+        let cells = [r#"{"provider":"google"}"#, "1234"].map(str::to_owned);
+        let (_, rest) = Layout::new(&mapping(maps), &names).account(cells.into()).unwrap();
+        rest.remarks.iter().any(|remark| remark.field == "meta.provider")
+    };
+    assert!(is_reported(&[]));
+    assert!(!is_reported(&["external:https://accounts.google.com=subject"]));
 }

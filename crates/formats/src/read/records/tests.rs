@@ -411,3 +411,33 @@ fn a_short_or_long_row_is_rejected_if_it_may_have_lost_a_bar() {
         assert_eq!(records[0].account.is_ok(), accepted, "{text}");
     }
 }
+
+#[test]
+fn two_stray_quotation_marks_swallow_no_user() {
+    let read = |rows: &str| {
+        let table = format!("id,email,name,plan\n{rows}\n");
+        records_from(table.as_bytes(), Origin::Table(Arc::default()))
+            .remove(0)
+            .account
+    };
+    for rows in [
+        "a,a@x.org,\"Ann,gold\nb,b@x.org,Ben\",free",
+        "1,,\"Ann,gold\n2,,Ben\",free",
+        "a,a@x.org,\"Ann\n$1$c2FsdA$Tc.kgUy2eUQ/y30Ufbspw.,Ben\",free",
+    ] {
+        let why = read(rows).unwrap_err();
+        assert!(why.starts_with("line 3 looks like another user"), "{rows}: {why}");
+    }
+    read("1,a@x.org,Ann,\"Main Street 1\nSpringfield, IL, 62701, USA\"").unwrap();
+}
+
+#[test]
+fn a_dump_in_json_leads_to_the_table_of_its_program() {
+    let mut mapping = Mapping::default();
+    mapping.program = crate::providers::PROGRAMS
+        .iter()
+        .find(|program| program.name == "django");
+    let refused = opened(br#"[{"model":"auth.user"}]"#, Origin::Table(Arc::new(mapping)));
+    let hint = refused.err().unwrap().hint.unwrap();
+    assert!(hint.contains("as CSV") && hint.contains("auth_user"), "{hint}");
+}
