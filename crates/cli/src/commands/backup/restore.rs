@@ -1,13 +1,13 @@
 //! `holdfast backup restore`
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use clap::Args;
-use holdfast_backup::{digest_text, time_text};
+use holdfast_backup::{Keys, digest_text, time_text};
 use serde_json::json;
 
 use super::copy_progress::CopyProgress;
-use super::{Selected, new_cluster, open_engine, with_advice};
+use super::{Selected, new_cluster, open_engine, read_key, with_advice};
 use crate::serve::{data_dir, settings};
 use crate::terminal::args::Global;
 use crate::terminal::exit::{Exit, Failure};
@@ -38,10 +38,27 @@ pub(crate) struct Restore {
     no_progress: bool,
 }
 
+/// The keys on the command line, or else the key of the new node. That key may be meant only for
+/// its future backups, so it need not exist yet, and the old backup need not be encrypted.
+fn or_configured(given: Keys, key_file: Option<&Path>) -> Result<Keys, Failure> {
+    match key_file.filter(|file| given.keys.is_empty() && file.exists()) {
+        Some(file) => Ok(Keys {
+            keys: vec![read_key(file)?],
+            allow_unencrypted: true,
+        }),
+        None => Ok(given),
+    }
+}
+
 /// Runs the command.
 pub(super) async fn run(restore: &Restore, global: &Global) -> Result<(), Failure> {
     let keys = restore.selected.keys()?;
     let config = settings::configuration(&restore.config)?;
+    let key_file = config
+        .backup
+        .as_ref()
+        .and_then(|backup| backup.key_file.as_deref());
+    let keys = or_configured(keys, key_file)?;
     let found = restore.selected.find().await?;
     let manifest = &found.manifest;
     let cluster = new_cluster(&config, &manifest.cluster_id)?;
@@ -81,4 +98,29 @@ pub(super) async fn run(restore: &Restore, global: &Global) -> Result<(), Failur
         )
     })
     .map_err(|failure| failure.after("the backup was restored"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_key_of_the_configuration_is_used_if_none_is_given() {
+        let directory = tempfile::tempdir().unwrap();
+        let file = directory.path().join("backup.key");
+        assert!(
+            or_configured(Keys::default(), Some(&file))
+                .unwrap()
+                .keys
+                .is_empty()
+        );
+        std::fs::write(&file, "ab".repeat(32)).unwrap();
+        let configured = or_configured(Keys::default(), Some(&file)).unwrap();
+        assert_eq!((configured.keys.len(), configured.allow_unencrypted), (1, true));
+        let given = Keys {
+            allow_unencrypted: false,
+            ..configured
+        };
+        assert!(!or_configured(given, Some(&file)).unwrap().allow_unencrypted);
+    }
 }
