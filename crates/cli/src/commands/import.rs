@@ -9,6 +9,7 @@ mod dry_run;
 mod foreign;
 mod lines;
 mod rejects;
+mod repeated;
 mod report;
 mod results;
 mod rules;
@@ -34,6 +35,7 @@ use parking_lot::Mutex;
 use self::foreign::Foreign;
 use self::lines::Wanted;
 use self::rejects::refuse_other_content;
+use self::repeated::FirstRows;
 use self::report::Report;
 use self::saved_id::{import_id, is_saved, remembered_id};
 use self::saved_progress::SavedProgress;
@@ -211,6 +213,8 @@ impl Import {
         Wanted {
             fields: if self.restore { Take::All } else { Take::State },
             survey: std::mem::take(&mut input.survey),
+            mode: self.mode,
+            first_rows: FirstRows::default(),
         }
     }
 

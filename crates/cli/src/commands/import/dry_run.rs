@@ -50,11 +50,11 @@ pub(super) async fn run(
     let saved = SavedProgress::open(import_id, &[]);
     let report = Report::new(import_id, input.unit(), import.rejects.clone(), saved, progress);
     let mut report = report.of_dry_run();
-    let wanted = import.wanted(&mut input);
+    let mut wanted = import.wanted(&mut input);
     let checking = tokio::task::spawn_blocking(move || {
         report.begin(0)?;
         let records = input.records(|mapping| report.say(mapping))?;
-        check_all(records, &wanted, &mut cluster, &mut report)?;
+        check_all(records, &mut wanted, &mut cluster, &mut report)?;
         Ok::<_, Failure>(report)
     });
     let checked = checking.await;
@@ -93,7 +93,7 @@ fn import_rules(config: v1::RealmConfig) -> RealmConfig {
 
 fn check_all(
     mut records: Records,
-    wanted: &Wanted,
+    wanted: &mut Wanted,
     cluster: &mut Imitation,
     report: &mut Report,
 ) -> Result<(), Failure> {

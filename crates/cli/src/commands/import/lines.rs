@@ -12,6 +12,8 @@ use holdfast_formats::read::{Record, Records};
 use parking_lot::Mutex;
 use tokio::sync::{Semaphore, mpsc};
 
+use super::Mode;
+use super::repeated::FirstRows;
 use super::report::{Pending, Report};
 use super::survey::Survey;
 use crate::terminal::exit::Failure;
@@ -31,6 +33,9 @@ pub(super) struct Wanted {
     pub(super) fields: Take,
     /// What the whole file says about its records. Empty if it was not read in advance.
     pub(super) survey: Survey,
+    pub(super) mode: Mode,
+    /// The users so far, if another program wrote the input.
+    pub(super) first_rows: FirstRows,
 }
 
 /// A record, and the item to send if the record is valid.
@@ -41,13 +46,13 @@ type Read = (Pending, Option<v1::ImportItem>);
 /// requested.
 pub(super) fn items(
     open: impl FnOnce() -> Result<Records, Failure> + Send + 'static,
-    wanted: Wanted,
+    mut wanted: Wanted,
     report: Arc<Mutex<Report>>,
     resume_after: Arc<AtomicU64>,
 ) -> impl Stream<Item = v1::ImportItem> + Send + 'static {
     let (sender, receiver) = mpsc::channel(AHEAD);
     tokio::task::spawn_blocking(move || {
-        if let Err(failure) = read_all(open, &wanted, &sender) {
+        if let Err(failure) = read_all(open, &mut wanted, &sender) {
             let _ = sender.blocking_send(Err(failure));
         }
     });
@@ -85,7 +90,7 @@ pub(super) fn items(
 /// Reads to the end of the input, or until the receiver is dropped.
 fn read_all(
     open: impl FnOnce() -> Result<Records, Failure>,
-    wanted: &Wanted,
+    wanted: &mut Wanted,
     sender: &mpsc::Sender<Result<Read, Failure>>,
 ) -> Result<(), Failure> {
     let room = Arc::new(Semaphore::new(BYTES_MAX));
@@ -106,7 +111,11 @@ fn read_all(
 }
 
 /// Converts a record to an item, or rejects it.
-pub(super) fn item(record: Record, wanted: &Wanted, are_items: bool) -> (Pending, Option<v1::ImportItem>) {
+pub(super) fn item(
+    record: Record,
+    wanted: &mut Wanted,
+    are_items: bool,
+) -> (Pending, Option<v1::ImportItem>) {
     let (mut rest, take) = (record.rest, wanted.fields);
     let mut shared = None;
     let item = record.account.and_then(|mut account| {
@@ -127,6 +136,22 @@ pub(super) fn item(record: Record, wanted: &Wanted, are_items: bool) -> (Pending
             credentials: rest.credentials.drain(..).map(Credential::into_message).collect(),
         })
     });
+    let mut repeated = None;
+    let item = item.and_then(|item| {
+        if wanted.mode == Mode::Patch && item.credentials.iter().any(is_second_factor) {
+            let why = "it is added, but a restriction second_factor_lost stays until you lift it";
+            rest.note("second factor", why);
+        } else if wanted.mode != Mode::Patch && wanted.survey.is_foreign {
+            repeated = wanted
+                .first_rows
+                .add(record.line, &item, wanted.mode == Mode::Upsert);
+        }
+        // Only in this mode does the cluster reject the row itself.
+        match repeated.take_if(|_| wanted.mode != Mode::Create) {
+            Some(why) => Err(why),
+            None => Ok(item),
+        }
+    });
     let sent = item.as_ref().ok();
     let account = sent.and_then(|item| item.account.as_ref());
     let pending = Pending {
@@ -137,6 +162,7 @@ pub(super) fn item(record: Record, wanted: &Wanted, are_items: bool) -> (Pending
         text: record.text,
         wrong: item.as_ref().err().cloned(),
         shared: shared.map(|shared| shared.message),
+        repeated,
         is_foreign: wanted.survey.is_foreign,
         // Only the files of other programs have columns whose meaning may have been missed.
         lacks_identifier: wanted.survey.is_foreign && account.is_some_and(|one| one.identifiers.is_empty()),
@@ -146,4 +172,9 @@ pub(super) fn item(record: Record, wanted: &Wanted, are_items: bool) -> (Pending
         room: None,
     };
     (pending, item.ok())
+}
+
+fn is_second_factor(credential: &v1::Credential) -> bool {
+    use v1::credential::Value::{Passkey, Totp};
+    matches!(credential.value, Some(Totp(_) | Passkey(_)))
 }

@@ -47,6 +47,8 @@ pub(super) struct Pending {
     pub(super) wrong: Option<String>,
     /// Which other record has one of its identifiers, for the message if it is rejected for that.
     pub(super) shared: Option<String>,
+    /// What is lost if the record is rejected because an earlier one has its id.
+    pub(super) repeated: Option<String>,
     /// Whether another program wrote the record.
     pub(super) is_foreign: bool,
     /// Whether the account has no identifier, although it comes from another program.
@@ -293,8 +295,9 @@ impl Report {
                 .iter()
                 .map(|violation| json!({ "field": violation.field, "description": violation.description }))
                 .collect();
-            let message = match pending.shared.as_ref().filter(|_| reason == TAKEN) {
-                Some(shared) => format!("{}; {shared}", result.message),
+            let shared = pending.shared.as_ref().filter(|_| reason == TAKEN);
+            let message = match shared.or(pending.repeated.as_ref()) {
+                Some(more) => format!("{}; {more}", result.message),
                 None if reason == TAKEN && pending.is_foreign => {
                     format!(
                         "{}; `holdfast account lookup` finds the account that has it",

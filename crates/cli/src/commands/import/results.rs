@@ -2,8 +2,9 @@
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use holdfast_client::{Import, ImportEvent};
+use holdfast_client::{ClientError, Import, ImportEvent};
 use parking_lot::Mutex;
+use tonic::Code;
 
 use super::report::Report;
 use crate::terminal::exit::{Exit, Failure};
@@ -41,7 +42,7 @@ pub(super) async fn receive(events: &mut Import, report: &Mutex<Report>) -> Resu
                 }
             }
             Some(Ok(ImportEvent::Resumed { .. })) => {}
-            Some(Err(error)) => break Some(Failure::from(error)),
+            Some(Err(error)) => break Some(failure_of(error)),
             None => {
                 let failure = lock().take_failure();
                 break failure.or_else(|| lock().check_end().err());
@@ -51,6 +52,17 @@ pub(super) async fn receive(events: &mut Import, report: &Mutex<Report>) -> Resu
     failed.map_or(Ok(()), |failure| Err(stopped(report, failure)))
 }
 
+/// A role may be missing only for some items, such as those with credentials. The items before them
+/// may have been imported, but a retry does not help until the caller has the role.
+fn failure_of(error: ClientError) -> Failure {
+    let is_denied = error.code == Code::PermissionDenied;
+    let mut failure = Failure::from(error);
+    if is_denied {
+        failure.exit = Exit::Denied;
+    }
+    failure
+}
+
 /// The failure of an import that can be resumed.
 fn stopped(report: &Mutex<Report>, mut failure: Failure) -> Failure {
     report.lock().stop();
@@ -58,4 +70,22 @@ fn stopped(report: &Mutex<Report>, mut failure: Failure) -> Failure {
         "results so far are kept; run the same command again to resume the import".to_owned()
     });
     failure
+}
+
+#[cfg(test)]
+mod tests {
+    use holdfast_client::Outcome;
+
+    use super::*;
+
+    #[test]
+    fn a_missing_role_is_denied_although_earlier_items_may_have_been_imported() {
+        for (code, exit) in [
+            (Code::PermissionDenied, Exit::Denied),
+            (Code::Unavailable, Exit::UnknownOutcome),
+        ] {
+            let error = ClientError::local(code, "scripted", Outcome::Unknown);
+            assert_eq!(failure_of(error).exit, exit);
+        }
+    }
 }

@@ -18,6 +18,7 @@ fn pending(line: u64, wrong: Option<&str>) -> Pending {
         lost_credentials: Vec::new(),
         remarks: Vec::new(),
         shared: None,
+        repeated: None,
         is_foreign: false,
         lacks_identifier: false,
         room: None,
