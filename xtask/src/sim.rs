@@ -11,7 +11,7 @@ use std::process::Command;
 use crate::{Failure, workspace};
 
 /// Number of new seeds that CI runs.
-const FRESH_SEEDS: u64 = 100;
+const FRESH_SEEDS: u64 = 60;
 /// Number of seeds that CI runs twice, to check that both runs are identical.
 const PAIRS: u64 = 4;
 

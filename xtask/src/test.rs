@@ -37,7 +37,6 @@ const STEPS: [(&str, &str); 12] = [
     ("clippy", "lints, warnings denied"),
     ("deny", "licences, bans, sources"),
     ("unit", "unit, property and contract tests"),
-    ("doc-tests", "examples in the documentation"),
     ("sim", "the simulated cluster"),
     (
         "seeds",
@@ -46,6 +45,7 @@ const STEPS: [(&str, &str); 12] = [
     ("e2e", "end-to-end tests with real processes"),
     ("upgrade", "an upgrade from each release, and the way back"),
     ("tour", "the commands of the README and the pages in docs/"),
+    ("doc-tests", "examples in the documentation"),
     ("docs", "documentation, warnings denied"),
 ];
 
@@ -61,10 +61,10 @@ const SIMULATED_PACKAGES: [&str; 3] = ["holdfast-sim", "holdfast-rpc", "holdfast
 /// features.
 const STORIES: [&str; 3] = ["--workspace", "--test", "stories"];
 
-/// The steps that run in the background if none is named. They begin with this step, once the
-/// quick checks have passed.
+/// The steps that run in the background if none is named, and the step with which they begin.
+/// Beside the tests before it, which keep the cores busy, they would exceed their time limits.
 const IN_THE_BACKGROUND: [&str; 2] = ["sim", "seeds"];
-const BACKGROUND_BEGINS: &str = "unit";
+const BACKGROUND_BEGINS: &str = "tour";
 
 /// The result of a step.
 enum StepEnd {

@@ -2,6 +2,7 @@
 
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use tracing::Level;
@@ -285,29 +286,48 @@ fn run_planted(options: &Options) -> Result<bool, Failure> {
 fn run_pairs(options: &Options) -> Result<bool, Failure> {
     let first = options.first.unwrap_or(1);
     let count = options.count.unwrap_or(2);
-    for seed in first..first.saturating_add(count) {
-        pairs::check(seed)?;
-    }
+    let seeds: Vec<u64> = (first..first.saturating_add(count)).collect();
+    on_all_cores(&seeds, |seed| pairs::check(*seed))?;
     println!("{count} seeds, each run twice, with identical output");
     Ok(true)
 }
 
 fn run_regressions(options: &Options) -> Result<bool, Failure> {
     create(options.reports.as_deref())?;
-    let mut passed = true;
-    for path in regressions::all()? {
-        let how = How {
-            reports: options.reports.as_deref(),
-            ..How::default()
-        };
-        let summary = child::run(&What::Stored(&path), &how)?;
-        println!("{}: {summary}", regressions::name_of(&path).unwrap_or_default());
+    let how = How {
+        reports: options.reports.as_deref(),
+        ..How::default()
+    };
+    let passed = on_all_cores(&regressions::all()?, |path| {
+        let summary = child::run(&What::Stored(path), &how)?;
+        println!("{}: {summary}", regressions::name_of(path).unwrap_or_default());
         if !summary.violations.is_empty() {
-            passed = false;
             swarm::announce(&summary);
         }
-    }
-    Ok(passed)
+        Ok(summary.violations.is_empty())
+    })?;
+    Ok(passed.into_iter().all(|passed| passed))
+}
+
+/// Calls `run` for each item, on one thread per core. The results are in no particular order.
+fn on_all_cores<I: Sync, T: Send>(
+    items: &[I],
+    run: impl Fn(&I) -> Result<T, Failure> + Sync,
+) -> Result<Vec<T>, Failure> {
+    let next = AtomicUsize::new(0);
+    let work = || -> Vec<_> {
+        let taken = std::iter::from_fn(|| items.get(next.fetch_add(1, Ordering::Relaxed)));
+        taken.map(&run).collect()
+    };
+    std::thread::scope(|scope| {
+        let cores = swarm::Plan::default().jobs;
+        let threads: Vec<_> = (0..cores).map(|_| scope.spawn(work)).collect();
+        let panicked = |_| vec![Err("a thread has panicked".to_owned())];
+        let results = threads
+            .into_iter()
+            .flat_map(|thread| thread.join().unwrap_or_else(panicked));
+        results.collect()
+    })
 }
 
 fn show_ledger(options: &Options) -> Result<bool, Failure> {

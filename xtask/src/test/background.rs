@@ -1,7 +1,7 @@
 //! Runs steps in a second process, beside the others.
 //!
-//! Tests with real processes mostly wait, while simulations need only CPU time and give the same
-//! results however little they get. So the simulations run at the same time, with a low priority.
+//! The commands of the pages mostly wait, while the simulations and their build need only CPU time.
+//! So they run at the same time, and the simulations have a lower priority.
 
 use std::fs::{self, File};
 use std::os::unix::process::CommandExt;
@@ -13,7 +13,7 @@ use crate::{Failure, workspace};
 
 /// Runs its arguments with a low priority. It ends all that they have started as soon as its input
 /// is closed, so they do not outlive this process, however that ends.
-const SCRIPT: &str = r#"exec 3<&0; { read -r line <&3; kill 0; } & exec nice -n 10 "$@" </dev/null"#;
+const SCRIPT: &str = r#"exec 3<&0; { read -r line <&3; kill 0; } & exec nice -n 5 "$@" </dev/null"#;
 
 /// Steps that are running. Dropping this ends them.
 pub(super) struct Background {
