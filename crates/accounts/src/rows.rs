@@ -12,7 +12,7 @@ use holdfast_types::{
 
 use crate::{Claim, DueAction, Remains, Request, RequestRecord};
 
-/// A kind of row as a type, so that one function can read any kind and return its own value.
+/// A kind of row as a type. It lets one function read every kind, each with its own value type.
 pub trait Kind {
     /// What identifies a row within a realm.
     type Key: Clone;

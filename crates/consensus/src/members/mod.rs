@@ -5,9 +5,9 @@
 //! ([`quorum`](crate::members::quorum)). Otherwise a voter that is down, does not respond or lags
 //! could keep the change from completing, and block all writes. The caller may name the membership
 //! that its decision is based on. If that is no longer in force, nothing happens. A change
-//! continues even if its caller gives up. If the leader fails meanwhile, the next one completes the
-//! change ([`maintenance`](crate::group::maintenance)). If a majority is lost meanwhile, an
-//! operator ends it ([`half_done`](crate::members::half_done)).
+//! continues even if its caller gives up. If the leader fails during a change, the next one
+//! completes the change ([`maintenance`](crate::group::maintenance)). If a majority is lost during
+//! a change, an operator ends it ([`half_done`](crate::members::half_done)).
 
 pub(crate) mod half_done;
 pub(crate) mod quorum;

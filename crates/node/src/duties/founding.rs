@@ -20,11 +20,11 @@ pub(crate) async fn found_realm(writer: &Writer) {
         return;
     }
     let founding = if unlucky!("founding.at-level-1") {
-        // The simulation imitates clusters whose upgrade from that release is unfinished.
+        // The simulation imitates clusters whose upgrade from 0.1.0 is unfinished.
         realms::found_default(1, 1)
     } else {
         // A new cluster has no earlier release to go back to. With the level of this release, no
-        // member stores identifiers by the rules of the first one.
+        // member stores identifiers by the rules of 0.1.0.
         let deadline = Deadline::after(PROPOSAL_TIMEOUT);
         let oldest_normalizer = match feature_level::finalize(writer, deadline).await {
             Ok(_) => NORMALIZER_VERSION,
