@@ -16,6 +16,7 @@ use holdfast_markers::{planted, reached};
 use holdfast_storage::engine::{
     Batch, Checked, Direction, Engine, EngineError, Row, Seq, Stall, Usage, View,
 };
+use holdfast_storage::kept::KeptViews;
 use holdfast_types::Family;
 
 use crate::fatal::FatalSink;
@@ -38,6 +39,11 @@ impl FailStop {
         FailStop { engine, fatal }
     }
 
+    fn watched(&self, view: Box<dyn View>) -> Box<dyn View> {
+        let fatal = self.fatal.clone();
+        Box::new(FailStopView { view, fatal })
+    }
+
     /// Returns an error if the node has failed. It must then write nothing, whatever the cause of
     /// the failure.
     fn unless_failed(&self) -> Result<(), EngineError> {
@@ -55,7 +61,9 @@ impl FailStop {
 /// follows from an earlier one. But the earlier one may have happened in the background, where no
 /// caller could report it.
 fn told<T>(fatal: &FatalSink, result: Result<T, EngineError>) -> Result<T, EngineError> {
-    if let Err(error) = &result {
+    if let Err(error) = &result
+        && !matches!(error, EngineError::NotKept { .. })
+    {
         fatal.report(error.to_string());
     }
     result
@@ -83,10 +91,11 @@ impl Engine for FailStop {
     }
 
     fn view(&self) -> Box<dyn View> {
-        Box::new(FailStopView {
-            view: self.engine.view(),
-            fatal: self.fatal.clone(),
-        })
+        self.watched(self.engine.view())
+    }
+
+    fn kept_views(&self) -> &dyn KeptViews {
+        self
     }
 
     async fn ingest(&self, rows: Vec<(Family, Vec<Row>)>) -> Result<(), EngineError> {
@@ -117,6 +126,24 @@ impl Engine for FailStop {
 
     fn stall(&self) -> Stall {
         self.engine.stall()
+    }
+}
+
+#[async_trait]
+impl KeptViews for FailStop {
+    async fn keep(&self, name: &str) -> Result<Box<dyn View>, EngineError> {
+        self.unless_failed()?;
+        let view = told(&self.fatal, self.engine.kept_views().keep(name).await)?;
+        Ok(self.watched(view))
+    }
+
+    async fn open(&self, name: &str) -> Result<Option<Box<dyn View>>, EngineError> {
+        let view = told(&self.fatal, self.engine.kept_views().open(name).await)?;
+        Ok(view.map(|view| self.watched(view)))
+    }
+
+    async fn release(&self, name: &str) -> Result<(), EngineError> {
+        told(&self.fatal, self.engine.kept_views().release(name).await)
     }
 }
 

@@ -15,6 +15,7 @@ use holdfast_machine::{Body, Command, Mutation, Write};
 use holdfast_storage::command;
 use holdfast_storage::engine::{Batch, Engine, EngineError, Row, Seq, Stall, Usage, View};
 use holdfast_storage::faulty::{FaultyDisk, FaultyEngine};
+use holdfast_storage::kept::KeptViews;
 use holdfast_types::{ClusterId, Family, Millis, ShardEpoch, ShardId};
 use tokio::time::Instant;
 use uuid::Uuid;
@@ -50,6 +51,10 @@ impl Engine for Watched {
 
     async fn ingest(&self, rows: Vec<(Family, Vec<Row>)>) -> Result<(), EngineError> {
         self.engine.ingest(rows).await
+    }
+
+    fn kept_views(&self) -> &dyn KeptViews {
+        self.engine.kept_views()
     }
 
     async fn checkpoint(&self, directory: &Path) -> Result<(), EngineError> {

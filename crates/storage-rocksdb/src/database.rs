@@ -7,6 +7,7 @@ use rocksdb::{ColumnFamily, DBWithThreadMode, SingleThreaded};
 use crate::ballast::Ballast;
 use crate::blocking::DiskReads;
 use crate::failure_state::FailureState;
+use crate::kept::Kept;
 use crate::layout::Layout;
 use crate::sync_mark::SyncMark;
 use crate::tuning::Tuning;
@@ -25,6 +26,7 @@ pub(crate) struct Core {
     pub(crate) disk_reads: DiskReads,
     pub(crate) mark: SyncMark,
     pub(crate) ballast: Ballast,
+    pub(crate) kept: Kept,
     /// Declared last, so that the directory is unlocked only after RocksDB has closed it.
     pub(crate) layout: Layout,
 }

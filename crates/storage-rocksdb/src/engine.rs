@@ -14,6 +14,7 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use holdfast_metrics::handle;
 use holdfast_storage::engine::{Batch, Checked, Engine, EngineError, Row, Seq, Stall, Usage, View};
+use holdfast_storage::kept::KeptViews;
 use holdfast_types::Family;
 use parking_lot::RwLock;
 
@@ -25,6 +26,7 @@ use crate::errors::found_by_reader;
 use crate::failure_state::FailureState;
 use crate::file_system::disk_at;
 use crate::housekeeping::{self, Housekeeping};
+use crate::kept::Kept;
 use crate::layout::Layout;
 use crate::metric_definitions::ENGINE_WRITE_SECONDS;
 use crate::sync_mark::SyncMark;
@@ -67,7 +69,7 @@ impl OpenOptions {
 pub struct RocksEngine {
     syncer: Syncer,
     _housekeeping: Housekeeping,
-    core: Arc<Core>,
+    pub(crate) core: Arc<Core>,
 }
 
 impl RocksEngine {
@@ -78,6 +80,7 @@ impl RocksEngine {
     pub fn open(options: OpenOptions) -> Result<Self, EngineError> {
         check_processor()?;
         let layout = Layout::open(&options.directory)?;
+        let kept = Kept::find(layout.root())?;
         let ballast = Ballast::new(layout.ballast(), options.ballast_bytes);
         adjust_ballast_at_start(&ballast, layout.root())?;
         let mark = SyncMark::open(&layout.mark())?;
@@ -97,6 +100,7 @@ impl RocksEngine {
             disk_reads: DiskReads::new(),
             mark,
             ballast,
+            kept,
             layout,
         });
         // Readers treat everything found here as durable. So it must be made durable now, in case
@@ -247,6 +251,10 @@ impl Engine for RocksEngine {
     async fn ingest(&self, rows: Vec<(Family, Vec<Row>)>) -> Result<(), EngineError> {
         self.blocking("ingest", move |core| bulk_operations::ingest(core, rows))
             .await
+    }
+
+    fn kept_views(&self) -> &dyn KeptViews {
+        self
     }
 
     async fn checkpoint(&self, directory: &Path) -> Result<(), EngineError> {

@@ -1,5 +1,5 @@
-//! Periodic work: updates gauges, manages the ballast, reports background errors, and has old files
-//! rewritten.
+//! Periodic work: updates gauges, manages the ballast and the kept views, reports background
+//! errors, and has old files rewritten.
 
 use std::sync::{Arc, mpsc};
 use std::thread::JoinHandle;
@@ -61,7 +61,10 @@ impl Drop for Housekeeping {
 /// or the ballast.
 fn keep(core: &Core) {
     match usage::record(core) {
-        Ok(usage) => adjust_ballast(core, usage.disk_free_bytes.unwrap_or(u64::MAX)),
+        Ok(usage) => {
+            core.kept.release_costly(&usage, SystemTime::now());
+            adjust_ballast(core, usage.disk_free_bytes.unwrap_or(u64::MAX));
+        }
         Err(error) => tracing::warn!(%error, "cannot measure the storage engine's usage"),
     }
 }

@@ -12,6 +12,7 @@
 //! ballast   reserved space, given up when the disk is full                   ballast.rs
 //! ingest/   tables about to be ingested into RocksDB; emptied after opening  bulk_operations.rs
 //! db/       RocksDB's own files, one column family per `types::Family`       tuning.rs
+//! kept/     views that outlive the process: hard links to the files in db/   kept.rs
 //! REBUILT   exists only if the node began again after damage: its new id     set_aside.rs
 //! damaged/  the data that was damaged then, until an operator deletes it     set_aside.rs
 //! ```
@@ -43,6 +44,7 @@ mod errors;
 mod failure_state;
 mod file_system;
 mod housekeeping;
+mod kept;
 mod layout;
 mod metric_definitions;
 mod scrub;

@@ -12,13 +12,15 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use holdfast_types::{Family, RowKind};
 
+use crate::kept::KeptViews;
+
 /// An engine's write sequence number, which increases with each batch. A batch is durable once a
 /// sync has returned its sequence or a higher one.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
 pub struct Seq(pub u64);
 
-/// The disk or its contents are no longer reliable. This is always fatal for the node: it must not
-/// retry, vote or acknowledge anything afterwards.
+/// The disk or its contents are no longer reliable. This is fatal for the node: it must not retry,
+/// vote or acknowledge anything afterwards. The only exception is [`EngineError::NotKept`].
 #[derive(Debug, Clone, thiserror::Error)]
 pub enum EngineError {
     /// The operating system reported an error. After a failed sync the page cache may claim that
@@ -43,6 +45,13 @@ pub enum EngineError {
         /// The earlier failure.
         message: String,
     },
+    /// A [kept view](crate::kept) was released, or could not be made or opened. The store itself
+    /// is not affected.
+    #[error("a view of the state is not kept: {message}")]
+    NotKept {
+        /// The reason.
+        message: String,
+    },
 }
 
 impl EngineError {
@@ -51,7 +60,7 @@ impl EngineError {
     pub fn disk_is_full(&self) -> bool {
         match self {
             EngineError::Io { message, .. } | EngineError::Stopped { message } => says_disk_full(message),
-            EngineError::Damaged { .. } => false,
+            EngineError::Damaged { .. } | EngineError::NotKept { .. } => false,
         }
     }
 }
@@ -227,6 +236,9 @@ pub trait Engine: Send + Sync + fmt::Debug + 'static {
     /// This is *not atomic* across families, and not ordered with concurrent writes: a crash may
     /// keep any subset of the families. The data is durable when this returns.
     async fn ingest(&self, rows: Vec<(Family, Vec<Row>)>) -> Result<(), EngineError>;
+
+    /// The views that stay on disk under a name.
+    fn kept_views(&self) -> &dyn KeptViews;
 
     /// Writes a consistent copy of the whole store to a directory, which must be empty or absent.
     async fn checkpoint(&self, directory: &std::path::Path) -> Result<(), EngineError>;

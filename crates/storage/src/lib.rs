@@ -18,6 +18,7 @@ pub mod contract;
 pub mod engine;
 #[cfg(any(test, feature = "testing"))]
 pub mod faulty;
+pub mod kept;
 pub mod overlay;
 pub mod proposed;
 mod proto;

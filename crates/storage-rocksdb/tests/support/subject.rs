@@ -12,6 +12,7 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use holdfast_storage::contract::{Factory, Subject};
 use holdfast_storage::engine::{Batch, Checked, Engine, EngineError, Row, Seq, Stall, Usage, View};
+use holdfast_storage::kept::KeptViews;
 use holdfast_storage_rocksdb::RocksEngine;
 use holdfast_types::{Family, SplitMix64};
 
@@ -70,6 +71,10 @@ impl Engine for Watched {
 
     async fn ingest(&self, rows: Vec<(Family, Vec<Row>)>) -> Result<(), EngineError> {
         self.engine.ingest(rows).await
+    }
+
+    fn kept_views(&self) -> &dyn KeptViews {
+        self.engine.kept_views()
     }
 
     async fn checkpoint(&self, directory: &Path) -> Result<(), EngineError> {

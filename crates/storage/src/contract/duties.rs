@@ -546,16 +546,16 @@ pub(super) fn scan(
         .collect()
 }
 
-fn rows(view: &dyn View, family: Family) -> Vec<Row> {
+pub(super) fn rows(view: &dyn View, family: Family) -> Vec<Row> {
     scan(view, family, Unbounded, Unbounded, Direction::Forward)
 }
 
-fn get(view: &dyn View, key: &str) -> Option<Bytes> {
+pub(super) fn get(view: &dyn View, key: &str) -> Option<Bytes> {
     view.get(Family::Account, key.as_bytes())
         .expect("a healthy engine reads")
 }
 
-fn put(key: &str, value: &str) -> Batch {
+pub(super) fn put(key: &str, value: &str) -> Batch {
     let mut batch = Batch::default();
     batch.put(Family::Account, key.to_owned(), value.to_owned());
     batch
@@ -565,6 +565,6 @@ fn row(key: &str, value: &str) -> Row {
     (Bytes::from(key.to_owned()), Bytes::from(value.to_owned()))
 }
 
-fn pairs(pairs: &[(&str, &str)]) -> Vec<Row> {
+pub(super) fn pairs(pairs: &[(&str, &str)]) -> Vec<Row> {
     pairs.iter().map(|(key, value)| row(key, value)).collect()
 }

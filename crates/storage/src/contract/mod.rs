@@ -10,6 +10,7 @@
 
 pub mod differential;
 pub mod duties;
+pub mod kept;
 #[cfg(test)]
 mod tests;
 
@@ -102,6 +103,8 @@ pub async fn run_all<F: Factory>(factory: &F) {
     duties::a_check_covers_every_row(factory.fresh().await).await;
     duties::a_check_finds_damage(factory.fresh().await).await;
     duties::what_is_condemned_stays_so(factory.fresh().await).await;
+    kept::a_kept_view_outlives_the_process(factory.fresh().await).await;
+    kept::a_released_view_is_gone(factory.fresh().await).await;
     for seed in 0..8 {
         differential::run(factory.fresh().await, seed, 150).await;
     }

@@ -13,6 +13,7 @@ use holdfast_types::Family;
 use super::*;
 use crate::engine::{Batch, EngineError, Op, Row, Seq, Stall, Usage, View};
 use crate::faulty::{FaultyDisk, FaultyEngine};
+use crate::kept::KeptViews;
 
 /// The bug planted in an engine.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -86,6 +87,10 @@ impl Engine for Buggy {
             }
         }
         self.0.write(batch).map(|_| ())
+    }
+
+    fn kept_views(&self) -> &dyn KeptViews {
+        self.0.kept_views()
     }
 
     async fn checkpoint(&self, directory: &Path) -> Result<(), EngineError> {

@@ -15,6 +15,7 @@ use tokio::sync::Notify;
 use super::FaultyEngine;
 use super::engine::FaultyView;
 use super::image::Image;
+use super::kept::Kept;
 use crate::engine::{Batch, EngineError, Op, Row, Seq, Stall, View};
 
 /// The current faults of a disk. The default is a healthy disk. [`FaultyDisk::configure`] changes
@@ -106,6 +107,7 @@ pub(super) struct Disk {
     /// A sync has failed, so even a restart without power failure may lose unsynced data.
     pub(super) unsynced_undefined: bool,
     pub(super) checkpoints: BTreeMap<PathBuf, Image>,
+    pub(super) kept: Kept,
     /// Some synced data was damaged.
     damaged: bool,
     /// The first damage that an engine or a view reported.
@@ -174,6 +176,7 @@ impl FaultyDisk {
             generation: 0,
             unsynced_undefined: false,
             checkpoints: BTreeMap::new(),
+            kept: Kept::default(),
             damaged: false,
             known_damage: None,
             flipped: Flipped::default(),

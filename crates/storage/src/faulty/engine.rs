@@ -14,6 +14,7 @@ use parking_lot::{Mutex, MutexGuard};
 use super::disk::{Disk, Flipped, Shared};
 use super::image::Image;
 use crate::engine::{Batch, Direction, Engine, EngineError, Row, Seq, Stall, Usage, View};
+use crate::kept::KeptViews;
 
 /// An engine on a [`FaultyDisk`](super::FaultyDisk).
 pub struct FaultyEngine {
@@ -41,7 +42,7 @@ impl FaultyEngine {
     }
 
     /// The disk, if this engine may still use it.
-    fn disk(&self) -> Result<MutexGuard<'_, Disk>, EngineError> {
+    pub(super) fn disk(&self) -> Result<MutexGuard<'_, Disk>, EngineError> {
         if let Some(message) = self.stopped().clone() {
             return Err(EngineError::Stopped { message });
         }
@@ -51,6 +52,15 @@ impl FaultyEngine {
             return Err(EngineError::Stopped { message });
         }
         Ok(disk)
+    }
+
+    /// A view of these rows, with the faults of the disk.
+    pub(super) fn view_of(&self, image: Image, disk: &Disk) -> FaultyView {
+        FaultyView {
+            image,
+            shared: Some(Arc::clone(&self.shared)),
+            flipped: Arc::clone(&disk.flipped),
+        }
     }
 
     fn stopped(&self) -> MutexGuard<'_, Option<String>> {
@@ -135,11 +145,7 @@ impl Engine for FaultyEngine {
 
     fn view(&self) -> Box<dyn View> {
         match self.disk() {
-            Ok(disk) => Box::new(FaultyView {
-                image: disk.current.clone(),
-                shared: Some(Arc::clone(&self.shared)),
-                flipped: Arc::clone(&disk.flipped),
-            }),
+            Ok(disk) => Box::new(self.view_of(disk.current.clone(), &disk)),
             Err(error) => Box::new(DeadView { error }),
         }
     }
@@ -153,6 +159,10 @@ impl Engine for FaultyEngine {
             self.disk()?.ingest(family, rows);
         }
         Ok(())
+    }
+
+    fn kept_views(&self) -> &dyn KeptViews {
+        self
     }
 
     async fn checkpoint(&self, directory: &Path) -> Result<(), EngineError> {
@@ -175,9 +185,9 @@ impl Engine for FaultyEngine {
     }
 
     fn usage(&self) -> Result<Usage, EngineError> {
-        let disk = self.disk()?;
+        let mut disk = self.disk()?;
         let disk_bytes = disk.current.bytes();
-        Ok(Usage {
+        let usage = Usage {
             families: Family::ALL
                 .map(|family| (family, disk.current.table(family).bytes))
                 .to_vec(),
@@ -189,7 +199,10 @@ impl Engine for FaultyEngine {
                 .capacity_bytes
                 .map(|capacity| capacity.saturating_sub(disk_bytes)),
             disk_total_bytes: disk.faults.capacity_bytes,
-        })
+        };
+        // This engine has no thread for housekeeping, but nodes measure regularly.
+        disk.kept.release_costly(&usage);
+        Ok(usage)
     }
 
     fn stall(&self) -> Stall {

@@ -29,6 +29,7 @@
 mod disk;
 mod engine;
 mod image;
+mod kept;
 #[cfg(test)]
 mod tests;
 

@@ -1,0 +1,330 @@
+//! [Kept views](holdfast_storage::kept): checkpoints of the store, opened read-only.
+//!
+//! ```text
+//! kept/NAME/       hard links to the store's tables, and copies of its manifest and its log
+//! kept/NAME/KEPT   created last and deleted first; its time says when the view was last open
+//! ```
+//!
+//! A release deletes the files at once, because the disk may be running full. RocksDB opens tables
+//! when it needs them, so a reader may then miss one. That is no damage, and does not stop the
+//! engine.
+
+use std::collections::BTreeMap;
+use std::fs::{self, File};
+use std::io;
+use std::ops::Bound;
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::{Duration, SystemTime};
+
+use async_trait::async_trait;
+use bytes::Bytes;
+use holdfast_storage::engine::{Direction, EngineError, Row, Usage, View};
+use holdfast_storage::kept::{KeptViews, check_name, costs_too_much, released};
+use holdfast_types::Family;
+use parking_lot::Mutex;
+use rocksdb::checkpoint::Checkpoint;
+use rocksdb::{ColumnFamily, DBRecoveryMode, IteratorMode, Options, ReadOptions};
+
+use crate::database::{Core, Db};
+use crate::engine::RocksEngine;
+use crate::file_system::{disk_at, sync_directory};
+use crate::view::successor;
+
+/// The directory of all kept views, in the data directory.
+pub(crate) const KEPT_VIEWS: &str = "kept";
+/// The file that says that a view is complete.
+const MARK: &str = "KEPT";
+/// A view is read in the order of its keys, so it needs about one table per level at a time.
+const OPEN_FILES_MAX: i32 = 48;
+
+/// The directories of the kept views.
+pub(crate) struct Kept {
+    root: PathBuf,
+    /// For each view that was opened, a flag that its readers share: whether it is released. The
+    /// lock is held while directories change.
+    opened: Mutex<Opened>,
+}
+
+type Opened = BTreeMap<String, Arc<AtomicBool>>;
+
+impl Kept {
+    /// Finds the views in a data directory. It releases the costly ones before the store is opened,
+    /// which needs free space.
+    pub(crate) fn find(data_directory: &Path) -> Result<Self, EngineError> {
+        let kept = Kept {
+            root: data_directory.join(KEPT_VIEWS),
+            opened: Mutex::default(),
+        };
+        let disk = disk_at(data_directory)?;
+        let usage = Usage {
+            disk_free_bytes: Some(disk.free_bytes),
+            disk_total_bytes: Some(disk.total_bytes),
+            ..Usage::default()
+        };
+        kept.release_costly(&usage, SystemTime::now());
+        Ok(kept)
+    }
+
+    /// Releases the views that cost too much, and deletes what a crash has left of others.
+    pub(crate) fn release_costly(&self, usage: &Usage, now: SystemTime) {
+        // A new view may be waiting for a flush. The next call is soon enough.
+        let Some(mut opened) = self.opened.try_lock() else {
+            return;
+        };
+        opened.retain(|_, readers| Arc::strong_count(readers) > 1);
+        for directory in entries(&self.root) {
+            let name = directory.file_name().to_string_lossy().into_owned();
+            let mark = directory.path().join(MARK);
+            if opened.contains_key(&name) {
+                // At worst, the view is released too early.
+                let _ = touch(&mark, now);
+            }
+            let idle = match fs::metadata(&mark).and_then(|mark| mark.modified()) {
+                // The clock may have been set back.
+                Ok(open) => now.duration_since(open).unwrap_or_else(|ahead| ahead.duration()),
+                Err(_) => Duration::MAX,
+            };
+            if costs_too_much(idle, usage, || self.pinned_bytes()) {
+                let error = self.delete(&mut opened, &name).err();
+                tracing::warn!(
+                    name,
+                    disk_free_bytes = usage.disk_free_bytes,
+                    error = error.map(tracing::field::display),
+                    "released the state that was kept for a backup or a new member: it was not in use, or the disk \
+                     is running full"
+                );
+            }
+        }
+    }
+
+    /// The size of the files that the store itself no longer has.
+    fn pinned_bytes(&self) -> u64 {
+        let store = crate::layout::db_directory(self.root.parent().unwrap_or(&self.root));
+        let files = entries(&self.root).flat_map(|view| entries(&view.path()));
+        let pinned = files.filter(|file| !store.join(file.file_name()).exists());
+        let sizes = pinned.filter_map(|file| file.metadata().ok());
+        // Several views may share a file.
+        sizes.map(|file| file.len() / file.nlink().max(1)).sum()
+    }
+
+    fn create(&self, opened: &mut Opened, db: &Db, name: &str) -> io::Result<()> {
+        self.delete(opened, name)?;
+        fs::create_dir_all(&self.root)?;
+        let directory = self.root.join(name);
+        let created = Checkpoint::new(db).and_then(|checkpoint| checkpoint.create_checkpoint(&directory));
+        created.map_err(io::Error::other)?;
+        File::create(directory.join(MARK))?;
+        directory.ancestors().take(3).try_for_each(sync_directory)
+    }
+
+    fn delete(&self, opened: &mut Opened, name: &str) -> io::Result<()> {
+        if let Some(is_released) = opened.remove(name) {
+            is_released.store(true, Ordering::SeqCst);
+        }
+        let directory = self.root.join(name);
+        let unless_missing = |deleted: io::Result<()>| match deleted {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+            other => other,
+        };
+        unless_missing(fs::remove_file(directory.join(MARK)).and_then(|()| sync_directory(&directory)))?;
+        unless_missing(fs::remove_dir_all(directory))
+    }
+}
+
+fn entries(directory: &Path) -> impl Iterator<Item = fs::DirEntry> + use<> {
+    fs::read_dir(directory).into_iter().flatten().flatten()
+}
+
+fn touch(mark: &Path, now: SystemTime) -> io::Result<()> {
+    File::options().write(true).open(mark)?.set_modified(now)
+}
+
+fn open(core: &Arc<Core>, opened: &mut Opened, name: &str) -> io::Result<Option<Box<dyn View>>> {
+    let directory = core.kept.root.join(name);
+    match touch(&directory.join(MARK), SystemTime::now()) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
+        other => other?,
+    }
+    let mut options = Options::default();
+    // The log was copied while it was being written, so it may end within a batch.
+    options.set_wal_recovery_mode(DBRecoveryMode::PointInTime);
+    options.set_max_open_files(OPEN_FILES_MAX);
+    options.set_skip_stats_update_on_db_open(true);
+    let db = Db::open_cf_descriptors_read_only(&options, directory, core.tuning.families(), false);
+    Ok(Some(Box::new(KeptView {
+        db: db.map_err(io::Error::other)?,
+        is_released: opened.entry(name.to_owned()).or_default().clone(),
+        core: core.clone(),
+    })))
+}
+
+/// Works on the view of this name, outside the async runtime.
+async fn with_view<T: Send + 'static>(
+    core: &Arc<Core>,
+    name: &str,
+    work: fn(&Arc<Core>, &mut Opened, &str) -> io::Result<T>,
+) -> Result<T, EngineError> {
+    check_name(name)?;
+    core.failure_state.check()?;
+    let (core, name) = (core.clone(), name.to_owned());
+    let ended = tokio::task::spawn_blocking(move || work(&core, &mut core.kept.opened.lock(), &name)).await;
+    let ended = ended.unwrap_or_else(|error| Err(io::Error::other(error)));
+    ended.map_err(|error| EngineError::NotKept {
+        message: error.to_string(),
+    })
+}
+
+#[async_trait]
+impl KeptViews for RocksEngine {
+    async fn keep(&self, name: &str) -> Result<Box<dyn View>, EngineError> {
+        let kept = with_view(&self.core, name, |core, opened, name| {
+            core.kept.create(opened, &core.db, name)?;
+            open(core, opened, name)
+        });
+        kept.await?.ok_or_else(released)
+    }
+
+    async fn open(&self, name: &str) -> Result<Option<Box<dyn View>>, EngineError> {
+        with_view(&self.core, name, open).await
+    }
+
+    async fn release(&self, name: &str) -> Result<(), EngineError> {
+        with_view(&self.core, name, |core, opened, name| {
+            core.kept.delete(opened, name)
+        })
+        .await
+    }
+}
+
+struct KeptView {
+    db: Db,
+    is_released: Arc<AtomicBool>,
+    core: Arc<Core>,
+}
+
+impl KeptView {
+    /// The handle of a family, if the view may still be read.
+    fn handle(&self, family: Family) -> Result<&ColumnFamily, EngineError> {
+        self.core.failure_state.check()?;
+        let handle = self.db.cf_handle(family.name());
+        let handle = handle.filter(|_| !self.is_released.load(Ordering::SeqCst));
+        handle.ok_or_else(released)
+    }
+
+    fn failed(&self, error: &rocksdb::Error) -> EngineError {
+        // An operator who needs space may also have deleted the directory.
+        if self.is_released.load(Ordering::SeqCst) || error.as_ref().contains("No such file") {
+            return released();
+        }
+        self.core.failure_state.stop_rocks("reading a kept view", error)
+    }
+}
+
+impl View for KeptView {
+    fn get(&self, family: Family, key: &[u8]) -> Result<Option<Bytes>, EngineError> {
+        let value = self.db.get_cf(self.handle(family)?, key);
+        Ok(value.map_err(|error| self.failed(&error))?.map(Bytes::from))
+    }
+
+    fn scan<'v>(
+        &'v self,
+        family: Family,
+        from: Bound<&[u8]>,
+        to: Bound<&[u8]>,
+        direction: Direction,
+    ) -> Box<dyn Iterator<Item = Result<Row, EngineError>> + Send + 'v> {
+        let handle = match self.handle(family) {
+            Ok(handle) => handle,
+            Err(error) => return Box::new(std::iter::once(Err(error))),
+        };
+        let lower = match from {
+            Bound::Included(key) => key.to_vec(),
+            Bound::Excluded(key) => successor(key),
+            Bound::Unbounded => Vec::new(),
+        };
+        let upper = match to {
+            Bound::Included(key) => Some(successor(key)),
+            Bound::Excluded(key) => Some(key.to_vec()),
+            Bound::Unbounded => None,
+        };
+        let mut options = ReadOptions::default();
+        // Each row is read once, and must not push the rows of requests out of the cache.
+        options.fill_cache(false);
+        match upper {
+            Some(upper) if lower >= upper => return Box::new(std::iter::empty()),
+            Some(upper) => options.set_iterate_upper_bound(upper),
+            None => {}
+        }
+        options.set_iterate_lower_bound(lower);
+        let start = match direction {
+            Direction::Forward => IteratorMode::Start,
+            Direction::Backward => IteratorMode::End,
+        };
+        let rows = self.db.iterator_cf_opt(handle, options, start);
+        Box::new(rows.map(|row| match row {
+            Ok((key, value)) => Ok((key.into(), value.into())),
+            Err(error) => Err(self.failed(&error)),
+        }))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use holdfast_storage::engine::{Batch, Engine};
+    use holdfast_storage::kept::IDLE_MAX;
+
+    use super::*;
+    use crate::OpenOptions;
+
+    #[tokio::test]
+    async fn views_are_released_when_they_are_idle_or_fill_the_disk() {
+        let directory = tempfile::tempdir().unwrap();
+        let options = OpenOptions {
+            ballast_bytes: 0,
+            ..OpenOptions::new(directory.path())
+        };
+        let engine = RocksEngine::open(options).unwrap();
+        let (core, kept) = (&engine.core, &engine.core.kept);
+        let write = || {
+            let mut batch = Batch::default();
+            batch.put(Family::Account, "key", "value");
+            engine.write(batch).unwrap();
+        };
+        write();
+        let in_use = engine.keep("in-use").await.unwrap();
+        drop(engine.keep("idle").await.unwrap());
+        fs::create_dir(kept.root.join("interrupted.tmp")).unwrap();
+        let names_after = |free_bytes, now| {
+            let usage = Usage {
+                disk_free_bytes: Some(free_bytes),
+                disk_total_bytes: Some(1 << 40),
+                ..Usage::default()
+            };
+            kept.release_costly(&usage, now);
+            let mut names: Vec<_> = entries(&kept.root).map(|view| view.file_name()).collect();
+            names.sort();
+            names
+        };
+        let now = SystemTime::now();
+        assert_eq!(names_after(1 << 30, now), ["idle", "in-use"]);
+        assert_eq!(names_after(1 << 30, now + 2 * IDLE_MAX), ["in-use"]);
+
+        write();
+        core.db
+            .compact_range_cf(core.handle(Family::Account), None::<&[u8]>, None::<&[u8]>);
+        assert!(in_use.get(Family::Account, b"key").unwrap().is_some());
+        // RocksDB deletes the store's link to the old table some time after its next flush.
+        for _ in (0..200).take_while(|_| kept.pinned_bytes() < 500) {
+            write();
+            engine.flush().await.unwrap();
+            std::thread::sleep(Duration::from_millis(10));
+        }
+        assert!(names_after(1_000, now).is_empty());
+        let read = in_use.get(Family::Account, b"key");
+        assert!(matches!(read, Err(EngineError::NotKept { .. })), "{read:?}");
+        write();
+    }
+}

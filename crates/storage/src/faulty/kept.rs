@@ -1,0 +1,115 @@
+//! Kept views on the simulated disk. They survive every crash, as files that were synced do.
+
+use std::collections::BTreeMap;
+use std::ops::Bound;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use async_trait::async_trait;
+use bytes::Bytes;
+use holdfast_markers::reached;
+use holdfast_types::Family;
+use tokio::time::Instant;
+
+use super::engine::{FaultyEngine, FaultyView};
+use super::image::Image;
+use crate::engine::{Direction, Engine, EngineError, Row, Usage, View};
+use crate::kept::{KeptViews, check_name, costs_too_much, released};
+
+/// The kept views of a disk, by name.
+#[derive(Default)]
+pub(super) struct Kept(BTreeMap<String, Entry>);
+
+struct Entry {
+    image: Image,
+    /// Shared with the readers, so it also tells whether there are any.
+    is_released: Arc<AtomicBool>,
+    last_open: Instant,
+}
+
+impl Drop for Entry {
+    fn drop(&mut self) {
+        self.is_released.store(true, Ordering::SeqCst);
+    }
+}
+
+impl Kept {
+    /// Releases the views that cost too much. As the worst case, a view shares no file with the
+    /// store.
+    pub(super) fn release_costly(&mut self, usage: &Usage) {
+        self.0.retain(|_, entry| {
+            if Arc::strong_count(&entry.is_released) > 1 {
+                entry.last_open = Instant::now();
+            }
+            let is_costly = costs_too_much(entry.last_open.elapsed(), usage, || entry.image.bytes());
+            if is_costly {
+                reached!("disk.kept-view-released");
+            }
+            !is_costly
+        });
+    }
+}
+
+#[async_trait]
+impl KeptViews for FaultyEngine {
+    async fn keep(&self, name: &str) -> Result<Box<dyn View>, EngineError> {
+        check_name(name)?;
+        self.release(name).await?;
+        self.flush().await?;
+        {
+            let mut disk = self.disk()?;
+            let entry = Entry {
+                image: disk.current.clone(),
+                is_released: Arc::default(),
+                last_open: Instant::now(),
+            };
+            disk.kept.0.insert(name.to_owned(), entry);
+        }
+        self.open(name).await?.ok_or_else(released)
+    }
+
+    async fn open(&self, name: &str) -> Result<Option<Box<dyn View>>, EngineError> {
+        check_name(name)?;
+        let mut disk = self.disk()?;
+        let Some(entry) = disk.kept.0.get_mut(name) else {
+            return Ok(None);
+        };
+        entry.last_open = Instant::now();
+        let (image, is_released) = (entry.image.clone(), entry.is_released.clone());
+        let view = self.view_of(image, &disk);
+        Ok(Some(Box::new(KeptView { view, is_released })))
+    }
+
+    async fn release(&self, name: &str) -> Result<(), EngineError> {
+        check_name(name)?;
+        self.disk()?.kept.0.remove(name);
+        Ok(())
+    }
+}
+
+struct KeptView {
+    view: FaultyView,
+    is_released: Arc<AtomicBool>,
+}
+
+impl View for KeptView {
+    fn get(&self, family: Family, key: &[u8]) -> Result<Option<Bytes>, EngineError> {
+        if self.is_released.load(Ordering::SeqCst) {
+            return Err(released());
+        }
+        self.view.get(family, key)
+    }
+
+    fn scan<'v>(
+        &'v self,
+        family: Family,
+        from: Bound<&[u8]>,
+        to: Bound<&[u8]>,
+        direction: Direction,
+    ) -> Box<dyn Iterator<Item = Result<Row, EngineError>> + Send + 'v> {
+        if self.is_released.load(Ordering::SeqCst) {
+            return Box::new(std::iter::once(Err(released())));
+        }
+        self.view.scan(family, from, to, direction)
+    }
+}
