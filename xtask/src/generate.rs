@@ -10,7 +10,7 @@ use std::fs::File;
 use std::io::{BufWriter, Write};
 
 use crate::Failure;
-use crate::names::{COUNTRIES, Country, DOMAINS, INTERESTS, TIERS};
+use crate::names::{COUNTRIES, Country, DOMAINS, INTERESTS, TIERS, ascii_handle};
 use crate::random::Random;
 
 pub(crate) fn run(args: &[String]) -> Result<(), Failure> {
@@ -127,7 +127,7 @@ impl Generator {
         let handle = format!("{}.{}", ascii_handle(given), ascii_handle(family));
         let number = self.index + 1;
         let email = format!("{handle}{number}@{}", self.random.pick(&DOMAINS));
-        let phone = self.random.chance(700).then(|| self.phone(country));
+        let phone = self.random.chance(700).then(|| country.phone(self.index));
         let username = self
             .random
             .chance(400)
@@ -139,23 +139,6 @@ impl Generator {
             phone,
             username,
         }
-    }
-
-    /// A phone number that occurs only once in files of up to 8 million lines. The line's number is
-    /// scattered over the country's mobile numbers: it is multiplied by 7,919. This factor has no
-    /// common divisor with a power of ten, so the results differ.
-    fn phone(&self, country: &Country) -> String {
-        let prefixes = country.mobile_prefixes.len() as u64;
-        let subscribers = 10_u64.pow(country.subscriber_digits);
-        let place = self.index % (prefixes * subscribers);
-        let scattered = place.wrapping_mul(7_919).wrapping_add(4_217) % subscribers;
-        let prefix = country.mobile_prefixes[(place / subscribers) as usize];
-        let width = country.subscriber_digits as usize;
-        let separator = ["", " ", "-"][(self.index % 3) as usize];
-        format!(
-            "+{}{separator}{prefix}{separator}{scattered:0width$}",
-            country.calling_code
-        )
     }
 
     fn twist(&mut self) -> Option<Twist> {
@@ -265,33 +248,6 @@ fn spaced(phone: &str) -> String {
     let digits: Vec<char> = phone.chars().filter(char::is_ascii_digit).collect();
     let groups: Vec<String> = digits.chunks(2).map(|pair| pair.iter().collect()).collect();
     format!("+{}", groups.join(" "))
-}
-
-/// A name as it appears in email addresses: lower case ASCII without accents.
-fn ascii_handle(name: &str) -> String {
-    let mut handle = String::new();
-    for c in name.to_lowercase().chars() {
-        match c {
-            'a'..='z' | '0'..='9' => handle.push(c),
-            'ä' | 'æ' => handle.push_str("ae"),
-            'ö' | 'ø' => handle.push_str("oe"),
-            'ü' => handle.push_str("ue"),
-            'ß' => handle.push_str("ss"),
-            'á' | 'à' | 'â' | 'ã' | 'å' | 'ą' => handle.push('a'),
-            'é' | 'è' | 'ê' | 'ë' | 'ę' => handle.push('e'),
-            'í' | 'ì' | 'î' | 'ï' | 'ı' => handle.push('i'),
-            'ó' | 'ò' | 'ô' | 'õ' | 'ō' => handle.push('o'),
-            'ú' | 'ù' | 'û' | 'ū' => handle.push('u'),
-            'ç' | 'ć' => handle.push('c'),
-            'ñ' | 'ń' => handle.push('n'),
-            'ş' | 'ś' => handle.push('s'),
-            'ğ' => handle.push('g'),
-            'ł' => handle.push('l'),
-            'ż' | 'ź' => handle.push('z'),
-            _ => {}
-        }
-    }
-    handle
 }
 
 fn json_string(text: &str) -> String {

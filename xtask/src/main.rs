@@ -17,6 +17,8 @@ mod generate;
 mod local;
 mod metrics;
 mod month;
+// The load generator has the same people. See `random` for why this is no dependency.
+#[path = "../../crates/bench/src/names.rs"]
 mod names;
 mod openapi;
 mod package;
@@ -52,7 +54,7 @@ cargo xtask COMMAND
   sim --planted [BUG ...]
                      plant bugs on purpose and count the seeds until a check finds them
   sim help           list all commands of the simulation: also show, pairs, regressions and ledger
-  bench peers | days | growth | features
+  bench large | peers | days | growth | features
                      compare with etcd and PostgreSQL, or measure bad days, growth and single features
   bench parts        benchmark writes, the storage engine and Raft alone (criterion)
   bench --help       list the benchmarks and their options

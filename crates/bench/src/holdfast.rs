@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 
 use holdfast_client::{CallOptions, Client, Gather, ImportEvent, ImportOptions, new_request_id, v1};
 
-use crate::messages::{self, account, failure, found};
+use crate::messages::{self, failure, found};
 use crate::record::Record;
 use crate::target::{Change, Class, Existing, Failure, Found, Matches, Session, Store, Updated};
 
@@ -134,12 +134,9 @@ impl Session for HoldfastSession {
         };
         let mut options = ImportOptions::new(self.parent.clone(), new_request_id(), mode);
         options.window = records.len();
-        let items = (1..).zip(records).map(|(index, record)| v1::ImportItem {
-            index,
-            account_id: record.id.clone(),
-            account: Some(account(record)),
-            ..v1::ImportItem::default()
-        });
+        let items = (1..)
+            .zip(records)
+            .map(|(index, record)| messages::import_item(index, record));
         let mut import = self
             .client
             .import_accounts(options, futures::stream::iter(items.collect::<Vec<_>>()));

@@ -5,6 +5,7 @@
 //! stores' results come from the stores:
 //!
 //! - `record`: accounts generated from a seed and a number, so that clients need not remember them;
+//! - `profile`: the fields of realistic accounts, made from `names`;
 //! - `workload`: which operations clients run, and how often they use each account;
 //! - `plan`: the options of a run, shared by the command lines of all drivers;
 //! - `pace`: when operations start, in a closed or an open loop, with the precise timers of
@@ -28,8 +29,10 @@ mod actor;
 mod holdfast;
 mod measurement;
 pub mod messages;
+mod names;
 mod pace;
 mod plan;
+mod profile;
 mod record;
 mod run;
 mod seconds;
@@ -41,7 +44,8 @@ mod workload;
 pub use holdfast::{Holdfast, HoldfastSession};
 pub use measurement::{Errors, Generator, Latency, Measurement, Prepared, Window};
 pub use plan::{Load, Options, Plan};
-pub use record::{Population, Record};
+pub use profile::Profile;
+pub use record::{Population, Record, Shape};
 pub use run::{Progress, Stage, prepare, run};
 pub use target::{Change, Class, Existing, Failure, Found, Matches, Session, Store, Updated};
 pub use workload::{Distribution, Workload};

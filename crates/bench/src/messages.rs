@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use holdfast_client::v1::attribute::Value;
 use holdfast_client::v1::search_accounts_request::Query;
 use holdfast_client::{ClientError, Outcome, v1};
 use tonic::Code;
@@ -110,7 +111,7 @@ pub fn found(response: Result<Option<v1::Account>, ClientError>) -> Result<Optio
     };
     Ok(account.map(|account| Found {
         payload_bytes: match account.attributes.get(PAYLOAD).map(|attribute| &attribute.value) {
-            Some(Some(v1::attribute::Value::BytesValue(bytes))) => bytes.len(),
+            Some(Some(Value::BytesValue(bytes))) => bytes.len(),
             _ => 0,
         },
         id: account.account_id,
@@ -163,28 +164,69 @@ fn name(parent: &str, id: &str) -> String {
     format!("{parent}/accounts/{id}")
 }
 
-pub(crate) fn account(record: Record) -> v1::Account {
+/// An account in an import, with its password hash if it has one.
+pub(crate) fn import_item(index: u64, mut record: Record) -> v1::ImportItem {
+    let credential = record.profile.as_mut().map(|profile| v1::Credential {
+        value: Some(v1::credential::Value::PasswordHash(v1::PasswordHash {
+            hash: std::mem::take(&mut profile.password_hash),
+        })),
+        ..v1::Credential::default()
+    });
+    v1::ImportItem {
+        index,
+        account_id: record.id.clone(),
+        account: Some(account(record)),
+        credentials: credential.into_iter().collect(),
+    }
+}
+
+fn account(record: Record) -> v1::Account {
     let identifier = |kind: v1::IdentifierKind, value| v1::Identifier {
         kind: kind.into(),
         value,
         ..v1::Identifier::default()
     };
-    v1::Account {
+    let mut account = v1::Account {
         identifiers: vec![
             identifier(v1::IdentifierKind::Email, record.email),
             identifier(v1::IdentifierKind::Username, record.username),
         ],
         attributes: payload(record.payload),
         ..v1::Account::default()
+    };
+    let Some(profile) = record.profile else {
+        return account;
+    };
+    let phone = profile
+        .phone
+        .map(|phone| identifier(v1::IdentifierKind::Phone, phone));
+    account.identifiers.extend(phone);
+    let values = profile.interests.map(str::to_owned).into();
+    account.attributes.extend([
+        attribute("tier", Value::StringValue(profile.tier.to_owned())),
+        attribute("birth_year", Value::Int64Value(profile.birth_year)),
+        attribute("newsletter", Value::BoolValue(profile.newsletter)),
+        attribute("interests", Value::StringListValue(v1::StringList { values })),
+    ]);
+    v1::Account {
+        display_name: profile.display_name,
+        locale: profile.locale.to_owned(),
+        time_zone: profile.time_zone.to_owned(),
+        labels: [("source".to_owned(), profile.source.to_owned())].into(),
+        ..account
     }
 }
 
 fn payload(bytes: Vec<u8>) -> BTreeMap<String, v1::Attribute> {
+    BTreeMap::from([attribute(PAYLOAD, Value::BytesValue(bytes.into()))])
+}
+
+fn attribute(name: &str, value: Value) -> (String, v1::Attribute) {
     let attribute = v1::Attribute {
-        value: Some(v1::attribute::Value::BytesValue(bytes.into())),
+        value: Some(value),
         ..v1::Attribute::default()
     };
-    BTreeMap::from([(PAYLOAD.to_owned(), attribute)])
+    (name.to_owned(), attribute)
 }
 
 #[cfg(test)]

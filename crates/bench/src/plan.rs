@@ -5,7 +5,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use clap::Args;
 use serde::{Deserialize, Serialize};
 
-use crate::record::Population;
+use crate::record::{Population, Shape};
 use crate::workload::{Distribution, Workload};
 
 /// The options of a load, the same for every store.
@@ -46,9 +46,13 @@ pub struct Options {
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
     pub prepare: Option<u64>,
 
-    /// Size of each account's payload of random bytes.
-    #[arg(long, value_name = "N", default_value_t = 1024, value_parser = clap::value_parser!(u32).range(0..=131_072))]
-    pub record_bytes: u32,
+    /// What each account has besides its payload. Use another --seed for each shape.
+    #[arg(long, value_enum, default_value_t)]
+    pub shape: Shape,
+
+    /// Size of each account's payload of random bytes [default: 1024, or 16 if it is realistic].
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(0..=131_072))]
+    pub record_bytes: Option<u32>,
 
     /// Accounts per batch, in imports and for --prepare.
     #[arg(long, value_name = "N", default_value_t = 500, value_parser = clap::value_parser!(u32).range(1..=10_000))]
@@ -107,7 +111,8 @@ impl Options {
     pub fn population(&self) -> Population {
         Population {
             seed: self.seed,
-            payload_bytes: self.record_bytes as usize,
+            payload_bytes: self.record_bytes.unwrap_or(self.shape.payload_bytes()) as usize,
+            shape: self.shape,
         }
     }
 

@@ -5,7 +5,32 @@
 //! neighbouring numbers are far apart in every index. Payloads are random bytes, because real
 //! payloads, such as encrypted data or photos, do not compress either.
 
+use clap::ValueEnum;
 use holdfast_types::SplitMix64;
+use serde::Deserialize;
+
+use crate::profile::{Person, Profile};
+
+/// What an account has besides its payload.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, ValueEnum, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum Shape {
+    /// An email and a user name of random letters.
+    #[default]
+    Plain,
+    /// A name, attributes, two or three identifiers and, if it is imported, a password hash.
+    Realistic,
+}
+
+impl Shape {
+    /// The usual size of a payload in bytes. In a realistic account, it is one more attribute.
+    pub fn payload_bytes(self) -> u32 {
+        match self {
+            Shape::Plain => 1024,
+            Shape::Realistic => 16,
+        }
+    }
+}
 
 /// The accounts of one seed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -14,6 +39,8 @@ pub struct Population {
     pub seed: u32,
     /// Size of each payload in bytes.
     pub payload_bytes: usize,
+    /// What each account has besides its payload.
+    pub shape: Shape,
 }
 
 /// A generated account, as it is created.
@@ -29,6 +56,8 @@ pub struct Record {
     pub username: String,
     /// The account's payload, which cannot be compressed.
     pub payload: Vec<u8>,
+    /// The other fields of a realistic account.
+    pub profile: Option<Profile>,
 }
 
 /// Different constants, so that an account's id, email and user name look unrelated.
@@ -45,7 +74,13 @@ impl Population {
             email: self.email(number),
             username: self.username(number),
             payload: self.payload(number, 1),
+            profile: self.person(number).map(Person::profile),
         }
+    }
+
+    fn person(&self, number: u64) -> Option<Person> {
+        let random = SplitMix64::new(scatter(number ^ scatter(EMAIL ^ u64::from(self.seed))));
+        (self.shape == Shape::Realistic).then(|| Person::new(self.seed, number, random))
     }
 
     /// The id of account `number`.
@@ -55,12 +90,18 @@ impl Population {
 
     /// The email of account `number`.
     pub fn email(&self, number: u64) -> String {
-        format!("u{:016x}@bench{}.example", scatter(number ^ EMAIL), self.seed)
+        match self.person(number) {
+            Some(person) => person.email(),
+            None => format!("u{:016x}@bench{}.example", scatter(number ^ EMAIL), self.seed),
+        }
     }
 
     /// The beginning of the email of account `number`. It is long enough that only up to about 16
     /// of `accounts` accounts share it.
     pub fn email_prefix(&self, number: u64, accounts: u64) -> String {
+        if let Some(person) = self.person(number) {
+            return person.mailbox();
+        }
         // The email starts with a letter. After it, each hexadecimal digit excludes 15 of 16
         // accounts.
         let digits = accounts.max(1).ilog2() as usize / 4;
@@ -69,7 +110,10 @@ impl Population {
 
     /// The user name of account `number`.
     pub fn username(&self, number: u64) -> String {
-        format!("bench{}_{:016x}", self.seed, scatter(number ^ USERNAME))
+        match self.person(number) {
+            Some(person) => person.username(),
+            None => format!("bench{}_{:016x}", self.seed, scatter(number ^ USERNAME)),
+        }
     }
 
     /// A payload for account `number`. Each edition has other bytes. An account is created with
@@ -101,6 +145,7 @@ mod tests {
     const PEOPLE: Population = Population {
         seed: 1,
         payload_bytes: 1000,
+        shape: Shape::Plain,
     };
 
     #[test]
@@ -144,6 +189,34 @@ mod tests {
     }
 
     #[test]
+    fn realistic_accounts_share_no_identifier_and_no_hash() {
+        let (mut seen, mut phones) = (BTreeSet::new(), 0);
+        for seed in [1, 11] {
+            let shape = Shape::Realistic;
+            let people = Population {
+                seed,
+                shape,
+                ..PEOPLE
+            };
+            for number in (0..1_000).chain(u64::MAX - 100..u64::MAX) {
+                let record = people.record(number);
+                assert_eq!(record.email, people.email(number));
+                assert!(record.email.starts_with(&people.email_prefix(number, 1_000)));
+                let profile = record.profile.unwrap();
+                let phone = profile.phone.map(|phone| phone.replace([' ', '-'], ""));
+                phones += u32::from(phone.is_some());
+                for name in [record.email, record.username, profile.password_hash]
+                    .into_iter()
+                    .chain(phone)
+                {
+                    assert!(seen.insert(name.clone()), "{name}");
+                }
+            }
+        }
+        assert!((650..750).contains(&phones), "{phones}");
+    }
+
+    #[test]
     fn a_few_accounts_share_the_beginning_of_an_email() {
         for accounts in [1, 15, 16, 1_000, 20_000] {
             let prefix = PEOPLE.email_prefix(0, accounts);
@@ -157,16 +230,16 @@ mod tests {
     fn payloads_have_the_requested_size_and_do_not_compress() {
         for payload_bytes in [0, 1, 7, 8, 9, 1024, 100_000] {
             let people = Population {
-                seed: 1,
                 payload_bytes,
+                ..PEOPLE
             };
             assert_eq!(people.payload(1, 1).len(), payload_bytes);
         }
         // All byte values occur about equally often, so entropy coding gains nothing.
         let mut counts = [0_u32; 256];
         for byte in (Population {
-            seed: 1,
             payload_bytes: 256_000,
+            ..PEOPLE
         })
         .payload(1, 1)
         {

@@ -1,5 +1,6 @@
 //! Runs a plan: connects the clients, starts them together, and adds up their results.
 
+use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
@@ -62,18 +63,19 @@ struct Counters {
     errors: AtomicU64,
 }
 
-/// Creates the accounts `0..accounts` unless they exist, as fast as the store's import allows.
+/// Creates the accounts with these numbers unless they exist, as fast as the store's import allows.
 pub async fn prepare<S: Store>(
     store: &S,
     options: &Options,
-    accounts: u64,
+    numbers: Range<u64>,
     mut watch: impl FnMut(Progress),
 ) -> Result<Prepared, Failure> {
     let start = Instant::now();
     let population = options.population();
     let batch = u64::from(options.batch);
-    let next = Arc::new(AtomicU64::new(0));
-    let done = Arc::new(AtomicU64::new(0));
+    let accounts = numbers.end;
+    let next = Arc::new(AtomicU64::new(numbers.start));
+    let done = Arc::new(AtomicU64::new(numbers.start));
     let mut clients = JoinSet::new();
     for client in 0..PREPARING_MAX.min(options.clients as usize) {
         let mut session = store.session(client).await?;
@@ -91,7 +93,7 @@ pub async fn prepare<S: Store>(
             }
         });
     }
-    let mut reported = 0;
+    let mut reported = numbers.start;
     let mut ticks = tokio::time::interval(Duration::from_secs(1));
     loop {
         tokio::select! {

@@ -185,7 +185,7 @@ async fn bench(store: &Memory, args: &str) -> Result<Measurement, Failure> {
     let words = std::iter::once("bench").chain(args.split_whitespace());
     let options = Command::try_parse_from(words).unwrap().options;
     if let Some(accounts) = options.prepare {
-        let prepared = prepare(store, &options, accounts, |_| {}).await?;
+        let prepared = prepare(store, &options, 0..accounts, |_| {}).await?;
         assert_eq!(prepared.prepared, accounts);
     }
     run(store, &options.plan().unwrap(), |_| {}).await

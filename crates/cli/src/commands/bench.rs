@@ -55,7 +55,7 @@ pub(crate) async fn run(bench: &Bench, global: &Global) -> Result<(), Failure> {
     let show = |progress: Progress| bar.show(progress);
 
     if let Some(accounts) = bench.options.prepare {
-        let prepared = holdfast_bench::prepare(&store, &bench.options, accounts, show).await?;
+        let prepared = holdfast_bench::prepare(&store, &bench.options, 0..accounts, show).await?;
         bar.clear();
         print_prepared(global.output, prepared)?;
     }

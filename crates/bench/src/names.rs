@@ -1,4 +1,4 @@
-//! Names and phone number ranges for `generate`.
+//! Names and phone number ranges for realistic accounts. `cargo xtask generate` uses them too.
 //!
 //! The email domains are reserved for examples and tests (RFC 2606 and RFC 6761), so no generated
 //! address is real. The phone numbers are valid, so they may belong to real people. Nothing in this
@@ -16,6 +16,29 @@ pub(crate) struct Country {
     pub(crate) subscriber_digits: u32,
     pub(crate) given_names: &'static [&'static str],
     pub(crate) family_names: &'static [&'static str],
+}
+
+impl Country {
+    /// Number of its mobile numbers, at least 8 million.
+    pub(crate) fn phones(&self) -> u64 {
+        self.mobile_prefixes.len() as u64 * 10_u64.pow(self.subscriber_digits)
+    }
+
+    /// A phone number. Each `index` below [`Country::phones`] has another. The index is scattered
+    /// over the mobile numbers: it is multiplied by 7,919. This factor has no common divisor with a
+    /// power of ten, so the results differ.
+    pub(crate) fn phone(&self, index: u64) -> String {
+        let subscribers = 10_u64.pow(self.subscriber_digits);
+        let place = index % self.phones();
+        let scattered = place.wrapping_mul(7_919).wrapping_add(4_217) % subscribers;
+        let prefix = self.mobile_prefixes[(place / subscribers) as usize];
+        let width = self.subscriber_digits as usize;
+        let separator = ["", " ", "-"][(index % 3) as usize];
+        format!(
+            "+{}{separator}{prefix}{separator}{scattered:0width$}",
+            self.calling_code
+        )
+    }
 }
 
 /// Countries of the generated customers.
@@ -301,3 +324,30 @@ pub(crate) const INTERESTS: [&str; 8] = [
     "toys",
     "electronics",
 ];
+
+/// A name as it appears in email addresses: lower case ASCII without accents.
+pub(crate) fn ascii_handle(name: &str) -> String {
+    let mut handle = String::new();
+    for c in name.to_lowercase().chars() {
+        match c {
+            'a'..='z' | '0'..='9' => handle.push(c),
+            'ä' | 'æ' => handle.push_str("ae"),
+            'ö' | 'ø' => handle.push_str("oe"),
+            'ü' => handle.push_str("ue"),
+            'ß' => handle.push_str("ss"),
+            'á' | 'à' | 'â' | 'ã' | 'å' | 'ą' => handle.push('a'),
+            'é' | 'è' | 'ê' | 'ë' | 'ę' => handle.push('e'),
+            'í' | 'ì' | 'î' | 'ï' | 'ı' => handle.push('i'),
+            'ó' | 'ò' | 'ô' | 'õ' | 'ō' => handle.push('o'),
+            'ú' | 'ù' | 'û' | 'ū' => handle.push('u'),
+            'ç' | 'ć' => handle.push('c'),
+            'ñ' | 'ń' => handle.push('n'),
+            'ş' | 'ś' => handle.push('s'),
+            'ğ' => handle.push('g'),
+            'ł' => handle.push('l'),
+            'ż' | 'ź' => handle.push('z'),
+            _ => {}
+        }
+    }
+    handle
+}
