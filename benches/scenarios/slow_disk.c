@@ -14,7 +14,7 @@
 #include <unistd.h>
 
 struct disk {
-    _Atomic uint64_t sync_delay_us, read_delay_us, reads;
+    _Atomic uint64_t sync_delay_us, read_delay_us, is_uncached, reads;
 };
 
 /* Other libraries may read files before this one is set up. */
@@ -29,9 +29,23 @@ __attribute__((constructor)) static void set_up(void) {
     close(file);
 }
 
-static void delay(uint64_t us) {
-    struct timespec left = {us / 1000000, us % 1000000 * 1000};
-    while (us > 0 && nanosleep(&left, &left) != 0 && errno == EINTR) {}
+/* Sleeps in slices, so that a stall ends as soon as the benchmark takes the delay away. */
+static void delay(_Atomic uint64_t *us) {
+    for (uint64_t slept = 0, wanted; slept < (wanted = *us);) {
+        uint64_t slice = wanted - slept < 50000 ? wanted - slept : 50000;
+        struct timespec left = {0, slice * 1000};
+        while (nanosleep(&left, &left) != 0 && errno == EINTR) {}
+        slept += slice;
+    }
+}
+
+/* Drops what was read from the page cache. The kernel drops only whole pages. */
+static ssize_t forget(int file, off_t offset, ssize_t bytes) {
+    if (bytes > 0 && disk->is_uncached) {
+        off_t page = sysconf(_SC_PAGESIZE), first = offset / page * page;
+        posix_fadvise(file, first, (offset + bytes + page - 1) / page * page - first, POSIX_FADV_DONTNEED);
+    }
+    return bytes;
 }
 
 #define REAL(name) \
@@ -41,7 +55,7 @@ static void delay(uint64_t us) {
 #define SYNC(name) \
     int name(int file) { \
         REAL(name); \
-        delay(disk->sync_delay_us); \
+        delay(&disk->sync_delay_us); \
         return real(file); \
     }
 
@@ -49,8 +63,8 @@ static void delay(uint64_t us) {
     ssize_t name(int file, Buffer buffer, Count count, off_t offset) { \
         REAL(name); \
         disk->reads++; \
-        delay(disk->read_delay_us); \
-        return real(file, buffer, count, offset); \
+        delay(&disk->read_delay_us); \
+        return forget(file, offset, real(file, buffer, count, offset)); \
     }
 
 SYNC(fsync)

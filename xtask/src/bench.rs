@@ -8,6 +8,7 @@ use crate::{Failure, prerequisites, workspace};
 const USAGE: &str = "\
 cargo xtask bench SCENARIO [OPTION ...]   measure clusters; `cargo xtask bench SCENARIO --help` builds the
                                           program, and lists its scenarios and options
+  large             realistic accounts that do not fit into memory, beside PostgreSQL
   peers             Holdfast beside etcd and PostgreSQL
   days              what clients see while a leader dies, nodes restart or a disk is slow
   growth            more clients and more accounts

@@ -8,6 +8,7 @@ CREATE TABLE accounts (
     id      text PRIMARY KEY,
     version bigint NOT NULL DEFAULT 1,
     payload bytea NOT NULL,
+    profile text, -- of a realistic account: JSON that the server neither checks nor parses
     created timestamptz NOT NULL DEFAULT now(),
     updated timestamptz NOT NULL DEFAULT now()
 );
@@ -17,6 +18,11 @@ CREATE TABLE identifiers (
     value      text NOT NULL,
     account_id text NOT NULL,
     PRIMARY KEY (kind, value)
+);
+
+CREATE TABLE passwords (
+    account_id text PRIMARY KEY,
+    hash       text NOT NULL
 );
 
 CREATE TABLE requests (

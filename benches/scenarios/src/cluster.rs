@@ -63,6 +63,8 @@ pub(crate) struct Cluster {
     pub(crate) slow_disk: Option<SlowDisk>,
     /// The last seed of accounts that a load has used.
     pub(crate) last_seed: u32,
+    /// Number of accounts that the step `fill` has created.
+    pub(crate) filled: u64,
 }
 
 impl Cluster {
@@ -82,12 +84,16 @@ impl Cluster {
                 system,
                 program: system.program(holdfast)?,
                 home,
-                layout: Layout::new(base_port, &uuid::Uuid::now_v7().to_string()),
+                layout: Layout {
+                    founders: part.tuning.nodes,
+                    ..Layout::new(base_port, &uuid::Uuid::now_v7().to_string())
+                },
                 tuning: part.tuning,
             },
             processes: Processes::default(),
             nodes: 0,
             last_seed: 1,
+            filled: 0,
         };
         cluster.found()?;
         Ok(cluster)
@@ -106,6 +112,7 @@ impl Cluster {
     /// Replaces all nodes with those of an empty cluster. Other files in the home stay.
     pub(crate) fn renew(&mut self) -> Result<()> {
         self.end();
+        self.filled = 0;
         for id in 1..=std::mem::take(&mut self.nodes) {
             fs::remove_dir_all(self.site.node(id).data_dir())?;
         }

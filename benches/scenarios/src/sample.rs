@@ -36,8 +36,11 @@ pub(crate) enum Figure {
     WriteGap,
     /// Operations that failed, or that were due but never started.
     Errors,
+    /// By how much the term of Raft has risen.
+    Elections,
     GeneratorBusy,
-    /// Of all nodes together, like the next three.
+    /// Of all nodes together, like the next three. For a step that is no load, each account counts
+    /// as an operation.
     CpuTime,
     BytesWritten,
     /// What the nodes did not find in the page cache.
@@ -49,6 +52,9 @@ pub(crate) enum Figure {
     Memory,
     /// The mean of the nodes, or what a command has written.
     Disk,
+    /// The most that one node has had at any moment.
+    DiskPeak,
+    DiskPerAccount,
     IdleCpu,
 }
 
@@ -65,6 +71,7 @@ impl Figure {
             Figure::Slowest => "slowest, ms",
             Figure::WriteGap => "longest time without a write, ms",
             Figure::Errors => "errors",
+            Figure::Elections => "elections",
             Figure::GeneratorBusy => "load generator busy, %",
             Figure::CpuTime => "CPU time per operation, µs",
             Figure::BytesWritten => "bytes written per operation",
@@ -73,6 +80,8 @@ impl Figure {
             Figure::Seconds => "seconds",
             Figure::Memory => "memory, MiB",
             Figure::Disk => "disk, MiB",
+            Figure::DiskPeak => "most disk, MiB",
+            Figure::DiskPerAccount => "disk per account, bytes",
             Figure::IdleCpu => "CPU time of the idle nodes, % of a core",
         }
     }

@@ -2,12 +2,16 @@
 //!
 //! A file has a `title`, a table `[defaults]`, and one table `[[part]]` for each [`Part`]. A part
 //! takes the settings that it lacks from the defaults. The command line can override some of them.
+//!
+//! Filling a large store takes long, so a part can have several tables `[[part.section]]`. They use
+//! the same clusters one after the other, and the command line can choose among them.
 
 use std::fmt::Write;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use clap::{Args, value_parser};
+use holdfast_bench::Shape;
 use serde::Deserialize;
 
 use crate::sample::Figure;
@@ -15,11 +19,12 @@ use crate::steps::Step;
 use crate::stores::{self, System};
 
 /// The scenarios that can be chosen by name.
-const BUILT_IN: [(&str, &str); 4] = [
+const BUILT_IN: [(&str, &str); 5] = [
     ("peers", include_str!("../scenarios/peers.toml")),
     ("days", include_str!("../scenarios/days.toml")),
     ("growth", include_str!("../scenarios/growth.toml")),
     ("features", include_str!("../scenarios/features.toml")),
+    ("large", include_str!("../scenarios/large.toml")),
 ];
 
 /// The measurements of one command.
@@ -45,6 +50,8 @@ pub(crate) struct Part {
     pub(crate) rounds: u32,
     /// Number of accounts that the step `fill` creates.
     pub(crate) accounts: u64,
+    #[serde(default)]
+    pub(crate) shape: Shape,
     /// Length of each load.
     pub(crate) seconds: f64,
     /// How long each load runs before it is measured.
@@ -54,12 +61,26 @@ pub(crate) struct Part {
     /// The figures in the tables.
     pub(crate) show: Vec<Figure>,
     pub(crate) steps: Vec<Step>,
+    /// [`Scenario::with`] appends the steps of the chosen sections to those of the part.
+    #[serde(default, rename = "section")]
+    sections: Vec<Section>,
+}
+
+/// Steps that need only those of their part before them.
+#[derive(Debug, Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Section {
+    /// The name for `--only`.
+    name: String,
+    steps: Vec<Step>,
 }
 
 /// The settings of the stores that depend on the scenario. `settings/` has the others.
 #[derive(Debug, Clone, Copy, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub(crate) struct Tuning {
+    /// Number of nodes.
+    pub(crate) nodes: u64,
     /// Holdfast's memory budget, and PostgreSQL's shared buffers. etcd has no limit.
     pub(crate) memory_mib: u64,
     /// Number of PostgreSQL's connections that may read concurrently. The default is the fastest on
@@ -70,6 +91,7 @@ pub(crate) struct Tuning {
 impl Default for Tuning {
     fn default() -> Self {
         Tuning {
+            nodes: 3,
             memory_mib: 1024,
             readers: 8,
         }
@@ -79,8 +101,8 @@ impl Default for Tuning {
 /// What the command line changes in a scenario.
 #[derive(Debug, Default, Args)]
 pub(crate) struct Choices {
-    /// Run only this part. May be repeated.
-    #[arg(long, value_name = "PART")]
+    /// Run only these parts, or these sections of a part. May be repeated.
+    #[arg(long, value_name = "PART", value_delimiter = ',')]
     only: Vec<String>,
     /// Measure only this store. May be repeated.
     #[arg(long, value_parser = stores::named)]
@@ -94,6 +116,12 @@ pub(crate) struct Choices {
     /// How often each part runs [default: that of each part].
     #[arg(long, value_name = "N", value_parser = value_parser!(u32).range(1..))]
     rounds: Option<u32>,
+    /// Memory of each node [default: that of each part].
+    #[arg(long, value_name = "MIB", value_parser = value_parser!(u64).range(64..))]
+    memory_mib: Option<u64>,
+    /// Number of nodes, 1 or 3 [default: that of each part].
+    #[arg(long, value_name = "N")]
+    nodes: Option<u64>,
 }
 
 impl Scenario {
@@ -133,20 +161,28 @@ impl Scenario {
     pub(crate) fn with(mut self, choices: &Choices) -> Result<Scenario> {
         let names = self.part_names();
         for name in &choices.only {
-            let exists = self.parts.iter().any(|part| part.name == *name);
+            let exists = self.parts.iter().flat_map(Part::names).any(|other| other == name);
             ensure!(exists, "there is no part `{name}`; the parts are {names}");
         }
         for part in &mut self.parts {
             part.accounts = choices.accounts.unwrap_or(part.accounts);
             part.seconds = choices.seconds.unwrap_or(part.seconds);
             part.rounds = choices.rounds.unwrap_or(part.rounds);
+            part.tuning.memory_mib = choices.memory_mib.unwrap_or(part.tuning.memory_mib);
+            part.tuning.nodes = choices.nodes.unwrap_or(part.tuning.nodes);
+            let is_whole = choices.only.is_empty() || choices.only.contains(&part.name);
+            for section in &mut part.sections {
+                if is_whole || choices.only.contains(&section.name) {
+                    part.steps.append(&mut section.steps);
+                }
+            }
             part.stores
                 .retain(|store| choices.store.is_empty() || choices.store.contains(store));
             part.check().with_context(|| format!("part `{}`", part.name))?;
         }
         let is_wanted = |part: &Part| match choices.only.as_slice() {
             [] => !part.on_request,
-            only => only.contains(&part.name),
+            only => part.names().any(|name| only.contains(name)),
         };
         self.parts
             .retain(|part| is_wanted(part) && !part.stores.is_empty());
@@ -155,12 +191,24 @@ impl Scenario {
     }
 
     fn part_names(&self) -> String {
-        let names: Vec<&str> = self.parts.iter().map(|part| part.name.as_str()).collect();
+        let names: Vec<&str> = self
+            .parts
+            .iter()
+            .flat_map(Part::names)
+            .map(String::as_str)
+            .collect();
         names.join(", ")
     }
 }
 
 impl Part {
+    /// Its name, and those of its sections.
+    fn names(&self) -> impl Iterator<Item = &String> {
+        [&self.name]
+            .into_iter()
+            .chain(self.sections.iter().map(|section| &section.name))
+    }
+
     /// Length of each load.
     pub(crate) fn length(&self) -> Duration {
         Duration::from_secs_f64(self.seconds)
@@ -169,7 +217,8 @@ impl Part {
     /// Whether the nodes need the library that slows down and counts their use of the disk.
     pub(crate) fn needs_slow_disk(&self) -> bool {
         let mut steps = self.steps.iter().flat_map(Step::with_inner_steps);
-        self.show.contains(&Figure::FileReads) || steps.any(|step| matches!(step, Step::SlowDisk { .. }))
+        self.show.contains(&Figure::FileReads)
+            || steps.any(|step| matches!(step, Step::SlowDisk { .. } | Step::Uncache {}))
     }
 
     fn check(&self) -> Result<()> {
@@ -182,8 +231,17 @@ impl Part {
             self.accounts > 0 && self.rounds > 0 && self.warm_up_seconds > 0,
             "`accounts`, `rounds` and `warm_up_seconds` must be at least 1"
         );
-        let mut steps = self.steps.iter().flat_map(Step::with_inner_steps);
-        steps.try_for_each(Step::check)
+        ensure!([1, 3].contains(&self.tuning.nodes), "`nodes` must be 1 or 3");
+        for store in &self.stores {
+            let can = self.shape == Shape::Plain || store.has_realistic_accounts();
+            ensure!(can, "the driver of {} has no realistic accounts", store.name());
+        }
+        let mut rows = Vec::new();
+        for step in self.steps.iter().flat_map(Step::with_inner_steps) {
+            step.check(&rows)?;
+            rows.extend(step.rows());
+        }
+        Ok(())
     }
 }
 
@@ -227,7 +285,8 @@ mod tests {
             parts += &format!("{}, ", Scenario::find(name).unwrap().part_names());
         }
         let named = pages.split("--only ").skip(1);
-        for part in named.filter_map(|rest| rest.split(['`', ' ', '\n']).next()) {
+        let lists = named.filter_map(|rest| rest.split(['`', ' ', '\n']).next());
+        for part in lists.flat_map(|list| list.split(',')) {
             assert!(
                 part == "PART" || parts.split(", ").any(|name| name == part),
                 "{part}"
@@ -253,6 +312,28 @@ mod tests {
             ..only("soak")
         };
         assert_eq!(chosen("days", &short).unwrap().parts[0].seconds, 9.0);
+    }
+
+    #[test]
+    fn a_section_runs_after_the_steps_of_its_part_and_without_the_other_sections() {
+        let rows = |name| {
+            let parts = chosen("large", &only(name)).unwrap().parts;
+            assert_eq!(parts.len(), 1);
+            parts[0].steps.iter().flat_map(Step::rows).collect::<Vec<_>>()
+        };
+        assert_eq!(rows("backup"), ["fill", "a node", "back up", "restore"]);
+        assert!(rows("on-disk").starts_with(&rows("backup")));
+        assert!(rows("on-disk").contains(&"a new member".to_owned()));
+    }
+
+    #[test]
+    fn a_quotient_needs_rows_that_are_measured_before_it() {
+        let text = BUILT_IN[4].1.replace("by = \"a plain copy\"", "by = \"a copy\"");
+        let why = Scenario::parse(&text)
+            .unwrap()
+            .with(&Choices::default())
+            .unwrap_err();
+        assert!(format!("{why:#}").contains("no earlier step has the row `a copy`"));
     }
 
     #[test]

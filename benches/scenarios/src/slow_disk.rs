@@ -1,8 +1,9 @@
 //! Simulates a slow disk. A library that is preloaded into each node (`slow_disk.c`) delays its
-//! syncs and its positioned reads, and counts these reads.
+//! syncs and its positioned reads, and counts these reads. It can also drop what a node has read
+//! from the page cache, as if the data were far larger than the machine's memory.
 //!
-//! A read is delayed even if the page cache has its bytes, as if the data were far larger than the
-//! memory. The library cannot delay writes or reads of mapped files. It also misses programs that
+//! A read is delayed even if the page cache has its bytes. Any number of reads can wait at the same
+//! time. The library cannot delay writes or reads of mapped files. It also misses programs that
 //! call the kernel without the C library, such as etcd.
 
 use std::fs::{self, File, Permissions};
@@ -11,14 +12,16 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use anyhow::Result;
+use rustix::fs::{Advice, fadvise};
 
 use crate::stores::output_of;
 
 /// Offsets of the fields of `struct disk` in `slow_disk.c`, and its size.
 const SYNC_DELAY_US: u64 = 0;
 const READ_DELAY_US: u64 = 8;
-const READS: u64 = 16;
-const SIZE: usize = 24;
+const IS_UNCACHED: u64 = 16;
+const READS: u64 = 24;
+const SIZE: usize = 32;
 
 /// The disks of a cluster's nodes. They start without delays.
 #[derive(Debug, Clone)]
@@ -54,11 +57,18 @@ impl SlowDisk {
         Ok(())
     }
 
-    /// Makes each sync and each read of a node take this much longer from now on.
+    /// Makes each sync and each read of a node take this much longer, also those in progress.
     pub(crate) fn delay(&self, node: u64, sync_us: u64, read_us: u64) -> Result<()> {
         let file = File::options().write(true).open(self.file(node))?;
         file.write_all_at(&sync_us.to_ne_bytes(), SYNC_DELAY_US)?;
         Ok(file.write_all_at(&read_us.to_ne_bytes(), READ_DELAY_US)?)
+    }
+
+    /// Keeps the files of a node out of the page cache from now on.
+    pub(crate) fn uncache(&self, node: u64, data_dir: &Path) -> Result<()> {
+        let file = File::options().write(true).open(self.file(node))?;
+        file.write_all_at(&1_u64.to_ne_bytes(), IS_UNCACHED)?;
+        evict(data_dir)
     }
 
     /// Number of a node's reads so far.
@@ -67,6 +77,22 @@ impl SlowDisk {
         File::open(self.file(node))?.read_exact_at(&mut bytes, READS)?;
         Ok(u64::from_ne_bytes(bytes))
     }
+}
+
+/// Drops the files of a folder from the page cache.
+pub(crate) fn evict(folder: &Path) -> Result<()> {
+    for entry in fs::read_dir(folder)? {
+        let path = entry?.path();
+        if path.is_dir() {
+            evict(&path)?;
+        // Stores may delete files at any time.
+        } else if let Ok(file) = File::open(&path) {
+            // The kernel keeps pages that are not yet written.
+            file.sync_data()?;
+            fadvise(&file, 0, None, Advice::DontNeed)?;
+        }
+    }
+    Ok(())
 }
 
 #[cfg(test)]

@@ -12,6 +12,7 @@ mod load;
 mod passwords;
 mod rest;
 mod short_timeout;
+mod timed;
 
 use std::thread::sleep;
 use std::time::{Duration, Instant};
@@ -23,8 +24,9 @@ use self::command::Call;
 use self::feed::Consumers;
 use self::load::Load;
 use crate::cluster::{Cluster, Nodes, STOP_LIMIT, WORK_LIMIT};
-use crate::sample::{Figure, Sample, Samples};
+use crate::sample::{Figure, Sample, Samples, mib};
 use crate::scenario::Part;
+use crate::slow_disk::SlowDisk;
 use crate::stores::{System, holdfast, output_of};
 use crate::tables::number;
 use crate::task::Task;
@@ -33,20 +35,22 @@ use crate::task::Task;
 #[derive(Debug, Deserialize)]
 #[serde(tag = "do", rename_all = "kebab-case", deny_unknown_fields)]
 pub(crate) enum Step {
-    /// Creates the part's accounts in batches.
-    Fill { row: Option<String> },
+    /// Creates accounts in batches, until the part's accounts exist, or this share of them.
+    Fill { row: Option<String>, share: Option<f64> },
     /// Puts the store under load.
     Load(Box<Load>),
     /// Lets the store flush and finish its background work. Measures its idle CPU time.
     Settle { row: Option<String> },
     /// Measures the memory and disk of the nodes.
     Size { row: String },
-    /// Measures how long other steps take.
+    /// Measures how long other steps take, and what they use per account.
     Time {
         row: String,
         steps: Vec<Step>,
         beside: Option<Beside>,
     },
+    /// Divides each figure of an earlier row by that of another.
+    Divide { row: String, of: String, by: String },
     /// Runs other steps several times.
     Repeat { times: u32, steps: Vec<Step> },
     /// Waits for a fixed time.
@@ -69,6 +73,10 @@ pub(crate) enum Step {
         #[serde(default)]
         read_us: u64,
     },
+    /// Keeps the files of all nodes out of the page cache from now on.
+    Uncache {},
+    /// Measures a plain copy of the directory of one of Holdfast's nodes, from the disk to the disk.
+    Copy { row: String },
     /// Adds an empty node to Holdfast as a learner, and waits until it has caught up.
     Join {},
     /// Runs a command of `holdfast`.
@@ -89,6 +97,8 @@ pub(crate) enum Beside {
     Holdfast { command: String },
     /// Consumers of Holdfast's changes.
     Consume { consumers: Consumers },
+    /// Measures the disk of the nodes again and again, and reports the most.
+    Size {},
 }
 
 impl Step {
@@ -117,8 +127,37 @@ impl Step {
         }
     }
 
+    /// The rows that this step reports, without those of the steps in it.
+    pub(crate) fn rows(&self) -> Vec<String> {
+        match self {
+            Step::Fill { row, .. } | Step::Settle { row } | Step::Holdfast(Call { row, .. }) => {
+                row.iter().cloned().collect()
+            }
+            Step::Size { row }
+            | Step::Time { row, .. }
+            | Step::Divide { row, .. }
+            | Step::Copy { row }
+            | Step::Consume { row, .. } => vec![row.clone()],
+            _ => self.loads().into_iter().map(Load::row).collect(),
+        }
+    }
+
     /// Checks the values of this step, without those of the steps in it.
-    pub(crate) fn check(&self) -> Result<()> {
+    pub(crate) fn check(&self, earlier_rows: &[String]) -> Result<()> {
+        if let Step::Divide { of, by, .. } = self {
+            for row in [of, by] {
+                ensure!(earlier_rows.contains(row), "no earlier step has the row `{row}`");
+            }
+        }
+        if let Step::Fill {
+            share: Some(share), ..
+        } = self
+        {
+            ensure!(
+                *share > 0.0 && *share <= 1.0,
+                "`share` must be more than 0, and at most 1"
+            );
+        }
         if let Step::Wait { until } = self {
             ensure!(
                 (0.0..1.0).contains(until),
@@ -144,11 +183,15 @@ impl Step {
         self.with_inner_steps().into_iter().all(|step| {
             let needs_holdfast = matches!(
                 step,
-                Step::Join {} | Step::Holdfast(_) | Step::Passwords { .. } | Step::Consume { .. }
+                Step::Copy { .. }
+                    | Step::Join {}
+                    | Step::Holdfast(_)
+                    | Step::Passwords { .. }
+                    | Step::Consume { .. }
             ) || step
                 .besides()
                 .iter()
-                .any(|beside| !matches!(beside, Beside::Load(_)));
+                .any(|beside| !matches!(beside, Beside::Load(_) | Beside::Size {}));
             (is_holdfast || !needs_holdfast) && step.loads().iter().all(|load| !load.except.contains(&store))
         })
     }
@@ -196,17 +239,13 @@ impl<'a> Turn<'a> {
 
     fn perform(&mut self, step: &Step) -> Result<()> {
         match step {
-            Step::Fill { row } => self.fill(row.as_deref())?,
+            Step::Fill { row, share } => self.fill(row.as_deref(), share.unwrap_or(1.0))?,
             Step::Load(load) => self.load(load)?,
             Step::Settle { row } => self.settle(row.as_deref())?,
             Step::Size { row } => self.size(row)?,
-            Step::Time { row, steps, beside } => {
-                let took = self.with(beside.as_ref(), row, |turn| {
-                    let began = Instant::now();
-                    turn.take_all(steps).map(|()| began.elapsed())
-                })?;
-                self.report(row, &[(Figure::Seconds, took.as_secs_f64())])?;
-            }
+            Step::Time { row, steps, beside } => self.time(row, steps, beside.as_ref())?,
+            Step::Divide { row, of, by } => self.divide(row, of, by)?,
+            Step::Copy { row } => self.copy(row)?,
             Step::Repeat { times, steps } => (0..*times).try_for_each(|_| self.take_all(steps))?,
             Step::Pause { ms } => sleep(Duration::from_millis(*ms)),
             Step::Wait { until } => {
@@ -232,13 +271,14 @@ impl<'a> Turn<'a> {
                 sync_us,
                 read_us,
             } => {
-                let disk = self
-                    .cluster
-                    .slow_disk
-                    .as_ref()
-                    .context("the nodes have no slow disk")?;
                 for id in self.cluster.ids(*nodes)? {
-                    disk.delay(id, *sync_us, *read_us)?;
+                    self.slow_disk()?.delay(id, *sync_us, *read_us)?;
+                }
+            }
+            Step::Uncache {} => {
+                for id in self.cluster.ids(Nodes::All)? {
+                    self.slow_disk()?
+                        .uncache(id, &self.cluster.site.node(id).data_dir())?;
                 }
             }
             Step::Join {} => {
@@ -249,11 +289,49 @@ impl<'a> Turn<'a> {
             }
             Step::Holdfast(call) => self.call(call)?,
             Step::Passwords { accounts } => {
-                passwords::add(&self.cluster.site, self.part.accounts.min(*accounts))?
+                passwords::add(&self.cluster.site, self.accounts().min(*accounts))?
             }
             Step::Consume { row, consumers } => self.consume(row, *consumers)?,
         }
         Ok(())
+    }
+
+    fn slow_disk(&self) -> Result<&SlowDisk> {
+        self.cluster
+            .slow_disk
+            .as_ref()
+            .context("the nodes have no slow disk")
+    }
+
+    /// Number of accounts to work on. A command may have imported them instead of `fill`.
+    fn accounts(&self) -> u64 {
+        match self.cluster.filled {
+            0 => self.part.accounts,
+            filled => filled,
+        }
+    }
+
+    fn divide(&mut self, row: &str, of: &str, by: &str) -> Result<()> {
+        let here = (&self.part.name, self.round, self.cluster.site.system.name());
+        let samples = self.samples.all().iter();
+        let samples = samples.filter(|sample| (&sample.part, sample.round, sample.store) == here);
+        let quotient = |above: &Sample| {
+            let below = samples
+                .clone()
+                .rfind(|below| below.row == by && below.figure == above.figure)?;
+            Some((above.figure, above.value / below.value))
+        };
+        // A quotient of warnings would look like a warning itself.
+        let is_result = |sample: &&Sample| !matches!(sample.figure, Figure::Errors | Figure::GeneratorBusy);
+        let above = samples
+            .clone()
+            .filter(|sample| sample.row == of)
+            .filter(is_result);
+        let figures: Vec<_> = above.filter_map(quotient).collect();
+        if figures.is_empty() {
+            return Ok(());
+        }
+        self.report(row, &figures)
     }
 
     /// Does `work` while `beside` goes on. Failed operations of `beside` are reported in a row of
@@ -264,9 +342,10 @@ impl<'a> Turn<'a> {
         row: &str,
         work: impl FnOnce(&mut Self) -> Result<T>,
     ) -> Result<T> {
-        let (site, accounts) = (self.cluster.site.clone(), self.part.accounts);
+        let (site, accounts) = (self.cluster.site.clone(), self.accounts());
         let task: Task<u64> = match beside {
             None => return work(self),
+            Some(Beside::Size {}) => self.watch_disk()?,
             Some(Beside::Load(load)) => self.endless_load(load)?,
             Some(Beside::Holdfast { command }) => command::again_and_again(site, command.clone()),
             Some(&Beside::Consume { consumers }) => {
@@ -274,9 +353,11 @@ impl<'a> Turn<'a> {
             }
         };
         let done = work(self)?;
-        let errors = task.stop().context("the work beside the step failed")?;
-        if errors > 0 {
-            self.report(&format!("beside: {row}"), &[(Figure::Errors, errors as f64)])?;
+        let count = task.stop().context("the work beside the step failed")?;
+        if matches!(beside, Some(Beside::Size {})) {
+            self.report(row, &[(Figure::DiskPeak, mib(count))])?;
+        } else if count > 0 {
+            self.report(&format!("beside: {row}"), &[(Figure::Errors, count as f64)])?;
         }
         Ok(done)
     }

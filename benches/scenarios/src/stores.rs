@@ -7,6 +7,7 @@
 pub(crate) mod holdfast;
 
 mod etcd;
+mod install;
 mod postgres;
 
 use std::fmt::Debug;
@@ -28,7 +29,7 @@ static ALL: [&dyn System; 4] = [
     &postgres::Schema::Equivalent,
 ];
 
-/// A kind of store. It has three nodes, and a majority syncs each write before it is acknowledged.
+/// A kind of store. A majority of its nodes syncs each write before it is acknowledged.
 pub(crate) trait System: Debug + Sync {
     /// The name in scenarios and tables.
     fn name(&self) -> &'static str;
@@ -51,6 +52,16 @@ pub(crate) trait System: Debug + Sync {
 
     /// Calls [`Job::run`] with the store's driver.
     fn drive(&self, site: &Site, job: Job<'_>) -> Result<Done>;
+
+    /// Whether its driver stores all fields of realistic accounts.
+    fn has_realistic_accounts(&self) -> bool {
+        true
+    }
+
+    /// The leader's term, if the store tells it.
+    fn term(&self, _site: &Site) -> Result<Option<u64>> {
+        Ok(None)
+    }
 
     /// Prepares an empty cluster for accounts.
     fn create_schema(&self, _site: &Site) -> Result<()> {
@@ -86,12 +97,6 @@ impl<'de> Deserialize<'de> for &'static dyn System {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         named(&String::deserialize(deserializer)?).map_err(serde::de::Error::custom)
     }
-}
-
-/// The program with this name in the `PATH`, without symbolic links.
-fn in_path(name: &str) -> Option<PathBuf> {
-    let path = std::env::var_os("PATH")?;
-    std::env::split_paths(&path).find_map(|directory| directory.join(name).canonicalize().ok())
 }
 
 /// The output of a command that must succeed.

@@ -121,7 +121,9 @@ fn values(samples: &[&Sample]) -> Vec<f64> {
 }
 
 fn cell(samples: &[&Sample]) -> String {
-    let are_counts = samples.iter().all(|sample| sample.figure == Figure::Errors);
+    let are_counts = samples
+        .iter()
+        .all(|sample| matches!(sample.figure, Figure::Errors | Figure::Elections));
     summary(values(samples), if are_counts { whole } else { number })
 }
 

@@ -69,6 +69,14 @@ impl Used {
         Ok(used)
     }
 
+    /// What the processes that this one has started have used: nodes and commands, running or not.
+    pub(crate) fn by_children() -> io::Result<Used> {
+        let mut used = Used::by(std::process::id())?;
+        let own = rustix::time::clock_gettime(rustix::time::ClockId::ProcessCPUTime);
+        used.cpu_seconds -= own.tv_sec as f64 + own.tv_nsec as f64 / 1e9;
+        Ok(used)
+    }
+
     /// What all nodes together used between two readings, which have the same order.
     pub(crate) fn between(first: &[Used], last: &[Used]) -> Used {
         let mut used = Used::default();

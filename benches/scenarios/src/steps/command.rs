@@ -20,7 +20,7 @@ use crate::usage::{allocated, peak_memory_bytes};
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct Call {
-    row: Option<String>,
+    pub(super) row: Option<String>,
     /// The words after `holdfast`.
     command: String,
     /// Repeat the command until its output contains this text.
@@ -38,11 +38,30 @@ struct Ended {
 
 impl Turn<'_> {
     pub(super) fn call(&mut self, call: &Call) -> Result<()> {
-        let (site, began) = (&self.cluster.site, Instant::now());
-        let ended = loop {
-            let ended = run(site, &call.command, &|| false)?;
-            if call.until.as_ref().is_none_or(|text| ended.output.contains(text)) {
-                break ended;
+        let Some(row) = &call.row else {
+            return call.run(&self.cluster.site).map(drop);
+        };
+        let mut peak = None;
+        let mut figures = self.timed(|turn| {
+            peak = call.run(&turn.cluster.site)?.peak_memory_bytes;
+            Ok(())
+        })?;
+        figures.extend(peak.map(|bytes| (Figure::Memory, mib(bytes))));
+        if let Some(path) = call.writes.as_ref().map(|path| self.cluster.site.home.join(path)) {
+            ensure!(path.exists(), "the command has not written {}", path.display());
+            figures.extend(self.disk_figures(allocated(&path)?));
+        }
+        self.report(row, &figures)
+    }
+}
+
+impl Call {
+    fn run(&self, site: &Site) -> Result<Ended> {
+        let began = Instant::now();
+        loop {
+            let ended = run(site, &self.command, &|| false)?;
+            if self.until.as_ref().is_none_or(|text| ended.output.contains(text)) {
+                return Ok(ended);
             }
             ensure!(
                 began.elapsed() < WORK_LIMIT,
@@ -50,14 +69,7 @@ impl Turn<'_> {
                 ended.output
             );
             sleep(10 * POLL);
-        };
-        let mut figures = vec![(Figure::Seconds, began.elapsed().as_secs_f64())];
-        figures.extend(ended.peak_memory_bytes.map(|bytes| (Figure::Memory, mib(bytes))));
-        if let Some(path) = call.writes.as_ref().map(|path| site.home.join(path)) {
-            ensure!(path.exists(), "the command has not written {}", path.display());
-            figures.push((Figure::Disk, mib(allocated(&path)?)));
         }
-        call.row.as_ref().map_or(Ok(()), |row| self.report(row, &figures))
     }
 }
 

@@ -2,7 +2,7 @@
 //! used at the start and at the end of the measurement.
 
 use std::cell::Cell;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use anyhow::Result;
 use holdfast_bench::{Measurement, Options, Progress, Stage, Store};
@@ -14,6 +14,8 @@ use crate::usage::{Meter, Used};
 /// A load, or the creation of accounts if the options have no workload.
 pub(crate) struct Job<'a> {
     pub(super) options: Options,
+    /// Number of accounts that need not be created.
+    pub(super) existing: u64,
     /// After this time, clients give up on a call.
     pub(super) timeout: Option<Duration>,
     /// Whether nodes may fail during the load, so that its clients must know all of them.
@@ -25,7 +27,7 @@ pub(crate) struct Job<'a> {
 /// How a job has ended.
 pub(crate) enum Done {
     /// The accounts exist.
-    Filled { took: Duration, used: Used },
+    Filled { took: Duration },
     /// The load has run to its end.
     Measured {
         measurement: Box<Measurement>,
@@ -59,10 +61,10 @@ impl Job<'_> {
             tokio::task::spawn_blocking(move || meter.read())
         };
         let Some(plan) = self.options.plan() else {
-            let (first, began) = (read().await??, Instant::now());
-            holdfast_bench::prepare(store, &self.options, self.options.accounts.unwrap_or(0), |_| {}).await?;
-            let (took, used) = (began.elapsed(), Used::between(&first, &read().await??));
-            return Ok(Done::Filled { took, used });
+            let numbers = self.existing..self.options.accounts.unwrap_or(0);
+            let prepared = holdfast_bench::prepare(store, &self.options, numbers, |_| {}).await?;
+            let took = Duration::from_secs_f64(prepared.seconds);
+            return Ok(Done::Filled { took });
         };
         let (mut first, mut last, errors) = (None, None, Cell::new(0));
         let mut reports_left = (plan.warm_up + plan.measured).as_secs_f64().ceil() as u64;

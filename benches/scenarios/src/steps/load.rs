@@ -8,14 +8,13 @@ use serde::Deserialize;
 
 use super::job::{Done, Job};
 use super::{Beside, Step, Turn};
+use crate::cluster::Nodes;
 use crate::run::in_order;
 use crate::sample::Figure;
 use crate::stores::System;
 use crate::task::{Signals, Task};
 use crate::usage::Used;
 
-/// Size of each account's payload of random bytes.
-const RECORD_BYTES: u32 = 1024;
 /// Accounts per batch, in imports and in `fill`.
 const BATCH: u32 = 500;
 /// Clients of a closed loop, unless the load has another number.
@@ -79,7 +78,7 @@ impl Load {
         Ok(())
     }
 
-    fn row(&self) -> String {
+    pub(super) fn row(&self) -> String {
         let (workload, clients) = (self.workload.name(), self.clients.unwrap_or(CLIENTS));
         let usual = || {
             format!(
@@ -92,23 +91,24 @@ impl Load {
 }
 
 impl Turn<'_> {
-    pub(super) fn fill(&mut self, row: Option<&str>) -> Result<()> {
-        let figures = self.create_accounts(self.part.accounts, 1)?;
+    pub(super) fn fill(&mut self, row: Option<&str>, share: f64) -> Result<()> {
+        let accounts = ((self.part.accounts as f64 * share).ceil() as u64).max(self.cluster.filled);
+        let meter = self.cluster.meter()?;
+        let first = meter.read()?;
+        let seconds = self.create_accounts(accounts, 1)?.as_secs_f64();
+        let new = (accounts - std::mem::replace(&mut self.cluster.filled, accounts)) as f64;
+        let mut figures = vec![(Figure::Seconds, seconds), (Figure::PerSecond, new / seconds)];
+        figures.extend(per_operation(Used::between(&first, &meter.read()?), new));
         row.map_or(Ok(()), |row| self.report(row, &figures))
     }
 
-    fn create_accounts(&mut self, accounts: u64, seed: u32) -> Result<Vec<(Figure, f64)>> {
-        let Done::Filled { took, used } = self.start(self.options(accounts, seed), None)?.finish()? else {
+    /// Returns how long that took, without the following wait for the nodes' background work.
+    fn create_accounts(&mut self, accounts: u64, seed: u32) -> Result<Duration> {
+        let Done::Filled { took } = self.start(self.options(accounts, seed), None)?.finish()? else {
             bail!("the accounts were not created");
         };
         self.wait_until_idle()?;
-        let (accounts, seconds) = (accounts as f64, took.as_secs_f64());
-        let mut figures = vec![
-            (Figure::Seconds, seconds),
-            (Figure::PerSecond, accounts / seconds),
-        ];
-        figures.extend(per_operation(used, accounts));
-        Ok(figures)
+        Ok(took)
     }
 
     pub(super) fn load(&mut self, load: &Load) -> Result<()> {
@@ -126,7 +126,7 @@ impl Turn<'_> {
     fn measure(&mut self, load: &Load) -> Result<f64> {
         let (options, row) = (self.prepare(load)?, load.row());
         let nodes = self.cluster.meter()?.pids;
-        let due = options.rate;
+        let (due, term) = (options.rate, self.term(load)?);
         let (measurement, used) = self.with(load.beside.as_ref(), &row, |turn| {
             let task = turn.start(options, Some(load))?;
             if !task.has_ended() {
@@ -142,13 +142,26 @@ impl Turn<'_> {
         }
         let mut figures = of_clients(&measurement);
         figures.extend(due.map(|due| (Figure::Due, due)));
-        // The counters of a process end with it.
-        if nodes == self.cluster.meter()?.pids {
+        if let Some((first, last)) = term.zip(self.term(load)?) {
+            figures.push((Figure::Elections, last.saturating_sub(first) as f64));
+        }
+        // The counters of a process end with it, and they include the work beside the load.
+        if nodes == self.cluster.meter()?.pids && load.beside.is_none() {
             figures.extend(per_operation(used, measurement.throughput * measurement.seconds));
         }
         self.report(&row, &figures)?;
         self.wait_until_idle()?;
         Ok(measurement.throughput)
+    }
+
+    /// The leader's term, if the tables show elections and this load may cause some.
+    fn term(&self, load: &Load) -> Result<Option<u64>> {
+        if load.during.is_empty() || !self.part.show.contains(&Figure::Elections) {
+            return Ok(None);
+        }
+        // This waits until there is a leader.
+        self.cluster.ids(Nodes::Leader)?;
+        self.cluster.site.system.term(&self.cluster.site)
     }
 
     /// Runs the steps of a load whose measurement has just begun.
@@ -186,7 +199,7 @@ impl Turn<'_> {
 
     /// Creates the load's accounts and finds its rate, if it needs that. Returns its options.
     fn prepare(&mut self, load: &Load) -> Result<Options> {
-        let accounts = self.part.accounts.min(load.accounts.unwrap_or(u64::MAX));
+        let accounts = self.accounts().min(load.accounts.unwrap_or(u64::MAX));
         let mut options = Options {
             workload: Some(load.workload),
             clients: load.clients.unwrap_or(CLIENTS),
@@ -221,7 +234,8 @@ impl Turn<'_> {
             accounts: Some(accounts),
             distribution: Distribution::Uniform,
             prepare: None,
-            record_bytes: RECORD_BYTES,
+            shape: self.part.shape,
+            record_bytes: None,
             batch: BATCH,
             seed,
             first_new: None,
@@ -241,10 +255,13 @@ impl Turn<'_> {
     ) -> Result<impl Fn(&Signals) -> Result<Done> + use<>> {
         let (site, meter) = (self.cluster.site.clone(), self.cluster.meter()?);
         let timeout = load.and_then(|load| load.timeout_ms).map(Duration::from_millis);
+        // Only `fill` goes on where it has stopped. The accounts of other seeds are all new.
+        let existing = if options.seed == 1 { self.cluster.filled } else { 0 };
         let has_events = load.is_some_and(|load| !load.during.is_empty());
         Ok(move |signals: &Signals| {
             let job = Job {
                 options: options.clone(),
+                existing,
                 timeout,
                 has_events,
                 meter: meter.clone(),
@@ -287,7 +304,7 @@ fn of_clients(measurement: &Measurement) -> Vec<(Figure, f64)> {
 }
 
 /// What the nodes have used for each of these operations.
-fn per_operation(used: Used, operations: f64) -> Vec<(Figure, f64)> {
+pub(super) fn per_operation(used: Used, operations: f64) -> Vec<(Figure, f64)> {
     let mut figures = vec![
         (Figure::PerCore, operations / used.busiest_cpu_seconds),
         (Figure::CpuTime, used.cpu_seconds * 1e6 / operations),

@@ -2,7 +2,7 @@
 
 use anyhow::Result;
 use futures::{StreamExt, TryStreamExt};
-use holdfast_bench::Population;
+use holdfast_bench::{Population, Shape};
 use holdfast_client::v1::credential::Value;
 use holdfast_client::{CallOptions, v1};
 
@@ -21,6 +21,7 @@ pub(super) fn add(site: &Site, accounts: u64) -> Result<()> {
     let population = Population {
         seed: 1,
         payload_bytes: 0,
+        shape: Shape::Plain,
     };
     let request = |number| v1::AddCredentialRequest {
         name: format!("realms/default/accounts/{}", population.id(number)),

@@ -6,7 +6,9 @@ use std::time::{Duration, Instant};
 use anyhow::Result;
 
 use super::Turn;
+use crate::cluster::Nodes;
 use crate::sample::{Figure, mib};
+use crate::task::{POLL, Task};
 use crate::usage::{Used, allocated, memory_bytes};
 
 /// Time between two readings. The kernel counts CPU time in steps of 10 ms.
@@ -55,8 +57,31 @@ impl Turn<'_> {
             memory += memory_bytes(*pid)?;
             disk += allocated(&self.cluster.site.node(*id).data_dir())?;
         }
-        let mean = |bytes| mib(bytes) / pids.len() as f64;
-        self.report(row, &[(Figure::Memory, mean(memory)), (Figure::Disk, mean(disk))])
+        let nodes = pids.len().max(1) as u64;
+        let mut figures = vec![(Figure::Memory, mib(memory / nodes))];
+        figures.extend(self.disk_figures(disk / nodes));
+        self.report(row, &figures)
+    }
+
+    pub(super) fn disk_figures(&self, bytes: u64) -> [(Figure, f64); 2] {
+        let per_account = bytes as f64 / self.accounts() as f64;
+        [(Figure::Disk, mib(bytes)), (Figure::DiskPerAccount, per_account)]
+    }
+
+    /// Starts a task that returns the most bytes that any of the running nodes has had on its disk.
+    pub(super) fn watch_disk(&self) -> Result<Task<u64>> {
+        let (site, nodes) = (self.cluster.site.clone(), self.cluster.ids(Nodes::All)?);
+        Ok(Task::start(move |signals| {
+            signals.begin();
+            let mut most = 0;
+            while !signals.must_stop() {
+                for id in &nodes {
+                    most = most.max(allocated(&site.node(*id).data_dir())?);
+                }
+                sleep(10 * POLL);
+            }
+            Ok(most)
+        }))
     }
 }
 

@@ -12,7 +12,8 @@ use anyhow::{Context, Result};
 use holdfast_bench::Store;
 use holdfast_local::{Endpoint, LocalNode};
 
-use super::{System, in_path};
+use super::System;
+use super::install::Server;
 use crate::cluster::Site;
 use crate::steps::job::{Done, Job};
 use crate::task::block_on;
@@ -20,7 +21,13 @@ use crate::task::block_on;
 /// Maximum number of HTTP/2 connections. Each carries many concurrent calls.
 const CONNECTIONS_MAX: usize = 4;
 
-/// The etcd in the `PATH`.
+const SERVER: Server = Server {
+    program: "etcd",
+    package: "etcd",
+    major_min: 3,
+};
+
+/// A cluster of etcd.
 #[derive(Debug)]
 pub(super) struct Etcd;
 
@@ -30,9 +37,11 @@ impl System for Etcd {
     }
 
     fn program(&self, _holdfast: &Path) -> Result<PathBuf> {
-        in_path("etcd").context(
-            "etcd is not in the PATH. Install it (Debian: etcd-server, conda-forge: etcd), or choose other stores with --store",
-        )
+        SERVER.find(None)
+    }
+
+    fn has_realistic_accounts(&self) -> bool {
+        false
     }
 
     fn lay_out(&self, site: &Site, node: &LocalNode) -> Result<()> {

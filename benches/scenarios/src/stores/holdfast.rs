@@ -75,6 +75,10 @@ impl System for Holdfast {
         block_on(async { Ok(leader(site, &client(site)?).await?.0) })
     }
 
+    fn term(&self, site: &Site) -> Result<Option<u64>> {
+        block_on(async { Ok(Some(leader(site, &client(site)?).await?.1.term)) })
+    }
+
     fn drive(&self, site: &Site, job: Job<'_>) -> Result<Done> {
         let clients = job.clients().min(CLIENTS_MAX);
         job.run(async || {

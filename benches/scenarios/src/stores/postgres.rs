@@ -11,20 +11,27 @@ use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Result, ensure};
 use holdfast_local::{Endpoint, LocalNode, wait_until};
 
 use self::driver::Postgres;
 pub(super) use self::driver::Schema;
-use super::{System, in_path, output_of};
+use super::install::Server;
+use super::{System, output_of};
 use crate::cluster::{START_LIMIT, Site};
 use crate::steps::job::{Done, Job};
 use crate::task::block_on;
 
+const SERVER: Server = Server {
+    program: "postgres",
+    package: "postgresql",
+    major_min: 18,
+};
+
 const PRIMARY: u64 = 1;
 
-/// Maximum size of the connection pool. With more connections, the cost of the server's additional
-/// processes outweighs the gain from larger group commits.
+/// Maximum size of the connection pool, unless there are more readers. With more connections, the
+/// cost of the server's additional processes outweighs the gain from larger group commits.
 const CONNECTIONS_MAX: usize = 64;
 
 /// The user and the group that own no files on Linux.
@@ -36,9 +43,7 @@ impl System for Schema {
     }
 
     fn program(&self, _holdfast: &Path) -> Result<PathBuf> {
-        in_path("postgres").or_else(newest_of_debian).context(
-            "PostgreSQL is not in the PATH. Install it (Debian and conda-forge: postgresql), or choose other stores with --store",
-        )
+        SERVER.find(newest_of_debian())
     }
 
     fn lay_out(&self, site: &Site, node: &LocalNode) -> Result<()> {
@@ -66,13 +71,16 @@ impl System for Schema {
         ];
         output_of(tool(site, "initdb").args(options).arg(&data))?;
         let path = data.join("postgresql.conf");
-        let text = format!(
+        let mut text = format!(
             "{}\n{}\nshared_buffers = {}MB\nlisten_addresses = '{}'\nunix_socket_directories = ''\n",
             fs::read_to_string(&path)?,
             include_str!("../../settings/postgresql.conf"),
             site.tuning.memory_mib,
             site.layout.host,
         );
+        if site.layout.founders == 1 {
+            text += "synchronous_standby_names = ''\n";
+        }
         Ok(fs::write(path, text)?)
     }
 
@@ -108,7 +116,7 @@ impl System for Schema {
     }
 
     fn drive(&self, site: &Site, job: Job<'_>) -> Result<Done> {
-        let connections = job.clients().min(CONNECTIONS_MAX);
+        let connections = job.clients().min(CONNECTIONS_MAX.max(site.tuning.readers));
         job.run(async || Ok(driver(site, *self, connections)))
     }
 
@@ -117,6 +125,8 @@ impl System for Schema {
     }
 
     fn flush(&self, site: &Site) -> Result<()> {
+        // Otherwise the first read of each page would write to it, which halves the reads.
+        sql(site, PRIMARY, "VACUUM (FREEZE, ANALYZE)")?;
         let mut nodes = site.layout.founder_ids();
         nodes.try_for_each(|node| sql(site, node, "CHECKPOINT").map(drop))
     }

@@ -299,6 +299,7 @@ mod tests {
         holdfast_bench::Population {
             seed: 1,
             payload_bytes: 1024,
+            shape: holdfast_bench::Shape::Plain,
         }
         .record(number)
     }

@@ -16,7 +16,7 @@
 //! cores.
 //!
 //! [`Session::gathered_get`] and [`Session::gathered_create`] use a feature of tokio-postgres that
-//! hardly any pool offers: clients share a few connections, on which concurrent statements are
+//! hardly any pool offers: clients share one connection per reader, on which concurrent statements are
 //! pipelined. Each create is still a transaction of its own, and the next one on its connection
 //! waits until it is committed. So compare gathered creates also with those from the pool.
 //!
@@ -32,11 +32,9 @@ use holdfast_bench::{Change, Class, Existing, Failure, Found, Record, Session, S
 use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::{AcquireError, OnceCell, Semaphore, SemaphorePermit};
 use tokio_postgres::error::SqlState;
+use tokio_postgres::types::ToSql;
 use tokio_postgres::{Client, Error, NoTls, Statement};
 use uuid::Uuid;
-
-/// Number of connections that gathered reads and creates share.
-const SHARED_CONNECTIONS: usize = 8;
 
 /// The tables to use.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -48,7 +46,8 @@ pub(crate) enum Schema {
 }
 
 /// The statements of a schema. The parameters `$n` have the same order in both schemas. The request
-/// id, which only [`Schema::Equivalent`] has, is the last.
+/// id, which only [`Schema::Equivalent`] has, is the last. Phone, profile and password hash are NULL
+/// unless the account is realistic.
 struct Sql {
     schema: &'static str,
     create: &'static str,
@@ -57,6 +56,7 @@ struct Sql {
     overwrite: &'static str,
     get: &'static str,
     lookup: &'static str,
+    login_record: &'static str,
     import: &'static str,
     /// Like [`Sql::import`], but existing accounts are not changed.
     import_absent: &'static str,
@@ -64,22 +64,44 @@ struct Sql {
 
 const BARE: Sql = Sql {
     schema: include_str!("../../../settings/schema_bare.sql"),
-    create: "INSERT INTO accounts (id, email, username, payload) VALUES ($1, $2, $3, $4)",
+    create: "INSERT INTO accounts (id, email, username, payload, phone, profile) VALUES ($1, $2, $3, $4, $5, $6)",
     update: "UPDATE accounts SET payload = $3, version = version + 1 WHERE id = $1 AND version = $2",
     overwrite: "UPDATE accounts SET payload = $2, version = version + 1 WHERE id = $1",
-    get: "SELECT id, version, payload FROM accounts WHERE id = $1",
-    lookup: "SELECT id, version, payload FROM accounts WHERE email = $1",
-    import: "INSERT INTO accounts (id, email, username, payload) \
-             SELECT * FROM unnest($1::text[], $2::text[], $3::text[], $4::bytea[])",
-    import_absent: "INSERT INTO accounts (id, email, username, payload) \
-             SELECT * FROM unnest($1::text[], $2::text[], $3::text[], $4::bytea[]) ON CONFLICT DO NOTHING",
+    get: "SELECT id, version, payload, profile FROM accounts WHERE id = $1",
+    lookup: "SELECT id, version, payload, profile FROM accounts WHERE email = $1",
+    login_record: "SELECT id, version, hash FROM accounts WHERE email = $1",
+    import: "INSERT INTO accounts (id, email, username, payload, phone, profile, hash) \
+             SELECT * FROM unnest($1::text[], $2::text[], $3::text[], $4::bytea[], $5::text[], $6::text[], $7::text[])",
+    import_absent: "INSERT INTO accounts (id, email, username, payload, phone, profile, hash) \
+             SELECT * FROM unnest($1::text[], $2::text[], $3::text[], $4::bytea[], $5::text[], $6::text[], $7::text[]) \
+             ON CONFLICT DO NOTHING",
 };
+
+/// The import of the equivalent schema, with a condition for its items.
+macro_rules! import_where {
+    ($condition:literal) => {
+        concat!(
+            "WITH item AS (SELECT * FROM \
+             unnest($1::text[], $2::text[], $3::text[], $4::bytea[], $5::text[], $6::text[], $7::text[], $8::uuid[]) \
+             AS item (id, email, username, payload, phone, profile, hash, request_id) WHERE ",
+            $condition,
+            "), account AS (INSERT INTO accounts (id, payload, profile) SELECT id, payload, profile FROM item), \
+             names AS (INSERT INTO identifiers (kind, value, account_id) \
+             SELECT 1, email, id FROM item UNION ALL SELECT 2, username, id FROM item \
+             UNION ALL SELECT 3, phone, id FROM item WHERE phone IS NOT NULL), \
+             password AS (INSERT INTO passwords (account_id, hash) SELECT id, hash FROM item WHERE hash IS NOT NULL), \
+             request AS (INSERT INTO requests (request_id, account_id, version) SELECT request_id, id, 1 FROM item) \
+             INSERT INTO outbox (account_id, version, kind) SELECT id, 1, 1 FROM item"
+        )
+    };
+}
 
 const EQUIVALENT: Sql = Sql {
     schema: include_str!("../../../settings/schema_equivalent.sql"),
-    create: "WITH account AS (INSERT INTO accounts (id, payload) VALUES ($1, $4)), \
-             names AS (INSERT INTO identifiers (kind, value, account_id) VALUES (1, $2, $1), (2, $3, $1)), \
-             request AS (INSERT INTO requests (request_id, account_id, version) VALUES ($5, $1, 1)) \
+    create: "WITH account AS (INSERT INTO accounts (id, payload, profile) VALUES ($1, $4, $6)), \
+             names AS (INSERT INTO identifiers (kind, value, account_id) SELECT kind, value, $1 \
+             FROM (VALUES (1, $2::text), (2, $3::text), (3, $5::text)) AS name (kind, value) WHERE value IS NOT NULL), \
+             request AS (INSERT INTO requests (request_id, account_id, version) VALUES ($7, $1, 1)) \
              INSERT INTO outbox (account_id, version, kind) VALUES ($1, 1, 1)",
     update: "WITH account AS (UPDATE accounts SET payload = $3, version = version + 1, updated = now() \
              WHERE id = $1 AND version = $2 RETURNING version), \
@@ -89,24 +111,13 @@ const EQUIVALENT: Sql = Sql {
              WHERE id = $1 RETURNING version), \
              request AS (INSERT INTO requests (request_id, account_id, version) SELECT $3::uuid, $1::text, version FROM account) \
              INSERT INTO outbox (account_id, version, kind) SELECT $1::text, version, 2 FROM account",
-    get: "SELECT id, version, payload FROM accounts WHERE id = $1",
-    lookup: "SELECT a.id, a.version, a.payload FROM identifiers i JOIN accounts a ON a.id = i.account_id \
+    get: "SELECT id, version, payload, profile FROM accounts WHERE id = $1",
+    lookup: "SELECT a.id, a.version, a.payload, a.profile FROM identifiers i JOIN accounts a ON a.id = i.account_id \
              WHERE i.kind = 1 AND i.value = $1",
-    import: "WITH item AS (SELECT * FROM unnest($1::text[], $2::text[], $3::text[], $4::bytea[], $5::uuid[]) \
-             AS item (id, email, username, payload, request_id)), \
-             account AS (INSERT INTO accounts (id, payload) SELECT id, payload FROM item), \
-             names AS (INSERT INTO identifiers (kind, value, account_id) \
-             SELECT 1, email, id FROM item UNION ALL SELECT 2, username, id FROM item), \
-             request AS (INSERT INTO requests (request_id, account_id, version) SELECT request_id, id, 1 FROM item) \
-             INSERT INTO outbox (account_id, version, kind) SELECT id, 1, 1 FROM item",
-    import_absent: "WITH item AS (SELECT * FROM unnest($1::text[], $2::text[], $3::text[], $4::bytea[], $5::uuid[]) \
-             AS item (id, email, username, payload, request_id) \
-             WHERE NOT EXISTS (SELECT FROM accounts a WHERE a.id = item.id)), \
-             account AS (INSERT INTO accounts (id, payload) SELECT id, payload FROM item), \
-             names AS (INSERT INTO identifiers (kind, value, account_id) \
-             SELECT 1, email, id FROM item UNION ALL SELECT 2, username, id FROM item), \
-             request AS (INSERT INTO requests (request_id, account_id, version) SELECT request_id, id, 1 FROM item) \
-             INSERT INTO outbox (account_id, version, kind) SELECT id, 1, 1 FROM item",
+    login_record: "SELECT a.id, a.version, p.hash FROM identifiers i JOIN accounts a ON a.id = i.account_id \
+             LEFT JOIN passwords p ON p.account_id = a.id WHERE i.kind = 1 AND i.value = $1",
+    import: import_where!("true"),
+    import_absent: import_where!("NOT EXISTS (SELECT FROM accounts a WHERE a.id = item.id)"),
 };
 
 impl Schema {
@@ -117,9 +128,9 @@ impl Schema {
         }
     }
 
-    /// Whether writes include the id of their request.
-    fn remembers_requests(self) -> bool {
-        self == Schema::Equivalent
+    /// The values that a write of this schema takes. The last of `values` is the request id.
+    fn parameters<T>(self, values: &[T]) -> &[T] {
+        &values[..values.len() - usize::from(self == Schema::Bare)]
     }
 
     pub(super) fn name(self) -> &'static str {
@@ -210,6 +221,7 @@ struct Connection {
     overwrite: Statement,
     get: Statement,
     lookup: Statement,
+    login_record: Statement,
     imports: OnceCell<(Statement, Statement)>,
 }
 
@@ -223,7 +235,7 @@ impl Postgres {
                 idle: Mutex::new(Vec::new()),
                 unopened: AtomicUsize::new(connections),
             }),
-            shared: (0..SHARED_CONNECTIONS).map(|_| OnceCell::new()).collect(),
+            shared: (0..readers.max(1)).map(|_| OnceCell::new()).collect(),
             primary,
             schema,
         }
@@ -259,6 +271,7 @@ impl Postgres {
                 overwrite: client.prepare(sql.overwrite).await?,
                 get: client.prepare(sql.get).await?,
                 lookup: client.prepare(sql.lookup).await?,
+                login_record: client.prepare(sql.login_record).await?,
                 imports: OnceCell::new(),
                 client,
             })
@@ -319,23 +332,19 @@ impl Connection {
     }
 
     async fn insert(&self, record: Record, schema: Schema) -> Result<u64, Failure> {
+        let (phone, profile, request) = (phone_of(&record), profile_of(&record), Uuid::now_v7());
         let Record {
             id,
             email,
             username,
             payload,
             ..
-        } = record;
-        let made = if schema.remembers_requests() {
-            let request = Uuid::now_v7();
-            self.client
-                .execute(&self.create, &[&id, &email, &username, &payload, &request])
-                .await
-        } else {
-            self.client
-                .execute(&self.create, &[&id, &email, &username, &payload])
-                .await
-        };
+        } = &record;
+        let values: [&(dyn ToSql + Sync); _] = [id, email, username, payload, &phone, &profile, &request];
+        let made = self
+            .client
+            .execute(&self.create, schema.parameters(&values))
+            .await;
         made.map_err(|error| failure(&error))?;
         Ok(1)
     }
@@ -353,16 +362,10 @@ impl Session for PostgresSession {
         let client = &connection.client;
         let Change { id, version, payload } = change;
         let expected = i64::try_from(version).unwrap_or(i64::MAX);
-        let made = if self.schema.remembers_requests() {
-            let request = Uuid::now_v7();
-            client
-                .execute(&connection.update, &[&id, &expected, &payload, &request])
-                .await
-        } else {
-            client
-                .execute(&connection.update, &[&id, &expected, &payload])
-                .await
-        };
+        let values: [&(dyn ToSql + Sync); _] = [&id, &expected, &payload, &Uuid::now_v7()];
+        let made = client
+            .execute(&connection.update, self.schema.parameters(&values))
+            .await;
         match made.map_err(|error| failure(&error))? {
             0 => Ok(Updated::Conflict { current: None }),
             _ => Ok(Updated::To(version + 1)),
@@ -373,12 +376,8 @@ impl Session for PostgresSession {
         let borrowed = self.pool.borrow().await?;
         let connection = borrowed.get()?;
         let (client, statement) = (&connection.client, &connection.overwrite);
-        let made = if self.schema.remembers_requests() {
-            let request = Uuid::now_v7();
-            client.execute(statement, &[&id, &payload, &request]).await
-        } else {
-            client.execute(statement, &[&id, &payload]).await
-        };
+        let values: [&(dyn ToSql + Sync); _] = [&id, &payload, &Uuid::now_v7()];
+        let made = client.execute(statement, self.schema.parameters(&values)).await;
         match made.map_err(|error| failure(&error))? {
             0 => Err(Failure::new(Class::Missing, "no such account")),
             _ => Ok(()),
@@ -395,6 +394,16 @@ impl Session for PostgresSession {
         let borrowed = self.pool.borrow_to_read().await?;
         let connection = borrowed.get()?;
         connection.find(&connection.lookup, email).await
+    }
+
+    async fn login_record(&mut self, email: &str) -> Result<Option<String>, Failure> {
+        let borrowed = self.pool.borrow_to_read().await?;
+        let connection = borrowed.get()?;
+        let row = connection
+            .client
+            .query_opt(&connection.login_record, &[&email])
+            .await;
+        Ok(row.map_err(|error| failure(&error))?.map(|row| row.get(0)))
     }
 
     async fn gathered_get(&mut self, id: &str) -> Result<Option<Found>, Failure> {
@@ -422,30 +431,34 @@ impl Session for PostgresSession {
             Existing::Refuse => all,
             Existing::Keep => absent,
         };
-        let mut ids = Vec::new();
-        let mut emails = Vec::new();
-        let mut usernames = Vec::new();
-        let mut payloads = Vec::new();
-        let mut requests = Vec::new();
-        for record in records {
-            ids.push(record.id);
-            emails.push(record.email);
-            usernames.push(record.username);
-            payloads.push(record.payload);
-            requests.push(Uuid::now_v7());
-        }
-        let made = if self.schema.remembers_requests() {
-            client
-                .execute(statement, &[&ids, &emails, &usernames, &payloads, &requests])
-                .await
-        } else {
-            client
-                .execute(statement, &[&ids, &emails, &usernames, &payloads])
-                .await
-        };
+        let values: [&(dyn ToSql + Sync); _] = [
+            &column(&records, |record| &record.id),
+            &column(&records, |record| &record.email),
+            &column(&records, |record| &record.username),
+            &column(&records, |record| &record.payload),
+            &column(&records, phone_of),
+            &column(&records, profile_of),
+            &column(&records, |record| Some(&record.profile.as_ref()?.password_hash)),
+            &column(&records, |_| Uuid::now_v7()),
+        ];
+        let made = client.execute(statement, self.schema.parameters(&values)).await;
         made.map_err(|error| failure(&error))?;
         Ok(())
     }
+}
+
+fn column<'a, T>(records: &'a [Record], field: impl Fn(&'a Record) -> T) -> Vec<T> {
+    records.iter().map(field).collect()
+}
+
+fn phone_of(record: &Record) -> Option<&String> {
+    record.profile.as_ref()?.phone.as_ref()
+}
+
+/// What a read of a realistic account returns, as JSON. It has the identifiers, as in Holdfast.
+fn profile_of(record: &Record) -> Option<String> {
+    let fields = (&record.email, &record.username, record.profile.as_ref()?);
+    Some(serde_json::to_string(&fields).expect("the fields are strings and numbers"))
 }
 
 fn failure(error: &Error) -> Failure {
