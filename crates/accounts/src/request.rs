@@ -96,6 +96,28 @@ pub enum Operation {
     Lifecycle(Lifecycle),
 }
 
+impl Operation {
+    /// Whether the operation may depend on a deadline that has not passed yet, such as the end of a
+    /// code or of a grace period. Then its evaluation holds only until the log clock moves.
+    pub fn has_deadline(&self) -> bool {
+        matches!(
+            self,
+            Operation::Undelete { .. }
+                | Operation::Purge { .. }
+                | Operation::Identifier(_)
+                | Operation::Lifecycle(_)
+        )
+    }
+
+    /// Whether the operation usually creates its account.
+    pub fn creates(&self) -> bool {
+        matches!(
+            self,
+            Operation::Create(_) | Operation::Import { .. } | Operation::Restore { .. }
+        )
+    }
+}
+
 /// How an import treats an existing account.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum ImportMode {

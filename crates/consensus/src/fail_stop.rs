@@ -14,7 +14,7 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use holdfast_markers::{planted, reached};
 use holdfast_storage::engine::{
-    Batch, Checked, Direction, Engine, EngineError, Row, Seq, Stall, Usage, View,
+    AtOnce, Batch, Checked, Direction, Engine, EngineError, Row, Seq, Stall, Usage, View,
 };
 use holdfast_storage::kept::KeptViews;
 use holdfast_types::Family;
@@ -153,13 +153,27 @@ struct FailStopView {
     fatal: FatalSink,
 }
 
-impl View for FailStopView {
-    fn get(&self, family: Family, key: &[u8]) -> Result<Option<Bytes>, EngineError> {
-        let read = self.view.get(family, key);
+impl FailStopView {
+    fn told<T>(&self, read: Result<T, EngineError>) -> Result<T, EngineError> {
         if planted!("damage-taken-for-absence") {
             return read;
         }
         told(&self.fatal, read)
+    }
+}
+
+#[async_trait]
+impl View for FailStopView {
+    fn get(&self, family: Family, key: &[u8]) -> Result<Option<Bytes>, EngineError> {
+        self.told(self.view.get(family, key))
+    }
+
+    fn get_at_once(&self, family: Family, key: &[u8]) -> Result<AtOnce, EngineError> {
+        self.told(self.view.get_at_once(family, key))
+    }
+
+    async fn fetch(&self, rows: &[(Family, Bytes)]) -> Result<Vec<Option<Bytes>>, EngineError> {
+        told(&self.fatal, self.view.fetch(rows).await)
     }
 
     fn multi_get(&self, family: Family, keys: &[&[u8]]) -> Result<Vec<Option<Bytes>>, EngineError> {

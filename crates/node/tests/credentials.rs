@@ -29,13 +29,13 @@ async fn account_in(cluster: &Cluster) -> String {
 }
 
 /// An invented hash that contains this word.
-fn password(word: &str) -> Value {
+pub(crate) fn password(word: &str) -> Value {
     Value::PasswordHash(v1::PasswordHash {
         hash: invented_hash(word),
     })
 }
 
-fn add(name: &str, value: Value) -> v1::AddCredentialRequest {
+pub(crate) fn add(name: &str, value: Value) -> v1::AddCredentialRequest {
     v1::AddCredentialRequest {
         name: name.into(),
         credential: Some(v1::Credential {
@@ -57,7 +57,7 @@ fn login(name: &str, result: v1::LoginResult) -> v1::RecordLoginRequest {
     }
 }
 
-fn typed(identifier: &str) -> v1::GetLoginRecordRequest {
+pub(crate) fn typed(identifier: &str) -> v1::GetLoginRecordRequest {
     v1::GetLoginRecordRequest {
         parent: "realms/default".into(),
         identifier: identifier.into(),

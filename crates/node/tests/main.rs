@@ -23,6 +23,7 @@ mod open_files;
 mod operations;
 mod search;
 mod sequencer;
+mod slow_disk;
 mod streams;
 mod tls;
 mod traces;

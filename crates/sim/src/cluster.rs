@@ -314,6 +314,8 @@ impl Cluster {
         Faults {
             sync_delay: Duration::from_micros(self.healthy.sync_min_us),
             sync_jitter: Duration::from_micros(self.healthy.sync_jitter_us),
+            cold_percent: self.healthy.cold_percent,
+            read_delay: Duration::from_micros(self.healthy.sync_min_us),
             capacity_bytes: Some(CAPACITY),
             ..Faults::default()
         }

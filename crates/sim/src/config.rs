@@ -66,13 +66,16 @@ pub struct Network {
     pub silent: f64,
 }
 
-/// How long a sync takes.
+/// How long syncs and reads take.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Disk {
     /// Minimum duration of a sync, in microseconds.
     pub sync_min_us: u64,
     /// Each sync takes longer than the minimum by a random time up to this, in microseconds.
     pub sync_jitter_us: u64,
+    /// How likely it is that a row is not in memory. Reading it then takes as long as a sync.
+    #[serde(default)]
+    pub cold_percent: u8,
 }
 
 /// The realm's rules, with periods short enough to end within a run.

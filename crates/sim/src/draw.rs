@@ -19,6 +19,8 @@ pub fn draw(seed: u64) -> Configuration {
     let disk = Disk {
         sync_min_us: 50 + choices.below(3_000),
         sync_jitter_us: 1 + choices.below(8_000),
+        // Not drawn, so that the other choices of a seed stay what they are.
+        cold_percent: [50, 0, 20][(seed % 3) as usize],
     };
     let (mut workload, mut realm) = workload::draw(&mut choices);
     let (mut faults, ending) = faults::draw(&mut choices, nodes, safety_ms);

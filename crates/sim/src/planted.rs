@@ -97,6 +97,22 @@ pub const PLANTED: &[Planted] = &[
         within: 5,
     },
     Planted {
+        name: "early-row-is-stale",
+        what: "a row that a request has read before the queue counts as unchanged after a write was applied",
+        caught_by: "the replicas' check of each evaluation, linearizability",
+        needs: "a write that is applied while another request for the same row waits",
+        scenario: None,
+        within: 20,
+    },
+    Planted {
+        name: "requests-of-one-account-out-of-order",
+        what: "a request that waits for the disk is overtaken by later ones of its batch or import",
+        caught_by: "imports",
+        needs: "slow reads, and two items for one account in one message",
+        scenario: None,
+        within: 60,
+    },
+    Planted {
         name: "leader-restored-before-reapplied",
         what: "a restarted leader continues without an election, and serves reads before it has reapplied its log",
         caught_by: "linearizability, durability (reads miss acknowledged writes), replicas",

@@ -5,7 +5,7 @@ use parking_lot::RwLock;
 use rocksdb::{ColumnFamily, DBWithThreadMode, SingleThreaded};
 
 use crate::ballast::Ballast;
-use crate::blocking::DiskReads;
+use crate::blocking::Readers;
 use crate::failure_state::FailureState;
 use crate::kept::Kept;
 use crate::layout::Layout;
@@ -23,7 +23,7 @@ pub(crate) struct Core {
     /// Writers share this lock. An ingest holds it exclusively, because no batch may be written
     /// during it.
     pub(crate) writers: RwLock<()>,
-    pub(crate) disk_reads: DiskReads,
+    pub(crate) readers: Readers,
     pub(crate) mark: SyncMark,
     pub(crate) ballast: Ballast,
     pub(crate) kept: Kept,

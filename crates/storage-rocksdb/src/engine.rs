@@ -19,7 +19,7 @@ use holdfast_types::Family;
 use parking_lot::RwLock;
 
 use crate::ballast::Ballast;
-use crate::blocking::DiskReads;
+use crate::blocking::Readers;
 use crate::database::{Core, Db};
 use crate::diagnosis;
 use crate::errors::found_by_reader;
@@ -97,7 +97,7 @@ impl RocksEngine {
             tuning,
             failure_state: FailureState::new(layout.damage_note()),
             writers: RwLock::default(),
-            disk_reads: DiskReads::new(),
+            readers: Readers::new(),
             mark,
             ballast,
             kept,

@@ -31,7 +31,7 @@ use rocksdb::{ColumnFamily, DBRecoveryMode, IteratorMode, Options, ReadOptions};
 use crate::database::{Core, Db};
 use crate::engine::RocksEngine;
 use crate::file_system::{disk_at, sync_directory};
-use crate::view::successor;
+use crate::scan::successor;
 
 /// The directory of all kept views, in the data directory.
 pub(crate) const KEPT_VIEWS: &str = "kept";

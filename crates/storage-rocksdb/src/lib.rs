@@ -47,6 +47,7 @@ mod housekeeping;
 mod kept;
 mod layout;
 mod metric_definitions;
+mod scan;
 mod scrub;
 mod set_aside;
 mod sync_mark;

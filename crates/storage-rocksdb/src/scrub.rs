@@ -5,7 +5,7 @@ use holdfast_types::Family;
 use rocksdb::ReadOptions;
 
 use crate::database::Core;
-use crate::view::successor;
+use crate::scan::successor;
 
 /// How much RocksDB reads at once, because the rows are read in order.
 const READAHEAD_BYTES: usize = 256 << 10;

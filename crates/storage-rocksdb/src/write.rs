@@ -12,17 +12,15 @@ use crate::usage;
 /// How often a stopped writer checks whether it may continue.
 const STALL_POLL_INTERVAL: Duration = Duration::from_millis(5);
 
-/// Writes a batch. While RocksDB delays or blocks writers, the thread's other tasks run on another
-/// thread.
+/// Writes a batch, while the thread's other tasks run on another thread. RocksDB may delay or block
+/// writers, and even a write to the page cache can wait for a stalled disk.
 pub(crate) fn write_through(core: &Core, batch: &Batch) -> Result<(), EngineError> {
     let mut at_once = WriteOptions::default();
     at_once.set_no_slowdown(true);
-    match core.db.write_opt(rocks_batch(core, batch), &at_once) {
-        Err(error) if error.kind() == ErrorKind::Incomplete => {
-            beside_other_tasks(|| write_later(core, batch))
-        }
+    beside_other_tasks(|| match core.db.write_opt(rocks_batch(core, batch), &at_once) {
+        Err(error) if error.kind() == ErrorKind::Incomplete => write_later(core, batch),
         result => result.map_err(|error| core.failure_state.stop_rocks("write", &error)),
-    }
+    })
 }
 
 /// Writes a batch as soon as RocksDB allows it. The wait has an end: if compaction has given up

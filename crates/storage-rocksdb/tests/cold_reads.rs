@@ -1,7 +1,9 @@
 //! Reads of rows that are only in files, as after a start. They are not read like rows in memory.
 
+use std::ops::Bound::Unbounded;
+
 use bytes::Bytes;
-use holdfast_storage::engine::{Batch, Engine};
+use holdfast_storage::engine::{AtOnce, Batch, Direction, Engine};
 use holdfast_types::Family;
 use tokio::runtime::Builder;
 
@@ -47,6 +49,27 @@ fn rows_are_read_from_several_tables() {
             );
             assert_eq!(together.unwrap(), expected);
             drop(engine);
+
+            let engine = open(root.path()).unwrap();
+            let view = engine.view();
+            let at_once = |n: usize| view.get_at_once(Family::Account, &keys[n]).unwrap();
+            assert_eq!(at_once(2), AtOnce::NeedsFile);
+            let rows: Vec<_> = keys.iter().map(|key| (Family::Account, key.clone())).collect();
+            assert_eq!(view.fetch(&rows).await.unwrap(), expected);
+            assert_eq!(at_once(2), AtOnce::Known(expected[2].clone()));
+            drop((view, engine));
+
+            let rows = keys.iter().cloned().zip(expected.clone());
+            let mut rows: Vec<_> = rows.filter_map(|(key, value)| Some((key, value?))).collect();
+            for direction in [Direction::Forward, Direction::Backward] {
+                let engine = open(root.path()).unwrap();
+                let view = engine.view();
+                let scan = || view.scan(Family::Account, Unbounded, Unbounded, direction);
+                // The second scan finds its first rows in memory.
+                assert_eq!(scan().take(20).count(), 20);
+                assert_eq!(scan().collect::<Result<Vec<_>, _>>().unwrap(), rows);
+                rows.reverse();
+            }
 
             let engine = open(root.path()).unwrap();
             let view = engine.view();

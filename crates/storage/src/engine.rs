@@ -204,9 +204,9 @@ pub enum Stall {
 /// An ordered, transactional key-value store. Its rows are divided into families, each with its own
 /// keys. All families share one write-ahead log.
 ///
-/// Blocking threads, if any, are hidden behind this interface. Reads and writes are fast, so async
-/// tasks may call them. There is one exception: while writes are limited ([`Stall`]), a write
-/// blocks its thread.
+/// Blocking threads, if any, are hidden behind this interface. Async tasks may call every method.
+/// A read that needs a file blocks only its own task, and so does a write while writes are limited
+/// ([`Stall`]) or the disk stalls.
 #[async_trait]
 pub trait Engine: Send + Sync + fmt::Debug + 'static {
     /// Applies a batch atomically, in the order of the calls. Views taken after it returns include
@@ -277,10 +277,39 @@ pub trait Engine: Send + Sync + fmt::Debug + 'static {
     fn stall(&self) -> Stall;
 }
 
+/// The result of a read that does not wait.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum AtOnce {
+    /// The value, or `None` if there is no such row.
+    Known(Option<Bytes>),
+    /// Only a file can tell.
+    NeedsFile,
+}
+
 /// A frozen view of the store.
+#[async_trait]
 pub trait View: Send + Sync {
-    /// The value of a key.
+    /// The value of a key. If that takes a file, the task waits. Requests read with
+    /// [`Reading`](crate::reading::Reading) instead, which costs less and waits for many rows at
+    /// once.
     fn get(&self, family: Family, key: &[u8]) -> Result<Option<Bytes>, EngineError>;
+
+    /// The value of a key, if memory has it. This never waits for a file.
+    fn get_at_once(&self, family: Family, key: &[u8]) -> Result<AtOnce, EngineError> {
+        self.get(family, key).map(AtOnce::Known)
+    }
+
+    /// The values of rows that need files, in the order of the rows. The reads are in flight
+    /// together, and the calling thread is free until they end.
+    async fn fetch(&self, rows: &[(Family, Bytes)]) -> Result<Vec<Option<Bytes>>, EngineError> {
+        rows.iter().map(|(family, key)| self.get(*family, key)).collect()
+    }
+
+    /// If two views of a store have the same version of a row, they have the same value. `None`
+    /// says nothing. This costs less than a read.
+    fn version(&self, _family: Family, _key: &[u8]) -> Option<u64> {
+        None
+    }
 
     /// The values of many keys, in the order of the keys.
     fn multi_get(&self, family: Family, keys: &[&[u8]]) -> Result<Vec<Option<Bytes>>, EngineError> {

@@ -3,8 +3,8 @@
 //! [`engine`] is that interface: an ordered key-value store with one write-ahead log. [`schema`]
 //! defines the key and the record of each typed row. [`overlay`] collects the writes of applied
 //! commands, until they are written to the engine as one batch. [`proposed`] shows the leader rows
-//! that it has proposed and not applied yet. [`command`] is the stored form of the commands in the
-//! Raft log.
+//! that it has proposed and not applied yet. [`reading`] computes from rows without waiting for
+//! files. [`command`] is the stored form of the commands in the Raft log.
 //!
 //! The feature `testing` adds `faulty`, an engine that injects faults, and `contract`, the test
 //! suite that every engine must pass.
@@ -22,4 +22,5 @@ pub mod kept;
 pub mod overlay;
 pub mod proposed;
 mod proto;
+pub mod reading;
 pub mod schema;

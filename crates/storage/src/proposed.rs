@@ -10,11 +10,12 @@ use std::collections::{BTreeMap, HashMap};
 use std::ops::{Bound, RangeBounds};
 use std::sync::Arc;
 
+use async_trait::async_trait;
 use bytes::Bytes;
 use holdfast_types::Family;
 use parking_lot::RwLock;
 
-use crate::engine::{Direction, EngineError, Row, View};
+use crate::engine::{AtOnce, Direction, EngineError, Row, View};
 
 /// Values by key. `None`: there is no row.
 type Values = HashMap<Bytes, Option<Bytes>>;
@@ -49,8 +50,13 @@ pub struct ProposedView {
     /// them.
     earlier: Vec<Arc<Written>>,
     current: RwLock<Written>,
-    /// Rows of `applied` that were read in advance.
-    read_ahead: RwLock<BTreeMap<Family, Values>>,
+}
+
+/// What the current entry had under a key, before a row was written there.
+pub struct Replaced {
+    family: Family,
+    key: Bytes,
+    row: Option<Option<Bytes>>,
 }
 
 impl ProposedView {
@@ -60,33 +66,26 @@ impl ProposedView {
             applied,
             earlier,
             current: RwLock::default(),
-            read_ahead: RwLock::default(),
         }
     }
 
-    /// Reads applied rows that will be needed soon. The engine reads many rows at once faster than
-    /// one by one. They are kept until the next call for the same family.
-    pub fn read_ahead(&self, family: Family, mut keys: Vec<Bytes>) -> Result<(), EngineError> {
-        keys.sort_unstable();
-        keys.dedup();
-        let borrowed: Vec<&[u8]> = keys.iter().map(|key| &key[..]).collect();
-        let values = self.applied.multi_get(family, &borrowed)?;
-        let values = keys.into_iter().zip(values).collect();
-        let mut read_ahead = self.read_ahead.write();
-        read_ahead.insert(family, values);
-        Ok(())
-    }
-
-    /// The applied row, if it was read in advance; the outer `None` if it was not.
-    fn known(&self, family: Family, key: &[u8]) -> Option<Option<Bytes>> {
-        let read_ahead = self.read_ahead.read();
-        read_ahead.get(&family)?.get(key).cloned()
-    }
-
     /// Adds a row to the current entry. `None` deletes it.
-    pub fn write(&self, family: Family, key: Bytes, value: Option<Bytes>) {
+    pub fn write(&self, family: Family, key: Bytes, value: Option<Bytes>) -> Replaced {
         let mut current = self.current.write();
-        current.0.entry(family).or_default().insert(key, value);
+        let row = current.0.entry(family).or_default().insert(key.clone(), value);
+        Replaced { family, key, row }
+    }
+
+    /// Takes back the last writes, which are given in their order.
+    pub fn take_back(&self, writes: Vec<Replaced>) {
+        let mut current = self.current.write();
+        for Replaced { family, key, row } in writes.into_iter().rev() {
+            let rows = current.0.entry(family).or_default();
+            match row {
+                Some(row) => rows.insert(key, row),
+                None => rows.remove(&key),
+            };
+        }
     }
 
     /// The rows of the current entry. The view then no longer has them.
@@ -105,12 +104,33 @@ impl ProposedView {
     }
 }
 
+#[async_trait]
 impl View for ProposedView {
     fn get(&self, family: Family, key: &[u8]) -> Result<Option<Bytes>, EngineError> {
-        match self.proposed(family, key).or_else(|| self.known(family, key)) {
+        match self.proposed(family, key) {
             Some(row) => Ok(row),
             None => self.applied.get(family, key),
         }
+    }
+
+    fn get_at_once(&self, family: Family, key: &[u8]) -> Result<AtOnce, EngineError> {
+        match self.proposed(family, key) {
+            Some(row) => Ok(AtOnce::Known(row)),
+            None => self.applied.get_at_once(family, key),
+        }
+    }
+
+    async fn fetch(&self, rows: &[(Family, Bytes)]) -> Result<Vec<Option<Bytes>>, EngineError> {
+        let applied = self.applied.fetch(rows).await?;
+        let newest = |((family, key), applied): (&(Family, Bytes), Option<Bytes>)| {
+            self.proposed(*family, key).unwrap_or(applied)
+        };
+        Ok(rows.iter().zip(applied).map(newest).collect())
+    }
+
+    fn version(&self, family: Family, key: &[u8]) -> Option<u64> {
+        let is_applied = self.proposed(family, key).is_none();
+        self.applied.version(family, key).filter(|_| is_applied)
     }
 
     fn scan<'v>(
@@ -223,22 +243,23 @@ mod tests {
     }
 
     #[test]
-    fn rows_that_were_read_ahead_are_those_of_the_applied_state() {
+    fn writes_that_are_taken_back_leave_nothing() {
         let engine = FaultyDisk::new(1).open().unwrap();
-        let mut batch = Batch::default();
-        batch.put(FAMILY, "a", "applied");
-        batch.put(FAMILY, "b", "applied");
-        engine.write(batch).unwrap();
         let view = ProposedView::new(Arc::from(engine.view()), vec![written(&[("b", Some("first"))])]);
-        let get = |key: &str| view.get(FAMILY, key.as_bytes()).unwrap();
-        for keys in [&["c", "a", "b", "a"][..], &["d"]] {
-            let keys = keys.iter().map(|key| Bytes::from(*key)).collect();
-            view.read_ahead(FAMILY, keys).unwrap();
-            assert_eq!(get("a").unwrap(), "applied");
-            assert_eq!(get("b").unwrap(), "first", "a proposed row is newer");
-            assert_eq!((get("c"), get("d")), (None, None));
-        }
-        view.write(FAMILY, Bytes::from("d"), Some(Bytes::from("current")));
-        assert_eq!(get("d").unwrap(), "current");
+        let write = |key: &'static str, value: Option<&'static str>| {
+            view.write(FAMILY, Bytes::from(key), value.map(Bytes::from))
+        };
+        write("a", Some("kept"));
+        let before = all(&view, Direction::Forward);
+        view.take_back(vec![
+            write("a", Some("1")),
+            write("b", None),
+            write("c", Some("1")),
+            write("a", Some("2")),
+        ]);
+        assert_eq!(all(&view, Direction::Forward), before);
+        let mut rows = 0;
+        view.take().for_each(|_, _, _| rows += 1);
+        assert_eq!(rows, 1);
     }
 }

@@ -26,6 +26,11 @@ use self::rebuild::Rebuild;
 use crate::terminal::exit::{Exit, Failure};
 use crate::terminal::signals::{self, Signals};
 
+/// Maximum number of threads for calls that wait for the disk. They start only when needed.
+const CALL_THREADS_MAX: usize = 16_384;
+/// Number of blocking threads for the engine's readers, flushes and other work.
+const OTHER_THREADS: usize = 512;
+
 /// Runs a node until it stops. `warnings` are logged first. With a `parent`, the node also stops
 /// when that process has ended.
 pub(crate) fn run(config: Config, warnings: Vec<String>, parent: Option<u32>) -> Result<(), Failure> {
@@ -44,7 +49,13 @@ pub(crate) fn run(config: Config, warnings: Vec<String>, parent: Option<u32>) ->
     if config.limits.worker_threads > 0 {
         builder.worker_threads(config.limits.worker_threads);
     }
+    // While a disk stalls, each call may hold a thread. If none were left, the runtime would stop.
+    let calls = config
+        .limits
+        .max_in_flight_reads
+        .saturating_add(config.limits.max_in_flight_writes);
     let runtime = builder
+        .max_blocking_threads(calls.min(CALL_THREADS_MAX) + OTHER_THREADS)
         .enable_all()
         .thread_name("holdfast")
         .build()

@@ -184,8 +184,7 @@ impl Applied {
         }
     }
 
-    /// Removes the rows that `batch` changes from [`HotRows`]. This must happen before the batch is
-    /// written.
+    /// Tells [`HotRows`] of the rows that `batch` changes. This must happen before it is written.
     pub(super) fn writing(&self, batch: &Batch) {
         let generation = self.read_view().generation + 1;
         self.hot.writing(batch, generation);
@@ -309,7 +308,7 @@ impl Applied {
     pub(super) fn thaw(&self) {
         let mut shared = self.lock_view();
         let generation = shared.generation + 1;
-        self.hot.forget_all(generation);
+        self.hot.forget(&Family::ALL, generation);
         *shared = SharedView {
             generation,
             ..SharedView::default()

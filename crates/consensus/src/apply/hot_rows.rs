@@ -1,128 +1,176 @@
-//! Keeps recently read rows in memory: accounts and claims, read by whole key.
+//! Keeps recently read rows in memory, and knows which rows were written recently.
 //!
 //! Each applied batch begins a new *generation*, and a view belongs to the generation in which it
-//! was opened. A row in memory has the generation of the view that read it. Before a batch is
-//! written, its keys are marked with the generation that the batch begins. So a row in memory is
-//! valid for a view if the row is not of a later generation than the view, and its key is not
-//! marked with a later generation than the row.
+//! was opened. Before a batch is written, its rows replace those in memory. So a row in memory is
+//! the newest, and it is valid for every view of its own or a later generation.
 //!
-//! A slow reader may put a row into memory after the row was overwritten. That does no harm: the
-//! row has the old generation of the reader's view, and its key is marked with a later one.
-//!
-//! Marks are stored by the hash of the key, so a write may occasionally invalidate a row with a
-//! different key.
+//! A slow reader must not put a row into memory after the row was overwritten. So the keys of a
+//! batch are also *marked* with the generation that it begins. A mark is the row's
+//! [version](View::version) too. Marks are stored by the hash of the key, so a row may seem to have
+//! changed although only another one has.
 
+use std::hash::{BuildHasherDefault, Hash, Hasher};
 use std::ops::Bound;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use async_trait::async_trait;
 use bytes::Bytes;
 use holdfast_markers::{planted, reached};
-use holdfast_storage::engine::{Batch, Direction, EngineError, Op, Row, View};
+use holdfast_storage::engine::{AtOnce, Batch, Direction, EngineError, Op, Row, View};
 use holdfast_types::Family;
-use quick_cache::Weighter;
+use parking_lot::Mutex;
 use quick_cache::sync::{Cache, DefaultLifecycle};
-use xxhash_rust::xxh3::{Xxh3Builder, xxh3_64};
+use quick_cache::{Equivalent, Weighter};
+use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-/// Number of marks, a power of two. Each takes 8 bytes.
-const MARKS: usize = 1 << 16;
-/// Expected minimum size of a row, for sizing the cache's tables.
+/// Number of marks. Each takes 8 bytes. The simulation has few, so that keys share them.
+const MARKS: usize = if cfg!(madsim) { 1 << 8 } else { 1 << 18 };
+/// Number of locks, each for a part of the marks.
+const LOCKS: usize = 64;
+/// Expected size of a row, for sizing the cache's tables.
 const ROW_BYTES: u64 = 512;
 /// Memory used by a row besides its key and value: two headers and the table entry.
-const OVERHEAD_BYTES: u64 = 128;
+const OVERHEAD_BYTES: u64 = 160;
+
+/// Whether rows of this family are kept: the four rows of a login, and those that every call needs.
+fn is_kept(family: Family) -> bool {
+    use Family::{Account, Activity, Claim, Credential, Meta};
+    matches!(family, Account | Claim | Credential | Activity | Meta)
+}
+
+#[derive(PartialEq, Eq)]
+struct Key<K>(Family, K);
+
+impl<K: AsRef<[u8]>> Hash for Key<K> {
+    fn hash<H: Hasher>(&self, state: &mut H) {
+        state.write_u64(hash(self.0, self.1.as_ref()));
+    }
+}
+
+impl Equivalent<Key<Box<[u8]>>> for Key<&[u8]> {
+    fn equivalent(&self, other: &Key<Box<[u8]>>) -> bool {
+        self.0 == other.0 && *self.1 == *other.1
+    }
+}
+
+fn hash(family: Family, key: &[u8]) -> u64 {
+    xxh3_64_with_seed(key, family as u64)
+}
+
+/// Passes on a hash that is complete already.
+#[derive(Default)]
+struct Hashed(u64);
+
+impl Hasher for Hashed {
+    fn write(&mut self, _: &[u8]) {
+        unreachable!("keys write their hash as a number");
+    }
+
+    fn write_u64(&mut self, hash: u64) {
+        self.0 = hash;
+    }
+
+    fn finish(&self) -> u64 {
+        self.0
+    }
+}
 
 #[derive(Clone)]
 struct Hot {
     generation: u64,
-    value: Bytes,
+    value: Option<Bytes>,
 }
 
 #[derive(Clone)]
 struct Weight;
 
-impl Weighter<Bytes, Hot> for Weight {
-    fn weight(&self, key: &Bytes, hot: &Hot) -> u64 {
-        key.len() as u64 + hot.value.len() as u64 + OVERHEAD_BYTES
+impl Weighter<Key<Box<[u8]>>, Hot> for Weight {
+    fn weight(&self, key: &Key<Box<[u8]>>, hot: &Hot) -> u64 {
+        (key.1.len() + hot.value.as_ref().map_or(0, Bytes::len)) as u64 + OVERHEAD_BYTES
     }
 }
-
-type Rows = Cache<Bytes, Hot, Weight, Xxh3Builder>;
 
 /// The rows in memory, which all views share.
 pub(crate) struct HotRows {
-    accounts: Rows,
-    claims: Rows,
+    rows: Cache<Key<Box<[u8]>>, Hot, Weight, BuildHasherDefault<Hashed>>,
     marks: Box<[AtomicU64]>,
-    /// Rows that were read in a generation before this one are not valid.
-    floor: AtomicU64,
+    /// Held while a mark is set, and from the check of a mark until the row is in memory.
+    locks: [Mutex<()>; LOCKS],
+    /// For each family, a mark for all its keys.
+    floors: [AtomicU64; Family::ALL.len()],
 }
 
 impl HotRows {
-    /// A cache of about this size. Accounts may use nine tenths of it.
+    /// A cache of about this size.
     pub(crate) fn new(bytes: usize) -> Self {
-        let rows = |bytes: u64| {
-            let expected = usize::try_from(bytes / ROW_BYTES).unwrap_or(usize::MAX);
-            let hasher = Xxh3Builder::new();
-            Cache::with(expected, bytes, Weight, hasher, DefaultLifecycle::default())
-        };
         let bytes = bytes as u64;
+        let expected = usize::try_from(bytes / ROW_BYTES).unwrap_or(usize::MAX);
+        let (hasher, lifecycle) = (BuildHasherDefault::default(), DefaultLifecycle::default());
         HotRows {
-            accounts: rows(bytes - bytes / 10),
-            claims: rows(bytes / 10),
+            rows: Cache::with(expected, bytes, Weight, hasher, lifecycle),
             marks: (0..MARKS).map(|_| AtomicU64::new(0)).collect(),
-            floor: AtomicU64::new(0),
+            locks: std::array::from_fn(|_| Mutex::new(())),
+            floors: Default::default(),
         }
     }
 
-    fn rows(&self, family: Family) -> Option<&Rows> {
-        match family {
-            Family::Account => Some(&self.accounts),
-            Family::Claim => Some(&self.claims),
-            _ => None,
-        }
+    /// The mark of a key, and its lock.
+    fn mark(&self, family: Family, key: &[u8]) -> (&AtomicU64, &Mutex<()>) {
+        let at = usize::try_from(hash(family, key) % MARKS as u64).unwrap_or_default();
+        (&self.marks[at], &self.locks[at % LOCKS])
     }
 
-    fn mark(&self, key: &[u8]) -> &AtomicU64 {
-        let at = usize::try_from(xxh3_64(key) % MARKS as u64).unwrap_or_default();
-        &self.marks[at]
+    fn floor(&self, family: Family) -> &AtomicU64 {
+        let at = Family::ALL.iter().position(|other| *other == family);
+        &self.floors[at.expect("all families are listed")]
     }
 
-    /// Invalidates the rows that `batch` changes. This must happen before the batch is written. The
-    /// batch begins `generation`.
+    /// No batch after this generation has written the row.
+    fn last_written(&self, family: Family, key: &[u8]) -> u64 {
+        let mark = self.mark(family, key).0.load(Ordering::Acquire);
+        mark.max(self.floor(family).load(Ordering::Acquire))
+    }
+
+    /// Notes the rows that `batch` changes. This must happen before the batch is written. The batch
+    /// begins `generation`.
     pub(crate) fn writing(&self, batch: &Batch, generation: u64) {
-        if planted!("hot-row-outlives-its-write") {
-            return;
-        }
         for op in &batch.ops {
             match op {
-                Op::Put(family, key, _) | Op::Delete(family, key) => {
-                    if let Some(rows) = self.rows(*family) {
-                        self.mark(key).store(generation, Ordering::Release);
-                        // The mark is enough to invalidate the row. The row is also removed, so
-                        // that erased data does not stay in memory.
-                        rows.remove(&key[..]);
-                    }
-                }
-                Op::DeleteRange(family, ..) => {
-                    if self.rows(*family).is_some() {
-                        self.forget_all(generation);
-                    }
-                }
+                Op::Put(family, key, value) => self.replace(*family, key, Some(value), generation),
+                Op::Delete(family, key) => self.replace(*family, key, None, generation),
+                Op::DeleteRange(family, ..) => self.forget(&[*family], generation),
             }
         }
     }
 
-    /// Removes all rows and invalidates those read before `generation`, because the state was
-    /// replaced.
-    pub(crate) fn forget_all(&self, generation: u64) {
-        self.floor.store(generation, Ordering::Release);
-        self.accounts.clear();
-        self.claims.clear();
+    fn replace(&self, family: Family, key: &[u8], value: Option<&Bytes>, generation: u64) {
+        let (mark, lock) = self.mark(family, key);
+        let _lock = lock.lock();
+        mark.store(generation, Ordering::Release);
+        // Every call needs rows of `Meta`, so a bug with those would not be a subtle one.
+        if !is_kept(family) || (planted!("hot-row-outlives-its-write") && family != Family::Meta) {
+            return;
+        }
+        // A row that was not read recently would only push out others. The value is copied, because
+        // it is a part of a whole log entry.
+        if let Some((key, _)) = self.rows.remove(&Key(family, key))
+            && let Some(value) = value
+        {
+            let value = Some(Bytes::copy_from_slice(value));
+            self.rows.insert(key, Hot { generation, value });
+        }
     }
 
-    /// Whether a row that was read in the generation `kept` is still current.
-    fn is_valid(&self, key: &[u8], kept: u64) -> bool {
-        self.floor.load(Ordering::Acquire) <= kept && self.mark(key).load(Ordering::Acquire) <= kept
+    /// Removes all rows of these families. Views before `generation` cannot bring them back.
+    pub(crate) fn forget(&self, families: &[Family], generation: u64) {
+        let _locks = self.locks.each_ref().map(Mutex::lock);
+        for family in families {
+            self.floor(*family).store(generation, Ordering::Release);
+        }
+        if families.iter().copied().any(is_kept) {
+            self.rows.clear();
+        }
     }
 }
 
@@ -134,34 +182,66 @@ pub(crate) struct HotView {
     pub(crate) generation: u64,
 }
 
+impl HotView {
+    /// The row, if it is in memory and valid for this view.
+    fn kept(&self, family: Family, key: &[u8]) -> Option<Hot> {
+        let hot = is_kept(family).then(|| self.hot.rows.get(&Key(family, key)))??;
+        let hot = Some(hot).filter(|hot| hot.generation <= self.generation)?;
+        reached!("hot.row-was-kept");
+        Some(hot)
+    }
+
+    /// Puts a row that this view has read into memory, unless it has changed since. Only the few
+    /// rows of `Meta` are kept when they are absent.
+    fn keep(&self, family: Family, key: &[u8], value: Option<&Bytes>) {
+        if !is_kept(family) || (value.is_none() && family != Family::Meta) {
+            return;
+        }
+        let _lock = self.hot.mark(family, key).1.lock();
+        let generation = self.hot.last_written(family, key);
+        if generation <= self.generation {
+            let value = value.cloned();
+            let hot = Hot { generation, value };
+            self.hot.rows.insert(Key(family, key.into()), hot);
+        }
+    }
+}
+
+#[async_trait]
 impl View for HotView {
     fn get(&self, family: Family, key: &[u8]) -> Result<Option<Bytes>, EngineError> {
-        let Some(rows) = self.hot.rows(family) else {
-            return self.view.get(family, key);
-        };
-        if let Some(hot) = rows.get(key)
-            && hot.generation <= self.generation
-            && self.hot.is_valid(key, hot.generation)
-        {
-            reached!("hot.row-was-kept");
-            return Ok(Some(hot.value));
+        if let Some(hot) = self.kept(family, key) {
+            return Ok(hot.value);
         }
         let value = self.view.get(family, key)?;
-        if let Some(value) = &value
-            && self.hot.is_valid(key, self.generation)
-        {
-            let hot = Hot {
-                generation: self.generation,
-                value: value.clone(),
-            };
-            rows.insert(Bytes::copy_from_slice(key), hot);
-            // The key may have been written after the check and before the insert. The row would
-            // never be used, but erased data must not stay in memory.
-            if !self.hot.is_valid(key, self.generation) {
-                rows.remove(key);
-            }
-        }
+        self.keep(family, key, value.as_ref());
         Ok(value)
+    }
+
+    fn get_at_once(&self, family: Family, key: &[u8]) -> Result<AtOnce, EngineError> {
+        if let Some(hot) = self.kept(family, key) {
+            return Ok(AtOnce::Known(hot.value));
+        }
+        let found = self.view.get_at_once(family, key)?;
+        if let AtOnce::Known(value) = &found {
+            self.keep(family, key, value.as_ref());
+        }
+        Ok(found)
+    }
+
+    async fn fetch(&self, rows: &[(Family, Bytes)]) -> Result<Vec<Option<Bytes>>, EngineError> {
+        let values = self.view.fetch(rows).await?;
+        for ((family, key), value) in rows.iter().zip(&values) {
+            self.keep(*family, key, value.as_ref());
+        }
+        Ok(values)
+    }
+
+    fn version(&self, family: Family, key: &[u8]) -> Option<u64> {
+        if planted!("early-row-is-stale") {
+            return Some(0);
+        }
+        Some(self.hot.last_written(family, key)).filter(|written| *written <= self.generation)
     }
 
     fn multi_get(&self, family: Family, keys: &[&[u8]]) -> Result<Vec<Option<Bytes>>, EngineError> {
@@ -265,12 +345,47 @@ mod tests {
     }
 
     #[test]
+    fn a_row_stays_in_memory_through_writes() {
+        let mut store = Store::new();
+        store.write("1");
+        assert_eq!(read(&store.view()), "1");
+        store.write("2");
+        // Other keys take all marks.
+        let mut others = Batch::default();
+        for key in 0..MARKS * 8 {
+            others.delete(Family::Request, key.to_be_bytes().to_vec());
+        }
+        store.generation += 1;
+        store.hot.writing(&others, store.generation);
+        let hot = store.view().kept(Family::Account, b"k").unwrap();
+        assert_eq!(hot.value.unwrap(), "2");
+    }
+
+    #[test]
+    fn views_with_one_version_of_a_row_have_one_value() {
+        let mut store = Store::new();
+        let version = |view: &HotView| view.version(Family::Account, b"k");
+        store.write("1");
+        let first = store.view();
+        let before = version(&first);
+        store.generation += 1;
+        assert!(before.is_some() && version(&store.view()) == before);
+        store.write("2");
+        assert_eq!(version(&first), None);
+        let after = version(&store.view());
+        assert!(after.is_some() && after != before);
+        store.generation += 1;
+        store.hot.forget(&[Family::Account], store.generation);
+        assert_ne!(version(&store.view()), after);
+    }
+
+    #[test]
     fn an_erased_row_does_not_stay_in_memory() {
         let mut store = Store::new();
         store.write("1");
         let view = store.view();
         assert_eq!(read(&view), "1");
-        let is_kept = || store.hot.accounts.get(&b"k"[..]).is_some();
+        let is_kept = || store.hot.rows.get(&Key(Family::Account, &b"k"[..])).is_some();
         assert!(is_kept());
         let mut erase = Batch::default();
         erase.delete(Family::Account, "k");
@@ -290,7 +405,7 @@ mod tests {
         store.engine.write(Store::batch("2")).unwrap();
         assert_eq!(read(&store.view()), "1");
         store.generation += 1;
-        store.hot.forget_all(store.generation);
+        store.hot.forget(&Family::ALL, store.generation);
         assert_eq!(read(&store.view()), "2");
     }
 }

@@ -245,6 +245,7 @@ impl StateMachine {
         if apart {
             let mut id = Batch::default();
             id.put(Family::Meta, keys::applied(self.shard), codec::encode(&applied));
+            self.shared.writing(&id);
             self.engine.write(id).map_err(io::Error::other)?;
         }
         self.shared.renew_view();

@@ -73,12 +73,14 @@ pub(crate) async fn requests_of(
 }
 
 /// Sends many requests down the write path. Returns an answer to each. They take effect in their
-/// order and in one log entry, unless an upgrade from release 0.1.0 is unfinished.
+/// order and in one log entry, unless an upgrade from release 0.1.0 is unfinished. They have none
+/// before their `turn` has come.
 pub(crate) async fn carry_out_all(
     calls: &Calls,
     prepared: Vec<Prepared>,
     call: &Call,
     permit: Option<Arc<Permit>>,
+    turn: impl Future<Output = ()>,
 ) -> Result<Vec<Result<Changed, Failure>>, Failure> {
     let mut requests = Vec::with_capacity(prepared.len());
     let mut realms = Vec::with_capacity(prepared.len());
@@ -91,7 +93,7 @@ pub(crate) async fn carry_out_all(
     let answers: Vec<Answer> = if requests.is_empty() {
         Vec::new()
     } else {
-        write::run_all(&calls.writer, requests, call.deadline, permit).await?
+        write::run_all(&calls.writer, requests, call.deadline, permit, turn).await?
     };
     let mut answers = answers.into_iter();
     let answered = realms.into_iter().map(|realm| {

@@ -2,7 +2,6 @@
 
 use holdfast_accounts::{self as accounts, LookedUp};
 use holdfast_markers::{planted, reached};
-use holdfast_storage::schema::RowView;
 use holdfast_types::{Account, AccountState, FieldViolation, Rejection};
 use holdfast_wire::convert::reads::{Freshness, LOOKUP_VALUE_FIELD};
 use holdfast_wire::convert::search::search_accounts;
@@ -10,7 +9,6 @@ use holdfast_wire::convert::{accounts as messages, batch as batches, mutations, 
 use holdfast_wire::status::{Problem, Reason};
 use holdfast_wire::v1;
 use holdfast_wire::v1::account_service_server::AccountService;
-use prost::Message;
 use tonic::{Request, Response, Status, Streaming};
 
 use super::{Service, batch, list, search};
@@ -18,8 +16,7 @@ use crate::base::failure::Failure;
 use crate::calls::Calls;
 use crate::calls::call::Call;
 use crate::calls::leader_reads::Read;
-use crate::shard::reads::fresh_view;
-use crate::shard::realms;
+use crate::shard::rows::fresh_rows;
 use crate::streams::{export, import};
 
 /// Maximum size of an answer, so that clients with gRPC's default limit of 4 MiB can receive it.
@@ -136,54 +133,22 @@ impl AccountService for Service {
 impl Read for v1::GetAccountRequest {
     async fn answer(self, calls: &Calls, call: &Call) -> Result<v1::GetAccountResponse, Failure> {
         let read = reads::get_account(self)?;
-        let fresh = fresh_view(&calls.shard, &read.freshness, call.deadline).await?;
-        let realm = realms::by_name(&calls.shard, &fresh.view, &read.realm)?;
-        let found = accounts::read_account(&RowView::new(fresh.view, realm.clone()), &read.account);
-        let account = readable(found.map_err(|error| calls.shard.stop_on_unreadable_row(&error))?)?;
+        let fresh = fresh_rows(&calls.shard, &read.realm, &read.freshness, call.deadline).await?;
+        let account = readable(
+            fresh
+                .read(|rows| accounts::read_account(rows, &read.account))
+                .await?,
+        )?;
         Ok(v1::GetAccountResponse {
-            account: Some(read.mask.apply(messages::to_message(&realm.value.id, account))),
-            consistency_token: calls.shard.token(realm.value.number, fresh.index),
+            account: Some(read.mask.apply(messages::to_message(&fresh.realm().id, account))),
+            consistency_token: fresh.token(),
         })
     }
 }
 
 impl Read for v1::BatchGetAccountsRequest {
     async fn answer(self, calls: &Calls, call: &Call) -> Result<v1::BatchGetAccountsResponse, Failure> {
-        let read = reads::batch_get_accounts(self)?;
-        let fresh = fresh_view(&calls.shard, &read.freshness, call.deadline).await?;
-        let realm = realms::by_name(&calls.shard, &fresh.view, &read.realm)?;
-        let rows = RowView::new(fresh.view, realm.clone());
-        let mut answer = v1::BatchGetAccountsResponse {
-            consistency_token: calls.shard.token(realm.value.number, fresh.index),
-            ..v1::BatchGetAccountsResponse::default()
-        };
-        let mut bytes = 0;
-        for id in &read.accounts {
-            let name = messages::account_name(&realm.value.id, id);
-            if bytes >= ANSWER_BYTES {
-                answer.unread_names.push(name);
-                continue;
-            }
-            let found = accounts::read_account(&rows, id);
-            let found = found.map_err(|error| calls.shard.stop_on_unreadable_row(&error))?;
-            match readable(found) {
-                Ok(account) => {
-                    let account = messages::to_message(&realm.value.id, account);
-                    let mut account = read.mask.apply(account);
-                    // Callers match the accounts by the names that they asked for. A UUID may be
-                    // stored in a different case.
-                    account.name.clone_from(&name);
-                    bytes += account.encoded_len();
-                    if bytes > ANSWER_BYTES && !answer.accounts.is_empty() {
-                        answer.unread_names.push(name);
-                        continue;
-                    }
-                    answer.accounts.push(account);
-                }
-                Err(_) => answer.not_found_names.push(name),
-            }
-        }
-        Ok(answer)
+        batch::get(&calls.shard, reads::batch_get_accounts(self)?, call.deadline).await
     }
 }
 
@@ -193,21 +158,21 @@ impl Read for v1::LookupAccountRequest {
         let mut again = true;
         loop {
             let early = planted!("lookup-without-recheck").then(|| calls.shard.group.view());
-            let fresh = fresh_view(&calls.shard, &read.freshness, call.deadline).await?;
-            let realm = realms::by_name(&calls.shard, &fresh.view, &read.realm)?;
-            let typed = &read.identifier;
-            let named = accounts::normalize::recognize(typed, &realm.value.config)
+            let fresh = fresh_rows(&calls.shard, &read.realm, &read.freshness, call.deadline).await?;
+            let (realm, typed) = (fresh.realm(), &read.identifier);
+            let named = accounts::normalize::recognize(typed, &realm.config)
                 .map_err(|wrong| Rejection::Invalid(vec![FieldViolation::new(LOOKUP_VALUE_FIELD, wrong)]))?;
-            let early = early.map(|view| RowView::new(view, realm.clone()));
-            let rows = RowView::new(fresh.view, realm.clone());
-            let claims = early.as_ref().unwrap_or(&rows);
-            let looked_up = accounts::look_up(claims, &rows, typed, &named, read.login_only, &realm.value);
-            match looked_up.map_err(|error| calls.shard.stop_on_unreadable_row(&error))? {
+            let early = early.map(|view| fresh.rows_in(view));
+            let looked_up = fresh.read(|rows| {
+                let claims = early.as_ref().unwrap_or(rows);
+                accounts::look_up(claims, rows, typed, &named, read.login_only, realm)
+            });
+            match looked_up.await? {
                 LookedUp::Found(account, matched) => {
-                    let account = messages::to_message(&realm.value.id, *account);
+                    let account = messages::to_message(&realm.id, *account);
                     return Ok(v1::LookupAccountResponse {
                         account: Some(read.mask.apply(account)),
-                        consistency_token: calls.shard.token(realm.value.number, fresh.index),
+                        consistency_token: fresh.token(),
                         matched_identifier: Some(messages::identifier_to_message(matched)),
                     });
                 }
@@ -248,7 +213,7 @@ impl Read for v1::ListAccountsRequest {
 }
 
 /// The account, unless it does not exist or is a tombstone.
-fn readable(found: Option<Account>) -> Result<Account, Problem> {
+pub(super) fn readable(found: Option<Account>) -> Result<Account, Problem> {
     match found {
         None => Err(Problem::not_readable(None)),
         Some(account) => match account.state() {

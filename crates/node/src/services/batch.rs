@@ -1,25 +1,26 @@
-//! BatchLookupAccounts and BatchChangeAccounts: many accounts in one call, each with its own
-//! result.
+//! The batch methods: many accounts in one call, each with its own result.
 //!
-//! All lookups of a batch use one view, so they share one read barrier. The changes of a batch are
-//! independent, but usually share a log entry. One that is refused has the refusal as its result.
-//! If one fails for a reason that says nothing about it, such as a change of leader, the whole call
-//! fails. It can be repeated, because each change has its own request id.
+//! All reads of a batch use one view, so they share one read barrier, and wait for the disk
+//! together. The changes of a batch are independent, but usually share a log entry. One that is
+//! refused has the refusal as its result. If one fails for a reason that says nothing about it,
+//! such as a change of leader, the whole call fails. It can be repeated, because each change has
+//! its own request id.
 
+use std::future::ready;
 use std::sync::Arc;
 
 use holdfast_accounts::{self as accounts, LookedUp};
-use holdfast_storage::engine::EngineError;
+use holdfast_storage::reading::TOGETHER;
 use holdfast_storage::schema::RowView;
-use holdfast_types::{FieldViolation, Realm, RealmNumber, Rejection};
+use holdfast_types::{CanonicalIdentifier, FieldViolation, Realm, RealmNumber, Rejection};
 use holdfast_wire::convert::accounts as messages;
 use holdfast_wire::convert::batch::{self, BatchLookup, WantedIdentifier};
-use holdfast_wire::convert::reads::{Freshness, LOOKUP_VALUE_FIELD};
+use holdfast_wire::convert::reads::{BatchGetAccounts, Freshness, LOOKUP_VALUE_FIELD};
 use holdfast_wire::status::{Problem, Reason};
 use holdfast_wire::v1;
 use prost::Message;
 
-use super::account::ANSWER_BYTES;
+use super::account::{ANSWER_BYTES, readable};
 use crate::base::admission::Permit;
 use crate::base::deadline::Deadline;
 use crate::base::failure::Failure;
@@ -27,8 +28,49 @@ use crate::calls::Calls;
 use crate::calls::call::Call;
 use crate::calls::mutations::{carry_out_all, requests_of};
 use crate::calls::router::Mutation;
-use crate::shard::reads::fresh_view;
-use crate::shard::{Shard, realms};
+use crate::shard::Shard;
+use crate::shard::rows::{FreshRows, fresh_rows};
+
+/// Reads the accounts of a batch.
+pub(super) async fn get(
+    shard: &Shard,
+    read: BatchGetAccounts,
+    deadline: Deadline,
+) -> Result<v1::BatchGetAccountsResponse, Failure> {
+    let fresh = fresh_rows(shard, &read.realm, &read.freshness, deadline).await?;
+    let realm = &fresh.realm().id;
+    let mut answer = v1::BatchGetAccountsResponse {
+        consistency_token: fresh.token(),
+        ..v1::BatchGetAccountsResponse::default()
+    };
+    let mut bytes = 0;
+    for ids in read.accounts.chunks(TOGETHER) {
+        let wanted = if bytes < ANSWER_BYTES { ids } else { &[] };
+        let mut found = fresh.read_each(wanted, accounts::read_account).await?.into_iter();
+        for id in ids {
+            let name = messages::account_name(realm, id);
+            let Some(found) = found.next().filter(|_| bytes < ANSWER_BYTES) else {
+                answer.unread_names.push(name);
+                continue;
+            };
+            let Ok(account) = readable(found) else {
+                answer.not_found_names.push(name);
+                continue;
+            };
+            let mut account = read.mask.apply(messages::to_message(realm, account));
+            // Callers match the accounts by the names that they asked for. A UUID may be stored in
+            // a different case.
+            account.name = name;
+            bytes += account.encoded_len();
+            if bytes > ANSWER_BYTES && !answer.accounts.is_empty() {
+                answer.unread_names.push(account.name);
+            } else {
+                answer.accounts.push(account);
+            }
+        }
+    }
+    Ok(answer)
+}
 
 /// Looks up the identifiers of a batch.
 pub(super) async fn look_up(
@@ -38,14 +80,11 @@ pub(super) async fn look_up(
 ) -> Result<v1::BatchLookupAccountsResponse, Failure> {
     let mut again = true;
     loop {
-        let fresh = fresh_view(shard, &read.freshness, deadline).await?;
-        let realm = realms::by_name(shard, &fresh.view, &read.realm)?;
-        let rows = RowView::new(fresh.view, realm.clone());
-        let results = results(&rows, &realm.value, &read, again);
-        if let Some(results) = results.map_err(|error| shard.stop_on_unreadable_row(&error))? {
+        let fresh = fresh_rows(shard, &read.realm, &read.freshness, deadline).await?;
+        if let Some(results) = results(&fresh, &read, again).await? {
             return Ok(v1::BatchLookupAccountsResponse {
                 results,
-                consistency_token: shard.token(realm.value.number, fresh.index),
+                consistency_token: fresh.token(),
             });
         }
         // A claim and its account disagree. As in LookupAccount, a linearizable look decides.
@@ -56,65 +95,61 @@ pub(super) async fn look_up(
 
 /// The result of each identifier. `None` if a claim and its account disagree and the caller can
 /// look `again`.
-fn results(
-    rows: &RowView,
-    realm: &Realm,
+async fn results(
+    fresh: &FreshRows<'_>,
     read: &BatchLookup,
     again: bool,
-) -> Result<Option<Vec<v1::BatchLookupResult>>, EngineError> {
+) -> Result<Option<Vec<v1::BatchLookupResult>>, Failure> {
+    let realm = fresh.realm();
     let mut results = Vec::with_capacity(read.identifiers.len());
     let mut bytes = 0;
-    for wanted in &read.identifiers {
-        let error = match find(rows, realm, wanted)? {
-            Ok(LookedUp::Found(account, matched)) => {
-                let found = v1::BatchLookupResult {
-                    account: Some(read.mask.apply(messages::to_message(&realm.id, *account))),
-                    matched_identifier: Some(messages::identifier_to_message(matched)),
-                    error: None,
-                };
-                let with_this = bytes + found.encoded_len();
-                if with_this <= ANSWER_BYTES || bytes == 0 {
-                    bytes = with_this;
-                    results.push(found);
-                    continue;
-                }
-                too_large(with_this)
+    for wanted in read.identifiers.chunks(TOGETHER) {
+        let named: Vec<_> = wanted.iter().map(|wanted| recognize(realm, wanted)).collect();
+        let find = |rows: &RowView, named: &Named<'_>| match named {
+            Ok((wanted, named)) => {
+                accounts::look_up(rows, rows, &wanted.identifier, named, wanted.login_only, realm).map(Ok)
             }
-            Ok(LookedUp::Disagreement) if again => return Ok(None),
-            Ok(LookedUp::Nothing | LookedUp::Disagreement) => {
-                Problem::new(Reason::IdentifierNotFound, "no account matches this identifier")
-            }
-            Err(wrong) => wrong.into(),
+            Err(wrong) => Ok(Err(wrong.clone())),
         };
-        results.push(v1::BatchLookupResult {
-            error: Some(batch::error(&error)),
-            ..v1::BatchLookupResult::default()
-        });
+        for found in fresh.read_each(&named, find).await? {
+            let error = match found {
+                Ok(LookedUp::Found(account, matched)) => {
+                    let found = v1::BatchLookupResult {
+                        account: Some(read.mask.apply(messages::to_message(&realm.id, *account))),
+                        matched_identifier: Some(messages::identifier_to_message(matched)),
+                        error: None,
+                    };
+                    let with_this = bytes + found.encoded_len();
+                    if with_this <= ANSWER_BYTES || bytes == 0 {
+                        bytes = with_this;
+                        results.push(found);
+                        continue;
+                    }
+                    too_large(with_this)
+                }
+                Ok(LookedUp::Disagreement) if again => return Ok(None),
+                Ok(LookedUp::Nothing | LookedUp::Disagreement) => {
+                    Problem::new(Reason::IdentifierNotFound, "no account matches this identifier")
+                }
+                Err(wrong) => wrong.into(),
+            };
+            results.push(v1::BatchLookupResult {
+                error: Some(batch::error(&error)),
+                ..v1::BatchLookupResult::default()
+            });
+        }
     }
     Ok(Some(results))
 }
 
-/// Looks up one identifier, if it is well formed.
-fn find(
-    rows: &RowView,
-    realm: &Realm,
-    wanted: &Result<WantedIdentifier, Rejection>,
-) -> Result<Result<LookedUp, Rejection>, EngineError> {
-    let WantedIdentifier {
-        identifier,
-        login_only,
-    } = match wanted {
-        Ok(wanted) => wanted,
-        Err(wrong) => return Ok(Err(wrong.clone())),
-    };
-    let named = match accounts::normalize::recognize(identifier, &realm.config) {
-        Ok(named) => named,
-        Err(wrong) => {
-            let violation = FieldViolation::new(LOOKUP_VALUE_FIELD, wrong);
-            return Ok(Err(Rejection::Invalid(vec![violation])));
-        }
-    };
-    accounts::look_up(rows, rows, identifier, &named, *login_only, realm).map(Ok)
+/// An identifier with its canonical form, if it is well formed.
+type Named<'w> = Result<(&'w WantedIdentifier, CanonicalIdentifier), Rejection>;
+
+fn recognize<'w>(realm: &Realm, wanted: &'w Result<WantedIdentifier, Rejection>) -> Named<'w> {
+    let wanted = wanted.as_ref().map_err(Rejection::clone)?;
+    let named = accounts::normalize::recognize(&wanted.identifier, &realm.config)
+        .map_err(|wrong| Rejection::Invalid(vec![FieldViolation::new(LOOKUP_VALUE_FIELD, wrong)]))?;
+    Ok((wanted, named))
 }
 
 /// The problem of an account that does not fit into the response with those before it.
@@ -135,7 +170,7 @@ impl Mutation for v1::BatchChangeAccountsRequest {
         permit: Option<Arc<Permit>>,
     ) -> Result<v1::BatchChangeAccountsResponse, Failure> {
         let requests = requests_of(&calls.writer, batch::changes(self)?, call).await?;
-        let answers = carry_out_all(calls, requests, call, permit).await?;
+        let answers = carry_out_all(calls, requests, call, permit, ready(())).await?;
         let answers = all_results(answers)?;
         let mut results = Vec::with_capacity(answers.len());
         let mut bytes = 0;

@@ -1,34 +1,28 @@
 //! CredentialService: the passwords and other credentials that a login service checks.
 //!
-//! Only [`login_record`] returns secrets.
+//! Only [`login_rows::login_record`] returns secrets.
 
 use std::sync::Arc;
-use std::time::Duration;
 
-use holdfast_accounts::{self as accounts, LookedUp, View as _, kind};
-use holdfast_storage::engine::{EngineError, View};
-use holdfast_storage::schema::{RowView, passkey_sweep};
-use holdfast_types::{Account, AccountId, AccountState, CredentialId};
-use holdfast_wire::convert::credentials::{self as messages, LoginAccount};
+use holdfast_accounts::{self as accounts, View as _, kind};
+use holdfast_storage::schema::RowView;
+use holdfast_types::{AccountId, CredentialId};
+use holdfast_wire::convert::credentials as messages;
 use holdfast_wire::convert::mutations;
-use holdfast_wire::convert::reads::Freshness;
-use holdfast_wire::status::{Problem, Reason};
 use holdfast_wire::v1::credential_service_server::CredentialService;
 use holdfast_wire::{convert, v1};
 use tonic::{Request, Response, Status};
 
-use super::Service;
+use super::{Service, login_rows};
 use crate::base::admission::Permit;
-use crate::base::deadline::Deadline;
 use crate::base::failure::Failure;
 use crate::calls::call::Call;
 use crate::calls::leader_reads::{self, Read};
 use crate::calls::mutations::carry_out;
 use crate::calls::router::Mutation;
 use crate::calls::{Calls, audit};
-use crate::shard::reads::fresh_view;
 use crate::shard::{Shard, realms};
-use crate::write::{Done, feature_level};
+use crate::write::Done;
 
 #[tonic::async_trait]
 impl CredentialService for Service {
@@ -89,128 +83,13 @@ impl CredentialService for Service {
 
 impl Read for v1::ListCredentialsRequest {
     async fn answer(self, calls: &Calls, call: &Call) -> Result<v1::ListCredentialsResponse, Failure> {
-        list(&calls.shard, messages::list_credentials(self)?, call.deadline).await
+        login_rows::list(&calls.shard, messages::list_credentials(self)?, call.deadline).await
     }
 }
 
 impl Read for v1::GetLoginRecordRequest {
     async fn answer(self, calls: &Calls, call: &Call) -> Result<v1::GetLoginRecordResponse, Failure> {
-        login_record(&calls.shard, messages::get_login_record(self)?, call.deadline).await
-    }
-}
-
-async fn list(
-    shard: &Shard,
-    read: messages::ListCredentials,
-    deadline: Deadline,
-) -> Result<v1::ListCredentialsResponse, Failure> {
-    let unreadable = |error: EngineError| shard.stop_on_unreadable_row(&error);
-    let fresh = fresh_view(shard, &read.freshness, deadline).await?;
-    let realm = realms::by_name(shard, &fresh.view, &read.realm)?;
-    let rows = RowView::new(fresh.view, realm.clone());
-    let account = readable(shard, &rows, &read.account)?;
-    let credentials = rows.get::<kind::Credentials>(&account.id).map_err(unreadable)?;
-    let credentials = credentials.map(|row| row.value).unwrap_or_default();
-    let activity = rows.get::<kind::Activity>(&account.id).map_err(unreadable)?;
-    let activity = activity.map(|row| row.value).unwrap_or_default();
-    Ok(v1::ListCredentialsResponse {
-        credentials: credentials
-            .into_iter()
-            .map(|credential| messages::to_message(credential, false))
-            .collect(),
-        activity: Some(messages::activity_to_message(activity)),
-        consistency_token: shard.token(realm.value.number, fresh.index),
-    })
-}
-
-/// The account with this id, unless it does not exist or was purged.
-fn readable(shard: &Shard, rows: &RowView, id: &AccountId) -> Result<Account, Failure> {
-    let found = accounts::find_account(rows, id).map_err(|error| shard.stop_on_unreadable_row(&error))?;
-    match found.map(|row| row.value) {
-        Some(account) if account.state() != AccountState::Deleted => Ok(account),
-        other => Err(Problem::not_readable(other.map(|account| account.state())).into()),
-    }
-}
-
-/// The account that has this passkey. After an upgrade, a passkey without a claim may exist.
-fn owner_of_passkey(
-    shard: &Shard,
-    view: &dyn View,
-    rows: &RowView,
-    raw_id: &[u8],
-) -> Result<Account, Failure> {
-    let unreadable = |error: EngineError| shard.stop_on_unreadable_row(&error);
-    if let Some(account) = accounts::look_up_passkey(rows, raw_id).map_err(unreadable)? {
-        return Ok(account);
-    }
-    if passkey_sweep::is_complete(view).map_err(unreadable)? {
-        return Err(Failure::new(
-            Reason::CredentialNotFound,
-            "no account has a passkey with this id",
-        ));
-    }
-    if !feature_level::is_available(shard, accounts::SAFEGUARDS_LEVEL) {
-        return Err(feature_level::not_final());
-    }
-    let why = "the leader is still indexing the passkeys; until then, name the account";
-    Err(Problem::new(Reason::IndexNotReady, why)
-        .retry_after(Duration::from_secs(1))
-        .into())
-}
-
-async fn login_record(
-    shard: &Shard,
-    mut read: messages::GetLoginRecord,
-    deadline: Deadline,
-) -> Result<v1::GetLoginRecordResponse, Failure> {
-    let unreadable = |error: EngineError| shard.stop_on_unreadable_row(&error);
-    let mut again = true;
-    loop {
-        let fresh = fresh_view(shard, &read.freshness, deadline).await?;
-        let realm = realms::by_name(shard, &fresh.view, &read.realm)?;
-        let rows = RowView::new(fresh.view.clone(), realm.clone());
-        let (account, matched) = match &read.account {
-            LoginAccount::Passkey(raw_id) => (owner_of_passkey(shard, &*fresh.view, &rows, raw_id)?, None),
-            LoginAccount::Known(id) => (readable(shard, &rows, id)?, None),
-            LoginAccount::Typed(name) => {
-                match accounts::look_up_login(&rows, name, &realm.value).map_err(unreadable)? {
-                    LookedUp::Found(account, matched) => (*account, Some(matched)),
-                    // As in LookupAccount, a linearizable look decides.
-                    LookedUp::Disagreement if again => {
-                        again = false;
-                        read.freshness = Freshness::default();
-                        continue;
-                    }
-                    LookedUp::Nothing | LookedUp::Disagreement => {
-                        return Err(Failure::new(
-                            Reason::IdentifierNotFound,
-                            "no account that can be logged in to matches this identifier",
-                        ));
-                    }
-                }
-            }
-        };
-        let mut credentials = match read.kinds.is_empty() {
-            true => Vec::new(),
-            false => {
-                let row = rows.get::<kind::Credentials>(&account.id).map_err(unreadable)?;
-                row.map(|row| row.value).unwrap_or_default()
-            }
-        };
-        credentials.retain(|credential| read.kinds.contains(&credential.value.kind()));
-        let activity = rows.get::<kind::Activity>(&account.id).map_err(unreadable)?;
-        let activity = activity.map(|row| row.value).unwrap_or_default();
-        return Ok(v1::GetLoginRecordResponse {
-            consistency_token: shard.token(realm.value.number, fresh.index),
-            ..messages::login_record(
-                &realm.value.id,
-                account,
-                matched,
-                credentials,
-                activity,
-                read.mask.as_ref(),
-            )
-        });
+        login_rows::login_record(&calls.shard, messages::get_login_record(self)?, call.deadline).await
     }
 }
 

@@ -6,7 +6,6 @@
 
 use holdfast_accounts::{self as accounts, Versioned};
 use holdfast_storage::engine::EngineError;
-use holdfast_storage::schema::RowView;
 use holdfast_storage::schema::change::{ChangeLog, Found};
 use holdfast_types::OlderChange;
 use holdfast_wire::convert::changes::ListAccountChanges;
@@ -18,8 +17,9 @@ use prost::Message;
 use super::account::ANSWER_BYTES;
 use crate::base::deadline::Deadline;
 use crate::base::failure::Failure;
-use crate::shard::reads::{ROWS_PER_TURN, fresh_view};
-use crate::shard::{SHARD, Shard, realms};
+use crate::shard::reads::ROWS_PER_TURN;
+use crate::shard::rows::fresh_rows;
+use crate::shard::{SHARD, Shard};
 use crate::streams::changes::to_message;
 
 /// One page.
@@ -29,10 +29,10 @@ pub(super) async fn page(
     deadline: Deadline,
 ) -> Result<v1::ListAccountChangesResponse, Failure> {
     let unreadable = |error: EngineError| shard.stop_on_unreadable_row(&error);
-    let fresh = fresh_view(shard, &list.freshness, deadline).await?;
-    let realm = realms::by_name(shard, &fresh.view, &list.realm)?;
-    let rows = RowView::new(fresh.view.clone(), realm.clone());
-    let found = accounts::find_account(&rows, &list.account).map_err(unreadable)?;
+    let fresh = fresh_rows(shard, &list.realm, &list.freshness, deadline).await?;
+    let found = fresh
+        .read(|rows| accounts::find_account(rows, &list.account))
+        .await?;
     let Some(Versioned {
         value: account,
         stamp,
@@ -40,11 +40,13 @@ pub(super) async fn page(
     else {
         return Err(Problem::not_readable(None).into());
     };
-    let account = accounts::note_survivor(&rows, account).map_err(unreadable)?;
-    let realm = &realm.value;
+    let account = fresh
+        .read(|rows| accounts::note_survivor(rows, account.clone()))
+        .await?;
+    let realm = fresh.realm();
     let log = ChangeLog::open(&*fresh.view, SHARD, fresh.index).map_err(unreadable)?;
     let mut answer = v1::ListAccountChangesResponse {
-        consistency_token: shard.token(realm.number, fresh.index),
+        consistency_token: fresh.token(),
         ..v1::ListAccountChangesResponse::default()
     };
     let mut bytes = 0;

@@ -21,8 +21,8 @@ use crate::calls::call::Call;
 use crate::calls::leader_reads::Read;
 use crate::calls::mutations::carry_out;
 use crate::calls::router::Mutation;
-use crate::shard::reads::fresh_view;
 use crate::shard::realms;
+use crate::shard::rows::fresh_rows;
 
 #[tonic::async_trait]
 impl IdentifierService for Service {
@@ -58,18 +58,15 @@ impl IdentifierService for Service {
 impl Read for v1::CheckIdentifierRequest {
     async fn answer(self, calls: &Calls, call: &Call) -> Result<v1::CheckIdentifierResponse, Failure> {
         let read = messages::check_identifier(self)?;
-        let fresh = fresh_view(&calls.shard, &read.freshness, call.deadline).await?;
-        let realm = realms::by_name(&calls.shard, &fresh.view, &read.realm)?;
-        let typed = &read.identifier;
-        let named = accounts::normalize::recognize(typed, &realm.value.config)
+        let fresh = fresh_rows(&calls.shard, &read.realm, &read.freshness, call.deadline).await?;
+        let (realm, typed) = (fresh.realm(), &read.identifier);
+        let named = accounts::normalize::recognize(typed, &realm.config)
             .map_err(|wrong| Rejection::Invalid(vec![FieldViolation::new(LOOKUP_VALUE_FIELD, wrong)]))?;
-        let rows = RowView::new(fresh.view, realm.clone());
         let log_clock = calls.shard.group.state().stamp.millis();
-        let found = accounts::availability(&rows, typed, &named, &realm.value, log_clock);
-        let found = found.map_err(|error| calls.shard.stop_on_unreadable_row(&error))?;
+        let found = fresh.read(|rows| accounts::availability(rows, typed, &named, realm, log_clock));
         Ok(v1::CheckIdentifierResponse {
-            consistency_token: calls.shard.token(realm.value.number, fresh.index),
-            ..messages::checked(&realm.value.id, found)
+            consistency_token: fresh.token(),
+            ..messages::checked(&realm.id, found.await?)
         })
     }
 }

@@ -2,7 +2,6 @@
 //! carries the changes out.
 
 use holdfast_accounts::find_account;
-use holdfast_storage::engine::EngineError;
 use holdfast_storage::schema::{self, RowView};
 use holdfast_wire::convert::{accounts, lifecycle as messages};
 use holdfast_wire::status::{Problem, Reason};
@@ -15,8 +14,7 @@ use crate::base::failure::Failure;
 use crate::calls::Calls;
 use crate::calls::call::Call;
 use crate::calls::leader_reads::Read;
-use crate::shard::reads::fresh_view;
-use crate::shard::realms;
+use crate::shard::rows::fresh_rows;
 
 #[tonic::async_trait]
 impl LifecycleService for Service {
@@ -79,12 +77,9 @@ impl LifecycleService for Service {
 
 impl Read for v1::GetHeldAccountRequest {
     async fn answer(self, calls: &Calls, call: &Call) -> Result<v1::GetHeldAccountResponse, Failure> {
-        let unreadable = |error: EngineError| calls.shard.stop_on_unreadable_row(&error);
         let read = messages::get_held_account(self)?;
-        let fresh = fresh_view(&calls.shard, &read.freshness, call.deadline).await?;
-        let realm = realms::by_name(&calls.shard, &fresh.view, &read.realm)?;
-        let found = find_account(&RowView::new(fresh.view.clone(), realm.clone()), &read.account)
-            .map_err(unreadable)?;
+        let fresh = fresh_rows(&calls.shard, &read.realm, &read.freshness, call.deadline).await?;
+        let found = fresh.read(|rows| find_account(rows, &read.account)).await?;
         let account = found.ok_or_else(|| Problem::not_readable(None))?.value;
         let hold = account
             .legal_holds
@@ -98,7 +93,9 @@ impl Read for v1::GetHeldAccountRequest {
         })?;
         let kept = match hold.kept_revision {
             Some(revision) => {
-                schema::held::read(&*fresh.view, &realm.value, &account.id, revision).map_err(unreadable)?
+                let held =
+                    |rows: &RowView| schema::held::read(rows.stored(), rows.realm(), &account.id, revision);
+                fresh.read(held).await?
             }
             None => Some(account),
         };
@@ -109,8 +106,8 @@ impl Read for v1::GetHeldAccountRequest {
             )
         })?;
         Ok(v1::GetHeldAccountResponse {
-            account: Some(accounts::to_message(&realm.value.id, kept)),
-            consistency_token: calls.shard.token(realm.value.number, fresh.index),
+            account: Some(accounts::to_message(&fresh.realm().id, kept)),
+            consistency_token: fresh.token(),
         })
     }
 }

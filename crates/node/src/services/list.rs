@@ -17,8 +17,9 @@ use prost::Message;
 use super::account::ANSWER_BYTES;
 use crate::base::deadline::Deadline;
 use crate::base::failure::Failure;
-use crate::shard::reads::{ROWS_PER_TURN, fresh_view};
-use crate::shard::{Shard, realms};
+use crate::shard::Shard;
+use crate::shard::reads::ROWS_PER_TURN;
+use crate::shard::rows::fresh_rows;
 
 /// One page.
 pub(crate) async fn page(
@@ -26,11 +27,11 @@ pub(crate) async fn page(
     list: ListAccounts,
     deadline: Deadline,
 ) -> Result<v1::ListAccountsResponse, Failure> {
-    let fresh = fresh_view(shard, &list.freshness, deadline).await?;
-    let realm = &realms::by_name(shard, &fresh.view, &list.parameters.realm)?.value;
+    let fresh = fresh_rows(shard, &list.parameters.realm, &list.freshness, deadline).await?;
+    let realm = fresh.realm();
     let after = list.after.as_ref().map(|position| &position.account);
     let mut answer = v1::ListAccountsResponse {
-        consistency_token: shard.token(realm.number, fresh.index),
+        consistency_token: fresh.token(),
         ..v1::ListAccountsResponse::default()
     };
     let token_after = |id: AccountId| {

@@ -13,6 +13,7 @@ mod history;
 mod identifiers;
 mod lifecycle;
 mod list;
+mod login_rows;
 mod mutations;
 mod realm;
 mod revocation;

@@ -9,7 +9,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use holdfast_accounts::View as _;
 use holdfast_storage::engine::{EngineError, View};
-use holdfast_storage::schema::{self, RowView};
+use holdfast_storage::reading::TOGETHER;
+use holdfast_storage::schema;
 use holdfast_types::{Realm, SearchField};
 use holdfast_wire::convert::accounts as messages;
 use holdfast_wire::convert::search::SearchAccounts;
@@ -20,8 +21,8 @@ use prost::Message;
 use super::account::ANSWER_BYTES;
 use crate::base::deadline::Deadline;
 use crate::base::failure::Failure;
-use crate::shard::reads::{ROWS_PER_TURN, fresh_view};
-use crate::shard::{Shard, realms};
+use crate::shard::Shard;
+use crate::shard::rows::fresh_rows;
 
 /// How long a client waits before it looks again whether an index is complete.
 const BUILDING: Duration = Duration::from_secs(5);
@@ -33,50 +34,51 @@ pub(super) async fn page(
     deadline: Deadline,
 ) -> Result<v1::SearchAccountsResponse, Failure> {
     let unreadable = |error: EngineError| shard.stop_on_unreadable_row(&error);
-    let fresh = fresh_view(shard, &request.freshness, deadline).await?;
-    let realm = realms::by_name(shard, &fresh.view, &request.realm)?;
-    require_index(shard, &*fresh.view, &realm.value, &request.search.field)?;
-    let accounts = RowView::new(fresh.view.clone(), realm.clone());
+    let fresh = fresh_rows(shard, &request.realm, &request.freshness, deadline).await?;
+    let realm = fresh.realm();
+    require_index(shard, &*fresh.view, realm, &request.search.field)?;
     let mut answer = v1::SearchAccountsResponse {
-        consistency_token: shard.token(realm.value.number, fresh.index),
+        consistency_token: fresh.token(),
         ..v1::SearchAccountsResponse::default()
     };
     let mut bytes = 0;
-    let mut scanned = 0_usize;
+    let mut rows_left = shard.node.config.limits.scan_budget_rows;
     let mut last: Option<Bytes> = None;
-    let (number, after) = (realm.value.number, request.after.as_deref());
-    let mut rows = schema::index::find(&*fresh.view, number, &request.search, after).peekable();
-    while let Some(row) = rows.next() {
-        let row = row.map_err(unreadable)?;
-        scanned += 1;
-        if !row.is_repeated
-            && let Some(account) = accounts.account(&row.account).map_err(unreadable)?
-        {
-            let message = request
-                .mask
-                .apply(messages::to_message(&realm.value.id, account.value));
-            bytes += message.encoded_len();
-            if bytes > ANSWER_BYTES
-                && !answer.accounts.is_empty()
-                && let Some(last) = &last
-            {
-                answer.next_page_token = request.token_after(last);
-                break;
+    let after = request.after.as_deref();
+    let mut rows = schema::index::find(&*fresh.view, realm.number, &request.search, after).peekable();
+    loop {
+        let room = request.page_size.saturating_sub(answer.accounts.len());
+        let next = rows.by_ref().take(room.min(rows_left).clamp(1, TOGETHER));
+        let next = next.collect::<Result<Vec<_>, _>>().map_err(unreadable)?;
+        rows_left = rows_left.saturating_sub(next.len());
+        let accounts = fresh.read_each(&next, |rows, row| match row.is_repeated {
+            true => Ok(None),
+            false => rows.account(&row.account),
+        });
+        for (account, row) in accounts.await?.into_iter().zip(next) {
+            if let Some(account) = account {
+                let message = request.mask.apply(messages::to_message(&realm.id, account.value));
+                bytes += message.encoded_len();
+                if bytes > ANSWER_BYTES
+                    && !answer.accounts.is_empty()
+                    && let Some(last) = &last
+                {
+                    answer.next_page_token = request.token_after(last);
+                    return Ok(answer);
+                }
+                answer.accounts.push(message);
             }
-            answer.accounts.push(message);
+            last = Some(row.position);
         }
-        let full = answer.accounts.len() >= request.page_size;
-        let spent = scanned >= shard.node.config.limits.scan_budget_rows || deadline.passed();
-        if (full || spent) && rows.peek().is_some() {
-            answer.next_page_token = request.token_after(&row.position);
-            break;
+        let Some(last) = last.as_ref().filter(|_| rows.peek().is_some()) else {
+            return Ok(answer);
+        };
+        if answer.accounts.len() >= request.page_size || rows_left == 0 || deadline.passed() {
+            answer.next_page_token = request.token_after(last);
+            return Ok(answer);
         }
-        last = Some(row.position);
-        if scanned.is_multiple_of(ROWS_PER_TURN) {
-            tokio::task::yield_now().await;
-        }
+        tokio::task::yield_now().await;
     }
-    Ok(answer)
 }
 
 /// Refuses a search unless the realm has a complete index of the field.

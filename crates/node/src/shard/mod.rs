@@ -1,12 +1,13 @@
 //! This node's replica of the shard, for reading.
 //!
-//! `reads` makes the local state as fresh as a caller requires. `realms` and `rules` find the two
-//! rows that every call needs: its realm, and who may do what. Nothing here changes a row; that
-//! takes a [`Writer`](crate::write::Writer).
+//! `reads` makes the local state as fresh as a caller requires, and `rows` reads it. `realms` and
+//! `rules` find the two rows that every call needs: its realm, and who may do what. Nothing here
+//! changes a row; that takes a [`Writer`](crate::write::Writer).
 
 pub(crate) mod reads;
 mod realm_cache;
 pub(crate) mod realms;
+pub(crate) mod rows;
 pub(crate) mod rules;
 
 use std::sync::Arc;

@@ -116,27 +116,24 @@ impl Writer {
         Err(Failure::new(Reason::Contention, why))
     }
 
-    /// Carries out a step of a sweep, which reads rows that requests change all the time. Returns
-    /// whether rows were written. `step` returns `None` if nothing is left to do.
-    ///
-    /// If a request came first, the sequencer repeats the step between two requests. It is not done
-    /// there at once, because all requests would have to wait for it. Sweeps need feature level 2,
-    /// so there is a sequencer.
+    /// Proposes a mutation in this term. Returns whether its guards held.
+    pub(crate) async fn mutate(&self, mutation: Mutation, term: u64) -> Result<bool, Failure> {
+        let outcome = proposal_outcome(propose(self, mutation, term).await)?;
+        Ok(matches!(outcome, ProposalOutcome::Applied { .. }))
+    }
+
+    /// Carries out a step of a sweep. Returns whether rows were written. `step` returns `None` if
+    /// nothing is left to do.
     pub(crate) async fn sweep_step(
         &self,
-        step: impl Fn(&dyn View) -> Result<Option<Mutation>, EngineError> + Send + Sync + 'static,
+        step: impl Fn(&dyn View) -> Result<Option<Mutation>, EngineError>,
     ) -> Result<bool, Failure> {
         let shard = &self.shard;
         let term = leading(shard)?;
         let mutation = step(&*shard.group.view()).map_err(|error| shard.stop_on_unreadable_row(&error))?;
-        let Some(mutation) = mutation else {
-            return Ok(false);
-        };
-        let mut outcome = proposal_outcome(propose(self, mutation, term).await)?;
-        if matches!(outcome, ProposalOutcome::LookAgain) {
-            reached!("indexing.step-repeated");
-            outcome = proposal_outcome(self.queue.make(Box::new(step), term).await)?;
+        match mutation {
+            Some(mutation) => self.mutate(mutation, term).await,
+            None => Ok(false),
         }
-        Ok(matches!(outcome, ProposalOutcome::Applied { .. }))
     }
 }

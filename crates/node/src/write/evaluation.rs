@@ -1,8 +1,9 @@
 //! The evaluation of a request on the leader, and the answer that follows from it.
 
-use holdfast_accounts::{
-    self as accounts, EvaluateError, Evaluation, Operation, Outcome, Plan, Request, Right,
-};
+use holdfast_storage::engine::EngineError;
+use std::collections::BTreeSet;
+
+use holdfast_accounts::{self as accounts, EvaluateError, Evaluation, Outcome, Plan, Request, Right};
 use holdfast_storage::schema::RowView;
 use holdfast_types::{Millis, Rejection, Role};
 use holdfast_wire::status::{Problem, Reason};
@@ -16,44 +17,58 @@ use crate::write::jobs::{Answer, Done};
 /// How many times a request is evaluated before it fails because of contention.
 pub(crate) const ATTEMPTS: u32 = 6;
 
-/// Evaluates the request on these rows, at this time. Fails if its caller lacks the rights for what
-/// it would do.
+/// Why a request has no plan.
+pub(crate) enum NoPlan {
+    /// An earlier call has carried it out, with this answer.
+    Replayed(Box<Answer>),
+    Rejected(Rejection),
+    /// Stored rows contradict each other.
+    Inconsistent(String),
+}
+
+/// Evaluates the request on these rows, at this time. This has no effects.
 pub(crate) fn evaluate_on(
-    shard: &Shard,
     rows: &RowView,
     wall: Millis,
     log_clock: Millis,
     request: &Request,
-) -> Result<Result<Evaluation, Rejection>, Failure> {
+) -> Result<Result<Plan, NoPlan>, EngineError> {
     let context = accounts::Context {
         realm: rows.realm(),
         now: wall.max(log_clock),
         log_clock,
     };
-    match accounts::evaluate(rows, &context, request) {
-        Ok(evaluation) => {
-            if let Evaluation::Propose(plan) = &evaluation {
-                allow(shard, request, plan)?;
+    Ok(match accounts::evaluate(rows, &context, request) {
+        Ok(Evaluation::Propose(plan)) => Ok(*plan),
+        Ok(Evaluation::Replay(record)) => Err(replayed(rows, request, record)?),
+        Err(EvaluateError::Rejected(rejection)) => Err(NoPlan::Rejected(rejection)),
+        Err(EvaluateError::Inconsistent(what)) => Err(NoPlan::Inconsistent(what)),
+        Err(EvaluateError::View(error)) => return Err(error),
+    })
+}
+
+impl NoPlan {
+    /// The outcome for the metrics, and the answer. Fails if the request could not be evaluated.
+    pub(crate) fn answer(self, shard: &Shard, request: &Request) -> Result<(&'static str, Answer), Failure> {
+        match self {
+            NoPlan::Replayed(answer) => Ok(("replayed", *answer)),
+            NoPlan::Rejected(rejection) => Ok(("rejected", Err(rejected(shard, request, &rejection)))),
+            NoPlan::Inconsistent(what) => {
+                let trace_id = &request.actor.trace_id;
+                tracing::error!(what, trace_id, "stored rows contradict each other");
+                Err(Failure::new(
+                    Reason::Internal,
+                    "stored rows contradict each other; see the node's log",
+                ))
             }
-            Ok(Ok(evaluation))
-        }
-        Err(EvaluateError::Rejected(rejection)) => Ok(Err(rejection)),
-        Err(EvaluateError::View(error)) => Err(shard.stop_on_unreadable_row(&error)),
-        Err(EvaluateError::Inconsistent(what)) => {
-            let trace_id = &request.actor.trace_id;
-            tracing::error!(what, trace_id, "stored rows contradict each other");
-            Err(Failure::new(
-                Reason::Internal,
-                "stored rows contradict each other; see the node's log",
-            ))
         }
     }
 }
 
 /// Refuses a plan whose effects need a role that its caller lacks. Every change of an account
 /// passes here, so no method is a detour around the role of another.
-fn allow(shard: &Shard, request: &Request, plan: &Plan) -> Result<(), Failure> {
-    plan.rights.iter().try_for_each(|right| {
+pub(crate) fn allow(shard: &Shard, request: &Request, rights: &BTreeSet<Right>) -> Result<(), Failure> {
+    rights.iter().try_for_each(|right| {
         let roles: &[Role] = match right {
             Right::LetIn => &[Role::Login],
             Right::Hold => &[],
@@ -64,9 +79,9 @@ fn allow(shard: &Shard, request: &Request, plan: &Plan) -> Result<(), Failure> {
 
 /// Refuses a request that adds data while the disks are nearly full.
 pub(crate) fn room_for(node: &Node, request: &Request) -> Result<(), Failure> {
-    match request.operation {
-        Operation::Create(_) | Operation::Import { .. } | Operation::Restore { .. } => node.room_to_grow(),
-        _ => Ok(()),
+    match request.operation.creates() {
+        true => node.room_to_grow(),
+        false => Ok(()),
     }
 }
 
@@ -88,16 +103,16 @@ pub(crate) fn applied(plan: Plan, request: &Request, index: u64) -> Result<Done,
     }
 }
 
-/// The answer to a request that an earlier call carried out.
-pub(crate) fn replayed(
-    shard: &Shard,
+/// The answer to a request that an earlier call carried out. Its log index is not known yet.
+fn replayed(
     rows: &RowView,
     request: &Request,
     record: accounts::RequestRecord,
-) -> Result<Done, Failure> {
+) -> Result<NoPlan, EngineError> {
     let (account, revision, action) = match record.outcome {
         Outcome::Refused { refusal, .. } => {
-            return Err(Problem::refused(&refusal, &request.operation).into());
+            let refused = Problem::refused(&refusal, &request.operation);
+            return Ok(NoPlan::Replayed(Box::new(Err(refused.into()))));
         }
         Outcome::Done {
             account,
@@ -105,32 +120,22 @@ pub(crate) fn replayed(
             action,
         } => (account, revision, action),
     };
-    let found =
-        accounts::View::account(rows, &account).map_err(|error| shard.stop_on_unreadable_row(&error))?;
-    let Some(found) = found else {
-        return Err(Failure::new(
-            Reason::Internal,
-            "a recorded change has no account; see the node's log",
-        ));
+    let Some(found) = accounts::View::account(rows, &account)? else {
+        return Ok(NoPlan::Inconsistent("a recorded change has no account".into()));
     };
-    // This view is `rows` or a later one, so its log index includes everything in `rows`.
-    let (_, index) = shard
-        .group
-        .view_at()
-        .map_err(|error| shard.stop_on_unreadable_row(&error))?;
-    Ok(Done {
+    Ok(NoPlan::Replayed(Box::new(Ok(Done {
         account: found.value,
         revision,
         action,
         realm: request.realm,
-        index,
-    })
+        index: 0,
+    }))))
 }
 
 /// The failure for a rejected request. If the request id is expired or from the future, the failure
 /// includes the creation time in the id and this node's time. With these, the caller can find out
 /// whether the clock of its machine is wrong.
-pub(crate) fn rejected(shard: &Shard, request: &Request, rejection: &Rejection) -> Failure {
+fn rejected(shard: &Shard, request: &Request, rejection: &Rejection) -> Failure {
     let problem = Problem::rejected(rejection);
     match (rejection, request.request_id) {
         (Rejection::RequestIdExpired { .. } | Rejection::RequestIdFromFuture { .. }, Some(id)) => problem

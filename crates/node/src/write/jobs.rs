@@ -7,7 +7,8 @@ use holdfast_accounts::{ImportAction, Operation, Request};
 use holdfast_consensus::{Committed, ProposeError};
 use holdfast_machine::Mutation;
 use holdfast_markers::{planted, reached};
-use holdfast_storage::engine::{EngineError, View};
+use holdfast_storage::engine::View;
+use holdfast_storage::reading::Reading;
 use holdfast_types::{Account, RealmNumber};
 use holdfast_wire::status::OutcomeView;
 use tokio::sync::oneshot;
@@ -17,6 +18,7 @@ use crate::base::deadline::Deadline;
 use crate::base::failure::Failure;
 use crate::base::lifecycle::TaskGuard;
 use crate::base::stages::Timeline;
+use crate::write::preparation::Early;
 
 /// The result of a request.
 #[derive(Debug, Clone)]
@@ -43,6 +45,7 @@ pub(crate) type Answer = Result<Done, Failure>;
 pub(crate) struct Job {
     /// They become a part of the same log entry, in this order.
     pub(crate) requests: Vec<Request>,
+    pub(crate) early: Early,
     pub(crate) deadline: Deadline,
     pub(crate) progress: Arc<Progress>,
     /// The timeline of the call that they belong to.
@@ -85,19 +88,31 @@ impl Job {
     }
 }
 
-/// Makes a mutation from the rows as they will be. `None`: nothing is left to change. It may be
-/// called more than once.
-pub(crate) type Make = Box<dyn Fn(&dyn View) -> Result<Option<Mutation>, EngineError> + Send + Sync>;
-
 /// A mutation that belongs to no request and waits for its place in the log.
 pub(crate) struct Rows {
-    pub(crate) make: Make,
+    pub(crate) mutation: Mutation,
+    /// The check of its guards.
+    pub(crate) guards: Reading<Result<Option<u32>, String>>,
     /// The only term in which it may be proposed.
     pub(crate) term: u64,
     pub(crate) answer: oneshot::Sender<Result<Committed, ProposeError>>,
 }
 
 impl Rows {
+    /// The position of the first guard that does not hold. Fails if a row cannot be read.
+    pub(crate) fn failed_guard(mutation: &Mutation, view: Arc<dyn View>) -> Result<Option<u32>, String> {
+        // All rows are read, so that those which need files are fetched together.
+        let mut failed = None;
+        for (at, guard) in (0..).zip(&mutation.guards) {
+            let value = view.get(guard.family, &guard.key);
+            let value = value.map_err(|error| error.to_string())?;
+            if !guard.holds(value.as_ref()).map_err(|error| error.to_string())? {
+                failed = failed.or(Some(at));
+            }
+        }
+        Ok(failed)
+    }
+
     pub(crate) fn finish(self, result: Result<Committed, ProposeError>) {
         drop(self.answer.send(result));
     }

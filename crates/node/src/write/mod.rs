@@ -1,6 +1,7 @@
 //! The write path: how the leader carries out a request and acknowledges it.
 //!
-//! Requests wait in the `queue` for the `sequencer`, which turns many of them into one log entry.
+//! After their `preparation`, which reads their rows and evaluates them, requests wait in the
+//! `queue` for the `sequencer`. It turns many of them into one log entry.
 //! Until an upgrade from 0.1.0 is final, they take the path in `level1`. On both paths:
 //!
 //! - Evaluation begins only while this node leads and has passed a read barrier of its own term
@@ -17,16 +18,21 @@
 
 pub(crate) mod change;
 mod evaluation;
+mod evaluator;
 pub(crate) mod feature_level;
 mod jobs;
 pub(crate) mod level1;
+mod preparation;
 pub(crate) mod proposal;
 mod queue;
 pub(crate) mod sequencer;
 
+use std::future::ready;
 use std::sync::Arc;
 
+use futures::future::try_join_all;
 use holdfast_accounts::Request;
+use holdfast_markers::planted;
 use holdfast_wire::status::{OutcomeView, Problem, Reason};
 use tokio::sync::oneshot;
 
@@ -35,6 +41,7 @@ use self::feature_level::Reported;
 pub(crate) use self::jobs::{Answer, Done};
 use self::jobs::{Job, Progress};
 use self::level1::latches::Latches;
+use self::preparation::RowMemory;
 use self::queue::{Queue, Waiting};
 use crate::base::admission::Permit;
 use crate::base::deadline::Deadline;
@@ -50,6 +57,7 @@ pub(crate) struct Writer {
     /// The feature levels that the other members support.
     pub(crate) reported_levels: Reported,
     queue: Queue,
+    row_memory: RowMemory,
     latches: Latches,
 }
 
@@ -60,6 +68,7 @@ impl Writer {
             shard: shard.clone(),
             reported_levels: Reported::default(),
             queue: Queue::new(),
+            row_memory: RowMemory::new(),
             latches: Latches::new(),
         }
     }
@@ -77,12 +86,14 @@ pub(crate) async fn run(
     deadline: Deadline,
     permit: Option<Arc<Permit>>,
 ) -> Answer {
-    let mut answers = run_all(writer, vec![request], deadline, permit).await?;
+    let mut answers = run_all(writer, vec![request], deadline, permit, ready(())).await?;
     answers.pop().expect("each request has an answer")
 }
 
 /// Carries out requests on this node, which must lead. Returns an answer to each. `permit` is held
-/// until the work has ended, even if the caller stops waiting.
+/// until the work has ended, even if the caller stops waiting. The requests are evaluated at once,
+/// but have no effect before their `turn` has come. Calls overtake each other while they wait for
+/// the disk, so a turn that is to keep an order must wait for the answers of the call before.
 ///
 /// Above feature level 1, they take effect in their order and in one log entry. If the records are
 /// so large that the entry has no room for all of them, the last requests have no effect and fail
@@ -92,15 +103,38 @@ pub(crate) async fn run_all(
     requests: Vec<Request>,
     deadline: Deadline,
     permit: Option<Arc<Permit>>,
+    turn: impl Future<Output = ()>,
 ) -> Result<Vec<Answer>, Failure> {
     if !writer.shard.uses_sequencer() {
+        turn.await;
         return Ok(level1::run_all(writer, requests, deadline, permit).await);
     }
+    if planted!("requests-of-one-account-out-of-order") {
+        turn.await;
+        let alone = |request| sequence(writer, vec![request], deadline, permit.clone(), ready(()));
+        let answers = try_join_all(requests.into_iter().map(alone)).await?;
+        return Ok(answers.concat());
+    }
+    sequence(writer, requests, deadline, permit, turn).await
+}
+
+/// Has the sequencer carry out requests, as one job.
+async fn sequence(
+    writer: &Arc<Writer>,
+    requests: Vec<Request>,
+    deadline: Deadline,
+    permit: Option<Arc<Permit>>,
+    turn: impl Future<Output = ()>,
+) -> Result<Vec<Answer>, Failure> {
+    let early = tokio::time::timeout(deadline.left(), preparation::evaluate(writer, &requests)).await;
+    let early = early.map_err(|_| Problem::deadline(OutcomeView::NotApplied))??;
     let progress = Arc::new(Progress::default());
     let (sender, answers) = oneshot::channel();
     stages::enter(Stage::Latch);
+    turn.await;
     writer.queue.push(Waiting::Job(Box::new(Job {
         requests,
+        early,
         deadline,
         progress: progress.clone(),
         timeline: Timeline::current(),

@@ -6,14 +6,17 @@ use holdfast_consensus::{Committed, EncodedCommand, ProposeError};
 use holdfast_machine::{Body, Command, Mutation, Reply};
 use holdfast_markers::reached;
 use holdfast_storage::command;
+use holdfast_storage::reading::{Likely, Reading};
 use holdfast_types::Rejection;
 use holdfast_wire::status::{Problem, Reason};
+use tokio::sync::oneshot;
 
 use crate::base::deadline::Deadline;
 use crate::base::failure::Failure;
 use crate::base::stages::{self, Stage};
 use crate::shard::Shard;
-use crate::write::Writer;
+use crate::write::jobs::Rows;
+use crate::write::{Writer, preparation};
 
 /// How long to wait for a proposal. Only a leader that is cut off without noticing takes this long.
 pub(crate) const PROPOSAL_TIMEOUT: Duration = Duration::from_secs(60);
@@ -47,7 +50,16 @@ pub(super) async fn propose(
 ) -> Result<Committed, ProposeError> {
     stages::enter(Stage::Commit);
     if writer.shard.uses_sequencer() {
-        return writer.queue.propose(mutation, term).await;
+        let (answer, outcome) = oneshot::channel();
+        let rows = Rows {
+            mutation,
+            guards: Reading::new(Likely::Absent),
+            term,
+            answer,
+        };
+        preparation::enqueue(writer, Box::new(rows)).await;
+        let why = "this node is stopping".into();
+        return outcome.await.unwrap_or(Err(ProposeError::Unknown { why }));
     }
     let deadline = Deadline::after(PROPOSAL_TIMEOUT);
     propose_entry(&writer.shard, Body::Mutate(mutation), term, deadline).await

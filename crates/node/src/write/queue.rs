@@ -7,15 +7,16 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use holdfast_consensus::{Committed, ProposeError};
-use holdfast_machine::Mutation;
 use holdfast_metrics::handle;
 use parking_lot::Mutex;
-use tokio::sync::{mpsc, oneshot};
+use tokio::sync::mpsc;
 use tokio::time::Instant;
 
 use crate::metric_definitions::LATCH_WAIT_SECONDS;
-use crate::write::jobs::{Job, Make, Rows};
+use crate::write::jobs::{Job, Rows};
+
+/// A mutation with more writes, such as a step of a sweep, waits with the imports.
+const BULK_WRITES: usize = 64;
 
 /// An item of the queue.
 pub(crate) enum Waiting {
@@ -27,7 +28,7 @@ impl Waiting {
     fn is_import(&self) -> bool {
         match self {
             Waiting::Job(job) => job.is_import(),
-            Waiting::Rows(_) => false,
+            Waiting::Rows(rows) => rows.mutation.writes.len() > BULK_WRITES,
         }
     }
 
@@ -95,25 +96,6 @@ impl Queue {
         drop(lane.send((waiting, Instant::now())));
     }
 
-    /// Waits until the mutation is applied as a part of an entry, or one of its guards has failed.
-    pub(crate) async fn propose(&self, mutation: Mutation, term: u64) -> Result<Committed, ProposeError> {
-        self.make(Box::new(move |_| Ok(Some(mutation.clone()))), term)
-            .await
-    }
-
-    /// Has the sequencer make a mutation between the changes of requests, so that these cannot make
-    /// its guards fail. Waits until it is applied.
-    pub(crate) async fn make(&self, make: Make, term: u64) -> Result<Committed, ProposeError> {
-        let (answer, receiver) = oneshot::channel();
-        self.push(Waiting::Rows(Box::new(Rows { make, term, answer })));
-        let stopping = |_| {
-            Err(ProposeError::Unknown {
-                why: "this node is stopping".into(),
-            })
-        };
-        receiver.await.unwrap_or_else(stopping)
-    }
-
     /// The end at which items leave the queue. `None` after the first call.
     pub(crate) fn exit(&self) -> Option<Exit> {
         self.exit.lock().take()
@@ -177,6 +159,7 @@ mod tests {
 
     use holdfast_accounts::{ImportMode, NewAccount, Operation, Request};
     use holdfast_types::{AccountId, Actor, Caller, RealmNumber};
+    use tokio::sync::oneshot;
 
     use super::*;
     use crate::base::deadline::Deadline;
@@ -194,6 +177,7 @@ mod tests {
         };
         Waiting::Job(Box::new(Job {
             requests: numbers.iter().map(request).collect(),
+            early: Default::default(),
             deadline: Deadline::after(Duration::from_secs(1)),
             progress: Arc::default(),
             timeline: Timeline::begin(),

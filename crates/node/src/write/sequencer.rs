@@ -5,7 +5,7 @@
 //! busy.
 //!
 //! ```text
-//! queue ► accounts::evaluate, on applied and proposed rows ► one entry ► Raft ► answers
+//! queue ► verdicts, on applied and proposed rows ► one entry ► Raft ► answers
 //! ```
 //!
 //! - An entry names the state that it was evaluated on, by the digest that this state will have
@@ -18,7 +18,10 @@
 //!   entry. If they rest on the applied state as it is now, they need no entry: they are reads, for
 //!   which a quorum has to confirm that this node still leads.
 //!
-//! Evaluation uses the thread in short turns, so that reads need not wait for a whole entry.
+//! The sequencer never waits for a file. Requests bring their rows, and an evaluation that usually
+//! still holds ([`evaluator`](super::evaluator)). If a row is missing, the whole job is set aside
+//! until the row is fetched, so its requests keep their order. Evaluation uses the thread in short
+//! turns, so that reads need not wait for a whole entry.
 //!
 //! Ticks, expiry, trimming and membership changes do not pass through here. They are rare, and each
 //! of them at most makes the entries after it fail once.
@@ -28,7 +31,6 @@
 
 mod chain;
 mod entry;
-mod read_ahead;
 mod tally;
 
 use std::sync::Arc;

@@ -23,9 +23,10 @@ const VOTE: &[u8] = &[0, 0, 0, 0, b'v'];
 /// How long a machine stays without power.
 const POWER_OFF: Duration = Duration::from_millis(500);
 
-/// Syncs take longer.
+/// Syncs and reads take longer.
 pub(super) async fn slow_syncs(run: &Run, target: Target, delay_ms: u64, lasting: Duration) -> bool {
-    let slow = |faults: &mut Faults| faults.sync_delay = Duration::from_millis(delay_ms);
+    let delay = Duration::from_millis(delay_ms);
+    let slow = |faults: &mut Faults| (faults.sync_delay, faults.read_delay) = (delay, delay);
     with(run, target, lasting, slow).await
 }
 
@@ -37,9 +38,10 @@ async fn told(run: &Run, target: Target, lasting: Duration, fault: impl FnOnce(&
     with(run, Target::Node(id), lasting, fault).await && run.cluster.fail_stop().failures(id) > before
 }
 
-/// Syncs do not return.
+/// Syncs and reads of files do not return.
 pub(super) async fn stalled_syncs(run: &Run, target: Target, lasting: Duration) -> bool {
-    with(run, target, lasting, |faults| faults.sync_stalled = true).await
+    let stalled = |faults: &mut Faults| (faults.sync_stalled, faults.reads_stalled) = (true, true);
+    with(run, target, lasting, stalled).await
 }
 
 /// The engine accepts no writes. In RocksDB, a write would now block its thread. So a node that

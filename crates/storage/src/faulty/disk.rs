@@ -33,6 +33,12 @@ pub struct Faults {
     pub fail_next_sync: bool,
     /// Reads through views fail.
     pub fail_reads: bool,
+    /// How likely it is that a row which exists is not in memory.
+    pub cold_percent: u8,
+    /// Duration of fetching such rows. `sync_jitter` is added.
+    pub read_delay: Duration,
+    /// Current and new fetches do not complete until this is reset.
+    pub reads_stalled: bool,
     /// The size of the file system. A write that does not fit fails and stops the engine.
     pub capacity_bytes: Option<u64>,
     /// The value of [`crate::engine::Engine::stall`]. While writes are stopped, a write blocks its
@@ -48,6 +54,9 @@ impl Default for Faults {
             sync_stalled: false,
             fail_next_sync: false,
             fail_reads: false,
+            cold_percent: 0,
+            read_delay: Duration::ZERO,
+            reads_stalled: false,
             capacity_bytes: None,
             stall: Stall::None,
         }

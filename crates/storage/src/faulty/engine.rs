@@ -13,7 +13,8 @@ use parking_lot::{Mutex, MutexGuard};
 
 use super::disk::{Disk, Flipped, Shared};
 use super::image::Image;
-use crate::engine::{Batch, Direction, Engine, EngineError, Row, Seq, Stall, Usage, View};
+use super::slow_reads;
+use crate::engine::{AtOnce, Batch, Direction, Engine, EngineError, Row, Seq, Stall, Usage, View};
 use crate::kept::KeptViews;
 
 /// An engine on a [`FaultyDisk`](super::FaultyDisk).
@@ -258,6 +259,7 @@ impl FaultyView {
     }
 }
 
+#[async_trait]
 impl View for FaultyView {
     fn get(&self, family: Family, key: &[u8]) -> Result<Option<Bytes>, EngineError> {
         self.check()?;
@@ -266,6 +268,21 @@ impl View for FaultyView {
         };
         self.check_row(family, key)?;
         Ok(Some(value.clone()))
+    }
+
+    fn get_at_once(&self, family: Family, key: &[u8]) -> Result<AtOnce, EngineError> {
+        let exists = self.image.table(family).rows.contains_key(key);
+        match &self.shared {
+            Some(shared) if slow_reads::needs_file(shared, exists) => Ok(AtOnce::NeedsFile),
+            _ => self.get(family, key).map(AtOnce::Known),
+        }
+    }
+
+    async fn fetch(&self, rows: &[(Family, Bytes)]) -> Result<Vec<Option<Bytes>>, EngineError> {
+        if let Some(shared) = &self.shared {
+            slow_reads::wait_for_files(shared).await;
+        }
+        rows.iter().map(|(family, key)| self.get(*family, key)).collect()
     }
 
     fn scan<'v>(

@@ -30,6 +30,7 @@ mod disk;
 mod engine;
 mod image;
 mod kept;
+mod slow_reads;
 #[cfg(test)]
 mod tests;
 

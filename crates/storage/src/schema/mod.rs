@@ -54,7 +54,7 @@ use holdfast_types::{Family, IdentifierKind, Placement, Realm, ShardId, counted}
 use crate::engine::EngineError;
 
 pub use plan::{encode_changes, encode_plan};
-pub use row_view::{KnownKeys, RowView};
+pub use row_view::RowView;
 
 /// The placement of all data, until there are regions.
 const PLACEMENT: Placement = Placement(0);

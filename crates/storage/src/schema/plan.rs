@@ -156,7 +156,7 @@ mod tests {
     use crate::engine::{self, Engine};
     use crate::faulty::{FaultyDisk, FaultyEngine};
     use crate::overlay::Staged;
-    use crate::schema::{KnownKeys, arbitrary};
+    use crate::schema::arbitrary;
 
     /// The rows of realm 1, whose own row exists, in a cluster with the lowest feature level.
     fn view(engine: &FaultyEngine) -> RowView {
@@ -303,22 +303,6 @@ mod tests {
         assert!(!rows.has_account(&account.id).unwrap());
         assert_eq!(rows.claim(&identifier()).unwrap(), None);
         assert_eq!(rows.get::<kind::Request>(&request).unwrap(), None);
-    }
-
-    #[test]
-    fn keys_from_before_a_new_claim_key_are_not_used() {
-        let (engine, _) = founded();
-        let view: Arc<dyn engine::View> = Arc::from(engine.view());
-        let before = Arc::new(realm::read(&*view, RealmNumber(1)).unwrap().unwrap());
-        let mut after = (*before).clone();
-        after.value.claim_keys.push(ClaimKey { id: 2, key: [8; 32] });
-        let row = RowKey::Claim(identifier());
-        for realm in [before.clone(), Arc::new(after)] {
-            let mut known = KnownKeys::new(before.clone());
-            known.add(row.clone());
-            let rows = RowView::new(view.clone(), realm.clone()).knowing(known);
-            assert_eq!(rows.key(&row), crate::schema::key(&realm.value, &row));
-        }
     }
 
     /// A new account contains the record of its request, and keeps it through changes until

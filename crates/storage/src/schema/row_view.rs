@@ -37,29 +37,6 @@ pub struct RowView {
 /// Storage keys by row. There are only a few, so a list is the fastest map.
 type Keys = Vec<(RowKey, (Family, Bytes))>;
 
-/// Storage keys that were computed before a request is evaluated.
-pub struct KnownKeys {
-    realm: Arc<Versioned<Realm>>,
-    keys: Keys,
-}
-
-impl KnownKeys {
-    /// No keys yet. They will be those of this version of the realm.
-    pub fn new(realm: Arc<Versioned<Realm>>) -> Self {
-        KnownKeys {
-            realm,
-            keys: Keys::new(),
-        }
-    }
-
-    /// Computes the storage key of a row, as [`key`] does, and keeps it.
-    pub fn add(&mut self, row: RowKey) -> Bytes {
-        let (family, key) = key(&self.realm.value, &row);
-        self.keys.push((row, (family, key.clone())));
-        key
-    }
-}
-
 impl RowView {
     /// The rows of `realm` in `view`.
     pub fn new(view: Arc<dyn View>, realm: Arc<Versioned<Realm>>) -> Self {
@@ -85,15 +62,6 @@ impl RowView {
             feature_level: state.feature_level,
             ..self
         }
-    }
-
-    /// Uses these keys instead of computing them again. Keys of another version of the realm are
-    /// ignored, because its claim keys may differ.
-    pub fn knowing(mut self, known: KnownKeys) -> Self {
-        if Arc::ptr_eq(&known.realm, &self.realm) {
-            self.keys = Some(Mutex::new(known.keys));
-        }
-        self
     }
 
     /// Shares with other views whether this realm has had an account. Once that is true, it stays
@@ -210,8 +178,15 @@ impl RowView {
         &self.realm
     }
 
+    /// Reads a row without decoding it. If the view guesses, the row is then fetched with those
+    /// that are needed before it.
+    pub fn mention(&self, name: &RowKey) -> Result<(), EngineError> {
+        let (family, key) = self.key(name);
+        self.view.get(family, &key).map(drop)
+    }
+
     /// The rows as they are stored.
-    pub(super) fn stored(&self) -> &dyn View {
+    pub fn stored(&self) -> &dyn View {
         &*self.view
     }
 

@@ -75,7 +75,7 @@ async fn carry_out_together(
     if let Some(at) = requests.iter().position(unfinished) {
         requests.truncate(at + 1);
     }
-    let answers = carry_out_all(calls, requests, call, permit).await?;
+    let answers = carry_out_all(calls, requests, call, permit, std::future::ready(())).await?;
     let results = indexes.into_iter().zip(answers);
     let results = results.map(|(index, answer)| result_of(index, answer.map(|(_, done)| done), options));
     Ok(results.collect())

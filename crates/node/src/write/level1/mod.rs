@@ -21,22 +21,19 @@ pub(super) mod latches;
 use std::sync::Arc;
 
 use futures::{FutureExt, StreamExt, stream};
-use holdfast_accounts::{self as accounts, Evaluation, Request};
+use holdfast_accounts::{self as accounts, Plan, Request};
 use holdfast_consensus::{Committed, ProposeError};
 use holdfast_machine::Mutation;
 use holdfast_markers::{reached, unlucky};
 use holdfast_metrics::handle;
 use holdfast_storage::schema::{RowView, encode_plan};
-use holdfast_types::Rejection;
 use holdfast_wire::status::{OutcomeView, Problem};
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 use tracing::Instrument;
 
 use super::answered;
-use super::evaluation::{
-    ATTEMPTS, applied, contended, count, evaluate_on, outcome, rejected, replayed, room_for,
-};
+use super::evaluation::{ATTEMPTS, NoPlan, allow, applied, contended, count, evaluate_on, outcome, room_for};
 use super::proposal::{ProposalOutcome, leading, proposal_outcome, propose};
 use crate::base::admission::Permit;
 use crate::base::deadline::Deadline;
@@ -102,9 +99,13 @@ async fn attempts(
     while attempt < ATTEMPTS {
         let latches = latch(writer, request, deadline).await?;
         let term = leading(&writer.shard)?;
-        let Evaluated { rows, evaluation } = evaluate(&writer.shard, request)?;
+        let Evaluated {
+            rows,
+            index,
+            evaluation,
+        } = evaluate(&writer.shard, request)?;
         let plan = match evaluation {
-            Ok(Evaluation::Propose(plan)) => *plan,
+            Ok(plan) => plan,
             _ if !confirmed => {
                 reached!("write.answer-confirmed");
                 drop(latches);
@@ -112,18 +113,16 @@ async fn attempts(
                 confirmed = true;
                 continue;
             }
-            Ok(Evaluation::Replay(record)) => {
-                if attempt > 0 {
+            Err(no_plan) => {
+                if attempt > 0 && matches!(no_plan, NoPlan::Replayed(_)) {
                     reached!("write.twin-won");
                 }
-                count("replayed");
-                return replayed(&writer.shard, &rows, request, record);
-            }
-            Err(rejection) => {
-                count("rejected");
-                return Err(rejected(&writer.shard, request, &rejection));
+                let (outcome, answer) = no_plan.answer(&writer.shard, request)?;
+                count(outcome);
+                return answer.map(|done| Done { index, ..done });
             }
         };
+        allow(&writer.shard, request, &plan.rights)?;
         attempt += 1;
         // Checked only now, because the outcome of an earlier call must be returned even if the
         // disk is full.
@@ -179,20 +178,26 @@ async fn confirm_leadership(shard: &Shard, deadline: Deadline) -> Result<(), Fai
 /// A request, evaluated on the state at one log index.
 struct Evaluated {
     rows: RowView,
-    evaluation: Result<Evaluation, Rejection>,
+    index: u64,
+    evaluation: Result<Plan, NoPlan>,
 }
 
 /// Evaluates the request on the current applied state.
 fn evaluate(shard: &Shard, request: &Request) -> Result<Evaluated, Failure> {
     stages::enter(Stage::Evaluate);
     let state = shard.group.state();
-    let view = shard.group.view();
+    let unreadable = |error| shard.stop_on_unreadable_row(&error);
+    let (view, index) = shard.group.view_at().map_err(unreadable)?;
     let realm = realms::by_number(shard, &view, request.realm)?;
     let rows = RowView::new(view, realm)
         .for_a_plan(&state)
         .sharing(shard.realms.inhabited(request.realm));
-    let evaluation = evaluate_on(shard, &rows, shard.wall(), state.stamp.millis(), request)?;
-    Ok(Evaluated { rows, evaluation })
+    let evaluation = evaluate_on(&rows, shard.wall(), state.stamp.millis(), request).map_err(unreadable)?;
+    Ok(Evaluated {
+        rows,
+        index,
+        evaluation,
+    })
 }
 
 /// Proposes a mutation and waits for its outcome. The latches are released when the mutation is

@@ -1,31 +1,27 @@
 //! The construction of an entry: each request is evaluated on the rows of the ones before.
 
-use std::fmt;
-use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 
 use bytes::{Bytes, BytesMut};
-use holdfast_accounts::{Evaluation, Request};
+use holdfast_accounts::Request;
 use holdfast_consensus::ProposeError;
 use holdfast_machine::{
-    Body, Command, Evaluated, Mutation, Reply, Sequenced, State, Write, add_row, envelope, layout,
+    Body, Command, Evaluated, Mutation, Reply, Sequenced, State, Write, add_row, envelope,
 };
-use holdfast_markers::planted;
-use holdfast_storage::engine::{EngineError, View};
-use holdfast_storage::proposed::{ProposedView, Written};
-use holdfast_storage::schema::{self, KnownKeys, RowView, encode_changes, encode_plan};
-use holdfast_types::{Family, Millis, RealmNumber, Rejection};
+use holdfast_markers::{planted, reached};
+use holdfast_storage::engine::View;
+use holdfast_storage::proposed::{Replaced, Written};
+use holdfast_types::{Family, Rejection, Stamp};
 use holdfast_wire::status::Reason;
 
 use super::tally::Tally;
-use super::{Chain, Prepared, read_ahead};
+use super::{Chain, Prepared};
 use crate::base::failure::Failure;
 use crate::base::stages::Stage;
-use crate::shard::{SHARD, Shard, realms};
+use crate::write::evaluator::{Change, Evaluator, IS_CHECKED, Verdict};
 use crate::write::jobs::{Answer, Job, Rows};
 use crate::write::queue::Waiting;
-use crate::write::{Writer, evaluation};
+use crate::write::{Writer, evaluation, preparation};
 
 /// An entry takes no more jobs once it has this many requests, or rows with this many bytes.
 const ENTRY_REQUESTS: usize = 256;
@@ -38,23 +34,16 @@ const ENTRY_BYTES_MAX: usize = 4 * 1024 * 1024;
 /// The work that each entry causes on all members takes about as long as ten requests. Simulated
 /// clusters have few clients, and must have several entries in progress nevertheless.
 const ROUND_REQUESTS: usize = if cfg!(madsim) { 1 } else { 32 };
-/// Number of requests that are evaluated before other tasks may use the thread. Each takes some
-/// 30 µs.
-const TURN: usize = 16;
-/// Whether entries also carry the changes that they are made of. Every replica then checks that
-/// they were evaluated on the right rows.
-const IS_CHECKED: bool = cfg!(any(madsim, debug_assertions));
+/// Number of requests that are taken before other tasks may use the thread. Each takes some 30 µs
+/// if it must be evaluated again.
+const TURN: usize = 32;
 
 /// An entry under construction.
 pub(super) struct Entry<'c> {
-    writer: &'c Writer,
-    term: u64,
-    wall: Millis,
-    applied: Arc<dyn View>,
-    /// The applied rows, those of the chain, and those of this entry.
-    view: Arc<ProposedView>,
-    /// The state on which the entry is evaluated, with the stamp of its last change so far.
-    state: State,
+    writer: &'c Arc<Writer>,
+    /// The applied rows, those of the chain and those of this entry. Its state is the one on which
+    /// the entry is evaluated, with the stamp of the last change so far.
+    on: Evaluator<'c>,
     /// Change events, in order.
     events: Vec<Bytes>,
     /// The changes, if they are to be checked.
@@ -63,6 +52,15 @@ pub(super) struct Entry<'c> {
     tally: Tally,
     evaluations: usize,
     bytes: usize,
+}
+
+/// What it takes to remove a job from the entry again.
+struct Undo {
+    stamp: Stamp,
+    events: usize,
+    evaluated: usize,
+    bytes: usize,
+    rows: Vec<Replaced>,
 }
 
 /// An entry to propose.
@@ -81,21 +79,11 @@ pub(super) struct Ready {
 
 impl<'c> Entry<'c> {
     /// Begins an entry on top of those in progress.
-    pub(super) fn begin(writer: &'c Writer, chain: &Chain, term: u64) -> Result<Self, Failure> {
-        // Taken now, so it includes every entry that has left the chain.
-        let applied = writer.shard.group.view();
-        let state = match &chain.tip {
-            Some(tip) => tip.clone(),
-            None => state_in(&writer.shard, &*applied)?,
-        };
-        let earlier = chain.written.iter().cloned().collect();
+    pub(super) fn begin(writer: &'c Arc<Writer>, chain: &Chain, term: u64) -> Result<Self, Failure> {
+        let in_progress = chain.written.iter().cloned().collect();
         Ok(Entry {
             writer,
-            term,
-            wall: writer.shard.wall(),
-            view: Arc::new(ProposedView::new(applied.clone(), earlier)),
-            applied,
-            state,
+            on: Evaluator::new(&writer.shard, term, in_progress, chain.tip.clone())?,
             events: Vec::new(),
             evaluated: Vec::new(),
             prepared: Vec::new(),
@@ -121,7 +109,7 @@ impl<'c> Entry<'c> {
 
     pub(super) async fn take(&mut self, waiting: Waiting) {
         // The entry may have waited for those in progress since it began.
-        self.wall = self.writer.shard.wall();
+        self.on.wall = self.writer.shard.wall();
         match waiting {
             Waiting::Job(job) => self.take_job(job).await,
             Waiting::Rows(rows) => {
@@ -131,45 +119,20 @@ impl<'c> Entry<'c> {
         }
     }
 
-    async fn take_job(&mut self, job: Box<Job>) {
+    async fn take_job(&mut self, mut job: Box<Job>) {
         // If the caller has left, it was told that nothing happened.
         if !job.progress.propose() {
             return;
         }
         job.timeline.enter(Stage::Evaluate);
-        let mut changes = false;
-        let mut answers = Vec::with_capacity(job.requests.len());
-        let mut keys = Vec::new().into_iter();
-        for (at, request) in job.requests.iter().enumerate() {
-            if self.bytes >= ENTRY_BYTES_MAX {
-                answers.resize(job.requests.len(), Err(left_out()));
-                break;
-            }
-            if at.is_multiple_of(read_ahead::REQUESTS) {
-                let next = &job.requests[at..];
-                keys = read_ahead::read_rows(&self.writer.shard, &self.applied, &self.view, next).into_iter();
-            }
-            // A request that makes the evaluation panic must not stop the node: its caller would
-            // repeat it at the next leader. Rows are written last, so none are left behind.
-            let evaluated = catch_unwind(AssertUnwindSafe(|| self.evaluate(request, keys.next())));
-            let evaluated = evaluated.unwrap_or_else(|_| {
-                let why = "the request could not be evaluated; this is a bug in Holdfast, please report it";
-                Err(Failure::new(Reason::Internal, why))
-            });
-            self.end_evaluation().await;
-            match evaluated {
-                Ok((has_rows, answer)) => {
-                    changes |= has_rows;
-                    answers.push(answer);
-                }
-                // This item will be sent again. So the ones after it must not take effect before.
-                Err(failure) if job.is_import() => {
-                    answers.resize(job.requests.len(), Err(failure));
-                    break;
-                }
-                Err(failure) => answers.push(Err(failure)),
-            }
-        }
+        let mut undo = self.undo();
+        let Some(answers) = self.add_requests(&mut job, &mut undo.rows).await else {
+            self.take_back(undo);
+            job.progress.undo();
+            return preparation::set_aside(self.writer, Waiting::Job(job));
+        };
+        // Each change takes a stamp.
+        let changes = self.on.state.stamp != undo.stamp;
         if !changes && planted!("answer-before-its-predecessor") {
             return job.finish(answers);
         }
@@ -190,121 +153,128 @@ impl<'c> Entry<'c> {
         }
     }
 
-    /// Evaluates a request and adds its rows. Returns whether it has any, and the answer for when
-    /// the entry is applied. Fails if the request could not be evaluated.
-    fn evaluate(&mut self, request: &Request, keys: Option<KnownKeys>) -> Result<(bool, Answer), Failure> {
-        let writer = self.writer;
-        let mut rows = self.rows_of(request.realm)?;
-        if let Some(keys) = keys {
-            rows = rows.knowing(keys);
+    /// Adds the rows of a job's requests. Returns the answers for when the entry is applied, or
+    /// `None` if a request needs a file.
+    async fn add_requests(&mut self, job: &mut Job, replaced: &mut Vec<Replaced>) -> Option<Vec<Answer>> {
+        let (length, is_import) = (job.requests.len(), job.is_import());
+        let mut answers = Vec::with_capacity(length);
+        let mut outcomes = Vec::with_capacity(length);
+        let mut requests = job.requests.iter().zip(&mut job.early.readings);
+        while let Some((request, reading)) = requests.next() {
+            if self.bytes >= ENTRY_BYTES_MAX {
+                answers.resize(length, Err(left_out()));
+                break;
+            }
+            let verdict = self.on.renew(request, reading).map(|()| reading.take());
+            self.end_evaluation().await;
+            let Some(verdict) = verdict.transpose() else {
+                // The rows that the other requests lack are fetched at the same time.
+                for (request, reading) in requests {
+                    drop(self.on.renew(request, reading));
+                    self.end_evaluation().await;
+                }
+                return None;
+            };
+            match verdict.and_then(|verdict| self.add_request(request, verdict, replaced)) {
+                Ok((outcome, answer)) => {
+                    outcomes.push(outcome);
+                    answers.push(answer);
+                }
+                // This item will be sent again. So the ones after it must not take effect before.
+                Err(failure) if is_import => {
+                    answers.resize(length, Err(failure));
+                    break;
+                }
+                Err(failure) => answers.push(Err(failure)),
+            }
         }
-        let log_clock = self.state.stamp.millis();
-        let plan = match evaluation::evaluate_on(&writer.shard, &rows, self.wall, log_clock, request)? {
-            Ok(Evaluation::Propose(plan)) => *plan,
-            Ok(Evaluation::Replay(record)) => {
-                self.tally.add("replayed");
-                return Ok((false, evaluation::replayed(&writer.shard, &rows, request, record)));
-            }
-            Err(rejection) => {
-                self.tally.add("rejected");
-                return Ok((
-                    false,
-                    Err(evaluation::rejected(&writer.shard, request, &rejection)),
-                ));
-            }
+        outcomes.into_iter().for_each(|outcome| self.tally.add(outcome));
+        Some(answers)
+    }
+
+    /// Adds the rows of a request, if it has any. Returns the outcome for the metrics, and the
+    /// answer. Fails if the request could not be evaluated, or may not take effect.
+    fn add_request(
+        &mut self,
+        request: &Request,
+        verdict: Verdict,
+        replaced: &mut Vec<Replaced>,
+    ) -> Result<(&'static str, Answer), Failure> {
+        let writer = self.writer;
+        let Change {
+            mutation,
+            rights,
+            answer,
+        } = match verdict.decided? {
+            Ok(change) => change,
+            Err(no_plan) => return no_plan.answer(&writer.shard, request),
         };
-        let floor = self.state.request_floor;
-        if plan.request_birth.is_some_and(|birth| birth < floor) {
+        evaluation::allow(&writer.shard, request, &rights)?;
+        let floor = self.on.state.request_floor;
+        if mutation.request_birth.is_some_and(|birth| birth < floor) {
             let rejection = Rejection::RequestIdExpired { oldest: floor };
-            return Ok((false, Err(rejection.into())));
+            return Ok(("rejected", Err(rejection.into())));
         }
         evaluation::room_for(&writer.node, request)?;
-        let encode = if IS_CHECKED { encode_plan } else { encode_changes };
-        let mutation = encode(&rows, &plan).map_err(|error| writer.shard.stop_on_unreadable_row(&error))?;
-        let answer = evaluation::applied(plan, request, 0);
-        self.tally.add(evaluation::outcome(&answer));
-        self.add(mutation);
-        Ok((true, answer))
+        self.add(mutation, replaced);
+        Ok((evaluation::outcome(&answer), answer))
     }
 
-    /// The rows of a realm, as they will be.
-    fn rows_of(&self, number: RealmNumber) -> Result<RowView, Failure> {
-        let writer = self.writer;
-        let unreadable = |error: EngineError| writer.shard.stop_on_unreadable_row(&error);
-        let is_changed = self
-            .view
-            .proposed(Family::Meta, &schema::realm::key(number))
-            .is_some();
-        // What is only proposed may be lost. So it must not get into anything that outlives the
-        // chain: the cache of realms, and the knowledge that a realm has had an account.
-        let realm = if is_changed {
-            let realm = schema::realm::read(&*self.view, number).map_err(unreadable)?;
-            realm.map(Arc::new)
-        } else {
-            Some(realms::by_number(&writer.shard, &self.applied, number)?)
-        };
-        let realm = realm.ok_or_else(|| Failure::new(Reason::RealmNotFound, "there is no such realm"))?;
-        let inhabited = writer.shard.realms.inhabited(number);
-        if !inhabited.load(Ordering::Relaxed) {
-            if !schema::inhabited::read(&*self.applied, number).map_err(unreadable)? {
-                return Ok(RowView::new(self.view.clone(), realm).for_a_plan(&self.state));
-            }
-            inhabited.store(true, Ordering::Relaxed);
+    fn undo(&self) -> Undo {
+        Undo {
+            stamp: self.on.state.stamp,
+            events: self.events.len(),
+            evaluated: self.evaluated.len(),
+            bytes: self.bytes,
+            rows: Vec::new(),
         }
-        Ok(RowView::new(self.view.clone(), realm)
-            .for_a_plan(&self.state)
-            .sharing(inhabited))
     }
 
-    fn take_rows(&mut self, rows: Box<Rows>) {
-        if rows.term != self.term {
+    fn take_back(&mut self, undo: Undo) {
+        if !undo.rows.is_empty() {
+            reached!("sequencer.job-taken-back");
+        }
+        self.on.view.take_back(undo.rows);
+        self.on.state.stamp = undo.stamp;
+        self.events.truncate(undo.events);
+        self.evaluated.truncate(undo.evaluated);
+        self.bytes = undo.bytes;
+    }
+
+    /// Adds the rows of a mutation if its guards hold on the rows as they will be.
+    fn take_rows(&mut self, mut rows: Box<Rows>) {
+        if rows.term != self.on.term {
             return rows.finish(Err(ProposeError::NotAppended { leader: None }));
         }
-        let writer = self.writer;
-        let made = (rows.make)(&*self.view).map_err(|error| writer.shard.stop_on_unreadable_row(&error));
-        let Ok(reply) = made.and_then(|made| self.add_if_valid(made)) else {
-            let why = "this node cannot read its state and is stopping".into();
-            return rows.finish(Err(ProposeError::Unknown { why }));
+        let view: Arc<dyn View> = self.on.view.clone();
+        let Rows { mutation, guards, .. } = &mut *rows;
+        let checked = guards.move_to(&*view).map_err(|error| error.to_string());
+        let checked = checked.and_then(|()| {
+            guards.compute(&view, |view| Rows::failed_guard(mutation, view));
+            guards.take().transpose()
+        });
+        let floor = self.on.state.request_floor;
+        let reply = match checked {
+            Err(error) => {
+                self.writer.shard.stop_on_unreadable_row(&error);
+                return rows.finish(Err(preparation::unreadable()));
+            }
+            Ok(None) => return preparation::set_aside(self.writer, Waiting::Rows(rows)),
+            _ if mutation.request_birth.is_some_and(|birth| birth < floor) => Reply::RequestExpired { floor },
+            Ok(Some(Some(guard))) => Reply::GuardFailed { guard },
+            Ok(Some(None)) => {
+                self.add(mutation.clone(), &mut Vec::new());
+                let stamp = self.on.state.stamp;
+                Reply::Applied { stamp }
+            }
         };
         self.prepared.push(Prepared::Rows { rows, reply });
     }
 
-    /// Adds the rows of a mutation if its guards hold.
-    fn add_if_valid(&mut self, mutation: Option<Mutation>) -> Result<Reply, Failure> {
-        let Some(mutation) = mutation else {
-            // Its proposer finds out why when it looks again.
-            return Ok(Reply::GuardFailed { guard: 0 });
-        };
-        let reply = self.check(&mutation)?;
-        if matches!(reply, Reply::Applied { .. }) {
-            self.add(mutation);
-        }
-        Ok(reply)
-    }
-
-    /// Checks a mutation's guards on the rows as they will be.
-    fn check(&self, mutation: &Mutation) -> Result<Reply, Failure> {
-        let floor = self.state.request_floor;
-        if mutation.request_birth.is_some_and(|birth| birth < floor) {
-            return Ok(Reply::RequestExpired { floor });
-        }
-        let unreadable = |error: &dyn fmt::Display| self.writer.shard.stop_on_unreadable_row(error);
-        for (at, guard) in mutation.guards.iter().enumerate() {
-            let value = self.view.get(guard.family, &guard.key);
-            let value = value.map_err(|error| unreadable(&error))?;
-            if !guard.holds(value.as_ref()).map_err(|error| unreadable(&error))? {
-                return Ok(Reply::GuardFailed { guard: at as u32 });
-            }
-        }
-        Ok(Reply::Applied {
-            stamp: self.state.stamp.next(self.wall),
-        })
-    }
-
     /// Adds the rows of one change, with the next stamp.
-    fn add(&mut self, mutation: Mutation) {
-        let stamp = self.state.stamp.next(self.wall);
-        self.state.stamp = stamp;
+    fn add(&mut self, mutation: Mutation, replaced: &mut Vec<Replaced>) {
+        let stamp = self.on.state.stamp.next(self.on.wall);
+        self.on.state.stamp = stamp;
         if IS_CHECKED {
             self.evaluated.push(Evaluated {
                 stamp,
@@ -322,7 +292,7 @@ impl<'c> Entry<'c> {
                 Write::Delete { family, key } => (family, key, None),
             };
             self.bytes += key.len() + value.as_ref().map_or(0, Bytes::len);
-            self.view.write(family, key, value);
+            replaced.push(self.on.view.write(family, key, value));
         }
         for event in mutation.events {
             self.bytes += event.len();
@@ -338,31 +308,31 @@ impl<'c> Entry<'c> {
 
     /// Ends the construction.
     pub(super) fn close(self) -> Ready {
-        let written = self.view.take();
+        let written = self.on.view.take();
         let mut rows = BytesMut::with_capacity(self.bytes * 5 / 4);
         written.for_each(|family, key, value| add_row(&mut rows, family, key, value));
         for event in &self.events {
             add_row(&mut rows, Family::Change, &[], Some(event));
         }
         let sequenced = Sequenced {
-            base: self.state.digest,
+            base: self.on.state.digest,
             seed: rand::random(),
             // Later than before, even if there are no rows.
-            stamp: self.state.stamp.next(self.wall),
+            stamp: self.on.state.stamp.next(self.on.wall),
             rows: rows.freeze(),
             evaluated: self.evaluated,
         };
         let tip = State {
             stamp: sequenced.stamp,
             digest: sequenced.digest(),
-            ..self.state
+            ..self.on.state
         };
         Ready {
-            term: self.term,
-            base: self.state.digest,
+            term: self.on.term,
+            base: self.on.state.digest,
             command: Command {
                 epoch: tip.epoch,
-                wall: self.wall,
+                wall: self.on.wall,
                 body: Body::Sequenced(sequenced),
             },
             tip,
@@ -378,13 +348,4 @@ impl<'c> Entry<'c> {
 fn left_out() -> Failure {
     let why = "the changes before this one fill a log entry; send it again with the same request id";
     Failure::new(Reason::OutcomeUnknown, why)
-}
-
-/// The machine's own state in this view.
-fn state_in(shard: &Shard, view: &dyn View) -> Result<State, Failure> {
-    let stored = view.get(Family::Meta, &layout::state_key(SHARD));
-    match stored.map_err(|error| shard.stop_on_unreadable_row(&error))? {
-        Some(stored) => State::decode(&stored).map_err(|error| shard.stop_on_unreadable_row(&error)),
-        None => Ok(State::new(SHARD)),
-    }
 }

@@ -1,0 +1,225 @@
+//! Evaluates requests without waiting for files, and keeps each evaluation for as long as it holds.
+//!
+//! A request is first evaluated in its caller's task, on the applied state. That task fetches the
+//! rows that need files. Later the sequencer looks at the same request on the state that its entry
+//! will find. Usually the rows are the same, and it takes the first evaluation as it is. Otherwise
+//! it evaluates the request again, on rows that are in memory by now.
+
+use std::collections::BTreeSet;
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use holdfast_accounts::{Request, Right, Versioned};
+use holdfast_machine::{Mutation, State, layout};
+use holdfast_markers::{reached, unlucky};
+use holdfast_storage::engine::{EngineError, View};
+use holdfast_storage::proposed::{ProposedView, Written};
+use holdfast_storage::reading::{self, Likely, Reading};
+use holdfast_storage::schema::{self, RowView, encode_changes, encode_plan};
+use holdfast_types::{Family, Millis, Realm, RealmNumber};
+use holdfast_wire::status::Reason;
+
+use super::evaluation::{self, NoPlan};
+use super::jobs::Answer;
+use crate::base::failure::Failure;
+use crate::shard::{SHARD, Shard, realms};
+
+/// Whether entries also carry the changes that they are made of. Every replica then checks that
+/// they were evaluated on the right rows.
+pub(super) const IS_CHECKED: bool = cfg!(any(madsim, debug_assertions));
+/// An evaluation is repeated after this long, because the times that it writes are those of its
+/// own moment.
+const AGE_MS_MAX: u64 = 1_000;
+
+/// A state on which requests are evaluated.
+pub(super) struct Evaluator<'s> {
+    shard: &'s Shard,
+    pub(super) term: u64,
+    pub(super) wall: Millis,
+    applied: Arc<dyn View>,
+    /// The applied rows, under those that are proposed.
+    pub(super) view: Arc<ProposedView>,
+    pub(super) state: State,
+}
+
+/// The result of an evaluation, and what it rests on besides its rows.
+pub(crate) struct Verdict {
+    moment: Moment,
+    pub(super) decided: Result<Result<Change, NoPlan>, Failure>,
+}
+
+/// What a request would write, and its answer after that.
+pub(super) struct Change {
+    pub(super) mutation: Mutation,
+    pub(super) rights: BTreeSet<Right>,
+    pub(super) answer: Answer,
+}
+
+/// The rules and the time of an evaluation.
+#[derive(Clone)]
+struct Moment {
+    term: u64,
+    /// `None`: the realm could not be read.
+    realm: Option<Arc<Versioned<Realm>>>,
+    feature_level: u32,
+    now: Millis,
+    log_clock: Millis,
+}
+
+impl Moment {
+    /// Whether an evaluation of this moment may take effect at a later one.
+    fn holds_at(&self, later: &Moment, request: &Request) -> bool {
+        let is_same_realm =
+            matches!((&self.realm, &later.realm), (Some(one), Some(other)) if Arc::ptr_eq(one, other));
+        let is_in_time = match request.operation.has_deadline() {
+            true => self.log_clock == later.log_clock,
+            false => self.log_clock <= later.log_clock,
+        };
+        is_same_realm
+            && is_in_time
+            && (self.term, self.feature_level) == (later.term, later.feature_level)
+            && (self.now..=self.now.plus(AGE_MS_MAX)).contains(&later.now)
+    }
+}
+
+/// The reading for a request that was not evaluated yet.
+pub(super) fn reading_for(request: &Request) -> Reading<Verdict> {
+    Reading::new(match request.operation.creates() {
+        true => Likely::Absent,
+        false => Likely::Present,
+    })
+}
+
+/// A realm, and whether it is known to have had an account.
+type Rules = (Arc<Versioned<Realm>>, Option<Arc<AtomicBool>>);
+
+impl<'s> Evaluator<'s> {
+    /// The applied state, under the rows of the entries in progress. `tip` is the state after them.
+    pub(super) fn new(
+        shard: &'s Shard,
+        term: u64,
+        in_progress: Vec<Arc<Written>>,
+        tip: Option<State>,
+    ) -> Result<Self, Failure> {
+        // Taken now, so it includes every entry that is no longer in progress.
+        let applied = shard.group.view();
+        Ok(Evaluator {
+            shard,
+            term,
+            wall: shard.wall(),
+            state: tip.map_or_else(|| state_in(shard, &*applied), Ok)?,
+            view: Arc::new(ProposedView::new(applied.clone(), in_progress)),
+            applied,
+        })
+    }
+
+    /// Evaluates requests, and waits for the files that they need.
+    pub(super) async fn complete(
+        &self,
+        requests: &[Request],
+        readings: &mut [Reading<Verdict>],
+    ) -> Result<(), Failure> {
+        let evaluate = |at: usize, rows| {
+            let request: &Request = &requests[at];
+            self.evaluate(request, self.rules(request.realm), rows)
+        };
+        let completed = reading::complete(&self.applied, readings, evaluate).await;
+        completed.map_err(|error| self.shard.stop_on_unreadable_row(&error))
+    }
+
+    /// Makes the reading of a request hold for this state. It then has a verdict, unless some of
+    /// its rows must be fetched.
+    pub(super) fn renew(&self, request: &Request, reading: &mut Reading<Verdict>) -> Result<(), Failure> {
+        let moved = reading.move_to(&*self.view);
+        moved.map_err(|error| self.shard.stop_on_unreadable_row(&error))?;
+        let rules = self.rules(request.realm);
+        let moment = self.moment(&rules);
+        reading.drop_result_if(|early| {
+            !early.moment.holds_at(&moment, request) || unlucky!("write.early-evaluation-dropped")
+        });
+        reading.compute(&(self.view.clone() as Arc<dyn View>), |rows| {
+            reached!("sequencer.evaluates-itself");
+            self.evaluate(request, rules, rows)
+        });
+        Ok(())
+    }
+
+    fn moment(&self, rules: &Result<Rules, Failure>) -> Moment {
+        let log_clock = self.state.stamp.millis();
+        Moment {
+            term: self.term,
+            realm: rules.as_ref().ok().map(|(realm, _)| realm.clone()),
+            feature_level: self.state.feature_level,
+            now: self.wall.max(log_clock),
+            log_clock,
+        }
+    }
+
+    fn evaluate(&self, request: &Request, rules: Result<Rules, Failure>, rows: Arc<dyn View>) -> Verdict {
+        let moment = self.moment(&rules);
+        let decide = || {
+            let (realm, inhabited) = rules?;
+            let rows = RowView::new(rows, realm).for_a_plan(&self.state);
+            let rows = rows.sharing(inhabited.unwrap_or_default());
+            let decided = self.decide(request, &rows);
+            decided.map_err(|error| self.shard.stop_on_unreadable_row(&error))
+        };
+        // A request that makes the evaluation panic must not stop the node: its caller would repeat
+        // it at the next leader.
+        let decided = catch_unwind(AssertUnwindSafe(decide)).unwrap_or_else(|_| {
+            let why = "the request could not be evaluated; this is a bug in Holdfast, please report it";
+            Err(Failure::new(Reason::Internal, why))
+        });
+        Verdict { moment, decided }
+    }
+
+    fn decide(&self, request: &Request, rows: &RowView) -> Result<Result<Change, NoPlan>, EngineError> {
+        let mut plan = match evaluation::evaluate_on(rows, self.wall, self.state.stamp.millis(), request)? {
+            Ok(plan) => plan,
+            Err(no_plan) => return Ok(Err(no_plan)),
+        };
+        let encode = if IS_CHECKED { encode_plan } else { encode_changes };
+        Ok(Ok(Change {
+            mutation: encode(rows, &plan)?,
+            rights: std::mem::take(&mut plan.rights),
+            answer: evaluation::applied(plan, request, 0),
+        }))
+    }
+
+    /// A realm, as it will be.
+    fn rules(&self, number: RealmNumber) -> Result<Rules, Failure> {
+        let shard = self.shard;
+        let unreadable = |error: EngineError| shard.stop_on_unreadable_row(&error);
+        let is_changed = self
+            .view
+            .proposed(Family::Meta, &schema::realm::key(number))
+            .is_some();
+        // What is only proposed may be lost. So it must not get into anything that outlives the
+        // chain: the cache of realms, and the knowledge that a realm has had an account.
+        let realm = if is_changed {
+            let realm = schema::realm::read(&*self.view, number).map_err(unreadable)?;
+            realm.map(Arc::new)
+        } else {
+            Some(realms::by_number(shard, &self.applied, number)?)
+        };
+        let realm = realm.ok_or_else(|| Failure::new(Reason::RealmNotFound, "there is no such realm"))?;
+        let inhabited = shard.realms.inhabited(number);
+        if !inhabited.load(Ordering::Relaxed) {
+            if !schema::inhabited::read(&*self.applied, number).map_err(unreadable)? {
+                return Ok((realm, None));
+            }
+            inhabited.store(true, Ordering::Relaxed);
+        }
+        Ok((realm, Some(inhabited)))
+    }
+}
+
+/// The machine's own state in this view.
+fn state_in(shard: &Shard, view: &dyn View) -> Result<State, Failure> {
+    let stored = view.get(Family::Meta, &layout::state_key(SHARD));
+    match stored.map_err(|error| shard.stop_on_unreadable_row(&error))? {
+        Some(stored) => State::decode(&stored).map_err(|error| shard.stop_on_unreadable_row(&error)),
+        None => Ok(State::new(SHARD)),
+    }
+}

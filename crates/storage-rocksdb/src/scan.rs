@@ -1,0 +1,172 @@
+//! Scans that do not hold up other tasks.
+//!
+//! A scan reads from memory until it needs a file. From there on it reads more and more rows at a
+//! time, after the thread has handed its other tasks to another one.
+
+use std::collections::VecDeque;
+use std::ops::Bound;
+
+use bytes::Bytes;
+use holdfast_storage::engine::{Direction, EngineError, Row};
+use holdfast_types::Family;
+use rocksdb::{DBRawIteratorWithThreadMode, ErrorKind, ReadOptions, ReadTier, SnapshotWithThreadMode};
+
+use crate::blocking::beside_other_tasks;
+use crate::database::{Core, Db};
+
+/// Maximum number and size of the rows that are read from files at a time.
+const AHEAD_ROWS: usize = 512;
+const AHEAD_BYTES: usize = 256 * 1024;
+
+/// The smallest key above this one.
+pub(crate) fn successor(key: &[u8]) -> Vec<u8> {
+    [key, b"\0"].concat()
+}
+
+/// The rows between two bounds.
+pub(crate) struct Scan<'v> {
+    core: &'v Core,
+    snapshot: &'v SnapshotWithThreadMode<'v, Db>,
+    family: Family,
+    /// The first key, and the key after the last.
+    lower: Option<Vec<u8>>,
+    upper: Option<Vec<u8>>,
+    direction: Direction,
+    /// `None` before the first row.
+    rows: Option<DBRawIteratorWithThreadMode<'v, Db>>,
+    /// The last key that was read from memory.
+    last: Option<Bytes>,
+    /// Number of rows to read from files next time. Zero until the scan needs a file.
+    stride: usize,
+    ahead: VecDeque<Result<Row, EngineError>>,
+    is_over: bool,
+}
+
+impl<'v> Scan<'v> {
+    pub(crate) fn new(
+        core: &'v Core,
+        snapshot: &'v SnapshotWithThreadMode<'v, Db>,
+        family: Family,
+        from: Bound<&[u8]>,
+        to: Bound<&[u8]>,
+        direction: Direction,
+    ) -> Self {
+        Scan {
+            core,
+            snapshot,
+            family,
+            lower: match from {
+                Bound::Included(key) => Some(key.to_vec()),
+                Bound::Excluded(key) => Some(successor(key)),
+                Bound::Unbounded => None,
+            },
+            upper: match to {
+                Bound::Included(key) => Some(successor(key)),
+                Bound::Excluded(key) => Some(key.to_vec()),
+                Bound::Unbounded => None,
+            },
+            direction,
+            rows: None,
+            last: None,
+            stride: 0,
+            ahead: VecDeque::new(),
+            is_over: false,
+        }
+    }
+
+    /// Opens RocksDB's iterator at the first row. `None`: no key can be between the bounds.
+    fn open(&self) -> Option<DBRawIteratorWithThreadMode<'v, Db>> {
+        if let (Some(lower), Some(upper)) = (&self.lower, &self.upper)
+            && lower >= upper
+        {
+            return None;
+        }
+        let mut options = ReadOptions::default();
+        if self.stride == 0 {
+            options.set_read_tier(ReadTier::BlockCache);
+        }
+        if let Some(lower) = &self.lower {
+            options.set_iterate_lower_bound(lower.clone());
+        }
+        if let Some(upper) = &self.upper {
+            options.set_iterate_upper_bound(upper.clone());
+        }
+        let mut rows = self
+            .snapshot
+            .raw_iterator_cf_opt(self.core.handle(self.family), options);
+        match self.direction {
+            Direction::Forward => rows.seek_to_first(),
+            Direction::Backward => rows.seek_to_last(),
+        }
+        Some(rows)
+    }
+
+    fn step(&mut self) -> Result<Option<Row>, rocksdb::Error> {
+        match (&mut self.rows, self.direction) {
+            (None, _) => self.rows = self.open(),
+            (Some(rows), Direction::Forward) => rows.next(),
+            (Some(rows), Direction::Backward) => rows.prev(),
+        }
+        let Some(rows) = &self.rows else {
+            return Ok(None);
+        };
+        match rows.item() {
+            Some((key, value)) => Ok(Some((Bytes::copy_from_slice(key), Bytes::copy_from_slice(value)))),
+            // An iterator ends both after the last row and after a failure.
+            None => rows.status().map(|()| None),
+        }
+    }
+
+    /// The item for the result of a step. Anything but a row ends the scan.
+    fn item(&mut self, step: Result<Option<Row>, rocksdb::Error>) -> Option<Result<Row, EngineError>> {
+        self.is_over = !matches!(step, Ok(Some(_)));
+        let failed = |error| self.core.failure_state.stop_rocks("scanning rows", &error);
+        step.map_err(failed).transpose()
+    }
+
+    /// Begins again after the last row, and this time reads files.
+    fn turn_to_files(&mut self) {
+        match (self.last.take(), self.direction) {
+            (Some(last), Direction::Forward) => self.lower = Some(successor(&last)),
+            (Some(last), Direction::Backward) => self.upper = Some(last.to_vec()),
+            (None, _) => {}
+        }
+        self.rows = None;
+        self.stride = 1;
+    }
+
+    fn read_ahead(&mut self) {
+        let mut bytes = 0;
+        while !self.is_over && self.ahead.len() < self.stride && bytes < AHEAD_BYTES {
+            let step = self.step();
+            if let Ok(Some((key, value))) = &step {
+                bytes += key.len() + value.len();
+            }
+            let item = self.item(step);
+            self.ahead.extend(item);
+        }
+        self.stride = (self.stride * 4).min(AHEAD_ROWS);
+    }
+}
+
+impl Iterator for Scan<'_> {
+    type Item = Result<Row, EngineError>;
+
+    fn next(&mut self) -> Option<Self::Item> {
+        if self.stride == 0 && !self.is_over {
+            match self.step() {
+                Err(error) if error.kind() == ErrorKind::Incomplete => self.turn_to_files(),
+                step => {
+                    if let Ok(Some((key, _))) = &step {
+                        self.last = Some(key.clone());
+                    }
+                    return self.item(step);
+                }
+            }
+        }
+        if self.ahead.is_empty() && !self.is_over {
+            beside_other_tasks(|| self.read_ahead());
+        }
+        self.ahead.pop_front()
+    }
+}

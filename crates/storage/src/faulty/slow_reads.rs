@@ -1,0 +1,35 @@
+//! Rows of the simulated disk that are not in memory.
+
+use std::time::Duration;
+
+use holdfast_markers::unlucky;
+
+use super::disk::Shared;
+
+/// Whether a read needs a file. A filter usually knows that a row does not exist.
+pub(super) fn needs_file(shared: &Shared, exists: bool) -> bool {
+    let mut disk = shared.lock();
+    match u64::from(disk.faults.cold_percent) {
+        0 => false,
+        percent if exists => disk.below(100) < percent,
+        _ => unlucky!("disk.filter-is-wrong"),
+    }
+}
+
+/// Waits as long as reads of files take.
+pub(super) async fn wait_for_files(shared: &Shared) {
+    let delay = {
+        let mut disk = shared.lock();
+        let jitter = u64::try_from(disk.faults.sync_jitter.as_micros()).unwrap_or(u64::MAX);
+        disk.faults.read_delay + Duration::from_micros(disk.below(jitter.max(1)))
+    };
+    tokio::time::sleep(delay).await;
+    loop {
+        // Created before the faults are checked, so that no change in between is missed.
+        let changed = shared.changed.notified();
+        if !shared.lock().faults.reads_stalled {
+            return;
+        }
+        changed.await;
+    }
+}

@@ -1,0 +1,326 @@
+//! Computes from rows without waiting for files.
+//!
+//! The account rules read one row after the other, and cannot wait. So they run on a view that has
+//! only what memory has. If a row needs a file, the view *guesses* that it does not exist. The
+//! guessed rows of many computations are then fetched together. A computation with a wrong guess
+//! runs again, and so gets one row further. It must therefore have no effects.
+//!
+//! A [`Reading`] remembers the rows on which its result rests. So the result can be carried over to
+//! a later view, if that has the same rows.
+
+use std::ops::Bound;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use holdfast_markers::reached;
+use holdfast_types::Family;
+use parking_lot::Mutex;
+
+use crate::engine::{AtOnce, Direction, EngineError, Row, View};
+
+/// Number of readings whose rows are fetched together. Each row may have a MiB.
+pub const TOGETHER: usize = 32;
+
+/// What to expect of a row that needs a file.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Likely {
+    /// It is absent, like the rows of a new account. All rows that follow a guess are fetched.
+    Absent,
+    /// It exists. After a guess, the computation would look for the row under other keys, such as
+    /// other spellings. So no more rows of this family are read.
+    Present,
+}
+
+/// A computation from rows: its result, if it has one, and the rows that it has read.
+pub struct Reading<T> {
+    likely: Likely,
+    /// In the order of families and keys.
+    rows: Vec<Read>,
+    result: Option<T>,
+}
+
+struct Read {
+    family: Family,
+    key: Bytes,
+    value: Option<Bytes>,
+    /// See [`View::version`].
+    version: Option<u64>,
+    is_guess: bool,
+}
+
+impl Read {
+    /// Takes the value that `view` has. Returns whether it is the same as before.
+    fn learn(&mut self, view: &dyn View, value: Option<Bytes>) -> bool {
+        let is_same = self.value == value;
+        self.value = value;
+        self.version = view.version(self.family, &self.key);
+        self.is_guess = false;
+        is_same
+    }
+}
+
+impl<T> Reading<T> {
+    /// A computation that has not run yet.
+    pub fn new(likely: Likely) -> Self {
+        Reading {
+            likely,
+            rows: Vec::new(),
+            result: None,
+        }
+    }
+
+    /// Runs the computation, unless it has a result. `view` must be the one that the reading has
+    /// used so far, or [moved to](Self::move_to). Scans are not remembered, and may wait.
+    pub fn compute(&mut self, view: &Arc<dyn View>, compute: impl FnOnce(Arc<dyn View>) -> T) {
+        if self.result.is_some() {
+            return;
+        }
+        let guessing = Arc::new(Guessing {
+            view: view.clone(),
+            likely: self.likely,
+            rows: Mutex::new(std::mem::take(&mut self.rows)),
+        });
+        let result = compute(guessing.clone());
+        self.rows = std::mem::take(&mut *guessing.rows.lock());
+        // Otherwise it may rest on rows that were left out.
+        if self.likely == Likely::Absent || !self.has_guesses() {
+            self.result = Some(result);
+        }
+    }
+
+    /// Continues on another view. The result is dropped if a row differs there. If only a file can
+    /// tell, the old value becomes a guess.
+    pub fn move_to(&mut self, view: &dyn View) -> Result<(), EngineError> {
+        for read in &mut self.rows {
+            if read.version.is_some() && view.version(read.family, &read.key) == read.version {
+                continue;
+            }
+            match view.get_at_once(read.family, &read.key)? {
+                AtOnce::Known(value) => {
+                    if !read.learn(view, value) {
+                        reached!("reading.row-has-changed");
+                        self.result = None;
+                    }
+                }
+                AtOnce::NeedsFile => {
+                    read.version = None;
+                    read.is_guess = true;
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Whether some rows must be [fetched](fetch).
+    pub fn has_guesses(&self) -> bool {
+        self.rows.iter().any(|read| read.is_guess)
+    }
+
+    /// Takes the result, if there is one and it rests on no guess. The rows stay known.
+    pub fn take(&mut self) -> Option<T> {
+        let is_certain = !self.has_guesses();
+        self.result.take_if(|_| is_certain)
+    }
+
+    /// Drops the result if it is outdated for another reason than its rows.
+    pub fn drop_result_if(&mut self, is_outdated: impl FnOnce(&T) -> bool) {
+        self.result.take_if(|result| is_outdated(result));
+    }
+
+    /// Drops the result and the rows.
+    pub fn clear(&mut self) {
+        *self = Reading::new(self.likely);
+    }
+
+    /// The size of the rows, bytes.
+    pub fn bytes(&self) -> usize {
+        let values = self.rows.iter().filter_map(|read| read.value.as_ref());
+        values.map(Bytes::len).sum()
+    }
+}
+
+/// Replaces the guesses of these readings with the rows of `view`. A reading that has guessed wrong
+/// loses its result.
+pub async fn fetch<T>(view: &dyn View, readings: &mut [Reading<T>]) -> Result<(), EngineError> {
+    let rows = readings.iter().flat_map(|reading| &reading.rows);
+    let guesses = rows.filter(|read| read.is_guess);
+    let guesses: Vec<_> = guesses.map(|read| (read.family, read.key.clone())).collect();
+    if guesses.is_empty() {
+        return Ok(());
+    }
+    let mut values = view.fetch(&guesses).await?.into_iter();
+    for reading in readings {
+        let guesses = reading.rows.iter_mut().filter(|read| read.is_guess);
+        for (read, value) in guesses.zip(&mut values) {
+            if !read.learn(view, value) {
+                reached!("reading.wrong-guess");
+                reading.result = None;
+            }
+        }
+    }
+    Ok(())
+}
+
+/// Computes and fetches until each of these readings has a result that can be
+/// [taken](Reading::take). `compute` gets the position of the reading.
+pub async fn complete<T>(
+    view: &Arc<dyn View>,
+    readings: &mut [Reading<T>],
+    compute: impl Fn(usize, Arc<dyn View>) -> T,
+) -> Result<(), EngineError> {
+    loop {
+        for (at, reading) in readings.iter_mut().enumerate() {
+            reading.compute(view, |rows| compute(at, rows));
+        }
+        if !readings.iter().any(Reading::has_guesses) {
+            return Ok(());
+        }
+        fetch(&**view, readings).await?;
+    }
+}
+
+/// The view on which a computation runs.
+struct Guessing {
+    view: Arc<dyn View>,
+    likely: Likely,
+    rows: Mutex<Vec<Read>>,
+}
+
+impl View for Guessing {
+    fn get(&self, family: Family, key: &[u8]) -> Result<Option<Bytes>, EngineError> {
+        let mut rows = self.rows.lock();
+        let at = match rows.binary_search_by(|read| (read.family, &read.key[..]).cmp(&(family, key))) {
+            Ok(at) => return Ok(rows[at].value.clone()),
+            Err(at) => at,
+        };
+        if self.likely == Likely::Present && rows.iter().any(|read| read.is_guess && read.family == family) {
+            return Ok(None);
+        }
+        let mut read = Read {
+            family,
+            key: Bytes::copy_from_slice(key),
+            value: None,
+            version: None,
+            is_guess: true,
+        };
+        if let AtOnce::Known(value) = self.view.get_at_once(family, key)? {
+            read.learn(&*self.view, value);
+        }
+        let value = read.value.clone();
+        rows.insert(at, read);
+        Ok(value)
+    }
+
+    fn scan<'v>(
+        &'v self,
+        family: Family,
+        from: Bound<&[u8]>,
+        to: Bound<&[u8]>,
+        direction: Direction,
+    ) -> Box<dyn Iterator<Item = Result<Row, EngineError>> + Send + 'v> {
+        self.view.scan(family, from, to, direction)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::atomic::{AtomicUsize, Ordering};
+    use std::time::Duration;
+
+    use tokio::time::Instant;
+
+    use super::*;
+    use crate::engine::{Batch, Engine};
+    use crate::faulty::{FaultyDisk, FaultyEngine};
+
+    const READ: Duration = Duration::from_millis(10);
+
+    /// A disk on which each row that exists needs a file.
+    fn cold(rows: &[(Family, &'static str, &'static str)]) -> (FaultyDisk, FaultyEngine) {
+        let disk = FaultyDisk::new(1);
+        let engine = disk.open().unwrap();
+        let mut batch = Batch::default();
+        for (family, key, value) in rows {
+            batch.put(*family, *key, *value);
+        }
+        engine.write(batch).unwrap();
+        disk.configure(|faults| (faults.cold_percent, faults.read_delay) = (100, READ));
+        (disk, engine)
+    }
+
+    fn owner_of(rows: &dyn View, claim: &str) -> Option<Bytes> {
+        let owner = rows.get(Family::Claim, claim.as_bytes()).unwrap()?;
+        rows.get(Family::Account, &owner).unwrap()
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn many_lookups_take_as_long_as_one() {
+        let (_disk, engine) = cold(&[
+            (Family::Claim, "a@x", "a"),
+            (Family::Claim, "b@x", "b"),
+            (Family::Account, "a", "Ann"),
+            (Family::Account, "b", "Bob"),
+        ]);
+        let claims = ["b@x", "c@x", "a@x"];
+        let mut readings = claims.map(|_| Reading::new(Likely::Present));
+        let began = Instant::now();
+        let look_up = |at: usize, rows: Arc<dyn View>| owner_of(&*rows, claims[at]);
+        complete(&engine.view().into(), &mut readings, look_up)
+            .await
+            .unwrap();
+        assert_eq!(began.elapsed(), READ * 2);
+        let found = readings.map(|mut reading| reading.take().unwrap());
+        assert_eq!(found, [Some("Bob".into()), None, Some("Ann".into())]);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn other_spellings_of_a_likely_row_are_not_fetched() {
+        let (_disk, engine) = cold(&[(Family::Account, "a", "1"), (Family::Account, "A", "22")]);
+        let either = |_, rows: Arc<dyn View>| {
+            let get = |key: &[u8]| rows.get(Family::Account, key).unwrap();
+            get(b"a").or_else(|| get(b"A"))
+        };
+        for (likely, bytes) in [(Likely::Present, 1), (Likely::Absent, 3)] {
+            let mut readings = [Reading::new(likely)];
+            complete(&engine.view().into(), &mut readings, either)
+                .await
+                .unwrap();
+            assert_eq!(readings[0].take(), Some(Some("1".into())));
+            assert_eq!(readings[0].bytes(), bytes);
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_result_is_carried_over_only_to_the_same_rows() {
+        let (disk, engine) = cold(&[(Family::Claim, "a@x", "a"), (Family::Account, "a", "Ann")]);
+        let runs = AtomicUsize::new(0);
+        let look_up = |rows: Arc<dyn View>| {
+            runs.fetch_add(1, Ordering::Relaxed);
+            owner_of(&*rows, "a@x")
+        };
+        let mut readings = [Reading::new(Likely::Present)];
+        let first = engine.view().into();
+        complete(&first, &mut readings, |_, rows| look_up(rows))
+            .await
+            .unwrap();
+        assert_eq!(runs.load(Ordering::Relaxed), 3);
+
+        // Only the files can tell that nothing has changed.
+        let same: Arc<dyn View> = engine.view().into();
+        readings[0].move_to(&*same).unwrap();
+        assert_eq!(readings[0].take(), None);
+        complete(&same, &mut readings, |_, rows| look_up(rows))
+            .await
+            .unwrap();
+        assert_eq!(runs.load(Ordering::Relaxed), 3);
+
+        let mut rename = Batch::default();
+        rename.put(Family::Account, "a", "Anna");
+        engine.write(rename).unwrap();
+        disk.configure(|faults| faults.cold_percent = 0);
+        let renamed: Arc<dyn View> = engine.view().into();
+        readings[0].move_to(&*renamed).unwrap();
+        readings[0].compute(&renamed, look_up);
+        assert_eq!(readings[0].take(), Some(Some("Anna".into())));
+    }
+}
