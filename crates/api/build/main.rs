@@ -58,7 +58,28 @@ fn main() -> Result<(), Box<dyn Error>> {
         .bytes(["."])
         .emit_rerun_if_changed(false)
         .compile_protos_with_config(config, &all, &[root])?;
-    limit_items(&out.join("holdfast.v1.rs"))
+    let public = out.join("holdfast.v1.rs");
+    limit_items(&public)?;
+    let server = encoded_server(&std::fs::read_to_string(public)?)?;
+    Ok(std::fs::write(out.join("encoded_server.rs"), server)?)
+}
+
+/// A copy of AccountService's server whose gets answer with the type of `src/encoded.rs`. The
+/// original stays, because programs may implement it.
+fn encoded_server(generated: &str) -> Result<String, Box<dyn Error>> {
+    let missing = "the generated code no longer has the module `account_service_server`";
+    let begin = generated
+        .find("pub mod account_service_server {")
+        .ok_or(missing)?;
+    let (server, _) = generated[begin..].split_once("\n}\n").ok_or(missing)?;
+    let mut server = format!("{server}\n}}\n").replace("super::", "crate::v1::");
+    for response in [
+        "crate::v1::GetAccountResponse",
+        "crate::v1::BatchGetAccountsResponse",
+    ] {
+        server = server.replace(response, &format!("super::Encoded<{response}>"));
+    }
+    Ok(server)
 }
 
 /// Makes the public servers count the items of a request before they decode it. This edits the

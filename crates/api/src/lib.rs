@@ -9,6 +9,8 @@
 #![forbid(unsafe_code)]
 
 mod descriptors;
+#[doc(hidden)]
+pub mod encoded;
 pub mod errors;
 mod generated;
 #[cfg(not(madsim))]

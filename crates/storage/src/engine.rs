@@ -311,6 +311,15 @@ pub trait View: Send + Sync {
         None
     }
 
+    /// What was [attached](Self::attach) to a row as this view has it, if memory still has that.
+    fn attached(&self, _family: Family, _key: &[u8]) -> Option<Bytes> {
+        None
+    }
+
+    /// Offers a view with a cache something that was made from nothing but this row. It is dropped
+    /// with the row, and when the row changes.
+    fn attach(&self, _family: Family, _key: &[u8], _made: Bytes) {}
+
     /// The values of many keys, in the order of the keys.
     fn multi_get(&self, family: Family, keys: &[&[u8]]) -> Result<Vec<Option<Bytes>>, EngineError> {
         keys.iter().map(|key| self.get(family, key)).collect()

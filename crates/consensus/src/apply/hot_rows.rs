@@ -31,7 +31,7 @@ const LOCKS: usize = 64;
 /// Expected size of a row, for sizing the cache's tables.
 const ROW_BYTES: u64 = 512;
 /// Memory used by a row besides its key and value: two headers and the table entry.
-const OVERHEAD_BYTES: u64 = 160;
+const OVERHEAD_BYTES: u64 = 192;
 
 /// Whether rows of this family are kept: the four rows of a login, and those that every call needs.
 fn is_kept(family: Family) -> bool {
@@ -80,6 +80,18 @@ impl Hasher for Hashed {
 struct Hot {
     generation: u64,
     value: Option<Bytes>,
+    /// See [`View::attach`].
+    attached: Option<Bytes>,
+}
+
+impl Hot {
+    fn new(generation: u64, value: Option<Bytes>) -> Self {
+        Hot {
+            generation,
+            value,
+            attached: None,
+        }
+    }
 }
 
 #[derive(Clone)]
@@ -87,7 +99,8 @@ struct Weight;
 
 impl Weighter<Key<Box<[u8]>>, Hot> for Weight {
     fn weight(&self, key: &Key<Box<[u8]>>, hot: &Hot) -> u64 {
-        (key.1.len() + hot.value.as_ref().map_or(0, Bytes::len)) as u64 + OVERHEAD_BYTES
+        let values = hot.value.iter().chain(&hot.attached).map(Bytes::len);
+        (key.1.len() + values.sum::<usize>()) as u64 + OVERHEAD_BYTES
     }
 }
 
@@ -158,7 +171,7 @@ impl HotRows {
             && let Some(value) = value
         {
             let value = Some(Bytes::copy_from_slice(value));
-            self.rows.insert(key, Hot { generation, value });
+            self.rows.insert(key, Hot::new(generation, value));
         }
     }
 
@@ -200,8 +213,7 @@ impl HotView {
         let _lock = self.hot.mark(family, key).1.lock();
         let generation = self.hot.last_written(family, key);
         if generation <= self.generation {
-            let value = value.cloned();
-            let hot = Hot { generation, value };
+            let hot = Hot::new(generation, value.cloned());
             self.hot.rows.insert(Key(family, key.into()), hot);
         }
     }
@@ -242,6 +254,25 @@ impl View for HotView {
             return Some(0);
         }
         Some(self.hot.last_written(family, key)).filter(|written| *written <= self.generation)
+    }
+
+    fn attached(&self, family: Family, key: &[u8]) -> Option<Bytes> {
+        self.kept(family, key)?.attached
+    }
+
+    fn attach(&self, family: Family, key: &[u8], made: Bytes) {
+        let _lock = self.hot.mark(family, key).1.lock();
+        // `peek`, so that a row which was read once does not count as read twice.
+        let hot = self.hot.rows.peek(&Key(family, key));
+        if let Some(hot) = hot.filter(|hot| hot.generation <= self.generation) {
+            let attached = Some(made);
+            // The row may have been pushed out just now.
+            drop(
+                self.hot
+                    .rows
+                    .replace(Key(family, key.into()), Hot { attached, ..hot }, true),
+            );
+        }
     }
 
     fn multi_get(&self, family: Family, keys: &[&[u8]]) -> Result<Vec<Option<Bytes>>, EngineError> {
@@ -377,6 +408,23 @@ mod tests {
         store.generation += 1;
         store.hot.forget(&[Family::Account], store.generation);
         assert_ne!(version(&store.view()), after);
+    }
+
+    #[test]
+    fn an_attachment_belongs_to_one_value_of_its_row() {
+        let mut store = Store::new();
+        let attached = |view: &HotView| view.attached(Family::Account, b"k");
+        store.write("1");
+        let first = store.view();
+        assert_eq!(read(&first), "1");
+        first.attach(Family::Account, b"k", "one".into());
+        assert_eq!(attached(&store.view()).unwrap(), "one");
+        store.write("2");
+        first.attach(Family::Account, b"k", "one".into());
+        let second = store.view();
+        assert_eq!(attached(&second), None);
+        second.attach(Family::Account, b"k", "two".into());
+        assert_eq!((attached(&first), attached(&second)), (None, Some("two".into())));
     }
 
     #[test]

@@ -8,6 +8,8 @@
 use std::future::Future;
 use std::time::Duration;
 
+use futures::TryFutureExt;
+use holdfast_api::encoded::Encoded;
 use holdfast_consensus::CatchUp;
 use holdfast_markers::reached;
 use holdfast_metrics::handle;
@@ -33,16 +35,29 @@ pub(crate) trait Read: Forwardable {
         calls: &Calls,
         call: &Call,
     ) -> impl Future<Output = Result<Self::Response, Failure>> + Send;
+
+    /// The same answer. Its accounts may be copied from the cache.
+    fn answer_encoded(
+        self,
+        calls: &Calls,
+        call: &Call,
+    ) -> impl Future<Output = Result<Encoded<Self::Response>, Failure>> + Send {
+        self.answer(calls, call).map_ok(Encoded::from)
+    }
 }
 
 /// Answers a read here, or has the leader answer it if this node lags.
-pub(crate) async fn answer<M: Read>(calls: &Calls, read: M, call: &Call) -> Result<M::Response, Failure> {
+pub(crate) async fn answer<M: Read>(
+    calls: &Calls,
+    read: M,
+    call: &Call,
+) -> Result<Encoded<M::Response>, Failure> {
     if calls.shard.leadership().is_me {
-        return read.answer(calls, call).await;
+        return read.answer_encoded(calls, call).await;
     }
     let question = read.clone();
     let catch_up = CatchUp::default();
-    let mut here = std::pin::pin!(catch_up.observe(read.answer(calls, call)));
+    let mut here = std::pin::pin!(catch_up.observe(read.answer_encoded(calls, call)));
     tokio::select! {
         biased;
         answer = &mut here => return answer,
@@ -51,7 +66,7 @@ pub(crate) async fn answer<M: Read>(calls: &Calls, read: M, call: &Call) -> Resu
     tokio::select! {
         biased;
         answer = &mut here => answer,
-        Some(answer) = leaders_answer(&calls.shard, &question, call) => answer,
+        Some(answer) = leaders_answer(&calls.shard, &question, call) => answer.map(Encoded::from),
     }
 }
 

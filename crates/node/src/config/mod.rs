@@ -125,7 +125,7 @@ pub struct ListenSection {
 pub struct LimitsSection {
     /// Memory that this process should stay within, MiB. Half of it is for memory tables and the
     /// block cache, and a quarter limits the bytes of requests in flight. One sixteenth is for the
-    /// newest log entries, and another for recently read accounts. Default: 512.
+    /// newest log entries, and one eighth for recently read accounts. Default: 512.
     pub memory_budget_mib: u64,
     /// Maximum number of concurrent calls that write. A batch counts as one. Further ones are
     /// refused with RESOURCE_EXHAUSTED. Default: 2048.

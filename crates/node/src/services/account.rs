@@ -1,14 +1,15 @@
 //! AccountService.
 
 use holdfast_accounts::{self as accounts, LookedUp};
-use holdfast_markers::{planted, reached};
-use holdfast_types::{Account, AccountState, FieldViolation, Rejection};
+use holdfast_api::encoded::account_service_server::AccountService;
+use holdfast_api::encoded::{Encoded, Served};
+use holdfast_markers::planted;
+use holdfast_types::{FieldViolation, Rejection};
 use holdfast_wire::convert::reads::{Freshness, LOOKUP_VALUE_FIELD};
 use holdfast_wire::convert::search::search_accounts;
 use holdfast_wire::convert::{accounts as messages, batch as batches, mutations, reads};
-use holdfast_wire::status::{Problem, Reason};
+use holdfast_wire::status::Reason;
 use holdfast_wire::v1;
-use holdfast_wire::v1::account_service_server::AccountService;
 use tonic::{Request, Response, Status, Streaming};
 
 use super::{Service, batch, list, search};
@@ -69,15 +70,15 @@ impl AccountService for Service {
     async fn get_account(
         &self,
         request: Request<v1::GetAccountRequest>,
-    ) -> Result<Response<v1::GetAccountResponse>, Status> {
-        self.read(request).await
+    ) -> Result<Response<Served<v1::GetAccountResponse>>, Status> {
+        Ok(self.read_encoded(request).await?.map(Encoded::served))
     }
 
     async fn batch_get_accounts(
         &self,
         request: Request<v1::BatchGetAccountsRequest>,
-    ) -> Result<Response<v1::BatchGetAccountsResponse>, Status> {
-        self.read(request).await
+    ) -> Result<Response<Served<v1::BatchGetAccountsResponse>>, Status> {
+        Ok(self.read_encoded(request).await?.map(Encoded::served))
     }
 
     async fn lookup_account(
@@ -127,28 +128,6 @@ impl AccountService for Service {
             export::start(&self.streams, reads::export_accounts(message)?, &call, permit).await
         })
         .await
-    }
-}
-
-impl Read for v1::GetAccountRequest {
-    async fn answer(self, calls: &Calls, call: &Call) -> Result<v1::GetAccountResponse, Failure> {
-        let read = reads::get_account(self)?;
-        let fresh = fresh_rows(&calls.shard, &read.realm, &read.freshness, call.deadline).await?;
-        let account = readable(
-            fresh
-                .read(|rows| accounts::read_account(rows, &read.account))
-                .await?,
-        )?;
-        Ok(v1::GetAccountResponse {
-            account: Some(read.mask.apply(messages::to_message(&fresh.realm().id, account))),
-            consistency_token: fresh.token(),
-        })
-    }
-}
-
-impl Read for v1::BatchGetAccountsRequest {
-    async fn answer(self, calls: &Calls, call: &Call) -> Result<v1::BatchGetAccountsResponse, Failure> {
-        batch::get(&calls.shard, reads::batch_get_accounts(self)?, call.deadline).await
     }
 }
 
@@ -209,19 +188,5 @@ impl Read for v1::SearchAccountsRequest {
 impl Read for v1::ListAccountsRequest {
     async fn answer(self, calls: &Calls, call: &Call) -> Result<v1::ListAccountsResponse, Failure> {
         list::page(&calls.shard, reads::list_accounts(self)?, call.deadline).await
-    }
-}
-
-/// The account, unless it does not exist or is a tombstone.
-pub(super) fn readable(found: Option<Account>) -> Result<Account, Problem> {
-    match found {
-        None => Err(Problem::not_readable(None)),
-        Some(account) => match account.state() {
-            state @ AccountState::Deleted => {
-                reached!("account.tombstone-not-readable");
-                Err(Problem::not_readable(Some(state)))
-            }
-            _ => Ok(account),
-        },
     }
 }

@@ -1,6 +1,7 @@
-//! The batch methods: many accounts in one call, each with its own result.
+//! BatchLookupAccounts and BatchChangeAccounts: many accounts in one call, each with its own
+//! result.
 //!
-//! All reads of a batch use one view, so they share one read barrier, and wait for the disk
+//! All lookups of a batch use one view, so they share one read barrier, and wait for the disk
 //! together. The changes of a batch are independent, but usually share a log entry. One that is
 //! refused has the refusal as its result. If one fails for a reason that says nothing about it,
 //! such as a change of leader, the whole call fails. It can be repeated, because each change has
@@ -15,12 +16,12 @@ use holdfast_storage::schema::RowView;
 use holdfast_types::{CanonicalIdentifier, FieldViolation, Realm, RealmNumber, Rejection};
 use holdfast_wire::convert::accounts as messages;
 use holdfast_wire::convert::batch::{self, BatchLookup, WantedIdentifier};
-use holdfast_wire::convert::reads::{BatchGetAccounts, Freshness, LOOKUP_VALUE_FIELD};
+use holdfast_wire::convert::reads::{Freshness, LOOKUP_VALUE_FIELD};
 use holdfast_wire::status::{Problem, Reason};
 use holdfast_wire::v1;
 use prost::Message;
 
-use super::account::{ANSWER_BYTES, readable};
+use super::account::ANSWER_BYTES;
 use crate::base::admission::Permit;
 use crate::base::deadline::Deadline;
 use crate::base::failure::Failure;
@@ -30,47 +31,6 @@ use crate::calls::mutations::{carry_out_all, requests_of};
 use crate::calls::router::Mutation;
 use crate::shard::Shard;
 use crate::shard::rows::{FreshRows, fresh_rows};
-
-/// Reads the accounts of a batch.
-pub(super) async fn get(
-    shard: &Shard,
-    read: BatchGetAccounts,
-    deadline: Deadline,
-) -> Result<v1::BatchGetAccountsResponse, Failure> {
-    let fresh = fresh_rows(shard, &read.realm, &read.freshness, deadline).await?;
-    let realm = &fresh.realm().id;
-    let mut answer = v1::BatchGetAccountsResponse {
-        consistency_token: fresh.token(),
-        ..v1::BatchGetAccountsResponse::default()
-    };
-    let mut bytes = 0;
-    for ids in read.accounts.chunks(TOGETHER) {
-        let wanted = if bytes < ANSWER_BYTES { ids } else { &[] };
-        let mut found = fresh.read_each(wanted, accounts::read_account).await?.into_iter();
-        for id in ids {
-            let name = messages::account_name(realm, id);
-            let Some(found) = found.next().filter(|_| bytes < ANSWER_BYTES) else {
-                answer.unread_names.push(name);
-                continue;
-            };
-            let Ok(account) = readable(found) else {
-                answer.not_found_names.push(name);
-                continue;
-            };
-            let mut account = read.mask.apply(messages::to_message(realm, account));
-            // Callers match the accounts by the names that they asked for. A UUID may be stored in
-            // a different case.
-            account.name = name;
-            bytes += account.encoded_len();
-            if bytes > ANSWER_BYTES && !answer.accounts.is_empty() {
-                answer.unread_names.push(account.name);
-            } else {
-                answer.accounts.push(account);
-            }
-        }
-    }
-    Ok(answer)
-}
 
 /// Looks up the identifiers of a batch.
 pub(super) async fn look_up(

@@ -131,7 +131,7 @@ async fn change<M: Mutation>(calls: &Calls, request: Bytes, call: &Call) -> Resu
 /// Answers a read for a node that lags.
 async fn answer<M: Read>(calls: &Calls, request: Bytes, call: &Call) -> Result<Bytes, Failure> {
     let (message, _permit) = admit::<M>(&calls.shard, request, call).await?;
-    let response = message.answer(calls, call).await?;
+    let response = message.answer_encoded(calls, call).await?;
     // A leader that was deposed without noticing knew older rules before the read.
     access::admit(&calls.shard, M::CALLERS, call).await?;
     Ok(response.encode_to_vec().into())

@@ -9,6 +9,7 @@ mod changes;
 mod cluster;
 mod credentials;
 mod forward;
+mod get;
 mod history;
 mod identifiers;
 mod lifecycle;
@@ -24,6 +25,7 @@ use std::future::Future;
 use std::sync::Arc;
 
 use futures::TryFutureExt;
+use holdfast_api::encoded::Encoded;
 use holdfast_api::methods::{Method, Rpc};
 use holdfast_types::Rejection;
 use holdfast_wire::status::{OutcomeView, Problem};
@@ -163,14 +165,24 @@ impl Service {
         &self,
         request: Request<M>,
     ) -> Result<Response<M::Response>, Status> {
+        Ok(self.read_encoded(request).await?.map(Encoded::decoded))
+    }
+
+    /// Like [`Service::read`], for a handler that can send encoded accounts.
+    async fn read_encoded<M: Read + Shows + Rpc>(
+        &self,
+        request: Request<M>,
+    ) -> Result<Response<Encoded<M::Response>>, Status> {
         self.call(request, async |message: M, call, _permit| {
             let oversight = Oversight::of(&self.calls, &call, message.reach())?;
             let overseen = oversight.map(|oversight| (oversight, Box::new(message.clone())));
             let response = leader_reads::answer(&self.calls, message, &call).await?;
-            if let Some((oversight, message)) = overseen {
-                oversight.read(&self.calls, &call, M::METHOD, &message.shown(&response))?;
-            }
-            Ok(response)
+            let Some((oversight, message)) = overseen else {
+                return Ok(response);
+            };
+            let response = response.decoded();
+            oversight.read(&self.calls, &call, M::METHOD, &message.shown(&response))?;
+            Ok(response.into())
         })
         .await
     }

@@ -277,7 +277,7 @@ fn consensus_config(config: &Config, tls: Option<&Tls>) -> ConsensusConfig {
         log_disk_free_bytes_min: config.disk.reserve_mib * 1024 * 1024 * 2,
         is_log_archived: config.backup.is_some(),
         log_cache_bytes: budget_bytes / 16,
-        hot_rows_bytes: budget_bytes / 16,
+        hot_rows_bytes: budget_bytes / 8,
         ..ConsensusConfig::new(config.cluster_id(), config.node.id)
     }
 }

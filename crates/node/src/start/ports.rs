@@ -3,9 +3,9 @@
 use std::net::SocketAddr;
 use std::sync::Arc;
 
+use holdfast_api::encoded::account_service_server::AccountServiceServer;
 use holdfast_wire::internal::forward_service_server::ForwardServiceServer;
 use holdfast_wire::v1::access_service_server::AccessServiceServer;
-use holdfast_wire::v1::account_service_server::AccountServiceServer;
 use holdfast_wire::v1::change_service_server::ChangeServiceServer;
 use holdfast_wire::v1::cluster_service_server::ClusterServiceServer;
 use holdfast_wire::v1::credential_service_server::CredentialServiceServer;

@@ -71,6 +71,11 @@ fields! {
 }
 
 impl ReadMask {
+    /// Whether the response contains whole accounts.
+    pub fn selects_all(&self) -> bool {
+        self.0.is_none()
+    }
+
     /// The account as the response contains it. Its name is always there, because callers match
     /// accounts by it.
     pub fn apply(&self, account: v1::Account) -> v1::Account {
