@@ -67,7 +67,8 @@ pub struct ConsensusConfig {
     /// whole has no limit.
     pub snapshot_silence_ms_max: u64,
     /// The sender gives up if the receiver makes no progress storing or installing the snapshot for
-    /// this long, milliseconds. The installation as a whole has no limit.
+    /// this long, milliseconds. The installation as a whole has no limit. The sender waits at least
+    /// as long for a receiver that is down, so that the transfer can continue.
     pub snapshot_install_ms_max: u64,
     /// Timeout of one request to a peer, connecting included, milliseconds.
     pub rpc_timeout_ms: u64,

@@ -17,6 +17,7 @@ use holdfast_storage::engine::{
     AtOnce, Batch, Checked, Direction, Engine, EngineError, Row, Seq, Stall, Usage, View,
 };
 use holdfast_storage::kept::KeptViews;
+use holdfast_storage::staging::{StagedTable, Staging, StagingLimits};
 use holdfast_types::Family;
 
 use crate::fatal::FatalSink;
@@ -98,9 +99,8 @@ impl Engine for FailStop {
         self
     }
 
-    async fn ingest(&self, rows: Vec<(Family, Vec<Row>)>) -> Result<(), EngineError> {
-        self.unless_failed()?;
-        told(&self.fatal, self.engine.ingest(rows).await)
+    fn staging(&self) -> &dyn Staging {
+        self
     }
 
     // Errors of a checkpoint are not reported, because an unsuitable target directory affects only
@@ -147,6 +147,47 @@ impl KeptViews for FailStop {
     }
 }
 
+#[async_trait]
+impl Staging for FailStop {
+    fn limits(&self) -> StagingLimits {
+        self.engine.staging().limits()
+    }
+
+    async fn stage(
+        &self,
+        number: u64,
+        family: Family,
+        rows: Vec<Row>,
+        note: Bytes,
+    ) -> Result<(), EngineError> {
+        self.unless_failed()?;
+        told(
+            &self.fatal,
+            self.engine.staging().stage(number, family, rows, note).await,
+        )
+    }
+
+    async fn staged(&self) -> Result<Vec<StagedTable>, EngineError> {
+        self.unless_failed()?;
+        told(&self.fatal, self.engine.staging().staged().await)
+    }
+
+    async fn discard(&self, from: u64) -> Result<(), EngineError> {
+        self.unless_failed()?;
+        told(&self.fatal, self.engine.staging().discard(from).await)
+    }
+
+    async fn clear(&self, family: Family) -> Result<(), EngineError> {
+        self.unless_failed()?;
+        told(&self.fatal, self.engine.staging().clear(family).await)
+    }
+
+    async fn ingest(&self, tables: &[StagedTable]) -> Result<(), EngineError> {
+        self.unless_failed()?;
+        told(&self.fatal, self.engine.staging().ingest(tables).await)
+    }
+}
+
 /// A view whose failed reads stop the node.
 struct FailStopView {
     view: Box<dyn View>,
@@ -189,6 +230,18 @@ impl View for FailStopView {
     ) -> Box<dyn Iterator<Item = Result<Row, EngineError>> + Send + 'v> {
         let rows = self.view.scan(family, from, to, direction);
         Box::new(rows.map(|row| told(&self.fatal, row)))
+    }
+
+    fn scan_once<'v>(
+        &'v self,
+        family: Family,
+        from: Bound<&[u8]>,
+    ) -> Box<dyn Iterator<Item = Result<Row, EngineError>> + Send + 'v> {
+        Box::new(
+            self.view
+                .scan_once(family, from)
+                .map(|row| told(&self.fatal, row)),
+        )
     }
 }
 
@@ -255,7 +308,7 @@ mod tests {
         batch.put(Family::Account, &b"key"[..], &b"another value"[..]);
         assert!(matches!(engine.write(batch), Err(EngineError::Stopped { .. })));
         assert!(engine.sync().await.is_err() && engine.flush().await.is_err());
-        assert!(engine.ingest(Vec::new()).await.is_err());
+        assert!(engine.ingest(&[]).await.is_err());
         assert_eq!(disk.last(), last);
     }
 

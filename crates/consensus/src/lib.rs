@@ -74,6 +74,7 @@ pub use restore::new_cluster::NewCluster;
 pub use restore::recovery::{FormerMember, Survivor, found_from_survivor};
 pub use restore::replay::{Moment, Replay, ReplayError, Replayed};
 pub use restore::state_export::{DamagedChunk, RowsSummary, StateChecks, StateExport};
+pub use snapshot::staging::NoRoom;
 pub use status::{
     Committed, GroupStatus, Leadership, LogPosition, MemberRole, MemberStatus, ReadPoint, Role,
     SnapshotStatus, SnapshotStep,

@@ -58,6 +58,24 @@ pub(crate) fn run_aside(work: impl FnOnce() + Send + 'static) {
     work();
 }
 
+/// Like [`run_aside`], for work with a result. The work begins at once.
+pub(crate) fn aside<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> BoxFuture<'static, T> {
+    #[cfg(madsim)]
+    return Box::pin(std::future::ready(work()));
+    #[cfg(not(madsim))]
+    {
+        let running = tokio::task::spawn_blocking(work);
+        Box::pin(async {
+            match running.await.map_err(tokio::task::JoinError::try_into_panic) {
+                Ok(result) => result,
+                Err(Ok(panic)) => std::panic::resume_unwind(panic),
+                // The runtime is shutting down.
+                Err(Err(_)) => std::future::pending().await,
+            }
+        })
+    }
+}
+
 /// A queue from which several tasks, its *servers*, take items. One server at a time takes
 /// everything that is waiting.
 pub(crate) struct Shared<T>(Arc<tokio_sync::Mutex<tokio_sync::mpsc::UnboundedReceiver<T>>>);

@@ -13,9 +13,10 @@ use holdfast_consensus::{
 };
 use holdfast_machine::{Body, Command, Mutation, Write};
 use holdfast_storage::command;
-use holdfast_storage::engine::{Batch, Engine, EngineError, Row, Seq, Stall, Usage, View};
+use holdfast_storage::engine::{Batch, Engine, EngineError, Seq, Stall, Usage, View};
 use holdfast_storage::faulty::{FaultyDisk, FaultyEngine};
 use holdfast_storage::kept::KeptViews;
+use holdfast_storage::staging::Staging;
 use holdfast_types::{ClusterId, Family, Millis, ShardEpoch, ShardId};
 use tokio::time::Instant;
 use uuid::Uuid;
@@ -49,8 +50,8 @@ impl Engine for Watched {
         self.engine.view()
     }
 
-    async fn ingest(&self, rows: Vec<(Family, Vec<Row>)>) -> Result<(), EngineError> {
-        self.engine.ingest(rows).await
+    fn staging(&self) -> &dyn Staging {
+        self.engine.staging()
     }
 
     fn kept_views(&self) -> &dyn KeptViews {

@@ -4,7 +4,6 @@
 use std::time::Duration;
 
 use holdfast_consensus::ConsensusConfig;
-use holdfast_storage::engine::Stall;
 use holdfast_types::{Family, NodeId};
 use tokio::time::Instant;
 
@@ -186,7 +185,7 @@ async fn a_snapshot_continues_after_a_pause_of_the_network() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_snapshot_continues_after_the_receiver_has_stopped_writes() {
+async fn a_snapshot_continues_after_the_disk_of_the_receiver_has_stalled() {
     let (cluster, link) = sending_a_snapshot(|config| {
         short_log(config);
         config.snapshot_silence_ms_max = 3_000;
@@ -194,15 +193,15 @@ async fn a_snapshot_continues_after_the_receiver_has_stopped_writes() {
     })
     .await;
     let disk = &cluster.nodes[&NEW].disk;
-    disk.configure(|faults| faults.stall = Stall::Stopped);
+    disk.configure(|faults| faults.sync_stalled = true);
     link.release();
     tokio::time::sleep(PAUSE).await;
-    disk.configure(|faults| faults.stall = Stall::None);
+    disk.configure(|faults| faults.sync_stalled = false);
     assert!(catches_up_at_first_try(&cluster, &link).await);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_snapshot_begins_again_if_the_receiver_stops_writes_for_too_long() {
+async fn a_snapshot_is_given_up_if_the_disk_of_the_receiver_stalls_for_too_long() {
     let (cluster, link) = sending_a_snapshot(|config| {
         short_log(config);
         config.snapshot_silence_ms_max = 1_000;
@@ -210,10 +209,70 @@ async fn a_snapshot_begins_again_if_the_receiver_stops_writes_for_too_long() {
     })
     .await;
     let disk = &cluster.nodes[&NEW].disk;
-    disk.configure(|faults| faults.stall = Stall::Stopped);
+    disk.configure(|faults| faults.sync_stalled = true);
     link.release();
-    // A node that stores nothing accepts less than this from a single transfer.
-    link.wait_for(4 * FREE_BYTES).await;
-    disk.configure(|faults| faults.stall = Stall::None);
+    let (leader, _) = cluster.leader().await;
+    let until = soon();
+    while sent_bytes(&cluster, leader).is_some() {
+        assert!(Instant::now() < until, "the leader does not give up");
+        tokio::time::sleep(Duration::from_millis(20)).await;
+    }
+    disk.configure(|faults| faults.sync_stalled = false);
     assert!(!catches_up_at_first_try(&cluster, &link).await);
+}
+
+/// The bytes of the snapshot that the leader has sent, while it is sending one.
+fn sent_bytes(cluster: &Cluster, leader: NodeId) -> Option<u64> {
+    let members = cluster.group(leader).status().members;
+    members
+        .iter()
+        .find_map(|member| Some(member.snapshot?.sent_bytes))
+}
+
+/// The log is purged far beyond the snapshot, unless the leader keeps it for the member.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_snapshot_continues_after_a_power_cut_of_the_receiver_at_90_percent() {
+    let (mut cluster, link) = sending_a_snapshot(|config| {
+        short_log(config);
+        config.snapshot_install_ms_max = 60_000;
+    })
+    .await;
+    let all = ROWS * ROW_BYTES;
+    link.allow(all / 10 * 9);
+    let until = soon();
+    while cluster.nodes[&NEW].disk.used_bytes() < all as u64 / 10 * 8 {
+        assert!(Instant::now() < until, "too few tables are staged");
+        tokio::time::sleep(Duration::from_millis(20)).await;
+    }
+    cluster.crash(NEW).await;
+    link.cut();
+    for n in 0..200 {
+        cluster.write(&format!("later {n}"), "value").await;
+    }
+    cluster.start(NEW).await;
+    assert_eq!(cluster.read(NEW, "later 199").await.as_deref(), Some("value"));
+    assert!(link.bytes() < all / 10 * 12, "{} bytes were sent", link.bytes());
+    cluster.assert_equal().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_disk_that_is_too_small_is_refused_before_any_row_is_sent() {
+    let (mut cluster, leader, _) = behind_the_purged_log().await;
+    let node = Node::new(NEW);
+    node.disk
+        .configure(|faults| faults.capacity_bytes = Some(3 << 19));
+    cluster.nodes.insert(NEW, node);
+    cluster.start(NEW).await;
+    let (group, addresses) = (cluster.group(leader), cluster.nodes[&NEW].joining_addresses());
+    group.add_learner(NEW, addresses, None, soon()).await.unwrap();
+    let refused = group.promote(NEW, None, soon()).await.unwrap_err().to_string();
+    assert!(
+        refused.contains("needs 2 MiB") && refused.contains("only 1 MiB"),
+        "{refused}"
+    );
+    let disk = &cluster.nodes[&NEW].disk;
+    assert!(disk.used_bytes() < ROW_BYTES as u64);
+
+    disk.configure(|faults| faults.capacity_bytes = None);
+    assert!(cluster.read(NEW, "k199").await.is_some());
 }

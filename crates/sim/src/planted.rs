@@ -412,6 +412,14 @@ pub const PLANTED: &[Planted] = &[
         within: 20,
     },
     Planted {
+        name: "resumed-transfer-with-a-hole",
+        what: "a snapshot continues one chunk too late, and its receiver does not count the rows",
+        caught_by: "replicas",
+        needs: "a broken connection or a power cut of the receiver during a snapshot",
+        scenario: Some("snapshot-resumed"),
+        within: 20,
+    },
+    Planted {
         name: "snapshot-pings-impatient",
         what: "the connection of a snapshot ends as soon as the others if a ping is not answered",
         caught_by: "snapshots (the transfer begins again)",

@@ -14,8 +14,8 @@ use holdfast_storage::engine::EngineError;
 use holdfast_types::{Family, counted};
 use rocksdb::{ErrorKind, LiveFile, properties};
 
-use crate::database::Db;
 use crate::errors::{REPLACE_THE_NODE, damaged, found_by_reader, io_error, with_remedy, without_repetition};
+use crate::families::Db;
 
 /// Whether `db` contains a store, as far as that is visible before RocksDB opens it.
 ///
@@ -135,7 +135,7 @@ fn live_files(db: &Db) -> Result<BTreeMap<String, u64>, rocksdb::Error> {
     let mut files: BTreeMap<_, _> = tables.map(|table| (name(&table), table.size as u64)).collect();
     for family in Family::ALL {
         if let Some(handle) = db.cf_handle(family.name()) {
-            let listing = db.property_value_cf(handle, properties::SSTABLES)?;
+            let listing = db.property_value_cf(&handle, properties::SSTABLES)?;
             files.extend(blob_files(&listing.unwrap_or_default()));
         }
     }

@@ -13,17 +13,19 @@ use std::time::Instant;
 use async_trait::async_trait;
 use bytes::Bytes;
 use holdfast_metrics::handle;
-use holdfast_storage::engine::{Batch, Checked, Engine, EngineError, Row, Seq, Stall, Usage, View};
+use holdfast_storage::engine::{Batch, Checked, Engine, EngineError, Seq, Stall, Usage, View};
 use holdfast_storage::kept::KeptViews;
+use holdfast_storage::staging::{Staging, StagingLimits};
 use holdfast_types::Family;
 use parking_lot::RwLock;
 
 use crate::ballast::Ballast;
 use crate::blocking::Readers;
-use crate::database::{Core, Db};
+use crate::database::Core;
 use crate::diagnosis;
 use crate::errors::found_by_reader;
 use crate::failure_state::FailureState;
+use crate::families::{Db, Store};
 use crate::file_system::disk_at;
 use crate::housekeeping::{self, Housekeeping};
 use crate::kept::Kept;
@@ -35,7 +37,7 @@ use crate::tuning::{Tuning, unknown_families};
 use crate::view::RocksView;
 use crate::wal_gap;
 use crate::write::write_through;
-use crate::{bulk_operations, scrub, usage};
+use crate::{bulk_operations, scrub, staged_tables, usage};
 
 /// How to open an engine.
 #[derive(Debug, Clone)]
@@ -69,6 +71,7 @@ impl OpenOptions {
 pub struct RocksEngine {
     syncer: Syncer,
     _housekeeping: Housekeeping,
+    pub(crate) staging_limits: StagingLimits,
     pub(crate) core: Arc<Core>,
 }
 
@@ -93,7 +96,7 @@ impl RocksEngine {
             return Err(diagnosis::log_is_short(&layout.db(), mark.sequence(), recovered));
         }
         let core = Arc::new(Core {
-            db,
+            db: Store::of(db),
             tuning,
             failure_state: FailureState::new(layout.damage_note()),
             writers: RwLock::default(),
@@ -105,12 +108,13 @@ impl RocksEngine {
         });
         // Readers treat everything found here as durable. So it must be made durable now, in case
         // the last process died before it synced.
-        bulk_operations::flush_what_recovery_left(&core)?;
+        bulk_operations::flush_unless_empty(&core)?;
         core.mark.sync()?;
         tracing::info!(directory = %options.directory.display(), sequence = recovered, "the storage engine is open");
         Ok(Self {
             syncer: Syncer::start(&core)?,
             _housekeeping: Housekeeping::start(&core)?,
+            staging_limits: staged_tables::limits(options.memory_budget_bytes),
             core,
         })
     }
@@ -136,7 +140,7 @@ impl RocksEngine {
 
     /// Runs blocking work outside the async runtime. The work is finished even if the caller is
     /// cancelled.
-    async fn blocking<T: Send + 'static>(
+    pub(crate) async fn blocking<T: Send + 'static>(
         &self,
         operation: &'static str,
         work: impl FnOnce(&Core) -> Result<T, EngineError> + Send + 'static,
@@ -248,9 +252,8 @@ impl Engine for RocksEngine {
         Box::new(RocksView::new(self.core.clone()))
     }
 
-    async fn ingest(&self, rows: Vec<(Family, Vec<Row>)>) -> Result<(), EngineError> {
-        self.blocking("ingest", move |core| bulk_operations::ingest(core, rows))
-            .await
+    fn staging(&self) -> &dyn Staging {
+        self
     }
 
     fn kept_views(&self) -> &dyn KeptViews {
@@ -318,7 +321,7 @@ mod tests {
         let stop_at = |tables| {
             let option = ("level0_stop_writes_trigger", tables);
             core.db
-                .set_options_cf(core.handle(Family::Account), &[option])
+                .set_options_cf(&core.handle(Family::Account), &[option])
                 .unwrap();
         };
         engine.write(one_row()).unwrap();

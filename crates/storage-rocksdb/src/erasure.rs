@@ -11,7 +11,7 @@ use std::time::{Duration, SystemTime};
 use holdfast_types::Family;
 use rocksdb::{BottommostLevelCompaction, CompactOptions, LiveFile};
 
-use crate::database::Db;
+use crate::families::Db;
 
 /// Rows that are older than this are moved on to the last level, where their older versions are.
 pub(crate) const MERGE_AFTER: Duration = Duration::from_secs(7 * 86_400);
@@ -36,7 +36,7 @@ pub(crate) fn merge_first_tables(db: &Db, path: &Path, now: SystemTime) -> Resul
             options.set_exclusive_manual_compaction(false);
             // Otherwise RocksDB may move tables to the last level as they are, with old versions.
             options.set_bottommost_level_compaction(BottommostLevelCompaction::ForceOptimized);
-            db.compact_range_cf_opt(handle, None::<&[u8]>, None::<&[u8]>, &options);
+            db.compact_range_cf_opt(&handle, None::<&[u8]>, None::<&[u8]>, &options);
         }
     }
     Ok(())
@@ -72,7 +72,7 @@ mod tests {
         let tuning = Tuning::new(0);
         let options = tuning.database(true).unwrap();
         let db = Db::open_cf_descriptors(&options, path, tuning.families()).unwrap();
-        let accounts = db.cf_handle(Family::Account.name()).unwrap();
+        let accounts = &db.cf_handle(Family::Account.name()).unwrap();
         db.put_cf(accounts, "ada", "lovelace".repeat(100)).unwrap();
         db.put_cf(accounts, "bob", "marley".repeat(100)).unwrap();
         db.flush_cf(accounts).unwrap();

@@ -26,10 +26,11 @@ use holdfast_storage::kept::{KeptViews, check_name, costs_too_much, released};
 use holdfast_types::Family;
 use parking_lot::Mutex;
 use rocksdb::checkpoint::Checkpoint;
-use rocksdb::{ColumnFamily, DBRecoveryMode, IteratorMode, Options, ReadOptions};
+use rocksdb::{DBRecoveryMode, IteratorMode, Options, ReadOptions};
 
-use crate::database::{Core, Db};
+use crate::database::Core;
 use crate::engine::RocksEngine;
+use crate::families::{Db, Handle};
 use crate::file_system::{disk_at, sync_directory};
 use crate::scan::successor;
 
@@ -207,7 +208,7 @@ struct KeptView {
 
 impl KeptView {
     /// The handle of a family, if the view may still be read.
-    fn handle(&self, family: Family) -> Result<&ColumnFamily, EngineError> {
+    fn handle(&self, family: Family) -> Result<Handle<'_>, EngineError> {
         self.core.failure_state.check()?;
         let handle = self.db.cf_handle(family.name());
         let handle = handle.filter(|_| !self.is_released.load(Ordering::SeqCst));
@@ -225,7 +226,7 @@ impl KeptView {
 
 impl View for KeptView {
     fn get(&self, family: Family, key: &[u8]) -> Result<Option<Bytes>, EngineError> {
-        let value = self.db.get_cf(self.handle(family)?, key);
+        let value = self.db.get_cf(&self.handle(family)?, key);
         Ok(value.map_err(|error| self.failed(&error))?.map(Bytes::from))
     }
 
@@ -263,7 +264,7 @@ impl View for KeptView {
             Direction::Forward => IteratorMode::Start,
             Direction::Backward => IteratorMode::End,
         };
-        let rows = self.db.iterator_cf_opt(handle, options, start);
+        let rows = self.db.iterator_cf_opt(&handle, options, start);
         Box::new(rows.map(|row| match row {
             Ok((key, value)) => Ok((key.into(), value.into())),
             Err(error) => Err(self.failed(&error)),
@@ -314,7 +315,7 @@ mod tests {
 
         write();
         core.db
-            .compact_range_cf(core.handle(Family::Account), None::<&[u8]>, None::<&[u8]>);
+            .compact_range_cf(&core.handle(Family::Account), None::<&[u8]>, None::<&[u8]>);
         assert!(in_use.get(Family::Account, b"key").unwrap().is_some());
         // RocksDB deletes the store's link to the old table some time after its next flush.
         for _ in (0..200).take_while(|_| kept.pinned_bytes() < 500) {

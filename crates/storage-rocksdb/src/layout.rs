@@ -63,9 +63,12 @@ impl Layout {
             }
         }
         refuse_known_damage(&layout.damage_note())?;
-        let ingest = layout.ingest();
-        fs::create_dir_all(&ingest)
-            .map_err(|error| io_error("creating the ingest directory", &ingest, &error))?;
+        for directory in [layout.ingest(), layout.staged()] {
+            if !directory.exists() {
+                let created = fs::create_dir(&directory).and_then(|()| sync_directory(root));
+                created.map_err(|error| io_error("creating a directory for tables", &directory, &error))?;
+            }
+        }
         Ok(layout)
     }
 
@@ -81,6 +84,11 @@ impl Layout {
 
     /// Where tables wait to be ingested. It is on the same file system as `db`, so that they can be
     /// hard-linked.
+    pub(crate) fn staged(&self) -> PathBuf {
+        self.root.join("staged")
+    }
+
+    /// Where a table is while RocksDB ingests it.
     pub(crate) fn ingest(&self) -> PathBuf {
         self.root.join("ingest")
     }
@@ -305,6 +313,7 @@ mod tests {
         drop(Layout::open(root.path()).unwrap());
         fs::remove_file(root.path().join("FORMAT")).unwrap();
         fs::remove_dir(root.path().join("ingest")).unwrap();
+        fs::remove_dir(root.path().join("staged")).unwrap();
         SyncMark::open(&root.path().join("synced"))
             .unwrap()
             .raise(7)

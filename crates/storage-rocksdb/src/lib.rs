@@ -10,7 +10,8 @@
 //!           found; no process opens the directory after that
 //! synced    the synced-through mark: how far the log was durable             sync_mark.rs
 //! ballast   reserved space, given up when the disk is full                   ballast.rs
-//! ingest/   tables about to be ingested into RocksDB; emptied after opening  bulk_operations.rs
+//! staged/   the tables of a snapshot or a restore, until it is complete      staged_tables.rs
+//! ingest/   the table that RocksDB is ingesting; emptied after opening       bulk_operations.rs
 //! db/       RocksDB's own files, one column family per `types::Family`       tuning.rs
 //! kept/     views that outlive the process: hard links to the files in db/   kept.rs
 //! REBUILT   exists only if the node began again after damage: its new id     set_aside.rs
@@ -42,6 +43,7 @@ mod engine;
 mod erasure;
 mod errors;
 mod failure_state;
+mod families;
 mod file_system;
 mod housekeeping;
 mod kept;
@@ -50,6 +52,7 @@ mod metric_definitions;
 mod scan;
 mod scrub;
 mod set_aside;
+mod staged_tables;
 mod sync_mark;
 mod syncer;
 mod tuning;

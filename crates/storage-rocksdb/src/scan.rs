@@ -8,11 +8,11 @@ use std::ops::Bound;
 
 use bytes::Bytes;
 use holdfast_storage::engine::{Direction, EngineError, Row};
-use holdfast_types::Family;
 use rocksdb::{DBRawIteratorWithThreadMode, ErrorKind, ReadOptions, ReadTier, SnapshotWithThreadMode};
 
 use crate::blocking::beside_other_tasks;
-use crate::database::{Core, Db};
+use crate::database::Core;
+use crate::families::{Db, Handle};
 
 /// Maximum number and size of the rows that are read from files at a time.
 const AHEAD_ROWS: usize = 512;
@@ -27,7 +27,7 @@ pub(crate) fn successor(key: &[u8]) -> Vec<u8> {
 pub(crate) struct Scan<'v> {
     core: &'v Core,
     snapshot: &'v SnapshotWithThreadMode<'v, Db>,
-    family: Family,
+    family: &'v Handle<'v>,
     /// The first key, and the key after the last.
     lower: Option<Vec<u8>>,
     upper: Option<Vec<u8>>,
@@ -40,13 +40,14 @@ pub(crate) struct Scan<'v> {
     stride: usize,
     ahead: VecDeque<Result<Row, EngineError>>,
     is_over: bool,
+    fills_cache: bool,
 }
 
 impl<'v> Scan<'v> {
     pub(crate) fn new(
         core: &'v Core,
         snapshot: &'v SnapshotWithThreadMode<'v, Db>,
-        family: Family,
+        family: &'v Handle<'v>,
         from: Bound<&[u8]>,
         to: Bound<&[u8]>,
         direction: Direction,
@@ -71,6 +72,16 @@ impl<'v> Scan<'v> {
             stride: 0,
             ahead: VecDeque::new(),
             is_over: false,
+            fills_cache: true,
+        }
+    }
+
+    /// The same scan for a reader of all rows, which must not push others out of the cache.
+    pub(crate) fn once(self) -> Self {
+        Scan {
+            stride: AHEAD_ROWS,
+            fills_cache: false,
+            ..self
         }
     }
 
@@ -82,6 +93,7 @@ impl<'v> Scan<'v> {
             return None;
         }
         let mut options = ReadOptions::default();
+        options.fill_cache(self.fills_cache);
         if self.stride == 0 {
             options.set_read_tier(ReadTier::BlockCache);
         }
@@ -91,9 +103,7 @@ impl<'v> Scan<'v> {
         if let Some(upper) = &self.upper {
             options.set_iterate_upper_bound(upper.clone());
         }
-        let mut rows = self
-            .snapshot
-            .raw_iterator_cf_opt(self.core.handle(self.family), options);
+        let mut rows = self.snapshot.raw_iterator_cf_opt(self.family, options);
         match self.direction {
             Direction::Forward => rows.seek_to_first(),
             Direction::Backward => rows.seek_to_last(),

@@ -27,7 +27,7 @@ const PLANNED: &str = "REBUILT.new";
 /// What stays in the data directory.
 const STAYS: [&str; 4] = ["LOCK", "lost+found", PLANNED, DAMAGED_DATA];
 /// The large parts of the damaged data.
-const STORE: [&str; 3] = ["db", "ingest", crate::kept::KEPT_VIEWS];
+const STORE: [&str; 4] = ["db", "ingest", "staged", crate::kept::KEPT_VIEWS];
 
 /// The damaged data that was set aside in a data directory, if there is any.
 #[derive(Debug, Clone)]

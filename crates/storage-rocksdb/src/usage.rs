@@ -116,7 +116,7 @@ fn database_property(core: &Core, property: &CStr) -> u64 {
 
 fn family_property(core: &Core, family: Family, property: &CStr) -> Result<u64, EngineError> {
     core.db
-        .property_int_value_cf(core.handle(family), property)
+        .property_int_value_cf(&core.handle(family), property)
         .map(|value| value.unwrap_or(0))
         .map_err(|error| rocks_error("reading RocksDB's properties", &error))
 }

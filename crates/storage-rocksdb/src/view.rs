@@ -17,12 +17,14 @@ use rocksdb::{ErrorKind, ReadOptions, ReadTier, SnapshotWithThreadMode};
 use self_cell::self_cell;
 
 use crate::blocking::beside_other_tasks;
-use crate::database::{Core, Db};
+use crate::database::Core;
+use crate::families::{Db, Families};
 use crate::scan::Scan;
 
 /// A snapshot and its read options, which are built once for all reads.
 struct Frozen<'a> {
     snapshot: SnapshotWithThreadMode<'a, Db>,
+    families: Families<'a>,
     options: ReadOptions,
     /// For reads that fail if they need a file.
     memory_only: ReadOptions,
@@ -41,6 +43,7 @@ impl<'a> Frozen<'a> {
         Frozen {
             options: options(),
             memory_only,
+            families: core.db.families(),
             snapshot,
         }
     }
@@ -83,8 +86,33 @@ impl RocksView {
         options: &ReadOptions,
     ) -> Result<Option<Bytes>, rocksdb::Error> {
         let core = self.core();
-        let value = core.db.get_pinned_cf_opt(core.handle(family), key, options);
+        let value = core
+            .db
+            .get_pinned_cf_opt(self.frozen().families.get(family), key, options);
         value.map(|value| value.map(|value| Bytes::copy_from_slice(&value)))
+    }
+
+    fn new_scan(
+        &self,
+        family: Family,
+        from: Bound<&[u8]>,
+        to: Bound<&[u8]>,
+        direction: Direction,
+    ) -> Scan<'_> {
+        let Frozen {
+            snapshot, families, ..
+        } = self.frozen();
+        Scan::new(self.core(), snapshot, families.get(family), from, to, direction)
+    }
+
+    fn unless_stopped<'v>(
+        &self,
+        scan: Scan<'v>,
+    ) -> Box<dyn Iterator<Item = Result<Row, EngineError>> + Send + 'v> {
+        match self.core().failure_state.check() {
+            Ok(()) => Box::new(scan),
+            Err(error) => Box::new(std::iter::once(Err(error))),
+        }
     }
 
     /// Reads a row, and blocks the thread if that takes a file.
@@ -138,7 +166,7 @@ impl View for RocksView {
         if keys.len() < MANY_ROWS {
             return keys.iter().map(|key| self.get(family, key)).collect();
         }
-        let (handle, options) = (core.handle(family), &self.frozen().options);
+        let (handle, options) = (self.frozen().families.get(family), &self.frozen().options);
         let keys = keys.iter().copied();
         let found = beside_other_tasks(|| core.db.batched_multi_get_cf_opt(handle, keys, false, options));
         found
@@ -158,17 +186,17 @@ impl View for RocksView {
         to: Bound<&[u8]>,
         direction: Direction,
     ) -> Box<dyn Iterator<Item = Result<Row, EngineError>> + Send + 'v> {
-        let core = self.core();
-        if let Err(error) = core.failure_state.check() {
-            return Box::new(std::iter::once(Err(error)));
-        }
-        Box::new(Scan::new(
-            core,
-            &self.frozen().snapshot,
-            family,
-            from,
-            to,
-            direction,
-        ))
+        self.unless_stopped(self.new_scan(family, from, to, direction))
+    }
+
+    fn scan_once<'v>(
+        &'v self,
+        family: Family,
+        from: Bound<&[u8]>,
+    ) -> Box<dyn Iterator<Item = Result<Row, EngineError>> + Send + 'v> {
+        self.unless_stopped(
+            self.new_scan(family, from, Bound::Unbounded, Direction::Forward)
+                .once(),
+        )
     }
 }

@@ -15,9 +15,14 @@ const STALL_POLL_INTERVAL: Duration = Duration::from_millis(5);
 /// Writes a batch, while the thread's other tasks run on another thread. RocksDB may delay or block
 /// writers, and even a write to the page cache can wait for a stalled disk.
 pub(crate) fn write_through(core: &Core, batch: &Batch) -> Result<(), EngineError> {
+    let rocks = rocks_batch(core, batch);
+    // The log must be empty whenever the memory tables are: an ingest relies on that.
+    if rocks.is_empty() {
+        return Ok(());
+    }
     let mut at_once = WriteOptions::default();
     at_once.set_no_slowdown(true);
-    beside_other_tasks(|| match core.db.write_opt(rocks_batch(core, batch), &at_once) {
+    beside_other_tasks(|| match core.db.write_opt(rocks, &at_once) {
         Err(error) if error.kind() == ErrorKind::Incomplete => write_later(core, batch),
         result => result.map_err(|error| core.failure_state.stop_rocks("write", &error)),
     })
@@ -44,13 +49,14 @@ fn write_later(core: &Core, batch: &Batch) -> Result<(), EngineError> {
 
 fn rocks_batch(core: &Core, batch: &Batch) -> WriteBatch {
     let mut rocks = WriteBatch::with_capacity_bytes(bytes_max(batch));
+    let families = core.db.families();
     for op in &batch.ops {
         match op {
-            Op::Put(family, key, value) => rocks.put_cf(core.handle(*family), key, value),
-            Op::Delete(family, key) => rocks.delete_cf(core.handle(*family), key),
+            Op::Put(family, key, value) => rocks.put_cf(families.get(*family), key, value),
+            Op::Delete(family, key) => rocks.delete_cf(families.get(*family), key),
             // RocksDB would accept a reversed range into the log and then fail to apply it.
             Op::DeleteRange(_, from, to) if from >= to => {}
-            Op::DeleteRange(family, from, to) => rocks.delete_range_cf(core.handle(*family), from, to),
+            Op::DeleteRange(family, from, to) => rocks.delete_range_cf(families.get(*family), from, to),
         }
     }
     rocks

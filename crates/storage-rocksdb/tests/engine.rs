@@ -6,6 +6,7 @@ use std::process::Command;
 use std::time::Duration;
 
 use bytes::Bytes;
+use holdfast_storage::contract::staging::ingest_rows;
 use holdfast_storage::engine::{Batch, Direction, Engine, EngineError, Stall};
 use holdfast_storage_rocksdb::{OpenOptions, RocksEngine};
 use holdfast_types::Family;
@@ -79,7 +80,7 @@ async fn a_failed_sync_stops_everything() {
     stopped(engine.sync().await.map(drop));
     stopped(engine.flush().await.map(drop));
     stopped(engine.write(Batch::default()).map(drop));
-    stopped(engine.ingest(vec![]).await);
+    stopped(ingest_rows(&engine, vec![]).await);
     stopped(view.get(Family::Account, &key(0)).map(drop));
     stopped(view.multi_get(Family::Account, &[&key(0)]).map(drop));
     let mut rows = view.scan(
@@ -143,15 +144,19 @@ async fn ingested_rows_replace_and_survive_a_crash() {
             .map(|n| (key(n), Bytes::from_static(value.as_bytes())))
             .collect()
     };
-    engine
-        .ingest(vec![
+    ingest_rows(
+        &engine,
+        vec![
             (Family::Account, rows("a")),
             (Family::Due, rows("d")),
             (Family::Search, vec![]),
-        ])
+        ],
+    )
+    .await
+    .unwrap();
+    ingest_rows(&engine, vec![(Family::Account, rows("b"))])
         .await
         .unwrap();
-    engine.ingest(vec![(Family::Account, rows("b"))]).await.unwrap();
     let mut batch = Batch::default();
     batch.put(Family::Account, key(7), "c");
     engine.write(batch).unwrap();

@@ -32,11 +32,11 @@ const FAULTS: [(&str, &str); 16] = [
     ("sync */data/db/MANIFEST-* 20 EIO", "Input/output error"),
     ("write */data/db/MANIFEST-* 40 ENOSPC", "No space left"),
     (
-        "write */data/ingest/*.sst 1 EIO",
+        "write */data/staged/*.sst 1 EIO",
         "building a table to ingest failed",
     ),
     (
-        "sync */data/ingest/*.sst 2 EIO",
+        "sync */data/staged/*.sst 2 EIO",
         "building a table to ingest failed",
     ),
 ];

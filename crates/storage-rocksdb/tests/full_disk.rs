@@ -11,6 +11,7 @@ use std::path::Path;
 use std::process::Command;
 
 use bytes::Bytes;
+use holdfast_storage::contract::staging::ingest_rows;
 use holdfast_storage::engine::{Batch, Engine, EngineError};
 use holdfast_storage_rocksdb::{OpenOptions, RocksEngine};
 use holdfast_types::Family;
@@ -162,7 +163,7 @@ fn work_without_room(disk: &Path, work: &str) {
                 "flush" => drop(engine.flush().await?),
                 "ingest" => {
                     let rows = (0..20).map(|n| (key(n), Bytes::from(noise(n)))).collect();
-                    engine.ingest(vec![(Family::Search, rows)]).await?;
+                    ingest_rows(&engine, vec![(Family::Search, rows)]).await?;
                 }
                 _ => engine.checkpoint(&disk.join(format!("copy-{written}"))).await?,
             }

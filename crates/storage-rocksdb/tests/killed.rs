@@ -61,7 +61,7 @@ fn at_random_moments() {
 
 /// Places where a kill would do the most harm. Each has a description, a fault (see
 /// `faulty_libc.c`), and the values of N in that fault, with one run for each.
-const PLACES: [(&str, &str, &[u64]); 16] = [
+const PLACES: [(&str, &str, &[u64]); 18] = [
     (
         "a batch is half written to the log",
         "write */data/db/*.log N tear",
@@ -101,8 +101,18 @@ const PLACES: [(&str, &str, &[u64]); 16] = [
     ),
     (
         "ingest: a table is half written",
-        "write */data/ingest/*.sst N tear",
+        "write */data/staged/*.sst N tear",
         &[1, 4],
+    ),
+    (
+        "ingest: a note is half written",
+        "write */data/staged/*.note N tear",
+        &[2],
+    ),
+    (
+        "ingest: tables are half discarded",
+        "name */data/staged/*.note N kill-after",
+        &[1],
     ),
     (
         "ingest: the tables are not linked",

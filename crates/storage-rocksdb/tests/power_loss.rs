@@ -28,6 +28,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use holdfast_storage::contract::staging::ingest_rows;
 use holdfast_storage::engine::{Engine, EngineError};
 use holdfast_storage_rocksdb::RocksEngine;
 use holdfast_types::Family;
@@ -248,10 +249,10 @@ fn an_ingest_hides_no_missing_batches() {
     let rows = || vec![(Family::Search, vec![("key".into(), "value".into())])];
     runtime().block_on(async {
         // Twice, because an ingest that replaces nothing gets no sequence number.
-        engine.ingest(rows()).await.unwrap();
+        ingest_rows(&engine, rows()).await.unwrap();
         write(&engine, 1..=10);
         engine.sync().await.unwrap();
-        engine.ingest(rows()).await.unwrap();
+        ingest_rows(&engine, rows()).await.unwrap();
     });
     let logs: Vec<PathBuf> = files(live.path())
         .into_keys()

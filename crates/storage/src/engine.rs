@@ -13,6 +13,7 @@ use bytes::Bytes;
 use holdfast_types::{Family, RowKind};
 
 use crate::kept::KeptViews;
+use crate::staging::Staging;
 
 /// An engine's write sequence number, which increases with each batch. A batch is durable once a
 /// sync has returned its sequence or a higher one.
@@ -230,12 +231,8 @@ pub trait Engine: Send + Sync + fmt::Debug + 'static {
     /// that it keeps alive.
     fn view(&self) -> Box<dyn View>;
 
-    /// Loads rows in bulk, and replaces rows with the same key. The rows of each family must be in
-    /// ascending key order, without duplicates.
-    ///
-    /// This is *not atomic* across families, and not ordered with concurrent writes: a crash may
-    /// keep any subset of the families. The data is durable when this returns.
-    async fn ingest(&self, rows: Vec<(Family, Vec<Row>)>) -> Result<(), EngineError>;
+    /// Bulk loading.
+    fn staging(&self) -> &dyn Staging;
 
     /// The views that stay on disk under a name.
     fn kept_views(&self) -> &dyn KeptViews;
@@ -333,4 +330,14 @@ pub trait View: Send + Sync {
         to: Bound<&[u8]>,
         direction: Direction,
     ) -> Box<dyn Iterator<Item = Result<Row, EngineError>> + Send + 'v>;
+
+    /// The rows from a bound to the end of the family, for a reader that needs each only once. An
+    /// engine with a cache leaves the cache as it is.
+    fn scan_once<'v>(
+        &'v self,
+        family: Family,
+        from: Bound<&[u8]>,
+    ) -> Box<dyn Iterator<Item = Result<Row, EngineError>> + Send + 'v> {
+        self.scan(family, from, Bound::Unbounded, Direction::Forward)
+    }
 }

@@ -4,7 +4,8 @@
 //! defines the key and the record of each typed row. [`overlay`] collects the writes of applied
 //! commands, until they are written to the engine as one batch. [`proposed`] shows the leader rows
 //! that it has proposed and not applied yet. [`reading`] computes from rows without waiting for
-//! files. [`command`] is the stored form of the commands in the Raft log.
+//! files. [`command`] is the stored form of the commands in the Raft log. [`staging`] loads rows in
+//! bulk.
 //!
 //! The feature `testing` adds `faulty`, an engine that injects faults, and `contract`, the test
 //! suite that every engine must pass.
@@ -24,3 +25,4 @@ pub mod proposed;
 mod proto;
 pub mod reading;
 pub mod schema;
+pub mod staging;

@@ -24,7 +24,7 @@ use crate::disk::codec::{self};
 use crate::disk::keys;
 use crate::log::change_count::ChangeCount;
 use crate::metric_definitions::RAFT_APPLIED_INDEX;
-use crate::snapshot::{self};
+use crate::snapshot::incoming::Incoming;
 use crate::type_config::{LogId, StoredMembership};
 
 /// The applied state, for all its readers.
@@ -45,8 +45,7 @@ pub(crate) struct Applied {
     flushed: Mutex<Option<LogId>>,
     pub(crate) doubts: Doubts,
     pub(crate) suspicion: Suspicion,
-    /// Progress of the snapshot that this node is receiving or installing.
-    pub(crate) incoming: snapshot::Progress,
+    pub(crate) incoming: Incoming,
 }
 
 /// A view and the index of the last entry that it includes.
@@ -82,6 +81,7 @@ impl Applied {
         let last = stored.last.map(|last| last.index);
         let applied = Applied {
             suspicion: Suspicion::open(engine.clone(), shard)?,
+            incoming: Incoming::new(engine.clone()),
             engine,
             shard,
             next_index: watch::channel(0).0,
@@ -94,7 +94,6 @@ impl Applied {
             // The engine flushes what it recovers.
             flushed: Mutex::new(stored.last),
             doubts: Doubts::starting_at(last),
-            incoming: snapshot::Progress::default(),
         };
         applied.publish(&stored.state, stored.last);
         if let Some(last) = last

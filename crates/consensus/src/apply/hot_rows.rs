@@ -288,6 +288,14 @@ impl View for HotView {
     ) -> Box<dyn Iterator<Item = Result<Row, EngineError>> + Send + 'v> {
         self.view.scan(family, from, to, direction)
     }
+
+    fn scan_once<'v>(
+        &'v self,
+        family: Family,
+        from: Bound<&[u8]>,
+    ) -> Box<dyn Iterator<Item = Result<Row, EngineError>> + Send + 'v> {
+        self.view.scan_once(family, from)
+    }
 }
 
 #[cfg(test)]

@@ -43,13 +43,14 @@ use openraft::storage::{ApplyResponder, EntryResponder, RaftStateMachine, Snapsh
 
 use crate::apply::applied::{Applied, Stored};
 use crate::apply::recent_digests::RecentDigests;
-use crate::disk::codec::{self, Installing};
+use crate::disk::codec::{self, Installing, InstallingTables};
 use crate::disk::keys;
 use crate::fatal::FatalSink;
 use crate::log::store::LogStore;
 use crate::log::writer::writes_flow;
 use crate::metric_definitions::{APPLY_SECONDS, RAFT_SNAPSHOTS_INSTALLED_TOTAL};
-use crate::snapshot::{self, SnapshotBuilder, SnapshotData, Walk};
+use crate::snapshot::staging::Stager;
+use crate::snapshot::{SnapshotBuilder, SnapshotData, Walk, install};
 use crate::trace;
 use crate::type_config::{
     ApplyReply, LogEntry, LogId, Membership, Payload, SnapshotMeta, StoredMembership, TypeConfig,
@@ -376,29 +377,32 @@ impl StateMachine {
         }
     }
 
-    /// Stores the rows of a snapshot beside the current ones until it is installed. Only openraft's
-    /// test suite passes a snapshot without a network.
-    fn stage(&self, view: Box<dyn View>) -> Result<(), EngineError> {
-        snapshot::clear_staged(&*self.engine, self.shard)?;
+    /// Stages the rows of a snapshot, and returns the number of tables. Only openraft's test suite
+    /// passes a snapshot without a network.
+    async fn stage(&self, view: Box<dyn View>) -> Result<u64, EngineError> {
+        let mut stager = Stager::resume(self.engine.clone(), "a view").await?;
         let mut walk = Walk::new(view, self.shard);
         while let Some((family, rows)) = walk.next_chunk()? {
-            snapshot::stage(&*self.engine, self.shard, family, rows)?;
+            stager.add(family, rows).await?;
         }
-        Ok(())
+        stager.finish().await
     }
 
-    async fn install(&mut self, meta: &SnapshotMeta) -> io::Result<()> {
+    async fn install(&mut self, meta: &SnapshotMeta, tables: u64) -> io::Result<()> {
         // openraft may have truncated the log before this install. Wait until the truncation is
         // written. Otherwise a crash could keep the install and lose the truncation.
         self.log.wait_all_written().await?;
-        let mark = Installing {
+        let snapshot = Installing {
             last_log_id: meta.last_log_id,
             membership: meta.last_membership.clone(),
         };
-        snapshot::mark_installing(&*self.engine, self.shard, &mark, &self.shared.incoming)
-            .await
-            .map_err(io::Error::other)?;
-        snapshot::finish_install(&*self.engine, self.shard, &self.shared.incoming).await?;
+        let (mark, progress) = (
+            InstallingTables { snapshot, tables },
+            &self.shared.incoming.progress,
+        );
+        let marked = install::mark(&*self.engine, self.shard, &mark, progress).await;
+        marked.map_err(io::Error::other)?;
+        install::finish(&self.engine, self.shard, progress).await?;
         self.stored = Stored::load(&*self.engine.view(), self.shard)?;
         if self.stored.last != meta.last_log_id {
             return Err(io::Error::other(
@@ -467,17 +471,18 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         meta: &SnapshotMeta,
         snapshot: SnapshotData,
     ) -> Result<(), io::Error> {
-        // The rows of a snapshot from the network are already stored beside the current ones. The
-        // guard keeps other snapshots from replacing them until they are installed.
-        let _staging = match snapshot {
-            SnapshotData::Incoming(guard) => Some(guard),
-            SnapshotData::Outgoing(view) => {
-                self.stage(view).map_err(io::Error::other)?;
-                None
+        // The rows of a snapshot from the network are already staged. The turn keeps other
+        // snapshots from replacing them until they are installed.
+        let (_turn, tables) = match snapshot {
+            SnapshotData::Incoming { mut turn, tables } => {
+                // The install discards the tables, so this load cannot be continued.
+                *turn = None;
+                (Some(turn), tables)
             }
+            SnapshotData::Outgoing(view) => (None, self.stage(view).await.map_err(io::Error::other)?),
         };
         self.shared.freeze();
-        let result = self.install(meta).await;
+        let result = self.install(meta, tables).await;
         match result {
             Ok(()) => {
                 // First the view, then the index, because a reader that sees the new index must not

@@ -218,8 +218,7 @@ impl Stored for StoredMembership {
     }
 }
 
-/// A snapshot that is being installed. All its rows have been received and are stored beside the
-/// current state.
+/// A snapshot that is being installed. Releases up to 0.2.0 stored it as their mark.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Installing {
     /// The last entry it includes.
@@ -250,6 +249,52 @@ impl Stored for Installing {
             last_log_id: record.last_log_id.map(|id| log_id(id.term, id.index)),
             membership: StoredMembership::from_record(record.membership)?,
         })
+    }
+}
+
+/// The mark of a snapshot that is being installed. All its rows are in staged tables.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct InstallingTables {
+    pub(crate) snapshot: Installing,
+    /// The number of tables.
+    pub(crate) tables: u64,
+}
+
+impl Stored for InstallingTables {
+    const WHAT: &'static str = Installing::WHAT;
+    type Record = (InstallingRecord, u64);
+
+    fn to_record(&self) -> Self::Record {
+        (self.snapshot.to_record(), self.tables)
+    }
+
+    fn from_record((snapshot, tables): Self::Record) -> Result<Self, String> {
+        let snapshot = Installing::from_record(snapshot)?;
+        Ok(InstallingTables { snapshot, tables })
+    }
+}
+
+/// The note of a staged table.
+#[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
+pub(crate) struct TableNote {
+    /// Names the snapshot or the backup that the rows come from.
+    pub(crate) source: String,
+    /// The number of rows in this table and those before it.
+    pub(crate) rows: u64,
+    /// The key of the table's last row.
+    pub(crate) last_key: Vec<u8>,
+}
+
+impl Stored for TableNote {
+    const WHAT: &'static str = "the note of a staged table";
+    type Record = Self;
+
+    fn to_record(&self) -> Self {
+        self.clone()
+    }
+
+    fn from_record(record: Self) -> Result<Self, String> {
+        Ok(record)
     }
 }
 
@@ -339,13 +384,22 @@ mod tests {
             StoredMembership::new(Some(log_id(3, 4)), membership()),
             &[&[1, 1, 3, 4][..], &members].concat(),
         );
-        golden(
-            Installing {
-                last_log_id: None,
-                membership: StoredMembership::default(),
-            },
-            &[1, 0, 0, 0, 0],
+        let snapshot = Installing {
+            last_log_id: None,
+            membership: StoredMembership::default(),
+        };
+        golden(snapshot.clone(), &[1, 0, 0, 0, 0]);
+        golden(InstallingTables { snapshot, tables: 9 }, &[1, 0, 0, 0, 0, 9]);
+        assert!(
+            decode::<Installing>(&[1, 0, 0, 0, 0, 9]).is_err(),
+            "earlier releases refuse it"
         );
+        let note = TableNote {
+            source: "s".into(),
+            rows: 5,
+            last_key: vec![7, 8],
+        };
+        golden(note, &[1, 1, b's', 5, 2, 7, 8]);
         let mut identity = vec![1];
         identity.extend([9; 16]);
         identity.push(5);

@@ -68,18 +68,10 @@ pub(crate) fn dispute_range(shard: ShardId) -> (Bytes, Bytes) {
     range(RowKind::Dispute, shard)
 }
 
-/// The first key of a shard's staged rows, and the first key after them.
+/// The first key of the rows of a snapshot that a release up to 0.2.0 has *staged* here, and the
+/// first key after them.
 pub(crate) fn staged_range(shard: ShardId) -> (Bytes, Bytes) {
     range(RowKind::Staged, shard)
-}
-
-/// The key of a *staged* row: a snapshot's row, until the snapshot is installed.
-pub(crate) fn staged(shard: ShardId, family: Family, key: &[u8]) -> Bytes {
-    let mut out = BytesMut::with_capacity(6 + key.len());
-    out.put_slice(&RowKind::Staged.prefix(shard));
-    out.put_u8(family as u8);
-    out.put_slice(key);
-    out.freeze()
 }
 
 /// Splits a staged row's key into the family and the final key.
@@ -130,7 +122,7 @@ mod tests {
             (held(shard, 2), b"\0\0\0\x01k\0\0\0\0\0\0\0\x02"),
             (dispute(shard, 2), b"\0\0\0\x01x\0\0\0\0\0\0\0\x02"),
             (dispute_range(shard).1, b"\0\0\0\x01y"),
-            (staged(shard, Family::Claim, b"key"), b"\0\0\0\x01s\x04key"),
+            (staged_range(shard).0, b"\0\0\0\x01s"),
             (staged_range(shard).1, b"\0\0\0\x01t"),
             (identity(), b"\xff\xff\xff\xffn"),
             (peer_directory(2), b"\xff\xff\xff\xffd\0\0\0\0\0\0\0\x02"),

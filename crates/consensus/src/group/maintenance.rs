@@ -252,6 +252,10 @@ impl Maintenance {
             if stored_at.elapsed() >= STORE_EVERY && self.fatal.reason().is_none() {
                 stored_at = Instant::now();
                 self.store_acknowledged();
+                self.peers
+                    .applied
+                    .incoming
+                    .discard_outdated(self.peers.applied.next_index());
             }
             if metrics.current_leader != Some(metrics.id) {
                 joint_since = None;
@@ -268,10 +272,15 @@ impl Maintenance {
         let matched = metrics.replication.as_ref();
         let matched_by = |node| matched.and_then(|matched| matched.get(&node).copied().flatten());
         let purged = index(metrics.purged);
-        let mut catching_up = self
+        let applied = index(metrics.last_applied);
+        let recent = self
             .peers
-            .deliveries
-            .needed(|node| matched_by(node).map(|id| id.index));
+            .applied
+            .changes()
+            .before_newest(self.config.log_entries_kept, applied);
+        let patience = Duration::from_millis(self.config.snapshot_install_ms_max);
+        let replicated = |node| matched?.get(&node).map(|id| index(*id));
+        let mut catching_up = self.peers.deliveries.needed(replicated, recent, patience);
         let lately = Duration::from_millis(self.config.election_timeout_ms_max) * 4;
         if let Some(since) = Instant::now().checked_sub(lately).filter(|_| matched.is_some()) {
             // A member that needs entries which are already purged will get a snapshot, so no log
@@ -286,7 +295,7 @@ impl Maintenance {
         }
         Positions {
             snapshot: index(metrics.snapshot),
-            applied: index(metrics.last_applied),
+            applied,
             purged,
             needed: matched.and_then(|matched| matched.values().map(|id| index(*id)).min()),
             catching_up: catching_up.into_iter().min_by_key(|(_, index)| *index),

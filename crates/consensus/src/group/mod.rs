@@ -143,7 +143,7 @@ impl Group {
         };
         let rounds = LeaderRounds::start(&parts);
         let barrier = Barrier::start(&parts, &rounds, &recovered);
-        let peer_service = PeerService::new(parts, engine, rounds);
+        let peer_service = PeerService::new(parts, rounds);
         let mut inner = Inner {
             config,
             raft,

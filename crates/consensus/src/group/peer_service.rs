@@ -11,15 +11,15 @@ use std::time::Duration;
 
 use futures::StreamExt;
 use futures::stream::BoxStream;
-use holdfast_markers::{crash_point, planted, reached};
-use holdfast_storage::engine::Engine;
+use holdfast_markers::{planted, reached};
 use holdfast_types::NodeId;
 use holdfast_wire::internal as wire;
 use holdfast_wire::internal::peer_service_server;
 use openraft::raft::{TransferLeaderError, TransferLeaderRequest, VoteRequest};
 use openraft::storage::Snapshot;
 use tokio::sync::watch;
-use tonic::{Request, Response, Status, Streaming};
+use tokio::time::Instant;
+use tonic::{Code, Request, Response, Status, Streaming};
 
 use crate::apply::Raft;
 use crate::apply::rehearsal::{Rehearsal, RehearsalError};
@@ -31,19 +31,14 @@ use crate::disk::{codec, entry};
 use crate::fatal::FatalSink;
 use crate::group_parts::GroupParts;
 use crate::log::store::LogStore;
-use crate::log::writer::writes_flow;
 use crate::network::convert;
 use crate::network::peers::Peers;
 use crate::reads::leader_rounds::{LeaderError, LeaderRounds, Vouched};
 use crate::runtime::{stopped, timeout};
-use crate::snapshot::stream::{Checks, bytes_of};
-use crate::snapshot::{self, SnapshotData};
+use crate::snapshot::SnapshotData;
+use crate::snapshot::incoming::{SILENCE_MAX, next_part};
 use crate::trace;
 use crate::type_config::{SnapshotMeta, StoredMembership, TypeConfig};
-
-/// If the sender of a snapshot or of entries to rehearse sends nothing for this long, the receiver
-/// gives up.
-const SNAPSHOT_SILENCE_MAX: Duration = Duration::from_secs(20);
 
 /// The service on the peer port.
 #[derive(Clone)]
@@ -55,27 +50,22 @@ struct Inner {
     peers: Arc<Peers>,
     raft: Raft,
     log: LogStore,
-    engine: Arc<dyn Engine>,
     rounds: LeaderRounds,
     /// True once this node is stopping.
     stopping: watch::Receiver<bool>,
     fatal: FatalSink,
-    /// Held while a snapshot is received and installed, so that there is only one at a time.
-    staging: Arc<tokio::sync::Mutex<()>>,
 }
 
 impl PeerService {
-    pub(crate) fn new(parts: GroupParts, engine: Arc<dyn Engine>, rounds: LeaderRounds) -> Self {
+    pub(crate) fn new(parts: GroupParts, rounds: LeaderRounds) -> Self {
         PeerService {
             inner: Arc::new(Inner {
                 fatal: parts.peers.fatal.clone(),
                 peers: parts.peers,
                 raft: parts.raft,
                 log: parts.log,
-                engine,
                 rounds,
                 stopping: parts.stopping,
-                staging: Arc::default(),
             }),
         }
     }
@@ -309,77 +299,34 @@ impl PeerService {
         Ok(wire::ReadIndexReply { result: Some(result) })
     }
 
-    /// Receives and stages a complete snapshot, and checks every chunk.
+    /// Receives and stages a snapshot.
     async fn receive(
         &self,
         mut chunks: Streaming<wire::SnapshotChunk>,
     ) -> Result<(wire::SnapshotStart, SnapshotData), Status> {
-        use wire::snapshot_chunk::Part;
-        let engine = &*self.inner.engine;
-        let shard = self.inner.peers.config.shard;
-        let storage = |error: holdfast_storage::engine::EngineError| {
-            self.inner
-                .fatal
-                .report(format!("staging a snapshot failed: {error}"));
-            Status::unavailable(error.to_string())
-        };
-
-        let Some(Part::Start(mut start)) = next_part(&mut chunks).await? else {
+        let Some(wire::snapshot_chunk::Part::Start(mut start)) = next_part(&mut chunks).await? else {
             return Err(Status::invalid_argument(
                 "a snapshot must begin with its start message",
             ));
         };
         self.check(start.header.take(), "install_snapshot")?;
-        let guard = self.inner.staging.clone().try_lock_owned().map_err(|_| {
-            reached!("snapshot.second-refused");
-            Status::aborted("another snapshot is being received; try again")
-        })?;
-        let progress = &self.inner.peers.applied.incoming;
-        progress.begin();
-        writes_flow(engine).await;
-        snapshot::clear_staged(engine, shard).map_err(storage)?;
-
-        let mut checks = Checks::default();
-        loop {
-            match next_part(&mut chunks).await? {
-                Some(Part::Rows(chunk)) => {
-                    let family = checks.rows(&chunk)?;
-                    let bytes = bytes_of(&chunk);
-                    let rows = chunk.rows.into_iter().map(|row| (row.key, row.value));
-                    writes_flow(engine).await;
-                    snapshot::stage(engine, shard, family, rows).map_err(storage)?;
-                    progress.received(bytes);
-                    crash_point!("snapshot.chunk-staged").await;
-                }
-                Some(Part::End(end)) => {
-                    checks.end(&end)?;
-                    crash_point!("snapshot.received").await;
-                    return Ok((start, SnapshotData::Incoming(guard)));
-                }
-                Some(Part::Start(_)) => {
-                    return Err(Status::invalid_argument("a snapshot has a second start message"));
-                }
-                None => return Err(Status::aborted("the snapshot stream ended early")),
-            }
-        }
+        let rows = self.inner.peers.applied.incoming.receive(&start, chunks).await?;
+        Ok((start, rows))
     }
-}
 
-async fn next_part(
-    chunks: &mut Streaming<wire::SnapshotChunk>,
-) -> Result<Option<wire::snapshot_chunk::Part>, Status> {
-    match timeout(SNAPSHOT_SILENCE_MAX, chunks.message()).await {
-        Ok(Ok(Some(chunk))) => match chunk.part {
-            Some(part) => Ok(Some(part)),
-            None => Err(Status::invalid_argument(
-                "this release does not know this kind of snapshot chunk",
-            )),
-        },
-        Ok(Ok(None)) => Ok(None),
-        Ok(Err(status)) => Err(status),
-        Err(_) => Err(Status::deadline_exceeded(
-            "the sender of a snapshot stopped sending",
-        )),
+    /// The last row that this node has of an offered snapshot.
+    async fn answer_offer(&self, offer: wire::SnapshotOffer) -> Result<Option<wire::RowPlace>, Status> {
+        let peers = &self.inner.peers;
+        // A deposed leader's offer would delete the rows of its successor's snapshot.
+        if offer.term < self.inner.log.voted_term() {
+            return Err(Status::aborted("the offer is from an earlier term"));
+        }
+        peers.applied.incoming.offered(offer).await.inspect_err(|status| {
+            let own = peers.config.node_id;
+            if status.code() == Code::ResourceExhausted && peers.told_of_refusals.due(own, Instant::now()) {
+                tracing::warn!("this node cannot receive a snapshot: {}", status.message());
+            }
+        })
     }
 }
 
@@ -548,18 +495,24 @@ impl peer_service_server::PeerService for PeerService {
         &self,
         request: Request<wire::SnapshotProgressRequest>,
     ) -> Result<Response<wire::SnapshotProgressReply>, Status> {
-        self.check(request.into_inner().header.take(), "snapshot_progress")?;
+        let wire::SnapshotProgressRequest { header, offer } = request.into_inner();
+        self.check(header, "snapshot_progress")?;
         let applied = &self.inner.peers.applied;
         // `busy` is read first: if it is false, everything received has been applied by the time
         // the index is read.
-        let busy = self.inner.staging.try_lock().is_err();
-        let (steps, received_bytes, installed_bytes) = applied.incoming.read();
+        let busy = applied.incoming.is_busy();
+        let last_row = match offer.filter(|_| !busy) {
+            Some(offer) => self.answer_offer(offer).await?,
+            None => None,
+        };
+        let (steps, received_bytes, installed_bytes) = applied.incoming.progress.read();
         self.answer(wire::SnapshotProgressReply {
             applied_next: applied.next_index(),
             busy,
             steps,
             received_bytes,
             installed_bytes,
+            last_row,
         })
     }
 
@@ -612,7 +565,7 @@ impl peer_service_server::PeerService for PeerService {
                 rehearsal.execute(&entry).map_err(not_rehearsed)?;
             }
             tokio::task::yield_now().await;
-            let message = timeout(SNAPSHOT_SILENCE_MAX, requests.message()).await;
+            let message = timeout(SILENCE_MAX, requests.message()).await;
             next = message.map_err(|_| Status::deadline_exceeded("the sender stopped sending entries"))??;
         }
         reached!("peer.rehearsed");

@@ -21,7 +21,7 @@ use crate::log::writer::LogWriter;
 use crate::network::NetworkFactory;
 use crate::network::peers::Peers;
 use crate::runtime::raising;
-use crate::snapshot;
+use crate::snapshot::{Progress, install};
 
 /// What a node has stored of its group.
 pub(crate) struct Stored {
@@ -44,7 +44,7 @@ impl Stored {
         fatal: &FatalSink,
     ) -> Result<Self, StartError> {
         let directory = identity::check(&**engine, config.cluster_id, config.node_id).await?;
-        let resumed = snapshot::finish_install(&**engine, config.shard, &snapshot::Progress::default())
+        let resumed = install::finish(engine, config.shard, &Progress::default())
             .await
             .map_err(damaged)?;
         if resumed {

@@ -307,6 +307,11 @@ impl Change {
                 if behind <= CAUGHT_UP_ENTRIES {
                     return Ok(());
                 }
+                if let Some(why) = self.peers.deliveries.refusal(id) {
+                    return Err(MembershipError::Refused(format!(
+                        "node {id} cannot catch up: {why}"
+                    )));
+                }
                 self.still_answers(id, began)?;
                 reached!("membership.waited-for-catch-up");
                 tokio::time::sleep(Duration::from_millis(50)).await;

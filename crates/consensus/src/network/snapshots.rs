@@ -1,36 +1,42 @@
 //! Sends a snapshot to a member.
 //!
-//! A snapshot may take any time, as long as the member reports progress when the leader asks.
+//! A snapshot may take any time, as long as the member reports progress when the leader asks. If
+//! the transfer breaks off, the leader keeps the view and the log after it. The next attempt then
+//! continues behind the last row that the member has. These attempts are made here, because
+//! openraft would take a new view for each.
 
 use std::future::Future;
 use std::sync::Arc;
 use std::time::Duration;
 
 use holdfast_markers::{crash_point, reached};
+use holdfast_storage::engine::EngineError;
 use holdfast_types::NodeId;
 use holdfast_wire::internal as wire;
 use holdfast_wire::internal::snapshot_chunk::Part;
 use openraft::errors::{NetworkError, ReplicationClosed, StreamingError};
-use openraft::network::RPCTypes;
 use openraft::raft::SnapshotResponse;
 use openraft::storage::Snapshot;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 use tonic::{Code, Response, Status};
 
-use super::{Network, RpcError};
+use super::Network;
 use crate::apply::suspicion;
 use crate::config::PeerAddresses;
 use crate::disk::codec;
 use crate::network::convert;
 use crate::network::peers::{Peers, Purpose};
 use crate::runtime::timeout;
-use crate::snapshot::stream::{Chunks, bytes_of};
-use crate::snapshot::{SnapshotData, Walk};
+use crate::snapshot::SnapshotData;
+use crate::snapshot::outgoing::{Attempt, Outgoing};
+use crate::snapshot::stream::bytes_of;
 use crate::type_config::{LeaderTerm, SnapshotMeta, TypeConfig, Vote};
 
 /// How often the progress of a snapshot is checked.
 const LOOK: Duration = Duration::from_secs(1);
+/// The pause before the next attempt to send the same snapshot.
+const RETRY_PAUSE: Duration = Duration::from_millis(200);
 
 impl Network {
     /// Sends a snapshot, and waits until the member has installed it or `cancel` is ready.
@@ -43,32 +49,8 @@ impl Network {
         let SnapshotData::Outgoing(view) = snapshot.snapshot else {
             return Err(NetworkError::from_string("an incoming snapshot cannot be forwarded").into());
         };
-        // A member with a copy of a suspect's state would judge in its favour.
-        if self.peers.applied.suspicion.is_raised() {
-            return Err(self.error(&Status::unavailable(suspicion::REFUSAL)).into());
-        }
-        let last = snapshot.meta.last_log_id.map_or(0, |id| id.index);
-        let start = start_chunk(self.header(Duration::ZERO), &vote, &snapshot.meta);
-        let progress = Arc::new(Mutex::new(SnapshotProgress {
-            at: Instant::now(),
-            ended: false,
-            unreadable: None,
-        }));
         let sizes = self.peers.applied.usage().families;
-        let walk = Walk::new(view, self.peers.config.shard).with_sizes(sizes);
-        let sending = SendingSnapshot {
-            chunks: Chunks::new(start, walk),
-            peers: self.peers.clone(),
-            target: self.target,
-            progress: progress.clone(),
-        };
-        let chunks = futures::stream::unfold(sending, SendingSnapshot::next);
-        let mut client = self.client()?;
-        let answer = async {
-            self.check_receiver().await?;
-            self.peers.deliveries.begins(self.target, last);
-            Box::pin(self.while_it_moves(&progress, last, client.install_snapshot(chunks))).await
-        };
+        let outgoing = Outgoing::new(view, self.peers.config.shard, sizes);
         let reply = tokio::select! {
             biased;
             closed = cancel => {
@@ -76,32 +58,121 @@ impl Network {
                 self.peers.deliveries.failed(self.target);
                 return Err(closed.into());
             }
-            reply = answer => reply,
+            reply = Box::pin(self.deliver(&vote, &snapshot.meta, &outgoing)) => reply,
         };
-        match &reply {
-            Ok(_) => {
-                reached!("snapshot.sent");
-                self.peers.deliveries.arrived(self.target);
+        let reply = reply.map_err(|status| {
+            let error = self.error(&status);
+            // The log shows the beginning of each transfer, so it shows each end too.
+            let had_begun = self.peers.deliveries.failed(self.target);
+            if status.code() == Code::ResourceExhausted {
+                reached!("snapshot.no-room");
+                self.peers.deliveries.refused(self.target, status.message());
+            } else if self.peers.told_of_snapshots.due(self.target, Instant::now()) || had_begun {
+                tracing::info!(node = self.target, %error, "sending a snapshot to a member failed");
             }
-            Err(error) => {
-                reached!("snapshot.send-failed");
-                // The log shows the beginning of each transfer, so it shows each end too.
-                let had_begun = self.peers.deliveries.failed(self.target);
-                if self.peers.told_of_snapshots.due(self.target, Instant::now()) || had_begun {
-                    tracing::info!(node = self.target, %error, "sending a snapshot to a member failed");
-                }
-            }
-        }
-        if let Some(why) = progress.lock().unreadable.take() {
-            return Err(NetworkError::from_string(format!("cannot read the snapshot: {why}")).into());
-        }
-        let vote = match reply? {
+            error
+        })?;
+        reached!("snapshot.sent");
+        self.peers.deliveries.arrived(self.target);
+        let vote = match reply {
             Some(reply) => convert::vote_from_wire(reply.vote).map_err(|status| self.error(&status))?,
             // If the member had voted in a later term, it would not have accepted the snapshot from
             // this leader.
             None => vote,
         };
         Ok(SnapshotResponse::new(vote))
+    }
+
+    /// Makes attempts to send a snapshot, until the member has installed it or it is better to
+    /// begin again. `None`: see [`Network::while_it_moves`].
+    async fn deliver(
+        &self,
+        vote: &Vote,
+        meta: &SnapshotMeta,
+        outgoing: &Outgoing,
+    ) -> Result<Option<wire::SnapshotReply>, Status> {
+        let last = meta.last_log_id.map_or(0, |id| id.index);
+        let offer = wire::SnapshotOffer {
+            term: vote.leader_id.term,
+            last_index: last,
+            disk_bytes: outgoing.disk_bytes(),
+        };
+        let mut answer = Ok(self.offer(offer).await?);
+        self.peers.deliveries.begins(self.target, last);
+        let began = Instant::now();
+        let (mut rows_sent, mut advanced_at) = (0, began);
+        loop {
+            let failure = match answer {
+                Ok(answer) if answer.applied_next > last && rows_sent > 0 => return Ok(None),
+                Ok(answer) => {
+                    let start = start_chunk(self.header(Duration::ZERO), vote, meta, answer.last_row);
+                    let failure = match Box::pin(self.attempt(outgoing.attempt(start), last)).await {
+                        Ok(reply) => return Ok(reply),
+                        Err(failure) => failure,
+                    };
+                    reached!("snapshot.send-failed");
+                    tracing::info!(node = self.target, %failure, "the transfer of a snapshot broke off");
+                    failure
+                }
+                Err(failure) => failure,
+            };
+            if outgoing.rows_sent() > rows_sent {
+                (rows_sent, advanced_at) = (outgoing.rows_sent(), Instant::now());
+            }
+            // Waiting is worth as much time as it would take to send the same rows again.
+            let patience = Duration::from_millis(self.peers.config.snapshot_install_ms_max);
+            let is_overdue = advanced_at.elapsed() >= patience.max(advanced_at - began);
+            if is_overdue || !self.may_resume(&failure, last) {
+                return Err(failure);
+            }
+            tokio::time::sleep(RETRY_PAUSE).await;
+            answer = self.offer(offer).await;
+        }
+    }
+
+    /// Whether another attempt with the same snapshot can succeed after this failure.
+    fn may_resume(&self, failure: &Status, last: u64) -> bool {
+        let is_final = matches!(
+            failure.code(),
+            Code::FailedPrecondition | Code::DataLoss | Code::ResourceExhausted
+        );
+        // The log after the snapshot is purged if the disk runs full.
+        let has_log = self.log.purged().is_none_or(|purged| purged.index <= last);
+        has_log && !is_final && !self.peers.fatal.has_failed() && !self.peers.applied.suspicion.is_raised()
+    }
+
+    /// Offers a snapshot. Fails unless the member can receive it now: openraft keeps trying to send
+    /// a snapshot even to a member that is down.
+    async fn offer(&self, offer: wire::SnapshotOffer) -> Result<wire::SnapshotProgressReply, Status> {
+        // A member with a copy of a suspect's state would judge in its favour.
+        if self.peers.applied.suspicion.is_raised() {
+            return Err(Status::unavailable(suspicion::REFUSAL));
+        }
+        match self.ask_for_progress(Some(offer)).await {
+            Ok(reply) if reply.busy => Err(Status::unavailable(
+                "the node is still busy with an earlier snapshot",
+            )),
+            Err(status) if status.code() == Code::Unimplemented => Ok(Default::default()),
+            answer => answer,
+        }
+    }
+
+    /// Sends the messages of one attempt, and waits for the answer.
+    async fn attempt(&self, messages: Attempt, last: u64) -> Result<Option<wire::SnapshotReply>, Status> {
+        let progress = Arc::new(Mutex::new(SnapshotProgress {
+            at: Instant::now(),
+            ended: false,
+        }));
+        let sending = SendingSnapshot {
+            messages,
+            peers: self.peers.clone(),
+            target: self.target,
+            progress: progress.clone(),
+        };
+        let chunks = futures::stream::unfold(sending, SendingSnapshot::next);
+        let mut client = self.peers.client(&self.address(), self.purpose)?;
+        self.while_it_moves(&progress, last, client.install_snapshot(chunks))
+            .await
     }
 
     /// Waits for the member's answer to a snapshot whose last log index is `last`. Gives up if the
@@ -112,7 +183,7 @@ impl Network {
         progress: &Mutex<SnapshotProgress>,
         last: u64,
         answer: impl Future<Output = Result<Response<T>, Status>>,
-    ) -> Result<Option<T>, RpcError> {
+    ) -> Result<Option<T>, Status> {
         let config = &self.peers.config;
         let mut answer = std::pin::pin!(answer);
         let mut broken = None;
@@ -124,7 +195,7 @@ impl Network {
             } else {
                 match timeout(LOOK, &mut answer).await {
                     Ok(Ok(response)) => return Ok(Some(response.into_inner())),
-                    Ok(Err(status)) => broken = Some(self.error(&status)),
+                    Ok(Err(status)) => broken = Some(status),
                     Err(_) => {}
                 }
             }
@@ -139,7 +210,7 @@ impl Network {
                 self.check_pause(at, &mut storing_at).await?;
                 continue;
             }
-            match self.ask_for_progress().await {
+            match self.ask_for_progress(None).await {
                 Ok(reply) if reply.applied_next > last => {
                     reached!("snapshot.installed-without-a-word");
                     return Ok(None);
@@ -155,7 +226,7 @@ impl Network {
                         self.peers.deliveries.installs(self.target, share);
                     }
                 }
-                Err(status) if status.code() == Code::FailedPrecondition => return Err(self.error(&status)),
+                Err(status) if status.code() == Code::FailedPrecondition => return Err(status),
                 // The member may be restarting. It completes the installation when it starts, so
                 // this keeps asking.
                 Err(status) => {
@@ -173,7 +244,7 @@ impl Network {
                     node = self.target,
                     "a member has made no progress installing the snapshot for {limit:?}; sending it again"
                 );
-                return Err(self.timed_out(RPCTypes::InstallSnapshot, limit));
+                return Err(no_progress(limit));
             }
         }
     }
@@ -181,13 +252,13 @@ impl Network {
     /// Fails if the member has accepted no chunk for too long. It accepted the last one at
     /// `sent_at`. A member may take longer if it says that it is still storing the snapshot,
     /// because its engine may have stopped writes. `storing_at`: when it last said so.
-    async fn check_pause(&self, sent_at: Instant, storing_at: &mut Option<Instant>) -> Result<(), RpcError> {
+    async fn check_pause(&self, sent_at: Instant, storing_at: &mut Option<Instant>) -> Result<(), Status> {
         let config = &self.peers.config;
         let silence = Duration::from_millis(config.snapshot_silence_ms_max);
         if sent_at.elapsed() < silence / 2 {
             return Ok(());
         }
-        if let Ok(reply) = self.ask_for_progress().await {
+        if let Ok(reply) = self.ask_for_progress(None).await {
             *storing_at = reply.busy.then(Instant::now);
         }
         let limit = if storing_at.is_some_and(|at| at.elapsed() < silence) {
@@ -196,16 +267,20 @@ impl Network {
             silence
         };
         if sent_at.elapsed() >= limit {
-            return Err(self.timed_out(RPCTypes::InstallSnapshot, limit));
+            return Err(no_progress(limit));
         }
         Ok(())
     }
 
     /// Asks the member for its progress with a snapshot.
-    async fn ask_for_progress(&self) -> Result<wire::SnapshotProgressReply, Status> {
+    async fn ask_for_progress(
+        &self,
+        offer: Option<wire::SnapshotOffer>,
+    ) -> Result<wire::SnapshotProgressReply, Status> {
         let ttl = self.call_ttl();
         let request = wire::SnapshotProgressRequest {
             header: Some(self.header(ttl)),
+            offer,
         };
         // This uses another connection, because the snapshot's own is busy or broken.
         let mut client = self.peers.client(&self.address(), Purpose::Common)?;
@@ -223,18 +298,10 @@ impl Network {
         }
         reply
     }
+}
 
-    /// Checks that the member can receive a snapshot now. openraft keeps trying to send a snapshot
-    /// even to a member that is down.
-    async fn check_receiver(&self) -> Result<(), RpcError> {
-        match self.ask_for_progress().await {
-            Ok(reply) if reply.busy => Err(self.error(&Status::unavailable(
-                "the node is still installing an earlier snapshot",
-            ))),
-            Err(status) if status.code() != Code::Unimplemented => Err(self.error(&status)),
-            _ => Ok(()),
-        }
-    }
+fn no_progress(limit: Duration) -> Status {
+    Status::deadline_exceeded(format!("the member has made no progress for {limit:?}"))
 }
 
 /// The progress of sending a snapshot.
@@ -243,13 +310,11 @@ struct SnapshotProgress {
     at: Instant,
     /// Whether the last chunk of the snapshot has been sent.
     ended: bool,
-    /// Why the rows could not be read, if that failed.
-    unreadable: Option<String>,
 }
 
 /// A snapshot on its way to a member.
 struct SendingSnapshot {
-    chunks: Chunks,
+    messages: Attempt,
     peers: Arc<Peers>,
     target: NodeId,
     progress: Arc<Mutex<SnapshotProgress>>,
@@ -262,10 +327,10 @@ impl SendingSnapshot {
         if self.peers.applied.suspicion.is_raised() {
             return None;
         }
-        let part = match self.chunks.next_chunk() {
+        let part = match self.messages.next().await {
             Ok(part) => part?,
             Err(error) => {
-                self.stop_node(error.to_string());
+                self.stop_node(&error);
                 return None;
             }
         };
@@ -276,13 +341,14 @@ impl SendingSnapshot {
             Part::Rows(rows) => bytes_of(rows),
             Part::Start(_) | Part::End(_) => 0,
         };
-        let share = self.chunks.share();
         {
             let mut progress = self.progress.lock();
             progress.at = Instant::now();
             progress.ended = matches!(part, Part::End(_));
         }
-        self.peers.deliveries.sent(self.target, bytes, share);
+        if let Some(share) = self.messages.share() {
+            self.peers.deliveries.sent(self.target, bytes, share);
+        }
         Some((wire::SnapshotChunk { part: Some(part) }, self))
     }
 
@@ -291,13 +357,12 @@ impl SendingSnapshot {
     ///
     /// This is reported at once, because the peer's answer may take long, or the caller may no
     /// longer wait for it.
-    fn stop_node(&self, why: String) {
+    fn stop_node(&self, why: &EngineError) {
         reached!("snapshot.not-readable");
         self.peers.fatal.report(format!(
             "the state cannot be read to send it to node {}: {why}",
             self.target
         ));
-        self.progress.lock().unreadable = Some(why);
     }
 }
 
@@ -328,11 +393,17 @@ impl Install {
     }
 }
 
-fn start_chunk(header: wire::PeerHeader, vote: &Vote, meta: &SnapshotMeta) -> wire::SnapshotStart {
+fn start_chunk(
+    header: wire::PeerHeader,
+    vote: &Vote,
+    meta: &SnapshotMeta,
+    after: Option<wire::RowPlace>,
+) -> wire::SnapshotStart {
     wire::SnapshotStart {
         header: Some(header),
         vote: Some(convert::vote_to_wire(vote)),
         last_log_id: meta.last_log_id.as_ref().map(convert::log_id_to_wire),
         membership: codec::encode(&meta.last_membership),
+        after,
     }
 }

@@ -17,7 +17,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use holdfast_machine::{FEATURE_LEVEL, State};
-use holdfast_storage::engine::{Batch, Engine, EngineError, Row};
+use holdfast_storage::engine::{Batch, Engine, EngineError};
 use holdfast_storage::schema::{backup, member};
 use holdfast_types::{ClusterId, Family, NodeId, ShardId};
 use uuid::Uuid;
@@ -28,12 +28,10 @@ use crate::disk::identity::UNFINISHED;
 use crate::disk::keys;
 use crate::restore::new_cluster::NewCluster;
 use crate::restore::state_export::{DamagedChunk, RowsDigest, RowsSummary, StateChecks};
-use crate::snapshot::Walk;
+use crate::snapshot::staging::{Stager, replace_state};
+use crate::snapshot::{Progress, Walk};
 use crate::status::LogPosition;
 use crate::type_config::{StoredMembership, log_id};
-
-/// Number of bytes that are loaded at a time.
-const LOAD_BYTES: usize = 32 << 20;
 
 /// Why a state was not restored. The directory can be used for another attempt, except if it
 /// belongs to a node.
@@ -81,8 +79,7 @@ pub struct Restoration {
     engine: Arc<dyn Engine>,
     shard: ShardId,
     checks: StateChecks,
-    waiting: Vec<(Family, Vec<Row>)>,
-    waiting_bytes: usize,
+    stager: Stager,
 }
 
 impl Restoration {
@@ -93,7 +90,8 @@ impl Restoration {
     pub async fn begin(engine: Arc<dyn Engine>, shard: ShardId) -> Result<Self, RestoreError> {
         let mut batch = Batch::default();
         if has_leftovers(&*engine)? {
-            for family in Family::ALL {
+            engine.staging().discard(0).await?;
+            for family in [Family::RaftLog, Family::RaftMeta] {
                 batch.delete_range(family, Bytes::new(), keys::above_all());
             }
         }
@@ -107,11 +105,10 @@ impl Restoration {
         engine.write(batch)?;
         engine.sync().await?;
         Ok(Restoration {
+            stager: Stager::resume(engine.clone(), "a backup").await?,
             engine,
             shard,
             checks: StateChecks::default(),
-            waiting: Vec::new(),
-            waiting_bytes: 0,
         })
     }
 
@@ -120,27 +117,15 @@ impl Restoration {
         let Some((family, rows)) = self.checks.add(chunk)? else {
             return Ok(());
         };
-        let bytes = rows.iter().map(|(key, value)| key.len() + value.len());
-        self.waiting_bytes += bytes.sum::<usize>();
-        match self.waiting.last_mut() {
-            Some((last, waiting)) if *last == family => waiting.extend(rows),
-            _ => self.waiting.push((family, rows)),
-        }
-        if self.waiting_bytes >= LOAD_BYTES {
-            self.load().await?;
-        }
-        Ok(())
-    }
-
-    async fn load(&mut self) -> Result<(), EngineError> {
-        self.waiting_bytes = 0;
-        self.engine.ingest(std::mem::take(&mut self.waiting)).await
+        Ok(self.stager.add(family, rows).await?)
     }
 
     /// Loads the last rows, reads everything back and compares it with what the backup should
     /// contain.
     pub async fn finish(mut self, expected: &RowsSummary) -> Result<Restored, RestoreError> {
-        self.load().await?;
+        let tables = self.stager.finish().await?;
+        replace_state(&*self.engine, tables, &Progress::default()).await?;
+        self.engine.staging().discard(0).await?;
         let received = self.checks.finish()?;
         let found = read_back(&*self.engine, self.shard).await?;
         if found != received || found != *expected {

@@ -32,7 +32,7 @@ use crate::disk::identity::FORMAT;
 use crate::disk::rollback_guard::RollbackGuard;
 use crate::disk::{entry, keys};
 use crate::restore::new_cluster::NewCluster;
-use crate::snapshot::{self, Progress};
+use crate::snapshot::{Progress, install};
 use crate::status::LogPosition;
 use crate::type_config::{EncodedCommand, LogEntry, LogId, Membership, Payload, Vote, log_id};
 
@@ -68,7 +68,7 @@ impl Survivor {
     /// # Errors
     /// If the directory is damaged, or has never belonged to a working cluster.
     pub async fn read(engine: &Arc<dyn Engine>, shard: ShardId) -> io::Result<Self> {
-        snapshot::finish_install(&**engine, shard, &Progress::default()).await?;
+        install::finish(engine, shard, &Progress::default()).await?;
         let view = engine.view();
         let identity = view
             .get(Family::RaftMeta, &keys::identity())

@@ -1,9 +1,10 @@
 //! The progress of snapshots that are sent to members.
 //!
-//! First the leader *sends* the rows. Then the member *installs* them, which may take as long
-//! again, and continues from the log. The whole has no time limit; only the time without progress
-//! is limited ([`network`](crate::network)). The log after the snapshot is kept until the member
-//! has continued from it ([`maintenance`](crate::group::maintenance)).
+//! First the leader *sends* the rows. Then the member *installs* them, and continues from the log.
+//! The whole has no time limit; only the time without progress is limited
+//! ([`network`](crate::network)). The log after the snapshot is kept until the member has caught up
+//! with it ([`maintenance`](crate::group::maintenance)). That includes the time after the install,
+//! in which the member is far behind and may be too busy to answer heartbeats.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -21,15 +22,21 @@ const ESTIMATE_AFTER: Duration = Duration::from_secs(2);
 /// If a member has been silent for this long, its status shows no snapshot. The transfer may still
 /// succeed, because the member may be restarting.
 const SILENCE_MAX: Duration = Duration::from_secs(20);
+/// A refusal is forgotten after this time. The leader repeats its offer every second.
+const REFUSAL_AGE_MAX: Duration = Duration::from_secs(5);
 
 /// The snapshots that this node sends as a leader.
 #[derive(Default)]
-pub(crate) struct Deliveries(Mutex<BTreeMap<NodeId, Delivery>>);
+pub(crate) struct Deliveries {
+    running: Mutex<BTreeMap<NodeId, Delivery>>,
+    /// Why members have no room for a snapshot, and when they last said so.
+    refusals: Mutex<BTreeMap<NodeId, (String, Instant)>>,
+}
 
 struct Delivery {
-    /// The snapshot's last log index.
+    /// The index after which the member needs the log. At first it is the snapshot's last.
     last: u64,
-    /// The member has installed the snapshot but has not yet been seen to continue from the log.
+    /// The member has installed the snapshot but has not caught up with the log yet.
     installed: bool,
     step: SnapshotStep,
     since: Instant,
@@ -53,6 +60,7 @@ impl Deliveries {
             sent_bytes: 0,
             share: 0.0,
         };
+        self.refusals.lock().remove(&node);
         self.lock().insert(node, delivery);
         tracing::info!(node, last, "sending a snapshot to a member");
     }
@@ -62,6 +70,7 @@ impl Deliveries {
     pub(crate) fn sent(&self, node: NodeId, bytes: u64, share: f64) {
         if let Some(delivery) = self.lock().get_mut(&node) {
             delivery.heard_at = Instant::now();
+            delivery.step = SnapshotStep::Sending;
             delivery.sent_bytes += bytes;
             delivery.share = share;
             tell(node, delivery);
@@ -92,6 +101,7 @@ impl Deliveries {
         if let Some(delivery) = self.lock().get_mut(&node) {
             reached!("snapshot.arrived");
             delivery.installed = true;
+            delivery.heard_at = Instant::now();
             delivery.share = 1.0;
             tell(node, delivery);
             metrics::counter!(RAFT_SNAPSHOTS_SENT_TOTAL).increment(1);
@@ -108,12 +118,41 @@ impl Deliveries {
         self.lock().remove(&node).is_some()
     }
 
-    /// The last log index of each member's snapshot, after which the member needs the log.
-    /// `matched` returns the index up to which a member is known to have the log. Once that index
-    /// includes the snapshot, the delivery is removed.
-    pub(crate) fn needed(&self, matched: impl Fn(NodeId) -> Option<u64>) -> BTreeMap<NodeId, u64> {
+    /// Notes that the member's disk is too small for the snapshot.
+    pub(crate) fn refused(&self, node: NodeId, why: &str) {
+        if self.refusal(node).is_none() {
+            tracing::warn!(node, "a member cannot receive a snapshot: {why}");
+        }
+        self.refusals
+            .lock()
+            .insert(node, (why.to_owned(), Instant::now()));
+    }
+
+    /// Why the member's disk is too small for a snapshot, if it has just said so.
+    pub(crate) fn refusal(&self, node: NodeId) -> Option<String> {
+        let (why, at) = self.refusals.lock().get(&node).cloned()?;
+        (at.elapsed() < REFUSAL_AGE_MAX).then_some(why)
+    }
+
+    /// The index after which each member needs the log. `matched` returns the index up to which a
+    /// member is known to have the log, or `None` if this node does not replicate to it. After the
+    /// install, a delivery ends once that index is `recent`, or has not risen for `patience`.
+    pub(crate) fn needed(
+        &self,
+        matched: impl Fn(NodeId) -> Option<u64>,
+        recent: u64,
+        patience: Duration,
+    ) -> BTreeMap<NodeId, u64> {
         let mut deliveries = self.lock();
-        deliveries.retain(|node, delivery| !delivery.installed || matched(*node) < Some(delivery.last));
+        deliveries.retain(|node, delivery| {
+            let Some(matched) = matched(*node).filter(|_| delivery.installed) else {
+                return !delivery.installed;
+            };
+            if matched > delivery.last {
+                (delivery.last, delivery.heard_at) = (matched, Instant::now());
+            }
+            matched < recent.max(delivery.last) && delivery.heard_at.elapsed() < patience
+        });
         deliveries
             .iter()
             .map(|(node, delivery)| (*node, delivery.last))
@@ -140,7 +179,7 @@ impl Deliveries {
     }
 
     fn lock(&self) -> MutexGuard<'_, BTreeMap<NodeId, Delivery>> {
-        self.0.lock()
+        self.running.lock()
     }
 }
 
@@ -167,19 +206,30 @@ fn left(took: Duration, share: f64) -> Option<Duration> {
 mod tests {
     use super::*;
 
+    const PATIENCE: Duration = Duration::from_secs(600);
+
     #[test]
-    fn the_log_behind_a_snapshot_is_needed_until_the_member_takes_it() {
+    fn the_log_behind_a_snapshot_is_needed_until_the_member_has_caught_up() {
         let deliveries = Deliveries::default();
         deliveries.begins(4, 700);
-        let needed = |matched| deliveries.needed(|_| matched);
+        let needed = |matched| deliveries.needed(|_| matched, 5_000, PATIENCE);
         assert_eq!(needed(None), BTreeMap::from([(4, 700)]));
         deliveries.arrived(4);
         assert_eq!(
-            needed(None),
+            needed(Some(0)),
             BTreeMap::from([(4, 700)]),
             "Raft has not heard of it yet"
         );
-        assert_eq!(needed(Some(700)), BTreeMap::new());
+        assert_eq!(needed(Some(700)), BTreeMap::from([(4, 700)]));
+        assert_eq!(needed(Some(4_000)), BTreeMap::from([(4, 4_000)]));
+        assert_eq!(needed(Some(5_000)), BTreeMap::new());
+
+        for (matched, patience) in [(None, PATIENCE), (Some(800), Duration::ZERO)] {
+            deliveries.begins(4, 700);
+            deliveries.arrived(4);
+            let needed = deliveries.needed(|_| matched, 5_000, patience);
+            assert_eq!(needed, BTreeMap::new(), "it was removed, or is stuck");
+        }
 
         deliveries.begins(4, 900);
         assert!(deliveries.failed(4));
@@ -226,7 +276,7 @@ mod tests {
         let later = Instant::now() + SILENCE_MAX;
         assert_eq!(deliveries.status_at(4, later), None);
         assert_eq!(
-            deliveries.needed(|_| None),
+            deliveries.needed(|_| None, 0, PATIENCE),
             BTreeMap::from([(4, 700)]),
             "it may complete the installation after a restart"
         );

@@ -1,20 +1,23 @@
-//! Snapshots of the state. They are never files.
+//! Snapshots of the state.
 //!
-//! *Taking* a snapshot records the applied log id. After that, the log up to this id may be purged,
-//! and a flush follows ([`crate::group::flushes`]). *Sending* a snapshot streams the rows of a view
-//! in bounded chunks. *Installing* one takes these steps:
+//! *Taking* a snapshot records the applied log id, and writes no file. After that, the log up to
+//! this id may be purged, and a flush follows ([`crate::group::flushes`]). *Sending* a snapshot
+//! streams the rows of a view in bounded chunks. The rows with the applied log id and the
+//! membership are not sent, because the first message of a snapshot contains both.
 //!
-//! 1. Rows arrive and are *staged*: stored beside the live rows. Then they are synced.
-//! 2. A synced `installing` mark says that the staged rows are complete.
-//! 3. The live rows are deleted and the staged ones are ingested. This is not atomic.
-//! 4. One synced batch sets the applied log id and the membership, and removes the mark and the
-//!    staged rows.
-//!
-//! A node that finds the mark at the start repeats steps 3 and 4 before anything else runs. Staged
-//! rows without the mark are deleted. The sender's rows with the applied log id and the membership
-//! are not sent, because the first message of a snapshot contains both.
+//! | module | what it does |
+//! |---|---|
+//! | `turns` | decides when a snapshot is taken |
+//! | `stream` | the chunks and their checks |
+//! | `outgoing`, `deliveries` | read the chunks for a member, and track its progress |
+//! | `incoming`, `staging` | write the chunks to tables beside the store, and resume after a crash |
+//! | `install` | replaces the state with those tables |
 
 pub(crate) mod deliveries;
+pub(crate) mod incoming;
+pub(crate) mod install;
+pub(crate) mod outgoing;
+pub(crate) mod staging;
 pub(crate) mod stream;
 pub(crate) mod turns;
 
@@ -24,28 +27,23 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use bytes::Bytes;
-use holdfast_markers::{crash_point, planted, reached};
-use holdfast_storage::engine::{Batch, Direction, Engine, EngineError, Row, View};
+use holdfast_storage::engine::{Direction, Engine, EngineError, Row, View};
 use holdfast_types::{Family, ShardId};
 use openraft::storage::{RaftSnapshotBuilder, Snapshot};
-use tokio::sync::OwnedMutexGuard;
 
-use crate::disk::codec::{self, Installing};
 use crate::disk::keys;
-use crate::log::writer::writes_flow;
 use crate::type_config::{LeaderTerm, SnapshotMeta, TypeConfig};
 
-/// Number of bytes read, sent and staged at a time. Ingests are larger.
+/// Number of bytes in a chunk.
 pub(crate) const CHUNK_BYTES: usize = 512 << 10;
-const INGEST_BYTES: usize = 8 << 20;
 
 /// A snapshot's rows, on either side of the network.
 pub(crate) enum SnapshotData {
     /// Rows to send.
     Outgoing(Box<dyn View>),
-    /// Rows that are completely staged in the engine. No other snapshot can be staged while this is
+    /// Rows that are all in this many staged tables. No other snapshot can be staged while this is
     /// held.
-    Incoming(OwnedMutexGuard<()>),
+    Incoming { turn: incoming::Turn, tables: u64 },
 }
 
 /// Progress of the snapshot that this node is receiving or installing. The leader asks for it.
@@ -69,8 +67,10 @@ impl Progress {
         self.step();
     }
 
-    fn installed(&self, bytes: u64) {
-        self.installed_bytes.fetch_add(bytes, Ordering::Relaxed);
+    /// Notes that this share of the snapshot is installed, from 0 to 1.
+    fn installed(&self, share: f64) {
+        let bytes = self.received_bytes.load(Ordering::Relaxed) as f64 * share;
+        self.installed_bytes.store(bytes as u64, Ordering::Relaxed);
         self.step();
     }
 
@@ -141,6 +141,17 @@ impl Walk {
         }
     }
 
+    /// A walk that begins behind this row. If the row ended a chunk, the next chunks are the same
+    /// as in the first walk.
+    pub(crate) fn after(view: impl Into<Arc<dyn View>>, shard: ShardId, family: Family, key: Bytes) -> Self {
+        let later = Family::STATE.into_iter().filter(|other| *other > family);
+        Walk {
+            families: later.collect::<Vec<_>>().into_iter(),
+            current: Some((family, Bound::Excluded(key))),
+            ..Walk::new(view, shard)
+        }
+    }
+
     /// Sets the sizes of the families, for [`Walk::share`].
     pub(crate) fn with_sizes(mut self, families: Vec<(Family, u64)>) -> Self {
         self.sizes.families = families;
@@ -184,38 +195,36 @@ impl Walk {
 
     /// The next rows, at least one and all of one family. `None` at the end.
     pub(crate) fn next_chunk(&mut self) -> Result<Option<(Family, Vec<Row>)>, EngineError> {
+        Ok(self.next_chunks(1)?.pop())
+    }
+
+    /// Up to `count` chunks from one scan. None at the end.
+    pub(crate) fn next_chunks(&mut self, count: usize) -> Result<Vec<(Family, Vec<Row>)>, EngineError> {
         let own = [keys::applied(self.shard), keys::membership(self.shard)];
-        while let Some((family, from)) = self.current.clone() {
-            let mut rows = Vec::new();
-            let mut bytes = 0;
-            let start = match &from {
-                Bound::Included(key) => Bound::Included(&key[..]),
-                Bound::Excluded(key) => Bound::Excluded(&key[..]),
-                Bound::Unbounded => Bound::Unbounded,
-            };
-            for row in self
-                .view
-                .scan(family, start, Bound::Unbounded, Direction::Forward)
-            {
-                let (key, value) = row?;
+        let mut chunks = Vec::new();
+        while let Some((family, from)) = self.current.clone().filter(|_| chunks.is_empty()) {
+            let mut scan = self.view.scan_once(family, from.as_ref().map(|key| &key[..]));
+            let (mut rows, mut bytes) = (Vec::new(), 0);
+            while chunks.len() < count {
+                let Some((key, value)) = scan.next().transpose()? else {
+                    chunks.extend((!rows.is_empty()).then_some((family, rows)));
+                    self.current = self.families.next().map(|family| (family, Bound::Unbounded));
+                    break;
+                };
                 if family == Family::Meta && own.contains(&key) {
                     continue;
                 }
                 bytes += key.len() + value.len();
+                let last = (bytes >= CHUNK_BYTES).then(|| key.clone());
                 rows.push((key, value));
-                if bytes >= CHUNK_BYTES {
-                    break;
+                if let Some(last) = last {
+                    self.current = Some((family, Bound::Excluded(last)));
+                    chunks.push((family, std::mem::take(&mut rows)));
+                    bytes = 0;
                 }
-            }
-            match rows.last() {
-                Some((last, _)) => {
-                    self.current = Some((family, Bound::Excluded(last.clone())));
-                    return Ok(Some((family, rows)));
-                }
-                None => self.current = self.families.next().map(|family| (family, Bound::Unbounded)),
             }
         }
-        Ok(None)
+        Ok(chunks)
     }
 }
 
@@ -234,257 +243,14 @@ fn place_between(first: &[u8], last: &[u8], key: &[u8]) -> f64 {
     ((number(key) - number(first)) / width).clamp(0.0, 1.0)
 }
 
-/// Deletes rows that were staged earlier.
-pub(crate) fn clear_staged(engine: &dyn Engine, shard: ShardId) -> Result<(), EngineError> {
-    let (from, to) = keys::staged_range(shard);
-    let mut batch = Batch::default();
-    batch.delete_range(Family::RaftMeta, from, to);
-    engine.write(batch).map(drop)
-}
-
-/// Stages a chunk: stores its rows beside the live ones.
-pub(crate) fn stage(
-    engine: &dyn Engine,
-    shard: ShardId,
-    family: Family,
-    rows: impl IntoIterator<Item = Row>,
-) -> Result<(), EngineError> {
-    let mut batch = Batch::default();
-    for (key, value) in rows {
-        batch.put(Family::RaftMeta, keys::staged(shard, family, &key), value);
-    }
-    engine.write(batch).map(drop)
-}
-
-/// Records durably that the staged rows are a complete snapshot.
-pub(crate) async fn mark_installing(
-    engine: &dyn Engine,
-    shard: ShardId,
-    mark: &Installing,
-    progress: &Progress,
-) -> Result<(), EngineError> {
-    engine.sync().await?;
-    progress.step();
-    crash_point!("install.staged").await;
-    let mut batch = Batch::default();
-    batch.put(Family::RaftMeta, keys::installing(shard), codec::encode(mark));
-    writes_flow(engine).await;
-    engine.write(batch)?;
-    crash_point!("install.mark-not-synced").await;
-    engine.sync().await?;
-    progress.step();
-    crash_point!("install.marked").await;
-    Ok(())
-}
-
-/// Completes an install if there is an `installing` mark, and otherwise deletes staged rows.
-/// Returns whether there was a mark. When a node starts, this must run before Raft, which would
-/// otherwise find half a state.
-pub(crate) async fn finish_install(
-    engine: &dyn Engine,
-    shard: ShardId,
-    progress: &Progress,
-) -> io::Result<bool> {
-    let view = engine.view();
-    let mark = view
-        .get(Family::RaftMeta, &keys::installing(shard))
-        .map_err(io::Error::other)?;
-    let Some(mark) = mark else {
-        let (from, to) = keys::staged_range(shard);
-        let leftover = view
-            .scan(
-                Family::RaftMeta,
-                Bound::Included(&from[..]),
-                Bound::Excluded(&to[..]),
-                Direction::Forward,
-            )
-            .next();
-        return match leftover {
-            Some(_) => {
-                reached!("snapshot.staged-thrown-away");
-                clear_staged(engine, shard)
-                    .map(|()| false)
-                    .map_err(io::Error::other)
-            }
-            None => Ok(false),
-        };
-    };
-    let mark: Installing = codec::decode(&mark).map_err(io::Error::other)?;
-
-    let mut done = Batch::default();
-    if let Some(last) = &mark.last_log_id {
-        done.put(Family::Meta, keys::applied(shard), codec::encode(last));
-    }
-    if !planted!("membership-lost-on-snapshot-install") {
-        done.put(
-            Family::Meta,
-            keys::membership(shard),
-            codec::encode(&mark.membership),
-        );
-    }
-    done.delete(Family::RaftMeta, keys::installing(shard));
-    let (from, to) = keys::staged_range(shard);
-    done.delete_range(Family::RaftMeta, from, to);
-
-    let mut clear = Batch::default();
-    for family in Family::STATE {
-        clear.delete_range(family, Bytes::new(), keys::above_all());
-    }
-    if planted!("half-an-install-accepted") {
-        clear.ops.extend(done.ops.iter().cloned());
-    }
-    writes_flow(engine).await;
-    engine.write(clear).map_err(io::Error::other)?;
-    progress.step();
-    crash_point!("install.cleared").await;
-    ingest_staged(engine, &*view, shard, progress).await?;
-    crash_point!("install.ingested").await;
-
-    writes_flow(engine).await;
-    engine.write(done).map_err(io::Error::other)?;
-    crash_point!("install.done-not-synced").await;
-    engine.sync().await.map_err(io::Error::other)?;
-    progress.step();
-    tracing::info!(last_log_id = ?mark.last_log_id, "installed a snapshot");
-    Ok(true)
-}
-
-/// Copies staged rows to their families, a bounded amount at a time.
-async fn ingest_staged(
-    engine: &dyn Engine,
-    view: &dyn View,
-    shard: ShardId,
-    progress: &Progress,
-) -> io::Result<()> {
-    let (mut from, to) = keys::staged_range(shard);
-    loop {
-        let mut families: Vec<(Family, Vec<Row>)> = Vec::new();
-        let mut bytes = 0;
-        let mut last = None;
-        let rows = view.scan(
-            Family::RaftMeta,
-            Bound::Excluded(&from[..]),
-            Bound::Excluded(&to[..]),
-            Direction::Forward,
-        );
-        for row in rows {
-            let (staged, value) = row.map_err(io::Error::other)?;
-            let (family, key) = keys::unstage(&staged)
-                .ok_or_else(|| io::Error::other("a staged snapshot row has an invalid key"))?;
-            bytes += key.len() + value.len();
-            match families.last_mut() {
-                Some((current, rows)) if *current == family => rows.push((key, value)),
-                _ => families.push((family, vec![(key, value)])),
-            }
-            last = Some(staged);
-            if bytes >= INGEST_BYTES {
-                break;
-            }
-        }
-        let Some(last) = last else { return Ok(()) };
-        engine.ingest(families).await.map_err(io::Error::other)?;
-        progress.installed(bytes as u64);
-        crash_point!("install.partly-ingested").await;
-        from = last;
-    }
-}
-
 #[cfg(test)]
 mod tests {
-    use std::time::Duration;
-
+    use holdfast_storage::engine::Batch;
     use holdfast_storage::faulty::FaultyDisk;
 
     use super::*;
-    use crate::type_config::{StoredMembership, log_id};
 
     const SHARD: ShardId = ShardId(0);
-
-    fn rows(engine: &dyn Engine) -> Vec<(Family, Row)> {
-        let view = engine.view();
-        let mut all = Vec::new();
-        for family in Family::STATE.into_iter().chain([Family::RaftMeta]) {
-            for row in view.scan(family, Bound::Unbounded, Bound::Unbounded, Direction::Forward) {
-                all.push((family, row.unwrap()));
-            }
-        }
-        all
-    }
-
-    /// Stages a snapshot of 3 families over a state that has other rows, and marks it.
-    async fn staged(engine: &dyn Engine) {
-        let mut old = Batch::default();
-        for n in 0..20_u8 {
-            old.put(Family::Account, vec![n], vec![0]);
-            old.put(Family::Due, vec![n], vec![0]);
-        }
-        engine.write(old).unwrap();
-        for family in [Family::Account, Family::Claim, Family::Meta] {
-            let rows = (10..30_u8).map(|n| (Bytes::from(vec![n]), Bytes::from(vec![1])));
-            stage(engine, SHARD, family, rows).unwrap();
-        }
-        let mark = Installing {
-            last_log_id: Some(log_id(2, 7)),
-            membership: StoredMembership::default(),
-        };
-        mark_installing(engine, SHARD, &mark, &Progress::default())
-            .await
-            .unwrap();
-    }
-
-    async fn finish(engine: &dyn Engine) -> io::Result<bool> {
-        finish_install(engine, SHARD, &Progress::default()).await
-    }
-
-    #[tokio::test]
-    async fn an_install_interrupted_anywhere_is_finished_at_the_next_start() {
-        let expected = {
-            let disk = FaultyDisk::new(0);
-            let engine = disk.open().unwrap();
-            staged(&engine).await;
-            finish(&engine).await.unwrap();
-            rows(&engine)
-        };
-        assert_eq!(
-            expected.len(),
-            3 * 20 + 2,
-            "the snapshot, the applied id and the membership, nothing else"
-        );
-
-        for seed in 0..60 {
-            let disk = FaultyDisk::new(seed);
-            let engine = Arc::new(disk.open().unwrap());
-            staged(&*engine).await;
-            disk.configure(|faults| faults.sync_delay = Duration::from_micros(500));
-            let running = tokio::spawn({
-                let engine = engine.clone();
-                async move { finish(&*engine).await }
-            });
-            tokio::time::sleep(Duration::from_micros(60 * seed)).await;
-            disk.crash();
-            // The install may have ended before the crash, so it may have succeeded or failed.
-            drop(running.await.unwrap());
-            disk.configure(|faults| faults.sync_delay = Duration::ZERO);
-            let engine = disk.open().unwrap();
-            finish(&engine).await.unwrap();
-            assert_eq!(rows(&engine), expected, "seed {seed}");
-        }
-    }
-
-    #[tokio::test]
-    async fn staged_rows_without_a_mark_are_thrown_away() {
-        let disk = FaultyDisk::new(0);
-        let engine = disk.open().unwrap();
-        stage(
-            &engine,
-            SHARD,
-            Family::Account,
-            [(Bytes::from_static(b"k"), Bytes::from_static(b"v"))],
-        )
-        .unwrap();
-        finish(&engine).await.unwrap();
-        assert_eq!(rows(&engine), []);
-    }
 
     #[test]
     fn a_walk_sees_every_row_once_and_not_the_logs_own() {

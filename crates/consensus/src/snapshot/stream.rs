@@ -4,7 +4,7 @@
 //! digest of the checksums. So the receiver notices a chunk that is damaged, missing or sent twice.
 
 use bytes::Bytes;
-use holdfast_storage::engine::EngineError;
+use holdfast_storage::engine::{EngineError, Row};
 use holdfast_types::Family;
 use holdfast_wire::internal as wire;
 use holdfast_wire::internal::snapshot_chunk::Part;
@@ -36,27 +36,15 @@ impl Summary {
 
 /// The chunks of a snapshot to send.
 pub(crate) struct Chunks {
-    /// The first message, until it is sent.
-    start: Option<wire::SnapshotStart>,
     walk: Walk,
     summary: Summary,
     ended: bool,
 }
 
 impl Chunks {
-    pub(crate) fn new(start: wire::SnapshotStart, walk: Walk) -> Self {
-        Chunks {
-            start: Some(start),
-            walk,
-            summary: Summary::default(),
-            ended: false,
-        }
-    }
-
-    /// The same chunks without the first message, for a reader that is not a member.
+    /// The rows of a walk, and the end.
     pub(crate) fn without_start(walk: Walk) -> Self {
         Chunks {
-            start: None,
             walk,
             summary: Summary::default(),
             ended: false,
@@ -65,16 +53,22 @@ impl Chunks {
 
     /// The next chunk. `None` after the end.
     pub(crate) fn next_chunk(&mut self) -> Result<Option<Part>, EngineError> {
-        if self.ended {
-            return Ok(None);
+        Ok(self.next_chunks(1)?.pop())
+    }
+
+    /// Up to `count` chunks. None after the end.
+    pub(crate) fn next_chunks(&mut self, count: usize) -> Result<Vec<Part>, EngineError> {
+        let chunks = self.walk.next_chunks(count)?;
+        if chunks.is_empty() && !std::mem::replace(&mut self.ended, true) {
+            return Ok(vec![Part::End(self.summary.end())]);
         }
-        if let Some(start) = self.start.take() {
-            return Ok(Some(Part::Start(start)));
-        }
-        let Some((family, rows)) = self.walk.next_chunk()? else {
-            self.ended = true;
-            return Ok(Some(Part::End(self.summary.end())));
-        };
+        Ok(chunks
+            .into_iter()
+            .map(|(family, rows)| self.chunk_of(family, rows))
+            .collect())
+    }
+
+    fn chunk_of(&mut self, family: Family, rows: Vec<Row>) -> Part {
         let checksum = checksum(rows.iter().map(|(key, value)| (key, value)));
         let rows = rows
             .into_iter()
@@ -86,7 +80,7 @@ impl Chunks {
             checksum,
         };
         self.summary.add(&chunk);
-        Ok(Some(Part::Rows(chunk)))
+        Part::Rows(chunk)
     }
 
     /// Approximate share of the rows in the chunks so far, from 0 to 1.
@@ -103,24 +97,30 @@ pub(crate) struct Checks {
 }
 
 impl Checks {
+    /// The checks for the rest of a snapshot, of which this many rows have arrived up to `last`.
+    pub(crate) fn after(rows: u64, last: Option<(Family, Bytes)>) -> Self {
+        let summary = Summary {
+            rows,
+            ..Summary::default()
+        };
+        Checks { summary, last }
+    }
+
     /// Checks a chunk of rows, and returns their family.
     pub(crate) fn rows(&mut self, chunk: &wire::SnapshotRows) -> Result<Family, Status> {
-        let family = u8::try_from(chunk.family)
-            .ok()
-            .and_then(Family::from_u8)
-            .filter(|family| Family::STATE.contains(family))
+        let family = family_of_state(chunk.family)
             .ok_or_else(|| Status::data_loss(format!("a snapshot has no family {}", chunk.family)))?;
         if checksum(chunk.rows.iter().map(|row| (&row.key, &row.value))) != chunk.checksum {
             return Err(Status::data_loss("a snapshot chunk was damaged in transit"));
         }
         self.summary.add(chunk);
-        for row in &chunk.rows {
-            let this = (family, row.key.clone());
-            if self.last.as_ref().is_some_and(|last| *last >= this) {
-                return Err(Status::data_loss("a snapshot's rows are not in order"));
-            }
-            self.last = Some(this);
+        let place = |row: &wire::SnapshotRow| (family, row.key.clone());
+        let first = chunk.rows.first().map(place);
+        if (first.is_some() && first <= self.last) || !chunk.rows.is_sorted_by(|one, next| one.key < next.key)
+        {
+            return Err(Status::data_loss("a snapshot's rows are not in order"));
         }
+        self.last = chunk.rows.last().map(place).or(self.last.take());
         Ok(family)
     }
 
@@ -133,6 +133,22 @@ impl Checks {
     }
 }
 
+fn family_of_state(number: u32) -> Option<Family> {
+    Family::STATE
+        .into_iter()
+        .find(|family| u32::from(*family as u8) == number)
+}
+
+pub(crate) fn place_to_wire((family, key): (Family, Bytes)) -> wire::RowPlace {
+    let family = u32::from(family as u8);
+    wire::RowPlace { family, key }
+}
+
+/// `None`: a snapshot has no such family.
+pub(crate) fn place_from_wire(place: wire::RowPlace) -> Option<(Family, Bytes)> {
+    Some((family_of_state(place.family)?, place.key))
+}
+
 /// The number of bytes in the keys and values of a chunk.
 pub(crate) fn bytes_of(chunk: &wire::SnapshotRows) -> u64 {
     let bytes = chunk.rows.iter().map(|row| row.key.len() + row.value.len());
@@ -141,13 +157,21 @@ pub(crate) fn bytes_of(chunk: &wire::SnapshotRows) -> u64 {
 
 /// The checksum of one chunk: CRC-32 over keys and values, each preceded by its length.
 fn checksum<'r>(rows: impl IntoIterator<Item = (&'r Bytes, &'r Bytes)>) -> u32 {
+    // Rows are collected, because the checksum is many times faster on long input.
+    const COLLECT_BYTES: usize = 16 << 10;
     let mut hasher = crc32fast::Hasher::new();
+    let mut collected = Vec::with_capacity(2 * COLLECT_BYTES);
     for (key, value) in rows {
         for field in [key, value] {
-            hasher.update(&(field.len() as u32).to_be_bytes());
-            hasher.update(field);
+            collected.extend_from_slice(&(field.len() as u32).to_be_bytes());
+            collected.extend_from_slice(field);
+        }
+        if collected.len() >= COLLECT_BYTES {
+            hasher.update(&collected);
+            collected.clear();
         }
     }
+    hasher.update(&collected);
     hasher.finalize()
 }
 
@@ -168,18 +192,12 @@ mod tests {
         engine.write(batch).unwrap();
 
         let walk = Walk::new(engine.view(), ShardId(0));
-        let mut chunks = Chunks::new(wire::SnapshotStart::default(), walk);
+        let mut chunks = Chunks::without_start(walk);
         let mut parts = Vec::new();
         while let Some(part) = chunks.next_chunk().unwrap() {
             parts.push(part);
         }
-        let [
-            Part::Start(_),
-            Part::Rows(accounts),
-            Part::Rows(claims),
-            Part::End(end),
-        ] = &parts[..]
-        else {
+        let [Part::Rows(accounts), Part::Rows(claims), Part::End(end)] = &parts[..] else {
             panic!("{parts:?}");
         };
 

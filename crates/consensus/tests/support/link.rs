@@ -11,13 +11,15 @@ use tokio::sync::watch;
 pub(crate) const FREE_BYTES: usize = 1 << 20;
 
 /// Forwards connections. A connection that has brought [`FREE_BYTES`] to the node brings no more
-/// until the link is released.
+/// until the link allows it.
 #[derive(Clone)]
 pub(crate) struct Link {
     pub(crate) address: SocketAddr,
     /// The bytes that all connections have brought to the node.
     bytes: watch::Sender<usize>,
-    released: watch::Sender<bool>,
+    /// The bytes that one connection may bring.
+    allowed: watch::Sender<usize>,
+    cuts: watch::Sender<()>,
 }
 
 impl Link {
@@ -26,7 +28,8 @@ impl Link {
         let link = Link {
             address: listener.local_addr().unwrap(),
             bytes: watch::Sender::new(0),
-            released: watch::Sender::new(false),
+            allowed: watch::Sender::new(FREE_BYTES),
+            cuts: watch::Sender::new(()),
         };
         let accepting = link.clone();
         tokio::spawn(async move {
@@ -50,10 +53,20 @@ impl Link {
     }
 
     pub(crate) fn release(&self) {
-        self.released.send_replace(true);
+        self.allow(usize::MAX);
+    }
+
+    pub(crate) fn allow(&self, bytes: usize) {
+        self.allowed.send_replace(bytes);
+    }
+
+    /// Closes all connections, also those that are held up.
+    pub(crate) fn cut(&self) {
+        self.cuts.send_replace(());
     }
 
     async fn forward(self, mut caller: TcpStream, node: SocketAddr) -> io::Result<()> {
+        let mut cuts = self.cuts.subscribe();
         let mut node = TcpStream::connect(node).await?;
         let (from_caller, mut to_caller) = caller.split();
         let (mut from_node, to_node) = node.split();
@@ -61,17 +74,16 @@ impl Link {
         tokio::select! {
             ended = self.bring(from_caller, to_node) => ended,
             ended = io::copy(&mut from_node, &mut to_caller) => ended.map(drop),
+            _ = cuts.changed() => Ok(()),
         }
     }
 
     async fn bring(&self, mut from: ReadHalf<'_>, mut to: WriteHalf<'_>) -> io::Result<()> {
-        let mut released = self.released.subscribe();
+        let mut allowed = self.allowed.subscribe();
         let mut buffer = vec![0; 64 << 10];
         let mut brought = 0;
         loop {
-            if brought >= FREE_BYTES {
-                drop(released.wait_for(|released| *released).await);
-            }
+            drop(allowed.wait_for(|allowed| brought < *allowed).await);
             let read = from.read(&mut buffer).await?;
             if read == 0 {
                 return Ok(());

@@ -110,6 +110,11 @@ const NOT_HERE: &[(&str, &str, &str)] = &[
         "nowhere: the leader sends the snapshot again",
     ),
     (
+        "snapshot.no-room",
+        "a disk must be nearly full at the moment when its node needs a snapshot",
+        "crates/consensus/tests/snapshots.rs: a_disk_that_is_too_small_is_refused_before_any_row_is_sent",
+    ),
+    (
         "snapshot.second-refused",
         "two leaders must send a snapshot to one member at the same moment; one run in thousands",
         "nowhere: the second leader tries again",

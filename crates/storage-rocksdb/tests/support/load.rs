@@ -26,6 +26,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
+use holdfast_storage::contract::staging::ingest_rows;
 use holdfast_storage::engine::{Batch, Direction, Engine, EngineError, Op, Row, View};
 use holdfast_storage_rocksdb::RocksEngine;
 use holdfast_types::{Family, SplitMix64};
@@ -270,7 +271,7 @@ async fn write_around_ingests(
         say(format!("ingesting {generation}"));
         let ingest = tokio::spawn({
             let engine = engine.clone();
-            async move { engine.ingest(generation_rows(generation)).await }
+            async move { ingest_rows(&*engine, generation_rows(generation)).await }
         });
         while log_file(&data(root)) == log && !ingest.is_finished() {
             tokio::time::sleep(Duration::from_micros(100)).await;
@@ -352,7 +353,7 @@ async fn move_much(
         generation += 1;
         say("begin ingest".into());
         say(format!("ingesting {generation}"));
-        engine.ingest(generation_rows(generation)).await?;
+        ingest_rows(engine, generation_rows(generation)).await?;
         say("end ingest".into());
         say(format!("ingested {generation}"));
 
@@ -379,7 +380,7 @@ async fn insist(engine: &RocksEngine, written: u64) {
         answer("sync", engine.sync().await.map(drop));
         answer("write", engine.write(batch(written + round)).map(drop));
         answer("flush", engine.flush().await.map(drop));
-        answer("ingest", engine.ingest(generation_rows(1)).await);
+        answer("ingest", ingest_rows(engine, generation_rows(1)).await);
         answer("checkpoint", engine.checkpoint(Path::new("/nowhere")).await);
         answer("read", engine.view().get(Family::RaftMeta, COUNT).map(drop));
     }

@@ -11,8 +11,9 @@ use std::sync::{Arc, Mutex};
 use async_trait::async_trait;
 use bytes::Bytes;
 use holdfast_storage::contract::{Factory, Subject};
-use holdfast_storage::engine::{Batch, Checked, Engine, EngineError, Row, Seq, Stall, Usage, View};
+use holdfast_storage::engine::{Batch, Checked, Engine, EngineError, Seq, Stall, Usage, View};
 use holdfast_storage::kept::KeptViews;
+use holdfast_storage::staging::Staging;
 use holdfast_storage_rocksdb::RocksEngine;
 use holdfast_types::{Family, SplitMix64};
 
@@ -69,8 +70,8 @@ impl Engine for Watched {
         self.engine.view()
     }
 
-    async fn ingest(&self, rows: Vec<(Family, Vec<Row>)>) -> Result<(), EngineError> {
-        self.engine.ingest(rows).await
+    fn staging(&self) -> &dyn Staging {
+        self.engine.staging()
     }
 
     fn kept_views(&self) -> &dyn KeptViews {

@@ -6,6 +6,7 @@ use std::ops::Bound::{self, Excluded, Included, Unbounded};
 use bytes::Bytes;
 use holdfast_types::Family;
 
+use super::staging::ingest_rows;
 use super::{Factory, Subject};
 use crate::engine::{Batch, Direction, Engine, EngineError, Row, Seq, View};
 
@@ -253,8 +254,7 @@ pub async fn ingest_replaces<S: Subject>(subject: S) {
     assert_eq!(get(&*engine.view(), "a").as_deref(), Some(&b"newer"[..]));
 }
 
-/// Installing a snapshot deletes ranges, then ingests rows. The deletion must not remove ingested
-/// rows, not even after a restart.
+/// A range deletion must not remove rows that are ingested later, not even after a restart.
 pub async fn ingest_wins_over_an_earlier_range_delete<S: Subject>(mut subject: S) {
     let engine = subject.engine();
     write(&*engine, put("a", "old"));
@@ -531,7 +531,7 @@ pub(super) fn write(engine: &dyn Engine, batch: Batch) -> Seq {
 }
 
 pub(super) async fn ingest(engine: &dyn Engine, rows: Vec<(Family, Vec<Row>)>) {
-    engine.ingest(rows).await.expect("a healthy engine ingests");
+    ingest_rows(engine, rows).await.expect("a healthy engine ingests");
 }
 
 pub(super) fn scan(

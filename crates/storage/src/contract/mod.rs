@@ -11,6 +11,7 @@
 pub mod differential;
 pub mod duties;
 pub mod kept;
+pub mod staging;
 #[cfg(test)]
 mod tests;
 
@@ -90,6 +91,9 @@ pub async fn run_all<F: Factory>(factory: &F) {
     duties::delete_range_ends_before_its_end(factory.fresh().await).await;
     duties::ingest_replaces(factory.fresh().await).await;
     duties::ingest_wins_over_an_earlier_range_delete(factory.fresh().await).await;
+    staging::staged_tables_are_durable_and_unseen(factory.fresh().await).await;
+    staging::clearing_spares_earlier_views(factory.fresh().await).await;
+    staging::an_install_can_be_repeated(factory.fresh().await).await;
     duties::a_restart_keeps_everything(factory.fresh().await).await;
     duties::a_crash_keeps_what_was_synced(factory.fresh().await).await;
     duties::what_an_open_finds_is_durable(factory.fresh().await).await;

@@ -7,13 +7,16 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use async_trait::async_trait;
+use bytes::Bytes;
 use futures::FutureExt;
 use holdfast_types::Family;
+use parking_lot::Mutex;
 
 use super::*;
 use crate::engine::{Batch, EngineError, Op, Row, Seq, Stall, Usage, View};
 use crate::faulty::{FaultyDisk, FaultyEngine};
 use crate::kept::KeptViews;
+use crate::staging::{StagedTable, Staging, StagingLimits};
 
 /// The bug planted in an engine.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -34,7 +37,7 @@ enum Bug {
 }
 
 #[derive(Debug)]
-struct Buggy(FaultyEngine, Bug);
+struct Buggy(FaultyEngine, Bug, Mutex<Batch>);
 
 #[async_trait]
 impl Engine for Buggy {
@@ -76,17 +79,8 @@ impl Engine for Buggy {
         self.0.view()
     }
 
-    async fn ingest(&self, rows: Vec<(Family, Vec<Row>)>) -> Result<(), EngineError> {
-        if self.1 != Bug::LazyIngest {
-            return self.0.ingest(rows).await;
-        }
-        let mut batch = Batch::default();
-        for (family, rows) in rows {
-            for (key, value) in rows {
-                batch.put(family, key, value);
-            }
-        }
-        self.0.write(batch).map(|_| ())
+    fn staging(&self) -> &dyn Staging {
+        if self.1 == Bug::LazyIngest { self } else { &self.0 }
     }
 
     fn kept_views(&self) -> &dyn KeptViews {
@@ -107,6 +101,36 @@ impl Engine for Buggy {
 
     fn stall(&self) -> Stall {
         self.0.stall()
+    }
+}
+
+/// [`Bug::LazyIngest`]: collects the rows in a batch.
+#[async_trait]
+impl Staging for Buggy {
+    fn limits(&self) -> StagingLimits {
+        self.0.limits()
+    }
+
+    async fn stage(&self, _: u64, family: Family, rows: Vec<Row>, _: Bytes) -> Result<(), EngineError> {
+        let puts = rows.into_iter().map(|(key, value)| Op::Put(family, key, value));
+        self.2.lock().ops.extend(puts);
+        Ok(())
+    }
+
+    async fn staged(&self) -> Result<Vec<StagedTable>, EngineError> {
+        self.0.staged().await
+    }
+
+    async fn discard(&self, from: u64) -> Result<(), EngineError> {
+        self.0.discard(from).await
+    }
+
+    async fn clear(&self, family: Family) -> Result<(), EngineError> {
+        self.0.clear(family).await
+    }
+
+    async fn ingest(&self, _: &[StagedTable]) -> Result<(), EngineError> {
+        self.0.write(std::mem::take(&mut self.2.lock())).map(drop)
     }
 }
 
@@ -166,7 +190,7 @@ impl Subject for Store {
         if self.bug == Bug::ForgottenDamage {
             self.disk.forget_damage();
         }
-        self.engine = Some(Arc::new(Buggy(self.disk.open()?, self.bug)));
+        self.engine = Some(Arc::new(Buggy(self.disk.open()?, self.bug, Mutex::default())));
         Ok(())
     }
 

@@ -16,13 +16,14 @@ use super::FaultyEngine;
 use super::engine::FaultyView;
 use super::image::Image;
 use super::kept::Kept;
+use super::staging::Stored;
 use crate::engine::{Batch, EngineError, Op, Row, Seq, Stall, View};
 
 /// The current faults of a disk. The default is a healthy disk. [`FaultyDisk::configure`] changes
 /// the faults while the disk is in use.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Faults {
-    /// Duration of a sync, of a flush, or of ingesting one family.
+    /// Duration of a sync, of a flush, or of a step on one staged table.
     pub sync_delay: Duration,
     /// Up to this much is added to the delay at random.
     pub sync_jitter: Duration,
@@ -117,6 +118,8 @@ pub(super) struct Disk {
     pub(super) unsynced_undefined: bool,
     pub(super) checkpoints: BTreeMap<PathBuf, Image>,
     pub(super) kept: Kept,
+    /// The staged tables, by their numbers. They are durable.
+    pub(super) staged: BTreeMap<u64, Stored>,
     /// Some synced data was damaged.
     damaged: bool,
     /// The first damage that an engine or a view reported.
@@ -146,6 +149,8 @@ enum Record {
     Batch(Seq, Batch),
     /// Rows ingested into a family. They have their own files, so they always survive.
     Ingest(Family, Vec<Row>),
+    /// A family was cleared. That always survives too.
+    Clear(Family),
 }
 
 impl fmt::Debug for FaultyDisk {
@@ -186,6 +191,7 @@ impl FaultyDisk {
             unsynced_undefined: false,
             checkpoints: BTreeMap::new(),
             kept: Kept::default(),
+            staged: BTreeMap::new(),
             damaged: false,
             known_damage: None,
             flipped: Flipped::default(),
@@ -327,7 +333,7 @@ impl FaultyDisk {
 
     /// The number of bytes in use.
     pub fn used_bytes(&self) -> u64 {
-        self.lock().current.bytes()
+        self.lock().used_bytes()
     }
 
     /// The data that would certainly survive a power failure now, readable regardless of faults.
@@ -434,17 +440,26 @@ impl Disk {
         self.synced = mark.seq;
     }
 
+    /// The size of the store and of the staged tables.
+    pub(super) fn used_bytes(&self) -> u64 {
+        self.current.bytes() + self.staged.values().map(Stored::own_bytes).sum::<u64>()
+    }
+
+    /// Fails if this many more bytes do not fit.
+    pub(super) fn check_room(&self, bytes: u64) -> Result<(), EngineError> {
+        match self.faults.capacity_bytes {
+            Some(capacity) if self.used_bytes().saturating_add(bytes) > capacity => Err(EngineError::Io {
+                operation: "write",
+                message: "no space left on device".into(),
+            }),
+            _ => Ok(()),
+        }
+    }
+
     /// Writes a batch, if there is enough space.
     pub(super) fn write(&mut self, batch: Batch) -> Result<Seq, EngineError> {
         let bytes = batch.byte_len() as u64;
-        if let Some(capacity) = self.faults.capacity_bytes
-            && self.current.bytes().saturating_add(bytes) > capacity
-        {
-            return Err(EngineError::Io {
-                operation: "write",
-                message: "no space left on device".into(),
-            });
-        }
+        self.check_room(bytes)?;
         self.last.0 += 1;
         self.wal_bytes += bytes;
         self.write_over_flipped(&batch);
@@ -477,6 +492,13 @@ impl Disk {
         self.log.push_back(Record::Ingest(family, rows));
     }
 
+    /// Deletes all rows of a family, the damaged ones too.
+    pub(super) fn clear(&mut self, family: Family) {
+        Arc::make_mut(&mut self.flipped).retain(|(other, _)| *other != family);
+        self.current.clear(family);
+        self.log.push_back(Record::Clear(family));
+    }
+
     fn choose_survivor(&mut self) -> Seq {
         let unsynced = self.last.0 - self.synced.0;
         Seq(self.synced.0 + self.below(unsynced + 1))
@@ -490,6 +512,7 @@ impl Disk {
                 Record::Batch(seq, batch) if seq <= keep => self.durable.apply(&batch),
                 Record::Batch(..) => {}
                 Record::Ingest(family, rows) => self.durable.ingest(family, &rows),
+                Record::Clear(family) => self.durable.clear(family),
             }
         }
         self.current = self.durable.clone();

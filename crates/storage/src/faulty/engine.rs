@@ -16,6 +16,7 @@ use super::image::Image;
 use super::slow_reads;
 use crate::engine::{AtOnce, Batch, Direction, Engine, EngineError, Row, Seq, Stall, Usage, View};
 use crate::kept::KeptViews;
+use crate::staging::Staging;
 
 /// An engine on a [`FaultyDisk`](super::FaultyDisk).
 pub struct FaultyEngine {
@@ -69,7 +70,7 @@ impl FaultyEngine {
     }
 
     /// Stops this engine.
-    fn fail(&self, error: EngineError) -> EngineError {
+    pub(super) fn fail(&self, error: EngineError) -> EngineError {
         *self.stopped() = Some(error.to_string());
         self.shared.told(error)
     }
@@ -88,6 +89,18 @@ impl FaultyEngine {
             }
             changed.await;
         }
+    }
+
+    /// Syncs a file that is not the write-ahead log.
+    pub(super) async fn sync_file(&self) -> Result<(), EngineError> {
+        self.spin().await?;
+        if !std::mem::take(&mut self.disk()?.faults.fail_next_sync) {
+            return Ok(());
+        }
+        Err(self.fail(EngineError::Io {
+            operation: "sync",
+            message: "input/output error".into(),
+        }))
     }
 
     /// Syncs the disk. With `flush`, the write-ahead log up to this point is deleted, too.
@@ -151,15 +164,8 @@ impl Engine for FaultyEngine {
         }
     }
 
-    async fn ingest(&self, rows: Vec<(Family, Vec<Row>)>) -> Result<(), EngineError> {
-        let mut rest = rows;
-        while !rest.is_empty() {
-            let next = self.disk()?.below(rest.len() as u64);
-            let (family, rows) = rest.swap_remove(next as usize);
-            self.spin().await?;
-            self.disk()?.ingest(family, rows);
-        }
-        Ok(())
+    fn staging(&self) -> &dyn Staging {
+        self
     }
 
     fn kept_views(&self) -> &dyn KeptViews {
@@ -198,7 +204,7 @@ impl Engine for FaultyEngine {
             disk_free_bytes: disk
                 .faults
                 .capacity_bytes
-                .map(|capacity| capacity.saturating_sub(disk_bytes)),
+                .map(|capacity| capacity.saturating_sub(disk.used_bytes())),
             disk_total_bytes: disk.faults.capacity_bytes,
         };
         // This engine has no thread for housekeeping, but nodes measure regularly.

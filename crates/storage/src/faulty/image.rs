@@ -16,7 +16,7 @@ pub(super) struct Image {
 }
 
 /// One family.
-#[derive(Clone)]
+#[derive(Clone, Default)]
 pub(super) struct Table {
     pub(super) rows: RedBlackTreeMapSync<Bytes, Bytes>,
     /// Bytes of keys and values.
@@ -26,10 +26,7 @@ pub(super) struct Table {
 impl Image {
     pub(super) fn new() -> Self {
         Image {
-            tables: std::array::from_fn(|_| Table {
-                rows: RedBlackTreeMapSync::new_sync(),
-                bytes: 0,
-            }),
+            tables: std::array::from_fn(|_| Table::default()),
         }
     }
 
@@ -53,6 +50,10 @@ impl Image {
                 Op::DeleteRange(family, from, to) => self.table_mut(*family).delete_range(from, to),
             }
         }
+    }
+
+    pub(super) fn clear(&mut self, family: Family) {
+        *self.table_mut(family) = Table::default();
     }
 
     pub(super) fn ingest(&mut self, family: Family, rows: &[Row]) {

@@ -9,6 +9,7 @@ use holdfast_types::Family;
 
 use super::*;
 use crate::engine::{Batch, Direction, Engine, EngineError, Seq, Stall};
+use crate::staging::Staging;
 
 fn put(key: u64, value: &'static str) -> Batch {
     let mut batch = Batch::default();
@@ -103,7 +104,11 @@ async fn a_crash_may_split_an_ingest_between_families() {
         disk.configure(|faults| faults.sync_delay = Duration::from_millis(2));
         let engine = Arc::new(disk.open().unwrap());
         let rows = || vec![(Bytes::from("k"), Bytes::from("v"))];
-        let ingest = engine.ingest(vec![(Family::Account, rows()), (Family::Claim, rows())]);
+        for (number, family) in [(0, Family::Account), (1, Family::Claim)] {
+            engine.stage(number, family, rows(), Bytes::new()).await.unwrap();
+        }
+        let tables = engine.staged().await.unwrap();
+        let ingest = engine.ingest(&tables);
         // Abandoned at a random moment, as by a killed node. Every seventh ingest can end, however
         // busy the machine is.
         let abandoned_ms = if seed % 7 == 6 { 1_000 } else { seed % 7 };

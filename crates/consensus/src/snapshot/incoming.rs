@@ -1,0 +1,256 @@
+//! Receives a snapshot into staged tables.
+//!
+//! The leader first *offers* the snapshot. This node checks that its disk has room, and answers
+//! with the last row that it has of this snapshot. The leader sends the rows behind that one. So a
+//! transfer continues after a broken connection, and after a restart of this node.
+//!
+//! The rows of an unfinished snapshot are deleted when another one is offered, or once this node
+//! has got as far by the log.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use holdfast_markers::{crash_point, planted, reached};
+use holdfast_storage::engine::{Engine, EngineError};
+use holdfast_wire::internal as wire;
+use holdfast_wire::internal::snapshot_chunk::Part;
+use tokio::sync::{Mutex, OwnedMutexGuard};
+use tonic::{Status, Streaming};
+
+use crate::disk::codec::{self, TableNote};
+use crate::runtime::timeout;
+use crate::snapshot::staging::{Stager, check_room};
+use crate::snapshot::stream::{Checks, bytes_of, place_to_wire};
+use crate::snapshot::{Progress, SnapshotData};
+
+/// If the sender of a snapshot or of entries to rehearse sends nothing for this long, the receiver
+/// gives up.
+pub(crate) const SILENCE_MAX: Duration = Duration::from_secs(20);
+
+/// The right to use the staged tables, with the load that they belong to if it is known.
+pub(crate) type Turn = OwnedMutexGuard<Option<Stager>>;
+
+/// The snapshot that this node is receiving or installing.
+pub(crate) struct Incoming {
+    engine: Arc<dyn Engine>,
+    pub(crate) progress: Progress,
+    /// Locked while a snapshot is received and installed, so that there is only one at a time.
+    stager: Arc<Mutex<Option<Stager>>>,
+    /// False once it is known that no table is staged.
+    may_have_tables: Arc<AtomicBool>,
+}
+
+impl Incoming {
+    pub(crate) fn new(engine: Arc<dyn Engine>) -> Self {
+        Incoming {
+            engine,
+            progress: Progress::default(),
+            stager: Arc::default(),
+            may_have_tables: Arc::new(AtomicBool::new(true)),
+        }
+    }
+
+    /// Whether a snapshot is being received or installed.
+    pub(crate) fn is_busy(&self) -> bool {
+        self.stager.try_lock().is_err()
+    }
+
+    fn take_turn(&self) -> Result<Turn, Status> {
+        self.stager.clone().try_lock_owned().map_err(|_| {
+            reached!("snapshot.second-refused");
+            Status::aborted("another snapshot is being received; try again")
+        })
+    }
+
+    /// Prepares for a snapshot, and returns the last row that this node has of it.
+    pub(crate) async fn offered(&self, offer: wire::SnapshotOffer) -> Result<Option<wire::RowPlace>, Status> {
+        let source = source(offer.term, offer.last_index);
+        let mut turn = self.take_turn()?;
+        if turn.as_ref().is_none_or(|stager| stager.source() != source) {
+            turn = self
+                .prepare(turn, source, Begin::Offered(offer.disk_bytes))
+                .await?;
+        }
+        Ok(turn.as_ref().and_then(Stager::last_row).map(place_to_wire))
+    }
+
+    /// Replaces the load with one from `source`. That may take longer than the leader waits, and
+    /// no other load may begin before it has ended. So it runs in a task of its own.
+    async fn prepare(&self, mut turn: Turn, source: String, begin: Begin) -> Result<Turn, Status> {
+        self.may_have_tables.store(true, Ordering::Relaxed);
+        let engine = self.engine.clone();
+        let preparing = tokio::spawn(async move {
+            end_load(&mut turn).await.map_err(not_staged)?;
+            match begin {
+                Begin::Offered(disk_bytes) => {
+                    let room = check_room(&*engine, disk_bytes).await.map_err(not_staged)?;
+                    room.map_err(|no_room| Status::resource_exhausted(no_room.to_string()))?;
+                }
+                Begin::Anew => engine.staging().discard(0).await.map_err(not_staged)?,
+            }
+            *turn = Some(Stager::resume(engine, &source).await.map_err(not_staged)?);
+            Ok(turn)
+        });
+        let prepared = preparing.await;
+        prepared.map_err(|error| Status::unavailable(error.to_string()))?
+    }
+
+    /// Receives and stages the rest of a snapshot, and checks every chunk.
+    pub(crate) async fn receive(
+        &self,
+        start: &wire::SnapshotStart,
+        mut chunks: Streaming<wire::SnapshotChunk>,
+    ) -> Result<SnapshotData, Status> {
+        let term = start.vote.map_or(0, |vote| vote.term);
+        let source = source(term, start.last_log_id.map_or(0, |id| id.index));
+        let fits = |stager: &Stager| {
+            stager.source() == source && stager.last_row().map(place_to_wire) == start.after
+        };
+        let mut turn = self.take_turn()?;
+        self.progress.begin();
+        if start.after.is_none() && !turn.as_ref().is_some_and(fits) {
+            turn = self.prepare(turn, source.clone(), Begin::Anew).await?;
+        }
+        let Some(stager) = turn.as_mut().filter(|stager| fits(stager)) else {
+            return Err(Status::aborted("the snapshot does not continue where it stopped"));
+        };
+        let mut checks = Checks::after(stager.rows(), stager.last_row());
+        loop {
+            match next_part(&mut chunks).await? {
+                Some(Part::Rows(chunk)) => {
+                    let family = checks.rows(&chunk)?;
+                    let bytes = bytes_of(&chunk);
+                    let rows = chunk.rows.into_iter().map(|row| (row.key, row.value));
+                    stager.add(family, rows.collect()).await.map_err(not_staged)?;
+                    self.progress.received(bytes);
+                    crash_point!("snapshot.chunk-staged").await;
+                }
+                Some(Part::End(end)) => {
+                    if !planted!("resumed-transfer-with-a-hole") {
+                        checks.end(&end)?;
+                    }
+                    let tables = stager.finish().await.map_err(not_staged)?;
+                    crash_point!("snapshot.received").await;
+                    return Ok(SnapshotData::Incoming { turn, tables });
+                }
+                Some(Part::Start(_)) => {
+                    return Err(Status::invalid_argument("a snapshot has a second start message"));
+                }
+                None => return Err(Status::aborted("the snapshot stream ended early")),
+            }
+        }
+    }
+
+    /// Begins to delete the staged tables, unless they belong to a snapshot that this node may
+    /// still need. `applied_next` is the index after the last applied one.
+    pub(crate) fn discard_outdated(&self, applied_next: u64) {
+        if !self.may_have_tables.load(Ordering::Relaxed) {
+            return;
+        }
+        let is_needed = move |source: &str| last_index_of(source).is_some_and(|last| last >= applied_next);
+        let turn = self.stager.clone().try_lock_owned().ok();
+        let Some(mut turn) = turn.filter(|turn| !turn.as_ref().is_some_and(|load| is_needed(load.source())))
+        else {
+            return;
+        };
+        let (engine, may_have_tables) = (self.engine.clone(), self.may_have_tables.clone());
+        // The engine reports its own failures.
+        tokio::spawn(async move {
+            end_load(&mut turn).await?;
+            let staged = engine.staging().staged().await?;
+            let note = staged
+                .first()
+                .and_then(|table| codec::decode::<TableNote>(&table.note).ok());
+            if let Some(note) = note.filter(|note| is_needed(&note.source)) {
+                *turn = Some(Stager::resume(engine, &note.source).await?);
+                return Ok(());
+            }
+            if !staged.is_empty() {
+                reached!("snapshot.staged-thrown-away");
+            }
+            engine.staging().discard(0).await?;
+            may_have_tables.store(false, Ordering::Relaxed);
+            Ok::<_, EngineError>(())
+        });
+    }
+}
+
+/// How a load begins.
+enum Begin {
+    /// With what is staged of it, if there is room for a state of this many bytes.
+    Offered(u64),
+    /// With its first row.
+    Anew,
+}
+
+/// Forgets a load, once none of its tables is being written.
+async fn end_load(turn: &mut Turn) -> Result<(), EngineError> {
+    match turn.take() {
+        Some(mut stager) => stager.wait_until_writing(0).await,
+        None => Ok(()),
+    }
+}
+
+/// Names the rows of a snapshot. A term has one leader, and its state after an entry never changes.
+fn source(term: u64, last_index: u64) -> String {
+    format!("snapshot {term} {last_index}")
+}
+
+/// The last log index in a [`source`]. `None`: the rows are from a restore.
+fn last_index_of(source: &str) -> Option<u64> {
+    source.strip_prefix("snapshot ")?.split_once(' ')?.1.parse().ok()
+}
+
+/// The engine has reported the failure, so the node is stopping.
+fn not_staged(error: EngineError) -> Status {
+    Status::unavailable(format!("staging a snapshot failed: {error}"))
+}
+
+pub(crate) async fn next_part(chunks: &mut Streaming<wire::SnapshotChunk>) -> Result<Option<Part>, Status> {
+    match timeout(SILENCE_MAX, chunks.message()).await {
+        Ok(Ok(Some(chunk))) => match chunk.part {
+            Some(part) => Ok(Some(part)),
+            None => Err(Status::invalid_argument(
+                "this release does not know this kind of snapshot chunk",
+            )),
+        },
+        Ok(Ok(None)) => Ok(None),
+        Ok(Err(status)) => Err(status),
+        Err(_) => Err(Status::deadline_exceeded(
+            "the sender of a snapshot stopped sending",
+        )),
+    }
+}
+
+#[cfg(all(test, not(madsim)))]
+#[allow(clippy::unwrap_used)]
+mod tests {
+    use holdfast_storage::faulty::FaultyDisk;
+    use holdfast_types::Family;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn staged_tables_are_kept_until_the_log_has_got_as_far() {
+        for (source, applied_next, kept) in [
+            (source(3, 70), 70, 1),
+            (source(3, 70), 71, 0),
+            ("a backup".into(), 0, 0),
+        ] {
+            let engine: Arc<dyn Engine> = Arc::new(FaultyDisk::new(1).open().unwrap());
+            let mut stager = Stager::resume(engine.clone(), &source).await.unwrap();
+            stager
+                .add(Family::Account, vec![("k".into(), "v".into())])
+                .await
+                .unwrap();
+            stager.finish().await.unwrap();
+
+            let incoming = Incoming::new(engine.clone());
+            incoming.discard_outdated(applied_next);
+            drop(incoming.stager.lock().await);
+            let staged = engine.staging().staged().await.unwrap();
+            assert_eq!(staged.len(), kept, "{source} before {applied_next}");
+        }
+    }
+}

@@ -1,0 +1,257 @@
+//! Installs a snapshot whose rows are all in staged tables.
+//!
+//! 1. A synced `installing` mark says that the tables are complete, and how many there are.
+//! 2. The families of the state are cleared, and the tables are ingested. This is not atomic.
+//! 3. One synced batch sets the applied log id and the membership, and removes the mark.
+//! 4. The staged tables are discarded.
+//!
+//! A node that finds the mark at the start repeats steps 2 to 4 before anything else runs.
+//!
+//! Releases up to 0.2.0 staged rows in the family `RaftMeta`, and their mark has no number of
+//! tables. Such rows are copied to tables first, or deleted if there is no mark. Those releases
+//! cannot decode today's mark, so they do not start with half a state.
+
+use std::io;
+use std::ops::Bound;
+use std::sync::Arc;
+
+use holdfast_markers::{crash_point, planted};
+use holdfast_storage::engine::{Batch, Direction, Engine, EngineError};
+use holdfast_types::{Family, ShardId};
+
+use crate::disk::codec::{self, Installing, InstallingTables};
+use crate::disk::keys;
+use crate::log::writer::writes_flow;
+use crate::snapshot::Progress;
+use crate::snapshot::staging::{self, Stager};
+
+/// Records durably that the staged tables are a complete snapshot.
+pub(crate) async fn mark(
+    engine: &dyn Engine,
+    shard: ShardId,
+    mark: &InstallingTables,
+    progress: &Progress,
+) -> Result<(), EngineError> {
+    crash_point!("install.staged").await;
+    let mut batch = Batch::default();
+    batch.put(Family::RaftMeta, keys::installing(shard), codec::encode(mark));
+    writes_flow(engine).await;
+    engine.write(batch)?;
+    crash_point!("install.mark-not-synced").await;
+    engine.sync().await?;
+    progress.step();
+    crash_point!("install.marked").await;
+    Ok(())
+}
+
+/// Completes an install if there is an `installing` mark. Returns whether there was one. When a
+/// node starts, this must run before Raft, which would otherwise find half a state.
+pub(crate) async fn finish(
+    engine: &Arc<dyn Engine>,
+    shard: ShardId,
+    progress: &Progress,
+) -> io::Result<bool> {
+    let stored = engine.view().get(Family::RaftMeta, &keys::installing(shard));
+    let mark = match stored.map_err(io::Error::other)? {
+        None => None,
+        Some(stored) => Some(match codec::decode::<Installing>(&stored) {
+            Ok(snapshot) => {
+                let converted = convert_staged_rows(engine, shard, snapshot, progress).await;
+                converted.map_err(io::Error::other)?
+            }
+            Err(_) => codec::decode(&stored).map_err(io::Error::other)?,
+        }),
+    };
+    delete_staged_rows(&**engine, shard).map_err(io::Error::other)?;
+    if let Some(mark) = &mark {
+        let installed = install(&**engine, shard, mark, progress).await;
+        installed.map_err(io::Error::other)?;
+    }
+    Ok(mark.is_some())
+}
+
+async fn install(
+    engine: &dyn Engine,
+    shard: ShardId,
+    InstallingTables { snapshot, tables }: &InstallingTables,
+    progress: &Progress,
+) -> Result<(), EngineError> {
+    let mut done = Batch::default();
+    if let Some(last) = &snapshot.last_log_id {
+        done.put(Family::Meta, keys::applied(shard), codec::encode(last));
+    }
+    if !planted!("membership-lost-on-snapshot-install") {
+        let membership = codec::encode(&snapshot.membership);
+        done.put(Family::Meta, keys::membership(shard), membership);
+    }
+    done.delete(Family::RaftMeta, keys::installing(shard));
+
+    let tables = staging::clear_state(engine, *tables, progress).await?;
+    if planted!("half-an-install-accepted") {
+        engine.write(done.clone())?;
+        engine.sync().await?;
+    }
+    crash_point!("install.cleared").await;
+    staging::ingest(engine, &tables, progress).await?;
+    crash_point!("install.ingested").await;
+
+    writes_flow(engine).await;
+    engine.write(done)?;
+    crash_point!("install.done-not-synced").await;
+    engine.sync().await?;
+    progress.step();
+    engine.staging().discard(0).await?;
+    tracing::info!(last_log_id = ?snapshot.last_log_id, "installed a snapshot");
+    Ok(())
+}
+
+/// Copies the rows that an earlier release has staged to tables, and replaces its mark.
+async fn convert_staged_rows(
+    engine: &Arc<dyn Engine>,
+    shard: ShardId,
+    snapshot: Installing,
+    progress: &Progress,
+) -> Result<InstallingTables, EngineError> {
+    engine.staging().discard(0).await?;
+    let mut stager = Stager::resume(engine.clone(), "an earlier release").await?;
+    let (view, (from, to)) = (engine.view(), keys::staged_range(shard));
+    let (from, to) = (Bound::Included(&from[..]), Bound::Excluded(&to[..]));
+    for row in view.scan(Family::RaftMeta, from, to, Direction::Forward) {
+        let (staged, value) = row?;
+        let (family, key) = keys::unstage(&staged).ok_or_else(|| EngineError::Damaged {
+            message: "a staged snapshot row has an invalid key".into(),
+        })?;
+        stager.add(family, vec![(key, value)]).await?;
+    }
+    let tables = stager.finish().await?;
+    let converted = InstallingTables { snapshot, tables };
+    mark(&**engine, shard, &converted, progress).await?;
+    Ok(converted)
+}
+
+/// Deletes the rows that an earlier release has staged, if there are any.
+fn delete_staged_rows(engine: &dyn Engine, shard: ShardId) -> Result<(), EngineError> {
+    let (view, (from, to)) = (engine.view(), keys::staged_range(shard));
+    let bounds = (Bound::Included(&from[..]), Bound::Excluded(&to[..]));
+    let mut rows = view.scan(Family::RaftMeta, bounds.0, bounds.1, Direction::Forward);
+    if rows.next().transpose()?.is_some() {
+        let mut batch = Batch::default();
+        batch.delete_range(Family::RaftMeta, from, to);
+        engine.write(batch)?;
+    }
+    Ok(())
+}
+
+#[cfg(all(test, not(madsim)))]
+#[allow(clippy::unwrap_used)]
+mod tests {
+    use std::time::Duration;
+
+    use bytes::Bytes;
+    use holdfast_storage::engine::Row;
+    use holdfast_storage::faulty::FaultyDisk;
+
+    use super::*;
+    use crate::type_config::{StoredMembership, log_id};
+
+    const SHARD: ShardId = ShardId(0);
+    const FAMILIES: [Family; 3] = [Family::Account, Family::Claim, Family::Meta];
+
+    fn open(disk: &FaultyDisk) -> Arc<dyn Engine> {
+        Arc::new(disk.open().unwrap())
+    }
+
+    fn rows(engine: &dyn Engine) -> Vec<(Family, Row)> {
+        let view = engine.view();
+        let mut all = Vec::new();
+        for family in Family::STATE.into_iter().chain([Family::RaftMeta]) {
+            for row in view.scan(family, Bound::Unbounded, Bound::Unbounded, Direction::Forward) {
+                all.push((family, row.unwrap()));
+            }
+        }
+        all
+    }
+
+    /// A row as releases up to 0.2.0 staged it.
+    fn stage_as_before(batch: &mut Batch, family: Family, (key, value): Row) {
+        let key = [b"\0\0\0\0s", &[family as u8][..], &key].concat();
+        batch.put(Family::RaftMeta, key, value);
+    }
+
+    /// Stages a snapshot of 3 families over a state that has other rows, and marks it.
+    async fn staged(engine: &Arc<dyn Engine>, is_of_earlier_release: bool) {
+        let mut batch = Batch::default();
+        for n in 0..20_u8 {
+            batch.put(Family::Account, vec![n], vec![0]);
+            batch.put(Family::Due, vec![n], vec![0]);
+        }
+        let new = || (10..30_u8).map(|n| (Bytes::from(vec![n]), Bytes::from(vec![1])));
+        if is_of_earlier_release {
+            for family in FAMILIES {
+                new().for_each(|row| stage_as_before(&mut batch, family, row));
+            }
+            batch.put(Family::RaftMeta, &b"\0\0\0\0i"[..], vec![1, 1, 2, 7, 0, 0, 0]);
+            engine.write(batch).unwrap();
+            engine.sync().await.unwrap();
+            return;
+        }
+        engine.write(batch).unwrap();
+        let mut stager = Stager::resume(engine.clone(), "test").await.unwrap();
+        for family in FAMILIES {
+            stager.add(family, new().collect()).await.unwrap();
+        }
+        let marked = InstallingTables {
+            snapshot: Installing {
+                last_log_id: Some(log_id(2, 7)),
+                membership: StoredMembership::default(),
+            },
+            tables: stager.finish().await.unwrap(),
+        };
+        mark(&**engine, SHARD, &marked, &Progress::default())
+            .await
+            .unwrap();
+    }
+
+    async fn finish(engine: &Arc<dyn Engine>) -> io::Result<bool> {
+        super::finish(engine, SHARD, &Progress::default()).await
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn an_install_interrupted_anywhere_is_finished_at_the_next_start() {
+        let expected = {
+            let engine = open(&FaultyDisk::new(0));
+            staged(&engine, false).await;
+            finish(&engine).await.unwrap();
+            assert_eq!(engine.staging().staged().await.unwrap(), []);
+            rows(&*engine)
+        };
+        assert_eq!(
+            expected.len(),
+            3 * 20 + 2,
+            "the snapshot, the applied id and the membership, nothing else"
+        );
+
+        for seed in 0..120 {
+            let disk = FaultyDisk::new(seed);
+            let engine = open(&disk);
+            staged(&engine, seed % 2 == 0).await;
+            disk.configure(|faults| faults.sync_delay = Duration::from_millis(8));
+            // The install may end before the crash.
+            drop(tokio::time::timeout(Duration::from_millis(seed), finish(&engine)).await);
+            disk.crash();
+            let engine = open(&disk);
+            finish(&engine).await.unwrap();
+            assert_eq!(rows(&*engine), expected, "seed {seed}");
+        }
+    }
+
+    #[tokio::test]
+    async fn staged_rows_without_a_mark_are_thrown_away() {
+        let engine = open(&FaultyDisk::new(0));
+        let mut batch = Batch::default();
+        stage_as_before(&mut batch, Family::Account, ("k".into(), "v".into()));
+        engine.write(batch).unwrap();
+        finish(&engine).await.unwrap();
+        assert_eq!(rows(&*engine), []);
+    }
+}

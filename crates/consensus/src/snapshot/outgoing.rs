@@ -1,0 +1,184 @@
+//! Reads a snapshot for a member, from its beginning or from where an earlier attempt stopped.
+//!
+//! Rows are read on another thread, and ahead of the network. The end of each attempt has the
+//! number of rows in the whole snapshot. The sender counts them without relying on the member, so
+//! the member notices if a resumed transfer has a hole.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use futures::future::BoxFuture;
+use holdfast_markers::{planted, reached};
+use holdfast_storage::engine::{EngineError, View};
+use holdfast_types::{Family, ShardId};
+use holdfast_wire::internal as wire;
+use holdfast_wire::internal::snapshot_chunk::Part;
+use parking_lot::Mutex;
+
+use crate::runtime::aside;
+use crate::snapshot::Walk;
+use crate::snapshot::stream::{Chunks, place_from_wire};
+
+/// Number of chunks that are read at a time. A scan reaches its full speed only after a while.
+const READ_CHUNKS: usize = 16;
+
+/// A snapshot, for all attempts to send it to one member.
+pub(crate) struct Outgoing {
+    view: Arc<dyn View>,
+    shard: ShardId,
+    sizes: Vec<(Family, u64)>,
+    sent: Arc<Mutex<Sent>>,
+}
+
+/// The rows that any attempt has sent. All attempts have the same chunks, because each continues at
+/// the end of one.
+#[derive(Default)]
+struct Sent {
+    rows: u64,
+    last: Option<(u32, Bytes)>,
+}
+
+impl Outgoing {
+    /// `sizes`: those of the families on the disk.
+    pub(crate) fn new(view: Box<dyn View>, shard: ShardId, sizes: Vec<(Family, u64)>) -> Self {
+        Outgoing {
+            view: view.into(),
+            shard,
+            sizes,
+            sent: Arc::default(),
+        }
+    }
+
+    /// Approximate size of the snapshot on a disk.
+    pub(crate) fn disk_bytes(&self) -> u64 {
+        let of_state = self
+            .sizes
+            .iter()
+            .filter(|(family, _)| Family::STATE.contains(family));
+        of_state.map(|(_, bytes)| bytes).sum()
+    }
+
+    /// Number of different rows that have been sent.
+    pub(crate) fn rows_sent(&self) -> u64 {
+        self.sent.lock().rows
+    }
+
+    /// Begins an attempt. It continues behind `start.after`, unless that row has not been sent.
+    pub(crate) fn attempt(&self, mut start: wire::SnapshotStart) -> Attempt {
+        let last_sent = self.sent.lock().last.clone();
+        start
+            .after
+            .take_if(|after| Some((after.family, after.key.clone())) > last_sent);
+        let view = self.view.clone();
+        let walk = match start.after.clone().and_then(place_from_wire) {
+            Some((family, key)) => {
+                reached!("snapshot.resumed");
+                let mut walk = Walk::after(view, self.shard, family, key);
+                if planted!("resumed-transfer-with-a-hole") {
+                    drop(walk.next_chunk());
+                }
+                walk
+            }
+            None => Walk::new(view, self.shard),
+        };
+        Attempt {
+            ready: VecDeque::from([Part::Start(start)]),
+            reading: Some(read(Chunks::without_start(walk.with_sizes(self.sizes.clone())))),
+            share: None,
+            sent: self.sent.clone(),
+        }
+    }
+}
+
+/// What [`read`] returns: the next chunks, the share of all rows up to their end, and the rest.
+type Read = Result<(Vec<Part>, f64, Chunks), EngineError>;
+
+fn read(mut chunks: Chunks) -> BoxFuture<'static, Read> {
+    aside(move || Ok((chunks.next_chunks(READ_CHUNKS)?, chunks.share(), chunks)))
+}
+
+/// The messages of one attempt.
+pub(crate) struct Attempt {
+    ready: VecDeque<Part>,
+    reading: Option<BoxFuture<'static, Read>>,
+    share: Option<f64>,
+    sent: Arc<Mutex<Sent>>,
+}
+
+impl Attempt {
+    /// The next message. `None` after the end.
+    pub(crate) async fn next(&mut self) -> Result<Option<Part>, EngineError> {
+        if let Some(reading) = self.reading.take_if(|_| self.ready.is_empty()) {
+            let (parts, share, rest) = reading.await?;
+            self.reading = matches!(parts.last(), Some(Part::Rows(_))).then(|| read(rest));
+            (self.ready, self.share) = (parts.into(), Some(share));
+        }
+        let mut part = self.ready.pop_front();
+        let mut sent = self.sent.lock();
+        match &mut part {
+            Some(Part::Rows(chunk)) => {
+                let last = chunk.rows.last().map(|row| (chunk.family, row.key.clone()));
+                if last > sent.last {
+                    sent.rows += chunk.rows.len() as u64;
+                    sent.last = last;
+                }
+            }
+            Some(Part::End(end)) => end.rows = sent.rows,
+            Some(Part::Start(_)) | None => {}
+        }
+        Ok(part)
+    }
+
+    /// Approximate share of the snapshot that has been sent, from 0 to 1. `None` before any row.
+    pub(crate) fn share(&self) -> Option<f64> {
+        self.share
+    }
+}
+
+#[cfg(all(test, not(madsim)))]
+#[allow(clippy::unwrap_used)]
+mod tests {
+    use holdfast_storage::engine::{Batch, Engine};
+    use holdfast_storage::faulty::FaultyDisk;
+
+    use super::*;
+    use crate::snapshot::CHUNK_BYTES;
+    use crate::snapshot::stream::{Checks, place_to_wire};
+
+    /// Sends a snapshot of 6 chunks with one row each. The first attempt breaks off after 4. The
+    /// member has `kept` of them, and says that it has the key `claimed`. Returns the number of
+    /// chunks in the second attempt, if the member accepts it.
+    async fn resume(kept: u64, claimed: u8) -> Option<usize> {
+        let engine = FaultyDisk::new(1).open().unwrap();
+        let mut batch = Batch::default();
+        (1..=6).for_each(|n| batch.put(Family::Account, vec![n], vec![n; CHUNK_BYTES]));
+        engine.write(batch).unwrap();
+        let outgoing = Outgoing::new(engine.view(), ShardId(0), Vec::new());
+        let mut first = outgoing.attempt(wire::SnapshotStart::default());
+        for _ in 0..=4 {
+            first.next().await.unwrap();
+        }
+        let mut second = outgoing.attempt(wire::SnapshotStart {
+            after: Some(place_to_wire((Family::Account, vec![claimed].into()))),
+            ..Default::default()
+        });
+        let (mut checks, mut chunks) = (Checks::default(), 0);
+        loop {
+            match second.next().await.unwrap().unwrap() {
+                Part::Start(start) if start.after.is_some() => checks = Checks::after(kept, None),
+                Part::Start(_) => {}
+                Part::Rows(rows) => chunks += checks.rows(&rows).map(|_| 1).unwrap(),
+                Part::End(end) => return checks.end(&end).ok().map(|()| chunks),
+            }
+        }
+    }
+
+    #[tokio::test]
+    async fn a_resumed_transfer_has_the_rest_and_no_hole() {
+        assert_eq!(resume(4, 4).await, Some(2));
+        assert_eq!(resume(1, 1).await, Some(5));
+        assert_eq!(resume(2, 3).await, None, "a row is missing");
+        assert_eq!(resume(5, 5).await, Some(6), "that row was never sent");
+    }
+}

@@ -1,0 +1,81 @@
+//! The database with the handles of its families.
+//!
+//! A family is emptied by dropping it and creating it again. A range deletion would leave a table
+//! in level 0 that covers all keys. Every ingested table would have to stay above it, and RocksDB
+//! would stop writes until it had merged all of them with the deleted rows.
+//!
+//! A dropped family can be read for as long as a handle of it exists, and its files are deleted
+//! after that. So each view holds the handles that were current when it was taken.
+
+use std::ops::Deref;
+use std::sync::Arc;
+
+use holdfast_types::Family;
+use parking_lot::RwLock;
+use rocksdb::{BoundColumnFamily, DBWithThreadMode, MultiThreaded, Options};
+use self_cell::self_cell;
+
+/// RocksDB with families that can be replaced while it is open.
+pub(crate) type Db = DBWithThreadMode<MultiThreaded>;
+
+/// The handle of a family.
+pub(crate) type Handle<'a> = Arc<BoundColumnFamily<'a>>;
+
+/// The handles of all families at one moment.
+#[derive(Clone)]
+pub(crate) struct Families<'a>(Arc<[Handle<'a>; Family::ALL.len()]>);
+
+impl<'a> Families<'a> {
+    /// The present handles of a database that was opened with all families.
+    pub(crate) fn of(db: &'a Db) -> Self {
+        let handle = |family: Family| db.cf_handle(family.name()).expect("every family is open");
+        Families(Arc::new(Family::ALL.map(handle)))
+    }
+
+    pub(crate) fn get(&self, family: Family) -> &Handle<'a> {
+        let at = Family::ALL.iter().position(|other| *other == family);
+        &self.0[at.expect("the list has every family")]
+    }
+}
+
+type Current<'a> = RwLock<Families<'a>>;
+
+self_cell! {
+    /// An open database.
+    pub(crate) struct Store {
+        owner: Db,
+        #[not_covariant]
+        dependent: Current,
+    }
+}
+
+impl Store {
+    pub(crate) fn of(db: Db) -> Self {
+        Store::new(db, |db| RwLock::new(Families::of(db)))
+    }
+
+    /// The present handles.
+    pub(crate) fn families(&self) -> Families<'_> {
+        self.with_dependent(|_, current| current.read().clone())
+    }
+
+    /// Replaces a family with an empty one. After a crash in between, the next start creates it.
+    /// Calls must not overlap, and none may follow one that failed.
+    pub(crate) fn recreate(&self, family: Family, options: &Options) -> Result<(), rocksdb::Error> {
+        self.with_dependent(|db, current| {
+            db.drop_cf(family.name())?;
+            db.create_cf(family.name(), options)?;
+            // Dropped after the lock is released, because that may delete the old files.
+            let _old = std::mem::replace(&mut *current.write(), Families::of(db));
+            Ok(())
+        })
+    }
+}
+
+impl Deref for Store {
+    type Target = Db;
+
+    fn deref(&self) -> &Db {
+        self.borrow_owner()
+    }
+}

@@ -1,0 +1,73 @@
+//! Bulk loading, for snapshots and restores.
+//!
+//! Sorted rows are first written to *staged tables*: files beside the store, which no view shows.
+//! They survive a crash, each with a note of its writer, so an interrupted load can continue. When
+//! all tables are there, the caller clears the families and ingests the tables. That links files
+//! and copies no row, so each row is written to the disk once.
+
+use async_trait::async_trait;
+use bytes::Bytes;
+use holdfast_types::Family;
+
+use crate::engine::{EngineError, Row};
+
+/// A table that is complete and durable.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct StagedTable {
+    /// The number that its writer gave it.
+    pub number: u64,
+    /// The family of its rows.
+    pub family: Family,
+    /// Its size on the disk.
+    pub disk_bytes: u64,
+    /// What its writer stored with it.
+    pub note: Bytes,
+}
+
+/// How much of a load may be in memory. Callers hold a table's rows until it is written.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct StagingLimits {
+    /// The memory that the rows of one table should take.
+    pub table_bytes: usize,
+    /// How many tables are worth writing at the same time.
+    pub tables_at_once: usize,
+}
+
+/// The staged tables of an engine. No method blocks its caller's thread. Every failure stops the
+/// engine.
+#[async_trait]
+pub trait Staging: Send + Sync {
+    /// The sizes that suit this engine's memory and processors.
+    fn limits(&self) -> StagingLimits;
+
+    /// Writes a table with a number that no other has. There must be at least one row, and the keys
+    /// must ascend. The table is durable when this returns. A crash before that keeps all of the
+    /// table and its note, or nothing.
+    async fn stage(
+        &self,
+        number: u64,
+        family: Family,
+        rows: Vec<Row>,
+        note: Bytes,
+    ) -> Result<(), EngineError>;
+
+    /// All staged tables, in the order of their numbers.
+    async fn staged(&self) -> Result<Vec<StagedTable>, EngineError>;
+
+    /// Deletes the tables from this number on. That is durable when this returns. A crash before
+    /// that may keep any of them. Rows that were ingested stay in the store.
+    async fn discard(&self, from: u64) -> Result<(), EngineError>;
+
+    /// Deletes all rows of a family, in a time that does not depend on their number. Earlier views
+    /// keep them. The deletion is durable when this returns. The family must not be written during
+    /// the call.
+    async fn clear(&self, family: Family) -> Result<(), EngineError>;
+
+    /// Adds the rows of staged tables to the store, where they replace rows with the same key. The
+    /// tables stay staged, so this can be repeated. Tables that overlap no stored row are not
+    /// rewritten later, so [`clear`](Staging::clear) their family first.
+    ///
+    /// The rows are durable when this returns. A crash before that may keep those of any tables.
+    /// Writers wait for the call, so it should have only a few tables.
+    async fn ingest(&self, tables: &[StagedTable]) -> Result<(), EngineError>;
+}
