@@ -9,7 +9,7 @@ const USAGE: &str = "\
 cargo xtask bench SCENARIO [OPTION ...]   measure clusters; `cargo xtask bench SCENARIO --help` builds the
                                           program, and lists its scenarios and options
   large             realistic accounts that do not fit into memory, beside PostgreSQL
-  peers             Holdfast beside etcd and PostgreSQL
+  peers             Holdfast beside etcd, PostgreSQL and MongoDB
   days              what clients see while a leader dies, nodes restart or a disk is slow
   growth            more clients and more accounts
   features          exports, backups, logins, searches and the change feed
@@ -37,7 +37,12 @@ fn scenario(args: &[String]) -> Result<(), Failure> {
     let has = |option: &str| args.iter().any(|arg| arg.split('=').next() == Some(option));
     let release = !has("--debug-build");
     prerequisites::ensure()?;
-    let program = workspace::build("holdfast-scenarios", "holdfast-scenarios", release)?;
+    let program = workspace::build_with(
+        &["holdfast-scenarios/mongodb"],
+        "holdfast-scenarios",
+        "holdfast-scenarios",
+        release,
+    )?;
     let mut command = Command::new(program);
     command.args(args.iter().filter(|arg| *arg != "--debug-build"));
     if !["--holdfast", "--help", "-h"].into_iter().any(has) {

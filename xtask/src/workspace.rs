@@ -121,8 +121,19 @@ pub(crate) fn build_holdfast() -> Result<PathBuf, Failure> {
 /// A release has only the features that it needs. A build for development has those of the whole
 /// workspace, as `cargo test` chooses them, so that both share the compiled dependencies.
 pub(crate) fn build(package: &str, binary: &str, release: bool) -> Result<PathBuf, Failure> {
+    build_with(&[], package, binary, release)
+}
+
+/// Like [`build`], with more features.
+pub(crate) fn build_with(
+    features: &[&str],
+    package: &str,
+    binary: &str,
+    release: bool,
+) -> Result<PathBuf, Failure> {
     let mut command = cargo();
     command.args(["build", "--bin", binary]);
+    command.args(features.iter().flat_map(|feature| ["--features", feature]));
     if release {
         command.args(["--release", "--package", package]);
     } else {

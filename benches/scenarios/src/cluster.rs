@@ -103,6 +103,7 @@ impl Cluster {
         for _ in self.site.layout.founder_ids() {
             self.add_node()?;
         }
+        self.site.system.introduce_nodes(&self.site)?;
         for id in self.site.layout.founder_ids() {
             self.wait_for(id, START_LIMIT)?;
         }

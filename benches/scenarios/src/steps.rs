@@ -75,7 +75,8 @@ pub(crate) enum Step {
     },
     /// Keeps the files of all nodes out of the page cache from now on.
     Uncache {},
-    /// Measures a plain copy of the directory of one of Holdfast's nodes, from the disk to the disk.
+    /// Measures a plain copy of the directory of one of Holdfast's nodes, from the disk to the
+    /// disk.
     Copy { row: String },
     /// Adds an empty node to Holdfast as a learner, and waits until it has caught up.
     Join {},

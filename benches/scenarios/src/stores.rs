@@ -8,6 +8,7 @@ pub(crate) mod holdfast;
 
 mod etcd;
 mod install;
+mod mongodb;
 mod postgres;
 
 use std::fmt::Debug;
@@ -22,11 +23,13 @@ use crate::cluster::Site;
 use crate::steps::job::{Done, Job};
 
 /// All stores.
-static ALL: [&dyn System; 4] = [
+static ALL: [&dyn System; 6] = [
     &holdfast::Holdfast,
     &etcd::Etcd,
     &postgres::Schema::Bare,
     &postgres::Schema::Equivalent,
+    &mongodb::MongoDb::Majority,
+    &mongodb::MongoDb::Linearizable,
 ];
 
 /// A kind of store. A majority of its nodes syncs each write before it is acknowledged.
@@ -43,6 +46,11 @@ pub(crate) trait System: Debug + Sync {
 
     /// The command that runs a node until it gets SIGTERM.
     fn server(&self, site: &Site, node: &LocalNode) -> Command;
+
+    /// Makes a cluster of the founders, which have just been started, unless their files do that.
+    fn introduce_nodes(&self, _site: &Site) -> Result<()> {
+        Ok(())
+    }
 
     /// Succeeds if the node serves requests and has caught up. This tries only once.
     fn check_node(&self, site: &Site, node: u64) -> Result<()>;

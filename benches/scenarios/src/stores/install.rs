@@ -1,8 +1,8 @@
 //! Finds the servers of other stores, or installs them from conda-forge.
 //!
-//! A server on this machine is used if it is recent enough. Otherwise micromamba installs one, which
-//! stays for later runs. Without micromamba, an older server is better than none. The text above
-//! the tables has the version.
+//! A server on this machine is used if it is recent enough. Otherwise micromamba installs one,
+//! which stays for later runs. Without micromamba, an older server is better than none. The text
+//! above the tables has the version.
 
 use std::fs::{self, DirBuilder};
 use std::os::unix::fs::{DirBuilderExt, MetadataExt};

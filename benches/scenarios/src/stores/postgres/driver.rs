@@ -16,8 +16,8 @@
 //! cores.
 //!
 //! [`Session::gathered_get`] and [`Session::gathered_create`] use a feature of tokio-postgres that
-//! hardly any pool offers: clients share one connection per reader, on which concurrent statements are
-//! pipelined. Each create is still a transaction of its own, and the next one on its connection
+//! hardly any pool offers: clients share one connection per reader, on which concurrent statements
+//! are pipelined. Each create is still a transaction of its own, and the next one on its connection
 //! waits until it is committed. So compare gathered creates also with those from the pool.
 //!
 //! All operations go to the primary. Its reads are up to date unless another node was promoted
@@ -46,8 +46,8 @@ pub(crate) enum Schema {
 }
 
 /// The statements of a schema. The parameters `$n` have the same order in both schemas. The request
-/// id, which only [`Schema::Equivalent`] has, is the last. Phone, profile and password hash are NULL
-/// unless the account is realistic.
+/// id, which only [`Schema::Equivalent`] has, is the last. Phone, profile and password hash are
+/// NULL unless the account is realistic.
 struct Sql {
     schema: &'static str,
     create: &'static str,
