@@ -1,5 +1,7 @@
 //! The open database, and what belongs to it.
 
+use std::sync::atomic::AtomicU64;
+
 use holdfast_types::Family;
 use parking_lot::RwLock;
 
@@ -22,6 +24,8 @@ pub(crate) struct Core {
     pub(crate) writers: RwLock<()>,
     pub(crate) readers: Readers,
     pub(crate) mark: SyncMark,
+    /// The size of the log files at the last [`list_files`](crate::usage::list_files).
+    pub(crate) wal_bytes: AtomicU64,
     pub(crate) ballast: Ballast,
     pub(crate) kept: Kept,
     /// Declared last, so that the directory is unlocked only after RocksDB has closed it.

@@ -44,7 +44,7 @@ use crate::{bulk_operations, scrub, staged_tables, usage};
 pub struct OpenOptions {
     /// The data directory; created if missing.
     pub directory: PathBuf,
-    /// Memory for the block cache, memory tables, indexes and filters together. The minimum is 64
+    /// Memory for the block cache, memory tables, indexes and filters together. The minimum is 32
     /// MiB.
     pub memory_budget_bytes: u64,
     /// Disk space reserved for when the disk is full; 0 reserves none. Half of the memory budget is
@@ -102,6 +102,7 @@ impl RocksEngine {
             writers: RwLock::default(),
             readers: Readers::new(),
             mark,
+            wal_bytes: 0.into(),
             ballast,
             kept,
             layout,

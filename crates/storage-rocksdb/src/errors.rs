@@ -6,6 +6,8 @@ use std::path::Path;
 use holdfast_storage::engine::{EngineError, says_disk_full};
 use rocksdb::ErrorKind;
 
+use crate::open_files;
+
 /// What to do about damage; part of every message about it.
 pub(crate) const REPLACE_THE_NODE: &str = "Do not start this node again under its id, because it may have lost \
      votes and entries that it acknowledged. Keep its data directory for analysis, start a new node with a new id and \
@@ -15,11 +17,13 @@ pub(crate) const REPLACE_THE_NODE: &str = "Do not start this node again under it
 const MAKE_ROOM: &str = "The disk is full, or its quota is used up, but the stored data is intact: free some space, \
      then restart this node";
 
-/// The message of a failure of the operating system. If the disk is full, the message says what to
-/// do.
+/// The message of a failure of the operating system. If the disk is full or too many files are
+/// open, the message says what to do.
 pub(crate) fn with_remedy(message: String) -> String {
     if says_disk_full(&message) {
         format!("{message}. {MAKE_ROOM}")
+    } else if let Some(remedy) = open_files::remedy(&message) {
+        format!("{message}. {remedy}")
     } else {
         message
     }

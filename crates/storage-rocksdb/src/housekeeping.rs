@@ -9,12 +9,13 @@ use holdfast_storage::engine::EngineError;
 
 use crate::ballast::BallastChange;
 use crate::database::Core;
-use crate::{erasure, syncer, usage};
+use crate::{erasure, open_files, syncer, usage};
 
 /// How often the file system and RocksDB are queried.
 const INTERVAL: Duration = Duration::from_secs(5);
-/// How many of these intervals are between two looks for old files: an hour.
-const LOOK_FOR_OLD_FILES: u64 = 720;
+/// How many of these intervals are an hour. Old files are looked for, and warnings are repeated,
+/// that often.
+const HOUR: u64 = 720;
 
 /// The housekeeping thread. Dropping this value stops it.
 pub(crate) struct Housekeeping {
@@ -27,14 +28,17 @@ impl Housekeeping {
     /// Starts the thread.
     pub(crate) fn start(core: &Arc<Core>) -> Result<Self, EngineError> {
         let (stop, stopped) = mpsc::channel();
+        usage::list_files(core)?;
         let core = core.clone();
         let thread = syncer::spawn("holdfast-housekeeping", move || {
             let mut errors = 0;
             let mut round: u64 = 0;
             while stopped.recv_timeout(INTERVAL) == Err(mpsc::RecvTimeoutError::Timeout) {
+                let files = usage::list_files(&core);
                 keep(&core);
                 report_background_errors(&core, &mut errors);
-                if round.is_multiple_of(LOOK_FOR_OLD_FILES) {
+                if round.is_multiple_of(HOUR) {
+                    report_files(files);
                     merge_old_tables(&core);
                 }
                 round += 1;
@@ -81,6 +85,14 @@ fn report_background_errors(core: &Core, before: &mut u64) {
             "RocksDB's background work failed; compaction may have stopped until this node is restarted (see db/LOG)"
         );
         *before = now;
+    }
+}
+
+fn report_files(listed: Result<u64, EngineError>) {
+    match listed.map(open_files::shortage) {
+        Ok(None) => {}
+        Ok(Some(shortage)) => tracing::warn!("{shortage}"),
+        Err(error) => tracing::warn!(%error, "cannot count the storage engine's files"),
     }
 }
 

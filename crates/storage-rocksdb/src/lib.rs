@@ -49,6 +49,7 @@ mod housekeeping;
 mod kept;
 mod layout;
 mod metric_definitions;
+mod open_files;
 mod scan;
 mod scrub;
 mod set_aside;

@@ -28,6 +28,20 @@
 //!
 //! **One memory budget**: the block cache. Memory tables, index and filter blocks are charged to
 //! it.
+//!
+//! **One disk read for a row, and none for an absent one.** That needs all filters and indexes in
+//! the cache. They take about 2 % of the size of the tables, and have priority over other blocks.
+//! Both are divided into parts of one block, so a smaller cache loses only some of them. RocksDB
+//! loads all parts of a table when it writes the table, or first reads from it after a start. So a
+//! start takes no longer with more data.
+//!
+//! **LZ4 on all levels.** In a large store, most reads decompress a block, and compaction mostly
+//! rewrites the last level. With zstd there, the files are a fifth smaller, but such a read takes
+//! twice the CPU time, and compaction takes 40 % more.
+//!
+//! **Sizes follow the machine and the data.** Threads depend on the cores, and open tables on the
+//! process's limit ([`crate::open_files`]). A store gets more levels as it grows, and each further
+//! level has tables of twice the size. So a terabyte is a few thousand files.
 
 use std::path::Path;
 use std::thread::available_parallelism;
@@ -35,21 +49,33 @@ use std::thread::available_parallelism;
 use holdfast_types::Family;
 use rocksdb::{
     BlockBasedIndexType, BlockBasedOptions, Cache, ColumnFamilyDescriptor, DBCompressionType, DBRecoveryMode,
-    Env, Options, WriteBufferManager,
+    Env, LruCacheOptions, Options, WriteBufferManager,
 };
 
-use crate::erasure;
+use crate::{erasure, open_files};
 
 const MIB: usize = 1 << 20;
 
 /// With less memory, memory tables would be so small that RocksDB would flush all the time.
-const MEMORY_BUDGET_BYTES_MIN: usize = 64 * MIB;
+const MEMORY_BUDGET_BYTES_MIN: usize = 32 * MIB;
+
+/// Each shard of the cache has its own lock and its own space. Memory tables are charged in pieces of
+/// 256 KiB, which could displace all filters from a small shard.
+const SHARD_BYTES_MIN: usize = 4 * MIB;
 
 /// How many tables collect in level 0 before they are merged into the next level. All families are
 /// flushed together, so a table in level 0 is much smaller than a full memory table. With RocksDB's
 /// default of 4, the next level would be rewritten for a few MiB; 12 reduces the cost of compaction
 /// to a quarter. A read checks the filter of each table, which is in memory.
 const LEVEL_0_TABLES: i32 = 12;
+
+/// A filter with this many bits for each key is wrong for one absent key of 600. A read asks up to
+/// twenty filters, and a new account is several absent keys. With the usual 10 bits, every second
+/// new account would cost a disk read.
+const FILTER_BITS: f64 = 14.0;
+
+/// The most threads that flush and compact. More of them would only compete for the disk.
+const BACKGROUND_THREADS_MAX: usize = 32;
 
 /// Log entries of this size and more are stored in blob files. Smaller ones are cheaper to copy
 /// than to read from another file.
@@ -65,13 +91,12 @@ pub(crate) struct Tuning {
 /// How a family is used.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Kind {
-    /// Long-lived rows of some kilobytes each, mostly read by whole key.
+    /// Long-lived rows, mostly read by whole key.
     Record,
-    /// Like `Record`, but with many small rows.
+    /// Like `Record`, but rows come and go in large numbers, and short ranges are read too.
     Index,
-    /// Rows that come and go in large numbers. Most are inserted in the order of time and deleted
-    /// by range. Those of a dropped search index are deleted one by one.
-    Queue,
+    /// Rows that are inserted and deleted in the order of time, and read only in ranges.
+    Series,
     /// Rows that are appended, read soon or never, and deleted by range.
     Log,
     /// A few rows.
@@ -81,9 +106,9 @@ enum Kind {
 impl Kind {
     fn of(family: Family) -> Self {
         match family {
-            Family::Account | Family::Credential => Kind::Record,
-            Family::Activity | Family::Claim => Kind::Index,
-            Family::Request | Family::Due | Family::Change | Family::Search | Family::Audit => Kind::Queue,
+            Family::Account | Family::Credential | Family::Activity | Family::Claim => Kind::Record,
+            Family::Request | Family::Due | Family::Search => Kind::Index,
+            Family::Change | Family::Audit => Kind::Series,
             Family::RaftLog => Kind::Log,
             Family::Meta | Family::RaftMeta => Kind::Small,
         }
@@ -99,7 +124,10 @@ impl Tuning {
         let budget = usize::try_from(memory_budget_bytes)
             .unwrap_or(usize::MAX)
             .max(MEMORY_BUDGET_BYTES_MIN);
-        let cache = Cache::new_lru_cache(budget);
+        let mut cache = LruCacheOptions::default();
+        cache.set_capacity(budget);
+        cache.set_num_shard_bits((budget / SHARD_BYTES_MIN).ilog2().min(8).cast_signed());
+        let cache = Cache::new_lru_cache_opts(&cache);
         let buffer_bytes = budget / 4;
         Self {
             // Writers are never stalled because of this limit: RocksDB flushes before it is
@@ -131,13 +159,16 @@ impl Tuning {
         options.set_max_total_wal_size(2 * self.buffer_bytes as u64);
         options.set_write_buffer_manager(&self.buffers);
 
-        let cpus = available_parallelism().map_or(2, usize::from);
-        options.set_max_background_jobs(i32::try_from(cpus.clamp(2, 8)).unwrap_or(8));
+        let threads = available_parallelism().map_or(2, usize::from);
+        let threads = threads.clamp(2, BACKGROUND_THREADS_MAX) as u32;
+        options.set_max_background_jobs(threads.cast_signed());
+        // Only one compaction at a time can empty level 0, and writers are slowed down if it is
+        // late. So several threads share its work.
+        options.set_max_subcompactions(threads.div_ceil(4));
         // Writes big tables to disk gradually, so that syncs of the log do not queue behind them.
         options.set_bytes_per_sync(MIB as u64);
         options.set_avoid_unnecessary_blocking_io(true);
-        // Leaves file descriptors for connections under the usual limit of 1,024.
-        options.set_max_open_files(512);
+        options.set_max_open_files(open_files::for_tables());
 
         options.set_max_log_file_size(16 * MIB);
         options.set_keep_log_file_num(4);
@@ -177,72 +208,77 @@ impl Tuning {
     }
 
     fn kind(&self, kind: Kind) -> Options {
+        // The blocks of a table that compaction has replaced leave the cache at once. Otherwise its
+        // filter and index would keep their priority, and displace those of tables in use. The
+        // crate has no method for this option.
+        let mut options = Options::default()
+            .get_options_from_string("uncache_aggressiveness=300")
+            .expect("RocksDB knows this option");
+        options.set_level_compaction_dynamic_level_bytes(true);
+        options.set_target_file_size_multiplier(2);
+        options.set_compression_type(DBCompressionType::Lz4);
+        options.set_write_buffer_size(self.write_buffer_bytes(kind));
+        // Each family takes memory in pieces of this size. Half-empty pieces must not cause a flush.
+        options.set_arena_block_size((self.buffer_bytes / 128).min(MIB));
+        options.set_ttl(erasure::MERGE_AFTER.as_secs());
+        if matches!(kind, Kind::Record | Kind::Index | Kind::Series) {
+            options.set_level_zero_file_num_compaction_trigger(LEVEL_0_TABLES);
+        }
+        if matches!(kind, Kind::Record | Kind::Index) {
+            // Memory tables get filters too, because most point reads check that a row does not
+            // exist yet.
+            options.set_memtable_whole_key_filtering(true);
+            options.set_memtable_prefix_bloom_ratio(0.02);
+        }
+        if matches!(kind, Kind::Index | Kind::Series) {
+            // Compact when half of a thousand neighbouring rows are deleted one by one. Otherwise
+            // scans have to skip all their tombstones. Range deletions do not count.
+            options.add_compact_on_deletion_collector_factory(1024, 512, 0.5);
+        }
+        if kind == Kind::Log {
+            // Entries are deleted before compression or compaction could pay off.
+            options.set_compression_type(DBCompressionType::None);
+            options.set_level_zero_file_num_compaction_trigger(8);
+        }
+        options.set_block_based_table_factory(&self.tables(kind));
+        options
+    }
+
+    fn tables(&self, kind: Kind) -> BlockBasedOptions {
         let mut table = BlockBasedOptions::default();
         table.set_block_cache(&self.cache);
         table.set_cache_index_and_filter_blocks(true);
         table.set_cache_index_and_filter_blocks_with_high_priority(true);
         table.set_pin_l0_filter_and_index_blocks_in_cache(true);
-
-        let mut options = Options::default();
-        options.set_level_compaction_dynamic_level_bytes(true);
-        options.set_compression_type(DBCompressionType::Lz4);
-        options.set_write_buffer_size(self.write_buffer_bytes(kind));
-        options.set_ttl(erasure::MERGE_AFTER.as_secs());
         match kind {
             Kind::Record | Kind::Index => {
-                table.set_block_size(8 * 1024);
-                table.set_bloom_filter(10.0, false);
-                // Partitioned, so that the index of hundreds of millions of rows need not stay in
-                // memory.
+                // A read decompresses a whole block for one row.
+                table.set_block_size(4 * 1024);
                 table.set_index_type(BlockBasedIndexType::TwoLevelIndexSearch);
-                // The filter of a table with small rows can reach a megabyte, which is too much to
-                // read for one row. Partitioned filters cost one more search per table.
-                table.set_partition_filters(kind == Kind::Index);
-                // The search is faster with fewer parts than RocksDB's default of 4 KiB makes, and
-                // a disk reads this much in about the same time.
-                table.set_metadata_block_size(16 * 1024);
+                // Makes up for the small blocks: the index stores only the differences between its
+                // entries.
+                table.set_index_block_restart_interval(8);
+                // Also on the last level, because a new account must find its keys absent.
+                table.set_bloom_filter(FILTER_BITS, false);
+                table.set_partition_filters(true);
                 table.set_optimize_filters_for_memory(true);
-                filter_memory_tables(&mut options);
-                options.set_bottommost_compression_type(DBCompressionType::Zstd);
-                // Level 1 of zstd. Its default, 3, needs twice the CPU time and saves only a few
-                // percent on such rows.
-                options.set_bottommost_compression_options(-14, 1, 0, 0, true);
             }
-            Kind::Queue => {
+            Kind::Series => {
                 table.set_block_size(16 * 1024);
-                table.set_bloom_filter(10.0, false);
-                filter_memory_tables(&mut options);
-                // Compact when half of a thousand neighbouring rows are deleted one by one.
-                // Otherwise scans have to skip all their tombstones. Range deletions do not count.
-                options.add_compact_on_deletion_collector_factory(1024, 512, 0.5);
+                table.set_index_type(BlockBasedIndexType::TwoLevelIndexSearch);
             }
-            Kind::Log => {
-                table.set_block_size(32 * 1024);
-                // Entries are deleted before compression or compaction could pay off.
-                options.set_compression_type(DBCompressionType::None);
-                options.set_level_zero_file_num_compaction_trigger(8);
-            }
+            Kind::Log => table.set_block_size(32 * 1024),
             Kind::Small => {}
         }
-        if matches!(kind, Kind::Record | Kind::Index | Kind::Queue) {
-            options.set_level_zero_file_num_compaction_trigger(LEVEL_0_TABLES);
-        }
-        options.set_block_based_table_factory(&table);
-        options
+        table
     }
 
     fn write_buffer_bytes(&self, kind: Kind) -> usize {
         match kind {
-            Kind::Record | Kind::Index | Kind::Queue | Kind::Log => (self.buffer_bytes / 2).min(64 * MIB),
+            Kind::Record | Kind::Index | Kind::Series | Kind::Log => (self.buffer_bytes / 2).min(64 * MIB),
             Kind::Small => (self.buffer_bytes / 16).min(4 * MIB),
         }
     }
-}
-
-/// Memory tables get filters too, because most point reads check that a row does not exist yet.
-fn filter_memory_tables(options: &mut Options) {
-    options.set_memtable_whole_key_filtering(true);
-    options.set_memtable_prefix_bloom_ratio(0.02);
 }
 
 /// Families in the store that this release does not know.

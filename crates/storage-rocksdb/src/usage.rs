@@ -2,6 +2,7 @@
 
 use std::ffi::CStr;
 use std::fs;
+use std::sync::atomic::Ordering;
 
 use holdfast_storage::engine::{EngineError, Stall, Usage};
 use holdfast_types::Family;
@@ -36,7 +37,7 @@ fn measure(core: &Core) -> Result<Usage, EngineError> {
     Ok(Usage {
         families,
         disk_bytes,
-        wal_bytes: wal_bytes(core)?,
+        wal_bytes: core.wal_bytes.load(Ordering::Relaxed),
         // Memory tables, indexes and filters are charged to the cache.
         memory_bytes: core.tuning.cache.get_usage() as u64,
         disk_free_bytes: Some(disk.free_bytes),
@@ -121,21 +122,21 @@ fn family_property(core: &Core, family: Family, property: &CStr) -> Result<u64, 
         .map_err(|error| rocks_error("reading RocksDB's properties", &error))
 }
 
-/// The size of all log files, including those kept for recycling, since they occupy disk space too.
-fn wal_bytes(core: &Core) -> Result<u64, EngineError> {
+/// Notes the size of all log files, including those kept for recycling, and returns the number of
+/// tables and blob files. This takes longer with more data, so callers of [`record`] do not wait
+/// for it.
+pub(crate) fn list_files(core: &Core) -> Result<u64, EngineError> {
     let directory = core.layout.db();
-    let entries =
-        fs::read_dir(&directory).map_err(|error| io_error("listing the log", &directory, &error))?;
-    Ok(entries
-        .filter_map(Result::ok)
-        .filter(|entry| {
-            entry
-                .path()
-                .extension()
-                .is_some_and(|extension| extension == "log")
-        })
-        // Ignores files that were deleted after they were listed.
-        .filter_map(|entry| entry.metadata().ok())
-        .map(|metadata| metadata.len())
-        .sum())
+    let entries = fs::read_dir(&directory).map_err(|error| io_error("listing", &directory, &error))?;
+    let (mut wal_bytes, mut tables) = (0, 0);
+    for entry in entries.filter_map(Result::ok) {
+        match entry.path().extension().and_then(|is| is.to_str()) {
+            // A file may have been deleted since it was listed.
+            Some("log") => wal_bytes += entry.metadata().map_or(0, |metadata| metadata.len()),
+            Some("sst" | "blob") => tables += 1,
+            _ => {}
+        }
+    }
+    core.wal_bytes.store(wal_bytes, Ordering::Relaxed);
+    Ok(tables)
 }

@@ -1,0 +1,74 @@
+//! How many files the store keeps open.
+//!
+//! A table that is not open costs several disk reads, because its filter and index are read again.
+//! So the store should keep all its tables open. It may use half of the process's limit, and the
+//! other half is for connections. A store with more tables works, and says what it needs.
+
+use rustix::process::{Resource, getrlimit};
+
+/// What raises the limit; part of every message about it.
+const RAISE_IT: &str =
+    "Raise the limit with `ulimit -n`, or with LimitNOFILE in systemd, and restart this node";
+
+/// The process's limit on open files.
+fn limit() -> u64 {
+    getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX)
+}
+
+/// The number of tables and blob files that the store keeps open.
+pub(crate) fn for_tables() -> i32 {
+    i32::try_from(limit() / 2).unwrap_or(i32::MAX)
+}
+
+/// What to tell an operator if a store with this many tables and blob files cannot keep them open.
+pub(crate) fn shortage(files: u64) -> Option<String> {
+    shortage_under(limit(), files)
+}
+
+fn shortage_under(limit: u64, files: u64) -> Option<String> {
+    (files > limit / 2).then(|| {
+        format!(
+            "reads are slow, because the store cannot keep its {files} files open: the limit on open files is {limit}, and \
+             should be at least {}. {RAISE_IT}",
+            4 * files
+        )
+    })
+}
+
+/// What to do about this failure of the operating system, if the process had too many open files.
+pub(crate) fn remedy(message: &str) -> Option<String> {
+    // The same words with "in system" are about the limit of the whole machine.
+    let is_reached = message.contains("Too many open files") && !message.contains("files in system");
+    is_reached.then(|| {
+        format!(
+            "The process has reached its limit of {} open files, but the stored data is intact. {RAISE_IT}",
+            limit()
+        )
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use std::io;
+    use std::path::Path;
+
+    use rustix::io::Errno;
+
+    use super::*;
+    use crate::errors::io_error;
+
+    #[test]
+    fn a_store_with_too_many_files_names_the_limit() {
+        assert_eq!(shortage_under(1_024, 512), None);
+        let said = shortage_under(1_024, 513).unwrap();
+        assert!(said.contains("is 1024, and should be at least 2052"), "{said}");
+    }
+
+    #[test]
+    fn a_failure_at_the_limit_names_it() {
+        let said = |errno| io_error("reading", Path::new("000007.sst"), &io::Error::from(errno)).to_string();
+        let named = format!("limit of {} open files", limit());
+        assert!(said(Errno::MFILE).contains(&named), "{}", said(Errno::MFILE));
+        assert!(!said(Errno::NFILE).contains(&named));
+    }
+}
