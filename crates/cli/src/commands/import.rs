@@ -8,6 +8,7 @@
 mod dry_run;
 mod foreign;
 mod lines;
+mod parallel;
 mod rejects;
 mod repeated;
 mod report;
@@ -35,7 +36,6 @@ use parking_lot::Mutex;
 use self::foreign::Foreign;
 use self::lines::Wanted;
 use self::rejects::refuse_other_content;
-use self::repeated::FirstRows;
 use self::report::Report;
 use self::saved_id::{import_id, is_saved, remembered_id};
 use self::saved_progress::SavedProgress;
@@ -94,7 +94,7 @@ pub(crate) struct Import {
     #[arg(long)]
     no_progress: bool,
     /// Maximum number of accounts in progress at the same time.
-    #[arg(long, value_name = "N", default_value_t = 256, value_parser = window)]
+    #[arg(long, value_name = "N", default_value_t = 1024, value_parser = window)]
     window: usize,
     #[command(flatten)]
     foreign: Foreign,
@@ -214,7 +214,6 @@ impl Import {
             fields: if self.restore { Take::All } else { Take::State },
             survey: std::mem::take(&mut input.survey),
             mode: self.mode,
-            first_rows: FirstRows::default(),
         }
     }
 

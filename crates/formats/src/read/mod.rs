@@ -3,7 +3,8 @@
 //! [`Records`] finds the accounts in JSON Lines, in JSON objects that span lines, in JSON arrays
 //! and in tables. It keeps one record in memory at a time, and none larger than an account can be.
 //! The accounts may also be users in the files of other programs
-//! ([`Origin`](crate::providers::Origin)).
+//! ([`Origin`](crate::providers::Origin)). Finding a record takes far less time than parsing it, so
+//! a [`Parser`] can do that on other threads.
 //!
 //! An invalid record is returned with its error. A problem with the whole text ends reading, with
 //! one error that names the cause and a solution.
@@ -19,7 +20,7 @@ use std::path::Path;
 use crate::Error;
 use crate::json::AccountJson;
 
-pub use self::records::{Record, Records};
+pub use self::records::{Found, Parser, Record, Records};
 
 /// Reads a file that contains exactly one account (`-`: standard input).
 pub fn one_account(path: &Path) -> Result<AccountJson, Error> {

@@ -1,11 +1,15 @@
 //! Finds the accounts in a text, one at a time, and parses them.
 
 mod items;
+mod parser;
 
 use std::io::Read;
 use std::path::Path;
+use std::sync::Arc;
 
 use self::items::Open;
+use self::parser::Content;
+pub use self::parser::{Found, Parser};
 use super::form::{self, Form, Table};
 use super::users;
 use crate::Error;
@@ -38,9 +42,8 @@ pub struct Record {
 pub struct Records {
     pub(super) name: String,
     text: Text,
-    form: Form,
     lines: Lines,
-    origin: Origin,
+    parser: Arc<Parser>,
     /// The first record of a service's export. It was read in advance, to check which program wrote
     /// the file.
     first: Option<Record>,
@@ -71,7 +74,7 @@ impl Records {
     pub fn writer(path: &Path, encoding: Option<NamedEncoding>) -> Option<Service> {
         let (name, input) = open(path).ok()?;
         // Users are found in the same way, whichever service is named here.
-        let origin = Origin::Service(Service::Auth0, std::sync::Arc::default());
+        let origin = Origin::Service(Service::Auth0, Arc::default());
         let records = Self::unchecked(name, input, encoding, origin).ok()?;
         providers::writer(&records.fields())
     }
@@ -83,7 +86,7 @@ impl Records {
         origin: Origin,
     ) -> Result<Self, Error> {
         let records = Self::unchecked(name, input, encoding, origin)?;
-        if let Origin::Service(service, _) = records.origin {
+        if let Origin::Service(service, _) = records.parser.origin {
             service.check(&records.name, &records.fields())?;
         }
         Ok(records)
@@ -110,9 +113,8 @@ impl Records {
         let mut records = Records {
             name,
             text,
-            form,
             lines: Lines::default(),
-            origin,
+            parser: Arc::new(Parser { form, origin }),
             first: None,
             items: 0,
             open: Vec::new(),
@@ -128,7 +130,7 @@ impl Records {
     /// Checks the header of a table, and refuses a text in no known format.
     fn begin(&mut self) -> Result<(), Error> {
         let is_blank = self.text.ahead().iter().all(u8::is_ascii_whitespace);
-        let (above, table) = match &self.form {
+        let (above, table) = match &self.parser.form {
             Form::Unknown => {
                 let what = format!("{} contains neither JSON nor a table with a header", self.name);
                 return Err(Error::invalid(what).hint(
@@ -137,7 +139,7 @@ impl Records {
                 ));
             }
             Form::Lines | Form::Items | Form::ItemsBelow(_)
-                if let Origin::Table(mapping) = &self.origin
+                if let Origin::Table(mapping) = &self.parser.origin
                     && !is_blank =>
             {
                 let what = format!("{} contains JSON, not a table", self.name);
@@ -190,7 +192,7 @@ impl Records {
     /// The names of the fields in a file of another service: the columns of a table, or the fields
     /// of the first user.
     fn fields(&self) -> Vec<String> {
-        if let Form::Table(_, Table::Users(rows)) = &self.form {
+        if let Form::Table(_, Table::Users(rows)) = &self.parser.form {
             return rows.names.clone();
         }
         let text = self
@@ -207,7 +209,7 @@ impl Records {
     }
 
     fn layout(&self) -> Option<&Layout> {
-        match &self.form {
+        match &self.parser.form {
             Form::Table(_, Table::Users(rows)) => rows.layout(),
             _ => None,
         }
@@ -222,7 +224,7 @@ impl Records {
     ///   existing accounts.
     pub fn check_encoding(&self, path: &Path) -> Result<(), Error> {
         let is_named = self.text.is_named();
-        let is_guessed = matches!(self.form, Form::Table(..)) && self.text.is_assumed_utf8();
+        let is_guessed = matches!(self.parser.form, Form::Table(..)) && self.text.is_assumed_utf8();
         if !is_named && !is_guessed {
             return Ok(());
         }
@@ -234,117 +236,56 @@ impl Records {
     /// Whether the text is a table whose columns are fields of accounts. A table that another
     /// service exported does not count: its columns are fields of that service's users.
     pub fn is_table_of_accounts(&self) -> bool {
-        matches!(self.form, Form::Table(_, Table::Accounts(_))) || self.layout().is_some()
+        matches!(self.parser.form, Form::Table(_, Table::Accounts(_))) || self.layout().is_some()
     }
 
     /// Whether this is a table of accounts with a column of their ids.
     pub fn has_account_ids(&self) -> bool {
-        matches!(&self.form, Form::Table(_, Table::Accounts(header)) if header.has_account_ids())
+        matches!(&self.parser.form, Form::Table(_, Table::Accounts(header)) if header.has_account_ids())
             || self.layout().is_some_and(Layout::has_account_ids)
     }
 
     /// Whether records are numbered separately, because the text is not one record per line.
     pub fn are_items(&self) -> bool {
-        self.form == Form::Items
+        self.parser.form == Form::Items
     }
 
     /// The next record, or `None` at the end.
     pub fn next_record(&mut self) -> Result<Option<Record>, Error> {
-        if let Some(first) = self.first.take() {
-            return Ok(Some(first));
-        }
-        loop {
-            if self.form == Form::Items {
-                return self.next_item();
-            }
-            let line = self.lines.next();
-            let piece = match &self.form {
-                Form::Table(_, table) => piece(&mut self.text, &mut self.lines, Row::new(table.separator()))?,
-                _ => piece(&mut self.text, &mut self.lines, Line)?,
-            };
-            let Some(piece) = piece else { return Ok(None) };
-            if let Some(record) = self.record(piece, line, line) {
+        while let Some(found) = self.find_next()? {
+            if let Some(record) = self.parser.parse(found) {
                 return Ok(Some(record));
             }
         }
+        Ok(None)
     }
 
-    /// Parses a piece of text. Returns `None` if it is blank.
-    fn record(&self, piece: Piece, line: u64, index: u64) -> Option<Record> {
-        let end = self.text.bytes_read();
-        let record = |text: &[u8], account: Result<(AccountJson, Rest), String>| {
-            let (account, rest) = match account {
-                Ok((account, rest)) => (Ok(account), rest),
-                Err(why) => (Err(why), Rest::default()),
-            };
-            Record {
-                index,
-                line,
-                end,
-                text: text.to_owned(),
-                account,
-                rest,
-            }
-        };
-        let Some(bytes) = piece.text else {
-            let what = if self.form == Form::Lines {
-                "the line"
-            } else {
-                "the record that begins here"
-            };
-            return Some(record(
-                b"",
-                Err(format!(
-                    "{what} has more than {RECORD_BYTES_MAX} bytes: a line end, a quotation mark or a \
-                     bracket may be missing"
-                )),
-            ));
-        };
-        let is_ended = piece.whole || bytes.ends_with(b"\r");
-        // A tab at the start of a row may separate an empty cell from the next one.
-        let separator = match &self.form {
-            Form::Table(_, table) => Some(table.separator()),
-            _ => None,
-        };
-        let is_content = |byte: &u8| !byte.is_ascii_whitespace() || Some(*byte) == separator;
-        let start = bytes.iter().position(is_content).unwrap_or(bytes.len());
-        let end = bytes.iter().rposition(is_content).map_or(start, |last| last + 1);
-        let bytes = &bytes[start..end];
-        // Remove the byte order mark of a file, also in the middle of concatenated files.
-        let bytes = bytes.strip_prefix(b"\xef\xbb\xbf").unwrap_or(bytes);
-        let Ok(text) = std::str::from_utf8(bytes) else {
-            let why =
-                "not valid UTF-8; if the file has another encoding, name it, as in --encoding windows-1252";
-            return Some(record(bytes, Err(why.to_owned())));
-        };
-        // Some old editors end files with Ctrl-Z.
-        if text.chars().all(|c| c.is_whitespace() || c == '\u{1a}') {
-            return None;
-        }
-        let account = match &self.form {
-            Form::Items if !piece.whole => Err(
-                "the record has no end: the file is truncated, or a quotation mark or a bracket is missing"
-                    .to_owned(),
-            ),
-            _ => self.account(text, line, is_ended)?,
-        };
-        Some(record(bytes, account))
+    /// What turns the results of [`find_next`](Self::find_next) into records.
+    pub fn parser(&self) -> Arc<Parser> {
+        self.parser.clone()
     }
 
-    /// Parses a record that begins in `line`: the account, and the data that is not part of it.
-    /// `None` if the record is empty. `is_ended` says whether a line end follows the record.
-    fn account(&self, text: &str, line: u64, is_ended: bool) -> Option<Result<(AccountJson, Rest), String>> {
-        let alone = |account: AccountJson| (account, Rest::default());
-        match (&self.form, &self.origin) {
-            (Form::Table(_, Table::Users(rows)), _) => rows.record(text, line, is_ended),
-            (Form::Table(_, Table::Accounts(header)), _) => {
-                Some(header.record(text, line, is_ended)?.map(alone))
-            }
-            (_, Origin::Service(service, mapping)) => {
-                Some(json::object(text).and_then(|fields| service.user(fields, mapping)))
-            }
-            _ => Some(json::read(text).map(alone)),
+    /// The text of the next record, or `None` at the end.
+    pub fn find_next(&mut self) -> Result<Option<Found>, Error> {
+        if let Some(first) = self.first.take() {
+            return Ok(Some(first.into()));
         }
+        let line = self.lines.next();
+        let piece = match &self.parser.form {
+            Form::Items => return self.next_item(),
+            Form::Table(_, table) => piece(&mut self.text, &mut self.lines, Row::new(table.separator()))?,
+            _ => piece(&mut self.text, &mut self.lines, Line)?,
+        };
+        Ok(piece.map(|piece| self.found(piece, line, line)))
+    }
+
+    fn found(&self, piece: Piece, line: u64, index: u64) -> Found {
+        Found(Content::Text {
+            piece,
+            index,
+            line,
+            end: self.text.bytes_read(),
+        })
     }
 }
 

@@ -50,11 +50,11 @@ pub(super) async fn run(
     let saved = SavedProgress::open(import_id, &[]);
     let report = Report::new(import_id, input.unit(), import.rejects.clone(), saved, progress);
     let mut report = report.of_dry_run();
-    let mut wanted = import.wanted(&mut input);
+    let wanted = import.wanted(&mut input);
     let checking = tokio::task::spawn_blocking(move || {
         report.begin(0)?;
         let records = input.records(|mapping| report.say(mapping))?;
-        check_all(records, &mut wanted, &mut cluster, &mut report)?;
+        check_all(records, wanted, &mut cluster, &mut report)?;
         Ok::<_, Failure>(report)
     });
     let checked = checking.await;
@@ -92,14 +92,13 @@ fn import_rules(config: v1::RealmConfig) -> RealmConfig {
 }
 
 fn check_all(
-    mut records: Records,
-    wanted: &mut Wanted,
+    records: Records,
+    wanted: Wanted,
     cluster: &mut Imitation,
     report: &mut Report,
 ) -> Result<(), Failure> {
-    let are_items = records.are_items();
-    while let Some(record) = records.next_record()? {
-        let (pending, item) = lines::item(record, wanted, are_items);
+    for read in lines::read_all(records, wanted) {
+        let (pending, item) = read?;
         report.read(pending);
         if let Some(item) = item {
             report.settled(cluster.result(item))?;

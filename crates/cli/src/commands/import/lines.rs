@@ -1,5 +1,5 @@
-//! Turns the records of a file into items of an import. A separate thread reads and parses them, a
-//! limited number of records ahead.
+//! Turns the records of a file into items of an import. Other threads do that, a limited number
+//! of records ahead ([`parallel`]).
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -10,9 +10,10 @@ use holdfast_formats::json::{self, Take};
 use holdfast_formats::providers::Credential;
 use holdfast_formats::read::{Record, Records};
 use parking_lot::Mutex;
-use tokio::sync::{Semaphore, mpsc};
+use tokio::sync::mpsc;
 
 use super::Mode;
+use super::parallel::{self, Room};
 use super::repeated::FirstRows;
 use super::report::{Pending, Report};
 use super::survey::Survey;
@@ -21,12 +22,6 @@ use crate::terminal::exit::Failure;
 /// Maximum number of records read ahead.
 const AHEAD: usize = 1_024;
 
-/// Maximum size of all records without a result, whether queued or sent, in bytes.
-const BYTES_MAX: usize = 64 * 1024 * 1024;
-
-/// Approximate memory per record in addition to its text.
-const RECORD_BYTES: usize = 512;
-
 /// What an import takes from each record.
 pub(super) struct Wanted {
     /// Which of the states and times in the record are used.
@@ -34,8 +29,6 @@ pub(super) struct Wanted {
     /// What the whole file says about its records. Empty if it was not read in advance.
     pub(super) survey: Survey,
     pub(super) mode: Mode,
-    /// The users so far, if another program wrote the input.
-    pub(super) first_rows: FirstRows,
 }
 
 /// A record, and the item to send if the record is valid.
@@ -46,15 +39,18 @@ type Read = (Pending, Option<v1::ImportItem>);
 /// requested.
 pub(super) fn items(
     open: impl FnOnce() -> Result<Records, Failure> + Send + 'static,
-    mut wanted: Wanted,
+    wanted: Wanted,
     report: Arc<Mutex<Report>>,
     resume_after: Arc<AtomicU64>,
 ) -> impl Stream<Item = v1::ImportItem> + Send + 'static {
     let (sender, receiver) = mpsc::channel(AHEAD);
     tokio::task::spawn_blocking(move || {
-        if let Err(failure) = read_all(open, &mut wanted, &sender) {
-            let _ = sender.blocking_send(Err(failure));
-        }
+        let send = |read| sender.blocking_send(read).ok();
+        // This fails if the import has ended.
+        let _ = match open() {
+            Ok(records) => read_all(records, wanted).try_for_each(send),
+            Err(failure) => send(Err(failure)),
+        };
     });
     futures::stream::unfold(
         receiver,
@@ -87,35 +83,43 @@ pub(super) fn items(
     )
 }
 
-/// Reads to the end of the input, or until the receiver is dropped.
-fn read_all(
-    open: impl FnOnce() -> Result<Records, Failure>,
-    wanted: &mut Wanted,
-    sender: &mpsc::Sender<Result<Read, Failure>>,
-) -> Result<(), Failure> {
-    let room = Arc::new(Semaphore::new(BYTES_MAX));
-    let mut records = open()?;
-    let are_items = records.are_items();
-    while let Some(record) = records.next_record()? {
-        let bytes = (record.text.len() + RECORD_BYTES) as u32;
-        let Ok(room) = futures::executor::block_on(room.clone().acquire_many_owned(bytes)) else {
-            return Ok(());
-        };
-        let (mut pending, item) = item(record, wanted, are_items);
-        pending.room = Some(room);
-        if sender.blocking_send(Ok((pending, item))).is_err() {
-            return Ok(());
-        }
+/// The records with their items, in order. A record's memory counts until its [`Pending`] is
+/// dropped.
+pub(super) fn read_all(records: Records, wanted: Wanted) -> impl Iterator<Item = Result<Read, Failure>> {
+    let (are_items, mode) = (records.are_items(), wanted.mode);
+    let mut first_rows = (mode != Mode::Patch && wanted.survey.is_foreign).then(FirstRows::default);
+    let converted = parallel::read(records, move |record, room| {
+        item(record, room, &wanted, are_items)
+    });
+    converted.map(move |read| match &mut first_rows {
+        Some(first_rows) => read.map(|read| unless_repeated(read, first_rows, mode)),
+        None => read,
+    })
+}
+
+/// Compares the row of another program's user with the earlier rows of the same user.
+fn unless_repeated((mut pending, item): Read, first_rows: &mut FirstRows, mode: Mode) -> Read {
+    let replaces = mode == Mode::Upsert;
+    let repeated = item
+        .as_ref()
+        .and_then(|item| first_rows.add(pending.line, item, replaces));
+    // Only in this mode does the cluster reject the row itself.
+    if repeated.is_none() || mode == Mode::Create {
+        pending.repeated = repeated;
+        return (pending, item);
     }
-    Ok(())
+    let rejected = Pending {
+        wrong: repeated,
+        lacks_identifier: false,
+        credentials: 0,
+        remarks: Vec::new(),
+        ..pending
+    };
+    (rejected, None)
 }
 
 /// Converts a record to an item, or rejects it.
-pub(super) fn item(
-    record: Record,
-    wanted: &mut Wanted,
-    are_items: bool,
-) -> (Pending, Option<v1::ImportItem>) {
+fn item(record: Record, room: Room, wanted: &Wanted, are_items: bool) -> Read {
     let (mut rest, take) = (record.rest, wanted.fields);
     let mut shared = None;
     let item = record.account.and_then(|mut account| {
@@ -136,23 +140,11 @@ pub(super) fn item(
             credentials: rest.credentials.drain(..).map(Credential::into_message).collect(),
         })
     });
-    let mut repeated = None;
-    let item = item.and_then(|item| {
-        if wanted.mode == Mode::Patch && item.credentials.iter().any(is_second_factor) {
-            let why = "it is added, but a restriction second_factor_lost stays until you lift it";
-            rest.note("second factor", why);
-        } else if wanted.mode != Mode::Patch && wanted.survey.is_foreign {
-            repeated = wanted
-                .first_rows
-                .add(record.line, &item, wanted.mode == Mode::Upsert);
-        }
-        // Only in this mode does the cluster reject the row itself.
-        match repeated.take_if(|_| wanted.mode != Mode::Create) {
-            Some(why) => Err(why),
-            None => Ok(item),
-        }
-    });
     let sent = item.as_ref().ok();
+    if wanted.mode == Mode::Patch && sent.is_some_and(|item| item.credentials.iter().any(is_second_factor)) {
+        let why = "it is added, but a restriction second_factor_lost stays until you lift it";
+        rest.note("second factor", why);
+    }
     let account = sent.and_then(|item| item.account.as_ref());
     let pending = Pending {
         index: record.index,
@@ -162,14 +154,14 @@ pub(super) fn item(
         text: record.text,
         wrong: item.as_ref().err().cloned(),
         shared: shared.map(|shared| shared.message),
-        repeated,
+        repeated: None,
         is_foreign: wanted.survey.is_foreign,
         // Only the files of other programs have columns whose meaning may have been missed.
         lacks_identifier: wanted.survey.is_foreign && account.is_some_and(|one| one.identifiers.is_empty()),
         credentials: sent.map_or(0, |item| item.credentials.len() as u64),
         lost_credentials: rest.lost,
         remarks: if sent.is_some() { rest.remarks } else { Vec::new() },
-        room: None,
+        _room: Some(room),
     };
     (pending, item.ok())
 }

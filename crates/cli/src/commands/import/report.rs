@@ -60,7 +60,7 @@ pub(super) struct Pending {
     /// The values in the record that were left out or changed.
     pub(super) remarks: Vec<Remark>,
     /// The record's share of the memory limit for records without a result.
-    pub(super) room: Option<OwnedSemaphorePermit>,
+    pub(super) _room: Option<OwnedSemaphorePermit>,
 }
 
 impl Pending {

@@ -15,6 +15,7 @@ use holdfast_formats::json::{AccountJson, AttributeForm};
 use holdfast_formats::providers::{Doubt, Rest};
 use holdfast_formats::read::{Record, Records};
 
+use super::parallel;
 use crate::terminal::exit::Failure;
 
 /// Maximum number of doubtful fields that the message names.
@@ -64,14 +65,15 @@ pub(super) struct Taken {
 
 impl Survey {
     /// Reads all records.
-    pub(super) fn of(mut records: Records, file: &Path, shared: Shared) -> Result<Survey, Failure> {
+    pub(super) fn of(records: Records, file: &Path, shared: Shared) -> Result<Survey, Failure> {
         let mut survey = Survey {
             is_foreign: true,
             shared,
             ..Survey::default()
         };
         let mut doubts = BTreeMap::new();
-        while let Some(mut record) = records.next_record()? {
+        for read in parallel::read(records, |record, room| (record, room)) {
+            let (mut record, _room) = read?;
             for Doubt { field, message } in std::mem::take(&mut record.rest.doubts) {
                 if doubts.len() <= DOUBTS_MAX {
                     doubts.entry(field).or_insert((record.line, message));

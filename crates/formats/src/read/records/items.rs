@@ -1,7 +1,7 @@
 //! Reads JSON objects that are not one per line: in arrays, in lists of users, or simply one after
 //! the other.
 
-use super::{Record, Records};
+use super::{Found, Record, Records};
 use crate::Error;
 use crate::providers::{Origin, Rest};
 use crate::read::users::{Paging, Seek};
@@ -17,14 +17,14 @@ pub(super) enum Open {
 
 impl Records {
     /// The next JSON object, inside or outside an array.
-    pub(super) fn next_item(&mut self) -> Result<Option<Record>, Error> {
+    pub(super) fn next_item(&mut self) -> Result<Option<Found>, Error> {
         loop {
             let Some(byte) = self.text.ahead().first().copied() else {
                 if !self.text.ended() {
                     self.text.more()?;
                     continue;
                 }
-                return Ok(self.truncated());
+                return Ok(self.truncated().map(Found::from));
             };
             if let Some(Open::Object(_)) = self.open.last() {
                 self.seek_users(Seek::inside())?;
@@ -39,7 +39,7 @@ impl Records {
                 b',' | b' ' | b'\t' | b'\r' | b'\n' | 0xef | 0xbb | 0xbf => {}
                 _ => {
                     let line = self.lines.next();
-                    let may_have_users = matches!(self.origin, Origin::Service(..))
+                    let may_have_users = matches!(self.parser.origin, Origin::Service(..))
                         && !self.open.iter().any(|open| matches!(open, Open::Object(_)));
                     let piece = if may_have_users && byte == b'{' {
                         self.seek_users(Seek::default())?
@@ -48,7 +48,7 @@ impl Records {
                     };
                     let Some(piece) = piece else { continue };
                     self.items += 1;
-                    return Ok(self.record(piece, line, self.items));
+                    return Ok(Some(self.found(piece, line, self.items)));
                 }
             }
             self.lines.pass(&[byte]);

@@ -21,7 +21,7 @@ fn pending(line: u64, wrong: Option<&str>) -> Pending {
         repeated: None,
         is_foreign: false,
         lacks_identifier: false,
-        room: None,
+        _room: None,
     }
 }
 

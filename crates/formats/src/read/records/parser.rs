@@ -1,0 +1,137 @@
+//! Parses the text of a record. That needs nothing of the records before it, so any thread can do
+//! it.
+
+use super::Record;
+use crate::json::{self, AccountJson};
+use crate::providers::{Origin, Rest};
+use crate::read::form::{Form, Table};
+use crate::text::RECORD_BYTES_MAX;
+use crate::text::split::Piece;
+
+/// A record that is not parsed yet.
+pub struct Found(pub(super) Content);
+
+pub(super) enum Content {
+    /// The numbers are those of [`Record`].
+    Text {
+        piece: Piece,
+        index: u64,
+        line: u64,
+        end: u64,
+    },
+    /// A record that was read in advance, or one that reports a truncated text.
+    Parsed(Box<Record>),
+}
+
+impl Found {
+    /// The size of its text, bytes.
+    pub fn bytes(&self) -> usize {
+        match &self.0 {
+            Content::Text { piece, .. } => piece.text.as_ref().map_or(0, Vec::len),
+            Content::Parsed(record) => record.text.len(),
+        }
+    }
+}
+
+impl From<Record> for Found {
+    fn from(record: Record) -> Self {
+        Found(Content::Parsed(Box::new(record)))
+    }
+}
+
+/// Parses the records of one text.
+pub struct Parser {
+    pub(super) form: Form,
+    pub(super) origin: Origin,
+}
+
+impl Parser {
+    /// Parses what was found. Returns `None` if it is blank.
+    pub fn parse(&self, found: Found) -> Option<Record> {
+        match found.0 {
+            Content::Parsed(record) => Some(*record),
+            Content::Text {
+                piece,
+                index,
+                line,
+                end,
+            } => self.record(piece, line, index, end),
+        }
+    }
+
+    fn record(&self, piece: Piece, line: u64, index: u64, end: u64) -> Option<Record> {
+        let record = |text: &[u8], account: Result<(AccountJson, Rest), String>| {
+            let (account, rest) = match account {
+                Ok((account, rest)) => (Ok(account), rest),
+                Err(why) => (Err(why), Rest::default()),
+            };
+            Record {
+                index,
+                line,
+                end,
+                text: text.to_owned(),
+                account,
+                rest,
+            }
+        };
+        let Some(bytes) = piece.text else {
+            let what = if self.form == Form::Lines {
+                "the line"
+            } else {
+                "the record that begins here"
+            };
+            return Some(record(
+                b"",
+                Err(format!(
+                    "{what} has more than {RECORD_BYTES_MAX} bytes: a line end, a quotation mark or a \
+                     bracket may be missing"
+                )),
+            ));
+        };
+        let is_ended = piece.whole || bytes.ends_with(b"\r");
+        // A tab at the start of a row may separate an empty cell from the next one.
+        let separator = match &self.form {
+            Form::Table(_, table) => Some(table.separator()),
+            _ => None,
+        };
+        let is_content = |byte: &u8| !byte.is_ascii_whitespace() || Some(*byte) == separator;
+        let start = bytes.iter().position(is_content).unwrap_or(bytes.len());
+        let end = bytes.iter().rposition(is_content).map_or(start, |last| last + 1);
+        let bytes = &bytes[start..end];
+        // Remove the byte order mark of a file, also in the middle of concatenated files.
+        let bytes = bytes.strip_prefix(b"\xef\xbb\xbf").unwrap_or(bytes);
+        let Ok(text) = std::str::from_utf8(bytes) else {
+            let why =
+                "not valid UTF-8; if the file has another encoding, name it, as in --encoding windows-1252";
+            return Some(record(bytes, Err(why.to_owned())));
+        };
+        // Some old editors end files with Ctrl-Z.
+        if text.chars().all(|c| c.is_whitespace() || c == '\u{1a}') {
+            return None;
+        }
+        let account = match &self.form {
+            Form::Items if !piece.whole => Err(
+                "the record has no end: the file is truncated, or a quotation mark or a bracket is missing"
+                    .to_owned(),
+            ),
+            _ => self.account(text, line, is_ended)?,
+        };
+        Some(record(bytes, account))
+    }
+
+    /// Parses a record that begins in `line`: the account, and the data that is not part of it.
+    /// `None` if the record is empty. `is_ended` says whether a line end follows the record.
+    fn account(&self, text: &str, line: u64, is_ended: bool) -> Option<Result<(AccountJson, Rest), String>> {
+        let alone = |account: AccountJson| (account, Rest::default());
+        match (&self.form, &self.origin) {
+            (Form::Table(_, Table::Users(rows)), _) => rows.record(text, line, is_ended),
+            (Form::Table(_, Table::Accounts(header)), _) => {
+                Some(header.record(text, line, is_ended)?.map(alone))
+            }
+            (_, Origin::Service(service, mapping)) => {
+                Some(json::object(text).and_then(|fields| service.user(fields, mapping)))
+            }
+            _ => Some(json::read(text).map(alone)),
+        }
+    }
+}
