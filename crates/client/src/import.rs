@@ -64,7 +64,7 @@ impl ImportOptions {
             import_id,
             mode,
             context: None,
-            window: 256,
+            window: 1024,
             stall_timeout: Duration::from_secs(5),
             patience: Duration::from_secs(60),
         }

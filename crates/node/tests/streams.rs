@@ -268,6 +268,49 @@ async fn items_of_the_same_account_take_effect_in_order() {
     }
 }
 
+/// Three jobs replace accounts that are only on the disk. A fourth creates accounts, for which it
+/// need not wait. It wants the same emails as the first, and must not get them.
+#[tokio::test(start_paused = true)]
+async fn jobs_wait_for_the_disk_together_and_take_effect_in_order() {
+    const STORED: u64 = 3 * 256;
+    const READ: std::time::Duration = std::time::Duration::from_millis(10);
+    let upsert = |items: u64, name: &str| {
+        let items = (1..=items).map(|index| v1::ImportItem {
+            index,
+            account_id: format!("user-{index}"),
+            account: create(&format!("{name}{}@example.com", index % STORED)).account,
+            ..v1::ImportItem::default()
+        });
+        vec![
+            options(new_uuid(), v1::ImportMode::Upsert),
+            batch(items.collect()),
+        ]
+    };
+    let mut waits = Vec::new();
+    for window in [256, 1_024] {
+        let mut cluster = Cluster::started(1).await;
+        import(&cluster, 1, upsert(STORED, "old")).await.unwrap();
+        cluster.stop(1).await;
+        cluster.configs.get_mut(&1).unwrap().limits.import_window = window;
+        cluster.start(1).await;
+        cluster.wait_ready().await;
+        cluster.disks[&1].configure(|faults| (faults.cold_percent, faults.read_delay) = (100, READ));
+        let began = tokio::time::Instant::now();
+        let results = import(&cluster, 1, upsert(1_000, "new")).await.unwrap().results;
+        waits.push(began.elapsed());
+        assert_eq!(results.len(), 1_000);
+        for result in results {
+            let expected = if result.index <= STORED {
+                Code::Ok
+            } else {
+                Code::AlreadyExists
+            };
+            assert_eq!(result.code, expected as i32, "{result:?}");
+        }
+    }
+    assert!(waits[1] * 3 < waits[0] * 2, "{waits:?}");
+}
+
 /// Results say which action was taken, even if items are sent again. Indexes must increase, and
 /// options come first.
 #[tokio::test(start_paused = true)]

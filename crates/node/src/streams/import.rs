@@ -7,10 +7,13 @@
 //! outcome), the node repeats it with the same request id ([`attempts`]). After a
 //! minute without a result the stream ends, and the caller resumes the import with another stream.
 //!
-//! Items of the same account take effect in the order of the stream. The node sends what waits as
-//! one message, which becomes a part of one log entry, and then waits for the results. Until an
-//! upgrade from release 0.1.0 is final, it sends each item separately, and many are in progress at
-//! the same time. [`level1`] does that.
+//! Items take effect in the order of the stream. The node sends what waits as one *job*, which
+//! becomes a part of one log entry. A job has its turn once the one before it has all its results.
+//! If this node leads, the jobs that wait are converted and evaluated in advance, each in a task of
+//! its own. So an import uses several cores, and waits for many disk reads at once.
+//!
+//! Until an upgrade from release 0.1.0 is final, the node sends each item separately, and many are
+//! in progress at the same time. [`level1`] does that.
 //!
 //! The import's position is stored every second. Each answer carries the last stored position.
 //!
@@ -45,7 +48,7 @@ use tokio::time::Instant;
 use tonic::{Request, Response, Status, Streaming};
 use tracing::Instrument;
 
-use self::attempts::{Attempts, Finished, ITEM};
+use self::attempts::{Attempts, Finished, ITEM, Turn};
 use super::outbox::Outbox;
 use crate::base::admission::{Permit, Work};
 use crate::base::failure::Failure;
@@ -69,10 +72,13 @@ const CHECKPOINT: Duration = Duration::from_secs(1);
 const RESERVE: u64 = 20_000;
 /// Maximum number of items in one message.
 const BATCH_ITEMS_MAX: usize = 1_000;
-/// Maximum number and size of the items that are sent to the leader together. A larger item is sent
-/// alone.
-const TOGETHER_ITEMS_MAX: usize = 128;
+/// Maximum number and size of the items of a job. A larger item is sent alone. Simulated imports
+/// are short, and must have several jobs nevertheless.
+const TOGETHER_ITEMS_MAX: usize = if cfg!(madsim) { 4 } else { 256 };
 const TOGETHER_BYTES_MAX: usize = 512 * 1024;
+/// While other jobs are in progress, another one begins only with this many items, or if it is full.
+/// Each job waits for a commit of its own, so small ones would make an import slow.
+const TOGETHER_ITEMS_MIN: usize = TOGETHER_ITEMS_MAX / 2;
 /// An answer takes no more results once it has this many bytes. It stays well below 4 MiB, even if
 /// the last item was rejected for many reasons.
 const ANSWER_BYTES: usize = 1024 * 1024;
@@ -160,8 +166,12 @@ struct Import<'o> {
     waiting_bytes: usize,
     /// Items in progress, in order.
     steps: FuturesOrdered<Step>,
-    /// Which of them must not overtake each other.
+    /// The number of these items.
+    in_progress: usize,
+    /// Which of them must not overtake each other, if they are sent separately.
     order: Order,
+    /// The turn of the next job. `None` before the first job.
+    next_turn: Option<Turn>,
     /// The index of the newest item that has arrived.
     newest: u64,
     /// Every item up to this index has its final result.
@@ -187,7 +197,9 @@ impl<'o> Import<'o> {
             waiting: VecDeque::new(),
             waiting_bytes: 0,
             steps: FuturesOrdered::new(),
+            in_progress: 0,
             order: Order::default(),
+            next_turn: None,
             newest: 0,
             position: 0,
             checkpoint: None,
@@ -280,10 +292,21 @@ impl<'o> Import<'o> {
     /// Whether another message may be read.
     fn has_room(&self) -> bool {
         if self.is_together() {
-            // These items will be sent together once the results of the last ones are there.
+            // These items will be the next job.
             return self.waiting.len() < TOGETHER_ITEMS_MAX && self.waiting_bytes < TOGETHER_BYTES_MAX;
         }
-        self.waiting.is_empty() && self.steps.len() < self.calls.node.config.limits.import_window
+        self.waiting.is_empty() && self.window_left() > 0
+    }
+
+    /// How many more items may be in progress.
+    fn window_left(&self) -> usize {
+        let window = self.calls.node.config.limits.import_window;
+        let most = if self.is_together() {
+            window
+        } else {
+            level1::WINDOW_MAX
+        };
+        window.min(most).saturating_sub(self.in_progress)
     }
 
     /// The items that can start next, as soon as there is memory for them.
@@ -291,24 +314,24 @@ impl<'o> Import<'o> {
         let is_reserved = |item: &&v1::ImportItem| item.index <= self.state.reserved_through_index;
         let first = self.waiting.front().filter(is_reserved)?;
         if !self.is_together() {
-            let is_free = self.steps.len() < self.calls.node.config.limits.import_window;
-            return is_free.then(|| Next {
+            return (self.window_left() > 0).then(|| Next {
                 items: 1,
                 bytes: first.encoded_len(),
                 is_together: false,
             });
         }
-        if !self.steps.is_empty() {
+        // Items that were sent separately, before an upgrade became final, have no turns.
+        if !self.steps.is_empty() && self.next_turn.is_none() {
             return None;
         }
         let birth = birth_of(&self.state, first.index);
-        let items_max = TOGETHER_ITEMS_MAX.min(self.calls.node.config.limits.import_window);
+        let items_max = TOGETHER_ITEMS_MAX.min(self.window_left());
         let mut next = Next::default();
         for item in self.waiting.iter().take(items_max).take_while(is_reserved) {
             let bytes = next.bytes + item.encoded_len();
             let fits = next.items == 0 || bytes <= TOGETHER_BYTES_MAX;
             if !fits || birth_of(&self.state, item.index) != birth {
-                break;
+                return Some(next);
             }
             next = Next {
                 items: next.items + 1,
@@ -316,7 +339,7 @@ impl<'o> Import<'o> {
                 is_together: true,
             };
         }
-        Some(next)
+        (self.steps.is_empty() || next.items >= TOGETHER_ITEMS_MIN).then_some(next)
     }
 
     /// Starts items while there is memory for them.
@@ -332,6 +355,7 @@ impl<'o> Import<'o> {
     fn take(&mut self, next: Next, permit: Permit) {
         let items: Vec<_> = self.waiting.drain(..next.items).collect();
         self.waiting_bytes -= next.bytes;
+        self.in_progress += next.items;
         let Some(index) = items.first().map(|item| item.index) else {
             return;
         };
@@ -349,7 +373,12 @@ impl<'o> Import<'o> {
                 birth_ms,
                 items,
             };
-            self.steps.push_back(attempts.together(steps).boxed());
+            let (pass_on, next_turn) = Turn::new();
+            let turn = self.next_turn.replace(next_turn);
+            // The task ends when its handle is dropped.
+            let (job, handle) = attempts.in_turn(steps, turn, pass_on).remote_handle();
+            self.calls.node.tasks.spawn(job.in_current_span());
+            self.steps.push_back(handle.boxed());
         } else {
             self.take_alone(attempts, birth_ms, items);
         }
@@ -371,6 +400,7 @@ impl<'o> Import<'o> {
             results.extend(next.results);
             failed = next.failure;
         }
+        self.in_progress -= results.len();
         for result in &results {
             metrics::counter!(IMPORT_ITEMS_TOTAL, "action" => result.action().as_str_name()).increment(1);
             // An item from below the stored position may be sent again. It does not move the

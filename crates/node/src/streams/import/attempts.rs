@@ -1,5 +1,10 @@
 //! Attempts for the items of an import: each is sent to the leader until it has a final result.
+//!
+//! The first attempt of a job may begin before its [`Turn`]. The leader then evaluates the items at
+//! once, and queues them when the turn comes. It evaluates an item again if earlier jobs have changed
+//! its rows.
 
+use std::future::pending;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -8,19 +13,53 @@ use holdfast_wire::convert::import;
 use holdfast_wire::internal::ImportSteps;
 use holdfast_wire::status::{Problem, Reason};
 use holdfast_wire::v1;
+use tokio::sync::watch;
 
+use super::items;
 use crate::base::admission::Permit;
 use crate::base::deadline::Deadline;
 use crate::base::failure::Failure;
 use crate::base::lifecycle::Phase;
-use crate::calls::Calls;
 use crate::calls::call::Call;
+use crate::calls::forwardable::Forwardable;
 use crate::calls::router::{self, Mutation};
+use crate::calls::{Calls, access};
+use crate::write::proposal;
 
 /// How long one item is retried.
 pub(super) const ITEM: Duration = Duration::from_secs(60);
 /// The pause between two attempts for an item.
 const PAUSE: Duration = Duration::from_millis(250);
+
+/// How long a job that was evaluated in advance waits for its turn. After that, it begins again when
+/// its turn has come, so that the caller's roles are checked again.
+const ADVANCE: Duration = Duration::from_secs(1);
+
+/// When a job may take effect: once all items before it have their final results.
+pub(super) struct Turn(watch::Receiver<bool>);
+
+/// What lets a [`Turn`] come.
+pub(super) struct PassOn(watch::Sender<bool>);
+
+impl Turn {
+    pub(super) fn new() -> (PassOn, Turn) {
+        let (sender, receiver) = watch::channel(false);
+        (PassOn(sender), Turn(receiver))
+    }
+
+    fn has_come(&self) -> bool {
+        *self.0.borrow()
+    }
+
+    /// Never returns if an earlier job has failed. That failure ends the stream, and both jobs are
+    /// sent again, so the later one must not have taken effect by then.
+    async fn comes(&self) {
+        let has_failed = self.0.clone().wait_for(|has_come| *has_come).await.is_err();
+        if has_failed {
+            pending().await
+        }
+    }
+}
 
 /// The final results of consecutive items, and the failure that kept the next one from having one.
 pub(super) struct Finished {
@@ -39,9 +78,44 @@ pub(super) struct Attempts {
 }
 
 impl Attempts {
+    /// Carries out a job in its turn, and passes the turn on if all its items have a final result.
+    pub(super) async fn in_turn(self, mut steps: ImportSteps, turn: Option<Turn>, next: PassOn) -> Finished {
+        let mut results = Vec::new();
+        if let Some(turn) = turn.filter(|turn| !turn.has_come()) {
+            results = self.in_advance(&steps, &turn).await.unwrap_or_default();
+            steps.items.drain(..results.len());
+            turn.comes().await;
+        }
+        let finished = self.together(steps, results).await;
+        next.0.send_replace(finished.failure.is_none());
+        finished
+    }
+
+    /// An attempt that begins before the job's turn. Returns the results of the first items. `None`:
+    /// this node does not lead, or the attempt has failed, and the next one will tell why.
+    async fn in_advance(&self, steps: &ImportSteps, turn: &Turn) -> Option<Vec<v1::ImportItemResult>> {
+        let calls = &*self.calls;
+        let call = self.call_until(Deadline::after(ITEM));
+        proposal::leading(&calls.shard).ok()?;
+        access::admit(&calls.shard, ImportSteps::CALLERS, &call)
+            .await
+            .ok()?;
+        let permit = Some(self.permit.clone());
+        let too_late = async {
+            if tokio::time::timeout(ADVANCE, turn.comes()).await.is_ok() {
+                pending().await
+            }
+        };
+        reached!("import.job-in-advance");
+        tokio::select! {
+            biased;
+            batch = items::carry_out(steps.clone(), calls, &call, permit, turn.comes()) => Some(batch.ok()?.results),
+            () = too_late => None,
+        }
+    }
+
     /// Retries items until all of them have a final result. They take effect in their order.
-    pub(super) async fn together(self, mut steps: ImportSteps) -> Finished {
-        let mut results = Vec::with_capacity(steps.items.len());
+    async fn together(self, mut steps: ImportSteps, mut results: Vec<v1::ImportItemResult>) -> Finished {
         let mut give_up = Deadline::after(ITEM);
         while let Some(next) = steps.items.first() {
             let index = next.index;
@@ -74,11 +148,15 @@ impl Attempts {
         step: &M,
         give_up: Deadline,
     ) -> Result<M::Response, Failure> {
-        let call = Call {
-            deadline: give_up,
-            ..self.call.clone()
-        };
+        let call = self.call_until(give_up);
         router::route(&self.calls, step, &call, Some(self.permit.clone())).await
+    }
+
+    fn call_until(&self, deadline: Deadline) -> Call {
+        Call {
+            deadline,
+            ..self.call.clone()
+        }
     }
 
     /// Whether an item was finished before, and its result is no longer known.

@@ -29,15 +29,27 @@ impl Mutation for ImportSteps {
         call: &Call,
         permit: Option<Arc<Permit>>,
     ) -> Result<v1::ImportResultBatch, Failure> {
-        let options = import::options(self.options.unwrap_or_default())?;
-        let birth = Millis(self.birth_ms);
-        let results = if calls.shard.uses_sequencer() {
-            carry_out_together(&options, birth, self.items, calls, call, permit).await?
-        } else {
-            level1::carry_out_first(&options, birth, self.items, calls, call, permit).await
-        };
-        first_of(results).map(|results| v1::ImportResultBatch { results })
+        carry_out(self, calls, call, permit, std::future::ready(())).await
     }
+}
+
+/// Carries out a job on this node, which must lead. It has no effect before its `turn` has come.
+pub(super) async fn carry_out(
+    steps: ImportSteps,
+    calls: &Calls,
+    call: &Call,
+    permit: Option<Arc<Permit>>,
+    turn: impl Future<Output = ()>,
+) -> Result<v1::ImportResultBatch, Failure> {
+    let options = import::options(steps.options.unwrap_or_default())?;
+    let birth = Millis(steps.birth_ms);
+    let results = if calls.shard.uses_sequencer() {
+        carry_out_together(&options, birth, steps.items, calls, call, permit, turn).await?
+    } else {
+        turn.await;
+        level1::carry_out_first(&options, birth, steps.items, calls, call, permit).await
+    };
+    first_of(results).map(|results| v1::ImportResultBatch { results })
 }
 
 /// The results before the first failure, or the failure if there are none.
@@ -64,6 +76,7 @@ async fn carry_out_together(
     calls: &Calls,
     call: &Call,
     permit: Option<Arc<Permit>>,
+    turn: impl Future<Output = ()>,
 ) -> Result<Vec<Result<v1::ImportItemResult, Failure>>, Failure> {
     let indexes: Vec<_> = items.iter().map(|item| item.index).collect();
     let mutations = items.into_iter().map(|item| import::item(options, birth, item));
@@ -75,7 +88,7 @@ async fn carry_out_together(
     if let Some(at) = requests.iter().position(unfinished) {
         requests.truncate(at + 1);
     }
-    let answers = carry_out_all(calls, requests, call, permit, std::future::ready(())).await?;
+    let answers = carry_out_all(calls, requests, call, permit, turn).await?;
     let results = indexes.into_iter().zip(answers);
     let results = results.map(|(index, answer)| result_of(index, answer.map(|(_, done)| done), options));
     Ok(results.collect())

@@ -24,6 +24,8 @@ use crate::write::level1::import_order::Turn;
 /// Until an upgrade from release 0.1.0 is final here, items that arrive together are carried out
 /// one after the other. This is the number of results that the sender waits for.
 const ALONE_MAX: usize = 8;
+/// Maximum number of items in progress. Each of them is a call of its own for the leader.
+pub(super) const WINDOW_MAX: usize = 256;
 
 impl Import<'_> {
     /// Starts items that are sent separately.
