@@ -39,7 +39,7 @@ const LEADER_ROUNDS: [(&str, Duration, Round); 9] = [
         retention::trim(&parts.writer).boxed()
     }),
     ("building search indexes", TICK, |parts| {
-        indexing::sweep(&parts.writer).boxed()
+        indexing::sweep(&parts.writer, &parts.streams.bulk_reads).boxed()
     }),
     ("the roster", SWEEP, |parts| roster::keep(&parts.writer).boxed()),
     ("finishing upgrades", SWEEP, |parts| {

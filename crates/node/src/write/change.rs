@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use holdfast_machine::Mutation;
 use holdfast_markers::reached;
-use holdfast_storage::engine::{EngineError, View};
+use holdfast_storage::engine::View;
 use holdfast_wire::status::Reason;
 
 use super::proposal::{ProposalOutcome, leading, proposal_outcome, propose};
@@ -120,20 +120,5 @@ impl Writer {
     pub(crate) async fn mutate(&self, mutation: Mutation, term: u64) -> Result<bool, Failure> {
         let outcome = proposal_outcome(propose(self, mutation, term).await)?;
         Ok(matches!(outcome, ProposalOutcome::Applied { .. }))
-    }
-
-    /// Carries out a step of a sweep. Returns whether rows were written. `step` returns `None` if
-    /// nothing is left to do.
-    pub(crate) async fn sweep_step(
-        &self,
-        step: impl Fn(&dyn View) -> Result<Option<Mutation>, EngineError>,
-    ) -> Result<bool, Failure> {
-        let shard = &self.shard;
-        let term = leading(shard)?;
-        let mutation = step(&*shard.group.view()).map_err(|error| shard.stop_on_unreadable_row(&error))?;
-        match mutation {
-            Some(mutation) => self.mutate(mutation, term).await,
-            None => Ok(false),
-        }
     }
 }

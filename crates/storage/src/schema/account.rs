@@ -16,7 +16,7 @@ use holdfast_types::{
 
 use super::cursor::Cursor;
 use super::{Damaged, PLACEMENT, bytes, identifier_kind, lifecycle, merge, message, row};
-use crate::engine::{EngineError, View};
+use crate::engine::{EngineError, Row, View};
 use crate::proto;
 
 const KIND: RowKind = RowKind::Account;
@@ -190,6 +190,24 @@ pub fn accounts_after<'v>(
     realm: &Realm,
     after: Option<&AccountId>,
 ) -> impl Iterator<Item = Result<Versioned<Account>, EngineError>> + Send + use<'v> {
+    rows_after(view, realm, after).scan(false, |has_failed, row| {
+        let (id, (key, value)) = match row {
+            _ if *has_failed => return None,
+            Ok(row) => row,
+            Err(error) => return Some(Err(error)),
+        };
+        let account = read(id, &key, &value);
+        *has_failed = account.is_err();
+        Some(account.map_err(EngineError::from))
+    })
+}
+
+/// The ids and stored rows of [`accounts_after`].
+pub(super) fn rows_after<'v>(
+    view: &'v dyn View,
+    realm: &Realm,
+    after: Option<&AccountId>,
+) -> impl Iterator<Item = Result<(AccountId, Row), EngineError>> + Send + use<'v> {
     let number = realm.number;
     let from = match after {
         Some(id) => Bound::Excluded(key(realm, id)),
@@ -200,7 +218,7 @@ pub fn accounts_after<'v>(
     std::iter::from_fn(move || {
         loop {
             match step(number, &mut rows) {
-                Ok(Step::Found(account)) => return Some(Ok(*account)),
+                Ok(Step::Found(id, row)) => return Some(Ok((id, row))),
                 Ok(Step::Stranger) => {}
                 Ok(Step::End) => return None,
                 Err(error) => {
@@ -213,7 +231,7 @@ pub fn accounts_after<'v>(
 }
 
 enum Step {
-    Found(Box<Versioned<Account>>),
+    Found(AccountId, Row),
     Stranger,
     End,
 }
@@ -226,7 +244,7 @@ fn step(realm: RealmNumber, rows: &mut Cursor<'_>) -> Result<Step, EngineError> 
     };
     let key = decode_key(&stored)?;
     if key.realm == realm {
-        return Ok(Step::Found(Box::new(read(key.id, &stored, &value)?)));
+        return Ok(Step::Found(key.id, (stored, value)));
     }
     if key.realm < realm {
         rows.seek(&prefix(key.slot, realm, b""));

@@ -76,11 +76,7 @@ fn claim_passkeys(
         owner: owner.id,
         state: ClaimState::Held { verified: false },
     });
-    step.guards.push(row::guard(
-        RowKind::Credentials,
-        key,
-        Expect::Stamp(credentials.stamp),
-    ));
+    let writes_before = step.writes.len();
     for passkey in passkeys {
         let keys: Vec<Bytes> = claim::keys(&realm.value, &passkey).collect();
         let found = view.multi_get(
@@ -95,6 +91,14 @@ fn claim_passkeys(
                     .map(|key| row::guard(RowKind::Claim, key, Expect::Absent)),
             );
         }
+    }
+    // Logins change these rows all the time, so a guard that is not needed would make steps fail.
+    if step.writes.len() > writes_before {
+        step.guards.push(row::guard(
+            RowKind::Credentials,
+            key,
+            Expect::Stamp(credentials.stamp),
+        ));
     }
     Ok(())
 }

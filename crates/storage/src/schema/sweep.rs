@@ -5,8 +5,13 @@
 //! a sweep only has to visit each account once. It does the same whether an index was added or
 //! dropped.
 //!
-//! A step guards the realm, this row and the accounts whose index rows it changes. So it has no
-//! effect if one of them has changed since it was read, or if another leader has made the step. A
+//! A sweep proceeds in *rounds*. A round lists the next accounts, in portions. The *steps* for these
+//! portions may be made in any order, and at the same time. After all of them, the round's end
+//! stores the position.
+//!
+//! A step guards the realm, and the rows that it has read for the accounts whose index rows it
+//! changes. If a request came first, the step is made again. That account then has its index rows,
+//! so it cannot make the step fail again. The end of a round guards the realm and the sweep's row. A
 //! change of the indexes deletes this row, and the sweep begins again.
 
 use bytes::{BufMut, Bytes, BytesMut};
@@ -15,15 +20,18 @@ use holdfast_machine::{Expect, Mutation, Write};
 use holdfast_types::{AccountId, Family, Realm, RealmNumber, RowKind};
 
 use super::{Damaged, SHARD, account, bytes, indexed, message, realm, row};
-use crate::engine::{EngineError, View};
+use crate::engine::{AtOnce, EngineError, View};
 use crate::proto;
 
 const KIND: RowKind = RowKind::Sweep;
 const FAMILY: Family = KIND.family();
 const PREFIX: [u8; 5] = KIND.prefix(SHARD);
 
-/// The maximum number of accounts that a step visits.
+/// The maximum number of portions in a round.
+const PORTIONS_MAX: usize = 64;
+/// A portion ends once it has this many accounts, or their rows have this size, in bytes.
 const ACCOUNTS_MAX: usize = 256;
+const ACCOUNTS_BYTES: usize = 512 * 1024;
 /// A step ends once its writes have this size, in bytes.
 const WRITES_BYTES: usize = 256 * 1024;
 
@@ -68,55 +76,112 @@ pub fn percent(view: &dyn View, realm: &Realm) -> Result<u32, EngineError> {
     }))
 }
 
-/// The next step of the realm's sweep. `None`: no sweep is due.
-pub fn step(view: &dyn View, realm: &Versioned<Realm>) -> Result<Option<Mutation>, EngineError> {
-    if !realm.value.config.search.sweeping {
+/// The next accounts of a sweep.
+pub struct Round {
+    /// The rules for which they are visited.
+    pub realm: Versioned<Realm>,
+    /// Accounts that are created later get their index rows with that write.
+    pub portions: Vec<Vec<AccountId>>,
+    /// Stores the position, or ends the sweep. Only for when all these accounts have been visited.
+    pub end: Mutation,
+}
+
+/// The next round of a realm's sweep. `None`: no sweep is due.
+pub fn round(view: &dyn View, number: RealmNumber) -> Result<Option<Round>, EngineError> {
+    round_of(view, number, PORTIONS_MAX)
+}
+
+fn round_of(view: &dyn View, number: RealmNumber, portions_max: usize) -> Result<Option<Round>, EngineError> {
+    let Some(realm) = realm::read(view, number)?.filter(|realm| realm.value.config.search.sweeping) else {
         return Ok(None);
-    }
-    let number = realm.value.number;
+    };
     let last = read(view, number)?;
-    let mut step = Mutation {
-        guards: vec![row::guard(
-            KIND,
-            key(number),
-            last.as_ref()
-                .map_or(Expect::Absent, |last| Expect::Stamp(last.stamp)),
-        )],
+    let mut rows = account::rows_after(view, &realm.value, last.as_ref().map(|last| &last.value)).peekable();
+    let mut portions = Vec::new();
+    while portions.len() < portions_max && rows.peek().is_some() {
+        let (mut portion, mut bytes) = (Vec::new(), 0);
+        while portion.len() < ACCOUNTS_MAX
+            && bytes < ACCOUNTS_BYTES
+            && let Some(row) = rows.next()
+        {
+            let (id, (_, value)) = row?;
+            bytes += value.len();
+            portion.push(id);
+        }
+        portions.push(portion);
+    }
+    let position = last.map_or(Expect::Absent, |last| Expect::Stamp(last.stamp));
+    let mut end = Mutation {
+        guards: vec![row::guard(KIND, key(number), position)],
         ..Mutation::default()
     };
-    let mut visited = None;
-    let mut size = 0;
-    let after = last.as_ref().map(|last| &last.value);
-    for found in account::accounts_after(view, &realm.value, after).take(ACCOUNTS_MAX) {
-        let found = found?;
-        let id = &found.value.id;
-        let changes = indexed::changes(view, &realm.value, id, Some(&found.value))?;
-        visited = Some(id.clone());
-        if changes.writes.is_empty() {
-            continue;
-        }
-        // The index rows change only together with the account or in a sweep, so the guards of the
-        // account and of the sweep protect them, too.
-        step.guards.push(row::guard(
-            RowKind::Account,
-            account::key(&realm.value, id),
-            Expect::Stamp(found.stamp),
-        ));
-        size += changes.writes.iter().map(size_of_write).sum::<usize>();
-        step.writes.extend(changes.writes);
-        if size >= WRITES_BYTES {
-            break;
-        }
-    }
-    match visited {
+    match rows.peek().and(portions.iter().flatten().next_back()) {
         Some(last) => {
-            step.guards.push(realm::guard(realm));
-            let visited = row::put(KIND, key(number), encode(&last));
-            step.writes.push(visited);
+            end.guards.push(realm::guard(&realm));
+            end.writes.push(row::put(KIND, key(number), encode(last)));
         }
-        None => finish(&mut step, realm),
+        None => finish(&mut end, &realm),
     }
-    Ok(Some(step))
+    Ok(Some(Round { realm, portions, end }))
+}
+
+/// The lists of these accounts that need a file. Lists are in another order than accounts, so a step
+/// would wait for the disk once for each.
+pub fn lists_on_disk(
+    view: &dyn View,
+    realm: RealmNumber,
+    accounts: &[AccountId],
+) -> Result<Vec<(Family, Bytes)>, EngineError> {
+    let mut rows = Vec::new();
+    for id in accounts {
+        let (family, key) = (RowKind::Indexed.family(), indexed::key(realm, id));
+        if matches!(view.get_at_once(family, &key)?, AtOnce::NeedsFile) {
+            rows.push((family, key));
+        }
+    }
+    Ok(rows)
+}
+
+/// What gives some accounts their index rows.
+pub struct Step {
+    /// It has no writes if the index rows are right already.
+    pub mutation: Mutation,
+    /// For how many of the accounts it is, from the first one on.
+    pub visited: usize,
+}
+
+/// The step for the first of these accounts. `None`: the realm has changed, which ends the round.
+pub fn step(
+    view: &dyn View,
+    realm: &Versioned<Realm>,
+    accounts: &[AccountId],
+) -> Result<Option<Step>, EngineError> {
+    if realm::read(view, realm.value.number)?.is_none_or(|now| now.stamp != realm.stamp) {
+        return Ok(None);
+    }
+    let mut mutation = Mutation {
+        guards: vec![realm::guard(realm)],
+        ..Mutation::default()
+    };
+    let (mut visited, mut size) = (0, 0);
+    while size < WRITES_BYTES
+        && let Some(id) = accounts.get(visited)
+    {
+        visited += 1;
+        let key = account::key(&realm.value, id);
+        let Some(stored) = view.get(Family::Account, &key)? else {
+            continue;
+        };
+        let found = account::read(id.clone(), &key, &stored)?;
+        let changes = indexed::changes(view, &realm.value, id, Some(&found.value))?;
+        if !changes.writes.is_empty() {
+            let unchanged = row::guard(RowKind::Account, key, Expect::Stamp(found.stamp));
+            mutation.guards.extend([unchanged, changes.guard]);
+            size += changes.writes.iter().map(size_of_write).sum::<usize>();
+            mutation.writes.extend(changes.writes);
+        }
+    }
+    Ok(Some(Step { mutation, visited }))
 }
 
 /// Ends the sweep: all indexes can be searched. The realm keeps its revision, because its rules

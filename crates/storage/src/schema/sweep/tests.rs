@@ -88,13 +88,34 @@ impl Replica {
         assert!(self.apply(mutation));
     }
 
+    /// The next round, with only one portion.
+    fn round(&self) -> Option<Round> {
+        round_of(&*self.view(), REALM, 1).unwrap()
+    }
+
+    /// The step for the next portion.
     fn step(&self) -> Option<Mutation> {
-        step(&*self.view(), &self.realm()).unwrap()
+        let round = self.round()?;
+        let step = step(&*self.view(), &round.realm, &round.portions[0]).unwrap()?;
+        Some(step.mutation)
+    }
+
+    /// Makes the steps of a round, the last one first, and then its end.
+    fn carry_out(&mut self, round: Round) {
+        for portion in round.portions.iter().rev() {
+            let mut rest = &portion[..];
+            while !rest.is_empty() {
+                let step = step(&*self.view(), &round.realm, rest).unwrap().unwrap();
+                assert!(self.apply(step.mutation));
+                rest = &rest[step.visited..];
+            }
+        }
+        assert!(self.apply(round.end));
     }
 
     fn sweep(&mut self) {
-        while let Some(step) = self.step() {
-            assert!(self.apply(step));
+        while let Some(round) = round(&*self.view(), REALM).unwrap() {
+            self.carry_out(round);
         }
     }
 
@@ -250,10 +271,16 @@ fn a_sweep_begins_again_when_the_indexes_change() {
     assert_eq!(replica.percent(), 0);
     let step = replica.step().unwrap();
     assert_eq!(guarded_accounts(&step), ACCOUNTS_MAX);
-    assert!(replica.apply(step));
+    let (first, twin) = (replica.round().unwrap(), replica.round().unwrap());
+    replica.carry_out(first);
+    assert!(!replica.apply(twin.end), "another leader has ended this round");
+    let outdated = replica.round().unwrap();
     let done = replica.percent();
     assert!((80..100).contains(&done), "{done}");
     replica.declare(&["create_time"]);
+    let late = super::step(&*replica.view(), &outdated.realm, &outdated.portions[0]);
+    assert!(late.unwrap().is_none());
+    assert!(!replica.apply(outdated.end));
     assert_eq!(guarded_accounts(&replica.step().unwrap()), ACCOUNTS_MAX);
     replica.sweep();
     assert_eq!(replica.rows(), 2 * (ACCOUNTS_MAX + 10));
