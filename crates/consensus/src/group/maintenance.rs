@@ -16,6 +16,7 @@ use openraft::{ChangeMembers, Precondition, RaftMetrics};
 use tokio::sync::watch;
 use tokio::time::Instant;
 
+use super::absence::Absence;
 use crate::apply::Raft;
 use crate::config::ConsensusConfig;
 use crate::fatal::FatalSink;
@@ -207,6 +208,7 @@ impl Maintenance {
         let mut joint_since: Option<(u64, Instant)> = None;
         let mut stored_at = Instant::now();
         let mut room = Room::default();
+        let mut absence = Absence::default();
         let mut membership = None;
         loop {
             tokio::time::sleep(every).await;
@@ -232,9 +234,11 @@ impl Maintenance {
                 snapshot_asked_at = Some(snapshot);
                 drop(self.fatal.unless_failed(self.raft.trigger().snapshot()).await);
             }
-            let positions = self.positions(&metrics);
+            let mut positions = self.positions(&metrics);
             let lacking = positions.lacking(&self.peers.applied.changes());
             let kept = room.for_log(&positions, lacking, &self.config, || self.peers.applied.usage());
+            let usage = || self.peers.applied.usage();
+            positions.awaited = absence.awaited(positions.needed, positions.purged, &self.config, usage);
             let upto = purge_upto(&positions, &self.config, kept, &self.peers.applied.changes());
             // A voter that was down may need the log to judge this node's state.
             if let Some(upto) = upto.filter(|_| self.peers.applied.is_trusted())
@@ -299,6 +303,7 @@ impl Maintenance {
             purged,
             needed: matched.and_then(|matched| matched.values().map(|id| index(*id)).min()),
             catching_up: catching_up.into_iter().min_by_key(|(_, index)| *index),
+            awaited: None,
             archived: self.log.archived(),
         }
     }
@@ -456,6 +461,8 @@ struct Positions {
     /// Among the members that answer or are receiving a snapshot, the one that is furthest behind,
     /// and the index after which it needs the log.
     catching_up: Option<(NodeId, u64)>,
+    /// The index after which the log is kept however long it is: see [`Absence`].
+    awaited: Option<u64>,
     /// The index up to which the log is archived, if it is.
     archived: Option<u64>,
 }
@@ -492,7 +499,7 @@ fn purge_upto(at: &Positions, config: &ConsensusConfig, kept: u64, changes: &Cha
     if let Some(archived) = at.archived {
         upto = upto.min(archived.max(before_newest(kept)));
     }
-    let upto = upto.min(at.snapshot);
+    let upto = upto.min(at.awaited.unwrap_or(u64::MAX)).min(at.snapshot);
     // Purging a tenth of the reserve at a time keeps purges rare.
     let purged = changes.up_to(at.purged) + config.log_entries_kept / 10;
     (changes.up_to(upto) > purged).then_some(upto)
@@ -570,6 +577,16 @@ mod tests {
             };
             purge_upto(&at, &config, 0, &ChangeCount::default())
         };
+        let awaited = Positions {
+            snapshot: 1_000,
+            applied: 1_000,
+            awaited: Some(300),
+            ..Positions::default()
+        };
+        assert_eq!(
+            purge_upto(&awaited, &config, 400, &ChangeCount::default()),
+            Some(300)
+        );
         assert_eq!(purge(None, 1_000), Some(990), "a follower");
         assert_eq!(purge(Some(1_000), 1_000), Some(990), "no member lags");
         assert_eq!(purge(Some(950), 1_000), Some(950), "it lacks 50 entries");

@@ -4,6 +4,7 @@
 //! background, `maintenance` purges the log, completes changes and hands over leadership, and
 //! `flushes` follows each snapshot. `trust` says whether this replica's state may be used.
 
+mod absence;
 pub(crate) mod flushes;
 pub(crate) mod maintenance;
 pub(crate) mod peer_service;

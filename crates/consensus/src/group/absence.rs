@@ -1,0 +1,99 @@
+//! How long the leader of a large store keeps its log for a member that is down.
+//!
+//! Under load, the configured number of changes may cover less than a reboot. The member would then
+//! need a snapshot, which takes hours for a terabyte. So the leader keeps all that the member lacks,
+//! while that is far less than a snapshot and its disk has space.
+
+use std::time::Duration;
+
+use holdfast_markers::reached;
+use holdfast_storage::engine::Usage;
+use holdfast_types::Family;
+use tokio::time::Instant;
+
+use crate::config::ConsensusConfig;
+
+/// A snapshot of a smaller state takes only seconds. Simulated states are tiny.
+const LARGE_STATE_BYTES: u64 = if cfg!(madsim) { 0 } else { 1 << 30 };
+/// The log may grow to the size of the state divided by this.
+const LOG_SHARE: u64 = 10;
+/// How often the sizes are checked.
+const LOOK: Duration = Duration::from_secs(1);
+
+/// Whether the log is worth keeping, as last checked.
+#[derive(Default)]
+pub(super) struct Absence {
+    looked: Option<(Instant, bool)>,
+}
+
+impl Absence {
+    /// The index after which the log is kept. `needed`: the last log index of the member that is
+    /// furthest behind, if this node leads.
+    pub(super) fn awaited(
+        &mut self,
+        needed: Option<u64>,
+        purged: u64,
+        config: &ConsensusConfig,
+        usage: impl FnOnce() -> Usage,
+    ) -> Option<u64> {
+        let needed = needed.filter(|needed| *needed >= purged)?;
+        let (at, is_kept) = match self.looked {
+            Some(looked @ (at, _)) if at.elapsed() < LOOK => looked,
+            _ => (Instant::now(), is_worth_keeping(&usage(), config)),
+        };
+        self.looked = Some((at, is_kept));
+        if is_kept {
+            reached!("log.far-smaller-than-a-snapshot");
+        }
+        is_kept.then_some(needed)
+    }
+}
+
+fn is_worth_keeping(usage: &Usage, config: &ConsensusConfig) -> bool {
+    let size_of = |families: &[Family]| -> u64 {
+        let sizes = usage
+            .families
+            .iter()
+            .filter(|(family, _)| families.contains(family));
+        sizes.map(|(_, bytes)| bytes).sum()
+    };
+    let (state, log) = (size_of(&Family::STATE), size_of(&[Family::RaftLog]));
+    // The node refuses new accounts below a reserve that also grows with the state.
+    let free_min = config.log_disk_free_bytes_min.max(state / (2 * LOG_SHARE));
+    let has_space = usage.disk_free_bytes.is_none_or(|free| free >= free_min);
+    state > LARGE_STATE_BYTES && log < state / LOG_SHARE && has_space
+}
+
+#[cfg(test)]
+mod tests {
+    use holdfast_types::ClusterId;
+    use uuid::Uuid;
+
+    use super::*;
+
+    #[test]
+    fn the_log_is_kept_while_it_is_far_smaller_than_a_snapshot() {
+        let config = ConsensusConfig::new(ClusterId(Uuid::nil()), 1);
+        let awaited = |needed, [state_gib, log_gib, free_gib]: [u64; 3]| {
+            let usage = || Usage {
+                families: vec![
+                    (Family::Account, state_gib << 30),
+                    (Family::RaftLog, log_gib << 30),
+                ],
+                disk_free_bytes: Some(free_gib << 30),
+                ..Usage::default()
+            };
+            Absence::default().awaited(needed, 50, &config, usage)
+        };
+        assert_eq!(awaited(Some(50), [1_000, 99, 500]), Some(50));
+        assert_eq!(
+            awaited(Some(49), [1_000, 99, 500]),
+            None,
+            "it needs a snapshot anyway"
+        );
+        assert_eq!(awaited(None, [1_000, 99, 500]), None, "this node does not lead");
+        assert_eq!(awaited(Some(50), [1_000, 100, 500]), None, "the log is too long");
+        assert_eq!(awaited(Some(50), [1_000, 99, 49]), None, "the disk is too full");
+        assert_eq!(awaited(Some(50), [1, 0, 500]), None, "a snapshot is cheap");
+    }
+}
