@@ -7,6 +7,7 @@ pub(crate) mod data_dir;
 mod invisible;
 mod log_level;
 mod logging;
+mod memory;
 mod mistakes;
 mod rebuild;
 pub(crate) mod settings;
@@ -44,7 +45,7 @@ pub(crate) fn run(config: Config, warnings: Vec<String>, parent: Option<u32>) ->
         tracing::warn!("{warning}");
     }
     logging::log_panics();
-    raise_open_files();
+    raise_open_files(config.limits.max_connections as u64);
     let mut builder = tokio::runtime::Builder::new_multi_thread();
     if config.limits.worker_threads > 0 {
         builder.worker_threads(config.limits.worker_threads);
@@ -110,7 +111,7 @@ fn stopped(message: String) -> Failure {
 
 /// Raises the limit on open files and connections to the maximum that the system allows. The
 /// default of many shells is too low for RocksDB and a few hundred clients.
-fn raise_open_files() {
+fn raise_open_files(max_connections: u64) {
     use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
     let limit = getrlimit(Resource::Nofile);
     let raised = Rlimit {
@@ -122,6 +123,17 @@ fn raise_open_files() {
         Err(error) => {
             tracing::warn!(%error, open_files_max = ?limit.current, "cannot raise the limit on open files")
         }
+    }
+    // There are four ports, and the engine may take half of the limit.
+    let needed = max_connections.saturating_mul(8);
+    if let Some(limit) = getrlimit(Resource::Nofile)
+        .current
+        .filter(|limit| *limit < needed)
+    {
+        tracing::warn!(
+            "the limit on open files is {limit}, but with limits.max_connections = {max_connections} it should be at least \
+             {needed}; raise it with `ulimit -n`, or with LimitNOFILE in systemd"
+        );
     }
 }
 

@@ -10,7 +10,7 @@ use holdfast_formats::text;
 use holdfast_node::Config;
 use serde_json::json;
 
-use super::{invisible, log_level, mistakes};
+use super::{invisible, log_level, memory, mistakes};
 use crate::terminal::exit::Failure;
 
 /// The sources of settings that the command line names.
@@ -57,7 +57,11 @@ fn explained(mut failure: Failure, invisible: Option<String>) -> Failure {
 
 fn checked(sources: &Sources, settings: config::Config) -> Result<(Config, Vec<String>), Failure> {
     let mut warnings = mistakes::ignored_variables(&settings, std::env::vars());
-    let config = read(settings)?;
+    let has_budget = settings.get::<config::Value>("limits.memory_budget_mib").is_ok();
+    let mut config = read(settings)?;
+    if !has_budget {
+        config.limits.memory_budget_mib = memory::budget_mib().max(config.limits.memory_budget_mib);
+    }
     warnings.extend(log_level::warning(&config.log.level));
     let mut problems = config.validate().err().unwrap_or_default();
     problems.extend(mistakes::unexpanded(&config.node.data_dir));

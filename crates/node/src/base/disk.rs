@@ -4,6 +4,9 @@
 //! refused while less than the reserve is free. Reads still work. So do updates and deletes,
 //! because clients need them to free space. Creates and imports resume once 10 % more than the
 //! reserve is free.
+//!
+//! Compaction writes its new tables before it deletes the old ones, and a large store has large
+//! tables. So the reserve grows with the data.
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
@@ -13,10 +16,14 @@ use holdfast_storage::engine::Usage;
 use crate::config::DiskSection;
 use crate::metric_definitions::DISK_NEARLY_FULL;
 
+/// The reserve is at least the size of the stored data divided by this.
+const RESERVE_SHARE: u64 = 50;
+
 /// Whether there is space for more data, as last measured.
 #[derive(Debug)]
 pub(crate) struct DiskGuard {
-    reserve_bytes: u64,
+    reserve_bytes_min: u64,
+    reserve_bytes: AtomicU64,
     nearly_full: AtomicBool,
     /// Set while the disks of more than half of the other voters are nearly full. If those voters
     /// stopped, there might be no quorum.
@@ -27,7 +34,8 @@ pub(crate) struct DiskGuard {
 impl DiskGuard {
     pub(crate) fn new(config: &DiskSection) -> Self {
         DiskGuard {
-            reserve_bytes: config.reserve_mib * 1024 * 1024,
+            reserve_bytes_min: config.reserve_mib * 1024 * 1024,
+            reserve_bytes: AtomicU64::new(0),
             nearly_full: AtomicBool::new(false),
             quorum_nearly_full: AtomicBool::new(false),
             free_bytes: AtomicU64::new(u64::MAX),
@@ -38,12 +46,10 @@ impl DiskGuard {
     pub(crate) fn measured(&self, usage: &Usage) {
         let Some(free) = usage.disk_free_bytes else { return };
         self.free_bytes.store(free, Ordering::Relaxed);
+        let reserve_bytes = self.reserve_bytes_min.max(usage.disk_bytes / RESERVE_SHARE);
+        self.reserve_bytes.store(reserve_bytes, Ordering::Relaxed);
         let was = self.nearly_full.load(Ordering::Relaxed);
-        let until = if was {
-            self.reserve_bytes + self.reserve_bytes / 10
-        } else {
-            self.reserve_bytes
-        };
+        let until = reserve_bytes + if was { reserve_bytes / 10 } else { 0 };
         let is = free < until;
         if is != was {
             self.nearly_full.store(is, Ordering::Relaxed);
@@ -51,7 +57,7 @@ impl DiskGuard {
                 reached!("disk.nearly-full");
                 tracing::warn!(
                     free_bytes = free,
-                    reserve_bytes = self.reserve_bytes,
+                    reserve_bytes,
                     "the disk is nearly full: creates and imports are refused"
                 );
             } else {
@@ -89,7 +95,7 @@ impl DiskGuard {
             format!(
                 "disk nearly full: {} MiB free, {} MiB must stay free; creates and imports are refused",
                 self.free_bytes.load(Ordering::Relaxed) >> 20,
-                self.reserve_bytes >> 20
+                self.reserve_bytes.load(Ordering::Relaxed) >> 20
             )
         })
     }
@@ -117,5 +123,19 @@ mod tests {
         assert!(guard.alarm().unwrap().contains("99 MiB free"));
         guard.measured(&Usage::default());
         assert!(guard.nearly_full(), "no news is no news");
+    }
+
+    #[test]
+    fn the_reserve_grows_with_the_data() {
+        let guard = DiskGuard::new(&DiskSection::default());
+        for (stored_gib, is_full) in [(100, false), (1_000, true)] {
+            guard.measured(&Usage {
+                disk_bytes: stored_gib << 30,
+                disk_free_bytes: Some(10 << 30),
+                ..Usage::default()
+            });
+            assert_eq!(guard.nearly_full(), is_full);
+        }
+        assert!(guard.alarm().unwrap().contains("20480 MiB must stay free"));
     }
 }

@@ -125,7 +125,8 @@ pub struct ListenSection {
 pub struct LimitsSection {
     /// Memory that this process should stay within, MiB. Half of it is for memory tables and the
     /// block cache, and a quarter limits the bytes of requests in flight. One sixteenth is for the
-    /// newest log entries, and one eighth for recently read accounts. Default: 512.
+    /// newest log entries, and one eighth for recently read accounts. Default: a quarter of the
+    /// memory of the machine or container, and at least 512.
     pub memory_budget_mib: u64,
     /// Maximum number of concurrent calls that write. A batch counts as one. Further ones are
     /// refused with RESOURCE_EXHAUSTED. Default: 2048.
@@ -137,14 +138,17 @@ pub struct LimitsSection {
     /// Maximum number of concurrent streams of changes (`WatchAccounts`). Default: 64.
     pub max_watches: usize,
     /// Maximum number of connections for each of the four ports. Further ones are closed
-    /// immediately. Each connection takes a file descriptor, so the limit on open files (`ulimit
-    /// -n`) must be high enough. Default: 1024.
+    /// immediately. Each connection takes a file descriptor, and the data may take half of the limit
+    /// on open files (`ulimit -n`). So that limit should be at least eight times this number.
+    /// Default: 1024.
     pub max_connections: usize,
     /// Maximum size of a message, bytes. Default: 4194304, which is also gRPC's default. A request
     /// with more than 10,000 items in its lists, or more than 200,000 messages in the lists of
     /// these items, is refused before it is decoded.
     pub max_message_bytes: usize,
-    /// Maximum number of items of one import in progress at once. Default: 256.
+    /// Maximum number of items of one import in progress at once. With more, more cores and
+    /// disk reads are used at once. Until an upgrade from release 0.1.0 is final, at most 256 are
+    /// in progress. Default: 1024.
     pub import_window: usize,
     /// Maximum number of rows that a list call reads before it returns a page token. Default:
     /// 20000.
@@ -170,7 +174,7 @@ impl Default for LimitsSection {
             max_watches: 64,
             max_connections: 1024,
             max_message_bytes: 4 * 1024 * 1024,
-            import_window: 256,
+            import_window: 1024,
             scan_budget_rows: 20_000,
             worker_threads: 0,
             clock_offset_ms_max: 500,
@@ -412,9 +416,9 @@ impl Default for TracesSection {
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct DiskSection {
-    /// Creates and imports are refused while less disk space than this is free, MiB. Reads, updates
-    /// and deletes still work. Creates and imports resume once 10 % more than this is free.
-    /// Default: 1024.
+    /// Creates and imports are refused while less disk space than this is free, MiB, or less than a
+    /// fiftieth of the size of the stored data. Reads, updates and deletes still work. Creates and imports
+    /// resume once 10 % more is free. Default: 1024.
     pub reserve_mib: u64,
     /// Size of the ballast file in the data directory, MiB. If the disk is full, delete this file
     /// to free space. 0 means no file. Default: 256.
@@ -436,7 +440,9 @@ impl Default for DiskSection {
 #[serde(default, deny_unknown_fields)]
 pub struct HistorySection {
     /// Maximum number of applied changes kept in the Raft log for followers that fall behind. A
-    /// follower that is further behind gets a snapshot. Default: 200000.
+    /// follower that is further behind gets a snapshot. With more than 1 GiB of data, the leader
+    /// keeps more for such a follower, until the log has a tenth of the size of the data. Default:
+    /// 200000.
     pub log_entries: u64,
     /// Maximum number of changes kept for streams and histories, besides the realm's rules
     /// `change_retention` and `change_log_bytes_max`. 0 means that only these rules apply. Default:

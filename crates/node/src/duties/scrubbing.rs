@@ -4,12 +4,13 @@
 //! are spread evenly over `automation.scrub_interval_s`, so they cost little. A damaged row stops
 //! the node, as in any other read.
 
+use std::ops::Bound::Unbounded;
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use holdfast_markers::reached;
-use holdfast_storage::engine::Stall;
+use holdfast_storage::engine::{Direction, EngineError, Stall, View};
 use holdfast_types::Family;
 
 use crate::metric_definitions::SCRUBBED_BYTES_TOTAL;
@@ -17,24 +18,30 @@ use crate::shard::Shard;
 
 /// The size of the rows that are read at once, bytes.
 const STEP_BYTES: u64 = 1 << 20;
+/// Rows have up to this many times the size of their compressed files.
+const COMPRESSION: u64 = 2;
 /// The shortest pause between two steps. It limits the rate to 50 MiB per second.
 const PAUSE_MIN: Duration = Duration::from_millis(20);
 
 /// Reads step after step, until a read fails.
 pub(crate) async fn repeat(shard: Arc<Shard>) {
     let interval = Duration::from_secs(shard.node.config.automation.scrub_interval_s);
-    let Some(mut place) = Place::random().filter(|_| !interval.is_zero()) else {
+    let mut random = [0; 5];
+    if interval.is_zero() || getrandom::fill(&mut random).is_err() {
+        return;
+    }
+    let Ok(mut place) = Place::random(&*shard.engine.view(), random) else {
+        // The engine has reported the failure, and the node stops.
         return;
     };
     loop {
         let stored_bytes = shard.engine.usage().map_or(0, |usage| usage.disk_bytes);
-        tokio::time::sleep(pause(interval, stored_bytes)).await;
+        tokio::time::sleep(pause(interval, stored_bytes * COMPRESSION)).await;
         if shard.engine.stall() != Stall::None {
             continue;
         }
         let from = place.key.clone();
         let Ok(checked) = shard.engine.check_rows(place.family(), from, STEP_BYTES).await else {
-            // The engine has reported the failure, and the node stops.
             return;
         };
         reached!("scrubbing.rows-read");
@@ -44,8 +51,8 @@ pub(crate) async fn repeat(shard: Arc<Shard>) {
 }
 
 /// The pause after which all steps together take one interval. Each family needs at least one step.
-fn pause(interval: Duration, stored_bytes: u64) -> Duration {
-    let steps = stored_bytes / STEP_BYTES + Family::ALL.len() as u64;
+fn pause(interval: Duration, row_bytes: u64) -> Duration {
+    let steps = row_bytes / STEP_BYTES + Family::ALL.len() as u64;
     (interval / u32::try_from(steps).unwrap_or(u32::MAX)).max(PAUSE_MIN)
 }
 
@@ -59,15 +66,17 @@ struct Place {
 
 impl Place {
     /// A random place. A node that restarts often would otherwise never get beyond the first rows.
-    /// `None`: the operating system provides no random numbers.
-    fn random() -> Option<Self> {
-        let mut random = [0; 3];
-        getrandom::fill(&mut random).ok()?;
-        let [family, key @ ..] = random;
-        Some(Place {
-            family: usize::from(family) % Family::ALL.len(),
-            key: Bytes::copy_from_slice(&key),
-        })
+    fn random(view: &dyn View, [family, share @ ..]: [u8; 5]) -> Result<Self, EngineError> {
+        let family = usize::from(family) % Family::ALL.len();
+        let outermost = |direction| {
+            let row = view
+                .scan(Family::ALL[family], Unbounded, Unbounded, direction)
+                .next();
+            Ok::<_, EngineError>(row.transpose()?.unwrap_or_default().0)
+        };
+        let (first, last) = (outermost(Direction::Forward)?, outermost(Direction::Backward)?);
+        let key = between(&first, &last, u32::from_be_bytes(share));
+        Ok(Place { family, key })
     }
 
     fn family(&self) -> Family {
@@ -86,6 +95,19 @@ impl Place {
     }
 }
 
+/// The key at this share of the way from `first` to `last`. The keys of a family begin with the same
+/// bytes, so a key that is random from its first byte on would be before or after all of them.
+fn between(first: &[u8], last: &[u8], share: u32) -> Bytes {
+    let same = first.iter().zip(last).take_while(|(a, b)| a == b).count();
+    let number = |key: &[u8]| {
+        let bytes = std::array::from_fn(|at| key.get(same + at).copied().unwrap_or(0));
+        u64::from(u32::from_be_bytes(bytes))
+    };
+    let (from, to) = (number(first), number(last));
+    let at = from + ((to.saturating_sub(from) * u64::from(share)) >> 32);
+    [&first[..same], &at.to_be_bytes()[4..]].concat().into()
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -100,6 +122,15 @@ mod tests {
         assert_eq!(pause_of_100_gib, week / (steps + families));
         assert!(pause_of_100_gib > Duration::from_secs(5));
         assert_eq!(pause(Duration::from_secs(1), 1 << 40), PAUSE_MIN);
+    }
+
+    #[test]
+    fn a_node_begins_anywhere_among_the_accounts() {
+        let (first, last) = (b"\0\0\x00\x01ann", b"\0\0\xff\xffzoe");
+        for (share, slot) in [(0, 0), (u32::MAX / 4, 0x40), (u32::MAX, 0xff)] {
+            assert_eq!(between(first, last, share)[..3], [0, 0, slot]);
+        }
+        assert_eq!(between(b"", b"", 7)[..], [0; 4]);
     }
 
     #[test]

@@ -1,0 +1,66 @@
+//! The memory budget of a node whose configuration has none: a quarter of what the process may use.
+//!
+//! The rest is not wasted, because the kernel caches the compressed files in it. A quarter also
+//! leaves room for three nodes on one machine.
+
+use std::fs;
+use std::path::Path;
+
+/// The budget on this machine, MiB. 0 if its memory is unknown.
+pub(super) fn budget_mib() -> u64 {
+    let bytes = memory_bytes(|path| fs::read_to_string(path).ok());
+    (bytes.unwrap_or(0) / 4) >> 20
+}
+
+/// The machine's memory, or the lowest limit of a control group that contains this process.
+fn memory_bytes(read: impl Fn(&Path) -> Option<String>) -> Option<u64> {
+    let info = read(Path::new("/proc/meminfo"))?;
+    let total = info.lines().find_map(|line| line.strip_prefix("MemTotal:"))?;
+    let total_kib: u64 = total.trim().strip_suffix(" kB")?.parse().ok()?;
+    let mut bytes = total_kib * 1024;
+    for line in read(Path::new("/proc/self/cgroup")).unwrap_or_default().lines() {
+        let (root, file, group) = match line.splitn(3, ':').collect::<Vec<_>>()[..] {
+            [_, "", group] => ("/sys/fs/cgroup", "memory.max", group),
+            [_, "memory", group] => ("/sys/fs/cgroup/memory", "memory.limit_in_bytes", group),
+            _ => continue,
+        };
+        // A container may see only its own group, as the root. A group without a limit says `max`.
+        for group in Path::new(group.trim_start_matches('/')).ancestors() {
+            let limit = read(&Path::new(root).join(group).join(file));
+            bytes = bytes.min(limit.and_then(|limit| limit.trim().parse().ok()).unwrap_or(bytes));
+        }
+    }
+    Some(bytes)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn gib_with(files: &[(&str, &str)]) -> Option<u64> {
+        let machine = [("/proc/meminfo", "MemTotal:       67108864 kB\nMemFree: 1 kB\n")];
+        let read = |path: &Path| {
+            let mut files = machine.iter().chain(files);
+            files
+                .find(|(name, _)| Path::new(name) == path)
+                .map(|(_, text)| (*text).to_owned())
+        };
+        memory_bytes(read).map(|bytes| bytes >> 30)
+    }
+
+    #[test]
+    fn the_lowest_limit_counts() {
+        assert_eq!(gib_with(&[]), Some(64));
+        let service = [
+            ("/proc/self/cgroup", "0::/system.slice/holdfast.service\n"),
+            ("/sys/fs/cgroup/system.slice/holdfast.service/memory.max", "max\n"),
+            ("/sys/fs/cgroup/system.slice/memory.max", "8589934592\n"),
+        ];
+        assert_eq!(gib_with(&service), Some(8));
+        let older_container = [
+            ("/proc/self/cgroup", "5:cpu,cpuacct:/pod/1\n4:memory:/pod/1\n"),
+            ("/sys/fs/cgroup/memory/memory.limit_in_bytes", "2147483648\n"),
+        ];
+        assert_eq!(gib_with(&older_container), Some(2));
+    }
+}
