@@ -107,7 +107,7 @@ pub const PLANTED: &[Planted] = &[
     Planted {
         name: "requests-of-one-account-out-of-order",
         what: "a request that waits for the disk is overtaken by later ones of its batch or import",
-        caught_by: "imports",
+        caught_by: "order of the items of an import",
         needs: "slow reads, and two items for one account in one message",
         scenario: None,
         within: 60,

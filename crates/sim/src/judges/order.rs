@@ -5,7 +5,8 @@
 //! *Property.* If changes and reads are replayed by position, each one gets the answer that it got
 //! in the run. No identifier gets a new owner before the old one has given it up. Positions agree
 //! with real time: an operation that began after an answer with position *p* has at least position
-//! *p*, and a higher one if it changed something.
+//! *p*, and a higher one if it changed something. The items of an import change an account in the
+//! order of their indexes.
 //!
 //! *Algorithm.* Changes and reads are sorted by position. The answer to a change contains the
 //! position of its log entry, but the answer to a repetition may contain a later one. So a change
@@ -26,7 +27,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::Verdict;
 use super::evidence::{Evidence, Fate, NEVER, Seen, Sight};
 use super::model::{self, Account, Present};
-use crate::history::{Consistency, History, Operation, Outcome};
+use crate::history::{Consistency, History, Input, Operation, Outcome};
 
 const JUDGE: &str = "order";
 
@@ -37,6 +38,7 @@ pub fn judge(history: &History) -> Verdict {
     real_time(&evidence, &mut verdict);
     replay(&evidence, &mut verdict);
     owners::judge(&evidence, &mut verdict);
+    items_in_order(&evidence, &mut verdict);
     verdict
 }
 
@@ -44,6 +46,35 @@ fn position(operation: &Operation) -> Option<u64> {
     match operation.outcome {
         Outcome::Ok { position, .. } => position,
         Outcome::DefinitelyNot(_) | Outcome::Unknown => None,
+    }
+}
+
+/// A later item of an import must make a later revision of its account.
+fn items_in_order(evidence: &Evidence<'_>, verdict: &mut Verdict) {
+    let items = evidence
+        .requests
+        .iter()
+        .filter_map(|request| match request.input {
+            Input::ImportItem { import, index, .. } => Some((
+                (import, request.account),
+                *index,
+                request.made()?,
+                request.calls[0].id,
+            )),
+            _ => None,
+        });
+    let mut items: Vec<_> = items.collect();
+    items.sort_unstable();
+    for ((one, earlier, made, call), (other, later, made_later, other_call)) in
+        items.iter().zip(items.iter().skip(1))
+    {
+        verdict.checked += 1;
+        if one == other && made_later <= made {
+            let (import, account) = one;
+            let message =
+                format!("item {later} of import {import} changed account {account} before item {earlier}");
+            verdict.violation(JUDGE, message, [*call, *other_call]);
+        }
     }
 }
 

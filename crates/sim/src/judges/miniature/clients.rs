@@ -224,8 +224,9 @@ fn random_input(random: &mut Random, id: u64) -> Input {
                 ImportMode::Patch,
             ]);
             Input::ImportItem {
-                import: "i".into(),
-                index: id,
+                // These clients do not wait for each other, so their items are in no order.
+                import: format!("i{id}"),
+                index: 1,
                 mode,
                 account,
                 fingerprint,
