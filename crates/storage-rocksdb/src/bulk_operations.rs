@@ -20,6 +20,12 @@ use crate::usage;
 /// Writes the memory tables of all families to disk, at one sequence number, and returns that
 /// number.
 pub(crate) fn flush(core: &Core) -> Result<Seq, EngineError> {
+    // RocksDB fails a flush if one of its families is being cleared.
+    let _among_writers = core.writers.read();
+    flush_families(core)
+}
+
+fn flush_families(core: &Core) -> Result<Seq, EngineError> {
     core.failure_state.check()?;
     let sequence = core.db.latest_sequence_number();
     let handles: Vec<_> = Family::ALL
@@ -42,7 +48,7 @@ pub(crate) fn flush(core: &Core) -> Result<Seq, EngineError> {
 /// more table, which never happens on a full disk.
 pub(crate) fn flush_unless_empty(core: &Core) -> Result<(), EngineError> {
     if usage::rows_in_memory(core)? > 0 {
-        return flush(core).map(drop);
+        return flush_families(core).map(drop);
     }
     let raised = core.mark.raise(core.db.latest_sequence_number());
     raised.map_err(|error| core.failure_state.stop(error))

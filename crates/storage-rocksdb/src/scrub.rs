@@ -22,7 +22,9 @@ pub(crate) fn check_rows(
     let mut options = ReadOptions::default();
     options.fill_cache(false);
     options.set_readahead_size(READAHEAD_BYTES);
-    let mut rows = core.db.raw_iterator_cf_opt(&core.handle(family), options);
+    // The handle must outlive the iterator, also if the family is cleared.
+    let handle = core.handle(family);
+    let mut rows = core.db.raw_iterator_cf_opt(&handle, options);
     let mut bytes = 0;
     rows.seek(from);
     while let Some((key, value)) = rows.item() {

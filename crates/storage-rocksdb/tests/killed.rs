@@ -61,7 +61,7 @@ fn at_random_moments() {
 
 /// Places where a kill would do the most harm. Each has a description, a fault (see
 /// `faulty_libc.c`), and the values of N in that fault, with one run for each.
-const PLACES: [(&str, &str, &[u64]); 18] = [
+const PLACES: [(&str, &str, &[u64]); 19] = [
     (
         "a batch is half written to the log",
         "write */data/db/*.log N tear",
@@ -123,6 +123,12 @@ const PLACES: [(&str, &str, &[u64]); 18] = [
         "ingest: a table is linked",
         "name */data/ingest/*.sst N kill-after",
         &[2, 3, 5],
+    ),
+    // RocksDB stores its options at the start, and after each change of its families.
+    (
+        "clear: the family is dropped, or created",
+        "sync */data/db/OPTIONS-* N kill",
+        &[2, 3],
     ),
     ("checkpoint: begun", "any */copies/* N kill", &[1, 4]),
     ("checkpoint: nearly done", "any */copies/* N kill", &[12, 20]),

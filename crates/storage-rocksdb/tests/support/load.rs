@@ -2,12 +2,12 @@
 //! afterwards.
 //!
 //! The contents of batch `n` depend on `n` alone, so the number of batches determines every row.
-//! One task writes and syncs. Beside it, another one flushes, ingests and takes checkpoints in
-//! turn. Each ingest is a new *generation*, whose number is the value of all its rows. Everything
-//! is reported on a pipe, one line per event:
+//! One task writes and syncs. Beside it, another one flushes, ingests, takes checkpoints and clears
+//! a family in turn. Each ingest is a new *generation*, whose number is the value of all its rows.
+//! Everything is reported on a pipe, one line per event:
 //!
 //! ```text
-//! begin WHAT, end WHAT      an open, flush, ingest or checkpoint begins, ends
+//! begin WHAT, end WHAT      an open, flush, ingest, checkpoint or clear begins, ends
 //! found N                   the store was opened, and contains batches up to N
 //! written N, synced N       returned for batch N, or for all up to it
 //! ingesting G, ingested G   began, returned for generation G
@@ -364,6 +364,13 @@ async fn move_much(
         engine.checkpoint(&copies(root).join(&name)).await?;
         say("end checkpoint".into());
         say(format!("checkpointed {name}"));
+
+        let mut doomed = Batch::default();
+        doomed.put(Family::Due, key(generation), "");
+        engine.write(doomed)?;
+        say("begin clear".into());
+        engine.staging().clear(Family::Due).await?;
+        say("end clear".into());
         tokio::time::sleep(Duration::from_millis(5)).await;
     }
     Ok(())

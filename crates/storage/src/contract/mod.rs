@@ -93,6 +93,7 @@ pub async fn run_all<F: Factory>(factory: &F) {
     duties::ingest_wins_over_an_earlier_range_delete(factory.fresh().await).await;
     staging::staged_tables_are_durable_and_unseen(factory.fresh().await).await;
     staging::clearing_spares_earlier_views(factory.fresh().await).await;
+    staging::a_flush_may_meet_a_clear(factory.fresh().await).await;
     staging::an_install_can_be_repeated(factory.fresh().await).await;
     duties::a_restart_keeps_everything(factory.fresh().await).await;
     duties::a_crash_keeps_what_was_synced(factory.fresh().await).await;

@@ -1,5 +1,7 @@
 //! The duties of [`Staging`](crate::staging::Staging).
 
+use std::sync::atomic::{AtomicBool, Ordering};
+
 use bytes::Bytes;
 use holdfast_types::Family;
 
@@ -82,6 +84,26 @@ pub async fn clearing_spares_earlier_views<S: Subject>(mut subject: S) {
     let view = subject.engine().view();
     assert_eq!(rows(&*view, Family::Account), pairs(&[("c", "later")]));
     assert_eq!(rows(&*view, Family::Claim), claims);
+}
+
+/// Consensus flushes at any moment, also during an install.
+pub async fn a_flush_may_meet_a_clear<S: Subject>(subject: S) {
+    let (engine, is_done) = (subject.engine(), AtomicBool::new(false));
+    let clear = async {
+        for _ in 0..3 {
+            write(&*engine, put("a", "1"));
+            engine.staging().clear(Family::Account).await.expect(HEALTHY);
+        }
+        is_done.store(true, Ordering::Relaxed);
+    };
+    let flush = async {
+        while !is_done.load(Ordering::Relaxed) {
+            engine.flush().await.expect(HEALTHY);
+            tokio::task::yield_now().await;
+        }
+    };
+    tokio::join!(clear, flush);
+    assert_eq!(rows(&*engine.view(), Family::Account), []);
 }
 
 /// An install is repeated after a crash, from the same tables. Its rows outlive these.
