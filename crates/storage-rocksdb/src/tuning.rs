@@ -59,8 +59,8 @@ const MIB: usize = 1 << 20;
 /// With less memory, memory tables would be so small that RocksDB would flush all the time.
 const MEMORY_BUDGET_BYTES_MIN: usize = 32 * MIB;
 
-/// Each shard of the cache has its own lock and its own space. Memory tables are charged in pieces of
-/// 256 KiB, which could displace all filters from a small shard.
+/// Each shard of the cache has its own lock and its own space. Memory tables are charged in pieces
+/// of 256 KiB, which could displace all filters from a small shard.
 const SHARD_BYTES_MIN: usize = 4 * MIB;
 
 /// How many tables collect in level 0 before they are merged into the next level. All families are
@@ -218,7 +218,8 @@ impl Tuning {
         options.set_target_file_size_multiplier(2);
         options.set_compression_type(DBCompressionType::Lz4);
         options.set_write_buffer_size(self.write_buffer_bytes(kind));
-        // Each family takes memory in pieces of this size. Half-empty pieces must not cause a flush.
+        // Each family takes memory in pieces of this size. Half-empty pieces must not cause a
+        // flush.
         options.set_arena_block_size((self.buffer_bytes / 128).min(MIB));
         options.set_ttl(erasure::MERGE_AFTER.as_secs());
         if matches!(kind, Kind::Record | Kind::Index | Kind::Series) {

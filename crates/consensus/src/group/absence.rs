@@ -1,8 +1,8 @@
 //! How long the leader of a large store keeps its log for a member that is down.
 //!
 //! Under load, the configured number of changes may cover less than a reboot. The member would then
-//! need a snapshot, which takes hours for a terabyte. So the leader keeps all that the member lacks,
-//! while that is far less than a snapshot and its disk has space.
+//! need a snapshot, which takes hours for a terabyte. So the leader keeps all that the member
+//! lacks, while that is far less than a snapshot and its disk has space.
 
 use std::time::Duration;
 

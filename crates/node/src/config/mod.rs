@@ -138,8 +138,8 @@ pub struct LimitsSection {
     /// Maximum number of concurrent streams of changes (`WatchAccounts`). Default: 64.
     pub max_watches: usize,
     /// Maximum number of connections for each of the four ports. Further ones are closed
-    /// immediately. Each connection takes a file descriptor, and the data may take half of the limit
-    /// on open files (`ulimit -n`). So that limit should be at least eight times this number.
+    /// immediately. Each connection takes a file descriptor, and the data may take half of the
+    /// limit on open files (`ulimit -n`). So that limit should be at least eight times this number.
     /// Default: 1024.
     pub max_connections: usize,
     /// Maximum size of a message, bytes. Default: 4194304, which is also gRPC's default. A request
@@ -417,8 +417,8 @@ impl Default for TracesSection {
 #[serde(default, deny_unknown_fields)]
 pub struct DiskSection {
     /// Creates and imports are refused while less disk space than this is free, MiB, or less than a
-    /// fiftieth of the size of the stored data. Reads, updates and deletes still work. Creates and imports
-    /// resume once 10 % more is free. Default: 1024.
+    /// fiftieth of the size of the stored data. Reads, updates and deletes still work. Creates and
+    /// imports resume once 10 % more is free. Default: 1024.
     pub reserve_mib: u64,
     /// Size of the ballast file in the data directory, MiB. If the disk is full, delete this file
     /// to free space. 0 means no file. Default: 256.

@@ -95,8 +95,8 @@ impl Place {
     }
 }
 
-/// The key at this share of the way from `first` to `last`. The keys of a family begin with the same
-/// bytes, so a key that is random from its first byte on would be before or after all of them.
+/// The key at this share of the way from `first` to `last`. The keys of a family begin with the
+/// same bytes, so a key that is random from its first byte on would be before or after all of them.
 fn between(first: &[u8], last: &[u8], share: u32) -> Bytes {
     let same = first.iter().zip(last).take_while(|(a, b)| a == b).count();
     let number = |key: &[u8]| {

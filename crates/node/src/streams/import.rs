@@ -76,8 +76,8 @@ const BATCH_ITEMS_MAX: usize = 1_000;
 /// are short, and must have several jobs nevertheless.
 const TOGETHER_ITEMS_MAX: usize = if cfg!(madsim) { 4 } else { 256 };
 const TOGETHER_BYTES_MAX: usize = 512 * 1024;
-/// While other jobs are in progress, another one begins only with this many items, or if it is full.
-/// Each job waits for a commit of its own, so small ones would make an import slow.
+/// While other jobs are in progress, another one begins only with this many items, or if it is
+/// full. Each job waits for a commit of its own, so small ones would make an import slow.
 const TOGETHER_ITEMS_MIN: usize = TOGETHER_ITEMS_MAX / 2;
 /// An answer takes no more results once it has this many bytes. It stays well below 4 MiB, even if
 /// the last item was rejected for many reasons.

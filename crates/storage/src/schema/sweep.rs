@@ -5,14 +5,14 @@
 //! a sweep only has to visit each account once. It does the same whether an index was added or
 //! dropped.
 //!
-//! A sweep proceeds in *rounds*. A round lists the next accounts, in portions. The *steps* for these
-//! portions may be made in any order, and at the same time. After all of them, the round's end
-//! stores the position.
+//! A sweep proceeds in *rounds*. A round lists the next accounts, in portions. The *steps* for
+//! these portions may be made in any order, and at the same time. After all of them, the round's
+//! end stores the position.
 //!
 //! A step guards the realm, and the rows that it has read for the accounts whose index rows it
 //! changes. If a request came first, the step is made again. That account then has its index rows,
-//! so it cannot make the step fail again. The end of a round guards the realm and the sweep's row. A
-//! change of the indexes deletes this row, and the sweep begins again.
+//! so it cannot make the step fail again. The end of a round guards the realm and the sweep's row.
+//! A change of the indexes deletes this row, and the sweep begins again.
 
 use bytes::{BufMut, Bytes, BytesMut};
 use holdfast_accounts::Versioned;
@@ -125,8 +125,8 @@ fn round_of(view: &dyn View, number: RealmNumber, portions_max: usize) -> Result
     Ok(Some(Round { realm, portions, end }))
 }
 
-/// The lists of these accounts that need a file. Lists are in another order than accounts, so a step
-/// would wait for the disk once for each.
+/// The lists of these accounts that need a file. Lists are in another order than accounts, so a
+/// step would wait for the disk once for each.
 pub fn lists_on_disk(
     view: &dyn View,
     realm: RealmNumber,

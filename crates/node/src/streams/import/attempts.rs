@@ -1,8 +1,8 @@
 //! Attempts for the items of an import: each is sent to the leader until it has a final result.
 //!
 //! The first attempt of a job may begin before its [`Turn`]. The leader then evaluates the items at
-//! once, and queues them when the turn comes. It evaluates an item again if earlier jobs have changed
-//! its rows.
+//! once, and queues them when the turn comes. It evaluates an item again if earlier jobs have
+//! changed its rows.
 
 use std::future::pending;
 use std::sync::Arc;
@@ -31,8 +31,8 @@ pub(super) const ITEM: Duration = Duration::from_secs(60);
 /// The pause between two attempts for an item.
 const PAUSE: Duration = Duration::from_millis(250);
 
-/// How long a job that was evaluated in advance waits for its turn. After that, it begins again when
-/// its turn has come, so that the caller's roles are checked again.
+/// How long a job that was evaluated in advance waits for its turn. After that, it begins again
+/// when its turn has come, so that the caller's roles are checked again.
 const ADVANCE: Duration = Duration::from_secs(1);
 
 /// When a job may take effect: once all items before it have their final results.
@@ -91,8 +91,8 @@ impl Attempts {
         finished
     }
 
-    /// An attempt that begins before the job's turn. Returns the results of the first items. `None`:
-    /// this node does not lead, or the attempt has failed, and the next one will tell why.
+    /// An attempt that begins before the job's turn. Returns the results of the first items.
+    /// `None`: this node does not lead, or the attempt has failed, and the next one will tell why.
     async fn in_advance(&self, steps: &ImportSteps, turn: &Turn) -> Option<Vec<v1::ImportItemResult>> {
         let calls = &*self.calls;
         let call = self.call_until(Deadline::after(ITEM));
