@@ -91,11 +91,11 @@ groups:
         expr: >-
           min(holdfast_backup_age_seconds)
           - clamp_max(max(holdfast_backup_running_seconds) or vector(0), 24 * 3600)
-          > 26 * 3600
+          > (max(holdfast_backup_interval_seconds) or vector(24 * 3600)) + 2 * 3600
         for: 10m
         labels: { severity: warning }
         annotations:
-          summary: The newest backup is older than 26 hours, or there is none.
+          summary: The next backup is two hours late, or there is none.
 
       - alert: HoldfastAuditRecordsLost
         expr: rate(holdfast_audit_records_lost_total[5m]) > 0

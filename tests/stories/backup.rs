@@ -2,6 +2,7 @@
 //! interrupted or damaged is never restored.
 
 mod bucket;
+mod continued;
 mod keys;
 pub(crate) mod moments;
 mod node;

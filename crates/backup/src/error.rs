@@ -1,6 +1,7 @@
 //! Why a backup cannot be written or read.
 
 use holdfast_consensus::{DamagedChunk, ReplayError, RestoreError};
+use holdfast_storage::engine::says_disk_full;
 
 /// Why a backup cannot be written or read. The message says what to do if it is not obvious.
 #[derive(Debug, thiserror::Error)]
@@ -32,8 +33,13 @@ pub enum BackupError {
         /// The name.
         name: String,
     },
+    /// Another process has taken over the backup that this one was writing.
+    #[error("another command continues the backup {0}")]
+    TakenOver(String),
     /// The backup was interrupted.
-    #[error("backup {name} was not completed, so it cannot be restored; delete {place}/{name}")]
+    #[error(
+        "backup {name} was not completed, so it cannot be restored; continue it, or delete {place}/{name}"
+    )]
     Unfinished {
         /// The place.
         place: String,
@@ -118,6 +124,12 @@ impl BackupError {
             BackupError::Store { source, .. } => Some(source.trouble),
             _ => None,
         }
+    }
+
+    /// Whether a backup that failed for this reason is worth keeping, to continue it later. On a
+    /// full disk it is not, because its files would leave no room for the archived log.
+    pub fn may_pass(&self) -> bool {
+        self.trouble().is_some() && !says_disk_full(&self.to_string())
     }
 
     /// Whether one backup cannot be read, while the others in its place may be.

@@ -1,8 +1,10 @@
 //! Encryption of the files of a backup, with AES-256-GCM.
 //!
 //! Each backup has its own key, derived from the key file and a random salt in the manifest. The
-//! number of a file is its nonce, so decryption fails if two files were exchanged. The backup's
-//! position in the log is authenticated with each file, because a restored cluster relies on it.
+//! number of a file is a part of its nonce, so decryption fails if two files were exchanged. The
+//! other part is random, because a backup that is continued may write a number again, with other
+//! content. The backup's position in the log is authenticated with each file, because a restored
+//! cluster relies on it.
 //!
 //! Each file of the archived log has a key of its own, and the number 0.
 //!
@@ -129,14 +131,14 @@ pub(crate) struct Opener {
 }
 
 impl Opener {
-    /// The plain content of the file with this number.
-    pub(crate) fn open(&self, file: u32, content: Bytes) -> Result<Bytes, BackupError> {
+    /// The plain content of the file with this number and this random part of its nonce.
+    pub(crate) fn open(&self, file: u32, random: u64, content: Bytes) -> Result<Bytes, BackupError> {
         let Some(ciphers) = &self.ciphers else {
             return Ok(content);
         };
         let mut plain = ciphers
             .iter()
-            .filter_map(|cipher| cipher.decrypt(file, content.to_vec()));
+            .filter_map(|cipher| cipher.decrypt(file, random, content.to_vec()));
         plain.next().map(Bytes::from).ok_or_else(|| {
             BackupError::Key(format!(
                 "{} was encrypted with another key, or was changed",
@@ -153,26 +155,30 @@ pub(crate) struct Cipher {
 }
 
 impl Cipher {
-    pub(crate) fn encrypt(&self, file: u32, content: &mut Vec<u8>) {
+    pub(crate) fn encrypt(&self, file: u32, random: u64, content: &mut Vec<u8>) {
         let aad = Aad::from(self.position.as_bytes());
         self.key
-            .seal_in_place_append_tag(nonce(file), aad, content)
+            .seal_in_place_append_tag(nonce(file, random), aad, content)
             .expect("a file is shorter than the cipher's limit of 64 GiB");
     }
 
     /// The decrypted content. `None` if the key is wrong or the content was changed.
-    fn decrypt(&self, file: u32, mut content: Vec<u8>) -> Option<Vec<u8>> {
+    fn decrypt(&self, file: u32, random: u64, mut content: Vec<u8>) -> Option<Vec<u8>> {
         let aad = Aad::from(self.position.as_bytes());
-        let plain = self.key.open_in_place(nonce(file), aad, &mut content).ok()?.len();
+        let plain = self
+            .key
+            .open_in_place(nonce(file, random), aad, &mut content)
+            .ok()?
+            .len();
         content.truncate(plain);
         Some(content)
     }
 }
 
-/// The nonce of a file. No nonce is used twice with the same key, because the files of a backup
-/// have different numbers.
-fn nonce(file: u32) -> Nonce {
+/// The nonce of a file. `random` may be 0 if no number is used twice with the same key.
+fn nonce(file: u32, random: u64) -> Nonce {
     let mut nonce = [0; 12];
+    nonce[..8].copy_from_slice(&random.to_be_bytes());
     nonce[8..].copy_from_slice(&file.to_be_bytes());
     Nonce::assume_unique_for_key(nonce)
 }
@@ -187,20 +193,21 @@ mod tests {
         let encryption = Encryption::new(&key("a"));
         let cipher = key("a").cipher(&encryption, "3/40".into());
         let mut content = b"personal data".to_vec();
-        cipher.encrypt(1, &mut content);
+        cipher.encrypt(1, 7, &mut content);
         assert!(!content.windows(8).any(|part| part == b"personal"));
-        assert_eq!(cipher.decrypt(1, content.clone()).unwrap(), b"personal data");
-        assert_eq!(cipher.decrypt(2, content.clone()), None);
+        assert_eq!(cipher.decrypt(1, 7, content.clone()).unwrap(), b"personal data");
+        assert_eq!(cipher.decrypt(2, 7, content.clone()), None);
+        assert_eq!(cipher.decrypt(1, 8, content.clone()), None);
         let others = [
             key("b").cipher(&encryption, "3/40".into()),
             key("a").cipher(&Encryption::new(&key("a")), "3/40".into()),
             key("a").cipher(&encryption, "3/41".into()),
         ];
         for other in others {
-            assert_eq!(other.decrypt(1, content.clone()), None);
+            assert_eq!(other.decrypt(1, 7, content.clone()), None);
         }
         content[3] ^= 1;
-        assert_eq!(cipher.decrypt(1, content), None);
+        assert_eq!(cipher.decrypt(1, 7, content), None);
     }
 
     #[test]
@@ -214,11 +221,11 @@ mod tests {
         let mut content = b"personal data".to_vec();
         key("b")
             .cipher(&encryption, "3/40".into())
-            .encrypt(1, &mut content);
+            .encrypt(1, 7, &mut content);
         for _ in 0..2 {
             let open = |keys: Keys| {
                 let opener = keys.opener("it".into(), Some(&encryption), "3/40")?;
-                opener.open(1, content.clone().into())
+                opener.open(1, 7, content.clone().into())
             };
             assert_eq!(open(keys(["a", "b"])).unwrap(), &b"personal data"[..]);
             assert!(matches!(open(keys(["a", "c"])), Err(BackupError::Key(_))));

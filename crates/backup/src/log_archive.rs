@@ -8,21 +8,30 @@
 //! Every member of a cluster has the same committed entries. So files may overlap, and two nodes
 //! may write at the same time. The end of the archive and its gaps can be found from the names
 //! alone.
+//!
+//! If full backups are rare, an archive has millions of files. So what runs often lists only the
+//! names after a known one.
 
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures::{StreamExt, stream};
 use holdfast_types::Millis;
-use object_store::PutPayload;
+use object_store::{ObjectMeta, PutPayload};
 use serde::{Deserialize, Serialize};
 
+use crate::format::{Format, NEWEST, PARTS_AT_ONCE, PLAIN_BYTES_MAX};
 use crate::key::{Key, Keys};
 use crate::manifest::{Encryption, digest_text, hex};
 use crate::place::Place;
 use crate::{BackupError, frames};
 
-/// The newest format of archive files that this release reads, and the one that it writes.
-const FORMAT: u32 = 1;
+/// The entries of a file are compressed in parts of this size.
+const PART_BYTES: usize = 512 << 10;
+/// The end of an archive is usually at most this many entries behind a node's log.
+const BEHIND: u64 = 1 << 18;
+/// The file in a backup's directory with its [`Examined`].
+const EXAMINED: &str = "rows-log-examined";
 /// The header of a file ends within this many bytes.
 const HEADER_BYTES_MAX: u64 = 4_096;
 /// No file takes this long to write.
@@ -99,34 +108,86 @@ impl Header {
     }
 }
 
+/// Up to which file the log after a backup is known to have one key. It is stored with the backup,
+/// so that a node that starts need not read the headers of all files again.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Examined {
+    /// The [fingerprint](Key::fingerprint) of the key. `None`: the files are not encrypted.
+    pub key_fingerprint: Option<String>,
+    /// The last of the files.
+    pub until: LogFile,
+}
+
+impl Examined {
+    /// What is stored with this backup. `None`: nothing that can be read.
+    pub async fn read(place: &Place, backup: &str) -> Option<Self> {
+        let text = place.store.read(backup, EXAMINED, None).await.ok()??;
+        let (key_fingerprint, until): (_, String) = serde_json::from_slice(&text).ok()?;
+        Some(Examined {
+            key_fingerprint,
+            until: LogFile::parse(&until)?,
+        })
+    }
+
+    /// Stores this with a backup.
+    pub async fn write(&self, place: &Place, backup: &str) -> Result<(), BackupError> {
+        let text = serde_json::json!([self.key_fingerprint, self.until.name()]).to_string();
+        place.store.write(backup, EXAMINED, text.into()).await
+    }
+}
+
 /// The archived log of one cluster.
-pub struct LogArchive<'p> {
-    place: &'p Place,
+#[derive(Clone)]
+pub struct LogArchive {
+    place: Place,
     directory: String,
 }
 
-impl<'p> LogArchive<'p> {
+impl LogArchive {
     /// The archive of this cluster, which may not exist yet.
-    pub fn new(place: &'p Place, cluster_id: &str) -> Self {
+    pub fn new(place: &Place, cluster_id: &str) -> Self {
         LogArchive {
-            place,
+            place: place.clone(),
             directory: format!("log-{cluster_id}"),
         }
     }
 
     /// All files, in the order of their first entries.
     pub async fn files(&self) -> Result<Vec<LogFile>, BackupError> {
-        let names = self.place.files(&self.directory, None).await?;
-        Ok(names.iter().filter_map(|name| LogFile::parse(name)).collect())
+        self.list(None, |_| true).await
     }
 
-    /// The file with the newest entry. `known` is the previous result of this method. Only files
-    /// after it are listed, because the archive may be long.
-    pub async fn newest(&self, known: Option<&LogFile>) -> Result<Option<LogFile>, BackupError> {
-        let after = known.map(LogFile::name);
-        let names = self.place.files(&self.directory, after.as_deref()).await?;
-        let found = names.iter().filter_map(|name| LogFile::parse(name));
-        Ok(found.chain(known.cloned()).max_by_key(|file| file.last))
+    /// The files that sort after this one, in order.
+    pub async fn files_after(&self, file: &LogFile) -> Result<Vec<LogFile>, BackupError> {
+        self.list(Some(&file.name()), |_| true).await
+    }
+
+    async fn list(
+        &self,
+        after: Option<&str>,
+        is_wanted: impl Fn(&LogFile) -> bool,
+    ) -> Result<Vec<LogFile>, BackupError> {
+        let pick = |file: &ObjectMeta| LogFile::parse(file.location.filename()?).filter(&is_wanted);
+        let mut files = self.place.store.list(&self.directory, after, pick).await?;
+        files.sort_unstable();
+        Ok(files)
+    }
+
+    /// The file with the newest entry. `known` is the previous result of this method. Without it,
+    /// the search begins shortly before `applied`, the caller's last log index.
+    pub async fn newest(
+        &self,
+        known: Option<&LogFile>,
+        applied: u64,
+    ) -> Result<Option<LogFile>, BackupError> {
+        let near = applied.checked_sub(BEHIND).map(|first| format!("{first:020}"));
+        let after = known.map(LogFile::name).or(near);
+        let mut found = self.list(after.as_deref(), |_| true).await?;
+        found.extend(known.cloned());
+        if found.is_empty() && after.is_some() {
+            found = self.files().await?;
+        }
+        Ok(found.into_iter().max_by_key(|file| file.last))
     }
 
     /// Stores a file, encrypted if there is a key.
@@ -134,24 +195,28 @@ impl<'p> LogArchive<'p> {
         &self,
         file: &LogFile,
         content: &LogContent,
+        format: Format,
         key: Option<&Key>,
     ) -> Result<(), BackupError> {
-        let mut entries = Vec::new();
-        for entry in &content.entries {
-            frames::push(&mut entries, entry);
-        }
+        let entries = self.pack(content.entries.clone(), format).await?;
         let mut header = Header {
-            format: FORMAT,
+            format: format as u32,
             previous_term: content.previous_term,
             state_digest: content.state_digest.map(digest_text),
             encryption: key.map(Encryption::new),
             blake3: String::new(),
         };
-        if let Some((key, encryption)) = key.zip(header.encryption.as_ref()) {
-            let cipher = key.cipher(encryption, header.authenticated(file));
-            cipher.encrypt(0, &mut entries);
-        }
-        header.blake3 = hex(blake3::hash(&entries).as_bytes());
+        let cipher = key.zip(header.encryption.as_ref());
+        let cipher = cipher.map(|(key, encryption)| key.cipher(encryption, header.authenticated(file)));
+        let seal = move || {
+            let mut entries = entries;
+            if let Some(cipher) = cipher {
+                cipher.encrypt(0, 0, &mut entries);
+            }
+            (blake3::hash(&entries), entries)
+        };
+        let (hash, entries) = self.place.workers.run(seal).await;
+        header.blake3 = hex(hash.as_bytes());
         let mut begin = Vec::new();
         let header = serde_json::to_vec(&header).expect("a header is valid JSON");
         frames::push(&mut begin, &header);
@@ -162,24 +227,53 @@ impl<'p> LogArchive<'p> {
             .await
     }
 
+    /// The entries, each preceded by its length. In the second format, that is divided into parts,
+    /// which are compressed and preceded by their lengths in turn.
+    async fn pack(&self, entries: Vec<Bytes>, format: Format) -> Result<Vec<u8>, BackupError> {
+        let workers = &self.place.workers;
+        let plain = workers.run(move || frames::joined(&entries)).await;
+        if format == Format::Plain {
+            return Ok(plain);
+        }
+        if plain.len() as u64 > PLAIN_BYTES_MAX {
+            let what = format!("{} bytes of entries are too many for one file", plain.len());
+            return Err(BackupError::Invalid(what));
+        }
+        let plain = Bytes::from(plain);
+        let parts: Vec<Bytes> = plain
+            .chunks(PART_BYTES)
+            .map(|part| plain.slice_ref(part))
+            .collect();
+        let parts = stream::iter(parts).map(move |part| workers.run(move || format.pack(part)));
+        let parts: Vec<Bytes> = parts.buffered(PARTS_AT_ONCE).boxed().collect().await;
+        Ok(frames::joined(&parts))
+    }
+
     /// Reads a file.
     ///
     /// # Errors
     /// Also if the file is encrypted and its key is missing, or if there are keys and it is not.
     pub async fn read(&self, file: LogFile, keys: &Keys) -> Result<LogContent, BackupError> {
         let content = self.place.store.read(&self.directory, &file.name(), None).await?;
-        let mut rest = content.ok_or_else(|| self.damaged(&file, "it is missing"))?;
-        let header = self.header(&file, &mut rest)?;
+        let content = content.ok_or_else(|| self.damaged(&file, "it is missing"))?;
+        let (archive, keys) = (self.clone(), keys.clone());
+        let open = move || archive.open(&file, content, &keys);
+        self.place.workers.run(open).await
+    }
+
+    fn open(&self, file: &LogFile, mut rest: Bytes, keys: &Keys) -> Result<LogContent, BackupError> {
+        let header = self.header(file, &mut rest)?;
         if hex(blake3::hash(&rest).as_bytes()) != header.blake3 {
-            return Err(self.damaged(&file, "its content has changed"));
+            return Err(self.damaged(file, "its content has changed"));
         }
         let what = format!("the archived log from entry {} on", file.first);
-        let opener = keys.opener(what, header.encryption.as_ref(), &header.authenticated(&file))?;
-        let mut rest = opener.open(0, rest)?;
-        let mut entries = Vec::new();
-        while !rest.is_empty() {
-            let entry = frames::take(&mut rest);
-            entries.push(entry.ok_or_else(|| self.damaged(&file, "an entry is cut off"))?);
+        let opener = keys.opener(what, header.encryption.as_ref(), &header.authenticated(file))?;
+        let cut_off = || self.damaged(file, "an entry is cut off");
+        let mut entries = frames::all(opener.open(0, 0, rest)?).ok_or_else(cut_off)?;
+        let format = Format::numbered(header.format);
+        if format != Format::Plain {
+            let plain = format.unpack(&entries).map_err(|why| self.damaged(file, &why))?;
+            entries = frames::all(plain).ok_or_else(cut_off)?;
         }
         let digest = header.state_digest.as_deref();
         let digest = digest.map(|digest| u128::from_str_radix(digest, 16).map(u128::to_be_bytes));
@@ -187,7 +281,7 @@ impl<'p> LogArchive<'p> {
             previous_term: header.previous_term,
             state_digest: digest
                 .transpose()
-                .map_err(|_| self.damaged(&file, "its digest cannot be read"))?,
+                .map_err(|_| self.damaged(file, "its digest cannot be read"))?,
             entries,
         })
     }
@@ -209,8 +303,8 @@ impl<'p> LogArchive<'p> {
             .store
             .delete_parts(&self.directory, WRITING_MAX)
             .await?;
-        let expired = self.files().await?.into_iter().filter(is_expired);
-        let names: Vec<String> = expired.map(|file| file.name()).collect();
+        let expired = self.list(None, is_expired).await?;
+        let names: Vec<String> = expired.iter().map(LogFile::name).collect();
         self.place.delete_files(&self.directory, &names).await
     }
 
@@ -221,10 +315,10 @@ impl<'p> LogArchive<'p> {
         // A newer format may have other fields, so read only the format's number first.
         let value: serde_json::Value = serde_json::from_slice(&text).map_err(damaged)?;
         match value["format"].as_u64() {
-            Some(found) if found > u64::from(FORMAT) => Err(BackupError::NewerFormat {
+            Some(found) if found > u64::from(NEWEST) => Err(BackupError::NewerFormat {
                 name: format!("{}/{}", self.directory, file.name()),
                 found,
-                known: FORMAT,
+                known: NEWEST,
             }),
             _ => serde_json::from_value(value).map_err(damaged),
         }

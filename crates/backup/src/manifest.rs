@@ -8,15 +8,10 @@ use crate::BackupError;
 use crate::key::Key;
 use crate::time::parse_time;
 
-/// The newest format that this release reads, and the one that it writes. The number rises only if
-/// older releases could no longer restore the backup. New fields do not need a new number, because
-/// unknown fields are ignored.
-pub(crate) const FORMAT: u32 = 1;
-
 /// What a backup contains.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Manifest {
-    /// Version of the backup's layout.
+    /// The number of the backup's [`Format`](crate::Format).
     pub format: u32,
     /// Which part of the state the backup has.
     pub kind: Kind,
@@ -98,6 +93,9 @@ pub struct ShardCopy {
     pub rows: u64,
     /// The digest of all rows, 64 hexadecimal digits. See [`RowsSummary::digest`].
     pub rows_digest: String,
+    /// The approximate size of the state on its node's disk. `None` in backups of release 0.2.0.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub disk_bytes: Option<u64>,
     /// The files with the rows, in order.
     pub files: Vec<StoredFile>,
 }
@@ -111,6 +109,9 @@ pub struct StoredFile {
     pub bytes: u64,
     /// BLAKE3 of the file's content, as 64 hexadecimal digits.
     pub blake3: String,
+    /// The random part of the nonce. `None` if the file is not encrypted, and in the first format.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub nonce: Option<u64>,
 }
 
 impl Manifest {
@@ -188,6 +189,11 @@ pub(crate) fn random_digits() -> String {
     let mut bytes = [0; 32];
     getrandom::fill(&mut bytes).expect("the operating system provides random bytes");
     hex(&bytes)
+}
+
+/// A random number that every reader of JSON reads exactly.
+pub(crate) fn random_number() -> u64 {
+    getrandom::u64().expect("the operating system provides random bytes") >> 11
 }
 
 /// 32 bytes as hexadecimal digits.

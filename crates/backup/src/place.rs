@@ -9,9 +9,11 @@ use holdfast_types::Millis;
 use object_store::{ListResult, ObjectMeta};
 
 use crate::BackupError;
-use crate::manifest::{FORMAT, Manifest};
+use crate::format::NEWEST;
+use crate::manifest::Manifest;
 use crate::store::{self, Patience, Store, Variables};
 use crate::time::parse_time;
+use crate::workers::Workers;
 
 /// The file that is written last, and completes a backup.
 pub(crate) const MANIFEST: &str = "manifest.json";
@@ -19,6 +21,8 @@ pub(crate) const MANIFEST: &str = "manifest.json";
 pub(crate) const BEGUN: &str = "begun";
 /// Prefix of the names of all other files in a backup.
 pub(crate) const ROWS: &str = "rows-";
+/// The file with the [`Progress`](crate::Progress) of a backup.
+pub(crate) const PROGRESS: &str = "rows-progress";
 /// Prefix of the names of scheduled backups, which a cluster makes and deletes by itself.
 pub const SCHEDULED: &str = "scheduled-";
 /// Maximum length of a backup's name.
@@ -30,6 +34,7 @@ const READS: usize = 16;
 #[derive(Debug, Clone)]
 pub struct Place {
     pub(crate) store: Store,
+    pub(crate) workers: Workers,
 }
 
 /// A backup in a list.
@@ -55,7 +60,10 @@ impl Place {
 
     /// Like [`Place::open`], with these variables instead of the environment.
     pub fn open_with(place: &str, variables: &Variables) -> Result<Self, BackupError> {
-        Store::open(place, variables).map(|store| Place { store })
+        Ok(Place {
+            store: Store::open(place, variables)?,
+            workers: Workers::default(),
+        })
     }
 
     /// Like [`Place::open`], for writing: creates the folder if it does not exist.
@@ -75,10 +83,17 @@ impl Place {
         self
     }
 
+    /// Sets the threads that hash, compress and encrypt its files.
+    pub fn with_workers(mut self, workers: Workers) -> Self {
+        self.workers = workers;
+        self
+    }
+
     /// The same place, for requests that are not worth a long wait.
     pub fn briefly(&self) -> Self {
         Place {
             store: self.store.briefly(),
+            workers: self.workers.clone(),
         }
     }
 
@@ -159,20 +174,9 @@ impl Place {
                 BackupError::NotFound { place, name }
             });
         };
-        let damaged = |error: serde_json::Error| BackupError::Damaged {
-            name: name.to_owned(),
-            what: format!("{MANIFEST} cannot be read: {error}"),
-        };
-        // A newer format may have other fields, so read only the format's number first.
-        let value: serde_json::Value = serde_json::from_slice(&text).map_err(damaged)?;
-        match value["format"].as_u64() {
-            Some(found) if found > u64::from(FORMAT) => Err(BackupError::NewerFormat {
-                name: name.to_owned(),
-                found,
-                known: FORMAT,
-            }),
-            _ => serde_json::from_value(value).map_err(damaged),
-        }
+        let name = name.to_owned();
+        // The manifest of a terabyte has some megabytes.
+        self.workers.run(move || parse_manifest(name, &text)).await
     }
 
     /// The newest complete backup whose state is not later than `until`. With `cluster_id`, only
@@ -235,28 +239,17 @@ impl Place {
         })
     }
 
-    /// The names of the files in a directory, in order. With `after`, only those that sort after
-    /// this name.
-    pub(crate) async fn files(
-        &self,
-        directory: &str,
-        after: Option<&str>,
-    ) -> Result<Vec<String>, BackupError> {
-        let files = self.store.list(directory, after).await?;
-        let names = files.iter().filter_map(|file| file.location.filename());
-        let mut names: Vec<String> = names.map(str::to_owned).collect();
-        names.sort_unstable();
-        Ok(names)
+    /// The names of the files in a directory.
+    pub(crate) async fn files(&self, directory: &str) -> Result<Vec<String>, BackupError> {
+        let name = |file: &ObjectMeta| file.location.filename().map(str::to_owned);
+        self.store.list(directory, None, name).await
     }
 
     /// When a file of a backup was last written, by the clock of the folder or bucket. `None` if
     /// the backup has no files.
     pub(crate) async fn last_write(&self, name: &str) -> Result<Option<Millis>, BackupError> {
-        let files = self.store.list(name, None).await?;
-        let last = files
-            .iter()
-            .map(|file| file.last_modified.timestamp_millis())
-            .max();
+        let written = |file: &ObjectMeta| Some(file.last_modified.timestamp_millis());
+        let last = self.store.list(name, None, written).await?.into_iter().max();
         Ok(last.map(|last| Millis(u64::try_from(last).unwrap_or(0))))
     }
 
@@ -266,7 +259,9 @@ impl Place {
         check_name(name)?;
         self.delete_files(name, &[MANIFEST.into()]).await?;
         self.store.delete_parts(name, Duration::ZERO).await?;
-        self.delete_files(name, &self.files(name, None).await?).await
+        let mut files = self.files(name).await?;
+        files.sort_unstable();
+        self.delete_files(name, &files).await
     }
 
     /// Deletes files, and checks that they are gone. `names` are sorted.
@@ -275,8 +270,12 @@ impl Place {
             return Ok(());
         }
         self.store.delete(directory, names).await?;
-        let left = self.files(directory, None).await?;
-        match left.iter().find(|file| names.binary_search(file).is_ok()) {
+        let left = |file: &ObjectMeta| {
+            let name = file.location.filename()?;
+            names.binary_search_by(|other| other.as_str().cmp(name)).ok()
+        };
+        let left = self.store.list(directory, None, left).await?;
+        match left.first().map(|at| &names[*at]) {
             None => Ok(()),
             Some(file) => Err(BackupError::NotDeleted(format!(
                 "{}/{directory}/{file} is still there after it was deleted; if the service cannot delete several \
@@ -290,6 +289,25 @@ impl Place {
     pub(crate) async fn complete(&self, manifest: &Manifest) -> Result<(), BackupError> {
         let text = serde_json::to_vec_pretty(manifest).expect("a manifest is valid JSON");
         self.store.write(&manifest.name, MANIFEST, text.into()).await
+    }
+}
+
+fn parse_manifest(name: String, text: &[u8]) -> Result<Manifest, BackupError> {
+    /// A newer format may have other fields, so its number is read first.
+    #[derive(serde::Deserialize)]
+    struct Numbered {
+        format: u64,
+    }
+    match serde_json::from_slice(text) {
+        Ok(Numbered { format: found }) if found > u64::from(NEWEST) => Err(BackupError::NewerFormat {
+            name,
+            found,
+            known: NEWEST,
+        }),
+        _ => serde_json::from_slice(text).map_err(|error| BackupError::Damaged {
+            name,
+            what: format!("{MANIFEST} cannot be read: {error}"),
+        }),
     }
 }
 

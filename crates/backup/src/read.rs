@@ -1,71 +1,120 @@
-//! Reads the chunks of a backup.
+//! Reads the chunks of a backup. A few files are fetched ahead, and a few chunks are decompressed
+//! ahead, each by a task of its own.
+
+use std::sync::Arc;
 
 use bytes::Bytes;
+use futures::stream::{self, BoxStream};
+use futures::{StreamExt, TryStreamExt};
+use holdfast_consensus::first_row;
 
+use crate::format::{Format, PARTS_AT_ONCE};
 use crate::key::{Keys, Opener};
-use crate::manifest::{Manifest, ShardCopy, hex};
+use crate::manifest::{Manifest, StoredFile, hex};
 use crate::place::Place;
+use crate::workers::ahead;
 use crate::{BackupError, frames};
 
+/// Number of files that are fetched at the same time.
+const FILES_AT_ONCE: usize = 4;
+
 /// Reads the chunks of a backup. Each file is compared with its hash in the manifest.
-pub struct Reader<'p> {
-    place: &'p Place,
-    name: &'p str,
-    shard: &'p ShardCopy,
+#[derive(Clone)]
+pub struct Reader(Arc<Files>);
+
+struct Files {
+    place: Place,
+    name: String,
+    format: Format,
+    files: Vec<StoredFile>,
     opener: Opener,
-    next_file: usize,
-    content: Bytes,
 }
 
-impl<'p> Reader<'p> {
-    /// Begins to read a backup.
+impl Reader {
+    /// Prepares to read a backup.
     ///
     /// # Errors
     /// If the backup is encrypted and its key is missing, or if there are keys and it is not.
-    pub fn new(place: &'p Place, manifest: &'p Manifest, keys: &Keys) -> Result<Self, BackupError> {
+    pub fn new(place: &Place, manifest: &Manifest, keys: &Keys) -> Result<Self, BackupError> {
         let shard = manifest.shard()?;
         let what = format!("backup {}", manifest.name);
-        let opener = keys.opener(what, manifest.encryption.as_ref(), &shard.authenticated())?;
-        Ok(Reader {
-            place,
-            name: &manifest.name,
-            shard,
-            opener,
-            next_file: 0,
-            content: Bytes::new(),
-        })
+        Ok(Reader(Arc::new(Files {
+            place: place.clone(),
+            name: manifest.name.clone(),
+            format: Format::numbered(manifest.format),
+            files: shard.files.clone(),
+            opener: keys.opener(what, manifest.encryption.as_ref(), &shard.authenticated())?,
+        })))
     }
 
-    /// The next chunk. `None` after the last one.
-    pub async fn next_chunk(&mut self) -> Result<Option<Bytes>, BackupError> {
-        while self.content.is_empty() {
-            if self.next_file == self.shard.files.len() {
-                return Ok(None);
+    /// The chunks from the file with this number on, each with the size that it has in its file.
+    pub fn chunks(&self, first: usize) -> BoxStream<'static, Result<(Bytes, u64), BackupError>> {
+        let (fetcher, unpacker) = (self.clone(), self.clone());
+        let files = stream::iter(first..self.0.files.len());
+        let files = files.map(move |number| ahead(fetcher.clone().parts(number)));
+        let parts = files.buffered(FILES_AT_ONCE);
+        let parts = parts.map_ok(|parts| stream::iter(parts).map(Ok)).try_flatten();
+        let unpack = move |part: Result<Bytes, BackupError>| {
+            let reader = unpacker.clone();
+            ahead(async move {
+                let part = part?;
+                let stored_bytes = part.len() as u64;
+                Ok((reader.unpack(part).await?, stored_bytes))
+            })
+        };
+        parts.map(unpack).buffered(PARTS_AT_ONCE).boxed()
+    }
+
+    /// The number of the last file that does not begin behind the row with this name. Rows are
+    /// sorted, so this reads only about 15 of the files of a terabyte.
+    pub(crate) async fn file_with(&self, row: &Bytes) -> Result<usize, BackupError> {
+        let (mut found, mut behind) = (0, self.0.files.len());
+        while behind - found > 1 {
+            let middle = found.midpoint(behind);
+            let first = match self.clone().parts(middle).await?.into_iter().next() {
+                Some(part) => first_row(self.unpack(part).await?)?,
+                None => None,
+            };
+            if first.is_some_and(|first| first <= *row) {
+                found = middle;
+            } else {
+                behind = middle;
             }
-            self.content = self.next_content().await?;
         }
-        match frames::take(&mut self.content) {
-            Some(chunk) => Ok(Some(chunk)),
-            None => Err(self.damaged("a file ends in the middle of a chunk".into())),
-        }
+        Ok(found)
     }
 
-    async fn next_content(&mut self) -> Result<Bytes, BackupError> {
-        let number = self.next_file;
-        self.next_file += 1;
-        let file = &self.shard.files[number];
-        let Some(content) = self.place.store.read(self.name, &file.name, None).await? else {
+    /// The chunks of a file, in their stored form.
+    async fn parts(self, number: usize) -> Result<Vec<Bytes>, BackupError> {
+        let (place, file) = (&self.0.place, &self.0.files[number]);
+        let Some(content) = place.store.read(&self.0.name, &file.name, None).await? else {
             return Err(self.damaged(format!("the file {} is missing", file.name)));
         };
+        let reader = self.clone();
+        place.workers.run(move || reader.open(number, content)).await
+    }
+
+    fn open(&self, number: usize, content: Bytes) -> Result<Vec<Bytes>, BackupError> {
+        let file = &self.0.files[number];
         if hex(blake3::hash(&content).as_bytes()) != file.blake3 {
             return Err(self.damaged(format!("the content of {} has changed", file.name)));
         }
-        self.opener.open(number as u32, content)
+        let content = self
+            .0
+            .opener
+            .open(number as u32, file.nonce.unwrap_or(0), content)?;
+        frames::all(content).ok_or_else(|| self.damaged("a file ends in the middle of a chunk".into()))
+    }
+
+    async fn unpack(&self, part: Bytes) -> Result<Bytes, BackupError> {
+        let format = self.0.format;
+        let chunk = self.0.place.workers.run(move || format.unpack(&[part])).await;
+        chunk.map_err(|why| self.damaged(why))
     }
 
     fn damaged(&self, what: String) -> BackupError {
         BackupError::Damaged {
-            name: self.name.to_owned(),
+            name: self.0.name.clone(),
             what,
         }
     }

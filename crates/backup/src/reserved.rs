@@ -1,7 +1,11 @@
 //! The name of a backup that is being written.
 //!
 //! The file `begun` reserves it. The file has a random text, by which a writer recognizes its own
-//! reservation. A writer may replace the text regularly, so that others see that it is alive.
+//! reservation. A writer may change the end of the text regularly, so that others see that it is
+//! alive.
+//!
+//! A writer that continues a backup takes the reservation over. The writer before it may still be
+//! running. So the new one gives its files other names, and the old one stops when it notices.
 
 use std::convert::Infallible;
 use std::time::Duration;
@@ -10,7 +14,7 @@ use bytes::Bytes;
 
 use crate::BackupError;
 use crate::manifest::random_digits;
-use crate::place::{BEGUN, MANIFEST, Place, check_name};
+use crate::place::{BEGUN, MANIFEST, Place, ROWS, check_name};
 
 /// The name of a backup that is being written, reserved so that no other backup uses the same
 /// directory.
@@ -18,6 +22,9 @@ use crate::place::{BEGUN, MANIFEST, Place, check_name};
 pub struct Reserved<'p> {
     pub(crate) place: &'p Place,
     pub(crate) name: String,
+    /// The beginning of the text in `begun`.
+    text: String,
+    is_taken_over: bool,
 }
 
 impl Place {
@@ -35,7 +42,8 @@ impl Place {
         if self.store.any_file(name).await?.is_some() {
             return Err(taken());
         }
-        let mine = Bytes::from(random_digits());
+        let text = random_digits();
+        let mine = Bytes::from(text.clone());
         if !self.store.create(name, BEGUN, mine.clone().into()).await?
             && self.sign_of_life(name).await? != Some(mine)
         {
@@ -44,6 +52,25 @@ impl Place {
         Ok(Reserved {
             place: self,
             name: name.to_owned(),
+            text,
+            is_taken_over: false,
+        })
+    }
+
+    /// Like [`Place::reserve`], but the name may be that of an incomplete backup.
+    pub async fn take_over(&self, name: &str) -> Result<Reserved<'_>, BackupError> {
+        match self.manifest(name).await {
+            Err(BackupError::Unfinished { .. }) => {}
+            Err(error) if error.trouble().is_some() => return Err(error),
+            _ => return self.reserve(name).await,
+        }
+        let text = random_digits();
+        self.store.write(name, BEGUN, text.clone().into()).await?;
+        Ok(Reserved {
+            place: self,
+            name: name.to_owned(),
+            text,
+            is_taken_over: true,
         })
     }
 
@@ -59,8 +86,28 @@ impl Reserved<'_> {
         let store = self.place.store.briefly();
         loop {
             tokio::time::sleep(interval).await;
+            let text = format!("{} {}", self.text, random_digits());
             // At worst, another node then makes a backup, too.
-            let _ = store.write(&self.name, BEGUN, random_digits().into()).await;
+            let _ = store.write(&self.name, BEGUN, text.into()).await;
+        }
+    }
+
+    /// The name of the file with this number.
+    pub(crate) fn file_name(&self, number: usize) -> String {
+        match self.is_taken_over {
+            true => format!("{ROWS}{number:05}-{}", &self.text[..8]),
+            false => format!("{ROWS}{number:05}"),
+        }
+    }
+
+    /// Returns an error if another writer is known to have taken the backup over. The credentials
+    /// may not allow reading, so a failure to find out is none.
+    pub(crate) async fn check(&self) -> Result<(), BackupError> {
+        match self.place.briefly().sign_of_life(&self.name).await {
+            Ok(Some(text)) if !text.starts_with(self.text.as_bytes()) => {
+                Err(BackupError::TakenOver(self.name.clone()))
+            }
+            _ => Ok(()),
         }
     }
 
@@ -70,8 +117,9 @@ impl Reserved<'_> {
         let (place, name) = (self.place.briefly(), &self.name);
         // The manifest may exist although writing it returned an error. Delete it first, so that
         // the backup no longer counts as complete.
-        if place.store.delete(name, &[MANIFEST.into()]).await.is_ok()
-            && let Ok(mut files) = place.files(name, None).await
+        if self.check().await.is_ok()
+            && place.store.delete(name, &[MANIFEST.into()]).await.is_ok()
+            && let Ok(mut files) = place.files(name).await
         {
             files.retain(|file| file != BEGUN);
             let _ = place.store.delete(name, &files).await;
@@ -79,7 +127,9 @@ impl Reserved<'_> {
     }
 
     /// Gives up the backup and its name, as far as the credentials allow.
-    pub async fn discard(self) {
-        let _ = self.place.briefly().delete(&self.name).await;
+    pub async fn discard(&self) {
+        if self.check().await.is_ok() {
+            let _ = self.place.briefly().delete(&self.name).await;
+        }
     }
 }

@@ -1,11 +1,13 @@
 //! Restores a backup, and then the state of a later moment by applying the archived log.
+//!
+//! A restore into the directory of an interrupted one continues it, and reads only the files that
+//! are still needed.
 
-use std::pin::pin;
 use std::sync::Arc;
 
-use bytes::Bytes;
-use futures::{StreamExt, stream};
-use holdfast_consensus::{Moment, Replay, Replayed, Restoration, Restored};
+use futures::{StreamExt, TryStreamExt, stream};
+use holdfast_consensus::{Moment, Needed, Replay, Replayed, Restoration, Restored};
+use holdfast_markers::reached;
 use holdfast_storage::engine::Engine;
 use holdfast_types::ShardId;
 
@@ -16,13 +18,30 @@ use crate::manifest::{Manifest, ShardCopy, digest_text};
 use crate::place::Place;
 use crate::read::Reader;
 use crate::time::time_text;
+use crate::workers::ahead;
 
 /// Number of log files that are read at the same time.
 const READS: usize = 4;
 
-/// Restores a backup into an empty engine, and compares the result with the manifest. With `until`,
-/// it then applies the archived log up to that moment, which must not be before the backup.
-/// `progress` gets the number of bytes that were added.
+/// A step of a restore.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Step {
+    /// An earlier attempt has loaded this many bytes of the backup's files.
+    Found(u64),
+    /// This many more bytes of the backup's files are loaded.
+    Loaded(u64),
+    /// The archived log is applied up to the entry `index`. It ends with the entry `last`.
+    Applied {
+        /// The last entry that was read.
+        index: u64,
+        /// The last entry of the archive.
+        last: u64,
+    },
+}
+
+/// Restores a backup into an engine that is empty or has an interrupted restore, and compares the
+/// result with the manifest. With `until`, it then applies the archived log up to that moment,
+/// which must not be before the backup. `progress` is told of each step.
 ///
 /// No node can start with the result until it has founded a cluster, see
 /// [`Restored::found`](holdfast_consensus::Restored::found).
@@ -35,7 +54,7 @@ pub async fn restore(
     until: Option<Moment>,
     keys: &Keys,
     engine: Arc<dyn Engine>,
-    mut progress: impl FnMut(u64),
+    mut progress: impl FnMut(Step),
 ) -> Result<Replayed, BackupError> {
     let shard = manifest.shard()?;
     let position = shard.position();
@@ -48,7 +67,11 @@ pub async fn restore(
         }
         None => None,
     };
-    let restored = load(place, manifest, keys, engine, &mut progress).await?;
+    let mut restored = load(place, manifest, keys, engine.clone(), &mut progress).await?;
+    if has_passed(&restored, until.unwrap_or(Moment::Index(position.index))) {
+        restored.forget().await?;
+        restored = load(place, manifest, keys, engine, &mut progress).await?;
+    }
     let Some((until, log)) = log else {
         return Ok(Replayed {
             restored,
@@ -57,19 +80,27 @@ pub async fn restore(
             is_proven: true,
         });
     };
+    // The file with the last applied entry is read again, because its digest may prove the state.
+    let applied = restored.replayed().unwrap_or(position).index;
+    if applied > position.index {
+        reached!("restore.replay-resumed");
+    }
+    let last = log.files.last().map_or(applied, |file| file.last);
     let mut replay = Replay::begin(restored, position, until)?;
-    let reads = log.files.into_iter().map(|file| archive.read(file, keys));
-    let mut contents = pin!(stream::iter(reads).buffered(READS));
+    let files = log.files.into_iter().filter(|file| file.last >= applied);
+    let reads = files.map(|file| {
+        let (archive, keys) = (archive.clone(), keys.clone());
+        ahead(async move { Ok::<_, BackupError>((file.last, archive.read(file, &keys).await?)) })
+    });
+    let mut contents = stream::iter(reads).buffered(READS).boxed();
     while !replay.is_done() {
-        let Some(content) = contents.next().await else {
+        let Some((index, content)) = contents.try_next().await? else {
             break;
         };
-        let content = content?;
-        let bytes: usize = content.entries.iter().map(Bytes::len).sum();
         replay
             .add(content.previous_term, content.entries, content.state_digest)
             .await?;
-        progress(bytes as u64);
+        progress(Step::Applied { index, last });
     }
     let replayed = replay.finish();
     match log.gap {
@@ -82,13 +113,22 @@ pub async fn restore(
     }
 }
 
+/// Whether an earlier attempt has applied entries after this moment.
+fn has_passed(restored: &Restored, moment: Moment) -> bool {
+    restored.replayed().is_some_and(|last| match moment {
+        Moment::Index(index) => last.index > index,
+        Moment::Time(time) => restored.state().stamp.millis() > time,
+        Moment::Newest => false,
+    })
+}
+
 /// Loads the rows of a backup, and compares them with its manifest.
 async fn load(
     place: &Place,
     manifest: &Manifest,
     keys: &Keys,
     engine: Arc<dyn Engine>,
-    progress: &mut impl FnMut(u64),
+    progress: &mut impl FnMut(Step),
 ) -> Result<Restored, BackupError> {
     let shard = manifest.shard()?;
     let damaged = |what: &str| BackupError::Damaged {
@@ -98,15 +138,35 @@ async fn load(
     let expected = shard
         .summary()
         .ok_or_else(|| damaged("its manifest has no digest of the rows"))?;
-    let mut reader = Reader::new(place, manifest, keys)?;
-    let mut restoration = Restoration::begin(engine, ShardId(shard.shard)).await?;
-    while let Some(chunk) = reader.next_chunk().await? {
-        let bytes = chunk.len() as u64;
+    let reader = Reader::new(place, manifest, keys)?;
+    let source = format!(
+        "{}/{}/{}",
+        manifest.cluster_id,
+        shard.authenticated(),
+        shard.rows_digest
+    );
+    // Release 0.2.0 did not compress its backups, but RocksDB compresses its tables.
+    let disk_bytes = shard.disk_bytes.unwrap_or(manifest.bytes() / 4);
+    let mut restoration = Restoration::begin(engine, ShardId(shard.shard), &source, disk_bytes).await?;
+    let first = match restoration.needed() {
+        Needed::All => 0,
+        Needed::After(row) => reader.file_with(&row).await?,
+        Needed::Nothing => shard.files.len(),
+    };
+    if first > 0 {
+        reached!("restore.files-skipped");
+        progress(Step::Found(
+            shard.files[..first].iter().map(|file| file.bytes).sum(),
+        ));
+    }
+    let mut chunks = reader.chunks(first);
+    while let Some((chunk, stored_bytes)) = chunks.try_next().await? {
         restoration.add(chunk).await?;
-        progress(bytes);
+        progress(Step::Loaded(stored_bytes));
     }
     let restored = restoration.finish(&expected).await?;
-    if digest_text(restored.state().digest) != shard.state_digest {
+    let is_of_backup = restored.replayed().is_none_or(|last| last == shard.position());
+    if is_of_backup && digest_text(restored.state().digest) != shard.state_digest {
         return Err(damaged("its state has another digest than the manifest says"));
     }
     Ok(restored)

@@ -40,7 +40,14 @@ pub async fn delete_expired(
     let (mut complete, mut unreadable, mut unwanted) = (Vec::new(), Vec::new(), Vec::new());
     for name in place.scheduled().await? {
         match place.manifest(&name).await {
-            Ok(manifest) if manifest.cluster_id == cluster_id => complete.push(manifest),
+            Ok(mut manifest) if manifest.cluster_id == cluster_id => {
+                // The lists of files of all backups would take much memory.
+                manifest
+                    .shards
+                    .iter_mut()
+                    .for_each(|shard| shard.files = Vec::new());
+                complete.push(manifest);
+            }
             Err(BackupError::Unfinished { .. }) => {
                 let last_write = place.last_write(&name).await?;
                 if last_write.is_none_or(|last_write| last_write.plus(ABANDONED_MS) <= now) {
@@ -102,7 +109,7 @@ fn expired(backups: &[Manifest], keep_from: Millis) -> usize {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::manifest::{FORMAT, Kind, ShardCopy};
+    use crate::manifest::{Kind, ShardCopy};
 
     fn backup(day: u32) -> Manifest {
         let shard = ShardCopy {
@@ -114,10 +121,11 @@ mod tests {
             state_digest: String::new(),
             rows: 0,
             rows_digest: String::new(),
+            disk_bytes: None,
             files: Vec::new(),
         };
         Manifest {
-            format: FORMAT,
+            format: 1,
             kind: Kind::Full,
             name: day.to_string(),
             create_time: shard.log_time.clone(),

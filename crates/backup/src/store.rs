@@ -110,19 +110,29 @@ impl Store {
         self.ask("list the backups", None, list).await
     }
 
-    /// The files below a directory. With `after`, only those that sort after this name.
-    pub(crate) async fn list(
+    /// What `pick` takes from the files below a directory, in any order. With `after`, only from
+    /// those that sort after this name. A directory may have millions of files, so nothing else of
+    /// them is kept.
+    pub(crate) async fn list<T>(
         &self,
         directory: &str,
         after: Option<&str>,
-    ) -> Result<Vec<ObjectMeta>, BackupError> {
+        pick: impl Fn(&ObjectMeta) -> Option<T>,
+    ) -> Result<Vec<T>, BackupError> {
         let prefix = self.opened.root.clone().join(directory);
         let list = |client: Client| match after {
             Some(after) => client.list_with_offset(Some(&prefix), &self.path(directory, after)),
             None => client.list(Some(&prefix)),
         };
-        let what = format!("list {directory}");
-        self.ask(&what, None, |client| list(client).try_collect()).await
+        let (list, pick) = (&list, &pick);
+        let picked = |client: Client| async move {
+            let (mut files, mut picked) = (list(client), Vec::new());
+            while let Some(file) = files.try_next().await? {
+                picked.extend(pick(&file));
+            }
+            Ok(picked)
+        };
+        self.ask(&format!("list {directory}"), None, picked).await
     }
 
     /// The path of any file below a directory, from that directory. `None` if there is none.

@@ -1,15 +1,34 @@
 //! Writes a backup: files of bounded size, then the manifest.
+//!
+//! Chunks pass four steps, which all work at the same time. They are checked in order, compressed
+//! on several threads, and gathered into files. Several files are then encrypted and stored at
+//! once. Each step holds only a few items, so a slow place slows the reading down. Files count as
+//! stored in their order, so the [`Progress`] never has a hole.
 
-use holdfast_consensus::StateChecks;
+use std::sync::Arc;
 
+use bytes::Bytes;
+use futures::stream::{self, BoxStream};
+use futures::{Stream, StreamExt, TryStreamExt};
+use holdfast_consensus::{Bookmark, RowsSummary, StateChecks};
+use holdfast_markers::{crash_point, planted, reached, unlucky};
+
+use crate::format::{Format, PARTS_AT_ONCE};
 use crate::key::{Cipher, Key};
-use crate::manifest::{Encryption, FORMAT, Kind, Manifest, ShardCopy, StoredFile, digest_text, hex};
-use crate::place::{Place, ROWS};
+use crate::manifest::{Encryption, Kind, Manifest, ShardCopy, StoredFile, digest_text, hex, random_number};
+use crate::place::PROGRESS;
+use crate::progress::Progress;
 use crate::reserved::Reserved;
+use crate::workers::Workers;
 use crate::{BackupError, frames};
 
-/// Once the waiting chunks have this many bytes, they are written as a file.
-const FILE_BYTES: usize = 16 << 20;
+/// A file ends once it has an eighth of the size of those before it, within these limits. So a
+/// small backup also loses only a small part if it is interrupted.
+const FILE_BYTES: (u64, u64) = (64 << 10, 16 << 20);
+/// Number of files that are stored at the same time.
+const FILES_AT_ONCE: usize = 4;
+/// The progress lists all files. So it is stored only when it lacks one file in this many.
+const PROGRESS_EVERY: usize = 100;
 
 /// What the node said about the state that it is sending.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -34,22 +53,39 @@ pub struct Source {
     pub feature_level: u32,
     /// The digest of everything applied up to `log_index`.
     pub state_digest: [u8; 16],
+    /// The approximate size of the state on the node's disk.
+    pub disk_bytes: u64,
+    /// The name under which the node keeps the state. `None`: it does not, so the backup cannot be
+    /// continued.
+    pub kept_state: Option<String>,
 }
 
-/// A backup that is being written. It is complete only after [`Writer::finish`] has succeeded. If
-/// writing fails, use [`Reserved`] for another attempt, or discard it.
-pub struct Writer<'p> {
-    place: &'p Place,
-    manifest: Manifest,
-    shard: ShardCopy,
-    cipher: Option<Cipher>,
-    checks: StateChecks,
-    waiting: Vec<u8>,
+/// A backup that is being written. It is complete only after [`Writer::write`] has succeeded.
+pub struct Writer<'r> {
+    reserved: &'r Reserved<'r>,
+    key: Option<Key>,
+    progress: Progress,
 }
 
-impl<'p> Writer<'p> {
+/// A chunk or a file, and what follows from the rows up to its end.
+struct Piece<T> {
+    content: T,
+    end: End,
+}
+
+enum End {
+    /// More rows may follow.
+    At(Bookmark),
+    /// It is the last piece.
+    Whole(RowsSummary),
+}
+
+type Pieces<'s, T, E> = BoxStream<'s, Result<Piece<T>, E>>;
+
+impl<'r> Writer<'r> {
     /// Begins to write the backup with this name.
-    pub fn begin(reserved: &Reserved<'p>, source: Source, key: Option<&Key>) -> Self {
+    pub fn begin(reserved: &'r Reserved<'r>, source: Source, key: Option<&Key>) -> Self {
+        let format = Format::at_level(source.feature_level);
         let shard = ShardCopy {
             shard: source.shard,
             log_index: source.log_index,
@@ -59,71 +95,210 @@ impl<'p> Writer<'p> {
             state_digest: digest_text(source.state_digest),
             rows: 0,
             rows_digest: String::new(),
+            disk_bytes: Some(source.disk_bytes),
             files: Vec::new(),
         };
-        let encryption = key.map(Encryption::new);
-        let cipher = key.zip(encryption.as_ref());
-        let cipher = cipher.map(|(key, encryption)| key.cipher(encryption, shard.authenticated()));
-        Writer {
-            place: reserved.place,
-            manifest: Manifest {
-                format: FORMAT,
-                kind: Kind::Full,
-                name: reserved.name.clone(),
-                create_time: source.create_time,
-                cluster_id: source.cluster_id,
-                node_id: source.node_id,
-                release: source.release,
-                encryption,
-                shards: Vec::new(),
-            },
-            shard,
-            cipher,
-            checks: StateChecks::default(),
-            waiting: Vec::new(),
-        }
-    }
-
-    /// Adds the next chunk that the node has sent.
-    pub async fn add(&mut self, chunk: bytes::Bytes) -> Result<(), BackupError> {
-        self.checks.add(chunk.clone())?;
-        frames::push(&mut self.waiting, &chunk);
-        if self.waiting.len() >= FILE_BYTES {
-            self.store().await?;
-        }
-        Ok(())
-    }
-
-    async fn store(&mut self) -> Result<(), BackupError> {
-        let mut content = std::mem::take(&mut self.waiting);
-        let number = self.shard.files.len() as u32;
-        if let Some(cipher) = &self.cipher {
-            cipher.encrypt(number, &mut content);
-        }
-        let file = StoredFile {
-            name: format!("{ROWS}{number:05}"),
-            bytes: content.len() as u64,
-            blake3: hex(blake3::hash(&content).as_bytes()),
+        let manifest = Manifest {
+            format: format as u32,
+            kind: Kind::Full,
+            name: reserved.name.clone(),
+            create_time: source.create_time,
+            cluster_id: source.cluster_id,
+            node_id: source.node_id,
+            release: source.release,
+            encryption: key.map(Encryption::new),
+            shards: vec![shard],
         };
-        self.place
-            .store
-            .write(&self.manifest.name, &file.name, content.into())
-            .await?;
-        self.shard.files.push(file);
-        Ok(())
+        let progress = Progress {
+            manifest,
+            // The first format has no random nonces, so it must not write a file twice.
+            kept_state: source.kept_state.filter(|_| format != Format::Plain),
+            bookmark: Bookmark::default(),
+        };
+        Writer {
+            reserved,
+            key: key.cloned(),
+            progress,
+        }
     }
 
-    /// Stores the remaining chunks, and then the manifest, which completes the backup.
+    /// Continues a backup. `key` must be the one that `progress` was read with.
+    pub fn resume(reserved: &'r Reserved<'r>, mut progress: Progress, key: Option<&Key>) -> Self {
+        reached!("backup.resumed");
+        if planted!("backup-resumed-with-a-hole") {
+            progress.manifest.shards[0].files.pop();
+        }
+        Writer {
+            reserved,
+            key: key.cloned(),
+            progress,
+        }
+    }
+
+    /// What is stored so far.
+    pub fn progress(&self) -> &Progress {
+        &self.progress
+    }
+
+    /// Stores the chunks behind the [bookmark](Progress::bookmark), and then the manifest, which
+    /// completes the backup. If the stream fails, this can be called again with the rest of a state
+    /// that the progress [is of](Progress::is_of).
     ///
     /// # Errors
     /// Also if the node has not sent the whole state.
-    pub async fn finish(mut self) -> Result<Manifest, BackupError> {
-        let summary = self.checks.finish()?;
-        self.store().await?;
-        self.shard.rows = summary.rows;
-        self.shard.rows_digest = hex(&summary.digest);
-        self.manifest.shards.push(self.shard);
-        self.place.complete(&self.manifest).await?;
-        Ok(self.manifest)
+    pub async fn write<E: From<BackupError> + Send>(
+        &mut self,
+        chunks: impl Stream<Item = Result<Bytes, E>> + Send,
+    ) -> Result<Manifest, E> {
+        let (reserved, manifest) = (self.reserved, &self.progress.manifest);
+        let (workers, shard) = (&reserved.place.workers, &manifest.shards[0]);
+        let format = Format::numbered(manifest.format);
+        let cipher = self.key.as_ref().zip(manifest.encryption.as_ref());
+        let cipher = cipher.map(|(key, encryption)| Arc::new(key.cipher(encryption, shard.authenticated())));
+        let mut recorded = shard.files.len();
+
+        let chunks = checked(chunks.boxed(), self.progress.bookmark.clone(), workers);
+        let files = gathered(packed(chunks, format, workers), manifest.bytes());
+        let stored = files.zip(stream::iter(recorded..)).map(move |(file, number)| {
+            let cipher = cipher.clone();
+            async move {
+                let Piece { content, end } = file?;
+                let content = store(reserved, format, cipher, number, content).await?;
+                Ok::<_, E>(Piece { content, end })
+            }
+        });
+        let mut stored = stored.buffered(FILES_AT_ONCE).boxed();
+        loop {
+            let file = stored.next().await.expect("the last file ends the loop")?;
+            match file.end {
+                End::At(bookmark) => self.progress.bookmark = bookmark,
+                End::Whole(summary) => return Ok(self.complete(file.content, summary).await?),
+            }
+            let files = &mut self.progress.manifest.shards[0].files;
+            files.push(file.content);
+            if self.progress.kept_state.is_some() && (files.len() - recorded) * PROGRESS_EVERY >= files.len()
+            {
+                recorded = files.len();
+                self.record().await?;
+            }
+            crash_point!("backup.file-stored").await;
+        }
     }
+
+    /// Stores the progress.
+    async fn record(&self) -> Result<(), BackupError> {
+        let Reserved { place, name, .. } = self.reserved;
+        self.reserved.check().await?;
+        let (progress, key) = (self.progress.clone(), self.key.clone());
+        let content = place.workers.run(move || progress.encode(key.as_ref())).await;
+        // At worst, another process continues from an earlier file.
+        let _ = place.store.briefly().write(name, PROGRESS, content.into()).await;
+        Ok(())
+    }
+
+    /// The last file is no part of the progress, because nothing may follow it.
+    async fn complete(&self, last: StoredFile, summary: RowsSummary) -> Result<Manifest, BackupError> {
+        let Reserved { place, name, .. } = self.reserved;
+        let mut manifest = self.progress.manifest.clone();
+        let shard = &mut manifest.shards[0];
+        shard.files.push(last);
+        (shard.rows, shard.rows_digest) = (summary.rows, hex(&summary.digest));
+        self.reserved.check().await?;
+        place.complete(&manifest).await?;
+        if self.progress.kept_state().is_some() {
+            // The credentials may not allow this. The file is then deleted with the backup.
+            let _ = place.store.briefly().delete(name, &[PROGRESS.into()]).await;
+        }
+        Ok(manifest)
+    }
+}
+
+/// Checks the chunks that follow a bookmark. The node's last chunk covers only these, so one that
+/// covers the whole state takes its place. The result ends with that chunk or with an error.
+fn checked<'s, E: From<BackupError> + Send + 's>(
+    chunks: BoxStream<'s, Result<Bytes, E>>,
+    after: Bookmark,
+    workers: &'s Workers,
+) -> Pieces<'s, Bytes, E> {
+    let begin = Some((chunks, StateChecks::after(after)));
+    let pieces = stream::try_unfold(begin, move |state| async move {
+        let Some((mut chunks, mut checks)) = state else {
+            return Ok(None);
+        };
+        while let Some(content) = chunks.try_next().await? {
+            let chunk = content.clone();
+            let check = move || (checks.add(chunk).map(Option::<&Bookmark>::cloned), checks);
+            let found;
+            (found, checks) = workers.run(check).await;
+            if let Some(end) = found.map_err(BackupError::from)?.map(End::At) {
+                return Ok(Some((Piece { content, end }, Some((chunks, checks)))));
+            }
+        }
+        let (summary, content) = checks.finish().map_err(BackupError::from)?;
+        let end = End::Whole(summary);
+        Ok(Some((Piece { content, end }, None)))
+    });
+    pieces.boxed()
+}
+
+/// Gives chunks their stored form. An error keeps its place in the order, so the chunks before it
+/// are still stored.
+fn packed<'s, E: Send + 's>(
+    chunks: Pieces<'s, Bytes, E>,
+    format: Format,
+    workers: &'s Workers,
+) -> Pieces<'s, Bytes, E> {
+    let pack = move |chunk: Result<Piece<Bytes>, E>| async move {
+        let Piece { content, end } = chunk?;
+        let content = workers.run(move || format.pack(content)).await;
+        Ok(Piece { content, end })
+    };
+    chunks.map(pack).buffered(PARTS_AT_ONCE).boxed()
+}
+
+/// Gathers chunks into files. `bytes` is the size of the files before them.
+fn gathered<'s, E: Send + 's>(chunks: Pieces<'s, Bytes, E>, bytes: u64) -> Pieces<'s, Vec<Bytes>, E> {
+    let files = stream::try_unfold((chunks, bytes), |(mut chunks, mut bytes)| async move {
+        let full = bytes + (bytes / 8).clamp(FILE_BYTES.0, FILE_BYTES.1);
+        let mut content = Vec::new();
+        while let Some(Piece { content: chunk, end }) = chunks.try_next().await? {
+            bytes += chunk.len() as u64;
+            content.push(chunk);
+            if bytes >= full || matches!(end, End::Whole(_)) || unlucky!("backup.file-ends-early") {
+                return Ok(Some((Piece { content, end }, (chunks, bytes))));
+            }
+        }
+        Ok(None)
+    });
+    files.boxed()
+}
+
+/// Encrypts and stores the file with this number.
+async fn store(
+    reserved: &Reserved<'_>,
+    format: Format,
+    cipher: Option<Arc<Cipher>>,
+    number: usize,
+    chunks: Vec<Bytes>,
+) -> Result<StoredFile, BackupError> {
+    let name = reserved.file_name(number);
+    let nonce = (cipher.is_some() && format != Format::Plain).then(random_number);
+    let seal = move || {
+        let mut content = frames::joined(&chunks);
+        drop(chunks);
+        if let Some(cipher) = cipher {
+            cipher.encrypt(number as u32, nonce.unwrap_or(0), &mut content);
+        }
+        let file = StoredFile {
+            name,
+            bytes: content.len() as u64,
+            blake3: hex(blake3::hash(&content).as_bytes()),
+            nonce,
+        };
+        (file, content)
+    };
+    let Reserved { place, name, .. } = reserved;
+    let (file, content) = place.workers.run(seal).await;
+    place.store.write(name, &file.name, content.into()).await?;
+    Ok(file)
 }

@@ -280,6 +280,19 @@ mod tests {
     }
 
     #[tokio::test]
+    async fn a_kept_view_stops_the_node_if_it_is_damaged_but_not_if_it_is_released() {
+        let (disk, engine, fatal) = engine();
+        let view = engine.keep("monday").await.unwrap();
+        engine.release("monday").await.unwrap();
+        assert!(view.get(Family::Account, b"key").is_err());
+        assert_eq!(fatal.reason(), None);
+        assert!(disk.flip_bit_in(Family::Account));
+        let view = engine.keep("tuesday").await.unwrap();
+        assert!(view.get(Family::Account, b"key").is_err());
+        assert!(fatal.reason().is_some());
+    }
+
+    #[tokio::test]
     async fn a_read_of_a_damaged_row_stops_the_node() {
         let (disk, engine, fatal) = engine();
         engine.sync().await.unwrap();

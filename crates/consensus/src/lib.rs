@@ -69,11 +69,12 @@ pub use group::{Group, NotRehearsed, PeerServer};
 pub use log::writer::LogWriter;
 pub use metric_definitions::describe_metrics;
 pub use restore::applied_log::{AppliedLog, LogPart};
-pub use restore::from_backup::{Restoration, RestoreError, Restored};
+pub use restore::bookmark::{Bookmark, RowsSummary};
+pub use restore::from_backup::{Needed, Restoration, RestoreError, Restored};
 pub use restore::new_cluster::NewCluster;
 pub use restore::recovery::{FormerMember, Survivor, found_from_survivor};
 pub use restore::replay::{Moment, Replay, ReplayError, Replayed};
-pub use restore::state_export::{DamagedChunk, RowsSummary, StateChecks, StateExport};
+pub use restore::state_export::{DamagedChunk, StateChecks, StateExport, first_row};
 pub use snapshot::staging::NoRoom;
 pub use status::{
     Committed, GroupStatus, Leadership, LogPosition, MemberRole, MemberStatus, ReadPoint, Role,

@@ -43,7 +43,7 @@ async fn copy(cluster: &Cluster, node: u64) -> Copied {
         chunks,
         position: export.position(),
         state: export.state().clone(),
-        rows: checks.finish().unwrap(),
+        rows: checks.finish().unwrap().0,
     }
 }
 
@@ -62,7 +62,7 @@ fn new_cluster() -> NewCluster {
 
 async fn restore(disk: &FaultyDisk, copied: &Copied) -> Result<State, RestoreError> {
     let engine: Arc<dyn Engine> = Arc::new(disk.open()?);
-    let mut restoration = Restoration::begin(engine, SHARD).await?;
+    let mut restoration = Restoration::begin(engine, SHARD, "backup", 0).await?;
     for chunk in &copied.chunks {
         restoration.add(chunk.clone()).await?;
     }
@@ -151,7 +151,7 @@ async fn an_interrupted_restore_is_no_node_and_can_be_repeated() {
 
     let disk = FaultyDisk::new(1);
     let engine: Arc<dyn Engine> = Arc::new(disk.open().unwrap());
-    let mut restoration = Restoration::begin(engine, SHARD).await.unwrap();
+    let mut restoration = Restoration::begin(engine, SHARD, "backup", 0).await.unwrap();
     restoration.add(copied.chunks[0].clone()).await.unwrap();
     drop(restoration);
     let refused = start(&disk, new.cluster_id, new.node_id).await.unwrap_err();
@@ -224,7 +224,7 @@ async fn replay(
     until: Moment,
 ) -> Result<Replayed, ReplayError> {
     let engine: Arc<dyn Engine> = Arc::new(FaultyDisk::new(9).open().unwrap());
-    let mut restoration = Restoration::begin(engine, SHARD).await.unwrap();
+    let mut restoration = Restoration::begin(engine, SHARD, "backup", 0).await.unwrap();
     for chunk in &copied.chunks {
         restoration.add(chunk.clone()).await.unwrap();
     }
@@ -346,7 +346,7 @@ async fn a_replay_notices_missing_entries_and_another_history() {
     copied.position.index -= 2;
     let part = log.read(b, usize::MAX).await.unwrap().unwrap();
     let engine: Arc<dyn Engine> = Arc::new(FaultyDisk::new(9).open().unwrap());
-    let mut restoration = Restoration::begin(engine, SHARD).await.unwrap();
+    let mut restoration = Restoration::begin(engine, SHARD, "backup", 0).await.unwrap();
     for chunk in &copied.chunks {
         restoration.add(chunk.clone()).await.unwrap();
     }

@@ -72,6 +72,8 @@ holdfast_metrics::table! {
     gauge MEMBER_LAG_ENTRIES = "holdfast_member_lag_entries";
     /// Age of the state in the newest complete backup; +Inf: the cluster knows of none
     gauge BACKUP_AGE_SECONDS: Seconds = "holdfast_backup_age_seconds";
+    /// Time between two scheduled full backups, if the node has them
+    gauge BACKUP_INTERVAL_SECONDS: Seconds = "holdfast_backup_interval_seconds";
     /// How long this node has been sending its state to a backup that is not complete yet; 0: there
     /// is none
     gauge BACKUP_RUNNING_SECONDS: Seconds = "holdfast_backup_running_seconds";

@@ -1,9 +1,11 @@
 //! Judges the scheduled backups. All nodes archive the log in one place, which survives them.
 //!
 //! At the end of a run, the newest state is restored from there. The restore compares it with the
-//! digests that the cluster's state had, and finds missing entries.
+//! digests that the cluster's state had, and finds missing entries. Its disk loses power several
+//! times, so each attempt continues the one before.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use holdfast_backup::{Keys, Place, restore};
 use holdfast_consensus::Moment;
@@ -36,17 +38,20 @@ pub(crate) async fn check(applied: u64) -> Result<(), String> {
     let Some(manifest) = backups.pop().and_then(|backup| backup.manifest) else {
         return Ok(());
     };
-    let engine = FaultyDisk::new(0).open().map_err(|error| error.to_string())?;
+    let disk = FaultyDisk::new(applied);
+    disk.configure(|faults| faults.sync_jitter = Duration::from_millis(2));
     let keys = Keys::default();
-    let restored = restore(
-        &place,
-        &manifest,
-        Some(Moment::Newest),
-        &keys,
-        Arc::new(engine),
-        |_| {},
-    );
-    let restored = restored.await.map_err(|error| error.to_string())?;
+    // Each attempt has more time than the one before, so one of them ends.
+    let mut limit = Duration::from_millis(1 + applied % 8);
+    let restored = loop {
+        let engine = Arc::new(disk.open().map_err(|error| error.to_string())?);
+        let attempt = restore(&place, &manifest, Some(Moment::Newest), &keys, engine, |_| {});
+        match tokio::time::timeout(limit, attempt).await {
+            Ok(restored) => break restored.map_err(|error| error.to_string())?,
+            Err(_) => limit = limit * 3 / 2,
+        }
+        disk.crash();
+    };
     if restored.position.index < applied {
         let archived = restored.position.index;
         return Err(format!(

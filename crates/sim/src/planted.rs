@@ -268,6 +268,14 @@ pub const PLANTED: &[Planted] = &[
         within: 300,
     },
     Planted {
+        name: "backup-resumed-with-a-hole",
+        what: "a backup that is continued leaves out the last file before the interruption",
+        caught_by: "backups",
+        needs: "a scheduled backup that is interrupted after its first file",
+        scenario: None,
+        within: 30,
+    },
+    Planted {
         name: "expiry-by-local-clock",
         what: "each replica expires request records by its own clock",
         caught_by: "replicas, exactly once",

@@ -157,12 +157,14 @@ row_kinds! {
     Purged: RaftMeta, Single(b'p'), Node, Plain, Plain;
     /// The snapshot that is being installed. Prefix.
     Installing: RaftMeta, Single(b'i'), Node, Plain, Plain;
-    /// A row of a snapshot that is not installed yet. Prefix, the row's family and key.
+    /// A snapshot's row that a release up to 0.2.0 has staged. Prefix, the row's family and key.
     Staged: RaftMeta, Prefix(b's'), Node, Personal, Secret;
     /// The last committed index that a member certainly has. Prefix, node id.
     HeldLog: RaftMeta, Prefix(b'k'), Node, Plain, Plain;
     /// A log index after which a voter had another state. Prefix, node id.
     Dispute: RaftMeta, Prefix(b'x'), Node, Plain, Plain;
+    /// How far a restore has come. It has parts of the last rows that were checked. Prefix.
+    Restoring: RaftMeta, Single(b'r'), Node, Plain, Secret;
     /// The identity of the data directory. Prefix.
     Identity: RaftMeta, Single(b'n'), Node, Plain, Plain;
     /// The data directory that another node first came with. Prefix, node id.

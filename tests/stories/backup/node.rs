@@ -81,6 +81,13 @@ impl ClusterService for Node {
         Ok(Response::new(messages))
     }
 
+    async fn release_state(
+        &self,
+        _request: Request<v1::ReleaseStateRequest>,
+    ) -> Result<Response<v1::ReleaseStateResponse>, Status> {
+        unknown()
+    }
+
     async fn add_learner(
         &self,
         _request: Request<v1::AddLearnerRequest>,

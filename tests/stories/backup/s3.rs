@@ -83,14 +83,14 @@ async fn copy(from: &Place, to: &Place, name: &str, new_name: &str) -> Manifest 
         state_digest: u128::from_str_radix(&shard.state_digest, 16)
             .unwrap()
             .to_be_bytes(),
+        disk_bytes: shard.disk_bytes.unwrap(),
+        kept_state: None,
     };
     let reserved = to.reserve(new_name).await.unwrap();
     let mut writer = Writer::begin(&reserved, source, None);
-    let mut reader = Reader::new(from, &manifest, &Keys::default()).unwrap();
-    while let Some(chunk) = reader.next_chunk().await.unwrap() {
-        writer.add(chunk).await.unwrap();
-    }
-    writer.finish().await.unwrap()
+    let reader = Reader::new(from, &manifest, &Keys::default()).unwrap();
+    let chunks = futures::TryStreamExt::map_ok(reader.chunks(0), |(chunk, _)| chunk);
+    writer.write(chunks).await.unwrap()
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -27,3 +27,15 @@ tests:
       - expr: count(ALERTS{alertname="HoldfastBackupTooOld", alertstate="firing"})
         eval_time: 5h20m
         exp_samples: [{ labels: "{}", value: 1 }]
+
+  # A full backup is due once a week.
+  - interval: 1m
+    input_series:
+      - { series: 'holdfast_backup_age_seconds{instance="a"}', values: 604800+60x180 }
+      - { series: 'holdfast_backup_interval_seconds{instance="a"}', values: 604800x180 }
+    alert_rule_test:
+      - { alertname: HoldfastBackupTooOld, eval_time: 2h, exp_alerts: [] }
+    promql_expr_test:
+      - expr: count(ALERTS{alertname="HoldfastBackupTooOld", alertstate="firing"})
+        eval_time: 2h20m
+        exp_samples: [{ labels: "{}", value: 1 }]

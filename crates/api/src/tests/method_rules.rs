@@ -34,7 +34,7 @@ const PROMISED: [(Callers, Audit, &str); 13] = [
     (Callers::With(&[]), Audit::Acts, "UpdateRealm UpdateAccess RevokeCertificate"),
     (Callers::With(&[]), Audit::Acts,
         "AddLearner PromoteMember RemoveMember ReplaceMember SetMemberAddresses TransferLeadership Drain \
-         FinalizeUpgrade TriggerSnapshot SetLogLevel RecordBackup"),
+         FinalizeUpgrade TriggerSnapshot SetLogLevel RecordBackup ReleaseState"),
     (Callers::With(&[]), Audit::Exports, "ExportState"),
 ];
 

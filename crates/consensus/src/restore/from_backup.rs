@@ -2,13 +2,17 @@
 //! cluster.
 //!
 //! 1. The directory is marked as unfinished, so that no node starts with it.
-//! 2. The rows arrive in chunks and are loaded.
+//! 2. The rows arrive in chunks, and are [staged](crate::snapshot::staging) as tables. These then
+//!    replace all rows in the directory.
 //! 3. All rows are read back. Their digest must be that of the backup.
 //! 4. If a later moment is wanted, [`crate::restore::replay`] applies archived log entries.
 //! 5. One synced batch removes the mark and makes the directory that of the new member
 //!    ([`crate::restore::new_cluster`]).
 //!
-//! If this is interrupted, the same directory can be used for another attempt, which starts again.
+//! Another attempt with the same backup continues in the step that was interrupted, and where it
+//! was interrupted: at the last staged table, at the [`Mark`] of step 3, or at the last applied
+//! entry. An attempt with another backup starts again.
+//!
 //! The new cluster's log continues after the last index of the state, because the keys of change
 //! events contain log indexes.
 
@@ -17,21 +21,28 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use holdfast_machine::{FEATURE_LEVEL, State};
+use holdfast_markers::reached;
 use holdfast_storage::engine::{Batch, Engine, EngineError};
 use holdfast_storage::schema::{backup, member};
-use holdfast_types::{ClusterId, Family, NodeId, ShardId};
+use holdfast_types::{ClusterId, Family, NodeId, RowKind, ShardId};
+use prost::Message;
 use uuid::Uuid;
 
 use crate::apply::applied::Stored;
 use crate::disk::codec::{self, Identity};
 use crate::disk::identity::UNFINISHED;
 use crate::disk::keys;
+use crate::restore::bookmark::{Bookmark, RowsSummary, named_row, row_name};
 use crate::restore::new_cluster::NewCluster;
-use crate::restore::state_export::{DamagedChunk, RowsDigest, RowsSummary, StateChecks};
-use crate::snapshot::staging::{Stager, replace_state};
+use crate::restore::state_export::{Content, DamagedChunk, rows_of};
+use crate::snapshot::staging::{self, NoRoom, Stager};
+use crate::snapshot::stream::Checks;
 use crate::snapshot::{Progress, Walk};
 use crate::status::LogPosition;
 use crate::type_config::{StoredMembership, log_id};
+
+/// The mark is stored whenever the rows that were read back have grown by one part in this many.
+const MARK_EVERY: u64 = 100;
 
 /// Why a state was not restored. The directory can be used for another attempt, except if it
 /// belongs to a node.
@@ -45,6 +56,9 @@ pub enum RestoreError {
         /// Its cluster.
         cluster: ClusterId,
     },
+    /// The disk is too small.
+    #[error(transparent)]
+    NoRoom(#[from] NoRoom),
     /// The backup is damaged.
     #[error(transparent)]
     Damaged(#[from] DamagedChunk),
@@ -74,91 +88,269 @@ pub enum RestoreError {
     Engine(#[from] EngineError),
 }
 
+/// The row that says that all rows of a backup are in the directory, and how far they are checked.
+#[derive(Message)]
+#[prost(skip_debug)]
+struct Mark {
+    /// Names the backup.
+    #[prost(string, tag = "1")]
+    source: String,
+    /// The number of rows that the end of its stream names.
+    #[prost(uint64, tag = "2")]
+    rows: u64,
+    /// The stored [`Bookmark`] of the rows that were read back.
+    #[prost(bytes = "vec", tag = "3")]
+    read_back: Vec<u8>,
+    /// Whether all rows were equal. From then on, a replay may change them.
+    #[prost(bool, tag = "4")]
+    is_equal: bool,
+}
+
+impl Mark {
+    fn key(shard: ShardId) -> Bytes {
+        Bytes::copy_from_slice(&RowKind::Restoring.prefix(shard))
+    }
+
+    /// It need not be synced, because a crash keeps earlier batches before later ones.
+    fn store(&self, engine: &dyn Engine, shard: ShardId) -> Result<(), EngineError> {
+        let mut batch = Batch::default();
+        batch.put(Family::RaftMeta, Self::key(shard), self.encode_to_vec());
+        engine.write(batch).map(drop)
+    }
+
+    /// Makes the next attempt start again.
+    async fn remove(engine: &dyn Engine, shard: ShardId) -> Result<(), EngineError> {
+        let mut batch = Batch::default();
+        batch.delete(Family::RaftMeta, Self::key(shard));
+        engine.write(batch)?;
+        engine.sync().await.map(drop)
+    }
+}
+
+/// Which chunks of a backup a restore still needs.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Needed {
+    /// All of them.
+    All,
+    /// Those with rows behind the row of this [name](Bookmark::last_row), and the end. Earlier ones
+    /// do no harm.
+    After(Bytes),
+    /// None.
+    Nothing,
+}
+
 /// A state that is being restored.
 pub struct Restoration {
     engine: Arc<dyn Engine>,
     shard: ShardId,
-    checks: StateChecks,
+    mark: Mark,
+    /// `None`: an earlier attempt has loaded all rows.
+    loading: Option<Box<Loading>>,
+}
+
+struct Loading {
     stager: Stager,
+    /// The last row that an earlier attempt has staged.
+    after: Option<(Family, Bytes)>,
+    checks: Checks,
+    has_ended: bool,
 }
 
 impl Restoration {
-    /// Marks the directory as unfinished, and deletes what an interrupted attempt has left.
+    /// Marks the directory as unfinished. It keeps what an interrupted attempt has left, if that
+    /// had the same `source`: a text that names the backup and its rows. `disk_bytes` is the
+    /// approximate size of the state on a disk.
     ///
     /// # Errors
-    /// If the directory belongs to a node.
-    pub async fn begin(engine: Arc<dyn Engine>, shard: ShardId) -> Result<Self, RestoreError> {
-        let mut batch = Batch::default();
-        if has_leftovers(&*engine)? {
-            engine.staging().discard(0).await?;
-            for family in [Family::RaftLog, Family::RaftMeta] {
-                batch.delete_range(family, Bytes::new(), keys::above_all());
+    /// If the directory belongs to a node, or its disk is too small.
+    pub async fn begin(
+        engine: Arc<dyn Engine>,
+        shard: ShardId,
+        source: &str,
+        disk_bytes: u64,
+    ) -> Result<Self, RestoreError> {
+        refuse_a_node(&*engine)?;
+        let stored = engine.view().get(Family::RaftMeta, &Mark::key(shard))?;
+        let mark = stored.and_then(|stored| Mark::decode(stored).ok());
+        let (mark, loading) = match mark.filter(|mark| mark.source == source) {
+            Some(mark) => {
+                reached!("restore.rows-were-loaded");
+                (mark, None)
+            }
+            None => {
+                let mark = Mark {
+                    source: source.to_owned(),
+                    ..Mark::default()
+                };
+                let loading = Loading::begin(&engine, shard, source, disk_bytes).await?;
+                (mark, Some(Box::new(loading)))
+            }
+        };
+        Ok(Restoration {
+            engine,
+            shard,
+            mark,
+            loading,
+        })
+    }
+
+    /// The chunks to add.
+    pub fn needed(&self) -> Needed {
+        match self.loading.as_ref().map(|loading| &loading.after) {
+            Some(None) => Needed::All,
+            Some(Some((family, key))) => Needed::After(row_name(*family, key)),
+            None => Needed::Nothing,
+        }
+    }
+
+    /// Adds the next chunk of the backup.
+    pub async fn add(&mut self, chunk: Bytes) -> Result<(), RestoreError> {
+        let Some(loading) = &mut self.loading else {
+            return Ok(());
+        };
+        if loading.has_ended {
+            return Err(DamagedChunk::after_the_end().into());
+        }
+        match Content::of(chunk)? {
+            Content::Rows(chunk) => {
+                let family = loading.checks.rows(&chunk).map_err(DamagedChunk::from)?;
+                let mut rows = rows_of(chunk);
+                if let Some((last_family, last_key)) = &loading.after {
+                    rows.retain(|(key, _)| (family, key) > (*last_family, last_key));
+                }
+                loading.stager.add(family, rows).await?;
+            }
+            Content::End(end) => {
+                // The end has a digest of all chunks. If some were skipped, only its number of rows
+                // can be compared, which `finish` does.
+                if loading.after.is_none() {
+                    loading.checks.end(&end).map_err(DamagedChunk::from)?;
+                }
+                (self.mark.rows, loading.has_ended) = (end.rows, true);
             }
         }
+        Ok(())
+    }
+
+    /// Loads the last rows, reads everything back and compares it with what the backup should
+    /// contain.
+    pub async fn finish(mut self, expected: &RowsSummary) -> Result<Restored, RestoreError> {
+        let (engine, shard) = (self.engine.clone(), self.shard);
+        if let Some(loading) = &mut self.loading {
+            if !loading.has_ended {
+                return Err(DamagedChunk::no_end().into());
+            }
+            let tables = loading.stager.finish().await?;
+            staging::replace_state(&*engine, tables, &Progress::default()).await?;
+            self.mark.store(&*engine, shard)?;
+            engine.sync().await?;
+        }
+        engine.staging().discard(0).await?;
+        if !self.mark.is_equal {
+            let found = self.read_back().await?;
+            if found.rows != self.mark.rows || found != *expected {
+                Mark::remove(&*engine, shard).await?;
+                return Err(RestoreError::Differs {
+                    expected: expected.rows,
+                    found: found.rows,
+                });
+            }
+            (self.mark.is_equal, self.mark.read_back) = (true, Vec::new());
+            self.mark.store(&*engine, shard)?;
+        }
+        let view = engine.view();
+        let state = Stored::state(&*view, shard).map_err(RestoreError::Unreadable)?;
+        if state.feature_level > FEATURE_LEVEL {
+            return Err(RestoreError::FeatureLevel {
+                level: state.feature_level,
+            });
+        }
+        let stored = Stored::load(&*view, shard).map_err(RestoreError::Unreadable)?;
+        Ok(Restored {
+            engine,
+            shard,
+            state,
+            replayed: stored.last.as_ref().map(LogPosition::of),
+        })
+    }
+
+    /// The summary of all rows that are stored.
+    async fn read_back(&mut self) -> Result<RowsSummary, EngineError> {
+        let mut bookmark = Bookmark::from_stored(&self.mark.read_back).unwrap_or_default();
+        let mut walk = match named_row(bookmark.last_row()) {
+            Some((family, key)) => Walk::after(self.engine.view(), self.shard, family, key),
+            None => Walk::new(self.engine.view(), self.shard),
+        };
+        let mut marked_bytes = bookmark.bytes();
+        while let Some((family, rows)) = walk.next_chunk()? {
+            bookmark.add(family, &rows);
+            if bookmark.bytes() - marked_bytes > marked_bytes / MARK_EVERY {
+                marked_bytes = bookmark.bytes();
+                self.mark.read_back = bookmark.stored();
+                self.mark.store(&*self.engine, self.shard)?;
+            }
+            // Reading takes long, and the caller may want to stop.
+            tokio::task::yield_now().await;
+        }
+        Ok(bookmark.summary())
+    }
+}
+
+impl Loading {
+    async fn begin(
+        engine: &Arc<dyn Engine>,
+        shard: ShardId,
+        source: &str,
+        disk_bytes: u64,
+    ) -> Result<Self, RestoreError> {
         let unfinished = Identity {
             cluster_id: [0; 16],
             node_id: 0,
             directory: [0; 16],
             format: UNFINISHED,
         };
+        let mut batch = Batch::default();
         batch.put(Family::RaftMeta, keys::identity(), codec::encode(&unfinished));
         engine.write(batch)?;
-        engine.sync().await?;
-        Ok(Restoration {
-            stager: Stager::resume(engine.clone(), "a backup").await?,
-            engine,
-            shard,
-            checks: StateChecks::default(),
-        })
-    }
-
-    /// Adds the next chunk of the backup.
-    pub async fn add(&mut self, chunk: Bytes) -> Result<(), RestoreError> {
-        let Some((family, rows)) = self.checks.add(chunk)? else {
-            return Ok(());
-        };
-        Ok(self.stager.add(family, rows).await?)
-    }
-
-    /// Loads the last rows, reads everything back and compares it with what the backup should
-    /// contain.
-    pub async fn finish(mut self, expected: &RowsSummary) -> Result<Restored, RestoreError> {
-        let tables = self.stager.finish().await?;
-        replace_state(&*self.engine, tables, &Progress::default()).await?;
-        self.engine.staging().discard(0).await?;
-        let received = self.checks.finish()?;
-        let found = read_back(&*self.engine, self.shard).await?;
-        if found != received || found != *expected {
-            return Err(RestoreError::Differs {
-                expected: expected.rows,
-                found: found.rows,
-            });
+        Mark::remove(&**engine, shard).await?;
+        // The rows of another backup may take the space that this one needs.
+        for family in Family::STATE {
+            engine.staging().clear(family).await?;
         }
-        let state = Stored::state(&*self.engine.view(), self.shard).map_err(RestoreError::Unreadable)?;
-        if state.feature_level > FEATURE_LEVEL {
-            return Err(RestoreError::FeatureLevel {
-                level: state.feature_level,
-            });
-        }
-        Ok(Restored {
-            engine: self.engine,
-            shard: self.shard,
-            state,
+        staging::check_room(&**engine, disk_bytes).await??;
+        let stager = Stager::resume(engine.clone(), source).await?;
+        Ok(Loading {
+            after: stager.last_row(),
+            stager,
+            checks: Checks::default(),
+            has_ended: false,
         })
     }
 }
 
-/// A restored state that equals the backup. No node can start with it yet.
+/// A restored state that equals the backup, or follows from it. No node can start with it yet.
 pub struct Restored {
     pub(crate) engine: Arc<dyn Engine>,
     pub(crate) shard: ShardId,
     pub(crate) state: State,
+    pub(crate) replayed: Option<LogPosition>,
 }
 
 impl Restored {
-    /// The shard's own state. Its digest is the one that the replicas had at the backup's position.
+    /// The shard's own state. Its digest is the one that the replicas had at the same position.
     pub fn state(&self) -> &State {
         &self.state
+    }
+
+    /// The last archived entry that an earlier attempt has applied. `None`: the state is that of
+    /// the backup.
+    pub fn replayed(&self) -> Option<LogPosition> {
+        self.replayed
+    }
+
+    /// Gives up this state, so that the next attempt loads the backup again.
+    pub async fn forget(self) -> Result<(), RestoreError> {
+        Ok(Mark::remove(&*self.engine, self.shard).await?)
     }
 
     /// Makes the directory that of the only member of a new cluster. `position` is the last log
@@ -168,6 +360,7 @@ impl Restored {
         let membership = StoredMembership::new(Some(last), cluster.membership());
         let mut batch = Batch::default();
         cluster.take_over(&mut batch, self.shard, position.term + 1);
+        batch.delete(Family::RaftMeta, Mark::key(self.shard));
         // The ids of the old cluster's nodes are free in the new one.
         let (from, to) = member::range();
         batch.delete_range(Family::Meta, from, to);
@@ -185,18 +378,15 @@ impl Restored {
     }
 }
 
-/// Whether an interrupted attempt has left rows.
-///
-/// # Errors
-/// If the directory belongs to a node.
-fn has_leftovers(engine: &dyn Engine) -> Result<bool, RestoreError> {
+/// Returns an error if the directory belongs to a node.
+fn refuse_a_node(engine: &dyn Engine) -> Result<(), RestoreError> {
     let Some(stored) = engine.view().get(Family::RaftMeta, &keys::identity())? else {
-        return Ok(false);
+        return Ok(());
     };
     let identity: Identity =
         codec::decode(&stored).map_err(|error| RestoreError::Unreadable(io::Error::other(error)))?;
     if identity.format == UNFINISHED {
-        return Ok(true);
+        return Ok(());
     }
     Err(RestoreError::InUse {
         node: identity.node_id,
@@ -204,29 +394,28 @@ fn has_leftovers(engine: &dyn Engine) -> Result<bool, RestoreError> {
     })
 }
 
-/// The summary of all rows that are stored.
-async fn read_back(engine: &dyn Engine, shard: ShardId) -> Result<RowsSummary, EngineError> {
-    let mut walk = Walk::new(engine.view(), shard);
-    let mut digest = RowsDigest::default();
-    while let Some((family, rows)) = walk.next_chunk()? {
-        digest.add(family, &rows);
-        // Reading takes long, and the caller may want to stop.
-        tokio::task::yield_now().await;
-    }
-    Ok(digest.summary())
-}
-
 #[cfg(all(test, not(madsim)))]
 mod tests {
     use holdfast_machine::layout;
     use holdfast_storage::faulty::FaultyDisk;
     use holdfast_wire::internal as wire;
-    use prost::Message;
 
     use super::*;
+    use crate::StateChecks;
     use crate::snapshot::stream::Chunks;
 
     const SHARD: ShardId = ShardId(0);
+
+    #[test]
+    fn the_stored_form_of_the_mark_stays_the_same() {
+        let mark = Mark {
+            source: "s".into(),
+            rows: 7,
+            read_back: vec![8],
+            is_equal: true,
+        };
+        assert_eq!(mark.encode_to_vec(), b"\x0a\x01s\x10\x07\x1a\x01\x08\x20\x01");
+    }
 
     #[tokio::test]
     async fn the_state_of_a_newer_release_is_refused() {
@@ -240,7 +429,7 @@ mod tests {
         newer.write(batch).unwrap();
 
         let engine: Arc<dyn Engine> = Arc::new(FaultyDisk::new(2).open().unwrap());
-        let mut restoration = Restoration::begin(engine, SHARD).await.unwrap();
+        let mut restoration = Restoration::begin(engine, SHARD, "newer", 0).await.unwrap();
         let mut chunks = Chunks::without_start(Walk::new(newer.view(), SHARD));
         let mut checks = StateChecks::default();
         while let Some(part) = chunks.next_chunk().unwrap() {
@@ -248,7 +437,7 @@ mod tests {
             checks.add(chunk.clone().into()).unwrap();
             restoration.add(chunk.into()).await.unwrap();
         }
-        let expected = checks.finish().unwrap();
+        let expected = checks.finish().unwrap().0;
         let error = restoration.finish(&expected).await.err().unwrap();
         assert!(matches!(error, RestoreError::FeatureLevel { .. }), "{error}");
     }

@@ -5,6 +5,7 @@
 //! starts from the directory of a surviving node instead. Both ways end in `new_cluster`.
 
 pub(crate) mod applied_log;
+pub(crate) mod bookmark;
 pub(crate) mod from_backup;
 pub(crate) mod new_cluster;
 pub(crate) mod recovery;

@@ -8,6 +8,9 @@
 //! lies between two of these entries, a replay also executes the entries up to the next digest,
 //! without storing their rows, and compares the digest there. Each digest covers everything applied
 //! before it, so an equal one also proves the state at the wanted moment.
+//!
+//! The state machine stores its position with the rows, so an interrupted replay continues there.
+//! It does not know which digests were compared before, and compares the next one.
 
 use std::io;
 
@@ -102,9 +105,12 @@ pub struct Replayed {
 }
 
 impl Replay {
-    /// Continues the state of a backup. `position` is the last log entry that it includes.
+    /// Continues the state of a backup. `position` is the last log entry that the backup includes.
+    /// An [earlier replay](Restored::replayed) must not have passed the wanted moment.
     pub fn begin(restored: Restored, position: LogPosition, until: Moment) -> Result<Self, ReplayError> {
         let (engine, shard) = (restored.engine.clone(), restored.shard);
+        let compared = position.index;
+        let position = restored.replayed.unwrap_or(position);
         let mut batch = Batch::default();
         let last = log_id(position.term, position.index);
         batch.put(Family::Meta, keys::applied(shard), codec::encode(&last));
@@ -123,7 +129,7 @@ impl Replay {
             last: position,
             afterwards: Vec::new(),
             afterwards_bytes: 0,
-            compared: position.index,
+            compared,
         })
     }
 
@@ -136,8 +142,11 @@ impl Replay {
         stored: Vec<Bytes>,
         digest: Option<[u8; 16]>,
     ) -> Result<(), ReplayError> {
+        let end = stored.last().and_then(|last| entry::decode(last).ok());
         let mut entries = self.following(previous_term, stored)?;
-        let digest = digest.filter(|_| !entries.is_empty());
+        // The digest of a file that ends before the state says nothing about it.
+        let is_new = |index| index == self.last.index && index > self.compared;
+        let digest = digest.filter(|_| end.is_some_and(|end| is_new(end.log_id.index)));
         if self.reached.is_none() {
             let later = self.apply_until_moment(entries).await?;
             let is_last = self.until == Moment::Index(self.last_applied().index);

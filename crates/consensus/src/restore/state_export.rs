@@ -4,6 +4,9 @@
 //! [`crate::snapshot::stream`]). Backups store them as they are. [`StateChecks`] reads them again,
 //! and computes a digest of all rows. Unlike the checksums in the stream, this digest does not
 //! depend on how the rows are divided into chunks, so every later release can compare it.
+//!
+//! An export of a kept view can begin behind any row. The checks then continue from a [`Bookmark`],
+//! and make the end that an uninterrupted stream would have had.
 
 use std::io;
 use std::sync::Arc;
@@ -18,6 +21,8 @@ use prost::Message;
 use tonic::Status;
 
 use crate::apply::applied::Stored;
+use crate::disk::keys;
+use crate::restore::bookmark::{Bookmark, RowsSummary, named_row, row_name};
 use crate::snapshot::Walk;
 use crate::snapshot::stream::{Checks, Chunks};
 use crate::status::LogPosition;
@@ -26,18 +31,37 @@ use crate::status::LogPosition;
 pub struct StateExport {
     position: LogPosition,
     state: State,
+    view: Arc<dyn View>,
+    shard: ShardId,
     chunks: Chunks,
 }
 
 impl StateExport {
-    /// The state in this view. `None` if nothing has been applied yet.
+    /// The state in this view. `None` if nothing has been applied yet, or if a snapshot is being
+    /// installed.
     pub(crate) fn of(view: Arc<dyn View>, shard: ShardId) -> io::Result<Option<Self>> {
+        let installing = view.get(Family::RaftMeta, &keys::installing(shard));
+        if installing.map_err(io::Error::other)?.is_some() {
+            return Ok(None);
+        }
         let stored = Stored::load(&*view, shard)?;
         Ok(stored.last.map(|last| StateExport {
             position: LogPosition::of(&last),
             state: stored.state,
-            chunks: Chunks::without_start(Walk::new(view, shard)),
+            chunks: Chunks::without_start(Walk::new(view.clone(), shard)),
+            view,
+            shard,
         }))
+    }
+
+    /// Begins again, behind the row with this [name](Bookmark::last_row). `None` if it is not the
+    /// name of a row.
+    pub fn after(mut self, last_row: &Bytes) -> Option<Self> {
+        if !last_row.is_empty() {
+            let (family, key) = named_row(last_row)?;
+            self.chunks = Chunks::without_start(Walk::after(self.view.clone(), self.shard, family, key));
+        }
+        Some(self)
     }
 
     /// The last log entry that the state includes.
@@ -52,10 +76,42 @@ impl StateExport {
 
     /// The next encoded chunk, of about 512 KiB. `None` after the last one.
     pub fn next_chunk(&mut self) -> Result<Option<Bytes>, EngineError> {
-        let part = self.chunks.next_chunk()?;
-        let encode = |part| wire::SnapshotChunk { part: Some(part) }.encode_to_vec();
-        Ok(part.map(|part| encode(part).into()))
+        Ok(self.chunks.next_chunk()?.map(encode))
     }
+}
+
+fn encode(part: Part) -> Bytes {
+    wire::SnapshotChunk { part: Some(part) }.encode_to_vec().into()
+}
+
+/// What a chunk of an export has.
+pub(super) enum Content {
+    Rows(wire::SnapshotRows),
+    End(wire::SnapshotEnd),
+}
+
+impl Content {
+    pub(super) fn of(chunk: Bytes) -> Result<Self, DamagedChunk> {
+        let chunk = wire::SnapshotChunk::decode(chunk).map_err(|error| DamagedChunk(error.to_string()))?;
+        match chunk.part {
+            Some(Part::Rows(rows)) => Ok(Content::Rows(rows)),
+            Some(Part::End(end)) => Ok(Content::End(end)),
+            Some(Part::Start(_)) | None => Err(DamagedChunk("it has an unknown kind of chunk".into())),
+        }
+    }
+}
+
+/// The [name](Bookmark::last_row) of the first row in a chunk. `None`: it is the end.
+pub fn first_row(chunk: Bytes) -> Result<Option<Bytes>, DamagedChunk> {
+    let Content::Rows(chunk) = Content::of(chunk)? else {
+        return Ok(None);
+    };
+    let family = Checks::default().rows(&chunk)?;
+    Ok(chunk.rows.first().map(|row| row_name(family, &row.key)))
+}
+
+pub(super) fn rows_of(chunk: wire::SnapshotRows) -> Vec<Row> {
+    chunk.rows.into_iter().map(|row| (row.key, row.value)).collect()
 }
 
 /// A chunk is not the one that follows in the stream, or was damaged.
@@ -63,53 +119,19 @@ impl StateExport {
 #[error("the copy of the state is damaged: {0}")]
 pub struct DamagedChunk(String);
 
+impl DamagedChunk {
+    pub(super) fn after_the_end() -> Self {
+        DamagedChunk("a chunk follows its end".into())
+    }
+
+    pub(super) fn no_end() -> Self {
+        DamagedChunk("its end is missing".into())
+    }
+}
+
 impl From<Status> for DamagedChunk {
     fn from(status: Status) -> Self {
         DamagedChunk(status.message().to_owned())
-    }
-}
-
-/// The number of rows of a state, and a digest of them.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct RowsSummary {
-    /// The number of rows.
-    pub rows: u64,
-    /// BLAKE3 over all rows in order: the family's number (1 byte), then the key and the value,
-    /// each preceded by its length (4 bytes, big-endian).
-    pub digest: [u8; 32],
-}
-
-/// Computes a [`RowsSummary`].
-#[derive(Default)]
-pub(crate) struct RowsDigest {
-    rows: u64,
-    /// Boxed, because it is large and futures contain it.
-    hasher: Box<blake3::Hasher>,
-    /// Collects rows, because BLAKE3 is several times faster on long input. Kept to use its memory
-    /// again.
-    buffer: Vec<u8>,
-}
-
-impl RowsDigest {
-    /// Adds the next rows, which are all of one family.
-    pub(crate) fn add(&mut self, family: Family, rows: &[Row]) {
-        self.buffer.clear();
-        for (key, value) in rows {
-            self.buffer.push(family as u8);
-            for field in [key, value] {
-                self.buffer.extend((field.len() as u32).to_be_bytes());
-                self.buffer.extend_from_slice(field);
-            }
-        }
-        self.hasher.update(&self.buffer);
-        self.rows += rows.len() as u64;
-    }
-
-    pub(crate) fn summary(&self) -> RowsSummary {
-        RowsSummary {
-            rows: self.rows,
-            digest: *self.hasher.finalize().as_bytes(),
-        }
     }
 }
 
@@ -118,45 +140,59 @@ impl RowsDigest {
 pub struct StateChecks {
     /// Boxed, because they are large and futures contain them.
     checks: Box<Checks>,
-    digest: RowsDigest,
+    bookmark: Bookmark,
     has_ended: bool,
 }
 
 impl StateChecks {
-    /// Checks the next chunk, and returns its rows. `None`: it is the end of the stream.
+    /// The checks of an export that begins [behind](StateExport::after) this bookmark.
+    pub fn after(bookmark: Bookmark) -> Self {
+        StateChecks {
+            checks: Box::new(Checks::after(0, named_row(bookmark.last_row()))),
+            bookmark,
+            has_ended: false,
+        }
+    }
+
+    /// Checks the next chunk. Returns the place behind its rows. `None`: it is the end of the
+    /// stream.
     ///
     /// # Errors
     /// If the chunk was damaged, or if one before it is missing.
-    pub fn add(&mut self, chunk: Bytes) -> Result<Option<(Family, Vec<Row>)>, DamagedChunk> {
+    pub fn add(&mut self, chunk: Bytes) -> Result<Option<&Bookmark>, DamagedChunk> {
         if self.has_ended {
-            return Err(DamagedChunk("a chunk follows its end".into()));
+            return Err(DamagedChunk::after_the_end());
         }
-        let chunk = wire::SnapshotChunk::decode(chunk).map_err(|error| DamagedChunk(error.to_string()))?;
-        match chunk.part {
-            Some(Part::Rows(chunk)) => {
+        match Content::of(chunk)? {
+            Content::Rows(chunk) => {
                 let family = self.checks.rows(&chunk)?;
-                let rows: Vec<Row> = chunk.rows.into_iter().map(|row| (row.key, row.value)).collect();
-                self.digest.add(family, &rows);
-                Ok(Some((family, rows)))
+                self.bookmark.of_checksums.add(&chunk.checksum.to_be_bytes());
+                self.bookmark.add(family, &rows_of(chunk));
+                Ok(Some(&self.bookmark))
             }
-            Some(Part::End(end)) => {
+            Content::End(end) => {
                 self.checks.end(&end)?;
                 self.has_ended = true;
                 Ok(None)
             }
-            Some(Part::Start(_)) | None => Err(DamagedChunk("it has an unknown kind of chunk".into())),
         }
     }
 
-    /// The summary of all rows.
+    /// The summary of all rows, and the chunk that ends them. Both include the rows before the
+    /// bookmark.
     ///
     /// # Errors
     /// If the end of the stream is missing.
-    pub fn finish(&self) -> Result<RowsSummary, DamagedChunk> {
-        if self.has_ended {
-            return Ok(self.digest.summary());
+    pub fn finish(&self) -> Result<(RowsSummary, Bytes), DamagedChunk> {
+        if !self.has_ended {
+            return Err(DamagedChunk::no_end());
         }
-        Err(DamagedChunk("its end is missing".into()))
+        let summary = self.bookmark.summary();
+        let end = wire::SnapshotEnd {
+            rows: summary.rows,
+            digest: Bytes::copy_from_slice(&self.bookmark.of_checksums.hash()),
+        };
+        Ok((summary, encode(Part::End(end))))
     }
 }
 
@@ -166,7 +202,7 @@ mod tests {
     use holdfast_storage::faulty::FaultyDisk;
 
     use super::*;
-    use crate::disk::{codec, keys};
+    use crate::disk::codec;
     use crate::type_config::log_id;
 
     const SHARD: ShardId = ShardId(0);
@@ -194,13 +230,8 @@ mod tests {
         assert_eq!((position.term, position.index), (3, 40));
         let chunks = chunks();
         assert!(chunks.len() > 3, "{}", chunks.len());
-        let mut checks = StateChecks::default();
-        let mut rows = 0;
-        for chunk in chunks {
-            rows += checks.add(chunk).unwrap().map_or(0, |(_, rows)| rows.len());
-        }
+        let rows = read(chunks.into_iter()).unwrap().rows;
         assert_eq!(rows, 6, "without the applied position");
-        assert_eq!(checks.finish().unwrap().rows, 6);
     }
 
     #[test]
@@ -210,16 +241,25 @@ mod tests {
     }
 
     #[test]
-    fn the_digest_does_not_depend_on_the_chunks() {
-        let row = |n: u8| (Bytes::from(vec![n]), Bytes::from(vec![n; 9]));
-        let (mut one, mut other) = (RowsDigest::default(), RowsDigest::default());
-        one.add(Family::Account, &[row(1), row(2), row(3)]);
-        other.add(Family::Account, &[row(1)]);
-        other.add(Family::Account, &[row(2), row(3)]);
-        assert_eq!(one.summary(), other.summary());
-        let mut wrong_family = RowsDigest::default();
-        wrong_family.add(Family::Claim, &[row(1), row(2), row(3)]);
-        assert_ne!(one.summary(), wrong_family.summary());
+    fn an_export_continues_behind_any_chunk_as_if_it_had_not_stopped() {
+        let chunks = chunks();
+        let (end, rows) = chunks.split_last().unwrap();
+        let expected = (read(chunks.iter().cloned()).unwrap(), end.clone());
+        let mut before = StateChecks::default();
+        for chunk in rows {
+            let stored = before.add(chunk.clone()).unwrap().unwrap().stored();
+            let bookmark = Bookmark::from_stored(&stored).unwrap();
+            let repeated = StateChecks::after(bookmark.clone()).add(chunk.clone()).is_err();
+            assert!(repeated, "rows before the bookmark are refused");
+            let mut rest = export().after(bookmark.last_row()).unwrap();
+            let mut checks = StateChecks::after(bookmark);
+            while let Some(chunk) = rest.next_chunk().unwrap() {
+                checks.add(chunk).unwrap();
+            }
+            assert_eq!(checks.finish().unwrap(), expected);
+        }
+        let of_the_log = row_name(Family::RaftLog, b"");
+        assert!(export().after(&of_the_log).is_none());
     }
 
     #[test]
@@ -248,6 +288,6 @@ mod tests {
         for chunk in chunks {
             checks.add(chunk)?;
         }
-        checks.finish()
+        Ok(checks.finish()?.0)
     }
 }

@@ -512,7 +512,8 @@ pub struct BackupSection {
     /// File with the key that encrypts the backups: 64 hexadecimal digits, as from `openssl rand
     /// -hex 32`. Default: none, and the backups are not encrypted.
     pub key_file: Option<PathBuf>,
-    /// Interval between two full backups, hours. Default: 24.
+    /// Interval between two full backups, hours. With 0, there is only the first one, and one after
+    /// a gap in the archived log or a new key. Default: 24.
     pub full_interval_hours: u64,
     /// How often new log entries are archived, seconds. If all nodes are lost, the changes since
     /// the last archived entry are lost with them. Default: 60.

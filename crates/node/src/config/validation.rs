@@ -287,7 +287,7 @@ impl Config {
             (
                 "backup.full_interval_hours",
                 backup.full_interval_hours,
-                1..=8_760,
+                0..=87_600,
             ),
             (
                 "backup.log_interval_seconds",
@@ -497,7 +497,7 @@ mod tests {
         };
         assert!(fields(place.clone()).is_empty());
         let never = BackupSection {
-            full_interval_hours: 0,
+            full_interval_hours: 87_601,
             log_interval_seconds: 0,
             ..place
         };

@@ -3,12 +3,14 @@
 //! Nodes do not agree on who makes them. Each looks at the archive of the log regularly, and
 //! continues it if it is the first in turn, or if those before it make no progress (`archiver`). If
 //! two nodes archive the same entries, this costs a little time and nothing else. The node that
-//! archives the log also makes the full backups (`full`) when they are due (`due`).
+//! archives the log also makes the full backups (`full`) when they are due (`due`). A node
+//! continues its own backup after an interruption (`copy`).
 //!
 //! Both read the key file again for everything that they write, so the key can be replaced while
 //! the node runs. A full backup then follows, so that the new key alone restores the newest state.
 
 mod archiver;
+mod copy;
 mod due;
 mod full;
 mod record;
@@ -18,7 +20,8 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use holdfast_backup::{BackupError, Key, Place, time_text};
+use holdfast_backup::{BackupError, Key, Place, Workers, time_text};
+use holdfast_storage::engine::EngineError;
 use holdfast_types::Millis;
 use holdfast_wire::v1;
 use parking_lot::{Mutex, MutexGuard};
@@ -29,10 +32,11 @@ pub(crate) use self::record::backup_message;
 use crate::base::alarms::Condition;
 use crate::calls::Calls;
 use crate::config::{BackupSection, Config};
-use crate::metric_definitions::{BACKUP_RUNNING_SECONDS, LOG_ARCHIVE_AGE_SECONDS};
+use crate::metric_definitions::{BACKUP_INTERVAL_SECONDS, BACKUP_RUNNING_SECONDS, LOG_ARCHIVE_AGE_SECONDS};
 use crate::node::Node;
 use crate::shard::Shard;
 use crate::streams::Streams;
+use crate::streams::bulk_reads::Priority;
 
 /// Maximum number of remembered digests. There is one per second.
 const DIGESTS_MAX: usize = 100_000;
@@ -97,6 +101,11 @@ enum Problem {
     Unreadable(#[from] io::Error),
     #[error("the node has no state yet")]
     NoState,
+    #[error(transparent)]
+    ViewLost(EngineError),
+    /// Only a simulation interrupts a backup without a cause.
+    #[error("the backup was interrupted, and is continued")]
+    Interrupted,
     #[error("entry {0} is no longer in this node's log, and no other node has archived it yet")]
     Purged(u64),
     #[error(
@@ -122,11 +131,25 @@ fn present_key(section: &BackupSection) -> Result<Option<Key>, BackupError> {
     Ok(Some(key))
 }
 
-/// Opens the configured folder or bucket, as soon as that is possible.
-async fn open_place(backups: &Backups, section: &BackupSection) -> Place {
+/// The time between two full backups. If only the first one is wanted, it is a hundred years.
+fn full_interval(section: &BackupSection) -> Duration {
+    match section.full_interval_hours {
+        0 => Duration::from_secs(100 * 365 * 86_400),
+        hours => Duration::from_secs(hours * 3_600),
+    }
+}
+
+/// Opens the configured folder or bucket, as soon as that is possible. Its files are compressed and
+/// encrypted on the threads for streams, with this priority.
+async fn open_place(backups: &Backups, section: &BackupSection, priority: Priority) -> Place {
+    let streams = backups.streams.clone();
+    let workers = Workers::new(move |work| {
+        let streams = streams.clone();
+        async move { streams.bulk_reads.run(priority, (), |()| work()).await.1 }
+    });
     loop {
         match Place::open(&section.place) {
-            Ok(place) => return place,
+            Ok(place) => return place.with_workers(workers),
             Err(error) => backups.archive.note_log_problem(Some(error.into())),
         }
         tokio::time::sleep(Duration::from_secs(section.log_interval_seconds)).await;
@@ -191,10 +214,12 @@ impl Archive {
 
 /// Remembers the digest of the present state, and keeps the gauges up to date. Called every second.
 pub(crate) fn record(backups: &Backups) {
-    metrics::gauge!(BACKUP_RUNNING_SECONDS).set(backups.streams.running_backups.longest().as_secs_f64());
-    if backups.node.config.backup.is_none() {
+    let running = backups.streams.running_backups.longest(backups.node.clock.now());
+    metrics::gauge!(BACKUP_RUNNING_SECONDS).set(running.as_secs_f64());
+    let Some(section) = &backups.node.config.backup else {
         return;
-    }
+    };
+    metrics::gauge!(BACKUP_INTERVAL_SECONDS).set(full_interval(section).as_secs_f64());
     let (index, state) = backups.shard.group.applied();
     backups.archive.note_digest(index, state.digest);
     let until = backups.archive.lock().archived_until;

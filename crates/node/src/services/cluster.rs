@@ -201,6 +201,17 @@ impl ClusterService for Service {
         })
         .await
     }
+
+    async fn release_state(
+        &self,
+        request: Request<v1::ReleaseStateRequest>,
+    ) -> Result<Response<v1::ReleaseStateResponse>, Status> {
+        self.call(request, async |message, _call, _permit| {
+            state_export::release(&self.shard, reads::release_state(message)?).await?;
+            Ok(v1::ReleaseStateResponse {})
+        })
+        .await
+    }
 }
 
 fn has_other_voters(shard: &Shard) -> bool {

@@ -42,6 +42,7 @@ enum What {
 /// The crash points that the swarm chooses from.
 pub(super) const POINTS: &[&str] = &[
     "apply.written-not-answered",
+    "backup.file-stored",
     "backup.log-stored",
     "export.begun",
     "import.settled-not-reported",

@@ -273,14 +273,40 @@ pub struct ExportState {
     pub freshness: Freshness,
     /// Actor and reason.
     pub actor: Actor,
+    /// Whether the node should keep the state on its disk.
+    pub keep: bool,
+    /// The kept state to continue, and the last row of it that the caller has.
+    pub continued: Option<(uuid::Uuid, bytes::Bytes)>,
 }
 
 /// Reads an ExportState request.
 pub fn export_state(message: v1::ExportStateRequest) -> Result<ExportState, Rejection> {
+    let is_continued = !message.kept_state.is_empty() || !message.after_row.is_empty();
+    let name = is_continued
+        .then(|| kept_state(&message.kept_state))
+        .transpose()?;
     let mut check = Check::new();
-    let freshness = freshness(&mut check, message.consistency);
-    let actor = check.actor(message.context);
-    check.finish(Some(ExportState { freshness, actor }))
+    let request = ExportState {
+        freshness: freshness(&mut check, message.consistency),
+        actor: check.actor(message.context),
+        keep: message.keep,
+        continued: name.map(|name| (name, message.after_row)),
+    };
+    check.finish(Some(request))
+}
+
+/// Reads a ReleaseState request: the name of the state.
+pub fn release_state(message: v1::ReleaseStateRequest) -> Result<uuid::Uuid, Rejection> {
+    let name = kept_state(&message.kept_state)?;
+    let mut check = Check::new();
+    check.actor(message.context);
+    check.finish(Some(name))
+}
+
+fn kept_state(name: &str) -> Result<uuid::Uuid, Rejection> {
+    let violation =
+        || holdfast_types::FieldViolation::new("kept_state", "must be the UUID from the header of an export");
+    name.parse().map_err(|_| Rejection::Invalid(vec![violation()]))
 }
 
 /// A GetRealm request.

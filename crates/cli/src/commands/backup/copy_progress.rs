@@ -1,8 +1,9 @@
 //! Shows the progress of a copy, and reads the limit to its rate.
 
+use holdfast_backup::Step;
 use indicatif::ProgressBar;
 
-use crate::terminal::progress;
+use crate::terminal::{output, progress};
 
 /// The lowest limit of the rate, in MB per second. With a lower one, the node could give up,
 /// because it waits only for some time until its data is read.
@@ -19,6 +20,9 @@ pub(super) fn rate(text: &str) -> Result<f64, String> {
 /// A copy in progress, shown on a terminal.
 pub(super) struct CopyProgress {
     bar: ProgressBar,
+    visible: bool,
+    /// The log entry at which the bar begins, once it shows the archived log.
+    first_entry: Option<u64>,
 }
 
 impl CopyProgress {
@@ -27,6 +31,37 @@ impl CopyProgress {
         let template = "{bar:32} {percent:>3}%  {bytes}  {bytes_per_sec}  {elapsed} elapsed, {eta} left";
         CopyProgress {
             bar: progress::bar(Some(bytes_total), template, visible),
+            visible,
+            first_entry: None,
+        }
+    }
+
+    /// Counts bytes that an earlier attempt has copied. They say nothing about the speed.
+    pub(super) fn found(&self, bytes: u64) {
+        self.bar.set_position(bytes);
+        self.bar.reset_eta();
+    }
+
+    /// Shows a step of a restore.
+    pub(super) fn restored(&mut self, step: Step) {
+        match step {
+            Step::Found(bytes) => {
+                let found = output::bytes(bytes);
+                self.bar
+                    .suspend(|| note!("continuing an interrupted restore after {found} of the backup"));
+                self.found(bytes);
+            }
+            Step::Loaded(bytes) => self.copied(bytes),
+            Step::Applied { index, last } => {
+                let first = *self.first_entry.get_or_insert_with(|| {
+                    let template =
+                        "{bar:32} {percent:>3}% of the archived log  {elapsed} elapsed, {eta} left";
+                    self.bar.finish_and_clear();
+                    self.bar = progress::bar(Some(last - index), template, self.visible);
+                    index
+                });
+                self.bar.set_position(index - first);
+            }
         }
     }
 

@@ -1,24 +1,24 @@
 //! `holdfast backup create`
 
-use std::cmp::Reverse;
 use std::path::PathBuf;
 
 use clap::Args;
-use holdfast_backup::{Manifest, Pace, Place, SCHEDULED, Source, Writer};
-use holdfast_client::{Client, StateExport, v1};
-use holdfast_formats::json::time_text;
+use futures::stream;
+use holdfast_backup::{BackupError, Key, Manifest, Pace, Place, Progress, Reserved, SCHEDULED, Writer};
+use holdfast_client::{Client, ClientError, StateExport, v1};
 use prost_types::Timestamp;
 
 use super::copy_progress::{self, CopyProgress};
+use super::source::{Nodes, Opened};
 use super::{document, failed, patience, read_key};
-use crate::commands::cluster::nodes::{self, Found};
 use crate::serve::data_dir;
 use crate::terminal::args::{Global, Why, not_empty};
 use crate::terminal::exit::{Exit, Failure};
 use crate::terminal::output::{self, bytes};
 use crate::terminal::progress::{is_visible, thousands};
 
-/// Maximum number of attempts if the node fails during the copy.
+/// Maximum number of attempts if the node fails during the copy. An attempt that continues the one
+/// before it and stores more does not count.
 const ATTEMPTS_MAX: u32 = 5;
 
 /// Back up the whole state of the cluster.
@@ -26,7 +26,7 @@ const ATTEMPTS_MAX: u32 = 5;
 /// The backup has everything that a node stores, as of one moment: accounts and their credentials,
 /// deletions in progress, ids and identifiers that stay reserved, request ids, changes, and the
 /// rules of the realm. It exists only once it is complete. It is read from a follower, so that the
-/// leader keeps its time for writes.
+/// leader keeps its time for writes. If that node is restarted, the backup continues where it was.
 ///
 /// For a bucket, set AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY and AWS_REGION, or use the machine's
 /// role. AWS_ENDPOINT_URL names another service with the interface of S3. If the bucket is
@@ -39,10 +39,14 @@ pub(crate) struct Create {
     /// Name of the backup. Default: the time.
     #[arg(long, value_name = "NAME", value_parser = not_empty)]
     name: Option<String>,
+    /// Continue the interrupted backup of this name, or without --name the one that was begun last.
+    /// It keeps the moment at which it was begun. If it cannot be continued, a new backup is made.
+    #[arg(long)]
+    resume: bool,
     /// Id or admin address of the node to read. Default: the most up-to-date follower.
     #[arg(long, value_name = "NODE", value_parser = not_empty)]
     node: Option<String>,
-    /// Copy at most this many MB per second.
+    /// Copy at most this many MB per second, counted before compression.
     #[arg(long, value_name = "MB/S", value_parser = copy_progress::rate)]
     max_rate: Option<f64>,
     /// Hide the progress display.
@@ -72,39 +76,38 @@ pub(super) async fn run(create: &Create, global: &Global) -> Result<(), Failure>
     let place = Place::create(&create.place).map_err(failed)?;
     let place = place.with_patience(patience());
     let client = global.client()?;
-    let now = jiff::Timestamp::now();
-    let name = create
-        .name
-        .clone()
-        .unwrap_or_else(|| now.strftime("%Y%m%dT%H%M%SZ").to_string());
+    let nodes = Nodes {
+        client: &client,
+        global,
+        why: &create.why,
+        chosen: create.node.as_deref(),
+        now: jiff::Timestamp::now(),
+    };
+    let earlier = interrupted(create, &place, key.as_ref()).await.map_err(failed)?;
     // If no node responds, the command leaves nothing behind.
-    let (mut export, mut source) = open(create, global, &client, now).await?;
-    let reserved = place.reserve(&name).await.map_err(failed)?;
-    let mut attempt = 1;
-    let copied = loop {
-        let writer = Writer::begin(&reserved, source, key.as_ref());
-        let ended = copy(create, global, &mut export, writer).await;
-        match ended {
-            // Another node may be able to send everything.
-            Err(failure)
-                if failure.exit == Exit::Unavailable && failure.cause.is_some() && attempt < ATTEMPTS_MAX =>
-            {
-                note!("the backup was interrupted ({}); starting again", failure.message);
-                attempt += 1;
-                reserved.clear().await;
-                match open(create, global, &client, now).await {
-                    Ok(again) => (export, source) = again,
-                    Err(failure) => break Err(failure),
-                }
+    let mut opened = nodes.open(earlier.as_ref(), true).await?;
+    let earlier = earlier.filter(|earlier| earlier.is_of(&opened.source));
+    let reserved = match reserve(create, &place, earlier.as_ref(), nodes.now).await {
+        Ok(reserved) => reserved,
+        Err(error) => {
+            if earlier.is_none() {
+                nodes.release(&opened).await;
             }
-            other => break other,
+            return Err(failed(error));
         }
     };
-    if copied.is_err() {
-        reserved.discard().await;
-    }
-    let manifest = copied?;
-    report(create, global, &client, &manifest, export.header.log_time).await;
+    let writer = match earlier {
+        Some(earlier) => {
+            let copied = bytes(earlier.bookmark().bytes());
+            note!("continuing the backup {} after {copied} of rows", earlier.name());
+            Writer::resume(&reserved, earlier, key.as_ref())
+        }
+        None => Writer::begin(&reserved, opened.source.clone(), key.as_ref()),
+    };
+    let manifest = complete(create, &nodes, &mut opened, &reserved, writer, key.as_ref()).await?;
+    let name = &manifest.name;
+    nodes.release(&opened).await;
+    report(create, global, &client, &manifest, opened.export.header.log_time).await;
     if key.is_none() {
         warn_if_others_are_encrypted(&place).await;
     }
@@ -120,6 +123,146 @@ pub(super) async fn run(create: &Create, global: &Global) -> Result<(), Failure>
         )
     })
     .map_err(|failure| failure.after(format_args!("the backup {name} is complete")))
+}
+
+/// The backup that `--resume` continues.
+async fn interrupted(
+    create: &Create,
+    place: &Place,
+    key: Option<&Key>,
+) -> Result<Option<Progress>, BackupError> {
+    if !create.resume {
+        return Ok(None);
+    }
+    let mut found = Vec::new();
+    // Complete backups come last, in the order of their times.
+    for backup in place.list().await? {
+        if let (Some(complete), None) = (&backup.manifest, &create.name)
+            && !backup.name.starts_with(SCHEDULED)
+        {
+            found.retain(|earlier: &Progress| earlier.create_time() >= complete.create_time.as_str());
+        }
+        let is_meant = match &create.name {
+            Some(name) => backup.name == *name,
+            None => !backup.name.starts_with(SCHEDULED),
+        };
+        if is_meant && backup.manifest.is_none() && backup.problem.is_none() {
+            found.extend(place.progress(&backup.name, key).await?);
+        }
+    }
+    Ok(found
+        .into_iter()
+        .max_by(|one, other| one.create_time().cmp(other.create_time())))
+}
+
+/// Reserves the name of the backup, or takes it over from an interrupted command.
+async fn reserve<'p>(
+    create: &Create,
+    place: &'p Place,
+    earlier: Option<&Progress>,
+    now: jiff::Timestamp,
+) -> Result<Reserved<'p>, BackupError> {
+    if let Some(earlier) = earlier {
+        return place.take_over(earlier.name()).await;
+    }
+    if create.resume {
+        note!("no interrupted backup can be continued, so a new one is made");
+    }
+    match &create.name {
+        Some(name) if create.resume => {
+            let reserved = place.take_over(name).await?;
+            reserved.clear().await;
+            Ok(reserved)
+        }
+        Some(name) => place.reserve(name).await,
+        None => place.reserve(&now.strftime("%Y%m%dT%H%M%SZ").to_string()).await,
+    }
+}
+
+/// Why a copy has ended early.
+enum Stopped {
+    Node(ClientError),
+    Backup(BackupError),
+}
+
+impl From<BackupError> for Stopped {
+    fn from(error: BackupError) -> Self {
+        Stopped::Backup(error)
+    }
+}
+
+/// Copies the state until the backup is complete. After a failure, it leaves only what another
+/// command can continue.
+async fn complete<'r>(
+    create: &Create,
+    nodes: &Nodes<'_>,
+    opened: &mut Opened,
+    reserved: &'r Reserved<'r>,
+    mut writer: Writer<'r>,
+    key: Option<&Key>,
+) -> Result<Manifest, Failure> {
+    let mut attempt = 1;
+    let (failure, may_pass) = loop {
+        let before = writer.progress().bookmark().bytes();
+        let failure = match copy(create, nodes.global, &mut opened.export, &mut writer).await {
+            Ok(manifest) => return Ok(manifest),
+            Err(Stopped::Backup(error @ BackupError::TakenOver(_))) => return Err(failed(error)),
+            Err(Stopped::Backup(error)) => {
+                let may_pass = error.may_pass();
+                break (failed(error), may_pass);
+            }
+            Err(Stopped::Node(error)) => Failure::from(error),
+        };
+        if failure.exit != Exit::Unavailable || attempt == ATTEMPTS_MAX {
+            break (failure, true);
+        }
+        // If the node has released the state, it is short of disk space and would do so again.
+        *opened = match nodes.open(Some(writer.progress()), false).await {
+            Ok(again) => again,
+            Err(failure) => break (failure, true),
+        };
+        if writer.progress().is_of(&opened.source) {
+            note!("the backup was interrupted ({}); continuing", failure.message);
+            attempt += u32::from(writer.progress().bookmark().bytes() == before);
+        } else {
+            note!("the backup was interrupted ({}); starting again", failure.message);
+            attempt += 1;
+            reserved.clear().await;
+            writer = Writer::begin(reserved, opened.source.clone(), key);
+        }
+    };
+    if may_pass && writer.progress().kept_state().is_some() {
+        let name = writer.progress().name();
+        note!("to continue this backup within a day, run the command again with --name {name} --resume");
+    } else {
+        reserved.discard().await;
+        nodes.release(opened).await;
+    }
+    Err(failure)
+}
+
+/// Copies the rest of the state into the backup.
+async fn copy(
+    create: &Create,
+    global: &Global,
+    export: &mut StateExport,
+    writer: &mut Writer<'_>,
+) -> Result<Manifest, Stopped> {
+    let visible = is_visible(global.output, create.no_progress);
+    let progress = &CopyProgress::new(export.header.state_bytes, visible);
+    progress.found(writer.progress().bookmark().bytes());
+    let begin = (export, create.max_rate.map(Pace::new));
+    let chunks = stream::try_unfold(begin, |(export, mut pace)| async move {
+        let Some(chunk) = export.next_chunk().await.map_err(Stopped::Node)? else {
+            return Ok(None);
+        };
+        progress.copied(chunk.len() as u64);
+        if let Some(pace) = &mut pace {
+            pace.copied(chunk.len()).await;
+        }
+        Ok(Some((chunk, (export, pace))))
+    });
+    writer.write(chunks).await
 }
 
 /// Warns after a backup without a key, if the key may have been forgotten.
@@ -157,142 +300,5 @@ async fn report(
         note!(
             "the backup is complete, but the cluster does not know of it, so holdfast_backup_age_seconds is too high: {error}"
         );
-    }
-}
-
-/// Opens a stream of a node's state. If a node cannot send it, the next one is tried.
-async fn open(
-    create: &Create,
-    global: &Global,
-    client: &Client,
-    now: jiff::Timestamp,
-) -> Result<(StateExport, Source), Failure> {
-    let addresses = match &create.node {
-        Some(node) => vec![nodes::address_of(client, global, node).await?],
-        None => most_suitable_first(&nodes::all(client, global).await?),
-    };
-    let mut failed: Option<Failure> = None;
-    for address in addresses {
-        let node = client.node(&address)?;
-        let request = v1::ExportStateRequest {
-            consistency: None,
-            context: create.why.context(),
-        };
-        let error = match node.export_state(request, &global.call()).await {
-            Ok(export) => {
-                let source = source(&export.header, now)?;
-                return Ok((export, source));
-            }
-            Err(error) => error,
-        };
-        let is_old = error.code == tonic::Code::Unimplemented;
-        if !is_old && !error.is_retryable() {
-            return Err(nodes::unanswered(error, &address));
-        }
-        // If several nodes fail, report the failure of one that may respond later: a retry can then
-        // help.
-        if failed.as_ref().is_none_or(|earlier| earlier.exit == Exit::Usage) {
-            failed = Some(if is_old {
-                Failure::usage(format!("the node at {address} runs a release without backups"))
-            } else {
-                nodes::unanswered(error, &address)
-            });
-        }
-    }
-    Err(failed.unwrap_or_else(|| {
-        Failure::new(Exit::Unavailable, "no node responds and serves")
-            .hint("check that the cluster is running and that --admin-endpoints is correct")
-    }))
-}
-
-/// The addresses of the nodes that serve: the followers, then the leader. Of the followers, the
-/// most up-to-date one comes first.
-fn most_suitable_first(found: &[Found]) -> Vec<String> {
-    let serving = found.iter().filter_map(|found| {
-        let status = found.status.as_ref().ok()?;
-        let serves = status.node.as_ref()?.serving() == v1::ServingState::Serving;
-        let shard = status.shards.first()?;
-        let leads = shard.role() == v1::ReplicaRole::Leader;
-        serves.then_some((leads, Reverse(shard.applied_index), &found.address))
-    });
-    let mut serving: Vec<_> = serving.collect();
-    serving.sort();
-    serving.into_iter().map(|(.., address)| address.clone()).collect()
-}
-
-fn source(header: &v1::StateHeader, now: jiff::Timestamp) -> Result<Source, Failure> {
-    let state_digest = <[u8; 16]>::try_from(&header.state_digest[..])
-        .map_err(|_| Failure::new(Exit::Internal, "the node sent no digest of its state"))?;
-    Ok(Source {
-        create_time: now.strftime("%Y-%m-%dT%H:%M:%SZ").to_string(),
-        cluster_id: header.cluster_id.clone(),
-        node_id: header.node_id,
-        release: header.version.clone(),
-        shard: header.shard,
-        log_index: header.log_index,
-        log_term: header.log_term,
-        log_time: header.log_time.map(time_text).unwrap_or_default(),
-        feature_level: header.feature_level,
-        state_digest,
-    })
-}
-
-/// Copies the state into the backup.
-async fn copy(
-    create: &Create,
-    global: &Global,
-    export: &mut StateExport,
-    mut writer: Writer<'_>,
-) -> Result<Manifest, Failure> {
-    let visible = is_visible(global.output, create.no_progress);
-    let progress = CopyProgress::new(export.header.state_bytes, visible);
-    let mut pace = create.max_rate.map(Pace::new);
-    while let Some(chunk) = export.next_chunk().await? {
-        let length = chunk.len();
-        writer.add(chunk).await.map_err(failed)?;
-        progress.copied(length as u64);
-        if let Some(pace) = &mut pace {
-            pace.copied(length).await;
-        }
-    }
-    writer.finish().await.map_err(failed)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn the_most_up_to_date_follower_is_read_first() {
-        use v1::ReplicaRole::{Follower, Leader};
-        use v1::ServingState::{Draining, Serving};
-        let node = |node_id, role: v1::ReplicaRole, applied_index, serving: v1::ServingState| {
-            let status = v1::GetStatusResponse {
-                node: Some(v1::NodeStatus {
-                    node_id,
-                    serving: serving.into(),
-                    ..v1::NodeStatus::default()
-                }),
-                shards: vec![v1::ShardStatus {
-                    role: role.into(),
-                    applied_index,
-                    ..v1::ShardStatus::default()
-                }],
-                ..v1::GetStatusResponse::default()
-            };
-            Found {
-                address: format!("node-{node_id}"),
-                node_id: Some(node_id),
-                status: Ok(status),
-            }
-        };
-        let found = [
-            node(4, Follower, 85, Draining),
-            node(1, Leader, 90, Serving),
-            node(2, Follower, 70, Serving),
-            node(3, Follower, 80, Serving),
-        ];
-        assert_eq!(most_suitable_first(&found), ["node-3", "node-2", "node-1"]);
-        assert!(most_suitable_first(&found[..1]).is_empty());
     }
 }

@@ -121,7 +121,9 @@ pub(super) async fn run(list: &List, global: &Global) -> Result<(), Failure> {
         );
     }
     if entries.iter().any(Entry::is_incomplete) {
-        note!("a backup that is not complete is still being written, or was interrupted and can be deleted");
+        note!(
+            "a backup that is not complete is still being written, or was interrupted and can be continued or deleted"
+        );
     }
     if place.keeps_versions() {
         note!(

@@ -5,13 +5,14 @@ mod create;
 mod list;
 mod moment;
 mod restore;
+mod source;
 mod verify;
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use clap::{Args, Subcommand};
-use holdfast_backup::{BackupError, Key, Keys, Manifest, Patience, Place, Trouble};
+use holdfast_backup::{BackupError, Key, Keys, Manifest, Patience, Place, Step, Trouble};
 use holdfast_consensus::{Moment, NewCluster, PeerAddresses, ReplayError, Replayed, RestoreError};
 use holdfast_formats::text;
 use holdfast_node::Config;
@@ -117,13 +118,12 @@ impl Selected {
 }
 
 impl Found {
-    /// Restores the state into an empty engine. `progress` gets the number of bytes that were
-    /// added.
+    /// Restores the state into an engine that is empty, or has an interrupted restore.
     async fn restore(
         &self,
         keys: &Keys,
         engine: Arc<dyn Engine>,
-        progress: impl FnMut(u64),
+        progress: impl FnMut(Step),
     ) -> Result<Replayed, Failure> {
         let Found {
             place,
@@ -162,10 +162,13 @@ fn failed(error: BackupError) -> Failure {
         BackupError::NotFound { .. } => Exit::NotFound,
         BackupError::Exists { .. }
         | BackupError::Unfinished { .. }
+        | BackupError::TakenOver(_)
         | BackupError::NotDeleted(_)
         | BackupError::LogGap { .. }
         | BackupError::LogEnds { .. }
-        | BackupError::Restore(RestoreError::InUse { .. } | RestoreError::FeatureLevel { .. })
+        | BackupError::Restore(
+            RestoreError::InUse { .. } | RestoreError::NoRoom(_) | RestoreError::FeatureLevel { .. },
+        )
         | BackupError::Replay(ReplayError::OtherHistory { .. }) => Exit::Conflict,
         BackupError::Store { .. } => match error.trouble() {
             Some(Trouble::Denied) => Exit::Denied,
@@ -208,8 +211,13 @@ pub(super) fn with_advice(failure: Failure) -> Failure {
 
 /// Opens a data directory that no node uses.
 pub(super) async fn open_engine(directory: &Path) -> Result<Arc<dyn Engine>, Failure> {
+    open_engine_with(directory, MEMORY_BYTES).await
+}
+
+/// The same with this much memory.
+async fn open_engine_with(directory: &Path, memory_budget_bytes: u64) -> Result<Arc<dyn Engine>, Failure> {
     let options = OpenOptions {
-        memory_budget_bytes: MEMORY_BYTES,
+        memory_budget_bytes,
         ballast_bytes: 0,
         ..OpenOptions::new(directory)
     };

@@ -7,7 +7,7 @@ use holdfast_backup::{Keys, digest_text, time_text};
 use serde_json::json;
 
 use super::copy_progress::CopyProgress;
-use super::{Selected, new_cluster, open_engine, read_key, with_advice};
+use super::{Selected, new_cluster, open_engine_with, read_key, with_advice};
 use crate::serve::{data_dir, settings};
 use crate::terminal::args::Global;
 use crate::terminal::exit::{Exit, Failure};
@@ -22,7 +22,8 @@ use crate::terminal::progress::is_visible;
 ///
 /// Write the configuration of that node as for any new cluster, with a new `cluster.id` and an
 /// empty data directory. This command fills the directory. Then start the node, and add the other
-/// nodes with `holdfast cluster add-learner` and `holdfast cluster promote`.
+/// nodes with `holdfast cluster add-learner` and `holdfast cluster promote`. If the command is
+/// interrupted, run it again: it continues where it was.
 ///
 /// The new cluster has the same accounts, deletions in progress, reserved identifiers, request ids,
 /// etags and rules. It refuses the nodes, consistency tokens and cursors of the old one.
@@ -65,11 +66,12 @@ pub(super) async fn run(restore: &Restore, global: &Global) -> Result<(), Failur
     data_dir::keep_new_files_private();
     let directory = &config.node.data_dir;
     data_dir::create(directory)?;
-    let engine = open_engine(directory).await?;
+    // The node's memory decides the size of its tables, and the speed of a long replay.
+    let engine = open_engine_with(directory, (config.limits.memory_budget_mib << 20) / 2).await?;
 
     let visible = is_visible(global.output, restore.no_progress);
-    let progress = CopyProgress::new(manifest.bytes(), visible);
-    let copied = |bytes| progress.copied(bytes);
+    let mut progress = CopyProgress::new(manifest.bytes(), visible);
+    let copied = |step| progress.restored(step);
     let restored = found.restore(&keys, engine, copied).await?;
     drop(progress);
     let (position, state) = (restored.position, restored.restored.state().clone());

@@ -21,7 +21,7 @@ use crate::terminal::progress::{is_visible, thousands};
 pub(crate) struct Verify {
     #[command(flatten)]
     selected: Selected,
-    /// Directory for the temporary copy. It needs as much space as the backup and the log.
+    /// Directory for the temporary copy. It needs about as much space as the data of a node.
     #[arg(
         long,
         value_name = "DIR",
@@ -45,9 +45,9 @@ pub(super) async fn run(verify: &Verify, global: &Global) -> Result<(), Failure>
         .tempdir_in(&verify.temp_dir)
         .map_err(|error| Failure::io(verify.temp_dir.display(), &error))?;
     let visible = is_visible(global.output, verify.no_progress);
-    let progress = CopyProgress::new(manifest.bytes(), visible);
+    let mut progress = CopyProgress::new(manifest.bytes(), visible);
     let engine = open_engine(temporary.path()).await?;
-    let copied = |bytes| progress.copied(bytes);
+    let copied = |step| progress.restored(step);
     let restored = found.restore(&keys, engine, copied).await?;
     let (position, is_proven) = (restored.position, restored.is_proven);
     let state = restored.restored.state();

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use holdfast_backup::{BackupError, LogArchive, LogContent, LogFile, Pace};
+use holdfast_backup::{BackupError, Format, LogArchive, LogContent, LogFile, Pace};
 use holdfast_consensus::{AppliedLog, GroupStatus, LogPart, MemberRole};
 use holdfast_markers::{crash_point, unlucky};
 use holdfast_types::NodeId;
@@ -11,9 +11,10 @@ use holdfast_types::NodeId;
 use super::{Problem, open_place, present_key};
 use crate::config::BackupSection;
 use crate::duties::backups::Backups;
+use crate::streams::bulk_reads::Priority;
 
-/// A file ends once it has this many bytes.
-const FILE_BYTES: usize = 8 << 20;
+/// A file ends once it has this many bytes, before compression.
+const FILE_BYTES: usize = 32 << 20;
 /// If this node's log lacks the next entry, it looks this many times whether another node has
 /// archived the entry. Then it leaves a gap in the archive.
 const LOOKS_BEFORE_A_GAP: u32 = 10;
@@ -24,8 +25,9 @@ pub(crate) async fn archive_log(backups: Arc<Backups>) {
         return;
     };
     let pause = Duration::from_secs(section.log_interval_seconds);
-    // Each look continues where the last one has failed.
-    let place = open_place(&backups, section).await.briefly();
+    // Each look continues where the last one has failed. With a lower priority, the archive would
+    // fall behind on a busy node.
+    let place = open_place(&backups, section, Priority::Normal).await.briefly();
     let cluster = backups.node.cluster_id().to_string();
     let mut archiver = Archiver {
         backups: &backups,
@@ -47,7 +49,7 @@ struct Archiver<'c> {
     backups: &'c Backups,
     section: &'c BackupSection,
     log: AppliedLog,
-    archive: LogArchive<'c>,
+    archive: LogArchive,
     /// The file with the newest archived entry.
     end: Option<LogFile>,
     /// Whether this node has written that file.
@@ -62,7 +64,8 @@ impl Archiver<'_> {
         if unlucky!("backup.place-out-of-reach") {
             return Ok(());
         }
-        let end = self.archive.newest(self.end.as_ref()).await?;
+        let applied = self.backups.shard.group.applied_index();
+        let end = self.archive.newest(self.end.as_ref(), applied).await?;
         if end == self.end {
             self.quiet_looks = self.quiet_looks.saturating_add(1);
         } else {
@@ -167,7 +170,8 @@ impl Archiver<'_> {
             entries: part.stored().collect(),
         };
         let key = present_key(self.section)?;
-        self.archive.write(&file, &content, key.as_ref()).await?;
+        let format = Format::at_level(self.backups.shard.group.state().feature_level);
+        self.archive.write(&file, &content, format, key.as_ref()).await?;
         self.end = Some(file);
         self.is_mine = true;
         self.quiet_looks = 0;

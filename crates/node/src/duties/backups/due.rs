@@ -1,15 +1,22 @@
 //! Whether a full backup is due.
+//!
+//! That depends on the archived log after the newest backup, which may have millions of files. So a
+//! look examines only the files that are new. All names are listed once a day, to find lost files.
 
 use std::time::Duration;
 
 use bytes::Bytes;
 use futures::{StreamExt, TryStreamExt, stream};
-use holdfast_backup::{BackupError, Continuation, Encryption, Key, LogArchive, LogFile, Manifest, Place};
+use holdfast_backup::{BackupError, Continuation, Encryption, Examined, Key, LogArchive, Manifest, Place};
 use holdfast_types::Millis;
 use tokio::time::Instant;
 
 /// Number of headers of log files that are read at the same time.
 const READS: usize = 16;
+/// How far the log is examined is stored after this many files.
+const EXAMINED_FILES: usize = if cfg!(any(test, madsim)) { 2 } else { 1_000 };
+/// Pause between two lists of the whole archive.
+const LIST_ALL: Duration = Duration::from_secs(86_400);
 
 /// What is known about the next full backup.
 pub(super) enum Next {
@@ -41,8 +48,17 @@ pub(super) struct Schedule<'p> {
     silence: Duration,
     /// The incomplete backup that is being watched.
     watched: Option<Watched>,
-    /// The fingerprint of a key, and the log file up to which it is known to fit.
-    checked: Option<(Option<String>, LogFile)>,
+    log: Option<LogAfter>,
+}
+
+/// What is known about the archived log after a backup.
+struct LogAfter {
+    backup: String,
+    examined: Option<Examined>,
+    /// The number of files that were examined since that was stored.
+    unstored_files: usize,
+    /// When all files were last listed, without a gap among them.
+    listed: Option<Instant>,
 }
 
 struct Watched {
@@ -50,6 +66,8 @@ struct Watched {
     sign_of_life: Option<Bytes>,
     /// Since when the sign is the same. The clocks of the writer and of the place do not matter.
     since: Instant,
+    /// How much longer the writer is waited for, because it can continue after a restart.
+    grace: Duration,
 }
 
 impl<'p> Schedule<'p> {
@@ -60,46 +78,69 @@ impl<'p> Schedule<'p> {
             interval_ms,
             silence,
             watched: None,
-            checked: None,
+            log: None,
         }
     }
 
-    /// Looks at the place. `key` is the present one.
-    pub(super) async fn next(&mut self, key: Option<&Key>, now: Millis) -> Result<Next, BackupError> {
-        // If this look fails, the writer may not reach the place either. So the watch begins anew.
-        let watched = self.watched.take();
-        let mut unfinished = None;
-        let mut next = Next::Due(Why::Time);
+    /// The newest complete backup of the cluster, and the names of the incomplete ones after it,
+    /// the newest first.
+    pub(super) async fn newest(&self) -> Result<(Option<Manifest>, Vec<String>), BackupError> {
+        let mut unfinished = Vec::new();
         for name in self.place.scheduled().await?.into_iter().rev() {
             match self.place.manifest(&name).await {
                 Ok(manifest) if manifest.cluster_id == self.cluster => {
-                    next = self.after(manifest, key, now).await?;
-                    break;
+                    return Ok((Some(manifest), unfinished));
                 }
-                // Older ones were given up when this one was begun.
-                Err(BackupError::Unfinished { .. }) => unfinished = unfinished.or(Some(name)),
+                Err(BackupError::Unfinished { .. }) => unfinished.push(name),
                 // The backup of another cluster, or none.
                 Ok(_) | Err(BackupError::NotFound { .. } | BackupError::Invalid(_)) => {}
                 Err(error) if error.is_of_one_backup() => {}
                 Err(error) => return Err(error),
             }
         }
-        if let (Next::Due(_), Some(name)) = (&next, unfinished)
-            && self.may_be_alive(name, watched).await?
+        Ok((None, unfinished))
+    }
+
+    /// Looks at the place. `key` is the present one.
+    pub(super) async fn next(&mut self, key: Option<&Key>, now: Millis) -> Result<Next, BackupError> {
+        // If this look fails, the writer may not reach the place either. So the watch begins anew.
+        let watched = self.watched.take();
+        let (newest, unfinished) = self.newest().await?;
+        let next = match newest {
+            Some(newest) => self.after(newest, key, now).await?,
+            None => Next::Due(Why::Time),
+        };
+        // Older ones were given up when the newest was begun.
+        if let (Next::Due(_), Some(name)) = (&next, unfinished.into_iter().next())
+            && self.may_be_alive(name, watched, key).await?
         {
             return Ok(Next::InProgress);
         }
         Ok(next)
     }
 
-    async fn may_be_alive(&mut self, name: String, watched: Option<Watched>) -> Result<bool, BackupError> {
+    async fn may_be_alive(
+        &mut self,
+        name: String,
+        watched: Option<Watched>,
+        key: Option<&Key>,
+    ) -> Result<bool, BackupError> {
         let sign_of_life = match self.place.sign_of_life(&name).await {
             Err(error) if error.is_of_one_backup() => None,
             other => other?,
         };
         let same = watched.filter(|watched| watched.name == name && watched.sign_of_life == sign_of_life);
-        let since = same.map_or_else(Instant::now, |watched| watched.since);
-        let is_alive = since.elapsed() < self.silence;
+        let (since, grace) = match same {
+            Some(watched) => (watched.since, watched.grace),
+            None => {
+                let progress = self.place.progress(&name, key).await?;
+                (
+                    Instant::now(),
+                    progress.map_or(Duration::ZERO, |progress| progress.worth_waiting()),
+                )
+            }
+        };
+        let is_alive = since.elapsed() < self.silence + grace;
         if !is_alive {
             tracing::warn!(
                 name,
@@ -110,6 +151,7 @@ impl<'p> Schedule<'p> {
             name,
             sign_of_life,
             since,
+            grace,
         });
         Ok(is_alive)
     }
@@ -123,40 +165,87 @@ impl<'p> Schedule<'p> {
         if !Encryption::is_with(newest.encryption.as_ref(), key) {
             return Ok(Next::Due(Why::Key));
         }
+        let why = self.examine_log(&newest.name, shard.log_index, key).await?;
+        Ok(why.map_or_else(|| Next::After(Box::new(newest)), Next::Due))
+    }
+
+    /// Why the archived log after this backup, whose last entry is `index`, calls for another one.
+    async fn examine_log(
+        &mut self,
+        backup: &str,
+        index: u64,
+        key: Option<&Key>,
+    ) -> Result<Option<Why>, BackupError> {
+        let log = match self.log.take().filter(|log| log.backup == backup) {
+            Some(log) => log,
+            None => LogAfter {
+                backup: backup.to_owned(),
+                examined: Examined::read(self.place, backup).await,
+                unstored_files: 0,
+                listed: None,
+            },
+        };
+        let log = self.log.insert(log);
+        let key_fingerprint = key.map(Key::fingerprint);
+        let examined = log.examined.as_ref();
+        let examined = examined.filter(|examined| examined.key_fingerprint == key_fingerprint);
+        let until = examined.map(|examined| examined.until.clone());
+
         let archive = &LogArchive::new(self.place, self.cluster);
-        let Continuation { mut files, gap } = Continuation::after(shard.log_index, &archive.files().await?);
-        if gap.is_some() {
-            return Ok(Next::Due(Why::Gap));
+        let mut found = None;
+        if let Some(until) = &until
+            && log.listed.is_some_and(|listed| listed.elapsed() < LIST_ALL)
+        {
+            found = Some(Continuation::after(
+                until.last,
+                &archive.files_after(until).await?,
+            ));
         }
+        // Files may overlap, so one that begins earlier may close a gap.
+        let mut files = match found.filter(|found| found.gap.is_none()) {
+            Some(found) => found.files,
+            None => {
+                let all = Continuation::after(index, &archive.files().await?);
+                log.listed = all.gap.is_none().then(Instant::now);
+                if all.gap.is_some() {
+                    return Ok(Some(Why::Gap));
+                }
+                all.files
+            }
+        };
+        files.retain(|file| until.as_ref().is_none_or(|until| file > until));
+
         // A node that got the key later than this one may have archived a part of the log.
-        let fingerprint = key.map(Key::fingerprint);
-        if let Some((_, until)) = self.checked.as_ref().filter(|(known, _)| *known == fingerprint) {
-            files.retain(|file| file > until);
+        for files in files.chunks(EXAMINED_FILES) {
+            let reads = files.iter().cloned();
+            let reads = reads.map(|file| async move { archive.encryption(&file).await });
+            let found: Result<Vec<_>, _> = stream::iter(reads).buffered(READS).boxed().try_collect().await;
+            match found {
+                Ok(found) if found.iter().all(|found| Encryption::is_with(found.as_ref(), key)) => {}
+                Ok(_) => return Ok(Some(Why::Key)),
+                // No restore gets past this file.
+                Err(BackupError::DamagedLog { .. }) => return Ok(Some(Why::Gap)),
+                Err(error) if error.is_of_one_backup() => {}
+                Err(error) => return Err(error),
+            }
+            let examined = log.examined.insert(Examined {
+                key_fingerprint: key_fingerprint.clone(),
+                until: files[files.len() - 1].clone(),
+            });
+            log.unstored_files += files.len();
+            if log.unstored_files >= EXAMINED_FILES {
+                log.unstored_files = 0;
+                examined.write(self.place, backup).await?;
+            }
         }
-        let last = files.last().cloned();
-        let reads = files
-            .into_iter()
-            .map(|file| async move { archive.encryption(&file).await });
-        let found: Result<Vec<_>, _> = stream::iter(reads).buffered(READS).try_collect().await;
-        match found {
-            Ok(found) if found.iter().all(|found| Encryption::is_with(found.as_ref(), key)) => {}
-            Ok(_) => return Ok(Next::Due(Why::Key)),
-            // No restore gets past this file.
-            Err(BackupError::DamagedLog { .. }) => return Ok(Next::Due(Why::Gap)),
-            Err(error) if error.is_of_one_backup() => {}
-            Err(error) => return Err(error),
-        }
-        if let Some(last) = last {
-            self.checked = Some((fingerprint, last));
-        }
-        Ok(Next::After(Box::new(newest)))
+        Ok(None)
     }
 }
 
 #[cfg(test)]
 #[cfg(not(madsim))]
 mod tests {
-    use holdfast_backup::{Kind, LogContent, ShardCopy};
+    use holdfast_backup::{Format, Kind, LogContent, LogFile, ShardCopy};
 
     use super::*;
 
@@ -191,12 +280,8 @@ mod tests {
         panic!("no backup is due");
     }
 
-    #[tokio::test]
-    async fn a_backup_is_due_unless_the_present_key_restores_the_newest_state() {
-        let folder = tempfile::tempdir().unwrap();
-        let place = Place::open(folder.path().to_str().unwrap()).unwrap();
-        let [old, new] = ["1", "2"].map(|digit| Key::parse(&digit.repeat(64)).unwrap());
-        let manifest = Manifest {
+    fn manifest(key: &Key) -> Manifest {
+        Manifest {
             format: 1,
             kind: Kind::Full,
             name: "scheduled-1".into(),
@@ -207,7 +292,7 @@ mod tests {
             encryption: Some(Encryption {
                 cipher: String::new(),
                 salt: String::new(),
-                key_fingerprint: Some(new.fingerprint()),
+                key_fingerprint: Some(key.fingerprint()),
             }),
             shards: vec![ShardCopy {
                 shard: 0,
@@ -218,9 +303,39 @@ mod tests {
                 state_digest: String::new(),
                 rows: 0,
                 rows_digest: String::new(),
+                disk_bytes: None,
                 files: Vec::new(),
             }],
+        }
+    }
+
+    /// Archives the entry with this index.
+    async fn archive(place: &Place, index: u64, key: &Key) -> LogFile {
+        let content = LogContent {
+            previous_term: 1,
+            state_digest: None,
+            entries: Vec::new(),
         };
+        let file = LogFile {
+            first: index,
+            last: index,
+            last_term: 1,
+            time: NOW,
+        };
+        let archive = LogArchive::new(place, "1");
+        archive
+            .write(&file, &content, Format::Compressed, Some(key))
+            .await
+            .unwrap();
+        file
+    }
+
+    #[tokio::test]
+    async fn a_backup_is_due_unless_the_present_key_restores_the_newest_state() {
+        let folder = tempfile::tempdir().unwrap();
+        let place = Place::open(folder.path().to_str().unwrap()).unwrap();
+        let [old, new] = ["1", "2"].map(|digit| Key::parse(&digit.repeat(64)).unwrap());
+        let manifest = manifest(&new);
         let mut schedule = Schedule::new(&place, "1", DAY_MS, Duration::ZERO);
         let mut why = async |key| match schedule.after(manifest.clone(), key, NOW).await.unwrap() {
             Next::Due(why) => Some(why),
@@ -228,21 +343,43 @@ mod tests {
         };
         assert_eq!(why(Some(&old)).await, Some(Why::Key));
         assert_eq!(why(None).await, Some(Why::Key));
-        let content = LogContent {
-            previous_term: 1,
-            state_digest: None,
-            entries: Vec::new(),
-        };
         for (index, key, expected) in [(1, &old, None), (2, &new, None), (3, &old, Some(Why::Key))] {
-            let file = LogFile {
-                first: index,
-                last: index,
-                last_term: 1,
-                time: NOW,
-            };
-            let archive = LogArchive::new(&place, "1");
-            archive.write(&file, &content, Some(key)).await.unwrap();
+            archive(&place, index, key).await;
             assert_eq!(why(Some(&new)).await, expected, "{index}");
         }
+    }
+
+    #[tokio::test]
+    async fn old_log_files_are_read_once_and_listed_once_a_day() {
+        let folder = tempfile::tempdir().unwrap();
+        let place = Place::open(folder.path().to_str().unwrap()).unwrap();
+        let key = Key::parse(&"1".repeat(64)).unwrap();
+        let start = || Schedule::new(&place, "1", DAY_MS, Duration::ZERO);
+        let why = async |schedule: &mut Schedule<'_>| {
+            schedule.examine_log("scheduled-1", 1, Some(&key)).await.unwrap()
+        };
+        let old = folder
+            .path()
+            .join("log-1")
+            .join(archive(&place, 2, &key).await.name());
+        archive(&place, 3, &key).await;
+        assert_eq!(why(&mut start()).await, None);
+
+        // A node that starts would notice this if it read the file again.
+        std::fs::write(&old, "damaged").unwrap();
+        let mut schedule = start();
+        assert_eq!(why(&mut schedule).await, None);
+
+        std::fs::remove_file(&old).unwrap();
+        archive(&place, 4, &key).await;
+        assert_eq!(why(&mut schedule).await, None);
+        *schedule.log.as_mut().unwrap().listed.as_mut().unwrap() -= LIST_ALL;
+        assert_eq!(why(&mut schedule).await, Some(Why::Gap));
+
+        // A gap among the new files is found at once.
+        archive(&place, 2, &key).await;
+        assert_eq!(why(&mut schedule).await, None);
+        archive(&place, 6, &key).await;
+        assert_eq!(why(&mut schedule).await, Some(Why::Gap));
     }
 }

@@ -3,25 +3,20 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use holdfast_backup::{
-    Deletion, Key, Manifest, Pace, Patience, Place, ShardCopy, Source, Writer, delete_expired,
-    scheduled_name, time_text,
-};
-use holdfast_consensus::StateExport;
+use holdfast_backup::{Deletion, Key, Manifest, Patience, Place, ShardCopy, delete_expired};
 use holdfast_markers::reached;
-use holdfast_types::Millis;
 use holdfast_wire::convert::time;
 use holdfast_wire::internal::BackupStep;
 use holdfast_wire::v1;
 use tokio::time::Instant;
 
+use super::copy::Copier;
 use super::due::{Next, Schedule, Why};
-use super::{Problem, open_place, present_key};
+use super::{Problem, full_interval, open_place, present_key};
 use crate::calls::call::Call;
 use crate::calls::{Calls, router};
 use crate::config::BackupSection;
 use crate::duties::backups::Backups;
-use crate::shard::SHARD;
 use crate::streams::bulk_reads::Priority;
 
 /// Pause after the start, and the longest tick. At each tick, this node checks whether it archives
@@ -31,6 +26,9 @@ const TICK_MAX: Duration = Duration::from_secs(10);
 const SILENT_TICKS: u32 = 4;
 /// Pause between two looks for whether a backup is due.
 const LOOK: Duration = Duration::from_secs(600);
+/// Pause between two deletions of what has expired, unless there is a new backup. If full backups
+/// are rare, the one before the last expires long before the next is made.
+const DELETE: Duration = Duration::from_secs(86_400);
 /// Pause after a failure.
 const RETRY: Duration = Duration::from_secs(60);
 /// How long the cluster may take to record a backup.
@@ -44,18 +42,20 @@ pub(crate) async fn make_full_backups(backups: Arc<Backups>) {
     let tick = TICK_MAX.min(Duration::from_secs(section.log_interval_seconds));
     let patience = Patience::default()
         .reporting(|error| tracing::warn!(%error, "a request for a backup failed, and is repeated"));
-    let place = open_place(&backups, section).await.with_patience(patience);
+    let place = open_place(&backups, section, Priority::Lowest)
+        .await
+        .with_patience(patience);
     // A look is repeated anyway, and its failure raises the alarm.
     let brief = place.briefly();
     let cluster = backups.node.cluster_id().to_string();
-    let interval_ms = section.full_interval_hours * 3_600_000;
+    let interval_ms = full_interval(section).as_secs() * 1_000;
     let mut maker = Maker {
         backups: &backups,
         section,
         place: &place,
         schedule: Schedule::new(&brief, &cluster, interval_ms, tick * SILENT_TICKS),
-        tick,
-        has_deleted: false,
+        copier: Copier::new(&backups, section, &place, tick),
+        deleted: None,
     };
     // When to look next, unless the key no longer has this fingerprint.
     let mut planned: Option<(Instant, Option<String>)> = None;
@@ -63,11 +63,12 @@ pub(crate) async fn make_full_backups(backups: Arc<Backups>) {
     loop {
         tokio::time::sleep(tick).await;
         let is_archiver = backups.archive.lock().is_archiver;
+        let has_work = is_archiver || maker.copier.may_resume;
         // Without a leader, the state may be old.
-        if !is_archiver || backups.shard.group.confirmed_leader().is_none() {
+        if !has_work || backups.shard.group.confirmed_leader().is_none() {
             let mut state = backups.archive.lock();
             (state.full_problem, state.deletion_problem) = (None, None);
-            (planned, maker.has_deleted) = (None, false);
+            (planned, maker.deleted) = (None, None);
             continue;
         }
         let key = present_key(section);
@@ -79,9 +80,12 @@ pub(crate) async fn make_full_backups(backups: Arc<Backups>) {
             continue;
         }
         let looked = match key {
-            Ok(key) => maker.look(key.as_ref()).await,
+            Ok(key) => maker.look(key.as_ref(), is_archiver).await,
             Err(error) => Err(error.into()),
         };
+        if matches!(looked, Err(Problem::Interrupted)) {
+            continue;
+        }
         planned = Some((Instant::now() + *looked.as_ref().unwrap_or(&RETRY), fingerprint));
         backups.archive.lock().full_problem = looked.err().map(|problem| problem.to_string());
     }
@@ -92,39 +96,54 @@ struct Maker<'c> {
     section: &'c BackupSection,
     place: &'c Place,
     schedule: Schedule<'c>,
-    tick: Duration,
-    /// Whether this node has deleted all that had expired, since the newest backup.
-    has_deleted: bool,
+    copier: Copier<'c>,
+    /// When this node has last deleted all that had expired, since the newest backup.
+    deleted: Option<Instant>,
 }
 
 impl Maker<'_> {
-    /// Makes a backup if one is due. Returns the pause until the next look.
-    async fn look(&mut self, key: Option<&Key>) -> Result<Duration, Problem> {
+    /// Continues this node's backup, or makes one if it is due. Returns the pause until the next
+    /// look.
+    async fn look(&mut self, key: Option<&Key>, is_archiver: bool) -> Result<Duration, Problem> {
+        if self.copier.may_resume
+            && let Some(made) = self.copier.resume(&self.schedule, key).await?
+        {
+            self.note(&made, None);
+            record(&self.backups.calls, &made).await;
+        }
+        if !is_archiver {
+            return Ok(Duration::ZERO);
+        }
         let (newest, pause) = match self.schedule.next(key, self.backups.node.clock.now()).await? {
             Next::InProgress => return Ok(Duration::ZERO),
             // The node that made it may have failed before the cluster knew of it.
             Next::After(newest) => (*newest, LOOK),
             Next::Due(why) => {
-                let made = self.make(key).await?;
-                reached!("backup.full-complete");
-                tracing::info!(
-                    name = made.name,
-                    bytes = made.bytes(),
-                    due_to = ?why,
-                    "a scheduled backup is complete"
-                );
-                self.has_deleted = false;
+                let made = self.copier.make(key).await?;
+                self.note(&made, Some(why));
                 // The last log file with the old key may end after this backup's state.
                 (made, if why == Why::Key { Duration::ZERO } else { LOOK })
             }
         };
         record(&self.backups.calls, &newest).await;
-        if self.section.keep_days > 0 && !self.has_deleted {
+        if self.section.keep_days > 0 && self.deleted.is_none_or(|deleted| deleted.elapsed() >= DELETE) {
             let problem = self.delete_old().await;
-            self.has_deleted = problem.is_none();
+            self.deleted = problem.is_none().then(Instant::now);
             self.backups.archive.lock().deletion_problem = problem;
         }
         Ok(pause)
+    }
+
+    /// Notes a complete backup. One that was continued has no `why`.
+    fn note(&mut self, made: &Manifest, why: Option<Why>) {
+        reached!("backup.full-complete");
+        tracing::info!(
+            name = made.name,
+            bytes = made.bytes(),
+            due_to = why.map(tracing::field::debug),
+            "a scheduled backup is complete"
+        );
+        self.deleted = None;
     }
 
     /// Deletes what has expired. Returns why some of it is still there.
@@ -151,56 +170,6 @@ impl Maker<'_> {
             tracing::warn!(%error, "old backups cannot be deleted");
         }
         problems.first().map(ToString::to_string)
-    }
-
-    /// Makes a backup of this node's state.
-    async fn make(&self, key: Option<&Key>) -> Result<Manifest, Problem> {
-        let backups = self.backups;
-        let export = backups.shard.group.export_state(backups.shard.group.view())?;
-        let export = export.ok_or(Problem::NoState)?;
-        let _running = backups.streams.running_backups.begin();
-        // Names and manifests have whole seconds.
-        let now = Millis(backups.node.clock.now().0 / 1_000 * 1_000);
-        let reserved = self.place.reserve(&scheduled_name(now)).await?;
-        let source = Source {
-            create_time: time_text(now),
-            cluster_id: backups.node.cluster_id().to_string(),
-            node_id: backups.node.id(),
-            release: env!("CARGO_PKG_VERSION").to_owned(),
-            shard: SHARD.0,
-            log_index: export.position().index,
-            log_term: export.position().term,
-            log_time: time_text(export.state().stamp.millis()),
-            feature_level: export.state().feature_level,
-            state_digest: export.state().digest,
-        };
-        let writer = Writer::begin(&reserved, source, key);
-        let made = tokio::select! {
-            biased;
-            made = Box::pin(self.copy(Box::new(export), writer)) => made,
-            never = reserved.keep_alive(self.tick) => match never {},
-        };
-        if made.is_err() {
-            reserved.discard().await;
-        }
-        made
-    }
-
-    async fn copy(&self, mut export: Box<StateExport>, mut writer: Writer<'_>) -> Result<Manifest, Problem> {
-        let mut pace = Pace::new(self.section.rate_mb_max as f64);
-        loop {
-            let reads = &self.backups.streams.bulk_reads;
-            let (returned, chunk) = reads
-                .run(Priority::Lowest, export, |export| export.next_chunk())
-                .await;
-            export = returned;
-            let Some(chunk) = chunk.map_err(std::io::Error::other)? else {
-                return Ok(writer.finish().await?);
-            };
-            let bytes = chunk.len();
-            writer.add(chunk).await?;
-            pace.copied(bytes).await;
-        }
     }
 }
 

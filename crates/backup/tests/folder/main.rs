@@ -3,6 +3,9 @@
 #![cfg(not(madsim))]
 #![allow(clippy::unwrap_used, reason = "helpers of tests panic, too")]
 
+mod continued;
+mod formats;
+
 use std::collections::BTreeMap;
 use std::fs;
 use std::path::Path;
@@ -10,9 +13,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures::{Stream, StreamExt, stream};
 use holdfast_backup::{
-    BackupError, Key, Keys, LogArchive, LogContent, LogFile, Manifest, Place, Reserved, Source, Writer,
-    delete_expired, restore, scheduled_name, time_text,
+    BackupError, Format, Key, Keys, LogArchive, LogContent, LogFile, Manifest, Place, Progress, Reserved,
+    Source, Step, Writer, delete_expired, restore, scheduled_name, time_text,
 };
 use holdfast_consensus::{
     ConsensusConfig, EncodedCommand, FatalSink, Group, LogWriter, Moment, PeerAddresses, Replayed,
@@ -28,6 +32,14 @@ use uuid::Uuid;
 
 /// A group of one node with a few large rows.
 async fn group() -> Group {
+    let group = empty_group().await;
+    for n in 0..10 {
+        put(&group, n, 1, 2 << 20).await;
+    }
+    group
+}
+
+async fn empty_group() -> Group {
     let engine: Arc<dyn Engine> = Arc::new(FaultyDisk::new(1).open().unwrap());
     let fatal = FatalSink::new();
     let writer = LogWriter::start(engine.clone(), fatal.clone());
@@ -38,21 +50,25 @@ async fn group() -> Group {
         ..PeerAddresses::default()
     };
     group.initialize(BTreeMap::from([(1, addresses)])).await.unwrap();
-    for n in 0..10 {
-        put(&group, n, 1, 2 << 20).await;
-    }
     group
 }
 
-/// Writes a row of this size, with `wall_ms` as the leader's time. Returns the log index.
+/// Writes a row of this size that cannot be compressed, with `wall_ms` as the leader's time.
+/// Returns the log index.
 async fn put(group: &Group, n: u8, wall_ms: u64, bytes: usize) -> u64 {
+    let mut value = vec![0; bytes];
+    blake3::Hasher::new().update(&[n]).finalize_xof().fill(&mut value);
+    put_value(group, n, wall_ms, value).await
+}
+
+async fn put_value(group: &Group, n: u8, wall_ms: u64, value: Vec<u8>) -> u64 {
     let mut leadership = group.leadership();
     let term = leadership.wait_for(|now| now.ready).await.unwrap().term;
     let write = Write::Put {
         family: Family::Account,
         key: vec![n].into(),
         key_id: 0,
-        body: vec![n; bytes].into(),
+        body: value.into(),
     };
     let mutation = Mutation {
         writes: vec![write],
@@ -78,13 +94,18 @@ fn source(export: &StateExport) -> Source {
         log_index: export.position().index,
         log_term: export.position().term,
         log_time: time_text(export.state().stamp.millis()),
-        feature_level: export.state().feature_level,
+        feature_level: holdfast_machine::FEATURE_LEVEL,
         state_digest: export.state().digest,
+        disk_bytes: 2 << 20,
+        kept_state: Some("kept".into()),
     }
 }
 
-/// Writes the first `chunks` chunks of the state. The backup is completed only if that is all of
-/// them.
+fn chunks(mut export: StateExport) -> impl Stream<Item = Result<Bytes, BackupError>> {
+    stream::iter(std::iter::from_fn(move || export.next_chunk().unwrap())).map(Ok)
+}
+
+/// Writes the first `chunks` chunks of the state. The backup is completed only with `usize::MAX`.
 async fn back_up<'p>(
     group: &Group,
     place: &'p Place,
@@ -97,24 +118,26 @@ async fn back_up<'p>(
     reserved
 }
 
-async fn write(group: &Group, reserved: &Reserved<'_>, key: Option<&Key>, chunks: usize) {
-    let mut export = group.export_state(group.view()).unwrap().unwrap();
+async fn write(group: &Group, reserved: &Reserved<'_>, key: Option<&Key>, count: usize) {
+    let export = group.export_state(group.view()).unwrap().unwrap();
     let mut writer = Writer::begin(reserved, source(&export), key);
-    let all: Vec<Bytes> = std::iter::from_fn(|| export.next_chunk().unwrap()).collect();
-    for chunk in all.iter().take(chunks) {
-        writer.add(chunk.clone()).await.unwrap();
-    }
-    if chunks >= all.len() {
-        writer.finish().await.unwrap();
+    let written = writer.write(chunks(export).take(count)).await;
+    if count == usize::MAX {
+        written.unwrap();
     } else {
-        assert!(matches!(writer.finish().await, Err(BackupError::Chunk(_))));
+        assert!(matches!(written, Err(BackupError::Chunk(_))));
     }
 }
 
 async fn restored(place: &Place, manifest: &Manifest, key: Option<&Key>) -> Result<u64, BackupError> {
     let engine = Arc::new(FaultyDisk::new(2).open().unwrap());
     let mut bytes = 0;
-    restore(place, manifest, None, &keys(key), engine, |more| bytes += more).await?;
+    let count = |step| {
+        if let Step::Loaded(more) = step {
+            bytes += more;
+        }
+    };
+    restore(place, manifest, None, &keys(key), engine, count).await?;
     Ok(bytes)
 }
 
@@ -254,7 +277,7 @@ async fn another_attempt_replaces_the_files_of_an_interrupted_one() {
 }
 
 /// Archives the entries from `first` to the last applied one, with the digest of the state.
-async fn archive_log(group: &Group, archive: &LogArchive<'_>, first: u64, key: Option<&Key>) -> LogFile {
+async fn archive_log(group: &Group, archive: &LogArchive, first: u64, key: Option<&Key>) -> LogFile {
     let part = group
         .applied_log()
         .read(first, usize::MAX)
@@ -274,7 +297,10 @@ async fn archive_log(group: &Group, archive: &LogArchive<'_>, first: u64, key: O
         state_digest: Some(state.digest),
         entries: part.stored().collect(),
     };
-    archive.write(&file, &content, key).await.unwrap();
+    archive
+        .write(&file, &content, Format::Compressed, key)
+        .await
+        .unwrap();
     assert_eq!(archive.read(file.clone(), &keys(key)).await.unwrap(), content);
     file
 }
@@ -292,7 +318,7 @@ async fn the_log_after_a_backup_leads_to_later_moments() {
     let place = Place::open(directory.path().to_str().unwrap()).unwrap();
     let key = Key::parse(&"1".repeat(64)).unwrap();
     let archive = LogArchive::new(&place, "1");
-    assert_eq!(archive.newest(None).await.unwrap(), None);
+    assert_eq!(archive.newest(None, 0).await.unwrap(), None);
     back_up(&group, &place, "scheduled-1", Some(&key), usize::MAX).await;
     let base = group.applied_index();
     let mut ends = Vec::new();
@@ -301,7 +327,10 @@ async fn the_log_after_a_backup_leads_to_later_moments() {
         // The first file overlaps with the backup.
         let first = if n == 20 { base } else { index };
         let file = archive_log(&group, &archive, first, Some(&key)).await;
-        assert_eq!(archive.newest(ends.last()).await.unwrap(), Some(file.clone()));
+        assert_eq!(
+            archive.newest(ends.last(), index).await.unwrap(),
+            Some(file.clone())
+        );
         ends.push(file);
     }
     assert_eq!(place.list().await.unwrap().len(), 1, "the log is no backup");
@@ -402,7 +431,7 @@ async fn a_folder_that_is_gone_is_not_created_again() {
     let archive = LogArchive::new(&place, "1");
     fs::rename(&path, &away).unwrap();
     let refused = archive
-        .write(&log_file(1, 0), &no_entries(), None)
+        .write(&log_file(1, 0), &no_entries(), Format::Compressed, None)
         .await
         .unwrap_err();
     assert!(refused.to_string().contains("the folder is gone"), "{refused}");
@@ -410,7 +439,27 @@ async fn a_folder_that_is_gone_is_not_created_again() {
     assert!(place.list().await.is_err(), "it would seem to be empty");
     assert!(!path.exists());
     fs::rename(&away, &path).unwrap();
-    archive.write(&log_file(1, 0), &no_entries(), None).await.unwrap();
+    archive
+        .write(&log_file(1, 0), &no_entries(), Format::Compressed, None)
+        .await
+        .unwrap();
+}
+
+#[tokio::test]
+async fn the_end_of_the_archive_is_found_however_far_the_node_is() {
+    let directory = tempfile::tempdir().unwrap();
+    let archive = LogArchive::new(&Place::open(directory.path().to_str().unwrap()).unwrap(), "1");
+    let files = [1, 5_000_000].map(|index| log_file(index, 0));
+    for file in &files {
+        archive
+            .write(file, &no_entries(), Format::Compressed, None)
+            .await
+            .unwrap();
+    }
+    for applied in [0, 1_000_000, 5_000_010, 90_000_000] {
+        let newest = archive.newest(None, applied).await.unwrap();
+        assert_eq!(newest.as_ref(), files.last(), "{applied}");
+    }
 }
 
 fn log_file(index: u64, time_ms: u64) -> LogFile {
@@ -451,7 +500,10 @@ async fn a_backup_that_cannot_be_read_keeps_its_log_and_is_reported_once_it_has_
         // A writer that was killed leaves such a file.
         fs::write(path(number).join("rows-00000#1"), "personal data").unwrap();
         let file = log_file(number + 5, day(number + 5).0);
-        archive.write(&file, &no_entries(), None).await.unwrap();
+        archive
+            .write(&file, &no_entries(), Format::Compressed, None)
+            .await
+            .unwrap();
     }
     fs::write(path(10).join("manifest.json"), "{").unwrap();
 

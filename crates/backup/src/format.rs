@@ -1,0 +1,142 @@
+//! The formats of backups and of the archived log. In the second one, each part of a file is one
+//! zstd frame.
+//!
+//! Parts of about 512 KiB compress nearly as well as whole files. They can be compressed on several
+//! threads, each in a few milliseconds, and a reader never holds a whole file in its plain form.
+
+use bytes::Bytes;
+
+/// The newest format that this release reads. The number rises only if older releases could no
+/// longer read the files. New fields do not need a new number, because unknown fields are ignored.
+pub(crate) const NEWEST: u32 = Format::Compressed as u32;
+/// Maximum plain size of a part, and of all parts of a log file. No writer makes more.
+pub(crate) const PLAIN_BYTES_MAX: u64 = 256 << 20;
+/// Number of parts that are compressed or decompressed at the same time.
+pub(crate) const PARTS_AT_ONCE: usize = 8;
+/// zstd's default. On accounts, level 1 is 4 % larger, and level 6 is 3 % smaller.
+const ZSTD_LEVEL: i32 = 3;
+
+/// The format of a backup, or of a file of the archived log.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Format {
+    /// The format of release 0.2.0.
+    Plain = 1,
+    /// Parts are compressed, and a backup can be continued.
+    Compressed = 2,
+}
+
+impl Format {
+    /// The format for a cluster with this feature level. Below level 3, nodes of release 0.2.0 may
+    /// share the place, and the operator may still go back to that release.
+    pub fn at_level(feature_level: u32) -> Self {
+        match feature_level {
+            ..3 => Format::Plain,
+            3.. => Format::Compressed,
+        }
+    }
+
+    /// The format with this number, which is not above [`NEWEST`].
+    pub(crate) fn numbered(number: u32) -> Self {
+        match number {
+            ..NEWEST => Format::Plain,
+            NEWEST.. => Format::Compressed,
+        }
+    }
+
+    /// The stored form of a part.
+    pub(crate) fn pack(self, part: Bytes) -> Bytes {
+        if self == Format::Plain {
+            return part;
+        }
+        let mut packed = vec![0; zstd_safe::compress_bound(part.len())];
+        let length = zstd_safe::compress(&mut packed[..], &part, ZSTD_LEVEL);
+        packed.truncate(length.expect("the buffer has room for any result"));
+        packed.shrink_to_fit();
+        packed.into()
+    }
+
+    /// The plain form of stored parts, one after the other.
+    ///
+    /// # Errors
+    /// What is wrong with them. A size above the limit is refused before memory is taken.
+    pub(crate) fn unpack(self, parts: &[Bytes]) -> Result<Bytes, String> {
+        if self == Format::Plain {
+            return Ok(match parts {
+                [only] => only.clone(),
+                _ => parts.concat().into(),
+            });
+        }
+        let sizes: Option<Vec<u64>> = parts.iter().map(|part| plain_bytes(part)).collect();
+        let sizes = sizes.ok_or("a part is not compressed as expected")?;
+        let total = sizes
+            .iter()
+            .fold(0, |total: u64, size| total.saturating_add(*size));
+        if total > PLAIN_BYTES_MAX {
+            return Err(format!(
+                "it would take {total} bytes of memory, and the limit is {PLAIN_BYTES_MAX}"
+            ));
+        }
+        let mut plain = vec![0; total as usize];
+        let mut rest = &mut plain[..];
+        for (part, size) in parts.iter().zip(sizes) {
+            let (this, later) = rest.split_at_mut(size as usize);
+            // zstd compares the result with the size that the part names.
+            zstd_safe::decompress(this, part).map_err(|code| {
+                format!(
+                    "a part cannot be decompressed: {}",
+                    zstd_safe::get_error_name(code)
+                )
+            })?;
+            rest = later;
+        }
+        Ok(plain.into())
+    }
+}
+
+/// The plain size that a compressed part names. The library also knows older kinds of frames, but
+/// no release has written them.
+fn plain_bytes(part: &[u8]) -> Option<u64> {
+    let is_frame = part.starts_with(&zstd_safe::MAGICNUMBER.to_le_bytes());
+    is_frame.then(|| zstd_safe::get_frame_content_size(part).ok().flatten())?
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const FORMAT: Format = Format::Compressed;
+
+    #[test]
+    fn parts_shrink_and_return() {
+        let parts = ["lovelace".repeat(1_000), String::new(), "ada".into()];
+        let packed = parts.clone().map(|part| FORMAT.pack(part.into()));
+        assert!(packed[0].len() < 100);
+        assert_eq!(FORMAT.unpack(&packed).unwrap(), parts.concat());
+    }
+
+    /// A frame that names this size, and has one block that repeats a byte 1,000 times.
+    fn naming(size: u64) -> Bytes {
+        let block = (1_000_u32 << 3 | 0b011).to_le_bytes();
+        let header = [0x28, 0xb5, 0x2f, 0xfd, 0b1110_0000];
+        [&header[..], &size.to_le_bytes(), &block[..3], b"x"]
+            .concat()
+            .into()
+    }
+
+    #[test]
+    fn a_wrong_or_huge_size_is_refused() {
+        assert_eq!(FORMAT.unpack(&[naming(1_000)]).unwrap(), "x".repeat(1_000));
+        let half = naming(PLAIN_BYTES_MAX / 2 + 1);
+        for (parts, why) in [
+            (vec![naming(1 << 60)], "the limit is"),
+            (vec![half.clone(), half], "the limit is"),
+            (vec![naming(999)], "cannot be decompressed"),
+            (vec![naming(1_001)], "cannot be decompressed"),
+            (vec![naming(1_000).slice(..15)], "cannot be decompressed"),
+            (vec![Bytes::from("plain text")], "not compressed"),
+        ] {
+            let refused = FORMAT.unpack(&parts).unwrap_err();
+            assert!(refused.contains(why), "{refused}");
+        }
+    }
+}

@@ -1,0 +1,137 @@
+//! How far a backup has come, so that another process can continue it.
+//!
+//! The writer stores this in the backup's directory from time to time. It is the manifest so far,
+//! the name under which a node keeps the state, and a bookmark behind the last stored row. The
+//! bookmark contains personal data, so the file is encrypted like the others. A file that cannot be
+//! used does no harm: the backup begins again.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use holdfast_consensus::Bookmark;
+use serde::{Deserialize, Serialize};
+
+use crate::key::{Key, Keys};
+use crate::manifest::{Encryption, Manifest, digest_text, hex};
+use crate::place::{PROGRESS, Place};
+use crate::write::Source;
+use crate::{BackupError, format, frames};
+
+/// A typical speed of a backup, in bytes of rows per second.
+const BYTES_PER_SECOND: u64 = 50_000_000;
+/// The longest wait for a node that has the state of a backup.
+const WAIT_MAX: Duration = Duration::from_secs(1_800);
+
+/// What is stored of a backup that is not complete.
+#[derive(Debug, Clone)]
+pub struct Progress {
+    /// It has one shard, with the files so far.
+    pub(crate) manifest: Manifest,
+    pub(crate) kept_state: Option<String>,
+    pub(crate) bookmark: Bookmark,
+}
+
+#[derive(Serialize, Deserialize)]
+struct Header {
+    encryption: Option<Encryption>,
+    /// BLAKE3 of the rest of the file.
+    blake3: String,
+}
+
+impl Progress {
+    /// The backup's name.
+    pub fn name(&self) -> &str {
+        &self.manifest.name
+    }
+
+    /// When the backup was begun, as RFC 3339.
+    pub fn create_time(&self) -> &str {
+        &self.manifest.create_time
+    }
+
+    /// The node that the state is read from.
+    pub fn node_id(&self) -> u64 {
+        self.manifest.node_id
+    }
+
+    /// The name under which that node keeps the state. `None`: the backup cannot be continued, or
+    /// has stored nothing that would be worth it.
+    pub fn kept_state(&self) -> Option<&str> {
+        self.kept_state.as_deref().filter(|_| self.bookmark.bytes() > 0)
+    }
+
+    /// The place behind the rows that are stored.
+    pub fn bookmark(&self) -> &Bookmark {
+        &self.bookmark
+    }
+
+    /// Whether the rest of the backup can be read from this state.
+    pub fn is_of(&self, source: &Source) -> bool {
+        let (manifest, shard) = (&self.manifest, &self.manifest.shards[0]);
+        self.kept_state().is_some()
+            && self.kept_state == source.kept_state
+            && (&manifest.cluster_id, manifest.node_id) == (&source.cluster_id, source.node_id)
+            && (shard.log_term, shard.log_index) == (source.log_term, source.log_index)
+            && shard.state_digest == digest_text(source.state_digest)
+    }
+
+    /// How long to wait for the node with the state: about as long as it would take to copy the
+    /// stored rows again.
+    pub fn worth_waiting(&self) -> Duration {
+        Duration::from_secs(self.bookmark.bytes() / BYTES_PER_SECOND).min(WAIT_MAX)
+    }
+
+    /// The content of the file.
+    pub(crate) fn encode(&self, key: Option<&Key>) -> Vec<u8> {
+        let mut rest = Vec::new();
+        let json = serde_json::to_vec(&(&self.manifest, &self.kept_state));
+        frames::push(&mut rest, &json.expect("a manifest is valid JSON"));
+        rest.extend(self.bookmark.stored());
+        let encryption = key.map(Encryption::new);
+        if let Some((key, encryption)) = key.zip(encryption.as_ref()) {
+            let cipher = key.cipher(encryption, authenticated(self.name()));
+            cipher.encrypt(0, 0, &mut rest);
+        }
+        let blake3 = hex(blake3::hash(&rest).as_bytes());
+        let header = serde_json::to_vec(&Header { encryption, blake3 });
+        let mut file = Vec::new();
+        frames::push(&mut file, &header.expect("a header is valid JSON"));
+        file.extend(rest);
+        file
+    }
+
+    fn decode(name: &str, mut file: Bytes, key: Option<&Key>) -> Option<Self> {
+        let header: Header = serde_json::from_slice(&frames::take(&mut file)?).ok()?;
+        if hex(blake3::hash(&file).as_bytes()) != header.blake3 {
+            return None;
+        }
+        let keys = key.cloned().map(Keys::from).unwrap_or_default();
+        let opener = keys.opener(String::new(), header.encryption.as_ref(), &authenticated(name));
+        let mut rest = opener.ok()?.open(0, 0, file).ok()?;
+        let (manifest, kept_state): (Manifest, _) = serde_json::from_slice(&frames::take(&mut rest)?).ok()?;
+        let fits = manifest.name == name && manifest.format == format::NEWEST && manifest.shards.len() == 1;
+        fits.then_some(Progress {
+            manifest,
+            kept_state,
+            bookmark: Bookmark::from_stored(&rest)?,
+        })
+    }
+}
+
+fn authenticated(name: &str) -> String {
+    format!("{name}/{PROGRESS}")
+}
+
+impl Place {
+    /// How far the incomplete backup with this name has come. `None`: it cannot be continued with
+    /// this key.
+    pub async fn progress(&self, name: &str, key: Option<&Key>) -> Result<Option<Progress>, BackupError> {
+        let file = match self.store.read(name, PROGRESS, None).await {
+            Err(error) if error.is_of_one_backup() => None,
+            other => other?,
+        };
+        let (name, key) = (name.to_owned(), key.cloned());
+        let decode = move || Progress::decode(&name, file?, key.as_ref());
+        Ok(self.workers.run(decode).await)
+    }
+}

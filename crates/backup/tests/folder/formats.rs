@@ -1,0 +1,84 @@
+//! Which format is written, and that the stored sample of the second one is still read. The samples
+//! of the first one are in the repository's `tests/released`.
+
+use super::*;
+
+/// A complete backup, its log and an interrupted backup, all encrypted.
+const SAMPLE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/folder/format-2");
+
+fn sample_key() -> Key {
+    Key::parse(&"5".repeat(64)).unwrap()
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn files_are_compressed_once_no_node_of_release_0_2_0_can_share_the_place() {
+    let group = empty_group().await;
+    let index = put_value(&group, 1, 1, "lovelace".repeat(100_000).into()).await;
+    let directory = tempfile::tempdir().unwrap();
+    let place = Place::open(directory.path().to_str().unwrap()).unwrap();
+    let (key, archive) = (sample_key(), LogArchive::new(&place, "1"));
+    let file = archive_log(&group, &archive, index, None).await;
+    let content = archive.read(file.clone(), &Keys::default()).await.unwrap();
+    for (feature_level, format, sizes) in [(2, 1, 800_000..900_000), (3, 2, 0..2_000)] {
+        let export = group.export_state(group.view()).unwrap().unwrap();
+        let source = Source {
+            feature_level,
+            ..source(&export)
+        };
+        let reserved = place.reserve(&format!("level-{feature_level}")).await.unwrap();
+        let mut writer = Writer::begin(&reserved, source, Some(&key));
+        let manifest = writer.write(chunks(export)).await.unwrap();
+        assert_eq!(manifest.format, format);
+        assert!(sizes.contains(&manifest.bytes()), "{}", manifest.bytes());
+        assert_eq!(manifest.shards[0].files[0].nonce.is_some(), format == 2);
+        restored(&place, &manifest, Some(&key)).await.unwrap();
+
+        let format = Format::at_level(feature_level);
+        archive.write(&file, &content, format, Some(&key)).await.unwrap();
+        let stored = fs::metadata(directory.path().join("log-1").join(file.name())).unwrap();
+        assert!(sizes.contains(&stored.len()), "{}", stored.len());
+        assert_eq!(
+            archive.read(file.clone(), &key.clone().into()).await.unwrap(),
+            content
+        );
+    }
+
+    let path = directory.path().join("level-3/manifest.json");
+    fs::write(path, r#"{"format": 3, "shards": "may be anything"}"#).unwrap();
+    let newer = place.manifest("level-3").await.unwrap_err();
+    assert!(newer.to_string().contains("use a newer release"), "{newer}");
+    group.shutdown().await;
+}
+
+#[tokio::test]
+async fn the_sample_of_the_second_format_is_read() {
+    let (place, key) = (Place::open(SAMPLE).unwrap(), sample_key());
+    let manifest = place.newest(Moment::Newest, None).await.unwrap();
+    assert_eq!((manifest.name.as_str(), manifest.format), ("monday", 2));
+    let disk = FaultyDisk::new(1);
+    let (engine, keys) = (Arc::new(disk.open().unwrap()), key.clone().into());
+    let replayed = restore(&place, &manifest, Some(Moment::Newest), &keys, engine, |_| {}).await;
+    assert!(replayed.unwrap().is_proven);
+    for (n, text) in [(1, "in the backup"), (2, "in the log")] {
+        let row = disk.written().get(Family::Account, &[n]).unwrap().unwrap();
+        assert!(row.ends_with(text.repeat(100).as_bytes()));
+    }
+    let progress = place.progress("tuesday", Some(&key)).await.unwrap().unwrap();
+    assert_eq!(progress.kept_state(), Some("kept"));
+    assert_eq!(progress.bookmark().last_row()[..], [Family::Account as u8, 3]);
+}
+
+#[tokio::test]
+#[ignore = "makes the sample, which must never change afterwards"]
+async fn keep_the_sample() {
+    let (place, key) = (Place::create(SAMPLE).unwrap(), sample_key());
+    let group = empty_group().await;
+    put_value(&group, 1, 1_000, "in the backup".repeat(100).into()).await;
+    back_up(&group, &place, "monday", Some(&key), usize::MAX).await;
+    let index = put_value(&group, 2, 2_000, "in the log".repeat(100).into()).await;
+    archive_log(&group, &LogArchive::new(&place, "1"), index, Some(&key)).await;
+    put(&group, 3, 3_000, 65 << 10).await;
+    back_up(&group, &place, "tuesday", Some(&key), 1).await;
+    // Only its progress is of interest.
+    fs::remove_file(Path::new(SAMPLE).join("tuesday/rows-00000")).unwrap();
+}

@@ -1,0 +1,229 @@
+//! Finds the node that a backup is read from, and opens the stream of its state.
+
+use std::cmp::Reverse;
+use std::time::Duration;
+
+use holdfast_backup::{Progress, Source};
+use holdfast_client::{Client, StateExport, v1};
+use holdfast_formats::json::time_text;
+use tokio::time::Instant;
+
+use crate::commands::cluster::nodes::{self, Found};
+use crate::terminal::args::{Global, Why};
+use crate::terminal::exit::{Exit, Failure};
+
+/// The shortest wait for a node that has the state of an interrupted backup: enough for a restart.
+const WAIT_MIN: Duration = Duration::from_secs(60);
+/// Pause between two attempts to reach that node.
+const PAUSE: Duration = Duration::from_millis(500);
+
+/// The nodes that a backup can be read from.
+pub(super) struct Nodes<'n> {
+    pub(super) client: &'n Client,
+    pub(super) global: &'n Global,
+    pub(super) why: &'n Why,
+    /// The node that the user has chosen.
+    pub(super) chosen: Option<&'n str>,
+    /// When the backup was begun.
+    pub(super) now: jiff::Timestamp,
+}
+
+/// The stream of a node's state.
+pub(super) struct Opened {
+    pub(super) export: StateExport,
+    pub(super) source: Source,
+    address: String,
+}
+
+impl Nodes<'_> {
+    /// Opens the rest of the state of an interrupted backup, if its node comes back in time.
+    /// Otherwise it opens the present state of any node. `keep_again` says whether that state is
+    /// to be kept although the node has released the earlier one.
+    pub(super) async fn open(&self, earlier: Option<&Progress>, keep_again: bool) -> Result<Opened, Failure> {
+        let request = v1::ExportStateRequest {
+            context: self.why.context(),
+            keep: true,
+            ..Default::default()
+        };
+        let Some((earlier, kept_state)) = earlier.and_then(|earlier| Some((earlier, earlier.kept_state()?)))
+        else {
+            return self.open_any(&request).await;
+        };
+        let rest = v1::ExportStateRequest {
+            keep: false,
+            kept_state: kept_state.to_owned(),
+            after_row: earlier.bookmark().last_row().clone(),
+            ..request.clone()
+        };
+        let node = self
+            .chosen
+            .map_or_else(|| earlier.node_id().to_string(), str::to_owned);
+        let wait = earlier.worth_waiting().max(WAIT_MIN);
+        let (end, mut has_told) = (Instant::now() + wait, false);
+        let keep = loop {
+            let failure = match self.open_node(&node, &rest).await {
+                Ok(opened) if earlier.is_of(&opened.source) => return Ok(opened),
+                // This stream is of no use. If the node has another state under that name, as in a
+                // copy of a data directory, the stream even lacks its first rows.
+                Ok(_) => break keep_again,
+                Err(failure) if matches!(failure.exit, Exit::Unavailable | Exit::NotFound) => failure,
+                Err(failure) => return Err(failure),
+            };
+            if Instant::now() >= end {
+                break true;
+            }
+            if !std::mem::replace(&mut has_told, true) {
+                let (why, seconds) = (failure.message, wait.as_secs());
+                note!("only node {node} can continue the backup ({why}); waiting for it up to {seconds} s");
+            }
+            tokio::time::sleep(PAUSE).await;
+        };
+        self.open_any(&v1::ExportStateRequest { keep, ..request }).await
+    }
+
+    async fn open_node(&self, node: &str, request: &v1::ExportStateRequest) -> Result<Opened, Failure> {
+        let address = nodes::address_of(self.client, self.global, node).await?;
+        let node = self.client.node(&address)?;
+        match node
+            .export_state(request.clone(), &self.global.newcomer_call())
+            .await
+        {
+            Ok(export) => self.opened(export, address),
+            Err(error) => Err(nodes::unanswered(error, &address)),
+        }
+    }
+
+    /// If a node cannot send its state, the next one is tried.
+    async fn open_any(&self, request: &v1::ExportStateRequest) -> Result<Opened, Failure> {
+        let (client, global) = (self.client, self.global);
+        let addresses = match self.chosen {
+            Some(node) => vec![nodes::address_of(client, global, node).await?],
+            None => most_suitable_first(&nodes::all(client, global).await?),
+        };
+        let mut failed: Option<Failure> = None;
+        for address in addresses {
+            let node = client.node(&address)?;
+            // A node flushes before it keeps its state, which takes longer than an ordinary call.
+            let error = match node.export_state(request.clone(), &global.newcomer_call()).await {
+                Ok(export) => return self.opened(export, address),
+                Err(error) => error,
+            };
+            let is_old = error.code == tonic::Code::Unimplemented;
+            if !is_old && !error.is_retryable() {
+                return Err(nodes::unanswered(error, &address));
+            }
+            // If several nodes fail, report the failure of one that may respond later: a retry can
+            // then help.
+            if failed.as_ref().is_none_or(|earlier| earlier.exit == Exit::Usage) {
+                failed = Some(if is_old {
+                    Failure::usage(format!("the node at {address} runs a release without backups"))
+                } else {
+                    nodes::unanswered(error, &address)
+                });
+            }
+        }
+        Err(failed.unwrap_or_else(|| {
+            Failure::new(Exit::Unavailable, "no node responds and serves")
+                .hint("check that the cluster is running and that --admin-endpoints is correct")
+        }))
+    }
+
+    fn opened(&self, export: StateExport, address: String) -> Result<Opened, Failure> {
+        Ok(Opened {
+            source: source(&export.header, self.now)?,
+            export,
+            address,
+        })
+    }
+
+    /// Tells the node that its state is no longer needed.
+    pub(super) async fn release(&self, opened: &Opened) {
+        let (Some(kept_state), Ok(node)) = (
+            opened.source.kept_state.clone(),
+            self.client.node(&opened.address),
+        ) else {
+            return;
+        };
+        let request = v1::ReleaseStateRequest {
+            kept_state,
+            context: self.why.context(),
+        };
+        if let Err(error) = node.release_state(request, &self.global.call()).await {
+            let node = opened.source.node_id;
+            note!("node {node} keeps the state of this backup on its disk for another day: {error}");
+        }
+    }
+}
+
+/// The addresses of the nodes that serve: the followers, then the leader. Of the followers, the
+/// most up-to-date one comes first.
+fn most_suitable_first(found: &[Found]) -> Vec<String> {
+    let serving = found.iter().filter_map(|found| {
+        let status = found.status.as_ref().ok()?;
+        let serves = status.node.as_ref()?.serving() == v1::ServingState::Serving;
+        let shard = status.shards.first()?;
+        let leads = shard.role() == v1::ReplicaRole::Leader;
+        serves.then_some((leads, Reverse(shard.applied_index), &found.address))
+    });
+    let mut serving: Vec<_> = serving.collect();
+    serving.sort();
+    serving.into_iter().map(|(.., address)| address.clone()).collect()
+}
+
+fn source(header: &v1::StateHeader, now: jiff::Timestamp) -> Result<Source, Failure> {
+    let state_digest = <[u8; 16]>::try_from(&header.state_digest[..])
+        .map_err(|_| Failure::new(Exit::Internal, "the node sent no digest of its state"))?;
+    Ok(Source {
+        create_time: now.strftime("%Y-%m-%dT%H:%M:%SZ").to_string(),
+        cluster_id: header.cluster_id.clone(),
+        node_id: header.node_id,
+        release: header.version.clone(),
+        shard: header.shard,
+        log_index: header.log_index,
+        log_term: header.log_term,
+        log_time: header.log_time.map(time_text).unwrap_or_default(),
+        feature_level: header.feature_level,
+        state_digest,
+        disk_bytes: header.state_bytes,
+        kept_state: Some(header.kept_state.clone()).filter(|name| !name.is_empty()),
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_most_up_to_date_follower_is_read_first() {
+        use v1::ReplicaRole::{Follower, Leader};
+        use v1::ServingState::{Draining, Serving};
+        let node = |node_id, role: v1::ReplicaRole, applied_index, serving: v1::ServingState| {
+            let status = v1::GetStatusResponse {
+                node: Some(v1::NodeStatus {
+                    node_id,
+                    serving: serving.into(),
+                    ..v1::NodeStatus::default()
+                }),
+                shards: vec![v1::ShardStatus {
+                    role: role.into(),
+                    applied_index,
+                    ..v1::ShardStatus::default()
+                }],
+                ..v1::GetStatusResponse::default()
+            };
+            Found {
+                address: format!("node-{node_id}"),
+                node_id: Some(node_id),
+                status: Ok(status),
+            }
+        };
+        let found = [
+            node(4, Follower, 85, Draining),
+            node(1, Leader, 90, Serving),
+            node(2, Follower, 70, Serving),
+            node(3, Follower, 80, Serving),
+        ];
+        assert_eq!(most_suitable_first(&found), ["node-3", "node-2", "node-1"]);
+        assert!(most_suitable_first(&found[..1]).is_empty());
+    }
+}

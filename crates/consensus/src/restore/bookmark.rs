@@ -1,0 +1,212 @@
+//! How far a pass over all rows of a state has come, in a form that can be stored.
+//!
+//! A backup and the check of a restore each hash a terabyte, and continue after a crash. A
+//! [`blake3::Hasher`] cannot be stored. But BLAKE3 is a tree of hashes, so the roots of the
+//! complete subtrees are enough to continue, and the result is the ordinary hash.
+
+use blake3::hazmat::{ChainingValue, HasherExt, Mode, merge_subtrees_non_root, merge_subtrees_root};
+use bytes::Bytes;
+use holdfast_storage::engine::Row;
+use holdfast_types::Family;
+use prost::Message;
+
+/// The size of the smallest subtree. BLAKE3 is fastest on 16 KiB and more.
+const BLOCK_BYTES: usize = 16 << 10;
+
+/// The number of rows of a state, and a digest of them.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct RowsSummary {
+    /// The number of rows.
+    pub rows: u64,
+    /// BLAKE3 over all rows in order: the family's number (1 byte), then the key and the value,
+    /// each preceded by its length (4 bytes, big-endian).
+    pub digest: [u8; 32],
+}
+
+/// A place in the rows of a state, and the digest of the rows before it. It contains parts of the
+/// last rows, so it is as secret as they are. Its stored form is a protobuf message.
+#[derive(Clone, Message)]
+#[prost(skip_debug)]
+pub struct Bookmark {
+    #[prost(uint64, tag = "1")]
+    rows: u64,
+    #[prost(uint64, tag = "2")]
+    bytes: u64,
+    #[prost(bytes = "bytes", tag = "3")]
+    last_row: Bytes,
+    #[prost(message, required, tag = "4")]
+    of_rows: Hashing,
+    /// Over the checksums of the chunks, as in the end of a snapshot.
+    #[prost(message, required, tag = "5")]
+    pub(super) of_checksums: Hashing,
+}
+
+impl std::fmt::Debug for Bookmark {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "Bookmark({} rows)", self.rows)
+    }
+}
+
+impl Bookmark {
+    /// Adds the next rows, which are all of one family.
+    pub(super) fn add(&mut self, family: Family, rows: &[Row]) {
+        for (key, value) in rows {
+            self.of_rows.add(&[family as u8]);
+            for field in [key, value] {
+                self.of_rows.add(&(field.len() as u32).to_be_bytes());
+                self.of_rows.add(field);
+                self.bytes += field.len() as u64;
+            }
+        }
+        self.rows += rows.len() as u64;
+        if let Some((key, _)) = rows.last() {
+            self.last_row = row_name(family, key);
+        }
+    }
+
+    pub(super) fn summary(&self) -> RowsSummary {
+        RowsSummary {
+            rows: self.rows,
+            digest: self.of_rows.hash(),
+        }
+    }
+
+    /// The size of the rows so far.
+    pub fn bytes(&self) -> u64 {
+        self.bytes
+    }
+
+    /// The name of the last row: its family's number and its key. Names sort like the rows of a
+    /// state. It is empty before the first row.
+    pub fn last_row(&self) -> &Bytes {
+        &self.last_row
+    }
+
+    /// The stored form.
+    pub fn stored(&self) -> Vec<u8> {
+        self.encode_to_vec()
+    }
+
+    /// Reads the stored form. `None` if it is not one.
+    pub fn from_stored(stored: &[u8]) -> Option<Self> {
+        let found = Self::decode(stored).ok()?;
+        (found.of_rows.is_valid() && found.of_checksums.is_valid()).then_some(found)
+    }
+}
+
+/// See [`Bookmark::last_row`].
+pub(super) fn row_name(family: Family, key: &[u8]) -> Bytes {
+    [&[family as u8], key].concat().into()
+}
+
+/// The family and the key in a [name](row_name). `None` if it names no row of a state.
+pub(super) fn named_row(name: &Bytes) -> Option<(Family, Bytes)> {
+    let family = Family::from_u8(*name.first()?)?;
+    Family::STATE.contains(&family).then(|| (family, name.slice(1..)))
+}
+
+/// BLAKE3 of an input that has not ended yet.
+#[derive(Clone, Message)]
+#[prost(skip_debug)]
+pub(super) struct Hashing {
+    /// The number of blocks that are hashed.
+    #[prost(uint64, tag = "1")]
+    blocks: u64,
+    /// The roots of their subtrees, the largest first: one for each set bit of `blocks`.
+    #[prost(bytes = "vec", tag = "2")]
+    roots: Vec<u8>,
+    /// The input after them. A full block stays here until more follows, because it may be the
+    /// root of everything.
+    #[prost(bytes = "vec", tag = "3")]
+    rest: Vec<u8>,
+}
+
+impl Hashing {
+    pub(super) fn add(&mut self, mut input: &[u8]) {
+        while !input.is_empty() {
+            if self.rest.len() == BLOCK_BYTES {
+                let mut root = self.root_of_rest();
+                self.rest.clear();
+                self.blocks += 1;
+                for _ in 0..self.blocks.trailing_zeros() {
+                    let left = self.roots.last_chunk().expect("each set bit has a root");
+                    root = merge_subtrees_non_root(left, &root, Mode::Hash);
+                    self.roots.truncate(self.roots.len() - root.len());
+                }
+                self.roots.extend(root);
+            }
+            let (now, later) = input.split_at(input.len().min(BLOCK_BYTES - self.rest.len()));
+            self.rest.extend_from_slice(now);
+            input = later;
+        }
+    }
+
+    pub(super) fn hash(&self) -> [u8; 32] {
+        let Some((first, others)) = self.roots.as_chunks().0.split_first() else {
+            return blake3::hash(&self.rest).into();
+        };
+        let merge = |right, left| merge_subtrees_non_root(left, &right, Mode::Hash);
+        let right = others.iter().rfold(self.root_of_rest(), merge);
+        merge_subtrees_root(first, &right, Mode::Hash).into()
+    }
+
+    fn root_of_rest(&self) -> ChainingValue {
+        let mut hasher = blake3::Hasher::new();
+        hasher.set_input_offset(self.blocks * BLOCK_BYTES as u64);
+        hasher.update(&self.rest).finalize_non_root()
+    }
+
+    fn is_valid(&self) -> bool {
+        self.blocks < 1 << 48
+            && self.roots.len() == self.blocks.count_ones() as usize * size_of::<ChainingValue>()
+            && self.rest.len() <= BLOCK_BYTES
+            && (self.blocks == 0 || !self.rest.is_empty())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_hash_that_was_stored_on_the_way_is_the_ordinary_one() {
+        let input: Vec<u8> = (0..9 * BLOCK_BYTES).map(|at| (at % 251) as u8).collect();
+        let lengths = (0..9).flat_map(|blocks| [0, 1, 1_025].map(|more| blocks * BLOCK_BYTES + more));
+        for length in lengths {
+            let mut hashing = Hashing::default();
+            for part in input[..length].chunks(20_000) {
+                hashing.add(part);
+                hashing = Hashing::decode(&hashing.encode_to_vec()[..]).unwrap();
+                assert!(hashing.is_valid());
+            }
+            assert_eq!(blake3::hash(&input[..length]), hashing.hash(), "{length}");
+        }
+    }
+
+    #[test]
+    fn the_digest_does_not_depend_on_the_chunks() {
+        let row = |n: u8| (Bytes::from(vec![n]), Bytes::from(vec![n; 9]));
+        let (mut one, mut other) = (Bookmark::default(), Bookmark::default());
+        one.add(Family::Account, &[row(1), row(2), row(3)]);
+        other.add(Family::Account, &[row(1)]);
+        other.add(Family::Account, &[row(2), row(3)]);
+        assert_eq!(one.summary(), other.summary());
+        let mut wrong_family = Bookmark::default();
+        wrong_family.add(Family::Claim, &[row(1), row(2), row(3)]);
+        assert_ne!(one.summary(), wrong_family.summary());
+    }
+
+    #[test]
+    fn the_stored_form_stays_the_same_and_an_impossible_one_is_refused() {
+        let stored = b"\x08\x01\x10\x02\x1a\x02\x01k\x22\x0d\x1a\x0b\x01\0\0\0\x01k\0\0\0\x01v\x2a\0";
+        let mut bookmark = Bookmark::default();
+        bookmark.add(Family::Account, &[("k".into(), "v".into())]);
+        assert_eq!(bookmark.stored(), stored);
+        assert_eq!(
+            Bookmark::from_stored(stored).unwrap().summary(),
+            bookmark.summary()
+        );
+        bookmark.of_rows.blocks = 1;
+        assert!(Bookmark::from_stored(&bookmark.stored()).is_none());
+    }
+}
