@@ -422,7 +422,7 @@ pub const PLANTED: &[Planted] = &[
     Planted {
         name: "resumed-transfer-with-a-hole",
         what: "a snapshot continues one chunk too late, and its receiver does not count the rows",
-        caught_by: "replicas",
+        caught_by: "process (the member lacks rows on which a later entry was evaluated), replicas",
         needs: "a broken connection or a power cut of the receiver during a snapshot",
         scenario: Some("snapshot-resumed"),
         within: 20,
