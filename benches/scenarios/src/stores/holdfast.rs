@@ -36,7 +36,11 @@ impl System for Holdfast {
 
     fn lay_out(&self, site: &Site, node: &LocalNode) -> Result<()> {
         let common = include_str!("../../settings/holdfast.toml");
-        let limits = format!("[limits]\nmemory_budget_mib = {}\n", site.tuning.memory_mib);
+        // A fill has as many streams as the default allows, which leaves none for a retry.
+        let limits = format!(
+            "[limits]\nmemory_budget_mib = {}\nmax_streams = 64\n",
+            site.tuning.memory_mib
+        );
         let is_founder = node.id <= site.layout.founders;
         let own = site.layout.configuration(node.id, &node.data_dir(), is_founder);
         fs::write(node.config(), format!("{own}\n{limits}\n{common}"))?;
