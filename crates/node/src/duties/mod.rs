@@ -24,23 +24,30 @@ use holdfast_markers::reached;
 
 use crate::base::deadline::Deadline;
 use crate::shard::Shard;
-use crate::write::proposal;
+use crate::write::{Writer, proposal};
 
 /// How long one proposal of a duty may take.
 const PROPOSAL_TIMEOUT: Duration = Duration::from_secs(30);
 /// The log clock advances at least this often.
 pub(crate) const TICK: Duration = Duration::from_secs(1);
+/// While changes wait, the log clock may be behind by this much before it gets an entry of its own.
+const TICK_WHILE_BUSY: Duration = Duration::from_secs(10);
 
 /// Advances the log clock if no write has done so. The log clock is the time that the log has
 /// reached. It decides when records expire and when accounts are purged.
-pub(crate) async fn tick(shard: &Shard) {
+///
+/// A tick makes the entry fail that the sequencer is building. On a starved machine, where that
+/// takes seconds, ticks would keep all large entries from taking effect. So they give way.
+pub(crate) async fn tick(writer: &Writer) {
+    let shard = &writer.shard;
+    let is_busy = shard.uses_sequencer() && writer.waiting() > 0;
     let behind = shard
         .node
         .clock
         .now()
         .0
         .saturating_sub(shard.group.state().stamp.millis().0);
-    if Duration::from_millis(behind) >= TICK {
+    if Duration::from_millis(behind) >= if is_busy { TICK_WHILE_BUSY } else { TICK } {
         propose(shard, Body::Tick).await;
     }
 }

@@ -31,7 +31,7 @@ const LEADER_ROUNDS: [(&str, Duration, Round); 9] = [
     ("founding the realm", TICK, |parts| {
         founding::found_realm(&parts.writer).boxed()
     }),
-    ("the log clock", TICK, |parts| duties::tick(&parts.shard).boxed()),
+    ("the log clock", TICK, |parts| duties::tick(&parts.writer).boxed()),
     ("due changes of accounts", SWEEP, |parts| {
         due::make_due(&parts.calls).boxed()
     }),
