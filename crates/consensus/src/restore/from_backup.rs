@@ -402,6 +402,7 @@ mod tests {
 
     use super::*;
     use crate::StateChecks;
+    use crate::snapshot::CHUNK_BYTES;
     use crate::snapshot::stream::Chunks;
 
     const SHARD: ShardId = ShardId(0);
@@ -418,6 +419,51 @@ mod tests {
     }
 
     #[tokio::test]
+    async fn the_check_of_the_rows_continues_where_it_was() {
+        let original = FaultyDisk::new(1).open().unwrap();
+        let mut batch = Batch::default();
+        for n in 0..12_u8 {
+            batch.put(Family::Account, vec![n], vec![n; CHUNK_BYTES]);
+        }
+        original.write(batch).unwrap();
+        let disk = FaultyDisk::new(2);
+        let begin = async || Restoration::begin(Arc::new(disk.open().unwrap()), SHARD, "one", 0).await;
+        let mut restoration = begin().await.unwrap();
+        let expected = add_all(&original, &mut restoration).await;
+
+        // The check lets other tasks run after each chunk. Each attempt ends after five of them.
+        let checked = || {
+            let mark = disk.written().get(Family::RaftMeta, &Mark::key(SHARD)).unwrap()?;
+            let bookmark = Bookmark::from_stored(&Mark::decode(mark).unwrap().read_back)?;
+            Some(bookmark.summary().rows)
+        };
+        for rows in [5, 10] {
+            let mut finishing = Box::pin(restoration.finish(&expected));
+            while checked() < Some(rows) {
+                assert!(futures::poll!(&mut finishing).is_pending());
+                assert!(rows == 5 || checked() > Some(5), "the check has begun again");
+                tokio::task::yield_now().await;
+            }
+            drop(finishing);
+            restoration = begin().await.unwrap();
+            assert_eq!(restoration.needed(), Needed::Nothing);
+        }
+        restoration.finish(&expected).await.unwrap();
+    }
+
+    /// Adds the state in this engine, and returns its summary.
+    async fn add_all(from: &dyn Engine, restoration: &mut Restoration) -> RowsSummary {
+        let mut chunks = Chunks::without_start(Walk::new(from.view(), SHARD));
+        let mut checks = StateChecks::default();
+        while let Some(part) = chunks.next_chunk().unwrap() {
+            let chunk = wire::SnapshotChunk { part: Some(part) }.encode_to_vec();
+            checks.add(chunk.clone().into()).unwrap();
+            restoration.add(chunk.into()).await.unwrap();
+        }
+        checks.finish().unwrap().0
+    }
+
+    #[tokio::test]
     async fn the_state_of_a_newer_release_is_refused() {
         let state = State {
             feature_level: FEATURE_LEVEL + 1,
@@ -430,14 +476,7 @@ mod tests {
 
         let engine: Arc<dyn Engine> = Arc::new(FaultyDisk::new(2).open().unwrap());
         let mut restoration = Restoration::begin(engine, SHARD, "newer", 0).await.unwrap();
-        let mut chunks = Chunks::without_start(Walk::new(newer.view(), SHARD));
-        let mut checks = StateChecks::default();
-        while let Some(part) = chunks.next_chunk().unwrap() {
-            let chunk = wire::SnapshotChunk { part: Some(part) }.encode_to_vec();
-            checks.add(chunk.clone().into()).unwrap();
-            restoration.add(chunk.into()).await.unwrap();
-        }
-        let expected = checks.finish().unwrap().0;
+        let expected = add_all(&newer, &mut restoration).await;
         let error = restoration.finish(&expected).await.err().unwrap();
         assert!(matches!(error, RestoreError::FeatureLevel { .. }), "{error}");
     }
