@@ -395,6 +395,7 @@ fn refuse_a_node(engine: &dyn Engine) -> Result<(), RestoreError> {
 }
 
 #[cfg(all(test, not(madsim)))]
+#[allow(clippy::unwrap_used, reason = "helpers of tests panic, too")]
 mod tests {
     use holdfast_machine::layout;
     use holdfast_storage::faulty::FaultyDisk;
