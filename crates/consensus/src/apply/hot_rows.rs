@@ -16,7 +16,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use async_trait::async_trait;
 use bytes::Bytes;
-use holdfast_markers::{planted, reached};
+use holdfast_markers::{planted, reached, unlucky};
 use holdfast_storage::engine::{AtOnce, Batch, Direction, EngineError, Op, Row, View};
 use holdfast_types::Family;
 use parking_lot::Mutex;
@@ -199,7 +199,10 @@ impl HotView {
     /// The row, if it is in memory and valid for this view.
     fn kept(&self, family: Family, key: &[u8]) -> Option<Hot> {
         let hot = is_kept(family).then(|| self.hot.rows.get(&Key(family, key)))??;
-        let hot = Some(hot).filter(|hot| hot.generation <= self.generation)?;
+        // Simulated stores are so small that no row would ever be pushed out.
+        if hot.generation > self.generation || unlucky!("hot.row-was-pushed-out") {
+            return None;
+        }
         reached!("hot.row-was-kept");
         Some(hot)
     }

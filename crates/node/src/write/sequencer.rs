@@ -107,6 +107,10 @@ pub(crate) async fn run(writer: Arc<Writer>) {
             }
             Event::Waiting(None) => return,
             Event::Waiting(Some(first)) => {
+                // So that ticks give way while this entry is built.
+                writer
+                    .queue
+                    .note_evaluated(next.as_ref().map_or(0, Entry::evaluations) + 1);
                 // Lets others add to the queue first.
                 tokio::task::yield_now().await;
                 next = extended(&writer, &mut chain, next.take(), first, &mut queue).await;
