@@ -87,6 +87,9 @@ pub(crate) fn ingest(
     options.set_move_files(true);
     let entering = core.layout.entering_table();
     for (family, table) in tables {
+        // While any view exists, RocksDB would give the table a sequence number, and later rewrite
+        // the table to remove it. Only views of this very family need that.
+        options.set_snapshot_consistency(core.db.may_be_viewed(family));
         // A file system without hard links gets a copy.
         fs::hard_link(&table, &entering)
             .or_else(|error| match error.kind() {
@@ -104,15 +107,14 @@ pub(crate) fn ingest(
     flush_unless_empty(core)
 }
 
-/// Empties a family, unless it has no files. See [`crate::families`].
+/// Empties a family, and separates it from earlier views. See [`crate::families`].
 pub(crate) fn clear(core: &Core, family: Family) -> Result<(), EngineError> {
     let _alone = empty_log(core)?;
-    if core
+    let files = core
         .db
         .get_column_family_metadata_cf(&core.handle(family))
-        .file_count
-        == 0
-    {
+        .file_count;
+    if files == 0 && !core.db.may_be_viewed(family) {
         return Ok(());
     }
     core.db

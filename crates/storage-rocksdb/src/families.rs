@@ -59,6 +59,15 @@ impl Store {
         self.with_dependent(|_, current| current.read().clone())
     }
 
+    /// Whether a view may hold the present handle of a family.
+    pub(crate) fn may_be_viewed(&self, family: Family) -> bool {
+        self.with_dependent(|_, current| {
+            let current = current.read();
+            // The database and the present list each hold the handle.
+            Arc::strong_count(&current.0) > 1 || Arc::strong_count(current.get(family)) > 2
+        })
+    }
+
     /// Replaces a family with an empty one. After a crash in between, the next start creates it.
     /// Calls must not overlap, and none may follow one that failed.
     pub(crate) fn recreate(&self, family: Family, options: &Options) -> Result<(), rocksdb::Error> {

@@ -216,7 +216,7 @@ mod tests {
         }
     }
 
-    /// In a higher level, compaction would write all rows again.
+    /// In a higher level or with a sequence number, compaction would write all rows again.
     #[tokio::test]
     async fn an_install_links_its_tables_into_the_last_level() {
         use std::os::unix::fs::MetadataExt;
@@ -242,7 +242,9 @@ mod tests {
                 .unwrap();
         }
         engine.clear(Family::Account).await.unwrap();
+        let sequence = engine.core.db.latest_sequence_number();
         engine.ingest(&engine.staged().await.unwrap()).await.unwrap();
+        assert_eq!(engine.core.db.latest_sequence_number(), sequence);
 
         let core = &engine.core;
         let levels: Vec<_> = core

@@ -68,6 +68,7 @@ pub trait Staging: Send + Sync {
     /// rewritten later, so [`clear`](Staging::clear) their family first.
     ///
     /// The rows are durable when this returns. A crash before that may keep those of any tables.
-    /// Writers wait for the call, so it should have only a few tables.
+    /// Writers wait for the call, so it should have only a few tables. A view that is taken during
+    /// the call may get more of the rows later.
     async fn ingest(&self, tables: &[StagedTable]) -> Result<(), EngineError>;
 }

@@ -72,6 +72,9 @@ pub async fn clearing_spares_earlier_views<S: Subject>(mut subject: S) {
         engine.staging().clear(family).await.expect(HEALTHY);
     }
     assert_eq!(rows(&*engine.view(), Family::Account), []);
+    let loaded = ingest_rows(&*engine, vec![(Family::Due, claims.clone())]);
+    loaded.await.expect(HEALTHY);
+    assert_eq!(rows(&*before, Family::Due), [], "the family was empty");
     write(&*engine, put("c", "later"));
     engine.sync().await.expect(HEALTHY);
     let old = pairs(&[("a", "flushed"), ("b", "not synced")]);
