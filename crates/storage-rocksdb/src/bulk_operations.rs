@@ -1,4 +1,5 @@
-//! Bulk operations: flush, ingest, clear and checkpoint. They block, so they run on blocking threads.
+//! Bulk operations: flush, ingest, clear and checkpoint. They block, so they run on blocking
+//! threads.
 
 use std::fs;
 use std::io;
