@@ -17,6 +17,9 @@ use crate::config::ConsensusConfig;
 const LARGE_STATE_BYTES: u64 = if cfg!(madsim) { 0 } else { 1 << 30 };
 /// The log may grow to the size of the state divided by this.
 const LOG_SHARE: u64 = 10;
+/// A member that makes no progress for this long gets a snapshot. The log has the rows of accounts
+/// that were purged since, so it must not be kept for weeks.
+const ABSENCE_MAX: Duration = Duration::from_secs(3 * 86_400);
 /// How often the sizes are checked.
 const LOOK: Duration = Duration::from_secs(1);
 
@@ -24,6 +27,8 @@ const LOOK: Duration = Duration::from_secs(1);
 #[derive(Default)]
 pub(super) struct Absence {
     looked: Option<(Instant, bool)>,
+    /// The index that is awaited, and since when.
+    stuck: Option<(u64, Instant)>,
 }
 
 impl Absence {
@@ -37,6 +42,10 @@ impl Absence {
         usage: impl FnOnce() -> Usage,
     ) -> Option<u64> {
         let needed = needed.filter(|needed| *needed >= purged)?;
+        self.stuck.take_if(|(index, _)| *index != needed);
+        if self.stuck.get_or_insert((needed, Instant::now())).1.elapsed() >= ABSENCE_MAX {
+            return None;
+        }
         let (at, is_kept) = match self.looked {
             Some(looked @ (at, _)) if at.elapsed() < LOOK => looked,
             _ => (Instant::now(), is_worth_keeping(&usage(), config)),
@@ -64,7 +73,7 @@ fn is_worth_keeping(usage: &Usage, config: &ConsensusConfig) -> bool {
     state > LARGE_STATE_BYTES && log < state / LOG_SHARE && has_space
 }
 
-#[cfg(test)]
+#[cfg(all(test, not(madsim)))]
 mod tests {
     use holdfast_types::ClusterId;
     use uuid::Uuid;
@@ -95,5 +104,19 @@ mod tests {
         assert_eq!(awaited(Some(50), [1_000, 100, 500]), None, "the log is too long");
         assert_eq!(awaited(Some(50), [1_000, 99, 49]), None, "the disk is too full");
         assert_eq!(awaited(Some(50), [1, 0, 500]), None, "a snapshot is cheap");
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn the_log_is_not_kept_for_weeks() {
+        let config = ConsensusConfig::new(ClusterId(Uuid::nil()), 1);
+        let usage = || Usage {
+            families: vec![(Family::Account, 1 << 40)],
+            ..Usage::default()
+        };
+        let mut absence = Absence::default();
+        for (needed, awaited) in [(50, Some(50)), (60, Some(60)), (60, Some(60)), (60, None)] {
+            assert_eq!(absence.awaited(Some(needed), 50, &config, usage), awaited);
+            tokio::time::sleep(ABSENCE_MAX / 2).await;
+        }
     }
 }

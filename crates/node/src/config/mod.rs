@@ -441,8 +441,8 @@ impl Default for DiskSection {
 pub struct HistorySection {
     /// Maximum number of applied changes kept in the Raft log for followers that fall behind. A
     /// follower that is further behind gets a snapshot. With more than 1 GiB of data, the leader
-    /// keeps more for such a follower, until the log has a tenth of the size of the data. Default:
-    /// 200000.
+    /// keeps more for such a follower, until the log has a tenth of the size of the data, and for
+    /// three days at most. Default: 200000.
     pub log_entries: u64,
     /// Maximum number of changes kept for streams and histories, besides the realm's rules
     /// `change_retention` and `change_log_bytes_max`. 0 means that only these rules apply. Default:
