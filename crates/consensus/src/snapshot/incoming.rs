@@ -4,8 +4,8 @@
 //! with the last row that it has of this snapshot. The leader sends the rows behind that one. So a
 //! transfer continues after a broken connection, and after a restart of this node.
 //!
-//! The rows of an unfinished snapshot are deleted when another one is offered, or once this node
-//! has got as far by the log.
+//! The rows of an unfinished snapshot are deleted when another one is offered, when the rest no
+//! longer fits, or once this node has got as far by the log.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -67,7 +67,10 @@ impl Incoming {
     pub(crate) async fn offered(&self, offer: wire::SnapshotOffer) -> Result<Option<wire::RowPlace>, Status> {
         let source = source(offer.term, offer.last_index);
         let mut turn = self.take_turn()?;
-        if turn.as_ref().is_none_or(|stager| stager.source() != source) {
+        let room = check_room(&*self.engine, offer.disk_bytes)
+            .await
+            .map_err(not_staged)?;
+        if room.is_err() || turn.as_ref().is_none_or(|stager| stager.source() != source) {
             turn = self
                 .prepare(turn, source, Begin::Offered(offer.disk_bytes))
                 .await?;
@@ -84,8 +87,11 @@ impl Incoming {
             end_load(&mut turn).await.map_err(not_staged)?;
             match begin {
                 Begin::Offered(disk_bytes) => {
-                    let room = check_room(&*engine, disk_bytes).await.map_err(not_staged)?;
-                    room.map_err(|no_room| Status::resource_exhausted(no_room.to_string()))?;
+                    if let Err(no_room) = check_room(&*engine, disk_bytes).await.map_err(not_staged)? {
+                        // An earlier attempt must not keep the disk full.
+                        engine.staging().discard(0).await.map_err(not_staged)?;
+                        return Err(Status::resource_exhausted(no_room.to_string()));
+                    }
                 }
                 Begin::Anew => engine.staging().discard(0).await.map_err(not_staged)?,
             }
@@ -252,5 +258,28 @@ mod tests {
             let staged = engine.staging().staged().await.unwrap();
             assert_eq!(staged.len(), kept, "{source} before {applied_next}");
         }
+    }
+
+    #[tokio::test]
+    async fn a_transfer_that_no_longer_fits_frees_its_space() {
+        let disk = FaultyDisk::new(1);
+        let engine: Arc<dyn Engine> = Arc::new(disk.open().unwrap());
+        let mut stager = Stager::resume(engine.clone(), &source(3, 70)).await.unwrap();
+        stager
+            .add(Family::Account, vec![("k".into(), "v".into())])
+            .await
+            .unwrap();
+        stager.finish().await.unwrap();
+        let incoming = Incoming::new(engine.clone());
+        let offer = || wire::SnapshotOffer {
+            term: 3,
+            last_index: 70,
+            disk_bytes: 2 << 20,
+        };
+        assert!(incoming.offered(offer()).await.unwrap().is_some());
+        disk.configure(|faults| faults.capacity_bytes = Some(1 << 20));
+        let refused = incoming.offered(offer()).await.unwrap_err();
+        assert_eq!(refused.code(), tonic::Code::ResourceExhausted);
+        assert_eq!(engine.staging().staged().await.unwrap(), []);
     }
 }
