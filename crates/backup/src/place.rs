@@ -245,6 +245,16 @@ impl Place {
         self.store.list(directory, None, name).await
     }
 
+    /// A file that the manifest names and the place does not have. The credentials may not allow
+    /// lists, so a failure to find out is none.
+    pub(crate) async fn missing_file(&self, manifest: &Manifest) -> Option<String> {
+        let mut stored = self.briefly().files(&manifest.name).await.ok()?;
+        stored.sort_unstable();
+        let mut named = manifest.shards.iter().flat_map(|shard| &shard.files);
+        let missing = named.find(|file| stored.binary_search(&file.name).is_err())?;
+        Some(missing.name.clone())
+    }
+
     /// When a file of a backup was last written, by the clock of the folder or bucket. `None` if
     /// the backup has no files.
     pub(crate) async fn last_write(&self, name: &str) -> Result<Option<Millis>, BackupError> {

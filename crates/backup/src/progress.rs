@@ -124,7 +124,7 @@ fn authenticated(name: &str) -> String {
 
 impl Place {
     /// How far the incomplete backup with this name has come. `None`: it cannot be continued with
-    /// this key.
+    /// this key, or some of its files are gone.
     pub async fn progress(&self, name: &str, key: Option<&Key>) -> Result<Option<Progress>, BackupError> {
         let file = match self.store.read(name, PROGRESS, None).await {
             Err(error) if error.is_of_one_backup() => None,
@@ -132,6 +132,10 @@ impl Place {
         };
         let (name, key) = (name.to_owned(), key.cloned());
         let decode = move || Progress::decode(&name, file?, key.as_ref());
-        Ok(self.workers.run(decode).await)
+        let Some(progress) = self.workers.run(decode).await else {
+            return Ok(None);
+        };
+        let is_whole = self.missing_file(&progress.manifest).await.is_none();
+        Ok(is_whole.then_some(progress))
     }
 }

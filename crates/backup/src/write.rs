@@ -204,6 +204,12 @@ impl<'r> Writer<'r> {
         shard.files.push(last);
         (shard.rows, shard.rows_digest) = (summary.rows, hex(&summary.digest));
         self.reserved.check().await?;
+        if let Some(file) = place.missing_file(&manifest).await {
+            return Err(BackupError::Damaged {
+                name: name.clone(),
+                what: format!("{file} was deleted while the backup was being written"),
+            });
+        }
         place.complete(&manifest).await?;
         if self.progress.kept_state().is_some() {
             // The credentials may not allow this. The file is then deleted with the backup.

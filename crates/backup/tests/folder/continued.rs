@@ -73,6 +73,26 @@ async fn a_backup_continues_behind_its_stored_files() {
     group.shutdown().await;
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_backup_that_has_lost_a_file_is_not_completed() {
+    let group = large_group().await;
+    let directory = tempfile::tempdir().unwrap();
+    let place = Place::open(directory.path().to_str().unwrap()).unwrap();
+    let reserved = back_up(&group, &place, "monday", None, 58).await;
+    let progress = place.progress("monday", None).await.unwrap().unwrap();
+    fs::remove_file(directory.path().join("monday/rows-00000")).unwrap();
+    assert!(place.progress("monday", None).await.unwrap().is_none());
+
+    let export = group.export_state(group.view()).unwrap().unwrap();
+    let rest = chunks(export.after(progress.bookmark().last_row()).unwrap());
+    let written = Writer::resume(&reserved, progress, None).write(rest).await;
+    let refused = written.unwrap_err().to_string();
+    assert!(refused.contains("rows-00000 was deleted"), "{refused}");
+    let manifest = place.manifest("monday").await;
+    assert!(matches!(manifest, Err(BackupError::Unfinished { .. })));
+    group.shutdown().await;
+}
+
 /// Restores `monday`, and cuts the power at the first step for which `is_cut` is true. Returns the
 /// steps until then.
 async fn restore_until_cut(
