@@ -8,6 +8,7 @@ use serde_json::json;
 
 use super::copy_progress::CopyProgress;
 use super::{Selected, document, open_engine};
+use crate::serve::data_dir;
 use crate::terminal::args::Global;
 use crate::terminal::exit::Failure;
 use crate::terminal::output;
@@ -37,6 +38,7 @@ pub(crate) struct Verify {
 
 /// Runs the command.
 pub(super) async fn run(verify: &Verify, global: &Global) -> Result<(), Failure> {
+    data_dir::keep_new_files_private();
     let keys = verify.selected.keys()?;
     let found = verify.selected.find().await?;
     let (place, manifest) = (&found.place, &found.manifest);
