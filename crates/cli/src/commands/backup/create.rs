@@ -217,8 +217,8 @@ async fn complete<'r>(
             break (failure, true);
         }
         // If the node has released the state, it is short of disk space and would do so again.
-        *opened = match nodes.open(Some(writer.progress()), false).await {
-            Ok(again) => again,
+        let earlier = match nodes.open(Some(writer.progress()), false).await {
+            Ok(again) => std::mem::replace(opened, again),
             Err(failure) => break (failure, true),
         };
         if writer.progress().is_of(&opened.source) {
@@ -227,6 +227,7 @@ async fn complete<'r>(
         } else {
             note!("the backup was interrupted ({}); starting again", failure.message);
             attempt += 1;
+            nodes.release(&earlier).await;
             reserved.clear().await;
             writer = Writer::begin(reserved, opened.source.clone(), key);
         }

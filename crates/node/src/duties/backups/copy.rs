@@ -13,7 +13,9 @@ use holdfast_backup::{Key, Manifest, Pace, Place, Reserved, Source, Writer, sche
 use holdfast_consensus::StateExport;
 use holdfast_markers::{reached, unlucky};
 use holdfast_storage::engine::{EngineError, View};
+use holdfast_storage::kept::IDLE_MAX;
 use holdfast_types::{Family, Millis};
+use tokio::time::Instant;
 
 use super::Problem;
 use super::due::Schedule;
@@ -37,6 +39,8 @@ pub(super) struct Copier<'c> {
     /// Whether the engine has released the view during the last attempt. The next attempt then
     /// reads an ordinary view, which needs less disk space.
     has_lost_view: bool,
+    /// When the last copy ended that had stored something, or else when this node started.
+    progressed: Instant,
 }
 
 impl<'c> Copier<'c> {
@@ -53,6 +57,7 @@ impl<'c> Copier<'c> {
             tick,
             may_resume: true,
             has_lost_view: false,
+            progressed: Instant::now(),
         }
     }
 
@@ -80,6 +85,12 @@ impl<'c> Copier<'c> {
         schedule: &Schedule<'_>,
         key: Option<&Key>,
     ) -> Result<Option<Manifest>, Problem> {
+        // Each attempt opens the view, so the engine would keep it for as long as the place fails.
+        // It has accounts that were purged since.
+        if self.progressed.elapsed() >= IDLE_MAX {
+            self.release().await;
+            return Ok(None);
+        }
         let view = self.backups.shard.engine.kept_views().open(VIEW).await;
         let found = view.ok().flatten().map(|view| self.export(view.into(), true));
         if let Some(Ok((export, source))) = found {
@@ -150,11 +161,15 @@ impl<'c> Copier<'c> {
             pace.copied(chunk.as_ref().map_or(0, |chunk| chunk.len())).await;
             Ok(chunk.map(|chunk| (chunk, (export, pace))))
         });
+        let before = writer.progress().bookmark().bytes();
         let made = tokio::select! {
             biased;
             made = Box::pin(writer.write(chunks.boxed())) => made,
             never = reserved.keep_alive(self.tick) => match never {},
         };
+        if writer.progress().bookmark().bytes() > before {
+            self.progressed = Instant::now();
+        }
         if let Err(problem) = &made {
             let may_pass = match problem {
                 Problem::Backup(error) => error.may_pass(),
