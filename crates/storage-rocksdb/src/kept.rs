@@ -182,8 +182,8 @@ async fn with_view<T: Send + 'static>(
 impl KeptViews for RocksEngine {
     async fn keep(&self, name: &str) -> Result<Box<dyn View>, EngineError> {
         let kept = with_view(&self.core, name, |core, opened, name| {
-            // A checkpoint copies the log after it has listed the tables. With an ingest in between,
-            // it would have the batch that ends an install, but not all its tables.
+            // A checkpoint copies the log after it has listed the tables. With an ingest in
+            // between, it would have the batch that ends an install, but not all its tables.
             let among_writers = core.writers.read();
             core.kept.create(opened, &core.db, name)?;
             drop(among_writers);
