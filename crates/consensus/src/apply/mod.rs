@@ -661,6 +661,7 @@ mod tests {
             let mut batch = Batch::default();
             let id = codec::encode(&log_id(1, index));
             batch.put(Family::Meta, keys::applied(shard), id);
+            applied.writing(&batch);
             engine.write(batch).unwrap();
             applied.renew_view();
             assert_eq!(applied.next_index(), 0, "nothing is published yet");
