@@ -14,6 +14,8 @@ mod rest;
 mod short_timeout;
 mod timed;
 
+use std::fs;
+use std::path::PathBuf;
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
@@ -82,6 +84,8 @@ pub(crate) enum Step {
     Join {},
     /// Runs a command of `holdfast`.
     Holdfast(Call),
+    /// Removes a folder that a command has written, to free the disk for later steps.
+    Remove { folder: PathBuf },
     /// Gives this many of Holdfast's accounts a password hash.
     Passwords { accounts: u64 },
     /// Measures consumers of Holdfast's changes.
@@ -159,6 +163,10 @@ impl Step {
                 "`share` must be more than 0, and at most 1"
             );
         }
+        if let Step::Remove { folder } = self {
+            let is_a_name = folder.file_name() == Some(folder.as_os_str());
+            ensure!(is_a_name, "`folder` must be a name without a slash");
+        }
         if let Step::Wait { until } = self {
             ensure!(
                 (0.0..1.0).contains(until),
@@ -187,6 +195,7 @@ impl Step {
                 Step::Copy { .. }
                     | Step::Join {}
                     | Step::Holdfast(_)
+                    | Step::Remove { .. }
                     | Step::Passwords { .. }
                     | Step::Consume { .. }
             ) || step
@@ -289,6 +298,8 @@ impl<'a> Turn<'a> {
                 self.cluster.wait_for(id, WORK_LIMIT)?;
             }
             Step::Holdfast(call) => self.call(call)?,
+            Step::Remove { folder } => fs::remove_dir_all(self.cluster.site.home.join(folder))
+                .with_context(|| format!("cannot remove {}", folder.display()))?,
             Step::Passwords { accounts } => {
                 passwords::add(&self.cluster.site, self.accounts().min(*accounts))?
             }
