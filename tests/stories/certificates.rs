@@ -75,11 +75,16 @@ pub(crate) struct Secured {
 
 impl Secured {
     pub(crate) fn start(authority: &Authority, address: Ipv4Addr, nodes: u64) -> Self {
-        let extra =
+        Self::start_with(authority, address, nodes, "")
+    }
+
+    /// `sections` are added to the configuration of each node.
+    pub(crate) fn start_with(authority: &Authority, address: Ipv4Addr, nodes: u64, sections: &str) -> Self {
+        let tls =
             "[tls]\ncert = \"node.pem\"\nkey = \"node.key\"\nca = \"ca.pem\"\nrequire_client_cert = true\n";
         let mut cluster = Cluster::lay_out(Options {
             nodes,
-            extra: extra.to_owned(),
+            extra: format!("{tls}{sections}"),
             address: Some(address),
             ..Options::default()
         });

@@ -39,12 +39,12 @@ fn series_in(scrape: &str) -> BTreeSet<String> {
         .collect()
 }
 
-/// A node with certificates and a named consumer has all metrics but one.
+/// A node with certificates, scheduled backups and a named consumer has all metrics but one.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn alerts_and_the_dashboard_use_only_metrics_that_nodes_have() {
     let address = fresh_address();
     let authority = Authority::new(address, "365d");
-    let secured = Secured::start(&authority, address, 1);
+    let secured = Secured::start_with(&authority, address, 1, "[backup]\nplace = \"backups\"\n");
     let cluster = &secured.cluster;
     eventually("the cluster serves", async || {
         let create = ["account", "create", "--id", "measured"];
