@@ -4,6 +4,7 @@
 //! So the store should keep all its tables open. It may use half of the process's limit, and the
 //! other half is for connections. A store with more tables works, and says what it needs.
 
+use holdfast_storage::engine::says_too_many_files;
 use rustix::process::{Resource, getrlimit};
 
 /// What raises the limit; part of every message about it.
@@ -38,7 +39,7 @@ fn shortage_under(limit: u64, files: u64) -> Option<String> {
 /// What to do about this failure of the operating system, if the process had too many open files.
 pub(crate) fn remedy(message: &str) -> Option<String> {
     // The same words with "in system" are about the limit of the whole machine.
-    let is_reached = message.contains("Too many open files") && !message.contains("files in system");
+    let is_reached = says_too_many_files(message) && !message.contains("files in system");
     is_reached.then(|| {
         format!(
             "The process has reached its limit of {} open files, but the stored data is intact. {RAISE_IT}",

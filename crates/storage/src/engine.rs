@@ -75,6 +75,11 @@ pub fn says_disk_full(message: &str) -> bool {
     texts.iter().any(|text| message.contains(text))
 }
 
+/// Whether this error message reports that the process or the machine has too many open files.
+pub fn says_too_many_files(message: &str) -> bool {
+    message.contains("Too many open files")
+}
+
 /// One operation of a batch.
 #[derive(Clone, PartialEq, Eq)]
 pub enum Op {

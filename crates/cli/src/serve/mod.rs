@@ -18,7 +18,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use holdfast_node::{Config, NodeHandle, StartError, SystemClock};
-use holdfast_storage::engine::says_disk_full;
+use holdfast_storage::engine::{says_disk_full, says_too_many_files};
 use holdfast_storage_rocksdb::OpenOptions;
 use tokio::signal::unix::{Signal, SignalKind};
 
@@ -98,12 +98,14 @@ fn fatal(node_id: u64, reason: &str) -> Failure {
     stopped(format!("node {node_id} stopped: {reason}"))
 }
 
-/// The failure of a node that cannot continue. After a full disk no data is lost, and the node
-/// continues once it is restarted with free space.
+/// The failure of a node that cannot continue. A lack of disk space or of file descriptors loses no
+/// data, so the node may be restarted.
 fn stopped(message: String) -> Failure {
     if says_disk_full(&message) {
         Failure::new(Exit::Unavailable, message)
             .hint("free some disk space and restart this node; its data is intact")
+    } else if says_too_many_files(&message) {
+        Failure::new(Exit::Unavailable, message)
     } else {
         Failure::new(Exit::Fatal, message)
     }
@@ -257,5 +259,12 @@ mod tests {
         assert_eq!(taken.exit as u8, 2);
         let unit = include_str!("../../../../cluster/holdfast.service");
         assert!(unit.contains("\nRestart=on-failure\nRestartPreventExitStatus=2 9\n"));
+    }
+
+    #[test]
+    fn a_node_without_file_descriptors_may_be_restarted() {
+        let exit = |errno| fatal(1, &format!("reading failed: {}", std::io::Error::from(errno))).exit as u8;
+        assert_eq!(exit(rustix::io::Errno::MFILE), 5);
+        assert_eq!(exit(rustix::io::Errno::IO), 9);
     }
 }

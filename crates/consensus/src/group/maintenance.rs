@@ -207,6 +207,9 @@ impl Maintenance {
         let mut handed_over_at: Option<Instant> = None;
         let mut joint_since: Option<(u64, Instant)> = None;
         let mut stored_at = Instant::now();
+        let applied = &self.peers.applied;
+        // This reads a directory once. Later, connections may have taken all file descriptors.
+        applied.incoming.discard_outdated(applied.next_index());
         let mut room = Room::default();
         let mut absence = Absence::default();
         let mut membership = None;
@@ -256,10 +259,7 @@ impl Maintenance {
             if stored_at.elapsed() >= STORE_EVERY && self.fatal.reason().is_none() {
                 stored_at = Instant::now();
                 self.store_acknowledged();
-                self.peers
-                    .applied
-                    .incoming
-                    .discard_outdated(self.peers.applied.next_index());
+                applied.incoming.discard_outdated(applied.next_index());
             }
             if metrics.current_leader != Some(metrics.id) {
                 joint_since = None;
