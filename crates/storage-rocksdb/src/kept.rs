@@ -32,7 +32,7 @@ use crate::database::Core;
 use crate::engine::RocksEngine;
 use crate::families::{Db, Handle};
 use crate::file_system::{disk_at, sync_directory};
-use crate::scan::successor;
+use crate::scan::{READAHEAD_BYTES, successor};
 
 /// The directory of all kept views, in the data directory.
 pub(crate) const KEPT_VIEWS: &str = "kept";
@@ -258,6 +258,7 @@ impl View for KeptView {
         let mut options = ReadOptions::default();
         // Each row is read once, and must not push the rows of requests out of the cache.
         options.fill_cache(false);
+        options.set_readahead_size(READAHEAD_BYTES);
         match upper {
             Some(upper) if lower >= upper => return Box::new(std::iter::empty()),
             Some(upper) => options.set_iterate_upper_bound(upper),

@@ -18,6 +18,10 @@ use crate::families::{Db, Handle};
 const AHEAD_ROWS: usize = 512;
 const AHEAD_BYTES: usize = 256 * 1024;
 
+/// A reader of all rows gets this much of a file with each read. Otherwise RocksDB reads each block
+/// of a few KiB by itself, and relies on the page cache to have it.
+pub(crate) const READAHEAD_BYTES: usize = 256 << 10;
+
 /// The smallest key above this one.
 pub(crate) fn successor(key: &[u8]) -> Vec<u8> {
     [key, b"\0"].concat()
@@ -94,6 +98,9 @@ impl<'v> Scan<'v> {
         }
         let mut options = ReadOptions::default();
         options.fill_cache(self.fills_cache);
+        if !self.fills_cache {
+            options.set_readahead_size(READAHEAD_BYTES);
+        }
         if self.stride == 0 {
             options.set_read_tier(ReadTier::BlockCache);
         }

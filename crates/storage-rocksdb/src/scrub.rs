@@ -5,10 +5,7 @@ use holdfast_types::Family;
 use rocksdb::ReadOptions;
 
 use crate::database::Core;
-use crate::scan::successor;
-
-/// How much RocksDB reads at once, because the rows are read in order.
-const READAHEAD_BYTES: usize = 256 << 10;
+use crate::scan::{READAHEAD_BYTES, successor};
 
 /// Reads about `bytes_max` bytes of rows from this key on. The block cache stays as it is, so that
 /// other reads stay fast. Blocks in the cache are not read from disk again.

@@ -21,6 +21,7 @@ pub(crate) mod staging;
 pub(crate) mod stream;
 pub(crate) mod turns;
 
+use std::collections::VecDeque;
 use std::io;
 use std::ops::Bound;
 use std::sync::Arc;
@@ -36,6 +37,8 @@ use crate::type_config::{LeaderTerm, SnapshotMeta, TypeConfig};
 
 /// Number of bytes in a chunk.
 pub(crate) const CHUNK_BYTES: usize = 512 << 10;
+/// Number of chunks that are read at a time. Each new scan begins with a read of a dozen files.
+const SCAN_CHUNKS: usize = 16;
 
 /// A snapshot's rows, on either side of the network.
 pub(crate) enum SnapshotData {
@@ -117,6 +120,8 @@ pub(crate) struct Walk {
     shard: ShardId,
     families: std::vec::IntoIter<Family>,
     current: Option<(Family, Bound<Bytes>)>,
+    /// Chunks that are read, but not returned yet.
+    ready: VecDeque<(Family, Vec<Row>)>,
     sizes: Sizes,
 }
 
@@ -137,6 +142,7 @@ impl Walk {
             shard,
             families,
             current,
+            ready: VecDeque::new(),
             sizes: Sizes::default(),
         }
     }
@@ -195,17 +201,20 @@ impl Walk {
 
     /// The next rows, at least one and all of one family. `None` at the end.
     pub(crate) fn next_chunk(&mut self) -> Result<Option<(Family, Vec<Row>)>, EngineError> {
-        Ok(self.next_chunks(1)?.pop())
+        if self.ready.is_empty() {
+            self.ready = self.scan_chunks()?.into();
+        }
+        Ok(self.ready.pop_front())
     }
 
-    /// Up to `count` chunks from one scan. None at the end.
-    pub(crate) fn next_chunks(&mut self, count: usize) -> Result<Vec<(Family, Vec<Row>)>, EngineError> {
+    /// The chunks of one scan. None at the end.
+    fn scan_chunks(&mut self) -> Result<Vec<(Family, Vec<Row>)>, EngineError> {
         let own = [keys::applied(self.shard), keys::membership(self.shard)];
         let mut chunks = Vec::new();
         while let Some((family, from)) = self.current.clone().filter(|_| chunks.is_empty()) {
             let mut scan = self.view.scan_once(family, from.as_ref().map(|key| &key[..]));
             let (mut rows, mut bytes) = (Vec::new(), 0);
-            while chunks.len() < count {
+            while chunks.len() < SCAN_CHUNKS {
                 let Some((key, value)) = scan.next().transpose()? else {
                     chunks.extend((!rows.is_empty()).then_some((family, rows)));
                     self.current = self.families.next().map(|family| (family, Bound::Unbounded));

@@ -17,11 +17,8 @@ use holdfast_wire::internal::snapshot_chunk::Part;
 use parking_lot::Mutex;
 
 use crate::runtime::aside;
-use crate::snapshot::Walk;
 use crate::snapshot::stream::{Chunks, place_from_wire};
-
-/// Number of chunks that are read at a time. A scan reaches its full speed only after a while.
-const READ_CHUNKS: usize = 16;
+use crate::snapshot::{SCAN_CHUNKS, Walk};
 
 /// A snapshot, for all attempts to send it to one member.
 pub(crate) struct Outgoing {
@@ -95,7 +92,11 @@ impl Outgoing {
 type Read = Result<(Vec<Part>, f64, Chunks), EngineError>;
 
 fn read(mut chunks: Chunks) -> BoxFuture<'static, Read> {
-    aside(move || Ok((chunks.next_chunks(READ_CHUNKS)?, chunks.share(), chunks)))
+    aside(move || {
+        let parts = std::iter::from_fn(|| chunks.next_chunk().transpose());
+        let parts = parts.take(SCAN_CHUNKS).collect::<Result<_, _>>()?;
+        Ok((parts, chunks.share(), chunks))
+    })
 }
 
 /// The messages of one attempt.

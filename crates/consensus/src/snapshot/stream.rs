@@ -53,19 +53,11 @@ impl Chunks {
 
     /// The next chunk. `None` after the end.
     pub(crate) fn next_chunk(&mut self) -> Result<Option<Part>, EngineError> {
-        Ok(self.next_chunks(1)?.pop())
-    }
-
-    /// Up to `count` chunks. None after the end.
-    pub(crate) fn next_chunks(&mut self, count: usize) -> Result<Vec<Part>, EngineError> {
-        let chunks = self.walk.next_chunks(count)?;
-        if chunks.is_empty() && !std::mem::replace(&mut self.ended, true) {
-            return Ok(vec![Part::End(self.summary.end())]);
-        }
-        Ok(chunks
-            .into_iter()
-            .map(|(family, rows)| self.chunk_of(family, rows))
-            .collect())
+        Ok(match self.walk.next_chunk()? {
+            Some((family, rows)) => Some(self.chunk_of(family, rows)),
+            None if std::mem::replace(&mut self.ended, true) => None,
+            None => Some(Part::End(self.summary.end())),
+        })
     }
 
     fn chunk_of(&mut self, family: Family, rows: Vec<Row>) -> Part {
@@ -83,7 +75,7 @@ impl Chunks {
         Part::Rows(chunk)
     }
 
-    /// Approximate share of the rows in the chunks so far, from 0 to 1.
+    /// Approximate share of the rows that have been read, from 0 to 1.
     pub(crate) fn share(&mut self) -> f64 {
         self.walk.share()
     }
