@@ -39,13 +39,31 @@ static void delay(_Atomic uint64_t *us) {
     }
 }
 
-/* Drops what was read from the page cache. The kernel drops only whole pages. */
+/* Drops a part of a file from the page cache. The kernel drops only whole pages. */
 static ssize_t forget(int file, off_t offset, ssize_t bytes) {
     if (bytes > 0 && disk->is_uncached) {
         off_t page = sysconf(_SC_PAGESIZE), first = offset / page * page;
         posix_fadvise(file, first, (offset + bytes + page - 1) / page * page - first, POSIX_FADV_DONTNEED);
     }
     return bytes;
+}
+
+/* The part of each file that this thread has asked the kernel to read ahead. That is one read of
+ * the disk, and the small reads of a compaction within it are none.
+ */
+#define FILES 64
+static __thread struct ahead {
+    int file;
+    off_t from, to;
+} ahead[FILES];
+
+static struct ahead *ahead_of(int file) {
+    return &ahead[(unsigned)file % FILES];
+}
+
+static int is_read_ahead(int file, off_t offset) {
+    struct ahead *part = ahead_of(file);
+    return part->file == file && part->from <= offset && offset < part->to;
 }
 
 #define REAL(name) \
@@ -62,10 +80,21 @@ static ssize_t forget(int file, off_t offset, ssize_t bytes) {
 #define READ(name, Buffer, Count) \
     ssize_t name(int file, Buffer buffer, Count count, off_t offset) { \
         REAL(name); \
+        if (is_read_ahead(file, offset)) return real(file, buffer, count, offset); \
         disk->reads++; \
         delay(&disk->read_delay_us); \
         return forget(file, offset, real(file, buffer, count, offset)); \
     }
+
+ssize_t readahead(int file, off64_t offset, size_t bytes) {
+    REAL(readahead);
+    struct ahead *last = ahead_of(file);
+    forget(last->file, last->from, last->to - last->from);
+    *last = (struct ahead){file, offset, offset + bytes};
+    disk->reads++;
+    delay(&disk->read_delay_us);
+    return real(file, offset, bytes);
+}
 
 SYNC(fsync)
 SYNC(fdatasync)

@@ -11,7 +11,7 @@ use anyhow::{Context, Result};
 use crate::cluster::Cluster;
 use crate::sample::Samples;
 use crate::scenario::{Part, Scenario};
-use crate::steps::Turn;
+use crate::steps::{Step, Turn};
 use crate::stores::System;
 
 /// Runs all parts, with the files of the clusters in `directory`.
@@ -41,11 +41,18 @@ pub(crate) fn scenario(
 
 fn take_turns(mut clusters: Vec<Cluster>, part: &Part, round: u32, samples: &mut Samples) -> Result<()> {
     for (step, number) in part.steps.iter().zip(1..) {
-        for cluster in &mut clusters {
-            let store = cluster.site.system.name();
-            Turn::new(part, round, cluster, samples)
-                .take(step)
-                .with_context(|| format!("step {number} of `{}` failed with {store}", part.name))?;
+        // The stores also take turns within a repetition.
+        let (times, steps) = match step {
+            Step::Repeat { times, steps } => (*times, steps.as_slice()),
+            step => (1, std::slice::from_ref(step)),
+        };
+        for step in (0..times).flat_map(|_| steps) {
+            for cluster in &mut clusters {
+                let store = cluster.site.system.name();
+                Turn::new(part, round, cluster, samples)
+                    .take(step)
+                    .with_context(|| format!("step {number} of `{}` failed with {store}", part.name))?;
+            }
         }
     }
     clusters.into_iter().try_for_each(Cluster::remove)
