@@ -195,30 +195,31 @@ struct FailStopView {
 }
 
 impl FailStopView {
-    fn told<T>(&self, read: Result<T, EngineError>) -> Result<T, EngineError> {
-        if planted!("damage-taken-for-absence") {
-            return read;
+    /// `absent` is what the read returns for rows that do not exist.
+    fn told<T>(&self, read: Result<T, EngineError>, absent: impl FnOnce() -> T) -> Result<T, EngineError> {
+        match read {
+            Err(EngineError::Damaged { .. }) if planted!("damage-taken-for-absence") => Ok(absent()),
+            read => told(&self.fatal, read),
         }
-        told(&self.fatal, read)
     }
 }
 
 #[async_trait]
 impl View for FailStopView {
     fn get(&self, family: Family, key: &[u8]) -> Result<Option<Bytes>, EngineError> {
-        self.told(self.view.get(family, key))
+        self.told(self.view.get(family, key), || None)
     }
 
     fn get_at_once(&self, family: Family, key: &[u8]) -> Result<AtOnce, EngineError> {
-        self.told(self.view.get_at_once(family, key))
+        self.told(self.view.get_at_once(family, key), || AtOnce::Known(None))
     }
 
     async fn fetch(&self, rows: &[(Family, Bytes)]) -> Result<Vec<Option<Bytes>>, EngineError> {
-        told(&self.fatal, self.view.fetch(rows).await)
+        self.told(self.view.fetch(rows).await, || vec![None; rows.len()])
     }
 
     fn multi_get(&self, family: Family, keys: &[&[u8]]) -> Result<Vec<Option<Bytes>>, EngineError> {
-        told(&self.fatal, self.view.multi_get(family, keys))
+        self.told(self.view.multi_get(family, keys), || vec![None; keys.len()])
     }
 
     fn scan<'v>(

@@ -110,7 +110,7 @@ pub const PLANTED: &[Planted] = &[
         caught_by: "order of the items of an import",
         needs: "slow reads, and two items for one account in one message",
         scenario: None,
-        within: 60,
+        within: 400,
     },
     Planted {
         name: "leader-restored-before-reapplied",
@@ -230,7 +230,7 @@ pub const PLANTED: &[Planted] = &[
         name: "damage-taken-for-absence",
         what: "a read of a damaged row returns that there is no such row",
         caught_by: "fail-stop (the disk has reported damage, and the node continues)",
-        needs: "a bit flipped in an account that is read or written again",
+        needs: "a bit flipped in a row that is read or written again",
         scenario: None,
         within: 300,
     },

@@ -7,7 +7,6 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use bytes::Bytes;
 use holdfast_accounts::{self as accounts, RequestKey, Row, RowKey, Versioned};
 use holdfast_machine::State;
-use holdfast_markers::planted;
 use holdfast_types::{Account, AccountId, CanonicalIdentifier, Family, Realm};
 use parking_lot::Mutex;
 
@@ -160,10 +159,7 @@ impl RowView {
             // Most reads come this way, which does not copy the id.
             None => account::key(self.realm(), id),
         };
-        let value = match self.view.get(Family::Account, &key) {
-            Err(EngineError::Damaged { .. }) if planted!("damage-taken-for-absence") => None,
-            read => read?,
-        };
+        let value = self.view.get(Family::Account, &key)?;
         let account = value
             .map(|value| account::read_header(&key, &value))
             .transpose()?;
