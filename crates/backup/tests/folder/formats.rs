@@ -79,6 +79,6 @@ async fn keep_the_sample() {
     archive_log(&group, &LogArchive::new(&place, "1"), index, Some(&key)).await;
     put(&group, 3, 3_000, 65 << 10).await;
     back_up(&group, &place, "tuesday", Some(&key), 1).await;
-    // Only its progress is of interest.
-    fs::remove_file(Path::new(SAMPLE).join("tuesday/rows-00000")).unwrap();
+    // Only its progress is of interest, but that counts only while the file exists.
+    fs::write(Path::new(SAMPLE).join("tuesday/rows-00000"), "").unwrap();
 }
