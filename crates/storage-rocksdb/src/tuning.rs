@@ -69,6 +69,12 @@ const SHARD_BYTES_MIN: usize = 4 * MIB;
 /// to a quarter. A read checks the filter of each table, which is in memory.
 const LEVEL_0_TABLES: i32 = 12;
 
+/// How many memory tables a family may have before writes stop. A flush reads the table that it has
+/// written, so it waits while the disk's reads stall. With RocksDB's default of 2, writes would then
+/// stop within seconds, although they need no read. The other tables exist only while flushes are
+/// late, and take their memory from the cache.
+const MEMORY_TABLES_MAX: i32 = 7;
+
 /// A filter with this many bits for each key is wrong for one absent key of 600. A read asks up to
 /// twenty filters, and a new account is several absent keys. With the usual 10 bits, every second
 /// new account would cost a disk read.
@@ -218,6 +224,7 @@ impl Tuning {
         options.set_target_file_size_multiplier(2);
         options.set_compression_type(DBCompressionType::Lz4);
         options.set_write_buffer_size(self.write_buffer_bytes(kind));
+        options.set_max_write_buffer_number(MEMORY_TABLES_MAX);
         // Each family takes memory in pieces of this size. Half-empty pieces must not cause a
         // flush.
         options.set_arena_block_size((self.buffer_bytes / 128).min(MIB));
