@@ -44,6 +44,7 @@ impl Default for Shard {
             config: RealmConfig::default(),
             revision: 1,
             oldest_normalizer: NORMALIZER_VERSION,
+            deletion: None,
         };
         let engine = FaultyDisk::new(1).open().expect("a new disk opens");
         let mut shard = Shard {

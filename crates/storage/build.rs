@@ -30,6 +30,7 @@ fn main() -> Result<(), Box<dyn Error>> {
                 "RecoveryCode",
                 "VerificationCode",
                 "Remains",
+                "Item",
             ]
             .map(|name| format!(".holdfast.storage.v1.{name}")),
         )

@@ -115,6 +115,7 @@ pub fn create(id: &str, email: &str, request_id: &str) -> v1::CreateAccountReque
         }),
         request_id: request_id.to_owned(),
         context: None,
+        read_mask: None,
     }
 }
 

@@ -11,6 +11,7 @@
 mod credential;
 pub mod hash;
 mod identifiers;
+mod items;
 mod lifecycle;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -431,7 +432,13 @@ impl<'a> Check<'a> {
         for (name, attribute) in attributes {
             if !is_name(name, "_.") {
                 let rule = "a name must be a lower-case letter followed by at most 62 lower-case letters, digits, _ or dots";
-                self.violations.push(FieldViolation::new(path, rule));
+                let shown: String = name
+                    .chars()
+                    .take(NAME_BYTES_MAX + 1)
+                    .flat_map(char::escape_debug)
+                    .collect();
+                self.violations
+                    .push(FieldViolation::new(path, format!("\"{shown}\": {rule}")));
                 continue;
             }
             self.at_most(

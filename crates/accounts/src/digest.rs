@@ -12,6 +12,7 @@
 
 mod credential;
 mod identifiers;
+mod items;
 mod lifecycle;
 
 use std::collections::BTreeMap;
@@ -105,6 +106,9 @@ impl Hash {
                 self.tag(30);
                 self.lifecycle(change);
             }
+            Operation::Transact(transaction) => self.transaction(transaction),
+            // It has no request id, so its digest is never stored.
+            Operation::Tidy(_) => self.tag(41),
         }
     }
 

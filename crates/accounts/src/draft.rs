@@ -6,15 +6,16 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use holdfast_markers::planted;
 use holdfast_types::{
-    Account, AccountId, CanonicalIdentifier, Credential, Expect, IdentifierKind, Refusal, Rejection,
-    RequestId, Stamp,
+    Account, AccountId, CanonicalIdentifier, Credential, Expect, IdentifierKind, Item, Millis, Payer,
+    Refusal, Rejection, RequestId, Stamp, Usage,
 };
 
 use crate::check::Check;
+use crate::items::Ledger;
 use crate::limits::RECORD_BYTES_MAX;
 use crate::{
-    ChangeKind, Claim, Context, Kind, Lifecycle, Operation, Outcome, Plan, Request, Right, Row, RowKey,
-    SAFEGUARDS_LEVEL, Versioned, View, kind,
+    ChangeKind, Claim, Context, ItemsDone, Kind, Lifecycle, Operation, Outcome, Plan, Request, Right, Row,
+    RowKey, SAFEGUARDS_LEVEL, Versioned, View, kind,
 };
 
 pub(crate) use losses::Loser;
@@ -55,6 +56,8 @@ pub(crate) struct Effect {
     /// The kind of the identifier that the change is about, if the account's list of identifiers
     /// does not change.
     pub(crate) about: Option<IdentifierKind>,
+    /// What a transaction did with items.
+    pub(crate) items: Option<ItemsDone>,
 }
 
 impl Effect {
@@ -65,6 +68,7 @@ impl Effect {
             kind: Some(kind),
             reason: None,
             about: None,
+            items: None,
         }
     }
 
@@ -91,6 +95,7 @@ impl Effect {
             kind: None,
             reason: None,
             about: None,
+            items: None,
         }
     }
 }
@@ -113,6 +118,11 @@ pub(crate) struct Draft<'a, V: View> {
     /// The credentials of accounts as they were read.
     credentials_read: BTreeMap<AccountId, Vec<Credential>>,
     rights: BTreeSet<Right>,
+    growth: BTreeMap<Payer, Usage>,
+    pub(crate) ledger: Ledger,
+    /// See [`Plan::valid_until`].
+    pub(crate) valid_until: Option<Millis>,
+    pub(crate) taken: Option<Item>,
 }
 
 impl<'a, V: View> Draft<'a, V> {
@@ -127,6 +137,10 @@ impl<'a, V: View> Draft<'a, V> {
             losses: Vec::new(),
             credentials_read: BTreeMap::new(),
             rights: BTreeSet::new(),
+            growth: BTreeMap::new(),
+            ledger: Ledger::default(),
+            valid_until: None,
+            taken: None,
         }
     }
 
@@ -169,6 +183,12 @@ impl<'a, V: View> Draft<'a, V> {
     /// The account with this id, or its tombstone if it was purged.
     pub(crate) fn account_named(&mut self, id: &AccountId) -> Result<Option<Account>, Stop<V::Error>> {
         self.find::<kind::Account>(id)
+    }
+
+    /// Like [`Self::account_named`], but the account may lack its personal data.
+    pub(crate) fn standing(&mut self, id: &AccountId) -> Result<Option<Account>, Stop<V::Error>> {
+        let row = self.view.standing(id).map_err(Stop::View)?;
+        Ok(self.guard(RowKey::Account(id.clone()), row))
     }
 
     pub(crate) fn claim(
@@ -273,6 +293,14 @@ impl<'a, V: View> Draft<'a, V> {
         self.rights.insert(right);
     }
 
+    /// Notes that the plan changes what is stored. Earlier releases do not count that.
+    pub(crate) fn grow(&mut self, payer: Payer, by: Usage) {
+        if self.has_safeguards() {
+            let sum = self.growth.entry(payer).or_default();
+            *sum = *sum + by;
+        }
+    }
+
     /// What the plan writes to this row. `Some(None)`: it deletes the row.
     fn written(&self, key: &RowKey) -> Option<Option<&Row>> {
         let write = self.writes.iter().find(|(written, _)| written == key);
@@ -295,15 +323,24 @@ impl<'a, V: View> Draft<'a, V> {
         }
     }
 
+    /// Writes or deletes a row that nothing else in the plan writes.
+    pub(crate) fn write_once(&mut self, key: RowKey, row: Option<Row>) {
+        self.writes.push((key, row));
+    }
+
     /// Removes all writes, but keeps the guards.
     pub(crate) fn discard_writes(&mut self) {
         self.writes.clear();
         self.losses.clear();
         self.rights.clear();
+        self.growth.clear();
+        self.ledger = Ledger::default();
+        self.taken = None;
     }
 
     /// The plan without events and the resulting account, which the caller adds.
-    pub(crate) fn into_plan(self, outcome: Outcome) -> Plan {
+    pub(crate) fn into_plan(mut self, outcome: Outcome) -> Plan {
+        self.growth.retain(|_, by| *by != Usage::default());
         Plan {
             guards: self.guards,
             writes: self.writes,
@@ -312,6 +349,9 @@ impl<'a, V: View> Draft<'a, V> {
             account_after: None,
             request_birth: self.request.request_id.map(RequestId::birth),
             rights: self.rights,
+            growth: self.growth,
+            valid_until: self.valid_until,
+            taken: self.taken,
         }
     }
 

@@ -123,6 +123,8 @@ fn run_operation<V: View>(draft: &mut Draft<'_, V>) -> Result<Effect, Stop<V::Er
         Operation::RecordLogin(login) => operation::record_login(draft, login),
         Operation::Identifier(operation) => operation::on_identifier(draft, operation),
         Operation::Lifecycle(change) => operation::lifecycle(draft, change),
+        Operation::Transact(transaction) => operation::transact(draft, transaction),
+        Operation::Tidy(step) => operation::tidy(draft, step),
     }?;
     // Logins are exempt from the limits: a failed login must count, and may restrict the account,
     // even if its record is too large.
@@ -150,15 +152,46 @@ fn complete<V: View>(draft: &mut Draft<'_, V>, effect: Effect) -> Result<Complet
         kind,
         reason,
         about,
+        items,
     } = effect;
-    let Some(kind) = kind else {
-        let outcome = Outcome::Done {
+    let action = imports.then_some(match (kind, &before) {
+        (None, _) => ImportAction::Skipped,
+        (Some(_), None) => ImportAction::Created,
+        (Some(_), Some(_)) => ImportAction::Updated,
+    });
+    let mut events = Vec::new();
+    if let Some(kind) = kind {
+        events = write_accounts(draft, kind, before.as_ref(), &mut after, about)?;
+    }
+    if let Some((reason, event)) = reason.zip(events.last_mut()) {
+        reason.clone_into(&mut event.actor.reason);
+    }
+    events.extend(draft.close_items(&after));
+    let revision = after.revision;
+    let outcome = match items {
+        Some(items) => Outcome::Transacted {
             account,
-            revision: after.revision,
-            action: imports.then_some(ImportAction::Skipped),
-        };
-        return Ok((outcome, Vec::new(), Some(after)));
+            revision,
+            items,
+        },
+        None => Outcome::Done {
+            account,
+            revision,
+            action,
+        },
     };
+    Ok((outcome, events, Some(after)))
+}
+
+/// Writes the request's account and those that lose identifiers to it, and returns their events.
+fn write_accounts<V: View>(
+    draft: &mut Draft<'_, V>,
+    kind: ChangeKind,
+    before: Option<&Account>,
+    after: &mut Account,
+    about: Option<IdentifierKind>,
+) -> Result<Vec<ChangeEvent>, Stop<V::Error>> {
+    let account = &draft.request.account;
     // Accounts that lose an identifier come first. So a copy that follows the change log never has
     // two accounts with the same identifier.
     let mut events = Vec::new();
@@ -172,23 +205,12 @@ fn complete<V: View>(draft: &mut Draft<'_, V>, effect: Effect) -> Result<Complet
         event.other_account = kind.is_of_two().then(|| account.clone());
         events.push(event);
     }
-    let mut event = write_account(draft, kind, before.as_ref(), &mut after, about)?;
+    let mut event = write_account(draft, kind, before, after, about)?;
     if kind.is_of_two() {
         event.other_account = events.first().map(|other| other.account.clone());
     }
-    if let Some(reason) = reason {
-        event.actor.reason = reason.to_owned();
-    }
     events.push(event);
-    let outcome = Outcome::Done {
-        account,
-        revision: after.revision,
-        action: imports.then_some(match before {
-            None => ImportAction::Created,
-            Some(_) => ImportAction::Updated,
-        }),
-    };
-    Ok((outcome, events, Some(after)))
+    Ok(events)
 }
 
 /// Writes a changed account as its next revision, and returns the event. `about` is the kind of an
@@ -218,6 +240,7 @@ fn write_account<V: View>(
         request_id: draft.request.request_id,
         previous: draft.stamp_as_read(&key),
         other_account: None,
+        items: Vec::new(),
     };
     settle::account(draft, before, after)?;
     draft.put(key, Row::Account(after.clone()));

@@ -1,7 +1,9 @@
 //! The change log entry of a mutation. It contains the names of fields and the kinds of
-//! identifiers, but never values.
+//! identifiers, and the keys of items, but never values.
 
-use holdfast_types::{Account, AccountId, Actor, Caller, Identifier, IdentifierKind, RequestId, Stamp};
+use holdfast_types::{
+    Account, AccountId, Actor, Caller, Identifier, IdentifierKind, ItemPlace, RequestId, Stamp,
+};
 
 /// One change of one account.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -29,6 +31,17 @@ pub struct ChangeEvent {
     pub previous: Option<Stamp>,
     /// The other account of a merge.
     pub other_account: Option<AccountId>,
+    /// The items that changed. For such an event, `previous` leads to the one before of this kind.
+    pub items: Vec<ItemChange>,
+}
+
+/// The change of an item.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct ItemChange {
+    /// The item. An empty key stands for all items of the collection.
+    pub place: ItemPlace,
+    /// Whether it is gone. Otherwise it was written.
+    pub deleted: bool,
 }
 
 /// What happened to an account.
@@ -60,6 +73,8 @@ pub enum ChangeKind {
     Merged,
     /// The merge of two accounts was undone. Both have this change.
     MergeUndone,
+    /// Items changed. The account keeps its revision.
+    ItemsChanged,
 }
 
 impl ChangeKind {

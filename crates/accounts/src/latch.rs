@@ -64,7 +64,9 @@ pub fn latch_keys(request: &Request, config: &RealmConfig) -> Vec<RowKey> {
         | Operation::RevokeCredential { .. }
         | Operation::RecordLogin(_)
         | Operation::Identifier(IdentifierOperation::CreateCode(_) | IdentifierOperation::RedeemCode(_))
-        | Operation::Lifecycle(_) => {}
+        | Operation::Lifecycle(_)
+        | Operation::Transact(_)
+        | Operation::Tidy(_) => {}
     }
     let accounts = accounts.into_iter().map(RowKey::Account);
     accounts.chain(claims.into_values().map(RowKey::Claim)).collect()

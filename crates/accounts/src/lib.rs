@@ -34,6 +34,8 @@
 //!   and the time until which a merge can be undone. An account with a legal hold has no deadline
 //!   for its purge.
 //! - Credentials and logins are rows of their own. They are deleted with the account's data.
+//! - Items are rows of their own, too. The account's inventory says which of them exist, so they
+//!   are deleted at once and removed later (`items`).
 //! - What a change means for secrets, codes, holds and the caller's rights is derived from what the
 //!   operation wrote (`settle`), so no operation can forget it.
 //! - A request id has at most one effect. A second request with the same id gets the recorded
@@ -49,6 +51,7 @@ mod draft;
 mod evaluate;
 mod event;
 mod identifiers;
+mod items;
 mod latch;
 mod lifecycle;
 pub mod limits;
@@ -74,7 +77,8 @@ pub use availability::{Availability, availability};
 pub use check::{credential_faults, hash};
 pub use digest::digest;
 pub use evaluate::evaluate;
-pub use event::{ChangeEvent, ChangeKind};
+pub use event::{ChangeEvent, ChangeKind, ItemChange};
+pub use items::{Found, as_it_was_taken, find_inventory, find_item, is_listed, item_bytes, needs_tidying};
 pub use latch::latch_keys;
 pub use lifecycle::{Lifecycle, NewRestriction, RestrictionEnd, RestrictionTerms};
 pub use lookup::{
@@ -84,17 +88,17 @@ pub use lookup::{
 pub use merge::{Moved, Remains};
 pub use normalize::canonicalize;
 pub use plan::{Context, EvaluateError, Evaluation, Plan, Right};
-pub use realm::{check_config, renames_claims};
-pub use record::{Claim, ClaimState, DueAction, ImportAction, Outcome, RequestRecord};
+pub use realm::{check_config, is_collection_name, renames_claims};
+pub use record::{Claim, ClaimState, DueAction, ImportAction, ItemsDone, Outcome, RequestRecord};
 pub use request::{
-    ChangeIdentifiers, ExportedForm, IdentifierChange, IdentifierOperation, IdentifierRef, ImportMode,
-    ImportedCredential, Login, NewAccount, NewAttribute, NewCredential, NewIdentifier, NewVerification,
-    NewVerificationCode, Operation, Past, Redemption, ReplaceCredential, Request, Update, Use,
-    UsedCredential,
+    ChangeIdentifiers, Expiry, ExportedForm, IdentifierChange, IdentifierOperation, IdentifierRef,
+    ImportMode, ImportedCredential, ItemAction, ItemCondition, ItemStep, Login, NewAccount, NewAttribute,
+    NewCredential, NewIdentifier, NewVerification, NewVerificationCode, Operation, Past, Redemption,
+    ReplaceCredential, Request, StepPath, Tidy, Transaction, Update, Use, UsedCredential,
 };
-pub use rows::{DueKey, HeldKey, Kind, RequestKey, Row, RowKey, kind};
+pub use rows::{DueKey, HeldKey, ItemKey, Kind, RequestKey, Row, RowKey, kind};
 pub use search::{IndexedValue, Search, Wanted, indexed_values, search_field, searched_text};
 pub use secrets::{passkey_claim, passkey_claims};
-pub use size::record_bytes;
+pub use size::{record_bytes, usage_of};
 pub use verification::{is_code, recorded_id, verification_code};
 pub use view::{SAFEGUARDS_LEVEL, Versioned, View};

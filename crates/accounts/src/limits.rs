@@ -81,6 +81,22 @@ pub const INDEXED_TEXT_BYTES_MAX: usize = 256;
 pub const VERIFICATION_CODES_MAX: usize = 32;
 /// How long a verification code may be valid, in milliseconds: 1 minute to 30 days.
 pub const VERIFICATION_CODE_MS: std::ops::RangeInclusive<u64> = 60_000..=30 * 86_400_000;
+/// Collections of a realm.
+pub const COLLECTIONS_MAX: usize = 100;
+/// Callers that a collection names.
+pub const COLLECTION_CALLERS_MAX: usize = 32;
+/// Callers with a share of their own in a realm.
+pub const CALLER_SHARES_MAX: usize = 1_000;
+/// The key of an item.
+pub const ITEM_KEY_BYTES_MAX: usize = 512;
+/// The highest limit that a collection may set for a value.
+pub const ITEM_VALUE_BYTES_MAX: u32 = 262_144;
+/// The longest lifetime of an item that expires: 3,650 days, in milliseconds.
+pub const ITEM_TTL_MS_MAX: u64 = 3_650 * 86_400_000;
+/// Conditions of a transaction, and its writes.
+pub const TRANSACTION_STEPS_MAX: usize = 100;
+/// The values that a transaction writes, together.
+pub const TRANSACTION_BYTES_MAX: usize = 1_048_576;
 /// The actor of a request.
 pub const ACTOR_BYTES_MAX: usize = 256;
 /// The reason of a request.

@@ -1,8 +1,8 @@
 //! The input and the result of an evaluation.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
-use holdfast_types::{Account, Expect, Millis, Realm, Rejection};
+use holdfast_types::{Account, Expect, Item, Millis, Payer, Realm, Rejection, Usage};
 
 use crate::{ChangeEvent, Outcome, RequestRecord, Row, RowKey};
 
@@ -30,13 +30,21 @@ pub struct Plan {
     pub events: Vec<ChangeEvent>,
     /// The response once the plan is applied.
     pub outcome: Outcome,
-    /// The account after the plan is applied. `None` if the request was refused.
+    /// The account after the plan is applied. `None` if the request was refused. If only items
+    /// change, it lacks its personal data.
     pub account_after: Option<Account>,
     /// The creation time of the request id. If it is below the *request floor* when the plan is
     /// applied, the request is refused: records of requests that old have been deleted.
     pub request_birth: Option<Millis>,
     /// The rights that the caller needs for this plan, whichever method it has called.
     pub rights: BTreeSet<Right>,
+    /// By how much the plan changes what is stored. All plans add to the same few rows, so these
+    /// are neither among its guards nor among its writes.
+    pub growth: BTreeMap<Payer, Usage>,
+    /// The plan is wrong once the log clock has reached this time, because an item expires then.
+    pub valid_until: Option<Millis>,
+    /// The item that the request takes.
+    pub taken: Option<Item>,
 }
 
 /// An effect that only some callers may have.

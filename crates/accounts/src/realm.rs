@@ -2,7 +2,10 @@
 
 use holdfast_types::{FieldViolation, RealmConfig};
 
-use crate::limits::{DELETION_GRACE_MS_MAX, LOGIN_LOCKOUT_MS_MAX, RECORD_BYTES_MAX, SEARCH_INDEXES_MAX};
+use crate::limits::{
+    CALLER_SHARES_MAX, COLLECTIONS_MAX, DELETION_GRACE_MS_MAX, LOGIN_LOCKOUT_MS_MAX, RECORD_BYTES_MAX,
+    SEARCH_INDEXES_MAX,
+};
 use crate::normalize::is_region;
 
 const DAY_MS: u64 = 86_400_000;
@@ -28,6 +31,9 @@ pub fn check_config(config: &RealmConfig) -> Vec<FieldViolation> {
         login_failures_max: _,
         login_lockout_ms,
         passkey_counter_may_reset: _,
+        collections: _,
+        share: _,
+        caller_shares: _,
     } = config;
     let checks = [
         (
@@ -81,7 +87,31 @@ pub fn check_config(config: &RealmConfig) -> Vec<FieldViolation> {
             "must be 1 second to 365 days",
         ),
     ];
-    checks.into_iter().filter_map(violation).collect()
+    checks
+        .into_iter()
+        .chain(of_items(config))
+        .filter_map(violation)
+        .collect()
+}
+
+fn of_items(config: &RealmConfig) -> [(bool, &'static str, &'static str); 2] {
+    [
+        (
+            config.collections.len() <= COLLECTIONS_MAX,
+            "collections",
+            "must have at most 100 entries",
+        ),
+        (
+            config.caller_shares.len() <= CALLER_SHARES_MAX,
+            "caller_shares",
+            "must have at most 1,000 entries",
+        ),
+    ]
+}
+
+/// Whether a realm may declare a collection with this name: `[a-z][a-z0-9_-]{0,62}`.
+pub fn is_collection_name(name: &str) -> bool {
+    crate::check::is_name(name, "_-")
 }
 
 fn violation((ok, field, rule): (bool, &str, &str)) -> Option<FieldViolation> {

@@ -63,6 +63,15 @@ pub enum Outcome {
         /// an older release recorded it.
         action: Option<ImportAction>,
     },
+    /// A transaction took effect.
+    Transacted {
+        /// The account.
+        account: AccountId,
+        /// The account's revision after the request.
+        revision: u64,
+        /// What became of its items.
+        items: ItemsDone,
+    },
     /// The request was refused. A retry with the same id is refused again.
     Refused {
         /// The account that the request was about.
@@ -70,6 +79,17 @@ pub enum Outcome {
         /// The reason.
         refusal: Refusal,
     },
+}
+
+/// What a transaction did with items.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub struct ItemsDone {
+    /// The revision of the inventory after it, which is the etag of the items that it wrote.
+    pub revision: u64,
+    /// When the last item expires that it has written or taken.
+    pub expire_time: Option<Millis>,
+    /// The value of the counter that it has added to, or the revision of the item that it has taken.
+    pub number: i64,
 }
 
 /// What an import did with one of its items.
@@ -92,4 +112,6 @@ pub enum DueAction {
     EndRestrictions,
     /// The merge of the account becomes final ([`crate::Lifecycle::EndMerge`]).
     EndMerge,
+    /// Items of the account are removed or moved ([`crate::Operation::Tidy`]).
+    TidyItems,
 }

@@ -2,6 +2,7 @@
 //! them. So a retry is recognised even if the realm's rules have changed in the meantime.
 
 mod identifiers;
+mod items;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,6 +14,7 @@ use holdfast_types::{
 use crate::{Lifecycle, RestrictionTerms};
 
 pub use identifiers::{IdentifierOperation, NewVerificationCode, Redemption};
+pub use items::{Expiry, ItemAction, ItemCondition, ItemStep, StepPath, Tidy, Transaction};
 
 /// One mutation of one account.
 #[derive(Debug, Clone, PartialEq)]
@@ -94,6 +96,10 @@ pub enum Operation {
     Identifier(IdentifierOperation),
     /// Changes whether the account may be used, must be kept, or is deleted.
     Lifecycle(Lifecycle),
+    /// Changes items, and perhaps the account.
+    Transact(Transaction),
+    /// Removes or moves some items. Holdfast sends this without a request id.
+    Tidy(Tidy),
 }
 
 impl Operation {
@@ -107,6 +113,16 @@ impl Operation {
                 | Operation::Identifier(_)
                 | Operation::Lifecycle(_)
         )
+    }
+
+    /// Whether the operation is refused if it makes a realm store more than its share. Logins,
+    /// deletions and measures against an account never are.
+    pub fn adds_data(&self) -> bool {
+        match self {
+            Operation::Transact(transaction) => transaction.adds_data(),
+            Operation::Update(_) | Operation::ChangeIdentifiers(_) => true,
+            other => other.creates(),
+        }
     }
 
     /// Whether the operation usually creates its account.

@@ -6,8 +6,8 @@
 //! rows are stored and how sensitive they are.
 
 use holdfast_types::{
-    Account, AccountId, Caller, CanonicalIdentifier, Credential, LoginActivity, Millis, Realm, RealmNumber,
-    RequestId, RetiredSecret, RowKind, VerificationCode,
+    Account, AccountId, Caller, CanonicalIdentifier, Credential, Inventory, Item, ItemPlace, LoginActivity,
+    Millis, Realm, RealmNumber, RequestId, RetiredSecret, RowKind, VerificationCode,
 };
 
 use crate::{Claim, DueAction, Remains, Request, RequestRecord};
@@ -128,6 +128,10 @@ rows! {
         Realm: RealmNumber => Realm;
         /// A revision of an account that a legal hold keeps.
         Held: HeldKey => Account;
+        /// What an account knows of its items. It outlives a purge until they are removed.
+        Inventory: AccountId => Inventory;
+        /// An item.
+        Item: ItemKey => Item;
     }
 
     beside an account {
@@ -182,6 +186,25 @@ pub struct DueKey {
     pub subject: AccountId,
     /// What happens then.
     pub action: DueAction,
+}
+
+/// The key of an item.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct ItemKey {
+    /// The account.
+    pub account: AccountId,
+    /// The collection and the key there.
+    pub place: ItemPlace,
+}
+
+impl ItemKey {
+    /// The key of this account's item.
+    pub fn new(account: &AccountId, place: &ItemPlace) -> Self {
+        ItemKey {
+            account: account.clone(),
+            place: place.clone(),
+        }
+    }
 }
 
 /// The key of a revision that a legal hold keeps.

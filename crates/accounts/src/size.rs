@@ -1,11 +1,11 @@
 //! The size of an account's record: a sum over its fields. Unlike the length of an encoding, it is
 //! the same in every release and on every node.
 
-use holdfast_types::{Account, AttributeValue, Identifier};
+use holdfast_types::{Account, AccountState, AttributeValue, Identifier, Usage};
 
 /// Added for the record and for each identifier, attribute, label, restriction and legal hold. It
 /// stands for their times, flags and framing.
-const OVERHEAD_BYTES: u64 = 16;
+pub(crate) const OVERHEAD_BYTES: u64 = 16;
 
 /// The size of an account in bytes, as `RealmConfig::max_record_bytes` limits it. It is the sum of
 ///
@@ -42,6 +42,19 @@ pub fn record_bytes(account: &Account) -> u64 {
         + labels.sum::<u64>()
         + restrictions.sum::<u64>()
         + legal_holds.sum::<u64>()
+}
+
+/// What an account adds to the usage of its realm, without its items.
+pub fn usage_of(account: &Account) -> Usage {
+    if matches!(account.state(), AccountState::Deleted | AccountState::Merged) {
+        return Usage::default();
+    }
+    Usage {
+        accounts: 1,
+        held_accounts: i64::from(!account.legal_holds.is_empty()),
+        account_bytes: record_bytes(account).cast_signed(),
+        ..Usage::default()
+    }
 }
 
 fn identifier_bytes(identifier: &Identifier) -> u64 {

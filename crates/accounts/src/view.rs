@@ -6,7 +6,8 @@ use holdfast_types::{Account, AccountId, CanonicalIdentifier, Stamp};
 use crate::{Claim, Kind, Row, RowKey, kind};
 
 /// The feature level that has codes with a purpose, whole passkeys with their claims, used time
-/// steps, retired secrets, the revisions that holds keep, and refusals of etags.
+/// steps, retired secrets, the revisions that holds keep, refusals of etags, items, and several
+/// realms with their usage.
 pub const SAFEGUARDS_LEVEL: u32 = 3;
 
 /// A row's value, and the stamp of the change that last wrote it. Guards compare the stamp.
@@ -49,6 +50,11 @@ pub trait View {
     /// Whether there is an account with this id, or its tombstone.
     fn has_account(&self, id: &AccountId) -> Result<bool, Self::Error> {
         Ok(self.account(id)?.is_some())
+    }
+
+    /// The account as far as its state depends on it. A view may leave out the personal data.
+    fn standing(&self, id: &AccountId) -> Result<Option<Versioned<Account>>, Self::Error> {
+        self.account(id)
     }
 
     /// The claim on this identifier.

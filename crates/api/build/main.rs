@@ -12,7 +12,10 @@ use std::path::{Path, PathBuf};
 use protox::prost::Message;
 
 /// Messages that contain secrets, or stored records with secrets.
-const WITH_SECRETS: [&str; 11] = [
+const WITH_SECRETS: [&str; 14] = [
+    ".holdfast.v1.Item",
+    ".holdfast.v1.ItemWrite",
+    ".holdfast.v1.PutItemRequest",
     ".holdfast.v1.PasswordHash",
     ".holdfast.v1.Totp",
     ".holdfast.v1.RecoveryCode",

@@ -4,7 +4,9 @@
 use std::fmt::Write;
 
 use heck::{ToShoutySnakeCase, ToSnakeCase, ToUpperCamelCase};
-use protox::prost_reflect::{DescriptorPool, DynamicMessage, Kind, MethodDescriptor, Value};
+use protox::prost_reflect::{
+    DescriptorPool, DynamicMessage, Kind, MessageDescriptor, MethodDescriptor, Value,
+};
 
 /// The code for all methods of this API.
 pub(crate) fn generate(api: &DescriptorPool) -> Result<String, String> {
@@ -98,12 +100,47 @@ fn request(method: &MethodDescriptor) -> String {
         None => String::new(),
     };
     format!(
-        "impl Rpc for v1::{} {{ const METHOD: &'static Method = &{}; {} {} }}\n",
+        "impl Rpc for v1::{} {{ const METHOD: &'static Method = &{}; {} {} {} }}\n",
         input.name(),
         method.name().to_shouty_snake_case(),
         accessor("request_id", "String"),
         accessor("consistency", "Option<v1::Consistency>"),
+        scope(&input),
     )
+}
+
+/// The methods `realm` and `weight`, which follow from the names of the request's fields.
+fn scope(input: &MessageDescriptor) -> String {
+    let has = |field: &&str| input.get_field_by_name(field).is_some();
+    let mut names: Vec<String> = ["parent", "name"]
+        .into_iter()
+        .filter(has)
+        .map(|field| format!("&self.{field}[..]"))
+        .collect();
+    if names.is_empty() {
+        let is_message = |field: &&str| {
+            input
+                .get_field_by_name(field)
+                .is_some_and(|field| field.kind().as_message().is_some())
+        };
+        let resources = ["account", "realm"].into_iter().filter(is_message);
+        names.extend(resources.map(|field| format!("self.{field}.as_ref().map_or(\"\", |one| &one.name)")));
+    }
+    let mut code = format!(
+        "fn realm(&self) -> Option<RealmId> {{ realm_of(&[{}]) }}",
+        names.join(", ")
+    );
+    if let Some(list) = input
+        .fields()
+        .find(|field| field.is_list() && input.name().starts_with("Batch"))
+    {
+        let _ = write!(
+            code,
+            " fn weight(&self) -> usize {{ self.{}.len() }}",
+            list.name()
+        );
+    }
+    code
 }
 
 /// The method's line in `for_each_unary_method`.

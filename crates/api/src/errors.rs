@@ -157,5 +157,8 @@ pub fn settles(reason: Reason) -> bool {
             | Reason::LegalHoldNotFound
             | Reason::LegalHold
             | Reason::MergeForbidden
+            | Reason::ItemNotFound
+            | Reason::ItemExists
+            | Reason::ItemNotACounter
     )
 }

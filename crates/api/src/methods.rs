@@ -15,7 +15,7 @@
 
 use std::time::Duration;
 
-use holdfast_types::Role;
+use holdfast_types::{RealmId, Role};
 use prost::Message;
 
 use crate::v1;
@@ -111,6 +111,26 @@ pub trait Rpc: Message {
     fn consistency_mut(&mut self) -> Option<&mut Option<v1::Consistency>> {
         None
     }
+
+    /// The realm that it is about, by its fields `parent` and `name`, or else by the name of its
+    /// `account` or `realm`. All other names in a request must be in this realm.
+    fn realm(&self) -> Option<RealmId>;
+
+    /// How many requests it stands for: the length of a batch.
+    fn weight(&self) -> usize {
+        1
+    }
+}
+
+/// The realm in these names of resources. Empty names are ignored. `None`: there is none, or the
+/// names disagree.
+pub fn realm_of(names: &[&str]) -> Option<RealmId> {
+    let named = names.iter().filter(|name| !name.is_empty());
+    let mut realms = named.map(|name| name.strip_prefix("realms/")?.split('/').next());
+    let first = realms.next()??;
+    realms
+        .all(|other| other == Some(first))
+        .then(|| RealmId::new(first).ok())?
 }
 
 include!(concat!(env!("OUT_DIR"), "/methods.rs"));

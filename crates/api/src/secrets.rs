@@ -18,6 +18,12 @@ macro_rules! without_secrets {
 }
 
 without_secrets!(
+    v1::Item,
+    v1::item::Value,
+    v1::ItemWrite,
+    v1::item_write::Change,
+    v1::PutItemRequest,
+    v1::put_item_request::Value,
     v1::PasswordHash,
     v1::Totp,
     v1::RecoveryCode,

@@ -2,9 +2,10 @@
 
 use holdfast_api::v1;
 use holdfast_api::v1::batched_change::Change;
+use holdfast_api::v1::item_service_client::ItemServiceClient;
 
 use crate::call::Effect;
-use crate::client::Client;
+use crate::client::{ANSWER_BYTES_MAX, Client};
 use crate::config::CallOptions;
 use crate::error::ClientError;
 use crate::methods::account_service;
@@ -21,9 +22,8 @@ pub(crate) fn request_id_of(change: &mut Change) -> &mut String {
     }
 }
 
-/// Gives a change a new request id if it has none. Returns whether it had none.
-pub(crate) fn draw_id(change: &mut Change) -> bool {
-    let id = request_id_of(change);
+/// Fills in an empty request id. Returns whether it was empty.
+pub(crate) fn draw_id(id: &mut String) -> bool {
     let drawn = id.is_empty();
     if drawn {
         *id = new_request_id().to_string();
@@ -42,7 +42,7 @@ impl Client {
     ) -> Result<v1::BatchChangeAccountsResponse, ClientError> {
         let mut drawn = true;
         for change in request.changes.iter_mut().filter_map(|one| one.change.as_mut()) {
-            drawn &= draw_id(change);
+            drawn &= draw_id(request_id_of(change));
         }
         let effect = Effect::Once {
             request_id: None,
@@ -51,6 +51,27 @@ impl Client {
         let call = self.call(options, effect);
         call.run(request, |channel, request| async move {
             account_service(channel).batch_change_accounts(request).await
+        })
+        .await
+    }
+
+    /// Carries out up to 100 independent transactions in one call, in the same way.
+    pub async fn batch_transact(
+        &self,
+        mut request: v1::BatchTransactRequest,
+        options: &CallOptions,
+    ) -> Result<v1::BatchTransactResponse, ClientError> {
+        let mut drawn = true;
+        for transaction in &mut request.transactions {
+            drawn &= draw_id(&mut transaction.request_id);
+        }
+        let request_id = None;
+        let call = self.call(options, Effect::Once { request_id, drawn });
+        call.run(request, |channel, request| async move {
+            let stub = ItemServiceClient::new(channel);
+            stub.max_decoding_message_size(ANSWER_BYTES_MAX)
+                .batch_transact(request)
+                .await
         })
         .await
     }

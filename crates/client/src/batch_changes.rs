@@ -2,7 +2,7 @@
 //! does it for reads.
 //!
 //! A batch never makes a change fail that would have succeeded alone. If the service refuses the
-//! batch, or an error may pass, or the account did not fit into the response, the change is sent
+//! batch, or an error may pass, or the result did not fit into the response, the change is sent
 //! again as a call of its own. It has the same request id, so it takes effect once.
 
 use std::collections::VecDeque;
@@ -10,13 +10,11 @@ use std::sync::Arc;
 
 use holdfast_api::BATCH_ITEMS_MAX;
 use holdfast_api::v1;
-use holdfast_api::v1::batched_change::Change;
 use parking_lot::{Mutex, MutexGuard};
-use prost::Message;
 use tokio::sync::oneshot;
 use tonic::Code;
 
-use crate::batch::{draw_id, request_id_of};
+use crate::batch::draw_id;
 use crate::client::Client;
 use crate::config::CallOptions;
 use crate::error::{ClientError, Outcome};
@@ -26,33 +24,50 @@ const FLIGHTS_MAX: usize = 2;
 /// A batch takes no more changes once it has this many bytes. A service accepts four times as much.
 const BATCH_BYTES: usize = 1024 * 1024;
 
-/// The result of a change. All changes of accounts have the same.
-pub(crate) struct Changed {
-    account: Option<v1::Account>,
-    revision: u64,
-    consistency_token: bytes::Bytes,
+/// The result of one change in a batch. `Ok(None)`: it did not fit into the response.
+pub(crate) type InBatch<K> = Result<Option<<K as Batchable>::Done>, v1::BatchError>;
+
+/// A kind of change that has a method for batches.
+pub(crate) trait Batchable: Clone + Send + Sync + 'static {
+    /// What a caller gets.
+    type Done: Send;
+
+    fn request_id(&mut self) -> &mut String;
+
+    /// The size of its message, bytes.
+    fn bytes(&self) -> usize;
+
+    /// Sends it as a call of its own.
+    fn alone(self, client: &Client, options: &CallOptions) -> impl Future<Output = Answer<Self>> + Send;
+
+    /// Sends a batch.
+    fn together(
+        all: Vec<Self>,
+        parent: String,
+        client: &Client,
+        options: &CallOptions,
+    ) -> impl Future<Output = Result<Vec<InBatch<Self>>, ClientError>> + Send;
 }
 
-type Answer = Result<Changed, ClientError>;
+pub(crate) type Answer<K> = Result<<K as Batchable>::Done, ClientError>;
 
 /// The changes that wait for a batch.
-pub(crate) struct Changes {
+pub(crate) struct Changes<K: Batchable> {
     client: Client,
     parent: String,
     options: CallOptions,
-    state: Mutex<State>,
+    state: Mutex<State<K>>,
 }
 
-#[derive(Default)]
-struct State {
-    waiting: VecDeque<Waiting>,
+struct State<K: Batchable> {
+    waiting: VecDeque<Waiting<K>>,
     flights: usize,
 }
 
-struct Waiting {
-    change: Change,
+struct Waiting<K: Batchable> {
+    change: K,
     request_id: RequestId,
-    answer: oneshot::Sender<Answer>,
+    answer: oneshot::Sender<Answer<K>>,
 }
 
 /// The request id of a change.
@@ -74,67 +89,24 @@ impl RequestId {
     }
 }
 
-/// The responses to changes, which all have the same fields.
-macro_rules! responses {
-    ($($response:ident)*) => {
-        $(
-            impl From<v1::$response> for Changed {
-                fn from(response: v1::$response) -> Self {
-                    Changed {
-                        account: response.account,
-                        revision: response.revision,
-                        consistency_token: response.consistency_token,
-                    }
-                }
-            }
-
-            impl From<Changed> for v1::$response {
-                fn from(changed: Changed) -> Self {
-                    v1::$response {
-                        account: changed.account,
-                        revision: changed.revision,
-                        consistency_token: changed.consistency_token,
-                    }
-                }
-            }
-        )*
-    };
-}
-
-responses! {
-    CreateAccountResponse
-    UpdateAccountResponse
-    ChangeIdentifiersResponse
-    DeleteAccountResponse
-    UndeleteAccountResponse
-}
-
-/// Sends a change as a call of its own.
-async fn call(client: &Client, change: Change, options: &CallOptions) -> Answer {
-    Ok(match change {
-        Change::Create(request) => client.create_account(request, options).await?.into(),
-        Change::Update(request) => client.update_account(request, options).await?.into(),
-        Change::ChangeIdentifiers(request) => client.change_identifiers(request, options).await?.into(),
-        Change::Delete(request) => client.delete_account(request, options).await?.into(),
-        Change::Undelete(request) => client.undelete_account(request, options).await?.into(),
-    })
-}
-
-impl Changes {
+impl<K: Batchable> Changes<K> {
     pub(crate) fn new(client: Client, parent: String, options: CallOptions) -> Arc<Self> {
         Arc::new(Changes {
             client,
             parent,
             options,
-            state: Mutex::default(),
+            state: Mutex::new(State {
+                waiting: VecDeque::new(),
+                flights: 0,
+            }),
         })
     }
 
     /// Sends a change with the next batch. It gets a new request id if it has none.
-    pub(crate) async fn send(self: &Arc<Self>, mut change: Change) -> Answer {
-        let is_drawn = draw_id(&mut change);
+    pub(crate) async fn send(self: &Arc<Self>, mut change: K) -> Answer<K> {
+        let is_drawn = draw_id(change.request_id());
         let request_id = RequestId {
-            text: request_id_of(&mut change).clone(),
+            text: change.request_id().clone(),
             is_drawn,
         };
         let (sender, answer) = oneshot::channel();
@@ -170,7 +142,7 @@ impl Changes {
     }
 
     /// The next batch. Empty if no changes are waiting, which ends the calling task.
-    fn board(&self) -> Vec<Waiting> {
+    fn board(&self) -> Vec<Waiting<K>> {
         let mut state = self.lock();
         let mut batch = Vec::new();
         let mut bytes = 0;
@@ -180,7 +152,7 @@ impl Changes {
         {
             // A change whose caller has left is not sent.
             if !waiting.answer.is_closed() {
-                bytes += size_of(&waiting.change);
+                bytes += waiting.change.bytes();
                 batch.push(waiting);
             }
         }
@@ -191,29 +163,25 @@ impl Changes {
     }
 
     /// Sends a change as a call of its own.
-    async fn send_alone(&self, waiting: Waiting) {
-        let answer = call(&self.client, waiting.change, &self.options).await;
+    async fn send_alone(&self, waiting: Waiting<K>) {
+        let answer = waiting.change.alone(&self.client, &self.options).await;
         let answer = answer.map_err(|error| waiting.request_id.complete(error));
         // Sending fails if the caller has stopped waiting. That can be ignored, here and below.
         let _ = waiting.answer.send(answer);
     }
 
     /// Sends a change again. Other changes need not wait for it.
-    fn send_again(self: &Arc<Self>, waiting: Waiting) {
+    fn send_again(self: &Arc<Self>, waiting: Waiting<K>) {
         let changes = self.clone();
         tokio::spawn(async move { changes.send_alone(waiting).await });
     }
 
     /// Gives a change its result.
-    fn land(self: &Arc<Self>, waiting: Waiting, result: v1::BatchChangeResult, token: &bytes::Bytes) {
-        let answer = match (result.error, result.account) {
-            (None, None) => return self.send_again(waiting),
-            (None, account) => Ok(Changed {
-                account,
-                revision: result.revision,
-                consistency_token: token.clone(),
-            }),
-            (Some(error), _) => {
+    fn land(self: &Arc<Self>, waiting: Waiting<K>, result: InBatch<K>) {
+        let answer = match result {
+            Ok(None) => return self.send_again(waiting),
+            Ok(Some(done)) => Ok(done),
+            Err(error) => {
                 let error = ClientError::of_item(error);
                 if error.is_retryable() {
                     return self.send_again(waiting);
@@ -224,23 +192,13 @@ impl Changes {
         let _ = waiting.answer.send(answer);
     }
 
-    fn lock(&self) -> MutexGuard<'_, State> {
+    fn lock(&self) -> MutexGuard<'_, State<K>> {
         self.state.lock()
     }
 }
 
-fn size_of(change: &Change) -> usize {
-    match change {
-        Change::Create(request) => request.encoded_len(),
-        Change::Update(request) => request.encoded_len(),
-        Change::ChangeIdentifiers(request) => request.encoded_len(),
-        Change::Delete(request) => request.encoded_len(),
-        Change::Undelete(request) => request.encoded_len(),
-    }
-}
-
 /// Sends batches until no changes are waiting.
-async fn fly(changes: Arc<Changes>) {
+async fn fly<K: Batchable>(changes: Arc<Changes<K>>) {
     loop {
         let mut batch = changes.board();
         if batch.len() < 2 {
@@ -250,23 +208,11 @@ async fn fly(changes: Arc<Changes>) {
             changes.send_alone(waiting).await;
             continue;
         }
-        let request = v1::BatchChangeAccountsRequest {
-            parent: changes.parent.clone(),
-            changes: batch
-                .iter()
-                .map(|waiting| v1::BatchedChange {
-                    change: Some(waiting.change.clone()),
-                })
-                .collect(),
-        };
-        match changes
-            .client
-            .batch_change_accounts(request, &changes.options)
-            .await
-        {
-            Ok(response) if response.results.len() == batch.len() => {
-                for (waiting, result) in batch.into_iter().zip(response.results) {
-                    changes.land(waiting, result, &response.consistency_token);
+        let all = batch.iter().map(|waiting| waiting.change.clone()).collect();
+        match K::together(all, changes.parent.clone(), &changes.client, &changes.options).await {
+            Ok(results) if results.len() == batch.len() => {
+                for (waiting, result) in batch.into_iter().zip(results) {
+                    changes.land(waiting, result);
                 }
             }
             Err(error) if !matches!(error.code, Code::Unimplemented | Code::InvalidArgument) => {

@@ -9,14 +9,12 @@
 //! Nothing is cached. Each read is as fresh as a separate call, because its batch is sent after the
 //! read was requested.
 //!
-//! The service refuses a whole batch if one name is invalid. The client therefore checks each id,
-//! and an invalid one fails only its own read. A later release of the service may have stricter
-//! rules. If it refuses a batch, the names of the batch are read one by one.
+//! The service refuses a whole batch if one name is invalid, or is in a collection that the caller
+//! may not read. The names of such a batch are read one by one, so that only the wrong ones fail.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
-use holdfast_api::v1;
 use holdfast_types::{AccountId, FieldViolation};
 use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::oneshot;
@@ -32,44 +30,69 @@ const FLIGHTS_MAX: usize = 2;
 /// Maximum number of names in a batch, set by the service.
 const NAMES_MAX: usize = 100;
 
-type Answer = Result<Option<v1::Account>, ClientError>;
+type Answer<T> = Result<Option<T>, ClientError>;
+
+/// What has a method that reads many by name.
+pub(crate) trait Readable: Clone + Send + Sync + 'static {
+    fn name(&self) -> &str;
+
+    /// Reads a batch.
+    fn read(
+        parent: String,
+        names: Vec<String>,
+        client: &Client,
+        options: &CallOptions,
+    ) -> impl Future<Output = Result<Found<Self>, ClientError>> + Send;
+}
+
+/// The response to a batch.
+pub(crate) struct Found<T> {
+    pub(crate) present: Vec<T>,
+    pub(crate) absent: Vec<String>,
+    /// The names that did not fit into the response.
+    pub(crate) unread: Vec<String>,
+}
 
 /// The reads that wait for a batch.
-pub(crate) struct Reads {
+pub(crate) struct Reads<T> {
     client: Client,
     parent: String,
     options: CallOptions,
-    state: Mutex<State>,
+    state: Mutex<State<T>>,
 }
 
-#[derive(Default)]
-struct State {
-    waiting: VecDeque<(String, oneshot::Sender<Answer>)>,
+struct State<T> {
+    waiting: VecDeque<(String, oneshot::Sender<Answer<T>>)>,
     flights: usize,
 }
 
-impl Reads {
+impl<T: Readable> Reads<T> {
     pub(crate) fn new(client: Client, parent: String, options: CallOptions) -> Arc<Self> {
         Arc::new(Reads {
             client,
             parent,
             options,
-            state: Mutex::default(),
+            state: Mutex::new(State {
+                waiting: VecDeque::new(),
+                flights: 0,
+            }),
         })
     }
 
-    /// Reads one account by id.
-    pub(crate) async fn get(self: &Arc<Self>, account_id: &str) -> Result<Option<v1::Account>, ClientError> {
-        // The service returns ids in their canonical spelling. The read must use the same spelling,
-        // or its answer would not be found.
+    /// The name of an account of this realm.
+    pub(crate) fn name_of(&self, account_id: &str) -> Result<String, ClientError> {
         let account_id = AccountId::new(account_id).map_err(|why| {
             let why = why.to_string();
             let mut error = local(Code::InvalidArgument, &format!("account_id: {why}"));
             error.violations.push(FieldViolation::new("account_id", why));
             error
         })?;
+        Ok(format!("{}/accounts/{account_id}", self.parent))
+    }
+
+    /// Reads what has this name.
+    pub(crate) async fn get(self: &Arc<Self>, name: String) -> Answer<T> {
         let (sender, answer) = oneshot::channel();
-        let name = format!("{}/accounts/{account_id}", self.parent);
         let takes_off = {
             let mut state = self.lock();
             state.waiting.push_back((name, sender));
@@ -96,11 +119,14 @@ impl Reads {
 }
 
 /// Sends batches until no reads are waiting.
-async fn fly(reads: Arc<Reads>) {
+async fn fly<T: Readable>(reads: Arc<Reads<T>>) {
     while let Some(batch) = reads.board() {
         match reads.ask(&batch).await {
             Ok(response) => reads.land(batch, response),
-            Err(error) if error.code == Code::InvalidArgument && batch.len() > 1 => {
+            Err(error)
+                if matches!(error.code, Code::InvalidArgument | Code::PermissionDenied)
+                    && batch.len() > 1 =>
+            {
                 for (name, senders) in batch {
                     let alone = Batch::from([(name, senders)]);
                     match reads.ask(&alone).await {
@@ -115,7 +141,7 @@ async fn fly(reads: Arc<Reads>) {
 }
 
 /// Returns the same error to all reads in this batch.
-fn refuse(batch: Batch, error: &ClientError) {
+fn refuse<T>(batch: Batch<T>, error: &ClientError) {
     for sender in batch.into_values().flatten() {
         // Sending fails if the reader has stopped waiting. That can be ignored, here and below.
         let _ = sender.send(Err(error.clone()));
@@ -123,20 +149,21 @@ fn refuse(batch: Batch, error: &ClientError) {
 }
 
 /// The waiting readers of each name.
-type Batch = BTreeMap<String, Vec<oneshot::Sender<Answer>>>;
+type Batch<T> = BTreeMap<String, Vec<oneshot::Sender<Answer<T>>>>;
 
-impl Reads {
-    async fn ask(&self, batch: &Batch) -> Result<v1::BatchGetAccountsResponse, ClientError> {
-        let request = v1::BatchGetAccountsRequest {
-            parent: self.parent.clone(),
-            names: batch.keys().cloned().collect(),
-            ..v1::BatchGetAccountsRequest::default()
-        };
-        self.client.batch_get_accounts(request, &self.options).await
+impl<T: Readable> Reads<T> {
+    async fn ask(&self, batch: &Batch<T>) -> Result<Found<T>, ClientError> {
+        T::read(
+            self.parent.clone(),
+            batch.keys().cloned().collect(),
+            &self.client,
+            &self.options,
+        )
+        .await
     }
 
     /// The next batch. `None` if no reads are waiting, which ends the calling task.
-    fn board(&self) -> Option<Batch> {
+    fn board(&self) -> Option<Batch<T>> {
         let mut state = self.lock();
         let mut batch = Batch::new();
         while let Some((name, _)) = state.waiting.front() {
@@ -156,27 +183,27 @@ impl Reads {
         Some(batch)
     }
 
-    /// Returns the accounts to their readers. Names that did not fit into the response are read by
+    /// Returns what was found to its readers. Names that did not fit into the response are read by
     /// the next batch.
-    fn land(&self, mut batch: Batch, response: v1::BatchGetAccountsResponse) {
-        for account in response.accounts {
-            let mut senders = batch.remove(&account.name).unwrap_or_default();
+    fn land(&self, mut batch: Batch<T>, response: Found<T>) {
+        for found in response.present {
+            let mut senders = batch.remove(found.name()).unwrap_or_default();
             let last = senders.pop();
             for sender in senders {
-                let _ = sender.send(Ok(Some(account.clone())));
+                let _ = sender.send(Ok(Some(found.clone())));
             }
             if let Some(sender) = last {
-                let _ = sender.send(Ok(Some(account)));
+                let _ = sender.send(Ok(Some(found)));
             }
         }
-        for name in response.not_found_names {
+        for name in response.absent {
             for sender in batch.remove(&name).unwrap_or_default() {
                 let _ = sender.send(Ok(None));
             }
         }
-        if !response.unread_names.is_empty() {
+        if !response.unread.is_empty() {
             let mut state = self.lock();
-            for name in response.unread_names {
+            for name in response.unread {
                 for sender in batch.remove(&name).unwrap_or_default() {
                     state.waiting.push_front((name.clone(), sender));
                 }
@@ -188,7 +215,7 @@ impl Reads {
         }
     }
 
-    fn lock(&self) -> MutexGuard<'_, State> {
+    fn lock(&self) -> MutexGuard<'_, State<T>> {
         self.state.lock()
     }
 }

@@ -15,17 +15,21 @@ use crate::error::ClientError;
 /// their batches. Its methods must run within a Tokio runtime.
 #[derive(Clone)]
 pub struct Gather {
-    reads: Arc<Reads>,
-    changes: Arc<Changes>,
+    reads: Arc<Reads<v1::Account>>,
+    changes: Arc<Changes<Change>>,
+    item_reads: Arc<Reads<v1::Item>>,
+    transactions: Arc<Changes<v1::TransactRequest>>,
 }
 
 impl Client {
-    /// Combines reads and changes of accounts in one realm (`realms/{realm}`). The options apply to
-    /// each batch, except for the request id.
+    /// Combines reads and changes in one realm (`realms/{realm}`). The options apply to each
+    /// batch, except for the request id.
     pub fn gather(&self, parent: impl Into<String>, options: CallOptions) -> Gather {
         let parent = parent.into();
         Gather {
             reads: Reads::new(self.clone(), parent.clone(), options.clone()),
+            item_reads: Reads::new(self.clone(), parent.clone(), options.clone()),
+            transactions: Changes::new(self.clone(), parent.clone(), options.clone()),
             changes: Changes::new(self.clone(), parent, options),
         }
     }
@@ -35,7 +39,25 @@ impl Gather {
     /// Reads one account by id. Returns `None` if it does not exist, and INVALID_ARGUMENT if the id
     /// is invalid.
     pub async fn get_account(&self, account_id: &str) -> Result<Option<v1::Account>, ClientError> {
-        self.reads.get(account_id).await
+        self.reads.get(self.reads.name_of(account_id)?).await
+    }
+
+    /// Reads one item. Returns `None` if it or its account does not exist.
+    pub async fn get_item(
+        &self,
+        account_id: &str,
+        collection: &str,
+        key: &str,
+    ) -> Result<Option<v1::Item>, ClientError> {
+        let account = self.item_reads.name_of(account_id)?;
+        self.item_reads
+            .get(format!("{account}/collections/{collection}/items/{key}"))
+            .await
+    }
+
+    /// Puts and deletes items of one account, and changes the account, all or nothing.
+    pub async fn transact(&self, request: v1::TransactRequest) -> Result<v1::TransactResponse, ClientError> {
+        self.transactions.send(request).await
     }
 
     /// Creates an account. This and the other changes get a new request id if they have none.

@@ -47,6 +47,7 @@
 mod backoff;
 mod batch;
 mod batch_changes;
+mod batch_kinds;
 mod batch_reads;
 mod call;
 mod changes;

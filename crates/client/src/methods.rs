@@ -15,11 +15,12 @@ use crate::request_id::new_request_id;
 
 macro_rules! method {
     // These are written by hand. Two have no argument for their empty request, one is for
-    // followers, and a batch has many request ids.
+    // followers, and batches have many request ids.
     ($route:ident get_status $($rest:tt)*) => {};
     ($route:ident get_overview $($rest:tt)*) => {};
     ($route:ident list_account_changes $($rest:tt)*) => {};
     ($route:ident batch_change_accounts $($rest:tt)*) => {};
+    ($route:ident batch_transact $($rest:tt)*) => {};
 
     (ChosenNode $($method:tt)*) => { function!(NodeClient $($method)*); };
     ($route:ident $($method:tt)*) => { function!(Client $($method)*); };

@@ -21,6 +21,8 @@ holdfast_metrics::table! {
     counter ACCEPT_ERRORS_TOTAL = "holdfast_accept_errors_total" ["port": "client", "admin", "peer", "metrics"];
     /// Calls refused because the node was at its limit of concurrent work
     counter ADMISSION_REFUSED_TOTAL = "holdfast_admission_refused_total" ["work": "read", "write", "stream", "watch", "item"];
+    /// Requests refused because a realm or a caller had used up its share
+    counter SHARE_REFUSED_TOTAL = "holdfast_share_refused_total" ["limit": "rate", "storage"];
     /// Permits in use, by kind of work
     gauge ADMISSION_IN_FLIGHT = "holdfast_admission_in_flight";
     /// Permits that there are, by kind of work. Once all are in use, calls are refused

@@ -19,11 +19,12 @@ use crate::trace;
 /// votes are on the network.
 const SETTLING: Duration = Duration::from_millis(200);
 /// The services that a suspect does not serve.
-const REFUSED: [&str; 5] = [
+const REFUSED: [&str; 6] = [
     "/holdfast.v1.AccountService/",
     "/holdfast.v1.ChangeService/",
     "/holdfast.v1.CredentialService/",
     "/holdfast.v1.IdentifierService/",
+    "/holdfast.v1.ItemService/",
     "/holdfast.v1.LifecycleService/",
 ];
 /// A part of the message with which an outvoted node stops.

@@ -18,4 +18,4 @@ macro_rules! without_secrets {
     };
 }
 
-without_secrets!(PasswordHash, Totp, RecoveryCode, VerificationCode, Remains);
+without_secrets!(PasswordHash, Totp, RecoveryCode, VerificationCode, Remains, Item);

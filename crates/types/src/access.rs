@@ -3,10 +3,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
-use crate::Millis;
+use serde::{Deserialize, Serialize};
+
+use crate::{Millis, RealmId};
 
 /// What a caller may do. A caller may have several roles.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum Role {
     /// Reads accounts.
     Reader,
@@ -105,6 +107,9 @@ impl fmt::Display for SerialNumber {
     }
 }
 
+/// The roles that callers have in single realms, by caller and realm.
+pub type RealmRoles = BTreeMap<String, BTreeMap<RealmId, BTreeSet<Role>>>;
+
 /// The roles of callers. Without a rule, every caller may do everything.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct AccessRules {
@@ -112,6 +117,8 @@ pub struct AccessRules {
     pub revision: u64,
     /// The roles by the caller's name.
     pub roles: BTreeMap<String, BTreeSet<Role>>,
+    /// The roles that callers have in single realms, besides those. Empty if `roles` is.
+    pub realm_roles: RealmRoles,
     /// The certificates that are refused, with or without rules, and since when.
     pub revoked: BTreeMap<SerialNumber, Millis>,
 }
@@ -119,8 +126,8 @@ pub struct AccessRules {
 /// A change of the rules.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum AccessChange {
-    /// Replaces the rules of these callers. A caller without roles loses its rule.
-    Set(BTreeMap<String, BTreeSet<Role>>),
+    /// Replaces these rules: for all realms, and for single ones. A rule without roles is removed.
+    Set(BTreeMap<String, BTreeSet<Role>>, RealmRoles),
     /// Removes all rules. Revoked certificates stay revoked.
     RemoveAll,
 }
@@ -138,26 +145,36 @@ pub enum AccessRefusal {
 }
 
 impl AccessRules {
-    /// Whether a caller may make a call that requires one of these roles. An operator may make any
-    /// call.
-    pub fn allow(&self, caller: &str, any_of: &[Role]) -> bool {
-        if self.roles.is_empty() {
-            return true;
-        }
-        let Some(roles) = self.rule_for(caller) else {
-            return false;
-        };
-        roles.contains(&Role::Operator) || any_of.iter().any(|role| roles.contains(role))
+    /// Whether a caller may make a call that requires one of these roles. `realm`: the one that the
+    /// call is about, if any. An operator may make any call.
+    pub fn allow(&self, caller: &str, realm: Option<&RealmId>, any_of: &[Role]) -> bool {
+        let is_enough = |role: Role| role == Role::Operator || any_of.contains(&role);
+        self.roles.is_empty() || self.granted(caller, realm).any(is_enough)
     }
 
-    /// The roles of a caller. Empty if there are no rules.
-    pub fn roles_of(&self, caller: &str) -> Vec<Role> {
-        let roles = self.rule_for(caller).into_iter().flatten();
-        roles.copied().collect()
+    /// The roles of a caller, in this realm or in all. Empty if there are no rules.
+    pub fn roles_of(&self, caller: &str, realm: Option<&RealmId>) -> Vec<Role> {
+        let roles: BTreeSet<Role> = self.granted(caller, realm).collect();
+        roles.into_iter().collect()
     }
 
-    fn rule_for(&self, caller: &str) -> Option<&BTreeSet<Role>> {
-        self.roles.get(caller).or_else(|| self.roles.get(OTHER_CALLERS))
+    /// The realms in which a caller has roles of their own, with these roles.
+    pub fn realms_of(&self, caller: &str) -> impl Iterator<Item = (&RealmId, &BTreeSet<Role>)> {
+        self.realm_roles
+            .get(self.name_in_rules(caller))
+            .into_iter()
+            .flatten()
+    }
+
+    fn granted(&self, caller: &str, realm: Option<&RealmId>) -> impl Iterator<Item = Role> {
+        let name = self.name_in_rules(caller);
+        let there = realm.and_then(|realm| self.realm_roles.get(name)?.get(realm));
+        self.roles.get(name).into_iter().chain(there).flatten().copied()
+    }
+
+    fn name_in_rules<'a>(&self, caller: &'a str) -> &'a str {
+        let has_rule = self.roles.contains_key(caller) || self.realm_roles.contains_key(caller);
+        if has_rule { caller } else { OTHER_CALLERS }
     }
 
     /// The rules after a change by `caller`.
@@ -169,13 +186,19 @@ impl AccessRules {
     /// # Errors
     /// If the caller would not be an operator, or there would be too many rules.
     pub fn changed(&self, change: &AccessChange, caller: &str) -> Result<AccessRules, AccessRefusal> {
-        let mut roles = match change {
-            AccessChange::Set(_) => self.roles.clone(),
-            AccessChange::RemoveAll => BTreeMap::new(),
+        let (mut roles, mut realm_roles) = match change {
+            AccessChange::Set(..) => (self.roles.clone(), self.realm_roles.clone()),
+            AccessChange::RemoveAll => Default::default(),
         };
-        if let AccessChange::Set(new) = change {
+        if let AccessChange::Set(new, in_realms) = change {
             roles.extend(new.clone());
             roles.retain(|_, roles| !roles.is_empty());
+            for (name, new) in in_realms {
+                let realms = realm_roles.entry(name.clone()).or_default();
+                realms.extend(new.clone());
+                realms.retain(|_, roles| !roles.is_empty());
+            }
+            realm_roles.retain(|_, realms| !realms.is_empty());
             if !roles
                 .get(caller)
                 .is_some_and(|roles| roles.contains(&Role::Operator))
@@ -183,12 +206,14 @@ impl AccessRules {
                 return Err(AccessRefusal::CallerNoOperator);
             }
         }
-        if roles.len() > ACCESS_RULES_MAX {
-            return Err(AccessRefusal::TooMany { actual: roles.len() });
+        let actual = roles.len() + realm_roles.values().map(BTreeMap::len).sum::<usize>();
+        if actual > ACCESS_RULES_MAX {
+            return Err(AccessRefusal::TooMany { actual });
         }
         Ok(AccessRules {
             revision: self.revision + 1,
             roles,
+            realm_roles,
             revoked: self.revoked.clone(),
         })
     }
@@ -208,24 +233,24 @@ mod tests {
     #[test]
     fn everything_is_allowed_until_the_first_rule() {
         let none = AccessRules::default();
-        assert!(none.allow("shop", &[]) && none.roles_of("shop").is_empty());
+        assert!(none.allow("shop", None, &[]) && none.roles_of("shop", None).is_empty());
         let first = set(&[
             ("ops", &[Role::Operator]),
             ("shop", &[Role::Reader, Role::Support]),
         ]);
         let rules = none.changed(&first, "ops").unwrap();
         assert_eq!(rules.revision, 1);
-        assert!(rules.allow("ops", &[]), "an operator may do everything");
-        assert!(rules.allow("shop", &[Role::Login, Role::Support]));
-        assert!(!rules.allow("shop", &[Role::Login]) && !rules.allow("shop", &[]));
-        assert!(!rules.allow("stranger", &[Role::Reader]));
-        assert_eq!(rules.roles_of("shop"), [Role::Reader, Role::Support]);
+        assert!(rules.allow("ops", None, &[]), "an operator may do everything");
+        assert!(rules.allow("shop", None, &[Role::Login, Role::Support]));
+        assert!(!rules.allow("shop", None, &[Role::Login]) && !rules.allow("shop", None, &[]));
+        assert!(!rules.allow("stranger", None, &[Role::Reader]));
+        assert_eq!(rules.roles_of("shop", None), [Role::Reader, Role::Support]);
 
         let others = set(&[(OTHER_CALLERS, &[Role::Reader]), ("shop", &[Role::Support])]);
         let rules = rules.changed(&others, "ops").unwrap();
-        assert!(rules.allow("stranger", &[Role::Reader]));
+        assert!(rules.allow("stranger", None, &[Role::Reader]));
         assert!(
-            !rules.allow("shop", &[Role::Reader]),
+            !rules.allow("shop", None, &[Role::Reader]),
             "its own rule replaces that for others"
         );
     }
@@ -243,7 +268,7 @@ mod tests {
         let one = rules.changed(&set(&[("ann", &[])]), "ops").unwrap();
         assert_eq!(one.roles.len(), 1);
         let open = one.changed(&AccessChange::RemoveAll, "ops").unwrap();
-        assert!(open.allow("anyone", &[]) && open.revision == 3);
+        assert!(open.allow("anyone", None, &[]) && open.revision == 3);
     }
 
     #[test]

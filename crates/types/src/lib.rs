@@ -6,6 +6,7 @@
 //!   names.
 //! - [`credential`]: password hashes, passkeys and the like.
 //! - [`verification`]: codes that prove control of an identifier.
+//! - [`item`]: values under an account. [`usage`]: what a realm stores, and may store.
 //! - [`realm`]: a namespace of accounts with its rules. [`search`]: its search indexes.
 //! - [`refusal`]: why a request can be rejected.
 //! - [`access`] and [`audit`]: who may do what, and the log of who has done what.
@@ -25,6 +26,7 @@ pub mod credential;
 pub mod family;
 pub mod identifier;
 pub mod ids;
+pub mod item;
 pub mod placement;
 pub mod plural;
 pub mod position;
@@ -34,11 +36,12 @@ pub mod row_kind;
 pub mod search;
 pub mod split_mix;
 pub mod token;
+pub mod usage;
 pub mod verification;
 
 pub use access::{
     ACCESS_RULES_MAX, AccessChange, AccessRefusal, AccessRules, OTHER_CALLERS, REVOKED_CERTIFICATES_MAX,
-    Role, SerialNumber,
+    RealmRoles, Role, SerialNumber,
 };
 pub use account::{
     Account, AccountState, Attribute, AttributeValue, Deletion, LegalHold, Merge, Restriction,
@@ -52,13 +55,17 @@ pub use credential::{
 pub use family::Family;
 pub use identifier::{CanonicalIdentifier, Identifier, IdentifierKind, LoginNamespace, Verification};
 pub use ids::{AccountId, Actor, Caller, ClusterId, NodeId, RealmId, RealmNumber, RequestId};
+pub use item::{
+    Collection, HELD_ITEMS, Inventory, Item, ItemPlace, ItemValue, Moving, OnMerge, TAKEN_ITEMS, Tally,
+};
 pub use placement::{Bucket, Placement, ShardEpoch, ShardId, Slot};
 pub use plural::{counted, one_or_many};
 pub use position::{Delivered, OlderChange, StreamPosition};
 pub use realm::{ClaimKey, Realm, RealmConfig, UnverifiedPolicy};
-pub use refusal::{FieldViolation, MergeObstacle, Refusal, Rejection};
+pub use refusal::{FieldViolation, ItemObstacle, MergeObstacle, Refusal, Rejection};
 pub use row_kind::{Content, Owner, RowKind};
 pub use search::{SearchField, SearchIndexes};
 pub use split_mix::SplitMix64;
 pub use token::ConsistencyToken;
+pub use usage::{Payer, Share, Usage};
 pub use verification::{CodePurpose, PendingIdentifier, VerificationCode};

@@ -5,7 +5,9 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use crate::{IdentifierKind, RealmId, RealmNumber, SearchIndexes};
+use crate::{
+    Collection, Deletion, IdentifierKind, OTHER_CALLERS, RealmId, RealmNumber, SearchIndexes, Share,
+};
 
 /// A realm's record.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -27,6 +29,8 @@ pub struct Realm {
     /// The lowest [`normalizer`](crate::CanonicalIdentifier::normalizer) that an identifier of this
     /// realm can have. 1 if members of release 0.1.0 may have stored identifiers here.
     pub oldest_normalizer: u32,
+    /// Set once the realm is deleted. It counts as purged from the beginning of its purge on.
+    pub deletion: Option<Deletion>,
 }
 
 /// One of the secret keys that hash identifiers in claims.
@@ -76,9 +80,22 @@ pub struct RealmConfig {
     pub login_lockout_ms: u64,
     /// Whether a login may have a passkey counter of 0 although the stored one is higher.
     pub passkey_counter_may_reset: bool,
+    /// The collections of items, by name.
+    pub collections: BTreeMap<String, Collection>,
+    /// The limits of all callers together.
+    pub share: Share,
+    /// The limits of single callers, by name.
+    pub caller_shares: BTreeMap<String, Share>,
 }
 
 impl RealmConfig {
+    /// The limits of this caller.
+    pub fn share_of(&self, caller: &str) -> Share {
+        let own = self.caller_shares.get(caller);
+        let share = own.or_else(|| self.caller_shares.get(OTHER_CALLERS));
+        share.copied().unwrap_or_default()
+    }
+
     /// The quarantine of an identifier of this kind, in milliseconds.
     pub fn quarantine_of(&self, kind: IdentifierKind) -> u64 {
         *self
@@ -108,6 +125,9 @@ impl Default for RealmConfig {
             login_failures_max: 0,
             login_lockout_ms: 15 * 60_000,
             passkey_counter_may_reset: false,
+            collections: BTreeMap::new(),
+            share: Share::default(),
+            caller_shares: BTreeMap::new(),
         }
     }
 }

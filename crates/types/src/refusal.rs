@@ -65,16 +65,36 @@ pub enum Refusal {
         /// The revision that the account or the credential had.
         current: u64,
     },
+    /// An item is not as the request needs it.
+    Item {
+        /// The position of the step in the request, from 0.
+        index: u32,
+        /// What is wrong with the item.
+        obstacle: ItemObstacle,
+    },
     /// The change would exceed a limit of the record.
     LimitExceeded {
         /// The limit: `identifiers`, `attributes`, `labels`, `record_bytes`, `restrictions`,
-        /// `legal_holds`, `credentials` or `merges`.
+        /// `legal_holds`, `credentials`, `merges` or `items`.
         what: String,
         /// The maximum.
         limit: u64,
         /// The value after the change.
         actual: u64,
     },
+}
+
+/// Why a request about an item is refused.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum ItemObstacle {
+    /// It does not exist.
+    Absent,
+    /// It exists.
+    Exists,
+    /// It has another etag: this revision.
+    Revision(u64),
+    /// It is no whole number, or the sum is too large.
+    NoCounter,
 }
 
 /// Why a merge, or the undoing of one, is refused. *Source* is the account that is merged into the
@@ -109,6 +129,8 @@ pub enum Rejection {
         /// The current etag.
         current: String,
     },
+    /// Items of an account in the request are moving. The same request may succeed afterwards.
+    ItemsMoving,
     /// The request id was used before with different content.
     RequestIdReused,
     /// The request id is older than the realm's request window.

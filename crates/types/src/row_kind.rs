@@ -107,7 +107,11 @@ row_kinds! {
     /// An account as a legal hold keeps it. The account's key, suffix, revision.
     Held: Credential, Suffix(b'h'), Account, Plain, Personal;
     /// The last logins to an account. The account's key.
-    Activity: Activity, Any, Account, Plain, Personal;
+    Activity: Activity, OfAccount, Account, Plain, Personal;
+    /// What an account knows of its items. The account's key, suffix.
+    Inventory: Activity, Suffix(b'c'), Account, Plain, Personal;
+    /// An item. The account's key, suffix, collection, `/`, the item's key.
+    Item: Activity, Suffix(b'i'), Account, Personal, Secret;
     /// The owner of an identifier or a passkey. Placement, slot, realm, namespace, key id, HMAC.
     Claim: Claim, Any, Account, Plain, Personal;
     /// The outcome of a request. Bucket, request id, realm, the caller's hash.
@@ -132,6 +136,10 @@ row_kinds! {
     Import: Meta, Prefix(b'i'), Realm, Plain, Plain;
     /// How far the search indexes have been built. Prefix, realm.
     Sweep: Meta, Prefix(b'x'), Realm, Plain, Plain;
+    /// A part of what a realm or a caller stores. Prefix, realm, part.
+    Usage: Meta, Prefix(b'u'), Realm, Plain, Plain;
+    /// The highest number that a realm has had. Prefix.
+    LastRealm: Meta, Single(b'l'), Cluster, Plain, Plain;
     /// How far older passkeys have been given claims. Prefix.
     PasskeySweep: Meta, Single(b'p'), Cluster, Plain, Plain;
     /// A node id that was used. Prefix, node id.

@@ -13,13 +13,14 @@
 //! Details are sent in an HTTP/2 trailer, which many clients limit to 8 KiB. So a problem keeps
 //! only [`VIOLATIONS_BYTES_MAX`] of violations. Its message says how many there are.
 
+mod items;
 mod lifecycle;
 mod transport;
 
 use std::collections::{BTreeMap, HashMap};
 use std::time::Duration;
 
-use holdfast_accounts::{IdentifierChange, IdentifierOperation, Lifecycle, Operation};
+use holdfast_accounts::{IdentifierChange, IdentifierOperation, Lifecycle, Operation, Transaction};
 use holdfast_types::{AccountState, CodePurpose, FieldViolation, IdentifierKind, Refusal, Rejection};
 use tonic::{Code, Status};
 use tonic_types::{ErrorDetails, StatusExt};
@@ -97,6 +98,10 @@ impl Problem {
                 "the account or the credential has changed since this etag was read",
             )
             .fact("current_etag", current),
+            Rejection::ItemsMoving => Problem::new(
+                Reason::ItemsMoving,
+                "the items of the account are moving because of a merge; try again in a moment",
+            ),
             Rejection::RequestIdReused => Problem::new(
                 Reason::RequestIdReused,
                 "this request id was used before for a different request",
@@ -181,6 +186,7 @@ impl Problem {
             Refusal::RestrictionNotFound | Refusal::LegalHoldNotFound | Refusal::LegalHold => {
                 lifecycle::refused(refusal)
             }
+            Refusal::Item { index, obstacle } => items::refused(*obstacle, *index, operation),
             Refusal::MergeForbidden(obstacle) => lifecycle::merge_forbidden(*obstacle),
             Refusal::LimitExceeded { what, limit, actual } => {
                 let description =
@@ -352,6 +358,7 @@ fn only_waiting_helps(reason: Reason) -> bool {
             | Reason::ClockSkew
             | Reason::MembershipChangeInProgress
             | Reason::MemberLags
+            | Reason::RateShareUsed
     )
 }
 
@@ -371,11 +378,15 @@ fn code_of(reason: Reason) -> Code {
         | Reason::CredentialNotFound
         | Reason::VerificationCodeNotFound
         | Reason::RestrictionNotFound
-        | Reason::LegalHoldNotFound => Code::NotFound,
+        | Reason::LegalHoldNotFound
+        | Reason::ItemNotFound
+        | Reason::RealmDeleted => Code::NotFound,
         Reason::AccountExists
         | Reason::IdentifierUnavailable
         | Reason::MemberExists
-        | Reason::CredentialExists => Code::AlreadyExists,
+        | Reason::CredentialExists
+        | Reason::ItemExists
+        | Reason::RealmExists => Code::AlreadyExists,
         Reason::StateForbids
         | Reason::MembershipChangeInProgress
         | Reason::MemberLags
@@ -390,6 +401,7 @@ fn code_of(reason: Reason) -> Code {
         | Reason::UpgradeUnfinished
         | Reason::IndexNotReady
         | Reason::CertificateInUse
+        | Reason::ItemNotACounter
         | Reason::OperatorNeeded => Code::FailedPrecondition,
         Reason::EtagMismatch | Reason::Contention | Reason::MembershipChanged => Code::Aborted,
         Reason::NoLeader
@@ -398,8 +410,11 @@ fn code_of(reason: Reason) -> Code {
         | Reason::NodeNotServing
         | Reason::TooStale
         | Reason::TokenNotReached
+        | Reason::ItemsMoving
         | Reason::ClockSkew => Code::Unavailable,
-        Reason::Overloaded | Reason::DiskFull => Code::ResourceExhausted,
+        Reason::Overloaded | Reason::DiskFull | Reason::RateShareUsed | Reason::StorageShareUsed => {
+            Code::ResourceExhausted
+        }
         Reason::DeadlineExceeded => Code::DeadlineExceeded,
         Reason::CursorExpired => Code::OutOfRange,
         Reason::WrongCluster | Reason::RoleMissing => Code::PermissionDenied,
@@ -414,7 +429,9 @@ fn code_of(reason: Reason) -> Code {
 fn usual_retry(reason: Reason) -> Option<Duration> {
     let ms = match reason {
         Reason::Contention | Reason::NotLeader => 20,
-        Reason::TokenNotReached | Reason::OutcomeUnknown | Reason::DeadlineExceeded => 100,
+        Reason::TokenNotReached | Reason::OutcomeUnknown | Reason::DeadlineExceeded | Reason::ItemsMoving => {
+            100
+        }
         Reason::NoLeader | Reason::NodeNotServing | Reason::Overloaded => 250,
         Reason::TooStale | Reason::ClockSkew | Reason::MembershipChangeInProgress | Reason::MemberLags => {
             1_000
@@ -482,7 +499,11 @@ fn missing_identifier(operation: &Operation, index: u32) -> Problem {
 /// The kind of the identifier that the change at `index` needs, and a message that names both.
 fn missing_in_changes(operation: &Operation, index: u32) -> (Option<IdentifierKind>, String) {
     let change = match operation {
-        Operation::ChangeIdentifiers(change) => change.changes.get(index as usize),
+        Operation::ChangeIdentifiers(change)
+        | Operation::Transact(Transaction {
+            identifiers: Some(change),
+            ..
+        }) => change.changes.get(index as usize),
         _ => None,
     };
     let (whose, kind) = match change {
@@ -500,7 +521,9 @@ fn missing_in_changes(operation: &Operation, index: u32) -> (Option<IdentifierKi
 fn limited_field(what: &str, operation: &Operation) -> String {
     match (operation, what) {
         (Operation::ChangeIdentifiers(_), _) => "changes".to_owned(),
-        (Operation::Update(_), "attributes") => "set_attributes".to_owned(),
+        (Operation::Transact(transaction), "items") => items::limited_field(transaction),
+        (Operation::Transact(_), "identifiers") => "identifier_changes".to_owned(),
+        (Operation::Update(_) | Operation::Transact(_), "attributes") => "set_attributes".to_owned(),
         (Operation::AddCredential { .. }, _) => "credential".to_owned(),
         (Operation::Identifier(IdentifierOperation::RedeemCode(_)), _) => "code".to_owned(),
         (Operation::Identifier(_), _) => "identifier".to_owned(),

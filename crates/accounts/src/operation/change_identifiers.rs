@@ -5,12 +5,12 @@
 //! decides only which impossible change a refusal names, and which of several new identifiers
 //! becomes primary.
 
-use holdfast_types::{AccountId, FieldViolation, Identifier, IdentifierKind, Refusal, Rejection};
+use holdfast_types::{Account, AccountId, FieldViolation, Identifier, IdentifierKind, Refusal, Rejection};
 
 use crate::check::{Named, WantedChange};
 use crate::draft::{Draft, Effect, Stop};
 use crate::identifiers::List;
-use crate::{ChangeIdentifiers, ChangeKind, View};
+use crate::{ChangeIdentifiers, ChangeKind, Operation, View};
 
 pub(crate) fn change_identifiers<'a, V: View>(
     draft: &mut Draft<'a, V>,
@@ -19,6 +19,17 @@ pub(crate) fn change_identifiers<'a, V: View>(
     let changes = draft.check.changes(change);
     draft.check.finish()?;
     let before = super::changeable(draft, change.etag.as_deref())?;
+    let mut after = before.clone();
+    after.identifiers = changed(draft, changes, &before)?;
+    Ok(Effect::new(ChangeKind::IdentifiersChanged, Some(before), after))
+}
+
+/// The account's identifiers after checked changes.
+pub(super) fn changed<'a, V: View>(
+    draft: &mut Draft<'a, V>,
+    changes: Vec<WantedChange<'a>>,
+    before: &Account,
+) -> Result<Vec<Identifier>, Stop<V::Error>> {
     let now = draft.ctx.now;
     let unavailable = |kind: IdentifierKind, index| Refusal::IdentifierUnavailable { kind, index };
     let mut list = List::of(&before.identifiers);
@@ -48,9 +59,7 @@ pub(crate) fn change_identifiers<'a, V: View>(
             }
         }
     }
-    let mut after = before.clone();
-    after.identifiers = list.finish(draft, &before.identifiers)?;
-    Ok(Effect::new(ChangeKind::IdentifiersChanged, Some(before), after))
+    list.finish(draft, &before.identifiers)
 }
 
 /// Takes an identifier from another account.
@@ -62,7 +71,13 @@ fn taken<V: View>(
 ) -> Result<Identifier, Stop<V::Error>> {
     let from = draft.stored(from)?;
     if from == draft.request.account {
-        let field = format!("changes[{index}].move.from_account");
+        let is_transaction = matches!(draft.request.operation, Operation::Transact(_));
+        let list = if is_transaction {
+            "identifier_changes"
+        } else {
+            "changes"
+        };
+        let field = format!("{list}[{index}].move.from_account");
         let violation = FieldViolation::new(field, "must be another account than the one that changes");
         return Err(Stop::Rejected(Rejection::Invalid(vec![violation])));
     }

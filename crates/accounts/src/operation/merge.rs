@@ -20,7 +20,7 @@ use crate::draft::{Draft, Effect, Stop};
 use crate::identifiers::List;
 use crate::limits::{CREDENTIALS_MAX, MERGES_MAX, RESTRICTIONS_MAX};
 use crate::secrets::is_retired;
-use crate::{ChangeKind, DueAction, DueKey, Moved, Remains, Row, RowKey, View, kind};
+use crate::{ChangeKind, DueAction, DueKey, Moved, Remains, Row, RowKey, View, items, kind};
 
 /// If the survivor has a legal hold when the merge becomes final, the rest of the other account is
 /// kept. The hold is checked again after this many milliseconds.
@@ -38,6 +38,7 @@ pub(super) fn merge<V: View>(draft: &mut Draft<'_, V>, merged: &AccountId) -> Re
     let other = mergeable(draft, &merged)?;
     let mut all_remains = draft.as_stored::<kind::Remains>(&survivor.id)?;
     at_most(MERGES_MAX, "merges", all_remains.len() + 1)?;
+    items::merge(draft, &other.id, &survivor.id)?;
     let mut after = survivor.clone();
     let mut remains = Remains {
         account: other.clone(),
@@ -168,6 +169,7 @@ pub(super) fn undo<V: View>(draft: &mut Draft<'_, V>) -> Result<Effect, Stop<V::
         // The survivor was purged, and with it the data with which the merge could be undone.
         return forbidden(MergeObstacle::Final);
     };
+    items::undo_merge(draft, &before.id, &survivor.id)?;
     let remains = all_remains.remove(at);
     store_remains(draft, &survivor.id, all_remains.clone());
     if remains.activity != LoginActivity::default() {
@@ -274,6 +276,7 @@ pub(super) fn end<V: View>(draft: &mut Draft<'_, V>, deadline: Millis) -> Result
         let mut all_remains = draft.as_stored::<kind::Remains>(&merge.survivor)?;
         all_remains.retain(|remains| remains.account.id != account.id);
         store_remains(draft, &merge.survivor, all_remains);
+        items::end_merge(draft, &account.id)?;
     }
     Ok(Effect::none(account))
 }

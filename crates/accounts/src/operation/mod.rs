@@ -17,6 +17,8 @@ mod purge;
 mod record_login;
 mod restore;
 mod restriction;
+mod tidy;
+mod transact;
 mod undelete;
 mod update;
 
@@ -40,6 +42,8 @@ pub(crate) use lifecycle::lifecycle;
 pub(crate) use purge::purge;
 pub(crate) use record_login::{LOCKED_OUT, record_login};
 pub(crate) use restore::restore;
+pub(crate) use tidy::tidy;
+pub(crate) use transact::transact;
 pub(crate) use undelete::undelete;
 pub(crate) use update::update;
 

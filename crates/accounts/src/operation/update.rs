@@ -1,5 +1,7 @@
 //! Update: fields other than identifiers.
 
+use holdfast_types::Account;
+
 use crate::draft::{Draft, Effect, Stop};
 use crate::{ChangeKind, Update, View};
 
@@ -7,8 +9,14 @@ pub(crate) fn update<V: View>(draft: &mut Draft<'_, V>, update: &Update) -> Resu
     draft.check.update(update);
     draft.check.finish()?;
     let before = super::changeable(draft, update.etag.as_deref())?;
-    let now = draft.ctx.now;
     let mut after = before.clone();
+    apply(draft, update, &mut after);
+    Ok(Effect::new(ChangeKind::Updated, Some(before), after))
+}
+
+/// Gives the account the fields of a checked update.
+pub(super) fn apply<V: View>(draft: &Draft<'_, V>, update: &Update, after: &mut Account) {
+    let now = draft.ctx.now;
     if let Some(name) = &update.display_name {
         after.display_name.clone_from(name);
     }
@@ -23,7 +31,7 @@ pub(crate) fn update<V: View>(draft: &mut Draft<'_, V>, update: &Update) -> Resu
     }
     if let Some(codes) = &update.restrictions {
         let terms = &update.restriction_terms;
-        after.restrictions = super::restrictions(draft, codes, terms, &before.restrictions);
+        after.restrictions = super::restrictions(draft, codes, terms, &after.restrictions);
     }
     for name in &update.remove_attributes {
         after.attributes.remove(name);
@@ -31,5 +39,4 @@ pub(crate) fn update<V: View>(draft: &mut Draft<'_, V>, update: &Update) -> Resu
     after
         .attributes
         .extend(super::attributes(&update.set_attributes, now));
-    Ok(Effect::new(ChangeKind::Updated, Some(before), after))
 }

@@ -11,12 +11,14 @@ mod holds;
 mod passkeys;
 mod usage;
 
-use holdfast_types::{Account, AccountId, AccountState, Credential, CredentialValue, LoginActivity, Secret};
+use holdfast_types::{
+    Account, AccountId, AccountState, Credential, CredentialValue, LoginActivity, Payer, Secret,
+};
 
 use crate::draft::{Draft, Effect, Stop};
 use crate::operation::LOCKED_OUT;
 use crate::secrets::secrets;
-use crate::{ChangeKind, Right, Row, RowKey, View, kind};
+use crate::{ChangeKind, Right, Row, RowKey, View, items, kind, usage_of};
 
 pub(crate) use codes::{end_codes, store_codes};
 
@@ -57,9 +59,14 @@ pub(crate) fn account<V: View>(
 ) -> Result<(), Stop<V::Error>> {
     deadlines::settle(draft, before, after);
     holds::settle(draft, before, after);
+    draft.grow(
+        Payer::Realm,
+        usage_of(after) - before.map(usage_of).unwrap_or_default(),
+    );
     let Some(before) = before else {
         return Ok(());
     };
+    items::after_change(draft, before, after)?;
     codes::after_change(draft, before, after)?;
     let is_locked = |account: &Account| account.restrictions.iter().any(|one| one.code == LOCKED_OUT);
     if is_locked(before) && !is_locked(after) {

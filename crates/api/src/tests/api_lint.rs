@@ -195,11 +195,15 @@ fn mutations_carry_their_id_and_context_and_reads_their_consistency() {
                     continue;
                 }
                 // Each change of the batch has both.
-                ("AccountService", "BatchChangeAccounts") => {}
+                (_, "BatchChangeAccounts" | "BatchTransact") => {}
                 (_, _) if is_read => assert!(has("consistency", Type::Message), "{what}"),
                 // A login is not a change, so no change event records its actor.
                 ("CredentialService", "RecordLogin") => assert!(has("request_id", Type::String), "{what}"),
-                ("AccountService" | "CredentialService" | "IdentifierService" | "LifecycleService", _) => {
+                (
+                    "AccountService" | "CredentialService" | "IdentifierService" | "ItemService"
+                    | "LifecycleService",
+                    _,
+                ) => {
                     assert!(has("request_id", Type::String), "{what}");
                     assert!(has("context", Type::Message), "{what}");
                 }
@@ -212,6 +216,13 @@ fn mutations_carry_their_id_and_context_and_reads_their_consistency() {
                 ) => assert!(has("context", Type::Message), "{what}"),
                 // Repeating it changes nothing, and no other change of the rules may delay it.
                 ("AccessService", "RevokeCertificate") => assert!(has("context", Type::Message), "{what}"),
+                // These do not build on rules that the caller has read.
+                (_, "CreateRealm" | "DeleteRealm" | "UndeleteRealm") => {
+                    assert!(
+                        has("context", Type::Message) && has("validate_only", Type::Bool),
+                        "{what}"
+                    );
+                }
                 ("RealmService" | "AccessService", _) => {
                     assert!(
                         has("etag", Type::String) && has("context", Type::Message),
@@ -291,6 +302,7 @@ fn request_fields_say_how_they_behave() {
         "change_service",
         "credential_service",
         "identifier_service",
+        "item_service",
         "lifecycle_service",
         "search",
         "access_service",

@@ -128,12 +128,43 @@ fn the_options_fit_the_requests() {
             .get_message_by_name(&format!("holdfast.v1.{verb}Request"))
             .unwrap();
         // Each change of a batch has its own id.
-        let has_id = request.get_field_by_name("request_id").is_some() || verb == "BatchChangeAccounts";
+        let has_id = request.get_field_by_name("request_id").is_some()
+            || matches!(verb, "BatchChangeAccounts" | "BatchTransact");
         assert_eq!(method.has_request_id(), has_id, "{verb}");
         if method.audit == Audit::ActsOnAccounts {
             assert_eq!(request.get_field(1).unwrap().name(), "name", "{verb}");
         }
     }
+}
+
+#[test]
+fn every_request_about_accounts_names_its_realm() {
+    use crate::methods::Rpc;
+    use crate::v1;
+    for method in ALL.iter().filter(|method| method.is_on_client_port()) {
+        let (_, verb) = method.service_and_verb();
+        let request = TYPES
+            .get_message_by_name(&format!("holdfast.v1.{verb}Request"))
+            .unwrap();
+        let names = ["parent", "name", "account"].map(|field| request.get_field_by_name(field).is_some());
+        // An import names it in its first message.
+        assert!(names.contains(&true) || verb == "ImportAccounts", "{verb}");
+    }
+    let realm = |parent: &str, name: &str| {
+        let request = v1::GetLoginRecordRequest {
+            parent: parent.into(),
+            name: name.into(),
+            ..Default::default()
+        };
+        request.realm().map(|realm| realm.to_string())
+    };
+    assert_eq!(realm("realms/shop", "").as_deref(), Some("shop"));
+    assert_eq!(
+        realm("realms/shop", "realms/shop/accounts/a").as_deref(),
+        Some("shop")
+    );
+    assert_eq!(realm("realms/shop", "realms/bank/accounts/a"), None);
+    assert_eq!(realm("shop", "realms/shop/accounts/a"), None);
 }
 
 #[test]

@@ -123,6 +123,7 @@ pub(crate) async fn run(watch: &Watch, global: &Global) -> Result<(), Failure> {
         states: watch.state.iter().map(|state| (*state).into()).collect(),
         consumer: watch.consumer.clone().unwrap_or_default(),
         context: watch.why.context(),
+        include_items: false,
     };
     let (client, call) = (global.client()?, global.call());
     Ok(follow(&client, request, &call, &mut *sink, cursor_file.as_ref(), notify).await?)

@@ -12,10 +12,12 @@
 //!
 //! The same checks refuse a certificate that is revoked or out of date (`certificate`).
 //!
-//! Each method declares its roles in the protocol. [`shown`] limits and records how many accounts a
-//! caller gets to see, whatever the method.
+//! Each method declares its roles in the protocol, and each collection of items has its own
+//! ([`collections`]). A role may be limited to the realm that a request names. [`shown`] limits and
+//! records how many accounts a caller gets to see, whatever the method.
 
 pub(crate) mod certificate;
+pub(crate) mod collections;
 pub(crate) mod shown;
 
 use std::time::Duration;
@@ -32,7 +34,7 @@ use crate::base::failure::Failure;
 use crate::calls::call::{self, Call};
 use crate::calls::{Calls, audit};
 use crate::shard::rules::require;
-use crate::shard::{Shard, reads};
+use crate::shard::{Shard, reads, realms, rules};
 use crate::transport::{self, Shown};
 
 /// How long the confirmation of a refusal may take. Longer than an election.
@@ -46,7 +48,7 @@ pub(crate) fn check(shard: &Shard, callers: Callers, call: &Call) -> Result<(), 
     certificate::check(shard, call)?;
     match callers {
         Callers::All => Ok(()),
-        Callers::With(roles) => require(shard, &call.caller, roles),
+        Callers::With(roles) => require(shard, &call.caller, call.realm.as_ref(), roles),
     }
 }
 
@@ -87,19 +89,50 @@ pub(crate) async fn admit(shard: &Shard, callers: Callers, call: &Call) -> Resul
     }
 }
 
-/// Runs the work of a stream, and ends it when its caller loses the role for this method, or its
-/// certificate is revoked or expires.
+/// Like [`admit`], for a stream that names its realm later. Its caller must be admitted again then.
+pub(crate) async fn admit_for_now(shard: &Shard, callers: Callers, call: &Call) -> Result<(), Failure> {
+    let refusal = match admit(shard, callers, call).await {
+        Err(refusal) if refusal.reason() == Reason::RoleMissing => refusal,
+        other => return other,
+    };
+    let has_role = rules::enforced(shard)?.is_some_and(|rules| {
+        let mut roles = rules
+            .value
+            .realms_of(call.caller.as_str())
+            .flat_map(|(_, roles)| roles);
+        roles.any(|role| callers.include(*role))
+    });
+    if has_role { Ok(()) } else { Err(refusal) }
+}
+
+/// Runs the work of a stream, and ends it when its caller loses the role for this method, its
+/// certificate is revoked or expires, or its realm is deleted.
 pub(crate) async fn while_allowed(
     shard: &Shard,
     callers: Callers,
     call: &Call,
     work: impl Future<Output = Result<(), Failure>>,
 ) -> Result<(), Failure> {
+    let number = || {
+        let realm = call
+            .realm
+            .as_ref()
+            .map(|name| realms::by_name(shard, &shard.group.view(), name));
+        Ok::<_, Failure>(realm.transpose()?.map(|realm| realm.value.number))
+    };
+    let first = number()?;
     let refused = async {
         loop {
             tokio::time::sleep(CHECK_STREAM).await;
-            if let Err(refusal) = check(shard, callers, call) {
-                return refusal;
+            match check(shard, callers, call).and_then(|()| number()) {
+                Ok(now) if now == first => {}
+                Ok(_) => {
+                    return Failure::new(
+                        Reason::RealmNotFound,
+                        "the realm was purged, and a new one has its name",
+                    );
+                }
+                Err(refusal) => return refusal,
             }
         }
     };

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use holdfast_api::methods::Method;
-use holdfast_types::{Actor, Caller, FieldViolation};
+use holdfast_types::{Actor, Caller, FieldViolation, RealmId};
 use holdfast_wire::convert::access::{ANONYMOUS, UNVERIFIED};
 use holdfast_wire::status::Problem;
 use holdfast_wire::v1;
@@ -28,6 +28,8 @@ pub(crate) const THE_CLUSTER: &str = "holdfast";
 pub(crate) struct Call {
     /// The caller. Two callers may use the same request id without a conflict.
     pub(crate) caller: Caller,
+    /// The realm that it is about, if any. The caller's roles in that realm count.
+    pub(crate) realm: Option<RealmId>,
     /// The certificate that the caller has shown, if any.
     pub(crate) certificate: Option<Arc<Presented>>,
     /// Where the call comes from. `None`: not known, as for a forwarded call.
@@ -54,6 +56,7 @@ impl Call {
                 tls.map_or(Shown::NotAsked, |tls| tls.shown(request.extensions())),
                 request.metadata(),
             )?,
+            realm: None,
             certificate: transport::caller_certificate(request.extensions()),
             address: transport::caller_address(request.extensions()),
             trace: trace.clone(),
@@ -65,6 +68,7 @@ impl Call {
     pub(crate) fn of_the_cluster(within: Duration) -> Self {
         Call {
             caller: Caller::new(THE_CLUSTER),
+            realm: None,
             certificate: None,
             address: None,
             trace: TraceContext::fresh(),

@@ -5,7 +5,8 @@
 //! itself. Steps are listed here. `services::forward` carries both out, and does not compile until
 //! each has its implementation of `Mutation` or `Read`.
 
-use holdfast_api::methods::{Callers, Effect, IMPORT_ACCOUNTS, Rpc};
+use holdfast_api::methods::{Callers, Effect, IMPORT_ACCOUNTS, Rpc, realm_of};
+use holdfast_types::RealmId;
 use holdfast_wire::{internal, v1};
 use prost::Message;
 
@@ -23,6 +24,9 @@ pub(crate) trait Forwardable: Message + Default + Clone + Sync + 'static {
     const REPEATABLE: bool;
     /// The permit that it needs on the leader if another node forwards it.
     const WORK: Option<Work>;
+
+    /// The realm that it is about.
+    fn about(&self) -> Option<RealmId>;
 }
 
 macro_rules! method {
@@ -35,36 +39,49 @@ macro_rules! method {
             const CALLERS: Callers = Self::METHOD.callers;
             const REPEATABLE: bool = !matches!(Self::METHOD.effect, Effect::Unrepeatable);
             const WORK: Option<Work> = Work::of(Self::METHOD);
+
+            fn about(&self) -> Option<RealmId> {
+                self.realm()
+            }
         }
     };
 }
 
 holdfast_api::for_each_unary_method!(method);
 
-/// Calls a macro once for each step, with its answer, its callers and its permit. Every step must
-/// be safe to repeat.
+/// Calls a macro once for each step, with its answer, its callers, its permit and the name of
+/// its realm. Every step must be safe to repeat.
 macro_rules! for_each_step {
     ($each:ident) => {
-        $each! { ImportStep -> v1::ImportItemResult, IMPORT_ACCOUNTS.callers, Some(Work::Item) }
-        $each! { ExtendedImportStep -> v1::ImportItemResult, IMPORT_ACCOUNTS.callers, Some(Work::Item) }
-        $each! { ImportSteps -> v1::ImportResultBatch, IMPORT_ACCOUNTS.callers, Some(Work::Item) }
+        $each! { ImportStep -> v1::ImportItemResult, IMPORT_ACCOUNTS.callers, Some(Work::Item),
+        |step| Some(&step.parent) }
+        $each! { ExtendedImportStep -> v1::ImportItemResult, IMPORT_ACCOUNTS.callers, Some(Work::Item),
+        |extended| Some(&extended.step.as_ref()?.parent) }
+        $each! { ImportSteps -> v1::ImportResultBatch, IMPORT_ACCOUNTS.callers, Some(Work::Item),
+        |steps| Some(&steps.options.as_ref()?.parent) }
         // These need no permit, because a stream or a node sends one at a time.
-        $each! { ImportCheckpoint -> internal::ImportState, IMPORT_ACCOUNTS.callers, None }
-        $each! { BackupStep -> v1::RecordBackupResponse, Callers::All, None }
+        $each! { ImportCheckpoint -> internal::ImportState, IMPORT_ACCOUNTS.callers, None,
+        |checkpoint| Some(&checkpoint.parent) }
+        $each! { BackupStep -> v1::RecordBackupResponse, Callers::All, None, |_| None }
         // A repeated one replaces its rows with equal ones.
-        $each! { AuditStep -> internal::AuditReply, Callers::All, None }
+        $each! { AuditStep -> internal::AuditReply, Callers::All, None, |_| None }
     };
 }
 pub(crate) use for_each_step;
 
 macro_rules! step {
-    ($step:ident -> $response:ty, $callers:expr, $work:expr) => {
+    ($step:ident -> $response:ty, $callers:expr, $work:expr, $parent:expr) => {
         impl Forwardable for internal::$step {
             type Response = $response;
             const NAME: &'static str = concat!("holdfast.internal.v1.", stringify!($step));
             const CALLERS: Callers = $callers;
             const REPEATABLE: bool = true;
             const WORK: Option<Work> = $work;
+
+            fn about(&self) -> Option<RealmId> {
+                let parent: fn(&Self) -> Option<&String> = $parent;
+                realm_of(&[parent(self)?])
+            }
         }
     };
 }

@@ -5,7 +5,7 @@
 //! elections. There, `mutations` hands those of accounts to the write path. Any node answers a
 //! read, but one that lags asks the leader, too (`leader_reads`). `forwardable` says which requests
 //! can go to the leader. `telemetry` observes each call, for metrics and traces, for the recent
-//! `load` and for the log of `slow_requests`.
+//! `load` and for the log of `slow_requests`. `shares` limits the rate of realms and callers.
 
 pub(crate) mod access;
 pub(crate) mod audit;
@@ -15,6 +15,7 @@ pub(crate) mod leader_reads;
 mod load;
 pub(crate) mod mutations;
 pub(crate) mod router;
+pub(crate) mod shares;
 mod slow_requests;
 pub(crate) mod telemetry;
 
@@ -22,6 +23,7 @@ use std::sync::Arc;
 
 use self::audit::Audit;
 use self::load::Load;
+use self::shares::Rates;
 use self::slow_requests::SlowRequests;
 use crate::node::Node;
 use crate::shard::Shard;
@@ -34,6 +36,7 @@ pub(crate) struct Calls {
     pub(crate) shard: Arc<Shard>,
     pub(crate) writer: Arc<Writer>,
     pub(crate) load: Load,
+    pub(crate) rates: Rates,
     pub(crate) slow_requests: SlowRequests,
     /// `None`: this node exports no traces.
     pub(crate) exporter: Option<SpanExporter>,
@@ -47,6 +50,7 @@ impl Calls {
             shard: writer.shard.clone(),
             writer: writer.clone(),
             load: Load::new(),
+            rates: Rates::default(),
             slow_requests: SlowRequests::new(writer.node.config.log.slow_request_ms),
             exporter,
             audit: Audit::default(),

@@ -12,6 +12,7 @@ use holdfast_wire::status::Reason;
 
 use crate::base::admission::Permit;
 use crate::base::failure::Failure;
+use crate::calls::access::collections;
 use crate::calls::call::Call;
 use crate::calls::{Calls, audit};
 use crate::shard::{Shard, reads, realms};
@@ -104,7 +105,8 @@ pub(crate) async fn carry_out_all(
     Ok(answered.collect())
 }
 
-/// Checks that all members can read the rows of this mutation. Returns the realm.
+/// Checks that all members can read the rows of this mutation, and that its caller may use its
+/// collections. Returns the realm.
 async fn admit(
     writer: &Writer,
     mutation: &mutations::Mutation,
@@ -112,6 +114,9 @@ async fn admit(
 ) -> Result<Arc<Versioned<Realm>>, Failure> {
     let realm = realm_of(&writer.shard, &mutation.realm, call).await?;
     feature_level::ensure(writer, &mutation.operation, call.deadline).await?;
+    if let Operation::Transact(transaction) = &mutation.operation {
+        collections::require_for(&writer.shard, &call.caller, &realm.value, transaction)?;
+    }
     Ok(realm)
 }
 
@@ -127,7 +132,7 @@ fn request_of(mutation: mutations::Mutation, realm: &Realm, call: &Call) -> (Rea
 async fn realm_of(shard: &Shard, name: &RealmId, call: &Call) -> Result<Arc<Versioned<Realm>>, Failure> {
     match realms::by_name(shard, &shard.group.view(), name) {
         // A leader that was deposed without noticing may not know the realm yet.
-        Err(failure) if failure.reason() == Reason::RealmNotFound => {
+        Err(failure) if matches!(failure.reason(), Reason::RealmNotFound | Reason::RealmDeleted) => {
             // Boxed. Otherwise every mutation would reserve memory for this rare step.
             Box::pin(reads::read_barrier(shard, call.deadline)).await?;
             realms::by_name(shard, &shard.group.view(), name)

@@ -108,8 +108,8 @@ pub struct InitialMember {
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, Default)]
 #[serde(default, deny_unknown_fields)]
 pub struct ListenSection {
-    /// AccountService, ChangeService, CredentialService, IdentifierService, LifecycleService,
-    /// health and reflection.
+    /// AccountService, ChangeService, CredentialService, IdentifierService, ItemService,
+    /// LifecycleService, health and reflection.
     pub client: Option<SocketAddr>,
     /// ClusterService, RealmService, AccessService, health and reflection.
     pub admin: Option<SocketAddr>,

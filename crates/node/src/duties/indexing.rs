@@ -45,7 +45,7 @@ pub(crate) async fn sweep(writer: &Writer, threads: &BulkReads) {
         Err(error) => return drop(writer.shard.stop_on_unreadable_row(&error)),
     };
     for realm in realms {
-        if realm.value.config.search.sweeping {
+        if realm.value.config.search.sweeping && realm.value.deletion.is_none() {
             while let Ok(true) = sweeper.round(realm.value.number).await {}
         }
     }

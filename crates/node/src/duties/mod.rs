@@ -1,9 +1,10 @@
 //! What a node does by itself. `start::background` says how often.
 //!
 //! The leader creates the default realm (`founding`), makes changes that are `due`, deletes old
-//! records (`expiry`, `retention`) and builds search indexes (`indexing`). These duties change data
-//! only through the log, and only in the term in which this node leads. So a deposed node that
-//! still believes that it leads does no harm.
+//! records (`expiry`, `retention`), removes and moves items (`tidying`), builds search indexes
+//! (`indexing`), and counts and purges `realms`. These duties change data only through the log, and
+//! only in the term in which this node leads. So a deposed node that still believes that it leads
+//! does no harm.
 //!
 //! Every node looks for damaged rows (`scrubbing`), reads its `certificates` again, and takes part
 //! in `backups`.
@@ -14,8 +15,10 @@ pub(crate) mod due;
 pub(crate) mod expiry;
 pub(crate) mod founding;
 pub(crate) mod indexing;
+pub(crate) mod realms;
 pub(crate) mod retention;
 pub(crate) mod scrubbing;
+pub(crate) mod tidying;
 
 use std::time::Duration;
 

@@ -129,17 +129,22 @@ impl Mutation for v1::BatchChangeAccountsRequest {
         call: &Call,
         permit: Option<Arc<Permit>>,
     ) -> Result<v1::BatchChangeAccountsResponse, Failure> {
-        let requests = requests_of(&calls.writer, batch::changes(self)?, call).await?;
+        let changes = batch::changes(self)?;
+        let masks: Vec<_> = changes
+            .iter()
+            .map(|change| change.as_ref().map(|one| one.mask.clone()).unwrap_or_default())
+            .collect();
+        let requests = requests_of(&calls.writer, changes, call).await?;
         let answers = carry_out_all(calls, requests, call, permit, ready(())).await?;
         let answers = all_results(answers)?;
         let mut results = Vec::with_capacity(answers.len());
         let mut bytes = 0;
         let mut newest: Option<(u64, RealmNumber)> = None;
-        for answer in answers {
+        for (answer, mask) in answers.into_iter().zip(masks) {
             results.push(match answer {
                 Ok((realm, done)) => {
                     newest = newest.max(Some((done.index, done.realm)));
-                    let account = messages::to_message(&realm, done.account);
+                    let account = mask.apply(messages::to_message(&realm, done.account));
                     bytes += account.encoded_len();
                     v1::BatchChangeResult {
                         account: (bytes <= ANSWER_BYTES).then_some(account),
@@ -163,7 +168,7 @@ impl Mutation for v1::BatchChangeAccountsRequest {
 
 /// The answers, or the first failure that says nothing about its change. The router or the caller
 /// then sends the whole batch again. The failure says whether the call may have had an effect.
-fn all_results<T>(answers: Vec<Result<T, Failure>>) -> Result<Vec<Result<T, Failure>>, Failure> {
+pub(super) fn all_results<T>(answers: Vec<Result<T, Failure>>) -> Result<Vec<Result<T, Failure>>, Failure> {
     let mut failures = answers.iter().filter_map(|answer| answer.as_ref().err());
     let failure = failures.find(|failure| !is_result(failure.reason())).cloned();
     let Some(failure) = failure else {
@@ -191,6 +196,7 @@ fn is_result(reason: Reason) -> bool {
             | Reason::OutcomeUnknown
             | Reason::DeadlineExceeded
             | Reason::RealmNotFound
+            | Reason::RealmDeleted
     )
 }
 

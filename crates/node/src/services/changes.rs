@@ -36,6 +36,6 @@ impl ChangeService for Service {
 
 impl Read for v1::ListAccountChangesRequest {
     async fn answer(self, calls: &Calls, call: &Call) -> Result<v1::ListAccountChangesResponse, Failure> {
-        history::page(&calls.shard, changes::list_account_changes(self)?, call.deadline).await
+        history::page(&calls.shard, changes::list_account_changes(self)?, call).await
     }
 }

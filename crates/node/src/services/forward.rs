@@ -50,6 +50,7 @@ impl ForwardService for Service {
         let span = tracing::info_span!("forwarded", method = message.method, trace_id = %trace.trace_id);
         let call = Call {
             caller: Caller::new(message.caller),
+            realm: None,
             certificate: Presented::to_another_node(&message.caller_certificate).map(Arc::new),
             address: None,
             trace,
@@ -123,33 +124,31 @@ async fn carry_out(calls: &Calls, name: &str, request: Bytes, call: &Call) -> Re
 
 /// Carries out a mutation.
 async fn change<M: Mutation>(calls: &Calls, request: Bytes, call: &Call) -> Result<Bytes, Failure> {
-    let (message, permit) = admit::<M>(&calls.shard, request, call).await?;
-    let response = message.run(calls, call, permit.map(Arc::new)).await?;
+    let (message, call, permit) = admit::<M>(&calls.shard, request, call).await?;
+    let response = message.run(calls, &call, permit.map(Arc::new)).await?;
     Ok(response.encode_to_vec().into())
 }
 
 /// Answers a read for a node that lags.
 async fn answer<M: Read>(calls: &Calls, request: Bytes, call: &Call) -> Result<Bytes, Failure> {
-    let (message, _permit) = admit::<M>(&calls.shard, request, call).await?;
-    let response = message.answer_encoded(calls, call).await?;
+    let (message, call, _permit) = admit::<M>(&calls.shard, request, call).await?;
+    let response = message.answer_encoded(calls, &call).await?;
     // A leader that was deposed without noticing knew older rules before the read.
-    access::admit(&calls.shard, M::CALLERS, call).await?;
+    access::admit(&calls.shard, M::CALLERS, &call).await?;
     Ok(response.encode_to_vec().into())
 }
 
-/// Admits and decodes a request, if this node leads.
+/// Admits and decodes a request, if this node leads. Returns the call with its realm.
 async fn admit<M: Forwardable>(
     shard: &Shard,
     request: Bytes,
     call: &Call,
-) -> Result<(M, Option<Permit>), Failure> {
+) -> Result<(M, Call, Option<Permit>), Failure> {
     if !shard.leadership().is_me {
         reached!("forward.second-hop-refused");
         return Err(shard.not_leader());
     }
     shard.node.leading_on()?;
-    // The sender has checked the caller, too, but it may not know the newest rules.
-    access::admit(shard, M::CALLERS, call).await?;
     let permit = match M::WORK {
         Some(work) => Some(shard.admit(work, request.len())?),
         None => None,
@@ -158,7 +157,13 @@ async fn admit<M: Forwardable>(
         let problem = Problem::new(Reason::Internal, "a forwarded request cannot be read");
         Failure::from(problem.fact("cause", error))
     })?;
-    Ok((message, permit))
+    let call = Call {
+        realm: message.about(),
+        ..call.clone()
+    };
+    // The sender has checked the caller, too, but it may not know the newest rules.
+    access::admit(shard, M::CALLERS, &call).await?;
+    Ok((message, call, permit))
 }
 
 /// The state of this node, reported to `sender`.

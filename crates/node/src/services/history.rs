@@ -2,9 +2,10 @@
 //!
 //! The account's row has the stamp of its last change, and each change the stamp of the one before.
 //! The changes that release 0.1.0 recorded lack it, and are searched for in the change log, a
-//! limited number of rows per page.
+//! limited number of rows per page. The changes of its items form a second chain, which begins at
+//! its inventory.
 
-use holdfast_accounts::{self as accounts, Versioned};
+use holdfast_accounts::{self as accounts, Versioned, View as _, kind};
 use holdfast_storage::engine::EngineError;
 use holdfast_storage::schema::change::{ChangeLog, Found};
 use holdfast_types::OlderChange;
@@ -15,8 +16,9 @@ use holdfast_wire::v1;
 use prost::Message;
 
 use super::account::ANSWER_BYTES;
-use crate::base::deadline::Deadline;
 use crate::base::failure::Failure;
+use crate::calls::access::collections::{self, Use};
+use crate::calls::call::Call;
 use crate::shard::reads::ROWS_PER_TURN;
 use crate::shard::rows::fresh_rows;
 use crate::shard::{SHARD, Shard};
@@ -26,8 +28,9 @@ use crate::streams::changes::to_message;
 pub(super) async fn page(
     shard: &Shard,
     list: ListAccountChanges,
-    deadline: Deadline,
+    call: &Call,
 ) -> Result<v1::ListAccountChangesResponse, Failure> {
+    let deadline = call.deadline;
     let unreadable = |error: EngineError| shard.stop_on_unreadable_row(&error);
     let fresh = fresh_rows(shard, &list.realm, &list.freshness, deadline).await?;
     let found = fresh
@@ -51,17 +54,28 @@ pub(super) async fn page(
     };
     let mut bytes = 0;
     let mut searches = shard.node.config.limits.scan_budget_rows / ROWS_PER_TURN;
-    let mut next = Some(list.place.unwrap_or(OlderChange::At(stamp)));
+    let newest = if list.of_items {
+        let inventory = fresh
+            .read(|rows| rows.get::<kind::Inventory>(&account.id))
+            .await?;
+        inventory.and_then(|row| row.value.newest_event(row.stamp))
+    } else {
+        Some(stamp)
+    };
+    let mut next = list.place.or(newest.map(OlderChange::At));
+    let may_read =
+        |collection: &str| collections::require(shard, &call.caller, realm, collection, Use::Read).is_ok();
     while let Some(place) = next {
         let full = answer.changes.len() >= list.page_size || bytes >= ANSWER_BYTES;
         if full || searches == 0 || deadline.passed() {
             answer.next_page_token = cursor::encode_page(&list.name, place);
             break;
         }
-        let older = log.older(realm.number, &account.id, place, ROWS_PER_TURN);
+        let older = log.older(realm.number, &account.id, list.of_items, place, ROWS_PER_TURN);
         next = match older.map_err(unreadable)? {
             Found::Change(change, older) => {
-                let change = to_message(&realm.id, *change, Some(&account));
+                let mut change = to_message(&realm.id, *change, Some(&account));
+                change.items.retain(|item| may_read(&item.collection));
                 bytes += change.encoded_len();
                 answer.changes.push(change);
                 older

@@ -94,9 +94,10 @@ impl Mutation for v1::RedeemVerificationCodeRequest {
         permit: Option<Arc<Permit>>,
     ) -> Result<v1::RedeemVerificationCodeResponse, Failure> {
         let mutation = messages::redeem_verification_code(self)?;
+        let mask = mutation.mask.clone();
         let (realm, done) = carry_out(calls, mutation, call, permit).await?;
         Ok(v1::RedeemVerificationCodeResponse {
-            account: Some(account_messages::to_message(&realm, done.account)),
+            account: Some(mask.apply(account_messages::to_message(&realm, done.account))),
             revision: done.revision,
             consistency_token: calls.shard.token(done.realm, done.index),
         })

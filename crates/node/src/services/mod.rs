@@ -12,11 +12,14 @@ mod forward;
 mod get;
 mod history;
 mod identifiers;
+mod item_reads;
+mod items;
 mod lifecycle;
 mod list;
 mod login_rows;
 mod mutations;
 mod realm;
+mod realm_life;
 mod revocation;
 mod roles;
 mod search;
@@ -83,7 +86,8 @@ impl Service {
         let method = M::METHOD;
         let trace = TraceContext::of_call(request.metadata(), self.calls.sampling_ratio());
         let body = async {
-            let call = Call::of(self.node.tls.as_ref(), &request, method, &trace)?;
+            let mut call = Call::of(self.node.tls.as_ref(), &request, method, &trace)?;
+            call.realm = request.get_ref().realm();
             let deadline = call.deadline;
             if deadline.passed() {
                 // For example with `connect-timeout-ms: 0`. Later errors would name other causes.
@@ -95,9 +99,10 @@ impl Service {
                 None => None,
             };
             let message = request.into_inner();
+            let weight = message.weight();
             let work = || work(message, call, permit);
             let unfinished = audit::Unfinished::new(&self.calls, &begun);
-            let ended = self.allowed(method, &begun.call, work).await;
+            let ended = self.allowed(method, &begun.call, weight, work).await;
             unfinished.finished();
             let error = ended.as_ref().err().map(Failure::reason);
             begun.ended(&self.calls, error, deadline).await;
@@ -114,17 +119,22 @@ impl Service {
         observe(&self.calls, method, &trace, extra, body).await
     }
 
-    /// Runs the work of a call if its caller has a role for this method.
+    /// Runs the work of a call if its caller has a role for this method, and is within its share.
     async fn allowed<T, W>(
         &self,
         method: &Method,
         call: &Call,
+        weight: usize,
         work: impl FnOnce() -> W,
     ) -> Result<T, Failure>
     where
         W: Future<Output = Result<T, Failure>>,
     {
         access::admit(&self.shard, method.callers, call).await?;
+        // After the roles, so that a stranger cannot use up the share of a realm.
+        if method.is_on_client_port() {
+            self.calls.rates.admit(&self.shard, call, weight)?;
+        }
         let ended = work().await;
         if method.reads() {
             // Before the read, this node may not have known the newest rules.

@@ -2,6 +2,8 @@
 
 use std::sync::Arc;
 
+use holdfast_accounts::{Lifecycle, Operation};
+use holdfast_types::AccountId;
 use holdfast_wire::convert::{accounts, lifecycle, mutations};
 use holdfast_wire::v1;
 
@@ -11,6 +13,31 @@ use crate::calls::Calls;
 use crate::calls::call::Call;
 use crate::calls::mutations::carry_out;
 use crate::calls::router::Mutation;
+use crate::duties::tidying;
+use crate::write::Done;
+
+/// A merge or its undoing, with the merged account if the request names it.
+struct Merge(Option<AccountId>);
+
+impl Merge {
+    fn of(operation: &Operation) -> Option<Self> {
+        match operation {
+            Operation::Lifecycle(Lifecycle::MergeAccount { merged }) => Some(Merge(Some(merged.clone()))),
+            Operation::Lifecycle(Lifecycle::UndoMerge) => Some(Merge(None)),
+            _ => None,
+        }
+    }
+
+    /// Moves the items before the call is answered, as far as half of its time allows. The leader's
+    /// duty does the rest.
+    async fn move_items(self, calls: &Calls, done: &mut Done, call: &Call) {
+        let merged = self.0.unwrap_or_else(|| done.account.id.clone());
+        let deadline = call.deadline.at_most(call.deadline.left() / 2);
+        if let Some(index) = tidying::finish_move(&calls.writer, done.realm, &merged, deadline).await {
+            done.index = done.index.max(index);
+        }
+    }
+}
 
 macro_rules! account_mutations {
     ($($request:ident => $convert:path;)*) => {
@@ -23,9 +50,13 @@ macro_rules! account_mutations {
                     permit: Option<Arc<Permit>>,
                 ) -> Result<Self::Response, Failure> {
                     let mutation = $convert(self)?;
-                    let (realm, done) = carry_out(calls, mutation, call, permit).await?;
+                    let (mask, merge) = (mutation.mask.clone(), Merge::of(&mutation.operation));
+                    let (realm, mut done) = carry_out(calls, mutation, call, permit).await?;
+                    if let Some(merge) = merge {
+                        Box::pin(merge.move_items(calls, &mut done, call)).await;
+                    }
                     Ok(Self::Response {
-                        account: Some(accounts::to_message(&realm, done.account)),
+                        account: Some(mask.apply(accounts::to_message(&realm, done.account))),
                         revision: done.revision,
                         consistency_token: calls.shard.token(done.realm, done.index),
                     })

@@ -1,12 +1,12 @@
-//! RealmService, on the admin port: the rules of a realm.
+//! RealmService, on the admin port: the rules of a realm. `realm_life` creates and deletes realms.
 
 use std::sync::Arc;
 
 use holdfast_accounts::{check_config, renames_claims};
-use holdfast_storage::engine::View;
+use holdfast_storage::engine::{EngineError, View};
 use holdfast_storage::schema;
 use holdfast_types::{FieldViolation, Realm, RealmConfig, Rejection};
-use holdfast_wire::convert::{reads, realms as messages};
+use holdfast_wire::convert::{reads, realm_life, realms as messages};
 use holdfast_wire::status::{Problem, Reason};
 use holdfast_wire::v1;
 use holdfast_wire::v1::realm_service_server::RealmService;
@@ -15,14 +15,13 @@ use tonic::{Request, Response, Status};
 use super::Service;
 use super::search::add_progress;
 use crate::base::admission::Permit;
-use crate::base::deadline::Deadline;
 use crate::base::failure::Failure;
 use crate::calls::Calls;
 use crate::calls::call::Call;
 use crate::calls::leader_reads::Read;
 use crate::calls::router::Mutation;
 use crate::shard::reads::fresh_view;
-use crate::shard::{Shard, realms};
+use crate::shard::{Shard, realms, rules};
 use crate::write::change::{Basis, Decision};
 use crate::write::feature_level;
 
@@ -41,20 +40,58 @@ impl RealmService for Service {
     ) -> Result<Response<v1::UpdateRealmResponse>, Status> {
         self.mutate(request, messages::update_realm).await
     }
+
+    async fn list_realms(
+        &self,
+        request: Request<v1::ListRealmsRequest>,
+    ) -> Result<Response<v1::ListRealmsResponse>, Status> {
+        self.read(request).await
+    }
+
+    async fn create_realm(
+        &self,
+        request: Request<v1::CreateRealmRequest>,
+    ) -> Result<Response<v1::CreateRealmResponse>, Status> {
+        self.mutate(request, realm_life::create_realm).await
+    }
+
+    async fn delete_realm(
+        &self,
+        request: Request<v1::DeleteRealmRequest>,
+    ) -> Result<Response<v1::DeleteRealmResponse>, Status> {
+        self.mutate(request, realm_life::delete_realm).await
+    }
+
+    async fn undelete_realm(
+        &self,
+        request: Request<v1::UndeleteRealmRequest>,
+    ) -> Result<Response<v1::UndeleteRealmResponse>, Status> {
+        self.mutate(request, realm_life::undelete_realm).await
+    }
 }
 
 impl Read for v1::GetRealmRequest {
     async fn answer(self, calls: &Calls, call: &Call) -> Result<v1::GetRealmResponse, Failure> {
         let read = reads::get_realm(self)?;
         let fresh = fresh_view(&calls.shard, &read.freshness, call.deadline).await?;
-        let realm = &realms::by_name(&calls.shard, &fresh.view, &read.realm)?.value;
-        let mut message = messages::to_message(realm);
-        add_progress(&calls.shard, &*fresh.view, realm, &mut message)?;
+        let realm = &realms::even_if_deleted(&calls.shard, &fresh.view, &read.realm)?.value;
         Ok(v1::GetRealmResponse {
-            realm: Some(message),
+            realm: Some(described(&calls.shard, &*fresh.view, realm)?),
             consistency_token: calls.shard.token(realm.number, fresh.index),
         })
     }
+}
+
+/// A realm with its usage and the progress of its indexes.
+pub(super) fn described(shard: &Shard, view: &dyn View, realm: &Realm) -> Result<v1::Realm, Failure> {
+    let unreadable = |error: EngineError| shard.stop_on_unreadable_row(&error);
+    let mut message = messages::to_message(realm);
+    add_progress(shard, view, realm, &mut message)?;
+    if let Some(usage) = schema::usage::of_realm(view, realm.number).map_err(unreadable)? {
+        let callers = schema::usage::of_callers(view, realm.number).map_err(unreadable)?;
+        message.usage = Some(realm_life::usage_to_message(usage, callers));
+    }
+    Ok(message)
 }
 
 impl Mutation for v1::UpdateRealmRequest {
@@ -67,7 +104,7 @@ impl Mutation for v1::UpdateRealmRequest {
         let mut update = messages::update_realm(self)?;
         call.complete(&mut update.actor);
         let basis = Basis::Acknowledged(call.deadline);
-        let decide = |view: &Arc<dyn View>| decide(&calls.shard, view, &update, call.deadline);
+        let decide = |view: &Arc<dyn View>| decide(&calls.shard, view, &update, call);
         let changed = calls.writer.change("the realm's rules", basis, decide).await?;
         let realm = changed.value;
         if changed.is_written {
@@ -91,7 +128,7 @@ fn decide(
     shard: &Shard,
     view: &Arc<dyn View>,
     update: &messages::UpdateRealm,
-    deadline: Deadline,
+    call: &Call,
 ) -> Result<Decision<Realm>, Failure> {
     let found = realms::by_name(shard, view, &update.realm)?;
     let current = messages::etag(&found.value);
@@ -101,7 +138,10 @@ fn decide(
             .fact("current_etag", current)
             .into());
     }
-    let config = update.apply(&found.value.config);
+    let config = update.rules.apply(&found.value.config);
+    if takes_from_others(&config) != takes_from_others(&found.value.config) {
+        rules::require(shard, &call.caller, None, &[])?;
+    }
     let mut violations = check_config(&config);
     violations.extend(fixed_by_accounts(shard, &**view, &found.value, &config)?);
     if !violations.is_empty() {
@@ -116,7 +156,17 @@ fn decide(
         return Ok(Decision::keep(realm));
     }
     let level = feature_level::needed_for_rules(&realm.config);
-    Ok(Decision::write(schema::realm::change(&found, &realm), realm).needing(level, deadline))
+    Ok(Decision::write(schema::realm::change(&found, &realm), realm).needing(level, call.deadline))
+}
+
+/// The rules that decide how much of the cluster a realm takes. Its own operators cannot change them.
+fn takes_from_others(config: &RealmConfig) -> impl PartialEq {
+    let kept = (
+        config.request_window_ms,
+        config.change_retention_ms,
+        config.change_log_bytes_max,
+    );
+    (config.share, &config.caller_shares, kept)
 }
 
 /// Refuses to change some rules once the realm has had an account. They determine the names of

@@ -3,6 +3,7 @@
 
 use std::sync::Arc;
 
+use holdfast_accounts::SAFEGUARDS_LEVEL;
 use holdfast_storage::schema;
 use holdfast_types::{ACCESS_RULES_MAX, AccessChange, AccessRefusal, AccessRules, Caller};
 use holdfast_wire::convert::{access as messages, audit, time};
@@ -40,9 +41,13 @@ impl AccessService for Service {
             let rules = rules.as_ref().map_or(&none, |rules| &rules.value);
             let certificate = call.certificate.as_ref();
             let name = call.caller.as_str();
-            let roles = rules.roles_of(name).into_iter();
+            let roles = rules.roles_of(name, None).into_iter();
             Ok(v1::GetCallerResponse {
                 name: name.to_owned(),
+                realm_rules: rules
+                    .realms_of(name)
+                    .map(|one| messages::realm_rule(name, one))
+                    .collect(),
                 certified: is_certified(&self.node, &call.caller),
                 enforced: transport::knows_callers(self.node.tls.as_ref()) && !rules.roles.is_empty(),
                 roles: roles.map(|role| messages::role_to_message(role).into()).collect(),
@@ -139,7 +144,12 @@ impl Mutation for v1::UpdateAccessRequest {
                 return Ok(Decision::keep(rules));
             }
             let mutation = schema::access::change(found.as_deref(), &rules);
-            Ok(Decision::write(mutation, rules).needing(feature_level::ACCESS_RULES, call.deadline))
+            let level = if rules.realm_roles.is_empty() {
+                feature_level::ACCESS_RULES
+            } else {
+                SAFEGUARDS_LEVEL
+            };
+            Ok(Decision::write(mutation, rules).needing(level, call.deadline))
         });
         let rules = change.await?;
         if rules.is_written {

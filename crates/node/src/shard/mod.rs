@@ -13,9 +13,9 @@ pub(crate) mod rules;
 use std::sync::Arc;
 
 use holdfast_consensus::{Group, Leadership};
-use holdfast_machine::Sequenced;
+use holdfast_machine::{Sequenced, State, layout};
 use holdfast_markers::{planted, reached};
-use holdfast_storage::engine::{Engine, Usage};
+use holdfast_storage::engine::{Engine, Usage, View};
 use holdfast_types::{ConsistencyToken, Family, Millis, Placement, RealmNumber, ShardId};
 use holdfast_wire::status::{OutcomeView, Problem, Reason};
 
@@ -67,6 +67,15 @@ impl Shard {
         let mut leadership = *self.group.leadership().borrow();
         leadership.ready = leadership.ready && self.group.trusts_state();
         leadership
+    }
+
+    /// The machine's own state in this view.
+    pub(crate) fn state_in(&self, view: &dyn View) -> Result<State, Failure> {
+        let stored = view.get(Family::Meta, &layout::state_key(SHARD));
+        match stored.map_err(|error| self.stop_on_unreadable_row(&error))? {
+            Some(stored) => State::decode(&stored).map_err(|error| self.stop_on_unreadable_row(&error)),
+            None => Ok(State::new(SHARD)),
+        }
     }
 
     /// Whether changes go through the sequencer. They do as soon as all members can read its log

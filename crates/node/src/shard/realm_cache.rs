@@ -13,7 +13,11 @@ use parking_lot::{Mutex, MutexGuard};
 
 /// The realms that this node has read.
 #[derive(Default)]
-pub(crate) struct RealmCache(Mutex<BTreeMap<RealmNumber, LastRead>>);
+pub(crate) struct RealmCache {
+    read: Mutex<BTreeMap<RealmNumber, LastRead>>,
+    /// The number that each name had last. After a purge, another realm can have the name.
+    numbers: Mutex<BTreeMap<RealmId, RealmNumber>>,
+}
 
 struct LastRead {
     realm: Arc<Versioned<Realm>>,
@@ -38,7 +42,13 @@ impl RealmCache {
             last => last.map(|last| last.realm.clone()),
         };
         let found = schema::realm::read_again(&**view, number, known.as_ref())?;
+        if let (Some(gone), None) = (&known, &found) {
+            self.forget(&gone.value);
+        }
         if let Some(realm) = &found {
+            if known.is_none() {
+                self.numbers.lock().insert(realm.value.id.clone(), number);
+            }
             let mut known = self.lock();
             let inhabited = known.get(&number).map(|last| last.inhabited.clone());
             let last = LastRead {
@@ -60,14 +70,26 @@ impl RealmCache {
             .unwrap_or_default()
     }
 
-    /// The number of the realm with this name, if it was read before. A realm's name never changes.
+    /// The number of the realm with this name, if it was read before.
     pub(crate) fn number(&self, name: &RealmId) -> Option<RealmNumber> {
-        let known = self.lock();
-        let named = known.values().find(|last| last.realm.value.id == *name)?;
-        Some(named.realm.value.number)
+        self.numbers.lock().get(name).copied()
+    }
+
+    /// Drops a realm that was purged, with its keys.
+    fn forget(&self, realm: &Realm) {
+        self.lock().remove(&realm.number);
+        self.numbers.lock().retain(|_, number| *number != realm.number);
+    }
+
+    /// Drops all realms that this view no longer has.
+    pub(crate) fn forget_purged(&self, view: &Arc<dyn View>) -> Result<(), EngineError> {
+        let numbers: Vec<RealmNumber> = self.lock().keys().copied().collect();
+        numbers
+            .into_iter()
+            .try_for_each(|number| self.read(view, number).map(drop))
     }
 
     fn lock(&self) -> MutexGuard<'_, BTreeMap<RealmNumber, LastRead>> {
-        self.0.lock()
+        self.read.lock()
     }
 }

@@ -1,13 +1,14 @@
-//! Finds realms by number or name, and creates the default realm.
+//! Finds realms by number or name, and makes new ones.
 
 use std::sync::Arc;
 
 use holdfast_accounts::Versioned;
+use holdfast_accounts::normalize::NORMALIZER_VERSION;
 use holdfast_machine::{Expect, Mutation};
-use holdfast_storage::engine::View;
+use holdfast_storage::engine::{EngineError, View};
 use holdfast_storage::schema;
-use holdfast_types::{ClaimKey, Realm, RealmConfig, RealmId, RealmNumber};
-use holdfast_wire::status::Reason;
+use holdfast_types::{ClaimKey, Realm, RealmConfig, RealmId, RealmNumber, Usage};
+use holdfast_wire::status::{Problem, Reason};
 
 use crate::base::failure::Failure;
 use crate::shard::Shard;
@@ -28,17 +29,47 @@ pub(crate) fn by_number(
     found.ok_or_else(|| Failure::new(Reason::RealmNotFound, "there is no such realm"))
 }
 
-/// The realm with this name.
+/// The realm with this name, unless it is deleted.
 pub(crate) fn by_name(
     shard: &Shard,
     view: &Arc<dyn View>,
     name: &RealmId,
 ) -> Result<Arc<Versioned<Realm>>, Failure> {
-    if let Some(number) = shard.realms.number(name) {
-        return by_number(shard, view, number);
+    let realm = even_if_deleted(shard, view, name)?;
+    require_in_use(&realm.value)?;
+    Ok(realm)
+}
+
+/// Refuses a realm that is deleted.
+pub(crate) fn require_in_use(realm: &Realm) -> Result<(), Problem> {
+    let Some(deletion) = realm.deletion else {
+        return Ok(());
+    };
+    let state = if deletion.purged {
+        "and its data is being purged"
+    } else {
+        "which an operator can still undo"
+    };
+    let why = format!("the realm {} was deleted, {state}", realm.id);
+    Err(Problem::new(Reason::RealmDeleted, why).fact("purge_time_ms", deletion.purge_time.0))
+}
+
+/// The realm with this name, which may be deleted.
+pub(crate) fn even_if_deleted(
+    shard: &Shard,
+    view: &Arc<dyn View>,
+    name: &RealmId,
+) -> Result<Arc<Versioned<Realm>>, Failure> {
+    let unreadable = |error: EngineError| shard.stop_on_unreadable_row(&error);
+    if let Some(number) = shard.realms.number(name)
+        && let Some(realm) = shard.realms.read(view, number).map_err(unreadable)?
+    {
+        return Ok(realm);
     }
+    // The cache does not grow with the realms that come and go.
+    shard.realms.forget_purged(view).map_err(unreadable)?;
     for realm in schema::realm::all(&**view) {
-        let realm = realm.map_err(|error| shard.stop_on_unreadable_row(&error))?;
+        let realm = realm.map_err(unreadable)?;
         if realm.value.id == *name {
             return by_number(shard, view, realm.value.number);
         }
@@ -63,12 +94,29 @@ pub(crate) fn found_default(
     oldest_normalizer: u32,
     feature_level: u32,
 ) -> Result<Mutation, getrandom::Error> {
+    let realm = Realm {
+        oldest_normalizer,
+        ..fresh(RealmId::default_realm())?
+    };
+    let mut mutation = schema::realm::mutation(&realm, Expect::Absent);
+    mutation.writes.push(schema::founding::write(feature_level));
+    // Then all members run this release, which counts every account.
+    if oldest_normalizer == NORMALIZER_VERSION {
+        mutation
+            .writes
+            .extend(schema::usage::set_base(DEFAULT, Usage::default()).writes);
+    }
+    Ok(mutation)
+}
+
+/// A realm with new keys and the default rules. It has the number of the default realm.
+pub(crate) fn fresh(id: RealmId) -> Result<Realm, getrandom::Error> {
     let mut slot_key = [0; 32];
     let mut claim_key = [0; 32];
     getrandom::fill(&mut slot_key)?;
     getrandom::fill(&mut claim_key)?;
-    let realm = Realm {
-        id: RealmId::default_realm(),
+    Ok(Realm {
+        id,
         number: DEFAULT,
         slot_key,
         claim_keys: vec![ClaimKey {
@@ -77,9 +125,7 @@ pub(crate) fn found_default(
         }],
         config: RealmConfig::default(),
         revision: 1,
-        oldest_normalizer,
-    };
-    let mut mutation = schema::realm::mutation(&realm, Expect::Absent);
-    mutation.writes.push(schema::founding::write(feature_level));
-    Ok(mutation)
+        oldest_normalizer: NORMALIZER_VERSION,
+        deletion: None,
+    })
 }

@@ -10,7 +10,7 @@ use holdfast_accounts::Versioned;
 use holdfast_storage::engine::{EngineError, View};
 use holdfast_storage::reading::{self, Likely, Reading};
 use holdfast_storage::schema::RowView;
-use holdfast_types::{Realm, RealmId};
+use holdfast_types::{Millis, Realm, RealmId};
 use holdfast_wire::convert::reads::Freshness;
 use holdfast_wire::status::{OutcomeView, Problem};
 
@@ -55,6 +55,11 @@ impl FreshRows<'_> {
     /// The consistency token of an answer from these rows.
     pub(crate) fn token(&self) -> Bytes {
         self.shard.token(self.realm().number, self.index)
+    }
+
+    /// The log clock of these rows, which decides what has expired.
+    pub(crate) fn log_clock(&self) -> Result<Millis, Failure> {
+        Ok(self.shard.state_in(&*self.view)?.stamp.millis())
     }
 
     /// The rows of this realm in a view.

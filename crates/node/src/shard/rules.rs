@@ -5,7 +5,7 @@ use std::sync::{Arc, Weak};
 use holdfast_accounts::Versioned;
 use holdfast_storage::engine::{EngineError, View};
 use holdfast_storage::schema;
-use holdfast_types::{AccessRules, Caller, Role};
+use holdfast_types::{AccessRules, Caller, RealmId, Role};
 use holdfast_wire::status::{Problem, Reason};
 use parking_lot::{Mutex, MutexGuard};
 
@@ -60,27 +60,37 @@ pub(crate) fn enforced(shard: &Shard) -> Result<Option<Arc<Versioned<AccessRules
 }
 
 /// Refuses a caller that has none of these roles, by the rules that this node has applied.
-/// Operators always pass. The refusal names the first role.
-pub(crate) fn require(shard: &Shard, caller: &Caller, roles: &[Role]) -> Result<(), Failure> {
+/// Roles in `realm` count, and operators always pass. The refusal names the first role.
+pub(crate) fn require(
+    shard: &Shard,
+    caller: &Caller,
+    realm: Option<&RealmId>,
+    roles: &[Role],
+) -> Result<(), Failure> {
     match enforced(shard)? {
-        Some(rules) if !rules.value.allow(caller.as_str(), roles) => {
-            Err(refusal(&rules.value, caller.as_str(), roles).into())
+        Some(rules) if !rules.value.allow(caller.as_str(), realm, roles) => {
+            Err(refusal(&rules.value, caller.as_str(), realm, roles).into())
         }
         _ => Ok(()),
     }
 }
 
 /// The refusal of a caller that has none of these roles. It names the one with the fewest rights.
-fn refusal(rules: &AccessRules, caller: &str, roles: &[Role]) -> Problem {
+pub(crate) fn refusal(rules: &AccessRules, caller: &str, realm: Option<&RealmId>, roles: &[Role]) -> Problem {
     let missing = roles.first().copied().unwrap_or(Role::Operator).name();
-    let has = match rules.roles_of(caller) {
+    let has = match rules.roles_of(caller, realm) {
         roles if roles.is_empty() => "no role".to_owned(),
         roles => format!("only {}", names(roles).join(", ")),
+    };
+    let place = match realm {
+        _ if rules.realms_of(caller).next().is_none() => String::new(),
+        Some(realm) => format!(" in the realm {realm}"),
+        None => " for the whole cluster".to_owned(),
     };
     let sufficient = names(roles.iter().copied().chain([Role::Operator])).join(",");
     Problem::new(
         Reason::RoleMissing,
-        format!("this needs the role {missing}, but {caller:?} has {has}"),
+        format!("this needs the role {missing}, but {caller:?} has {has}{place}"),
     )
     .fact("caller", caller)
     .fact("missing_role", missing)
@@ -104,7 +114,7 @@ mod tests {
             roles: BTreeMap::from([("crm".to_owned(), BTreeSet::from([Role::Pipeline, Role::Reader]))]),
             revoked: BTreeMap::new(),
         };
-        let problem = refusal(&rules, "crm", &[Role::Support, Role::Login]);
+        let problem = refusal(&rules, "crm", None, &[Role::Support, Role::Login]);
         assert!(
             problem
                 .message
@@ -115,7 +125,7 @@ mod tests {
         assert_eq!(problem.metadata["missing_role"], "support");
         assert_eq!(problem.metadata["sufficient_roles"], "support,login,operator");
         assert_eq!(problem.retry_after, None);
-        let problem = refusal(&rules, "shop", &[]);
+        let problem = refusal(&rules, "shop", None, &[]);
         assert!(
             problem
                 .message

@@ -10,7 +10,7 @@ use tokio::task::JoinHandle;
 use crate::base::lifecycle::Phase;
 use crate::calls::audit;
 use crate::duties::{
-    self, TICK, backups, certificates, due, expiry, founding, indexing, retention, scrubbing,
+    self, TICK, backups, certificates, due, expiry, founding, indexing, realms, retention, scrubbing,
 };
 use crate::members::{comparison, joining, rebuilding, roster, spares};
 use crate::observe::{Observer, health, measuring};
@@ -27,13 +27,19 @@ const TRIM: Duration = Duration::from_secs(30);
 type Round = fn(&Observer) -> BoxFuture<'_, ()>;
 
 /// The rounds that the leader repeats, each with its name and the pause after it.
-const LEADER_ROUNDS: [(&str, Duration, Round); 9] = [
+const LEADER_ROUNDS: [(&str, Duration, Round); 11] = [
     ("founding the realm", TICK, |parts| {
         founding::found_realm(&parts.writer).boxed()
     }),
     ("the log clock", TICK, |parts| duties::tick(&parts.writer).boxed()),
     ("due changes of accounts", SWEEP, |parts| {
-        due::make_due(&parts.calls).boxed()
+        due::make_due(&parts.calls, &parts.streams.bulk_reads).boxed()
+    }),
+    ("purging realms", SWEEP, |parts| {
+        realms::purge_due(&parts.writer, &parts.streams.bulk_reads).boxed()
+    }),
+    ("counting older accounts", SWEEP, |parts| {
+        realms::count_older(&parts.writer, &parts.streams.bulk_reads).boxed()
     }),
     ("trimming history", TRIM, |parts| {
         retention::trim(&parts.writer).boxed()

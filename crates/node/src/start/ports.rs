@@ -10,6 +10,7 @@ use holdfast_wire::v1::change_service_server::ChangeServiceServer;
 use holdfast_wire::v1::cluster_service_server::ClusterServiceServer;
 use holdfast_wire::v1::credential_service_server::CredentialServiceServer;
 use holdfast_wire::v1::identifier_service_server::IdentifierServiceServer;
+use holdfast_wire::v1::item_service_server::ItemServiceServer;
 use holdfast_wire::v1::lifecycle_service_server::LifecycleServiceServer;
 use holdfast_wire::v1::realm_service_server::RealmServiceServer;
 use tokio::task::JoinHandle;
@@ -84,6 +85,7 @@ pub(super) fn serve(observer: &Arc<Observer>, listeners: Listeners, health: &Hea
         .add_service(public!(ChangeServiceServer))
         .add_service(public!(CredentialServiceServer))
         .add_service(public!(IdentifierServiceServer))
+        .add_service(public!(ItemServiceServer))
         .add_service(public!(LifecycleServiceServer));
     let client = transport::with_standard(client, health);
     let admin = transport::public_server(bytes)

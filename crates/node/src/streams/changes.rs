@@ -7,12 +7,14 @@ use holdfast_wire::convert::changes;
 use holdfast_wire::v1;
 
 /// A change for a response. `account`: the account as it is now. It is needed only if the change
-/// has a reason.
+/// has a reason or items.
 pub(crate) fn to_message(realm: &RealmId, change: ChangeRow, account: Option<&Account>) -> v1::AccountChange {
     let time = change.event.stamp.millis();
     let mut change = change.event.value;
     if !account.is_some_and(|account| may_have_reason(account, &change, time)) {
         change.actor.reason.clear();
+        // Keys may be personal, too.
+        change.items.clear();
     }
     changes::to_message(realm, time, change)
 }

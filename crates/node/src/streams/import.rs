@@ -102,7 +102,7 @@ pub(crate) async fn start(
     let begin = async {
         let call = Call::of(calls.node.tls.as_ref(), &request, method, &trace)?;
         let begun = audit::Begun::new(method, &call, Vec::new);
-        if let Err(refusal) = access::admit(&calls.shard, method.callers, &call).await {
+        if let Err(refusal) = access::admit_for_now(&calls.shard, method.callers, &call).await {
             begun.ended(&calls, Some(refusal.reason()), call.deadline).await;
             return Err(refusal);
         }
@@ -214,7 +214,9 @@ impl<'o> Import<'o> {
             Some(Asked::Options(options)) => options,
             _ => return Err(invalid("options", "must be the first message of the stream")),
         };
-        import::options(self.options.clone())?;
+        self.call.realm = Some(import::options(self.options.clone())?.realm);
+        access::admit(&self.calls.shard, methods::IMPORT_ACCOUNTS.callers, &self.call).await?;
+        self.calls.rates.admit(&self.calls.shard, &self.call, 1)?;
         self.state = self.store(0, RESERVE).await?;
         self.position = self.state.resume_after_index;
         if self.position > 0 {

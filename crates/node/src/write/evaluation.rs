@@ -3,9 +3,12 @@
 use holdfast_storage::engine::EngineError;
 use std::collections::BTreeSet;
 
-use holdfast_accounts::{self as accounts, EvaluateError, Evaluation, Outcome, Plan, Request, Right};
+use holdfast_accounts::{
+    self as accounts, EvaluateError, Evaluation, ItemAction, ItemKey, ItemsDone, Operation, Outcome, Plan,
+    Request, Right, View as _, kind,
+};
 use holdfast_storage::schema::RowView;
-use holdfast_types::{Millis, Rejection, Role};
+use holdfast_types::{AccountState, ItemPlace, Millis, RealmId, Refusal, Rejection, Role};
 use holdfast_wire::status::{Problem, Reason};
 
 use crate::base::failure::Failure;
@@ -67,13 +70,18 @@ impl NoPlan {
 
 /// Refuses a plan whose effects need a role that its caller lacks. Every change of an account
 /// passes here, so no method is a detour around the role of another.
-pub(crate) fn allow(shard: &Shard, request: &Request, rights: &BTreeSet<Right>) -> Result<(), Failure> {
+pub(crate) fn allow(
+    shard: &Shard,
+    request: &Request,
+    realm: &RealmId,
+    rights: &BTreeSet<Right>,
+) -> Result<(), Failure> {
     rights.iter().try_for_each(|right| {
         let roles: &[Role] = match right {
             Right::LetIn => &[Role::Login],
             Right::Hold => &[],
         };
-        rules::require(shard, &request.caller, roles)
+        rules::require(shard, &request.caller, Some(realm), roles)
     })
 }
 
@@ -87,19 +95,33 @@ pub(crate) fn room_for(node: &Node, request: &Request) -> Result<(), Failure> {
 
 /// The answer to a request whose plan is applied at `index`.
 pub(crate) fn applied(plan: Plan, request: &Request, index: u64) -> Result<Done, Failure> {
-    match (plan.outcome, plan.account_after) {
-        (Outcome::Done { revision, action, .. }, Some(account)) => Ok(Done {
-            account,
-            revision,
-            action,
-            realm: request.realm,
-            index,
-        }),
-        (Outcome::Refused { refusal, .. }, _) => Err(Problem::refused(&refusal, &request.operation).into()),
-        (Outcome::Done { .. }, None) => Err(Failure::new(
+    let (revision, action, items) = parts(plan.outcome, request)?;
+    let account = plan.account_after.ok_or_else(|| {
+        Failure::new(
             Reason::Internal,
             "an accepted change has no account; see the node's log",
-        )),
+        )
+    })?;
+    Ok(Done {
+        account,
+        revision,
+        action,
+        items,
+        taken: plan.taken.map(Box::new),
+        realm: request.realm,
+        index,
+    })
+}
+
+/// The account's revision, and what an import or a transaction has done.
+fn parts(
+    outcome: Outcome,
+    request: &Request,
+) -> Result<(u64, Option<accounts::ImportAction>, ItemsDone), Problem> {
+    match outcome {
+        Outcome::Done { revision, action, .. } => Ok((revision, action, ItemsDone::default())),
+        Outcome::Transacted { revision, items, .. } => Ok((revision, None, items)),
+        Outcome::Refused { refusal, .. } => Err(Problem::refused(&refusal, &request.operation)),
     }
 }
 
@@ -109,24 +131,44 @@ fn replayed(
     request: &Request,
     record: accounts::RequestRecord,
 ) -> Result<NoPlan, EngineError> {
-    let (account, revision, action) = match record.outcome {
-        Outcome::Refused { refusal, .. } => {
-            let refused = Problem::refused(&refusal, &request.operation);
-            return Ok(NoPlan::Replayed(Box::new(Err(refused.into()))));
-        }
-        Outcome::Done {
-            account,
-            revision,
-            action,
-        } => (account, revision, action),
+    let failed = |problem: Problem| Ok(NoPlan::Replayed(Box::new(Err(problem.into()))));
+    let (Outcome::Done { account, .. }
+    | Outcome::Transacted { account, .. }
+    | Outcome::Refused { account, .. }) = &record.outcome;
+    let id = account.clone();
+    let (revision, action, items) = match parts(record.outcome, request) {
+        Ok(parts) => parts,
+        Err(refused) => return failed(refused),
     };
-    let Some(found) = accounts::View::account(rows, &account)? else {
+    let Some(account) = rows.account(&id)?.map(|found| found.value) else {
         return Ok(NoPlan::Inconsistent("a recorded change has no account".into()));
     };
+    let mut taken = None;
+    if matches!(&request.operation, Operation::Transact(all) if all.steps.iter().any(|step| step.action == ItemAction::Take))
+    {
+        let key = ItemKey::new(&id, &ItemPlace::of_taken(items.revision));
+        let inventory = rows
+            .get::<kind::Inventory>(&id)?
+            .map(|row| row.value)
+            .unwrap_or_default();
+        let kept = rows.get::<kind::Item>(&key)?.map(|row| row.value);
+        taken = match kept.filter(|kept| !inventory.has_deleted(&key.place.collection, kept)) {
+            Some(kept) => Some(Box::new(accounts::as_it_was_taken(kept, items))),
+            None if account.state() == AccountState::Deleted => {
+                return failed(Problem::refused(&Refusal::AccountPurged, &request.operation));
+            }
+            None => {
+                let why = "this request has taken the item, but its value is no longer kept";
+                return failed(Problem::new(Reason::RequestIdExpired, why).of_request_id());
+            }
+        };
+    }
     Ok(NoPlan::Replayed(Box::new(Ok(Done {
-        account: found.value,
+        account,
         revision,
         action,
+        items,
+        taken,
         realm: request.realm,
         index: 0,
     }))))

@@ -5,25 +5,25 @@
 //! will find. Usually the rows are the same, and it takes the first evaluation as it is. Otherwise
 //! it evaluates the request again, on rows that are in memory by now.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use holdfast_accounts::{Request, Right, Versioned};
-use holdfast_machine::{Mutation, State, layout};
+use holdfast_accounts::{Operation, Request, Right, Versioned};
+use holdfast_machine::{Mutation, State};
 use holdfast_markers::{reached, unlucky};
 use holdfast_storage::engine::{EngineError, View};
 use holdfast_storage::proposed::{ProposedView, Written};
 use holdfast_storage::reading::{self, Likely, Reading};
 use holdfast_storage::schema::{self, RowView, encode_changes, encode_plan};
-use holdfast_types::{Family, Millis, Realm, RealmNumber};
+use holdfast_types::{Family, Millis, Payer, Realm, RealmNumber, Usage};
 use holdfast_wire::status::Reason;
 
 use super::evaluation::{self, NoPlan};
 use super::jobs::Answer;
 use crate::base::failure::Failure;
-use crate::shard::{SHARD, Shard, realms};
+use crate::shard::{Shard, realms};
 
 /// Whether entries also carry the changes that they are made of. Every replica then checks that
 /// they were evaluated on the right rows.
@@ -54,6 +54,10 @@ pub(super) struct Change {
     pub(super) mutation: Mutation,
     pub(super) rights: BTreeSet<Right>,
     pub(super) answer: Answer,
+    pub(super) realm: Arc<Versioned<Realm>>,
+    pub(super) growth: BTreeMap<Payer, Usage>,
+    /// The change is wrong once the log clock has reached this time.
+    valid_until: Option<Millis>,
 }
 
 /// The rules and the time of an evaluation.
@@ -83,11 +87,26 @@ impl Moment {
     }
 }
 
+impl Verdict {
+    /// Whether it may take effect at a later moment.
+    fn holds_at(&self, later: &Moment, request: &Request) -> bool {
+        let change = self
+            .decided
+            .as_ref()
+            .ok()
+            .and_then(|decided| decided.as_ref().ok());
+        let until = change.and_then(|change| change.valid_until);
+        self.moment.holds_at(later, request) && until.is_none_or(|until| later.log_clock < until)
+    }
+}
+
 /// The reading for a request that was not evaluated yet.
 pub(super) fn reading_for(request: &Request) -> Reading<Verdict> {
-    Reading::new(match request.operation.creates() {
-        true => Likely::Absent,
-        false => Likely::Present,
+    Reading::new(match &request.operation {
+        // These read many rows of one family, which are then fetched together.
+        Operation::Transact(_) | Operation::Tidy(_) => Likely::Absent,
+        other if other.creates() => Likely::Absent,
+        _ => Likely::Present,
     })
 }
 
@@ -108,7 +127,7 @@ impl<'s> Evaluator<'s> {
             shard,
             term,
             wall: shard.wall(),
-            state: tip.map_or_else(|| state_in(shard, &*applied), Ok)?,
+            state: tip.map_or_else(|| shard.state_in(&*applied), Ok)?,
             view: Arc::new(ProposedView::new(applied.clone(), in_progress)),
             applied,
         })
@@ -136,7 +155,7 @@ impl<'s> Evaluator<'s> {
         let rules = self.rules(request.realm);
         let moment = self.moment(&rules);
         reading.drop_result_if(|early| {
-            !early.moment.holds_at(&moment, request) || unlucky!("write.early-evaluation-dropped")
+            !early.holds_at(&moment, request) || unlucky!("write.early-evaluation-dropped")
         });
         reading.compute(&(self.view.clone() as Arc<dyn View>), |rows| {
             reached!("sequencer.evaluates-itself");
@@ -160,9 +179,13 @@ impl<'s> Evaluator<'s> {
         let moment = self.moment(&rules);
         let decide = || {
             let (realm, inhabited) = rules?;
-            let rows = RowView::new(rows, realm).for_a_plan(&self.state);
+            // Deadlines in a deleted realm still pass, until its purge begins.
+            if request.request_id.is_some() || realm.value.deletion.is_some_and(|deletion| deletion.purged) {
+                realms::require_in_use(&realm.value)?;
+            }
+            let rows = RowView::new(rows, realm.clone()).for_a_plan(&self.state);
             let rows = rows.sharing(inhabited.unwrap_or_default());
-            let decided = self.decide(request, &rows);
+            let decided = self.decide(request, &rows, realm);
             decided.map_err(|error| self.shard.stop_on_unreadable_row(&error))
         };
         // A request that makes the evaluation panic must not stop the node: its caller would repeat
@@ -174,13 +197,26 @@ impl<'s> Evaluator<'s> {
         Verdict { moment, decided }
     }
 
-    fn decide(&self, request: &Request, rows: &RowView) -> Result<Result<Change, NoPlan>, EngineError> {
+    fn decide(
+        &self,
+        request: &Request,
+        rows: &RowView,
+        realm: Arc<Versioned<Realm>>,
+    ) -> Result<Result<Change, NoPlan>, EngineError> {
         let mut plan = match evaluation::evaluate_on(rows, self.wall, self.state.stamp.millis(), request)? {
             Ok(plan) => plan,
             Err(no_plan) => return Ok(Err(no_plan)),
         };
         let encode = if IS_CHECKED { encode_plan } else { encode_changes };
+        // The sequencer adds to these rows. It finds them in memory, because they are read here.
+        for payer in plan.growth.keys() {
+            self.view
+                .get(Family::Meta, &schema::usage::key(request.realm, payer))?;
+        }
         Ok(Ok(Change {
+            realm,
+            growth: std::mem::take(&mut plan.growth),
+            valid_until: plan.valid_until,
             mutation: encode(rows, &plan)?,
             rights: std::mem::take(&mut plan.rights),
             answer: evaluation::applied(plan, request, 0),
@@ -212,14 +248,5 @@ impl<'s> Evaluator<'s> {
             inhabited.store(true, Ordering::Relaxed);
         }
         Ok((realm, Some(inhabited)))
-    }
-}
-
-/// The machine's own state in this view.
-fn state_in(shard: &Shard, view: &dyn View) -> Result<State, Failure> {
-    let stored = view.get(Family::Meta, &layout::state_key(SHARD));
-    match stored.map_err(|error| shard.stop_on_unreadable_row(&error))? {
-        Some(stored) => State::decode(&stored).map_err(|error| shard.stop_on_unreadable_row(&error)),
-        None => Ok(State::new(SHARD)),
     }
 }

@@ -3,13 +3,13 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU8, Ordering};
 
-use holdfast_accounts::{ImportAction, Operation, Request};
+use holdfast_accounts::{ImportAction, ItemsDone, Operation, Request};
 use holdfast_consensus::{Committed, ProposeError};
 use holdfast_machine::Mutation;
 use holdfast_markers::{planted, reached};
 use holdfast_storage::engine::View;
 use holdfast_storage::reading::Reading;
-use holdfast_types::{Account, RealmNumber};
+use holdfast_types::{Account, Item, RealmNumber};
 use holdfast_wire::status::OutcomeView;
 use tokio::sync::oneshot;
 
@@ -24,13 +24,16 @@ use crate::write::preparation::Early;
 #[derive(Debug, Clone)]
 pub(crate) struct Done {
     /// The account as it is now. If an earlier call carried out the same request, the account may
-    /// have changed since.
+    /// have changed since. If only items have changed, it may lack its personal data.
     pub(crate) account: Account,
     /// The account's revision after the change of this request.
     pub(crate) revision: u64,
     /// What an import did with its item. `None` for other requests, and for items that an older
     /// release imported.
     pub(crate) action: Option<ImportAction>,
+    /// What a transaction did with items.
+    pub(crate) items: ItemsDone,
+    pub(crate) taken: Option<Box<Item>>,
     /// The realm.
     pub(crate) realm: RealmNumber,
     /// A log index at or after the entry of this change.

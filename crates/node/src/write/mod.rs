@@ -26,6 +26,7 @@ mod preparation;
 pub(crate) mod proposal;
 mod queue;
 pub(crate) mod sequencer;
+mod usage;
 
 use std::future::ready;
 use std::sync::Arc;

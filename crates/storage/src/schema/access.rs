@@ -7,7 +7,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use holdfast_accounts::Versioned;
 use holdfast_machine::{Expect, Mutation};
-use holdfast_types::{AccessRules, Family, Millis, Role, RowKind, SerialNumber};
+use holdfast_types::{AccessRules, Family, Millis, RealmId, RealmRoles, Role, RowKind, SerialNumber};
 
 use super::{Damaged, SHARD, bytes, message, row};
 use crate::engine::{EngineError, View};
@@ -34,15 +34,22 @@ pub fn change(before: Option<&Versioned<AccessRules>>, after: &AccessRules) -> M
 
 /// Encodes the record of the rules.
 pub fn encode(rules: &AccessRules) -> Bytes {
-    let role = |role: &Role| i32::from(to_stored(*role));
+    let realm_rules = rules.realm_roles.iter().flat_map(|(caller, realms)| {
+        realms.iter().map(|(realm, roles)| proto::RealmRule {
+            caller: caller.clone(),
+            realm: realm.to_string(),
+            roles: roles_to_stored(roles),
+        })
+    });
     bytes(&proto::AccessRules {
         revision: rules.revision,
+        realm_rules: realm_rules.collect(),
         rules: rules
             .roles
             .iter()
             .map(|(caller, roles)| proto::AccessRule {
                 caller: caller.clone(),
-                roles: roles.iter().map(role).collect(),
+                roles: roles_to_stored(roles),
             })
             .collect(),
         revoked: rules
@@ -61,12 +68,13 @@ pub fn decode(record: Bytes) -> Result<AccessRules, Damaged> {
     let stored: proto::AccessRules = message(FAMILY, record)?;
     let mut roles = BTreeMap::new();
     for rule in stored.rules {
-        let of_caller: BTreeSet<Role> = rule
-            .roles
-            .into_iter()
-            .map(from_stored)
-            .collect::<Result<_, _>>()?;
-        roles.insert(rule.caller, of_caller);
+        roles.insert(rule.caller, roles_from_stored(rule.roles)?);
+    }
+    let mut realm_roles = RealmRoles::new();
+    for rule in stored.realm_rules {
+        let realm = RealmId::new(rule.realm).map_err(|error| Damaged::new(FAMILY, error.reason))?;
+        let realms = realm_roles.entry(rule.caller).or_default();
+        realms.insert(realm, roles_from_stored(rule.roles)?);
     }
     let mut revoked = BTreeMap::new();
     for certificate in stored.revoked {
@@ -77,8 +85,17 @@ pub fn decode(record: Bytes) -> Result<AccessRules, Damaged> {
     Ok(AccessRules {
         revision: stored.revision,
         roles,
+        realm_roles,
         revoked,
     })
+}
+
+pub(super) fn roles_to_stored(roles: &BTreeSet<Role>) -> Vec<i32> {
+    roles.iter().map(|role| to_stored(*role).into()).collect()
+}
+
+pub(super) fn roles_from_stored(roles: Vec<i32>) -> Result<BTreeSet<Role>, Damaged> {
+    roles.into_iter().map(from_stored).collect()
 }
 
 fn to_stored(role: Role) -> proto::Role {

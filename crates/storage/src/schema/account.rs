@@ -5,16 +5,15 @@
 //! a later release can encrypt it. Today it is plain text (key id 0 in the value's envelope).
 
 use std::collections::BTreeMap;
-use std::ops::Bound;
 
-use bytes::{BufMut, Bytes, BytesMut};
+use bytes::Bytes;
 use holdfast_accounts::Versioned;
 use holdfast_types::{
     Account, AccountId, Attribute, AttributeValue, CanonicalIdentifier, Deletion, Family, Identifier, Millis,
     Realm, RealmNumber, RowKind, Slot, Verification,
 };
 
-use super::cursor::Cursor;
+use super::slotted::{self, Met};
 use super::{Damaged, PLACEMENT, bytes, identifier_kind, lifecycle, merge, message, row};
 use crate::engine::{EngineError, Row, View};
 use crate::proto;
@@ -41,16 +40,7 @@ pub fn slot(realm: &Realm, id: &AccountId) -> Slot {
 
 /// The key of an account.
 pub fn key(realm: &Realm, id: &AccountId) -> Bytes {
-    prefix(slot(realm, id), realm.number, id.as_str().as_bytes())
-}
-
-fn prefix(slot: Slot, realm: RealmNumber, rest: &[u8]) -> Bytes {
-    let mut key = BytesMut::with_capacity(8 + rest.len());
-    key.put_u16(PLACEMENT.0);
-    key.put_u16(slot.0);
-    key.put_u32(realm.0);
-    key.put_slice(rest);
-    key.freeze()
+    slotted::key(slot(realm, id), realm.number, id.as_str().as_bytes())
 }
 
 /// Decodes a key.
@@ -104,11 +94,7 @@ pub(super) fn encode_with(account: &Account, creation: Option<proto::Creation>) 
             .iter()
             .map(lifecycle::legal_hold_to_proto)
             .collect(),
-        deletion: account.deletion.map(|deletion| proto::Deletion {
-            request_time_ms: deletion.request_time.0,
-            purge_time_ms: deletion.purge_time.0,
-            purged: deletion.purged,
-        }),
+        deletion: account.deletion.map(deletion_to_proto),
         merge: account.merge.as_ref().map(merge::merge_to_proto),
         body: bytes(&body),
         creation,
@@ -150,11 +136,7 @@ fn decode_body(id: AccountId, header: proto::Account) -> Result<Account, Damaged
             .into_iter()
             .map(lifecycle::legal_hold_from_proto)
             .collect(),
-        deletion: header.deletion.map(|deletion| Deletion {
-            request_time: Millis(deletion.request_time_ms),
-            purge_time: Millis(deletion.purge_time_ms),
-            purged: deletion.purged,
-        }),
+        deletion: header.deletion.map(deletion_from_proto),
         merge: header.merge.map(merge::merge_from_proto).transpose()?,
         create_time: Millis(header.create_time_ms),
         update_time: Millis(header.update_time_ms),
@@ -208,53 +190,32 @@ pub(super) fn rows_after<'v>(
     realm: &Realm,
     after: Option<&AccountId>,
 ) -> impl Iterator<Item = Result<(AccountId, Row), EngineError>> + Send + use<'v> {
-    let number = realm.number;
-    let from = match after {
-        Some(id) => Bound::Excluded(key(realm, id)),
-        None => Bound::Included(prefix(Slot(0), number, b"")),
-    };
-    let end = Bound::Excluded(Bytes::copy_from_slice(&(PLACEMENT.0 + 1).to_be_bytes()));
-    let mut rows = Cursor::new(view, FAMILY, from, end);
-    std::iter::from_fn(move || {
-        loop {
-            match step(number, &mut rows) {
-                Ok(Step::Found(id, row)) => return Some(Ok((id, row))),
-                Ok(Step::Stranger) => {}
-                Ok(Step::End) => return None,
-                Err(error) => {
-                    rows.finish();
-                    return Some(Err(error));
-                }
-            }
-        }
+    let rows = slotted::scan(view, FAMILY, realm.number, after.map(|id| key(realm, id)));
+    rows.filter_map(|met| match met {
+        Ok(Met::Own(row)) => Some(
+            decode_key(&row.0)
+                .map(|key| (key.id, row))
+                .map_err(EngineError::from),
+        ),
+        Ok(Met::Foreign(_)) => None,
+        Err(error) => Some(Err(error)),
     })
 }
 
-enum Step {
-    Found(AccountId, Row),
-    Stranger,
-    End,
+pub(super) fn deletion_to_proto(deletion: Deletion) -> proto::Deletion {
+    proto::Deletion {
+        request_time_ms: deletion.request_time.0,
+        purge_time_ms: deletion.purge_time.0,
+        purged: deletion.purged,
+    }
 }
 
-/// Reads one row. If it belongs to another realm, jumps to the next position where this realm can
-/// have a row.
-fn step(realm: RealmNumber, rows: &mut Cursor<'_>) -> Result<Step, EngineError> {
-    let Some((stored, value)) = rows.next().transpose()? else {
-        return Ok(Step::End);
-    };
-    let key = decode_key(&stored)?;
-    if key.realm == realm {
-        return Ok(Step::Found(key.id, (stored, value)));
+pub(super) fn deletion_from_proto(deletion: proto::Deletion) -> Deletion {
+    Deletion {
+        request_time: Millis(deletion.request_time_ms),
+        purge_time: Millis(deletion.purge_time_ms),
+        purged: deletion.purged,
     }
-    if key.realm < realm {
-        rows.seek(&prefix(key.slot, realm, b""));
-    } else {
-        match key.slot.0.checked_add(1) {
-            Some(slot) => rows.seek(&prefix(Slot(slot), realm, b"")),
-            None => return Ok(Step::End),
-        }
-    }
-    Ok(Step::Stranger)
 }
 
 fn identifier_to_proto(identifier: &Identifier) -> proto::Identifier {

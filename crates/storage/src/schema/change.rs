@@ -10,9 +10,11 @@ mod log;
 use std::ops::Bound;
 
 use bytes::Bytes;
-use holdfast_accounts::{ChangeEvent, ChangeKind, Versioned};
+use holdfast_accounts::{ChangeEvent, ChangeKind, ItemChange, Versioned};
 use holdfast_machine::layout;
-use holdfast_types::{AccountId, Actor, Caller, Family, RealmNumber, RequestId, RowKind, ShardId, Stamp};
+use holdfast_types::{
+    AccountId, Actor, Caller, Family, ItemPlace, RealmNumber, RequestId, RowKind, ShardId, Stamp,
+};
 use uuid::Uuid;
 
 use super::cursor::Cursor;
@@ -46,6 +48,15 @@ pub fn encode(realm: RealmNumber, event: &ChangeEvent) -> Bytes {
         account: event.account.as_str().to_owned(),
         revision: event.revision,
         fields: event.fields.clone(),
+        items: event
+            .items
+            .iter()
+            .map(|change| proto::ItemChange {
+                collection: change.place.collection.clone(),
+                key: change.place.key.clone(),
+                deleted: change.deleted,
+            })
+            .collect(),
         identifier_kinds: event.identifier_kinds.iter().map(|kind| *kind as i32).collect(),
         actor: Some(proto::Actor {
             actor: event.actor.actor.clone(),
@@ -82,6 +93,14 @@ pub fn decode(record: Bytes) -> Result<(RealmNumber, ChangeEvent), Damaged> {
         account: account_id(event.account)?,
         revision: event.revision,
         fields: event.fields,
+        items: event
+            .items
+            .into_iter()
+            .map(|change| ItemChange {
+                place: ItemPlace::new(change.collection, change.key),
+                deleted: change.deleted,
+            })
+            .collect(),
         identifier_kinds: kinds.collect::<Result<_, _>>()?,
         actor: Actor {
             actor: actor.actor,
@@ -122,6 +141,7 @@ fn kind_to_proto(kind: ChangeKind) -> proto::ChangeKind {
         ChangeKind::VerificationRequested => proto::ChangeKind::VerificationRequested,
         ChangeKind::Merged => proto::ChangeKind::Merged,
         ChangeKind::MergeUndone => proto::ChangeKind::MergeUndone,
+        ChangeKind::ItemsChanged => proto::ChangeKind::ItemsChanged,
     }
 }
 
@@ -139,6 +159,7 @@ fn kind_from_proto(number: i32) -> Result<ChangeKind, Damaged> {
         Ok(proto::ChangeKind::VerificationRequested) => Ok(ChangeKind::VerificationRequested),
         Ok(proto::ChangeKind::Merged) => Ok(ChangeKind::Merged),
         Ok(proto::ChangeKind::MergeUndone) => Ok(ChangeKind::MergeUndone),
+        Ok(proto::ChangeKind::ItemsChanged) => Ok(ChangeKind::ItemsChanged),
         Ok(proto::ChangeKind::Unspecified) | Err(_) => {
             Err(Damaged::new(FAMILY, format!("{number} is not a kind of change")))
         }

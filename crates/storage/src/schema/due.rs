@@ -9,6 +9,7 @@ use std::ops::Bound;
 
 use bytes::{BufMut, Bytes, BytesMut};
 use holdfast_accounts::{DueAction, DueKey, Versioned};
+use holdfast_machine::Write;
 use holdfast_types::{AccountId, Bucket, Family, Millis, Realm, RealmNumber, RowKind};
 
 use super::cursor::Cursor;
@@ -28,6 +29,14 @@ pub struct DueRow {
     pub key: DueKey,
     /// What to do when the deadline has passed.
     pub action: Versioned<DueAction>,
+    stored_key: Bytes,
+}
+
+impl DueRow {
+    /// The write that removes it without carrying it out, once its realm is gone.
+    pub fn removal(&self) -> Write {
+        row::delete(KIND, self.stored_key.clone())
+    }
 }
 
 /// The key of a deadline.
@@ -47,6 +56,7 @@ fn suffix(action: DueAction) -> &'static str {
         DueAction::PurgeAccount => "",
         DueAction::EndRestrictions => "/r",
         DueAction::EndMerge => "/m",
+        DueAction::TidyItems => "/i",
     }
 }
 
@@ -69,6 +79,7 @@ pub fn decode_key(key: &[u8]) -> Result<(Bucket, RealmNumber, DueKey), Damaged> 
         None => (subject, DueAction::PurgeAccount),
         Some((subject, "r")) => (subject, DueAction::EndRestrictions),
         Some((subject, "m")) => (subject, DueAction::EndMerge),
+        Some((subject, "i")) => (subject, DueAction::TidyItems),
         Some(_) => return Err(bad()),
     };
     let due = DueKey {
@@ -91,6 +102,7 @@ pub fn encode(action: DueAction) -> Bytes {
             DueAction::PurgeAccount => Action::PurgeAccount(proto::PurgeAccount {}),
             DueAction::EndRestrictions => Action::EndRestrictions(proto::EndRestrictions {}),
             DueAction::EndMerge => Action::EndMerge(proto::EndMerge {}),
+            DueAction::TidyItems => Action::TidyItems(proto::TidyItems {}),
         }),
     })
 }
@@ -106,6 +118,7 @@ pub fn decode(record: Bytes) -> Result<DueAction, Damaged> {
         Action::PurgeAccount(_) => Ok(DueAction::PurgeAccount),
         Action::EndRestrictions(_) => Ok(DueAction::EndRestrictions),
         Action::EndMerge(_) => Ok(DueAction::EndMerge),
+        Action::TidyItems(_) => Ok(DueAction::TidyItems),
     }
 }
 
@@ -148,6 +161,7 @@ fn step(now: Millis, rows: &mut Cursor<'_>) -> Result<Step, EngineError> {
             realm,
             key,
             action: row::open(KIND, &stored, &value, decode)?,
+            stored_key: stored,
         }));
     }
     match bucket.0.checked_add(1) {

@@ -9,7 +9,8 @@
 //! Numbers are big-endian with a fixed width, so keys sort like their parts. `placement` is always
 //! 0 today. Values that callers can choose are hashed only with a key: slots come from BLAKE3 keyed
 //! with the realm's slot key, and claims are HMACs under its claim keys. So no identifier is part
-//! of a key, except in search indexes, which exist only if the realm declares them.
+//! of a key, except in search indexes, which exist only if the realm declares them. The keys of
+//! items are stored as callers chose them, because they are listed in order.
 //!
 //! A value is the record's bytes inside [`holdfast_machine::envelope`]. Applying a command adds the
 //! envelope, and reading removes it here. A record that cannot be read is [`Damaged`], which is
@@ -24,6 +25,7 @@ pub mod audit;
 pub mod backup;
 pub mod change;
 pub mod claim;
+mod collection;
 mod creation;
 pub mod credential;
 mod cursor;
@@ -34,17 +36,21 @@ pub mod import;
 pub mod index;
 pub mod indexed;
 pub mod inhabited;
+pub mod item;
 mod lifecycle;
 pub mod member;
 pub mod merge;
 pub mod passkey_sweep;
 mod plan;
 pub mod realm;
+pub mod realm_purge;
 pub mod request;
 pub mod retired;
 mod row;
 mod row_view;
+mod slotted;
 pub mod sweep;
+pub mod usage;
 pub mod verification;
 
 use bytes::{Buf, Bytes};
@@ -172,6 +178,8 @@ codecs! {
     Realm: |_, number| realm::key(*number), realm::encode, |_, record| realm::decode(record);
     Held: |realm, key| held::key(realm, &key.account, key.revision),
         account::encode, |key, record| account::decode(key.account.clone(), record);
+    Inventory: item::inventory_key, item::encode_inventory, |_, record| item::decode_inventory(record);
+    Item: item::key, item::encode, |_, record| item::decode(record);
     Credentials: account::key, |all| credential::encode(all), |_, record| credential::decode(record);
     Activity: account::key, activity::encode, |_, record| activity::decode(record);
     VerificationCodes: verification::key, |all| verification::encode(all), |_, record| verification::decode(record);

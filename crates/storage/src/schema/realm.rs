@@ -3,7 +3,7 @@
 //!
 //! Where an account is stored depends on its realm's secret keys. The realm's own row contains
 //! them, so it is always stored in shard 0. It is written with [`mutation`] or [`change`], not by a
-//! plan.
+//! plan. One more row has the highest number so far, so that no number is used again.
 
 use std::collections::BTreeMap;
 use std::ops::Bound;
@@ -13,12 +13,14 @@ use bytes::{BufMut, Bytes, BytesMut};
 use holdfast_accounts::{Versioned, renames_claims};
 use holdfast_machine::{Expect, Guard, Mutation};
 use holdfast_types::{
-    ClaimKey, Family, IdentifierKind, Realm, RealmConfig, RealmId, RealmNumber, RowKind, SearchField,
-    SearchIndexes, UnverifiedPolicy,
+    ClaimKey, Deletion, Family, IdentifierKind, Realm, RealmConfig, RealmId, RealmNumber, RowKind,
+    SearchField, SearchIndexes, Share, UnverifiedPolicy, Usage,
 };
 
 use super::cursor::Cursor;
-use super::{Damaged, SHARD, array, bytes, identifier_kind, inhabited, message, row, sweep};
+use super::{
+    Damaged, SHARD, account, array, bytes, collection, identifier_kind, inhabited, message, row, sweep, usage,
+};
 use crate::engine::{EngineError, View};
 use crate::proto;
 
@@ -39,6 +41,30 @@ pub fn mutation(realm: &Realm, expect: Expect) -> Mutation {
     row::put_if(KIND, key(realm.number), expect, encode(realm))
 }
 
+/// Gives a new realm the next number, and returns the mutation that stores it. That has no
+/// effect if another realm is created first.
+pub fn create(view: &dyn View, realm: &mut Realm) -> Result<Mutation, EngineError> {
+    const LAST: [u8; 5] = RowKind::LastRealm.prefix(SHARD);
+    let last = row::get(view, RowKind::LastRealm, &LAST, |record| {
+        message::<proto::LastRealm>(FAMILY, record)
+    })?;
+    // The default realm has the number 1, and no such row.
+    let (last, expect) = last.map_or((1, Expect::Absent), |row| {
+        (row.value.number, Expect::Stamp(row.stamp))
+    });
+    let number = last + 1;
+    realm.number = RealmNumber(number);
+    let record = bytes(&proto::LastRealm { number });
+    let mut mutation = row::put_if(RowKind::LastRealm, Bytes::from_static(&LAST), expect, record);
+    mutation
+        .writes
+        .push(row::put(KIND, key(realm.number), encode(realm)));
+    mutation
+        .writes
+        .extend(usage::set_base(realm.number, Usage::default()).writes);
+    Ok(mutation)
+}
+
 /// The mutation that changes a realm from what was read. If the change would alter the keys of
 /// claims, it takes effect only while the realm has had no account. If it alters the search
 /// indexes, the sweep that builds them begins again.
@@ -51,6 +77,17 @@ pub fn change(before: &Versioned<Realm>, after: &Realm) -> Mutation {
         mutation.guards.push(inhabited::none_yet(after.number));
     }
     mutation
+}
+
+/// The realm with another state of its deletion, and the mutation that changes it.
+pub fn with_deletion(before: &Versioned<Realm>, deletion: Option<Deletion>) -> (Realm, Mutation) {
+    let after = Realm {
+        deletion,
+        revision: before.value.revision + 1,
+        ..before.value.clone()
+    };
+    let mutation = change(before, &after);
+    (after, mutation)
 }
 
 /// A guard that holds while the realm is as it was read. Everything evaluated under its rules and
@@ -123,7 +160,19 @@ pub fn encode(realm: &Realm) -> Bytes {
             quarantine_by_kind: (config.quarantine_by_kind_ms != unset.quarantine_by_kind_ms)
                 .then(|| quarantines_to_proto(&config.quarantine_by_kind_ms)),
             passkey_counter_may_reset: config.passkey_counter_may_reset,
+            collections: config
+                .collections
+                .iter()
+                .map(|(name, one)| (name.clone(), collection::to_proto(one)))
+                .collect(),
+            share: (config.share != Share::default()).then(|| collection::share_to_proto(config.share)),
+            caller_shares: config
+                .caller_shares
+                .iter()
+                .map(|(name, one)| (name.clone(), collection::share_to_proto(*one)))
+                .collect(),
         }),
+        deletion: realm.deletion.map(account::deletion_to_proto),
         revision: realm.revision,
         // The first version is stored as 0, like a record of release 0.1.0.
         oldest_normalizer: match realm.oldest_normalizer {
@@ -172,7 +221,19 @@ pub fn decode(record: Bytes) -> Result<Realm, Damaged> {
                 None => unset.quarantine_by_kind_ms,
             },
             passkey_counter_may_reset: config.passkey_counter_may_reset,
+            collections: config
+                .collections
+                .into_iter()
+                .map(|(name, one)| Ok((name, collection::from_proto(one)?)))
+                .collect::<Result<_, Damaged>>()?,
+            share: collection::share_from_proto(config.share.unwrap_or_default()),
+            caller_shares: config
+                .caller_shares
+                .into_iter()
+                .map(|(name, one)| (name, collection::share_from_proto(one)))
+                .collect(),
         },
+        deletion: realm.deletion.map(account::deletion_from_proto),
         revision: realm.revision,
         oldest_normalizer: realm.oldest_normalizer.max(1),
     })

@@ -7,11 +7,14 @@
 //! not limited.
 
 use bytes::{BufMut, Bytes, BytesMut};
-use holdfast_accounts::{ImportAction, Outcome, RequestKey, RequestRecord};
-use holdfast_types::{AccountId, AccountState, Caller, Family, Realm, Refusal, RowKind};
+use holdfast_accounts::{ImportAction, ItemsDone, Outcome, RequestKey, RequestRecord};
+use holdfast_types::{
+    AccountId, AccountState, Caller, Family, ItemObstacle, Millis, Realm, Refusal, RowKind,
+};
 
 use super::{Damaged, account, array, bytes, identifier_kind, merge, message};
 use crate::proto;
+use crate::proto::item_refused::Obstacle;
 
 const KIND: RowKind = RowKind::Request;
 const FAMILY: Family = KIND.family();
@@ -52,6 +55,17 @@ pub fn encode(record: &RequestRecord) -> Bytes {
                 revision: *revision,
                 action: action_to_proto(*action).into(),
             }),
+            Outcome::Transacted {
+                account,
+                revision,
+                items,
+            } => Kind::Transacted(proto::Transacted {
+                account: account.as_str().to_owned(),
+                revision: *revision,
+                item_revision: items.revision,
+                expire_time_ms: items.expire_time.map(|time| time.0),
+                number: items.number,
+            }),
             Outcome::Refused { account, refusal } => Kind::Refused(proto::Refused {
                 account: account.as_str().to_owned(),
                 refusal: Some(refusal_to_proto(refusal)),
@@ -74,6 +88,15 @@ pub fn decode(record: Bytes) -> Result<RequestRecord, Damaged> {
                 action: action_from_proto(done.action()),
                 account: account_id(done.account)?,
                 revision: done.revision,
+            },
+            Kind::Transacted(done) => Outcome::Transacted {
+                account: account_id(done.account)?,
+                revision: done.revision,
+                items: ItemsDone {
+                    revision: done.item_revision,
+                    expire_time: done.expire_time_ms.map(Millis),
+                    number: done.number,
+                },
             },
             Kind::Refused(refused) => Outcome::Refused {
                 account: account_id(refused.account)?,
@@ -139,6 +162,15 @@ fn refusal_to_proto(refusal: &Refusal) -> proto::refused::Refusal {
         Refusal::RestrictionNotFound => Kind::RestrictionNotFound(proto::RestrictionNotFound {}),
         Refusal::LegalHoldNotFound => Kind::LegalHoldNotFound(proto::LegalHoldNotFound {}),
         Refusal::LegalHold => Kind::LegalHold(proto::HeldForLegalReasons {}),
+        Refusal::Item { index, obstacle } => Kind::Item(proto::ItemRefused {
+            index: *index,
+            obstacle: Some(match *obstacle {
+                ItemObstacle::Absent => Obstacle::IsAbsent(true),
+                ItemObstacle::Exists => Obstacle::Exists(true),
+                ItemObstacle::Revision(revision) => Obstacle::Revision(revision),
+                ItemObstacle::NoCounter => Obstacle::IsNoCounter(true),
+            }),
+        }),
         Refusal::EtagAhead { current } => Kind::EtagAhead(proto::EtagAhead { current: *current }),
         Refusal::MergeForbidden(obstacle) => Kind::MergeForbidden(proto::MergeForbidden {
             obstacle: merge::obstacle_to_proto(*obstacle).into(),
@@ -175,6 +207,15 @@ fn refusal_from_proto(refusal: Option<proto::refused::Refusal>) -> Result<Refusa
         Kind::RestrictionNotFound(_) => Refusal::RestrictionNotFound,
         Kind::LegalHoldNotFound(_) => Refusal::LegalHoldNotFound,
         Kind::LegalHold(_) => Refusal::LegalHold,
+        Kind::Item(proto::ItemRefused { index, obstacle }) => Refusal::Item {
+            index,
+            obstacle: match obstacle.ok_or_else(|| Damaged::new(FAMILY, "its refusal has an unknown kind"))? {
+                Obstacle::IsAbsent(_) => ItemObstacle::Absent,
+                Obstacle::Exists(_) => ItemObstacle::Exists,
+                Obstacle::Revision(revision) => ItemObstacle::Revision(revision),
+                Obstacle::IsNoCounter(_) => ItemObstacle::NoCounter,
+            },
+        },
         Kind::EtagAhead(proto::EtagAhead { current }) => Refusal::EtagAhead { current },
         Kind::MergeForbidden(forbidden) => {
             Refusal::MergeForbidden(merge::obstacle_from_proto(forbidden.obstacle)?)

@@ -225,6 +225,14 @@ impl accounts::View for RowView {
             .transpose()?)
     }
 
+    fn standing(&self, id: &AccountId) -> Result<Option<Versioned<Account>>, EngineError> {
+        let Some(mut header) = self.account_header(id)? else {
+            return Ok(None);
+        };
+        header.value.body = Bytes::new();
+        Ok(Some(account::read_body(id.clone(), header)?))
+    }
+
     fn has_account(&self, id: &AccountId) -> Result<bool, EngineError> {
         Ok(self.account_header(id)?.is_some())
     }

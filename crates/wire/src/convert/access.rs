@@ -2,15 +2,18 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use holdfast_types::{AccessChange, AccessRules, Actor, OTHER_CALLERS, Rejection, Role, SerialNumber};
+use holdfast_types::{
+    AccessChange, AccessRules, Actor, OTHER_CALLERS, RealmId, RealmRoles, Rejection, Role, SerialNumber,
+};
 
+use super::accounts::realm_name;
 use super::check::{Check, shown};
 use super::reads::{Freshness, freshness};
 use super::time;
 use crate::v1;
 
 /// Maximum length of a caller's name in a rule, bytes.
-const CALLER_BYTES_MAX: usize = 255;
+pub(super) const CALLER_BYTES_MAX: usize = 255;
 
 /// The name of a caller that shows no certificate and gives no name.
 pub const ANONYMOUS: &str = "anonymous";
@@ -52,12 +55,13 @@ pub fn update_access(message: v1::UpdateAccessRequest) -> Result<UpdateAccess, R
     for (at, rule) in message.rules.into_iter().enumerate() {
         let field = format!("rules[{at}]");
         caller(&mut check, &format!("{field}.caller"), &rule.caller);
-        let roles = roles(&mut check, &field, &rule);
+        let roles = roles(&mut check, &format!("{field}.roles"), &rule.caller, &rule.roles);
         if rules.insert(rule.caller, roles).is_some() {
             check.wrong(format!("{field}.caller"), "occurs twice");
         }
     }
-    match (message.remove_all, rules.is_empty()) {
+    let realm_rules = realm_rules(&mut check, message.realm_rules);
+    match (message.remove_all, rules.is_empty() && realm_rules.is_empty()) {
         (true, false) => check.wrong("rules", "must be empty if `remove_all` is set"),
         (false, true) => check.wrong(
             "rules",
@@ -75,12 +79,31 @@ pub fn update_access(message: v1::UpdateAccessRequest) -> Result<UpdateAccess, R
     check.finish(Some(UpdateAccess {
         change: match message.remove_all {
             true => AccessChange::RemoveAll,
-            false => AccessChange::Set(rules),
+            false => AccessChange::Set(rules, realm_rules),
         },
         etag: message.etag,
         validate_only: message.validate_only,
         actor,
     }))
+}
+
+fn realm_rules(check: &mut Check, messages: Vec<v1::RealmRule>) -> RealmRoles {
+    let mut rules = RealmRoles::new();
+    for (at, rule) in messages.into_iter().enumerate() {
+        let field = format!("realm_rules[{at}]");
+        caller(check, &format!("{field}.caller"), &rule.caller);
+        let roles = roles(check, &format!("{field}.roles"), &rule.caller, &rule.roles);
+        if let Some(realm) = check.realm_name(&format!("{field}.realm"), &rule.realm)
+            && rules
+                .entry(rule.caller)
+                .or_default()
+                .insert(realm, roles)
+                .is_some()
+        {
+            check.wrong(format!("{field}.realm"), "occurs twice for this caller");
+        }
+    }
+    rules
 }
 
 /// A RevokeCertificate request.
@@ -108,7 +131,7 @@ pub fn revoke_certificate(message: v1::RevokeCertificateRequest) -> Result<Revok
 
 /// Checks the name in a rule. No certificate has a name that this refuses, so the rule would have
 /// no effect.
-fn caller(check: &mut Check, field: &str, name: &str) {
+pub(super) fn caller(check: &mut Check, field: &str, name: &str) {
     let is_host = name
         .bytes()
         .all(|b| b.is_ascii_alphanumeric() || matches!(b, b'-' | b'.' | b'*' | b'_'));
@@ -131,24 +154,24 @@ fn caller(check: &mut Check, field: &str, name: &str) {
     }
 }
 
-fn roles(check: &mut Check, field: &str, rule: &v1::AccessRule) -> BTreeSet<Role> {
+pub(super) fn roles(check: &mut Check, field: &str, caller: &str, roles: &[i32]) -> BTreeSet<Role> {
     let mut read = BTreeSet::new();
-    for (at, role) in rule.roles.iter().enumerate() {
+    for (at, role) in roles.iter().enumerate() {
         let role = match v1::Role::try_from(*role) {
             Ok(v1::Role::Reader) => Role::Reader,
             Ok(v1::Role::Support) => Role::Support,
             Ok(v1::Role::Pipeline) => Role::Pipeline,
             Ok(v1::Role::Application) => Role::Application,
             Ok(v1::Role::Login) => Role::Login,
-            Ok(v1::Role::Operator) if rule.caller == OTHER_CALLERS => {
+            Ok(v1::Role::Operator) if caller == OTHER_CALLERS => {
                 let why = "cannot be OPERATOR for all callers; name each operator";
-                check.wrong(format!("{field}.roles[{at}]"), why);
+                check.wrong(format!("{field}[{at}]"), why);
                 continue;
             }
             Ok(v1::Role::Operator) => Role::Operator,
             Ok(v1::Role::Unspecified) | Err(_) => {
                 let known = "must be READER, SUPPORT, PIPELINE, APPLICATION, LOGIN or OPERATOR";
-                check.wrong(format!("{field}.roles[{at}]"), known);
+                check.wrong(format!("{field}[{at}]"), known);
                 continue;
             }
         };
@@ -161,7 +184,7 @@ fn roles(check: &mut Check, field: &str, rule: &v1::AccessRule) -> BTreeSet<Role
 pub fn to_message(rules: &AccessRules) -> v1::Access {
     let rule = |(caller, roles): (&String, &BTreeSet<Role>)| v1::AccessRule {
         caller: caller.clone(),
-        roles: roles.iter().map(|role| role_to_message(*role).into()).collect(),
+        roles: roles_to_message(roles),
     };
     let revoked = rules
         .revoked
@@ -174,7 +197,25 @@ pub fn to_message(rules: &AccessRules) -> v1::Access {
         etag: etag(rules),
         rules: rules.roles.iter().map(rule).collect(),
         revoked_certificates: revoked.collect(),
+        realm_rules: rules
+            .realm_roles
+            .iter()
+            .flat_map(|(caller, realms)| realms.iter().map(|one| realm_rule(caller, one)))
+            .collect(),
     }
+}
+
+/// Converts the roles of a caller in one realm, for a response.
+pub fn realm_rule(caller: &str, (realm, roles): (&RealmId, &BTreeSet<Role>)) -> v1::RealmRule {
+    v1::RealmRule {
+        caller: caller.to_owned(),
+        realm: realm_name(realm),
+        roles: roles_to_message(roles),
+    }
+}
+
+pub(super) fn roles_to_message(roles: &BTreeSet<Role>) -> Vec<i32> {
+    roles.iter().map(|role| role_to_message(*role).into()).collect()
 }
 
 /// The etag of the rules.

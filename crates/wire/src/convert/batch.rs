@@ -98,7 +98,7 @@ fn one_change(realm: &RealmId, message: v1::BatchedChange) -> Result<Mutation, R
 }
 
 /// Checks the number of items.
-fn check_count(check: &mut Check, field: &str, count: usize) {
+pub(super) fn check_count(check: &mut Check, field: &str, count: usize) {
     if !(1..=BATCH_ITEMS_MAX).contains(&count) {
         check.wrong(
             field,

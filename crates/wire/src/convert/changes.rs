@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use holdfast_accounts::{ChangeEvent, ChangeKind, search_field};
+use holdfast_accounts::{ChangeEvent, ChangeKind, is_collection_name, search_field};
 use holdfast_types::{
     Account, AccountId, AccountState, ConsistencyToken, Millis, OlderChange, RealmId, Rejection,
 };
@@ -14,13 +14,14 @@ use super::reads::{Freshness, freshness, page_size};
 use super::{sealed, time};
 use crate::v1;
 
-/// The fields of an account that a change can name, besides single attributes.
-const FIELDS: [&str; 11] = [
+/// The fields of an account that a change can name, besides single attributes and collections.
+const FIELDS: [&str; 12] = [
     "attributes",
     "credentials",
     "deletion",
     "display_name",
     "identifiers",
+    "items",
     "labels",
     "legal_holds",
     "locale",
@@ -78,6 +79,8 @@ pub struct Filter {
     pub fields: BTreeSet<String>,
     /// Current states of the account.
     pub states: BTreeSet<AccountState>,
+    /// Whether the changes of items are among them.
+    pub items: bool,
 }
 
 impl Filter {
@@ -95,6 +98,9 @@ impl Filter {
         for state in &self.states {
             hasher.update(b"/s/").update(state.name().as_bytes());
         }
+        if self.items {
+            hasher.update(b"/i");
+        }
         sealed::digest(&hasher.finalize())
     }
 
@@ -108,6 +114,8 @@ impl Filter {
     /// an account has left the set.
     pub fn has_change(&self, change: &ChangeEvent, state: AccountState) -> bool {
         let alters_state = match change.kind {
+            ChangeKind::ItemsChanged if !self.items => return false,
+            ChangeKind::ItemsChanged => false,
             ChangeKind::Updated
             | ChangeKind::IdentifiersChanged
             | ChangeKind::CredentialsChanged
@@ -123,7 +131,9 @@ impl Filter {
         };
         let named = |field: &String| {
             self.fields.contains(field)
-                || field.starts_with("attributes.") && self.fields.contains("attributes")
+                || field
+                    .split_once('.')
+                    .is_some_and(|(group, _)| self.fields.contains(group))
         };
         (self.kinds.is_empty() || self.kinds.contains(&change.kind))
             && (self.fields.is_empty() || change.fields.iter().any(named))
@@ -135,9 +145,16 @@ impl Filter {
 pub fn watch_accounts(message: v1::WatchAccountsRequest) -> Result<WatchAccounts, Rejection> {
     let mut check = Check::new();
     let realm = check.realm_name("parent", &message.parent);
+    let (kinds, fields) = (
+        kinds(&mut check, &message.kinds),
+        fields(&mut check, message.fields),
+    );
+    let names_items =
+        kinds.contains(&ChangeKind::ItemsChanged) || fields.iter().any(|field| field.starts_with("items"));
     let filter = Filter {
-        kinds: kinds(&mut check, &message.kinds),
-        fields: fields(&mut check, message.fields),
+        items: message.include_items || names_items,
+        kinds,
+        fields,
         states: match &message.states[..] {
             [] => BTreeSet::new(),
             states => accounts::states(&mut check, "states", states),
@@ -201,10 +218,11 @@ fn kinds(check: &mut Check, kinds: &[i32]) -> BTreeSet<ChangeKind> {
             Ok(v1::ChangeKind::VerificationRequested) => ChangeKind::VerificationRequested,
             Ok(v1::ChangeKind::Merged) => ChangeKind::Merged,
             Ok(v1::ChangeKind::MergeUndone) => ChangeKind::MergeUndone,
+            Ok(v1::ChangeKind::ItemsChanged) => ChangeKind::ItemsChanged,
             Ok(v1::ChangeKind::Unspecified | v1::ChangeKind::Snapshot) | Err(_) => {
                 let rule = "must be CREATED, UPDATED, IDENTIFIERS_CHANGED, IDENTIFIER_DISPLACED, \
                             IDENTIFIER_RELEASED, VERIFICATION_REQUESTED, CREDENTIALS_CHANGED, \
-                            DELETION_REQUESTED, UNDELETED, PURGED, MERGED or MERGE_UNDONE";
+                            DELETION_REQUESTED, UNDELETED, PURGED, MERGED, MERGE_UNDONE or ITEMS_CHANGED";
                 check.wrong(format!("kinds[{at}]"), rule);
                 continue;
             }
@@ -223,8 +241,14 @@ fn fields(check: &mut Check, fields: Vec<String>) -> BTreeSet<String> {
         let wrong = if field.starts_with("attributes.") {
             search_field(field).err().map(str::to_owned)
         } else {
-            let is_known = FIELDS.contains(&field.as_str());
-            (!is_known).then(|| format!("must be attributes.NAME or one of {}", FIELDS.join(", ")))
+            let is_known = FIELDS.contains(&field.as_str())
+                || field.strip_prefix("items.").is_some_and(is_collection_name);
+            (!is_known).then(|| {
+                format!(
+                    "must be attributes.NAME, items.COLLECTION or one of {}",
+                    FIELDS.join(", ")
+                )
+            })
         };
         if let Some(wrong) = wrong {
             check.wrong(format!("fields[{at}]"), wrong);
@@ -236,8 +260,10 @@ fn fields(check: &mut Check, fields: Vec<String>) -> BTreeSet<String> {
 /// A ListAccountChanges request.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ListAccountChanges {
-    /// The account's name, as in the request. Page tokens are valid only for the same name.
+    /// Names the list. Page tokens are valid only for the same name.
     pub name: String,
+    /// Whether it has the changes of the account's items instead of its own.
+    pub of_items: bool,
     /// The realm.
     pub realm: RealmId,
     /// The account.
@@ -255,16 +281,22 @@ pub fn list_account_changes(message: v1::ListAccountChangesRequest) -> Result<Li
     let mut check = Check::new();
     let named = check.account_name("name", &message.name);
     let page_size = page_size(&mut check, message.page_size);
+    let name = if message.of_items {
+        format!("{}/collections", message.name)
+    } else {
+        message.name
+    };
     let mut place = None;
     if !message.page_token.is_empty() {
-        match cursor::decode_page(&message.name, &message.page_token) {
+        match cursor::decode_page(&name, &message.page_token) {
             Ok(found) => place = Some(found),
             Err(problem) => check.wrong("page_token", problem),
         }
     }
     let freshness = freshness(&mut check, message.consistency);
     check.finish(named.map(|(realm, account)| ListAccountChanges {
-        name: message.name,
+        name,
+        of_items: message.of_items,
         realm,
         account,
         page_size,
@@ -282,6 +314,15 @@ pub fn to_message(realm: &RealmId, time: Millis, change: ChangeEvent) -> v1::Acc
         change_time: Some(time::timestamp(time)),
         kind: kind_to_message(change.kind).into(),
         fields: change.fields,
+        items: change
+            .items
+            .into_iter()
+            .map(|item| v1::ItemChange {
+                collection: item.place.collection,
+                key: item.place.key,
+                deleted: item.deleted,
+            })
+            .collect(),
         caller: change
             .caller
             .map_or_else(String::new, |caller| caller.as_str().to_owned()),
@@ -326,5 +367,6 @@ fn kind_to_message(kind: ChangeKind) -> v1::ChangeKind {
         ChangeKind::VerificationRequested => v1::ChangeKind::VerificationRequested,
         ChangeKind::Merged => v1::ChangeKind::Merged,
         ChangeKind::MergeUndone => v1::ChangeKind::MergeUndone,
+        ChangeKind::ItemsChanged => v1::ChangeKind::ItemsChanged,
     }
 }

@@ -71,7 +71,7 @@ impl Check {
         realm.zip(account)
     }
 
-    fn realm_id(&mut self, field: &str, realm: &str) -> Option<RealmId> {
+    pub(super) fn realm_id(&mut self, field: &str, realm: &str) -> Option<RealmId> {
         RealmId::new(realm)
             .map_err(|error| self.wrong(field, error.reason))
             .ok()

@@ -8,7 +8,7 @@ use holdfast_types::{AccountId, CodePurpose, CredentialId, RealmId, Rejection, S
 
 use super::accounts::{account_name, identifier_ref};
 use super::check::Check;
-use super::mutations::{Mutation, finish};
+use super::mutations::{Mutation, finish, finish_masked};
 use super::reads::{Freshness, freshness};
 use super::realms::whole_ms;
 use super::time;
@@ -144,7 +144,7 @@ pub fn redeem_verification_code(message: v1::RedeemVerificationCodeRequest) -> R
             password: message.password_hash.map(password),
         }))
     });
-    finish(check, name, request_id, actor, operation)
+    finish_masked(check, name, request_id, actor, operation, message.read_mask)
 }
 
 fn purpose(check: &mut Check, number: i32) -> CodePurpose {

@@ -13,6 +13,7 @@ use super::batch::violation_to_message;
 use super::check::Check;
 use super::credentials::new_credential;
 use super::mutations::{AccountChoice, Mutation};
+use super::read_mask::ReadMask;
 use super::restore;
 use crate::status::Problem;
 use crate::v1;
@@ -134,6 +135,7 @@ pub fn item(options: &ImportOptions, birth: Millis, message: v1::ImportItem) -> 
         .map(|account| operation(&mut check, options, account, credentials));
     let mutation = (|| {
         Some(Mutation {
+            mask: ReadMask::default(),
             realm: options.realm.clone(),
             account: AccountChoice::new(account?, lasting_id),
             request_id: item_request_id(import_id, message.index, birth),

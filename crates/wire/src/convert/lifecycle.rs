@@ -9,7 +9,7 @@ use holdfast_types::{AccountId, LegalHold, Merge, RealmId, Rejection, Restrictio
 
 use super::accounts::required_time;
 use super::check::{Check, etag};
-use super::mutations::{Mutation, finish};
+use super::mutations::{Mutation, finish_masked};
 use super::reads::{Freshness, freshness};
 use super::time;
 use crate::v1;
@@ -37,13 +37,26 @@ pub fn add_restriction(message: v1::AddRestrictionRequest) -> Result<Mutation, R
             case_reference: message.case_reference,
         })
     });
-    finish(check, name, request_id, actor, change.map(Operation::Lifecycle))
+    finish_masked(
+        check,
+        name,
+        request_id,
+        actor,
+        change.map(Operation::Lifecycle),
+        message.read_mask,
+    )
 }
 
 /// Reads a RemoveRestriction request.
 pub fn remove_restriction(message: v1::RemoveRestrictionRequest) -> Result<Mutation, Rejection> {
     let change = Lifecycle::RemoveRestriction { code: message.code };
-    mutation(&message.name, &message.request_id, message.context, change)
+    mutation(
+        &message.name,
+        &message.request_id,
+        message.context,
+        message.read_mask,
+        change,
+    )
 }
 
 /// Reads a PlaceLegalHold request.
@@ -51,7 +64,13 @@ pub fn place_legal_hold(message: v1::PlaceLegalHoldRequest) -> Result<Mutation, 
     let change = Lifecycle::PlaceLegalHold {
         case_reference: message.case_reference,
     };
-    mutation(&message.name, &message.request_id, message.context, change)
+    mutation(
+        &message.name,
+        &message.request_id,
+        message.context,
+        message.read_mask,
+        change,
+    )
 }
 
 /// A GetHeldAccount request.
@@ -89,7 +108,13 @@ pub fn lift_legal_hold(message: v1::LiftLegalHoldRequest) -> Result<Mutation, Re
     let change = Lifecycle::LiftLegalHold {
         case_reference: message.case_reference,
     };
-    mutation(&message.name, &message.request_id, message.context, change)
+    mutation(
+        &message.name,
+        &message.request_id,
+        message.context,
+        message.read_mask,
+        change,
+    )
 }
 
 /// Reads a PurgeAccount request.
@@ -97,7 +122,13 @@ pub fn purge_account(message: v1::PurgeAccountRequest) -> Result<Mutation, Rejec
     let change = Lifecycle::PurgeNow {
         etag: etag(message.etag),
     };
-    mutation(&message.name, &message.request_id, message.context, change)
+    mutation(
+        &message.name,
+        &message.request_id,
+        message.context,
+        message.read_mask,
+        change,
+    )
 }
 
 /// Reads a MergeAccounts request.
@@ -114,7 +145,7 @@ pub fn merge_accounts(message: v1::MergeAccountsRequest) -> Result<Mutation, Rej
     let request_id = check.request_id("request_id", &message.request_id);
     let actor = check.actor(message.context);
     let change = merged.map(|(_, merged)| Operation::Lifecycle(Lifecycle::MergeAccount { merged }));
-    finish(check, name, request_id, actor, change)
+    finish_masked(check, name, request_id, actor, change, message.read_mask)
 }
 
 /// Reads an UndoMerge request.
@@ -123,6 +154,7 @@ pub fn undo_merge(message: v1::UndoMergeRequest) -> Result<Mutation, Rejection> 
         &message.name,
         &message.request_id,
         message.context,
+        message.read_mask,
         Lifecycle::UndoMerge,
     )
 }
@@ -131,13 +163,21 @@ fn mutation(
     name: &str,
     request_id: &str,
     context: Option<v1::RequestContext>,
+    mask: Option<prost_types::FieldMask>,
     change: Lifecycle,
 ) -> Result<Mutation, Rejection> {
     let mut check = Check::new();
     let name = check.account_name("name", name);
     let request_id = check.request_id("request_id", request_id);
     let actor = check.actor(context);
-    finish(check, name, request_id, actor, Some(Operation::Lifecycle(change)))
+    finish_masked(
+        check,
+        name,
+        request_id,
+        actor,
+        Some(Operation::Lifecycle(change)),
+        mask,
+    )
 }
 
 fn whole_ms(check: &mut Check, field: &str, duration: prost_types::Duration) -> Option<u64> {

@@ -2,7 +2,7 @@
 //!
 //! There is one file for each part of the API. [`mutations`], [`reads`], [`batch`], [`search`],
 //! [`credentials`], [`identifiers`], [`lifecycle`], [`changes`], [`import`], [`realms`],
-//! [`members`], [`access`] and [`audit`] read requests, [`accounts`] contains what they share and
+//! [`realm_life`], [`items`], [`transactions`], [`members`], [`access`] and [`audit`] read requests, [`accounts`] contains what they share and
 //! converts accounts for responses, [`read_mask`] leaves out what a read did not ask for, [`page`]
 //! and [`cursor`] handle opaque positions, and [`time`] converts times. All of them report
 //! violations through [`check::Check`], which collects them, so that a caller learns of all
@@ -14,19 +14,23 @@ pub mod audit;
 pub mod batch;
 pub mod changes;
 pub mod check;
+mod collections;
 pub mod credentials;
 pub mod cursor;
 pub mod identifiers;
 pub mod import;
+pub mod items;
 pub mod lifecycle;
 pub mod members;
 pub mod mutations;
 pub mod page;
 pub mod read_mask;
 pub mod reads;
+pub mod realm_life;
 pub mod realms;
 mod restore;
 mod sealed;
 pub mod search;
 pub mod time;
+pub mod transactions;
 mod update_mask;

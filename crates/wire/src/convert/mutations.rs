@@ -3,12 +3,16 @@
 //! Each becomes a [`Mutation`], which has everything that the accounts crate needs except for
 //! values from the replicated realm. [`Mutation::into_request`] adds those.
 
+use std::collections::BTreeMap;
+
 use holdfast_accounts::{ChangeIdentifiers, IdentifierChange, Operation, Request, Update};
 use holdfast_types::{AccountId, Actor, Caller, Realm, RealmId, Rejection, RequestId};
+use prost_types::FieldMask;
 
 use super::accounts::{identifier_ref, new_account, new_attributes, new_identifier, restriction_codes};
 use super::check::{Check, etag, shown};
 use super::lifecycle::restriction_terms;
+use super::read_mask::{ReadMask, read_mask};
 use super::update_mask::update_paths;
 use crate::v1;
 
@@ -28,6 +32,8 @@ pub struct Mutation {
     pub actor: Actor,
     /// The change.
     pub operation: Operation,
+    /// What the response contains of the account.
+    pub mask: ReadMask,
 }
 
 /// The account that a mutation changes.
@@ -80,6 +86,7 @@ pub fn create_account(message: v1::CreateAccountRequest) -> Result<Mutation, Rej
         .map(|new| new_account(&mut check, "account", new));
     let request_id = check.request_id("request_id", &message.request_id);
     let actor = check.actor(message.context);
+    let mask = read_mask(&mut check, message.read_mask);
     let mutation = (|| {
         let request_id = request_id?;
         Some(Mutation {
@@ -88,6 +95,7 @@ pub fn create_account(message: v1::CreateAccountRequest) -> Result<Mutation, Rej
             request_id,
             actor,
             operation: Operation::Create(new?),
+            mask,
         })
     })();
     check.finish(mutation)
@@ -98,15 +106,44 @@ pub fn update_account(message: v1::UpdateAccountRequest) -> Result<Mutation, Rej
     let mut check = Check::new();
     let account = check.required("account", message.account).unwrap_or_default();
     let name = check.account_name("account.name", &account.name);
-    let mut update = Update {
+    let update = Update {
         etag: etag(message.etag),
-        set_attributes: new_attributes(&mut check, format_args!("set_attributes"), message.set_attributes),
-        remove_attributes: message.remove_attributes.into_iter().collect(),
+        ..update(
+            &mut check,
+            &account,
+            message.update_mask,
+            message.set_attributes,
+            message.remove_attributes,
+        )
+    };
+    let request_id = check.request_id("request_id", &message.request_id);
+    let actor = check.actor(message.context);
+    finish_masked(
+        check,
+        name,
+        request_id,
+        actor,
+        Some(Operation::Update(update)),
+        message.read_mask,
+    )
+}
+
+/// Reads the fields of an update, which UpdateAccount and Transact have in common.
+pub(super) fn update(
+    check: &mut Check,
+    account: &v1::Account,
+    mask: Option<FieldMask>,
+    set_attributes: BTreeMap<String, v1::Attribute>,
+    remove_attributes: Vec<String>,
+) -> Update {
+    let mut update = Update {
+        set_attributes: new_attributes(check, format_args!("set_attributes"), set_attributes),
+        remove_attributes: remove_attributes.into_iter().collect(),
         ..Update::default()
     };
-    let mask = update_paths(&mut check, message.update_mask);
+    let mask = update_paths(check, mask);
     if mask.as_ref().is_some_and(Vec::is_empty) {
-        nothing_unnamed(&mut check, &account);
+        nothing_unnamed(check, account);
     }
     for (at, path) in mask.into_iter().flatten() {
         match path.as_str() {
@@ -117,9 +154,9 @@ pub fn update_account(message: v1::UpdateAccountRequest) -> Result<Mutation, Rej
             "restrictions" => {
                 let restrictions = account.restrictions.clone();
                 update.restriction_terms =
-                    restriction_terms(&mut check, format_args!("account.restrictions"), &restrictions);
+                    restriction_terms(check, format_args!("account.restrictions"), &restrictions);
                 update.restrictions = Some(restriction_codes(
-                    &mut check,
+                    check,
                     format_args!("account.restrictions"),
                     restrictions,
                 ));
@@ -133,9 +170,7 @@ pub fn update_account(message: v1::UpdateAccountRequest) -> Result<Mutation, Rej
             ),
         }
     }
-    let request_id = check.request_id("request_id", &message.request_id);
-    let actor = check.actor(message.context);
-    finish(check, name, request_id, actor, Some(Operation::Update(update)))
+    update
 }
 
 /// Rejects fields that are set although the mask is empty. They would be ignored, which the caller
@@ -178,19 +213,8 @@ fn nothing_unnamed(check: &mut Check, account: &v1::Account) {
 pub fn change_identifiers(message: v1::ChangeIdentifiersRequest) -> Result<Mutation, Rejection> {
     let mut check = Check::new();
     let name = check.account_name("name", &message.name);
-    let changes: Option<Vec<_>> = message
-        .changes
-        .into_iter()
-        .enumerate()
-        .map(|(at, change)| {
-            let realm = name.as_ref().map(|(realm, _)| realm);
-            identifier_change(&mut check, &format!("changes[{at}]"), realm, change)
-        })
-        // Converts all changes before an invalid one ends the request, so that all violations are
-        // found.
-        .collect::<Vec<_>>()
-        .into_iter()
-        .collect();
+    let realm = name.as_ref().map(|(realm, _)| realm);
+    let changes = identifier_changes(&mut check, "changes", realm, message.changes);
     let request_id = check.request_id("request_id", &message.request_id);
     let actor = check.actor(message.context);
     let operation = changes.map(|changes| {
@@ -199,7 +223,19 @@ pub fn change_identifiers(message: v1::ChangeIdentifiersRequest) -> Result<Mutat
             changes,
         })
     });
-    finish(check, name, request_id, actor, operation)
+    finish_masked(check, name, request_id, actor, operation, message.read_mask)
+}
+
+/// Reads the list in `field`. All changes are converted, so that all violations are found.
+pub(super) fn identifier_changes(
+    check: &mut Check,
+    field: &str,
+    realm: Option<&RealmId>,
+    changes: Vec<v1::IdentifierChange>,
+) -> Option<Vec<IdentifierChange>> {
+    let read = |(at, change)| identifier_change(check, &format!("{field}[{at}]"), realm, change);
+    let changes: Vec<_> = changes.into_iter().enumerate().map(read).collect();
+    changes.into_iter().collect()
 }
 
 /// Reads one change. `realm` is that of the account that changes.
@@ -266,7 +302,7 @@ pub fn delete_account(message: v1::DeleteAccountRequest) -> Result<Mutation, Rej
     let operation = Operation::Delete {
         etag: etag(message.etag),
     };
-    finish(check, name, request_id, actor, Some(operation))
+    finish_masked(check, name, request_id, actor, Some(operation), message.read_mask)
 }
 
 /// Reads an UndeleteAccount request.
@@ -278,7 +314,7 @@ pub fn undelete_account(message: v1::UndeleteAccountRequest) -> Result<Mutation,
     let operation = Operation::Undelete {
         etag: etag(message.etag),
     };
-    finish(check, name, request_id, actor, Some(operation))
+    finish_masked(check, name, request_id, actor, Some(operation), message.read_mask)
 }
 
 pub(super) fn finish(
@@ -288,6 +324,19 @@ pub(super) fn finish(
     actor: Actor,
     operation: Option<Operation>,
 ) -> Result<Mutation, Rejection> {
+    finish_masked(check, name, request_id, actor, operation, None)
+}
+
+/// Like [`finish`], for a request whose response has the account.
+pub(super) fn finish_masked(
+    mut check: Check,
+    name: Option<(RealmId, AccountId)>,
+    request_id: Option<RequestId>,
+    actor: Actor,
+    operation: Option<Operation>,
+    mask: Option<FieldMask>,
+) -> Result<Mutation, Rejection> {
+    let mask = read_mask(&mut check, mask);
     let mutation = (|| {
         let (realm, account) = name?;
         Some(Mutation {
@@ -296,6 +345,7 @@ pub(super) fn finish(
             request_id: request_id?,
             actor,
             operation: operation?,
+            mask,
         })
     })();
     check.finish(mutation)

@@ -5,13 +5,14 @@ use std::time::Duration;
 
 use holdfast_accounts::search_field;
 use holdfast_types::{
-    Actor, IdentifierKind, Realm, RealmConfig, RealmId, Rejection, SearchField, UnverifiedPolicy,
+    Actor, Collection, IdentifierKind, Realm, RealmConfig, RealmId, Rejection, SearchField, Share,
+    UnverifiedPolicy,
 };
 
 use super::accounts::realm_name;
 use super::check::{Check, entry, shown};
-use super::time;
 use super::update_mask::update_paths;
+use super::{collections, time};
 use crate::v1;
 
 const MINUTE_MS: u64 = 60_000;
@@ -23,7 +24,8 @@ const UPDATE_PATHS: &str = "config.quarantine, config.deletion_grace, config.req
      config.max_record_bytes, config.unverified, config.email_local_part_case_insensitive, \
      config.default_phone_region, config.change_retention, config.change_log_bytes_max, \
      config.displace_unverified, config.search_indexes, config.login_failures_max, config.login_lockout, \
-     config.quarantine_by_kind, config.passkey_counter_may_reset";
+     config.quarantine_by_kind, config.passkey_counter_may_reset, config.collections, config.share, \
+     config.caller_shares";
 
 /// Converts a realm for a response, without its keys.
 pub fn to_message(realm: &Realm) -> v1::Realm {
@@ -56,7 +58,25 @@ pub fn to_message(realm: &Realm) -> v1::Realm {
                 .map(|(kind, ms)| (kind.name().to_lowercase(), time::duration_ms(*ms)))
                 .collect(),
             passkey_counter_may_reset: config.passkey_counter_may_reset,
+            collections: config
+                .collections
+                .iter()
+                .map(|(name, one)| (name.clone(), collections::to_message(one)))
+                .collect(),
+            share: (config.share != Share::default()).then(|| collections::share_to_message(config.share)),
+            caller_shares: config
+                .caller_shares
+                .iter()
+                .map(|(name, one)| (name.clone(), collections::share_to_message(*one)))
+                .collect(),
         }),
+        usage: None,
+        delete_time: realm
+            .deletion
+            .map(|deletion| time::timestamp(deletion.request_time)),
+        purge_time: realm
+            .deletion
+            .map(|deletion| time::timestamp(deletion.purge_time)),
         search_indexes: config
             .search
             .fields
@@ -89,8 +109,13 @@ pub struct UpdateRealm {
     pub validate_only: bool,
     /// Actor and reason.
     pub actor: Actor,
-    changes: Vec<NewRule>,
+    /// The rules that change.
+    pub rules: NewRules,
 }
+
+/// The new values of some rules.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct NewRules(Vec<NewRule>);
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 enum NewRule {
@@ -109,13 +134,23 @@ enum NewRule {
     LoginLockoutMs(u64),
     QuarantineByKindMs(BTreeMap<IdentifierKind, u64>),
     PasskeyCounterMayReset(bool),
+    Collections(BTreeMap<String, Collection>),
+    Share(Share),
+    CallerShares(BTreeMap<String, Share>),
 }
 
-impl UpdateRealm {
+impl NewRules {
+    /// Reads the rules that a mask names.
+    pub(super) fn read(check: &mut Check, paths: &[(usize, String)], config: &v1::RealmConfig) -> Self {
+        let read =
+            |(at, path): &(usize, String)| change(check, &format!("update_mask.paths[{at}]"), path, config);
+        NewRules(paths.iter().filter_map(read).collect())
+    }
+
     /// The rules after the change.
     pub fn apply(&self, config: &RealmConfig) -> RealmConfig {
         let mut config = config.clone();
-        for change in &self.changes {
+        for change in &self.0 {
             match change.clone() {
                 NewRule::QuarantineMs(ms) => config.quarantine_ms = ms,
                 NewRule::DeletionGraceMs(ms) => config.deletion_grace_ms = ms,
@@ -132,6 +167,9 @@ impl UpdateRealm {
                 NewRule::LoginLockoutMs(ms) => config.login_lockout_ms = ms,
                 NewRule::QuarantineByKindMs(lengths) => config.quarantine_by_kind_ms = lengths,
                 NewRule::PasskeyCounterMayReset(yes) => config.passkey_counter_may_reset = yes,
+                NewRule::Collections(all) => config.collections = all,
+                NewRule::Share(share) => config.share = share,
+                NewRule::CallerShares(all) => config.caller_shares = all,
             }
         }
         config
@@ -148,11 +186,7 @@ pub fn update_realm(message: v1::UpdateRealmRequest) -> Result<UpdateRealm, Reje
     if paths.as_ref().is_some_and(Vec::is_empty) {
         check.wrong("update_mask", format!("must name at least one of {UPDATE_PATHS}"));
     }
-    let changes = paths
-        .iter()
-        .flatten()
-        .filter_map(|(at, path)| change(&mut check, &format!("update_mask.paths[{at}]"), path, &config))
-        .collect();
+    let rules = NewRules::read(&mut check, &paths.unwrap_or_default(), &config);
     if message.etag.is_empty() {
         check.wrong(
             "etag",
@@ -165,7 +199,7 @@ pub fn update_realm(message: v1::UpdateRealmRequest) -> Result<UpdateRealm, Reje
         etag: message.etag,
         validate_only: message.validate_only,
         actor,
-        changes,
+        rules,
     });
     check.finish(update)
 }
@@ -231,15 +265,34 @@ fn change(check: &mut Check, mask_field: &str, path: &str, config: &v1::RealmCon
         "config.passkey_counter_may_reset" => {
             Some(NewRule::PasskeyCounterMayReset(config.passkey_counter_may_reset))
         }
-        unknown => {
-            let otherwise = format!(
-                "`{}` cannot be updated; allowed paths: {UPDATE_PATHS}",
-                shown(unknown)
-            );
-            check.wrong(mask_field, otherwise);
-            None
-        }
+        other => change_of_items(check, mask_field, other, config),
     }
+}
+
+fn change_of_items(
+    check: &mut Check,
+    mask_field: &str,
+    path: &str,
+    config: &v1::RealmConfig,
+) -> Option<NewRule> {
+    let field = format!("realm.{path}");
+    Some(match path {
+        "config.collections" => {
+            NewRule::Collections(collections::collections(check, &field, &config.collections))
+        }
+        "config.share" => NewRule::Share(collections::share(config.share.unwrap_or_default())),
+        "config.caller_shares" => {
+            NewRule::CallerShares(collections::caller_shares(check, &field, &config.caller_shares))
+        }
+        unknown => {
+            let path = shown(unknown);
+            check.wrong(
+                mask_field,
+                format!("`{path}` cannot be updated; allowed paths: {UPDATE_PATHS}"),
+            );
+            return None;
+        }
+    })
 }
 
 fn quarantines(check: &mut Check, field: &str, lengths: &BTreeMap<String, prost_types::Duration>) -> NewRule {

@@ -29,6 +29,7 @@ pub(super) async fn run(clear: &Clear, global: &Global) -> Result<(), Failure> {
         etag: found.access.unwrap_or_default().etag,
         context: clear.why.context(),
         validate_only: clear.validate_only,
+        realm_rules: Vec::new(),
     };
     let response = client.update_access(request, &global.call()).await?;
     show::rules(

@@ -81,6 +81,7 @@ pub(super) async fn run(set: &Set, global: &Global) -> Result<(), Failure> {
         etag: set.etag.clone().unwrap_or(current.etag),
         context: set.why.context(),
         validate_only: set.validate_only,
+        realm_rules: Vec::new(),
     };
     let response = client.update_access(request, &global.call()).await?;
     let access = response.access.unwrap_or_default();

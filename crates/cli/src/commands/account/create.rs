@@ -103,6 +103,7 @@ pub(crate) async fn run(create: &Create, global: &Global) -> Result<(), Failure>
         account: Some(account),
         request_id: create.change.request_id(),
         context: create.change.why.context(),
+        read_mask: None,
     };
     let response = global.client()?.create_account(request, &global.call()).await?;
     show::changed(global, "created", response.account, &response.consistency_token)

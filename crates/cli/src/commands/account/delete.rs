@@ -29,6 +29,7 @@ pub(crate) async fn run(delete: &Delete, global: &Global) -> Result<(), Failure>
         etag: delete.etag.clone().unwrap_or_default(),
         request_id: delete.change.request_id(),
         context: delete.change.why.context(),
+        read_mask: None,
     };
     let response = global.client()?.delete_account(request, &global.call()).await?;
     show::changed(global, "deleted", response.account, &response.consistency_token)

@@ -38,6 +38,7 @@ pub(crate) async fn run(history: &History, global: &Global) -> Result<(), Failur
             page_size: i32::try_from(left).unwrap_or(i32::MAX),
             page_token,
             consistency: history.freshness.consistency()?,
+            of_items: false,
         };
         let page = client.list_account_changes(request, &global.call()).await?;
         for change in page.changes {

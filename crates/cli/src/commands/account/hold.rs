@@ -56,6 +56,7 @@ pub(crate) async fn place(hold: &Hold, global: &Global) -> Result<(), Failure> {
         case_reference: hold.case_reference.clone(),
         request_id: hold.change.request_id(),
         context: hold.change.why.context(),
+        read_mask: None,
     };
     let response = global.client()?.place_legal_hold(request, &global.call()).await?;
     show::changed(global, "held", response.account, &response.consistency_token)
@@ -80,6 +81,7 @@ pub(crate) async fn lift(lift: &LiftHold, global: &Global) -> Result<(), Failure
         case_reference: lift.case_reference.clone(),
         request_id: lift.change.request_id(),
         context: lift.change.why.context(),
+        read_mask: None,
     };
     let response = global.client()?.lift_legal_hold(request, &global.call()).await?;
     show::changed(global, "changed", response.account, &response.consistency_token)

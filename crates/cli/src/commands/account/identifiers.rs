@@ -85,6 +85,7 @@ pub(crate) async fn run(identifiers: &Identifiers, global: &Global) -> Result<()
         etag: identifiers.etag.clone().unwrap_or_default(),
         request_id: identifiers.change.request_id(),
         context: identifiers.change.why.context(),
+        read_mask: None,
     };
     match client.change_identifiers(request.clone(), &global.call()).await {
         Ok(response) => show::changed(global, "changed", response.account, &response.consistency_token),

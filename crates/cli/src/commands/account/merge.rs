@@ -41,6 +41,7 @@ pub(crate) async fn merge(merge: &Merge, global: &Global) -> Result<(), Failure>
         merged_account: global.account_name(&merge.other),
         request_id: merge.change.request_id(),
         context: merge.change.why.context(),
+        read_mask: None,
     };
     let response = global.client()?.merge_accounts(request, &global.call()).await?;
     let change = format!("merged with {}", merge.other);
@@ -53,6 +54,7 @@ pub(crate) async fn undo(unmerge: &Unmerge, global: &Global) -> Result<(), Failu
         name: global.account_name(&unmerge.other),
         request_id: unmerge.change.request_id(),
         context: unmerge.change.why.context(),
+        read_mask: None,
     };
     let response = global.client()?.undo_merge(request, &global.call()).await?;
     show::changed(global, "separated", response.account, &response.consistency_token)

@@ -34,6 +34,7 @@ pub(crate) async fn run(purge: &Purge, global: &Global) -> Result<(), Failure> {
         etag: purge.etag.clone().unwrap_or_default(),
         request_id: purge.change.request_id(),
         context: purge.change.why.context(),
+        read_mask: None,
     };
     let response = global.client()?.purge_account(request, &global.call()).await?;
     show::changed(global, "purged", response.account, &response.consistency_token)

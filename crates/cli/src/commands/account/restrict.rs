@@ -60,6 +60,7 @@ pub(crate) async fn add(restrict: &Restrict, global: &Global) -> Result<(), Fail
         case_reference: restrict.case_reference.clone().unwrap_or_default(),
         request_id: restrict.change.request_id(),
         context: restrict.change.why.context(),
+        read_mask: None,
     };
     let response = global.client()?.add_restriction(request, &global.call()).await?;
     show::changed(
@@ -77,6 +78,7 @@ pub(crate) async fn remove(unrestrict: &Unrestrict, global: &Global) -> Result<(
         code: unrestrict.code.clone(),
         request_id: unrestrict.change.request_id(),
         context: unrestrict.change.why.context(),
+        read_mask: None,
     };
     let response = global
         .client()?

@@ -27,6 +27,7 @@ pub(crate) async fn run(undelete: &Undelete, global: &Global) -> Result<(), Fail
         etag: undelete.etag.clone().unwrap_or_default(),
         request_id: undelete.change.request_id(),
         context: undelete.change.why.context(),
+        read_mask: None,
     };
     let response = global.client()?.undelete_account(request, &global.call()).await?;
     show::changed(global, "restored", response.account, &response.consistency_token)

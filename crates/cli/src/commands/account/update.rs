@@ -195,5 +195,6 @@ fn request(update: &Update, global: &Global) -> Result<v1::UpdateAccountRequest,
             false => update.change.request_id(),
         },
         context: update.change.why.context(),
+        read_mask: None,
     })
 }

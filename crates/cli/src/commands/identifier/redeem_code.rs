@@ -54,6 +54,7 @@ pub(super) async fn run(redeem: &RedeemCode, global: &Global) -> Result<(), Fail
         }),
         request_id: redeem.change.request_id(),
         context: redeem.change.why.context(),
+        read_mask: None,
     };
     let done = global
         .client()?

@@ -126,6 +126,7 @@ impl Imitation {
             config,
             revision: 1,
             oldest_normalizer: 1,
+            deletion: None,
         };
         Imitation { options, realm, seen }
     }

@@ -70,10 +70,10 @@ impl Oversight {
             return Ok(None);
         }
         if reach == Reach::All {
-            rules::require(&calls.shard, &call.caller, MAY_LIST)?;
+            rules::require(&calls.shard, &call.caller, call.realm.as_ref(), MAY_LIST)?;
         }
         let rules = rules::enforced(&calls.shard)?.filter(|rules| !rules.value.roles.is_empty());
-        let roles = rules.map(|rules| rules.value.roles_of(call.caller.as_str()));
+        let roles = rules.map(|rules| rules.value.roles_of(call.caller.as_str(), call.realm.as_ref()));
         Ok(Self::for_roles(&calls.node.config, roles.as_deref(), reach))
     }
 

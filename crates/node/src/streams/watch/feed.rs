@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use holdfast_accounts::{Versioned, note_survivor};
+use holdfast_accounts::{ChangeEvent, Versioned, note_survivor};
 use holdfast_markers::planted;
 use holdfast_storage::engine::{EngineError, View};
 use holdfast_storage::schema;
@@ -110,7 +110,7 @@ impl Feed {
         let needs_all = self.include_accounts || !self.filter.states.is_empty();
         let needed = changes
             .iter()
-            .filter(|change| needs_all || !change.event.value.actor.reason.is_empty())
+            .filter(|change| needs_all || self.depends_on_account(&change.event.value))
             .filter(|change| self.follows(change));
         let ids: BTreeSet<AccountId> = needed.map(|change| change.event.value.account.clone()).collect();
         let ids = Vec::from_iter(ids);
@@ -121,6 +121,11 @@ impl Feed {
         accounts
             .map(|(id, account)| Ok((id, note_survivor(rows, account)?)))
             .collect()
+    }
+
+    /// Whether a purge hides a part of the change.
+    fn depends_on_account(&self, change: &ChangeEvent) -> bool {
+        !change.actor.reason.is_empty() || (self.filter.items && !change.items.is_empty())
     }
 
     /// Whether the change is one of this realm, its account has been delivered, and it is not older

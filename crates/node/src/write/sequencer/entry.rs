@@ -21,7 +21,7 @@ use crate::base::stages::Stage;
 use crate::write::evaluator::{Change, Evaluator, IS_CHECKED, Verdict};
 use crate::write::jobs::{Answer, Job, Rows};
 use crate::write::queue::Waiting;
-use crate::write::{Writer, evaluation, preparation};
+use crate::write::{Writer, evaluation, preparation, usage};
 
 /// An entry takes no more jobs once it has this many requests, or rows with this many bytes.
 const ENTRY_REQUESTS: usize = 256;
@@ -202,20 +202,30 @@ impl<'c> Entry<'c> {
     ) -> Result<(&'static str, Answer), Failure> {
         let writer = self.writer;
         let Change {
-            mutation,
+            mut mutation,
             rights,
             answer,
+            realm,
+            growth,
+            ..
         } = match verdict.decided? {
             Ok(change) => change,
             Err(no_plan) => return no_plan.answer(&writer.shard, request),
         };
-        evaluation::allow(&writer.shard, request, &rights)?;
+        evaluation::allow(&writer.shard, request, &realm.value.id, &rights)?;
         let floor = self.on.state.request_floor;
         if mutation.request_birth.is_some_and(|birth| birth < floor) {
             let rejection = Rejection::RequestIdExpired { oldest: floor };
             return Ok(("rejected", Err(rejection.into())));
         }
         evaluation::room_for(&writer.node, request)?;
+        usage::count(
+            &writer.shard,
+            &*self.on.view,
+            (request, &realm.value),
+            &growth,
+            &mut mutation.writes,
+        )?;
         self.add(mutation, replaced);
         Ok((evaluation::outcome(&answer), answer))
     }

@@ -3,6 +3,7 @@
 
 use std::ops::{Bound, Range};
 
+use holdfast_accounts::ChangeKind;
 use holdfast_machine::{State, envelope, layout};
 use holdfast_types::{AccountId, Family, OlderChange, RealmNumber, ShardId, Stamp};
 
@@ -150,16 +151,22 @@ impl<'v> ChangeLog<'v> {
         Ok(bytes)
     }
 
-    /// Finds the previous change of an account. If `place` has no stamp, at most `rows_max` rows
-    /// are read.
+    /// Finds the previous change of an account, or with `of_items` that of its items. If `place` has
+    /// no stamp, at most `rows_max` rows are read.
     pub fn older(
         &self,
         realm: RealmNumber,
         account: &AccountId,
+        of_items: bool,
         place: OlderChange,
         rows_max: usize,
     ) -> Result<Found, EngineError> {
-        let matches = |row: &ChangeRow| row.realm == realm && row.event.value.account == *account;
+        let matches = |row: &ChangeRow| {
+            let event = &row.event.value;
+            row.realm == realm
+                && event.account == *account
+                && (event.kind == ChangeKind::ItemsChanged) == of_items
+        };
         match place {
             OlderChange::At(stamp) => {
                 let Some(place) = self.first_at(stamp)?.filter(|place| place.stamp == stamp) else {
@@ -232,7 +239,7 @@ fn found(row: ChangeRow) -> Found {
     let event = &row.event.value;
     let older = match event.previous {
         Some(stamp) => Some(OlderChange::At(stamp)),
-        None if event.revision <= 1 => None,
+        None if event.revision <= 1 || event.kind == ChangeKind::ItemsChanged => None,
         None => Some(before(&row)),
     };
     Found::Change(Box::new(row), older)

@@ -1,5 +1,6 @@
 //! Where each response has accounts.
 
+use holdfast_wire::convert::items::{account_of, lists_all_accounts};
 use holdfast_wire::v1;
 use holdfast_wire::v1::search_accounts_request::Query;
 
@@ -38,6 +39,13 @@ fn names<'a>(accounts: impl IntoIterator<Item = &'a v1::Account>) -> Vec<&'a str
         .into_iter()
         .map(|account| account.name.as_str())
         .collect()
+}
+
+/// The accounts of these items, each once if its items follow each other.
+fn owners(items: &[v1::Item]) -> Vec<&str> {
+    let mut accounts: Vec<&str> = items.iter().map(|item| account_of(&item.name)).collect();
+    accounts.dedup();
+    accounts
 }
 
 /// A search without a condition is a list.
@@ -106,6 +114,29 @@ shows! {
 }
 
 shows! {
+    |list| if lists_all_accounts(&list.parent) { Reach::All } else { Reach::Named }, |_, response| owners(&response.items);
+    ListItemsRequest,
+}
+
+shows! {
+    |_| Reach::Batch, |_, response| owners(&response.items);
+    BatchGetItemsRequest,
+}
+
+shows! {
+    |_| Reach::Named, |request, _| vec![account_of(&request.name)];
+    GetItemRequest,
+    TakeItemRequest,
+    IncrementItemRequest,
+    TransactRequest,
+}
+
+shows! {
+    |_| Reach::Named, |request, _| request.transactions.iter().map(|one| account_of(&one.name)).collect();
+    BatchTransactRequest,
+}
+
+shows! {
     |_| Reach::Nothing, |_, _| Vec::new();
     AddCredentialRequest,
     ReplaceCredentialRequest,
@@ -115,6 +146,13 @@ shows! {
     CreateVerificationCodeRequest,
     GetRealmRequest,
     UpdateRealmRequest,
+    ListRealmsRequest,
+    CreateRealmRequest,
+    DeleteRealmRequest,
+    UndeleteRealmRequest,
+    PutItemRequest,
+    DeleteItemRequest,
+    DeleteCollectionRequest,
     RecordBackupRequest,
     AddLearnerRequest,
     PromoteMemberRequest,

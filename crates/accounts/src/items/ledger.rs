@@ -1,0 +1,311 @@
+//! The items and inventories of a plan under construction, and all that follows from changing them.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use holdfast_types::{
+    Account, AccountId, HELD_ITEMS, Inventory, Item, ItemPlace, Millis, Payer, Rejection, Tally, Usage,
+};
+
+use super::item_bytes;
+use crate::draft::{Draft, Stop};
+use crate::{ChangeEvent, ChangeKind, DueAction, DueKey, ItemChange, ItemKey, Row, RowKey, View, kind};
+
+/// A pass reads all items of an account. So the next one waits this many milliseconds for each of
+/// them, which keeps the cost of an expiry the same in every account.
+const REST_MS_PER_ITEM: u64 = 10;
+
+/// The rows of items that a plan has read, as it leaves them so far.
+#[derive(Default)]
+pub(crate) struct Ledger {
+    accounts: BTreeMap<AccountId, Opened>,
+    items: BTreeMap<ItemKey, Option<Item>>,
+    written: BTreeSet<ItemKey>,
+}
+
+/// An account whose inventory was read.
+struct Opened {
+    /// The account before the plan, perhaps without its personal data.
+    account: Option<Account>,
+    stored: Option<Inventory>,
+    /// Its revision is the next one already.
+    inventory: Inventory,
+    is_changed: bool,
+    changes: Vec<ItemChange>,
+}
+
+impl<V: View> Draft<'_, V> {
+    /// Reads the inventory of an account, and returns the account as it is stored. The other methods
+    /// need this first.
+    pub(crate) fn open_items(&mut self, id: &AccountId) -> Result<Option<&Account>, Stop<V::Error>> {
+        if !self.ledger.accounts.contains_key(id) {
+            let stored = self.find::<kind::Inventory>(id)?;
+            let mut inventory = stored.clone().unwrap_or_default();
+            inventory.revision += 1;
+            let opened = Opened {
+                account: self.standing(id)?,
+                stored,
+                inventory,
+                is_changed: false,
+                changes: Vec::new(),
+            };
+            self.ledger.accounts.insert(id.clone(), opened);
+        }
+        Ok(self.ledger.accounts[id].account.as_ref())
+    }
+
+    /// The inventory as the plan leaves it so far, with the revision of the plan's items.
+    pub(crate) fn inventory(&self, id: &AccountId) -> &Inventory {
+        &self.ledger.accounts[id].inventory
+    }
+
+    /// The inventory, which the plan then writes.
+    pub(crate) fn inventory_mut(&mut self, id: &AccountId) -> &mut Inventory {
+        let opened = self.opened(id);
+        opened.is_changed = true;
+        &mut opened.inventory
+    }
+
+    fn opened(&mut self, id: &AccountId) -> &mut Opened {
+        let opened = self.ledger.accounts.get_mut(id);
+        opened.expect("an inventory is opened before it is used")
+    }
+
+    /// The number of items in a collection, before the plan and so far.
+    pub(crate) fn item_counts(&self, id: &AccountId, collection: &str) -> (u64, u64) {
+        let Opened {
+            stored, inventory, ..
+        } = &self.ledger.accounts[id];
+        let count = |inventory: &Inventory| {
+            inventory
+                .collections
+                .get(collection)
+                .map_or(0, |tally| tally.items)
+        };
+        (stored.as_ref().map_or(0, count), count(inventory))
+    }
+
+    /// Makes the request wait while items of this account move.
+    pub(crate) fn require_items_at_rest(&self, id: &AccountId) -> Result<(), Rejection> {
+        match self.inventory(id).moving {
+            Some(_) => Err(Rejection::ItemsMoving),
+            None => Ok(()),
+        }
+    }
+
+    /// The row of an item, even if the item has expired or was deleted with its collection.
+    pub(crate) fn item_row(&mut self, key: &ItemKey) -> Result<Option<Item>, Stop<V::Error>> {
+        if let Some(known) = self.ledger.items.get(key) {
+            return Ok(known.clone());
+        }
+        let row = self.find::<kind::Item>(key)?;
+        self.ledger.items.insert(key.clone(), row.clone());
+        Ok(row)
+    }
+
+    /// An item, if it exists.
+    pub(crate) fn item(&mut self, key: &ItemKey) -> Result<Option<Item>, Stop<V::Error>> {
+        let row = self.item_row(key)?;
+        let inventory = self.inventory(&key.account);
+        let item = row.filter(|item| inventory.has(&key.place.collection, item, self.ctx.log_clock));
+        let expiry = item.as_ref().and_then(|item| item.expire_time);
+        self.valid_until = earliest(self.valid_until, expiry);
+        Ok(item)
+    }
+
+    /// Writes or removes an item. A legal hold keeps the row that was there.
+    pub(crate) fn set_item(&mut self, key: &ItemKey, new: Option<Item>) -> Result<(), Stop<V::Error>> {
+        let old = self.replace_item(key, new)?;
+        let account = self.ledger.accounts[&key.account].account.as_ref();
+        let is_held = account.is_some_and(|account| !account.legal_holds.is_empty());
+        if let Some(old) = old.filter(|_| is_held && !key.place.is_internal()) {
+            let ItemPlace {
+                collection,
+                key: name,
+            } = &key.place;
+            let place = ItemPlace::new(HELD_ITEMS, format!("{collection}/{name}/{}", old.revision));
+            // The writer has removed it, so it no longer counts against that share.
+            let copy = Item {
+                expire_time: None,
+                payer: None,
+                ..old
+            };
+            self.add_internal_item(&key.account, &place, copy);
+        }
+        Ok(())
+    }
+
+    /// Adds an item of Holdfast's own, whose key was never used before.
+    pub(crate) fn add_internal_item(&mut self, account: &AccountId, place: &ItemPlace, item: Item) {
+        self.write_item(&ItemKey::new(account, place), None, Some(item));
+    }
+
+    /// Writes or removes an item, and returns the row that was there.
+    pub(crate) fn replace_item(
+        &mut self,
+        key: &ItemKey,
+        new: Option<Item>,
+    ) -> Result<Option<Item>, Stop<V::Error>> {
+        let old = self.item_row(key)?;
+        if old.is_some() || new.is_some() {
+            self.write_item(key, old.as_ref(), new);
+        }
+        Ok(old)
+    }
+
+    fn write_item(&mut self, key: &ItemKey, old: Option<&Item>, mut new: Option<Item>) {
+        let ItemKey { account, place } = key;
+        let inventory = self.inventory_mut(account);
+        let tally = inventory.collections.entry(place.collection.clone()).or_default();
+        match old {
+            Some(old) if old.revision <= tally.floor => tally.deleted = tally.deleted.saturating_sub(1),
+            Some(_) => tally.items = tally.items.saturating_sub(1),
+            None => {}
+        }
+        if let Some(new) = &mut new {
+            new.revision = inventory.revision;
+            tally.items += 1;
+        }
+        if let Some(time) = new.as_ref().and_then(|new| new.expire_time) {
+            self.want_pass(account, time);
+        }
+        for (item, sign) in [(old, -1), (new.as_ref(), 1)] {
+            let Some(item) = item else { continue };
+            let usage = Usage {
+                items: sign * i64::from(!place.is_internal()),
+                item_bytes: sign * item_bytes(place, item).cast_signed(),
+                ..Usage::default()
+            };
+            self.grow(Payer::Realm, usage);
+            if let Some(payer) = &item.payer {
+                self.grow(Payer::Caller(payer.clone()), usage);
+            }
+        }
+        self.ledger.items.insert(key.clone(), new);
+        self.ledger.written.insert(key.clone());
+    }
+
+    /// Deletes the items of the collections that `chosen` accepts. Returns whether there were any.
+    pub(crate) fn clear_items(&mut self, id: &AccountId, chosen: impl Fn(&str) -> bool) -> bool {
+        let has_items = |name: &str, tally: &Tally| tally.items > 0 && chosen(name);
+        let mut collections = self.inventory(id).collections.iter();
+        if !collections.any(|(name, tally)| has_items(name, tally)) {
+            return false;
+        }
+        let now = self.ctx.now;
+        let inventory = self.inventory_mut(id);
+        for (name, tally) in &mut inventory.collections {
+            if has_items(name, tally) {
+                tally.deleted += std::mem::take(&mut tally.items);
+                tally.floor = inventory.revision;
+            }
+        }
+        self.want_pass(id, now);
+        true
+    }
+
+    /// Makes sure that a pass over the account's items begins at this time, or some time after it.
+    pub(crate) fn want_pass(&mut self, id: &AccountId, time: Millis) {
+        let now = self.ctx.now;
+        let inventory = self.inventory_mut(id);
+        let items: u64 = inventory.collections.values().map(|tally| tally.items).sum();
+        let rested = now.plus(items.saturating_mul(REST_MS_PER_ITEM));
+        inventory.due = earliest(inventory.due, Some(time.max(rested)));
+        inventory.soonest = earliest(inventory.soonest, Some(time));
+    }
+
+    /// Adds the change of an item to the change log, if its collection asks for that.
+    pub(crate) fn announce(&mut self, key: &ItemKey, deleted: bool) {
+        let collections = &self.ctx.realm.config.collections;
+        if collections
+            .get(&key.place.collection)
+            .is_some_and(|rules| rules.feed)
+        {
+            let place = key.place.clone();
+            self.opened(&key.account)
+                .changes
+                .push(ItemChange { place, deleted });
+        }
+    }
+
+    /// Writes the items, their inventories and their deadlines, and returns their events. `after`
+    /// is the request's account after the plan.
+    pub(crate) fn close_items(&mut self, after: &Account) -> Vec<ChangeEvent> {
+        let Ledger {
+            accounts,
+            mut items,
+            written,
+        } = std::mem::take(&mut self.ledger);
+        for key in written {
+            let row = items.remove(&key).flatten().map(Row::Item);
+            self.write_once(RowKey::Item(key), row);
+        }
+        let changed = accounts.into_iter().filter(|(_, opened)| opened.is_changed);
+        changed
+            .filter_map(|(id, opened)| self.close(id, opened, after))
+            .collect()
+    }
+
+    fn close(&mut self, id: AccountId, opened: Opened, after: &Account) -> Option<ChangeEvent> {
+        let Opened {
+            account,
+            stored,
+            mut inventory,
+            changes,
+            ..
+        } = opened;
+        let key = RowKey::Inventory(id.clone());
+        let account = if id == after.id {
+            Some(after)
+        } else {
+            account.as_ref()
+        };
+        inventory
+            .collections
+            .retain(|_, tally| tally.items + tally.deleted > 0);
+        inventory.last_event = self
+            .stamp_as_read(&key)
+            .and_then(|stamp| inventory.newest_event(stamp));
+        inventory.has_event = !changes.is_empty();
+        let previous = inventory.last_event;
+        // Any other account keeps its inventory, so that no etag comes again.
+        let is_purged =
+            account.is_none_or(|account| account.deletion.is_some_and(|deletion| deletion.purged));
+        let inventory = Some(inventory).filter(|inventory| !is_purged || !inventory.collections.is_empty());
+        let [was_due, due] = [&stored, &inventory].map(|inventory| inventory.as_ref()?.due);
+        if was_due != due {
+            for (deadline, row) in [(was_due, None), (due, Some(Row::Due(DueAction::TidyItems)))] {
+                let Some(deadline) = deadline else { continue };
+                let due = DueKey {
+                    deadline,
+                    subject: id.clone(),
+                    action: DueAction::TidyItems,
+                };
+                self.write_once(RowKey::Due(due), row);
+            }
+        }
+        self.write_once(key, inventory.map(Row::Inventory));
+        let collections: BTreeSet<&str> = changes.iter().map(|one| one.place.collection.as_str()).collect();
+        let fields: Vec<String> = collections
+            .into_iter()
+            .map(|name| format!("items.{name}"))
+            .collect();
+        (!changes.is_empty()).then(|| ChangeEvent {
+            kind: ChangeKind::ItemsChanged,
+            account: id,
+            revision: account.map_or(0, |account| account.revision),
+            fields,
+            identifier_kinds: Vec::new(),
+            actor: self.request.actor.clone(),
+            caller: Some(self.request.caller.clone()),
+            request_id: self.request.request_id,
+            previous,
+            other_account: None,
+            items: changes,
+        })
+    }
+}
+
+/// The earlier of two times. `None` means never.
+pub(crate) fn earliest(one: Option<Millis>, other: Option<Millis>) -> Option<Millis> {
+    one.into_iter().chain(other).min()
+}

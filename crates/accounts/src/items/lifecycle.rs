@@ -1,0 +1,116 @@
+//! What a purge, a legal hold and a merge mean for items. Each changes inventories only.
+
+use holdfast_markers::planted;
+use holdfast_types::{Account, AccountId, AccountState, HELD_ITEMS, Moving, OnMerge};
+
+use super::on_merge;
+use crate::draft::{Draft, Stop};
+use crate::{View, kind};
+
+/// Adds what follows from a change of an account's record.
+pub(crate) fn after_change<V: View>(
+    draft: &mut Draft<'_, V>,
+    before: &Account,
+    after: &Account,
+) -> Result<(), Stop<V::Error>> {
+    if !draft.has_safeguards() {
+        return Ok(());
+    }
+    if after.state() == AccountState::Deleted && before.state() != AccountState::Deleted {
+        if planted!("item-outlives-its-purge") {
+            return Ok(());
+        }
+        // The accounts that were merged into this one were those of the same person.
+        let merged = draft.as_stored::<kind::Remains>(&after.id)?;
+        for id in merged
+            .iter()
+            .map(|remains| &remains.account.id)
+            .chain([&after.id])
+        {
+            open_at_rest(draft, id)?;
+            draft.clear_items(id, |_| true);
+        }
+        // An inventory without items is deleted with its account.
+        if draft.inventory(&after.id).revision > 1 {
+            draft.inventory_mut(&after.id);
+        }
+    } else if after.legal_holds.is_empty() && !before.legal_holds.is_empty() {
+        draft.open_items(&after.id)?;
+        draft.clear_items(&after.id, |collection| collection == HELD_ITEMS);
+    }
+    Ok(())
+}
+
+/// Hides the items of a merged account, deletes some, and begins to move others.
+pub(crate) fn merge<V: View>(
+    draft: &mut Draft<'_, V>,
+    merged: &AccountId,
+    survivor: &AccountId,
+) -> Result<(), Stop<V::Error>> {
+    if !has_had_items(draft, merged)? {
+        return Ok(());
+    }
+    let config = &draft.ctx.realm.config;
+    draft.clear_items(merged, |collection| {
+        on_merge(config, collection) == OnMerge::Delete
+    });
+    let inventory = draft.inventory_mut(merged);
+    inventory.is_set_aside = true;
+    let mut collections = inventory.collections.iter();
+    if collections.any(|(name, tally)| tally.items > 0 && on_merge(config, name) == OnMerge::Move) {
+        begin_move(draft, merged, survivor, Moving::ToSurvivor(survivor.clone()))?;
+    }
+    Ok(())
+}
+
+/// Shows the items of a merged account again, and begins to bring back those that have moved.
+pub(crate) fn undo_merge<V: View>(
+    draft: &mut Draft<'_, V>,
+    merged: &AccountId,
+    survivor: &AccountId,
+) -> Result<(), Stop<V::Error>> {
+    if !has_had_items(draft, merged)? {
+        return Ok(());
+    }
+    draft.inventory_mut(merged).is_set_aside = false;
+    begin_move(draft, survivor, merged, Moving::BackTo(merged.clone()))
+}
+
+/// Deletes the items that a merged account still has.
+pub(crate) fn end_merge<V: View>(draft: &mut Draft<'_, V>, merged: &AccountId) -> Result<(), Stop<V::Error>> {
+    if has_had_items(draft, merged)? {
+        draft.clear_items(merged, |_| true);
+    }
+    Ok(())
+}
+
+fn has_had_items<V: View>(draft: &mut Draft<'_, V>, id: &AccountId) -> Result<bool, Stop<V::Error>> {
+    if !draft.has_safeguards() {
+        return Ok(false);
+    }
+    open_at_rest(draft, id)?;
+    Ok(draft.inventory(id).revision > 1)
+}
+
+fn open_at_rest<V: View>(draft: &mut Draft<'_, V>, id: &AccountId) -> Result<(), Stop<V::Error>> {
+    draft.open_items(id)?;
+    Ok(draft.require_items_at_rest(id)?)
+}
+
+/// Begins a new pass over the items of `from`, at once.
+fn begin_move<V: View>(
+    draft: &mut Draft<'_, V>,
+    from: &AccountId,
+    to: &AccountId,
+    moving: Moving,
+) -> Result<(), Stop<V::Error>> {
+    open_at_rest(draft, from)?;
+    open_at_rest(draft, to)?;
+    draft.inventory_mut(to).moving = Some(Moving::ArrivingFrom(from.clone()));
+    let now = draft.ctx.now;
+    let inventory = draft.inventory_mut(from);
+    inventory.moving = Some(moving);
+    inventory.visited = None;
+    inventory.due = Some(now);
+    Ok(())
+}

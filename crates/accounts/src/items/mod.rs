@@ -1,0 +1,143 @@
+//! The items of accounts: how they are read, written, moved and removed.
+//!
+//! An item exists if its account's [`Inventory`] has not deleted its collection since it was
+//! written, and the log clock has not reached its expiry. So a purge, the deletion of a collection
+//! and an expiry take effect at once, whatever the number of items. The rows are removed later, by
+//! a *pass* over the account's items in small steps (`operation::tidy`). An account has one
+//! deadline, for its next pass.
+//!
+//! The same pass moves items after a merge, and back after its undoing. Requests about the items of
+//! both accounts wait until it has ended, so no reader sees half of a move.
+//!
+//! Every write of an item goes through `ledger`. It keeps the counts, the copies for legal holds
+//! and the events, so no operation can forget them.
+
+mod ledger;
+mod lifecycle;
+
+use holdfast_markers::planted;
+use holdfast_types::{
+    AccountId, AccountState, HELD_ITEMS, Inventory, Item, ItemPlace, Millis, Moving, OnMerge, RealmConfig,
+    Refusal,
+};
+
+pub(crate) use self::ledger::{Ledger, earliest};
+pub(crate) use self::lifecycle::{after_change, end_merge, merge, undo_merge};
+use crate::lookup::stored_id;
+use crate::size::OVERHEAD_BYTES;
+use crate::{ItemKey, ItemsDone, View, kind};
+
+/// What a read finds.
+#[derive(Debug, Clone, PartialEq)]
+pub enum Found<T> {
+    /// The account's id as it is stored, and what it has.
+    In(AccountId, T),
+    /// The account is absent, purged or merged.
+    Refused(Refusal),
+    /// Its items are moving.
+    Moving,
+}
+
+/// Reads an item. Only a miss reads the account, to tell why there is none.
+///
+/// # Errors
+/// If a row cannot be read.
+pub fn find_item<V: View>(
+    view: &V,
+    key: &ItemKey,
+    log_clock: Millis,
+) -> Result<Found<Option<Item>>, V::Error> {
+    let read = |inventory: &Inventory, key: &ItemKey| {
+        let item = view.get::<kind::Item>(key)?.map(|row| row.value);
+        Ok(item.filter(|item| is_listed(inventory, &key.place, item, log_clock)))
+    };
+    let inventory = view.get::<kind::Inventory>(&key.account)?.map(|row| row.value);
+    if let Some(item) = read(&inventory.unwrap_or_default(), key)? {
+        return Ok(Found::In(key.account.clone(), Some(item)));
+    }
+    Ok(match find_inventory(view, &key.account)? {
+        Found::In(id, _) if id == key.account => Found::In(id, None),
+        Found::In(id, inventory) => {
+            let item = read(&inventory, &ItemKey::new(&id, &key.place))?;
+            Found::In(id, item)
+        }
+        Found::Refused(refusal) => Found::Refused(refusal),
+        Found::Moving => Found::Moving,
+    })
+}
+
+/// The inventory of an account whose items can be read now. A UUID matches in either case.
+///
+/// # Errors
+/// If a row cannot be read.
+pub fn find_inventory<V: View>(view: &V, id: &AccountId) -> Result<Found<Inventory>, V::Error> {
+    let id = stored_id(view, id)?.unwrap_or_else(|| id.clone());
+    let state = view.standing(&id)?.map(|account| account.value.state());
+    if let Err(refusal) = require_usable(state) {
+        return Ok(Found::Refused(refusal));
+    }
+    let inventory = view.get::<kind::Inventory>(&id)?.map(|row| row.value);
+    Ok(match inventory.unwrap_or_default() {
+        inventory if inventory.moving.is_some() => Found::Moving,
+        inventory => Found::In(id, inventory),
+    })
+}
+
+/// Refuses an account that is absent, purged or merged.
+pub(crate) fn require_usable(state: Option<AccountState>) -> Result<(), Refusal> {
+    match state {
+        None => Err(Refusal::AccountNotFound),
+        Some(AccountState::Deleted) => Err(Refusal::AccountPurged),
+        Some(state @ AccountState::Merged) => Err(Refusal::StateForbids { state }),
+        Some(_) => Ok(()),
+    }
+}
+
+/// Whether readers see a stored item now.
+pub fn is_listed(inventory: &Inventory, place: &ItemPlace, item: &Item, log_clock: Millis) -> bool {
+    let log_clock = if planted!("expired-item-is-read") {
+        Millis(0)
+    } else {
+        log_clock
+    };
+    !inventory.is_set_aside
+        && inventory.moving.is_none()
+        && (!place.is_internal() || place.collection == HELD_ITEMS)
+        && inventory.has(&place.collection, item, log_clock)
+}
+
+/// Whether a pass has to remove or move a stored item.
+pub fn needs_tidying(
+    inventory: &Inventory,
+    config: &RealmConfig,
+    place: &ItemPlace,
+    item: &Item,
+    log_clock: Millis,
+) -> bool {
+    let moves = match &inventory.moving {
+        Some(Moving::ToSurvivor(_)) => on_merge(config, &place.collection) == OnMerge::Move,
+        Some(Moving::BackTo(account)) => item.origin.as_ref() == Some(account),
+        Some(Moving::ArrivingFrom(_)) | None => false,
+    };
+    !inventory.has(&place.collection, item, log_clock) || (moves && !place.is_internal())
+}
+
+/// The items of a collection that is no longer declared move, so that none is lost.
+fn on_merge(config: &RealmConfig, collection: &str) -> OnMerge {
+    let rules = config.collections.get(collection);
+    rules.map_or(OnMerge::Move, |rules| rules.on_merge)
+}
+
+/// The item that a request has taken, from the copy that is kept for its retries.
+pub fn as_it_was_taken(copy: Item, done: ItemsDone) -> Item {
+    Item {
+        revision: done.number.cast_unsigned(),
+        expire_time: done.expire_time,
+        ..copy
+    }
+}
+
+/// The size of an item, as the usage of a realm counts it.
+pub fn item_bytes(place: &ItemPlace, item: &Item) -> u64 {
+    OVERHEAD_BYTES + (place.key.len() + item.value.as_bytes().len()) as u64
+}

@@ -1,0 +1,99 @@
+//! Tidy: one step of a pass over an account's items. It removes the rows of those that have expired
+//! or were deleted with their collection, and moves others after a merge.
+//!
+//! The step's items come from a scan of an earlier state, so each is judged again here. An item that
+//! was written since has asked for a pass of its own.
+
+use holdfast_markers::reached;
+use holdfast_types::{AccountId, Item, Moving, Refusal};
+
+use crate::draft::{Draft, Effect, Stop};
+use crate::items::{earliest, needs_tidying};
+use crate::{ItemKey, Tidy, View};
+
+pub(crate) fn tidy<V: View>(draft: &mut Draft<'_, V>, step: &Tidy) -> Result<Effect, Stop<V::Error>> {
+    draft.check.finish()?;
+    let id = &draft.request.account;
+    let keys: Vec<ItemKey> = step.places.iter().map(|place| ItemKey::new(id, place)).collect();
+    let rows: Vec<Option<Item>> = keys
+        .iter()
+        .map(|key| draft.item_row(key))
+        .collect::<Result<_, _>>()?;
+    let account = draft.open_items(id)?.cloned().ok_or(Refusal::AccountNotFound)?;
+    let inventory = draft.inventory(id).clone();
+    let is_unchanged = inventory.revision == step.revision + 1;
+    let destination = inventory.moving.as_ref().and_then(Moving::destination);
+    // A scan from before a move began has not looked for the items that move.
+    if inventory.due.is_none() || inventory.visited != step.after || (destination.is_some() && !is_unchanged)
+    {
+        reached!("items.step-outdated");
+        return Ok(Effect::none(account));
+    }
+    if step.after.is_none() && is_unchanged {
+        draft.inventory_mut(id).soonest = None;
+    }
+    if let Some(destination) = destination {
+        draft.open_items(destination)?;
+    }
+    let (config, log_clock) = (&draft.ctx.realm.config, draft.ctx.log_clock);
+    let mut next = step.next_expiry;
+    for (key, item) in keys.iter().zip(rows) {
+        let Some(item) = item else { continue };
+        let expire_time = item.expire_time;
+        let is_gone = if !inventory.has(&key.place.collection, &item, log_clock) {
+            reached!("items.row-removed");
+            if !inventory.has_deleted(&key.place.collection, &item) && !inventory.is_set_aside {
+                draft.announce(key, true);
+            }
+            draft.set_item(key, None)?;
+            true
+        } else if let Some(to) =
+            destination.filter(|_| needs_tidying(&inventory, config, &key.place, &item, log_clock))
+        {
+            let is_merge = matches!(inventory.moving, Some(Moving::ToSurvivor(_)));
+            let origin = is_merge.then(|| id.clone());
+            move_item(draft, key, Item { origin, ..item }, to)?
+        } else {
+            false
+        };
+        next = earliest(next, expire_time.filter(|_| !is_gone));
+    }
+    let changed = draft.inventory_mut(id);
+    changed.soonest = earliest(changed.soonest, next);
+    changed.visited.clone_from(&step.through);
+    if step.through.is_none() {
+        end_pass(draft, id, destination);
+    }
+    Ok(Effect::none(account))
+}
+
+/// Moves an item, unless the other account has one with its key. Returns whether it has moved.
+fn move_item<V: View>(
+    draft: &mut Draft<'_, V>,
+    key: &ItemKey,
+    item: Item,
+    to: &AccountId,
+) -> Result<bool, Stop<V::Error>> {
+    let there = ItemKey::new(to, &key.place);
+    if draft.item(&there)?.is_some() {
+        return Ok(false);
+    }
+    reached!("items.moved");
+    draft.replace_item(key, None)?;
+    draft.set_item(&there, Some(item))?;
+    Ok(true)
+}
+
+fn end_pass<V: View>(draft: &mut Draft<'_, V>, id: &AccountId, destination: Option<&AccountId>) {
+    if let Some(destination) = destination {
+        draft.inventory_mut(destination).moving = None;
+        draft.inventory_mut(id).moving = None;
+    }
+    let now = draft.ctx.now;
+    let inventory = draft.inventory_mut(id);
+    inventory.due = None;
+    let has_deleted = inventory.collections.values().any(|tally| tally.deleted > 0);
+    if let Some(time) = earliest(inventory.soonest, has_deleted.then_some(now)) {
+        draft.want_pass(id, time);
+    }
+}

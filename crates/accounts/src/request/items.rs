@@ -1,0 +1,137 @@
+//! Requests about the items of an account.
+
+use holdfast_types::{ItemPlace, ItemValue, Millis};
+
+use super::{ChangeIdentifiers, Update};
+
+/// Changes of one account and its items that take effect together. A call about a single item is a
+/// transaction with one step.
+#[derive(Debug, Clone, PartialEq, Default)]
+pub struct Transaction {
+    /// If set, the etag that the account must have.
+    pub etag: Option<String>,
+    /// The change of the account's fields. Its etag is ignored.
+    pub update: Option<Box<Update>>,
+    /// The change of its identifiers. Its etag is ignored.
+    pub identifiers: Option<ChangeIdentifiers>,
+    /// The steps. All their conditions are checked before the first action.
+    pub steps: Vec<ItemStep>,
+}
+
+impl Transaction {
+    /// Whether the account itself changes.
+    pub fn changes_account(&self) -> bool {
+        self.update.is_some() || self.identifiers.is_some()
+    }
+
+    /// Whether it may store new data.
+    pub fn adds_data(&self) -> bool {
+        let writes = |step: &ItemStep| matches!(step.action, ItemAction::Put { .. } | ItemAction::Add { .. });
+        self.changes_account() || self.steps.iter().any(writes)
+    }
+}
+
+/// A condition and an action for one item.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct ItemStep {
+    /// Where the step is in the request's message.
+    pub path: StepPath,
+    /// The item. The key is empty for [`ItemAction::Clear`].
+    pub place: ItemPlace,
+    /// What must be true of the item.
+    pub condition: ItemCondition,
+    /// What happens to it.
+    pub action: ItemAction,
+}
+
+/// Where a step is in the request's message.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum StepPath {
+    /// It is the whole request.
+    Alone,
+    /// At this position of `conditions`.
+    Condition(usize),
+    /// At this position of `writes`.
+    Write(usize),
+}
+
+impl StepPath {
+    /// The path of one of the step's fields. A request about one item has `name` for two of them.
+    pub fn field(self, field: &str) -> String {
+        match self {
+            StepPath::Alone if matches!(field, "collection" | "key") => "name".to_owned(),
+            StepPath::Alone => field.to_owned(),
+            StepPath::Condition(at) => format!("conditions[{at}].{field}"),
+            StepPath::Write(at) => format!("writes[{at}].{field}"),
+        }
+    }
+}
+
+/// What must be true of an item.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum ItemCondition {
+    /// Nothing.
+    Any,
+    /// It does not exist.
+    Absent,
+    /// It exists.
+    Present,
+    /// It exists and has this etag.
+    Etag(String),
+}
+
+/// What happens to an item.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum ItemAction {
+    /// Nothing.
+    Keep,
+    /// It gets a value.
+    Put {
+        /// The value.
+        value: ItemValue,
+        /// When it expires.
+        expiry: Expiry,
+        /// Its update time, if it comes back from an export.
+        restored: Option<Millis>,
+    },
+    /// It is deleted, if it exists.
+    Delete,
+    /// It is returned and deleted.
+    Take,
+    /// Its number changes.
+    Add {
+        /// What is added.
+        delta: i64,
+        /// When it expires, if it is new.
+        expiry: Expiry,
+    },
+    /// All items of its collection are deleted.
+    Clear,
+}
+
+/// When an item expires.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Expiry {
+    /// As its collection says.
+    Default,
+    /// At this time.
+    At(Millis),
+    /// This many milliseconds after the request takes effect.
+    After(u64),
+}
+
+/// One step of a pass over the items of an account. The leader finds its items with a scan, because
+/// the rules read only single rows.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Tidy {
+    /// The revision of the inventory that the scan has seen.
+    pub revision: u64,
+    /// The scan began after this item.
+    pub after: Option<ItemPlace>,
+    /// It ended with this item. `None`: there are no more.
+    pub through: Option<ItemPlace>,
+    /// The items to remove or to move.
+    pub places: Vec<ItemPlace>,
+    /// When the first of the other items expires.
+    pub next_expiry: Option<Millis>,
+}

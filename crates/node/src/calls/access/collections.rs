@@ -1,0 +1,75 @@
+//! Who may read and write the collections of items.
+
+use std::collections::BTreeSet;
+
+use holdfast_accounts::{ItemAction, Transaction};
+use holdfast_types::{Caller, Realm, Role};
+
+use crate::base::failure::Failure;
+use crate::shard::{Shard, rules};
+
+/// What a caller does with a collection.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Use {
+    Read,
+    Write,
+}
+
+/// Refuses a caller that may not use a collection in this way. One that the realm has not declared
+/// is for operators only.
+pub(crate) fn require(
+    shard: &Shard,
+    caller: &Caller,
+    realm: &Realm,
+    name: &str,
+    how: Use,
+) -> Result<(), Failure> {
+    let Some(enforced) = rules::enforced(shard)? else {
+        return Ok(());
+    };
+    let collection = realm.config.collections.get(name);
+    let is_named = |callers: &BTreeSet<String>| callers.is_empty() || callers.contains(caller.as_str());
+    let roles: Vec<Role> = match (collection.filter(|one| is_named(&one.callers)), how) {
+        (Some(collection), Use::Read) => collection.read_roles.iter().copied().collect(),
+        (Some(collection), Use::Write) => collection.write_roles.iter().copied().collect(),
+        (None, _) => Vec::new(),
+    };
+    if enforced.value.allow(caller.as_str(), Some(&realm.id), &roles) {
+        return Ok(());
+    }
+    let mut refusal = rules::refusal(&enforced.value, caller.as_str(), Some(&realm.id), &roles);
+    let verb = if how == Use::Read { "read" } else { "write" };
+    refusal.message = match collection {
+        Some(collection) if !is_named(&collection.callers) => {
+            format!(
+                "the collection {name:?} is only for the callers that it names, and {:?} is none of them",
+                caller.as_str()
+            )
+        }
+        _ => format!("to {verb} the collection {name:?}: {}", refusal.message),
+    };
+    Err(refusal.fact("collection", name).into())
+}
+
+/// Refuses a caller that may not carry out all steps of a transaction. A step in a collection that
+/// is not declared passes here, because the rules reject it with a better message.
+pub(crate) fn require_for(
+    shard: &Shard,
+    caller: &Caller,
+    realm: &Realm,
+    transaction: &Transaction,
+) -> Result<(), Failure> {
+    let mut needed = BTreeSet::new();
+    for step in &transaction.steps {
+        let uses: &[Use] = match step.action {
+            ItemAction::Keep => &[Use::Read],
+            ItemAction::Take | ItemAction::Add { .. } => &[Use::Read, Use::Write],
+            ItemAction::Put { .. } | ItemAction::Delete | ItemAction::Clear => &[Use::Write],
+        };
+        needed.extend(uses.iter().map(|how| (step.place.collection.as_str(), *how)));
+    }
+    needed.retain(|(name, _)| realm.config.collections.contains_key(*name));
+    needed
+        .into_iter()
+        .try_for_each(|(name, how)| require(shard, caller, realm, name, how))
+}

@@ -1,0 +1,256 @@
+//! GetItem, BatchGetItems and ListItems.
+//!
+//! A get reads two neighbouring rows, the item and its account's inventory, however many items the
+//! account has. A page of a list is a range of keys in one view. It ends after a limited number of
+//! rows, even if all of them have expired.
+
+use std::time::Duration;
+
+use holdfast_accounts::{self as accounts, Found, ItemKey, View as _, kind};
+use holdfast_markers::planted;
+use holdfast_storage::reading::TOGETHER;
+use holdfast_storage::schema::item::{self, Scanned, Scope};
+use holdfast_types::{
+    AccountId, FieldViolation, HELD_ITEMS, Inventory, Item, ItemObstacle, ItemPlace, RealmId, Rejection,
+};
+use holdfast_wire::convert::items::{self as messages, GetItems, ListItems};
+use holdfast_wire::status::Problem;
+use holdfast_wire::v1;
+use prost::Message;
+
+use super::account::ANSWER_BYTES;
+use crate::base::failure::Failure;
+use crate::calls::Calls;
+use crate::calls::access::collections::{self, Use};
+use crate::calls::call::Call;
+use crate::calls::leader_reads::Read;
+use crate::shard::reads::ROWS_PER_TURN;
+use crate::shard::rows::{FreshRows, fresh_rows};
+
+/// A page ends when this much of its call's time is left, so that a slow scan still makes progress.
+const LEFT_MIN: Duration = Duration::from_millis(100);
+
+/// The rows of a get's realm, if the caller may read all its collections. `field` names the key at
+/// a position.
+async fn rows_for<'c>(
+    calls: &'c Calls,
+    call: &Call,
+    get: &GetItems,
+    field: fn(usize) -> String,
+) -> Result<FreshRows<'c>, Failure> {
+    let realm = if planted!("read-across-realms") {
+        &RealmId::default_realm()
+    } else {
+        &get.realm
+    };
+    let fresh = fresh_rows(&calls.shard, realm, &get.freshness, call.deadline).await?;
+    let mut checked = None;
+    for (at, key) in get.keys.iter().enumerate() {
+        let collection = &key.place.collection;
+        if checked.replace(collection) != Some(collection) {
+            require_declared(&fresh, collection, || field(at))?;
+            collections::require(&calls.shard, &call.caller, fresh.realm(), collection, Use::Read)?;
+        }
+    }
+    Ok(fresh)
+}
+
+fn require_declared(
+    fresh: &FreshRows<'_>,
+    collection: &str,
+    field: impl FnOnce() -> String,
+) -> Result<(), Rejection> {
+    if fresh.realm().config.collections.contains_key(collection) {
+        return Ok(());
+    }
+    let why = format!("the realm has not declared the collection \"{collection}\"");
+    Err(Rejection::Invalid(vec![FieldViolation::new(field(), why)]))
+}
+
+/// What an account has, or why its items cannot be read.
+fn readable<T>(found: Found<T>) -> Result<(AccountId, T), Problem> {
+    match found {
+        Found::In(account, value) => Ok((account, value)),
+        Found::Refused(refusal) => Err(Problem::without_items(&refusal)),
+        Found::Moving => Err(Rejection::ItemsMoving.into()),
+    }
+}
+
+impl Read for v1::GetItemRequest {
+    async fn answer(self, calls: &Calls, call: &Call) -> Result<Self::Response, Failure> {
+        let get = messages::get_item(self)?;
+        let fresh = rows_for(calls, call, &get, |_| "name".to_owned()).await?;
+        let (key, log_clock) = (&get.keys[0], fresh.log_clock()?);
+        let (account, item) = readable(
+            fresh
+                .read(|rows| accounts::find_item(rows, key, log_clock))
+                .await?,
+        )?;
+        let item = item.ok_or_else(|| Problem::of_item(ItemObstacle::Absent))?;
+        Ok(v1::GetItemResponse {
+            item: Some(messages::to_message(
+                messages::item_name(&get.realm, &account, &key.place),
+                item,
+            )),
+            consistency_token: fresh.token(),
+        })
+    }
+}
+
+impl Read for v1::BatchGetItemsRequest {
+    async fn answer(self, calls: &Calls, call: &Call) -> Result<Self::Response, Failure> {
+        let get = messages::batch_get_items(&self)?;
+        let fresh = rows_for(calls, call, &get, |at| format!("names[{at}]")).await?;
+        let log_clock = fresh.log_clock()?;
+        let mut answer = v1::BatchGetItemsResponse {
+            consistency_token: fresh.token(),
+            ..Default::default()
+        };
+        let (mut names, mut bytes) = (self.names.into_iter(), 0);
+        for keys in get.keys.chunks(TOGETHER) {
+            if bytes > ANSWER_BYTES {
+                break;
+            }
+            let found = fresh.read_each(keys, |rows, key| accounts::find_item(rows, key, log_clock));
+            for (found, name) in found.await?.into_iter().zip(&mut names) {
+                match found {
+                    Found::In(_, Some(item)) => {
+                        let item = messages::to_message(name, item);
+                        bytes += item.encoded_len();
+                        match bytes <= ANSWER_BYTES {
+                            true => answer.items.push(item),
+                            false => answer.unread_names.push(item.name),
+                        }
+                    }
+                    Found::In(_, None) | Found::Refused(_) => answer.not_found_names.push(name),
+                    Found::Moving => return Err(Rejection::ItemsMoving.into()),
+                }
+            }
+        }
+        answer.unread_names.extend(names);
+        Ok(answer)
+    }
+}
+
+impl Read for v1::ListItemsRequest {
+    async fn answer(self, calls: &Calls, call: &Call) -> Result<Self::Response, Failure> {
+        let list = messages::list_items(self)?;
+        let fresh = fresh_rows(&calls.shard, &list.realm, &list.freshness, call.deadline).await?;
+        if let Some(collection) = &list.collection {
+            if collection != HELD_ITEMS {
+                require_declared(&fresh, collection, || "parent".to_owned())?;
+            }
+            collections::require(&calls.shard, &call.caller, fresh.realm(), collection, Use::Read)?;
+        }
+        let owner = match &list.account {
+            Some(id) => Some(readable(
+                fresh.read(|rows| accounts::find_inventory(rows, id)).await?,
+            )?),
+            None => None,
+        };
+        Page {
+            calls,
+            call,
+            fresh: &fresh,
+            list: &list,
+            owner,
+        }
+        .read()
+        .await
+    }
+}
+
+/// One page of a list.
+struct Page<'a> {
+    calls: &'a Calls,
+    call: &'a Call,
+    fresh: &'a FreshRows<'a>,
+    list: &'a ListItems,
+    /// The account that the scan has reached, and its inventory.
+    owner: Option<(AccountId, Inventory)>,
+}
+
+impl Page<'_> {
+    async fn read(mut self) -> Result<v1::ListItemsResponse, Failure> {
+        let (fresh, list, shard) = (self.fresh, self.list, &self.calls.shard);
+        let account = self.owner.as_ref().map(|(id, _)| id.clone());
+        let first = account.as_ref().zip(list.collection.as_ref());
+        let first = first.map(|(id, collection)| ItemKey::new(id, &ItemPlace::new(collection, &list.prefix)));
+        let scope = first
+            .as_ref()
+            .map(Scope::Prefix)
+            .or(account.as_ref().map(Scope::Account));
+        let rows = item::scan(
+            &*fresh.view,
+            fresh.realm(),
+            scope.unwrap_or(Scope::Realm),
+            list.after.clone(),
+        );
+        let mut rows = rows.peekable();
+        let mut answer = v1::ListItemsResponse {
+            consistency_token: fresh.token(),
+            ..Default::default()
+        };
+        let (mut bytes, mut scanned) = (0, 0_usize);
+        while let Some(row) = rows.next() {
+            let Scanned { position, item } = row.map_err(|error| shard.stop_on_unreadable_row(&error))?;
+            scanned += 1;
+            if let Some((key, item)) = item
+                && self.has(&key, &item).await?
+            {
+                let item =
+                    messages::to_message(messages::item_name(&list.realm, &key.account, &key.place), item);
+                bytes += item.encoded_len();
+                answer.items.push(item);
+            }
+            let is_full = answer.items.len() >= list.page_size || bytes >= ANSWER_BYTES;
+            let is_spent =
+                scanned >= shard.node.config.limits.scan_budget_rows || self.call.deadline.left() < LEFT_MIN;
+            if (is_full || is_spent) && rows.peek().is_some() {
+                answer.next_page_token = list.token_after(&position);
+                break;
+            }
+            if scanned.is_multiple_of(ROWS_PER_TURN) {
+                tokio::task::yield_now().await;
+            }
+        }
+        Ok(answer)
+    }
+
+    /// Whether a stored item belongs to the list.
+    async fn has(&mut self, key: &ItemKey, item: &Item) -> Result<bool, Failure> {
+        let ItemKey { account, place } = key;
+        let is_wanted = self
+            .list
+            .collection
+            .as_ref()
+            .map_or(!place.is_internal(), |name| *name == place.collection);
+        if !is_wanted || !place.key.starts_with(&self.list.prefix) {
+            return Ok(false);
+        }
+        if self.owner.as_ref().is_none_or(|(id, _)| id != account) {
+            let inventory = self
+                .fresh
+                .read(|rows| rows.get::<kind::Inventory>(account))
+                .await?;
+            self.owner = inventory.map(|row| (account.clone(), row.value));
+        }
+        let Some((_, inventory)) = &self.owner else {
+            return Ok(false);
+        };
+        if inventory.moving.is_some() {
+            return Err(Rejection::ItemsMoving.into());
+        }
+        let is_listed = accounts::is_listed(inventory, place, item, self.fresh.log_clock()?);
+        if is_listed && self.list.collection.is_none() {
+            collections::require(
+                &self.calls.shard,
+                &self.call.caller,
+                self.fresh.realm(),
+                &place.collection,
+                Use::Read,
+            )?;
+        }
+        Ok(is_listed)
+    }
+}

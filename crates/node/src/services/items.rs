@@ -1,0 +1,230 @@
+//! ItemService, and its changes. Each is a transaction on one account. `item_reads` has the reads.
+
+use std::future::ready;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use holdfast_accounts::{ItemAction, Operation};
+use holdfast_types::{ItemPlace, RealmId};
+use holdfast_wire::convert::read_mask::ReadMask;
+use holdfast_wire::convert::{accounts, items, mutations, time, transactions};
+use holdfast_wire::v1;
+use holdfast_wire::v1::item_service_server::ItemService;
+use prost::Message;
+use tonic::{Request, Response, Status};
+
+use super::Service;
+use super::account::ANSWER_BYTES;
+use super::batch::all_results;
+use crate::base::admission::Permit;
+use crate::base::failure::Failure;
+use crate::calls::Calls;
+use crate::calls::call::Call;
+use crate::calls::mutations::{carry_out, carry_out_all, requests_of};
+use crate::calls::router::Mutation;
+use crate::write::Done;
+
+#[tonic::async_trait]
+impl ItemService for Service {
+    async fn get_item(
+        &self,
+        request: Request<v1::GetItemRequest>,
+    ) -> Result<Response<v1::GetItemResponse>, Status> {
+        self.read(request).await
+    }
+
+    async fn batch_get_items(
+        &self,
+        request: Request<v1::BatchGetItemsRequest>,
+    ) -> Result<Response<v1::BatchGetItemsResponse>, Status> {
+        self.read(request).await
+    }
+
+    async fn list_items(
+        &self,
+        request: Request<v1::ListItemsRequest>,
+    ) -> Result<Response<v1::ListItemsResponse>, Status> {
+        self.read(request).await
+    }
+
+    async fn put_item(
+        &self,
+        request: Request<v1::PutItemRequest>,
+    ) -> Result<Response<v1::PutItemResponse>, Status> {
+        self.mutate(request, transactions::put_item).await
+    }
+
+    async fn delete_item(
+        &self,
+        request: Request<v1::DeleteItemRequest>,
+    ) -> Result<Response<v1::DeleteItemResponse>, Status> {
+        self.mutate(request, transactions::delete_item).await
+    }
+
+    async fn take_item(
+        &self,
+        request: Request<v1::TakeItemRequest>,
+    ) -> Result<Response<v1::TakeItemResponse>, Status> {
+        self.mutate(request, transactions::take_item).await
+    }
+
+    async fn increment_item(
+        &self,
+        request: Request<v1::IncrementItemRequest>,
+    ) -> Result<Response<v1::IncrementItemResponse>, Status> {
+        self.mutate(request, transactions::increment_item).await
+    }
+
+    async fn delete_collection(
+        &self,
+        request: Request<v1::DeleteCollectionRequest>,
+    ) -> Result<Response<v1::DeleteCollectionResponse>, Status> {
+        self.mutate(request, transactions::delete_collection).await
+    }
+
+    async fn transact(
+        &self,
+        request: Request<v1::TransactRequest>,
+    ) -> Result<Response<v1::TransactResponse>, Status> {
+        self.mutate(request, transactions::transact).await
+    }
+
+    async fn batch_transact(
+        &self,
+        request: Request<v1::BatchTransactRequest>,
+    ) -> Result<Response<v1::BatchTransactResponse>, Status> {
+        self.mutate(request, transactions::batch_transact).await
+    }
+}
+
+/// What the response to a transaction needs of its request.
+struct Asked {
+    /// The mask of the account. `None`: the account does not change, and is not returned.
+    mask: Option<ReadMask>,
+    /// The item that is taken.
+    taken: Option<ItemPlace>,
+}
+
+impl Asked {
+    fn of(mutation: &mutations::Mutation) -> Self {
+        let Operation::Transact(transaction) = &mutation.operation else {
+            return Asked {
+                mask: None,
+                taken: None,
+            };
+        };
+        let taken = transaction
+            .steps
+            .iter()
+            .find(|step| step.action == ItemAction::Take);
+        Asked {
+            mask: transaction.changes_account().then(|| mutation.mask.clone()),
+            taken: taken.map(|step| step.place.clone()),
+        }
+    }
+}
+
+macro_rules! item_mutations {
+    ($($request:ident => $convert:ident, $respond:expr;)*) => {
+        $(
+            impl Mutation for v1::$request {
+                async fn run(
+                    self,
+                    calls: &Calls,
+                    call: &Call,
+                    permit: Option<Arc<Permit>>,
+                ) -> Result<Self::Response, Failure> {
+                    let mutation = transactions::$convert(self)?;
+                    let asked = Asked::of(&mutation);
+                    let (realm, done) = carry_out(calls, mutation, call, permit).await?;
+                    let token = calls.shard.token(done.realm, done.index);
+                    let respond: fn(&RealmId, Asked, Done, Bytes) -> Self::Response = $respond;
+                    Ok(respond(&realm, asked, done, token))
+                }
+            }
+        )*
+    };
+}
+
+item_mutations! {
+    PutItemRequest => put_item, put;
+    DeleteItemRequest => delete_item, |_, _, _, consistency_token| v1::DeleteItemResponse { consistency_token };
+    TakeItemRequest => take_item, taken;
+    IncrementItemRequest => increment_item, incremented;
+    DeleteCollectionRequest => delete_collection,
+        |_, _, _, consistency_token| v1::DeleteCollectionResponse { consistency_token };
+    TransactRequest => transact, transacted;
+}
+
+fn put(_: &RealmId, _: Asked, done: Done, consistency_token: Bytes) -> v1::PutItemResponse {
+    v1::PutItemResponse {
+        etag: done.items.revision.to_string(),
+        expire_time: done.items.expire_time.map(time::timestamp),
+        consistency_token,
+    }
+}
+
+fn taken(realm: &RealmId, asked: Asked, done: Done, consistency_token: Bytes) -> v1::TakeItemResponse {
+    let name = asked
+        .taken
+        .map(|place| items::item_name(realm, &done.account.id, &place));
+    v1::TakeItemResponse {
+        item: name
+            .zip(done.taken)
+            .map(|(name, item)| items::to_message(name, *item)),
+        consistency_token,
+    }
+}
+
+fn incremented(_: &RealmId, _: Asked, done: Done, consistency_token: Bytes) -> v1::IncrementItemResponse {
+    v1::IncrementItemResponse {
+        value: done.items.number,
+        etag: done.items.revision.to_string(),
+        expire_time: done.items.expire_time.map(time::timestamp),
+        consistency_token,
+    }
+}
+
+fn transacted(realm: &RealmId, asked: Asked, done: Done, consistency_token: Bytes) -> v1::TransactResponse {
+    v1::TransactResponse {
+        item_etag: done.items.revision.to_string(),
+        account: asked
+            .mask
+            .map(|mask| mask.apply(accounts::to_message(realm, done.account))),
+        revision: done.revision,
+        consistency_token,
+    }
+}
+
+impl Mutation for v1::BatchTransactRequest {
+    async fn run(
+        self,
+        calls: &Calls,
+        call: &Call,
+        permit: Option<Arc<Permit>>,
+    ) -> Result<Self::Response, Failure> {
+        let all = transactions::batch_transact(self)?;
+        let asked: Vec<Option<Asked>> = all.iter().map(|one| one.as_ref().ok().map(Asked::of)).collect();
+        let requests = requests_of(&calls.writer, all, call).await?;
+        let answers = all_results(carry_out_all(calls, requests, call, permit, ready(())).await?)?;
+        let mut response = v1::BatchTransactResponse::default();
+        let (mut bytes, mut newest) = (0, None);
+        for (answer, asked) in answers.into_iter().zip(asked) {
+            let mut result = v1::BatchTransactResult::default();
+            match answer {
+                Ok((realm, done)) => {
+                    newest = newest.max(Some((done.index, done.realm)));
+                    let one = asked.map(|asked| transacted(&realm, asked, done, Bytes::new()));
+                    bytes += one.as_ref().map_or(0, Message::encoded_len);
+                    result.response = one.filter(|_| bytes <= ANSWER_BYTES);
+                }
+                Err(failure) => result.error = Some(failure.of_item()),
+            }
+            response.results.push(result);
+        }
+        if let Some((index, realm)) = newest {
+            response.consistency_token = calls.shard.token(realm, index);
+        }
+        Ok(response)
+    }
+}

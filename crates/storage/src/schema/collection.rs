@@ -1,0 +1,62 @@
+//! The collections and shares in the record of a realm.
+
+use holdfast_types::{Collection, Family, OnMerge, Share};
+
+use super::Damaged;
+use super::access::{roles_from_stored, roles_to_stored};
+use crate::proto;
+
+pub(super) fn to_proto(collection: &Collection) -> proto::Collection {
+    let on_merge = match collection.on_merge {
+        OnMerge::Move => proto::OnMerge::Move,
+        OnMerge::SetAside => proto::OnMerge::SetAside,
+        OnMerge::Delete => proto::OnMerge::Delete,
+    };
+    proto::Collection {
+        read_roles: roles_to_stored(&collection.read_roles),
+        write_roles: roles_to_stored(&collection.write_roles),
+        callers: collection.callers.iter().cloned().collect(),
+        value_bytes_max: collection.value_bytes_max,
+        items_max: collection.items_max,
+        default_ttl_ms: collection.default_ttl_ms,
+        feed: collection.feed,
+        on_merge: on_merge.into(),
+    }
+}
+
+pub(super) fn from_proto(stored: proto::Collection) -> Result<Collection, Damaged> {
+    Ok(Collection {
+        on_merge: match stored.on_merge() {
+            proto::OnMerge::Move => OnMerge::Move,
+            proto::OnMerge::SetAside => OnMerge::SetAside,
+            proto::OnMerge::Delete => OnMerge::Delete,
+            proto::OnMerge::Unspecified => {
+                return Err(Damaged::new(
+                    Family::Meta,
+                    "a collection has an unknown rule for merges",
+                ));
+            }
+        },
+        read_roles: roles_from_stored(stored.read_roles)?,
+        write_roles: roles_from_stored(stored.write_roles)?,
+        callers: stored.callers.into_iter().collect(),
+        value_bytes_max: stored.value_bytes_max,
+        items_max: stored.items_max,
+        default_ttl_ms: stored.default_ttl_ms,
+        feed: stored.feed,
+    })
+}
+
+pub(super) fn share_to_proto(share: Share) -> proto::Share {
+    proto::Share {
+        requests_per_second_max: share.requests_per_second_max,
+        stored_bytes_max: share.stored_bytes_max,
+    }
+}
+
+pub(super) fn share_from_proto(share: proto::Share) -> Share {
+    Share {
+        requests_per_second_max: share.requests_per_second_max,
+        stored_bytes_max: share.stored_bytes_max,
+    }
+}

@@ -1,0 +1,168 @@
+//! Items and inventories, in the family of logins. The key of an inventory is that of its account,
+//! followed by `/c`. That of an item has `/i`, the collection, `/` and the item's key instead. So an
+//! account's rows are neighbours, and a collection is sorted by its keys.
+
+mod scan;
+
+use bytes::Bytes;
+use holdfast_accounts::ItemKey;
+use holdfast_types::{
+    AccountId, Family, Inventory, Item, ItemPlace, ItemValue, Millis, Moving, Realm, RowKind, Stamp, Tally,
+};
+
+pub use self::scan::{Scanned, Scope, scan, tidy_step};
+use super::{Damaged, account, bytes, credential, message};
+use crate::proto;
+
+const KIND: RowKind = RowKind::Item;
+const FAMILY: Family = KIND.family();
+const SUFFIX: &[u8] = &KIND.suffix();
+
+/// The key of an inventory.
+pub fn inventory_key(realm: &Realm, account: &AccountId) -> Bytes {
+    credential::key_beside(realm, account, &RowKind::Inventory.suffix())
+}
+
+/// The key of an item.
+pub fn key(realm: &Realm, item: &ItemKey) -> Bytes {
+    let ItemPlace { collection, key } = &item.place;
+    let rest = [SUFFIX, collection.as_bytes(), b"/", key.as_bytes()].concat();
+    credential::key_beside(realm, &item.account, &rest)
+}
+
+/// Decodes the key of an item.
+fn decode_key(key: &[u8]) -> Result<ItemKey, Damaged> {
+    let bad = || Damaged::new(FAMILY, "its key has the wrong format");
+    let (head, text) = key.split_first_chunk::<8>().ok_or_else(bad)?;
+    let text = std::str::from_utf8(text).map_err(|_| bad())?;
+    let (id, rest) = text.split_once('/').ok_or_else(bad)?;
+    let (collection, name) = rest
+        .get(1..)
+        .and_then(|rest| rest.split_once('/'))
+        .ok_or_else(bad)?;
+    Ok(ItemKey {
+        account: account::decode_key(&key[..head.len() + id.len()])?.id,
+        place: ItemPlace::new(collection, name),
+    })
+}
+
+/// Encodes the record of an item.
+pub fn encode(item: &Item) -> Bytes {
+    bytes(&proto::Item {
+        revision: item.revision,
+        value: match &item.value {
+            ItemValue::Data(data) => data.clone(),
+            ItemValue::Json(text) => Bytes::copy_from_slice(text.as_bytes()),
+        },
+        is_json: matches!(item.value, ItemValue::Json(_)),
+        update_time_ms: item.update_time.0,
+        expire_time_ms: item.expire_time.map(|time| time.0),
+        origin: item.origin.as_ref().map(ToString::to_string).unwrap_or_default(),
+        payer: item.payer.clone().unwrap_or_default(),
+    })
+}
+
+/// Decodes the record of an item.
+pub fn decode(record: Bytes) -> Result<Item, Damaged> {
+    let item: proto::Item = message(FAMILY, record)?;
+    let value = if item.is_json {
+        let text = String::from_utf8(item.value.into());
+        ItemValue::Json(text.map_err(|_| Damaged::new(FAMILY, "its JSON is no text"))?)
+    } else {
+        ItemValue::Data(item.value)
+    };
+    Ok(Item {
+        value,
+        revision: item.revision,
+        update_time: Millis(item.update_time_ms),
+        expire_time: item.expire_time_ms.map(Millis),
+        origin: Some(item.origin)
+            .filter(|id| !id.is_empty())
+            .map(account_id)
+            .transpose()?,
+        payer: Some(item.payer).filter(|name| !name.is_empty()),
+    })
+}
+
+/// Encodes the record of an inventory.
+pub fn encode_inventory(inventory: &Inventory) -> Bytes {
+    use proto::inventory::Moving as Stored;
+    let tally = |(
+        name,
+        &Tally {
+            items,
+            deleted,
+            floor,
+        },
+    ): (&String, &Tally)| {
+        (
+            name.clone(),
+            proto::Tally {
+                items,
+                deleted,
+                floor,
+            },
+        )
+    };
+    let visited = inventory.visited.clone();
+    bytes(&proto::Inventory {
+        revision: inventory.revision,
+        collections: inventory.collections.iter().map(tally).collect(),
+        is_set_aside: inventory.is_set_aside,
+        moving: inventory.moving.as_ref().map(|moving| match moving {
+            Moving::ToSurvivor(id) => Stored::ToSurvivor(id.to_string()),
+            Moving::BackTo(id) => Stored::BackTo(id.to_string()),
+            Moving::ArrivingFrom(id) => Stored::ArrivingFrom(id.to_string()),
+        }),
+        due_ms: inventory.due.map(|time| time.0),
+        soonest_ms: inventory.soonest.map(|time| time.0),
+        visited: visited.map(|ItemPlace { collection, key }| proto::ItemPlace { collection, key }),
+        last_event_stamp: inventory.last_event.map(|stamp| stamp.0),
+        has_event: inventory.has_event,
+    })
+}
+
+/// Decodes the record of an inventory.
+pub fn decode_inventory(record: Bytes) -> Result<Inventory, Damaged> {
+    use proto::inventory::Moving as Stored;
+    let stored: proto::Inventory = message(FAMILY, record)?;
+    let tally = |(
+        name,
+        proto::Tally {
+            items,
+            deleted,
+            floor,
+        },
+    )| {
+        (
+            name,
+            Tally {
+                items,
+                deleted,
+                floor,
+            },
+        )
+    };
+    Ok(Inventory {
+        revision: stored.revision,
+        collections: stored.collections.into_iter().map(tally).collect(),
+        is_set_aside: stored.is_set_aside,
+        moving: match stored.moving {
+            Some(Stored::ToSurvivor(id)) => Some(Moving::ToSurvivor(account_id(id)?)),
+            Some(Stored::BackTo(id)) => Some(Moving::BackTo(account_id(id)?)),
+            Some(Stored::ArrivingFrom(id)) => Some(Moving::ArrivingFrom(account_id(id)?)),
+            None => None,
+        },
+        due: stored.due_ms.map(Millis),
+        soonest: stored.soonest_ms.map(Millis),
+        visited: stored
+            .visited
+            .map(|place| ItemPlace::new(place.collection, place.key)),
+        last_event: stored.last_event_stamp.map(Stamp),
+        has_event: stored.has_event,
+    })
+}
+
+fn account_id(id: String) -> Result<AccountId, Damaged> {
+    AccountId::new(id).map_err(|error| Damaged::new(FAMILY, error.reason))
+}

@@ -1,0 +1,68 @@
+//! Scans of one realm in a family whose keys begin with placement (2 bytes), slot (2) and realm (4).
+//! The realms take turns there, so a scan jumps over the rows of the others.
+
+use std::ops::Bound;
+
+use bytes::{BufMut, Bytes, BytesMut};
+use holdfast_types::{Family, RealmNumber, Slot};
+
+use super::cursor::Cursor;
+use super::{Damaged, PLACEMENT};
+use crate::engine::{EngineError, Row, View};
+
+/// What a scan has met.
+pub(super) enum Met {
+    /// A row of the realm.
+    Own(Row),
+    /// The key of another realm's row. The scan has jumped, which may cost a disk read.
+    Foreign(Bytes),
+}
+
+/// The key that begins with this slot and realm.
+pub(super) fn key(slot: Slot, realm: RealmNumber, rest: &[u8]) -> Bytes {
+    let mut key = BytesMut::with_capacity(8 + rest.len());
+    key.put_u16(PLACEMENT.0);
+    key.put_u16(slot.0);
+    key.put_u32(realm.0);
+    key.put_slice(rest);
+    key.freeze()
+}
+
+/// The rows of a realm in key order, after this key. The scan ends after an error.
+pub(super) fn scan<'v>(
+    view: &'v dyn View,
+    family: Family,
+    realm: RealmNumber,
+    after: Option<Bytes>,
+) -> impl Iterator<Item = Result<Met, EngineError>> + Send + use<'v> {
+    let from = after.map_or_else(|| Bound::Included(key(Slot(0), realm, b"")), Bound::Excluded);
+    let end = Bound::Excluded(Bytes::copy_from_slice(&(PLACEMENT.0 + 1).to_be_bytes()));
+    let mut rows = Cursor::new(view, family, from, end);
+    std::iter::from_fn(move || {
+        let met = rows.next()?.and_then(|row| meet(family, realm, row, &mut rows));
+        if met.is_err() {
+            rows.finish();
+        }
+        Some(met)
+    })
+}
+
+/// If the row belongs to another realm, jumps to the next position where this one can have a row.
+fn meet(family: Family, realm: RealmNumber, row: Row, rows: &mut Cursor<'_>) -> Result<Met, EngineError> {
+    let Some(&[_, _, s0, s1, r0, r1, r2, r3]) = row.0.first_chunk::<8>() else {
+        return Err(Damaged::new(family, "its key has the wrong format").into());
+    };
+    let (slot, found) = (u16::from_be_bytes([s0, s1]), u32::from_be_bytes([r0, r1, r2, r3]));
+    if found == realm.0 {
+        return Ok(Met::Own(row));
+    }
+    match if found < realm.0 {
+        Some(slot)
+    } else {
+        slot.checked_add(1)
+    } {
+        Some(slot) => rows.seek(&key(Slot(slot), realm, b"")),
+        None => rows.finish(),
+    }
+    Ok(Met::Foreign(row.0))
+}

@@ -1,0 +1,105 @@
+//! What realms and callers store. Key: shard 0 (4 bytes), `u`, realm (4), and the part, in the meta
+//! family.
+//!
+//! From feature level 3 on, the sequencer adds the growth of each change to the part `r` for the
+//! realm, and to `c` with the name of a caller. The part `b`, the *base*, has what a realm stored
+//! before that. It is written once, and until then the realm's usage is not known.
+
+use std::collections::BTreeMap;
+use std::ops::Bound;
+
+use bytes::Bytes;
+use holdfast_machine::{Expect, Mutation, Write};
+use holdfast_types::{Family, Payer, RealmNumber, RowKind, Usage};
+
+use super::cursor::Cursor;
+use super::{Damaged, SHARD, bytes, message, row};
+use crate::engine::{EngineError, View};
+use crate::proto;
+
+const KIND: RowKind = RowKind::Usage;
+const FAMILY: Family = KIND.family();
+const PREFIX: [u8; 5] = KIND.prefix(SHARD);
+const BASE: &[u8] = b"b";
+
+fn key_of_part(realm: RealmNumber, part: &[u8], name: &str) -> Bytes {
+    [&PREFIX[..], &realm.0.to_be_bytes(), part, name.as_bytes()]
+        .concat()
+        .into()
+}
+
+/// The key of the row to which a payer's growth is added.
+pub fn key(realm: RealmNumber, payer: &Payer) -> Bytes {
+    match payer {
+        Payer::Realm => key_of_part(realm, b"r", ""),
+        Payer::Caller(name) => key_of_part(realm, b"c", name),
+    }
+}
+
+fn read(view: &dyn View, key: &[u8]) -> Result<Option<Usage>, EngineError> {
+    Ok(row::get(view, KIND, key, decode)?.map(|row| row.value))
+}
+
+/// The sum of a payer's growth.
+pub fn grown(view: &dyn View, realm: RealmNumber, payer: &Payer) -> Result<Usage, EngineError> {
+    Ok(read(view, &key(realm, payer))?.unwrap_or_default())
+}
+
+/// The write that stores a new sum of a payer's growth.
+pub fn write(realm: RealmNumber, payer: &Payer, sum: Usage) -> Write {
+    match key(realm, payer) {
+        // Callers without a certificate choose their names, so their rows must not stay.
+        key if sum == Usage::default() && *payer != Payer::Realm => row::delete(KIND, key),
+        key => row::put(KIND, key, encode(sum)),
+    }
+}
+
+/// What a realm stored before its growth was counted. `None`: that is not known yet.
+pub fn base(view: &dyn View, realm: RealmNumber) -> Result<Option<Usage>, EngineError> {
+    read(view, &key_of_part(realm, BASE, ""))
+}
+
+/// The mutation that stores the base, unless there is one.
+pub fn set_base(realm: RealmNumber, base: Usage) -> Mutation {
+    row::put_if(KIND, key_of_part(realm, BASE, ""), Expect::Absent, encode(base))
+}
+
+/// What a realm stores. `None`: that is not known yet.
+pub fn of_realm(view: &dyn View, realm: RealmNumber) -> Result<Option<Usage>, EngineError> {
+    let grown = grown(view, realm, &Payer::Realm)?;
+    Ok(base(view, realm)?.map(|base| base + grown))
+}
+
+/// What the callers of a realm store, by name.
+pub fn of_callers(view: &dyn View, realm: RealmNumber) -> Result<BTreeMap<String, Usage>, EngineError> {
+    let (from, end) = (key_of_part(realm, b"c", ""), key_of_part(realm, b"d", ""));
+    let name_at = from.len();
+    let rows = Cursor::new(view, FAMILY, Bound::Included(from), Bound::Excluded(end));
+    let read = rows.map(|found| {
+        let (key, value) = found?;
+        let name = String::from_utf8_lossy(&key[name_at..]).into_owned();
+        Ok((name, row::open(KIND, &key, &value, decode)?.value))
+    });
+    read.collect()
+}
+
+fn encode(usage: Usage) -> Bytes {
+    bytes(&proto::Usage {
+        accounts: usage.accounts,
+        held_accounts: usage.held_accounts,
+        account_bytes: usage.account_bytes,
+        items: usage.items,
+        item_bytes: usage.item_bytes,
+    })
+}
+
+fn decode(record: Bytes) -> Result<Usage, Damaged> {
+    let usage: proto::Usage = message(FAMILY, record)?;
+    Ok(Usage {
+        accounts: usage.accounts,
+        held_accounts: usage.held_accounts,
+        account_bytes: usage.account_bytes,
+        items: usage.items,
+        item_bytes: usage.item_bytes,
+    })
+}

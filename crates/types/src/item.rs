@@ -1,0 +1,227 @@
+//! Items: values that services keep under an account, in collections that the realm declares.
+//!
+//! Each item is a row of its own. The account's [`Inventory`] is one more row, which says which of
+//! them count. So a million items are deleted by one small write, and removed later.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
+
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+
+use crate::{AccountId, Millis, Role, Stamp};
+
+/// The collection with the items that were replaced or removed under a legal hold.
+pub const HELD_ITEMS: &str = "_held";
+/// The collection with taken items, for the retries of the requests that took them.
+pub const TAKEN_ITEMS: &str = "_taken";
+
+/// The rules of a collection.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Collection {
+    /// The roles that may read it.
+    pub read_roles: BTreeSet<Role>,
+    /// The roles that may write it.
+    pub write_roles: BTreeSet<Role>,
+    /// If there are any, only these callers may use it.
+    pub callers: BTreeSet<String>,
+    /// The largest value, bytes.
+    pub value_bytes_max: u32,
+    /// The most items of one account.
+    pub items_max: u64,
+    /// The lifetime of an item without an expiry of its own, milliseconds. `None`: unlimited.
+    pub default_ttl_ms: Option<u64>,
+    /// Whether its changes enter the change log.
+    pub feed: bool,
+    /// What a merge does with it.
+    pub on_merge: OnMerge,
+}
+
+impl Default for Collection {
+    fn default() -> Self {
+        let roles = BTreeSet::from([Role::Application, Role::Login]);
+        Collection {
+            read_roles: roles.clone(),
+            write_roles: roles,
+            callers: BTreeSet::new(),
+            value_bytes_max: 64 * 1024,
+            items_max: 10_000,
+            default_ttl_ms: None,
+            feed: false,
+            on_merge: OnMerge::Move,
+        }
+    }
+}
+
+/// What a merge does with the items of the merged account.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum OnMerge {
+    /// The survivor gets those whose keys it lacks. The others are set aside.
+    Move,
+    /// They are hidden until the merge is undone, and deleted when it is final.
+    SetAside,
+    /// They are deleted at once.
+    Delete,
+}
+
+/// An item within its account.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct ItemPlace {
+    /// The collection.
+    pub collection: String,
+    /// The key, which may be personal or secret.
+    pub key: String,
+}
+
+impl ItemPlace {
+    /// The item with this key in this collection.
+    pub fn new(collection: impl Into<String>, key: impl Into<String>) -> Self {
+        ItemPlace {
+            collection: collection.into(),
+            key: key.into(),
+        }
+    }
+
+    /// Where the item is kept that was taken at this revision of the inventory.
+    pub fn of_taken(revision: u64) -> Self {
+        ItemPlace::new(TAKEN_ITEMS, revision.to_string())
+    }
+
+    /// Whether Holdfast itself keeps the item. No declared collection has such a name.
+    pub fn is_internal(&self) -> bool {
+        self.collection.starts_with('_')
+    }
+}
+
+impl fmt::Debug for ItemPlace {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}/[key]", self.collection)
+    }
+}
+
+/// The value of an item.
+#[derive(Clone, PartialEq, Eq)]
+pub enum ItemValue {
+    /// Any bytes.
+    Data(Bytes),
+    /// A JSON text, as the caller wrote it.
+    Json(String),
+}
+
+impl ItemValue {
+    /// Its bytes.
+    pub fn as_bytes(&self) -> &[u8] {
+        match self {
+            ItemValue::Data(bytes) => bytes,
+            ItemValue::Json(text) => text.as_bytes(),
+        }
+    }
+}
+
+impl fmt::Debug for ItemValue {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "[{} bytes]", self.as_bytes().len())
+    }
+}
+
+/// One item.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Item {
+    /// The value.
+    pub value: ItemValue,
+    /// The revision of the inventory that wrote it. The etag is this number in decimal.
+    pub revision: u64,
+    /// When it was written.
+    pub update_time: Millis,
+    /// It is absent once the log clock has reached this time.
+    pub expire_time: Option<Millis>,
+    /// The merged account that it came from. It goes back there if the merge is undone.
+    pub origin: Option<AccountId>,
+    /// The caller whose share it counts against.
+    pub payer: Option<String>,
+}
+
+impl Item {
+    /// Whether it has expired when the log clock shows this time.
+    pub fn has_expired(&self, log_clock: Millis) -> bool {
+        self.expire_time.is_some_and(|time| time <= log_clock)
+    }
+}
+
+/// What an account knows of its items.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct Inventory {
+    /// Grows by one with each change of the items.
+    pub revision: u64,
+    /// The collections that have rows.
+    pub collections: BTreeMap<String, Tally>,
+    /// The account is merged into another one, so its items are hidden.
+    pub is_set_aside: bool,
+    /// While this is set, requests about the items have to wait.
+    pub moving: Option<Moving>,
+    /// When the next pass over the items is due. It stays until the pass has ended.
+    pub due: Option<Millis>,
+    /// When the first of the items that were visited or written since the last pass began needs
+    /// another one.
+    pub soonest: Option<Millis>,
+    /// The last item that the current pass has visited.
+    pub visited: Option<ItemPlace>,
+    /// The stamp of the last event about these items, unless [`Self::has_event`] is set.
+    pub last_event: Option<Stamp>,
+    /// Whether an event was written with this row, and so has its stamp.
+    pub has_event: bool,
+}
+
+impl Inventory {
+    /// Whether the item's collection was deleted after the item was written.
+    pub fn has_deleted(&self, collection: &str, item: &Item) -> bool {
+        let tally = self.collections.get(collection);
+        tally.is_none_or(|tally| item.revision <= tally.floor)
+    }
+
+    /// Whether a stored item exists when the log clock shows this time.
+    pub fn has(&self, collection: &str, item: &Item, log_clock: Millis) -> bool {
+        !self.has_deleted(collection, item) && !item.has_expired(log_clock)
+    }
+
+    /// The stamp of the last event about the items. `stamp` is that of the inventory's row.
+    pub fn newest_event(&self, stamp: Stamp) -> Option<Stamp> {
+        if self.has_event {
+            Some(stamp)
+        } else {
+            self.last_event
+        }
+    }
+}
+
+/// The rows of one collection of an account.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub struct Tally {
+    /// Those above the floor. Some may have expired.
+    pub items: u64,
+    /// Those up to the floor, which wait to be removed.
+    pub deleted: u64,
+    /// The revision of the inventory at which the collection was last deleted.
+    pub floor: u64,
+}
+
+/// How items move between two accounts.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Moving {
+    /// This account was merged, and its items go to the survivor.
+    ToSurvivor(AccountId),
+    /// The merge of that account into this one was undone, and its items go back.
+    BackTo(AccountId),
+    /// Items come from that account.
+    ArrivingFrom(AccountId),
+}
+
+impl Moving {
+    /// The account to which the items go, unless they arrive here.
+    pub fn destination(&self) -> Option<&AccountId> {
+        match self {
+            Moving::ToSurvivor(account) | Moving::BackTo(account) => Some(account),
+            Moving::ArrivingFrom(_) => None,
+        }
+    }
+}

@@ -1,0 +1,71 @@
+//! What a realm or a caller stores, and how much of the cluster it may use.
+
+use std::ops::{Add, Sub};
+
+use serde::{Deserialize, Serialize};
+
+/// The limits of a realm or a caller. 0: no limit.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub struct Share {
+    /// Requests per second on each node.
+    pub requests_per_second_max: u32,
+    /// [Stored bytes](Usage::bytes).
+    pub stored_bytes_max: u64,
+}
+
+/// What is stored, or by how much a change alters that.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub struct Usage {
+    /// Accounts that are neither purged nor merged.
+    pub accounts: i64,
+    /// Those with a legal hold.
+    pub held_accounts: i64,
+    /// The size of their records.
+    pub account_bytes: i64,
+    /// The rows of items that callers have written.
+    pub items: i64,
+    /// The size of all rows of items.
+    pub item_bytes: i64,
+}
+
+impl Usage {
+    /// The size of accounts and items together.
+    pub fn bytes(&self) -> i64 {
+        self.account_bytes + self.item_bytes
+    }
+
+    fn with(self, other: Usage, sign: i64) -> Usage {
+        Usage {
+            accounts: self.accounts + sign * other.accounts,
+            held_accounts: self.held_accounts + sign * other.held_accounts,
+            account_bytes: self.account_bytes + sign * other.account_bytes,
+            items: self.items + sign * other.items,
+            item_bytes: self.item_bytes + sign * other.item_bytes,
+        }
+    }
+}
+
+impl Add for Usage {
+    type Output = Usage;
+
+    fn add(self, other: Usage) -> Usage {
+        self.with(other, 1)
+    }
+}
+
+impl Sub for Usage {
+    type Output = Usage;
+
+    fn sub(self, other: Usage) -> Usage {
+        self.with(other, -1)
+    }
+}
+
+/// Whose usage a number is a part of, within a realm.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Payer {
+    /// The whole realm.
+    Realm,
+    /// One caller. Only its items count.
+    Caller(String),
+}

@@ -1,0 +1,137 @@
+//! Converts the collections and shares of a realm, in both directions.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use holdfast_accounts::limits::{COLLECTION_CALLERS_MAX, ITEM_VALUE_BYTES_MAX};
+use holdfast_types::{Collection, OTHER_CALLERS, OnMerge, Role, Share};
+
+use super::access::{self, CALLER_BYTES_MAX, roles_to_message};
+use super::check::{Check, entry};
+use super::time;
+use super::transactions::ttl_ms;
+use crate::v1;
+
+/// Reads the map in `field`.
+pub(super) fn collections(
+    check: &mut Check,
+    field: &str,
+    all: &BTreeMap<String, v1::Collection>,
+) -> BTreeMap<String, Collection> {
+    let read = |(name, message): (&String, &v1::Collection)| {
+        let field = entry(field, name);
+        check.collection(&field, name);
+        (name.clone(), collection(check, &field, message))
+    };
+    all.iter().map(read).collect()
+}
+
+fn collection(check: &mut Check, field: &str, message: &v1::Collection) -> Collection {
+    let unset = Collection::default();
+    let mut roles = |name: &str, roles: &[i32], unset: BTreeSet<Role>| match roles {
+        [] => unset,
+        roles => access::roles(check, &format!("{field}.{name}"), "", roles),
+    };
+    let read_roles = roles("read_roles", &message.read_roles, unset.read_roles);
+    let write_roles = roles("write_roles", &message.write_roles, unset.write_roles);
+    if write_roles.contains(&Role::Reader) || write_roles.contains(&Role::Pipeline) {
+        check.wrong(
+            format!("{field}.write_roles"),
+            "cannot have READER or PIPELINE, which change nothing",
+        );
+    }
+    if message.callers.len() > COLLECTION_CALLERS_MAX {
+        check.wrong(
+            format!("{field}.callers"),
+            format!("must have at most {COLLECTION_CALLERS_MAX} names"),
+        );
+    }
+    for (at, name) in message.callers.iter().enumerate().take(COLLECTION_CALLERS_MAX) {
+        let field = format!("{field}.callers[{at}]");
+        access::caller(check, &field, name);
+        if name == OTHER_CALLERS {
+            check.wrong(
+                field,
+                "cannot be `*`; an empty list admits all callers with one of the roles",
+            );
+        }
+    }
+    if message.value_bytes_max > ITEM_VALUE_BYTES_MAX {
+        check.wrong(format!("{field}.value_bytes_max"), "must be at most 262,144");
+    }
+    Collection {
+        read_roles,
+        write_roles,
+        callers: message.callers.iter().cloned().collect(),
+        value_bytes_max: Some(message.value_bytes_max)
+            .filter(|max| *max > 0)
+            .unwrap_or(unset.value_bytes_max),
+        items_max: Some(message.items_max)
+            .filter(|max| *max > 0)
+            .unwrap_or(unset.items_max),
+        default_ttl_ms: message
+            .default_ttl
+            .and_then(|ttl| ttl_ms(check, &format!("{field}.default_ttl"), ttl)),
+        feed: message.feed,
+        on_merge: match v1::OnMerge::try_from(message.on_merge) {
+            Ok(v1::OnMerge::Unspecified | v1::OnMerge::Move) => OnMerge::Move,
+            Ok(v1::OnMerge::SetAside) => OnMerge::SetAside,
+            Ok(v1::OnMerge::Delete) => OnMerge::Delete,
+            Err(_) => {
+                check.wrong(format!("{field}.on_merge"), "must be MOVE, SET_ASIDE or DELETE");
+                OnMerge::Move
+            }
+        },
+    }
+}
+
+pub(super) fn to_message(collection: &Collection) -> v1::Collection {
+    let on_merge = match collection.on_merge {
+        OnMerge::Move => v1::OnMerge::Move,
+        OnMerge::SetAside => v1::OnMerge::SetAside,
+        OnMerge::Delete => v1::OnMerge::Delete,
+    };
+    v1::Collection {
+        read_roles: roles_to_message(&collection.read_roles),
+        write_roles: roles_to_message(&collection.write_roles),
+        callers: collection.callers.iter().cloned().collect(),
+        value_bytes_max: collection.value_bytes_max,
+        items_max: collection.items_max,
+        default_ttl: collection.default_ttl_ms.map(time::duration_ms),
+        feed: collection.feed,
+        on_merge: on_merge.into(),
+    }
+}
+
+/// Reads the map in `field`. Unlike roles, shares also apply to callers without a certificate.
+pub(super) fn caller_shares(
+    check: &mut Check,
+    field: &str,
+    all: &BTreeMap<String, v1::Share>,
+) -> BTreeMap<String, Share> {
+    for name in all
+        .keys()
+        .filter(|name| !(1..=CALLER_BYTES_MAX).contains(&name.len()))
+    {
+        check.wrong(
+            entry(field, name),
+            format!("a caller's name must have 1 to {CALLER_BYTES_MAX} bytes"),
+        );
+    }
+    all.iter()
+        .map(|(name, one)| (name.clone(), share(*one)))
+        .collect()
+}
+
+pub(super) fn share(message: v1::Share) -> Share {
+    Share {
+        requests_per_second_max: message.requests_per_second_max,
+        stored_bytes_max: message.stored_bytes_max,
+    }
+}
+
+pub(super) fn share_to_message(share: Share) -> v1::Share {
+    v1::Share {
+        requests_per_second_max: share.requests_per_second_max,
+        stored_bytes_max: share.stored_bytes_max,
+    }
+}

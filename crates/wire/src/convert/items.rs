@@ -1,0 +1,247 @@
+//! Converts the names of items, the requests that read them, and items for responses.
+
+use bytes::Bytes;
+use holdfast_accounts::limits::ITEM_KEY_BYTES_MAX;
+use holdfast_accounts::{ItemKey, is_collection_name};
+use holdfast_types::{AccountId, HELD_ITEMS, Item, ItemPlace, ItemValue, RealmId, Rejection};
+
+use super::batch::check_count;
+use super::check::Check;
+use super::reads::{Freshness, freshness, page_size};
+use super::{sealed, time};
+use crate::v1;
+
+/// Stands for all accounts or all collections in a list.
+const ALL: &str = "-";
+
+/// The parts of `realms/R/accounts/A/collections/C`, and the rest after the next `/`.
+fn split(name: &str) -> Option<([&str; 3], Option<&str>)> {
+    let mut parts = name.splitn(7, '/');
+    let mut after = |word: &str| {
+        parts
+            .next()
+            .filter(|found| *found == word)
+            .and_then(|_| parts.next())
+    };
+    let named = [after("realms")?, after("accounts")?, after("collections")?];
+    Some((named, parts.next()))
+}
+
+impl Check {
+    /// Reads the name of an item.
+    pub(super) fn item_name(&mut self, field: &str, name: &str) -> Option<(RealmId, ItemKey)> {
+        let parts = split(name).and_then(|(named, rest)| Some((named, rest?.strip_prefix("items/")?)));
+        let Some((named, key)) = parts else {
+            self.wrong(
+                field,
+                "must have the form `realms/{realm}/accounts/{account}/collections/{collection}/items/{key}`",
+            );
+            return None;
+        };
+        self.item_key(field, key);
+        self.place(field, named, key)
+    }
+
+    /// Reads the name of an account's collection. The key of the result is empty.
+    pub(super) fn collection_name(&mut self, field: &str, name: &str) -> Option<(RealmId, ItemKey)> {
+        let named = self.collection_parts(field, name)?;
+        self.place(field, named, "")
+    }
+
+    fn collection_parts<'n>(&mut self, field: &str, name: &'n str) -> Option<[&'n str; 3]> {
+        let Some((named, None)) = split(name) else {
+            self.wrong(
+                field,
+                "must have the form `realms/{realm}/accounts/{account}/collections/{collection}`",
+            );
+            return None;
+        };
+        Some(named)
+    }
+
+    fn place(
+        &mut self,
+        field: &str,
+        [realm, account, collection]: [&str; 3],
+        key: &str,
+    ) -> Option<(RealmId, ItemKey)> {
+        let (realm, account) = (self.realm_id(field, realm), self.account_id(field, account));
+        self.collection(field, collection);
+        let place = ItemPlace::new(collection, key);
+        Some((
+            realm?,
+            ItemKey {
+                account: account?,
+                place,
+            },
+        ))
+    }
+
+    pub(super) fn collection(&mut self, field: &str, name: &str) {
+        if !is_collection_name(name) {
+            self.wrong(field, "a collection's name must be a lower-case letter followed by at most 62 lower-case letters, digits, _ or -");
+        }
+    }
+
+    pub(super) fn item_key(&mut self, field: &str, key: &str) {
+        if !(1..=ITEM_KEY_BYTES_MAX).contains(&key.len()) {
+            let bytes = key.len();
+            self.wrong(
+                field,
+                format!("a key must have 1 to {ITEM_KEY_BYTES_MAX} bytes, but this one has {bytes}"),
+            );
+        }
+    }
+}
+
+/// The name of an item.
+pub fn item_name(realm: &RealmId, account: &AccountId, place: &ItemPlace) -> String {
+    let ItemPlace { collection, key } = place;
+    let (realm, account) = (realm.as_str(), account.as_str());
+    [
+        "realms/",
+        realm,
+        "/accounts/",
+        account,
+        "/collections/",
+        collection,
+        "/items/",
+        key,
+    ]
+    .concat()
+}
+
+/// The name of the account, from that of one of its items or collections.
+pub fn account_of(name: &str) -> &str {
+    name.match_indices('/').nth(3).map_or(name, |(at, _)| &name[..at])
+}
+
+/// Converts an item for a response.
+pub fn to_message(name: String, item: Item) -> v1::Item {
+    v1::Item {
+        name,
+        value: Some(match item.value {
+            ItemValue::Data(data) => v1::item::Value::Data(data),
+            ItemValue::Json(text) => v1::item::Value::Json(text),
+        }),
+        etag: item.revision.to_string(),
+        update_time: Some(time::timestamp(item.update_time)),
+        expire_time: item.expire_time.map(time::timestamp),
+    }
+}
+
+/// A GetItem or BatchGetItems request.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct GetItems {
+    /// The realm.
+    pub realm: RealmId,
+    /// The items, in the order of the request.
+    pub keys: Vec<ItemKey>,
+    /// How fresh the response must be.
+    pub freshness: Freshness,
+}
+
+/// Reads a GetItem request.
+pub fn get_item(message: v1::GetItemRequest) -> Result<GetItems, Rejection> {
+    let mut check = Check::new();
+    let named = check.item_name("name", &message.name);
+    let freshness = freshness(&mut check, message.consistency);
+    check.finish(named.map(|(realm, key)| GetItems {
+        realm,
+        keys: vec![key],
+        freshness,
+    }))
+}
+
+/// Reads a BatchGetItems request.
+pub fn batch_get_items(message: &v1::BatchGetItemsRequest) -> Result<GetItems, Rejection> {
+    let mut check = Check::new();
+    let realm = check.realm_name("parent", &message.parent);
+    check_count(&mut check, "names", message.names.len());
+    let mut keys = Vec::with_capacity(message.names.len());
+    for (at, name) in message.names.iter().enumerate() {
+        // Nearly all names are valid, so a path is made only for the others.
+        let mut quiet = Check::new();
+        let named = quiet.item_name("", name);
+        match quiet.finish(named) {
+            Ok((its_realm, key)) if realm.as_ref().is_none_or(|realm| *realm == its_realm) => keys.push(key),
+            Ok(_) => check.wrong(format!("names[{at}]"), "is not in the realm named by `parent`"),
+            Err(_) => drop(check.item_name(&format!("names[{at}]"), name)),
+        }
+    }
+    let freshness = freshness(&mut check, message.consistency.clone());
+    check.finish(realm.map(|realm| GetItems {
+        realm,
+        keys,
+        freshness,
+    }))
+}
+
+/// A ListItems request.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct ListItems {
+    /// The realm.
+    pub realm: RealmId,
+    /// The account. `None`: all.
+    pub account: Option<AccountId>,
+    /// The collection. `None`: all that callers write.
+    pub collection: Option<String>,
+    /// The beginning of the keys.
+    pub prefix: String,
+    /// The maximum number of items in the response.
+    pub page_size: usize,
+    /// The position at which the previous page has ended.
+    pub after: Option<Bytes>,
+    /// How fresh the response must be.
+    pub freshness: Freshness,
+    digest: [u8; 8],
+}
+
+impl ListItems {
+    /// The token of the page after this position.
+    pub fn token_after(&self, position: &[u8]) -> String {
+        sealed::to_page_token(self.digest, position)
+    }
+}
+
+/// Whether a list with this `parent` is about all accounts.
+pub fn lists_all_accounts(parent: &str) -> bool {
+    split(parent).is_some_and(|([_, account, _], _)| account == ALL)
+}
+
+/// Reads a ListItems request.
+pub fn list_items(message: v1::ListItemsRequest) -> Result<ListItems, Rejection> {
+    const FOREIGN: &str =
+        "belongs to another list; `parent` and `prefix` must be the same as for the previous page";
+    let mut check = Check::new();
+    let page_size = page_size(&mut check, message.page_size);
+    let freshness = freshness(&mut check, message.consistency);
+    let prefix = check.short("prefix", message.prefix, ITEM_KEY_BYTES_MAX);
+    let digest = sealed::digest(&blake3::hash([&message.parent, "/", &prefix].concat().as_bytes()));
+    let token = Some(&message.page_token).filter(|token| !token.is_empty());
+    let after = token.and_then(|token| {
+        let position = sealed::of_page_token(digest, token, FOREIGN);
+        position.map_err(|why| check.wrong("page_token", why)).ok()
+    });
+    let list = check
+        .collection_parts("parent", &message.parent)
+        .and_then(|[realm, account, collection]| {
+            if ![ALL, HELD_ITEMS].contains(&collection) {
+                check.collection("parent", collection);
+            }
+            Some(ListItems {
+                realm: check.realm_id("parent", realm)?,
+                account: match account {
+                    ALL => None,
+                    id => Some(check.account_id("parent", id)?),
+                },
+                collection: (collection != ALL).then(|| collection.to_owned()),
+                prefix,
+                page_size,
+                after: after.map(Bytes::from),
+                freshness,
+                digest,
+            })
+        });
+    check.finish(list)
+}

@@ -1,0 +1,155 @@
+//! Converts the requests that list, create and delete realms.
+
+use std::collections::BTreeMap;
+
+use holdfast_accounts::limits::DELETION_GRACE_MS_MAX;
+use holdfast_types::{Actor, RealmId, Rejection, Usage};
+
+use super::check::Check;
+use super::reads::{Freshness, freshness, page_size};
+use super::realms::{NewRules, whole_ms};
+use super::sealed;
+use super::update_mask::update_paths;
+use crate::v1;
+
+/// How long the deletion of a realm can be undone, unless its request says otherwise.
+const GRACE_MS: u64 = 30 * 86_400_000;
+/// The digest in the page tokens of ListRealms, which has no parameters.
+const LIST: [u8; 8] = *b"realms/-";
+
+/// A ListRealms request.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct ListRealms {
+    /// The maximum number of realms in the response.
+    pub page_size: usize,
+    /// The last name of the previous page, or empty.
+    pub after: Vec<u8>,
+    /// How fresh the response must be.
+    pub freshness: Freshness,
+}
+
+/// Reads a ListRealms request.
+pub fn list_realms(message: v1::ListRealmsRequest) -> Result<ListRealms, Rejection> {
+    let mut check = Check::new();
+    let after = match message.page_token.as_str() {
+        "" => Ok(Vec::new()),
+        token => sealed::of_page_token(LIST, token, "belongs to another list"),
+    };
+    let list = ListRealms {
+        page_size: page_size(&mut check, message.page_size),
+        after: after
+            .map_err(|why| check.wrong("page_token", why))
+            .unwrap_or_default(),
+        freshness: freshness(&mut check, message.consistency),
+    };
+    check.finish(Some(list))
+}
+
+/// The token of the page after this realm.
+pub fn token_after(realm: &RealmId) -> String {
+    sealed::to_page_token(LIST, realm.as_str().as_bytes())
+}
+
+/// Converts what a realm and its callers store, for a response.
+pub fn usage_to_message(usage: Usage, callers: BTreeMap<String, Usage>) -> v1::RealmUsage {
+    let count = |number: i64| u64::try_from(number).unwrap_or_default();
+    v1::RealmUsage {
+        accounts: count(usage.accounts),
+        held_accounts: count(usage.held_accounts),
+        items: count(usage.items),
+        stored_bytes: count(usage.bytes()),
+        stored_bytes_by_caller: callers
+            .into_iter()
+            .map(|(name, own)| (name, count(own.bytes())))
+            .collect(),
+    }
+}
+
+/// A request that creates or deletes a realm, or undoes that.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct RealmChange<T> {
+    /// The realm.
+    pub realm: RealmId,
+    /// What only this method has.
+    pub details: T,
+    /// Return the expected result, but change nothing.
+    pub validate_only: bool,
+    /// Actor and reason.
+    pub actor: Actor,
+}
+
+fn finish<T>(
+    mut check: Check,
+    realm: Option<RealmId>,
+    details: T,
+    validate_only: bool,
+    context: Option<v1::RequestContext>,
+) -> Result<RealmChange<T>, Rejection> {
+    let actor = check.actor(context);
+    check.finish(realm.map(|realm| RealmChange {
+        realm,
+        details,
+        validate_only,
+        actor,
+    }))
+}
+
+/// Reads a CreateRealm request. Its details are the realm whose rules are copied, and the rules
+/// that differ.
+pub fn create_realm(
+    message: v1::CreateRealmRequest,
+) -> Result<RealmChange<(Option<RealmId>, NewRules)>, Rejection> {
+    let mut check = Check::new();
+    let realm = check.required("realm", message.realm).unwrap_or_default();
+    let name = check.realm_name("realm.name", &realm.name);
+    let rules_of = Some(&message.rules_of).filter(|name| !name.is_empty());
+    let rules_of = rules_of.and_then(|name| check.realm_name("rules_of", name));
+    let config = realm.config.unwrap_or_default();
+    let paths = update_paths(&mut check, message.update_mask).unwrap_or_default();
+    if paths.is_empty() && config != v1::RealmConfig::default() {
+        check.wrong(
+            "update_mask",
+            "is empty, so the rules in `realm.config` would be ignored; name them here",
+        );
+    }
+    let rules = NewRules::read(&mut check, &paths, &config);
+    finish(
+        check,
+        name,
+        (rules_of, rules),
+        message.validate_only,
+        message.context,
+    )
+}
+
+/// Reads a DeleteRealm request. Its detail is the grace period, in milliseconds.
+pub fn delete_realm(message: v1::DeleteRealmRequest) -> Result<RealmChange<u64>, Rejection> {
+    let mut check = Check::new();
+    let realm = check.realm_name("name", &message.name);
+    if realm == Some(RealmId::default_realm()) {
+        check.wrong("name", "the realm `default` cannot be deleted");
+    }
+    if realm
+        .as_ref()
+        .is_some_and(|realm| realm.as_str() != message.confirm)
+    {
+        check.wrong("confirm", "must be the name of the realm, without `realms/`");
+    }
+    let grace_ms = message
+        .grace
+        .and_then(|grace| whole_ms(&mut check, "grace", Some(grace), 0, DELETION_GRACE_MS_MAX));
+    finish(
+        check,
+        realm,
+        grace_ms.unwrap_or(GRACE_MS),
+        message.validate_only,
+        message.context,
+    )
+}
+
+/// Reads an UndeleteRealm request.
+pub fn undelete_realm(message: v1::UndeleteRealmRequest) -> Result<RealmChange<()>, Rejection> {
+    let mut check = Check::new();
+    let realm = check.realm_name("name", &message.name);
+    finish(check, realm, (), message.validate_only, message.context)
+}
