@@ -129,6 +129,9 @@ pub struct Workload {
     /// Whether further clients use credentials, codes and restrictions.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub logins: bool,
+    /// Whether further clients use items, and other realms.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub items: bool,
     /// How often each action is chosen, relative to the others. Zero or absent means never.
     pub weights: std::collections::BTreeMap<Action, u32>,
 }

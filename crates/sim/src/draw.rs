@@ -37,6 +37,7 @@ pub fn draw(seed: u64) -> Configuration {
     if workload.logins {
         realm.login_failures_max = workload::FAILURES_MAX;
     }
+    workload.items = upgrade_final_after_s.is_none() && choices.below(2) == 0;
     Configuration {
         seed,
         scenario: "swarm".to_owned(),

@@ -13,7 +13,7 @@ use holdfast_types::{
     Account, AccountState, CanonicalIdentifier, Family, IdentifierKind, Realm, RealmNumber, ShardId,
 };
 
-use crate::history::{AccountView, Change, ChangeKind, ClaimView, EndState, SUPPORT, State, is_for_logins};
+use crate::history::{AccountView, Change, ChangeKind, ClaimView, EndState, SUPPORT, State, is_set_apart};
 
 /// The realm that all runs use.
 const REALM: RealmNumber = RealmNumber(1);
@@ -44,6 +44,10 @@ pub fn read(
             .collect::<Result<_, EngineError>>()?,
         claims: claims(view, &realm, identifiers)?,
         changes: schema::change::changes_from(view, SHARD, 0, 0)
+            .filter(|row| {
+                !row.as_ref()
+                    .is_ok_and(|row| is_set_apart(row.event.value.account.as_str()))
+            })
             .map(|row| {
                 let row = row?;
                 Ok(Change {
@@ -63,9 +67,8 @@ pub fn read(
             .collect::<Result<_, EngineError>>()?,
     };
     // Their rows are compared between the replicas, but have no counterpart in the operations.
-    end.accounts.retain(|row| !is_for_logins(&row.account));
-    end.claims.retain(|claim| !is_for_logins(&claim.owner));
-    end.changes.retain(|change| !is_for_logins(&change.account));
+    end.accounts.retain(|row| !is_set_apart(&row.account));
+    end.claims.retain(|claim| !is_set_apart(&claim.owner));
     Ok(end)
 }
 
@@ -157,7 +160,8 @@ fn account_view(account: Account) -> AccountView {
 fn change_kind(kind: StoredKind) -> ChangeKind {
     match kind {
         StoredKind::Created => ChangeKind::Created,
-        StoredKind::Updated => ChangeKind::Updated,
+        // Only accounts that are set apart have items.
+        StoredKind::Updated | StoredKind::ItemsChanged => ChangeKind::Updated,
         StoredKind::IdentifiersChanged => ChangeKind::IdentifiersChanged,
         StoredKind::DeletionRequested => ChangeKind::DeletionRequested,
         StoredKind::Undeleted => ChangeKind::Undeleted,

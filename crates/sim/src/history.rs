@@ -20,6 +20,7 @@
 mod end_state;
 mod feed;
 mod input;
+mod items;
 mod lifecycle;
 mod logins;
 mod outcome;
@@ -31,8 +32,11 @@ use serde::{Deserialize, Serialize};
 pub use self::end_state::{Change, ChangeKind, ClaimView, EndState, Rules};
 pub use self::feed::{FeedChange, FeedMessage, FeedStart};
 pub use self::input::{Consistency, ImportMode, Input};
+pub use self::items::{
+    Collection, Expected, ITEM_ACCOUNTS, ItemAnswer, ItemCall, ItemEvent, ItemView, Place, Side, Writes,
+};
 pub use self::lifecycle::{LifecycleChange, SUPPORT};
-pub use self::logins::{LOGIN_ACCOUNTS, LoginEvent, LoginFact, RestrictionEnds, is_for_logins};
+pub use self::logins::{LOGIN_ACCOUNTS, LoginEvent, LoginFact, RestrictionEnds};
 pub use self::outcome::{AccountView, ImportAction, Outcome, Output, RESTRICTING, Reason, State, restricts};
 
 /// All operations of a run, in any order, and the changes that consumers received.
@@ -44,6 +48,13 @@ pub struct History {
     pub feed: Vec<FeedMessage>,
     /// What was acknowledged about credentials, codes and restrictions, in the order of arrival.
     pub logins: Vec<LoginEvent>,
+    /// The calls about items, in the order of their ends.
+    pub items: Vec<ItemEvent>,
+}
+
+/// Whether only the judge of logins, or that of items, knows this account.
+pub fn is_set_apart(account: &str) -> bool {
+    account.starts_with(LOGIN_ACCOUNTS) || account.starts_with(ITEM_ACCOUNTS)
 }
 
 impl History {

@@ -39,6 +39,8 @@ pub mod faults;
 #[cfg(madsim)]
 mod index_rows;
 #[cfg(madsim)]
+mod item_rows;
+#[cfg(madsim)]
 pub mod monitor;
 #[cfg(madsim)]
 pub mod one_run;

@@ -235,6 +235,7 @@ async fn after_the_faults(
                 wrong.push(violation("liveness", format!("after the power cycle, {why}")));
             }
             workload::final_reads(cluster, recorder, &configuration.realm).await;
+            workload::read_items(cluster, recorder).await;
             ends = end_states(cluster, &recorder.history(), wrong);
             sleep(LAST_ANSWERS).await;
             let applied = ends.iter().map(|end| end.applied).max().unwrap_or(0);
@@ -257,6 +258,7 @@ fn judge(history: &History, ends: &[EndState], configuration: &Configuration) ->
     let rules = Rules {
         quarantine_ms: configuration.realm.quarantine_ms,
         deletion_grace_ms: configuration.realm.deletion_grace_ms,
+        clock_error_ms: clock_error_ms(configuration),
     };
     // If a request arrives twice, one copy may be refused and the other executed. So a refusal does
     // not prove that the request had no effect.
@@ -268,6 +270,16 @@ fn judge(history: &History, ends: &[EndState], configuration: &Configuration) ->
         .then(|| history.clone().with_twins());
     let history = doubted.as_ref().unwrap_or(history);
     judges::all(history, ends, &rules)
+}
+
+/// How wrong a clock is if all faults of clocks hit it at once, and a little more for rounding.
+fn clock_error_ms(configuration: &Configuration) -> u64 {
+    let error_ms = |scheduled: &Scheduled| match scheduled.fault {
+        Fault::ClockOffset { offset_ms, .. } => offset_ms.unsigned_abs(),
+        Fault::ClockDrift { ppm, .. } => (ppm.unsigned_abs() * scheduled.for_ms).div_ceil(1_000_000),
+        _ => 0,
+    };
+    configuration.faults.iter().map(error_ms).sum::<u64>() + 5
 }
 
 fn summarize(

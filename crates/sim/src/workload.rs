@@ -27,6 +27,7 @@ mod finale;
 mod identifier_life;
 mod identifiers;
 mod imports;
+mod items;
 mod lifecycle;
 mod lists;
 mod logins;
@@ -59,6 +60,7 @@ use world::World;
 pub use consumers::catch_up;
 pub use draw::draw;
 pub use finale::{final_reads, probe};
+pub use items::read_items;
 pub(crate) use logins::FAILURES_MAX;
 pub use prepare::prepare;
 pub use record::Recorder;
@@ -138,6 +140,9 @@ pub async fn run(
     }
     if workload.logins {
         clients.push(places[1].spawn(logins::run(configuration, cluster, recorder, until)));
+    }
+    if workload.items {
+        clients.push(places[2].spawn(items::run(configuration, cluster, recorder, until)));
     }
     for client in clients {
         match client.await {

@@ -14,6 +14,8 @@ pub struct Rules {
     pub quarantine_ms: u64,
     /// How long a deletion can be undone, in milliseconds of log time.
     pub deletion_grace_ms: u64,
+    /// No node's clock is ever wrong by more than this, in milliseconds.
+    pub clock_error_ms: u64,
 }
 
 /// The state of one replica at the end of the run, read from its disk.

@@ -11,11 +11,6 @@ use serde::{Deserialize, Serialize};
 /// The ids of these accounts begin with this.
 pub const LOGIN_ACCOUNTS: &str = "login-";
 
-/// Whether only the judge of logins knows this account.
-pub fn is_for_logins(account: &str) -> bool {
-    account.starts_with(LOGIN_ACCOUNTS)
-}
-
 /// The ends of an account's restrictions by their codes, in milliseconds since the Unix epoch.
 /// `u64::MAX`: no end.
 pub type RestrictionEnds = BTreeMap<String, u64>;

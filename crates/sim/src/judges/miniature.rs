@@ -15,6 +15,7 @@ use crate::history::*;
 
 /// The rules of the miniature service, in milliseconds.
 pub(crate) const RULES: Rules = Rules {
+    clock_error_ms: 0,
     quarantine_ms: 40,
     deletion_grace_ms: 60,
 };

@@ -11,6 +11,7 @@ mod evidence;
 pub mod exactly_once;
 pub mod feed;
 pub mod freshness;
+pub mod items;
 pub mod linearizability;
 pub mod logins;
 #[cfg(all(test, not(madsim)))]
@@ -48,6 +49,7 @@ pub fn all(history: &History, ends: &[EndState], rules: &Rules) -> Verdict {
         scans::judge(history),
         feed::judge(history, ends),
         logins::judge(&history.logins),
+        items::judge(&history.items, rules.clock_error_ms),
     ] {
         all.merge(verdict);
     }

@@ -12,7 +12,7 @@ use super::{PATIENCE, violation};
 use crate::cluster::Cluster;
 use crate::history::{EndState, History, Input, Outcome, Output};
 use crate::judges::Violation;
-use crate::{end_state, index_rows};
+use crate::{end_state, index_rows, item_rows};
 
 /// Waits until all members, except those of one of the sets in `behind`, have applied the same
 /// index. Then compares their digests.
@@ -89,20 +89,20 @@ pub(super) fn end_states(cluster: &Cluster, history: &History, wrong: &mut Vec<V
     for id in cluster.voters() {
         let Some(node) = cluster.node(id) else { continue };
         let (applied, state) = node.group().applied();
-        match index_rows::check(&*node.group().view()) {
-            Ok(problems) => {
-                let problems = problems.into_iter();
-                wrong.extend(problems.map(|why| violation("search", format!("on node {id}, {why}"))));
+        let view = node.group().view();
+        for (judge, found) in [
+            ("search", index_rows::check(&*view)),
+            ("item rows", item_rows::check(&view, state.stamp.millis())),
+        ] {
+            match found {
+                Ok(problems) => {
+                    let problems = problems.into_iter();
+                    wrong.extend(problems.map(|why| violation(judge, format!("on node {id}, {why}"))));
+                }
+                Err(why) => wrong.push(violation(judge, format!("node {id} cannot be read: {why}"))),
             }
-            Err(why) => wrong.push(violation("search", format!("node {id} cannot be read: {why}"))),
         }
-        match end_state::read(
-            id,
-            &*node.group().view(),
-            applied,
-            state.change_floor,
-            &identifiers,
-        ) {
+        match end_state::read(id, &*view, applied, state.change_floor, &identifiers) {
             Ok(state) => states.push(state),
             Err(why) => wrong.push(violation(
                 "durability",

@@ -90,13 +90,14 @@ impl Shrinker<'_> {
                 smallest = smaller;
             }
         }
-        let simpler: [fn(&mut Configuration); 11] = [
+        let simpler: [fn(&mut Configuration); 12] = [
             |smaller| smaller.founding = None,
             |smaller| smaller.upgrade_final_after_s = None,
             |smaller| smaller.ending = Ending::Healed,
             |smaller| smaller.workload.clients = (smaller.workload.clients / 2).max(1),
             |smaller| smaller.workload.consumers /= 2,
             |smaller| smaller.workload.roles = false,
+            |smaller| smaller.workload.items = false,
             |smaller| smaller.safety_ms = (smaller.safety_ms / 2).max(1_000),
             |smaller| smaller.workload.hot_accounts = (smaller.workload.hot_accounts / 2).max(1),
             |smaller| smaller.workload.tail_accounts = (smaller.workload.tail_accounts / 2).max(1),

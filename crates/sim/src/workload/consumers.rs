@@ -21,7 +21,7 @@ use super::request::REALM;
 use super::{Recorder, convert, nodes, probe};
 use crate::cluster::Cluster;
 use crate::config::Configuration;
-use crate::history::{FeedMessage, FeedStart, is_for_logins};
+use crate::history::{FeedMessage, FeedStart, is_set_apart};
 use crate::trace;
 
 /// Separates the random choices of consumers from those of the other clients.
@@ -161,7 +161,7 @@ impl Consumer {
                 !change
                     .account
                     .as_ref()
-                    .is_some_and(|account| is_for_logins(&account.account_id))
+                    .is_some_and(|account| is_set_apart(&account.account_id))
             });
             let changes: Option<Vec<_>> = judged.map(convert::change).collect();
             let changes = changes.unwrap_or_else(|| {

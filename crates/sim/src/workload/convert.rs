@@ -68,7 +68,8 @@ pub(super) fn change(change: &v1::AccountChange) -> Option<FeedChange> {
         v1::ChangeKind::Merged => Some(ChangeKind::Merged),
         v1::ChangeKind::MergeUndone => Some(ChangeKind::MergeUndone),
         v1::ChangeKind::Snapshot => None,
-        v1::ChangeKind::Unspecified => return None,
+        // No consumer asks for the changes of items.
+        v1::ChangeKind::Unspecified | v1::ChangeKind::ItemsChanged => return None,
     };
     let context = change.context.as_ref();
     Some(FeedChange {

@@ -51,30 +51,35 @@ impl Mutation {
                 case_reference: CASE.into(),
                 request_id,
                 context,
+                read_mask: None,
             }),
             LifecycleChange::Unrestrict => Message::Unrestrict(v1::RemoveRestrictionRequest {
                 name,
                 code: SUPPORT.into(),
                 request_id,
                 context,
+                read_mask: None,
             }),
             LifecycleChange::Hold => Message::Hold(v1::PlaceLegalHoldRequest {
                 name,
                 case_reference: CASE.into(),
                 request_id,
                 context,
+                read_mask: None,
             }),
             LifecycleChange::Lift => Message::Lift(v1::LiftLegalHoldRequest {
                 name,
                 case_reference: CASE.into(),
                 request_id,
                 context,
+                read_mask: None,
             }),
             LifecycleChange::Purge => Message::Purge(v1::PurgeAccountRequest {
                 name,
                 etag: String::new(),
                 request_id,
                 context,
+                read_mask: None,
             }),
         };
         Mutation {

@@ -135,6 +135,7 @@ impl Person {
                 }),
                 request_id: self.request_id(),
                 context: None,
+                read_mask: None,
             };
             self.client.create_account(request, &self.options).await.ok()?;
             self.add_first_credentials(side).await?;
@@ -208,6 +209,7 @@ impl Person {
             name: self.name(1),
             request_id: self.request_id(),
             context: None,
+            read_mask: None,
         };
         let invoked = trace::now();
         if let Ok(answer) = self.client.undo_merge(undo, &self.options).await {
@@ -219,6 +221,7 @@ impl Person {
             merged_account: self.name(1),
             request_id: self.request_id(),
             context: None,
+            read_mask: None,
         };
         let invoked = trace::now();
         let answer = self.client.merge_accounts(merge, &self.options).await.ok()?;

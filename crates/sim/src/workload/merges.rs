@@ -68,6 +68,7 @@ impl Caller {
             merged_account: name(merged),
             request_id: id.to_string(),
             context: reason(id),
+            read_mask: None,
         };
         let options = self.options();
         let answer = self

@@ -1,5 +1,5 @@
-//! Prepares a run by setting the realm's rules and, in some runs, the roles of callers. Quarantines
-//! and grace periods are so short that they end within the run.
+//! Prepares a run by setting the realm's rules and, in some runs, the roles of callers and the
+//! collections of items. Quarantines and grace periods are so short that they end within the run.
 
 use std::time::Duration;
 
@@ -8,7 +8,7 @@ use tokio::time::{Instant, sleep};
 
 use super::convert::duration;
 use super::request::REALM;
-use super::roles;
+use super::{items, roles};
 use crate::cluster::Cluster;
 use crate::config::{Configuration, RealmRules};
 use crate::trace;
@@ -22,21 +22,25 @@ const PATIENCE: Duration = Duration::from_secs(60);
 /// The error of the last attempt, if the cluster did not accept the rules within a minute.
 pub async fn prepare(cluster: &Cluster, configuration: &Configuration) -> Result<(), String> {
     let client = Client::connect(cluster.client_config()).map_err(|error| error.to_string())?;
-    let (rules, workload) = (configuration.realm.clone(), &configuration.workload);
+    let (configuration, workload) = (configuration.clone(), &configuration.workload);
     let roles = match workload.roles {
         true => roles::first_rules(workload.clients),
         false => Vec::new(),
     };
     let work = cluster
         .operators_machine()
-        .spawn(async move { insist(&client, &rules, &roles).await });
+        .spawn(async move { insist(&client, &configuration, &roles).await });
     work.await.map_err(|error| error.to_string())?
 }
 
-async fn insist(client: &Client, rules: &RealmRules, roles: &[v1::AccessRule]) -> Result<(), String> {
+async fn insist(
+    client: &Client,
+    configuration: &Configuration,
+    roles: &[v1::AccessRule],
+) -> Result<(), String> {
     let until = Instant::now() + PATIENCE;
     loop {
-        match Box::pin(set_all(client, rules, roles)).await {
+        match Box::pin(set_all(client, configuration, roles)).await {
             Ok(()) => {
                 trace::event("prepared", "");
                 return Ok(());
@@ -47,8 +51,15 @@ async fn insist(client: &Client, rules: &RealmRules, roles: &[v1::AccessRule]) -
     }
 }
 
-async fn set_all(client: &Client, rules: &RealmRules, roles: &[v1::AccessRule]) -> Result<(), ClientError> {
-    set(client, rules).await?;
+async fn set_all(
+    client: &Client,
+    configuration: &Configuration,
+    roles: &[v1::AccessRule],
+) -> Result<(), ClientError> {
+    set(client, &configuration.realm).await?;
+    if configuration.workload.items {
+        Box::pin(items::declare(client, configuration.seed)).await?;
+    }
     if !roles.is_empty() {
         let options = CallOptions::deadline(Duration::from_secs(10));
         roles::set(client, roles, &options).await?;

@@ -7,7 +7,7 @@ use parking_lot::{Mutex, MutexGuard};
 
 use super::repeats::Late;
 use super::trace_text;
-use crate::history::{FeedMessage, History, Input, LoginEvent, Operation, Outcome, RESTRICTING};
+use crate::history::{FeedMessage, History, Input, ItemEvent, LoginEvent, Operation, Outcome, RESTRICTING};
 use crate::trace;
 
 /// Collects what clients see. All clones share one history.
@@ -104,6 +104,19 @@ impl Recorder {
     pub(super) fn login(&self, event: LoginEvent) {
         trace::event("login", &format!("account={} {:?}", event.account, event.fact));
         self.lock().history.logins.push(event);
+    }
+
+    /// Records a call about items that has ended.
+    pub(super) fn item(&self, event: ItemEvent) {
+        let ItemEvent {
+            realm,
+            pair,
+            call,
+            answer,
+            ..
+        } = &event;
+        trace::event("item", &format!("realm={realm} pair={pair} {call:?} {answer:?}"));
+        self.lock().history.items.push(event);
     }
 
     /// The positions of all messages that a consumer has received.

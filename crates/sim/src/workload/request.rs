@@ -231,6 +231,7 @@ impl Mutation {
             account: Some(self::account(&fingerprint, identifiers)),
             request_id: id.to_string(),
             context: reason(id),
+            read_mask: None,
         };
         let place = |typed: &Typed| Place {
             add: Some(typed.canonical.clone()),
@@ -320,6 +321,7 @@ impl Mutation {
             etag: etag(if_etag),
             request_id: id.to_string(),
             context: reason(id),
+            read_mask: None,
         };
         Mutation {
             request_id: id,
@@ -341,6 +343,7 @@ impl Mutation {
             etag: etag(if_etag),
             request_id: id.to_string(),
             context: reason(id),
+            read_mask: None,
         };
         Mutation {
             request_id: id,
@@ -360,6 +363,7 @@ impl Mutation {
             etag: etag(if_etag),
             request_id: id.to_string(),
             context: reason(id),
+            read_mask: None,
         };
         Mutation {
             request_id: id,

@@ -3,7 +3,7 @@
 use holdfast_client::{ClientError, v1};
 
 use super::{Caller, Freshness, Via};
-use crate::history::{AccountView, Input, Outcome, Output, is_for_logins};
+use crate::history::{AccountView, Input, Outcome, Output, is_set_apart};
 use crate::workload::convert::{self, failed_read};
 use crate::workload::record::Call;
 use crate::workload::request::{REALM, Typed, name};
@@ -227,11 +227,11 @@ impl Caller {
     }
 }
 
-/// The accounts, except for merged ones and those that only the judge of logins knows.
+/// The accounts, except for merged ones and those that have a judge of their own.
 fn views(accounts: &[v1::Account]) -> Option<Vec<AccountView>> {
     let there = accounts
         .iter()
-        .filter(|account| !convert::is_merged(account) && !is_for_logins(&account.account_id));
+        .filter(|account| !convert::is_merged(account) && !is_set_apart(&account.account_id));
     there.map(convert::view).collect()
 }
 

@@ -71,6 +71,7 @@ impl Person {
             password_hash: sets_password.then(|| self.new_password()),
             request_id: self.request_id(),
             context: None,
+            read_mask: None,
         };
         let invoked = trace::now();
         let answer = self.client.redeem_verification_code(request, &self.options).await;

@@ -1,0 +1,116 @@
+//! What clients asked and were told about items.
+//!
+//! These calls go to *pairs* of accounts of their own, which only the judge of items knows. Two
+//! realms have pairs with the same ids and keys. A request is sent again until its outcome is
+//! known, and all its attempts are one event.
+
+use serde::{Deserialize, Serialize};
+
+/// The ids of these accounts begin with this.
+pub const ITEM_ACCOUNTS: &str = "items-";
+
+/// One of the accounts of a pair: 0 for the survivor of merges, 1 for the other.
+pub type Side = usize;
+
+/// The collections, in the order of their names.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+pub enum Collection {
+    /// A merge sets its items aside.
+    Aside,
+    /// It has a default expiry, and a merge deletes its items.
+    Brief,
+    /// A merge moves its items.
+    Moved,
+    /// No collection, but the account's display name. A transaction can change that, too.
+    DisplayName,
+}
+
+/// An item of a pair: its account, its collection, and the number of its key.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+pub struct Place(pub Side, pub Collection, pub usize);
+
+/// An item as an answer shows it.
+#[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct ItemView {
+    /// The value. Only counters can have one that another request has written.
+    pub value: String,
+    /// `None`: not known.
+    pub etag: Option<u64>,
+    /// When it expires, in milliseconds since the Unix epoch.
+    pub expire_ms: Option<u64>,
+}
+
+/// A request and its answer.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ItemEvent {
+    /// The realm's name.
+    pub realm: String,
+    /// The number of the pair.
+    pub pair: u64,
+    /// When it was first sent, in nanoseconds since the Unix epoch.
+    pub invoked: u64,
+    /// When the answer came, or the client gave up.
+    pub returned: u64,
+    /// The request.
+    pub call: ItemCall,
+    /// `None`: the outcome is not known.
+    pub answer: Option<ItemAnswer>,
+}
+
+/// A request.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum ItemCall {
+    /// A get or a page of a list of one account, or a batch of any. It covers these items.
+    Read(Option<Side>, Vec<Place>),
+    /// PutItem.
+    Put(Writes),
+    /// DeleteItem.
+    Delete(Writes),
+    /// Transact, alone or in a batch. It puts at least one item.
+    Transact(Writes),
+    /// DeleteCollection.
+    Clear(Side, Collection),
+    /// TakeItem.
+    Take(Place),
+    /// IncrementItem, with its delta and the lifetime of a new counter in milliseconds.
+    Increment(Place, i64, Option<u64>),
+    /// Places a legal hold, or lifts it.
+    Hold(Side, bool),
+    /// PurgeAccount.
+    Purge(Side),
+    /// MergeAccounts.
+    Merge,
+    /// UndoMerge.
+    Undo,
+}
+
+/// Conditions and writes of one account.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Writes {
+    /// At most one of them has an etag.
+    pub conditions: Vec<(Place, Expected)>,
+    /// At least one. `None` deletes the item.
+    pub values: Vec<(Place, Option<String>)>,
+    /// The lifetime of the items in milliseconds, whether the request or the collection sets it.
+    pub ttl_ms: Option<u64>,
+}
+
+/// What must be true of an item.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Expected {
+    /// Whether it exists.
+    Exists(bool),
+    /// It has this etag.
+    Etag(u64),
+}
+
+/// An answer.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum ItemAnswer {
+    /// The items that were read or taken, or a counter after its change. Others have none.
+    Items(Vec<(Place, ItemView)>),
+    /// The etag and the expiry of the items that were put.
+    Written(u64, Option<u64>),
+    /// The reason of a refusal.
+    Refused(String),
+}

@@ -1,0 +1,123 @@
+//! Compares the counts of a replica with its rows, at the end of a run, and looks for rows that a
+//! purge has left behind.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Bound::Unbounded;
+use std::sync::Arc;
+
+use holdfast_accounts::{View as _, item_bytes, kind, usage_of};
+use holdfast_storage::engine::{Direction, EngineError, View};
+use holdfast_storage::schema::item::{self, Scope};
+use holdfast_storage::schema::{self, RowView, usage};
+use holdfast_types::{Account, AccountState, Family, Millis, Owner, RowKind, Usage};
+
+/// What is wrong with the items and the realms in this view. The cluster must have been at rest for
+/// so long that its purges are complete.
+///
+/// # Errors
+/// If something stored cannot be read.
+pub(crate) fn check(view: &Arc<dyn View>, log_clock: Millis) -> Result<Vec<String>, EngineError> {
+    let (mut problems, mut realms) = (Vec::new(), BTreeSet::new());
+    for realm in schema::realm::all(&**view) {
+        let rows = RowView::new(Arc::clone(view), Arc::new(realm?));
+        let (realm, id) = (rows.realm(), &rows.realm().id);
+        realms.insert(realm.number.0.to_be_bytes());
+        if realm
+            .deletion
+            .is_some_and(|deletion| deletion.purge_time <= log_clock)
+        {
+            problems.push(format!("the realm {id} was not purged"));
+        }
+        let mut scanned = Usage::default();
+        for account in schema::account::accounts_after(&**view, realm, None) {
+            let account = account?.value;
+            scanned = scanned + usage_of(&account);
+            problems.extend(check_inventory(&**view, &rows, &account)?);
+        }
+        let mut callers: BTreeMap<String, Usage> = BTreeMap::new();
+        for row in item::scan(&**view, realm, Scope::Realm, None) {
+            let Some((key, item)) = row?.item else { continue };
+            let one = Usage {
+                items: i64::from(!key.place.is_internal()),
+                item_bytes: item_bytes(&key.place, &item).cast_signed(),
+                ..Usage::default()
+            };
+            let caller = item.payer.map(|payer| callers.entry(payer).or_default());
+            for sum in caller.into_iter().chain([&mut scanned]) {
+                *sum = *sum + one;
+            }
+        }
+        let counted = (
+            usage::of_realm(&**view, realm.number)?,
+            usage::of_callers(&**view, realm.number)?,
+        );
+        // After an upgrade, the accounts may not be counted yet. Such runs have no items.
+        let is_known = counted.0.is_some() || !realm.config.collections.is_empty();
+        let scanned = (Some(scanned), callers);
+        if is_known && counted != scanned {
+            problems.push(format!(
+                "the realm {id} has counted {counted:?}, but stores {scanned:?}"
+            ));
+        }
+    }
+    problems.extend(without_realm(&**view, &realms)?);
+    Ok(problems)
+}
+
+fn check_inventory(
+    view: &dyn View,
+    rows: &RowView,
+    account: &Account,
+) -> Result<Option<String>, EngineError> {
+    let stored = rows.get::<kind::Inventory>(&account.id)?.map(|row| row.value);
+    let is_left = stored.is_some();
+    let inventory = stored.unwrap_or_default();
+    let mut scanned: BTreeMap<String, [u64; 2]> = BTreeMap::new();
+    for row in item::scan(view, rows.realm(), Scope::Account(&account.id), None) {
+        let Some((key, item)) = row?.item else { continue };
+        let is_deleted = inventory.has_deleted(&key.place.collection, &item);
+        scanned.entry(key.place.collection).or_default()[usize::from(is_deleted)] += 1;
+    }
+    let tallies = inventory.collections.iter();
+    let counted: BTreeMap<_, _> = tallies
+        .map(|(name, tally)| (name.clone(), [tally.items, tally.deleted]))
+        .collect();
+    let wrong = if account.state() == AccountState::Deleted && (is_left || !scanned.is_empty()) {
+        "is purged, but has rows of items"
+    } else if counted != scanned {
+        "has other items than it has counted"
+    } else if inventory.moving.is_some() || scanned.values().any(|[_, deleted]| *deleted > 0) {
+        "has items that no pass has moved or removed"
+    } else {
+        return Ok(None);
+    };
+    let (id, realm) = (&account.id, &rows.realm().id);
+    Ok(Some(format!(
+        "account {id} of the realm {realm} {wrong}: {scanned:?}, {inventory:?}"
+    )))
+}
+
+/// The kinds of which a realm that no longer exists has rows.
+fn without_realm(view: &dyn View, realms: &BTreeSet<[u8; 4]>) -> Result<BTreeSet<String>, EngineError> {
+    /// These outlast a purge, until their own time is over.
+    const EXPIRING: [RowKind; 3] = [RowKind::Request, RowKind::Due, RowKind::Change];
+    let mut problems = BTreeSet::new();
+    for kind in RowKind::ALL {
+        if !matches!(kind.owner(), Owner::Account | Owner::Realm) || EXPIRING.contains(kind) {
+            continue;
+        }
+        // The realm follows a prefix, or the placement and the slot.
+        let at = if matches!(kind.family(), Family::Meta | Family::Search) {
+            5
+        } else {
+            4
+        };
+        for row in view.scan(kind.family(), Unbounded, Unbounded, Direction::Forward) {
+            let (key, _) = row?;
+            if kind.has_key(&key) && !realms.iter().any(|realm| key[at..].starts_with(realm)) {
+                problems.insert(format!("a purged realm has left rows of the kind {kind:?}"));
+            }
+        }
+    }
+    Ok(problems)
+}

@@ -1,0 +1,405 @@
+//! The items of each pair of accounts are linearizable, with transactions, merges and purges.
+//!
+//! The model has only the pair's own items in its own realm. So it also rejects an item that is
+//! taken twice, one that is read after its purge, and one from another realm.
+//!
+//! Items expire by the log clock, which clients cannot see. So each expiry is a call of its own. It
+//! cannot happen before its time, and it has happened once a later write is acknowledged, because
+//! that write's entry has advanced the clock.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::Verdict;
+use super::search::{Answer, Model, Timed, search};
+use crate::history::{Collection, Expected, ItemAnswer, ItemCall, ItemEvent, ItemView, Place, Side, Writes};
+
+const JUDGE: &str = "items";
+/// The most steps of the search for one pair.
+const STEPS: u64 = 200_000;
+const NS_PER_MS: u64 = 1_000_000;
+const PURGED: &str = "ACCOUNT_PURGED";
+const MERGED: &str = "STATE_FORBIDS";
+
+/// Judges each pair. No node's clock was ever wrong by more than `clock_error_ms`.
+pub fn judge(events: &[ItemEvent], clock_error_ms: u64) -> Verdict {
+    let mut verdict = Verdict::default();
+    let mut pairs: BTreeMap<_, Vec<_>> = BTreeMap::new();
+    for (id, event) in (0..).zip(events) {
+        pairs
+            .entry((&event.realm, event.pair))
+            .or_default()
+            .push((id, event));
+        if !lives_as_asked(event, clock_error_ms) {
+            verdict.violation(JUDGE, format!("an item has a wrong expiry: {event:?}"), []);
+        }
+    }
+    for ((realm, pair), own) in pairs {
+        match search(&&Items, &calls(&own, events, clock_error_ms), STEPS) {
+            Answer::Linearizable => verdict.checked += 1,
+            Answer::Undecided => verdict.undecided += 1,
+            Answer::Not { state, stuck, .. } => {
+                let stuck: Vec<_> = own.iter().filter(|(id, _)| stuck.contains(id)).collect();
+                let message = format!("no order explains pair {pair} of {realm}: {stuck:?} after {state}");
+                verdict.violation(JUDGE, message, []);
+            }
+        }
+    }
+    verdict
+}
+
+fn lives_as_asked(event: &ItemEvent, error_ms: u64) -> bool {
+    let (ItemCall::Put(writes), Some(ItemAnswer::Written(_, expire_ms))) = (&event.call, &event.answer)
+    else {
+        return true;
+    };
+    let during = (event.invoked / NS_PER_MS).saturating_sub(error_ms)..=event.returned / NS_PER_MS + error_ms;
+    match (writes.ttl_ms, expire_ms) {
+        (Some(ttl_ms), Some(expire_ms)) => during.contains(&expire_ms.saturating_sub(ttl_ms)),
+        (ttl_ms, expire_ms) => ttl_ms.is_none() && expire_ms.is_none(),
+    }
+}
+
+/// The calls of a pair and its expiries.
+fn calls<'e>(own: &[(u64, &'e ItemEvent)], all: &[ItemEvent], error_ms: u64) -> Vec<Timed<Step<'e>>> {
+    // A client gives up only at the end of its work on a pair. What follows cannot be judged, but
+    // may have taken effect before.
+    let unknown = own.iter().filter(|(_, event)| event.answer.is_none());
+    let end = unknown.map(|(_, event)| event.invoked).min().unwrap_or(u64::MAX);
+    let timed = |id, invoked, returned: Option<u64>, call| Timed {
+        id,
+        invoked,
+        returned: returned.filter(|returned| *returned < end),
+        class: None,
+        call,
+    };
+    let (mut calls, mut expiries) = (Vec::new(), BTreeSet::new());
+    for (id, event) in own {
+        let Some(answer) = &event.answer else { continue };
+        calls.push(timed(
+            *id,
+            event.invoked,
+            Some(event.returned),
+            Step::Call(&event.call, answer),
+        ));
+        match (&event.call, answer) {
+            (_, ItemAnswer::Written(_, expire_ms)) => expiries.extend(*expire_ms),
+            (_, ItemAnswer::Items(items)) => expiries.extend(items.iter().filter_map(|one| one.1.expire_ms)),
+            (ItemCall::Take(place), ItemAnswer::Refused(reason)) if reason == PURGED => {
+                calls.push(timed(*id, event.invoked, None, Step::LostTake(*place)));
+            }
+            _ => {}
+        }
+    }
+    let mut from = 0;
+    for to in expiries {
+        let is_later_write = |event: &&ItemEvent| {
+            matches!(event.answer, Some(ItemAnswer::Written(..)))
+                && event.invoked / NS_PER_MS >= to + error_ms
+        };
+        let passed = all
+            .iter()
+            .filter(is_later_write)
+            .map(|event| event.returned)
+            .min();
+        let earliest = to.saturating_sub(error_ms) * NS_PER_MS;
+        calls.push(timed(u64::MAX, earliest, passed, Step::Clock { from, to }));
+        from = to;
+    }
+    calls
+}
+
+enum Step<'e> {
+    Call(&'e ItemCall, &'e ItemAnswer),
+    /// The log clock goes from one expiry to the next.
+    Clock {
+        from: u64,
+        to: u64,
+    },
+    /// An attempt whose answer was lost. The purge has deleted the value, so no retry gets it.
+    LostTake(Place),
+}
+
+#[derive(Debug, Clone, Default, PartialEq, Eq, Hash)]
+struct Pair {
+    items: BTreeMap<Place, ItemView>,
+    /// The survivor's items that go back if the merge is undone.
+    moved: BTreeSet<Place>,
+    /// Why the items of each account cannot be used.
+    closed: [Option<&'static str>; 2],
+    /// The last etag that each account has given. Etags only grow.
+    etags: [u64; 2],
+    clock_ms: u64,
+}
+
+struct Items;
+
+impl<'e> Model for &'e Items {
+    type State = Pair;
+    type Call = Step<'e>;
+
+    fn initial(&self) -> Pair {
+        Pair::default()
+    }
+
+    fn step(&self, state: &Pair, step: &Step<'e>) -> Option<Pair> {
+        let mut pair = state.clone();
+        match *step {
+            Step::Call(call, ItemAnswer::Refused(reason)) => require(pair.may_refuse(call, reason))?,
+            Step::Call(call, answer) => {
+                require(pair.refusal(call, true).is_none())?;
+                pair.apply(call, answer)?;
+            }
+            Step::Clock { from, to } => require(std::mem::replace(&mut pair.clock_ms, to) == from)?,
+            Step::LostTake(place) => drop(pair.items.remove(&place)?),
+        }
+        let Pair {
+            items,
+            moved,
+            clock_ms,
+            ..
+        } = &mut pair;
+        items.retain(|_, item| item.expire_ms.is_none_or(|time| time > *clock_ms));
+        moved.retain(|place| items.contains_key(place));
+        Some(pair)
+    }
+
+    fn is_read(&self, step: &Step<'e>) -> bool {
+        matches!(
+            step,
+            Step::Call(ItemCall::Read(..), _) | Step::Call(_, ItemAnswer::Refused(_))
+        )
+    }
+}
+
+fn require(holds: bool) -> Option<()> {
+    holds.then_some(())
+}
+
+impl Pair {
+    fn may_refuse(&self, call: &ItemCall, reason: &str) -> bool {
+        // Holds, and the time to undo a merge, are not in the model.
+        matches!(
+            call,
+            ItemCall::Hold(..) | ItemCall::Purge(_) | ItemCall::Merge | ItemCall::Undo
+        ) || [true, false]
+            .iter()
+            .any(|guess| self.refusal(call, *guess) == Some(reason))
+    }
+
+    /// Why a call must be refused. `guess`: whether a moved item has the expected etag.
+    fn refusal(&self, call: &ItemCall, guess: bool) -> Option<&'static str> {
+        let unmet = |(place, expected): &(Place, Expected)| match (*expected, self.items.get(place)) {
+            (Expected::Exists(false), Some(_)) => Some("ITEM_EXISTS"),
+            (Expected::Exists(true) | Expected::Etag(_), None) => Some("ITEM_NOT_FOUND"),
+            (Expected::Etag(etag), Some(item)) if !item.etag.map_or(guess, |own| own == etag) => {
+                Some("ETAG_MISMATCH")
+            }
+            _ => None,
+        };
+        match call {
+            ItemCall::Read(side, _) => self.closed[(*side)?],
+            ItemCall::Put(writes) | ItemCall::Delete(writes) | ItemCall::Transact(writes) => {
+                self.closed[writes.values[0].0.0].or_else(|| writes.conditions.iter().find_map(unmet))
+            }
+            ItemCall::Take(place) => {
+                self.closed[place.0].or_else(|| unmet(&(*place, Expected::Exists(true))))
+            }
+            ItemCall::Increment(place, ..) => {
+                self.closed[place.0].or(self.counter(*place).is_none().then_some("ITEM_NOT_A_COUNTER"))
+            }
+            ItemCall::Clear(side, _) | ItemCall::Hold(side, _) | ItemCall::Purge(side) => self.closed[*side],
+            ItemCall::Merge => self.closed[0].or(self.closed[1]),
+            ItemCall::Undo => (self.closed != [None, Some(MERGED)]).then_some("MERGE_FORBIDDEN"),
+        }
+    }
+
+    fn counter(&self, place: Place) -> Option<i64> {
+        self.items
+            .get(&place)
+            .map_or(Some(0), |item| item.value.parse().ok())
+    }
+
+    /// Carries out a call. `None`: it would have had another answer.
+    fn apply(&mut self, call: &ItemCall, answer: &ItemAnswer) -> Option<()> {
+        match (call, answer) {
+            (ItemCall::Read(_, places), ItemAnswer::Items(found)) => self.shows(places, found)?,
+            (ItemCall::Put(writes) | ItemCall::Transact(writes), ItemAnswer::Written(etag, expire_ms)) => {
+                self.give_etag(writes.values[0].0.0, *etag)?;
+                self.write(writes, Some(*etag), *expire_ms);
+            }
+            (ItemCall::Delete(writes), _) => self.write(writes, None, None),
+            (ItemCall::Clear(side, collection), _) => {
+                self.items
+                    .retain(|place, _| (place.0, place.1) != (*side, *collection));
+            }
+            (ItemCall::Take(place), ItemAnswer::Items(found)) => {
+                self.shows(&[*place], found)?;
+                self.items.remove(place);
+            }
+            (ItemCall::Increment(place, delta, ttl_ms), ItemAnswer::Items(found)) => {
+                let (_, new) = found.first()?;
+                require(new.value.parse() == Ok(self.counter(*place)? + delta))?;
+                self.give_etag(place.0, new.etag?)?;
+                require(match self.items.insert(*place, new.clone()) {
+                    Some(old) => old.expire_ms == new.expire_ms,
+                    None => ttl_ms.is_some() == new.expire_ms.is_some(),
+                })?;
+            }
+            (ItemCall::Hold(..), _) => {}
+            (ItemCall::Purge(side), _) => self.closed[*side] = Some(PURGED),
+            (ItemCall::Merge, _) => self.merge(),
+            (ItemCall::Undo, _) => {
+                self.closed[1] = None;
+                for place in std::mem::take(&mut self.moved) {
+                    self.move_item(place);
+                }
+            }
+            _ => return None,
+        }
+        Some(())
+    }
+
+    /// Whether a read of these places finds exactly these items, in this order.
+    fn shows(&self, places: &[Place], found: &[(Place, ItemView)]) -> Option<()> {
+        let open = places.iter().filter(|place| self.closed[place.0].is_none());
+        let own: Vec<_> = open.filter_map(|place| self.items.get_key_value(place)).collect();
+        let is_same = |((place, item), (at, seen)): (&(&Place, &ItemView), &(Place, ItemView))| {
+            (*place, &item.value, item.expire_ms) == (at, &seen.value, seen.expire_ms)
+                && item.etag.zip(seen.etag).is_none_or(|(own, seen)| own == seen)
+        };
+        require(own.len() == found.len() && own.iter().zip(found).all(is_same))
+    }
+
+    fn give_etag(&mut self, side: Side, etag: u64) -> Option<()> {
+        require(std::mem::replace(&mut self.etags[side], etag) < etag)
+    }
+
+    fn write(&mut self, writes: &Writes, etag: Option<u64>, expire_ms: Option<u64>) {
+        for (place, value) in &writes.values {
+            match value.clone() {
+                Some(value) => self.items.insert(
+                    *place,
+                    ItemView {
+                        value,
+                        etag,
+                        expire_ms,
+                    },
+                ),
+                None => self.items.remove(place),
+            };
+        }
+    }
+
+    fn merge(&mut self) {
+        self.closed[1] = Some(MERGED);
+        self.items
+            .retain(|place, _| (place.0, place.1) != (1, Collection::Brief));
+        let moving = self
+            .items
+            .range(Place(1, Collection::Moved, 0)..Place(1, Collection::DisplayName, 0));
+        for place in moving.map(|(place, _)| *place).collect::<Vec<_>>() {
+            let arrived = self.move_item(place);
+            self.moved.extend(arrived);
+        }
+    }
+
+    /// Moves an item to the other account, unless that has one with its key. Returns its new place.
+    fn move_item(&mut self, from: Place) -> Option<Place> {
+        let to = Place(1 - from.0, from.1, from.2);
+        require(!self.items.contains_key(&to))?;
+        let item = self.items.remove(&from)?;
+        self.items.insert(to, ItemView { etag: None, ..item });
+        Some(to)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    type Told = (ItemCall, ItemAnswer);
+    const OWN: Place = Place(0, Collection::Moved, 0);
+    const OTHER: Place = Place(1, Collection::Moved, 0);
+
+    /// Whether the judge accepts these calls. They begin at 0, 100, 200 ms and so on.
+    fn accepts(calls: &[Told]) -> bool {
+        let event = |(at, (call, answer)): (u64, &Told)| ItemEvent {
+            realm: "realm".into(),
+            pair: 1,
+            invoked: at * 100 * NS_PER_MS,
+            returned: (at * 100 + 10) * NS_PER_MS,
+            call: call.clone(),
+            answer: Some(answer.clone()),
+        };
+        let verdict = judge(&(0..).zip(calls).map(event).collect::<Vec<_>>(), 0);
+        verdict.violations.is_empty() && verdict.checked == 1
+    }
+
+    /// A put that expires only if it is the first call.
+    fn put(place: Place, etag: u64, ttl_ms: Option<u64>) -> Told {
+        let writes = Writes {
+            conditions: Vec::new(),
+            values: vec![(place, Some("v".into()))],
+            ttl_ms,
+        };
+        (ItemCall::Put(writes), ItemAnswer::Written(etag, ttl_ms))
+    }
+
+    fn found(place: Place, expire_ms: Option<u64>) -> ItemAnswer {
+        ItemAnswer::Items(vec![(
+            place,
+            ItemView {
+                value: "v".into(),
+                etag: Some(1),
+                expire_ms,
+            },
+        )])
+    }
+
+    fn read(place: Place, answer: ItemAnswer) -> Told {
+        (ItemCall::Read(None, vec![place]), answer)
+    }
+
+    fn nothing() -> ItemAnswer {
+        ItemAnswer::Items(Vec::new())
+    }
+
+    #[test]
+    fn an_item_is_taken_once_and_ends_with_its_account() {
+        let take = || (ItemCall::Take(OWN), found(OWN, None));
+        assert!(accepts(&[put(OWN, 1, None), take(), read(OWN, nothing())]));
+        assert!(!accepts(&[put(OWN, 1, None), take(), take()]));
+        let purged = |answer| {
+            [
+                put(OWN, 1, None),
+                (ItemCall::Purge(0), nothing()),
+                read(OWN, answer),
+            ]
+        };
+        assert!(accepts(&purged(nothing())) && !accepts(&purged(found(OWN, None))));
+    }
+
+    #[test]
+    fn an_item_expires_between_its_time_and_the_next_write() {
+        let (first, seen) = (|| put(OWN, 1, Some(150)), || read(OWN, found(OWN, Some(150))));
+        assert!(!accepts(&[first(), read(OWN, nothing())]));
+        assert!(accepts(&[first(), seen(), seen(), read(OWN, nothing())]));
+        assert!(!accepts(&[first(), seen(), read(OWN, nothing()), seen()]));
+        assert!(!accepts(&[first(), seen(), put(OTHER, 1, None), seen()]));
+    }
+
+    #[test]
+    fn a_moved_item_goes_back_when_the_merge_is_undone() {
+        let undone = |last| {
+            let (merge, undo) = ((ItemCall::Merge, nothing()), (ItemCall::Undo, nothing()));
+            [
+                put(OTHER, 1, None),
+                merge,
+                read(OWN, found(OWN, None)),
+                undo,
+                read(last, found(last, None)),
+            ]
+        };
+        assert!(accepts(&undone(OTHER)) && !accepts(&undone(OWN)));
+    }
+}

@@ -1,0 +1,352 @@
+//! Services that keep items under accounts, in two realms with the same account ids and keys.
+//!
+//! In each realm, two clients work on one pair of accounts after the other. They use every method
+//! for items, place legal holds, merge the accounts and separate them again, and purge them in the
+//! end. `judges::items` checks the answers. `realms` declares the collections, and has a third
+//! realm come and go.
+
+mod calls;
+mod realms;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
+
+use holdfast_client::CallOptions;
+use tokio::time::{Instant, sleep};
+
+use self::calls::{BRIEF_MS, COLLECTIONS, KEYS, Pair, places};
+pub(super) use self::realms::declare;
+use super::Recorder;
+use super::dice::Dice;
+use super::repeats::Late;
+use super::request::{REALM, request_id};
+use crate::cluster::Cluster;
+use crate::config::Configuration;
+use crate::history::{Collection, Expected, ItemAnswer, ItemCall, ItemEvent, Place, Side, Writes};
+
+/// Separates the random choices of these clients from those of the others.
+const CHOICES: u64 = 600;
+/// The number of steps that each client takes with one pair. Only the last ones may purge.
+const STEPS: u64 = 60;
+const STEPS_WITHOUT_PURGE: u64 = 48;
+/// The pause before a request is sent again.
+const PAUSE: Duration = Duration::from_millis(300);
+
+/// Works in all three realms until the given time. Returns no requests, because it has none to
+/// repeat at the end of the run.
+pub(super) fn run(
+    configuration: &Configuration,
+    cluster: &Arc<Cluster>,
+    recorder: &Recorder,
+    until: Instant,
+) -> impl Future<Output = Vec<Late>> + use<> {
+    let options = CallOptions::deadline(Duration::from_millis(configuration.workload.deadline_ms));
+    let [first, second, third] =
+        [(0, REALM), (1, realms::SECOND), (2, realms::PASSING)].map(|(whose, realm)| Service {
+            pair: Pair {
+                client: cluster.operators_client(),
+                options: options.clone(),
+                realm: realm.into(),
+                number: 0,
+            },
+            recorder: recorder.clone(),
+            dice: Dice::new(configuration.seed, CHOICES + whose),
+            etags: BTreeMap::new(),
+            until,
+        });
+    let cluster = Arc::clone(cluster);
+    async move {
+        futures::join!(
+            Box::pin(first.serve(&cluster)),
+            Box::pin(second.serve(&cluster)),
+            Box::pin(third.come_and_go(&cluster))
+        );
+        Vec::new()
+    }
+}
+
+/// Reads all items of all pairs once more, so that the judge sees what the run has left of them.
+pub async fn read_items(cluster: &Cluster, recorder: &Recorder) {
+    let (client, own) = (cluster.operators_client(), recorder.clone());
+    let work = cluster.operators_machine().spawn(async move {
+        let events = own.history().items.into_iter();
+        for (realm, number) in events
+            .map(|event| (event.realm, event.pair))
+            .collect::<BTreeSet<_>>()
+        {
+            let (client, options) = (client.clone(), CallOptions::deadline(Duration::from_secs(30)));
+            let (pair, invoked) = (
+                Pair {
+                    client,
+                    options,
+                    realm,
+                    number,
+                },
+                now(),
+            );
+            let all: Vec<Place> = places(0).chain(places(1)).collect();
+            match Box::pin(pair.batch_get(&all)).await {
+                Ok(answer) => note(&own, &pair, invoked, ItemCall::Read(None, all), Some(answer)),
+                Err(error) => own.violation(format!("the items of pair {number} cannot be read: {error}")),
+            }
+        }
+    });
+    if let Err(error) = work.await {
+        recorder.violation(format!("the last reads of items ended unexpectedly: {error}"));
+    }
+}
+
+/// True time in nanoseconds since the Unix epoch.
+fn now() -> u64 {
+    SystemTime::now()
+        .duration_since(UNIX_EPOCH)
+        .map_or(0, |now| now.as_nanos() as u64)
+}
+
+/// Records a call that has just ended.
+fn note(recorder: &Recorder, pair: &Pair, invoked: u64, call: ItemCall, answer: Option<ItemAnswer>) {
+    let (realm, pair, returned) = (pair.realm.clone(), pair.number, now());
+    recorder.item(ItemEvent {
+        realm,
+        pair,
+        invoked,
+        returned,
+        call,
+        answer,
+    });
+}
+
+/// A client that works on a pair.
+#[derive(Clone)]
+struct Service {
+    pair: Pair,
+    recorder: Recorder,
+    dice: Dice,
+    /// The etags as this client last saw them. They may be out of date.
+    etags: BTreeMap<Place, u64>,
+    until: Instant,
+}
+
+impl Service {
+    async fn serve(mut self, cluster: &Cluster) {
+        while Instant::now() < self.until {
+            self.pair.number += 1;
+            self.pair.client = cluster.operators_client();
+            if self.pair.create(0).await.is_err() || self.pair.create(1).await.is_err() {
+                sleep(PAUSE).await;
+                continue;
+            }
+            let [one, other] = [1, 2].map(|whose| Service {
+                dice: Dice::new(self.dice.below(u64::MAX), whose),
+                ..self.clone()
+            });
+            futures::join!(Box::pin(one.work()), Box::pin(other.work()));
+        }
+    }
+
+    /// `None`: the time is over, or the outcome of a change stays unknown.
+    async fn work(mut self) -> Option<()> {
+        for step in 0..STEPS {
+            (Instant::now() < self.until).then_some(())?;
+            let side = self.dice.below(2) as Side;
+            match self.dice.below(20) {
+                0..=6 => Box::pin(self.read(side)).await,
+                7 => {
+                    let batch = [side, 0].map(|side| self.transaction(side));
+                    Box::pin(self.change(&batch)).await?;
+                }
+                _ => {
+                    let call = self.any_change(side, step);
+                    Box::pin(self.change(&[call])).await?;
+                }
+            }
+            sleep(Duration::from_millis(self.dice.between(5, 120))).await;
+        }
+        Some(())
+    }
+
+    fn any_change(&mut self, side: Side, step: u64) -> ItemCall {
+        let place = self.place(side, &COLLECTIONS);
+        let alone = |service: &mut Self, value, ttl_ms| Writes {
+            conditions: service.condition(place).into_iter().collect(),
+            values: vec![(place, value)],
+            ttl_ms,
+        };
+        match self.dice.below(40) {
+            _ if step >= STEPS_WITHOUT_PURGE && self.dice.percent(20) => ItemCall::Purge(side),
+            0..=12 => {
+                let (value, ttl_ms) = (self.value(), self.ttl_ms(place));
+                ItemCall::Put(alone(self, Some(value), ttl_ms))
+            }
+            13..=15 => {
+                let mut writes = alone(self, None, None);
+                writes
+                    .conditions
+                    .retain(|(_, expected)| *expected != Expected::Exists(false));
+                ItemCall::Delete(writes)
+            }
+            16..=20 => ItemCall::Take(place),
+            21..=25 => ItemCall::Increment(place, self.dice.between(1, 1_000) as i64, self.ttl_ms(place)),
+            26..=31 => self.transaction(side),
+            32 => ItemCall::Clear(side, place.1),
+            33 | 34 => ItemCall::Hold(side, self.dice.percent(35)),
+            35 => ItemCall::Merge,
+            _ => ItemCall::Undo,
+        }
+    }
+
+    /// Its items do not expire, because its answer would not say when.
+    fn transaction(&mut self, side: Side) -> ItemCall {
+        let [put, other] = [(); 2].map(|()| self.place(side, &[Collection::Aside, Collection::Moved]));
+        let checked = self.place(side, &COLLECTIONS);
+        let mut conditions: Vec<_> = self.condition(checked).into_iter().collect();
+        conditions.extend(self.dice.percent(20).then_some((put, Expected::Exists(false))));
+        let mut values = vec![(put, Some(self.value()))];
+        if other != put {
+            values.push((other, self.dice.percent(50).then(|| self.value())));
+        }
+        if self.dice.percent(40) {
+            values.push((Place(side, Collection::DisplayName, 0), Some(self.value())));
+        }
+        ItemCall::Transact(Writes {
+            conditions,
+            values,
+            ttl_ms: None,
+        })
+    }
+
+    fn place(&mut self, side: Side, collections: &[Collection]) -> Place {
+        let collection = collections[self.dice.below(collections.len() as u64) as usize];
+        Place(side, collection, self.dice.below(KEYS.len() as u64) as usize)
+    }
+
+    fn condition(&mut self, place: Place) -> Option<(Place, Expected)> {
+        let expected = match self.dice.below(6) {
+            0 => Expected::Exists(false),
+            1 | 2 => Expected::Etag(self.etags.get(&place)? + u64::from(self.dice.percent(25))),
+            _ => return None,
+        };
+        Some((place, expected))
+    }
+
+    /// A JSON text that no other request writes.
+    fn value(&mut self) -> String {
+        format!("\"{}-{}\"", self.pair.realm, self.dice.below(1 << 40))
+    }
+
+    fn ttl_ms(&mut self, place: Place) -> Option<u64> {
+        match place {
+            // A move may go on after the answer to its merge. The judge could not tell whether the
+            // survivor still had the key then.
+            Place(0, Collection::Moved, _) => None,
+            _ if self.dice.percent(40) => Some(self.dice.between(1, 2_000)),
+            Place(_, collection, _) => (collection == Collection::Brief).then_some(BRIEF_MS),
+        }
+    }
+
+    /// Sends changes until their outcomes are known, and sometimes once more.
+    async fn change(&mut self, calls: &[ItemCall]) -> Option<()> {
+        let ids: Vec<String> = calls
+            .iter()
+            .map(|_| request_id(&mut self.dice, 0).to_string())
+            .collect();
+        let invoked = now();
+        let mut answers = self.pair.send(calls, &ids).await;
+        while answers.contains(&None) && Instant::now() < self.until {
+            sleep(PAUSE).await;
+            answers = self.pair.send(calls, &ids).await;
+        }
+        for (call, answer) in calls.iter().zip(&answers) {
+            if let (ItemCall::Put(writes) | ItemCall::Transact(writes), Some(ItemAnswer::Written(etag, _))) =
+                (call, answer)
+            {
+                self.etags.insert(writes.values[0].0, *etag);
+            }
+            note(&self.recorder, &self.pair, invoked, call.clone(), answer.clone());
+        }
+        (!answers.contains(&None)).then_some(())?;
+        if self.dice.percent(15) {
+            let again = self.pair.send(calls, &ids).await;
+            let purged = Some(ItemAnswer::Refused("ACCOUNT_PURGED".into()));
+            for ((call, first), again) in calls.iter().zip(answers).zip(again) {
+                // A purge deletes the value that a take has returned.
+                if again.is_some()
+                    && again != first
+                    && !(matches!(call, ItemCall::Take(_)) && again == purged)
+                {
+                    self.recorder.violation(format!(
+                        "{call:?} had the answer {first:?}, and its retry {again:?}"
+                    ));
+                }
+            }
+        }
+        Some(())
+    }
+
+    async fn read(&mut self, side: Side) {
+        let (invoked, place) = (now(), self.place(side, &COLLECTIONS));
+        let (call, result) = match self.dice.below(10) {
+            0..=3 => (
+                ItemCall::Read(Some(side), vec![place]),
+                self.pair.get(place).await,
+            ),
+            4..=6 => {
+                let all: Vec<Place> = places(side).chain(places(1 - side)).collect();
+                (ItemCall::Read(None, all.clone()), self.pair.batch_get(&all).await)
+            }
+            7 => {
+                let place = Place(side, Collection::DisplayName, 0);
+                let Some(answer) = self.pair.display_name(place).await else {
+                    return;
+                };
+                (ItemCall::Read(Some(side), vec![place]), Ok(answer))
+            }
+            _ => return self.list(place).await,
+        };
+        self.note_read(invoked, call, calls::known(result));
+    }
+
+    /// Lists the place's collection or all of them. Each page is a read of the keys that it spans.
+    async fn list(&mut self, Place(side, collection, _): Place) {
+        let collection = self.dice.percent(60).then_some(collection);
+        let prefix = if self.dice.percent(30) { KEYS[0] } else { "" };
+        let is_wanted =
+            |place: &Place| collection.is_none_or(|one| one == place.1) && KEYS[place.2].starts_with(prefix);
+        let mut rest: Vec<Place> = places(side).filter(is_wanted).collect();
+        let (size, mut token) = (self.dice.between(1, 4) as usize, String::new());
+        loop {
+            let invoked = now();
+            let page = self.pair.page((side, collection, prefix), size, &mut token).await;
+            let answer = calls::known(page);
+            let last = match &answer {
+                Some(ItemAnswer::Items(items)) if !token.is_empty() => match items.get(size - 1) {
+                    Some((last, _)) => Some(*last),
+                    // The page has ended early, and only its token says where.
+                    None => return,
+                },
+                _ => None,
+            };
+            let spanned = rest
+                .extract_if(.., |place| last.is_none_or(|last| *place <= last))
+                .collect();
+            self.note_read(invoked, ItemCall::Read(Some(side), spanned), answer);
+            if last.is_none() {
+                return;
+            }
+        }
+    }
+
+    fn note_read(&mut self, invoked: u64, call: ItemCall, answer: Option<ItemAnswer>) {
+        if let Some(ItemAnswer::Items(items)) = &answer {
+            self.etags.extend(
+                items
+                    .iter()
+                    .filter_map(|(place, item)| Some((*place, item.etag?))),
+            );
+        }
+        if answer.is_some() {
+            note(&self.recorder, &self.pair, invoked, call, answer);
+        }
+    }
+}

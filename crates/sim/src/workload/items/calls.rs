@@ -1,0 +1,399 @@
+//! Makes the calls about the items of one pair, and converts their answers.
+
+use holdfast_client::{CallOptions, Client, ClientError, v1};
+
+use crate::history::{
+    Collection, Expected, ITEM_ACCOUNTS, ItemAnswer, ItemCall, ItemView, Place, Side, Writes,
+};
+use crate::workload::convert::{duration, millis};
+
+/// The declared collections.
+pub(super) const COLLECTIONS: [Collection; 3] = [Collection::Aside, Collection::Brief, Collection::Moved];
+/// The keys in each of them, in order. The first is a prefix of the second.
+pub(super) const KEYS: [&str; 3] = ["a", "a/../%2F é", "b"];
+/// The default lifetime in [`Collection::Brief`], in milliseconds.
+pub(super) const BRIEF_MS: u64 = 2_500;
+/// The case of every legal hold.
+const CASE: &str = "case 1";
+/// The refusals that no retry changes. The judge accepts none of the last four for items.
+const FINAL: [&str; 13] = [
+    "ITEM_NOT_FOUND",
+    "ITEM_EXISTS",
+    "ITEM_NOT_A_COUNTER",
+    "ETAG_MISMATCH",
+    "ACCOUNT_PURGED",
+    "STATE_FORBIDS",
+    "LEGAL_HOLD",
+    "LEGAL_HOLD_NOT_FOUND",
+    "MERGE_FORBIDDEN",
+    "ACCOUNT_NOT_FOUND",
+    "REALM_NOT_FOUND",
+    "INVALID_FIELD",
+    "ROLE_MISSING",
+];
+
+/// All items that an account can have, in order.
+pub(super) fn places(side: Side) -> impl Iterator<Item = Place> {
+    let keys = move |collection| (0..KEYS.len()).map(move |key| Place(side, collection, key));
+    COLLECTIONS.into_iter().flat_map(keys)
+}
+
+pub(super) fn collection_id(collection: Collection) -> String {
+    format!("{collection:?}").to_lowercase()
+}
+
+/// The answer, unless the outcome is unknown.
+pub(super) fn known(result: Result<ItemAnswer, ClientError>) -> Option<ItemAnswer> {
+    match result {
+        Ok(answer) => Some(answer),
+        Err(error) => FINAL
+            .contains(&error.reason.as_str())
+            .then(|| ItemAnswer::Refused(error.reason.clone())),
+    }
+}
+
+/// Two accounts of a realm, and a client for them.
+#[derive(Clone)]
+pub(super) struct Pair {
+    pub(super) client: Client,
+    pub(super) options: CallOptions,
+    pub(super) realm: String,
+    pub(super) number: u64,
+}
+
+impl Pair {
+    fn id(&self, side: Side) -> String {
+        format!("{ITEM_ACCOUNTS}{}-{side}", self.number)
+    }
+
+    fn account(&self, side: Side) -> String {
+        format!("{}/accounts/{}", self.realm, self.id(side))
+    }
+
+    fn collection(&self, side: Side, collection: Option<Collection>) -> String {
+        let collection = collection.map_or_else(|| "-".into(), collection_id);
+        format!("{}/collections/{collection}", self.account(side))
+    }
+
+    pub(super) fn item(&self, Place(side, collection, key): Place) -> String {
+        format!("{}/items/{}", self.collection(side, Some(collection)), KEYS[key])
+    }
+
+    pub(super) async fn create(&self, side: Side) -> Result<(), ClientError> {
+        let email = v1::Identifier {
+            kind: v1::IdentifierKind::Email.into(),
+            value: format!("{}@example.org", self.id(side)),
+            ..Default::default()
+        };
+        let request = v1::CreateAccountRequest {
+            parent: self.realm.clone(),
+            account_id: self.id(side),
+            account: Some(v1::Account {
+                identifiers: vec![email],
+                ..Default::default()
+            }),
+            ..Default::default()
+        };
+        Box::pin(self.client.create_account(request, &self.options))
+            .await
+            .map(drop)
+    }
+
+    pub(super) async fn get(&self, place: Place) -> Result<ItemAnswer, ClientError> {
+        let request = v1::GetItemRequest {
+            name: self.item(place),
+            consistency: None,
+        };
+        match Box::pin(self.client.get_item(request, &self.options)).await {
+            Err(error) if error.reason == "ITEM_NOT_FOUND" => Ok(self.found(None)),
+            result => Ok(self.found(result?.item)),
+        }
+    }
+
+    pub(super) async fn batch_get(&self, places: &[Place]) -> Result<ItemAnswer, ClientError> {
+        let request = v1::BatchGetItemsRequest {
+            parent: self.realm.clone(),
+            names: places.iter().map(|place| self.item(*place)).collect(),
+            consistency: None,
+        };
+        Ok(self.found(
+            Box::pin(self.client.batch_get_items(request, &self.options))
+                .await?
+                .items,
+        ))
+    }
+
+    /// Reads a page of the items with a prefix, and advances the token.
+    pub(super) async fn page(
+        &self,
+        (side, collection, prefix): (Side, Option<Collection>, &str),
+        size: usize,
+        token: &mut String,
+    ) -> Result<ItemAnswer, ClientError> {
+        let request = v1::ListItemsRequest {
+            parent: self.collection(side, collection),
+            prefix: prefix.into(),
+            page_size: size as i32,
+            page_token: std::mem::take(token),
+            consistency: None,
+        };
+        let page = Box::pin(self.client.list_items(request, &self.options)).await?;
+        *token = page.next_page_token;
+        Ok(self.found(page.items))
+    }
+
+    /// The display name as an item. `None`: the call failed, or the account is not active.
+    pub(super) async fn display_name(&self, place: Place) -> Option<ItemAnswer> {
+        let request = v1::GetAccountRequest {
+            name: self.account(place.0),
+            ..Default::default()
+        };
+        let account = Box::pin(self.client.get_account(request, &self.options))
+            .await
+            .ok()?
+            .account?;
+        (account.state() == v1::AccountState::Active).then_some(())?;
+        let name = Some(account.display_name).filter(|name| !name.is_empty());
+        let name = name.map(|value| {
+            (
+                place,
+                ItemView {
+                    value,
+                    etag: None,
+                    expire_ms: None,
+                },
+            )
+        });
+        Some(ItemAnswer::Items(name.into_iter().collect()))
+    }
+
+    fn found(&self, items: impl IntoIterator<Item = v1::Item>) -> ItemAnswer {
+        let view = |item: v1::Item| {
+            let place = places(0)
+                .chain(places(1))
+                .find(|place| self.item(*place) == item.name)?;
+            let value = match item.value? {
+                v1::item::Value::Data(data) => String::from_utf8(data.to_vec()).ok()?,
+                v1::item::Value::Json(text) => text,
+            };
+            let (etag, expire_ms) = (
+                Some(item.etag.parse().ok()?),
+                item.expire_time.as_ref().map(millis),
+            );
+            Some((
+                place,
+                ItemView {
+                    value,
+                    etag,
+                    expire_ms,
+                },
+            ))
+        };
+        let views: Option<_> = items.into_iter().map(view).collect();
+        views.map_or_else(
+            || ItemAnswer::Refused("an invalid item".into()),
+            ItemAnswer::Items,
+        )
+    }
+
+    /// Sends one change, or a batch of transactions, with these request ids.
+    pub(super) async fn send(&self, calls: &[ItemCall], ids: &[String]) -> Vec<Option<ItemAnswer>> {
+        if let ([call], [id]) = (calls, ids) {
+            return vec![known(Box::pin(self.change_items(call, id.clone())).await)];
+        }
+        let transactions = calls.iter().zip(ids).filter_map(|(call, id)| match call {
+            ItemCall::Transact(writes) => Some(self.transaction(writes, id.clone())),
+            _ => None,
+        });
+        let request = v1::BatchTransactRequest {
+            parent: self.realm.clone(),
+            transactions: transactions.collect(),
+        };
+        let answer = |result: v1::BatchTransactResult| match result.error {
+            Some(error) => known(Err(ClientError::of_item(error))),
+            None => Some(written(&result.response?.item_etag, None)),
+        };
+        match Box::pin(self.client.batch_transact(request, &self.options)).await {
+            Ok(response) => response.results.into_iter().map(answer).collect(),
+            Err(error) => vec![known(Err(error)); calls.len()],
+        }
+    }
+
+    async fn change_items(&self, call: &ItemCall, request_id: String) -> Result<ItemAnswer, ClientError> {
+        let (client, options, context) = (&self.client, &self.options, None);
+        Ok(match call {
+            ItemCall::Put(writes) => Box::pin(self.put(writes, request_id)).await?,
+            ItemCall::Delete(writes) => {
+                let (name, etag) = (self.item(writes.values[0].0), etag(&writes.conditions));
+                let request = v1::DeleteItemRequest {
+                    name,
+                    etag,
+                    allow_missing: true,
+                    request_id,
+                    context,
+                };
+                client.delete_item(request, options).await?;
+                self.found(None)
+            }
+            ItemCall::Transact(writes) => {
+                let request = self.transaction(writes, request_id);
+                written(
+                    &Box::pin(client.transact(request, options)).await?.item_etag,
+                    None,
+                )
+            }
+            ItemCall::Clear(side, collection) => {
+                let name = self.collection(*side, Some(*collection));
+                client
+                    .delete_collection(
+                        v1::DeleteCollectionRequest {
+                            name,
+                            request_id,
+                            context,
+                        },
+                        options,
+                    )
+                    .await?;
+                self.found(None)
+            }
+            ItemCall::Take(place) => {
+                let request = v1::TakeItemRequest {
+                    name: self.item(*place),
+                    request_id,
+                    context,
+                };
+                self.found(client.take_item(request, options).await?.item)
+            }
+            ItemCall::Increment(place, delta, ttl_ms) => {
+                Box::pin(self.increment(*place, *delta, *ttl_ms, request_id)).await?
+            }
+            other => {
+                Box::pin(self.change_account(other, request_id)).await?;
+                self.found(None)
+            }
+        })
+    }
+
+    async fn put(&self, writes: &Writes, request_id: String) -> Result<ItemAnswer, ClientError> {
+        let (place, value) = writes.values[0].clone();
+        let request = v1::PutItemRequest {
+            name: self.item(place),
+            value: value.map(|value| v1::put_item_request::Value::Data(value.into_bytes().into())),
+            ttl: ttl(writes.ttl_ms),
+            etag: etag(&writes.conditions),
+            if_absent: writes.conditions.contains(&(place, Expected::Exists(false))),
+            request_id,
+            ..Default::default()
+        };
+        let put = self.client.put_item(request, &self.options).await?;
+        Ok(written(&put.etag, put.expire_time.as_ref().map(millis)))
+    }
+
+    async fn increment(
+        &self,
+        place: Place,
+        delta: i64,
+        ttl_ms: Option<u64>,
+        request_id: String,
+    ) -> Result<ItemAnswer, ClientError> {
+        let (name, ttl) = (self.item(place), ttl(ttl_ms));
+        let request = v1::IncrementItemRequest {
+            name,
+            delta,
+            ttl,
+            request_id,
+            ..Default::default()
+        };
+        let counter = self.client.increment_item(request, &self.options).await?;
+        let counter = ItemView {
+            value: counter.value.to_string(),
+            etag: counter.etag.parse().ok(),
+            expire_ms: counter.expire_time.as_ref().map(millis),
+        };
+        Ok(ItemAnswer::Items(vec![(place, counter)]))
+    }
+
+    async fn change_account(&self, call: &ItemCall, request_id: String) -> Result<(), ClientError> {
+        let context = Some(v1::RequestContext {
+            reason: "asked for".into(),
+            ..Default::default()
+        });
+        macro_rules! send {
+            ($method:ident, $request:ident, $side:expr $(, $field:ident: $value:expr)?) => {{
+                let (name, read_mask) = (self.account($side), None);
+                let request = v1::$request { name, request_id, context, read_mask, $($field: $value)? };
+                self.client.$method(request, &self.options).await.map(drop)
+            }};
+        }
+        match *call {
+            ItemCall::Hold(side, true) => {
+                send!(place_legal_hold, PlaceLegalHoldRequest, side, case_reference: CASE.into())
+            }
+            ItemCall::Hold(side, false) => {
+                send!(lift_legal_hold, LiftLegalHoldRequest, side, case_reference: CASE.into())
+            }
+            ItemCall::Purge(side) => send!(purge_account, PurgeAccountRequest, side, etag: String::new()),
+            ItemCall::Merge => {
+                send!(merge_accounts, MergeAccountsRequest, 0, merged_account: self.account(1))
+            }
+            _ => send!(undo_merge, UndoMergeRequest, 1),
+        }
+    }
+
+    fn transaction(&self, writes: &Writes, request_id: String) -> v1::TransactRequest {
+        use v1::item_condition::Expected as Condition;
+        use v1::item_write::Change;
+        let name = self.account(writes.values[0].0.0);
+        let mut request = v1::TransactRequest {
+            name,
+            request_id,
+            ..Default::default()
+        };
+        for &(Place(_, collection, key), expected) in &writes.conditions {
+            request.conditions.push(v1::ItemCondition {
+                collection: collection_id(collection),
+                key: KEYS[key].into(),
+                expected: Some(match expected {
+                    Expected::Exists(exists) => Condition::Exists(exists),
+                    Expected::Etag(etag) => Condition::Etag(etag.to_string()),
+                }),
+            });
+        }
+        for (Place(_, collection, key), value) in writes.values.clone() {
+            if collection == Collection::DisplayName {
+                request.account = value.map(|display_name| v1::Account {
+                    display_name,
+                    ..Default::default()
+                });
+                request.update_mask = Some(prost_types::FieldMask {
+                    paths: vec!["display_name".into()],
+                });
+                continue;
+            }
+            request.writes.push(v1::ItemWrite {
+                collection: collection_id(collection),
+                key: KEYS[key].into(),
+                change: Some(value.map_or(Change::Delete(true), Change::Json)),
+                ..Default::default()
+            });
+        }
+        request
+    }
+}
+
+/// The default lifetime is left to the collection.
+fn ttl(ttl_ms: Option<u64>) -> Option<prost_types::Duration> {
+    ttl_ms.filter(|ms| *ms != BRIEF_MS).map(duration)
+}
+
+fn etag(conditions: &[(Place, Expected)]) -> String {
+    match conditions {
+        [(_, Expected::Etag(etag))] => etag.to_string(),
+        _ => String::new(),
+    }
+}
+
+/// The judge accepts no etag of 0.
+fn written(etag: &str, expire_ms: Option<u64>) -> ItemAnswer {
+    ItemAnswer::Written(etag.parse().unwrap_or(0), expire_ms)
+}

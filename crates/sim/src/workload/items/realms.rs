@@ -1,0 +1,177 @@
+//! The realms of the items. Two last for the whole run. A third is created, filled up to its share
+//! and deleted, again and again under the same name.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use holdfast_client::{CallOptions, Client, ClientError, v1};
+use prost_types::FieldMask;
+use tokio::time::{Instant, sleep};
+
+use super::calls::{BRIEF_MS, collection_id, places};
+use super::{PAUSE, Service};
+use crate::cluster::{Cluster, OPERATORS};
+use crate::history::Collection;
+use crate::workload::convert::duration;
+use crate::workload::request::REALM;
+
+pub(super) const SECOND: &str = "realms/second";
+pub(super) const PASSING: &str = "realms/passing";
+/// The share of the third realm has room for fewer values than this, each of [`VALUE_BYTES`].
+const VALUES: usize = 5;
+const VALUE_BYTES: usize = 200;
+
+/// Declares the collections, and creates the second realm. In some runs, that one has a rate which
+/// its clients exceed.
+pub(in crate::workload) async fn declare(client: &Client, seed: u64) -> Result<(), ClientError> {
+    let options = CallOptions::deadline(Duration::from_secs(10));
+    let collections = [
+        (Collection::Aside, v1::OnMerge::SetAside, None),
+        (Collection::Brief, v1::OnMerge::Delete, Some(BRIEF_MS)),
+        (Collection::Moved, v1::OnMerge::Move, None),
+    ];
+    let collections = collections.map(|(collection, on_merge, ttl_ms)| {
+        let rules = v1::Collection {
+            default_ttl: ttl_ms.map(duration),
+            feed: collection != Collection::Aside,
+            on_merge: on_merge.into(),
+            ..Default::default()
+        };
+        (collection_id(collection), rules)
+    });
+    let request = v1::GetRealmRequest {
+        name: REALM.into(),
+        consistency: None,
+    };
+    let first = client
+        .get_realm(request, &options)
+        .await?
+        .realm
+        .unwrap_or_default();
+    if first.config.is_none_or(|config| config.collections.is_empty()) {
+        let config = v1::RealmConfig {
+            collections: collections.into(),
+            ..Default::default()
+        };
+        let (realm, update_mask) = with_rules(REALM, config, &["collections"]);
+        let request = v1::UpdateRealmRequest {
+            realm,
+            update_mask,
+            etag: first.etag,
+            ..Default::default()
+        };
+        client.update_realm(request, &options).await?;
+    }
+    // The bytes of a caller are counted only if it has a limit.
+    let share = v1::Share {
+        requests_per_second_max: if seed.is_multiple_of(5) { 10 } else { 0 },
+        stored_bytes_max: 1 << 30,
+    };
+    let config = v1::RealmConfig {
+        deletion_grace: Some(duration(4_000)),
+        caller_shares: BTreeMap::from([(OPERATORS.to_owned(), share)]),
+        ..Default::default()
+    };
+    let request = creation(SECOND, config, &["deletion_grace", "caller_shares"]);
+    match client.create_realm(request, &options).await {
+        Err(error) if error.reason != "REALM_EXISTS" => Err(error),
+        _ => Ok(()),
+    }
+}
+
+fn with_rules(
+    name: &str,
+    config: v1::RealmConfig,
+    fields: &[&str],
+) -> (Option<v1::Realm>, Option<FieldMask>) {
+    let realm = v1::Realm {
+        name: name.into(),
+        config: Some(config),
+        ..Default::default()
+    };
+    let paths = fields.iter().map(|field| format!("config.{field}")).collect();
+    (Some(realm), Some(FieldMask { paths }))
+}
+
+/// Creates a realm with the rules of the first one, except for these fields.
+fn creation(name: &str, config: v1::RealmConfig, fields: &[&str]) -> v1::CreateRealmRequest {
+    let (realm, update_mask) = with_rules(name, config, fields);
+    v1::CreateRealmRequest {
+        realm,
+        update_mask,
+        rules_of: REALM.into(),
+        ..Default::default()
+    }
+}
+
+impl Service {
+    /// Creates, fills and deletes the third realm until the time is over.
+    pub(super) async fn come_and_go(mut self, cluster: &Cluster) {
+        self.pair.number = 1;
+        while Instant::now() < self.until {
+            self.pair.client = cluster.operators_client();
+            // The name is taken until the purge is complete.
+            let _ = Box::pin(self.create_and_fill()).await;
+            let request = v1::DeleteRealmRequest {
+                name: PASSING.into(),
+                confirm: PASSING.trim_start_matches("realms/").into(),
+                grace: Some(duration(0)),
+                ..Default::default()
+            };
+            let deleted = Box::pin(self.pair.client.delete_realm(request, &self.pair.options)).await;
+            if deleted.is_ok() && Box::pin(self.list_all()).await.is_ok_and(|count| count > 0) {
+                self.recorder.violation("a deleted realm shows its items".into());
+            }
+            sleep(PAUSE * 4).await;
+        }
+    }
+
+    async fn create_and_fill(&self) -> Result<(), ClientError> {
+        let (client, options) = (&self.pair.client, &self.pair.options);
+        let share = v1::Share {
+            requests_per_second_max: 0,
+            stored_bytes_max: (VALUES * VALUE_BYTES) as u64,
+        };
+        let config = v1::RealmConfig {
+            share: Some(share),
+            ..Default::default()
+        };
+        client
+            .create_realm(creation(PASSING, config, &["share"]), options)
+            .await?;
+        if self.list_all().await? > 0 {
+            self.recorder.violation("a new realm has items of another".into());
+        }
+        self.pair.create(0).await?;
+        for place in places(0)
+            .filter(|place| place.1 != Collection::Brief)
+            .take(VALUES)
+        {
+            let request = v1::PutItemRequest {
+                name: self.pair.item(place),
+                value: Some(v1::put_item_request::Value::Data(vec![0; VALUE_BYTES].into())),
+                ..Default::default()
+            };
+            client.put_item(request, options).await?;
+        }
+        self.recorder
+            .violation("a realm stores more than its share".into());
+        Ok(())
+    }
+
+    /// The number of items on the first page of all in the realm.
+    async fn list_all(&self) -> Result<usize, ClientError> {
+        let parent = format!("{PASSING}/accounts/-/collections/-");
+        let request = v1::ListItemsRequest {
+            parent,
+            ..Default::default()
+        };
+        Ok(self
+            .pair
+            .client
+            .list_items(request, &self.pair.options)
+            .await?
+            .items
+            .len())
+    }
+}
