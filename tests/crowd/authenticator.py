@@ -2,7 +2,8 @@
 
 import hashlib
 import secrets
-from base64 import urlsafe_b64encode
+from base64 import urlsafe_b64decode, urlsafe_b64encode
+from collections.abc import Callable
 from typing import Any
 from urllib.parse import urlsplit
 
@@ -23,15 +24,21 @@ def encode(value: bytes) -> str:
 class Authenticator:
     """The device only ever says that a person is present, so this class adds `flags`."""
 
-    def __init__(self, origin: str, flags: int = UNLOCKED) -> None:
-        self.origin, self.flags = origin, flags
+    def __init__(
+        self, origin: str, post: Callable[..., Json], flags: int = UNLOCKED
+    ) -> None:
+        self.origin, self.post, self.flags = origin, post, flags
         self.site = str(urlsplit(origin).hostname)
         self.device = SoftWebauthnDevice()
         self.device.cred_init(self.site, secrets.token_bytes(16))
 
-    def register(self) -> Json:
+    def challenge(self, account: str = "") -> bytes:
+        text = self.post("challenge", account=account)["challenge"]
+        return urlsafe_b64decode(f"{text}==")
+
+    def register(self, account: str) -> Json:
         """Creates a new passkey, and returns the fields for `add_passkey`."""
-        challenge, handle = secrets.token_bytes(32), self.device.user_handle
+        challenge, handle = self.challenge(account), self.device.user_handle
         options = {
             "challenge": challenge,
             "rp": {"id": self.site},
@@ -42,11 +49,11 @@ class Authenticator:
         response["attestationObject"] = self.flagged(response["attestationObject"])
         fields = self.fields(challenge, response)
         fields["response"]["transports"] = ["internal"]
-        return fields | {"user_handle": encode(handle)}
+        return fields | {"account": account, "user_handle": encode(handle)}
 
     def sign(self) -> Json:
         """Signs a new challenge, and returns the fields for `use_passkey`."""
-        challenge = secrets.token_bytes(32)
+        challenge = self.challenge()
         options = {"challenge": challenge, "rpId": self.site}
         response = self.device.get({"publicKey": options}, self.origin)["response"]
         if self.flags:

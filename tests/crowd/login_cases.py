@@ -2,7 +2,8 @@
 
 Usage: login_cases.py http://HOST:PORT
 
-HOLDFAST_ENDPOINTS names the nodes. The realm has to have its default rules.
+HOLDFAST_ENDPOINTS names the nodes. The realm has to have its default rules, and the
+collections of the service.
 """
 
 import hashlib
@@ -196,13 +197,33 @@ class SecondFactors(unittest.TestCase):
         self.assertEqual(log_in(email, code="first"), account)
 
 
+class Sessions(unittest.TestCase):
+    def setUp(self) -> None:
+        self.account, self.email = person(passwordHash=quick_hash(RIGHT))
+        self.token = post("log_in", email=self.email, password=RIGHT)["refresh_token"]
+
+    def test_a_new_password_ends_them(self) -> None:
+        post("set_password", code=sign_up(self.email), password=WRONG)
+        post("refresh", FAILED, refresh_token=self.token)
+
+    def test_a_suspended_account_gets_no_new_token(self) -> None:
+        change("LifecycleService/AddRestriction", name=self.account, code="fraud")
+        post("refresh", FAILED, refresh_token=self.token)
+
+    def test_a_token_is_only_for_its_account(self) -> None:
+        secret, other = self.token.partition(".")[0], person()[0].rpartition("/")[2]
+        post("refresh", FAILED, refresh_token=f"{secret}.{other}")
+        post("refresh", FAILED, refresh_token=secret)
+        post("refresh", refresh_token=self.token)
+
+
 class Passkeys(unittest.TestCase):
     def setUp(self) -> None:
         self.account, _ = person()
-        self.passkey = Authenticator(ORIGIN, UNLOCKED | MAY_SYNC)
+        self.passkey = Authenticator(ORIGIN, post, UNLOCKED | MAY_SYNC)
         self.passkey.device.aaguid = b"a model of a key"
-        self.registration = self.passkey.register()
-        post("add_passkey", account=self.account, **self.registration)
+        self.registration = self.passkey.register(self.account)
+        post("add_passkey", **self.registration)
 
     def stored(self) -> Any:
         query = {"name": self.account, "credentialKinds": ["CREDENTIAL_KIND_PASSKEY"]}
@@ -232,7 +253,7 @@ class Passkeys(unittest.TestCase):
         self.assertEqual((stored["signCount"], stored["backupState"]), (1, True))
 
     def test_wrong_responses_are_refused(self) -> None:
-        stranger = Authenticator(ORIGIN)
+        stranger = Authenticator(ORIGIN, post)
         stranger.device.user_handle = self.passkey.device.user_handle
         post("use_passkey", FAILED, **stranger.sign())
         post(
@@ -244,17 +265,17 @@ class Passkeys(unittest.TestCase):
         post("use_passkey", FAILED, **signed)
         self.passkey.flags = 0
         post("use_passkey", FAILED, **self.passkey.sign())
-        post(
-            "add_passkey",
-            "BAD_REQUEST",
-            account=self.account,
-            **self.passkey.register(),
-        )
+        post("add_passkey", "BAD_REQUEST", **self.passkey.register(self.account))
 
     def test_a_second_account_cannot_have_the_id(self) -> None:
-        post(
-            "add_passkey", "CREDENTIAL_EXISTS", account=person()[0], **self.registration
-        )
+        other, _ = person()
+        # A challenge works once and for one account, so the other one gets the same.
+        key = hashlib.sha256(self.registration["challenge"].encode()).hexdigest()
+        name = f"{other}/collections/challenges/items/{key}"
+        again = self.registration | {"account": other}
+        post("add_passkey", FAILED, **again)
+        change("ItemService/PutItem", name=name, json="{}")
+        post("add_passkey", "CREDENTIAL_EXISTS", **again)
         self.assertEqual(
             post("use_passkey", **self.passkey.sign())["account"], self.account
         )

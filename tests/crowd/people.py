@@ -1,6 +1,8 @@
 """People who use the login service at the same time, until standard input ends.
 
-Usage: people.py http://HOST:PORT PEOPLE
+Usage: people.py http://HOST:PORT,… PEOPLE
+
+The calls go to the processes of the service in turn. The first one is the origin.
 
 Each person goes through everything that the service offers, again and again with a new
 account. Prints "ready" once every person is through, and one JSON object at the end.
@@ -10,6 +12,7 @@ The realm has to lock accounts after three failures, and to have an index of nam
 """
 
 import collections
+import itertools
 import json
 import sys
 import threading
@@ -28,8 +31,9 @@ Json = dict[str, Any]
 class People:
     """Persons who share what they have measured."""
 
-    def __init__(self, origin: str) -> None:
-        self.origin = origin
+    def __init__(self, processes: str) -> None:
+        self.origin = processes.split(",")[0]
+        self.processes = itertools.cycle(processes.split(","))
         self.rounds = 0
         self.slowest = collections.defaultdict[str, float](float)
         self.lock = threading.Lock()
@@ -40,7 +44,7 @@ class People:
         began = time.monotonic()
         headers = {"Content-Type": "application/json"}
         body = json.dumps(fields).encode()
-        request = Request(f"{self.origin}/{name}", body, headers)
+        request = Request(f"{next(self.processes)}/{name}", body, headers)
         try:
             with urlopen(request, timeout=120) as response:
                 answer: Json = json.load(response)
@@ -63,14 +67,19 @@ class People:
         self.post("set_password", code=code, **right)
         self.post("set_password", "VERIFICATION_CODE_USED", code=code, **wrong)
         self.post("log_in", "LOGIN_FAILED", **wrong)
-        account = self.post("log_in", **right)["account"]
+        first = self.post("log_in", **right)
+        account, token = first["account"], first["refresh_token"]
+        newer = self.post("refresh", refresh_token=token)["refresh_token"]
+        self.post("refresh", "LOGIN_FAILED", refresh_token=token)
+        self.post("log_out", account=account)
+        self.post("refresh", "LOGIN_FAILED", refresh_token=newer)
 
-        passkey = Authenticator(self.origin)
-        self.post("add_passkey", account=account, **passkey.register())
+        passkey = Authenticator(self.origin, self.post)
+        self.post("add_passkey", **passkey.register(account))
         use = passkey.sign() | {"id": "", "email": email}
         assert self.post("use_passkey", **use)["account"] == account
         self.post("use_passkey", "LOGIN_FAILED", **use)
-        use = Authenticator(self.origin).sign() | {"id": "", "email": email}
+        use = Authenticator(self.origin, self.post).sign() | {"id": "", "email": email}
         self.post("use_passkey", "LOGIN_FAILED", **use)
 
         change = {"account": account, "old": email, "new": new_email}

@@ -23,6 +23,7 @@ mod identifier_life;
 mod identifiers;
 mod identity;
 mod import;
+mod items;
 mod kill_restart;
 mod machine;
 mod many;

@@ -357,6 +357,7 @@ pub(crate) mod tests {
             config: RealmConfig::default(),
             revision: 1,
             oldest_normalizer: 1,
+            deletion: None,
         }
     }
 

@@ -48,12 +48,14 @@ pub struct Plan {
 }
 
 /// An effect that only some callers may have.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Right {
     /// An account gets a secret or a code with which a person can log in to it.
     LetIn,
     /// The legal holds of an account change.
     Hold,
+    /// A merge moves or deletes the items of this collection.
+    MergeItems(String),
 }
 
 /// The result of evaluating a request.

@@ -15,6 +15,14 @@ const MINUTE_MS: u64 = 60_000;
 /// The violations in these rules. If there are none, the rules may be proposed. Paths are those of
 /// the public `Realm` message.
 pub fn check_config(config: &RealmConfig) -> Vec<FieldViolation> {
+    let checks = of_accounts(config).into_iter().chain(of_items(config));
+    checks.filter_map(violation).collect()
+}
+
+/// Whether a field is valid, its name, and its rule.
+type Checked = (bool, &'static str, &'static str);
+
+fn of_accounts(config: &RealmConfig) -> [Checked; 10] {
     let RealmConfig {
         quarantine_ms,
         quarantine_by_kind_ms,
@@ -35,21 +43,18 @@ pub fn check_config(config: &RealmConfig) -> Vec<FieldViolation> {
         share: _,
         caller_shares: _,
     } = config;
-    let checks = [
-        (
-            is_quarantine(quarantine_ms),
-            "quarantine",
-            "must be 0 to 3,650 days",
-        ),
+    let ten_years = "must be 0 to 3,650 days";
+    [
+        (is_quarantine(quarantine_ms), "quarantine", ten_years),
         (
             quarantine_by_kind_ms.values().all(is_quarantine),
             "quarantine_by_kind",
-            "must be 0 to 3,650 days",
+            ten_years,
         ),
         (
             *deletion_grace_ms <= DELETION_GRACE_MS_MAX,
             "deletion_grace",
-            "must be 0 to 3,650 days",
+            ten_years,
         ),
         (
             (MINUTE_MS..=7 * DAY_MS).contains(request_window_ms),
@@ -86,15 +91,10 @@ pub fn check_config(config: &RealmConfig) -> Vec<FieldViolation> {
             "login_lockout",
             "must be 1 second to 365 days",
         ),
-    ];
-    checks
-        .into_iter()
-        .chain(of_items(config))
-        .filter_map(violation)
-        .collect()
+    ]
 }
 
-fn of_items(config: &RealmConfig) -> [(bool, &'static str, &'static str); 2] {
+fn of_items(config: &RealmConfig) -> [Checked; 2] {
     [
         (
             config.collections.len() <= COLLECTIONS_MAX,
@@ -114,7 +114,7 @@ pub fn is_collection_name(name: &str) -> bool {
     crate::check::is_name(name, "_-")
 }
 
-fn violation((ok, field, rule): (bool, &str, &str)) -> Option<FieldViolation> {
+fn violation((ok, field, rule): Checked) -> Option<FieldViolation> {
     (!ok).then(|| FieldViolation::new(format!("realm.config.{field}"), rule))
 }
 

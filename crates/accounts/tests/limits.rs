@@ -29,6 +29,7 @@ fn evaluated(
         config: RealmConfig::default(),
         revision: 1,
         oldest_normalizer: 1,
+        deletion: None,
     };
     let ctx = Context {
         realm: &realm,

@@ -377,6 +377,7 @@ impl History {
                 config,
                 revision: 1,
                 oldest_normalizer: 1,
+                deletion: None,
             },
             views: vec![view],
             wall: START,

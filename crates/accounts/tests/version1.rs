@@ -33,6 +33,7 @@ impl World {
                 },
                 revision: 1,
                 oldest_normalizer: 1,
+                deletion: None,
             },
             view,
             requests: 0,
@@ -90,6 +91,9 @@ impl World {
             account_after: None,
             request_birth: None,
             rights: Default::default(),
+            growth: Default::default(),
+            taken: None,
+            valid_until: None,
         };
         self.view.apply(&plan, NOW).unwrap();
     }

@@ -53,11 +53,17 @@ enum Command {
     /// Check, release and verify single identifiers.
     #[command(subcommand)]
     Identifier(Box<commands::identifier::Identifier>),
+    /// Read, write, export and import the items that services keep under accounts.
+    #[command(subcommand)]
+    Item(Box<commands::item::Item>),
+    /// Declare the collections of items.
+    #[command(subcommand)]
+    Collection(Box<commands::collection::Collection>),
     /// Show the cluster and change its membership.
     #[command(subcommand)]
     Cluster(commands::cluster::Cluster),
     Top(commands::top::Top),
-    /// Show and change the rules of the realm.
+    /// Create and delete realms, and show and change their rules.
     #[command(subcommand)]
     Realm(commands::realm::Realm),
     /// Show and change who may do what, and show who has done what.
@@ -109,6 +115,8 @@ fn run_against_cluster(global: &args::Global, command: &Command) -> Result<(), F
                 Command::Account(command) => commands::account::run(command, global).await,
                 Command::Credential(command) => commands::credential::run(command, global).await,
                 Command::Identifier(command) => commands::identifier::run(command, global).await,
+                Command::Item(command) => commands::item::run(command, global).await,
+                Command::Collection(command) => commands::collection::run(command, global).await,
                 Command::Cluster(command) => commands::cluster::run(command, global).await,
                 Command::Top(command) => commands::top::run(command, global).await,
                 Command::Realm(command) => commands::realm::run(command, global).await,

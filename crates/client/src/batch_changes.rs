@@ -25,7 +25,7 @@ const FLIGHTS_MAX: usize = 2;
 const BATCH_BYTES: usize = 1024 * 1024;
 
 /// The result of one change in a batch. `Ok(None)`: it did not fit into the response.
-pub(crate) type InBatch<K> = Result<Option<<K as Batchable>::Done>, v1::BatchError>;
+pub(crate) type InBatch<K> = Result<Option<<K as Batchable>::Done>, Box<v1::BatchError>>;
 
 /// A kind of change that has a method for batches.
 pub(crate) trait Batchable: Clone + Send + Sync + 'static {
@@ -182,7 +182,7 @@ impl<K: Batchable> Changes<K> {
             Ok(None) => return self.send_again(waiting),
             Ok(Some(done)) => Ok(done),
             Err(error) => {
-                let error = ClientError::of_item(error);
+                let error = ClientError::of_item(*error);
                 if error.is_retryable() {
                     return self.send_again(waiting);
                 }

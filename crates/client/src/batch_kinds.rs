@@ -139,7 +139,7 @@ impl Batchable for Change {
         };
         let response = client.batch_change_accounts(request, options).await?;
         let result = |one: v1::BatchChangeResult| match one.error {
-            Some(error) => Err(error),
+            Some(error) => Err(Box::new(error)),
             None => Ok(one.account.map(|account| Changed {
                 account: Some(account),
                 revision: one.revision,
@@ -175,7 +175,7 @@ impl Batchable for v1::TransactRequest {
             .batch_transact(v1::BatchTransactRequest { parent, transactions }, options)
             .await?;
         let result = |one: v1::BatchTransactResult| match one.error {
-            Some(error) => Err(error),
+            Some(error) => Err(Box::new(error)),
             None => Ok(one.response.map(|done| v1::TransactResponse {
                 consistency_token: response.consistency_token.clone(),
                 ..done

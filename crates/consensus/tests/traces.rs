@@ -99,6 +99,7 @@ async fn follow_requests(log: &Log) {
         previous: None,
         other_account: None,
         caller: None,
+        items: Vec::new(),
     };
     let change = Command {
         epoch: ShardEpoch(1),

@@ -339,6 +339,7 @@ async fn a_history_is_complete_and_has_no_reasons_after_a_purge() {
             page_size,
             page_token,
             consistency: None,
+            of_items: false,
         };
         let page = cluster.changes(1).list_account_changes(request).await;
         page.unwrap().into_inner()

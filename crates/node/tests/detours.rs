@@ -100,6 +100,7 @@ impl World {
             merged_account: name("bob"),
             request_id: request_id(),
             context: because("Bob Lee called"),
+            read_mask: None,
         };
         self.lifecycle(caller).merge_accounts(request).await.map(drop)
     }
@@ -110,6 +111,7 @@ impl World {
             case_reference: "1".into(),
             request_id: request_id(),
             context: None,
+            read_mask: None,
         };
         self.lifecycle("operator")
             .place_legal_hold(request)
@@ -209,6 +211,7 @@ async fn only_an_operator_makes_a_hold() {
         name: name("bob"),
         request_id: request_id(),
         context: None,
+        read_mask: None,
     };
     assert_eq!(
         missing(world.lifecycle("support").undo_merge(undo).await),

@@ -76,6 +76,7 @@ async fn a_restriction_ends_by_itself() {
         case_reference: "4711".into(),
         request_id: request_id(),
         context: why("asked by the bank"),
+        read_mask: None,
     };
     let follower = cluster.follower();
     let added = cluster.lifecycle(follower).add_restriction(request.clone()).await;
@@ -115,6 +116,7 @@ async fn a_restriction_ends_by_itself() {
         code: "fraud".into(),
         request_id: request_id(),
         context: None,
+        read_mask: None,
     };
     let refusal = cluster.lifecycle(1).remove_restriction(remove).await.unwrap_err();
     assert_eq!(
@@ -171,6 +173,7 @@ async fn a_legal_hold_blocks_purges_until_it_is_lifted() {
         case_reference: "4711".into(),
         request_id: request_id(),
         context: why("litigation"),
+        read_mask: None,
     };
     cluster.lifecycle(1).place_legal_hold(hold).await.unwrap();
     let delete = v1::DeleteAccountRequest {
@@ -201,6 +204,7 @@ async fn a_legal_hold_blocks_purges_until_it_is_lifted() {
         case_reference: "4711".into(),
         request_id: request_id(),
         context: None,
+        read_mask: None,
     };
     cluster.lifecycle(1).lift_legal_hold(lift).await.unwrap();
     eventually("the account is purged", || async {
@@ -257,6 +261,7 @@ async fn two_accounts_are_merged_and_separated_again() {
         merged_account: merged_account.into(),
         request_id: request_id(),
         context: why("one person"),
+        read_mask: None,
     };
     let itself = cluster.lifecycle(1).merge_accounts(merge(&ann, &ann)).await;
     assert_eq!(reason(&itself.unwrap_err()), "INVALID_FIELD");
@@ -283,6 +288,7 @@ async fn two_accounts_are_merged_and_separated_again() {
         name: name.into(),
         request_id: request_id(),
         context: None,
+        read_mask: None,
     };
     let undone = cluster
         .lifecycle(2)

@@ -28,10 +28,21 @@ pub struct Origin {
 }
 
 impl Origin {
-    /// What follows the kind in the id of a change: the snapshot's name, if it is part of one.
+    /// What follows the kind in the id of a change: the snapshot's name, if it is part of one. Changes
+    /// of items share their account's revision, so they have their request and their first item.
     pub(crate) fn id_suffix(&self, change: &v1::AccountChange) -> String {
         match change.kind() {
             v1::ChangeKind::Snapshot => format!("@{}", self.snapshot),
+            v1::ChangeKind::ItemsChanged => {
+                let time = change.change_time.unwrap_or_default();
+                let first = change
+                    .items
+                    .first()
+                    .map(|item| format!("{}/{}", item.collection, item.key));
+                // An id must not show a key, which may be personal.
+                let item = &blake3::hash(first.unwrap_or_default().as_bytes()).to_hex()[..16];
+                format!("@{}.{:09}@{}@{item}", time.seconds, time.nanos, change.request_id)
+            }
             _ => String::new(),
         }
     }

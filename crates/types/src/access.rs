@@ -217,6 +217,17 @@ impl AccessRules {
             revoked: self.revoked.clone(),
         })
     }
+
+    /// The rules without those of one realm. `None`: it has none.
+    pub fn without_realm(&self, realm: &RealmId) -> Option<AccessRules> {
+        let mut after = self.clone();
+        after.realm_roles.retain(|_, realms| {
+            realms.remove(realm);
+            !realms.is_empty()
+        });
+        after.revision += 1;
+        (after.realm_roles != self.realm_roles).then_some(after)
+    }
 }
 
 #[cfg(test)]
@@ -227,7 +238,7 @@ mod tests {
         let rules = rules
             .iter()
             .map(|(caller, roles)| ((*caller).to_owned(), roles.iter().copied().collect()));
-        AccessChange::Set(rules.collect())
+        AccessChange::Set(rules.collect(), RealmRoles::new())
     }
 
     #[test]
@@ -276,7 +287,7 @@ mod tests {
         let many = (0..ACCESS_RULES_MAX).map(|number| (format!("a{number}"), BTreeSet::from([Role::Reader])));
         let mut many: BTreeMap<_, _> = many.collect();
         many.insert("ops".to_owned(), BTreeSet::from([Role::Operator]));
-        let refused = AccessRules::default().changed(&AccessChange::Set(many), "ops");
+        let refused = AccessRules::default().changed(&AccessChange::Set(many, RealmRoles::new()), "ops");
         let actual = ACCESS_RULES_MAX + 1;
         assert_eq!(refused, Err(AccessRefusal::TooMany { actual }));
     }

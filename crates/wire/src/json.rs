@@ -78,6 +78,12 @@ impl Method {
     }
 }
 
+/// The public message that this JSON describes, if it is valid.
+pub fn to_message<M: prost::Name + Default>(json: &Value) -> Option<M> {
+    let message = DynamicMessage::deserialize(TYPES.get_message_by_name(&M::full_name())?, json);
+    message.ok()?.transcode_to().ok()
+}
+
 /// Reads a message, whose masks may have underscores.
 fn read_message(
     json: &[u8],

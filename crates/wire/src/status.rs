@@ -521,7 +521,7 @@ fn missing_in_changes(operation: &Operation, index: u32) -> (Option<IdentifierKi
 fn limited_field(what: &str, operation: &Operation) -> String {
     match (operation, what) {
         (Operation::ChangeIdentifiers(_), _) => "changes".to_owned(),
-        (Operation::Transact(transaction), "items") => items::limited_field(transaction),
+        (Operation::Transact(transaction), "items" | "held_bytes") => items::limited_field(transaction),
         (Operation::Transact(_), "identifiers") => "identifier_changes".to_owned(),
         (Operation::Update(_) | Operation::Transact(_), "attributes") => "set_attributes".to_owned(),
         (Operation::AddCredential { .. }, _) => "credential".to_owned(),

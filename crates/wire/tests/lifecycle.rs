@@ -19,6 +19,7 @@ fn restriction(end: Option<End>) -> v1::AddRestrictionRequest {
         case_reference: "4711".into(),
         request_id: REQUEST_ID.into(),
         context: None,
+        read_mask: None,
     }
 }
 
@@ -75,6 +76,7 @@ fn both_accounts_of_a_merge_are_in_one_realm() {
             merged_account: merged_account.into(),
             request_id: REQUEST_ID.into(),
             context: None,
+            read_mask: None,
         })
     };
     let merged = AccountId::new("bob").unwrap();

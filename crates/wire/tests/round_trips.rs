@@ -181,8 +181,7 @@ proptest! {
             account_id: account.id.to_string(),
             account: Some(accounts::to_message(&realm, account.clone())),
             request_id: "01890a5d-ac96-774b-bcce-b302099a8057".into(),
-            context: None,
-        };
+            context: None, read_mask: None,};
         let mutation = mutations::create_account(request).unwrap();
         let Operation::Create(new) = mutation.operation else { panic!("not a create") };
         prop_assert_eq!(new.display_name, account.display_name);

@@ -41,6 +41,7 @@ fn default_realm() -> Realm {
         config: RealmConfig::default(),
         revision: 3,
         oldest_normalizer: 1,
+        deletion: None,
     }
 }
 
@@ -179,6 +180,7 @@ fn a_bad_account_is_described_in_full() {
             reason: "y".repeat(1_025),
             trace_id: "0".repeat(32),
         }),
+        read_mask: None,
     };
     assert_eq!(
         wrong_fields(mutations::create_account(request)),
@@ -643,7 +645,7 @@ fn realm_rules_change_by_mask_and_within_bounds() {
         config,
     ))
     .unwrap();
-    let after = update.apply(&realm.config);
+    let after = update.rules.apply(&realm.config);
     let expected = RealmConfig {
         quarantine_ms: 60_000,
         default_phone_region: "CH".into(),
@@ -712,7 +714,7 @@ fn an_answered_realm_can_be_set_again() {
         update_mask: mask(&paths),
         ..Default::default()
     });
-    assert_eq!(update.unwrap().apply(&RealmConfig::default()), realm.config);
+    assert_eq!(update.unwrap().rules.apply(&RealmConfig::default()), realm.config);
 }
 
 #[test]

@@ -1,12 +1,14 @@
-"""A login service on Holdfast: passwords, passkeys, new addresses, support and deletion.
+"""A login service on Holdfast: passwords, passkeys, sessions, support and deletion.
 
-Usage: login_service.py http://HOST:PORT
+Usage: login_service.py http://HOST:PORT [ORIGIN]
 
 It answers `POST /NAME` with JSON, for each method `post_NAME`. Only the web application may
-call it: that keeps the sessions and the challenges of passkeys, sends the emails, and knows
-who works for support.
+call it: that sends the emails, and knows who works for support. ORIGIN is the address that
+browsers see. All state is in Holdfast, so any number of these processes can run. The realm
+needs the collections `refresh_tokens` and `challenges` (docs/logins.md).
 """
 
+import hashlib
 import json
 import secrets
 import sys
@@ -19,11 +21,13 @@ import comparison
 from holdfast_json import CallError, Json, call, change
 from webauthn.helpers.exceptions import WebAuthnException
 
-ORIGIN = sys.argv[1]
+ADDRESS, ORIGIN = sys.argv[1], sys.argv[-1]
 REALM, EMAIL, ACTIVE = "realms/default", "IDENTIFIER_KIND_EMAIL", "ACCOUNT_STATE_ACTIVE"
 # Why Holdfast refuses a login whose comparison has succeeded.
 STALE = ("CREDENTIAL_USED", "CREDENTIAL_NOT_FOUND", "ETAG_MISMATCH")
 BAD_INPUT = (AttributeError, LookupError, TypeError, ValueError, WebAuthnException)
+# The service's own account has the challenges of people who are not known yet.
+OWN_ACCOUNT = "login-service"
 
 
 @contextmanager
@@ -47,8 +51,39 @@ def find_login(*kinds: str, **query: str) -> Json:
     return record
 
 
+def item(account: str, collection: str, secret: str) -> str:
+    """The name of a secret's item. Its key is a hash, so a list or an export shows no secret."""
+    key = hashlib.sha256(secret.encode()).hexdigest()
+    return f"{account}/collections/{collection}/items/{key}"
+
+
+def issue(account: str, collection: str) -> str:
+    """Returns a new secret, which can be used once until its item expires."""
+    secret = secrets.token_urlsafe(32)
+    change("ItemService/PutItem", name=item(account, collection, secret), json="{}")
+    return secret
+
+
+def use_up(account: str, collection: str, secret: str) -> None:
+    """Of all who come with a secret, at whichever process, only one gets past this."""
+    gone = ("ITEM_NOT_FOUND", "ACCOUNT_NOT_FOUND", "ACCOUNT_PURGED", "STATE_FORBIDS")
+    with unless(*gone, "INVALID_FIELD"):
+        change("ItemService/TakeItem", name=item(account, collection, secret))
+        return
+    raise CallError(403, "LOGIN_FAILED", "wrong, or the account is locked")
+
+
+def session(account: str) -> Json:
+    token = f"{issue(account, 'refresh_tokens')}.{account.rpartition('/')[2]}"
+    return {"account": account, "refresh_token": token}
+
+
+def end_sessions(account: str) -> None:
+    change("ItemService/DeleteCollection", name=f"{account}/collections/refresh_tokens")
+
+
 def admit(record: Json, method: str, used: Json | None) -> Json:
-    """Records a login, and returns the account. All failures get the same answer."""
+    """Records a login, and begins a session. All failures get the same answer."""
     if record["state"] == ACTIVE:
         rpc = "CredentialService/RecordLogin"
         login = {"name": record["name"], "method": method}
@@ -56,7 +91,7 @@ def admit(record: Json, method: str, used: Json | None) -> Json:
             if used:
                 now = change(rpc, result="LOGIN_RESULT_SUCCESS", **login, **used)
                 if now["state"] == ACTIVE:
-                    return {"account": record["name"]}
+                    return session(record["name"])
         change(rpc, result="LOGIN_RESULT_FAILURE", **login)
     raise CallError(403, "LOGIN_FAILED", "wrong, or the account is locked")
 
@@ -112,6 +147,7 @@ class LoginService(BaseHTTPRequestHandler):
         account = f"{REALM}/accounts/{account_id}"
         new = {"hash": comparison.hash_password(password)}
         redeem(account, code, "RETURN", "SET_PASSWORD", passwordHash=new)
+        end_sessions(account)
         listed = call("CredentialService/ListCredentials", name=account)["credentials"]
         [stored] = [one for one in listed if "passwordHash" in one]
         return {"account": account, "credential": stored}
@@ -139,10 +175,31 @@ class LoginService(BaseHTTPRequestHandler):
             change("CredentialService/ReplaceCredential", **replacement)
         return answer
 
+    def post_refresh(self, refresh_token: str) -> Json:
+        """Exchanges a refresh token for a new one."""
+        secret, _, account_id = refresh_token.partition(".")
+        account = f"{REALM}/accounts/{account_id}"
+        use_up(account, "refresh_tokens", secret)
+        found = call("AccountService/GetAccount", name=account, readMask="state")
+        if found["account"]["state"] != ACTIVE:
+            raise CallError(403, "LOGIN_FAILED", "wrong, or the account is locked")
+        return session(account)
+
+    def post_log_out(self, account: str) -> Json:
+        """Ends all sessions of an account."""
+        end_sessions(account)
+        return {}
+
+    def post_challenge(self, account: str = "") -> Json:
+        """Returns a challenge: to add a passkey to `account`, or without one to log in."""
+        account = account or f"{REALM}/accounts/{OWN_ACCOUNT}"
+        return {"challenge": issue(account, "challenges")}
+
     def post_add_passkey(
         self, account: str, challenge: str, response: Json, user_handle: str = ""
     ) -> Json:
         """Stores a passkey that a browser has registered with `user_handle` as `user.id`."""
+        use_up(account, "challenges", challenge)
         passkey = comparison.new_passkey(response, challenge, ORIGIN)
         new = {"passkey": passkey | {"userHandle": user_handle}}
         return change("CredentialService/AddCredential", name=account, credential=new)
@@ -151,6 +208,7 @@ class LoginService(BaseHTTPRequestHandler):
         self, challenge: str, response: Json, id: str = "", email: str = ""
     ) -> Json:
         """Lets a person in whose passkey has signed. Its `id` or `email` finds the account."""
+        use_up(f"{REALM}/accounts/{OWN_ACCOUNT}", "challenges", challenge)
         query = {"passkeyRawId": id} if id else {"identifier": email}
         record = find_login("PASSKEY", **query)
         used = comparison.check_passkey(
@@ -192,6 +250,8 @@ class LoginService(BaseHTTPRequestHandler):
 
 
 if __name__ == "__main__":
-    url = urlsplit(ORIGIN)
+    with unless("ACCOUNT_EXISTS"):
+        change("AccountService/CreateAccount", parent=REALM, accountId=OWN_ACCOUNT, account={})
+    url = urlsplit(ADDRESS)
     address = (url.hostname or "", url.port or 80)
     ThreadingHTTPServer(address, LoginService).serve_forever()

@@ -31,12 +31,23 @@ struct Service {
 }
 
 impl Service {
-    /// Starts the service, and waits until it accepts connections.
+    /// Declares the collections as the manual says, and starts the first process.
     async fn start(recipe: &Recipe, cluster: &Cluster) -> Self {
-        let address = format!("{}:7500", cluster.address);
+        let manual = include_str!("../../../docs/logins.md").lines();
+        for command in manual.filter(|line| line.starts_with("holdfast collection set")) {
+            let declared = cli::run(cluster, &command.split(' ').skip(1).collect::<Vec<_>>()).await;
+            assert_eq!(declared.code, Some(0), "{}", declared.stderr);
+        }
+        Self::start_at(recipe, cluster, 7500).await
+    }
+
+    /// Starts a process, and waits until it accepts connections.
+    async fn start_at(recipe: &Recipe, cluster: &Cluster, port: u16) -> Self {
+        let address = format!("{}:{port}", cluster.address);
         let mut command = recipe.command();
         command
             .arg(format!("http://{address}"))
+            .arg(format!("http://{}:7500", cluster.address))
             .env("HOLDFAST_ENDPOINTS", addresses(cluster));
         let service = Self {
             process: command.spawn().unwrap(),
@@ -93,8 +104,11 @@ async fn people_use_the_login_service_while_the_leader_is_killed() {
     let changed = cli::run(&cluster, &rules).await;
     assert_eq!(changed.code, Some(0), "{}", changed.stderr);
 
-    let service = Service::start(&service, &cluster).await;
-    let crowd = Crowd::start(&people, &format!("http://{}", service.address), PEOPLE);
+    // The calls of one person go to both processes, which share nothing but the cluster.
+    let first = Service::start(&service, &cluster).await;
+    let second = Service::start_at(&service, &cluster, 7501).await;
+    let both = format!("http://{},http://{}", first.address, second.address);
+    let crowd = Crowd::start(&people, &both, PEOPLE);
     for _ in 0..2 {
         kill_the_leader(&mut cluster).await;
     }
@@ -159,13 +173,13 @@ async fn people_from_other_services_log_in() {
     let service = Service::start(&service, &cluster).await;
     let mia = json!({ "email": "mia.berg@example.org", "password": "correct horse" });
     let id = "realms/default/accounts/auth0|64b7f0c2a9d1e30012ab34cd";
-    assert_eq!(service.post("log_in", &mia).await, json!({ "account": id }));
+    assert_eq!(service.post("log_in", &mia).await["account"], id);
     let tom = json!({ "email": "tom.k@example.org", "password": "correct horse" });
     let id = "realms/default/accounts/0b9f7a52-3c1d-4e8e-9f60-7d2c5b8a1e34";
-    assert_eq!(service.post("log_in", &tom).await, json!({ "account": id }));
+    assert_eq!(service.post("log_in", &tom).await["account"], id);
     let hashes = api::password_hashes(&cluster.client(), "tom.k@example.org").await;
     assert!(hashes[0].starts_with("$scrypt$"), "the old hash was not replaced");
-    assert_eq!(service.post("log_in", &tom).await, json!({ "account": id }));
+    assert_eq!(service.post("log_in", &tom).await["account"], id);
 
     let email = "yuki@example.org";
     let sent = service.post("sign_up", &json!({ "email": email })).await;
@@ -174,5 +188,5 @@ async fn people_from_other_services_log_in() {
     assert!(stored["credential"].is_object(), "{stored}");
     let yuki = json!({ "email": email, "password": "battery staple" });
     let id = "realms/default/accounts/5f0c8f1e-7f6e-4a53-9a43-0b8f6d1c2e11";
-    assert_eq!(service.post("log_in", &yuki).await, json!({ "account": id }));
+    assert_eq!(service.post("log_in", &yuki).await["account"], id);
 }

@@ -20,6 +20,7 @@ pub(crate) struct Ledger {
     accounts: BTreeMap<AccountId, Opened>,
     items: BTreeMap<ItemKey, Option<Item>>,
     written: BTreeSet<ItemKey>,
+    held_bytes: u64,
 }
 
 /// An account whose inventory was read.
@@ -114,10 +115,11 @@ impl<V: View> Draft<'_, V> {
 
     /// Writes or removes an item. A legal hold keeps the row that was there.
     pub(crate) fn set_item(&mut self, key: &ItemKey, new: Option<Item>) -> Result<(), Stop<V::Error>> {
-        let old = self.replace_item(key, new)?;
-        let account = self.ledger.accounts[&key.account].account.as_ref();
-        let is_held = account.is_some_and(|account| !account.legal_holds.is_empty());
-        if let Some(old) = old.filter(|_| is_held && !key.place.is_internal()) {
+        if let Some(old) = self.replace_item(key, new)?
+            && !key.place.is_internal()
+            && self.is_held(key, &old)?
+        {
+            self.ledger.held_bytes += item_bytes(&key.place, &old);
             let ItemPlace {
                 collection,
                 key: name,
@@ -132,6 +134,27 @@ impl<V: View> Draft<'_, V> {
             self.add_internal_item(&key.account, &place, copy);
         }
         Ok(())
+    }
+
+    /// Whether a hold covers an item. Those of a survivor cover what its merges have set aside.
+    fn is_held(&mut self, key: &ItemKey, item: &Item) -> Result<bool, Stop<V::Error>> {
+        let has_holds = |account: Option<&Account>| account.is_some_and(|one| !one.legal_holds.is_empty());
+        let Opened {
+            account, inventory, ..
+        } = &self.ledger.accounts[&key.account];
+        let merge = account.as_ref().and_then(|account| account.merge.as_ref());
+        match merge.filter(|_| !inventory.has_deleted(&key.place.collection, item)) {
+            Some(merge) => {
+                let survivor = merge.survivor.clone();
+                Ok(has_holds(self.open_items(&survivor)?))
+            }
+            None => Ok(has_holds(account.as_ref())),
+        }
+    }
+
+    /// The size of the copies that the plan keeps for legal holds.
+    pub(crate) fn held_item_bytes(&self) -> u64 {
+        self.ledger.held_bytes
     }
 
     /// Adds an item of Holdfast's own, whose key was never used before.
@@ -205,10 +228,20 @@ impl<V: View> Draft<'_, V> {
 
     /// Makes sure that a pass over the account's items begins at this time, or some time after it.
     pub(crate) fn want_pass(&mut self, id: &AccountId, time: Millis) {
-        let now = self.ctx.now;
+        let (now, declared) = (self.ctx.now, &self.ctx.realm.config.collections);
         let inventory = self.inventory_mut(id);
         let items: u64 = inventory.collections.values().map(|tally| tally.items).sum();
-        let rested = now.plus(items.saturating_mul(REST_MS_PER_ITEM));
+        // Expired items take up room until the pass, so a full collection cannot wait.
+        let needs_room = inventory.collections.iter().any(|(name, tally)| {
+            let rules = declared.get(name);
+            rules.is_some_and(|rules| rules.default_ttl_ms.is_some() && tally.items >= rules.items_max)
+        });
+        let rest_ms = if needs_room {
+            0
+        } else {
+            items.saturating_mul(REST_MS_PER_ITEM)
+        };
+        let rested = now.plus(rest_ms);
         inventory.due = earliest(inventory.due, Some(time.max(rested)));
         inventory.soonest = earliest(inventory.soonest, Some(time));
     }
@@ -234,6 +267,7 @@ impl<V: View> Draft<'_, V> {
             accounts,
             mut items,
             written,
+            ..
         } = std::mem::take(&mut self.ledger);
         for key in written {
             let row = items.remove(&key).flatten().map(Row::Item);

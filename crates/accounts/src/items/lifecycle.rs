@@ -1,11 +1,11 @@
 //! What a purge, a legal hold and a merge mean for items. Each changes inventories only.
 
 use holdfast_markers::planted;
-use holdfast_types::{Account, AccountId, AccountState, HELD_ITEMS, Moving, OnMerge};
+use holdfast_types::{Account, AccountId, AccountState, HELD_ITEMS, ItemPlace, Moving, OnMerge};
 
 use super::on_merge;
 use crate::draft::{Draft, Stop};
-use crate::{View, kind};
+use crate::{Right, View, kind};
 
 /// Adds what follows from a change of an account's record.
 pub(crate) fn after_change<V: View>(
@@ -51,6 +51,12 @@ pub(crate) fn merge<V: View>(
         return Ok(());
     }
     let config = &draft.ctx.realm.config;
+    for (name, tally) in draft.inventory(merged).collections.clone() {
+        let is_internal = ItemPlace::new(&name, "").is_internal();
+        if tally.items > 0 && !is_internal && on_merge(config, &name) != OnMerge::SetAside {
+            draft.need(Right::MergeItems(name));
+        }
+    }
     draft.clear_items(merged, |collection| {
         on_merge(config, collection) == OnMerge::Delete
     });

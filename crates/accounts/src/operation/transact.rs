@@ -10,6 +10,10 @@ use crate::draft::{Draft, Effect, Stop};
 use crate::items::require_usable;
 use crate::{ChangeKind, Expiry, ItemAction, ItemCondition, ItemKey, ItemStep, ItemsDone, Transaction, View};
 
+/// The most that one transaction may replace or delete under a legal hold. The copies are part of
+/// its log entry, for which all other writes wait.
+const HELD_BYTES_MAX: u64 = 2 * 1024 * 1024;
+
 pub(crate) fn transact<'a, V: View>(
     draft: &mut Draft<'a, V>,
     transaction: &'a Transaction,
@@ -54,6 +58,15 @@ pub(crate) fn transact<'a, V: View>(
     };
     for (index, (step, key)) in (0..).zip(steps.iter().zip(&keys)) {
         act(draft, (index, &step.action), key, &mut done)?;
+    }
+    if draft.held_item_bytes() > HELD_BYTES_MAX {
+        let (what, actual) = ("held_bytes".into(), draft.held_item_bytes());
+        return Err(Refusal::LimitExceeded {
+            what,
+            limit: HELD_BYTES_MAX,
+            actual,
+        }
+        .into());
     }
     // After all steps, so that a transaction may add one item and delete another.
     for (step, key) in steps.iter().zip(&keys) {

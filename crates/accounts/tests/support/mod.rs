@@ -56,6 +56,7 @@ impl World {
             config: RealmConfig::default(),
             revision: 1,
             oldest_normalizer: 1,
+            deletion: None,
         };
         World {
             realm,
@@ -175,7 +176,9 @@ impl World {
             format!("  read: {}", guards.collect::<Vec<_>>().join(", ")),
             format!("  wrote: {}", writes.collect::<Vec<_>>().join(", ")),
         ];
-        let (Outcome::Done { account, .. } | Outcome::Refused { account, .. }) = &plan.outcome;
+        let (Outcome::Done { account, .. }
+        | Outcome::Refused { account, .. }
+        | Outcome::Transacted { account, .. }) = &plan.outcome;
         for event in &plan.events {
             let kinds: Vec<_> = event.identifier_kinds.iter().map(|kind| kind.name()).collect();
             let whose = match event.account == *account {
@@ -204,6 +207,7 @@ impl World {
                 DueAction::PurgeAccount => format!("due {}", self.time(key.deadline)),
                 DueAction::EndRestrictions => format!("end {}", self.time(key.deadline)),
                 DueAction::EndMerge => format!("merge-end {}", self.time(key.deadline)),
+                DueAction::TidyItems => format!("tidy {}", self.time(key.deadline)),
             },
             RowKey::Realm(number) => format!("realm {}", number.0),
             RowKey::Credentials(id) => format!("credentials {id}"),
@@ -211,6 +215,8 @@ impl World {
             RowKey::VerificationCodes(id) => format!("codes {id}"),
             RowKey::Remains(id) => format!("remains {id}"),
             RowKey::Retired(id) => format!("retired {id}"),
+            RowKey::Inventory(id) => format!("inventory {id}"),
+            RowKey::Item(key) => format!("item {} {:?}", key.account, key.place),
             RowKey::Held(key) => format!("held {}@{}", key.account, key.revision),
         }
     }
@@ -509,6 +515,9 @@ fn outcome(outcome: &Outcome) -> String {
             let action = action.map_or(String::new(), |action| format!(", {action:?}").to_lowercase());
             format!("done: {account} revision {revision}{action}")
         }
+        Outcome::Transacted {
+            account, revision, ..
+        } => format!("transacted: {account} revision {revision}"),
         Outcome::Refused { account, refusal } => format!("refused: {account} {refusal:?}"),
     }
 }
@@ -523,6 +532,7 @@ fn rejected(rejection: &Rejection) -> Vec<String> {
                 .collect()
         }
         Rejection::EtagMismatch { current } => vec![format!("rejected: etag is {current}")],
+        Rejection::ItemsMoving => vec!["rejected: items are moving".into()],
         Rejection::RequestIdReused => vec!["rejected: request id reused".into()],
         Rejection::RequestIdExpired { .. } => vec!["rejected: request id expired".into()],
         Rejection::RequestIdFromFuture { .. } => vec!["rejected: request id from the future".into()],

@@ -157,6 +157,8 @@ fn every_rpc_has_messages_of_its_own() {
     assert!(seen.len() > 20);
 }
 
+const READ_VERBS: &str = "Get BatchGet Lookup BatchLookup List Search Check Export";
+
 #[test]
 fn mutations_carry_their_id_and_context_and_reads_their_consistency() {
     let files = files();
@@ -165,18 +167,7 @@ fn mutations_carry_their_id_and_context_and_reads_their_consistency() {
         for method in &service.method {
             let request = &messages[method.input_type()];
             let response = &messages[method.output_type()];
-            let is_read = [
-                "Get",
-                "BatchGet",
-                "Lookup",
-                "BatchLookup",
-                "List",
-                "Search",
-                "Check",
-                "Export",
-            ]
-            .iter()
-            .any(|verb| method.name().starts_with(verb));
+            let is_read = READ_VERBS.split(' ').any(|verb| method.name().starts_with(verb));
             let has = |name: &str, of: Type| field(request, name).is_some_and(|field| field.r#type() == of);
             let what = format!("{}.{}", service.name(), method.name());
             match (service.name(), method.name()) {

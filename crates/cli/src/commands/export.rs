@@ -5,7 +5,7 @@
 //! position, from which a reader of changes can continue, and the realm's rules, which a restore
 //! can apply. Only the owner can read both files.
 
-mod target;
+pub(super) mod target;
 mod writer;
 
 use std::fs::{File, OpenOptions};

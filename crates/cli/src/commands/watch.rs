@@ -60,9 +60,12 @@ pub(crate) struct Watch {
     /// Add the account to each change, as it is now.
     #[arg(long)]
     accounts: bool,
+    /// Include the changes of items, for the collections that are in the feed.
+    #[arg(long)]
+    items: bool,
     /// Only changes of this kind (created, updated, identifiers-changed, identifier-displaced,
     /// identifier-released, verification-requested, credentials-changed, deletion-requested,
-    /// undeleted, purged, merged, merge-undone). May be repeated.
+    /// undeleted, purged, merged, merge-undone, items-changed). May be repeated.
     #[arg(long, value_name = "KIND", value_parser = change_kind)]
     kind: Vec<v1::ChangeKind>,
     /// Only changes of this field, such as display_name, identifiers or attributes.plan. May be
@@ -123,7 +126,7 @@ pub(crate) async fn run(watch: &Watch, global: &Global) -> Result<(), Failure> {
         states: watch.state.iter().map(|state| (*state).into()).collect(),
         consumer: watch.consumer.clone().unwrap_or_default(),
         context: watch.why.context(),
-        include_items: false,
+        include_items: watch.items,
     };
     let (client, call) = (global.client()?, global.call());
     Ok(follow(&client, request, &call, &mut *sink, cursor_file.as_ref(), notify).await?)
@@ -206,6 +209,7 @@ impl Watch {
             ("--since", self.since.is_some()),
             ("--from-export", self.from_export.is_some()),
             ("--format", self.format.is_some()),
+            ("--items", self.items),
             ("--kind", !self.kind.is_empty()),
             ("--field", !self.field.is_empty()),
         ];

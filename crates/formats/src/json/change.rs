@@ -2,6 +2,7 @@
 
 use holdfast_wire::v1;
 use serde::Serialize;
+use serde_json::json;
 
 use super::names::{change_kind_name, kind_name};
 use super::time::time_text;
@@ -23,6 +24,8 @@ pub struct ChangeJson {
     pub fields: Vec<String>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub identifier_kinds: Vec<String>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub items: Vec<serde_json::Value>,
     #[serde(skip_serializing_if = "String::is_empty")]
     pub caller: String,
     #[serde(skip_serializing_if = "String::is_empty")]
@@ -48,6 +51,13 @@ impl From<v1::AccountChange> for ChangeJson {
             change_time: change.change_time.map(time_text),
             identifier_kinds: change.identifier_kinds().map(kind_name).collect(),
             fields: change.fields,
+            items: change
+                .items
+                .iter()
+                .map(
+                    |item| json!({ "collection": item.collection, "key": item.key, "deleted": item.deleted }),
+                )
+                .collect(),
             caller: change.caller,
             actor: context.actor,
             reason: context.reason,

@@ -14,6 +14,7 @@
 
 mod attribute;
 mod change;
+mod item;
 mod lifecycle;
 mod names;
 mod numbers;
@@ -29,6 +30,7 @@ use serde::{Deserialize, Serialize};
 
 pub use self::attribute::{AttributeForm, AttributeJson};
 pub use self::change::{ChangeJson, account_id};
+pub use self::item::ItemJson;
 pub use self::lifecycle::{LegalHoldJson, RestrictionJson};
 pub use self::names::{change_kind, kind, kind_name, state, state_name};
 pub use self::read::of_field;

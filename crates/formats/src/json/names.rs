@@ -67,7 +67,7 @@ pub fn change_kind(text: &str) -> Result<v1::ChangeKind, String> {
             format!(
                 "unknown kind `{text}`; use created, updated, identifiers-changed, identifier-displaced, \
                  identifier-released, verification-requested, credentials-changed, deletion-requested, \
-                 undeleted, purged, merged or merge-undone"
+                 undeleted, purged, merged, merge-undone or items-changed"
             )
         })
 }

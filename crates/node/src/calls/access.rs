@@ -17,7 +17,6 @@
 //! records how many accounts a caller gets to see, whatever the method.
 
 pub(crate) mod certificate;
-pub(crate) mod collections;
 pub(crate) mod shown;
 
 use std::time::Duration;

@@ -12,9 +12,9 @@ use holdfast_wire::status::Reason;
 
 use crate::base::admission::Permit;
 use crate::base::failure::Failure;
-use crate::calls::access::collections;
 use crate::calls::call::Call;
 use crate::calls::{Calls, audit};
+use crate::shard::collections;
 use crate::shard::{Shard, reads, realms};
 use crate::write::{self, Answer, Done, Writer, feature_level, proposal};
 

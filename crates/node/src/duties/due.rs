@@ -12,7 +12,7 @@ use holdfast_markers::reached;
 use holdfast_storage::engine::{EngineError, View};
 use holdfast_storage::schema;
 use holdfast_storage::schema::due::{DueRow, dues_until};
-use holdfast_types::Millis;
+use holdfast_types::{Bucket, Millis};
 use holdfast_wire::status::Reason;
 use tokio::time::Instant;
 
@@ -24,8 +24,8 @@ use crate::metric_definitions::{PURGED_ACCOUNTS_TOTAL, PURGES_FAILED_TOTAL};
 use crate::streams::bulk_reads::{BulkReads, Priority};
 use crate::write::{self, Answer, proposal};
 
-/// Maximum number of due changes in one sweep. That allows more than a hundred million per day.
-const DUE_MAX: usize = 10_000;
+/// Maximum number of due changes that are read at once. A simulation must need several reads too.
+const DUE_MAX: usize = if cfg!(madsim) { 4 } else { 10_000 };
 /// Number of due changes in one log entry.
 const TOGETHER: usize = 32;
 /// The most items that the passes in one log entry remove, roughly. Other writes wait for it.
@@ -33,17 +33,32 @@ const ITEMS_MAX: usize = 128;
 /// How long unfinished passes go on before the deadlines are read again.
 const TURN: Duration = Duration::from_secs(1);
 
-/// Makes all due changes. A pass over many items takes turns with the others.
+/// Makes all due changes. Each round visits all buckets, however many changes become due in the
+/// first ones meanwhile. A pass over many items takes turns with the others.
 pub(crate) async fn make_due(calls: &Calls, threads: &BulkReads) {
-    while let Ok(true) = sweep(calls, threads).await {}
+    while let Ok(true) = round(calls, threads).await {}
 }
 
 /// Returns whether some passes are unfinished.
-async fn sweep(calls: &Calls, threads: &BulkReads) -> Result<bool, Failure> {
+async fn round(calls: &Calls, threads: &BulkReads) -> Result<bool, Failure> {
     let shard = &calls.shard;
-    let now = shard.group.state().stamp.millis();
-    let due: Result<Vec<_>, _> = dues_until(&*shard.group.view(), now).take(DUE_MAX).collect();
-    let mut due = due.map_err(|error| shard.stop_on_unreadable_row(&error))?;
+    let (mut next, mut unfinished) = (Some(0), false);
+    while let Some(first) = next {
+        let now = shard.group.state().stamp.millis();
+        let due: Result<Vec<_>, _> = dues_until(&*shard.group.view(), now, Bucket(first))
+            .take(DUE_MAX)
+            .collect();
+        let due = due.map_err(|error| shard.stop_on_unreadable_row(&error))?;
+        // A bucket whose changes keep failing must not hold up the round.
+        let cut = due.get(DUE_MAX - 1);
+        next = cut.and_then(|last| Some(last.bucket.0.max(first.checked_add(1)?)));
+        unfinished |= sweep(calls, threads, due).await?;
+    }
+    Ok(unfinished)
+}
+
+/// Returns whether some passes are unfinished.
+async fn sweep(calls: &Calls, threads: &BulkReads, mut due: Vec<DueRow>) -> Result<bool, Failure> {
     let began = Instant::now();
     while !due.is_empty() && began.elapsed() < TURN {
         let mut unfinished = Vec::new();

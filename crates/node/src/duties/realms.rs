@@ -61,13 +61,21 @@ async fn purge(
             return Ok(());
         }
         // From here on, the deletion cannot be undone, and nothing is written to the realm.
-        let (_, begin) = schema::realm::with_deletion(
+        let (_, mut begin) = schema::realm::with_deletion(
             realm,
             Some(Deletion {
                 purged: true,
                 ..deletion
             }),
         );
+        // A later realm with this name may belong to somebody else.
+        if let Some(rules) = shard.access.read(&shard.group.view()).map_err(unreadable)?
+            && let Some(after) = rules.value.without_realm(&realm.value.id)
+        {
+            let removal = schema::access::change(Some(&rules), &after);
+            begin.guards.extend(removal.guards);
+            begin.writes.extend(removal.writes);
+        }
         if !writer.mutate(begin, term).await? {
             return Ok(());
         }

@@ -96,6 +96,7 @@ mod tests {
             config: rules,
             revision: 1,
             oldest_normalizer: 1,
+            deletion: None,
         };
         let value = envelope::encode(0, Stamp(1), &schema::realm::encode(&realm));
         batch.put(Family::Meta, schema::realm::key(realm.number), value);
@@ -110,6 +111,7 @@ mod tests {
             previous: None,
             other_account: None,
             caller: None,
+            items: Vec::new(),
         };
         let change = schema::change::encode(realm.number, &change);
         for hour in 1..=hours {

@@ -94,16 +94,19 @@ fn may_have_reason(
         return Ok(true);
     };
     let realm = match realms::even_if_deleted(shard, view, &realm) {
-        Err(failure) if failure.reason() == Reason::RealmNotFound => return Ok(true),
+        Err(failure) if failure.reason() == Reason::RealmNotFound => return Ok(false),
         found => found?,
     };
     let found = find_account(&RowView::new(view.clone(), realm), &id);
     let found = found.map_err(|error| shard.stop_on_unreadable_row(&error))?;
-    let state = found.map(|account| account.value.state());
-    Ok(!matches!(
-        state,
-        Some(AccountState::Deleted | AccountState::Merged)
-    ))
+    // If the call succeeded, an absent account was purged with an earlier realm of this name.
+    let has_failed = !call.error.is_empty();
+    Ok(found.map_or(has_failed, |account| {
+        !matches!(
+            account.value.state(),
+            AccountState::Deleted | AccountState::Merged
+        )
+    }))
 }
 
 /// The records of a row, newest first.

@@ -17,8 +17,8 @@ use prost::Message;
 
 use super::account::ANSWER_BYTES;
 use crate::base::failure::Failure;
-use crate::calls::access::collections::{self, Use};
 use crate::calls::call::Call;
+use crate::shard::collections::{self, Use};
 use crate::shard::reads::ROWS_PER_TURN;
 use crate::shard::rows::fresh_rows;
 use crate::shard::{SHARD, Shard};

@@ -21,9 +21,9 @@ use prost::Message;
 use super::account::ANSWER_BYTES;
 use crate::base::failure::Failure;
 use crate::calls::Calls;
-use crate::calls::access::collections::{self, Use};
 use crate::calls::call::Call;
 use crate::calls::leader_reads::Read;
+use crate::shard::collections::{self, Use};
 use crate::shard::reads::ROWS_PER_TURN;
 use crate::shard::rows::{FreshRows, fresh_rows};
 
@@ -184,7 +184,7 @@ impl Page<'_> {
             &*fresh.view,
             fresh.realm(),
             scope.unwrap_or(Scope::Realm),
-            list.after.clone(),
+            list.after(fresh.realm())?,
         );
         let mut rows = rows.peekable();
         let mut answer = v1::ListItemsResponse {
@@ -207,7 +207,7 @@ impl Page<'_> {
             let is_spent =
                 scanned >= shard.node.config.limits.scan_budget_rows || self.call.deadline.left() < LEFT_MIN;
             if (is_full || is_spent) && rows.peek().is_some() {
-                answer.next_page_token = list.token_after(&position);
+                answer.next_page_token = list.token_after(fresh.realm(), &position);
                 break;
             }
             if scanned.is_multiple_of(ROWS_PER_TURN) {

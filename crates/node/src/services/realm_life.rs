@@ -89,7 +89,7 @@ async fn change<T: Sync>(
     calls: &Calls,
     call: &Call,
     request: RealmChange<T>,
-    decide: fn(&Shard, &Arc<dyn View>, &RealmChange<T>) -> Result<Changed, Failure>,
+    decide: impl Fn(&Shard, &Arc<dyn View>, &RealmChange<T>) -> Result<Changed, Failure> + Sync,
     verb: &str,
 ) -> Result<(Realm, u64), Failure> {
     let changed = calls

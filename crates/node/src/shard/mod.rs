@@ -4,6 +4,7 @@
 //! `rules` find the two rows that every call needs: its realm, and who may do what. Nothing here
 //! changes a row; that takes a [`Writer`](crate::write::Writer).
 
+pub(crate) mod collections;
 pub(crate) mod reads;
 mod realm_cache;
 pub(crate) mod realms;

@@ -17,6 +17,8 @@ pub(crate) struct RealmCache {
     read: Mutex<BTreeMap<RealmNumber, LastRead>>,
     /// The number that each name had last. After a purge, another realm can have the name.
     numbers: Mutex<BTreeMap<RealmId, RealmNumber>>,
+    /// All realms of a view, and the number of its newest one.
+    all: Mutex<Option<(RealmNumber, BTreeMap<RealmId, RealmNumber>)>>,
 }
 
 struct LastRead {
@@ -75,6 +77,32 @@ impl RealmCache {
         self.numbers.lock().get(name).copied()
     }
 
+    /// Looks for a name among all realms. They are read again only after one was created, so that
+    /// a call with an unknown name is cheap. The realm that is found may be purged by now.
+    pub(crate) fn search(
+        &self,
+        view: &Arc<dyn View>,
+        name: &RealmId,
+    ) -> Result<Option<RealmNumber>, EngineError> {
+        let (last, _) = schema::realm::last_number(&**view)?;
+        if let Some((_, all)) = self
+            .all
+            .lock()
+            .as_ref()
+            .filter(|(then, all)| *then == last && !all.is_empty())
+        {
+            return Ok(all.get(name).copied());
+        }
+        // The cache does not grow with the realms that come and go.
+        self.forget_purged(view)?;
+        let all =
+            schema::realm::all(&**view).map(|realm| realm.map(|realm| (realm.value.id, realm.value.number)));
+        let all: BTreeMap<RealmId, RealmNumber> = all.collect::<Result<_, _>>()?;
+        let found = all.get(name).copied();
+        *self.all.lock() = Some((last, all));
+        Ok(found)
+    }
+
     /// Drops a realm that was purged, with its keys.
     fn forget(&self, realm: &Realm) {
         self.lock().remove(&realm.number);
@@ -82,7 +110,7 @@ impl RealmCache {
     }
 
     /// Drops all realms that this view no longer has.
-    pub(crate) fn forget_purged(&self, view: &Arc<dyn View>) -> Result<(), EngineError> {
+    fn forget_purged(&self, view: &Arc<dyn View>) -> Result<(), EngineError> {
         let numbers: Vec<RealmNumber> = self.lock().keys().copied().collect();
         numbers
             .into_iter()

@@ -66,13 +66,10 @@ pub(crate) fn even_if_deleted(
     {
         return Ok(realm);
     }
-    // The cache does not grow with the realms that come and go.
-    shard.realms.forget_purged(view).map_err(unreadable)?;
-    for realm in schema::realm::all(&**view) {
-        let realm = realm.map_err(unreadable)?;
-        if realm.value.id == *name {
-            return by_number(shard, view, realm.value.number);
-        }
+    if let Some(number) = shard.realms.search(view, name).map_err(unreadable)?
+        && let Some(realm) = shard.realms.read(view, number).map_err(unreadable)?
+    {
+        return Ok(realm);
     }
     // The first leader creates the default realm. Until then there is none.
     if *name == RealmId::default_realm() {

@@ -113,6 +113,7 @@ mod tests {
             revision: 1,
             roles: BTreeMap::from([("crm".to_owned(), BTreeSet::from([Role::Pipeline, Role::Reader]))]),
             revoked: BTreeMap::new(),
+            realm_roles: Default::default(),
         };
         let problem = refusal(&rules, "crm", None, &[Role::Support, Role::Login]);
         assert!(

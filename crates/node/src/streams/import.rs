@@ -178,6 +178,8 @@ struct Import<'o> {
     position: u64,
     checkpoint: Option<Checkpoint>,
     last_checkpoint: Instant,
+    /// No batch is read before this, because the last one has used up a share.
+    paused_until: Option<Instant>,
 }
 
 impl<'o> Import<'o> {
@@ -204,6 +206,7 @@ impl<'o> Import<'o> {
             position: 0,
             checkpoint: None,
             last_checkpoint: Instant::now(),
+            paused_until: None,
         }
     }
 
@@ -239,7 +242,7 @@ impl<'o> Import<'o> {
             // Waits for memory only while this stream has no items in progress, because finished
             // items free memory.
             let starved = self.next_step().filter(|_| !working);
-            let room = !ended && self.has_room();
+            let room = !ended && self.paused_until.is_none() && self.has_room();
             // Stores the position even if nothing else happens for a while.
             let unstored = self.checkpoint.is_none() && self.position > self.state.resume_after_index;
             if ended && !working && self.waiting.is_empty() {
@@ -260,6 +263,9 @@ impl<'o> Import<'o> {
                     Some(Asked::Batch(batch)) => self.in_order(batch)?,
                     Some(Asked::Options(_)) => return Err(invalid("options", "must be sent once")),
                 },
+                () = tokio::time::sleep_until(self.paused_until.unwrap_or(self.last_checkpoint)), if self.paused_until.is_some() => {
+                    self.paused_until = None;
+                }
                 () = tokio::time::sleep(CHECKPOINT), if unstored => {}
             }
         }
@@ -281,6 +287,10 @@ impl<'o> Import<'o> {
             };
             return Err(invalid(&format!("batch.items[{at}].index"), otherwise));
         }
+        self.paused_until = self
+            .calls
+            .rates
+            .charge(&self.calls.shard, &self.call, batch.items.len());
         self.waiting_bytes += batch.items.iter().map(Message::encoded_len).sum::<usize>();
         self.waiting.extend(batch.items);
         Ok(())

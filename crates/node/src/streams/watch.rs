@@ -83,6 +83,7 @@ pub(crate) async fn start(
     let feed = Feed {
         position: first_position(&streams.shard, &fresh, &realm.value, watch.start)?,
         realm,
+        caller: call.caller.clone(),
         filter: watch.filter,
         include_accounts: watch.include_accounts,
         changes: Vec::new(),

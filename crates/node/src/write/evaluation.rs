@@ -8,13 +8,13 @@ use holdfast_accounts::{
     Request, Right, View as _, kind,
 };
 use holdfast_storage::schema::RowView;
-use holdfast_types::{AccountState, ItemPlace, Millis, RealmId, Refusal, Rejection, Role};
+use holdfast_types::{AccountState, ItemPlace, Millis, Realm, Refusal, Rejection, Role};
 use holdfast_wire::status::{Problem, Reason};
 
 use crate::base::failure::Failure;
 use crate::metric_definitions::EVALUATIONS_TOTAL;
 use crate::node::Node;
-use crate::shard::{Shard, rules};
+use crate::shard::{Shard, collections, rules};
 use crate::write::jobs::{Answer, Done};
 
 /// How many times a request is evaluated before it fails because of contention.
@@ -73,15 +73,18 @@ impl NoPlan {
 pub(crate) fn allow(
     shard: &Shard,
     request: &Request,
-    realm: &RealmId,
+    realm: &Realm,
     rights: &BTreeSet<Right>,
 ) -> Result<(), Failure> {
-    rights.iter().try_for_each(|right| {
-        let roles: &[Role] = match right {
-            Right::LetIn => &[Role::Login],
-            Right::Hold => &[],
-        };
-        rules::require(shard, &request.caller, Some(realm), roles)
+    let caller = &request.caller;
+    // The collections may have changed since the call was admitted.
+    if let Operation::Transact(transaction) = &request.operation {
+        collections::require_for(shard, caller, realm, transaction)?;
+    }
+    rights.iter().try_for_each(|right| match right {
+        Right::LetIn => rules::require(shard, caller, Some(&realm.id), &[Role::Login]),
+        Right::Hold => rules::require(shard, caller, Some(&realm.id), &[]),
+        Right::MergeItems(name) => collections::require_to_merge(shard, caller, realm, name),
     })
 }
 

@@ -129,6 +129,7 @@ async fn holds_and_purges_are_recorded_and_a_purge_hides_the_other_reasons() {
         case_reference: "case-1".into(),
         request_id: request_id(),
         context: because("Example v. Shop"),
+        read_mask: None,
     };
     lifecycle.place_legal_hold(hold).await.unwrap();
     let lift = v1::LiftLegalHoldRequest {
@@ -136,6 +137,7 @@ async fn holds_and_purges_are_recorded_and_a_purge_hides_the_other_reasons() {
         case_reference: "case-1".into(),
         request_id: request_id(),
         context: None,
+        read_mask: None,
     };
     lifecycle.lift_legal_hold(lift).await.unwrap();
     let purge = v1::PurgeAccountRequest {

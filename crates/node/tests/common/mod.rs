@@ -2,6 +2,7 @@
 
 pub(crate) mod http;
 pub(crate) mod imports;
+pub(crate) mod json;
 pub(crate) mod secured;
 pub(crate) mod stored;
 pub(crate) mod time;
@@ -178,7 +179,7 @@ impl Cluster {
         ClusterServiceClient::new(self.channel(self.configs[&id].listen_admin()))
     }
 
-    fn channel(&self, address: std::net::SocketAddr) -> Channel {
+    pub(crate) fn channel(&self, address: std::net::SocketAddr) -> Channel {
         Endpoint::from_shared(format!("http://{address}"))
             .unwrap()
             .connect_lazy()
@@ -241,6 +242,7 @@ pub(crate) fn create(email: &str) -> v1::CreateAccountRequest {
         }),
         request_id: request_id(),
         context: None,
+        read_mask: None,
     }
 }
 

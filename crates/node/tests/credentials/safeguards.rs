@@ -62,6 +62,7 @@ async fn only_one_of_many_links_sets_the_password() {
         }),
         request_id: request_id(),
         context: None,
+        read_mask: None,
     };
     let newest = redeem(&codes[33], "new");
     for _retry in 0..2 {
@@ -143,6 +144,7 @@ async fn a_passkey_keeps_its_whole_record_and_leads_to_its_account() {
         merged_account: ann.clone(),
         request_id: request_id(),
         context: None,
+        read_mask: None,
     };
     cluster.lifecycle(1).merge_accounts(merge).await.unwrap();
     let record = by_passkey(&cluster, "key").await.unwrap();

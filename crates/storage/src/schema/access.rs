@@ -140,6 +140,7 @@ mod tests {
                 rule("ops", &[Role::Operator]),
             ]),
             revoked: BTreeMap::new(),
+            realm_roles: Default::default(),
         }
     }
 
@@ -164,6 +165,7 @@ mod tests {
             revision: 1,
             roles: BTreeMap::from([("all".to_owned(), Role::ALL.into_iter().collect())]),
             revoked: BTreeMap::new(),
+            realm_roles: Default::default(),
         };
         assert_eq!(decode(encode(&all)), Ok(all));
         // A role of a later release.

@@ -330,7 +330,7 @@ mod tests {
             b in (0..3_u16, 0..3_u32, account_id()),
         ) {
             let key = |(slot, realm, id): &(u16, u32, AccountId)| {
-                prefix(Slot(*slot), RealmNumber(*realm), id.as_str().as_bytes())
+                slotted::key(Slot(*slot), RealmNumber(*realm), id.as_str().as_bytes())
             };
             prop_assert_eq!(key(&a).cmp(&key(&b)), a.cmp(&b));
         }

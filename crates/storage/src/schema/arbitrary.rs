@@ -51,6 +51,7 @@ pub(super) fn realm(number: u32) -> Realm {
         },
         revision: 1,
         oldest_normalizer: 1,
+        deletion: None,
     }
 }
 
@@ -502,6 +503,7 @@ pub(super) fn change_event() -> impl Strategy<Value = ChangeEvent> {
                 previous,
                 other_account,
                 caller,
+                items: Vec::new(),
             },
         )
 }
@@ -567,6 +569,9 @@ pub(super) fn any_realm() -> impl Strategy<Value = Realm> {
                     login_lockout_ms,
                     quarantine_by_kind_ms,
                     passkey_counter_may_reset,
+                    caller_shares: Default::default(),
+                    collections: Default::default(),
+                    share: Default::default(),
                 }
             },
         );
@@ -588,6 +593,7 @@ pub(super) fn any_realm() -> impl Strategy<Value = Realm> {
                 config,
                 revision,
                 oldest_normalizer,
+                deletion: None,
             },
         )
 }

@@ -233,6 +233,7 @@ mod tests {
             previous: Some(Stamp(5)),
             other_account: None,
             caller: None,
+            items: Vec::new(),
         }
     }
 

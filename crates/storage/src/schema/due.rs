@@ -25,6 +25,8 @@ const FAMILY: Family = KIND.family();
 pub struct DueRow {
     /// The realm of the subject.
     pub realm: RealmNumber,
+    /// The bucket of the subject.
+    pub bucket: Bucket,
     /// Identifies the row within the realm.
     pub key: DueKey,
     /// What to do when the deadline has passed.
@@ -122,14 +124,20 @@ pub fn decode(record: Bytes) -> Result<DueAction, Damaged> {
     }
 }
 
-/// Everything due at `now`, in all realms: bucket by bucket, and by deadline within a bucket. Later
-/// deadlines are skipped, so the cost depends only on what is due and on the number of buckets with
-/// rows.
+/// Everything due at `now`, in all realms: bucket by bucket from `first`, and by deadline within a
+/// bucket. Later deadlines are skipped, so the cost depends only on what is due and on the number
+/// of buckets with rows.
 pub fn dues_until<'v>(
     view: &'v dyn View,
     now: Millis,
+    first: Bucket,
 ) -> impl Iterator<Item = Result<DueRow, EngineError>> + Send + use<'v> {
-    let mut rows = Cursor::new(view, FAMILY, Bound::Unbounded, Bound::Unbounded);
+    let mut rows = Cursor::new(
+        view,
+        FAMILY,
+        Bound::Included(start(first, Millis(0))),
+        Bound::Unbounded,
+    );
     std::iter::from_fn(move || {
         loop {
             match step(now, &mut rows) {
@@ -159,6 +167,7 @@ fn step(now: Millis, rows: &mut Cursor<'_>) -> Result<Step, EngineError> {
     if key.deadline <= now {
         return Ok(Step::Found(DueRow {
             realm,
+            bucket,
             key,
             action: row::open(KIND, &stored, &value, decode)?,
             stored_key: stored,
@@ -246,7 +255,7 @@ mod tests {
         }
         engine.write(batch).unwrap();
         for now in [0, 150, 299, 1_000] {
-            let mut found: Vec<DueRow> = dues_until(&*engine.view(), Millis(now))
+            let mut found: Vec<DueRow> = dues_until(&*engine.view(), Millis(now), Bucket(0))
                 .collect::<Result<_, _>>()
                 .unwrap();
             found.sort_by_key(|row| row.key.deadline);

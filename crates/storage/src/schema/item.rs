@@ -166,3 +166,52 @@ pub fn decode_inventory(record: Bytes) -> Result<Inventory, Damaged> {
 fn account_id(id: String) -> Result<AccountId, Damaged> {
     AccountId::new(id).map_err(|error| Damaged::new(FAMILY, error.reason))
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::schema::arbitrary::{self, hex};
+
+    #[test]
+    fn golden_bytes_of_an_item() {
+        let (realm, ann) = (arbitrary::realm(7), AccountId::new("ann").unwrap());
+        let named = ItemKey::new(&ann, &ItemPlace::new("a", "b/é"));
+        let account = hex(&account::key(&realm, &ann));
+        assert_eq!(hex(&key(&realm, &named)), format!("{account}2f69612f622fc3a9"));
+        assert_eq!(hex(&inventory_key(&realm, &ann)), format!("{account}2f63"));
+        assert_eq!(decode_key(&key(&realm, &named)), Ok(named));
+        let item = Item {
+            value: ItemValue::Json("1".into()),
+            revision: 2,
+            update_time: Millis(3),
+            expire_time: Some(Millis(4)),
+            origin: Some(ann),
+            payer: Some("x".into()),
+        };
+        assert_eq!(hex(&encode(&item)), "08021201311801200328043203616e6e3a0178");
+        assert_eq!(decode(encode(&item)), Ok(item));
+    }
+
+    #[test]
+    fn golden_bytes_of_an_inventory() {
+        let tally = Tally {
+            items: 2,
+            deleted: 3,
+            floor: 4,
+        };
+        let inventory = Inventory {
+            revision: 1,
+            collections: [("a".to_owned(), tally)].into(),
+            is_set_aside: true,
+            moving: Some(Moving::ToSurvivor(AccountId::new("b").unwrap())),
+            due: Some(Millis(5)),
+            soonest: Some(Millis(6)),
+            visited: Some(ItemPlace::new("a", "k")),
+            last_event: Some(Stamp(7)),
+            has_event: true,
+        };
+        let bytes = "0801120b0a016112060802100318041801220162380540064a060a016112016b50075801";
+        assert_eq!(hex(&encode_inventory(&inventory)), bytes);
+        assert_eq!(decode_inventory(encode_inventory(&inventory)), Ok(inventory));
+    }
+}

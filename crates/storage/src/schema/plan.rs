@@ -210,6 +210,9 @@ mod tests {
             account_after: None,
             request_birth: None,
             rights: Default::default(),
+            growth: Default::default(),
+            taken: None,
+            valid_until: None,
         }
     }
 

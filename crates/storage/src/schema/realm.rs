@@ -44,15 +44,8 @@ pub fn mutation(realm: &Realm, expect: Expect) -> Mutation {
 /// Gives a new realm the next number, and returns the mutation that stores it. That has no
 /// effect if another realm is created first.
 pub fn create(view: &dyn View, realm: &mut Realm) -> Result<Mutation, EngineError> {
-    const LAST: [u8; 5] = RowKind::LastRealm.prefix(SHARD);
-    let last = row::get(view, RowKind::LastRealm, &LAST, |record| {
-        message::<proto::LastRealm>(FAMILY, record)
-    })?;
-    // The default realm has the number 1, and no such row.
-    let (last, expect) = last.map_or((1, Expect::Absent), |row| {
-        (row.value.number, Expect::Stamp(row.stamp))
-    });
-    let number = last + 1;
+    let (last, expect) = last_number(view)?;
+    let number = last.0 + 1;
     realm.number = RealmNumber(number);
     let record = bytes(&proto::LastRealm { number });
     let mut mutation = row::put_if(RowKind::LastRealm, Bytes::from_static(&LAST), expect, record);
@@ -63,6 +56,19 @@ pub fn create(view: &dyn View, realm: &mut Realm) -> Result<Mutation, EngineErro
         .writes
         .extend(usage::set_base(realm.number, Usage::default()).writes);
     Ok(mutation)
+}
+
+const LAST: [u8; 5] = RowKind::LastRealm.prefix(SHARD);
+
+/// The number of the newest realm that there has been, and the state of the row that says so.
+pub fn last_number(view: &dyn View) -> Result<(RealmNumber, Expect), EngineError> {
+    let last = row::get(view, RowKind::LastRealm, &LAST, |record| {
+        message::<proto::LastRealm>(FAMILY, record)
+    })?;
+    // The default realm has the number 1, and no such row.
+    Ok(last.map_or((RealmNumber(1), Expect::Absent), |row| {
+        (RealmNumber(row.value.number), Expect::Stamp(row.stamp))
+    }))
 }
 
 /// The mutation that changes a realm from what was read. If the change would alter the keys of

@@ -268,7 +268,7 @@ mod tests {
             ("ops.example", &[v1::Role::Operator]),
         ]);
         let read = update_access(request.clone()).unwrap();
-        let AccessChange::Set(roles) = read.change else {
+        let AccessChange::Set(roles, _) = read.change else {
             panic!("rules are set")
         };
         let rules = AccessRules {

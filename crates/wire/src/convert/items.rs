@@ -1,9 +1,12 @@
 //! Converts the names of items, the requests that read them, and items for responses.
 
+use super::secret_position;
 use bytes::Bytes;
 use holdfast_accounts::limits::ITEM_KEY_BYTES_MAX;
 use holdfast_accounts::{ItemKey, is_collection_name};
-use holdfast_types::{AccountId, HELD_ITEMS, Item, ItemPlace, ItemValue, RealmId, Rejection};
+use holdfast_types::{
+    AccountId, FieldViolation, HELD_ITEMS, Item, ItemPlace, ItemValue, Realm, RealmId, Rejection,
+};
 
 use super::batch::check_count;
 use super::check::Check;
@@ -190,17 +193,32 @@ pub struct ListItems {
     pub prefix: String,
     /// The maximum number of items in the response.
     pub page_size: usize,
-    /// The position at which the previous page has ended.
-    pub after: Option<Bytes>,
     /// How fresh the response must be.
     pub freshness: Freshness,
+    hidden_position: Option<Vec<u8>>,
     digest: [u8; 8],
 }
 
 impl ListItems {
     /// The token of the page after this position.
-    pub fn token_after(&self, position: &[u8]) -> String {
-        sealed::to_page_token(self.digest, position)
+    pub fn token_after(&self, realm: &Realm, position: &[u8]) -> String {
+        sealed::to_page_token(self.digest, &secret_position::hide(realm, position))
+    }
+
+    /// The position at which the previous page has ended.
+    pub fn after(&self, realm: &Realm) -> Result<Option<Bytes>, Rejection> {
+        let foreign = || {
+            Rejection::Invalid(vec![FieldViolation::new(
+                "page_token",
+                "was not made by this realm",
+            )])
+        };
+        let position = |hidden| {
+            secret_position::reveal(realm, hidden)
+                .map(Bytes::from)
+                .ok_or_else(foreign)
+        };
+        self.hidden_position.as_deref().map(position).transpose()
     }
 }
 
@@ -229,6 +247,10 @@ pub fn list_items(message: v1::ListItemsRequest) -> Result<ListItems, Rejection>
             if ![ALL, HELD_ITEMS].contains(&collection) {
                 check.collection("parent", collection);
             }
+            // Its errors would tell how the keys of forbidden collections begin.
+            if collection == ALL && !prefix.is_empty() {
+                check.wrong("prefix", "needs a `parent` that names one collection");
+            }
             Some(ListItems {
                 realm: check.realm_id("parent", realm)?,
                 account: match account {
@@ -238,7 +260,7 @@ pub fn list_items(message: v1::ListItemsRequest) -> Result<ListItems, Rejection>
                 collection: (collection != ALL).then(|| collection.to_owned()),
                 prefix,
                 page_size,
-                after: after.map(Bytes::from),
+                hidden_position: after,
                 freshness,
                 digest,
             })

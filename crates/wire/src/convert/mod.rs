@@ -31,6 +31,7 @@ pub mod realms;
 mod restore;
 mod sealed;
 pub mod search;
+mod secret_position;
 pub mod time;
 pub mod transactions;
 mod update_mask;

@@ -9,6 +9,8 @@ mod whoami;
 
 use clap::Subcommand;
 
+pub(crate) use self::set::role;
+pub(crate) use self::show::role_names;
 use crate::terminal::args::Global;
 use crate::terminal::exit::Failure;
 

@@ -24,6 +24,9 @@ pub(crate) struct Set {
     /// The name in a certificate, and its roles, such as shop.internal=application.
     #[arg(value_name = "NAME=ROLE,…", required = true, value_parser = rule)]
     rules: Vec<v1::AccessRule>,
+    /// Give the roles only in this realm. The caller's other rules stay.
+    #[arg(long, value_name = "REALM", value_parser = not_empty)]
+    in_realm: Option<String>,
     /// Change only if the rules have this etag. Default: the current etag.
     #[arg(long, value_name = "ETAG", value_parser = not_empty)]
     etag: Option<String>,
@@ -48,7 +51,8 @@ fn rule(text: &str) -> Result<v1::AccessRule, String> {
     })
 }
 
-fn role(name: &str) -> Result<v1::Role, String> {
+/// Parses the name of a role.
+pub(crate) fn role(name: &str) -> Result<v1::Role, String> {
     v1::Role::from_str_name(&format!("ROLE_{}", name.trim().to_ascii_uppercase()))
         .filter(|role| *role != v1::Role::Unspecified)
         .ok_or_else(|| {
@@ -75,13 +79,21 @@ pub(super) async fn run(set: &Set, global: &Global) -> Result<(), Failure> {
         .await?;
     let current = found.access.unwrap_or_default();
     check_first(&current.rules, &set.rules)?;
+    let (mut rules, mut realm_rules) = (set.rules.clone(), Vec::new());
+    if let Some(realm) = &set.in_realm {
+        realm_rules.extend(rules.drain(..).map(|rule| v1::RealmRule {
+            caller: rule.caller,
+            realm: format!("realms/{realm}"),
+            roles: rule.roles,
+        }));
+    }
     let request = v1::UpdateAccessRequest {
-        rules: set.rules.clone(),
+        rules,
         remove_all: false,
         etag: set.etag.clone().unwrap_or(current.etag),
         context: set.why.context(),
         validate_only: set.validate_only,
-        realm_rules: Vec::new(),
+        realm_rules,
     };
     let response = client.update_access(request, &global.call()).await?;
     let access = response.access.unwrap_or_default();

@@ -14,8 +14,14 @@ pub(super) fn role_name(role: v1::Role) -> String {
 }
 
 /// The names of roles.
-pub(super) fn role_names(roles: impl Iterator<Item = v1::Role>) -> Vec<String> {
+pub(crate) fn role_names(roles: impl Iterator<Item = v1::Role>) -> Vec<String> {
     roles.map(role_name).collect()
+}
+
+/// The roles in single realms, as JSON.
+pub(super) fn realm_rules(rules: &[v1::RealmRule]) -> Vec<Value> {
+    let rule = |rule: &v1::RealmRule| json!({ "caller": rule.caller, "realm": rule.realm, "roles": role_names(rule.roles()) });
+    rules.iter().map(rule).collect()
 }
 
 /// Prints the rules in a response.
@@ -36,6 +42,7 @@ pub(super) fn rules(
     let document = json!({
         "etag": access.etag,
         "rules": rules,
+        "realm_rules": realm_rules(&access.realm_rules),
         "revoked_certificates": revoked.iter().map(revocation).collect::<Vec<_>>(),
         "consistency_token": token_text(token),
         "validate_only": validate_only,
@@ -50,6 +57,20 @@ pub(super) fn rules(
                 .map(|rule| vec![rule.caller.clone(), role_names(rule.roles()).join(", ")]);
             output::table(&["CALLER", "ROLES"], rows.collect())
         };
+        if !access.realm_rules.is_empty() {
+            let row = |rule: &v1::RealmRule| {
+                vec![
+                    rule.caller.clone(),
+                    rule.realm.clone(),
+                    role_names(rule.roles()).join(", "),
+                ]
+            };
+            text.push_str("\n\n");
+            text.push_str(&output::table(
+                &["CALLER", "ONLY IN", "ROLES"],
+                access.realm_rules.iter().map(row).collect(),
+            ));
+        }
         if !revoked.is_empty() {
             let since = |one: &v1::RevokedCertificate| one.revoke_time.map(time_text).unwrap_or_default();
             let rows = revoked

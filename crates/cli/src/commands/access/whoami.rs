@@ -5,7 +5,7 @@ use holdfast_client::v1;
 use holdfast_formats::json::time_text;
 use serde_json::json;
 
-use super::show::role_names;
+use super::show::{realm_rules, role_names};
 use crate::terminal::args::{Freshness, Global};
 use crate::terminal::exit::Failure;
 use crate::terminal::output;
@@ -29,10 +29,18 @@ pub(super) async fn run(whoami: &Whoami, global: &Global) -> Result<(), Failure>
         "certified": caller.certified,
         "enforced": caller.enforced,
         "roles": roles,
+        "realm_rules": realm_rules(&caller.realm_rules),
         "certificate_serial_number": caller.certificate_serial_number,
         "certificate_expire_time": caller.certificate_expire_time.map(time_text),
     });
     output::result(global.output, &document, || {
+        let limited =
+            |rule: &v1::RealmRule| format!("{} in {}", role_names(rule.roles()).join(" and "), rule.realm);
+        let roles: Vec<String> = roles
+            .iter()
+            .cloned()
+            .chain(caller.realm_rules.iter().map(limited))
+            .collect();
         let may = match (caller.enforced, roles.is_empty()) {
             (false, _) => "everything, because there are no rules that this node enforces".to_owned(),
             (true, true) => "nothing: you have no role".to_owned(),

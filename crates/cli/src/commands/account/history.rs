@@ -15,6 +15,9 @@ use crate::terminal::output::{self, Format};
 pub(crate) struct History {
     /// Id of the account.
     account: String,
+    /// Show what happened to its items instead, in the collections that are in the feed.
+    #[arg(long)]
+    items: bool,
     /// Maximum number of changes to show. 0 shows all.
     #[arg(long, value_name = "N", default_value_t = 100)]
     limit: u64,
@@ -38,7 +41,7 @@ pub(crate) async fn run(history: &History, global: &Global) -> Result<(), Failur
             page_size: i32::try_from(left).unwrap_or(i32::MAX),
             page_token,
             consistency: history.freshness.consistency()?,
-            of_items: false,
+            of_items: history.items,
         };
         let page = client.list_account_changes(request, &global.call()).await?;
         for change in page.changes {
@@ -82,9 +85,25 @@ fn row(change: &ChangeJson) -> Vec<String> {
             .trim_end()
             .to_owned(),
         change.revision.to_string(),
-        change.fields.join(" "),
+        fields(change),
         change.actor.clone(),
         change.reason.clone(),
         change.caller.clone(),
     ]
+}
+
+/// The changed fields, or the changed items.
+fn fields(change: &ChangeJson) -> String {
+    let item = |item: &serde_json::Value| {
+        let sign = if item["deleted"] == true { "-" } else { "+" };
+        format!(
+            "{sign}{}/{}",
+            item["collection"].as_str().unwrap_or_default(),
+            item["key"]
+        )
+    };
+    match &change.items[..] {
+        [] => change.fields.join(" "),
+        items => items.iter().map(item).collect::<Vec<_>>().join(" "),
+    }
 }

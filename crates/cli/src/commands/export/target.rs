@@ -13,7 +13,7 @@ use crate::terminal::exit::Failure;
 
 /// What the path of an export refers to.
 #[derive(Debug, PartialEq)]
-pub(super) enum Target {
+pub(crate) enum Target {
     /// Standard output, under any name.
     Stdout,
     /// A pipe, a terminal or another special file.
@@ -24,7 +24,7 @@ pub(super) enum Target {
 
 impl Target {
     /// Finds out what the path refers to.
-    pub(super) fn of(path: &Path) -> Result<Self, Failure> {
+    pub(crate) fn of(path: &Path) -> Result<Self, Failure> {
         if path.as_os_str() == "-" {
             return Ok(Target::Stdout);
         }
@@ -75,15 +75,15 @@ fn directory(path: &Path) -> &Path {
 
 /// A file without a name, so that nothing remains if the process is killed. If the file system does
 /// not support that, the file is `FILE.partial`, and is removed unless it is published.
-pub(super) struct Draft {
-    pub(super) file: File,
+pub(crate) struct Draft {
+    pub(crate) file: File,
     target: PathBuf,
     partial: PathBuf,
     has_name: bool,
 }
 
 impl Draft {
-    pub(super) fn new(target: &Path) -> std::io::Result<Self> {
+    pub(crate) fn new(target: &Path) -> std::io::Result<Self> {
         let partial = beside(target, ".partial");
         let flags = OFlags::TMPFILE | OFlags::RDWR | OFlags::CLOEXEC;
         let nameless = rustix::fs::open(directory(target), flags, Mode::RUSR | Mode::WUSR);
@@ -104,7 +104,7 @@ impl Draft {
     }
 
     /// Syncs the file, then gives it its name. This replaces a previous file.
-    pub(super) fn publish(mut self) -> std::io::Result<()> {
+    pub(crate) fn publish(mut self) -> std::io::Result<()> {
         self.file.sync_all()?;
         if !self.has_name {
             // An export of an earlier release may have left this file.

@@ -1,20 +1,29 @@
-//! `holdfast realm …`: one file per command.
+//! `holdfast realm …`
 
 mod get;
+mod life;
 pub(crate) mod rules;
-mod show;
+mod share;
+pub(crate) mod show;
 mod update;
 
 use clap::Subcommand;
+use holdfast_client::v1;
 
-use crate::terminal::args::Global;
+use crate::terminal::args::{Global, Why};
 use crate::terminal::exit::Failure;
 
-/// Show and change the rules of the realm.
+/// Create and delete realms, and show and change their rules.
 #[derive(Debug, Subcommand)]
 pub(crate) enum Realm {
     Get(get::Get),
     Update(Box<update::Update>),
+    Share(share::Share),
+    /// List all realms, with what they store.
+    List,
+    Create(life::Create),
+    Delete(life::Delete),
+    Undelete(life::Undelete),
 }
 
 /// Runs the command.
@@ -22,5 +31,49 @@ pub(crate) async fn run(command: &Realm, global: &Global) -> Result<(), Failure>
     match command {
         Realm::Get(get) => get::run(get, global).await,
         Realm::Update(update) => update::run(update, global).await,
+        Realm::Share(share) => share.run(global).await,
+        Realm::List => life::list(global).await,
+        Realm::Create(create) => create.run(global).await,
+        Realm::Delete(delete) => delete.run(global).await,
+        Realm::Undelete(undelete) => undelete.run(global).await,
+    }
+}
+
+/// The realm as it is now.
+pub(crate) async fn current(global: &Global) -> Result<v1::Realm, Failure> {
+    let request = v1::GetRealmRequest {
+        name: global.realm_name(),
+        consistency: None,
+    };
+    let found = global.client()?.get_realm(request, &global.call()).await?;
+    Ok(found.realm.unwrap_or_default())
+}
+
+/// Reads the realm, changes one of its rules, and returns the result. It begins again if another
+/// change comes in between, so that services can declare their collections at the same time.
+pub(crate) async fn change_rules(
+    global: &Global,
+    rule: &str,
+    why: &Why,
+    change: impl Fn(&mut v1::RealmConfig) -> Result<(), Failure>,
+) -> Result<v1::Realm, Failure> {
+    const ATTEMPTS: u32 = 10;
+    let mut attempt = 1;
+    loop {
+        let mut realm = current(global).await?;
+        change(realm.config.get_or_insert_default())?;
+        let request = v1::UpdateRealmRequest {
+            etag: realm.etag.clone(),
+            realm: Some(realm),
+            update_mask: Some(prost_types::FieldMask {
+                paths: vec![format!("config.{rule}")],
+            }),
+            context: why.context(),
+            validate_only: false,
+        };
+        match global.client()?.update_realm(request, &global.call()).await {
+            Err(error) if error.reason == "ETAG_MISMATCH" && attempt < ATTEMPTS => attempt += 1,
+            response => return Ok(response?.realm.unwrap_or_default()),
+        }
     }
 }

@@ -3,6 +3,7 @@
 
 use holdfast_client::v1;
 use holdfast_wire::convert::time;
+use prost::Message;
 use serde_json::{Value, json};
 
 use crate::terminal::args::duration;
@@ -36,8 +37,42 @@ pub(crate) fn to_json(config: &v1::RealmConfig) -> Value {
             .map(|(kind, length)| (kind.clone(), seconds_text(Some(*length))))
             .collect();
         rules["passkey_counter_may_reset"] = config.passkey_counter_may_reset.into();
+        let collections = config.collections.iter();
+        rules["collections"] = collections
+            .map(|(name, one)| (name.clone(), collection_to_json(one)))
+            .collect();
+        rules["share"] = share_to_json(config.share.unwrap_or_default());
+        let shares = config.caller_shares.iter();
+        rules["caller_shares"] = shares
+            .map(|(name, one)| (name.clone(), share_to_json(*one)))
+            .collect();
     }
     rules
+}
+
+/// In the JSON form of protobuf, so that [`message`] can read it.
+fn collection_to_json(collection: &v1::Collection) -> Value {
+    let names =
+        |roles: &mut dyn Iterator<Item = v1::Role>| roles.map(|role| role.as_str_name()).collect::<Vec<_>>();
+    json!({
+        "read_roles": names(&mut collection.read_roles()),
+        "write_roles": names(&mut collection.write_roles()),
+        "callers": collection.callers,
+        "value_bytes_max": collection.value_bytes_max,
+        "items_max": collection.items_max,
+        "default_ttl": collection.default_ttl.map(|ttl| seconds_text(Some(ttl))),
+        "feed": collection.feed,
+        "on_merge": collection.on_merge().as_str_name(),
+    })
+}
+
+fn share_to_json(share: v1::Share) -> Value {
+    json!({ "requests_per_second_max": share.requests_per_second_max, "stored_bytes_max": share.stored_bytes_max })
+}
+
+/// The rules that have only this one, which is in the JSON form of protobuf.
+fn message(rule: &str, value: &Value) -> Option<v1::RealmConfig> {
+    holdfast_wire::json::to_message(&json!({ rule: value }))
 }
 
 /// The policy for unverified identifiers.
@@ -134,6 +169,10 @@ pub(crate) fn change(differences: &[Difference]) -> Result<(v1::RealmConfig, Vec
             "passkey_counter_may_reset" => {
                 config.passkey_counter_may_reset = there.as_bool().ok_or_else(wrong)?
             }
+            "collections" | "share" | "caller_shares" => {
+                let encoded = message(rule, there).ok_or_else(wrong)?.encode_to_vec();
+                config.merge(&encoded[..]).map_err(|_| wrong())?;
+            }
             _ => continue,
         }
         paths.push(format!("config.{rule}"));
@@ -166,6 +205,9 @@ mod tests {
             login_lockout: time(900),
             quarantine_by_kind: [("phone".to_owned(), time(5).unwrap())].into(),
             passkey_counter_may_reset: true,
+            caller_shares: Default::default(),
+            collections: Default::default(),
+            share: Default::default(),
         };
         let here = v1::RealmConfig {
             request_window: time(3_600),

@@ -1,6 +1,7 @@
 //! Prints realms.
 
 use holdfast_client::v1;
+use holdfast_formats::json::time_text;
 use serde_json::json;
 
 use super::rules;
@@ -19,13 +20,7 @@ pub(super) fn realm(
     let config = realm.config.clone().unwrap_or_default();
     let unverified = rules::unverified_name(&config);
     let document = json!({
-        "realm": {
-            "name": realm.name,
-            "etag": realm.etag,
-            "revision": realm.revision,
-            "config": rules::to_json(&config),
-            "search_indexes": realm.search_indexes.iter().map(index_json).collect::<Vec<_>>(),
-        },
+        "realm": to_json(&realm),
         "consistency_token": token_text(token),
         "validate_only": validate_only,
     });
@@ -63,12 +58,92 @@ pub(super) fn realm(
                     .join("\n"),
             ),
         ];
-        let mut text = output::fields(&fields);
+        let mut text = output::fields(&[&fields[..], &contents(&realm, &config)].concat());
         if validate_only {
             text.push_str("nothing was changed (--validate-only)");
         }
         text
     })
+}
+
+/// A realm as JSON.
+pub(super) fn to_json(realm: &v1::Realm) -> serde_json::Value {
+    let usage = realm.usage.as_ref().map(|usage| {
+        json!({
+            "accounts": usage.accounts,
+            "held_accounts": usage.held_accounts,
+            "items": usage.items,
+            "stored_bytes": usage.stored_bytes,
+            "stored_bytes_by_caller": usage.stored_bytes_by_caller,
+        })
+    });
+    json!({
+        "name": realm.name,
+        "etag": realm.etag,
+        "revision": realm.revision,
+        "config": rules::to_json(&realm.config.clone().unwrap_or_default()),
+        "search_indexes": realm.search_indexes.iter().map(index_json).collect::<Vec<_>>(),
+        "usage": usage,
+        "delete_time": realm.delete_time.map(time_text),
+        "purge_time": realm.purge_time.map(time_text),
+    })
+}
+
+/// The lines about what a realm has and may use.
+fn contents(realm: &v1::Realm, config: &v1::RealmConfig) -> [(&'static str, String); 4] {
+    let usage = realm.usage.as_ref().map(|usage| {
+        let all = format!(
+            "accounts: {}, items: {}, bytes: {}",
+            usage.accounts, usage.items, usage.stored_bytes
+        );
+        let callers = usage.stored_bytes_by_caller.iter();
+        callers.fold(all, |text, (caller, bytes)| {
+            format!("{text}\nbytes of {caller}: {bytes}")
+        })
+    });
+    [
+        (
+            "collections",
+            config.collections.keys().cloned().collect::<Vec<_>>().join(" "),
+        ),
+        ("shares", shares_text(config)),
+        ("stored", usage.unwrap_or_default()),
+        (
+            "deleted",
+            realm
+                .purge_time
+                .map(|time| format!("purged from {} on", time_text(time)))
+                .unwrap_or_default(),
+        ),
+    ]
+}
+
+/// A line for each share.
+pub(super) fn shares_text(config: &v1::RealmConfig) -> String {
+    let limit = |limit: u64| {
+        if limit == 0 {
+            "any".to_owned()
+        } else {
+            limit.to_string()
+        }
+    };
+    let callers = config
+        .caller_shares
+        .iter()
+        .map(|(name, share)| (format!("caller {name}"), share));
+    let shares = config
+        .share
+        .iter()
+        .map(|share| ("the realm".to_owned(), share))
+        .chain(callers);
+    let lines = shares.map(|(who, share)| {
+        let (rate, bytes) = (
+            limit(share.requests_per_second_max.into()),
+            limit(share.stored_bytes_max),
+        );
+        format!("{who}: {rate} requests per second, {bytes} bytes")
+    });
+    lines.collect::<Vec<_>>().join("\n")
 }
 
 fn index_json(index: &v1::SearchIndex) -> serde_json::Value {
@@ -87,7 +162,7 @@ fn index_text(index: &v1::SearchIndex) -> String {
 }
 
 /// A duration in its short form, such as `7d`. Options like `--quarantine` accept it too.
-pub(super) fn duration_text(duration: Option<prost_types::Duration>) -> String {
+pub(crate) fn duration_text(duration: Option<prost_types::Duration>) -> String {
     let duration = duration.unwrap_or_default();
     let millis = duration.seconds * 1_000 + i64::from(duration.nanos) / 1_000_000;
     for (unit, ms) in [("d", 86_400_000), ("h", 3_600_000), ("m", 60_000), ("s", 1_000)] {

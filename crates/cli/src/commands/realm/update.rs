@@ -123,12 +123,7 @@ pub(super) async fn run(update: &Update, global: &Global) -> Result<(), Failure>
         ));
     }
     let client = global.client()?;
-    let request = v1::GetRealmRequest {
-        name: global.realm_name(),
-        consistency: None,
-    };
-    let found = client.get_realm(request, &global.call()).await?;
-    let current = found.realm.unwrap_or_default();
+    let current = super::current(global).await?;
     let before = current.config.unwrap_or_default();
     for warning in warnings(update, &before) {
         note!("warning: {warning}");

@@ -9,14 +9,15 @@ use holdfast_storage::engine::{EngineError, View};
 use holdfast_storage::schema;
 use holdfast_storage::schema::RowView;
 use holdfast_storage::schema::change::{ChangeLog, ChangeRow};
-use holdfast_types::{Account, AccountId, AccountState, Delivered, Millis, Realm, StreamPosition};
+use holdfast_types::{Account, AccountId, AccountState, Caller, Delivered, Millis, Realm, StreamPosition};
 use holdfast_wire::convert::changes::{self, Filter};
 use holdfast_wire::convert::cursor::Cursor;
 use holdfast_wire::convert::{accounts, time};
 use holdfast_wire::v1;
 use prost::Message;
 
-use crate::shard::{SHARD, Shard};
+use crate::shard::collections::{self, Use};
+use crate::shard::{SHARD, Shard, realms};
 use crate::streams::changes::to_message;
 
 /// A message is sent once it has this many bytes. The size is small, because there may be many
@@ -39,6 +40,7 @@ pub(super) enum Step {
 /// A stream and its next message.
 pub(super) struct Feed {
     pub(super) realm: Arc<Versioned<Realm>>,
+    pub(super) caller: Caller,
     pub(super) filter: Filter,
     pub(super) include_accounts: bool,
     pub(super) position: StreamPosition,
@@ -186,8 +188,24 @@ impl Feed {
         self.bytes >= MESSAGE_BYTES
     }
 
+    /// Removes the keys of items that the caller may not read, by the realm's current rules.
+    fn hide_forbidden_keys(&mut self, shard: &Shard) {
+        let realm = realms::by_number(shard, &shard.group.view(), self.realm.value.number).ok();
+        let may_read = |name: &str| {
+            realm.as_ref().is_some_and(|realm| {
+                collections::require(shard, &self.caller, &realm.value, name, Use::Read).is_ok()
+            })
+        };
+        for change in &mut self.changes {
+            change.items.retain(|item| may_read(&item.collection));
+        }
+    }
+
     /// Takes the next message.
     pub(super) fn message(&mut self, shard: &Shard) -> v1::WatchAccountsResponse {
+        if self.filter.items {
+            self.hide_forbidden_keys(shard);
+        }
         let cursor = Cursor {
             cluster: shard.node.token_cluster(),
             realm: self.realm.value.number,

@@ -27,7 +27,6 @@ use holdfast_machine::Mutation;
 use holdfast_markers::{reached, unlucky};
 use holdfast_metrics::handle;
 use holdfast_storage::schema::{RowView, encode_plan};
-use holdfast_types::RealmId;
 use holdfast_wire::status::{OutcomeView, Problem};
 use tokio::sync::oneshot;
 use tokio::time::Instant;
@@ -123,8 +122,8 @@ async fn attempts(
                 return answer.map(|done| Done { index, ..done });
             }
         };
-        // There is no other realm at this level.
-        allow(&writer.shard, request, &RealmId::default_realm(), &plan.rights)?;
+        let realm = realms::by_number(&writer.shard, &writer.shard.group.view(), request.realm)?;
+        allow(&writer.shard, request, &realm.value, &plan.rights)?;
         attempt += 1;
         // Checked only now, because the outcome of an earlier call must be returned even if the
         // disk is full.

@@ -212,7 +212,7 @@ impl<'c> Entry<'c> {
             Ok(change) => change,
             Err(no_plan) => return no_plan.answer(&writer.shard, request),
         };
-        evaluation::allow(&writer.shard, request, &realm.value.id, &rights)?;
+        evaluation::allow(&writer.shard, request, &realm.value, &rights)?;
         let floor = self.on.state.request_floor;
         if mutation.request_birth.is_some_and(|birth| birth < floor) {
             let rejection = Rejection::RequestIdExpired { oldest: floor };

@@ -297,6 +297,7 @@ mod tests {
                 previous: previous.map(Stamp),
                 other_account: None,
                 caller: None,
+                items: Vec::new(),
             };
             let value = envelope::encode(0, Stamp(*stamp), &encode(REALM, &event));
             let key = layout::change_key(SHARD, stamp / 10, (stamp % 10) as u32);
@@ -342,7 +343,7 @@ mod tests {
         let mut revisions = Vec::new();
         let mut next = Some(OlderChange::At(newest));
         while let Some(place) = next {
-            match log.older(REALM, &id(account), place, 2).unwrap() {
+            match log.older(REALM, &id(account), false, place, 2).unwrap() {
                 Found::Change(row, older) => {
                     revisions.push(row.event.value.revision);
                     next = older;

@@ -79,6 +79,9 @@ impl Replica {
             account_after: None,
             request_birth: None,
             rights: Default::default(),
+            growth: Default::default(),
+            taken: None,
+            valid_until: None,
         };
         encode_plan(&rows, &plan).unwrap()
     }

@@ -132,7 +132,11 @@ shows! {
 }
 
 shows! {
-    |_| Reach::Named, |request, _| request.transactions.iter().map(|one| account_of(&one.name)).collect();
+    |_| Reach::Named, |request, response| {
+        // The name of a transaction that has failed may be any text.
+        let done = request.transactions.iter().zip(&response.results).filter(|(_, result)| result.error.is_none());
+        done.map(|(one, _)| account_of(&one.name)).collect()
+    };
     BatchTransactRequest,
 }
 

@@ -73,3 +73,17 @@ pub(crate) fn require_for(
         .into_iter()
         .try_for_each(|(name, how)| require(shard, caller, realm, name, how))
 }
+
+/// Refuses a caller whose merge may not move or delete a collection. Whoever may merge may do so with
+/// one that every application writes. Any other may hold what lets a person in, such as tokens.
+pub(crate) fn require_to_merge(
+    shard: &Shard,
+    caller: &Caller,
+    realm: &Realm,
+    name: &str,
+) -> Result<(), Failure> {
+    match realm.config.collections.get(name) {
+        Some(one) if one.callers.is_empty() && one.write_roles.contains(&Role::Application) => Ok(()),
+        _ => require(shard, caller, realm, name, Use::Write),
+    }
+}

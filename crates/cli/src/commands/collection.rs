@@ -1,0 +1,173 @@
+//! `holdfast collection …`
+
+use std::time::Duration;
+
+use clap::{Args, Subcommand, ValueEnum};
+use holdfast_client::v1;
+use holdfast_wire::convert::time;
+
+use crate::commands::access::{role, role_names};
+use crate::commands::realm::show::duration_text;
+use crate::commands::realm::{change_rules, current, rules};
+use crate::terminal::args::{Global, Why, duration_with_unit};
+use crate::terminal::exit::{Exit, Failure};
+use crate::terminal::output;
+
+/// Declare the collections of items.
+#[derive(Debug, Subcommand)]
+pub(crate) enum Collection {
+    /// List the collections of the realm.
+    List,
+    Set(Set),
+    Drop(Remove),
+}
+
+/// Declare a collection, or change its rules. Rules that are not named stay as they are.
+#[derive(Debug, Args)]
+pub(crate) struct Set {
+    /// Its name: lower-case letters, digits, _ and -.
+    name: String,
+    /// The roles that may read it [at first: application,login].
+    #[arg(long, value_name = "ROLE,…", value_delimiter = ',', value_parser = role)]
+    read_roles: Vec<v1::Role>,
+    /// The roles that may write it [at first: application,login].
+    #[arg(long, value_name = "ROLE,…", value_delimiter = ',', value_parser = role)]
+    write_roles: Vec<v1::Role>,
+    /// Only these callers may use it, besides operators. `*`: all that have one of the roles.
+    #[arg(long, value_name = "NAME,…", value_delimiter = ',')]
+    callers: Vec<String>,
+    /// The largest value [at first: 65536].
+    #[arg(long, value_name = "BYTES", value_parser = clap::value_parser!(u32).range(1..))]
+    value_bytes_max: Option<u32>,
+    /// The most items of one account [at first: 10000].
+    #[arg(long, value_name = "COUNT", value_parser = clap::value_parser!(u64).range(1..))]
+    items_max: Option<u64>,
+    /// Items without an expiry of their own expire after this time, such as 30d. 0s: never.
+    #[arg(long, value_name = "TIME", value_parser = duration_with_unit)]
+    default_ttl: Option<Duration>,
+    /// Whether its changes enter the feed and the history, with their keys.
+    #[arg(long, value_name = "BOOL")]
+    feed: Option<bool>,
+    /// What a merge does with the items of the merged account [at first: move].
+    #[arg(long, value_enum)]
+    on_merge: Option<OnMerge>,
+    #[command(flatten)]
+    why: Why,
+}
+
+/// What a merge does with the items of the merged account.
+#[derive(Debug, Clone, Copy, ValueEnum)]
+enum OnMerge {
+    /// The survivor gets those whose keys it lacks.
+    Move,
+    /// They come back if the merge is undone, and are deleted when it is final.
+    SetAside,
+    /// They are deleted at once.
+    Delete,
+}
+
+/// Remove a collection from the realm's rules.
+///
+/// Its items stay until they expire or their accounts are purged. Declare it again to reach them.
+#[derive(Debug, Args)]
+pub(crate) struct Remove {
+    /// Its name.
+    name: String,
+    #[command(flatten)]
+    why: Why,
+}
+
+/// Runs the command.
+pub(crate) async fn run(command: &Collection, global: &Global) -> Result<(), Failure> {
+    let realm = match command {
+        Collection::List => current(global).await?,
+        Collection::Set(set) => {
+            let declare = |config: &mut v1::RealmConfig| {
+                set.apply(config.collections.entry(set.name.clone()).or_default());
+                Ok(())
+            };
+            change_rules(global, "collections", &set.why, declare).await?
+        }
+        Collection::Drop(Remove { name, why }) => {
+            let missing = || Failure::new(Exit::NotFound, format!("the realm has no collection {name}"));
+            change_rules(global, "collections", why, |config| {
+                config.collections.remove(name).map(drop).ok_or_else(missing)
+            })
+            .await?
+        }
+    };
+    let config = realm.config.unwrap_or_default();
+    let document = serde_json::json!({ "collections": rules::to_json(&config)["collections"] });
+    output::result(global.output, &document, || {
+        if config.collections.is_empty() {
+            return "the realm has no collections".to_owned();
+        }
+        let head = [
+            "NAME",
+            "READ",
+            "WRITE",
+            "CALLERS",
+            "VALUE BYTES",
+            "ITEMS",
+            "TTL",
+            "FEED",
+            "ON MERGE",
+        ];
+        output::table(&head, config.collections.iter().map(row).collect())
+    })
+}
+
+impl Set {
+    fn apply(&self, collection: &mut v1::Collection) {
+        for (roles, new) in [
+            (&mut collection.read_roles, &self.read_roles),
+            (&mut collection.write_roles, &self.write_roles),
+        ] {
+            if !new.is_empty() {
+                *roles = new.iter().map(|role| (*role).into()).collect();
+            }
+        }
+        match &self.callers[..] {
+            [] => {}
+            [all] if all == "*" => collection.callers.clear(),
+            callers => collection.callers = callers.to_vec(),
+        }
+        collection.value_bytes_max = self.value_bytes_max.unwrap_or(collection.value_bytes_max);
+        collection.items_max = self.items_max.unwrap_or(collection.items_max);
+        collection.feed = self.feed.unwrap_or(collection.feed);
+        if let Some(ttl) = self.default_ttl {
+            collection.default_ttl = (!ttl.is_zero()).then(|| time::duration(ttl));
+        }
+        if let Some(fate) = self.on_merge {
+            collection.set_on_merge(match fate {
+                OnMerge::Move => v1::OnMerge::Move,
+                OnMerge::SetAside => v1::OnMerge::SetAside,
+                OnMerge::Delete => v1::OnMerge::Delete,
+            });
+        }
+    }
+}
+
+fn row((name, collection): (&String, &v1::Collection)) -> Vec<String> {
+    let fate = collection
+        .on_merge()
+        .as_str_name()
+        .trim_start_matches("ON_MERGE_");
+    vec![
+        name.clone(),
+        role_names(collection.read_roles()).join(","),
+        role_names(collection.write_roles()).join(","),
+        if collection.callers.is_empty() {
+            "*".to_owned()
+        } else {
+            collection.callers.join(",")
+        },
+        collection.value_bytes_max.to_string(),
+        collection.items_max.to_string(),
+        collection
+            .default_ttl
+            .map_or("-".to_owned(), |ttl| duration_text(Some(ttl))),
+        collection.feed.to_string(),
+        fate.to_lowercase().replace('_', "-"),
+    ]
+}

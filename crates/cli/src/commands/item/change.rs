@@ -1,0 +1,234 @@
+//! `holdfast item put`, `delete`, `take` and `add`
+
+use std::io::Read;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use clap::{ArgGroup, Args};
+use holdfast_accounts::limits::ITEM_VALUE_BYTES_MAX;
+use holdfast_client::v1;
+use holdfast_client::v1::put_item_request::Value;
+use holdfast_formats::json::{self, time_text};
+use holdfast_wire::convert::time;
+use prost_types::Timestamp;
+use serde_json::json;
+
+use super::{Named, collection_name, open, show};
+use crate::terminal::args::{Change, Global, duration_with_unit, not_empty, token_text};
+use crate::terminal::exit::Failure;
+use crate::terminal::output;
+
+/// When an item expires. Without either option, its collection decides.
+#[derive(Debug, Args)]
+struct Expiry {
+    /// The item expires after this time, such as 10m or 30d.
+    #[arg(long, value_name = "TIME", value_parser = duration_with_unit)]
+    ttl: Option<Duration>,
+    /// The item expires at this time, such as 2027-01-31T12:00:00Z.
+    #[arg(long, value_name = "TIME", value_parser = json::time, conflicts_with = "ttl")]
+    expire_time: Option<Timestamp>,
+}
+
+/// Store an item. It replaces the one with the same key.
+#[derive(Debug, Args)]
+#[command(group(ArgGroup::new("value").required(true)))]
+pub(crate) struct Put {
+    #[command(flatten)]
+    item: Named,
+    /// The value, as JSON.
+    #[arg(long, value_name = "TEXT", group = "value", allow_hyphen_values = true)]
+    json: Option<String>,
+    /// A file with the value as JSON (`-`: standard input).
+    #[arg(long, value_name = "FILE", group = "value")]
+    json_from: Option<PathBuf>,
+    /// A file whose bytes are the value (`-`: standard input).
+    #[arg(long, value_name = "FILE", group = "value")]
+    data_from: Option<PathBuf>,
+    #[command(flatten)]
+    expiry: Expiry,
+    /// Store only if the item has this etag.
+    #[arg(long, value_name = "ETAG", value_parser = not_empty)]
+    etag: Option<String>,
+    /// Store only if there is no such item.
+    #[arg(long, conflicts_with = "etag")]
+    if_absent: bool,
+    #[command(flatten)]
+    change: Change,
+}
+
+impl Put {
+    pub(super) async fn run(&self, global: &Global) -> Result<(), Failure> {
+        let value = match (&self.json_from, &self.data_from) {
+            (Some(path), _) => Value::Json(json_text(path)?),
+            (_, Some(path)) => Value::Data(bytes_of(path)?.into()),
+            _ => Value::Json(self.json.clone().unwrap_or_default()),
+        };
+        let request = v1::PutItemRequest {
+            name: self.item.name(global),
+            value: Some(value),
+            ttl: self.expiry.ttl.map(time::duration),
+            expire_time: self.expiry.expire_time,
+            etag: self.etag.clone().unwrap_or_default(),
+            if_absent: self.if_absent,
+            restored_update_time: None,
+            request_id: self.change.request_id(),
+            context: self.change.why.context(),
+        };
+        let response = global.client()?.put_item(request, &global.call()).await?;
+        let expires = response.expire_time.map(time_text);
+        let document = json!({
+            "etag": response.etag,
+            "expire_time": expires,
+            "consistency_token": token_text(&response.consistency_token),
+        });
+        let until = expires.map(|time| format!(", until {time}")).unwrap_or_default();
+        let shown = output::result(global.output, &document, || {
+            format!("stored with etag {}{until}", response.etag)
+        });
+        shown.map_err(|failure| failure.after("the item was stored"))
+    }
+}
+
+/// Reads a value. A file that is too large is not read to its end.
+fn bytes_of(path: &Path) -> Result<Vec<u8>, Failure> {
+    let mut bytes = Vec::new();
+    let read = open(path).and_then(|file| {
+        file.take(u64::from(ITEM_VALUE_BYTES_MAX) + 1)
+            .read_to_end(&mut bytes)
+    });
+    if read.map_err(|error| Failure::io(path.display(), &error))? > ITEM_VALUE_BYTES_MAX as usize {
+        return Err(Failure::usage(format!(
+            "{}: a value has at most {ITEM_VALUE_BYTES_MAX} bytes",
+            path.display()
+        )));
+    }
+    Ok(bytes)
+}
+
+fn json_text(path: &Path) -> Result<String, Failure> {
+    let text = String::from_utf8(bytes_of(path)?);
+    let text = text.map_err(|_| {
+        Failure::usage(format!(
+            "{}: is not UTF-8; save it in that encoding",
+            path.display()
+        ))
+    })?;
+    Ok(text.trim_start_matches('\u{feff}').to_owned())
+}
+
+/// Delete an item, or all items of an account in a collection.
+#[derive(Debug, Args)]
+pub(crate) struct Delete {
+    /// Id of the account.
+    account: String,
+    /// The collection.
+    collection: String,
+    /// The item's key.
+    #[arg(required_unless_present = "all")]
+    key: Option<String>,
+    /// Delete all items of the collection instead.
+    #[arg(long, conflicts_with_all = ["key", "etag"])]
+    all: bool,
+    /// Delete only if the item has this etag.
+    #[arg(long, value_name = "ETAG", value_parser = not_empty)]
+    etag: Option<String>,
+    #[command(flatten)]
+    change: Change,
+}
+
+impl Delete {
+    pub(super) async fn run(&self, global: &Global) -> Result<(), Failure> {
+        let (client, options) = (global.client()?, global.call());
+        let name = collection_name(global, &self.account, &self.collection);
+        let (request_id, context) = (self.change.request_id(), self.change.why.context());
+        let token = match &self.key {
+            Some(key) => {
+                let request = v1::DeleteItemRequest {
+                    name: format!("{name}/items/{key}"),
+                    etag: self.etag.clone().unwrap_or_default(),
+                    allow_missing: false,
+                    request_id,
+                    context,
+                };
+                client.delete_item(request, &options).await?.consistency_token
+            }
+            None => {
+                let request = v1::DeleteCollectionRequest {
+                    name,
+                    request_id,
+                    context,
+                };
+                client
+                    .delete_collection(request, &options)
+                    .await?
+                    .consistency_token
+            }
+        };
+        let document = json!({ "consistency_token": token_text(&token) });
+        output::result(global.output, &document, || "deleted".to_owned())
+            .map_err(|failure| failure.after("it was deleted"))
+    }
+}
+
+/// Show an item and delete it. Only one request gets it.
+#[derive(Debug, Args)]
+pub(crate) struct Take {
+    #[command(flatten)]
+    item: Named,
+    #[command(flatten)]
+    change: Change,
+}
+
+impl Take {
+    pub(super) async fn run(&self, global: &Global) -> Result<(), Failure> {
+        let request = v1::TakeItemRequest {
+            name: self.item.name(global),
+            request_id: self.change.request_id(),
+            context: self.change.why.context(),
+        };
+        let again = format!(
+            "the item was taken, and `--request-id {}` shows it again",
+            request.request_id
+        );
+        let response = global.client()?.take_item(request, &global.call()).await?;
+        show(global, response.item, &response.consistency_token).map_err(|failure| failure.after(again))
+    }
+}
+
+/// Add to a counter, and show its value. An absent item counts as 0.
+///
+/// An existing counter keeps its expiry.
+#[derive(Debug, Args)]
+pub(crate) struct Add {
+    #[command(flatten)]
+    item: Named,
+    /// What to add. May be negative.
+    #[arg(default_value_t = 1, allow_negative_numbers = true)]
+    delta: i64,
+    #[command(flatten)]
+    expiry: Expiry,
+    #[command(flatten)]
+    change: Change,
+}
+
+impl Add {
+    pub(super) async fn run(&self, global: &Global) -> Result<(), Failure> {
+        let request = v1::IncrementItemRequest {
+            name: self.item.name(global),
+            delta: self.delta,
+            ttl: self.expiry.ttl.map(time::duration),
+            expire_time: self.expiry.expire_time,
+            request_id: self.change.request_id(),
+            context: self.change.why.context(),
+        };
+        let response = global.client()?.increment_item(request, &global.call()).await?;
+        let document = json!({
+            "value": response.value,
+            "etag": response.etag,
+            "expire_time": response.expire_time.map(time_text),
+            "consistency_token": token_text(&response.consistency_token),
+        });
+        let shown = output::result(global.output, &document, || response.value.to_string());
+        shown.map_err(|failure| failure.after("the counter was changed"))
+    }
+}

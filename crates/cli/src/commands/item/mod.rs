@@ -1,0 +1,111 @@
+//! `holdfast item …`
+
+mod change;
+mod read;
+mod transfer;
+
+use std::io::Read;
+use std::path::Path;
+
+use clap::{Args, Subcommand};
+use holdfast_client::v1;
+use holdfast_formats::files;
+use holdfast_formats::json::ItemJson;
+use serde_json::json;
+
+use crate::terminal::args::{Global, token_text};
+use crate::terminal::exit::Failure;
+use crate::terminal::output;
+
+/// Read, write, export and import the items that services keep under accounts.
+#[derive(Debug, Subcommand)]
+pub(crate) enum Item {
+    Get(read::Get),
+    List(read::List),
+    Put(change::Put),
+    Delete(change::Delete),
+    Take(change::Take),
+    Add(change::Add),
+    Export(transfer::Export),
+    Import(transfer::Import),
+}
+
+/// Runs the command.
+pub(crate) async fn run(command: &Item, global: &Global) -> Result<(), Failure> {
+    match command {
+        Item::Get(get) => get.run(global).await,
+        Item::List(list) => list.run(global).await,
+        Item::Put(put) => put.run(global).await,
+        Item::Delete(delete) => delete.run(global).await,
+        Item::Take(take) => take.run(global).await,
+        Item::Add(add) => add.run(global).await,
+        Item::Export(export) => export.run(global).await,
+        Item::Import(import) => import.run(global).await,
+    }
+}
+
+/// The arguments that name an item.
+#[derive(Debug, Args)]
+struct Named {
+    /// Id of the account.
+    account: String,
+    /// The collection.
+    collection: String,
+    /// The item's key.
+    key: String,
+}
+
+impl Named {
+    fn name(&self, global: &Global) -> String {
+        format!(
+            "{}/items/{}",
+            collection_name(global, &self.account, &self.collection),
+            self.key
+        )
+    }
+}
+
+fn collection_name(global: &Global, account: &str, collection: &str) -> String {
+    format!("{}/collections/{collection}", global.account_name(account))
+}
+
+/// Opens a file, or standard input.
+fn open(path: &Path) -> std::io::Result<Box<dyn Read>> {
+    Ok(if files::is_stdin(path) {
+        Box::new(std::io::stdin())
+    } else {
+        Box::new(std::fs::File::open(path)?)
+    })
+}
+
+/// A key or a value for a terminal. Services write them, so control characters are escaped.
+fn printable(text: &str) -> String {
+    let escaped = |c: char| {
+        if c.is_control() {
+            c.escape_default().to_string()
+        } else {
+            c.to_string()
+        }
+    };
+    text.chars().map(escaped).collect()
+}
+
+fn value_text(item: &ItemJson) -> String {
+    let data = item.data.as_ref().map(|data| format!("base64:{data}"));
+    item.json.as_deref().map(printable).or(data).unwrap_or_default()
+}
+
+/// Prints the item of a response.
+fn show(global: &Global, item: Option<v1::Item>, token: &[u8]) -> Result<(), Failure> {
+    let item = ItemJson::from(item.unwrap_or_default());
+    let document = json!({ "item": item, "consistency_token": token_text(token) });
+    output::result(global.output, &document, || {
+        output::fields(&[
+            ("key", printable(&item.key)),
+            ("value", value_text(&item)),
+            ("etag", item.etag.clone()),
+            ("updated", item.update_time.clone().unwrap_or_default()),
+            ("expires", item.expire_time.clone().unwrap_or_default()),
+        ])
+    })
+}

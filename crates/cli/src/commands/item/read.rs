@@ -1,0 +1,132 @@
+//! `holdfast item get` and `holdfast item list`
+
+use std::io::Write;
+
+use clap::Args;
+use holdfast_client::{Client, v1};
+use holdfast_formats::json::ItemJson;
+use serde_json::json;
+
+use super::{Named, collection_name, printable, show, value_text};
+use crate::terminal::args::{Freshness, Global};
+use crate::terminal::exit::Failure;
+use crate::terminal::output::{self, Format};
+
+/// Characters of a value in a table.
+const VALUE_WIDTH: usize = 60;
+
+/// Show an item.
+#[derive(Debug, Args)]
+pub(crate) struct Get {
+    #[command(flatten)]
+    item: Named,
+    /// Write only the value, exactly as it is stored.
+    #[arg(long)]
+    raw: bool,
+    #[command(flatten)]
+    freshness: Freshness,
+}
+
+impl Get {
+    pub(super) async fn run(&self, global: &Global) -> Result<(), Failure> {
+        let request = v1::GetItemRequest {
+            name: self.item.name(global),
+            consistency: self.freshness.consistency()?,
+        };
+        let response = global.client()?.get_item(request, &global.call()).await?;
+        if !self.raw {
+            return show(global, response.item, &response.consistency_token);
+        }
+        let bytes = match response.item.and_then(|item| item.value) {
+            Some(v1::item::Value::Json(text)) => text.into(),
+            Some(v1::item::Value::Data(bytes)) => bytes,
+            None => Default::default(),
+        };
+        let mut out = std::io::stdout().lock();
+        let written = out.write_all(&bytes).and_then(|()| out.flush());
+        written.map_err(|error| Failure::io("standard output", &error))
+    }
+}
+
+/// List the items of an account, sorted by collection and key.
+#[derive(Debug, Args)]
+pub(crate) struct List {
+    /// Id of the account.
+    account: String,
+    /// Only this collection. `_held` has the items that a legal hold keeps.
+    #[arg(default_value = "-")]
+    collection: String,
+    /// Only items whose keys begin with this text.
+    #[arg(long, value_name = "TEXT")]
+    prefix: Option<String>,
+    /// Maximum number of items to show. 0 shows all.
+    #[arg(long, value_name = "N", default_value_t = 100)]
+    limit: usize,
+    #[command(flatten)]
+    freshness: Freshness,
+}
+
+impl List {
+    pub(super) async fn run(&self, global: &Global) -> Result<(), Failure> {
+        let request = v1::ListItemsRequest {
+            parent: collection_name(global, &self.account, &self.collection),
+            prefix: self.prefix.clone().unwrap_or_default(),
+            consistency: self.freshness.consistency()?,
+            ..v1::ListItemsRequest::default()
+        };
+        let limit = Some(self.limit).filter(|limit| *limit > 0).unwrap_or(usize::MAX);
+        let mut rows = Vec::new();
+        let show = |item: ItemJson| match global.output {
+            Format::Json => output::line(&json!(item).to_string()),
+            Format::Human => {
+                rows.push(row(item));
+                Ok(())
+            }
+        };
+        let has_more = each_item(&global.client()?, global, request, limit, show).await?;
+        if !rows.is_empty() {
+            output::line(&output::table(
+                &["COLLECTION", "KEY", "ETAG", "EXPIRES", "VALUE"],
+                rows,
+            ))?;
+        }
+        if has_more {
+            note!("there may be more items; --limit 0 shows all");
+        }
+        Ok(())
+    }
+}
+
+fn row(item: ItemJson) -> Vec<String> {
+    let mut value = value_text(&item);
+    if let Some((at, _)) = value.char_indices().nth(VALUE_WIDTH) {
+        value.replace_range(at.., "…");
+    }
+    vec![
+        item.collection,
+        printable(&item.key),
+        item.etag,
+        item.expire_time.unwrap_or_default(),
+        value,
+    ]
+}
+
+/// Visits the first `limit` items of a list. Returns whether there may be more.
+pub(super) async fn each_item(
+    client: &Client,
+    global: &Global,
+    mut request: v1::ListItemsRequest,
+    mut limit: usize,
+    mut visit: impl FnMut(ItemJson) -> Result<(), Failure>,
+) -> Result<bool, Failure> {
+    loop {
+        request.page_size = i32::try_from(limit).unwrap_or(i32::MAX);
+        let page = client.list_items(request.clone(), &global.call()).await?;
+        limit = limit.saturating_sub(page.items.len());
+        page.items.into_iter().try_for_each(|item| visit(item.into()))?;
+        if limit == 0 || page.next_page_token.is_empty() {
+            return Ok(!page.next_page_token.is_empty());
+        }
+        request.page_token = page.next_page_token;
+    }
+}

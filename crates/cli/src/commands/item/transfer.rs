@@ -1,0 +1,194 @@
+//! `holdfast item export` and `holdfast item import`
+
+use std::fs::File;
+use std::io::{BufRead, BufReader, BufWriter, Read, Write};
+use std::path::PathBuf;
+
+use clap::Args;
+use futures::{StreamExt, stream};
+use holdfast_client::{Client, v1};
+use holdfast_formats::json::ItemJson;
+use serde_json::json;
+use tonic::Code;
+
+use super::read::each_item;
+use super::{collection_name, open};
+use crate::commands::export::target::{Draft, Target};
+use crate::terminal::args::{Global, Why};
+use crate::terminal::exit::{Exit, Failure};
+use crate::terminal::output;
+
+/// Items that an import has in flight.
+const IN_FLIGHT: usize = 64;
+/// The longest line: the largest value, with every byte escaped.
+const LINE_BYTES_MAX: u64 = 2 * 1024 * 1024;
+
+/// Export the items of all accounts as JSON Lines.
+///
+/// Each item is exported as it is when its page is read. For a copy of one moment, use `holdfast
+/// backup`.
+#[derive(Debug, Args)]
+pub(crate) struct Export {
+    /// File to write (`-`: standard output). It appears only when it is complete, and only its owner
+    /// can read it.
+    #[arg(default_value = "-")]
+    file: PathBuf,
+    /// Only this collection.
+    #[arg(long, value_name = "NAME", default_value = "-")]
+    collection: String,
+}
+
+impl Export {
+    pub(super) async fn run(&self, global: &Global) -> Result<(), Failure> {
+        let failed = |error: std::io::Error| Failure::io(self.file.display(), &error);
+        let count = match Target::of(&self.file)? {
+            Target::Stdout => self.write(global, std::io::stdout()).await?,
+            Target::Stream => {
+                let stream = File::options().write(true).open(&self.file).map_err(failed)?;
+                self.write(global, stream).await?
+            }
+            Target::File(path) => {
+                let draft = Draft::new(&path).map_err(failed)?;
+                let count = self.write(global, &draft.file).await?;
+                draft.publish().map_err(failed)?;
+                count
+            }
+        };
+        note!("items exported: {count}");
+        Ok(())
+    }
+
+    async fn write(&self, global: &Global, out: impl Write) -> Result<u64, Failure> {
+        let failed = |error: std::io::Error| Failure::io(self.file.display(), &error);
+        let request = v1::ListItemsRequest {
+            parent: collection_name(global, "-", &self.collection),
+            ..v1::ListItemsRequest::default()
+        };
+        let (mut out, mut count) = (BufWriter::new(out), 0);
+        let write = |item: ItemJson| {
+            count += 1;
+            writeln!(out, "{}", json!(item)).map_err(failed)
+        };
+        each_item(&global.client()?, global, request, usize::MAX, write).await?;
+        out.flush().map_err(failed)?;
+        Ok(count)
+    }
+}
+
+/// Import items from JSON Lines, as `item export` writes them.
+///
+/// The accounts and the collections must exist. An item that exists is left as it is, so the
+/// command can be repeated after an interruption.
+#[derive(Debug, Args)]
+pub(crate) struct Import {
+    /// File to read (`-`: standard input).
+    file: PathBuf,
+    #[command(flatten)]
+    why: Why,
+}
+
+/// What has become of a line.
+enum Fate {
+    Imported,
+    Existing,
+    Expired,
+    Rejected(String),
+}
+
+impl Import {
+    pub(super) async fn run(&self, global: &Global) -> Result<(), Failure> {
+        let client = &global.client()?;
+        let file = open(&self.file).map_err(|error| Failure::io(self.file.display(), &error))?;
+        let mut file = BufReader::new(file);
+        let lines = (1_u64..).map_while(|number| Some((number, self.next_line(&mut file).transpose()?)));
+        let lines = lines.filter(|(_, line)| !line.as_ref().is_ok_and(|line| line.trim().is_empty()));
+        let stored = stream::iter(lines).map(async |(number, line)| {
+            let fate = async { self.store(client, global, &line?).await };
+            (number, fate.await)
+        });
+        let mut stored = std::pin::pin!(stored.buffered(IN_FLIGHT));
+        let [mut imported, mut existing, mut expired, mut rejected] = [0_u64; 4];
+        while let Some((number, fate)) = stored.next().await {
+            let stopped = |failure: Failure| {
+                failure.after(format!(
+                    "the import stopped at line {number}, and can be repeated"
+                ))
+            };
+            match fate.map_err(stopped)? {
+                Fate::Imported => imported += 1,
+                Fate::Existing => existing += 1,
+                Fate::Expired => expired += 1,
+                Fate::Rejected(why) => {
+                    note!("line {number}: {why}");
+                    rejected += 1;
+                }
+            }
+        }
+        let document =
+            json!({ "imported": imported, "existing": existing, "expired": expired, "rejected": rejected });
+        output::result(global.output, &document, || {
+            format!("imported: {imported}, existing: {existing}, expired: {expired}, rejected: {rejected}")
+        })?;
+        match rejected {
+            0 => Ok(()),
+            _ => Err(Failure::new(
+                Exit::PartlyRejected,
+                "some items were rejected; correct their lines, and import the file again",
+            )),
+        }
+    }
+
+    fn next_line(&self, file: &mut impl BufRead) -> Result<Option<String>, Failure> {
+        let wrong = |why: &str| Failure::usage(format!("{}: {why}", self.file.display()));
+        let mut bytes = Vec::new();
+        let read = file.take(LINE_BYTES_MAX).read_until(b'\n', &mut bytes);
+        match read.map_err(|error| Failure::io(self.file.display(), &error))? as u64 {
+            0 => Ok(None),
+            LINE_BYTES_MAX => Err(wrong(
+                "a line has more than 2 MiB; each item needs a line of its own",
+            )),
+            _ => match String::from_utf8(bytes) {
+                Ok(line) if !line.contains('\0') => Ok(Some(line.trim_start_matches('\u{feff}').to_owned())),
+                _ => Err(wrong("is not UTF-8; unpack it, or save it in that encoding")),
+            },
+        }
+    }
+
+    /// Fails if the cluster does not take items now, whatever their lines say.
+    async fn store(&self, client: &Client, global: &Global, line: &str) -> Result<Fate, Failure> {
+        // serde's own message may repeat a value.
+        let item = serde_json::from_str::<ItemJson>(line).map_err(|error| {
+            let fields =
+                "account_id, collection, key, json or data, and perhaps etag, update_time and expire_time";
+            format!(
+                "column {}: must be a JSON object with the texts {fields}",
+                error.column()
+            )
+        });
+        let mut request = match item.and_then(|item| item.into_put(&global.realm_name())) {
+            Ok(request) => request,
+            Err(why) => return Ok(Fate::Rejected(why)),
+        };
+        request.context = self.why.context();
+        let Err(error) = client.put_item(request, &global.call()).await else {
+            return Ok(Fate::Imported);
+        };
+        let is_past = |wrong: &holdfast_types::FieldViolation| {
+            wrong.field == "expire_time" && wrong.description.contains("past")
+        };
+        Ok(match error.code {
+            Code::AlreadyExists => Fate::Existing,
+            Code::InvalidArgument if error.violations.iter().any(is_past) => Fate::Expired,
+            _ if error.reason.starts_with("REALM_")
+                || error.reason.starts_with("REQUEST_ID_")
+                || error.reason == "UPGRADE_UNFINISHED" =>
+            {
+                return Err(error.into());
+            }
+            Code::InvalidArgument | Code::NotFound | Code::FailedPrecondition => {
+                Fate::Rejected(error.to_string())
+            }
+            _ => return Err(error.into()),
+        })
+    }
+}

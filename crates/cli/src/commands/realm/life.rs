@@ -1,0 +1,148 @@
+//! `holdfast realm list`, `create`, `delete` and `undelete`
+
+use std::time::Duration;
+
+use clap::Args;
+use holdfast_client::v1;
+use holdfast_formats::json::time_text;
+use holdfast_wire::convert::time;
+use serde_json::json;
+
+use super::show;
+use crate::terminal::args::{Global, Why, duration_with_unit, not_empty, token_text};
+use crate::terminal::exit::Failure;
+use crate::terminal::output::{self, Format};
+
+/// Lists all realms.
+pub(super) async fn list(global: &Global) -> Result<(), Failure> {
+    let (client, mut request) = (global.client()?, v1::ListRealmsRequest::default());
+    let mut realms = Vec::new();
+    loop {
+        let page = client.list_realms(request.clone(), &global.call()).await?;
+        realms.extend(page.realms);
+        request.page_token = page.next_page_token;
+        if request.page_token.is_empty() {
+            break;
+        }
+    }
+    if global.output == Format::Json {
+        return realms
+            .iter()
+            .try_for_each(|realm| output::line(&show::to_json(realm).to_string()));
+    }
+    let row = |realm: &v1::Realm| {
+        let count =
+            |of: fn(&v1::RealmUsage) -> String| realm.usage.as_ref().map_or("counting".to_owned(), of);
+        vec![
+            realm.name.trim_start_matches("realms/").to_owned(),
+            count(|usage| usage.accounts.to_string()),
+            count(|usage| usage.items.to_string()),
+            count(|usage| output::bytes(usage.stored_bytes)),
+            realm.purge_time.map_or("in use".to_owned(), |time| {
+                format!("deleted, purged from {}", time_text(time))
+            }),
+        ]
+    };
+    output::line(&output::table(
+        &["REALM", "ACCOUNTS", "ITEMS", "STORED", "STATE"],
+        realms.iter().map(row).collect(),
+    ))
+}
+
+/// Create an empty realm. Other commands use it with `--realm NAME`.
+#[derive(Debug, Args)]
+pub(crate) struct Create {
+    /// Its name: lower-case letters, digits and hyphens.
+    name: String,
+    /// Copy the rules and collections of this realm, but no data.
+    #[arg(long, value_name = "REALM", value_parser = not_empty)]
+    rules_of: Option<String>,
+    #[command(flatten)]
+    why: Why,
+}
+
+impl Create {
+    pub(super) async fn run(&self, global: &Global) -> Result<(), Failure> {
+        let request = v1::CreateRealmRequest {
+            realm: Some(v1::Realm {
+                name: name_of(&self.name),
+                ..v1::Realm::default()
+            }),
+            rules_of: self.rules_of.as_deref().map(name_of).unwrap_or_default(),
+            context: self.why.context(),
+            ..v1::CreateRealmRequest::default()
+        };
+        let response = global.client()?.create_realm(request, &global.call()).await?;
+        changed(global, "created", response.realm, &response.consistency_token)
+    }
+}
+
+/// Delete a realm with all its accounts and items.
+///
+/// Its calls fail at once. Its data is purged after the grace period. Until then, `undelete` brings
+/// it back.
+#[derive(Debug, Args)]
+pub(crate) struct Delete {
+    /// Its name.
+    name: String,
+    /// Its name once more.
+    #[arg(long, value_name = "NAME")]
+    confirm: String,
+    /// How long the deletion can be undone. 0s: not at all.
+    #[arg(long, value_name = "TIME", value_parser = duration_with_unit, default_value = "30d")]
+    grace: Duration,
+    #[command(flatten)]
+    why: Why,
+}
+
+impl Delete {
+    pub(super) async fn run(&self, global: &Global) -> Result<(), Failure> {
+        let request = v1::DeleteRealmRequest {
+            name: name_of(&self.name),
+            confirm: self.confirm.clone(),
+            grace: Some(time::duration(self.grace)),
+            context: self.why.context(),
+            validate_only: false,
+        };
+        let response = global.client()?.delete_realm(request, &global.call()).await?;
+        changed(global, "deleted", response.realm, &response.consistency_token)
+    }
+}
+
+/// Undo the deletion of a realm whose purge has not begun.
+#[derive(Debug, Args)]
+pub(crate) struct Undelete {
+    /// Its name.
+    name: String,
+    #[command(flatten)]
+    why: Why,
+}
+
+impl Undelete {
+    pub(super) async fn run(&self, global: &Global) -> Result<(), Failure> {
+        let request = v1::UndeleteRealmRequest {
+            name: name_of(&self.name),
+            context: self.why.context(),
+            validate_only: false,
+        };
+        let response = global.client()?.undelete_realm(request, &global.call()).await?;
+        changed(global, "in use", response.realm, &response.consistency_token)
+    }
+}
+
+fn name_of(realm: &str) -> String {
+    format!("realms/{}", realm.strip_prefix("realms/").unwrap_or(realm))
+}
+
+fn changed(global: &Global, state: &str, realm: Option<v1::Realm>, token: &[u8]) -> Result<(), Failure> {
+    let realm = realm.unwrap_or_default();
+    let done = format!("{} is {state}", realm.name);
+    let purge = realm
+        .purge_time
+        .map(|time| format!("; its data is purged from {} on", time_text(time)));
+    let document = json!({ "realm": show::to_json(&realm), "consistency_token": token_text(token) });
+    let shown = output::result(global.output, &document, || {
+        format!("{done}{}", purge.unwrap_or_default())
+    });
+    shown.map_err(|failure| failure.after(done))
+}

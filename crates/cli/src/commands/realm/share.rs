@@ -1,0 +1,62 @@
+//! `holdfast realm share`
+
+use clap::{ArgGroup, Args};
+use holdfast_client::v1;
+use serde_json::json;
+
+use super::{change_rules, rules, show};
+use crate::terminal::args::{Global, Why, not_empty};
+use crate::terminal::exit::Failure;
+use crate::terminal::output;
+
+/// Limit how much of the cluster the realm, or one of its callers, may use.
+#[derive(Debug, Args)]
+#[command(group(ArgGroup::new("limit").required(true).multiple(true)))]
+pub(crate) struct Share {
+    /// Limit this caller instead of the whole realm. `*`: each caller without limits of its own.
+    #[arg(long, value_name = "CALLER", value_parser = not_empty)]
+    of: Option<String>,
+    /// Requests per second to each node. 0: no limit.
+    #[arg(long, value_name = "COUNT", group = "limit")]
+    requests_per_second_max: Option<u32>,
+    /// Stored bytes. 0: no limit.
+    #[arg(long, value_name = "BYTES", group = "limit")]
+    stored_bytes_max: Option<u64>,
+    /// Remove the caller's own limits, so that those of `*` apply to it.
+    #[arg(long, requires = "of", group = "limit", conflicts_with_all = ["requests_per_second_max", "stored_bytes_max"])]
+    remove: bool,
+    #[command(flatten)]
+    why: Why,
+}
+
+impl Share {
+    pub(super) async fn run(&self, global: &Global) -> Result<(), Failure> {
+        let rule = if self.of.is_some() {
+            "caller_shares"
+        } else {
+            "share"
+        };
+        let realm = change_rules(global, rule, &self.why, |config| {
+            match &self.of {
+                Some(caller) if self.remove => drop(config.caller_shares.remove(caller)),
+                Some(caller) => self.apply(config.caller_shares.entry(caller.clone()).or_default()),
+                None => self.apply(config.share.get_or_insert_default()),
+            }
+            Ok(())
+        });
+        let config = realm.await?.config.unwrap_or_default();
+        let rules = rules::to_json(&config);
+        let document = json!({ "share": rules["share"], "caller_shares": rules["caller_shares"] });
+        output::result(global.output, &document, || match show::shares_text(&config) {
+            text if text.is_empty() => "the realm has no limits".to_owned(),
+            text => text,
+        })
+    }
+
+    fn apply(&self, share: &mut v1::Share) {
+        share.requests_per_second_max = self
+            .requests_per_second_max
+            .unwrap_or(share.requests_per_second_max);
+        share.stored_bytes_max = self.stored_bytes_max.unwrap_or(share.stored_bytes_max);
+    }
+}

@@ -1,0 +1,138 @@
+//! What deletions, legal holds and merges do with items.
+
+use holdfast_types::RowKind;
+use serde_json::json;
+
+use super::{ANN, BOB, REALM, item, rows, world};
+use crate::common::eventually;
+use crate::common::json::Api;
+
+impl Api {
+    async fn purge(&self, account: &str) {
+        self.ok(
+            "PurgeAccount",
+            json!({ "name": account, "context": { "reason": "asked" } }),
+        )
+        .await;
+    }
+
+    async fn merge_bob_into_ann(&self) {
+        self.ok("MergeAccounts", json!({ "name": ANN, "mergedAccount": BOB }))
+            .await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_purge_is_one_entry_and_leaves_no_row() {
+    let (cluster, api) = world(1).await;
+    api.fill(ANN, "notes", 500).await;
+    api.ok("DeleteAccount", json!({ "name": ANN })).await;
+    assert_eq!(
+        api.fails("PutItem", json!({ "name": item(ANN, "notes/0"), "json": "1" }))
+            .await,
+        "STATE_FORBIDS"
+    );
+    api.ok("DeleteItem", json!({ "name": item(ANN, "notes/0") }))
+        .await;
+    api.purge(ANN).await;
+    assert_eq!(rows(&cluster, RowKind::Item), 499);
+    assert_eq!(api.get(ANN, "notes/1").await, "ACCOUNT_PURGED");
+    assert!(
+        api.list(&format!("{REALM}/accounts/-"), "notes", "")
+            .await
+            .is_empty()
+    );
+    eventually("no row is left", async || {
+        rows(&cluster, RowKind::Item) + rows(&cluster, RowKind::Inventory) == 0
+    })
+    .await;
+    assert_eq!(api.usage(REALM).await[..2], [1, 0]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_legal_hold_keeps_what_is_replaced_or_removed_until_it_is_lifted() {
+    let (cluster, api) = world(1).await;
+    api.put(ANN, "notes/a", 1).await;
+    api.put(ANN, "few/b", 2).await;
+    api.put(ANN, "tokens/c", 3).await;
+    let case = json!({ "name": ANN, "caseReference": "case 1" });
+    api.ok("PlaceLegalHold", case.clone()).await;
+    api.put(ANN, "notes/a", 4).await;
+    api.ok("TakeItem", json!({ "name": item(ANN, "tokens/c") })).await;
+    api.ok(
+        "DeleteCollection",
+        json!({ "name": format!("{ANN}/collections/few") }),
+    )
+    .await;
+    let kept = ["few/b/2=2", "notes/a/1=1", "tokens/c/3=3"];
+    eventually("all three are kept", async || {
+        api.list(ANN, "_held", "").await == kept
+    })
+    .await;
+    assert_eq!(api.list(ANN, "-", "").await, ["a=4"]);
+    api.ok("LiftLegalHold", case).await;
+    assert!(api.list(ANN, "_held", "").await.is_empty());
+    // The item, and the copy for retries of the take.
+    eventually("the kept rows are gone", async || {
+        rows(&cluster, RowKind::Item) == 2
+    })
+    .await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_merge_moves_items_and_its_undoing_brings_back_what_is_left() {
+    let (_cluster, api) = world(3).await;
+    api.fill(BOB, "notes", 300).await;
+    for (place, value) in [
+        ("notes/both", 1),
+        ("notes/changed", 2),
+        ("notes/taken", 3),
+        ("few/aside", 4),
+        ("tokens/gone", 5),
+    ] {
+        api.put(BOB, place, value).await;
+    }
+    api.put(ANN, "notes/both", 6).await;
+    api.merge_bob_into_ann().await;
+    assert_eq!(api.get(BOB, "notes/both").await, "STATE_FORBIDS");
+    for (place, found) in [
+        ("notes/299", "0"),
+        ("notes/both", "6"),
+        ("few/aside", "ITEM_NOT_FOUND"),
+        ("tokens/gone", "ITEM_NOT_FOUND"),
+    ] {
+        assert_eq!(api.get(ANN, place).await, found, "{place}");
+    }
+    api.put(ANN, "notes/changed", 7).await;
+    api.ok("TakeItem", json!({ "name": item(ANN, "notes/taken") }))
+        .await;
+    api.ok("UndoMerge", json!({ "name": BOB })).await;
+    assert_eq!(api.list(ANN, "-", "").await, ["both=6"]);
+    for (place, found) in [
+        ("notes/299", "0"),
+        ("notes/both", "1"),
+        ("notes/changed", "7"),
+        ("notes/taken", "ITEM_NOT_FOUND"),
+        ("few/aside", "4"),
+        ("tokens/gone", "ITEM_NOT_FOUND"),
+    ] {
+        assert_eq!(api.get(BOB, place).await, found, "{place}");
+    }
+    assert_eq!(api.usage(REALM).await[..2], [2, 304]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn what_was_set_aside_goes_with_the_survivor_or_when_the_merge_is_final() {
+    for is_purged in [true, false] {
+        let (cluster, api) = world(1).await;
+        if !is_purged {
+            api.set_rule(REALM, "deletionGrace", json!("2s")).await;
+        }
+        api.put(BOB, "few/aside", 1).await;
+        api.merge_bob_into_ann().await;
+        if is_purged {
+            api.purge(ANN).await;
+        }
+        eventually("no row is left", async || rows(&cluster, RowKind::Item) == 0).await;
+    }
+}

@@ -1,0 +1,355 @@
+//! Several realms in one cluster: their lives, their usage, their shares and their roles.
+
+use std::ops::Bound::Unbounded;
+use std::time::Duration;
+
+use holdfast_accounts::testing::invented_hash;
+use holdfast_storage::engine::{Batch, Direction, Engine};
+use holdfast_types::Family;
+use serde_json::{Value, json};
+use tokio::time::sleep;
+
+use crate::common::json::Api;
+use crate::common::secured::{Authority, PEER, Secured};
+use crate::common::{Cluster, eventually, stored};
+use crate::items::item;
+
+const DEFAULT: &str = "realms/default";
+const SHOP: &str = "realms/shop";
+
+/// Declares `notes` in the default realm, and creates `shop` with the same rules.
+async fn with_shop(api: &Api) {
+    api.set_rule(DEFAULT, "collections", json!({ "notes": {} })).await;
+    api.ok(
+        "CreateRealm",
+        json!({ "realm": { "name": SHOP }, "rulesOf": DEFAULT }),
+    )
+    .await;
+}
+
+fn deletion(grace: &str) -> Value {
+    json!({ "name": SHOP, "confirm": "shop", "grace": grace })
+}
+
+/// The number of rows in the families that a purge of a realm has to clean.
+fn rows(cluster: &Cluster) -> usize {
+    let view = cluster.nodes[&1].group().view();
+    let families = [
+        Family::Account,
+        Family::Credential,
+        Family::Activity,
+        Family::Claim,
+        Family::Search,
+    ];
+    let count = |family| {
+        view.scan(family, Unbounded, Unbounded, Direction::Forward)
+            .count()
+    };
+    families.into_iter().map(count).sum()
+}
+
+#[tokio::test(start_paused = true)]
+async fn realms_share_nothing_and_a_purged_one_leaves_nothing() {
+    let cluster = Cluster::started(3).await;
+    let api = Api::of(&cluster, cluster.follower());
+    with_shop(&api).await;
+    let here = api.account(DEFAULT, "ann").await;
+    api.put(&here, "notes/a", 1).await;
+    sleep(Duration::from_secs(1)).await;
+    let before = rows(&cluster);
+    api.set_rule(SHOP, "searchIndexes", json!(["email"])).await;
+    let there = api.account(SHOP, "ann").await;
+    assert_eq!(api.get(&there, "notes/a").await, "ITEM_NOT_FOUND");
+    api.put(&there, "notes/a", 2).await;
+    api.ok(
+        "AddCredential",
+        json!({ "name": there, "credential": { "passwordHash": { "hash": invented_hash("a") } } }),
+    )
+    .await;
+    assert_eq!(
+        api.fails("CreateRealm", json!({ "realm": { "name": SHOP } }))
+            .await,
+        "REALM_EXISTS"
+    );
+    let first = api.ok("ListRealms", json!({ "pageSize": 1 })).await;
+    let second = api
+        .ok("ListRealms", json!({ "pageToken": first["nextPageToken"] }))
+        .await;
+    assert_eq!(
+        (&first["realms"][0]["name"], &second["realms"][0]["name"]),
+        (&json!(DEFAULT), &json!(SHOP))
+    );
+
+    assert_eq!(
+        api.fails("DeleteRealm", json!({ "name": SHOP, "confirm": "shoq" }))
+            .await,
+        "INVALID_FIELD confirm"
+    );
+    assert_eq!(
+        api.fails("DeleteRealm", json!({ "name": DEFAULT, "confirm": "default" }))
+            .await,
+        "INVALID_FIELD name"
+    );
+    let case = json!({ "name": there, "caseReference": "1" });
+    api.ok("PlaceLegalHold", case.clone()).await;
+    assert_eq!(api.fails("DeleteRealm", deletion("0s")).await, "LEGAL_HOLD");
+    api.ok("LiftLegalHold", case).await;
+    api.ok("DeleteRealm", deletion("60s")).await;
+    sleep(Duration::from_secs(10)).await;
+    assert_eq!(api.get(&there, "notes/a").await, "REALM_DELETED");
+    assert_eq!(
+        api.fails("DeleteAccount", json!({ "name": there })).await,
+        "REALM_DELETED"
+    );
+    api.ok("UndeleteRealm", json!({ "name": SHOP })).await;
+    assert_eq!(api.get(&there, "notes/a").await, "2");
+
+    api.ok("DeleteRealm", deletion("0s")).await;
+    eventually("the realm is gone", async || {
+        api.get(&there, "notes/a").await == "REALM_NOT_FOUND"
+    })
+    .await;
+    sleep(Duration::from_secs(1)).await;
+    assert_eq!(rows(&cluster), before);
+    api.ok(
+        "CreateRealm",
+        json!({ "realm": { "name": SHOP }, "rulesOf": DEFAULT }),
+    )
+    .await;
+    assert_eq!(api.get(&there, "notes/a").await, "ACCOUNT_NOT_FOUND");
+    api.account(SHOP, "ann").await;
+    assert_eq!(api.usage(SHOP).await[..2], [1, 0]);
+    assert_eq!(api.get(&here, "notes/a").await, "1");
+}
+
+#[tokio::test(start_paused = true)]
+async fn shares_stop_growth_and_floods_but_not_deletes_or_other_realms() {
+    let cluster = Cluster::started(1).await;
+    let api = Api::of(&cluster, 1);
+    with_shop(&api).await;
+    let (here, there) = (api.account(DEFAULT, "ann").await, api.account(SHOP, "ann").await);
+    // Each of these items has 18 bytes.
+    let bytes = api.usage(SHOP).await[2];
+    for (rule, share, word) in [
+        ("share", json!({ "storedBytesMax": bytes + 40 }), "realm"),
+        ("callerShares", json!({ "*": { "storedBytesMax": 40 } }), "caller"),
+    ] {
+        api.set_rule(SHOP, rule, share).await;
+        api.put(&there, "notes/a", 1).await;
+        api.put(&there, "notes/b", 1).await;
+        let refused = api
+            .call("PutItem", json!({ "name": item(&there, "notes/c"), "json": "1" }))
+            .await
+            .unwrap_err();
+        assert_eq!(
+            (refused.reason.as_str(), refused.metadata["share"].as_str()),
+            ("STORAGE_SHARE_USED", word)
+        );
+        api.put(&there, "notes/a", 2).await;
+        api.ok("DeleteItem", json!({ "name": item(&there, "notes/a") }))
+            .await;
+        api.put(&there, "notes/c", 1).await;
+        api.ok(
+            "DeleteCollection",
+            json!({ "name": format!("{there}/collections/notes") }),
+        )
+        .await;
+        eventually("the space is free", async || api.usage(SHOP).await[2] == bytes).await;
+        api.set_rule(SHOP, rule, json!({})).await;
+    }
+
+    api.set_rule(
+        SHOP,
+        "callerShares",
+        json!({ "anonymous": { "requestsPerSecondMax": 10 } }),
+    )
+    .await;
+    api.ok(
+        "BatchGetAccounts",
+        json!({ "parent": SHOP, "names": vec![&there; 50] }),
+    )
+    .await;
+    let refused = api
+        .call("GetAccount", json!({ "name": there }))
+        .await
+        .unwrap_err();
+    assert_eq!(refused.reason, "RATE_SHARE_USED");
+    api.ok("GetAccount", json!({ "name": here })).await;
+    sleep(refused.retry_after.unwrap()).await;
+    api.ok("GetAccount", json!({ "name": there })).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_upgraded_cluster_gets_items_and_counts_only_once_the_upgrade_is_final() {
+    let mut cluster = stored::of_level(2).await;
+    for id in 1..=3 {
+        let mut batch = Batch::default();
+        batch.delete(Family::Meta, &b"\0\0\0\0u\0\0\0\x01b"[..]);
+        cluster.disks[&id].open().unwrap().write(batch).unwrap();
+        cluster.start(id).await;
+    }
+    cluster.wait_ready().await;
+    let api = Api::of(&cluster, 1);
+    for id in ["ann", "bob", "eve"] {
+        api.account(DEFAULT, id).await;
+    }
+    let refused = api
+        .try_rule(DEFAULT, "collections", json!({ "notes": {} }))
+        .await
+        .unwrap_err();
+    assert_eq!(refused.reason, "UPGRADE_UNFINISHED");
+    assert_eq!(
+        api.fails("CreateRealm", json!({ "realm": { "name": SHOP } }))
+            .await,
+        "UPGRADE_UNFINISHED"
+    );
+    let is_counted =
+        async || api.ok("GetRealm", json!({ "name": DEFAULT })).await["realm"]["usage"].is_object();
+    assert!(!is_counted().await);
+
+    eventually("the upgrade is final", async || {
+        api.call("FinalizeUpgrade", json!({})).await.is_ok()
+    })
+    .await;
+    api.ok(
+        "PurgeAccount",
+        json!({ "name": format!("{DEFAULT}/accounts/eve"), "context": { "reason": "asked" } }),
+    )
+    .await;
+    eventually("the accounts are counted", is_counted).await;
+    with_shop(&api).await;
+    for id in ["ann", "bob"] {
+        api.account(SHOP, id).await;
+    }
+    assert_eq!(api.usage(DEFAULT).await, api.usage(SHOP).await);
+}
+
+/// A node that checks callers, with the realm of the shop. `shop` and `boss` have roles only there.
+async fn with_roles() -> (Secured, [Api; 4]) {
+    let authority = Authority::new();
+    let secured = Secured::started(&authority, &authority.sign(&[PEER, "localhost"])).await;
+    eventually("there is a leader", async || secured.cluster.leader().is_some()).await;
+    let config = &secured.cluster.configs[&secured.cluster.follower()];
+    let [ops, shop, boss, clerk] = ["ops", "shop", "boss", "clerk"].map(|name| {
+        let identity = authority.sign(&[name]);
+        Api {
+            client: authority.channel(config.listen_client(), Some(&identity)),
+            admin: authority.channel(config.listen_admin(), Some(&identity)),
+        }
+    });
+    eventually("the cluster serves", async || {
+        ops.call("GetRealm", json!({ "name": DEFAULT })).await.is_ok()
+    })
+    .await;
+    with_shop(&ops).await;
+    let in_shop = |caller: &str, role: &str| json!({ "caller": caller, "realm": SHOP, "roles": [role] });
+    let rules = json!({
+        "etag": "0",
+        "rules": [{ "caller": "ops", "roles": ["ROLE_OPERATOR"] }, { "caller": "clerk", "roles": ["ROLE_SUPPORT"] }],
+        "realmRules": [in_shop("shop", "ROLE_APPLICATION"), in_shop("boss", "ROLE_OPERATOR")],
+    });
+    ops.ok("UpdateAccess", rules).await;
+    let collections = json!({ "notes": { "readRoles": ["ROLE_SUPPORT", "ROLE_APPLICATION"] }, "own": { "callers": ["billing"], "feed": true } });
+    boss.set_rule(SHOP, "collections", collections).await;
+    (secured, [ops, shop, boss, clerk])
+}
+
+#[tokio::test]
+async fn a_new_realm_has_none_of_the_roles_of_a_purged_one() {
+    let (_secured, [ops, _, boss, _]) = with_roles().await;
+    ops.ok("DeleteRealm", deletion("0s")).await;
+    eventually("the realm is purged", async || {
+        ops.call("GetRealm", json!({ "name": SHOP })).await.is_err()
+    })
+    .await;
+    with_shop(&ops).await;
+    assert_eq!(
+        boss.fails("GetRealm", json!({ "name": SHOP })).await,
+        "ROLE_MISSING"
+    );
+}
+
+#[tokio::test]
+async fn a_merge_is_no_detour_around_the_roles_of_a_collection() {
+    let (_secured, [ops, shop, boss, _]) = with_roles().await;
+    let [ann, bob, eve] = [
+        ops.account(SHOP, "ann").await,
+        ops.account(SHOP, "bob").await,
+        ops.account(SHOP, "eve").await,
+    ];
+    boss.put(&bob, "notes/a", 1).await;
+    boss.put(&eve, "own/a", 1).await;
+    let merge = |other: &str| json!({ "name": ann, "mergedAccount": other });
+    shop.ok("MergeAccounts", merge(&bob)).await;
+    assert_eq!(shop.fails("MergeAccounts", merge(&eve)).await, "ROLE_MISSING");
+    boss.ok("MergeAccounts", merge(&eve)).await;
+}
+
+#[tokio::test]
+async fn roles_end_at_their_realm_and_at_their_collections() {
+    let (_secured, [ops, shop, boss, clerk]) = with_roles().await;
+    let (here, there) = (ops.account(DEFAULT, "ann").await, ops.account(SHOP, "ann").await);
+    boss.put(&there, "own/a", 1).await;
+    shop.put(&there, "notes/a", 2).await;
+    assert_eq!(clerk.get(&there, "notes/a").await, "2");
+    let history = clerk
+        .ok("ListAccountChanges", json!({ "name": there, "ofItems": true }))
+        .await;
+    assert!(
+        history["changes"][0]["fields"].is_array() && history["changes"][0]["items"].is_null(),
+        "{history}"
+    );
+
+    let look = json!([{ "collection": "own", "key": "a", "exists": true }]);
+    let write = json!([{ "collection": "notes", "key": "b", "json": "1" }]);
+    for (caller, verb, request) in [
+        (&shop, "GetAccount", json!({ "name": here })),
+        (
+            &shop,
+            "PutItem",
+            json!({ "name": item(&here, "notes/a"), "json": "1" }),
+        ),
+        (&shop, "GetItem", json!({ "name": item(&there, "own/a") })),
+        (
+            &shop,
+            "ListItems",
+            json!({ "parent": format!("{there}/collections/-") }),
+        ),
+        (
+            &shop,
+            "ListItems",
+            json!({ "parent": format!("{there}/collections/_held") }),
+        ),
+        (
+            &shop,
+            "Transact",
+            json!({ "name": there, "conditions": look, "writes": write }),
+        ),
+        (&clerk, "TakeItem", json!({ "name": item(&there, "notes/a") })),
+        (
+            &clerk,
+            "ListItems",
+            json!({ "parent": format!("{SHOP}/accounts/-/collections/notes") }),
+        ),
+        (&boss, "GetRealm", json!({ "name": DEFAULT })),
+        (&boss, "ListRealms", json!({})),
+        (&boss, "DeleteRealm", deletion("0s")),
+        (&boss, "GetAccess", json!({})),
+    ] {
+        assert_eq!(
+            caller.fails(verb, request.clone()).await,
+            "ROLE_MISSING",
+            "{verb} {request}"
+        );
+    }
+    let lifted = boss.try_rule(SHOP, "share", json!({ "storedBytesMax": 1 })).await;
+    assert_eq!(lifted.unwrap_err().reason, "ROLE_MISSING");
+    let abroad = json!({ "name": here, "writes": write, "requestId": crate::common::request_id() });
+    let batch = shop
+        .ok(
+            "BatchTransact",
+            json!({ "parent": SHOP, "transactions": [abroad] }),
+        )
+        .await;
+    assert_eq!(batch["results"][0]["error"]["reason"], "INVALID_FIELD");
+}
