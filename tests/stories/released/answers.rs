@@ -69,6 +69,14 @@ pub(super) async fn answers(cluster: &Cluster) -> Value {
         if account.state() != v1::AccountState::Deleted {
             answers["logins"][name] = login_record(&client, name).await;
         }
+        // Earlier releases have no collections, and cannot be asked.
+        let has_collections = realm
+            .config
+            .as_ref()
+            .is_some_and(|rules| !rules.collections.is_empty());
+        if has_collections && account.state() == v1::AccountState::Active {
+            answers["items"][name] = items(&client, name).await;
+        }
     }
     answers
 }
@@ -124,6 +132,33 @@ async fn changes(client: &Client, name: &str) -> Value {
         (change.revision.to_string(), json)
     };
     page.changes.iter().map(change).collect()
+}
+
+/// The account's items, those that a hold keeps, and their changes.
+async fn items(client: &Client, name: &str) -> Value {
+    let mut found = json!({});
+    for collection in ["-", "_held"] {
+        let list = v1::ListItemsRequest {
+            parent: format!("{name}/collections/{collection}"),
+            ..Default::default()
+        };
+        let page = client.list_items(list, &options()).await.unwrap();
+        assert!(page.next_page_token.is_empty(), "{name} has more items");
+        for item in &page.items {
+            found[&item.name] = to_json("holdfast.v1.Item", item);
+        }
+    }
+    let list = v1::ListAccountChangesRequest {
+        name: name.to_owned(),
+        of_items: true,
+        ..Default::default()
+    };
+    let page = client.list_account_changes(list, &options()).await.unwrap();
+    let changes = page.changes.iter();
+    found["changes"] = changes
+        .map(|change| to_json("holdfast.v1.AccountChange", change))
+        .collect();
+    found
 }
 
 /// The account's credentials with their secrets, and its last logins.

@@ -41,7 +41,7 @@ const PAUSE: Duration = Duration::from_secs(60);
 ///
 /// The accounts are consistent with each other, as of one position in the change log. CSV and
 /// Parquet are for analysis. They have only the chosen columns, so an import cannot restore
-/// everything from them. For backups, use `holdfast backup`.
+/// everything from them. For backups, use `holdfast backup`. For items, `holdfast item export`.
 #[derive(Debug, Args)]
 pub(crate) struct Export {
     /// File to write (`-`: standard output, the default). It appears only when it is complete, and
@@ -266,8 +266,19 @@ impl Exported {
 impl Work<'_> {
     async fn open(&self) -> Result<holdfast_client::Export, Failure> {
         let options = self.global.call();
-        let opened = self.client.export_accounts(self.request.clone(), &options).await;
-        opened.map_err(Failure::from)
+        let export = self
+            .client
+            .export_accounts(self.request.clone(), &options)
+            .await?;
+        let rules = export
+            .header
+            .realm
+            .as_ref()
+            .and_then(|realm| realm.config.as_ref());
+        if rules.is_some_and(|rules| !rules.collections.is_empty()) {
+            note!("this export has no items; `holdfast item export` writes them");
+        }
+        Ok(export)
     }
 
     /// Writes to a stream, such as a pipe. The position goes to standard error.

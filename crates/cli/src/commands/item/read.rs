@@ -56,7 +56,7 @@ pub(crate) struct List {
     /// Only this collection. `_held` has the items that a legal hold keeps.
     #[arg(default_value = "-")]
     collection: String,
-    /// Only items whose keys begin with this text.
+    /// Only items whose keys begin with this text. Needs a collection.
     #[arg(long, value_name = "TEXT")]
     prefix: Option<String>,
     /// Maximum number of items to show. 0 shows all.
