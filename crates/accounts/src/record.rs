@@ -88,7 +88,8 @@ pub struct ItemsDone {
     pub revision: u64,
     /// When the last item expires that it has written or taken.
     pub expire_time: Option<Millis>,
-    /// The value of the counter that it has added to, or the revision of the item that it has taken.
+    /// The value of the counter that it has added to, or the revision of the item that it has
+    /// taken.
     pub number: i64,
 }
 

@@ -238,6 +238,9 @@ mod tests {
             RowKind::Account,
             // These rows end with their holds, and a hold prevents the purge.
             RowKind::Held,
+            // The purge hides the items, and a pass then deletes both kinds.
+            RowKind::Inventory,
+            RowKind::Item,
             // It is quarantined.
             RowKind::Claim,
             // The change log is trimmed by age and size.

@@ -28,8 +28,9 @@ pub struct Origin {
 }
 
 impl Origin {
-    /// What follows the kind in the id of a change: the snapshot's name, if it is part of one. Changes
-    /// of items share their account's revision, so they have their request and their first item.
+    /// What follows the kind in the id of a change: the snapshot's name, if it is part of one.
+    /// Changes of items share their account's revision, so they have their request and their first
+    /// item.
     pub(crate) fn id_suffix(&self, change: &v1::AccountChange) -> String {
         match change.kind() {
             v1::ChangeKind::Snapshot => format!("@{}", self.snapshot),

@@ -70,9 +70,9 @@ const SHARD_BYTES_MIN: usize = 4 * MIB;
 const LEVEL_0_TABLES: i32 = 12;
 
 /// How many memory tables a family may have before writes stop. A flush reads the table that it has
-/// written, so it waits while the disk's reads stall. With RocksDB's default of 2, writes would then
-/// stop within seconds, although they need no read. The other tables exist only while flushes are
-/// late, and take their memory from the cache.
+/// written, so it waits while the disk's reads stall. With RocksDB's default of 2, writes would
+/// then stop within seconds, although they need no read. The other tables exist only while flushes
+/// are late, and take their memory from the cache.
 const MEMORY_TABLES_MAX: i32 = 7;
 
 /// A filter with this many bits for each key is wrong for one absent key of 600. A read asks up to

@@ -35,8 +35,8 @@ struct Opened {
 }
 
 impl<V: View> Draft<'_, V> {
-    /// Reads the inventory of an account, and returns the account as it is stored. The other methods
-    /// need this first.
+    /// Reads the inventory of an account, and returns the account as it is stored. The other
+    /// methods need this first.
     pub(crate) fn open_items(&mut self, id: &AccountId) -> Result<Option<&Account>, Stop<V::Error>> {
         if !self.ledger.accounts.contains_key(id) {
             let stored = self.find::<kind::Inventory>(id)?;

@@ -1,8 +1,8 @@
 //! Tidy: one step of a pass over an account's items. It removes the rows of those that have expired
 //! or were deleted with their collection, and moves others after a merge.
 //!
-//! The step's items come from a scan of an earlier state, so each is judged again here. An item that
-//! was written since has asked for a pass of its own.
+//! The step's items come from a scan of an earlier state, so each is judged again here. An item
+//! that was written since has asked for a pass of its own.
 
 use holdfast_markers::reached;
 use holdfast_types::{AccountId, Item, Moving, Refusal};

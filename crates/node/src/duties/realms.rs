@@ -100,8 +100,8 @@ async fn purge(
     Ok(())
 }
 
-/// Counts all accounts in one view. The sequencer has counted every change after that view, and some
-/// before it. So the base is the difference between the two sums.
+/// Counts all accounts in one view. The sequencer has counted every change after that view, and
+/// some before it. So the base is the difference between the two sums.
 async fn count(writer: &Writer, threads: &BulkReads, realm: Arc<Versioned<Realm>>) -> Result<(), Failure> {
     let (shard, number) = (&writer.shard, realm.value.number);
     let unreadable = |error: EngineError| shard.stop_on_unreadable_row(&error);

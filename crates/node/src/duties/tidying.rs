@@ -1,5 +1,5 @@
-//! The passes that remove and move the items of an account. Each step is a request of its own, whose
-//! items are found here with a scan. `due` carries out the steps whose time has come.
+//! The passes that remove and move the items of an account. Each step is a request of its own,
+//! whose items are found here with a scan. `due` carries out the steps whose time has come.
 
 use std::sync::Arc;
 

@@ -159,7 +159,8 @@ fn decide(
     Ok(Decision::write(schema::realm::change(&found, &realm), realm).needing(level, call.deadline))
 }
 
-/// The rules that decide how much of the cluster a realm takes. Its own operators cannot change them.
+/// The rules that decide how much of the cluster a realm takes. Its own operators cannot change
+/// them.
 fn takes_from_others(config: &RealmConfig) -> impl PartialEq {
     let kept = (
         config.request_window_ms,

@@ -74,8 +74,9 @@ pub(crate) fn require_for(
         .try_for_each(|(name, how)| require(shard, caller, realm, name, how))
 }
 
-/// Refuses a caller whose merge may not move or delete a collection. Whoever may merge may do so with
-/// one that every application writes. Any other may hold what lets a person in, such as tokens.
+/// Refuses a caller whose merge may not move or delete a collection. Whoever may merge may do so
+/// with one that every application writes. Any other may hold what lets a person in, such as
+/// tokens.
 pub(crate) fn require_to_merge(
     shard: &Shard,
     caller: &Caller,

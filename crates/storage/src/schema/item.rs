@@ -1,6 +1,6 @@
 //! Items and inventories, in the family of logins. The key of an inventory is that of its account,
-//! followed by `/c`. That of an item has `/i`, the collection, `/` and the item's key instead. So an
-//! account's rows are neighbours, and a collection is sorted by its keys.
+//! followed by `/c`. That of an item has `/i`, the collection, `/` and the item's key instead. So
+//! an account's rows are neighbours, and a collection is sorted by its keys.
 
 mod scan;
 

@@ -1,5 +1,5 @@
-//! Scans of one realm in a family whose keys begin with placement (2 bytes), slot (2) and realm (4).
-//! The realms take turns there, so a scan jumps over the rows of the others.
+//! Scans of one realm in a family whose keys begin with placement (2 bytes), slot (2) and realm
+//! (4). The realms take turns there, so a scan jumps over the rows of the others.
 
 use std::ops::Bound;
 

@@ -29,8 +29,8 @@ const LINE_BYTES_MAX: u64 = 2 * 1024 * 1024;
 /// backup`.
 #[derive(Debug, Args)]
 pub(crate) struct Export {
-    /// File to write (`-`: standard output). It appears only when it is complete, and only its owner
-    /// can read it.
+    /// File to write (`-`: standard output). It appears only when it is complete, and only its
+    /// owner can read it.
     #[arg(default_value = "-")]
     file: PathBuf,
     /// Only this collection.

@@ -151,8 +151,8 @@ impl<'v> ChangeLog<'v> {
         Ok(bytes)
     }
 
-    /// Finds the previous change of an account, or with `of_items` that of its items. If `place` has
-    /// no stamp, at most `rows_max` rows are read.
+    /// Finds the previous change of an account, or with `of_items` that of its items. If `place`
+    /// has no stamp, at most `rows_max` rows are read.
     pub fn older(
         &self,
         realm: RealmNumber,
