@@ -166,7 +166,7 @@ async fn shares_stop_growth_and_floods_but_not_deletes_or_other_realms() {
     .await;
     api.ok(
         "BatchGetAccounts",
-        json!({ "parent": SHOP, "names": vec![&there; 50] }),
+        json!({ "parent": SHOP, "names": Vec::from_iter((0..50).map(|at| format!("{there}{at}"))) }),
     )
     .await;
     let refused = api

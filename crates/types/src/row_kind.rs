@@ -317,10 +317,13 @@ mod tests {
     }
 
     #[test]
-    fn search_keys_are_hidden_also_while_they_are_staged() {
+    fn the_keys_of_searches_and_items_are_hidden_also_while_they_are_staged() {
         let hidden = Family::ALL
             .into_iter()
             .filter(|family| RowKind::hides_keys_of(*family));
-        assert_eq!(hidden.collect::<Vec<_>>(), [Family::Search, Family::RaftMeta]);
+        assert_eq!(
+            hidden.collect::<Vec<_>>(),
+            [Family::Activity, Family::Search, Family::RaftMeta]
+        );
     }
 }
