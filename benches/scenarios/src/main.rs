@@ -11,6 +11,7 @@
 #![forbid(unsafe_code)]
 
 mod cluster;
+mod items;
 #[cfg(test)]
 mod measured_functions;
 mod preface;

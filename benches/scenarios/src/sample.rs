@@ -48,7 +48,7 @@ pub(crate) enum Figure {
     /// Positioned reads, cached or not. A store that maps its files into memory makes none.
     FileReads,
     Seconds,
-    /// The mean of the nodes, or the peak of a command.
+    /// The mean of the nodes, or the peak of a command, or of any node during a purge.
     Memory,
     /// The mean of the nodes, or what a command has written.
     Disk,

@@ -19,12 +19,13 @@ use crate::steps::Step;
 use crate::stores::{self, System};
 
 /// The scenarios that can be chosen by name.
-const BUILT_IN: [(&str, &str); 5] = [
+const BUILT_IN: [(&str, &str); 6] = [
     ("peers", include_str!("../scenarios/peers.toml")),
     ("days", include_str!("../scenarios/days.toml")),
     ("growth", include_str!("../scenarios/growth.toml")),
     ("features", include_str!("../scenarios/features.toml")),
     ("large", include_str!("../scenarios/large.toml")),
+    ("items", include_str!("../scenarios/items.toml")),
 ];
 
 /// The measurements of one command.

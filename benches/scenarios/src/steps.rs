@@ -10,6 +10,7 @@ mod command;
 mod feed;
 mod load;
 mod passwords;
+mod purge;
 mod rest;
 mod short_timeout;
 mod timed;
@@ -26,6 +27,7 @@ use self::command::Call;
 use self::feed::Consumers;
 use self::load::Load;
 use crate::cluster::{Cluster, Nodes, STOP_LIMIT, WORK_LIMIT};
+use crate::items::Items;
 use crate::sample::{Figure, Sample, Samples, mib};
 use crate::scenario::Part;
 use crate::slow_disk::SlowDisk;
@@ -39,6 +41,8 @@ use crate::task::Task;
 pub(crate) enum Step {
     /// Creates accounts in batches, until the part's accounts exist, or this share of them.
     Fill { row: Option<String>, share: Option<f64> },
+    /// Puts items into accounts that `fill` has created.
+    FillItems { row: Option<String>, items: Items },
     /// Puts the store under load.
     Load(Box<Load>),
     /// Lets the store flush and finish its background work. Measures its idle CPU time.
@@ -88,6 +92,9 @@ pub(crate) enum Step {
     Remove { folder: PathBuf },
     /// Gives this many of Holdfast's accounts a password hash.
     Passwords { accounts: u64 },
+    /// Purges Holdfast's first account, and waits until the realm has no items. The slowest
+    /// operation of the row is the call itself.
+    Purge { row: String },
     /// Measures consumers of Holdfast's changes.
     Consume { row: String, consumers: Consumers },
 }
@@ -135,13 +142,15 @@ impl Step {
     /// The rows that this step reports, without those of the steps in it.
     pub(crate) fn rows(&self) -> Vec<String> {
         match self {
-            Step::Fill { row, .. } | Step::Settle { row } | Step::Holdfast(Call { row, .. }) => {
-                row.iter().cloned().collect()
-            }
+            Step::Fill { row, .. }
+            | Step::FillItems { row, .. }
+            | Step::Settle { row }
+            | Step::Holdfast(Call { row, .. }) => row.iter().cloned().collect(),
             Step::Size { row }
             | Step::Time { row, .. }
             | Step::Divide { row, .. }
             | Step::Copy { row }
+            | Step::Purge { row }
             | Step::Consume { row, .. } => vec![row.clone()],
             _ => self.loads().into_iter().map(Load::row).collect(),
         }
@@ -197,11 +206,13 @@ impl Step {
                     | Step::Holdfast(_)
                     | Step::Remove { .. }
                     | Step::Passwords { .. }
+                    | Step::Purge { .. }
                     | Step::Consume { .. }
             ) || step
                 .besides()
                 .iter()
-                .any(|beside| !matches!(beside, Beside::Load(_) | Beside::Size {}));
+                .any(|beside| !matches!(beside, Beside::Load(_) | Beside::Size {}))
+                || step.loads().iter().any(|load| load.has_limit());
             (is_holdfast || !needs_holdfast) && step.loads().iter().all(|load| !load.except.contains(&store))
         })
     }
@@ -250,6 +261,8 @@ impl<'a> Turn<'a> {
     fn perform(&mut self, step: &Step) -> Result<()> {
         match step {
             Step::Fill { row, share } => self.fill(row.as_deref(), share.unwrap_or(1.0))?,
+            Step::FillItems { row, items } => self.fill_items(row.as_deref(), *items)?,
+            Step::Purge { row } => self.purge(row)?,
             Step::Load(load) => self.load(load)?,
             Step::Settle { row } => self.settle(row.as_deref())?,
             Step::Size { row } => self.size(row)?,

@@ -15,7 +15,7 @@ use std::fmt::Debug;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Context, Result, bail, ensure};
 use holdfast_local::LocalNode;
 use serde::{Deserialize, Deserializer};
 
@@ -74,6 +74,11 @@ pub(crate) trait System: Debug + Sync {
     /// Prepares an empty cluster for accounts.
     fn create_schema(&self, _site: &Site) -> Result<()> {
         Ok(())
+    }
+
+    /// Prepares a cluster for items, unless it is prepared.
+    fn declare_items(&self, _site: &Site) -> Result<()> {
+        bail!("its driver has no items")
     }
 
     /// Writes what is only in memory and in the log to the data files, if the store would otherwise

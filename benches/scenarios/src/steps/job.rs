@@ -4,10 +4,11 @@
 use std::cell::Cell;
 use std::time::Duration;
 
-use anyhow::Result;
+use anyhow::{Result, ensure};
 use holdfast_bench::{Measurement, Options, Progress, Stage, Store};
 
 use super::short_timeout::ShortTimeout;
+use crate::items::{AsAccounts, Driver, Items};
 use crate::task::{Signals, block_on};
 use crate::usage::{Meter, Used};
 
@@ -20,6 +21,10 @@ pub(crate) struct Job<'a> {
     pub(super) timeout: Option<Duration>,
     /// Whether nodes may fail during the load, so that its clients must know all of them.
     pub(crate) has_events: bool,
+    /// The items that the job is about, instead of accounts.
+    pub(crate) items: Option<Items>,
+    /// The clients' share, in requests per second.
+    pub(crate) limit: Option<u32>,
     pub(super) meter: Meter,
     pub(super) signals: &'a Signals,
 }
@@ -45,6 +50,7 @@ impl Job<'_> {
 
     /// Runs the job on this thread, with the driver that `connect` returns.
     pub(crate) fn run<S: Store>(self, connect: impl AsyncFnOnce() -> Result<S>) -> Result<Done> {
+        ensure!(self.items.is_none(), "its driver has no items");
         block_on(async {
             let store = connect().await?;
             match self.timeout {
@@ -52,6 +58,16 @@ impl Job<'_> {
                 None => self.drive(&store).await,
             }
         })
+    }
+
+    /// Like [`Job::run`], for a job with items.
+    pub(crate) fn run_items<D: Driver>(
+        mut self,
+        items: Items,
+        connect: impl AsyncFnOnce() -> Result<D>,
+    ) -> Result<Done> {
+        self.items = None;
+        self.run(async || Ok(AsAccounts::new(connect().await?, items)))
     }
 
     async fn drive(&self, store: &impl Store) -> Result<Done> {

@@ -1,4 +1,4 @@
-//! The steps `fill` and `load`, and the figures that they report.
+//! The steps `fill`, `fill-items` and `load`, and the figures that they report.
 
 use std::time::{Duration, Instant};
 
@@ -9,6 +9,7 @@ use serde::Deserialize;
 use super::job::{Done, Job};
 use super::{Beside, Step, Turn};
 use crate::cluster::Nodes;
+use crate::items::{Items, VALUE_BYTES};
 use crate::run::in_order;
 use crate::sample::Figure;
 use crate::stores::System;
@@ -17,6 +18,8 @@ use crate::usage::Used;
 
 /// Accounts per batch, in imports and in `fill`.
 const BATCH: u32 = 500;
+/// Items per batch, which is the most that a transaction may write.
+const ITEM_BATCH: u32 = 100;
 /// Clients of a closed loop, unless the load has another number.
 const CLIENTS: u32 = 64;
 /// Clients of an open loop, enough for all concurrent operations.
@@ -45,6 +48,13 @@ pub(crate) struct Load {
     /// Start operations at a fixed rate (an open loop), which is this share of what a closed loop
     /// has reached just before. Latency then counts from when an operation was due.
     share: Option<f64>,
+    /// An open loop with this many operations per second.
+    rate: Option<u32>,
+    /// Holdfast gives the clients a share of this many requests per second. They never retry, and
+    /// run with a lower priority.
+    limit: Option<u32>,
+    /// Work on these items instead of accounts.
+    items: Option<Items>,
     /// Clients give up on a call after this time.
     timeout_ms: Option<u64>,
     /// The stores that cannot do this.
@@ -70,12 +80,27 @@ impl Load {
             .as_ref()
             .is_some_and(|second| second.against.is_some());
         ensure!(!has_third, "the load in `against` cannot have `against` itself");
-        let counts = [self.clients.map(u64::from), self.accounts, self.timeout_ms];
+        let counts = [
+            self.clients.map(u64::from),
+            self.accounts,
+            self.timeout_ms,
+            self.rate.map(u64::from),
+            self.limit.map(u64::from),
+        ];
         ensure!(
             !counts.contains(&Some(0)),
-            "`clients`, `accounts` and `timeout_ms` must be at least 1"
+            "`clients`, `accounts`, `timeout_ms`, `rate` and `limit` must be at least 1"
+        );
+        ensure!(
+            self.share.is_none() || self.rate.is_none(),
+            "a load cannot have both `share` and `rate`"
         );
         Ok(())
+    }
+
+    /// Whether this load or the one beside it has a share.
+    pub(super) fn has_limit(&self) -> bool {
+        self.limit.is_some() || matches!(&self.beside, Some(Beside::Load(load)) if load.has_limit())
     }
 
     pub(super) fn row(&self) -> String {
@@ -93,18 +118,44 @@ impl Load {
 impl Turn<'_> {
     pub(super) fn fill(&mut self, row: Option<&str>, share: f64) -> Result<()> {
         let accounts = ((self.part.accounts as f64 * share).ceil() as u64).max(self.cluster.filled);
+        self.measure_fill(
+            row,
+            accounts - self.cluster.filled,
+            self.options(accounts, 1),
+            None,
+        )?;
+        self.cluster.filled = accounts;
+        Ok(())
+    }
+
+    pub(super) fn fill_items(&mut self, row: Option<&str>, items: Items) -> Result<()> {
+        self.cluster.site.system.declare_items(&self.cluster.site)?;
+        self.measure_fill(
+            row,
+            items.count.get(),
+            self.options(items.count.get(), 1),
+            Some(items),
+        )
+    }
+
+    fn measure_fill(
+        &mut self,
+        row: Option<&str>,
+        new: u64,
+        options: Options,
+        items: Option<Items>,
+    ) -> Result<()> {
         let meter = self.cluster.meter()?;
         let first = meter.read()?;
-        let seconds = self.create_accounts(accounts, 1)?.as_secs_f64();
-        let new = (accounts - std::mem::replace(&mut self.cluster.filled, accounts)) as f64;
+        let (new, seconds) = (new as f64, self.create(options, items)?.as_secs_f64());
         let mut figures = vec![(Figure::Seconds, seconds), (Figure::PerSecond, new / seconds)];
         figures.extend(per_operation(Used::between(&first, &meter.read()?), new));
         row.map_or(Ok(()), |row| self.report(row, &figures))
     }
 
     /// Returns how long that took, without the following wait for the nodes' background work.
-    fn create_accounts(&mut self, accounts: u64, seed: u32) -> Result<Duration> {
-        let Done::Filled { took } = self.start(self.options(accounts, seed), None)?.finish()? else {
+    fn create(&mut self, options: Options, items: Option<Items>) -> Result<Duration> {
+        let Done::Filled { took } = self.start(options, items, None)?.finish()? else {
             bail!("the accounts were not created");
         };
         self.wait_until_idle()?;
@@ -128,7 +179,7 @@ impl Turn<'_> {
         let nodes = self.cluster.meter()?.pids;
         let (due, term) = (options.rate, self.term(load)?);
         let (measurement, used) = self.with(load.beside.as_ref(), &row, |turn| {
-            let task = turn.start(options, Some(load))?;
+            let task = turn.start(options, load.items, Some(load))?;
             if !task.has_ended() {
                 turn.during(&load.during)?;
             }
@@ -184,7 +235,7 @@ impl Turn<'_> {
             seconds: ENDLESS_RUN,
             ..self.prepare(load)?
         };
-        let drive = self.driver(options, Some(load))?;
+        let drive = self.driver(options, load.items, Some(load))?;
         Ok(Task::start(move |signals| {
             let mut all_errors = 0;
             loop {
@@ -199,7 +250,8 @@ impl Turn<'_> {
 
     /// Creates the load's accounts and finds its rate, if it needs that. Returns its options.
     fn prepare(&mut self, load: &Load) -> Result<Options> {
-        let accounts = self.accounts().min(load.accounts.unwrap_or(u64::MAX));
+        let existing = load.items.map_or(self.accounts(), |items| items.count.get());
+        let accounts = existing.min(load.accounts.unwrap_or(u64::MAX));
         let mut options = Options {
             workload: Some(load.workload),
             clients: load.clients.unwrap_or(CLIENTS),
@@ -209,15 +261,18 @@ impl Turn<'_> {
         if load.fresh {
             self.cluster.last_seed += 1;
             options.seed = self.cluster.last_seed;
-            self.create_accounts(accounts, options.seed)?;
+            self.create(self.options(accounts, options.seed), load.items)?;
         }
         if let Some(share) = load.share {
             let closed = Options {
                 seconds: options.seconds.min(SATURATION_MAX),
                 ..options.clone()
             };
-            let (reached, _) = measured(self.start(closed, None)?)?;
+            let (reached, _) = measured(self.start(closed, load.items, None)?)?;
             options.rate = Some((reached.throughput * share).max(1.0));
+        }
+        options.rate = options.rate.or(load.rate.map(f64::from));
+        if options.rate.is_some() {
             options.clients = OPEN_CLIENTS;
         }
         Ok(options)
@@ -243,20 +298,29 @@ impl Turn<'_> {
     }
 
     /// Starts the load generator, and waits until its measurement begins.
-    fn start(&self, options: Options, load: Option<&Load>) -> Result<Task<Done>> {
-        Ok(Task::start(self.driver(options, load)?))
+    fn start(&self, options: Options, items: Option<Items>, load: Option<&Load>) -> Result<Task<Done>> {
+        Ok(Task::start(self.driver(options, items, load)?))
     }
 
     /// A function that runs the load generator against this cluster, on any thread.
     fn driver(
         &self,
-        options: Options,
+        mut options: Options,
+        items: Option<Items>,
         load: Option<&Load>,
     ) -> Result<impl Fn(&Signals) -> Result<Done> + use<>> {
         let (site, meter) = (self.cluster.site.clone(), self.cluster.meter()?);
         let timeout = load.and_then(|load| load.timeout_ms).map(Duration::from_millis);
         // Only `fill` goes on where it has stopped. The accounts of other seeds are all new.
-        let existing = if options.seed == 1 { self.cluster.filled } else { 0 };
+        let existing = if options.seed == 1 && items.is_none() {
+            self.cluster.filled
+        } else {
+            0
+        };
+        if items.is_some() {
+            (options.record_bytes, options.batch) = (Some(VALUE_BYTES), ITEM_BATCH);
+        }
+        let limit = load.and_then(|load| load.limit);
         let has_events = load.is_some_and(|load| !load.during.is_empty());
         Ok(move |signals: &Signals| {
             let job = Job {
@@ -264,6 +328,8 @@ impl Turn<'_> {
                 existing,
                 timeout,
                 has_events,
+                items,
+                limit,
                 meter: meter.clone(),
                 signals,
             };

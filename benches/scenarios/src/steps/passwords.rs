@@ -2,11 +2,11 @@
 
 use anyhow::Result;
 use futures::{StreamExt, TryStreamExt};
-use holdfast_bench::{Population, Shape};
 use holdfast_client::v1::credential::Value;
 use holdfast_client::{CallOptions, v1};
 
 use crate::cluster::Site;
+use crate::items::account_id;
 use crate::stores::holdfast::{CALL_LIMIT, client};
 use crate::task::block_on;
 
@@ -18,13 +18,8 @@ const HASH: &str =
 
 /// Adds a hash to the first accounts of the step `fill`.
 pub(super) fn add(site: &Site, accounts: u64) -> Result<()> {
-    let population = Population {
-        seed: 1,
-        payload_bytes: 0,
-        shape: Shape::Plain,
-    };
     let request = |number| v1::AddCredentialRequest {
-        name: format!("realms/default/accounts/{}", population.id(number)),
+        name: format!("realms/default/accounts/{}", account_id(number)),
         credential: Some(v1::Credential {
             value: Some(Value::PasswordHash(v1::PasswordHash {
                 hash: HASH.to_owned(),

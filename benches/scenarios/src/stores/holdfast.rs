@@ -1,5 +1,7 @@
 //! Holdfast's nodes. Its driver is the one of `holdfast bench`.
 
+pub(crate) mod items;
+
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -12,7 +14,7 @@ use holdfast_local::{Endpoint, Layout, LocalNode, client_command};
 use super::System;
 use crate::cluster::Site;
 use crate::steps::job::{Done, Job};
-use crate::task::{POLL, block_on};
+use crate::task::{POLL, as_if_remote, block_on};
 
 /// Time limit for one call, the same as for the other stores.
 pub(crate) const CALL_LIMIT: Duration = Duration::from_secs(10);
@@ -85,17 +87,36 @@ impl System for Holdfast {
 
     fn drive(&self, site: &Site, job: Job<'_>) -> Result<Done> {
         let clients = job.clients().min(CLIENTS_MAX);
-        job.run(async || {
-            let clients = (0..clients).map(|_| client(site)).collect::<Result<_>>()?;
-            let options = CallOptions::deadline(CALL_LIMIT);
-            Ok(holdfast_bench::Holdfast::new(clients, "default", options))
-        })
+        let (mut caller, mut options) = ("", CallOptions::deadline(CALL_LIMIT));
+        if let Some(limit) = job.limit {
+            items::limit_caller(site, limit)?;
+            as_if_remote()?;
+            (caller, options.attempts_max) = (items::LIMITED_CALLER, Some(1));
+        }
+        let connect = || {
+            (0..clients)
+                .map(|_| client_of(site, caller))
+                .collect::<Result<_>>()
+        };
+        match job.items {
+            Some(items) => job.run_items(items, async || Ok(items::Clients::new(connect()?, options))),
+            None => job.run(async || Ok(holdfast_bench::Holdfast::new(connect()?, "default", options))),
+        }
+    }
+
+    fn declare_items(&self, site: &Site) -> Result<()> {
+        items::declare_collection(site)
     }
 }
 
 /// One SDK client. This must be called in a runtime.
 pub(crate) fn client(site: &Site) -> Result<Client> {
+    client_of(site, "")
+}
+
+fn client_of(site: &Site, caller: &str) -> Result<Client> {
     Ok(Client::connect(ClientConfig {
+        caller: caller.to_owned(),
         endpoints: site.layout.addresses(Endpoint::Client),
         admin_endpoints: site.layout.addresses(Endpoint::Admin),
         ..ClientConfig::default()

@@ -117,7 +117,16 @@ impl System for Schema {
 
     fn drive(&self, site: &Site, job: Job<'_>) -> Result<Done> {
         let connections = job.clients().min(CONNECTIONS_MAX.max(site.tuning.readers));
-        job.run(async || Ok(driver(site, *self, connections)))
+        let connect = async || Ok(driver(site, *self, connections));
+        match job.items {
+            Some(items) => job.run_items(items, connect),
+            None => job.run(connect),
+        }
+    }
+
+    fn declare_items(&self, site: &Site) -> Result<()> {
+        ensure!(*self == Schema::Equivalent, "this schema has no items");
+        sql(site, PRIMARY, include_str!("../../settings/schema_items.sql")).map(drop)
     }
 
     fn create_schema(&self, site: &Site) -> Result<()> {

@@ -23,6 +23,8 @@
 //! All operations go to the primary. Its reads are up to date unless another node was promoted
 //! without its knowledge.
 
+mod items;
+
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
 use std::sync::Arc;
@@ -223,6 +225,7 @@ struct Connection {
     lookup: Statement,
     login_record: Statement,
     imports: OnceCell<(Statement, Statement)>,
+    items: OnceCell<(Statement, Statement)>,
 }
 
 impl Postgres {
@@ -261,6 +264,11 @@ impl Postgres {
         Ok(client)
     }
 
+    async fn shared_by(&self, client: usize) -> Result<&Arc<Connection>, Failure> {
+        let shared = &self.shared[client % self.shared.len()];
+        shared.get_or_try_init(|| self.connection()).await
+    }
+
     async fn connection(&self) -> Result<Arc<Connection>, Failure> {
         let client = self.open().await?;
         let sql = self.schema.sql();
@@ -273,6 +281,7 @@ impl Postgres {
                 lookup: client.prepare(sql.lookup).await?,
                 login_record: client.prepare(sql.login_record).await?,
                 imports: OnceCell::new(),
+                items: OnceCell::new(),
                 client,
             })
         };
@@ -302,11 +311,10 @@ impl Store for Postgres {
             self.pool.lock().push(connection);
             self.pool.permits.add_permits(1);
         }
-        let shared = &self.shared[client % self.shared.len()];
         Ok(PostgresSession {
             schema: self.schema,
             pool: self.pool.clone(),
-            shared: shared.get_or_try_init(|| self.connection()).await?.clone(),
+            shared: self.shared_by(client).await?.clone(),
         })
     }
 }

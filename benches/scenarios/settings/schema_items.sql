@@ -1,0 +1,24 @@
+-- Tables with the features of Holdfast's items, beside those of schema_equivalent.sql. An item belongs to an account that
+-- exists, has an etag that never comes again, and expires. A collection counts its items, and has a limit.
+--
+-- Left out in PostgreSQL's favour: the index and the job that remove expired items, the check of the account's state, and
+-- the counts of items and bytes of the whole realm.
+CREATE SEQUENCE IF NOT EXISTS etags;
+
+CREATE TABLE IF NOT EXISTS items (
+    account_id text NOT NULL REFERENCES accounts ON DELETE CASCADE,
+    collection text NOT NULL,
+    key        text NOT NULL,
+    value      bytea NOT NULL,
+    etag       bigint NOT NULL DEFAULT nextval('etags'),
+    updated    timestamptz NOT NULL DEFAULT now(),
+    expires    timestamptz,
+    PRIMARY KEY (account_id, collection, key)
+);
+
+CREATE TABLE IF NOT EXISTS collections (
+    account_id text NOT NULL,
+    collection text NOT NULL,
+    items      bigint NOT NULL CHECK (items <= 100000000),
+    PRIMARY KEY (account_id, collection)
+);

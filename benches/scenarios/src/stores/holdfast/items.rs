@@ -1,0 +1,168 @@
+//! Holdfast's driver for items, and the rules of the realm that loads need.
+
+use std::time::Duration;
+
+use anyhow::{Context, Result};
+use holdfast_bench::messages::failure;
+use holdfast_bench::{Failure, Found};
+use holdfast_client::{CallOptions, Client, Gather, v1};
+
+use super::{CALL_LIMIT, client};
+use crate::cluster::Site;
+use crate::items::{COLLECTION, Call, Driver};
+use crate::task::block_on;
+
+/// The realm of all loads.
+pub(crate) const REALM: &str = "realms/default";
+/// The name of the caller that has a share.
+pub(super) const LIMITED_CALLER: &str = "limited";
+
+/// The clients of a load, each with its own connections.
+pub(super) struct Clients {
+    clients: Vec<(Client, Gather)>,
+    options: CallOptions,
+}
+
+impl Clients {
+    pub(super) fn new(clients: Vec<Client>, options: CallOptions) -> Self {
+        let with_gather = |client: Client| (client.clone(), client.gather(REALM, options.clone()));
+        Clients {
+            clients: clients.into_iter().map(with_gather).collect(),
+            options,
+        }
+    }
+
+    fn of(&self, client: usize) -> &(Client, Gather) {
+        &self.clients[client % self.clients.len()]
+    }
+}
+
+fn name_of(account: &str, key: &str) -> String {
+    format!("{REALM}/accounts/{account}/collections/{COLLECTION}/items/{key}")
+}
+
+impl Driver for Clients {
+    async fn connect(&self, client: usize) -> Result<(), Failure> {
+        // This read opens the connection and finds the leader.
+        let absent = self.of(client).1.get_account("bench-nobody").await;
+        absent.map(drop).map_err(failure)
+    }
+
+    async fn get(&self, call: Call<'_>, key: &str) -> Result<Option<Found>, Failure> {
+        let (client, gather) = self.of(call.client);
+        let item = if call.is_gathered {
+            gather.get_item(call.account, COLLECTION, key).await
+        } else {
+            let request = v1::GetItemRequest {
+                name: name_of(call.account, key),
+                consistency: None,
+            };
+            client
+                .get_item(request, &self.options)
+                .await
+                .map(|response| response.item)
+        };
+        Ok(item.map_err(failure)?.map(|item| Found {
+            id: item.name.rsplit('/').next().unwrap_or_default().to_owned(),
+            version: item.etag.parse().unwrap_or_default(),
+            payload_bytes: match item.value {
+                Some(v1::item::Value::Data(bytes)) => bytes.len(),
+                _ => 0,
+            },
+        }))
+    }
+
+    async fn put(&self, call: Call<'_>, mut items: Vec<(String, Vec<u8>)>) -> Result<(), Failure> {
+        let (client, gather) = self.of(call.client);
+        if let ([(key, value)], false) = (items.as_mut_slice(), call.is_gathered) {
+            let request = v1::PutItemRequest {
+                name: name_of(call.account, key),
+                value: Some(v1::put_item_request::Value::Data(std::mem::take(value).into())),
+                ..Default::default()
+            };
+            return client
+                .put_item(request, &self.options)
+                .await
+                .map(drop)
+                .map_err(failure);
+        }
+        let write = |(key, value): (String, Vec<u8>)| v1::ItemWrite {
+            collection: COLLECTION.to_owned(),
+            key,
+            change: Some(v1::item_write::Change::Data(value.into())),
+            ..Default::default()
+        };
+        let request = v1::TransactRequest {
+            name: format!("{REALM}/accounts/{}", call.account),
+            writes: items.into_iter().map(write).collect(),
+            ..Default::default()
+        };
+        let response = if call.is_gathered {
+            gather.transact(request).await
+        } else {
+            client.transact(request, &self.options).await
+        };
+        response.map(drop).map_err(failure)
+    }
+}
+
+pub(super) fn declare_collection(site: &Site) -> Result<()> {
+    let collection = v1::Collection {
+        items_max: 100_000_000,
+        default_ttl: Some(Duration::from_secs(86_400).try_into()?),
+        ..Default::default()
+    };
+    let config = v1::RealmConfig {
+        collections: [(COLLECTION.to_owned(), collection)].into(),
+        ..Default::default()
+    };
+    set_rule(site, "config.collections", config)
+}
+
+pub(super) fn limit_caller(site: &Site, requests_per_second_max: u32) -> Result<()> {
+    let share = v1::Share {
+        requests_per_second_max,
+        ..Default::default()
+    };
+    let config = v1::RealmConfig {
+        caller_shares: [(LIMITED_CALLER.to_owned(), share)].into(),
+        ..Default::default()
+    };
+    set_rule(site, "config.caller_shares", config)
+}
+
+fn set_rule(site: &Site, path: &str, config: v1::RealmConfig) -> Result<()> {
+    block_on(async {
+        let client = client(site)?;
+        let mut request = v1::UpdateRealmRequest {
+            realm: Some(v1::Realm {
+                name: REALM.to_owned(),
+                config: Some(config),
+                ..Default::default()
+            }),
+            etag: realm(&client).await?.etag,
+            ..Default::default()
+        };
+        request
+            .update_mask
+            .get_or_insert_default()
+            .paths
+            .push(path.to_owned());
+        client
+            .update_realm(request, &CallOptions::deadline(CALL_LIMIT))
+            .await?;
+        Ok(())
+    })
+}
+
+/// The realm with its rules and its usage.
+pub(crate) async fn realm(client: &Client) -> Result<v1::Realm> {
+    let request = v1::GetRealmRequest {
+        name: REALM.to_owned(),
+        consistency: None,
+    };
+    let response = client
+        .get_realm(request, &CallOptions::deadline(CALL_LIMIT))
+        .await?;
+    response.realm.context("the response has no realm")
+}
