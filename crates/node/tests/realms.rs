@@ -258,6 +258,7 @@ async fn with_roles() -> (Secured, [Api; 4]) {
 async fn a_new_realm_has_none_of_the_roles_of_a_purged_one() {
     let (_secured, [ops, _, boss, _]) = with_roles().await;
     ops.ok("DeleteRealm", deletion("0s")).await;
+    assert!(ops.call("UndeleteRealm", json!({ "name": SHOP })).await.is_err());
     eventually("the realm is purged", async || {
         ops.call("GetRealm", json!({ "name": SHOP })).await.is_err()
     })

@@ -192,9 +192,17 @@ fn delete(shard: &Shard, view: &Arc<dyn View>, request: &RealmChange<u64>) -> Re
 
 fn undelete(shard: &Shard, view: &Arc<dyn View>, request: &RealmChange<()>) -> Result<Changed, Failure> {
     let found = realms::even_if_deleted(shard, view, &request.realm)?;
-    match found.value.deletion {
-        Some(deletion) if !deletion.purged => return Ok(schema::realm::with_deletion(&found, None)),
-        _ => realms::require_in_use(&found.value)?,
+    if let Some(mut deletion) = found.value.deletion {
+        // The leader may not have noticed yet that the grace period is over.
+        deletion.purged |= deletion.purge_time <= shard.wall();
+        if !deletion.purged {
+            return Ok(schema::realm::with_deletion(&found, None));
+        }
+        let deletion = Some(deletion);
+        realms::require_in_use(&Realm {
+            deletion,
+            ..found.value.clone()
+        })?;
     }
     Ok((found.value.clone(), Default::default()))
 }

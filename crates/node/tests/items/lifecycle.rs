@@ -136,3 +136,33 @@ async fn what_was_set_aside_goes_with_the_survivor_or_when_the_merge_is_final() 
         eventually("no row is left", async || rows(&cluster, RowKind::Item) == 0).await;
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn the_hold_of_a_survivor_keeps_an_item_that_expires_while_it_is_set_aside() {
+    let (_cluster, api) = world(1).await;
+    let put = json!({ "name": item(BOB, "few/aside"), "json": "1", "ttl": "10s" });
+    api.ok("PutItem", put).await;
+    api.merge_bob_into_ann().await;
+    api.ok(
+        "PlaceLegalHold",
+        json!({ "name": ANN, "caseReference": "case 1" }),
+    )
+    .await;
+    let all = format!("{REALM}/accounts/-");
+    eventually("it is kept", async || {
+        api.list(&all, "_held", "").await == ["few/aside/1=1"]
+    })
+    .await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_full_collection_does_not_wait_for_the_other_items_of_its_account() {
+    let (_cluster, api) = world(1).await;
+    let collections = json!({ "notes": {}, "links": { "itemsMax": 1, "defaultTtl": "1s" } });
+    api.set_rule(REALM, "collections", collections).await;
+    // These put off a pass for 20 seconds.
+    api.fill(ANN, "notes", 2_000).await;
+    api.put(ANN, "links/old", 1).await;
+    tokio::time::sleep(std::time::Duration::from_secs(10)).await;
+    api.put(ANN, "links/new", 2).await;
+}

@@ -109,10 +109,12 @@ impl Import {
         let mut stored = std::pin::pin!(stored.buffered(IN_FLIGHT));
         let [mut imported, mut existing, mut expired, mut rejected] = [0_u64; 4];
         while let Some((number, fate)) = stored.next().await {
-            let stopped = |failure: Failure| {
-                failure.after(format!(
-                    "the import stopped at line {number}, and can be repeated"
-                ))
+            let stopped = |mut failure: Failure| {
+                failure.message = format!(
+                    "the import stopped at line {number}, and can be repeated: {}",
+                    failure.message
+                );
+                failure
             };
             match fate.map_err(stopped)? {
                 Fate::Imported => imported += 1,

@@ -127,6 +127,8 @@ fn exit_of(error: &ClientError) -> Exit {
     match error.code {
         _ if needs_tls(error) => Exit::Usage,
         _ if error.is_about_certificate() => Exit::Denied,
+        // Waiting does not help, unlike with the other errors of its code.
+        _ if error.reason == "STORAGE_SHARE_USED" => Exit::Conflict,
         Code::InvalidArgument | Code::OutOfRange | Code::Unimplemented => Exit::Usage,
         Code::NotFound => Exit::NotFound,
         Code::AlreadyExists | Code::FailedPrecondition | Code::Aborted => Exit::Conflict,
