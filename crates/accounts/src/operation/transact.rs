@@ -59,15 +59,7 @@ pub(crate) fn transact<'a, V: View>(
     for (index, (step, key)) in (0..).zip(steps.iter().zip(&keys)) {
         act(draft, (index, &step.action), key, &mut done)?;
     }
-    if draft.held_item_bytes() > HELD_BYTES_MAX {
-        let (what, actual) = ("held_bytes".into(), draft.held_item_bytes());
-        return Err(Refusal::LimitExceeded {
-            what,
-            limit: HELD_BYTES_MAX,
-            actual,
-        }
-        .into());
-    }
+    check_held(draft.held_item_bytes())?;
     // After all steps, so that a transaction may add one item and delete another.
     for (step, key) in steps.iter().zip(&keys) {
         check_count(draft, step, key)?;
@@ -222,6 +214,17 @@ fn take<V: View>(draft: &mut Draft<'_, V>, key: &ItemKey, item: Item) -> Result<
     draft.add_internal_item(&key.account, &place, copy);
     draft.taken = Some(item);
     Ok(())
+}
+
+fn check_held(actual: u64) -> Result<(), Refusal> {
+    if actual <= HELD_BYTES_MAX {
+        return Ok(());
+    }
+    Err(Refusal::LimitExceeded {
+        what: "held_bytes".into(),
+        limit: HELD_BYTES_MAX,
+        actual,
+    })
 }
 
 /// Refuses a new item in a full collection. One that is too full, because its limit was lowered or
