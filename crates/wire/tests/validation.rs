@@ -161,12 +161,7 @@ fn a_bad_account_is_described_in_full() {
                 ..email("x")
             },
         ],
-        attributes: [
-            ("empty".to_owned(), v1::Attribute::default()),
-            ("when".to_owned(), when),
-        ]
-        .into_iter()
-        .collect(),
+        attributes: [("empty".into(), Default::default()), ("when".into(), when)].into(),
         restrictions: vec![fraud.clone(), fraud],
         ..Default::default()
     };

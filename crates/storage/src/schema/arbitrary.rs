@@ -524,10 +524,9 @@ fn indexes() -> impl Strategy<Value = SearchIndexes> {
     })
 }
 
-pub(super) fn any_realm() -> impl Strategy<Value = Realm> {
-    let claim_key = (any::<u8>(), any::<[u8; 32]>()).prop_map(|(id, key)| ClaimKey { id, key });
+fn any_rules() -> impl Strategy<Value = RealmConfig> {
     let policy = select(vec![UnverifiedPolicy::LookupAndHold, UnverifiedPolicy::HoldOnly]);
-    let config = (
+    (
         any::<[u64; 6]>(),
         any::<[u32; 2]>(),
         policy,
@@ -574,13 +573,17 @@ pub(super) fn any_realm() -> impl Strategy<Value = Realm> {
                     share: Default::default(),
                 }
             },
-        );
+        )
+}
+
+pub(super) fn any_realm() -> impl Strategy<Value = Realm> {
+    let claim_key = (any::<u8>(), any::<[u8; 32]>()).prop_map(|(id, key)| ClaimKey { id, key });
     (
         "[a-z][a-z0-9]{0,8}",
         any::<u32>(),
         any::<[u8; 32]>(),
         vec(claim_key, 1..4),
-        config,
+        any_rules(),
         any::<u64>(),
         1..4_u32,
     )
