@@ -310,7 +310,9 @@ impl Service {
     /// Lists the place's collection or all of them. Each page is a read of the keys that it spans.
     async fn list(&mut self, Place(side, collection, _): Place) {
         let collection = self.dice.percent(60).then_some(collection);
-        let prefix = if self.dice.percent(30) { KEYS[0] } else { "" };
+        // A list of all collections has no prefix.
+        let has_prefix = self.dice.percent(30) && collection.is_some();
+        let prefix = if has_prefix { KEYS[0] } else { "" };
         let is_wanted =
             |place: &Place| collection.is_none_or(|one| one == place.1) && KEYS[place.2].starts_with(prefix);
         let mut rest: Vec<Place> = places(side).filter(is_wanted).collect();
