@@ -32,6 +32,8 @@ const TOGETHER: usize = 32;
 const ITEMS_MAX: usize = 128;
 /// How long unfinished passes go on before the deadlines are read again.
 const TURN: Duration = Duration::from_secs(1);
+/// The pause after changes that were put off.
+const RETRY: Duration = Duration::from_millis(100);
 
 /// Makes all due changes. Each round visits all buckets, however many changes become due in the
 /// first ones meanwhile. A pass over many items takes turns with the others.
@@ -39,7 +41,7 @@ pub(crate) async fn make_due(calls: &Calls, threads: &BulkReads) {
     while let Ok(true) = round(calls, threads).await {}
 }
 
-/// Returns whether some passes are unfinished.
+/// Returns whether some passes are unfinished, or some changes were put off.
 async fn round(calls: &Calls, threads: &BulkReads) -> Result<bool, Failure> {
     let shard = &calls.shard;
     let (mut next, mut unfinished) = (Some(0), false);
@@ -52,7 +54,14 @@ async fn round(calls: &Calls, threads: &BulkReads) -> Result<bool, Failure> {
         // A bucket whose changes keep failing must not hold up the round.
         let cut = due.get(DUE_MAX - 1);
         next = cut.and_then(|last| Some(last.bucket.0.max(first.checked_add(1)?)));
-        unfinished |= sweep(calls, threads, due).await?;
+        if let Ok(has_more) = sweep(calls, threads, due).await {
+            unfinished |= has_more;
+        } else {
+            // If a failure ended the round, the last buckets might never be reached.
+            proposal::leading(shard)?;
+            tokio::time::sleep(RETRY).await;
+            unfinished = true;
+        }
     }
     Ok(unfinished)
 }
