@@ -148,11 +148,9 @@ async fn the_hold_of_a_survivor_keeps_an_item_that_expires_while_it_is_set_aside
         json!({ "name": ANN, "caseReference": "case 1" }),
     )
     .await;
-    let all = format!("{REALM}/accounts/-");
-    eventually("it is kept", async || {
-        api.list(&all, "_held", "").await == ["few/aside/1=1"]
-    })
-    .await;
+    eventually("it has expired", async || api.usage(REALM).await[1] == 0).await;
+    api.ok("UndoMerge", json!({ "name": BOB })).await;
+    assert_eq!(api.list(BOB, "_held", "").await, ["few/aside/1=1"]);
 }
 
 #[tokio::test(start_paused = true)]
