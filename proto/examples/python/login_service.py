@@ -251,7 +251,12 @@ class LoginService(BaseHTTPRequestHandler):
 
 if __name__ == "__main__":
     with unless("ACCOUNT_EXISTS"):
-        change("AccountService/CreateAccount", parent=REALM, accountId=OWN_ACCOUNT, account={})
+        change(
+            "AccountService/CreateAccount",
+            parent=REALM,
+            accountId=OWN_ACCOUNT,
+            account={},
+        )
     url = urlsplit(ADDRESS)
     address = (url.hostname or "", url.port or 80)
     ThreadingHTTPServer(address, LoginService).serve_forever()
