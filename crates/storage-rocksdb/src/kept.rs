@@ -154,6 +154,8 @@ fn open(core: &Arc<Core>, opened: &mut Opened, name: &str) -> io::Result<Option<
     options.set_wal_recovery_mode(DBRecoveryMode::PointInTime);
     options.set_max_open_files(OPEN_FILES_MAX);
     options.set_skip_stats_update_on_db_open(true);
+    // Otherwise RocksDB tries to remove the tracked logs from the manifest, and crashes.
+    options.set_track_and_verify_wals_in_manifest(true);
     let db = Db::open_cf_descriptors_read_only(&options, directory, core.tuning.families(), false);
     Ok(Some(Box::new(KeptView {
         db: db.map_err(io::Error::other)?,

@@ -256,6 +256,36 @@ async fn scans_keep_to_their_bounds() {
     assert_eq!(scan(Excluded(6), Excluded(6), Direction::Backward), [0u64; 0]);
 }
 
+/// A checkpoint is like this one if it is taken while a flush is under way.
+#[tokio::test]
+async fn a_kept_view_opens_if_its_manifest_names_a_closed_log() {
+    use holdfast_storage::kept::KeptViews;
+    let root = tempfile::tempdir().unwrap();
+    let engine = open(root.path()).unwrap();
+    let directory = root.path().join("kept/view");
+    let mut options = rocksdb::Options::default();
+    options.create_if_missing(true);
+    options.create_missing_column_families(true);
+    options.set_track_and_verify_wals_in_manifest(true);
+    let families = Family::ALL.map(Family::name);
+    let db = rocksdb::DB::open_cf(&options, root.path().join("source"), families).unwrap();
+    for family in [Family::Meta, Family::Search] {
+        db.put_cf(&db.cf_handle(family.name()).unwrap(), "key", "value")
+            .unwrap();
+    }
+    // The other family still needs the log that this closes.
+    db.flush_cf(&db.cf_handle(Family::Search.name()).unwrap())
+        .unwrap();
+    db.flush_wal(true).unwrap();
+    drop(db);
+    std::fs::create_dir_all(root.path().join("kept")).unwrap();
+    std::fs::write(root.path().join("source/KEPT"), "").unwrap();
+    std::fs::rename(root.path().join("source"), directory).unwrap();
+
+    let view = KeptViews::open(&engine, "view").await.unwrap().unwrap();
+    assert_eq!(view.get(Family::Meta, b"key").unwrap().unwrap(), "value");
+}
+
 #[tokio::test]
 async fn usage_and_ballast() {
     let root = tempfile::tempdir().unwrap();
