@@ -32,11 +32,14 @@ const TOGETHER: usize = 32;
 const ITEMS_MAX: usize = 128;
 /// How long unfinished passes go on before the deadlines are read again.
 const TURN: Duration = Duration::from_secs(1);
+/// A pass over many items rests this many times as long as it has worked. Without that it takes all
+/// idle CPU time, so compaction falls behind and RocksDB slows down all writes.
+const REST: u32 = 2;
 /// The pause after changes that were put off.
 const RETRY: Duration = Duration::from_millis(100);
 
-/// Makes all due changes. Each round visits all buckets, however many changes become due in the
-/// first ones meanwhile. A pass over many items takes turns with the others.
+/// Makes all due changes. Each round visits all buckets, so new deadlines in the first buckets do not
+/// delay the last ones. A pass over many items takes turns with the other changes.
 pub(crate) async fn make_due(calls: &Calls, threads: &BulkReads) {
     while let Ok(true) = round(calls, threads).await {}
 }
@@ -70,9 +73,12 @@ async fn round(calls: &Calls, threads: &BulkReads) -> Result<bool, Failure> {
 async fn sweep(calls: &Calls, threads: &BulkReads, mut due: Vec<DueRow>) -> Result<bool, Failure> {
     let began = Instant::now();
     while !due.is_empty() && began.elapsed() < TURN {
-        let mut unfinished = Vec::new();
+        let (mut unfinished, turn) = (Vec::new(), Instant::now());
         for rows in due.chunks(TOGETHER) {
             unfinished.extend(carry_out(calls, threads, rows).await?);
+        }
+        if !unfinished.is_empty() {
+            tokio::time::sleep((turn.elapsed() * REST).min(TURN)).await;
         }
         due = unfinished;
     }
