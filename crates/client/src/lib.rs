@@ -27,8 +27,7 @@
 //! }
 //! ```
 //!
-//! `proto/examples/rust/sign_up.rs` shows how to create an account, use certificates and handle
-//! errors.
+//! `examples/rust/sign_up.rs` shows how to create an account, use certificates and handle errors.
 //!
 //! A [`Client`] knows several nodes. It sends calls to the leader if it knows it, otherwise to any
 //! node. A call makes one or more attempts ([`retry`]) within one deadline. All attempts of a

@@ -4,7 +4,7 @@
 //!
 //! A hash is accepted if it has one of the listed forms, which are the spellings of common
 //! libraries, or if it has the modular crypt format with any scheme. Nodes and imports use the same
-//! rules. `proto/examples/python/password_hashes.py` checks passwords against every listed form.
+//! rules. `examples/login_service/password_hashes.py` checks passwords against every listed form.
 
 mod crypt;
 mod forms;

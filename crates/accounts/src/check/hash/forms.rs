@@ -1,6 +1,6 @@
 //! The list of the forms of hashes, as regular expressions.
 //!
-//! A new form also needs a case in `proto/examples/python/password_hashes.py`.
+//! A new form also needs a case in `examples/login_service/password_hashes.py`.
 
 use self::Rest::{Crypt, Is};
 
