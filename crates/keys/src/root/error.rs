@@ -1,0 +1,56 @@
+//! Why a root key could not be used, in words for an operator.
+
+/// What is wrong with one source, and what to do about it.
+#[derive(Debug, Clone)]
+pub(crate) struct Cause {
+    pub(crate) why: String,
+    pub(crate) may_pass: bool,
+}
+
+impl Cause {
+    /// A cause that stays until a person changes something.
+    pub(crate) fn lasting(why: impl Into<String>) -> Self {
+        let why = why.into();
+        Cause { why, may_pass: false }
+    }
+
+    /// A cause that may end by itself.
+    pub(crate) fn passing(why: impl Into<String>) -> Self {
+        let why = why.into();
+        Cause { why, may_pass: true }
+    }
+
+    pub(crate) fn changed() -> Self {
+        Cause::lasting("the bytes of the wrapped key were changed; use another copy of the data")
+    }
+}
+
+/// A root key could not be used. The message names the source, the cause and what to do.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[error("{message}")]
+pub struct RootKeyError {
+    message: String,
+    may_pass: bool,
+}
+
+impl RootKeyError {
+    /// `causes` has the name of each source that was tried, and why it failed.
+    pub(crate) fn new(what: &str, causes: impl IntoIterator<Item = (String, Cause)>) -> Self {
+        let (mut message, mut may_pass) = (what.to_owned(), false);
+        for (number, (source, cause)) in causes.into_iter().enumerate() {
+            let joint = if number == 0 {
+                ":"
+            } else {
+                ". The previous root key,"
+            };
+            message += &format!("{joint} {source}: {}", cause.why);
+            may_pass |= cause.may_pass;
+        }
+        RootKeyError { message, may_pass }
+    }
+
+    /// Whether the cause may end without a change on this machine, as the outage of a server does.
+    pub fn may_pass(&self) -> bool {
+        self.may_pass
+    }
+}

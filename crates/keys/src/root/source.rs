@@ -1,0 +1,89 @@
+//! Where a root key comes from, as a node's configuration says it.
+
+use std::path::PathBuf;
+
+use serde::{Deserialize, Serialize};
+
+/// The table `[root_key]` or `[previous_root_key]`. It has exactly one of `file`, `command` and
+/// `transit_url`.
+#[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub struct RootKeySource {
+    /// A file with lines of a version and 64 hexadecimal digits.
+    pub file: Option<PathBuf>,
+    /// A program and its arguments. It prints what such a file contains. No shell is involved.
+    pub command: Option<Vec<String>>,
+    /// A key of the transit engine of OpenBao or Vault, such as
+    /// `https://bao.example:8200/v1/transit/keys/holdfast`.
+    pub transit_url: Option<String>,
+    /// A file with the token for that server. An agent on this machine may add the token instead.
+    pub transit_token_file: Option<PathBuf>,
+    /// A PEM file with the authorities of that server. The default is those of the system.
+    pub transit_ca_file: Option<PathBuf>,
+}
+
+impl RootKeySource {
+    /// Each field that is wrong, and why. This reads no file.
+    pub fn problems(&self) -> Vec<(&'static str, String)> {
+        let mut problems = Vec::new();
+        let mut add = |field, why: &str| problems.push((field, why.to_owned()));
+        match (&self.file, &self.command, &self.transit_url) {
+            (None, None, None) => add("file", "set one of file, command and transit_url"),
+            (Some(_), Some(_), _) => add("command", "set only one of file, command and transit_url"),
+            (Some(_), _, Some(_)) | (_, Some(_), Some(_)) => {
+                add("transit_url", "set only one of file, command and transit_url");
+            }
+            _ => {}
+        }
+        if let Some(words) = &self.command
+            && words.first().is_none_or(String::is_empty)
+        {
+            add(
+                "command",
+                "must begin with a program, as in [\"/usr/local/bin/print-key\", \"holdfast\"]",
+            );
+        }
+        let files = [
+            ("file", &self.file),
+            ("transit_token_file", &self.transit_token_file),
+            ("transit_ca_file", &self.transit_ca_file),
+        ];
+        for (field, path) in files {
+            match path {
+                Some(path) if path.as_os_str().is_empty() => add(field, "must not be empty"),
+                Some(_) if field != "file" && self.transit_url.is_none() => add(field, "needs transit_url"),
+                _ => {}
+            }
+        }
+        #[cfg(not(madsim))]
+        match self.transit_url.as_deref().map(super::transit::Address::parse) {
+            Some(Err(why)) => add("transit_url", why),
+            Some(Ok(address)) if !address.is_loopback && self.transit_token_file.is_none() => {
+                add("transit_token_file", "is needed for a server on another machine");
+            }
+            _ => {}
+        }
+        problems
+    }
+
+    /// Names the source in a message. It leaves out a command's arguments, which may be secret.
+    pub fn shown(&self) -> String {
+        match (&self.file, &self.command, &self.transit_url) {
+            (Some(file), ..) => format!("file {}", file.display()),
+            (_, Some(words), _) => {
+                let program = words.first().and_then(|word| word.split_whitespace().next());
+                format!("command {}", program.unwrap_or_default())
+            }
+            // Such a URL is refused, and may contain a password or a token.
+            (.., Some(url)) if url.contains(['@', '?', '#']) => "transit server".to_owned(),
+            (.., Some(url)) => format!("transit server {url}"),
+            _ => "no source".to_owned(),
+        }
+    }
+}
+
+impl std::fmt::Debug for RootKeySource {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_tuple("RootKeySource").field(&self.shown()).finish()
+    }
+}

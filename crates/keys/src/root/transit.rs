@@ -1,0 +1,255 @@
+//! The transit engine of OpenBao and Vault, which wraps keys without giving its own key away.
+//!
+//! A wrapped key is the byte [`BY_TRANSIT`] and the server's ciphertext, `vault:vVERSION:…`.
+//! Requests carry the token and plain data keys. So they go only to the configured address: no
+//! redirect is followed, no proxy of the environment is used, and only loopback may lack TLS.
+
+use std::error::Error;
+use std::net::IpAddr;
+use std::path::Path;
+use std::time::Duration;
+
+use base64::prelude::{BASE64_STANDARD, Engine};
+use reqwest::header::{CONTENT_TYPE, HeaderValue};
+use reqwest::{Certificate, Client, StatusCode, Url};
+use serde::Deserialize;
+use zeroize::Zeroizing;
+
+use super::command::quote;
+use super::{BY_TRANSIT, Cause, RootKeySource, text};
+use crate::{DataKey, Wrapped};
+
+const REQUEST_TIME_MAX: Duration = Duration::from_secs(10);
+
+/// The parts of a `transit_url`.
+pub(super) struct Address {
+    /// The URL up to `/keys/`.
+    engine: String,
+    key: String,
+    pub(super) is_loopback: bool,
+}
+
+impl Address {
+    pub(super) fn parse(text: &str) -> Result<Self, &'static str> {
+        const FORM: &str = "must be like https://bao.example:8200/v1/transit/keys/holdfast";
+        let url = Url::parse(text).map_err(|_| FORM)?;
+        if text.contains(['@', '?', '#']) {
+            return Err(
+                "must have no user, password, query or fragment; put the token into transit_token_file",
+            );
+        }
+        let host = url.host_str().ok_or(FORM)?.trim_matches(['[', ']']);
+        let is_loopback = host == "localhost" || host.parse().is_ok_and(|ip: IpAddr| ip.is_loopback());
+        match url.scheme() {
+            "https" => {}
+            "http" if is_loopback => {}
+            "http" => return Err("must begin with https://, unless the server is on this machine"),
+            _ => return Err(FORM),
+        }
+        let (engine, key) = url
+            .path()
+            .trim_end_matches('/')
+            .rsplit_once("/keys/")
+            .ok_or(FORM)?;
+        if !engine.contains("/v1/") || key.contains('/') {
+            return Err(FORM);
+        }
+        Ok(Address {
+            engine: format!("{}{engine}", url.origin().ascii_serialization()),
+            key: key.to_owned(),
+            is_loopback,
+        })
+    }
+}
+
+pub(super) struct Transit {
+    address: Address,
+    client: Client,
+    token: Option<HeaderValue>,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct Answer {
+    data: Option<Data>,
+    errors: Vec<String>,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct Data {
+    ciphertext: String,
+    plaintext: String,
+}
+
+impl Transit {
+    /// Reads the token and the authorities. This blocks, but makes no connection.
+    pub(super) fn new(source: &RootKeySource) -> Result<Self, Cause> {
+        let address = Address::parse(source.transit_url.as_deref().unwrap_or_default());
+        let address = address.map_err(Cause::lasting)?;
+        // This fails if the process has a default provider already, which is fine.
+        let _ = rustls::crypto::ring::default_provider().install_default();
+        let mut builder = Client::builder()
+            .no_proxy()
+            .redirect(reqwest::redirect::Policy::none())
+            .timeout(REQUEST_TIME_MAX);
+        if let Some(file) = &source.transit_ca_file {
+            builder = builder.tls_certs_only(read_setting("transit_ca_file", file, authorities)?);
+        } else if address.engine.starts_with("http:") {
+            // The system need not have authorities then.
+            builder = builder.tls_certs_only([]);
+        }
+        let client = builder.build().map_err(|error| {
+            let why = innermost(&error);
+            Cause::lasting(format!(
+                "{why}; set transit_ca_file to the authority of the server"
+            ))
+        })?;
+        let token = source.transit_token_file.as_ref();
+        let token = token.map(|file| read_setting("transit_token_file", file, token_header));
+        let token = token.transpose()?;
+        Ok(Transit {
+            address,
+            client,
+            token,
+        })
+    }
+
+    pub(super) async fn wrap(&self, key: &DataKey) -> Result<Wrapped, Cause> {
+        let plain = Zeroizing::new(BASE64_STANDARD.encode(key.bytes()));
+        let ciphertext = self.ask("encrypt", "plaintext", &plain).await?.ciphertext;
+        let version = version_of(&ciphertext).ok_or_else(not_transit)?;
+        let wrapped = Wrapped {
+            root_key: format!("transit key {}, version {version}", self.address.key),
+            bytes: [&[BY_TRANSIT], ciphertext.as_bytes()].concat(),
+        };
+        // A token that may only encrypt would lock the cluster out at its next start.
+        if self.unwrap(&wrapped.bytes).await? != *key {
+            return Err(not_transit());
+        }
+        Ok(wrapped)
+    }
+
+    pub(super) async fn unwrap(&self, wrapped: &[u8]) -> Result<DataKey, Cause> {
+        let ciphertext = str::from_utf8(&wrapped[1..]).ok();
+        let ciphertext = ciphertext.filter(|text| version_of(text).is_some());
+        let data = self.ask("decrypt", "ciphertext", ciphertext.ok_or_else(Cause::changed)?);
+        let plain = Zeroizing::new(data.await?.plaintext);
+        let plain = Zeroizing::new(BASE64_STANDARD.decode(&*plain).unwrap_or_default());
+        let bytes = <[u8; 32]>::try_from(plain.as_slice());
+        bytes.map(DataKey::from).map_err(|_| not_transit())
+    }
+
+    async fn ask(&self, operation: &str, field: &str, value: &str) -> Result<Data, Cause> {
+        let url = format!("{}/{operation}/{}", self.address.engine, self.address.key);
+        let mut request = self.client.post(url).header(CONTENT_TYPE, "application/json");
+        // An agent can be set to refuse requests without this header.
+        request = request.header("X-Vault-Request", "true");
+        if let Some(token) = &self.token {
+            request = request.header("X-Vault-Token", token);
+        }
+        let request = request.body(serde_json::json!({ field: value }).to_string());
+        let mut response = request.send().await.map_err(unanswered)?;
+        let mut body = Zeroizing::new(Vec::with_capacity(4096));
+        while let Some(chunk) = response.chunk().await.map_err(unanswered)? {
+            if body.len() + chunk.len() > text::BYTES_MAX {
+                return Err(not_transit());
+            }
+            body.extend_from_slice(&chunk);
+        }
+        let answer: Answer = serde_json::from_slice(&body).unwrap_or_default();
+        if response.status().is_success() {
+            return answer.data.ok_or_else(not_transit);
+        }
+        let said = answer.errors.join("; ").replace(value, "[hidden]");
+        Err(refusal(operation, response.status(), &quote(&said)))
+    }
+}
+
+fn read_setting<T>(field: &str, file: &Path, parse: fn(&[u8]) -> Result<T, Cause>) -> Result<T, Cause> {
+    let parsed = text::read(file).and_then(|content| parse(&content));
+    parsed.map_err(|cause| Cause {
+        why: format!("{field} {}: {}", file.display(), cause.why),
+        ..cause
+    })
+}
+
+fn authorities(content: &[u8]) -> Result<Vec<Certificate>, Cause> {
+    let authorities = Certificate::from_pem_bundle(text::decode(content).as_bytes()).ok();
+    let authorities = authorities.filter(|all| !all.is_empty());
+    authorities.ok_or_else(|| Cause::lasting("it has no certificates in PEM format"))
+}
+
+fn token_header(content: &[u8]) -> Result<HeaderValue, Cause> {
+    let text = text::decode(content);
+    let token = text.trim();
+    let is_token = !token.is_empty() && token.bytes().all(|byte| byte.is_ascii_graphic());
+    let header = HeaderValue::from_str(token).ok().filter(|_| is_token);
+    let mut header = header.ok_or_else(|| Cause::lasting("it must contain one token and nothing else"))?;
+    header.set_sensitive(true);
+    Ok(header)
+}
+
+fn version_of(ciphertext: &str) -> Option<u32> {
+    ciphertext.split(':').nth(1)?.strip_prefix('v')?.parse().ok()
+}
+
+fn not_transit() -> Cause {
+    Cause::lasting("its answer is not that of a transit engine; correct transit_url")
+}
+
+fn innermost(error: &(dyn Error + 'static)) -> String {
+    let causes = std::iter::successors(Some(error), |error| (*error).source());
+    causes.last().unwrap_or(error).to_string()
+}
+
+fn unanswered(error: reqwest::Error) -> Cause {
+    let why = innermost(&error);
+    if why.contains("invalid peer certificate") {
+        Cause::lasting(format!(
+            "{why}; check the host's name, and set transit_ca_file to its authority"
+        ))
+    } else if error.is_timeout() {
+        Cause::passing(format!(
+            "it did not answer within {REQUEST_TIME_MAX:?}; check the server and the network"
+        ))
+    } else {
+        Cause::passing(format!(
+            "it is down or cannot be reached: {why}; check the server and the network"
+        ))
+    }
+}
+
+fn refusal(operation: &str, status: StatusCode, said: &str) -> Cause {
+    let (may_pass, advice) = match status.as_u16() {
+        300..=399 => (
+            false,
+            "redirects are not followed, so name the active server or its load balancer",
+        ),
+        401 | 403 => (
+            false,
+            "the token was refused; renew it, and allow it `update` on encrypt and decrypt",
+        ),
+        404 | 405 => (false, "no transit engine is at this path; correct transit_url"),
+        503 if said.contains("sealed") => (true, "the server is sealed; unseal it"),
+        408 | 412 | 429 | 472 | 473 | 500.. => (true, "the server cannot serve now; see its log"),
+        _ if said.contains("too old") => (false, "lower min_decryption_version of the transit key"),
+        _ if said.contains("not found") => (false, "the server has no such key; correct transit_url"),
+        _ if said.contains("authentication failed") || said.contains("too new") => (
+            false,
+            "the server has another key than the one that was used, or the wrapped bytes were changed; \
+             name the server and key that this cluster has used",
+        ),
+        _ => (false, "check transit_url and the type of the key"),
+    };
+    let said = if said.is_empty() {
+        String::new()
+    } else {
+        format!(" and \"{said}\"")
+    };
+    let why = format!(
+        "it answered {operation} with status {}{said}: {advice}",
+        status.as_u16()
+    );
+    Cause { why, may_pass }
+}

@@ -1,0 +1,46 @@
+//! The root keys of a simulation. A source with `file = NAME` reads what is set here for that name.
+//!
+//! The bytes of a key follow from its version alone. The state belongs to the thread, and so to one
+//! run of the simulation.
+
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+
+use crate::root::Cause;
+use crate::root::versions::Versions;
+use crate::{DataKey, RootKeySource};
+
+#[derive(Default)]
+struct Source {
+    versions: Vec<u32>,
+    is_down: bool,
+}
+
+thread_local! {
+    static SOURCES: RefCell<BTreeMap<String, Source>> = const { RefCell::new(BTreeMap::new()) };
+}
+
+/// Gives the source exactly these versions.
+pub fn set(name: &str, versions: &[u32]) {
+    SOURCES.with_borrow_mut(|all| all.entry(name.to_owned()).or_default().versions = versions.to_vec());
+}
+
+/// Begins or ends an outage of the source.
+pub fn set_down(name: &str, is_down: bool) {
+    SOURCES.with_borrow_mut(|all| all.entry(name.to_owned()).or_default().is_down = is_down);
+}
+
+pub(crate) fn read(source: &RootKeySource) -> Result<Versions, Cause> {
+    let name = source.file.as_ref().and_then(|file| file.to_str());
+    let key = |version: &u32| {
+        (
+            *version,
+            DataKey::from(*blake3::hash(&version.to_be_bytes()).as_bytes()),
+        )
+    };
+    SOURCES.with_borrow(|all| match name.and_then(|name| all.get(name)) {
+        None => Err(Cause::lasting("it does not exist in this simulation")),
+        Some(source) if source.is_down => Err(Cause::passing("it is down")),
+        Some(source) => Ok(Versions(source.versions.iter().map(key).collect())),
+    })
+}
