@@ -1,8 +1,9 @@
 //! Limits the requests per second of realms and callers, so that one cannot crowd out the others.
 //!
-//! Each node counts the calls that it receives, by the generic cell rate algorithm: a share has one
-//! instant, up to which its requests are paid for. A call is refused if that is more than a second
-//! ahead. So a batch of any size passes when its turn has come, and later calls wait for it.
+//! Each node counts the calls that it receives, with the generic cell rate algorithm. The node
+//! keeps one point in time for each share, and each request moves it forward: by 10 ms, if the
+//! share allows 100 requests per second. The node refuses calls while that time is a second or more
+//! ahead. So a batch is never refused for its size, but a large one delays the next calls.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
