@@ -17,6 +17,7 @@ use holdfast_storage::engine::{
     AtOnce, Batch, Checked, Direction, Engine, EngineError, Row, Seq, Stall, Usage, View,
 };
 use holdfast_storage::kept::KeptViews;
+use holdfast_storage::rewriting::{Obstacle, Progress, Rewrite, Rewriting};
 use holdfast_storage::staging::{StagedTable, Staging, StagingLimits};
 use holdfast_types::Family;
 
@@ -63,7 +64,7 @@ impl FailStop {
 /// caller could report it.
 fn told<T>(fatal: &FatalSink, result: Result<T, EngineError>) -> Result<T, EngineError> {
     if let Err(error) = &result
-        && !matches!(error, EngineError::NotKept { .. })
+        && !matches!(error, EngineError::NotKept { .. } | EngineError::Locked { .. })
     {
         fatal.report(error.to_string());
     }
@@ -93,6 +94,10 @@ impl Engine for FailStop {
 
     fn view(&self) -> Box<dyn View> {
         self.watched(self.engine.view())
+    }
+
+    fn rewriting(&self) -> &dyn Rewriting {
+        self
     }
 
     fn kept_views(&self) -> &dyn KeptViews {
@@ -185,6 +190,43 @@ impl Staging for FailStop {
     async fn ingest(&self, tables: &[StagedTable]) -> Result<(), EngineError> {
         self.unless_failed()?;
         told(&self.fatal, self.engine.staging().ingest(tables).await)
+    }
+}
+
+impl Rewriting for FailStop {
+    fn begin(&self) -> Result<Box<dyn Rewrite>, EngineError> {
+        self.unless_failed()?;
+        Ok(Box::new(FailStopRewrite {
+            rewrite: told(&self.fatal, self.engine.rewriting().begin())?,
+            node: FailStop::new(self.engine.clone(), self.fatal.clone()),
+        }))
+    }
+}
+
+/// A pass whose failures stop the node, and which ends when the node has failed.
+struct FailStopRewrite {
+    rewrite: Box<dyn Rewrite>,
+    node: FailStop,
+}
+
+#[async_trait]
+impl Rewrite for FailStopRewrite {
+    fn has_earlier_view(&self) -> Result<bool, EngineError> {
+        told(&self.node.fatal, self.rewrite.has_earlier_view())
+    }
+
+    async fn rewrite_some(&mut self) -> Result<Option<Progress>, EngineError> {
+        self.node.unless_failed()?;
+        told(&self.node.fatal, self.rewrite.rewrite_some().await)
+    }
+
+    async fn earlier_kept_view(&self) -> Result<Option<String>, EngineError> {
+        told(&self.node.fatal, self.rewrite.earlier_kept_view().await)
+    }
+
+    async fn leftover(&self) -> Result<Option<Obstacle>, EngineError> {
+        self.node.unless_failed()?;
+        told(&self.node.fatal, self.rewrite.leftover().await)
     }
 }
 
@@ -291,6 +333,25 @@ mod tests {
         let view = engine.keep("tuesday").await.unwrap();
         assert!(view.get(Family::Account, b"key").is_err());
         assert!(fatal.reason().is_some());
+    }
+
+    #[tokio::test]
+    async fn a_pass_that_finds_damage_stops_the_node() {
+        let (disk, engine, fatal) = engine();
+        engine.sync().await.unwrap();
+        assert!(disk.flip_bit_in(Family::Account));
+        let mut pass = holdfast_storage::rewriting::Pass::begin(Arc::new(engine)).unwrap();
+        while let Ok(progress) = pass.step().await {
+            assert!(progress.is_some(), "the pass has ended");
+        }
+        assert!(fatal.reason().unwrap().contains("damaged"));
+    }
+
+    #[test]
+    fn a_locked_row_does_not_stop_the_node() {
+        let fatal = FatalSink::new();
+        assert!(told::<()>(&fatal, Err(EngineError::Locked { key_id: 1 })).is_err());
+        assert_eq!(fatal.reason(), None);
     }
 
     #[tokio::test]

@@ -7,6 +7,7 @@
 #![allow(clippy::unwrap_used, reason = "tests and their helpers may panic")]
 
 mod backups;
+mod cleaning;
 mod cluster;
 mod one_node;
 mod recovery;

@@ -16,6 +16,7 @@ use holdfast_storage::command;
 use holdfast_storage::engine::{Batch, Engine, EngineError, Seq, Stall, Usage, View};
 use holdfast_storage::faulty::{FaultyDisk, FaultyEngine};
 use holdfast_storage::kept::KeptViews;
+use holdfast_storage::rewriting::Rewriting;
 use holdfast_storage::staging::Staging;
 use holdfast_types::{ClusterId, Family, Millis, ShardEpoch, ShardId};
 use tokio::time::Instant;
@@ -52,6 +53,10 @@ impl Engine for Watched {
 
     fn staging(&self) -> &dyn Staging {
         self.engine.staging()
+    }
+
+    fn rewriting(&self) -> &dyn Rewriting {
+        self.engine.rewriting()
     }
 
     fn kept_views(&self) -> &dyn KeptViews {

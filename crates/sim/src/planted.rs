@@ -467,6 +467,22 @@ pub const PLANTED: &[Planted] = &[
         scenario: Some("snapshot-across-a-pause"),
         within: 20,
     },
+    Planted {
+        name: "pass-ignores-open-view",
+        what: "a pass rewrites the files while a view from before it is open, so they keep what that view can see",
+        caught_by: "erasure (a clean member's disk has a marker)",
+        needs: "a purge, and a pass during a slow read or a stream",
+        scenario: None,
+        within: 400,
+    },
+    Planted {
+        name: "pass-ignores-kept-view",
+        what: "a pass ends although a view that was kept before it still has the old files",
+        caught_by: "erasure (a clean member's disk has a marker)",
+        needs: "a purge, and a pass during a backup or a snapshot",
+        scenario: None,
+        within: 400,
+    },
 ];
 
 #[cfg(test)]

@@ -129,7 +129,7 @@ pub(crate) fn look_for_files(path: &Path, db: &Db) -> Result<(), Refusal> {
 }
 
 /// The tables and blob files in use, with their lengths.
-fn live_files(db: &Db) -> Result<BTreeMap<String, u64>, rocksdb::Error> {
+pub(crate) fn live_files(db: &Db) -> Result<BTreeMap<String, u64>, rocksdb::Error> {
     let tables = db.live_files()?.into_iter();
     let name = |table: &LiveFile| table.name.trim_start_matches('/').to_owned();
     let mut files: BTreeMap<_, _> = tables.map(|table| (name(&table), table.size as u64)).collect();

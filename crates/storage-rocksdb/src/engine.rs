@@ -15,6 +15,7 @@ use bytes::Bytes;
 use holdfast_metrics::handle;
 use holdfast_storage::engine::{Batch, Checked, Engine, EngineError, Seq, Stall, Usage, View};
 use holdfast_storage::kept::KeptViews;
+use holdfast_storage::rewriting::Rewriting;
 use holdfast_storage::staging::{Staging, StagingLimits};
 use holdfast_types::Family;
 use parking_lot::RwLock;
@@ -31,6 +32,7 @@ use crate::housekeeping::{self, Housekeeping};
 use crate::kept::Kept;
 use crate::layout::Layout;
 use crate::metric_definitions::ENGINE_WRITE_SECONDS;
+use crate::rewriting::Steps;
 use crate::sync_mark::SyncMark;
 use crate::syncer::Syncer;
 use crate::tuning::{Tuning, unknown_families};
@@ -71,6 +73,7 @@ impl OpenOptions {
 pub struct RocksEngine {
     syncer: Syncer,
     _housekeeping: Housekeeping,
+    pub(crate) steps: Steps,
     pub(crate) staging_limits: StagingLimits,
     pub(crate) core: Arc<Core>,
 }
@@ -115,6 +118,7 @@ impl RocksEngine {
         Ok(Self {
             syncer: Syncer::start(&core)?,
             _housekeeping: Housekeeping::start(&core)?,
+            steps: Steps::of(&core),
             staging_limits: staged_tables::limits(options.memory_budget_bytes),
             core,
         })
@@ -146,14 +150,23 @@ impl RocksEngine {
         operation: &'static str,
         work: impl FnOnce(&Core) -> Result<T, EngineError> + Send + 'static,
     ) -> Result<T, EngineError> {
-        let core = self.core.clone();
-        match tokio::task::spawn_blocking(move || work(&core)).await {
-            Ok(result) => result,
-            Err(error) => Err(self.core.failure_state.stop(EngineError::Io {
-                operation,
-                message: error.to_string(),
-            })),
-        }
+        blocking(&self.core, operation, work).await
+    }
+}
+
+/// [`RocksEngine::blocking`], for callers that have only the core.
+pub(crate) async fn blocking<T: Send + 'static>(
+    core: &Arc<Core>,
+    operation: &'static str,
+    work: impl FnOnce(&Core) -> Result<T, EngineError> + Send + 'static,
+) -> Result<T, EngineError> {
+    let shared = core.clone();
+    match tokio::task::spawn_blocking(move || work(&shared)).await {
+        Ok(result) => result,
+        Err(error) => Err(core.failure_state.stop(EngineError::Io {
+            operation,
+            message: error.to_string(),
+        })),
     }
 }
 
@@ -254,6 +267,10 @@ impl Engine for RocksEngine {
     }
 
     fn staging(&self) -> &dyn Staging {
+        self
+    }
+
+    fn rewriting(&self) -> &dyn Rewriting {
         self
     }
 

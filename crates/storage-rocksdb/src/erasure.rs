@@ -1,4 +1,5 @@
-//! Makes sure that deleted and replaced rows leave the files in time.
+//! Makes deleted and replaced rows leave the tables in time, also on a node that makes no
+//! [pass](crate::rewriting).
 //!
 //! RocksDB moves rows that are older than [`MERGE_AFTER`] on to the last level, which removes their
 //! older versions. But it does not merge the first few tables of a family, however old they are.

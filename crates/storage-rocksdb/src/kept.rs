@@ -101,6 +101,12 @@ impl Kept {
         }
     }
 
+    /// Calls `look` with the directory of all views, while none is created or released.
+    pub(crate) fn while_unchanged<T>(&self, look: impl FnOnce(&Path) -> T) -> T {
+        let _opened = self.opened.lock();
+        look(&self.root)
+    }
+
     /// The size of the files that the store itself no longer has.
     fn pinned_bytes(&self) -> u64 {
         let store = crate::layout::db_directory(self.root.parent().unwrap_or(&self.root));

@@ -21,7 +21,7 @@
 //! A write is one unsynced RocksDB batch. Durability is a separate step: [`sync`](RocksEngine) runs
 //! on its own thread (`syncer.rs`), raises the synced-through mark, and then answers all callers
 //! that were waiting when it began. Views are RocksDB snapshots that own their database
-//! (`view.rs`).
+//! (`view.rs`). Deleted rows leave the files in a pass (`rewriting`).
 //!
 //! Every failure that casts doubt on the disk or its contents is *terminal*: the engine's
 //! `FailureState` keeps the first one, and every later call fails with `Stopped`. Nothing is
@@ -50,8 +50,11 @@ mod kept;
 mod layout;
 mod metric_definitions;
 mod open_files;
+mod rewriting;
 mod scan;
 mod scrub;
+#[doc(hidden)]
+pub mod search;
 mod set_aside;
 mod staged_tables;
 mod sync_mark;

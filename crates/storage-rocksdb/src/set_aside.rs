@@ -51,6 +51,11 @@ impl SetAside {
         self.directory().exists()
     }
 
+    /// Whether the damaged data still has its rows.
+    pub(crate) fn has_rows(&self) -> bool {
+        STORE.iter().any(|store| self.directory().join(store).exists())
+    }
+
     /// Whether a process has found damage in the data that is in use.
     pub fn is_damage_recorded(&self) -> bool {
         self.root.join(DAMAGE_NOTE).exists()
@@ -121,8 +126,7 @@ impl SetAside {
     /// returns whether it did. The directory remains, with the record of the damage.
     pub fn make_room(&self, free_bytes_min: u64) -> Result<bool, EngineError> {
         let stores = STORE.map(|store| self.directory().join(store));
-        let is_there = stores.iter().any(|store| store.exists());
-        if !is_there || disk_at(&self.root)?.free_bytes >= free_bytes_min {
+        if !self.has_rows() || disk_at(&self.root)?.free_bytes >= free_bytes_min {
             return Ok(false);
         }
         for store in stores.iter().filter(|store| store.exists()) {

@@ -49,7 +49,7 @@ use std::thread::available_parallelism;
 use holdfast_types::Family;
 use rocksdb::{
     BlockBasedIndexType, BlockBasedOptions, Cache, ColumnFamilyDescriptor, DBCompressionType, DBRecoveryMode,
-    Env, LruCacheOptions, Options, WriteBufferManager,
+    Env, LogLevel, LruCacheOptions, Options, WriteBufferManager,
 };
 
 use crate::{erasure, open_files};
@@ -150,7 +150,10 @@ impl Tuning {
 
     /// The database's options.
     pub(crate) fn database(&self, create: bool) -> Result<Options, rocksdb::Error> {
-        let mut options = Options::default();
+        // RocksDB begins a new manifest once the old one has doubled, and has this size at least. A
+        // pass fills it up to there. The crate has no method for the first of these options.
+        let mut options = Options::default().get_options_from_string("max_manifest_space_amp_pct=100")?;
+        options.set_max_manifest_file_size(MIB / 4);
         // The process has one thread pool, so this sets the priority for all engines in it.
         let mut env = Env::new()?;
         env.lower_thread_pool_cpu_priority();
@@ -176,6 +179,8 @@ impl Tuning {
         options.set_avoid_unnecessary_blocking_io(true);
         options.set_max_open_files(open_files::for_tables());
 
+        // At the next level, RocksDB prints the keys of manual compactions, which may be personal.
+        options.set_log_level(LogLevel::Warn);
         options.set_max_log_file_size(16 * MIB);
         options.set_keep_log_file_num(4);
         Ok(options)

@@ -110,8 +110,14 @@ pub(crate) fn rows_in_memory(core: &Core) -> Result<u64, EngineError> {
     Ok(rows)
 }
 
+/// The size of the values in a family's blob files that tables still refer to.
+pub(crate) fn needed_blob_bytes(core: &Core, family: Family) -> Result<u64, EngineError> {
+    let garbage = family_property(core, family, c"rocksdb.live-blob-file-garbage-size")?;
+    Ok(family_property(core, family, LIVE_BLOB_FILE_SIZE)?.saturating_sub(garbage))
+}
+
 /// Reads a property; a missing one counts as 0.
-fn database_property(core: &Core, property: &CStr) -> u64 {
+pub(crate) fn database_property(core: &Core, property: &CStr) -> u64 {
     core.db.property_int_value(property).ok().flatten().unwrap_or(0)
 }
 

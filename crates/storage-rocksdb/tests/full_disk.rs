@@ -9,10 +9,13 @@ use std::fs::{self, File};
 use std::io::Write;
 use std::path::Path;
 use std::process::Command;
+use std::sync::Arc;
 
 use bytes::Bytes;
+use holdfast_storage::contract::rewriting::run;
 use holdfast_storage::contract::staging::ingest_rows;
 use holdfast_storage::engine::{Batch, Engine, EngineError};
+use holdfast_storage::rewriting::{Obstacle, Pass};
 use holdfast_storage_rocksdb::{OpenOptions, RocksEngine};
 use holdfast_types::Family;
 
@@ -70,6 +73,24 @@ fn inside() {
     for work in ["flush", "ingest", "checkpoint"] {
         work_without_room(disk, work);
     }
+    a_pass_waits_for_room(disk);
+}
+
+fn a_pass_waits_for_room(disk: &Path) {
+    let engine = Arc::new(open(&disk.join("pass")).unwrap());
+    (0..20).for_each(|n| write_row(&engine, n).unwrap());
+    let mut pass = Pass::begin(engine.clone()).unwrap();
+    let runtime = tokio::runtime::Builder::new_current_thread()
+        .enable_time()
+        .build();
+    runtime.unwrap().block_on(async {
+        pass.step().await.unwrap();
+        take_all(disk);
+        assert_eq!(run(&mut pass).await, Some(Obstacle::NoRoom));
+        resize(disk, 384);
+        assert_eq!(run(&mut pass).await, None);
+    });
+    assert_eq!(count_rows(&engine), 20);
 }
 
 fn writes_until_it_is_full(disk: &Path) {

@@ -213,6 +213,34 @@ fn in_the_flush_around_an_ingest() {
     assert!(synced > 0, "no batch was synced");
 }
 
+/// A pass recycles logs and replaces the manifest more often than anything else does.
+#[test]
+fn in_a_pass() {
+    let libc = FaultyLibc::build();
+    let seed = seed();
+    for (fault, numbers) in [
+        ("name */data/db/*.log N kill-after", 2..8),
+        ("name */data/db/CURRENT N kill", 3..5),
+        ("name */data/db/CURRENT N kill-after", 3..5),
+        ("write */data/db/MANIFEST-* N tear", 60..64),
+        ("sync */data/db/*.blob N kill", 2..5),
+    ] {
+        for number in numbers {
+            let mut stored = Stored::in_memory();
+            stored.note(format!("HOLDFAST_TEST_SEED={seed}"));
+            let fault = fault.replace(" N ", &format!(" {number} "));
+            let child = stored.spawn_test("child_that_makes_passes", stored.command(&libc, Some(&fault)));
+            let (status, reported) = stored.wait(child);
+            assert!(
+                was_killed(status) && reported.doing.contains("pass"),
+                "{fault} was not reached in a pass: {status}, {reported:?}"
+            );
+            stored.check();
+            stored.lose_power(seed + number);
+        }
+    }
+}
+
 /// Kills a new store at one system call after another, from the first call in its directory until
 /// the store is in use. The tested calls are further and further apart. Then starts the same store
 /// again and kills it at a random call.

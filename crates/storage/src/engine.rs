@@ -13,6 +13,7 @@ use bytes::Bytes;
 use holdfast_types::{Family, RowKind};
 
 use crate::kept::KeptViews;
+use crate::rewriting::Rewriting;
 use crate::staging::Staging;
 
 /// An engine's write sequence number, which increases with each batch. A batch is durable once a
@@ -21,7 +22,8 @@ use crate::staging::Staging;
 pub struct Seq(pub u64);
 
 /// The disk or its contents are no longer reliable. This is fatal for the node: it must not retry,
-/// vote or acknowledge anything afterwards. The only exception is [`EngineError::NotKept`].
+/// vote or acknowledge anything afterwards. The exceptions are [`EngineError::NotKept`] and
+/// [`EngineError::Locked`].
 #[derive(Debug, Clone, thiserror::Error)]
 pub enum EngineError {
     /// The operating system reported an error. After a failed sync the page cache may claim that
@@ -53,6 +55,12 @@ pub enum EngineError {
         /// The reason.
         message: String,
     },
+    /// A row is intact, but this node cannot read it yet. The store itself is not affected.
+    #[error("a row is sealed with key {key_id}, which this node has not opened")]
+    Locked {
+        /// The key ID in the row's envelope.
+        key_id: u8,
+    },
 }
 
 impl EngineError {
@@ -61,7 +69,7 @@ impl EngineError {
     pub fn disk_is_full(&self) -> bool {
         match self {
             EngineError::Io { message, .. } | EngineError::Stopped { message } => says_disk_full(message),
-            EngineError::Damaged { .. } | EngineError::NotKept { .. } => false,
+            EngineError::Damaged { .. } | EngineError::NotKept { .. } | EngineError::Locked { .. } => false,
         }
     }
 }
@@ -241,6 +249,9 @@ pub trait Engine: Send + Sync + fmt::Debug + 'static {
 
     /// The views that stay on disk under a name.
     fn kept_views(&self) -> &dyn KeptViews;
+
+    /// The removal of deleted rows from the files. [`Pass`](crate::rewriting::Pass) uses it.
+    fn rewriting(&self) -> &dyn Rewriting;
 
     /// Writes a consistent copy of the whole store to a directory, which must be empty or absent.
     async fn checkpoint(&self, directory: &std::path::Path) -> Result<(), EngineError>;

@@ -5,7 +5,7 @@
 //! commands, until they are written to the engine as one batch. [`proposed`] shows the leader rows
 //! that it has proposed and not applied yet. [`reading`] computes from rows without waiting for
 //! files. [`command`] is the stored form of the commands in the Raft log. [`staging`] loads rows in
-//! bulk.
+//! bulk, and [`rewriting`] removes deleted rows from the files.
 //!
 //! The feature `testing` adds `faulty`, an engine that injects faults, and `contract`, the test
 //! suite that every engine must pass.
@@ -24,5 +24,6 @@ pub mod overlay;
 pub mod proposed;
 mod proto;
 pub mod reading;
+pub mod rewriting;
 pub mod schema;
 pub mod staging;

@@ -173,6 +173,8 @@ row_kinds! {
     Dispute: RaftMeta, Prefix(b'x'), Node, Plain, Plain;
     /// How far a restore has come. It has parts of the last rows that were checked. Prefix.
     Restoring: RaftMeta, Single(b'r'), Node, Plain, Secret;
+    /// The last erasure for which this node has made a pass. Prefix.
+    Cleaned: RaftMeta, Single(b'c'), Node, Plain, Plain;
     /// The identity of the data directory. Prefix.
     Identity: RaftMeta, Single(b'n'), Node, Plain, Plain;
     /// The data directory that another node first came with. Prefix, node id.

@@ -198,6 +198,15 @@ impl Applied {
         }
     }
 
+    /// Closes the shared view once its readers are done. While nothing is applied, it would stay
+    /// open for ever, and a pass would wait for it.
+    pub(crate) fn release_view(&self) {
+        let mut shared = self.lock_view();
+        if !shared.frozen {
+            shared.last = None;
+        }
+    }
+
     fn read_view(&self) -> parking_lot::RwLockReadGuard<'_, SharedView> {
         self.view.read()
     }

@@ -342,6 +342,23 @@ impl Stored for Identity {
     }
 }
 
+/// The number of the last erasure for which this node has made a pass.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) struct Cleaned(pub(crate) u64);
+
+impl Stored for Cleaned {
+    const WHAT: &'static str = "the mark of the last pass";
+    type Record = u64;
+
+    fn to_record(&self) -> u64 {
+        self.0
+    }
+
+    fn from_record(record: u64) -> Result<Self, String> {
+        Ok(Cleaned(record))
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -375,6 +392,7 @@ mod tests {
         golden(Vote::new_committed(300, 2), &[1, 251, 44, 1, 2, 1]);
         golden(Vote::new(1, 7), &[1, 1, 7, 0]);
         golden(log_id(3, 1_000), &[1, 3, 251, 232, 3]);
+        golden(Cleaned(300), &[1, 251, 44, 1]);
         let members = [
             2, 2, 1, 2, 1, 2, 2, 1, 2, b'p', b'1', 1, b'c', 0, 0, 2, 2, b'p', b'2', 1, b'c', 0, 1, 8, 8, 8,
             8, 8, 8, 8, 8, 8, 8, 8, 8, 8, 8, 8, 8,

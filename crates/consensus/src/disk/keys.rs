@@ -53,6 +53,10 @@ pub(crate) fn installing(shard: ShardId) -> Bytes {
     single(RowKind::Installing, shard)
 }
 
+pub(crate) fn cleaned(shard: ShardId) -> Bytes {
+    single(RowKind::Cleaned, shard)
+}
+
 /// The row that says how much of the log a member holds.
 pub(crate) fn held(shard: ShardId, node: NodeId) -> Bytes {
     of_node(RowKind::HeldLog, shard, node)
@@ -113,10 +117,11 @@ mod tests {
     #[test]
     fn golden_bytes() {
         let shard = ShardId(1);
-        let keys: [(Bytes, &[u8]); 13] = [
+        let keys: [(Bytes, &[u8]); 14] = [
             (vote(shard), b"\0\0\0\x01v"),
             (purged(shard), b"\0\0\0\x01p"),
             (installing(shard), b"\0\0\0\x01i"),
+            (cleaned(shard), b"\0\0\0\x01c"),
             (applied(shard), b"\0\0\0\x01a"),
             (membership(shard), b"\0\0\0\x01m"),
             (held(shard, 2), b"\0\0\0\x01k\0\0\0\0\0\0\0\x02"),

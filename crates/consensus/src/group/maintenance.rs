@@ -17,6 +17,7 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 
 use super::absence::Absence;
+use super::cleaning::{Cleaning, LogKept};
 use crate::apply::Raft;
 use crate::config::ConsensusConfig;
 use crate::fatal::FatalSink;
@@ -195,23 +196,30 @@ pub(crate) struct Maintenance {
     pub(crate) writer: LogWriter,
     pub(crate) peers: Arc<Peers>,
     pub(crate) fatal: FatalSink,
+    pub(crate) cleaning: Arc<Cleaning>,
     pub(crate) stopping: watch::Receiver<bool>,
+}
+
+/// What [`Maintenance::shorten_log`] remembers.
+#[derive(Default)]
+struct Purges {
+    turns: SnapshotTurns,
+    room: Room,
+    absence: Absence,
+    snapshot_asked_at: Option<u64>,
+    purge_asked_at: Option<u64>,
 }
 
 impl Maintenance {
     pub(crate) async fn run(self) {
         let every = Duration::from_millis(self.config.heartbeat_interval_ms);
-        let mut turns = SnapshotTurns::default();
-        let mut snapshot_asked_at = None;
-        let mut purge_asked_at = None;
+        let mut purges = Purges::default();
         let mut handed_over_at: Option<Instant> = None;
         let mut joint_since: Option<(u64, Instant)> = None;
         let mut stored_at = Instant::now();
         let applied = &self.peers.applied;
         // This reads a directory once. Later, connections may have taken all file descriptors.
         applied.incoming.discard_outdated(applied.next_index());
-        let mut room = Room::default();
-        let mut absence = Absence::default();
         let mut membership = None;
         loop {
             tokio::time::sleep(every).await;
@@ -227,33 +235,8 @@ impl Maintenance {
                 }
                 return;
             }
-            let snapshot = metrics.snapshot.map_or(0, |id| id.index);
-            let due = {
-                let changes = self.peers.applied.changes();
-                let average = || self.log.average_change_bytes(&changes);
-                turns.is_due(&metrics, &self.config, &changes, average)
-            };
-            if due && snapshot_asked_at != Some(snapshot) {
-                snapshot_asked_at = Some(snapshot);
-                drop(self.fatal.unless_failed(self.raft.trigger().snapshot()).await);
-            }
-            let mut positions = self.positions(&metrics);
-            let lacking = positions.lacking(&self.peers.applied.changes());
-            let kept = room.for_log(&positions, lacking, &self.config, || self.peers.applied.usage());
-            let usage = || self.peers.applied.usage();
-            positions.awaited = absence.awaited(positions.needed, positions.purged, &self.config, usage);
-            let upto = purge_upto(&positions, &self.config, kept, &self.peers.applied.changes());
-            // A voter that was down may need the log to judge this node's state.
-            if let Some(upto) = upto.filter(|_| self.peers.applied.is_trusted())
-                && purge_asked_at != Some(upto)
-            {
-                purge_asked_at = Some(upto);
-                drop(
-                    self.fatal
-                        .unless_failed(self.raft.trigger().purge_log(upto))
-                        .await,
-                );
-            }
+            self.shorten_log(&metrics, &mut purges).await;
+            applied.release_view();
             self.note_own(&metrics);
             self.note_quorum(&metrics);
             if stored_at.elapsed() >= STORE_EVERY && self.fatal.reason().is_none() {
@@ -267,6 +250,49 @@ impl Maintenance {
             }
             self.hand_over_if_stuck(&metrics, &mut handed_over_at).await;
             self.finish_joint(&metrics, &mut joint_since);
+        }
+    }
+
+    /// Takes a snapshot and purges the log, if either is due or a pass waits for it.
+    async fn shorten_log(&self, metrics: &RaftMetrics<TypeConfig>, purges: &mut Purges) {
+        let (applied, config) = (&self.peers.applied, &*self.config);
+        let usage = || applied.usage();
+        let mut at = self.positions(metrics);
+        let lacking = at.lacking(&applied.changes());
+        let kept = purges.room.for_log(&at, lacking, config, usage);
+        at.awaited = purges.absence.awaited(at.needed, at.purged, config, usage);
+        // A voter that was down may need the log to judge this node's state.
+        let is_trusted = applied.is_trusted();
+        let needed = match is_trusted {
+            true => needed_after(&at, config, kept, &applied.changes()),
+            false => Some((0, LogKept::Untrusted)),
+        };
+        let wanted = self.cleaning.wanted(needed);
+        let wanted = wanted.filter(|wanted| at.purged < *wanted && *wanted <= at.applied);
+
+        let due = {
+            let changes = applied.changes();
+            let average = || self.log.average_change_bytes(&changes);
+            purges.turns.is_due(metrics, config, &changes, average)
+        };
+        if (due || wanted > Some(at.snapshot)) && purges.snapshot_asked_at != Some(at.snapshot) {
+            purges.snapshot_asked_at = Some(at.snapshot);
+            drop(self.fatal.unless_failed(self.raft.trigger().snapshot()).await);
+        }
+        let usual = purge_upto(&at, config, kept, &applied.changes());
+        let upto = usual.max(wanted.filter(|wanted| *wanted <= at.snapshot));
+        if let Some(upto) = upto.filter(|_| is_trusted)
+            && purges.purge_asked_at != Some(upto)
+        {
+            if Some(upto) != usual {
+                reached!("log.purged-for-a-pass");
+            }
+            purges.purge_asked_at = Some(upto);
+            drop(
+                self.fatal
+                    .unless_failed(self.raft.trigger().purge_log(upto))
+                    .await,
+            );
         }
     }
 
@@ -297,11 +323,13 @@ impl Maintenance {
                 catching_up.entry(node).or_insert(matched);
             }
         }
+        let last = matched.and_then(|matched| matched.iter().min_by_key(|(_, id)| index(**id)));
         Positions {
             snapshot: index(metrics.snapshot),
             applied,
             purged,
-            needed: matched.and_then(|matched| matched.values().map(|id| index(*id)).min()),
+            needed: last.map(|(_, id)| index(*id)),
+            furthest_behind: last.map_or(metrics.id, |(node, _)| *node),
             catching_up: catching_up.into_iter().min_by_key(|(_, index)| *index),
             awaited: None,
             archived: self.log.archived(),
@@ -458,6 +486,8 @@ struct Positions {
     purged: u64,
     /// The last log index of the member that is furthest behind, if this node leads.
     needed: Option<u64>,
+    /// That member.
+    furthest_behind: NodeId,
     /// Among the members that answer or are receiving a snapshot, the one that is furthest behind,
     /// and the index after which it needs the log.
     catching_up: Option<(NodeId, u64)>,
@@ -478,28 +508,45 @@ impl Positions {
     }
 }
 
+/// The index after which others need the log, and who does. Members that do not answer and are too
+/// far behind are ignored; they get a snapshot. For members that are catching up, up to `kept`
+/// changes are kept, so that a snapshot is not out of date when it is installed. As many are kept
+/// for the archive.
+fn needed_after(
+    at: &Positions,
+    config: &ConsensusConfig,
+    kept: u64,
+    changes: &ChangeCount,
+) -> Option<(u64, LogKept)> {
+    let at_most = |count, index: u64| index.max(changes.before_newest(count, at.applied));
+    let for_last = LogKept::ForMember(at.furthest_behind);
+    let needs = [
+        at.archived
+            .map(|index| (at_most(kept, index), LogKept::ForArchive)),
+        at.needed
+            .map(|index| (at_most(config.log_entries_kept_max, index), for_last)),
+        at.catching_up
+            .map(|(node, index)| (at_most(kept, index), LogKept::ForMember(node))),
+        at.awaited.map(|index| (index, for_last)),
+    ];
+    needs.into_iter().flatten().min_by_key(|(index, _)| *index)
+}
+
 /// The index up to which the log may be purged now, if that removes enough changes to be worth a
-/// write. The log keeps what any member still needs, plus a reserve for members after a short
-/// absence. Members that do not answer and are too far behind are ignored; they get a snapshot. For
-/// members that are catching up, up to `kept` changes are kept, so that a snapshot is not out of
-/// date when it is installed. As many are kept for the archive.
+/// write. The log keeps what [others need](needed_after), plus a reserve for members after a short
+/// absence.
 fn purge_upto(at: &Positions, config: &ConsensusConfig, kept: u64, changes: &ChangeCount) -> Option<u64> {
     let before_newest = |count| changes.before_newest(count, at.applied);
-    let mut upto = before_newest(config.log_entries_kept);
-    if let Some(needed) = at.needed {
-        let too_old = before_newest(config.log_entries_kept_max);
-        if needed < too_old {
-            reached!("log.purged-past-a-laggard");
-        }
-        upto = upto.min(needed.max(too_old));
+    if at
+        .needed
+        .is_some_and(|needed| needed < before_newest(config.log_entries_kept_max))
+    {
+        reached!("log.purged-past-a-laggard");
     }
-    if let Some((_, index)) = at.catching_up {
-        upto = upto.min(index.max(before_newest(kept)));
-    }
-    if let Some(archived) = at.archived {
-        upto = upto.min(archived.max(before_newest(kept)));
-    }
-    let upto = upto.min(at.awaited.unwrap_or(u64::MAX)).min(at.snapshot);
+    let needed = needed_after(at, config, kept, changes).map_or(u64::MAX, |(index, _)| index);
+    let upto = before_newest(config.log_entries_kept)
+        .min(needed)
+        .min(at.snapshot);
     // Purging a tenth of the reserve at a time keeps purges rare.
     let purged = changes.up_to(at.purged) + config.log_entries_kept / 10;
     (changes.up_to(upto) > purged).then_some(upto)

@@ -2,9 +2,11 @@
 //!
 //! `start` opens the group, and `peer_service` receives the messages of other members. In the
 //! background, `maintenance` purges the log, completes changes and hands over leadership, and
-//! `flushes` follows each snapshot. `trust` says whether this replica's state may be used.
+//! `flushes` follows each snapshot. `trust` says whether this replica's state may be used, and
+//! `cleaning` has the log purged for a pass.
 
 mod absence;
+mod cleaning;
 pub(crate) mod flushes;
 pub(crate) mod maintenance;
 pub(crate) mod peer_service;
@@ -34,6 +36,8 @@ use tokio::sync::{mpsc, watch};
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
+use self::cleaning::Cleaning;
+pub use self::cleaning::LogKept;
 pub use self::trust::NotRehearsed;
 use crate::apply::Raft;
 use crate::apply::applied::Applied;
@@ -88,6 +92,7 @@ struct Inner {
     applied: Arc<Applied>,
     peers: Arc<Peers>,
     directories: Arc<Directories>,
+    cleaning: Arc<Cleaning>,
     /// Held while this node writes its founding membership.
     founding: tokio::sync::Mutex<()>,
     barrier: Barrier,
@@ -114,6 +119,7 @@ impl Group {
         let config = Arc::new(config);
         let trusting = planted!("leader-restored-before-reapplied");
         let stored = Stored::open(&config, &engine, &writer, &fatal).await?;
+        let cleaning = Arc::new(Cleaning::open(engine, config.shard)?);
         let stands = !stored.applied.suspicion.is_raised() || planted!("suspect-stands-for-election");
         let raft_config = start::raft_config(&config, trusting, stands)?;
         let (backoff_reset, members_back) = BackoffReset::new();
@@ -153,6 +159,7 @@ impl Group {
             applied: stored.applied,
             peers,
             directories: stored.directories,
+            cleaning,
             founding: tokio::sync::Mutex::default(),
             barrier,
             peer_service,
@@ -704,6 +711,7 @@ impl Inner {
             writer: self.writer.clone(),
             peers: self.peers.clone(),
             fatal: self.fatal.clone(),
+            cleaning: self.cleaning.clone(),
             stopping: self.stopping.subscribe(),
         };
         let flushes = flushes::after_snapshots(

@@ -150,6 +150,10 @@ impl Node {
         }
     }
 
+    pub(crate) fn engine(&self) -> Arc<dyn Engine> {
+        self.running.as_ref().expect("the node runs").engine.clone()
+    }
+
     pub(crate) fn fatal(&self) -> &FatalSink {
         &self.running.as_ref().expect("the node runs").fatal
     }

@@ -7,7 +7,7 @@
 //! Everything is reported on a pipe, one line per event:
 //!
 //! ```text
-//! begin WHAT, end WHAT      an open, flush, ingest, checkpoint or clear begins, ends
+//! begin WHAT, end WHAT      an open, flush, ingest, checkpoint, clear or pass begins, ends
 //! found N                   the store was opened, and contains batches up to N
 //! written N, synced N       returned for batch N, or for all up to it
 //! ingesting G, ingested G   began, returned for generation G
@@ -28,6 +28,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use holdfast_storage::contract::staging::ingest_rows;
 use holdfast_storage::engine::{Batch, Direction, Engine, EngineError, Op, Row, View};
+use holdfast_storage::rewriting::Pass;
 use holdfast_storage_rocksdb::RocksEngine;
 use holdfast_types::{Family, SplitMix64};
 
@@ -220,6 +221,33 @@ fn child_that_ingests() {
         }
         Err(_) => FATAL,
     });
+}
+
+/// A child that makes one pass after another, beside its writes.
+#[test]
+fn child_that_makes_passes() {
+    run(async |root| {
+        let Ok((engine, found, _)) = start(root) else {
+            return FATAL;
+        };
+        let passes = tokio::spawn(make_passes(engine.clone()));
+        let written = AtomicU64::new(found);
+        let ended = tokio::select! {
+            ended = passes => ended.unwrap(),
+            ended = write_much(&engine, &written) => ended,
+        };
+        say(format!("failed {ended:?}"));
+        FATAL
+    });
+}
+
+async fn make_passes(engine: Arc<RocksEngine>) -> Result<(), EngineError> {
+    loop {
+        say("begin pass".into());
+        let mut pass = Pass::begin(engine.clone())?;
+        while pass.step().await?.is_some() {}
+        say("end pass".into());
+    }
 }
 
 fn run(body: impl AsyncFnOnce(&Path) -> i32) {

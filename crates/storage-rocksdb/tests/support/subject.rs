@@ -13,8 +13,10 @@ use bytes::Bytes;
 use holdfast_storage::contract::{Factory, Subject};
 use holdfast_storage::engine::{Batch, Checked, Engine, EngineError, Seq, Stall, Usage, View};
 use holdfast_storage::kept::KeptViews;
+use holdfast_storage::rewriting::Rewriting;
 use holdfast_storage::staging::Staging;
 use holdfast_storage_rocksdb::RocksEngine;
+use holdfast_storage_rocksdb::search::texts_in;
 use holdfast_types::{Family, SplitMix64};
 
 use super::wal::Log;
@@ -72,6 +74,10 @@ impl Engine for Watched {
 
     fn staging(&self) -> &dyn Staging {
         self.engine.staging()
+    }
+
+    fn rewriting(&self) -> &dyn Rewriting {
+        self.engine.rewriting()
     }
 
     fn kept_views(&self) -> &dyn KeptViews {
@@ -148,6 +154,10 @@ impl Subject for Store {
         self.engine = None;
         self.engine = Some(Watched::open(&self.directory())?);
         Ok(())
+    }
+
+    fn has_text(&self, text: &str) -> bool {
+        !texts_in(&self.directory(), &[text]).unwrap().is_empty()
     }
 
     /// Damages the first block of every table, which contains rows.

@@ -11,6 +11,7 @@
 pub mod differential;
 pub mod duties;
 pub mod kept;
+pub mod rewriting;
 pub mod staging;
 #[cfg(test)]
 mod tests;
@@ -47,6 +48,10 @@ pub trait Subject: Send + Sync {
     async fn reopen(&mut self) {
         self.try_reopen().await.expect("a healthy store opens");
     }
+
+    /// Whether any file of the store contains this text, which begins with
+    /// [`MARKER`](rewriting::MARKER).
+    fn has_text(&self, text: &str) -> bool;
 
     /// Damages a flushed row and opens the store again. Opening succeeds, because the row has not
     /// been read yet. Returns `false` and does nothing if this store does not support it.
@@ -110,6 +115,9 @@ pub async fn run_all<F: Factory>(factory: &F) {
     duties::what_is_condemned_stays_so(factory.fresh().await).await;
     kept::a_kept_view_outlives_the_process(factory.fresh().await).await;
     kept::a_released_view_is_gone(factory.fresh().await).await;
+    rewriting::a_pass_removes_what_is_gone(factory.fresh().await).await;
+    rewriting::a_pass_waits_for_earlier_copies(factory.fresh().await).await;
+    rewriting::a_pass_waits_for_a_view_that_is_kept_during_it(factory.fresh().await).await;
     for seed in 0..8 {
         differential::run(factory.fresh().await, seed, 150).await;
     }

@@ -16,6 +16,7 @@ use super::*;
 use crate::engine::{Batch, EngineError, Op, Row, Seq, Stall, Usage, View};
 use crate::faulty::{FaultyDisk, FaultyEngine};
 use crate::kept::KeptViews;
+use crate::rewriting::Rewriting;
 use crate::staging::{StagedTable, Staging, StagingLimits};
 
 /// The bug planted in an engine.
@@ -81,6 +82,10 @@ impl Engine for Buggy {
 
     fn staging(&self) -> &dyn Staging {
         if self.1 == Bug::LazyIngest { self } else { &self.0 }
+    }
+
+    fn rewriting(&self) -> &dyn Rewriting {
+        self.0.rewriting()
     }
 
     fn kept_views(&self) -> &dyn KeptViews {
@@ -168,6 +173,7 @@ impl Factory for Stores {
     async fn fresh(&self) -> Store {
         let disk = FaultyDisk::new(self.seed.fetch_add(1, Ordering::SeqCst));
         disk.configure(|faults| faults.sync_delay = Duration::from_micros(10));
+        disk.keep_remnants_with(rewriting::MARKER.as_bytes());
         let mut store = Store {
             bug: self.bug,
             disk,
@@ -192,6 +198,10 @@ impl Subject for Store {
         }
         self.engine = Some(Arc::new(Buggy(self.disk.open()?, self.bug, Mutex::default())));
         Ok(())
+    }
+
+    fn has_text(&self, text: &str) -> bool {
+        self.disk.find(text.as_bytes()).is_some()
     }
 
     async fn damage(&mut self, family: Family, key: &[u8]) -> bool {

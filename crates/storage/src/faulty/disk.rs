@@ -16,6 +16,7 @@ use super::FaultyEngine;
 use super::engine::FaultyView;
 use super::image::Image;
 use super::kept::Kept;
+use super::remnants::{Remnants, row_contains};
 use super::staging::Stored;
 use crate::engine::{Batch, EngineError, Op, Row, Seq, Stall, View};
 
@@ -118,6 +119,7 @@ pub(super) struct Disk {
     pub(super) unsynced_undefined: bool,
     pub(super) checkpoints: BTreeMap<PathBuf, Image>,
     pub(super) kept: Kept,
+    pub(super) remnants: Remnants,
     /// The staged tables, by their numbers. They are durable.
     pub(super) staged: BTreeMap<u64, Stored>,
     /// Some synced data was damaged.
@@ -191,6 +193,7 @@ impl FaultyDisk {
             unsynced_undefined: false,
             checkpoints: BTreeMap::new(),
             kept: Kept::default(),
+            remnants: Remnants::default(),
             staged: BTreeMap::new(),
             damaged: false,
             known_damage: None,
@@ -229,6 +232,7 @@ impl FaultyDisk {
                 });
             }
             disk.generation += 1;
+            disk.remnants.forget_viewers();
             disk.make_all_durable();
             disk.generation
         };
@@ -348,6 +352,33 @@ impl FaultyDisk {
         Box::new(FaultyView::from_outside(self.lock().current.clone()))
     }
 
+    /// From now on, the disk keeps the rows whose key or value contains this text until a pass
+    /// removes them, as files do. That includes rows that are replaced, deleted, cleared, or lost
+    /// in a power cut. Other rows cost no memory.
+    pub fn keep_remnants_with(&self, text: &'static [u8]) {
+        let disk = &mut *self.lock();
+        disk.remnants.keep_with(text, &disk.current);
+    }
+
+    /// Where the disk has these bytes: in a row of any family, a remnant, a kept view or a staged
+    /// table. `None`: nowhere.
+    pub fn find(&self, bytes: &[u8]) -> Option<String> {
+        let disk = self.lock();
+        let live = disk.current.rows().map(|row| ("a row", row));
+        let remnants = disk.remnants.versions();
+        let remnants = remnants.map(|(family, key, value)| ("a remnant", (*family, key, value)));
+        let mut rows = live.chain(remnants);
+        if let Some((what, (family, ..))) = rows.find(|(_, (_, key, value))| row_contains(key, value, bytes))
+        {
+            return Some(format!("{what} of the family {family:?}"));
+        }
+        if let Some(name) = disk.kept.containing(bytes) {
+            return Some(format!("the kept view {name}"));
+        }
+        let staged = disk.staged.iter().find(|(_, table)| table.contains(bytes));
+        staged.map(|(number, _)| format!("the staged table {number}"))
+    }
+
     /// A new disk with the contents of the checkpoint in `directory`, if there is one.
     pub fn restore_checkpoint(&self, directory: &Path, seed: u64) -> Option<FaultyDisk> {
         let image = self.lock().checkpoints.get(directory)?.clone();
@@ -463,6 +494,7 @@ impl Disk {
         self.last.0 += 1;
         self.wal_bytes += bytes;
         self.write_over_flipped(&batch);
+        self.remnants.note_batch(&batch);
         self.current.apply(&batch);
         self.log.push_back(Record::Batch(self.last, batch));
         Ok(self.last)
@@ -488,6 +520,9 @@ impl Disk {
 
     /// Loads rows into one family.
     pub(super) fn ingest(&mut self, family: Family, rows: Vec<Row>) {
+        for (key, value) in &rows {
+            self.remnants.note(family, key, value);
+        }
         self.current.ingest(family, &rows);
         self.log.push_back(Record::Ingest(family, rows));
     }

@@ -16,6 +16,7 @@ use super::image::Image;
 use super::slow_reads;
 use crate::engine::{AtOnce, Batch, Direction, Engine, EngineError, Row, Seq, Stall, Usage, View};
 use crate::kept::KeptViews;
+use crate::rewriting::Rewriting;
 use crate::staging::Staging;
 
 /// An engine on a [`FaultyDisk`](super::FaultyDisk).
@@ -23,7 +24,7 @@ pub struct FaultyEngine {
     shared: Arc<Shared>,
     generation: u64,
     /// The failure that stopped this engine.
-    stopped: Mutex<Option<String>>,
+    stopped: Arc<Mutex<Option<String>>>,
 }
 
 impl fmt::Debug for FaultyEngine {
@@ -39,7 +40,16 @@ impl FaultyEngine {
         FaultyEngine {
             shared,
             generation,
-            stopped: Mutex::new(None),
+            stopped: Arc::default(),
+        }
+    }
+
+    /// Another handle of this engine.
+    pub(super) fn share(&self) -> Self {
+        FaultyEngine {
+            shared: Arc::clone(&self.shared),
+            generation: self.generation,
+            stopped: Arc::clone(&self.stopped),
         }
     }
 
@@ -62,6 +72,7 @@ impl FaultyEngine {
             image,
             shared: Some(Arc::clone(&self.shared)),
             flipped: Arc::clone(&disk.flipped),
+            _viewer: None,
         }
     }
 
@@ -159,12 +170,19 @@ impl Engine for FaultyEngine {
 
     fn view(&self) -> Box<dyn View> {
         match self.disk() {
-            Ok(disk) => Box::new(self.view_of(disk.current.clone(), &disk)),
+            Ok(disk) => Box::new(FaultyView {
+                _viewer: Some(disk.remnants.viewer()),
+                ..self.view_of(disk.current.clone(), &disk)
+            }),
             Err(error) => Box::new(DeadView { error }),
         }
     }
 
     fn staging(&self) -> &dyn Staging {
+        self
+    }
+
+    fn rewriting(&self) -> &dyn Rewriting {
         self
     }
 
@@ -224,6 +242,8 @@ pub(super) struct FaultyView {
     /// The disk whose faults apply. `None` for a view without faults.
     shared: Option<Arc<Shared>>,
     flipped: Flipped,
+    /// Tells passes that the view is open. Kept views and those from outside have none.
+    _viewer: Option<Arc<()>>,
 }
 
 impl FaultyView {
@@ -233,6 +253,7 @@ impl FaultyView {
             image,
             shared: None,
             flipped: Flipped::default(),
+            _viewer: None,
         }
     }
 

@@ -38,6 +38,14 @@ impl Image {
         &mut self.tables[INDEX[family as usize] as usize]
     }
 
+    /// All rows of all families.
+    pub(super) fn rows(&self) -> impl Iterator<Item = (Family, &Bytes, &Bytes)> {
+        Family::ALL.into_iter().flat_map(|family| {
+            let rows = self.table(family).rows.iter();
+            rows.map(move |(key, value)| (family, key, value))
+        })
+    }
+
     pub(super) fn bytes(&self) -> u64 {
         self.tables.iter().map(|table| table.bytes).sum()
     }

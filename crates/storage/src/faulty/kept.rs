@@ -13,6 +13,7 @@ use tokio::time::Instant;
 
 use super::engine::{FaultyEngine, FaultyView};
 use super::image::Image;
+use super::remnants::{Version, row_contains};
 use crate::engine::{Direction, Engine, EngineError, Row, Usage, View};
 use crate::kept::{KeptViews, check_name, costs_too_much, released};
 
@@ -22,6 +23,9 @@ pub(super) struct Kept(BTreeMap<String, Entry>);
 
 struct Entry {
     image: Image,
+    /// What the store's files contained besides, and the era in which they did.
+    remnants: Vec<Version>,
+    era: u64,
     /// Shared with the readers, so it also tells whether there are any.
     is_released: Arc<AtomicBool>,
     last_open: Instant,
@@ -34,6 +38,25 @@ impl Drop for Entry {
 }
 
 impl Kept {
+    /// The name of a view that was kept in this era or before.
+    pub(super) fn made_until(&self, era: u64) -> Option<String> {
+        let found = self.0.iter().find(|(_, entry)| entry.era <= era);
+        found.map(|(name, _)| name.clone())
+    }
+
+    /// The name of a view whose files contain these bytes.
+    pub(super) fn containing(&self, bytes: &[u8]) -> Option<&str> {
+        let found = self.0.iter().find(|(_, entry)| {
+            let remnants = entry
+                .remnants
+                .iter()
+                .map(|(family, key, value)| (*family, key, value));
+            let mut rows = entry.image.rows().chain(remnants);
+            rows.any(|(_, key, value)| row_contains(key, value, bytes))
+        });
+        found.map(|(name, _)| &name[..])
+    }
+
     /// Releases the views that cost too much. As the worst case, a view shares no file with the
     /// store.
     pub(super) fn release_costly(&mut self, usage: &Usage) {
@@ -60,6 +83,8 @@ impl KeptViews for FaultyEngine {
             let mut disk = self.disk()?;
             let entry = Entry {
                 image: disk.current.clone(),
+                remnants: disk.remnants.gone_from(&disk.current),
+                era: disk.remnants.era(),
                 is_released: Arc::default(),
                 last_open: Instant::now(),
             };

@@ -19,6 +19,8 @@
 //!   After such a read, every open fails until [`FaultyDisk::forget_damage`] is called;
 //! - while writes are stopped, a write blocks its caller's thread, as in RocksDB. A simulation has
 //!   only one thread, so it calls [`FaultyDisk::hold_writers_with`] to pause the caller instead;
+//! - after [`FaultyDisk::keep_remnants_with`], deleted rows stay on the disk until a
+//!   [pass](crate::rewriting) removes them, and [`FaultyDisk::find`] finds them;
 //! - dropping an engine writes and syncs nothing.
 //!
 //! Its random choices depend only on the seed, and its only clock is the runtime's. So the same
@@ -30,6 +32,8 @@ mod disk;
 mod engine;
 mod image;
 mod kept;
+mod remnants;
+mod rewriting;
 mod slow_reads;
 mod staging;
 #[cfg(test)]

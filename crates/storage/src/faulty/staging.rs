@@ -8,6 +8,7 @@ use bytes::Bytes;
 use holdfast_types::Family;
 
 use super::FaultyEngine;
+use super::remnants::row_contains;
 use crate::engine::{EngineError, Row};
 use crate::staging::{StagedTable, Staging, StagingLimits};
 
@@ -20,6 +21,12 @@ pub(super) struct Stored {
 }
 
 impl Stored {
+    /// Whether a row or the note contains these bytes.
+    pub(super) fn contains(&self, bytes: &[u8]) -> bool {
+        let mut rows = self.rows.iter();
+        row_contains(&[], &self.table.note, bytes) || rows.any(|(key, value)| row_contains(key, value, bytes))
+    }
+
     /// The space that the table takes beside the store.
     pub(super) fn own_bytes(&self) -> u64 {
         if self.is_ingested {

@@ -9,6 +9,7 @@ use holdfast_types::Family;
 
 use super::*;
 use crate::engine::{Batch, Direction, Engine, EngineError, Seq, Stall};
+use crate::rewriting::{Obstacle, Progress, Rewriting};
 use crate::staging::Staging;
 
 fn put(key: u64, value: &'static str) -> Batch {
@@ -281,4 +282,40 @@ fn a_write_holds_its_thread_up_while_writes_are_stopped() {
     }
     disk.crash();
     assert!(second.join().unwrap().is_err());
+}
+
+#[tokio::test]
+async fn remnants_stay_until_a_step_ends_without_an_earlier_view() {
+    let disk = FaultyDisk::new(1);
+    let engine = disk.open().unwrap();
+    engine.write(put(1, "marked early")).unwrap();
+    disk.keep_remnants_with(b"marked");
+    engine.write(put(1, "other")).unwrap();
+    engine.write(put(1, "new")).unwrap();
+    let synced = engine.sync().await.unwrap();
+    engine.write(put(2, "marked and lost")).unwrap();
+    disk.crash_keeping(synced);
+    let is_found = || [&b"early"[..], b"lost"].map(|text| disk.find(text).is_some());
+    assert_eq!((is_found(), disk.find(b"other")), ([true; 2], None));
+
+    let engine = disk.open().unwrap();
+    let view = engine.view();
+    let mut rewrite = engine.begin().unwrap();
+    while rewrite.rewrite_some().await.unwrap().is_some() {}
+    assert_eq!(is_found(), [true; 2], "a view was open");
+    drop(view);
+
+    let mut rewrite = engine.begin().unwrap();
+    let used_bytes = disk.used_bytes();
+    disk.configure(|faults| faults.capacity_bytes = Some(used_bytes));
+    let no_room = Some(Progress::Waiting(Obstacle::NoRoom));
+    while Some(rewrite.rewrite_some().await.unwrap().unwrap()) != no_room {}
+    disk.configure(|faults| faults.capacity_bytes = None);
+    let (step, _) = tokio::join!(biased; rewrite.rewrite_some(), async { disk.crash() });
+    assert!(step.is_err());
+    assert_eq!(is_found(), [true; 2], "the power failed");
+
+    let mut rewrite = disk.open().unwrap().begin().unwrap();
+    while rewrite.rewrite_some().await.unwrap().is_some() {}
+    assert_eq!(is_found(), [false; 2]);
 }

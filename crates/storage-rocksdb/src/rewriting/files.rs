@@ -1,0 +1,163 @@
+//! What the files in a data directory show of a pass.
+//!
+//! A recycled write-ahead log is overwritten from its beginning, so it ends with bytes of earlier
+//! logs. RocksDB cuts those off when it closes the log. So a few flushes clean all logs, and a pass
+//! never has to change one itself.
+
+use std::collections::BTreeSet;
+use std::fs::{self, File};
+use std::io;
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
+
+use holdfast_storage::engine::EngineError;
+use holdfast_storage::rewriting::Obstacle;
+
+use super::OPERATION;
+use crate::database::Core;
+use crate::diagnosis;
+use crate::errors::{io_error, rocks_error};
+use crate::file_system::sync_directory;
+use crate::set_aside::SetAside;
+use crate::wal::Batches;
+
+/// The names in a directory. One that does not exist has none.
+fn names(directory: &Path) -> Result<BTreeSet<String>, EngineError> {
+    let list = || -> io::Result<BTreeSet<String>> {
+        let entries = fs::read_dir(directory)?;
+        let names = entries.map(|entry| Ok(entry?.file_name().to_string_lossy().into_owned()));
+        names.collect()
+    };
+    Ok(unless_missing(directory, list())?.unwrap_or_default())
+}
+
+fn unless_missing<T>(path: &Path, result: io::Result<T>) -> Result<Option<T>, EngineError> {
+    match result {
+        Ok(value) => Ok(Some(value)),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+        Err(error) => Err(io_error(OPERATION, path, &error)),
+    }
+}
+
+/// The numbers of the files whose names have this form.
+fn numbers(names: &BTreeSet<String>, prefix: &str, suffix: &str) -> BTreeSet<u64> {
+    let number = |name: &String| name.strip_prefix(prefix)?.strip_suffix(suffix)?.parse().ok();
+    names.iter().filter_map(number).collect()
+}
+
+/// A number above those of all tables, blob files and logs.
+pub(super) fn next_number(core: &Core) -> Result<u64, EngineError> {
+    let names = names(&core.layout.db())?;
+    let all = [".sst", ".blob", ".log"].map(|suffix| numbers(&names, "", suffix));
+    Ok(all.iter().flatten().max().map_or(0, |number| number + 1))
+}
+
+/// The number of the newest manifest of a store; 0 without one.
+pub(super) fn newest_manifest(store: &Path) -> Result<u64, EngineError> {
+    Ok(numbers(&names(store)?, "MANIFEST-", "").pop_last().unwrap_or(0))
+}
+
+/// The files of write-ahead logs that are known to have no bytes from before the pass. A file keeps
+/// its inode when it is recycled, and stays clean.
+#[derive(Default)]
+pub(super) struct CleanLogs {
+    inodes: BTreeSet<u64>,
+}
+
+impl CleanLogs {
+    /// Whether all logs are clean. Those from the number `first` on were begun during the pass.
+    pub(super) fn are_all(&mut self, core: &Core, first: u64) -> Result<bool, EngineError> {
+        let store = core.layout.db();
+        let logs = numbers(&names(&store)?, "", ".log");
+        let mut are_all = true;
+        for number in &logs {
+            let path = store.join(format!("{number:06}.log"));
+            let is_clean = *number >= first && unless_missing(&path, self.has(&path, *number))? == Some(true);
+            are_all &= is_clean;
+        }
+        // A listing can miss a log that is being renamed.
+        Ok(are_all && logs == numbers(&names(&store)?, "", ".log"))
+    }
+
+    /// Whether the file is known, or contains only the batches of this log.
+    fn has(&mut self, path: &Path, number: u64) -> io::Result<bool> {
+        let file = File::open(path)?;
+        let metadata = file.metadata()?;
+        if self.inodes.contains(&metadata.ino()) {
+            return Ok(true);
+        }
+        let (mut batches, mut end) = (Batches::open(path, number)?, 0);
+        while end < metadata.len() {
+            match batches.next()? {
+                Some(batch) => end = batch.end,
+                None => return Ok(false),
+            }
+        }
+        // RocksDB does not sync the new length.
+        file.sync_all()?;
+        self.inodes.insert(metadata.ino());
+        Ok(true)
+    }
+}
+
+/// A kept view whose copy of the manifest has a number below this one.
+pub(super) fn kept_view_before(core: &Core, manifest: u64) -> Result<Option<String>, EngineError> {
+    core.kept.while_unchanged(|root| {
+        for name in names(root)? {
+            let view = root.join(&name);
+            if view.is_dir() && newest_manifest(&view)? < manifest {
+                return Ok(Some(name));
+            }
+        }
+        Ok(None)
+    })
+}
+
+/// Deletes what it may of the files from before the pass, and says what remains.
+pub(super) fn leftover(core: &Core, first_clean_manifest: u64) -> Result<Option<Obstacle>, EngineError> {
+    let layout = &core.layout;
+    let set_aside = SetAside::of(layout.root());
+    if !names(&layout.staged())?.is_empty() || !names(&layout.ingest())?.is_empty() {
+        return Ok(Some(Obstacle::StagedTables));
+    }
+    if set_aside.has_rows() {
+        return Ok(Some(Obstacle::DamagedData));
+    }
+    // This makes RocksDB look for obsolete files. Otherwise it would wait for its next flush.
+    let looked = core.db.disable_file_deletions();
+    let looked = looked.and_then(|()| core.db.enable_file_deletions());
+    looked.map_err(|error| rocks_error(OPERATION, &error))?;
+
+    let store = layout.db();
+    let names = names(&store)?;
+    let live = diagnosis::live_files(&core.db).map_err(|error| rocks_error(OPERATION, &error))?;
+    let others = names
+        .iter()
+        .filter(|name| !live.contains_key(*name))
+        .cloned()
+        .collect();
+    let forms = [("", ".sst"), ("", ".blob"), ("MANIFEST-", "")];
+    let mut obsolete = forms
+        .iter()
+        .flat_map(|(prefix, suffix)| numbers(&others, prefix, suffix));
+    if obsolete.any(|number| number < first_clean_manifest) {
+        return Ok(Some(Obstacle::ObsoleteFiles));
+    }
+    // Earlier releases had RocksDB write more messages, and some of those contain keys.
+    for name in names.iter().filter(|name| name.starts_with("LOG.old.")) {
+        let path = store.join(name);
+        unless_missing(&path, fs::remove_file(&path))?;
+    }
+    let directories: [PathBuf; _] = [
+        store,
+        layout.staged(),
+        layout.ingest(),
+        core.kept.while_unchanged(Path::to_owned),
+        set_aside.directory(),
+        layout.root().to_owned(),
+    ];
+    for directory in directories {
+        unless_missing(&directory, sync_directory(&directory))?;
+    }
+    Ok(None)
+}

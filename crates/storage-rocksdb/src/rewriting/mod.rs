@@ -1,0 +1,363 @@
+//! RocksDB's part in a [pass](holdfast_storage::rewriting).
+//!
+//! A deleted row can be in four kinds of files. They are renewed in this order:
+//!
+//! 1. **Tables** keep older versions, and the keys of deletions. They are compacted down to the
+//!    last level (`tables.rs`).
+//! 2. **Blob files** keep dead log entries while one entry in the file lives. Garbage collection
+//!    copies the live ones.
+//! 3. **Write-ahead logs** keep old bytes, because they are recycled. Flushes clean them
+//!    (`files.rs`).
+//! 4. **The manifest** keeps the first and the last key of deleted tables. It is filled until
+//!    RocksDB begins a new one.
+//!
+//! A manual compaction reports no error. So no stage trusts its own work: it looks at the files, and
+//! ends when they show that nothing is left.
+//!
+//! All numbered files of a store share one counter, so a number also says when a file was created.
+//! A pass only writes, flushes and compacts, so a crash leaves nothing unusual.
+
+mod files;
+mod tables;
+#[cfg(test)]
+mod tests;
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use async_trait::async_trait;
+use holdfast_storage::engine::{Batch, EngineError};
+use holdfast_storage::rewriting::{Obstacle, Progress, Rewrite, Rewriting};
+use holdfast_types::Family;
+use parking_lot::Mutex;
+use rocksdb::properties;
+
+use self::files::CleanLogs;
+use self::tables::Table;
+use crate::database::Core;
+use crate::engine::{RocksEngine, blocking};
+use crate::write::write_through;
+use crate::{bulk_operations, usage};
+
+/// What this module does, for messages about failures.
+const OPERATION: &str = "rewriting files";
+/// A key that no row has. Its deletion gives RocksDB something to flush, and is long enough to fill
+/// the manifest within a few rounds.
+static PADDING: [u8; 64 << 10] = [0xff; _];
+/// The logs and the manifest need a few rounds of padding. After this many, the caller is told to
+/// wait between them.
+const ROUNDS_MAX: u32 = 32;
+/// RocksDB limits the input of one compaction to 25 tables of the smallest size.
+const COMPACTION_BYTES_MAX: u64 = 25 * (64 << 20);
+/// The free space that every step leaves for other writers.
+const SPARE_BYTES: u64 = 16 << 20;
+
+/// The steps that are in flight. Dropping this value interrupts them, so that the end of a process
+/// does not wait for a compaction.
+pub(crate) struct Steps {
+    core: Arc<Core>,
+    /// Each step has a clone.
+    is_closing: Arc<AtomicBool>,
+}
+
+impl Steps {
+    pub(crate) fn of(core: &Arc<Core>) -> Self {
+        Steps {
+            core: core.clone(),
+            is_closing: Arc::default(),
+        }
+    }
+}
+
+impl Drop for Steps {
+    fn drop(&mut self) {
+        if Arc::strong_count(&self.is_closing) > 1 {
+            self.is_closing.store(true, Ordering::SeqCst);
+            self.core.db.cancel_all_background_work(false);
+        }
+    }
+}
+
+struct RocksRewrite {
+    core: Arc<Core>,
+    /// The sequence number at which the pass began.
+    began: u64,
+    /// Shared with the step in flight, which continues if its caller is cancelled.
+    work: Arc<Mutex<Work>>,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Stage {
+    Settling,
+    Tables,
+    Blobs,
+    Logs,
+    Manifest,
+    Done,
+}
+
+struct Work {
+    stage: Stage,
+    began: u64,
+    /// Files from this number on were written after the earlier views were closed.
+    first_settled: u64,
+    /// Blob files from this number on were written after the tables were clean.
+    first_clean_blob: u64,
+    /// A manifest from this number on was begun after all other files in use were clean.
+    first_clean_manifest: u64,
+    logs: CleanLogs,
+    rounds: u32,
+    done_bytes: u64,
+    total_bytes: u64,
+    is_closing: Arc<AtomicBool>,
+}
+
+impl Rewriting for RocksEngine {
+    fn begin(&self) -> Result<Box<dyn Rewrite>, EngineError> {
+        self.core.failure_state.check()?;
+        let began = self.core.db.latest_sequence_number();
+        let work = Work {
+            stage: Stage::Settling,
+            began,
+            first_settled: u64::MAX,
+            first_clean_blob: u64::MAX,
+            first_clean_manifest: u64::MAX,
+            logs: CleanLogs::default(),
+            rounds: 0,
+            done_bytes: 0,
+            total_bytes: 0,
+            is_closing: self.steps.is_closing.clone(),
+        };
+        Ok(Box::new(RocksRewrite {
+            core: self.core.clone(),
+            began,
+            work: Arc::new(Mutex::new(work)),
+        }))
+    }
+}
+
+impl RocksRewrite {
+    async fn with_work<T: Send + 'static>(
+        &self,
+        act: fn(&mut Work, &Core) -> Result<T, EngineError>,
+    ) -> Result<T, EngineError> {
+        let work = self.work.clone();
+        blocking(&self.core, OPERATION, move |core| {
+            core.failure_state.check()?;
+            act(&mut work.lock(), core).map_err(|error| match error {
+                EngineError::Stopped { .. } => error,
+                _ => core.failure_state.stop(error),
+            })
+        })
+        .await
+    }
+}
+
+#[async_trait]
+impl Rewrite for RocksRewrite {
+    fn has_earlier_view(&self) -> Result<bool, EngineError> {
+        let core = &self.core;
+        core.failure_state.check()?;
+        // Without any snapshot, RocksDB would report 0.
+        let _newest = core.db.snapshot();
+        let oldest = core.db.property_int_value(c"rocksdb.oldest-snapshot-sequence");
+        let oldest = oldest.map_err(|error| core.failure_state.stop_rocks(OPERATION, &error))?;
+        Ok(oldest.unwrap_or(0) < self.began)
+    }
+
+    async fn rewrite_some(&mut self) -> Result<Option<Progress>, EngineError> {
+        self.with_work(Work::step).await
+    }
+
+    async fn earlier_kept_view(&self) -> Result<Option<String>, EngineError> {
+        self.with_work(|work, core| files::kept_view_before(core, work.first_clean_manifest))
+            .await
+    }
+
+    async fn leftover(&self) -> Result<Option<Obstacle>, EngineError> {
+        self.with_work(|work, core| files::leftover(core, work.first_clean_manifest))
+            .await
+    }
+}
+
+impl Work {
+    /// Takes a step of the first stage that has something left to do.
+    fn step(&mut self, core: &Core) -> Result<Option<Progress>, EngineError> {
+        loop {
+            self.stage = match self.stage {
+                Stage::Settling => return self.settle(core).map(Some),
+                Stage::Tables => {
+                    let (began, first_settled) = (self.began, self.first_settled);
+                    let is_stale = |table: &Table| table.may_have_dead_rows(began, first_settled);
+                    if let Some(progress) = self.compact_next(core, is_stale)? {
+                        return Ok(Some(progress));
+                    }
+                    self.first_clean_blob = files::next_number(core)?;
+                    Stage::Blobs
+                }
+                Stage::Blobs => {
+                    let first_clean = self.first_clean_blob;
+                    let is_stale = |table: &Table| table.oldest_blob.is_some_and(|blob| blob < first_clean);
+                    if let Some(progress) = self.compact_next(core, is_stale)? {
+                        return Ok(Some(progress));
+                    }
+                    self.done_bytes = self.total_bytes;
+                    Stage::Logs
+                }
+                Stage::Logs if self.logs.are_all(core, self.first_settled)? => {
+                    self.first_clean_manifest = files::newest_manifest(&core.layout.db())? + 1;
+                    Stage::Manifest
+                }
+                Stage::Manifest
+                    if files::newest_manifest(&core.layout.db())? >= self.first_clean_manifest =>
+                {
+                    Stage::Done
+                }
+                Stage::Logs | Stage::Manifest => return self.round(core).map(Some),
+                Stage::Done => return Ok(None),
+            };
+        }
+    }
+
+    fn progress(&self) -> Progress {
+        Progress::Rewriting {
+            done_bytes: self.done_bytes,
+            total_bytes: self.total_bytes,
+        }
+    }
+
+    /// Flushes, and lets the running compactions end. They still keep rows for views that were
+    /// open when they began.
+    fn settle(&mut self, core: &Core) -> Result<Progress, EngineError> {
+        if let Some(obstacle) = lack_of_room(core, 0)? {
+            return Ok(Progress::Waiting(obstacle));
+        }
+        // This keeps the padding in a table. RocksDB would skip a compaction of nothing.
+        let _before_padding = core.db.snapshot();
+        pad(core)?;
+        tables::compact(core, Family::RaftMeta, &PADDING, &PADDING, true);
+        self.first_settled = files::next_number(core)?;
+        for family in Family::ALL {
+            self.total_bytes += tables::bytes_from(&tables::of(core, family)?, &[]);
+        }
+        self.stage = Stage::Tables;
+        Ok(self.progress())
+    }
+
+    /// Compacts the stale table with the smallest key, in the first family that has one.
+    fn compact_next(
+        &mut self,
+        core: &Core,
+        is_stale: impl Fn(&Table) -> bool,
+    ) -> Result<Option<Progress>, EngineError> {
+        let first_stale = |family| {
+            let stale = tables::of(core, family)?.into_iter().filter(&is_stale);
+            Ok::<_, EngineError>(stale.min_by(|one, other| one.first_key.cmp(&other.first_key)))
+        };
+        for family in Family::ALL {
+            let Some(table) = first_stale(family)? else {
+                continue;
+            };
+            if let Some(obstacle) = lack_of_room(core, self.step_bytes_max(core, family)?)? {
+                return Ok(Some(Progress::Waiting(obstacle)));
+            }
+            // A range of one key takes about one table of each level, and needs no flush. The
+            // table's whole range is only the second choice.
+            for last_key in [&table.first_key, &table.last_key] {
+                let compact = || tables::compact(core, family, &table.first_key, last_key, false);
+                match (self.stage, family) {
+                    (Stage::Blobs, Family::RaftLog) => tables::moving_blobs(core, family, compact)?,
+                    _ => compact(),
+                }
+                if self.is_closing.load(Ordering::SeqCst) {
+                    let message = "the engine was closed".into();
+                    return Err(EngineError::Stopped { message });
+                }
+                let next = first_stale(family)?;
+                if next.as_ref().is_none_or(|next| next.first_key != table.first_key) {
+                    self.count_done(core, family, next)?;
+                    return Ok(Some(self.progress()));
+                }
+            }
+            // The compaction has failed. Unless the disk was full, RocksDB now refuses writes, and
+            // names the cause.
+            delete_padding(core)?;
+            return Ok(Some(Progress::Waiting(Obstacle::NoRoom)));
+        }
+        Ok(None)
+    }
+
+    /// The most that one step writes before it deletes something.
+    fn step_bytes_max(&self, core: &Core, family: Family) -> Result<u64, EngineError> {
+        let tables = tables::bytes_from(&tables::of(core, family)?, &[]).min(COMPACTION_BYTES_MAX);
+        Ok(match self.stage {
+            Stage::Blobs => tables + usage::needed_blob_bytes(core, family)?,
+            _ => tables,
+        })
+    }
+
+    /// Counts everything as done that comes before the table `next` of this family.
+    fn count_done(&mut self, core: &Core, family: Family, next: Option<Table>) -> Result<(), EngineError> {
+        let mut left = match next {
+            Some(next) => tables::bytes_from(&tables::of(core, family)?, &next.first_key),
+            None => 0,
+        };
+        for later in Family::ALL
+            .into_iter()
+            .skip_while(|other| *other != family)
+            .skip(1)
+        {
+            left += tables::bytes_from(&tables::of(core, later)?, &[]);
+        }
+        self.done_bytes = self.done_bytes.max(self.total_bytes.saturating_sub(left));
+        Ok(())
+    }
+
+    /// Makes RocksDB begin another log, and adds to the manifest.
+    fn round(&mut self, core: &Core) -> Result<Progress, EngineError> {
+        // During a checkpoint, RocksDB neither recycles nor deletes logs.
+        if usage::database_property(core, properties::IS_FILE_DELETIONS_ENABLED) == 0 {
+            return Ok(Progress::Waiting(Obstacle::ObsoleteFiles));
+        }
+        if let Some(obstacle) = lack_of_room(core, 0)? {
+            return Ok(Progress::Waiting(obstacle));
+        }
+        pad(core)?;
+        // Otherwise the new manifest would begin with the padding of all rounds.
+        tables::compact(core, Family::RaftMeta, &PADDING, &PADDING, false);
+        self.rounds += 1;
+        Ok(match self.rounds {
+            ..ROUNDS_MAX => self.progress(),
+            _ => Progress::Waiting(Obstacle::ObsoleteFiles),
+        })
+    }
+}
+
+fn delete_padding(core: &Core) -> Result<(), EngineError> {
+    let mut batch = Batch::default();
+    batch.delete(Family::RaftMeta, &PADDING[..]);
+    let _among_writers = core.writers.read();
+    write_through(core, &batch)
+}
+
+/// Flushes all families, even if they were empty.
+fn pad(core: &Core) -> Result<(), EngineError> {
+    delete_padding(core)?;
+    bulk_operations::flush(core).map(drop)
+}
+
+/// Why there is no room for a flush and for this many more bytes.
+fn lack_of_room(core: &Core, bytes: u64) -> Result<Option<Obstacle>, EngineError> {
+    let usage = usage::record(core)?;
+    let stored: u64 = usage.families.iter().map(|(_, bytes)| bytes).sum();
+    let needed = bytes + stored.saturating_sub(usage.disk_bytes) + SPARE_BYTES;
+    let Some(left) = usage.disk_free_bytes.unwrap_or(u64::MAX).checked_sub(needed) else {
+        return Ok(Some(Obstacle::NoRoom));
+    };
+    // A kept view holds on to every table that is replaced. With less than a sixth of the disk free
+    // it would be released, and its backup would begin again.
+    if bytes > 0 && left < usage.disk_total_bytes.unwrap_or(0) / 5 {
+        return Ok(files::kept_view_before(core, u64::MAX)?.map(Obstacle::KeptView));
+    }
+    Ok(None)
+}

@@ -1,0 +1,197 @@
+//! For tests: looks for texts in all files of a directory, as someone who has copied it would.
+//!
+//! A text can be stored in a form that a plain search misses:
+//!
+//! - in a block of a table that is compressed with LZ4;
+//! - in a key whose first bytes are left out, because the key before it has them too;
+//! - in a record of a log or a manifest that continues in the next block, behind a header;
+//! - in hexadecimal, in RocksDB's messages.
+//!
+//! RocksDB is not asked, so it does not matter whether a file is in use, or even complete. Instead
+//! of following a table's index, the search tries whether a block or a key begins at each byte.
+
+use std::collections::BTreeMap;
+use std::fs;
+use std::io;
+use std::path::{Path, PathBuf};
+
+use aho_corasick::AhoCorasick;
+
+/// The byte that follows a block that is compressed with LZ4.
+const LZ4: u8 = 4;
+/// The size of a block in a log or a manifest.
+const LOG_BLOCK_LEN: usize = 32 * 1024;
+/// Longer keys are found only if the text lies in the part that is stored.
+const KEY_LEN_MAX: usize = 4096;
+
+/// The texts that are in a file below `directory`, each with those files. The directory may be in
+/// use: a file that disappears during the search is skipped.
+pub fn texts_in(directory: &Path, texts: &[&str]) -> io::Result<BTreeMap<String, Vec<PathBuf>>> {
+    let forms_of = |text: &&str| {
+        let hex: String = text.bytes().map(|byte| format!("{byte:02x}")).collect();
+        [(*text).to_owned(), hex.to_uppercase(), hex]
+    };
+    let searcher = AhoCorasick::new(texts.iter().flat_map(forms_of)).map_err(io::Error::other)?;
+    let mut found: BTreeMap<String, Vec<PathBuf>> = BTreeMap::new();
+    let mut waiting = entries(directory)?;
+    while let Some(path) = waiting.pop() {
+        let mut search = |bytes: &[u8]| {
+            for hit in searcher.find_overlapping_iter(bytes) {
+                let files = found.entry(texts[hit.pattern().as_usize() / 3].to_owned());
+                let files = files.or_default();
+                if files.last() != Some(&path) {
+                    files.push(path.clone());
+                }
+            }
+        };
+        let read = match path.is_dir() {
+            true => entries(&path).map(|inner| waiting.extend(inner)),
+            false => fs::read(&path).map(|bytes| unpack(&path, &bytes, &mut search)),
+        };
+        match read {
+            Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
+            _ => {}
+        }
+    }
+    Ok(found)
+}
+
+fn entries(directory: &Path) -> io::Result<Vec<PathBuf>> {
+    fs::read_dir(directory)?.map(|entry| Ok(entry?.path())).collect()
+}
+
+/// Calls `search` with a file's bytes, and with all that can be unpacked from them.
+fn unpack(path: &Path, bytes: &[u8], search: &mut dyn FnMut(&[u8])) {
+    search(bytes);
+    let name = path.file_name().unwrap_or_default().to_string_lossy();
+    let mut without_headers = |header_len: usize| {
+        let blocks = bytes.chunks(LOG_BLOCK_LEN);
+        let contents = blocks.map(|block| block.get(header_len..).unwrap_or_default());
+        search(&contents.collect::<Vec<_>>().concat());
+    };
+    if name.ends_with(".log") {
+        without_headers(11);
+    } else if name.starts_with("MANIFEST-") {
+        without_headers(7);
+    } else if name.ends_with(".sst") {
+        search_keys(bytes, search);
+        for block in (0..bytes.len()).filter_map(|at| decompress(&bytes[at..])) {
+            search(&block);
+            search_keys(&block, search);
+        }
+    }
+}
+
+/// Calls `search` with each key that is stored without its first bytes. An entry has three lengths:
+/// of the bytes that are left out, of the rest of the key, and of the value. A run of entries
+/// begins with a whole key.
+fn search_keys(block: &[u8], search: &mut dyn FnMut(&[u8])) {
+    let mut key = Vec::new();
+    for start in (0..block.len()).filter(|at| block[*at] == 0) {
+        let mut rest = &block[start..];
+        key.clear();
+        while let Some((shared, own)) = entry(&mut rest) {
+            if shared > key.len() || (shared == 0) != key.is_empty() || own.is_empty() {
+                break;
+            }
+            key.truncate(shared);
+            key.extend_from_slice(own);
+            if shared > 0 {
+                search(&key);
+            }
+        }
+    }
+}
+
+/// Takes an entry, and returns how many bytes of its key are left out, and the others.
+fn entry<'b>(rest: &mut &'b [u8]) -> Option<(usize, &'b [u8])> {
+    let (shared, own_len, value_len) = (varint(rest)?, varint(rest)?, varint(rest)?);
+    let own = rest.split_off(..own_len).filter(|_| own_len <= KEY_LEN_MAX)?;
+    rest.split_off(..value_len)?;
+    Some((shared, own))
+}
+
+fn varint(rest: &mut &[u8]) -> Option<usize> {
+    let mut value = 0;
+    for shift in (0..35).step_by(7) {
+        let byte = *rest.split_off_first()?;
+        value |= usize::from(byte & 0x7f) << shift;
+        if byte < 0x80 {
+            return Some(value);
+        }
+    }
+    None
+}
+
+/// Unpacks the block at the beginning of `rest`, if there is one: its size, then LZ4's sequences of
+/// literal bytes and repetitions. A library would need to be told where the block ends.
+fn decompress(mut rest: &[u8]) -> Option<Vec<u8>> {
+    let size = varint(&mut rest)?;
+    let mut block = Vec::new();
+    loop {
+        let token = *rest.split_off_first()?;
+        let literal_len = length(token >> 4, &mut rest)?;
+        block.extend_from_slice(rest.split_off(..literal_len)?);
+        if block.len() >= size {
+            return (block.len() == size && rest.first() == Some(&LZ4)).then_some(block);
+        }
+        let distance = u16::from_le_bytes(rest.split_off(..2)?.try_into().ok()?);
+        let from = block
+            .len()
+            .checked_sub(distance.into())
+            .filter(|_| distance > 0)?;
+        for at in from..from + 4 + length(token & 0x0f, &mut rest)? {
+            block.push(block[at]);
+        }
+    }
+}
+
+/// A length of LZ4: four bits, to which further bytes are added if all four are set.
+fn length(bits: u8, rest: &mut &[u8]) -> Option<usize> {
+    let (mut length, mut continues) = (usize::from(bits), bits == 0x0f);
+    while continues {
+        let byte = *rest.split_off_first()?;
+        length += usize::from(byte);
+        continues = byte == 0xff;
+    }
+    Some(length)
+}
+
+#[cfg(test)]
+mod tests {
+    use holdfast_types::Family;
+    use rocksdb::SstFileWriter;
+
+    use super::*;
+    use crate::tuning::Tuning;
+
+    #[test]
+    fn texts_are_found_that_a_plain_search_misses() {
+        let directory = tempfile::tempdir().unwrap();
+        let path = |name| directory.path().join(name);
+        let options = Tuning::new(0).family(Family::Search);
+        let mut table = SstFileWriter::create(&options);
+        table.open(path("7.sst")).unwrap();
+        table.put("lovelace-ada", "babbage".repeat(100)).unwrap();
+        table.put("lovelace-byron", "charles-babbagebabbage").unwrap();
+        table.put("zuse", "").unwrap();
+        table.finish().unwrap();
+        let log = [&[0; LOG_BLOCK_LEN - 3][..], b"hop", &[1; 11], b"per"].concat();
+        fs::write(path("8.log"), log).unwrap();
+        fs::write(path("LOG"), "from '6B6E757468'").unwrap();
+
+        let hidden = [
+            ("charles-babbagebabbage", "7.sst"),
+            ("hopper", "8.log"),
+            ("knuth", "LOG"),
+            ("lovelace-byron", "7.sst"),
+        ];
+        for (text, file) in hidden {
+            let plain = fs::read(path(file)).unwrap();
+            assert!(!String::from_utf8_lossy(&plain).contains(text), "{text}");
+        }
+        let texts = [&hidden.map(|(text, _)| text)[..], &["turing"]].concat();
+        let expected = hidden.map(|(text, file)| (text.to_owned(), vec![path(file)]));
+        assert_eq!(texts_in(directory.path(), &texts).unwrap(), expected.into());
+    }
+}

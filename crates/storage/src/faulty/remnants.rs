@@ -1,0 +1,121 @@
+//! What the files of a simulated disk still contain of rows that are gone.
+//!
+//! Keeping every old row would take too much memory. So the disk notes only the rows with a chosen
+//! text, whenever one is written. It does not matter how such a row disappears later: only a pass
+//! removes the note.
+//!
+//! Time is counted in *eras*. A new one begins when a pass begins, and when it has rewritten the
+//! files.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Weak};
+
+use bytes::Bytes;
+use holdfast_types::Family;
+
+use super::image::Image;
+use crate::engine::{Batch, Op};
+
+/// A row as it was written: family, key and value.
+pub(super) type Version = (Family, Bytes, Bytes);
+
+/// The noted rows of a disk.
+#[derive(Default)]
+pub(super) struct Remnants {
+    text: Option<&'static [u8]>,
+    /// Each version, and the era in which it was last written.
+    versions: BTreeMap<Version, u64>,
+    era: u64,
+    /// Each view of this era has a clone.
+    viewers: Arc<()>,
+    /// The same for earlier eras.
+    earlier_viewers: Vec<(u64, Weak<()>)>,
+}
+
+impl Remnants {
+    /// Notes the rows with this text from now on, also those that are stored already.
+    pub(super) fn keep_with(&mut self, text: &'static [u8], stored: &Image) {
+        self.text = Some(text);
+        for (family, key, value) in stored.rows() {
+            self.note(family, key, value);
+        }
+    }
+
+    pub(super) fn note(&mut self, family: Family, key: &Bytes, value: &Bytes) {
+        if self.text.is_some_and(|text| row_contains(key, value, text)) {
+            self.versions
+                .insert((family, key.clone(), value.clone()), self.era);
+        }
+    }
+
+    /// Notes deletions too, because files contain their keys.
+    pub(super) fn note_batch(&mut self, batch: &Batch) {
+        for op in &batch.ops {
+            match op {
+                Op::Put(family, key, value) => self.note(*family, key, value),
+                Op::Delete(family, key) => self.note(*family, key, &Bytes::new()),
+                Op::DeleteRange(family, from, to) => self.note(*family, from, to),
+            }
+        }
+    }
+
+    pub(super) fn versions(&self) -> impl Iterator<Item = &Version> {
+        self.versions.keys()
+    }
+
+    /// The versions that `stored` does not have.
+    pub(super) fn gone_from(&self, stored: &Image) -> Vec<Version> {
+        let is_gone = |(family, key, value): &&Version| stored.table(*family).rows.get(key) != Some(value);
+        self.versions().filter(is_gone).cloned().collect()
+    }
+
+    /// Forgets a version, unless it was written again after `era`.
+    pub(super) fn remove(&mut self, version: &Version, era: u64) {
+        if self.versions.get(version).is_some_and(|written| *written <= era) {
+            self.versions.remove(version);
+        }
+    }
+
+    pub(super) fn era(&self) -> u64 {
+        self.era
+    }
+
+    /// Ends the present era, and returns it.
+    pub(super) fn end_era(&mut self) -> u64 {
+        let viewers = Arc::downgrade(&std::mem::take(&mut self.viewers));
+        self.earlier_viewers.push((self.era, viewers));
+        self.earlier_viewers
+            .retain(|(_, viewers)| viewers.strong_count() > 0);
+        self.era += 1;
+        self.era - 1
+    }
+
+    /// What a view holds while it is open.
+    pub(super) fn viewer(&self) -> Arc<()> {
+        self.viewers.clone()
+    }
+
+    /// Whether a view is open that was taken in this era or before. The era must have ended.
+    pub(super) fn is_viewed(&self, era: u64) -> bool {
+        let mut earlier = self.earlier_viewers.iter();
+        earlier.any(|(of, viewers)| *of <= era && viewers.strong_count() > 0)
+    }
+
+    /// Views end with their process.
+    pub(super) fn forget_viewers(&mut self) {
+        self.viewers = Arc::default();
+        self.earlier_viewers.clear();
+    }
+}
+
+/// Whether the key or the value contains `text`.
+pub(super) fn row_contains(key: &[u8], value: &[u8], text: &[u8]) -> bool {
+    let Some(first) = text.first() else {
+        return true;
+    };
+    let contains = |bytes: &[u8]| {
+        let mut parts = bytes.windows(text.len());
+        parts.any(|part| part[0] == *first && part == text)
+    };
+    contains(key) || contains(value)
+}

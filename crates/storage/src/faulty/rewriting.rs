@@ -1,0 +1,94 @@
+//! [Passes](crate::rewriting) on the simulated disk.
+//!
+//! Each family takes one step, which lasts longer than a flush and can fail like one. A step has its
+//! effect at its end, so a power cut loses it. While any earlier view is open, a step removes
+//! nothing.
+
+use std::time::Duration;
+
+use async_trait::async_trait;
+use holdfast_types::Family;
+
+use super::FaultyEngine;
+use super::remnants::Version;
+use crate::engine::{Engine, EngineError};
+use crate::rewriting::{Obstacle, Progress, Rewrite, Rewriting};
+
+/// How long a step takes besides its flush.
+const STEP: Duration = Duration::from_millis(10);
+/// The free space that a step needs, unless its family is smaller.
+const STEP_BYTES_MAX: u64 = 64 << 10;
+
+struct FaultyRewrite {
+    engine: FaultyEngine,
+    /// The era that ended when the pass began, and the versions that were gone by then.
+    began: u64,
+    gone: Vec<Version>,
+    /// The families that are still to be rewritten, with their sizes at the beginning.
+    families: Vec<(Family, u64)>,
+    total_bytes: u64,
+    /// The era that ended with the last step.
+    ended: u64,
+}
+
+impl Rewriting for FaultyEngine {
+    fn begin(&self) -> Result<Box<dyn Rewrite>, EngineError> {
+        let mut disk = self.disk()?;
+        let sizes = Family::ALL.map(|family| (family, disk.current.table(family).bytes));
+        Ok(Box::new(FaultyRewrite {
+            engine: self.share(),
+            began: disk.remnants.end_era(),
+            gone: disk.remnants.gone_from(&disk.current),
+            families: sizes.to_vec(),
+            total_bytes: disk.current.bytes(),
+            ended: u64::MAX,
+        }))
+    }
+}
+
+#[async_trait]
+impl Rewrite for FaultyRewrite {
+    fn has_earlier_view(&self) -> Result<bool, EngineError> {
+        Ok(self.engine.disk()?.remnants.is_viewed(self.began))
+    }
+
+    async fn rewrite_some(&mut self) -> Result<Option<Progress>, EngineError> {
+        let Some(&(family, bytes)) = self.families.last() else {
+            return Ok(None);
+        };
+        if self.engine.disk()?.check_room(bytes.min(STEP_BYTES_MAX)).is_err() {
+            return Ok(Some(Progress::Waiting(Obstacle::NoRoom)));
+        }
+        self.engine.flush().await?;
+        tokio::time::sleep(STEP).await;
+        let mut disk = self.engine.disk()?;
+        if disk.flipped.iter().any(|(damaged, _)| *damaged == family) {
+            drop(disk);
+            let message = format!("block checksum mismatch in {}", family.name());
+            return Err(self.engine.condemn(message));
+        }
+        if !disk.remnants.is_viewed(self.began) {
+            for version in self.gone.iter().filter(|version| version.0 == family) {
+                disk.remnants.remove(version, self.began);
+            }
+        }
+        self.families.pop();
+        if self.families.is_empty() {
+            self.ended = disk.remnants.end_era();
+        }
+        let left: u64 = self.families.iter().map(|(_, bytes)| bytes).sum();
+        Ok(Some(Progress::Rewriting {
+            done_bytes: self.total_bytes - left,
+            total_bytes: self.total_bytes,
+        }))
+    }
+
+    async fn earlier_kept_view(&self) -> Result<Option<String>, EngineError> {
+        Ok(self.engine.disk()?.kept.made_until(self.ended))
+    }
+
+    async fn leftover(&self) -> Result<Option<Obstacle>, EngineError> {
+        let has_tables = !self.engine.disk()?.staged.is_empty();
+        Ok(has_tables.then_some(Obstacle::StagedTables))
+    }
+}

@@ -1,0 +1,142 @@
+//! Passes: after one, no file of a data directory contains a row that was deleted or replaced before
+//! it began.
+//!
+//! An engine never changes a file, so a deleted row stays on the disk until everything that contains
+//! it is written again. A [`Pass`] has that done, in three stages:
+//!
+//! 1. It waits until the views from before are closed. The engine keeps what they can see.
+//! 2. The engine rewrites its files, one step at a time.
+//! 3. It waits until the copies beside the store are gone: kept views, staged tables, damaged data
+//!    that was set aside, and the files that were replaced.
+//!
+//! A pass takes nothing away from a reader, and stores nothing. After a restart, another one begins.
+
+use std::fmt;
+use std::sync::Arc;
+
+use async_trait::async_trait;
+use holdfast_markers::{crash_point, planted, reached};
+
+use crate::engine::{Engine, EngineError};
+
+/// What a step of a pass has achieved.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Progress {
+    /// Files were rewritten. Some short steps at the beginning and at the end add no bytes.
+    Rewriting {
+        /// An estimate that never falls, and never exceeds `total_bytes`.
+        done_bytes: u64,
+        /// The size of the store when the rewriting began.
+        total_bytes: u64,
+    },
+    /// The pass cannot continue yet.
+    Waiting(Obstacle),
+}
+
+/// What a pass waits for. Its text is a clause for operators.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum Obstacle {
+    /// A view from before the pass is open.
+    #[error("a request or a stream still reads an earlier state")]
+    OpenView,
+    /// The [kept view](crate::kept) of this name has files from before.
+    #[error("a backup or a new member still reads an earlier state ({0})")]
+    KeptView(String),
+    /// There are [staged tables](crate::staging).
+    #[error("the tables of a snapshot are still waiting to be installed or deleted")]
+    StagedTables,
+    /// The data directory has the rows of a store that was damaged.
+    #[error("the folder `damaged` in the data directory still has earlier data, and must be deleted by hand")]
+    DamagedData,
+    /// The engine no longer needs some files, but has not deleted them yet.
+    #[error("replaced files are still in use")]
+    ObsoleteFiles,
+    /// The next step might fill the disk.
+    #[error("the disk has too little free space to rewrite files")]
+    NoRoom,
+}
+
+/// An engine's part in passes.
+pub trait Rewriting: Send + Sync {
+    /// Begins to remove the rows that were deleted or replaced before the call.
+    fn begin(&self) -> Result<Box<dyn Rewrite>, EngineError>;
+}
+
+/// An engine's part in one pass. The methods are called in the order in which they are declared,
+/// each until it has nothing more to report. None blocks its caller's thread. Every failure stops
+/// the engine.
+#[async_trait]
+pub trait Rewrite: Send + Sync {
+    /// Whether an open view may see one of the rows. Kept views do not count.
+    fn has_earlier_view(&self) -> Result<bool, EngineError>;
+
+    /// Rewrites some files. `None`: no file that the store still needs contains one of the rows.
+    async fn rewrite_some(&mut self) -> Result<Option<Progress>, EngineError>;
+
+    /// The name of a view that was kept before the rewriting ended.
+    async fn earlier_kept_view(&self) -> Result<Option<String>, EngineError>;
+
+    /// Any other file that may contain one of the rows. `None`: there is none, and no power failure
+    /// brings one back.
+    async fn leftover(&self) -> Result<Option<Obstacle>, EngineError>;
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Stage {
+    Views,
+    Files,
+    Copies,
+}
+
+/// A pass that is in progress. It may be dropped at any time.
+pub struct Pass {
+    stage: Stage,
+    rewrite: Box<dyn Rewrite>,
+    /// Declared last, so that the engine outlives its part in the pass.
+    _engine: Arc<dyn Engine>,
+}
+
+impl Pass {
+    /// Begins a pass for everything that was deleted or replaced before the call.
+    pub fn begin(engine: Arc<dyn Engine>) -> Result<Pass, EngineError> {
+        Ok(Pass {
+            stage: Stage::Views,
+            rewrite: engine.rewriting().begin()?,
+            _engine: engine,
+        })
+    }
+
+    /// Takes one step, which costs about as much as one of the engine's own compactions. `None`:
+    /// the pass is complete. The caller sets the pace, and sleeps after [`Progress::Waiting`].
+    pub async fn step(&mut self) -> Result<Option<Progress>, EngineError> {
+        if self.stage == Stage::Views {
+            if self.rewrite.has_earlier_view()? && !planted!("pass-ignores-open-view") {
+                reached!("pass.waited-for-a-view");
+                return Ok(Some(Progress::Waiting(Obstacle::OpenView)));
+            }
+            self.stage = Stage::Files;
+        }
+        if self.stage == Stage::Files {
+            if let Some(progress) = self.rewrite.rewrite_some().await? {
+                return Ok(Some(progress));
+            }
+            crash_point!("pass.files-rewritten").await;
+            self.stage = Stage::Copies;
+        }
+        if let Some(name) = self.rewrite.earlier_kept_view().await?
+            && !planted!("pass-ignores-kept-view")
+        {
+            reached!("pass.waited-for-a-kept-view");
+            return Ok(Some(Progress::Waiting(Obstacle::KeptView(name))));
+        }
+        Ok(self.rewrite.leftover().await?.map(Progress::Waiting))
+    }
+}
+
+impl fmt::Debug for Pass {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Pass")
+            .field("stage", &self.stage)
+            .finish_non_exhaustive()
+    }
+}
