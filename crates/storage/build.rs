@@ -31,6 +31,7 @@ fn main() -> Result<(), Box<dyn Error>> {
                 "VerificationCode",
                 "Remains",
                 "Item",
+                "PurposeKey",
             ]
             .map(|name| format!(".holdfast.storage.v1.{name}")),
         )

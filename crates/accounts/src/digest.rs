@@ -107,6 +107,7 @@ impl Hash {
                 self.lifecycle(change);
             }
             Operation::Transact(transaction) => self.transaction(transaction),
+            Operation::Privacy(change) => self.privacy(change),
             // It has no request id, so its digest is never stored.
             Operation::Tidy(_) => self.tag(41),
         }

@@ -6,8 +6,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use holdfast_markers::planted;
 use holdfast_types::{
-    Account, AccountId, CanonicalIdentifier, Credential, Expect, IdentifierKind, Item, Millis, Payer,
-    Refusal, Rejection, RequestId, Stamp, Usage,
+    Account, AccountId, CanonicalIdentifier, Credential, Erasure, Expect, IdentifierKind, Item, Millis,
+    Payer, Refusal, Rejection, RequestId, Stamp, Usage,
 };
 
 use crate::check::Check;
@@ -119,6 +119,7 @@ pub(crate) struct Draft<'a, V: View> {
     credentials_read: BTreeMap<AccountId, Vec<Credential>>,
     rights: BTreeSet<Right>,
     growth: BTreeMap<Payer, Usage>,
+    erasures: Vec<Erasure>,
     pub(crate) ledger: Ledger,
     /// See [`Plan::valid_until`].
     pub(crate) valid_until: Option<Millis>,
@@ -138,6 +139,7 @@ impl<'a, V: View> Draft<'a, V> {
             credentials_read: BTreeMap::new(),
             rights: BTreeSet::new(),
             growth: BTreeMap::new(),
+            erasures: Vec::new(),
             ledger: Ledger::default(),
             valid_until: None,
             taken: None,
@@ -277,10 +279,14 @@ impl<'a, V: View> Draft<'a, V> {
         u64::from(limit)
     }
 
-    /// Whether the plan writes or deletes the credentials of this account.
-    pub(crate) fn writes_credentials(&self, account: &AccountId) -> bool {
-        let is_it = |key: &RowKey| matches!(key, RowKey::Credentials(of) if of == account);
-        self.writes.iter().any(|(key, _)| is_it(key))
+    /// The rows beside this account that the plan writes or deletes, by their names in events.
+    pub(crate) fn written_beside(&self, account: &AccountId) -> Vec<&'static str> {
+        let name = |(key, _): &(RowKey, _)| match key {
+            RowKey::Credentials(of) if of == account => Some("credentials"),
+            RowKey::Consents(of) if of == account => Some("consents"),
+            _ => None,
+        };
+        self.writes.iter().filter_map(name).collect()
     }
 
     /// Whether the plan may have the rows of [`SAFEGUARDS_LEVEL`].
@@ -299,6 +305,11 @@ impl<'a, V: View> Draft<'a, V> {
             let sum = self.growth.entry(payer).or_default();
             *sum = *sum + by;
         }
+    }
+
+    /// Adds an entry for the ledger of erasures.
+    pub(crate) fn note(&mut self, erasure: Erasure) {
+        self.erasures.push(erasure);
     }
 
     /// What the plan writes to this row. `Some(None)`: it deletes the row.
@@ -334,6 +345,7 @@ impl<'a, V: View> Draft<'a, V> {
         self.losses.clear();
         self.rights.clear();
         self.growth.clear();
+        self.erasures.clear();
         self.ledger = Ledger::default();
         self.taken = None;
     }
@@ -350,6 +362,7 @@ impl<'a, V: View> Draft<'a, V> {
             request_birth: self.request.request_id.map(RequestId::birth),
             rights: self.rights,
             growth: self.growth,
+            erasures: self.erasures,
             valid_until: self.valid_until,
             taken: self.taken,
         }

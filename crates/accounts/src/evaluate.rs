@@ -10,7 +10,7 @@ use crate::lookup::stored_id;
 use crate::size::record_bytes;
 use crate::{
     ChangeEvent, ChangeKind, Context, EvaluateError, Evaluation, ImportAction, Operation, Outcome, Plan,
-    Request, RequestKey, RequestRecord, Row, RowKey, View, event, kind, operation, settle,
+    Privacy, Request, RequestKey, RequestRecord, Row, RowKey, View, event, kind, operation, settle,
 };
 
 /// Evaluates a request against a view of the stored rows.
@@ -29,7 +29,7 @@ pub fn evaluate<V: View>(
 ) -> Result<Evaluation, EvaluateError<V::Error>> {
     // Release 0.1.0 allowed accounts whose UUIDs differ only in case. A restore keeps them apart,
     // so it uses the id exactly as it is spelled.
-    if let Operation::Restore { .. } = request.operation {
+    if let Operation::Restore { .. } | Operation::Privacy(Privacy::PurgeAgain) = request.operation {
         return evaluate_as_stored(view, ctx, request);
     }
     match stored_id(view, &request.account).map_err(EvaluateError::View)? {
@@ -125,6 +125,7 @@ fn run_operation<V: View>(draft: &mut Draft<'_, V>) -> Result<Effect, Stop<V::Er
         Operation::Lifecycle(change) => operation::lifecycle(draft, change),
         Operation::Transact(transaction) => operation::transact(draft, transaction),
         Operation::Tidy(step) => operation::tidy(draft, step),
+        Operation::Privacy(change) => operation::privacy(draft, change),
     }?;
     // Logins are exempt from the limits: a failed login must count, and may restrict the account,
     // even if its record is too large.
@@ -226,14 +227,15 @@ fn write_account<V: View>(
     after.update_time = draft.ctx.now;
     let mut identifier_kinds = event::changed_kinds(before, after);
     identifier_kinds.extend(about);
-    // A purge deletes the row of the credentials even if the account has none.
-    let credentials = kind != ChangeKind::Purged && draft.writes_credentials(&after.id);
+    // A purge deletes these rows even if the account has none.
+    let mut beside = draft.written_beside(&after.id);
+    beside.retain(|_| kind != ChangeKind::Purged);
     let key = RowKey::Account(after.id.clone());
     let event = ChangeEvent {
         kind,
         account: after.id.clone(),
         revision: after.revision,
-        fields: event::changed_fields(credentials, before, after),
+        fields: event::changed_fields(&beside, before, after),
         identifier_kinds,
         actor: draft.request.actor.clone(),
         caller: Some(draft.request.caller.clone()),

@@ -85,13 +85,12 @@ impl ChangeKind {
 }
 
 /// The fields in which two states of an account differ, by the names that [`ChangeEvent::fields`]
-/// uses. Credentials are not part of the account's record.
-pub(crate) fn changed_fields(credentials: bool, before: Option<&Account>, after: &Account) -> Vec<String> {
+/// uses. `beside` names those that are not part of the account's record.
+pub(crate) fn changed_fields(beside: &[&str], before: Option<&Account>, after: &Account) -> Vec<String> {
     // A new account is compared with an empty one.
     let nothing = after.emptied();
     let before = before.unwrap_or(&nothing);
     let fixed = [
-        ("credentials", credentials),
         ("deletion", before.deletion != after.deletion),
         ("display_name", before.display_name != after.display_name),
         ("identifiers", before.identifiers != after.identifiers),
@@ -105,7 +104,9 @@ pub(crate) fn changed_fields(credentials: bool, before: Option<&Account>, after:
     let fixed = fixed
         .into_iter()
         .filter(|(_, changed)| *changed)
-        .map(|(name, _)| name.to_owned());
+        .map(|(name, _)| name)
+        .chain(beside.iter().copied())
+        .map(str::to_owned);
     let (had, has) = (&before.attributes, &after.attributes);
     let removed = had.keys().filter(|name| !has.contains_key(*name));
     let set = has

@@ -66,7 +66,8 @@ pub fn latch_keys(request: &Request, config: &RealmConfig) -> Vec<RowKey> {
         | Operation::Identifier(IdentifierOperation::CreateCode(_) | IdentifierOperation::RedeemCode(_))
         | Operation::Lifecycle(_)
         | Operation::Transact(_)
-        | Operation::Tidy(_) => {}
+        | Operation::Tidy(_)
+        | Operation::Privacy(_) => {}
     }
     let accounts = accounts.into_iter().map(RowKey::Account);
     accounts.chain(claims.into_values().map(RowKey::Claim)).collect()

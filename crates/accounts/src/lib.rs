@@ -63,6 +63,7 @@ mod plan;
 mod realm;
 mod record;
 mod request;
+mod retention;
 mod rows;
 mod search;
 mod secrets;
@@ -82,20 +83,21 @@ pub use items::{Found, as_it_was_taken, find_inventory, find_item, is_listed, it
 pub use latch::latch_keys;
 pub use lifecycle::{Lifecycle, NewRestriction, RestrictionEnd, RestrictionTerms};
 pub use lookup::{
-    LoginName, LookedUp, find_account, look_up, look_up_login, look_up_passkey, lookup_accepts,
+    LoginName, LookedUp, find_account, find_person, look_up, look_up_login, look_up_passkey, lookup_accepts,
     note_survivor, read_account,
 };
 pub use merge::{Moved, Remains};
 pub use normalize::canonicalize;
 pub use plan::{Context, EvaluateError, Evaluation, Plan, Right};
-pub use realm::{check_config, is_collection_name, renames_claims};
+pub use realm::{check_config, is_attribute_name, is_collection_name, renames_claims};
 pub use record::{Claim, ClaimState, DueAction, ImportAction, ItemsDone, Outcome, RequestRecord};
 pub use request::{
     ChangeIdentifiers, Expiry, ExportedForm, IdentifierChange, IdentifierOperation, IdentifierRef,
     ImportMode, ImportedCredential, ItemAction, ItemCondition, ItemStep, Login, NewAccount, NewAttribute,
-    NewCredential, NewIdentifier, NewVerification, NewVerificationCode, Operation, Past, Redemption,
-    ReplaceCredential, Request, StepPath, Tidy, Transaction, Update, Use, UsedCredential,
+    NewConsent, NewCredential, NewIdentifier, NewVerification, NewVerificationCode, Operation, Past, Privacy,
+    Redemption, ReplaceCredential, Request, StepPath, Tidy, Transaction, Update, Use, UsedCredential,
 };
+pub use retention::{Expired, expired};
 pub use rows::{DueKey, HeldKey, ItemKey, Kind, RequestKey, Row, RowKey, kind};
 pub use search::{IndexedValue, Search, Wanted, indexed_values, search_field, searched_text};
 pub use secrets::{passkey_claim, passkey_claims};

@@ -1,6 +1,14 @@
 //! The limits that apply in every realm. Sizes are in bytes of UTF-8 unless the name says
 //! otherwise.
 
+/// Maximum number of purposes of a realm.
+pub const PURPOSES_MAX: usize = 32;
+/// Number of decisions that an account keeps for each purpose.
+pub const DECISIONS_KEPT: usize = 16;
+/// Maximum number of decisions of an account, with those of accounts that were merged into it.
+pub const DECISIONS_MAX: usize = 1_024;
+/// Maximum length of a decision's text version, and of its source.
+pub const CONSENT_TEXT_BYTES_MAX: usize = 128;
 /// Identifiers of an account.
 pub const IDENTIFIERS_MAX: usize = 32;
 /// Changes in one [`crate::ChangeIdentifiers`].

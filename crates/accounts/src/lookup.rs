@@ -1,5 +1,7 @@
 //! Finds an account by one of its identifiers, or by its id in any spelling.
 
+use std::collections::BTreeSet;
+
 use holdfast_markers::planted;
 use holdfast_types::{
     Account, AccountId, AccountState, CanonicalIdentifier, Identifier, IdentifierKind, Realm, RealmConfig,
@@ -194,6 +196,26 @@ pub fn note_survivor<V: View>(view: &V, mut account: Account) -> Result<Account,
         }
     }
     Ok(account)
+}
+
+/// The account that this one is a part of now: itself, or its last survivor. It may lack its
+/// personal data. `None`: one of them does not exist, or imported merges form a circle.
+///
+/// # Errors
+/// If a row cannot be read.
+pub fn find_person<V: View>(view: &V, id: &AccountId) -> Result<Option<Account>, V::Error> {
+    let (mut id, mut seen) = (
+        stored_id(view, id)?.unwrap_or_else(|| id.clone()),
+        BTreeSet::new(),
+    );
+    while let Some(Versioned { value: account, .. }) = view.standing(&id)? {
+        match &account.merge {
+            None => return Ok(Some(account)),
+            Some(merge) if seen.insert(id) => id = merge.survivor.clone(),
+            Some(_) => break,
+        }
+    }
+    Ok(None)
 }
 
 /// The id as it is stored, or as it would be if the account were created. `None` if it can be

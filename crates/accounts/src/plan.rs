@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use holdfast_types::{Account, Expect, Item, Millis, Payer, Realm, Rejection, Usage};
+use holdfast_types::{Account, Erasure, Expect, Item, Millis, Payer, Realm, Rejection, Usage};
 
 use crate::{ChangeEvent, Outcome, RequestRecord, Row, RowKey};
 
@@ -41,6 +41,8 @@ pub struct Plan {
     /// By how much the plan changes what is stored. All plans add to the same few rows, so these
     /// are neither among its guards nor among its writes.
     pub growth: BTreeMap<Payer, Usage>,
+    /// Its entries for the ledger of erasures. The sequencer numbers them.
+    pub erasures: Vec<Erasure>,
     /// The plan is wrong once the log clock has reached this time, because an item expires then.
     pub valid_until: Option<Millis>,
     /// The item that the request takes.

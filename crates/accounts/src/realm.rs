@@ -3,8 +3,8 @@
 use holdfast_types::{FieldViolation, RealmConfig};
 
 use crate::limits::{
-    CALLER_SHARES_MAX, COLLECTIONS_MAX, DELETION_GRACE_MS_MAX, LOGIN_LOCKOUT_MS_MAX, RECORD_BYTES_MAX,
-    SEARCH_INDEXES_MAX,
+    CALLER_SHARES_MAX, COLLECTIONS_MAX, DELETION_GRACE_MS_MAX, LOGIN_LOCKOUT_MS_MAX, PURPOSES_MAX,
+    RECORD_BYTES_MAX, SEARCH_INDEXES_MAX,
 };
 use crate::normalize::is_region;
 
@@ -15,14 +15,14 @@ const MINUTE_MS: u64 = 60_000;
 /// The violations in these rules. If there are none, the rules may be proposed. Paths are those of
 /// the public `Realm` message.
 pub fn check_config(config: &RealmConfig) -> Vec<FieldViolation> {
-    let checks = of_accounts(config).into_iter().chain(of_items(config));
+    let checks = of_accounts(config).into_iter().chain(of_lists(config));
     checks.filter_map(violation).collect()
 }
 
 /// Whether a field is valid, its name, and its rule.
 type Checked = (bool, &'static str, &'static str);
 
-fn of_accounts(config: &RealmConfig) -> [Checked; 10] {
+fn of_accounts(config: &RealmConfig) -> [Checked; 9] {
     let RealmConfig {
         quarantine_ms,
         quarantine_by_kind_ms,
@@ -35,13 +35,15 @@ fn of_accounts(config: &RealmConfig) -> [Checked; 10] {
         default_phone_region,
         change_retention_ms,
         change_log_bytes_max,
-        search,
+        search: _,
         login_failures_max: _,
         login_lockout_ms,
         passkey_counter_may_reset: _,
         collections: _,
         share: _,
         caller_shares: _,
+        purposes: _,
+        retention: _,
     } = config;
     let ten_years = "must be 0 to 3,650 days";
     [
@@ -82,11 +84,6 @@ fn of_accounts(config: &RealmConfig) -> [Checked; 10] {
             "must be at least 1,048,576",
         ),
         (
-            search.fields.len() <= SEARCH_INDEXES_MAX,
-            "search_indexes",
-            "must have at most 32 fields",
-        ),
-        (
             (1_000..=LOGIN_LOCKOUT_MS_MAX).contains(login_lockout_ms),
             "login_lockout",
             "must be 1 second to 365 days",
@@ -94,8 +91,18 @@ fn of_accounts(config: &RealmConfig) -> [Checked; 10] {
     ]
 }
 
-fn of_items(config: &RealmConfig) -> [Checked; 2] {
+fn of_lists(config: &RealmConfig) -> [Checked; 4] {
     [
+        (
+            config.search.fields.len() <= SEARCH_INDEXES_MAX,
+            "search_indexes",
+            "must have at most 32 fields",
+        ),
+        (
+            config.purposes.len() <= PURPOSES_MAX,
+            "purposes",
+            "must have at most 32 entries",
+        ),
         (
             config.collections.len() <= COLLECTIONS_MAX,
             "collections",
@@ -112,6 +119,11 @@ fn of_items(config: &RealmConfig) -> [Checked; 2] {
 /// Whether a realm may declare a collection with this name: `[a-z][a-z0-9_-]{0,62}`.
 pub fn is_collection_name(name: &str) -> bool {
     crate::check::is_name(name, "_-")
+}
+
+/// Whether an attribute may have this name: `[a-z][a-z0-9_.]{0,62}`.
+pub fn is_attribute_name(name: &str) -> bool {
+    crate::check::is_name(name, "_.")
 }
 
 fn violation((ok, field, rule): Checked) -> Option<FieldViolation> {

@@ -3,6 +3,7 @@
 
 mod identifiers;
 mod items;
+mod privacy;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -15,6 +16,7 @@ use crate::{Lifecycle, RestrictionTerms};
 
 pub use identifiers::{IdentifierOperation, NewVerificationCode, Redemption};
 pub use items::{Expiry, ItemAction, ItemCondition, ItemStep, StepPath, Tidy, Transaction};
+pub use privacy::{NewConsent, Privacy};
 
 /// One mutation of one account.
 #[derive(Debug, Clone, PartialEq)]
@@ -100,6 +102,8 @@ pub enum Operation {
     Transact(Transaction),
     /// Removes or moves some items. Holdfast sends this without a request id.
     Tidy(Tidy),
+    /// Records consent, applies retention, or repeats an erasure.
+    Privacy(Privacy),
 }
 
 impl Operation {

@@ -6,8 +6,8 @@
 //! rows are stored and how sensitive they are.
 
 use holdfast_types::{
-    Account, AccountId, Caller, CanonicalIdentifier, Credential, Inventory, Item, ItemPlace, LoginActivity,
-    Millis, Realm, RealmNumber, RequestId, RetiredSecret, RowKind, VerificationCode,
+    Account, AccountId, Caller, CanonicalIdentifier, Consents, Credential, Inventory, Item, ItemPlace,
+    LoginActivity, Millis, Realm, RealmNumber, RequestId, RetiredSecret, RowKind, VerificationCode,
 };
 
 use crate::{Claim, DueAction, Remains, Request, RequestRecord};
@@ -146,6 +146,8 @@ rows! {
         /// The data with which merges into an account can be undone: at least one merge, oldest
         /// first. The merged accounts were those of the same person.
         Remains => Vec<Remains>;
+        /// The decisions of a person, at least one, and the purpose keys.
+        Consents => Consents;
     }
 }
 

@@ -6,8 +6,8 @@ use holdfast_types::{Account, AccountId, CanonicalIdentifier, Stamp};
 use crate::{Claim, Kind, Row, RowKey, kind};
 
 /// The feature level that has codes with a purpose, whole passkeys with their claims, used time
-/// steps, retired secrets, the revisions that holds keep, refusals of etags, items, and several
-/// realms with their usage.
+/// steps, retired secrets, the revisions that holds keep, refusals of etags, items, several realms
+/// with their usage, consent, sealed secrets and the ledger of erasures.
 pub const SAFEGUARDS_LEVEL: u32 = 3;
 
 /// A row's value, and the stamp of the change that last wrote it. Guards compare the stamp.

@@ -94,6 +94,7 @@ impl World {
             growth: Default::default(),
             taken: None,
             valid_until: None,
+            erasures: Default::default(),
         };
         self.view.apply(&plan, NOW).unwrap();
     }

@@ -12,7 +12,8 @@ use std::path::{Path, PathBuf};
 use protox::prost::Message;
 
 /// Messages that contain secrets, or stored records with secrets.
-const WITH_SECRETS: [&str; 14] = [
+const WITH_SECRETS: [&str; 15] = [
+    ".holdfast.v1.PurposeKey",
     ".holdfast.v1.Item",
     ".holdfast.v1.ItemWrite",
     ".holdfast.v1.PutItemRequest",

@@ -94,6 +94,12 @@ pub enum BackupError {
         /// The time of the last entry, as RFC 3339.
         time: String,
     },
+    /// Later erasures cannot be repeated, or it is not clear which.
+    #[error("{0}")]
+    Erasures(String),
+    /// The ledger lacks entries, or they cannot be read.
+    #[error("some erasures cannot be repeated, so erased people might come back: {0}")]
+    LedgerGap(String),
     /// A key was given, but a file is not encrypted.
     #[error(
         "{0} is not encrypted, so the key does not prove where it comes from: anyone who can write to the place \

@@ -20,13 +20,18 @@
 //! and compares the result with the manifest. It then applies the archived log up to the wanted
 //! [`Moment`](holdfast_consensus::Moment).
 //!
+//! A [`Ledger`] of erasures is there, too. [`Erasing`] repeats its entries in the restored state, so
+//! that no restore brings an erased person back.
+//!
 //! A request to a bucket that fails is repeated as long as the [`Patience`] allows.
 #![forbid(unsafe_code)]
 
+mod erasing;
 mod error;
 mod format;
 mod frames;
 mod key;
+mod ledger;
 mod log_archive;
 mod manifest;
 mod pace;
@@ -41,9 +46,11 @@ mod time;
 mod workers;
 mod write;
 
+pub use erasing::{Erasing, Repeated};
 pub use error::{BackupError, StoreError, Trouble};
 pub use format::Format;
 pub use key::{Key, Keys};
+pub use ledger::{Later, Ledger, Lineage, oldest_copy};
 pub use log_archive::{Continuation, Examined, LogArchive, LogContent, LogFile};
 pub use manifest::{Encryption, Kind, Manifest, ShardCopy, StoredFile, digest_text};
 pub use pace::Pace;

@@ -26,6 +26,8 @@ use crate::manifest::{Encryption, digest_text, hex};
 use crate::place::Place;
 use crate::{BackupError, frames};
 
+/// The directory of a cluster's log has this name, followed by the cluster's id.
+pub(crate) const LOG: &str = "log-";
 /// The entries of a file are compressed in parts of this size.
 const PART_BYTES: usize = 512 << 10;
 /// The end of an archive is usually at most this many entries behind a node's log.
@@ -146,10 +148,13 @@ pub struct LogArchive {
 impl LogArchive {
     /// The archive of this cluster, which may not exist yet.
     pub fn new(place: &Place, cluster_id: &str) -> Self {
-        LogArchive {
-            place: place.clone(),
-            directory: format!("log-{cluster_id}"),
-        }
+        Self::in_directory(place, format!("{LOG}{cluster_id}"))
+    }
+
+    /// An archive of other numbered entries, in the same form.
+    pub(crate) fn in_directory(place: &Place, directory: String) -> Self {
+        let place = place.clone();
+        LogArchive { place, directory }
     }
 
     /// All files, in the order of their first entries.
@@ -266,7 +271,12 @@ impl LogArchive {
         if hex(blake3::hash(&rest).as_bytes()) != header.blake3 {
             return Err(self.damaged(file, "its content has changed"));
         }
-        let what = format!("the archived log from entry {} on", file.first);
+        let whole = if self.directory.starts_with(LOG) {
+            "archived log"
+        } else {
+            "ledger of erasures"
+        };
+        let what = format!("the {whole} from entry {} on", file.first);
         let opener = keys.opener(what, header.encryption.as_ref(), &header.authenticated(file))?;
         let cut_off = || self.damaged(file, "an entry is cut off");
         let mut entries = frames::all(opener.open(0, 0, rest)?).ok_or_else(cut_off)?;

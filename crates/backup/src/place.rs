@@ -140,6 +140,15 @@ impl Place {
         Ok(names)
     }
 
+    /// The names of the directories that begin with this text, without it.
+    pub(crate) async fn named(&self, prefix: &str) -> Result<Vec<String>, BackupError> {
+        let names = directories(&self.store.top().await?);
+        Ok(names
+            .iter()
+            .filter_map(|name| Some(name.strip_prefix(prefix)?.to_owned()))
+            .collect())
+    }
+
     /// The backup in a directory. `None` if the directory has none.
     async fn look(&self, name: String) -> Result<Option<Backup>, BackupError> {
         let (manifest, problem) = match self.manifest(&name).await {

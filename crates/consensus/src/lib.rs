@@ -68,6 +68,7 @@ pub use group::peer_service::PeerService;
 pub use group::{Group, LogKept, NotRehearsed, PeerServer};
 pub use log::writer::LogWriter;
 pub use metric_definitions::describe_metrics;
+pub use restore::amend::Amending;
 pub use restore::applied_log::{AppliedLog, LogPart};
 pub use restore::bookmark::{Bookmark, RowsSummary};
 pub use restore::from_backup::{Needed, Restoration, RestoreError, Restored};

@@ -157,16 +157,10 @@ fn mutate<T: Tables>(
         }
     }
     for write in &mutation.writes {
-        match write {
-            Write::Put {
-                family,
-                key,
-                key_id,
-                body,
-            } => {
-                tables.put(*family, key.clone(), envelope::encode(*key_id, stamp, body));
-            }
-            Write::Delete { family, key } => tables.delete(*family, key.clone()),
+        let (family, key) = write.row();
+        match write.value(stamp) {
+            Some(value) => tables.put(family, key.clone(), value),
+            None => tables.delete(family, key.clone()),
         }
     }
     for (sequence, event) in mutation.events.iter().enumerate() {
@@ -253,6 +247,9 @@ fn extend_digest(state: &mut State, index: u64, command: &Command, reply: &Reply
         for write in &mutation.writes {
             match write {
                 Write::Put {
+                    family, key, body, ..
+                }
+                | Write::Replace {
                     family, key, body, ..
                 } => {
                     field(*family as u8, key);

@@ -4,9 +4,9 @@ use std::fmt;
 
 use bytes::Bytes;
 pub use holdfast_types::Expect;
-use holdfast_types::{Bucket, Content, Family, Millis, RowKind, ShardEpoch};
+use holdfast_types::{Bucket, Content, Family, Millis, RowKind, ShardEpoch, Stamp};
 
-use crate::Sequenced;
+use crate::{Sequenced, envelope};
 
 /// The newest feature level this build supports. Commands and rows that need a higher level than
 /// the cluster's are never proposed. Level 2 has [`Body::Sequenced`], and rows for credentials,
@@ -85,6 +85,14 @@ pub struct Mutation {
     pub events: Vec<Bytes>,
 }
 
+impl Mutation {
+    /// Adds the guards and writes of another mutation.
+    pub fn extend(&mut self, other: Mutation) {
+        self.guards.extend(other.guards);
+        self.writes.extend(other.writes);
+    }
+}
+
 /// One row that evaluation relied on.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Guard {
@@ -110,6 +118,18 @@ pub enum Write {
         /// The record.
         body: Bytes,
     },
+    /// Store `body` with the stamp that the row has already, because changes are found by their
+    /// stamps. A guard must ensure that the row exists. Needs feature level 3.
+    Replace {
+        /// Table.
+        family: Family,
+        /// Row.
+        key: Bytes,
+        /// The row's stamp.
+        stamp: Stamp,
+        /// The record, which is not encrypted.
+        body: Bytes,
+    },
     /// Remove the row if it exists.
     Delete {
         /// Table.
@@ -119,12 +139,32 @@ pub enum Write {
     },
 }
 
+impl Write {
+    /// The row that is written.
+    pub fn row(&self) -> (Family, &Bytes) {
+        let (Write::Put { family, key, .. }
+        | Write::Replace { family, key, .. }
+        | Write::Delete { family, key }) = self;
+        (*family, key)
+    }
+
+    /// The value to store, if the change has this stamp. `None`: the row is removed.
+    pub fn value(&self, stamp: Stamp) -> Option<Bytes> {
+        match self {
+            Write::Put { key_id, body, .. } => Some(envelope::encode(*key_id, stamp, body)),
+            Write::Replace { stamp, body, .. } => Some(envelope::encode(0, *stamp, body)),
+            Write::Delete { .. } => None,
+        }
+    }
+}
+
 /// Leaves out what must not appear in logs: the bodies in families that have secrets, and the keys
 /// and bodies in families that have personal keys.
 impl fmt::Debug for Write {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let (name, family, key) = match self {
             Write::Put { family, key, .. } => ("Put", family, key),
+            Write::Replace { family, key, .. } => ("Replace", family, key),
             Write::Delete { family, key } => ("Delete", family, key),
         };
         let mut write = f.debug_struct(name);
@@ -137,6 +177,7 @@ impl fmt::Debug for Write {
         match self {
             Write::Put { key_id, .. } if has_secrets => write.field("key_id", key_id).finish_non_exhaustive(),
             Write::Put { key_id, body, .. } => write.field("key_id", key_id).field("body", body).finish(),
+            Write::Replace { .. } => write.finish_non_exhaustive(),
             Write::Delete { .. } => write.finish(),
         }
     }

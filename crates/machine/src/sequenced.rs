@@ -58,7 +58,7 @@ impl fmt::Debug for Sequenced {
 }
 
 /// Adds a row to [`Sequenced::rows`]. `value` includes its envelope; `None` deletes the row. The
-/// key of a change event is ignored, because it depends on the log index.
+/// key of a new change event is empty, because it depends on the log index.
 pub fn add_row(rows: &mut BytesMut, family: Family, key: &[u8], value: Option<&Bytes>) {
     rows.put_u8(family as u8);
     rows.put_u32(key.len() as u32);
@@ -108,7 +108,7 @@ impl Sequenced {
         hasher.digest128().to_be_bytes()
     }
 
-    /// The rows, in order. The keys of change events are empty.
+    /// The rows, in order. The keys of new change events are empty.
     pub fn decode_rows(&self) -> impl Iterator<Item = Result<SequencedRow, UnreadableRows>> + use<> {
         let mut rows = self.rows.clone();
         std::iter::from_fn(move || {
@@ -133,7 +133,7 @@ impl Sequenced {
         let mut changes = 0;
         for row in self.decode_rows() {
             match row? {
-                (Family::Change, _, Some(event)) => {
+                (Family::Change, key, Some(event)) if key.is_empty() => {
                     let key = layout::change_key(shard, index, changes);
                     tables.put(Family::Change, key, event);
                     changes += 1;

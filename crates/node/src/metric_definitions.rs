@@ -23,6 +23,12 @@ holdfast_metrics::table! {
     counter ADMISSION_REFUSED_TOTAL = "holdfast_admission_refused_total" ["work": "read", "write", "stream", "watch", "item"];
     /// Requests refused because a realm or a caller had used up its share
     counter SHARE_REFUSED_TOTAL = "holdfast_share_refused_total" ["limit": "rate", "storage"];
+    /// Age of the oldest erasure that is still in the files of a member. 0: there is none
+    gauge ERASURE_UNCLEAN_SECONDS: Seconds = "holdfast_erasure_unclean_seconds";
+    /// 1 if all secrets are sealed with the newest data key
+    gauge SECRETS_SEALED = "holdfast_secrets_sealed";
+    /// Accounts that rules for retention have changed or deleted
+    counter RETENTION_CHANGES_TOTAL = "holdfast_retention_changes_total";
     /// Permits in use, by kind of work
     gauge ADMISSION_IN_FLIGHT = "holdfast_admission_in_flight";
     /// Permits that there are, by kind of work. Once all are in use, calls are refused

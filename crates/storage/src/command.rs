@@ -215,6 +215,19 @@ fn write_to_proto(write: &Write) -> proto::Write {
                 body: body.clone(),
             })),
         },
+        Write::Replace {
+            family,
+            key,
+            stamp,
+            body,
+        } => proto::Write {
+            family: *family as i32,
+            key: key.clone(),
+            action: Some(Action::Replace(proto::Replace {
+                stamp: stamp.0,
+                body: body.clone(),
+            })),
+        },
         Write::Delete { family, key } => proto::Write {
             family: *family as i32,
             key: key.clone(),
@@ -228,6 +241,15 @@ fn write_from_proto(write: proto::Write) -> Result<Write, UndecodableCommand> {
     let family = family(write.family)?;
     let key = write.key;
     match write.action.ok_or_else(|| body("a write has an unknown kind"))? {
+        Action::Replace(proto::Replace { stamp, body }) => {
+            let stamp = Stamp(stamp);
+            Ok(Write::Replace {
+                family,
+                key,
+                stamp,
+                body,
+            })
+        }
         Action::Put(put) => {
             let key_id = u8::try_from(put.key_id)
                 .map_err(|_| UndecodableCommand::Body(format!("{} is not a key id", put.key_id)))?;

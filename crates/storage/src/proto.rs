@@ -18,4 +18,12 @@ macro_rules! without_secrets {
     };
 }
 
-without_secrets!(PasswordHash, Totp, RecoveryCode, VerificationCode, Remains, Item);
+without_secrets!(
+    PasswordHash,
+    Totp,
+    RecoveryCode,
+    VerificationCode,
+    Remains,
+    Item,
+    PurposeKey
+);

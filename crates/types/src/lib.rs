@@ -7,6 +7,7 @@
 //! - [`credential`]: password hashes, passkeys and the like.
 //! - [`verification`]: codes that prove control of an identifier.
 //! - [`item`]: values under an account. [`usage`]: what a realm stores, and may store.
+//! - [`privacy`]: consent, retention, and the entries of the ledger of erasures.
 //! - [`realm`]: a namespace of accounts with its rules. [`search`]: its search indexes.
 //! - [`refusal`]: why a request can be rejected.
 //! - [`access`] and [`audit`]: who may do what, and the log of who has done what.
@@ -30,6 +31,7 @@ pub mod item;
 pub mod placement;
 pub mod plural;
 pub mod position;
+pub mod privacy;
 pub mod realm;
 pub mod refusal;
 pub mod row_kind;
@@ -61,9 +63,10 @@ pub use item::{
 pub use placement::{Bucket, Placement, ShardEpoch, ShardId, Slot};
 pub use plural::{counted, one_or_many};
 pub use position::{Delivered, OlderChange, StreamPosition};
+pub use privacy::{Consents, Decision, Erasure, Origin, Purpose, PurposeKey, PurposeKeyId, Retention};
 pub use realm::{ClaimKey, Realm, RealmConfig, UnverifiedPolicy};
 pub use refusal::{FieldViolation, ItemObstacle, MergeObstacle, Refusal, Rejection};
-pub use row_kind::{Content, Owner, RowKind};
+pub use row_kind::{Content, Fate, Owner, RowKind};
 pub use search::{SearchField, SearchIndexes};
 pub use split_mix::SplitMix64;
 pub use token::ConsistencyToken;

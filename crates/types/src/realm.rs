@@ -6,7 +6,8 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    Collection, Deletion, IdentifierKind, OTHER_CALLERS, RealmId, RealmNumber, SearchIndexes, Share,
+    Collection, Deletion, IdentifierKind, OTHER_CALLERS, Purpose, RealmId, RealmNumber, Retention,
+    SearchIndexes, Share,
 };
 
 /// A realm's record.
@@ -86,6 +87,10 @@ pub struct RealmConfig {
     pub share: Share,
     /// The limits of single callers, by name.
     pub caller_shares: BTreeMap<String, Share>,
+    /// The purposes to which people can consent, by name.
+    pub purposes: BTreeMap<String, Purpose>,
+    /// What is deleted after some time.
+    pub retention: Retention,
 }
 
 impl RealmConfig {
@@ -128,6 +133,8 @@ impl Default for RealmConfig {
             collections: BTreeMap::new(),
             share: Share::default(),
             caller_shares: BTreeMap::new(),
+            purposes: BTreeMap::new(),
+            retention: Retention::default(),
         }
     }
 }

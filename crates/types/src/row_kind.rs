@@ -6,6 +6,9 @@
 //! `storage/src/schema` for the replicated state, and in `consensus` for Raft. Numbers in keys are
 //! big-endian with a fixed width, so keys sort like their parts.
 
+mod fate;
+
+pub use self::fate::Fate;
 use crate::{Family, ShardId};
 
 /// The length of a prefix: a shard and a letter.
@@ -106,6 +109,8 @@ row_kinds! {
     Remains: Credential, Suffix(b'm'), Account, Plain, Secret;
     /// An account as a legal hold keeps it. The account's key, suffix, revision.
     Held: Credential, Suffix(b'h'), Account, Plain, Personal;
+    /// The decisions of a person, and the purpose keys. The account's key, suffix.
+    Consents: Credential, Suffix(b'k'), Account, Plain, Secret;
     /// The last logins to an account. The account's key.
     Activity: Activity, OfAccount, Account, Plain, Personal;
     /// What an account knows of its items. The account's key, suffix.
@@ -127,6 +132,10 @@ row_kinds! {
     Indexed: Search, Prefix(b'a'), Account, Plain, Personal;
     /// A part of the audit log. Prefix, kind of call, time, node id.
     Audit: Audit, Prefix(b'u'), Cluster, Plain, Personal;
+    /// An entry of the ledger of erasures. Prefix, number.
+    Erasure: Audit, Prefix(b'e'), Cluster, Plain, Plain;
+    /// The number of the entry for an account's purge. Prefix, realm, account id.
+    Erased: Audit, Prefix(b'm'), Account, Plain, Plain;
 
     /// The rules and keys of a realm. Prefix, realm.
     Realm: Meta, Prefix(b'r'), Realm, Plain, Secret;
@@ -138,6 +147,18 @@ row_kinds! {
     Sweep: Meta, Prefix(b'x'), Realm, Plain, Plain;
     /// A part of what a realm or a caller stores. Prefix, realm, part.
     Usage: Meta, Prefix(b'u'), Realm, Plain, Plain;
+    /// A registered consumer of changes. Prefix, realm, name.
+    Consumer: Meta, Prefix(b'c'), Realm, Plain, Plain;
+    /// How far the rules for retention have been applied. Prefix, realm.
+    Retaining: Meta, Prefix(b't'), Realm, Plain, Plain;
+    /// The number of the newest erasure. Prefix.
+    LastErasure: Meta, Single(b'e'), Cluster, Plain, Plain;
+    /// How far erasures have come. Prefix.
+    Stages: Meta, Single(b'g'), Cluster, Plain, Plain;
+    /// The data keys and the receipt key, wrapped by the root key. Prefix.
+    Keys: Meta, Single(b'k'), Cluster, Plain, Plain;
+    /// How far the visit of all rows has come. Prefix.
+    Visit: Meta, Single(b'v'), Cluster, Plain, Plain;
     /// The highest number that a realm has had. Prefix.
     LastRealm: Meta, Single(b'l'), Cluster, Plain, Plain;
     /// How far older passkeys have been given claims. Prefix.
@@ -252,6 +273,17 @@ impl RowKind {
     pub fn in_family(family: Family) -> impl Iterator<Item = RowKind> {
         let all = RowKind::ALL.iter().copied();
         all.filter(move |kind| kind.family() == family)
+    }
+
+    /// Whether the row with this key is sealed with a data key, if the cluster has one. These are
+    /// the secrets of accounts. The keys of a realm are not, because every call needs them.
+    pub fn is_sealed(family: Family, key: &[u8]) -> bool {
+        let is_secret =
+            |kind: &RowKind| (kind.owner(), kind.record_content()) == (Owner::Account, Content::Secret);
+        matches!(family, Family::Credential | Family::Activity)
+            && RowKind::in_family(family)
+                .filter(is_secret)
+                .any(|kind| kind.has_key(key))
     }
 
     /// Whether a family may have keys that must not appear in logs.

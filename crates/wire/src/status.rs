@@ -402,6 +402,7 @@ fn code_of(reason: Reason) -> Code {
         | Reason::IndexNotReady
         | Reason::CertificateInUse
         | Reason::ItemNotACounter
+        | Reason::RootKeyMissing
         | Reason::OperatorNeeded => Code::FailedPrecondition,
         Reason::EtagMismatch | Reason::Contention | Reason::MembershipChanged => Code::Aborted,
         Reason::NoLeader

@@ -11,7 +11,7 @@ use std::collections::BTreeMap;
 use holdfast_types::Millis;
 
 use super::Hash;
-use crate::{Lifecycle, NewRestriction, Past, RestrictionEnd, RestrictionTerms};
+use crate::{Lifecycle, NewRestriction, Past, Privacy, RestrictionEnd, RestrictionTerms};
 
 const TERMS: u8 = 0xfe;
 const ACTORS: u8 = 0xfd;
@@ -69,6 +69,17 @@ impl Hash {
                 self.tag(9);
                 self.number(deadline.0);
             }
+        }
+    }
+
+    pub(super) fn privacy(&mut self, change: &Privacy) {
+        self.tag(60);
+        // The other changes have no request id, so their digests are never stored.
+        if let Privacy::Consent(new) = change {
+            self.text(&new.purpose);
+            self.flag(new.key.is_some());
+            self.text(&new.text_version);
+            self.text(&new.source);
         }
     }
 

@@ -15,7 +15,7 @@ use holdfast_types::{
     MergeObstacle, Millis, Refusal, Rejection, Restriction,
 };
 
-use super::{at_most, credentials, restriction};
+use super::{at_most, consent, credentials, restriction};
 use crate::draft::{Draft, Effect, Stop};
 use crate::identifiers::List;
 use crate::limits::{CREDENTIALS_MAX, MERGES_MAX, RESTRICTIONS_MAX};
@@ -39,6 +39,7 @@ pub(super) fn merge<V: View>(draft: &mut Draft<'_, V>, merged: &AccountId) -> Re
     let mut all_remains = draft.as_stored::<kind::Remains>(&survivor.id)?;
     at_most(MERGES_MAX, "merges", all_remains.len() + 1)?;
     items::merge(draft, &other.id, &survivor.id)?;
+    consent::merge(draft, &other.id, &survivor.id)?;
     let mut after = survivor.clone();
     let mut remains = Remains {
         account: other.clone(),
@@ -170,6 +171,7 @@ pub(super) fn undo<V: View>(draft: &mut Draft<'_, V>) -> Result<Effect, Stop<V::
         return forbidden(MergeObstacle::Final);
     };
     items::undo_merge(draft, &before.id, &survivor.id)?;
+    consent::undo_merge(draft, &before.id, &survivor.id)?;
     let remains = all_remains.remove(at);
     store_remains(draft, &survivor.id, all_remains.clone());
     if remains.activity != LoginActivity::default() {

@@ -3,6 +3,7 @@
 
 mod change_identifiers;
 mod codes;
+mod consent;
 mod create;
 mod credentials;
 mod delete;
@@ -13,6 +14,7 @@ mod legal_hold;
 mod lifecycle;
 mod merge;
 mod patch;
+mod privacy;
 mod purge;
 mod record_login;
 mod restore;
@@ -39,6 +41,7 @@ pub(crate) use delete::delete;
 pub(crate) use identifiers::on_identifier;
 pub(crate) use import::import;
 pub(crate) use lifecycle::lifecycle;
+pub(crate) use privacy::privacy;
 pub(crate) use purge::purge;
 pub(crate) use record_login::{LOCKED_OUT, record_login};
 pub(crate) use restore::restore;

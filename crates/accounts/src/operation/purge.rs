@@ -10,7 +10,8 @@ use holdfast_types::{Account, AccountState, Deletion, Millis, Refusal};
 
 use crate::draft::{Draft, Effect, Stop};
 use crate::identifiers::List;
-use crate::{ChangeKind, DueAction, DueKey, RowKey, View, kind};
+use crate::operation::create::bring_into_being;
+use crate::{ChangeKind, DueAction, DueKey, NewAccount, RowKey, View, kind};
 
 /// Purges an account whose grace period is over.
 pub(crate) fn purge<V: View>(draft: &mut Draft<'_, V>, deadline: Millis) -> Result<Effect, Stop<V::Error>> {
@@ -63,6 +64,30 @@ pub(super) fn purge_now<V: View>(
         purged: true,
     };
     erase(draft, before, Some(deletion))
+}
+
+/// Repeats a purge in a restored state. A merged account goes with its survivor.
+pub(super) fn purge_again<V: View>(draft: &mut Draft<'_, V>) -> Result<Effect, Stop<V::Error>> {
+    let now = draft.ctx.now;
+    let deletion = Some(Deletion {
+        request_time: now,
+        purge_time: now,
+        purged: true,
+    });
+    match draft.account()? {
+        Some(gone) if matches!(gone.state(), AccountState::Deleted | AccountState::Merged) => {
+            Ok(Effect::none(gone))
+        }
+        Some(before) => erase(draft, before, deletion),
+        None => {
+            let after = bring_into_being(draft, &NewAccount::default(), Vec::new())?.after;
+            Ok(Effect::new(
+                ChangeKind::Purged,
+                None,
+                Account { deletion, ..after },
+            ))
+        }
+    }
 }
 
 /// Deletes everything but the id, the times and the deletion.

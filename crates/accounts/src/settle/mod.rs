@@ -2,11 +2,13 @@
 //!
 //! An operation only says what an account and its credentials are afterwards. These modules compare
 //! that with what was before, and add the consequences to the plan: deadlines, ended codes, the
-//! claims and the use of secrets, kept revisions, and the rights that the caller needs. So a rule
-//! holds through replacements, merges and imports alike, and a new operation opens no detour.
+//! claims and the use of secrets, kept revisions, entries of the ledger, and the rights that the
+//! caller needs. So a rule holds through replacements, merges and imports alike, and a new
+//! operation opens no detour.
 
 mod codes;
 mod deadlines;
+mod erasures;
 mod holds;
 mod passkeys;
 mod usage;
@@ -59,6 +61,7 @@ pub(crate) fn account<V: View>(
 ) -> Result<(), Stop<V::Error>> {
     deadlines::settle(draft, before, after);
     holds::settle(draft, before, after);
+    erasures::settle(draft, before, after)?;
     draft.grow(
         Payer::Realm,
         usage_of(after) - before.map(usage_of).unwrap_or_default(),

@@ -212,6 +212,7 @@ impl World {
             RowKey::Realm(number) => format!("realm {}", number.0),
             RowKey::Credentials(id) => format!("credentials {id}"),
             RowKey::Activity(id) => format!("logins {id}"),
+            RowKey::Consents(id) => format!("consents {id}"),
             RowKey::VerificationCodes(id) => format!("codes {id}"),
             RowKey::Remains(id) => format!("remains {id}"),
             RowKey::Retired(id) => format!("retired {id}"),

@@ -172,7 +172,7 @@ fn mutations_carry_their_id_and_context_and_reads_their_consistency() {
             let what = format!("{}.{}", service.name(), method.name());
             match (service.name(), method.name()) {
                 // Returns what this node knows, regardless of other nodes.
-                ("ClusterService", "GetStatus" | "GetOverview") => continue,
+                (_, "GetStatus" | "GetOverview" | "GetPrivacyStatus") => continue,
                 // The request's start and the cursors say which changes the stream has.
                 ("ChangeService", "WatchAccounts") => {
                     assert!(field(response, "cursor").is_some(), "{what}");
@@ -187,12 +187,14 @@ fn mutations_carry_their_id_and_context_and_reads_their_consistency() {
                 }
                 // Each change of the batch has both.
                 (_, "BatchChangeAccounts" | "BatchTransact") => {}
+                // Keys are never read stale, and a consumer's position only moves forward.
+                (_, "BatchGetPurposeKeys" | "AcknowledgeChanges") => {}
                 (_, _) if is_read => assert!(has("consistency", Type::Message), "{what}"),
                 // A login is not a change, so no change event records its actor.
                 ("CredentialService", "RecordLogin") => assert!(has("request_id", Type::String), "{what}"),
                 (
                     "AccountService" | "CredentialService" | "IdentifierService" | "ItemService"
-                    | "LifecycleService",
+                    | "LifecycleService" | "PrivacyService",
                     _,
                 ) => {
                     assert!(has("request_id", Type::String), "{what}");
@@ -203,7 +205,7 @@ fn mutations_carry_their_id_and_context_and_reads_their_consistency() {
                 (
                     _,
                     "TransferLeadership" | "Drain" | "FinalizeUpgrade" | "TriggerSnapshot" | "SetLogLevel"
-                    | "RecordBackup" | "ReleaseState",
+                    | "RecordBackup" | "ReleaseState" | "Forget" | "RotateKeys" | "DeleteConsumer",
                 ) => assert!(has("context", Type::Message), "{what}"),
                 // Repeating it changes nothing, and no other change of the rules may delay it.
                 ("AccessService", "RevokeCertificate") => assert!(has("context", Type::Message), "{what}"),

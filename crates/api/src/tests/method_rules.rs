@@ -65,12 +65,13 @@ fn operators_may_call_everything_and_others_what_names_them() {
 }
 
 #[test]
-fn readers_and_pipelines_change_nothing() {
+fn readers_and_pipelines_change_no_data() {
     for method in ALL {
         let may = |role| method.callers.include(role);
         for role in [Reader, Pipeline] {
+            let is_own_position = role == Pipeline && method.name.ends_with("/AcknowledgeChanges");
             assert!(
-                method.effect == Effect::Read || !may(role),
+                method.effect == Effect::Read || is_own_position || !may(role),
                 "{role:?}: {}",
                 method.name
             );

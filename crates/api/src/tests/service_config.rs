@@ -90,7 +90,8 @@ fn only_what_is_safe_to_repeat_is_retried() {
             || method.starts_with("holdfast.v1.CredentialService/")
             || method.starts_with("holdfast.v1.IdentifierService/")
             || method.starts_with("holdfast.v1.ItemService/")
-            || method.starts_with("holdfast.v1.LifecycleService/");
+            || method.starts_with("holdfast.v1.LifecycleService/")
+            || name == "RecordConsent";
         let retry = &entry["retryPolicy"];
         assert_eq!(!retry.is_null(), is_read || has_request_id, "{method}");
         if !retry.is_null() {

@@ -2,18 +2,21 @@
 
 use std::collections::BTreeSet;
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::time::Duration;
 
 use clap::Args;
-use holdfast_consensus::{FormerMember, Survivor};
+use holdfast_backup::{Keys, Place};
+use holdfast_consensus::{Amending, FormerMember, Survivor};
 use holdfast_formats::json::time_text;
 use holdfast_node::Config;
+use holdfast_storage::engine::Engine;
 use holdfast_types::{ShardId, counted};
 use holdfast_wire::convert::time::timestamp;
 use serde_json::{Value, json};
 use tokio::net::TcpStream;
 
-use super::backup::{open_engine, with_advice};
+use super::backup::{Erasures, failed, open_engine, or_configured, read_key, with_advice};
 use crate::serve::{data_dir, settings};
 use crate::terminal::args::Global;
 use crate::terminal::exit::{Exit, Failure};
@@ -43,6 +46,12 @@ pub(crate) struct Recover {
     /// Ids of all other members, such as 1,3, to confirm that they will never run again.
     #[arg(long, value_name = "ID,…", value_delimiter = ',')]
     lost: Vec<u64>,
+    /// File with the key that encrypts the ledger of erasures. May be repeated. Default: the
+    /// `backup.key_file` of the configuration.
+    #[arg(long, value_name = "FILE", env = "HOLDFAST_BACKUP_KEY_FILE")]
+    key_file: Vec<PathBuf>,
+    #[command(flatten)]
+    erasures: Erasures,
 }
 
 /// Runs the command.
@@ -82,6 +91,12 @@ async fn create(recover: &Recover, config: &Config, global: &Global) -> Result<(
     copied.map_err(|error| with_advice(Failure::new(Exit::Conflict, error.to_string())))?;
     drop(engine);
     let copy = open_engine(directory).await?;
+    let erased = erase_again(recover, config, &survivor, &copy).await;
+    let advice = format!(
+        "the copy in {} is of no use; delete it before the next attempt",
+        directory.display()
+    );
+    let (erasures, erased) = erased.inspect_err(|_| note!("{advice}"))?;
     let founded = holdfast_consensus::found_from_survivor(&*copy, SHARD, &cluster).await;
     founded.map_err(|error| with_advice(Failure::new(Exit::Internal, error.to_string())))?;
     drop(copy);
@@ -92,14 +107,44 @@ async fn create(recover: &Recover, config: &Config, global: &Global) -> Result<(
     document["data_dir"] = json!(directory);
     document["cluster_id"] = json!(cluster.cluster_id.to_string());
     document["node_id"] = json!(cluster.node_id);
+    document["erasures"] = erasures;
     output::result(global.output, &document, || {
         format!(
-            "{report}\nthe new cluster is in {}\nstart its node: holdfast serve --config {}",
+            "{report}\n{erased}\nthe new cluster is in {}\nstart its node: holdfast serve --config {}",
             directory.display(),
             recover.config.display()
         )
     })
     .map_err(|failure| failure.after("the new cluster was created"))
+}
+
+/// Repeats the erasures that only the lost members had. The ledger is looked for where the new
+/// cluster keeps its own.
+async fn erase_again(
+    recover: &Recover,
+    config: &Config,
+    survivor: &Survivor,
+    copy: &Arc<dyn Engine>,
+) -> Result<(Value, String), Failure> {
+    let given = recover.key_file.iter().map(|path| read_key(path));
+    let given = Keys {
+        keys: given.collect::<Result<_, _>>()?,
+        allow_unencrypted: false,
+    };
+    let keys = or_configured(given, config)?;
+    let place = config
+        .ledger_place()
+        .map(Place::open)
+        .transpose()
+        .map_err(failed)?;
+    let state = Amending::of_survivor(copy.clone(), SHARD).await;
+    let mut state = state.map_err(|error| with_advice(Failure::new(Exit::Internal, error.to_string())))?;
+    let cluster_id = survivor.cluster_id.to_string();
+    let planned = recover
+        .erasures
+        .plan(place, &cluster_id, &*state.view(), &keys, config)
+        .await?;
+    planned.apply(&mut state).await
 }
 
 /// What the report says, as JSON.

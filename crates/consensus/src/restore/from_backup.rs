@@ -6,7 +6,8 @@
 //!    replace all rows in the directory.
 //! 3. All rows are read back. Their digest must be that of the backup.
 //! 4. If a later moment is wanted, [`crate::restore::replay`] applies archived log entries.
-//! 5. One synced batch removes the mark and makes the directory that of the new member
+//! 5. The caller [amends](crate::restore::amend) the state with later erasures.
+//! 6. One synced batch removes the mark and makes the directory that of the new member
 //!    ([`crate::restore::new_cluster`]).
 //!
 //! Another attempt with the same backup continues in the step that was interrupted, and where it
@@ -22,7 +23,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use holdfast_machine::{FEATURE_LEVEL, State};
 use holdfast_markers::reached;
-use holdfast_storage::engine::{Batch, Engine, EngineError};
+use holdfast_storage::engine::{Batch, Engine, EngineError, View};
 use holdfast_storage::schema::{backup, member};
 use holdfast_types::{ClusterId, Family, NodeId, RowKind, ShardId};
 use prost::Message;
@@ -32,6 +33,7 @@ use crate::apply::applied::Stored;
 use crate::disk::codec::{self, Identity};
 use crate::disk::identity::UNFINISHED;
 use crate::disk::keys;
+use crate::restore::amend::{self, Amending};
 use crate::restore::bookmark::{Bookmark, RowsSummary, named_row, row_name};
 use crate::restore::new_cluster::NewCluster;
 use crate::restore::state_export::{Content, DamagedChunk, rows_of};
@@ -351,6 +353,22 @@ impl Restored {
     /// Gives up this state, so that the next attempt loads the backup again.
     pub async fn forget(self) -> Result<(), RestoreError> {
         Ok(Mark::remove(&*self.engine, self.shard).await?)
+    }
+
+    /// Allows further changes of the state, whose last entry is at `position`. No later attempt
+    /// continues a changed state, because it may want other changes.
+    pub async fn amend(&self, position: LogPosition) -> Result<Amending, RestoreError> {
+        Mark::remove(&*self.engine, self.shard).await?;
+        let machine = amend::machine(self.engine.clone(), self.shard, Some(position));
+        Ok(Amending {
+            engine: self.engine.clone(),
+            machine: machine.map_err(RestoreError::Unreadable)?,
+        })
+    }
+
+    /// The rows.
+    pub fn view(&self) -> Arc<dyn View> {
+        self.engine.view().into()
     }
 
     /// Makes the directory that of the only member of a new cluster. `position` is the last log

@@ -4,6 +4,7 @@
 //! such a state into an empty data directory, and `replay` brings it to a later moment. `recovery`
 //! starts from the directory of a surviving node instead. Both ways end in `new_cluster`.
 
+pub(crate) mod amend;
 pub(crate) mod applied_log;
 pub(crate) mod bookmark;
 pub(crate) mod from_backup;

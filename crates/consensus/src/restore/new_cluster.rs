@@ -7,7 +7,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use holdfast_storage::engine::Batch;
-use holdfast_types::{ClusterId, Family, NodeId, ShardId};
+use holdfast_types::{ClusterId, Family, NodeId, RowKind, ShardId};
 use uuid::Uuid;
 
 use crate::config::PeerAddresses;
@@ -41,6 +41,8 @@ impl NewCluster {
         };
         let founder = keys::founder(self.node_id);
         batch.put(Family::RaftMeta, founder, identity.directory.to_vec());
+        // The new cluster makes its own passes.
+        batch.delete(Family::RaftMeta, RowKind::Cleaned.prefix(shard).to_vec());
         let vote = Vote::new(term, self.node_id);
         batch.put(Family::RaftMeta, keys::vote(shard), codec::encode(&vote));
         batch.put(Family::RaftMeta, keys::identity(), codec::encode(&identity));

@@ -196,7 +196,7 @@ impl Log {
                 let command = command::decode(&command.0).map_err(io::Error::other)?;
                 self.time = command.wall;
                 match command.body {
-                    Body::Mutate(mutation) => self.note_node_ids(mutation.writes.iter().map(key_of)),
+                    Body::Mutate(mutation) => self.note_node_ids(mutation.writes.iter().map(Write::row)),
                     Body::Sequenced(sequenced) => {
                         let rows = sequenced.decode_rows().collect::<Result<Vec<_>, _>>();
                         let rows = rows.map_err(io::Error::other)?;
@@ -248,11 +248,4 @@ fn rows<'v>(
 ) -> impl Iterator<Item = Result<Row, EngineError>> + use<'v> {
     let (from, to) = (Bound::Included(&from[..]), Bound::Excluded(&to[..]));
     view.scan(family, from, to, Direction::Forward)
-}
-
-/// The row that is written.
-fn key_of(write: &Write) -> (Family, &Bytes) {
-    match write {
-        Write::Put { family, key, .. } | Write::Delete { family, key } => (*family, key),
-    }
 }

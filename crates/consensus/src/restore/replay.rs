@@ -17,21 +17,17 @@ use std::io;
 use bytes::Bytes;
 use holdfast_machine::{Body, Command, State};
 use holdfast_storage::command;
-use holdfast_storage::engine::{Batch, EngineError};
-use holdfast_types::{Family, Millis};
+use holdfast_storage::engine::EngineError;
+use holdfast_types::Millis;
 use openraft::storage::RaftStateMachine;
 
 use crate::apply::StateMachine;
-use crate::disk::{codec, entry, keys};
-use crate::fatal::FatalSink;
-use crate::log::store::LogStore;
-use crate::log::writer::LogWriter;
+use crate::disk::entry;
+use crate::restore::amend;
 use crate::restore::from_backup::Restored;
 use crate::status::LogPosition;
-use crate::type_config::{LogEntry, Payload, log_id};
+use crate::type_config::{LogEntry, Payload};
 
-/// Memory for recently read rows. A replay serves no readers, so a little is enough.
-const HOT_ROWS_BYTES: usize = 1 << 20;
 /// Maximum size of the entries after the wanted moment that are executed to reach the next digest.
 const AFTERWARDS_BYTES_MAX: usize = 256 << 20;
 
@@ -111,15 +107,7 @@ impl Replay {
         let (engine, shard) = (restored.engine.clone(), restored.shard);
         let compared = position.index;
         let position = restored.replayed.unwrap_or(position);
-        let mut batch = Batch::default();
-        let last = log_id(position.term, position.index);
-        batch.put(Family::Meta, keys::applied(shard), codec::encode(&last));
-        engine.write(batch)?;
-        // The replayed entries are in no log, so the state machine does not wait for a log writer.
-        let log = LogStore::open(engine.clone(), LogWriter::closed(), shard, 0);
-        let log = log.map_err(ReplayError::NotApplied)?;
-        let machine = StateMachine::open(engine, shard, log, HOT_ROWS_BYTES, FatalSink::new());
-        let (machine, _) = machine.map_err(ReplayError::NotApplied)?;
+        let machine = amend::machine(engine, shard, Some(position)).map_err(ReplayError::NotApplied)?;
         let is_reached = until == Moment::Index(position.index);
         Ok(Replay {
             reached: is_reached.then(|| (restored.state.clone(), position)),

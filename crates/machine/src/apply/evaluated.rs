@@ -13,6 +13,9 @@ use holdfast_types::Family;
 use super::{ApplyError, Reply, mutate};
 use crate::{Sequenced, State, Tables};
 
+/// A log index after all real ones. So new events sort after those that are replaced.
+const LATE: u64 = 1 << 62;
+
 /// Rows by their keys. `None`: deleted.
 type Rows = BTreeMap<(Family, Bytes), Option<Bytes>>;
 
@@ -77,7 +80,13 @@ pub(crate) fn check<T: Tables>(
     let mut one_by_one = Trial::on(tables);
     // The numbers take the place of log indexes, so that the events keep their order.
     for (number, change) in (1..).zip(&sequenced.evaluated) {
-        let reply = mutate(state, &mut one_by_one, number, change.stamp, &change.mutation)?;
+        let reply = mutate(
+            state,
+            &mut one_by_one,
+            LATE + number,
+            change.stamp,
+            &change.mutation,
+        )?;
         assert!(
             matches!(reply, Reply::Applied { .. }),
             "change {number} of a sequenced command was evaluated on other rows: {reply:?}, {:?}",
@@ -85,7 +94,7 @@ pub(crate) fn check<T: Tables>(
         );
     }
     let mut at_once = Trial::on(tables);
-    sequenced.write(state.shard, &mut at_once, 0)?;
+    sequenced.write(state.shard, &mut at_once, LATE)?;
     assert!(
         one_by_one.into_parts() == at_once.into_parts(),
         "the rows of a sequenced command are not those of its changes"

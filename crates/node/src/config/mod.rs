@@ -11,6 +11,8 @@ use std::fmt;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::PathBuf;
 
+pub use holdfast_keys::RootKeySource;
+use holdfast_keys::RootKeys;
 use holdfast_types::{AuditKind, ClusterId, NodeId};
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
@@ -48,9 +50,54 @@ pub struct Config {
     pub automation: AutomationSection,
     /// Scheduled backups. Without this section there are none.
     pub backup: Option<BackupSection>,
+    /// When erased data leaves the files, and where erasures are recorded.
+    pub erasure: ErasureSection,
+    /// Where the root key comes from. Without this section, secrets are stored as they are.
+    pub root_key: Option<RootKeySource>,
+    /// Where it came from before, while the cluster changes to another source.
+    pub previous_root_key: Option<RootKeySource>,
     /// Allows listening on other addresses than loopback without TLS. Every machine that can reach
     /// the ports can then read and change everything. Default: false.
     pub insecure: bool,
+}
+
+impl Config {
+    /// The root keys that this node may use.
+    pub fn root_keys(&self) -> Option<RootKeys> {
+        Some(RootKeys::new(
+            self.root_key.clone()?,
+            self.previous_root_key.clone(),
+        ))
+    }
+
+    /// The folder or bucket for the ledger of erasures.
+    pub fn ledger_place(&self) -> Option<&str> {
+        let of_backups = self.backup.as_ref().map(|backup| &backup.place);
+        of_backups
+            .or(self.erasure.ledger_place.as_ref())
+            .map(String::as_str)
+    }
+}
+
+/// `[erasure]`
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub struct ErasureSection {
+    /// A pass over all files begins once an erasure is this old, seconds. At most 86400, which is a
+    /// day and the default.
+    pub pass_after_s: u64,
+    /// Folder or bucket for the ledger of erasures, in a cluster without `[backup]`. Choose the one
+    /// that has your backups. Default: none, and a restore undoes later erasures.
+    pub ledger_place: Option<String>,
+}
+
+impl Default for ErasureSection {
+    fn default() -> Self {
+        ErasureSection {
+            pass_after_s: 86_400,
+            ledger_place: None,
+        }
+    }
 }
 
 /// `[node]`
@@ -109,9 +156,9 @@ pub struct InitialMember {
 #[serde(default, deny_unknown_fields)]
 pub struct ListenSection {
     /// AccountService, ChangeService, CredentialService, IdentifierService, ItemService,
-    /// LifecycleService, health and reflection.
+    /// LifecycleService, PrivacyService, health and reflection.
     pub client: Option<SocketAddr>,
-    /// ClusterService, RealmService, AccessService, health and reflection.
+    /// ClusterService, RealmService, AccessService, PrivacyAdminService, health and reflection.
     pub admin: Option<SocketAddr>,
     /// Connections from other nodes.
     pub peer: Option<SocketAddr>,

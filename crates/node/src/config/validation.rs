@@ -36,6 +36,7 @@ impl Config {
         self.validate_automation(&mut problems);
         self.validate_audit(&mut problems);
         self.validate_backup(&mut problems);
+        self.validate_privacy(&mut problems);
         self.validate_traces(&mut problems);
         if problems.0.is_empty() {
             Ok(())
@@ -272,6 +273,37 @@ impl Config {
                 "automation.voters",
                 "must be 0 or an odd number: four voters survive no more failures than three",
             );
+        }
+    }
+
+    fn validate_privacy(&self, problems: &mut Problems) {
+        if self.erasure.pass_after_s > 86_400 {
+            problems.add(
+                "erasure.pass_after_s",
+                "must be at most 86400, so that a pass ends within three days",
+            );
+        }
+        match &self.erasure.ledger_place {
+            Some(_) if self.backup.is_some() => problems.add(
+                "erasure.ledger_place",
+                "must not be set with [backup], whose place has the ledger",
+            ),
+            Some(place) if place.trim().is_empty() => problems.add(
+                "erasure.ledger_place",
+                "must be a folder or a bucket (s3://BUCKET/PREFIX)",
+            ),
+            _ => {}
+        }
+        for (table, source) in [
+            ("root_key", &self.root_key),
+            ("previous_root_key", &self.previous_root_key),
+        ] {
+            for (field, why) in source.iter().flat_map(|source| source.problems()) {
+                problems.add(format!("{table}.{field}"), why);
+            }
+        }
+        if self.root_key.is_none() && self.previous_root_key.is_some() {
+            problems.add("root_key", "must be set if [previous_root_key] is");
         }
     }
 

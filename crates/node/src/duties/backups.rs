@@ -121,7 +121,7 @@ enum Problem {
 }
 
 /// The key that is in the key file now.
-fn present_key(section: &BackupSection) -> Result<Option<Key>, BackupError> {
+pub(super) fn present_key(section: &BackupSection) -> Result<Option<Key>, BackupError> {
     let Some(path) = &section.key_file else {
         return Ok(None);
     };

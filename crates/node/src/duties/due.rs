@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use holdfast_accounts::{DueAction, Lifecycle, Operation, Request};
+use holdfast_keys::Keyring;
 use holdfast_machine::Mutation;
 use holdfast_markers::reached;
 use holdfast_storage::engine::{EngineError, View};
@@ -91,9 +92,9 @@ async fn carry_out(calls: &Calls, threads: &BulkReads, rows: &[DueRow]) -> Resul
     let view = shard.group.view();
     let now = shard.state_in(&*view)?.stamp.millis();
     let read = rows.iter().map(|row| {
-        let state = (view.clone(), row.clone());
+        let (state, ring) = ((view.clone(), row.clone()), shard.keys.ring.clone());
         threads.run(Priority::Low, state, move |(view, row)| {
-            due_request(view, row, now)
+            due_request(view, &ring, row, now)
         })
     });
     let (mut entries, mut entry, mut items) = (Vec::new(), Vec::new(), 0);
@@ -169,7 +170,12 @@ fn note(calls: &Calls, call: &Call, row: &DueRow, answer: Answer) -> Result<(), 
 }
 
 /// The request that carries out a due change. `None`: its realm or its items are gone.
-fn due_request(view: &Arc<dyn View>, row: &DueRow, now: Millis) -> Result<Option<Request>, EngineError> {
+fn due_request(
+    view: &Arc<dyn View>,
+    ring: &Keyring,
+    row: &DueRow,
+    now: Millis,
+) -> Result<Option<Request>, EngineError> {
     let realm = schema::realm::read(&**view, row.realm)?.map(|realm| realm.value);
     let Some(realm) = realm.filter(|realm| realm.deletion.is_none_or(|deletion| !deletion.purged)) else {
         return Ok(None);
@@ -185,7 +191,7 @@ fn due_request(view: &Arc<dyn View>, row: &DueRow, now: Millis) -> Result<Option
             Operation::Lifecycle(Lifecycle::EndMerge { deadline }),
             "the time to undo the merge is over",
         ),
-        DueAction::TidyItems => match schema::item::tidy_step(&**view, &realm, account, now)? {
+        DueAction::TidyItems => match schema::item::tidy_step(&**view, ring, &realm, account, now)? {
             Some(step) => (Operation::Tidy(step), ""),
             None => return Ok(None),
         },

@@ -7,7 +7,7 @@ use holdfast_storage::engine::View;
 use holdfast_storage::schema;
 use holdfast_wire::status::Reason;
 
-use super::PROPOSAL_TIMEOUT;
+use super::{PROPOSAL_TIMEOUT, privacy};
 use crate::base::deadline::Deadline;
 use crate::base::failure::Failure;
 use crate::shard::{Shard, realms};
@@ -19,6 +19,7 @@ pub(crate) async fn found_realm(writer: &Writer) {
     if !matches!(exists(&writer.shard, &*writer.shard.group.view()), Ok(false)) {
         return;
     }
+    let mut has_level = false;
     let founding = if unlucky!("founding.at-level-1") {
         // The simulation imitates clusters whose upgrade from 0.1.0 is unfinished.
         realms::found_default(1, 1)
@@ -33,10 +34,19 @@ pub(crate) async fn found_realm(writer: &Writer) {
             // This duty, or that of the next leader, tries again.
             Err(_) => return,
         };
+        has_level = oldest_normalizer == NORMALIZER_VERSION;
         realms::found_default(oldest_normalizer, FEATURE_LEVEL)
     };
     match founding {
-        Ok(mutation) => {
+        Ok(mut mutation) => {
+            if has_level {
+                // So that no secret is ever stored unsealed. If the root key cannot be used, the
+                // alarm says why, and this duty tries again.
+                let Ok(keys) = privacy::keys::first(&writer.shard).await else {
+                    return;
+                };
+                mutation.extend(keys);
+            }
             let founded = writer.change("the realm", Basis::Applied, |view| {
                 Ok(match exists(&writer.shard, &**view)? {
                     true => Decision::keep(()),

@@ -117,7 +117,8 @@ impl Sweeper<'_> {
         if is_complete.map_err(|error| shard.stop_on_unreadable_row(&error))? {
             return Ok(false);
         }
-        match self.read(passkey_sweep::step).await? {
+        let ring = shard.keys.ring.clone();
+        match self.read(move |view| passkey_sweep::step(view, &ring)).await? {
             Some(step) => self.writer.mutate(step, self.term).await.map(|_| true),
             None => Ok(false),
         }

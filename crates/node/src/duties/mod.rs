@@ -7,7 +7,7 @@
 //! does no harm.
 //!
 //! Every node looks for damaged rows (`scrubbing`), reads its `certificates` again, and takes part
-//! in `backups`.
+//! in `backups`. The duties in `privacy` finish erasures and keep secrets sealed.
 
 pub(crate) mod backups;
 pub(crate) mod certificates;
@@ -15,6 +15,7 @@ pub(crate) mod due;
 pub(crate) mod expiry;
 pub(crate) mod founding;
 pub(crate) mod indexing;
+pub(crate) mod privacy;
 pub(crate) mod realms;
 pub(crate) mod retention;
 pub(crate) mod scrubbing;

@@ -60,22 +60,7 @@ async fn purge(
             tracing::warn!(realm = %realm.value.id, "a deleted realm is not purged, because it has legal holds; undo its deletion");
             return Ok(());
         }
-        // From here on, the deletion cannot be undone, and nothing is written to the realm.
-        let (_, mut begin) = schema::realm::with_deletion(
-            realm,
-            Some(Deletion {
-                purged: true,
-                ..deletion
-            }),
-        );
-        // A later realm with this name may belong to somebody else.
-        if let Some(rules) = shard.access.read(&shard.group.view()).map_err(unreadable)?
-            && let Some(after) = rules.value.without_realm(&realm.value.id)
-        {
-            let removal = schema::access::change(Some(&rules), &after);
-            begin.guards.extend(removal.guards);
-            begin.writes.extend(removal.writes);
-        }
+        let begin = shard.look(|view| realm_purge::begin(view, realm, deletion))?;
         if !writer.mutate(begin, term).await? {
             return Ok(());
         }

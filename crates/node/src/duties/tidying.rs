@@ -3,10 +3,10 @@
 
 use std::sync::Arc;
 
-use holdfast_accounts::{self as accounts, Operation, Request, View as _, kind};
+use holdfast_accounts::{self as accounts, Operation, Request};
 use holdfast_storage::engine::{EngineError, View};
 use holdfast_storage::schema::{self, RowView};
-use holdfast_types::{AccountId, Actor, Caller, Moving, RealmNumber};
+use holdfast_types::{AccountId, Actor, Caller, RealmNumber};
 
 use crate::base::deadline::Deadline;
 use crate::base::failure::Failure;
@@ -60,16 +60,8 @@ fn next_move(writer: &Writer, number: RealmNumber, merged: &AccountId) -> Result
         let Some(merged) = accounts::find_account(&rows, merged)?.map(|row| row.value.id) else {
             return Ok(None);
         };
-        let from = match rows
-            .get::<kind::Inventory>(&merged)?
-            .and_then(|row| row.value.moving)
-        {
-            Some(Moving::ArrivingFrom(survivor)) => survivor,
-            Some(_) => merged,
-            None => return Ok(None),
-        };
-        let step = schema::item::tidy_step(&*view, rows.realm(), &from, log_clock)?;
-        Ok(step.map(|step| request(number, &from, Operation::Tidy(step), "")))
+        let step = schema::item::next_move(&rows, &shard.keys.ring, &merged, log_clock)?;
+        Ok(step.map(|(from, step)| request(number, &from, Operation::Tidy(step), "")))
     };
     step().map_err(|error| shard.stop_on_unreadable_row(&error))
 }

@@ -34,6 +34,7 @@ fn readiness(shard: &Shard) -> Readiness {
         Phase::Draining => Readiness::Draining,
         Phase::Stopping | Phase::Stopped => Readiness::Stopping,
         Phase::Serving if shard.group.is_suspect() => Readiness::NoQuorum,
+        Phase::Serving if shard.is_locked() => Readiness::NoKey,
         Phase::Serving if confirmed_lately(shard) => Readiness::Ready,
         Phase::Serving if shard.leadership().leader.is_some() => Readiness::NoQuorum,
         Phase::Serving => Readiness::NoLeader,

@@ -81,6 +81,7 @@ fn conditions(observer: &Observer, stragglers: &mut Stragglers) -> Vec<Condition
     found.extend(stragglers.conditions(&observer.node, &status));
     found.extend(certificates::conditions(&observer.node));
     found.extend(backups::condition(&observer.backups));
+    found.extend(observer.privacy.conditions());
     found.extend(access::conditions(&observer.shard));
     found.extend(rebuilding::condition(&observer.members));
     found

@@ -19,6 +19,7 @@ use self::log_level::LogLevel;
 use crate::base::alarms::Alarms;
 use crate::calls::Calls;
 use crate::duties::backups::Backups;
+use crate::duties::privacy::Privacy;
 use crate::members::Members;
 use crate::node::Node;
 use crate::shard::Shard;
@@ -34,6 +35,7 @@ pub(crate) struct Observer {
     pub(crate) members: Arc<Members>,
     pub(crate) streams: Arc<Streams>,
     pub(crate) backups: Arc<Backups>,
+    pub(crate) privacy: Arc<Privacy>,
     pub(crate) alarms: Alarms,
     pub(crate) log_level: LogLevel,
 }

@@ -105,7 +105,7 @@ async fn changed(
     let view = calls.shard.group.view_at();
     let (view, index) = view.map_err(|error| calls.shard.stop_on_unreadable_row(&error))?;
     let realm = realms::by_number(&calls.shard, &view, done.realm)?;
-    Ok((done, RowView::new(view, realm), index))
+    Ok((done, calls.shard.rows(view, realm), index))
 }
 
 /// A credential as it is now, without its secrets. `None`: it was revoked.

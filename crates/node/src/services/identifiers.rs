@@ -4,7 +4,6 @@ use std::sync::Arc;
 
 use holdfast_accounts::{self as accounts, IdentifierOperation, Operation, View as _, kind};
 use holdfast_storage::engine::EngineError;
-use holdfast_storage::schema::RowView;
 use holdfast_types::{FieldViolation, Rejection, RequestId, Secret};
 use holdfast_wire::convert::reads::LOOKUP_VALUE_FIELD;
 use holdfast_wire::convert::{accounts as account_messages, identifiers as messages, time};
@@ -132,7 +131,7 @@ impl Mutation for v1::CreateVerificationCodeRequest {
         let realm = realms::by_number(&calls.shard, &view, done.realm)?;
         let account = &done.account.id;
         let code = accounts::verification_code(&realm.value, &call.caller, account, &seed);
-        let rows = RowView::new(view, realm.clone());
+        let rows = calls.shard.rows(view, realm.clone());
         let codes = rows.get::<kind::VerificationCodes>(account).map_err(unreadable)?;
         let codes = codes.map(|row| row.value).unwrap_or_default();
         let stored = codes.iter().find(|stored| accounts::is_code(stored, &code));

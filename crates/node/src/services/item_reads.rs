@@ -182,6 +182,7 @@ impl Page<'_> {
             .or(account.as_ref().map(Scope::Account));
         let rows = item::scan(
             &*fresh.view,
+            &shard.keys.ring,
             fresh.realm(),
             scope.unwrap_or(Scope::Realm),
             list.after(fresh.realm())?,

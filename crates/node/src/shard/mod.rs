@@ -1,25 +1,31 @@
 //! This node's replica of the shard, for reading.
 //!
 //! `reads` makes the local state as fresh as a caller requires, and `rows` reads it. `realms` and
-//! `rules` find the two rows that every call needs: its realm, and who may do what. Nothing here
-//! changes a row; that takes a [`Writer`](crate::write::Writer).
+//! `rules` find the two rows that every call needs: its realm, and who may do what. `keys`
+//! opens secrets. Nothing here changes a row; that takes a [`Writer`](crate::write::Writer).
 
 pub(crate) mod collections;
+pub(crate) mod keys;
 pub(crate) mod reads;
 mod realm_cache;
 pub(crate) mod realms;
 pub(crate) mod rows;
 pub(crate) mod rules;
 
+use std::any::Any;
+use std::fmt::Display;
 use std::sync::Arc;
 
+use holdfast_accounts::Versioned;
 use holdfast_consensus::{Group, Leadership};
 use holdfast_machine::{Sequenced, State, layout};
 use holdfast_markers::{planted, reached};
-use holdfast_storage::engine::{Engine, Usage, View};
-use holdfast_types::{ConsistencyToken, Family, Millis, Placement, RealmNumber, ShardId};
+use holdfast_storage::engine::{Engine, EngineError, Usage, View};
+use holdfast_storage::schema::{self, RowView};
+use holdfast_types::{ConsistencyToken, Family, Millis, Placement, Realm, RealmNumber, ShardId};
 use holdfast_wire::status::{OutcomeView, Problem, Reason};
 
+use self::keys::OpenKeys;
 use self::realm_cache::RealmCache;
 use self::rules::AccessCache;
 use crate::base::admission::{Permit, Work};
@@ -37,11 +43,13 @@ pub(crate) struct Shard {
     pub(crate) engine: Arc<dyn Engine>,
     pub(crate) realms: RealmCache,
     pub(crate) access: AccessCache,
+    pub(crate) keys: OpenKeys,
 }
 
 impl Shard {
     pub(crate) fn new(node: Arc<Node>, group: Group, engine: Arc<dyn Engine>) -> Self {
         Shard {
+            keys: OpenKeys::new(&node.config),
             node,
             group,
             engine,
@@ -124,9 +132,33 @@ impl Shard {
         Some(Problem::new(Reason::NodeNotServing, why))
     }
 
+    /// The rows of a realm in a view, with its secrets.
+    pub(crate) fn rows(&self, view: Arc<dyn View>, realm: Arc<Versioned<Realm>>) -> RowView {
+        RowView::new(view, realm).opening(&self.keys.ring)
+    }
+
+    /// The result of a read from the applied state.
+    pub(crate) fn look<T>(
+        &self,
+        read: impl FnOnce(&dyn View) -> Result<T, EngineError>,
+    ) -> Result<T, Failure> {
+        read(&*self.group.view()).map_err(|error| self.stop_on_unreadable_row(&error))
+    }
+
+    /// Whether this node lacks a key with which secrets are sealed.
+    pub(crate) fn is_locked(&self) -> bool {
+        self.look(schema::keys::read)
+            .is_ok_and(|stored| self.keys.is_locked(&stored.value))
+    }
+
     /// Stops the node because a stored row cannot be read: the row is damaged, or a newer release
-    /// wrote it. Returns the failure for the caller.
-    pub(crate) fn stop_on_unreadable_row(&self, error: &dyn std::fmt::Display) -> Failure {
+    /// wrote it. Returns the failure for the caller. A missing key stops nothing, or one outage of
+    /// a key service would stop every node.
+    pub(crate) fn stop_on_unreadable_row(&self, error: &(impl Display + Any)) -> Failure {
+        if let Some(locked @ EngineError::Locked { .. }) = (error as &dyn Any).downcast_ref() {
+            reached!("keys.row-is-locked");
+            return keys::refusal(locked);
+        }
         reached!("core.row-not-readable");
         self.node
             .fatal

@@ -64,7 +64,7 @@ impl FreshRows<'_> {
 
     /// The rows of this realm in a view.
     pub(crate) fn rows_in(&self, view: Arc<dyn View>) -> RowView {
-        RowView::new(view, self.realm.clone())
+        self.shard.rows(view, self.realm.clone())
     }
 
     /// The result of `read`. It may be called more than once, and may find rows missing that exist,

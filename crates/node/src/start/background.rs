@@ -10,7 +10,7 @@ use tokio::task::JoinHandle;
 use crate::base::lifecycle::Phase;
 use crate::calls::audit;
 use crate::duties::{
-    self, TICK, backups, certificates, due, expiry, founding, indexing, realms, retention, scrubbing,
+    self, TICK, backups, certificates, due, expiry, founding, indexing, privacy, realms, retention, scrubbing,
 };
 use crate::members::{comparison, joining, rebuilding, roster, spares};
 use crate::observe::{Observer, health, measuring};
@@ -27,7 +27,7 @@ const TRIM: Duration = Duration::from_secs(30);
 type Round = fn(&Observer) -> BoxFuture<'_, ()>;
 
 /// The rounds that the leader repeats, each with its name and the pause after it.
-const LEADER_ROUNDS: [(&str, Duration, Round); 11] = [
+const LEADER_ROUNDS: [(&str, Duration, Round); 16] = [
     ("founding the realm", TICK, |parts| {
         founding::found_realm(&parts.writer).boxed()
     }),
@@ -56,6 +56,22 @@ const LEADER_ROUNDS: [(&str, Duration, Round); 11] = [
     }),
     ("trimming the audit log", TRIM, |parts| {
         audit::trim(&parts.writer).boxed()
+    }),
+    // After a failure, the next round of each of these continues.
+    ("the keys", TICK, |parts| {
+        privacy::keys::lead(&parts.privacy).map(drop).boxed()
+    }),
+    ("visiting all rows", TICK, |parts| {
+        privacy::visit::lead(&parts.privacy).map(drop).boxed()
+    }),
+    ("ordering passes", TICK, |parts| {
+        privacy::rounds::order(&parts.privacy).map(drop).boxed()
+    }),
+    ("confirming passes", TICK, |parts| {
+        privacy::rounds::confirm(&parts.privacy).map(drop).boxed()
+    }),
+    ("retention", SWEEP, |parts| {
+        privacy::retaining::lead(&parts.privacy).map(drop).boxed()
     }),
 ];
 
@@ -89,6 +105,11 @@ pub(super) fn start(parts: &Arc<Observer>, health: &Health) -> Vec<JoinHandle<()
     spawn("looking for damage", scrubbing::repeat(shard.clone()).boxed());
     spawn("joining", joining::until_joined(shard.clone()).boxed());
     spawn("the audit log", audit::keep(calls.clone()).boxed());
+    spawn("opening keys", privacy::keys::keep_open(shard.clone()).boxed());
+    spawn("passes", privacy::pass::repeat(parts.privacy.clone()).boxed());
+    if node.config.ledger_place().is_some() {
+        spawn("the ledger", privacy::ledger::keep(parts.privacy.clone()).boxed());
+    }
     if node.tls.is_some() {
         spawn(
             "reading certificates",

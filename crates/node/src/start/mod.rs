@@ -41,6 +41,7 @@ use crate::calls::{Calls, audit};
 use crate::config::Config;
 use crate::duties::backups::Backups;
 use crate::duties::certificates;
+use crate::duties::privacy::Privacy;
 use crate::members::leadership::hand_over;
 use crate::members::rebuilding::DamagedData;
 use crate::members::{Members, joining};
@@ -154,6 +155,7 @@ fn assemble(shard: Shard, exporter: Option<SpanExporter>) -> Arc<Observer> {
         node: shard.node.clone(),
         members: Arc::new(Members::new(&calls)),
         backups: Arc::new(Backups::new(&streams)),
+        privacy: Arc::new(Privacy::new(&streams)),
         alarms: Alarms::default(),
         log_level: LogLevel::new(&shard.node.config.log.level),
         shard,

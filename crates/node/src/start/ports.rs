@@ -12,6 +12,8 @@ use holdfast_wire::v1::credential_service_server::CredentialServiceServer;
 use holdfast_wire::v1::identifier_service_server::IdentifierServiceServer;
 use holdfast_wire::v1::item_service_server::ItemServiceServer;
 use holdfast_wire::v1::lifecycle_service_server::LifecycleServiceServer;
+use holdfast_wire::v1::privacy_admin_service_server::PrivacyAdminServiceServer;
+use holdfast_wire::v1::privacy_service_server::PrivacyServiceServer;
 use holdfast_wire::v1::realm_service_server::RealmServiceServer;
 use tokio::task::JoinHandle;
 
@@ -86,11 +88,13 @@ pub(super) fn serve(observer: &Arc<Observer>, listeners: Listeners, health: &Hea
         .add_service(public!(CredentialServiceServer))
         .add_service(public!(IdentifierServiceServer))
         .add_service(public!(ItemServiceServer))
-        .add_service(public!(LifecycleServiceServer));
+        .add_service(public!(LifecycleServiceServer))
+        .add_service(public!(PrivacyServiceServer));
     let client = transport::with_standard(client, health);
     let admin = transport::public_server(bytes)
         .add_service(public!(AccessServiceServer))
         .add_service(public!(ClusterServiceServer))
+        .add_service(public!(PrivacyAdminServiceServer))
         .add_service(public!(RealmServiceServer));
     let admin = transport::with_standard(admin, health);
     let peer = transport::peer_server()

@@ -1,4 +1,5 @@
-//! Calls that last as long as their callers want: `import`, `export`, `watch` and `state_export`.
+//! Calls that last as long as their callers want: `import`, `export`, `watch`, `state_export` and
+//! `personal_data`.
 //!
 //! Each is a task that fills an `outbox` as fast as its caller reads. They read through
 //! `bulk_reads`, which lets requests go first. `watchers` knows who follows the changes.
@@ -9,6 +10,7 @@ pub(crate) mod export;
 pub(crate) mod import;
 mod outbox;
 mod pace;
+pub(crate) mod personal_data;
 pub(crate) mod state_export;
 pub(crate) mod watch;
 mod watchers;

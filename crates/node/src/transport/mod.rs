@@ -157,6 +157,8 @@ pub(crate) enum Readiness {
     NoLeader,
     /// A leader is known, but no quorum confirms it.
     NoQuorum,
+    /// The node has not opened the keys with which secrets are sealed.
+    NoKey,
     /// An operator drained the node.
     Draining,
     /// The node is stopping.
@@ -171,6 +173,7 @@ impl Readiness {
             Readiness::Starting => "starting",
             Readiness::NoLeader => "no leader",
             Readiness::NoQuorum => "no quorum",
+            Readiness::NoKey => "no key",
             Readiness::Draining => "draining",
             Readiness::Stopping => "stopping",
         }

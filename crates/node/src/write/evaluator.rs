@@ -17,7 +17,7 @@ use holdfast_storage::engine::{EngineError, View};
 use holdfast_storage::proposed::{ProposedView, Written};
 use holdfast_storage::reading::{self, Likely, Reading};
 use holdfast_storage::schema::{self, RowView, encode_changes, encode_plan};
-use holdfast_types::{Family, Millis, Payer, Realm, RealmNumber, Usage};
+use holdfast_types::{Erasure, Family, Millis, Payer, Realm, RealmNumber, Usage};
 use holdfast_wire::status::Reason;
 
 use super::evaluation::{self, NoPlan};
@@ -56,6 +56,7 @@ pub(super) struct Change {
     pub(super) answer: Answer,
     pub(super) realm: Arc<Versioned<Realm>>,
     pub(super) growth: BTreeMap<Payer, Usage>,
+    pub(super) erasures: Vec<Erasure>,
     /// The change is wrong once the log clock has reached this time.
     valid_until: Option<Millis>,
 }
@@ -183,7 +184,7 @@ impl<'s> Evaluator<'s> {
             if request.request_id.is_some() || realm.value.deletion.is_some_and(|deletion| deletion.purged) {
                 realms::require_in_use(&realm.value)?;
             }
-            let rows = RowView::new(rows, realm.clone()).for_a_plan(&self.state);
+            let rows = self.shard.rows(rows, realm.clone()).for_a_plan(&self.state);
             let rows = rows.sharing(inhabited.unwrap_or_default());
             let decided = self.decide(request, &rows, realm);
             decided.map_err(|error| self.shard.stop_on_unreadable_row(&error))
@@ -213,9 +214,13 @@ impl<'s> Evaluator<'s> {
             self.view
                 .get(Family::Meta, &schema::usage::key(request.realm, payer))?;
         }
+        if !plan.erasures.is_empty() {
+            schema::ledger::last(&*self.view)?;
+        }
         Ok(Ok(Change {
             realm,
             growth: std::mem::take(&mut plan.growth),
+            erasures: std::mem::take(&mut plan.erasures),
             valid_until: plan.valid_until,
             mutation: encode(rows, &plan)?,
             rights: std::mem::take(&mut plan.rights),

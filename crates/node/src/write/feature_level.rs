@@ -87,7 +87,7 @@ pub(crate) const AUDIT: u32 = 2;
 fn needed(operation: &Operation) -> u32 {
     match operation {
         _ if has_safeguards(operation) => SAFEGUARDS_LEVEL,
-        Operation::Transact(_) | Operation::Tidy(_) => SAFEGUARDS_LEVEL,
+        Operation::Transact(_) | Operation::Tidy(_) | Operation::Privacy(_) => SAFEGUARDS_LEVEL,
         Operation::Import {
             mode: ImportMode::Patch,
             ..
@@ -157,6 +157,8 @@ pub(crate) fn needed_for_rules(config: &RealmConfig) -> u32 {
     let has_shares = config.share != unset.share || !config.caller_shares.is_empty();
     if has_shares
         || !config.collections.is_empty()
+        || !config.purposes.is_empty()
+        || config.retention != unset.retention
         || config.passkey_counter_may_reset
         || config.quarantine_by_kind_ms != unset.quarantine_by_kind_ms
     {

@@ -31,7 +31,7 @@ pub(crate) async fn of_level(level: u32) -> Cluster {
             Write::Put {
                 family, key, body, ..
             } if level > 1 => batch.put(family, key, envelope::encode(0, Stamp(1), &body)),
-            Write::Put { family, key, .. } | Write::Delete { family, key } => batch.delete(family, key),
+            write => batch.delete(write.row().0, write.row().1.clone()),
         }
         engine.write(batch).unwrap();
     }

@@ -1,8 +1,8 @@
 //! Accounts. Key: placement (2 bytes), slot (2), realm (4), account id. The slot is a keyed hash of
 //! the id.
 //!
-//! The record has a header and a body. The body contains the personal data. It is separate so that
-//! a later release can encrypt it. Today it is plain text (key id 0 in the value's envelope).
+//! The record has a header and a body. The body contains the personal data, so readers that need
+//! only the account's state do not decode it.
 
 use std::collections::BTreeMap;
 

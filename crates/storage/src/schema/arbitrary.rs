@@ -571,6 +571,8 @@ fn any_rules() -> impl Strategy<Value = RealmConfig> {
                     caller_shares: Default::default(),
                     collections: Default::default(),
                     share: Default::default(),
+                    purposes: Default::default(),
+                    retention: Default::default(),
                 }
             },
         )

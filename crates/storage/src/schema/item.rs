@@ -10,7 +10,7 @@ use holdfast_types::{
     AccountId, Family, Inventory, Item, ItemPlace, ItemValue, Millis, Moving, Realm, RowKind, Stamp, Tally,
 };
 
-pub use self::scan::{Scanned, Scope, scan, tidy_step};
+pub use self::scan::{Scanned, Scope, next_move, scan, tidy_step};
 use super::{Damaged, account, bytes, credential, message};
 use crate::proto;
 

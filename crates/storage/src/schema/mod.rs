@@ -26,6 +26,8 @@ pub mod backup;
 pub mod change;
 pub mod claim;
 mod collection;
+mod consent;
+pub mod consumer;
 mod creation;
 pub mod credential;
 mod cursor;
@@ -37,6 +39,8 @@ pub mod index;
 pub mod indexed;
 pub mod inhabited;
 pub mod item;
+pub mod keys;
+pub mod ledger;
 mod lifecycle;
 pub mod member;
 pub mod merge;
@@ -44,7 +48,9 @@ pub mod passkey_sweep;
 mod plan;
 pub mod realm;
 pub mod realm_purge;
+pub mod redaction;
 pub mod request;
+pub mod retaining;
 pub mod retired;
 mod row;
 mod row_view;
@@ -52,14 +58,18 @@ mod slotted;
 pub mod sweep;
 pub mod usage;
 pub mod verification;
+pub mod visit;
 
 use bytes::{Buf, Bytes};
 use holdfast_accounts::{Kind, Row, RowKey, kind};
-use holdfast_types::{Family, IdentifierKind, Placement, Realm, ShardId, counted};
+use holdfast_types::{
+    AccountId, Family, IdentifierKind, Placement, Realm, RealmNumber, RowKind, ShardId, counted,
+};
 
 use crate::engine::EngineError;
 
 pub use plan::{encode_changes, encode_plan};
+pub use row::Record;
 pub use row_view::RowView;
 
 /// The placement of all data, until there are regions.
@@ -110,6 +120,19 @@ fn identifier_kind(family: Family, number: i32) -> Result<IdentifierKind, Damage
         .ok()
         .and_then(IdentifierKind::from_u8)
         .ok_or_else(|| Damaged::new(family, format!("{number} is not a kind of identifier")))
+}
+
+/// Decodes a list of account ids.
+fn account_ids(family: Family, ids: Vec<String>) -> Result<Vec<AccountId>, Damaged> {
+    let read = |id| AccountId::new(id).map_err(|error| Damaged::new(family, error.reason));
+    ids.into_iter().map(read).collect()
+}
+
+/// The key of a row that belongs to a realm: the kind's prefix, the realm, and the rest.
+fn realm_key(kind: RowKind, realm: RealmNumber, rest: &str) -> Bytes {
+    [&kind.prefix(SHARD)[..], &realm.0.to_be_bytes(), rest.as_bytes()]
+        .concat()
+        .into()
 }
 
 /// Checks that the bytes have the expected length.
@@ -185,4 +208,5 @@ codecs! {
     VerificationCodes: verification::key, |all| verification::encode(all), |_, record| verification::decode(record);
     Retired: retired::key, |all| retired::encode(all), |_, record| retired::decode(record);
     Remains: merge::key, |all| merge::encode(all), |_, record| merge::decode(record);
+    Consents: consent::key, consent::encode, |_, record| consent::decode(record);
 }

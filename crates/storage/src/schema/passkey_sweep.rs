@@ -10,8 +10,9 @@ use std::ops::Bound;
 
 use bytes::Bytes;
 use holdfast_accounts::{Claim, ClaimState, Versioned, passkey_claims};
+use holdfast_keys::Keyring;
 use holdfast_machine::{Expect, Mutation};
-use holdfast_types::{Family, RowKind};
+use holdfast_types::{Credential, Family, RowKind};
 
 use super::cursor::Cursor;
 use super::{Damaged, SHARD, account, bytes, claim, credential, message, realm, row};
@@ -35,7 +36,7 @@ pub fn is_complete(view: &dyn View) -> Result<bool, EngineError> {
 
 /// The next step. It has no effect if a row that it relies on has changed. `None`: the sweep is
 /// complete.
-pub fn step(view: &dyn View) -> Result<Option<Mutation>, EngineError> {
+pub fn step(view: &dyn View, keys: &Keyring) -> Result<Option<Mutation>, EngineError> {
     let (from, expect) = match read(view)? {
         Some(sweep) if sweep.value.complete => return Ok(None),
         Some(sweep) => (Bound::Excluded(sweep.value.last_key), Expect::Stamp(sweep.stamp)),
@@ -51,7 +52,13 @@ pub fn step(view: &dyn View) -> Result<Option<Mutation>, EngineError> {
     let mut claimed = BTreeSet::new();
     for row in rows {
         if RowKind::Credentials.has_key(&row.0) {
-            claim_passkeys(view, row, &mut claimed, &mut step)?;
+            let credentials = row::unseal(
+                Some(keys),
+                RowKind::Credentials,
+                (&row.0, &row.1),
+                credential::decode,
+            )?;
+            claim_passkeys(view, row.0, &credentials, &mut claimed, &mut step)?;
         }
     }
     Ok(Some(step))
@@ -60,11 +67,11 @@ pub fn step(view: &dyn View) -> Result<Option<Mutation>, EngineError> {
 /// Adds the missing claims of one account. `claimed` has the keys of those that the step writes.
 fn claim_passkeys(
     view: &dyn View,
-    (key, value): Row,
+    key: Bytes,
+    credentials: &Versioned<Vec<Credential>>,
     claimed: &mut BTreeSet<Bytes>,
     step: &mut Mutation,
 ) -> Result<(), EngineError> {
-    let credentials = row::open(RowKind::Credentials, &key, &value, credential::decode)?;
     let passkeys = passkey_claims(&credentials.value);
     if passkeys.is_empty() {
         return Ok(());

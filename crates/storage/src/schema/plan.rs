@@ -213,6 +213,7 @@ mod tests {
             growth: Default::default(),
             taken: None,
             valid_until: None,
+            erasures: Default::default(),
         }
     }
 

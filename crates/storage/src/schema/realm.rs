@@ -19,7 +19,8 @@ use holdfast_types::{
 
 use super::cursor::Cursor;
 use super::{
-    Damaged, SHARD, account, array, bytes, collection, identifier_kind, inhabited, message, row, sweep, usage,
+    Damaged, SHARD, account, array, bytes, collection, consent, identifier_kind, inhabited, message,
+    retaining, row, sweep, usage,
 };
 use crate::engine::{EngineError, View};
 use crate::proto;
@@ -177,6 +178,8 @@ pub fn encode(realm: &Realm) -> Bytes {
                 .iter()
                 .map(|(name, one)| (name.clone(), collection::share_to_proto(*one)))
                 .collect(),
+            purposes: consent::purposes_to_proto(&config.purposes),
+            retention: retaining::rules_to_proto(&config.retention),
         }),
         deletion: realm.deletion.map(account::deletion_to_proto),
         revision: realm.revision,
@@ -238,6 +241,8 @@ pub fn decode(record: Bytes) -> Result<Realm, Damaged> {
                 .into_iter()
                 .map(|(name, one)| (name, collection::share_from_proto(one)))
                 .collect(),
+            purposes: consent::purposes_from_proto(config.purposes),
+            retention: retaining::rules_from_proto(config.retention),
         },
         deletion: realm.deletion.map(account::deletion_from_proto),
         revision: realm.revision,

@@ -7,12 +7,13 @@
 use std::ops::Bound;
 
 use bytes::Bytes;
+use holdfast_accounts::Versioned;
 use holdfast_machine::{Mutation, Write};
-use holdfast_types::{Family, RealmNumber, RowKind};
+use holdfast_types::{Deletion, Erasure, Family, Realm, RealmNumber, RowKind};
 
-use super::SHARD;
 use super::cursor::Cursor;
 use super::slotted::{self, Met};
+use super::{SHARD, access, ledger, realm};
 use crate::engine::{EngineError, View};
 
 /// The most rows that a step visits.
@@ -27,7 +28,7 @@ enum Region {
     Prefixed(RowKind),
 }
 
-const REGIONS: [Region; 11] = [
+const REGIONS: [Region; 14] = [
     Region::Prefixed(RowKind::Index),
     Region::Prefixed(RowKind::Indexed),
     Region::Slotted(Family::Credential),
@@ -35,11 +36,35 @@ const REGIONS: [Region; 11] = [
     Region::Slotted(Family::Claim),
     Region::Slotted(Family::Account),
     Region::Prefixed(RowKind::Import),
+    Region::Prefixed(RowKind::Erased),
+    Region::Prefixed(RowKind::Consumer),
+    Region::Prefixed(RowKind::Retaining),
     Region::Prefixed(RowKind::Sweep),
     Region::Prefixed(RowKind::Inhabited),
     Region::Prefixed(RowKind::Usage),
     Region::Prefixed(RowKind::Realm),
 ];
+
+/// The mutation with which the purge begins. From then on, the deletion cannot be undone, and
+/// nothing is written to the realm.
+pub fn begin(view: &dyn View, realm: &Versioned<Realm>, deletion: Deletion) -> Result<Mutation, EngineError> {
+    let deletion = Deletion {
+        purged: true,
+        ..deletion
+    };
+    let (_, mut begin) = realm::with_deletion(realm, Some(deletion));
+    // The roles must not apply to a later realm with this name.
+    if let Some(rules) = access::read_again(view, None)?
+        && let Some(after) = rules.value.without_realm(&realm.value.id)
+    {
+        begin.extend(access::change(Some(&rules), &after));
+    }
+    begin.extend(ledger::append(
+        view,
+        [(Some(&realm.value), &Erasure::RealmPurged)],
+    )?);
+    Ok(begin)
+}
 
 /// How far a purge has come.
 #[derive(Clone, Default)]

@@ -3,19 +3,21 @@
 //! [`put`] makes the write of a record, and [`open`] takes a record out of a stored value. Both
 //! get the row's kind and key, so a rule for all secret or personal rows needs no other place.
 //! Only change events are written without [`put`]: their keys are not known until they are applied.
+//! Secrets are sealed after that ([`super::keys::seal`]), and only [`unseal`] opens them.
 
 use std::sync::Arc;
 
 use bytes::Bytes;
 use holdfast_accounts::Versioned;
+use holdfast_keys::{Keyring, OpenError};
 use holdfast_machine::{Expect, Guard, Mutation, Write, envelope};
-use holdfast_types::RowKind;
+use holdfast_types::{RowKind, Stamp};
 
 use super::Damaged;
 use crate::engine::{EngineError, View};
 
 /// The key id of a record that is not encrypted.
-const PLAIN: u8 = 0;
+pub(super) const PLAIN: u8 = 0;
 
 /// The write that stores a record.
 pub(super) fn put(kind: RowKind, key: Bytes, record: Bytes) -> Write {
@@ -28,29 +30,113 @@ pub(super) fn put(kind: RowKind, key: Bytes, record: Bytes) -> Write {
     }
 }
 
-/// Removes the envelope from a stored value and decodes its record.
+/// The write that stores another record with the stamp that the row has.
+pub(super) fn replace(kind: RowKind, key: Bytes, stamp: Stamp, record: Bytes) -> Mutation {
+    let (family, body) = (kind.family(), record);
+    Mutation {
+        guards: vec![guard(kind, key.clone(), Expect::Stamp(stamp))],
+        writes: vec![Write::Replace {
+            family,
+            key,
+            stamp,
+            body,
+        }],
+        ..Mutation::default()
+    }
+}
+
+fn envelope_of(kind: RowKind, key: &[u8], value: &Bytes) -> Result<envelope::Envelope, Damaged> {
+    if !kind.has_key(key) {
+        return Err(Damaged::new(kind.family(), "its key has the wrong format"));
+    }
+    envelope::decode(value).map_err(|error| Damaged::new(kind.family(), error.to_string()))
+}
+
+/// Removes the envelope from a stored value and decodes its record. For kinds that are never sealed.
 pub(super) fn open<T>(
     kind: RowKind,
     key: &[u8],
     value: &Bytes,
     decode: impl FnOnce(Bytes) -> Result<T, Damaged>,
 ) -> Result<Versioned<T>, Damaged> {
-    let family = kind.family();
-    if !kind.has_key(key) {
-        return Err(Damaged::new(family, "its key has the wrong format"));
-    }
-    let envelope = envelope::decode(value).map_err(|error| Damaged::new(family, error.to_string()))?;
+    let envelope = envelope_of(kind, key, value)?;
     if envelope.key_id != PLAIN {
         let what = format!(
             "it is encrypted with key {}, which this build does not know",
             envelope.key_id
         );
-        return Err(Damaged::new(family, what));
+        return Err(Damaged::new(kind.family(), what));
     }
     Ok(Versioned {
         value: decode(envelope.body)?,
         stamp: envelope.stamp,
     })
+}
+
+/// Like [`open`], for a row that may be sealed.
+pub(super) fn unseal<T>(
+    keys: Option<&Keyring>,
+    kind: RowKind,
+    (key, value): (&[u8], &Bytes),
+    decode: impl FnOnce(Bytes) -> Result<T, Damaged>,
+) -> Result<Versioned<T>, EngineError> {
+    let envelope::Envelope { key_id, stamp, body } = envelope_of(kind, key, value)?;
+    if key_id == PLAIN || !RowKind::is_sealed(kind.family(), key) {
+        return Ok(open(kind, key, value, decode)?);
+    }
+    match keys.map_or(Err(OpenError::NoKey), |keys| keys.open(key_id, key, &body)) {
+        Ok(record) => Ok(Versioned {
+            value: decode(record.into())?,
+            stamp,
+        }),
+        Err(OpenError::NoKey) => Err(EngineError::Locked { key_id }),
+        Err(OpenError::Changed) => {
+            let what = format!("it does not open with key {key_id}, so it was changed or moved");
+            Err(Damaged::new(kind.family(), what).into())
+        }
+    }
+}
+
+/// A row whose record is used as it is stored. An absent row has the default value.
+#[derive(Debug, Clone)]
+pub struct Record<M> {
+    /// The record, which [`mutation`](Self::mutation) stores.
+    pub value: M,
+    /// The row's stamp. `None`: it is absent.
+    pub stamp: Option<Stamp>,
+    kind: RowKind,
+    key: Bytes,
+}
+
+impl<M: prost::Message + Default> Record<M> {
+    pub(super) fn read(view: &dyn View, kind: RowKind, key: Bytes) -> Result<Self, EngineError> {
+        let found = get(view, kind, &key, |record| super::message(kind.family(), record))?;
+        Ok(Record {
+            stamp: found.as_ref().map(|row| row.stamp),
+            value: found.map(|row| row.value).unwrap_or_default(),
+            kind,
+            key,
+        })
+    }
+
+    /// Reads the only row of a kind.
+    pub(super) fn single(view: &dyn View, kind: RowKind) -> Result<Self, EngineError> {
+        Self::read(view, kind, Bytes::copy_from_slice(&kind.prefix(super::SHARD)))
+    }
+
+    /// The mutation that stores the value, unless the row has changed since it was read.
+    pub fn mutation(&self) -> Mutation {
+        let expect = self.stamp.map_or(Expect::Absent, Expect::Stamp);
+        put_if(self.kind, self.key.clone(), expect, super::bytes(&self.value))
+    }
+
+    /// The mutation that removes the row, on the same condition.
+    pub fn removal(&self) -> Mutation {
+        Mutation {
+            writes: vec![delete(self.kind, self.key.clone())],
+            ..self.mutation()
+        }
+    }
 }
 
 /// The write that removes a row.

@@ -6,6 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use bytes::Bytes;
 use holdfast_accounts::{self as accounts, RequestKey, Row, RowKey, Versioned};
+use holdfast_keys::Keyring;
 use holdfast_machine::State;
 use holdfast_types::{Account, AccountId, CanonicalIdentifier, Family, Realm};
 use parking_lot::Mutex;
@@ -31,6 +32,8 @@ pub struct RowView {
     creations: Option<Creations>,
     /// The feature level of the state, if this is the view of a plan.
     feature_level: u32,
+    /// Opens sealed rows.
+    keyring: Option<Arc<Keyring>>,
 }
 
 /// Storage keys by row. There are only a few, so a list is the fastest map.
@@ -47,7 +50,14 @@ impl RowView {
             keys: None,
             creations: None,
             feature_level: 1,
+            keyring: None,
         }
+    }
+
+    /// Lets the view read sealed rows. Otherwise such a read fails with [`EngineError::Locked`].
+    pub fn opening(self, keyring: &Arc<Keyring>) -> Self {
+        let keyring = Some(keyring.clone());
+        RowView { keyring, ..self }
     }
 
     /// Makes this the view of a plan. `state` decides where the records of requests are.
@@ -100,7 +110,13 @@ impl RowView {
 
     /// Reads the row `name`, which has this storage key.
     fn read(&self, name: &RowKey, key: &[u8]) -> Result<Option<Versioned<Row>>, EngineError> {
-        row::get(&*self.view, name.kind(), key, |record| decode(name, record))
+        let value = self.view.get(name.kind().family(), key)?;
+        let open = |value| {
+            row::unseal(self.keyring.as_deref(), name.kind(), (key, &value), |record| {
+                decode(name, record)
+            })
+        };
+        value.map(open).transpose()
     }
 
     /// Reads a claim under the newest claim key that has it.

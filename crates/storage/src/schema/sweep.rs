@@ -197,7 +197,7 @@ fn finish(mutation: &mut Mutation, realm: &Versioned<Realm>) {
 
 fn size_of_write(write: &Write) -> usize {
     match write {
-        Write::Put { key, body, .. } => key.len() + body.len(),
+        Write::Put { key, body, .. } | Write::Replace { key, body, .. } => key.len() + body.len(),
         Write::Delete { key, .. } => key.len(),
     }
 }

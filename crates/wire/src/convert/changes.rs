@@ -15,8 +15,9 @@ use super::{sealed, time};
 use crate::v1;
 
 /// The fields of an account that a change can name, besides single attributes and collections.
-const FIELDS: [&str; 12] = [
+const FIELDS: [&str; 13] = [
     "attributes",
+    "consents",
     "credentials",
     "deletion",
     "display_name",
@@ -162,8 +163,7 @@ pub fn watch_accounts(message: v1::WatchAccountsRequest) -> Result<WatchAccounts
     };
     let start = start(&mut check, &filter, message.start);
     let consumer = message.consumer;
-    let is_name = |b: u8| b.is_ascii_lowercase() || b.is_ascii_digit() || matches!(b, b'-' | b'_');
-    if consumer.len() > 63 || !consumer.bytes().all(is_name) {
+    if !consumer.is_empty() && !is_consumer(&consumer) {
         check.wrong(
             "consumer",
             "must be 1 to 63 lower-case letters, digits, `-` and `_`, or empty",
@@ -179,6 +179,12 @@ pub fn watch_accounts(message: v1::WatchAccountsRequest) -> Result<WatchAccounts
         consumer,
     });
     check.finish(watch)
+}
+
+/// Whether a consumer may have this name.
+pub(super) fn is_consumer(name: &str) -> bool {
+    let is_allowed = |b: u8| b.is_ascii_lowercase() || b.is_ascii_digit() || matches!(b, b'-' | b'_');
+    (1..=63).contains(&name.len()) && name.bytes().all(is_allowed)
 }
 
 fn start(

@@ -39,29 +39,14 @@ fn collection(check: &mut Check, field: &str, message: &v1::Collection) -> Colle
             "cannot have READER or PIPELINE, which change nothing",
         );
     }
-    if message.callers.len() > COLLECTION_CALLERS_MAX {
-        check.wrong(
-            format!("{field}.callers"),
-            format!("must have at most {COLLECTION_CALLERS_MAX} names"),
-        );
-    }
-    for (at, name) in message.callers.iter().enumerate().take(COLLECTION_CALLERS_MAX) {
-        let field = format!("{field}.callers[{at}]");
-        access::caller(check, &field, name);
-        if name == OTHER_CALLERS {
-            check.wrong(
-                field,
-                "cannot be `*`; an empty list admits all callers with one of the roles",
-            );
-        }
-    }
+    let callers = callers(check, field, &message.callers);
     if message.value_bytes_max > ITEM_VALUE_BYTES_MAX {
         check.wrong(format!("{field}.value_bytes_max"), "must be at most 262,144");
     }
     Collection {
         read_roles,
         write_roles,
-        callers: message.callers.iter().cloned().collect(),
+        callers,
         value_bytes_max: Some(message.value_bytes_max)
             .filter(|max| *max > 0)
             .unwrap_or(unset.value_bytes_max),
@@ -82,6 +67,24 @@ fn collection(check: &mut Check, field: &str, message: &v1::Collection) -> Colle
             }
         },
     }
+}
+
+/// Reads the field `callers` of the message in `field`.
+pub(super) fn callers(check: &mut Check, field: &str, names: &[String]) -> BTreeSet<String> {
+    if names.len() > COLLECTION_CALLERS_MAX {
+        check.wrong(
+            format!("{field}.callers"),
+            format!("must have at most {COLLECTION_CALLERS_MAX} names"),
+        );
+    }
+    for (at, name) in names.iter().enumerate().take(COLLECTION_CALLERS_MAX) {
+        let field = format!("{field}.callers[{at}]");
+        access::caller(check, &field, name);
+        if name == OTHER_CALLERS {
+            check.wrong(field, "cannot be `*`; name each caller");
+        }
+    }
+    names.iter().cloned().collect()
 }
 
 pub(super) fn to_message(collection: &Collection) -> v1::Collection {

@@ -68,13 +68,20 @@ impl Cursor {
 
     /// Decodes the cursor of a stream with this filter. The error says what is wrong with it.
     pub fn decode(filter: &Filter, bytes: &[u8]) -> Result<Self, &'static str> {
-        const DAMAGED: &str = "is not a valid cursor; pass the cursor of an earlier message unchanged";
         const FOREIGN: &str =
             "belongs to a stream with another filter; `kinds`, `fields` and `states` must be the same";
         let mut rest = sealed::open(filter.digest(), bytes, DAMAGED, FOREIGN)?;
         read(&mut rest).ok_or(DAMAGED)
     }
+
+    /// Decodes the cursor of a stream with any filter.
+    pub fn decode_any(bytes: &[u8]) -> Result<Self, &'static str> {
+        let (_, mut rest) = sealed::open_any(bytes).ok_or(DAMAGED)?;
+        read(&mut rest).ok_or(DAMAGED)
+    }
 }
+
+const DAMAGED: &str = "is not a valid cursor; pass the cursor of an earlier message unchanged";
 
 fn read(rest: &mut &[u8]) -> Option<Cursor> {
     let cluster = take(rest)?;

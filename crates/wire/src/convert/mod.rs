@@ -2,7 +2,7 @@
 //!
 //! There is one file for each part of the API. [`mutations`], [`reads`], [`batch`], [`search`],
 //! [`credentials`], [`identifiers`], [`lifecycle`], [`changes`], [`import`], [`realms`],
-//! [`realm_life`], [`items`], [`transactions`], [`members`], [`access`] and [`audit`] read
+//! [`realm_life`], [`items`], [`transactions`], [`privacy`], [`members`], [`access`] and [`audit`] read
 //! requests, [`accounts`] contains what they share and converts accounts for responses,
 //! [`read_mask`] leaves out what a read did not ask for, [`page`] and [`cursor`] handle opaque
 //! positions, and [`time`] converts times. All of them report violations through [`check::Check`],
@@ -24,6 +24,7 @@ pub mod lifecycle;
 pub mod members;
 pub mod mutations;
 pub mod page;
+pub mod privacy;
 pub mod read_mask;
 pub mod reads;
 pub mod realm_life;

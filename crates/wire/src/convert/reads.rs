@@ -112,28 +112,7 @@ pub struct BatchGetAccounts {
 pub fn batch_get_accounts(message: v1::BatchGetAccountsRequest) -> Result<BatchGetAccounts, Rejection> {
     let mut check = Check::new();
     let realm = check.realm_name("parent", &message.parent);
-    let count = message.names.len();
-    if count == 0 || count > BATCH_NAMES_MAX {
-        check.wrong(
-            "names",
-            format!("must have 1 to {BATCH_NAMES_MAX} names, but has {count}"),
-        );
-    }
-    let mut accounts = Vec::with_capacity(count.min(BATCH_NAMES_MAX));
-    let mut seen = BTreeSet::new();
-    for (at, name) in message.names.iter().enumerate().take(BATCH_NAMES_MAX) {
-        let field = format!("names[{at}]");
-        let Some((its_realm, account)) = check.account_name(&field, name) else {
-            continue;
-        };
-        if realm.as_ref().is_some_and(|realm| *realm != its_realm) {
-            check.wrong(&field, "is not in the realm named by `parent`");
-        }
-        if !seen.insert(account.clone()) {
-            check.wrong(&field, "occurs twice");
-        }
-        accounts.push(account);
-    }
+    let accounts = batch_of_names(&mut check, realm.as_ref(), &message.names);
     let freshness = freshness(&mut check, message.consistency);
     let mask = read_mask(&mut check, message.read_mask);
     check.finish(realm.map(|realm| BatchGetAccounts {
@@ -142,6 +121,33 @@ pub fn batch_get_accounts(message: v1::BatchGetAccountsRequest) -> Result<BatchG
         freshness,
         mask,
     }))
+}
+
+/// Reads the field `names`, whose accounts must be in this realm.
+pub(super) fn batch_of_names(check: &mut Check, realm: Option<&RealmId>, names: &[String]) -> Vec<AccountId> {
+    let count = names.len();
+    if count == 0 || count > BATCH_NAMES_MAX {
+        check.wrong(
+            "names",
+            format!("must have 1 to {BATCH_NAMES_MAX} names, but has {count}"),
+        );
+    }
+    let mut accounts = Vec::with_capacity(count.min(BATCH_NAMES_MAX));
+    let mut seen = BTreeSet::new();
+    for (at, name) in names.iter().enumerate().take(BATCH_NAMES_MAX) {
+        let field = format!("names[{at}]");
+        let Some((its_realm, account)) = check.account_name(&field, name) else {
+            continue;
+        };
+        if realm.is_some_and(|realm| *realm != its_realm) {
+            check.wrong(&field, "is not in the realm named by `parent`");
+        }
+        if !seen.insert(account.clone()) {
+            check.wrong(&field, "occurs twice");
+        }
+        accounts.push(account);
+    }
+    accounts
 }
 
 /// A LookupAccount request.

@@ -5,14 +5,14 @@ use std::time::Duration;
 
 use holdfast_accounts::search_field;
 use holdfast_types::{
-    Actor, Collection, IdentifierKind, Realm, RealmConfig, RealmId, Rejection, SearchField, Share,
-    UnverifiedPolicy,
+    Actor, Collection, IdentifierKind, Purpose, Realm, RealmConfig, RealmId, Rejection, Retention,
+    SearchField, Share, UnverifiedPolicy,
 };
 
 use super::accounts::realm_name;
 use super::check::{Check, entry, shown};
 use super::update_mask::update_paths;
-use super::{collections, time};
+use super::{collections, privacy, time};
 use crate::v1;
 
 const MINUTE_MS: u64 = 60_000;
@@ -25,7 +25,7 @@ const UPDATE_PATHS: &str = "config.quarantine, config.deletion_grace, config.req
      config.default_phone_region, config.change_retention, config.change_log_bytes_max, \
      config.displace_unverified, config.search_indexes, config.login_failures_max, config.login_lockout, \
      config.quarantine_by_kind, config.passkey_counter_may_reset, config.collections, config.share, \
-     config.caller_shares";
+     config.caller_shares, config.purposes, config.retention";
 
 /// Converts a realm for a response, without its keys.
 pub fn to_message(realm: &Realm) -> v1::Realm {
@@ -69,6 +69,8 @@ pub fn to_message(realm: &Realm) -> v1::Realm {
                 .iter()
                 .map(|(name, one)| (name.clone(), collections::share_to_message(*one)))
                 .collect(),
+            purposes: privacy::purposes_to_message(&config.purposes),
+            retention: privacy::retention_to_message(&config.retention),
         }),
         usage: None,
         delete_time: realm
@@ -137,6 +139,8 @@ enum NewRule {
     Collections(BTreeMap<String, Collection>),
     Share(Share),
     CallerShares(BTreeMap<String, Share>),
+    Purposes(BTreeMap<String, Purpose>),
+    Retention(Retention),
 }
 
 impl NewRules {
@@ -170,6 +174,8 @@ impl NewRules {
                 NewRule::Collections(all) => config.collections = all,
                 NewRule::Share(share) => config.share = share,
                 NewRule::CallerShares(all) => config.caller_shares = all,
+                NewRule::Purposes(all) => config.purposes = all,
+                NewRule::Retention(rules) => config.retention = rules,
             }
         }
         config
@@ -265,11 +271,11 @@ fn change(check: &mut Check, mask_field: &str, path: &str, config: &v1::RealmCon
         "config.passkey_counter_may_reset" => {
             Some(NewRule::PasskeyCounterMayReset(config.passkey_counter_may_reset))
         }
-        other => change_of_items(check, mask_field, other, config),
+        other => change_of_lists(check, mask_field, other, config),
     }
 }
 
-fn change_of_items(
+fn change_of_lists(
     check: &mut Check,
     mask_field: &str,
     path: &str,
@@ -283,6 +289,19 @@ fn change_of_items(
         "config.share" => NewRule::Share(collections::share(config.share.unwrap_or_default())),
         "config.caller_shares" => {
             NewRule::CallerShares(collections::caller_shares(check, &field, &config.caller_shares))
+        }
+        "config.purposes" => NewRule::Purposes(privacy::purposes(check, &field, &config.purposes)),
+        "config.retention" => {
+            let rules = config.retention.clone().unwrap_or_default();
+            if rules.accounts_per_day_max == 0
+                && (rules.inactive_accounts.is_some() || !rules.attributes.is_empty())
+            {
+                check.wrong(
+                    format!("{field}.accounts_per_day_max"),
+                    "is required, so that a wrong rule does not delete everything at once",
+                );
+            }
+            NewRule::Retention(privacy::retention(check, &field, &rules))
         }
         unknown => {
             let path = shown(unknown);

@@ -42,17 +42,19 @@ pub(super) fn open<'a>(
     damaged: &'static str,
     foreign: &'static str,
 ) -> Result<&'a [u8], &'static str> {
-    let (body, crc) = bytes.split_last_chunk::<4>().ok_or(damaged)?;
-    if crc32fast::hash(body) != u32::from_be_bytes(*crc) {
-        return Err(damaged);
-    }
-    let rest = body.strip_prefix(&[FORMAT]).ok_or(damaged)?;
-    let (found, position) = rest.split_first_chunk::<8>().ok_or(damaged)?;
-    if *found == digest {
+    let (found, position) = open_any(bytes).ok_or(damaged)?;
+    if found == digest {
         Ok(position)
     } else {
         Err(foreign)
     }
+}
+
+/// Returns the digest and the position. `None`: they are damaged.
+pub(super) fn open_any(bytes: &[u8]) -> Option<([u8; 8], &[u8])> {
+    let (body, crc) = bytes.split_last_chunk::<4>()?;
+    let (digest, position) = body.strip_prefix(&[FORMAT])?.split_first_chunk::<8>()?;
+    (crc32fast::hash(body) == u32::from_be_bytes(*crc)).then_some((*digest, position))
 }
 
 /// The page token of a position.

@@ -2,6 +2,7 @@
 
 mod copy_progress;
 mod create;
+mod erasures;
 mod list;
 mod moment;
 mod restore;
@@ -21,7 +22,9 @@ use holdfast_storage_rocksdb::{OpenOptions, RocksEngine};
 use serde_json::{Value, json};
 use uuid::Uuid;
 
+pub(super) use self::erasures::Erasures;
 use self::moment::Until;
+pub(super) use self::restore::or_configured;
 use crate::terminal::args::{Global, not_empty};
 use crate::terminal::exit::{Exit, Failure};
 
@@ -143,7 +146,7 @@ impl Found {
 }
 
 /// The key in a file.
-fn read_key(path: &Path) -> Result<Key, Failure> {
+pub(super) fn read_key(path: &Path) -> Result<Key, Failure> {
     Key::parse(&text::read(path)?).map_err(|error| Failure::usage(format!("{}: {error}", path.display())))
 }
 
@@ -153,7 +156,7 @@ fn patience() -> Patience {
 }
 
 /// The failure of a backup or a restore.
-fn failed(error: BackupError) -> Failure {
+pub(super) fn failed(error: BackupError) -> Failure {
     let exit = match &error {
         BackupError::Invalid(_)
         | BackupError::Key(_)
@@ -164,6 +167,8 @@ fn failed(error: BackupError) -> Failure {
         | BackupError::Unfinished { .. }
         | BackupError::TakenOver(_)
         | BackupError::NotDeleted(_)
+        | BackupError::Erasures(_)
+        | BackupError::LedgerGap(_)
         | BackupError::LogGap { .. }
         | BackupError::LogEnds { .. }
         | BackupError::Restore(

@@ -1,13 +1,14 @@
 //! `holdfast backup restore`
 
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 use clap::Args;
 use holdfast_backup::{Keys, digest_text, time_text};
+use holdfast_node::Config;
 use serde_json::json;
 
 use super::copy_progress::CopyProgress;
-use super::{Selected, new_cluster, open_engine_with, read_key, with_advice};
+use super::{Erasures, Selected, failed, new_cluster, open_engine_with, read_key, with_advice};
 use crate::serve::{data_dir, settings};
 use crate::terminal::args::Global;
 use crate::terminal::exit::{Exit, Failure};
@@ -26,7 +27,8 @@ use crate::terminal::progress::is_visible;
 /// interrupted, run it again: it continues where it was.
 ///
 /// The new cluster has the same accounts, deletions in progress, reserved identifiers, request ids,
-/// etags and rules. It refuses the nodes, consistency tokens and cursors of the old one.
+/// etags and rules. It refuses the nodes, consistency tokens and cursors of the old one. Later purges
+/// and withdrawals of consent are repeated from the ledger in the same place.
 #[derive(Debug, Args)]
 pub(crate) struct Restore {
     #[command(flatten)]
@@ -37,11 +39,17 @@ pub(crate) struct Restore {
     /// Hide the progress display.
     #[arg(long)]
     no_progress: bool,
+    #[command(flatten)]
+    erasures: Erasures,
 }
 
 /// The keys on the command line, or else the key of the new node. That key may be meant only for
 /// its future backups, so it need not exist yet, and the old backup need not be encrypted.
-fn or_configured(given: Keys, key_file: Option<&Path>) -> Result<Keys, Failure> {
+pub(crate) fn or_configured(given: Keys, config: &Config) -> Result<Keys, Failure> {
+    let key_file = config
+        .backup
+        .as_ref()
+        .and_then(|backup| backup.key_file.as_deref());
     match key_file.filter(|file| given.keys.is_empty() && file.exists()) {
         Some(file) => Ok(Keys {
             keys: vec![read_key(file)?],
@@ -55,11 +63,7 @@ fn or_configured(given: Keys, key_file: Option<&Path>) -> Result<Keys, Failure> 
 pub(super) async fn run(restore: &Restore, global: &Global) -> Result<(), Failure> {
     let keys = restore.selected.keys()?;
     let config = settings::configuration(&restore.config)?;
-    let key_file = config
-        .backup
-        .as_ref()
-        .and_then(|backup| backup.key_file.as_deref());
-    let keys = or_configured(keys, key_file)?;
+    let keys = or_configured(keys, &config)?;
     let found = restore.selected.find().await?;
     let manifest = &found.manifest;
     let cluster = new_cluster(&config, &manifest.cluster_id)?;
@@ -75,7 +79,27 @@ pub(super) async fn run(restore: &Restore, global: &Global) -> Result<(), Failur
     let restored = found.restore(&keys, engine, copied).await?;
     drop(progress);
     let (position, state) = (restored.position, restored.restored.state().clone());
-    let founded = restored.restored.found(&cluster, position).await;
+    let view = restored.restored.view();
+    let planned = restore
+        .erasures
+        .plan(
+            Some(found.place.clone()),
+            &manifest.cluster_id,
+            &*view,
+            &keys,
+            &config,
+        )
+        .await?;
+    drop(view);
+    let mut amending = restored
+        .restored
+        .amend(position)
+        .await
+        .map_err(|error| failed(error.into()))?;
+    let (erasures, erased) = planned.apply(&mut amending).await?;
+    let amended = amending.position();
+    drop(amending);
+    let founded = restored.restored.found(&cluster, amended).await;
     founded.map_err(|error| with_advice(Failure::new(Exit::Internal, error.to_string())))?;
     data_dir::give_to_owner(directory)?;
 
@@ -89,10 +113,11 @@ pub(super) async fn run(restore: &Restore, global: &Global) -> Result<(), Failur
         "log_time": log_time,
         "state_digest": digest_text(state.digest),
         "proven": restored.is_proven,
+        "erasures": erasures,
     });
     output::result(global.output, &document, || {
         format!(
-            "restored the state of {log_time} (log entry {}, from backup {}) to {}\nstart the node: holdfast serve --config {}",
+            "restored the state of {log_time} (log entry {}, from backup {}) to {}\n{erased}\nstart the node: holdfast serve --config {}",
             position.index,
             manifest.name,
             directory.display(),

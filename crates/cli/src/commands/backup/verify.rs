@@ -3,11 +3,11 @@
 use std::path::PathBuf;
 
 use clap::Args;
-use holdfast_backup::{digest_text, time_text};
+use holdfast_backup::{BackupError, Lineage, digest_text, time_text};
 use serde_json::json;
 
 use super::copy_progress::CopyProgress;
-use super::{Selected, document, open_engine};
+use super::{Selected, document, erasures, failed, open_engine};
 use crate::serve::data_dir;
 use crate::terminal::args::Global;
 use crate::terminal::exit::Failure;
@@ -18,6 +18,7 @@ use crate::terminal::progress::{is_visible, thousands};
 ///
 /// Every row is read back from there and compared with what the node stored when the backup was
 /// made. Then the archived log is applied, and digests of the cluster's state prove the result.
+/// The ledger of later erasures must have no gap. No secret is opened, so no root key is needed.
 #[derive(Debug, Args)]
 pub(crate) struct Verify {
     #[command(flatten)]
@@ -55,6 +56,20 @@ pub(super) async fn run(verify: &Verify, global: &Global) -> Result<(), Failure>
     let state = restored.restored.state();
     let log_time = time_text(state.stamp.millis());
     let state_digest = digest_text(state.digest);
+    let lineage = Lineage {
+        cluster_id: manifest.cluster_id.clone(),
+        ..Lineage::default()
+    };
+    let later = erasures::later(
+        std::slice::from_ref(place),
+        &lineage,
+        &*restored.restored.view(),
+        &keys,
+    )
+    .await?;
+    if !later.gaps.is_empty() {
+        return Err(failed(BackupError::LedgerGap(later.gaps.join("; "))));
+    }
     // This closes the files before their directory is deleted.
     drop(restored);
     drop(progress);
@@ -63,6 +78,7 @@ pub(super) async fn run(verify: &Verify, global: &Global) -> Result<(), Failure>
     document["log_time"] = json!(log_time);
     document["state_digest"] = json!(state_digest);
     document["proven"] = json!(is_proven);
+    document["erasures_known_until"] = json!(later.known_until.map(time_text));
     output::result(global.output, &document, || {
         let rows: u64 = manifest.shards.iter().map(|shard| shard.rows).sum();
         let mut text = format!(

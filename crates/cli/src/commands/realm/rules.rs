@@ -208,6 +208,8 @@ mod tests {
             caller_shares: Default::default(),
             collections: Default::default(),
             share: Default::default(),
+            purposes: Default::default(),
+            retention: Default::default(),
         };
         let here = v1::RealmConfig {
             request_window: time(3_600),

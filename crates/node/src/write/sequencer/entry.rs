@@ -5,12 +5,11 @@ use std::sync::Arc;
 use bytes::{Bytes, BytesMut};
 use holdfast_accounts::Request;
 use holdfast_consensus::ProposeError;
-use holdfast_machine::{
-    Body, Command, Evaluated, Mutation, Reply, Sequenced, State, Write, add_row, envelope,
-};
+use holdfast_machine::{Body, Command, Evaluated, Mutation, Reply, Sequenced, State, add_row, envelope};
 use holdfast_markers::{planted, reached};
-use holdfast_storage::engine::View;
+use holdfast_storage::engine::{EngineError, View};
 use holdfast_storage::proposed::{Replaced, Written};
+use holdfast_storage::schema::{keys, ledger};
 use holdfast_types::{Family, Rejection, Stamp};
 use holdfast_wire::status::Reason;
 
@@ -44,6 +43,8 @@ pub(super) struct Entry<'c> {
     /// The applied rows, those of the chain and those of this entry. Its state is the one on which
     /// the entry is evaluated, with the stamp of the last change so far.
     on: Evaluator<'c>,
+    /// The data key that seals the secrets of this entry.
+    key_id: Option<u8>,
     /// Change events, in order.
     events: Vec<Bytes>,
     /// The changes, if they are to be checked.
@@ -81,9 +82,12 @@ impl<'c> Entry<'c> {
     /// Begins an entry on top of those in progress.
     pub(super) fn begin(writer: &'c Arc<Writer>, chain: &Chain, term: u64) -> Result<Self, Failure> {
         let in_progress = chain.written.iter().cloned().collect();
+        let on = Evaluator::new(&writer.shard, term, in_progress, chain.tip.clone())?;
+        let keys = keys::read(&*on.view).map_err(|error| writer.shard.stop_on_unreadable_row(&error))?;
         Ok(Entry {
             writer,
-            on: Evaluator::new(&writer.shard, term, in_progress, chain.tip.clone())?,
+            on,
+            key_id: keys.value.current(),
             events: Vec::new(),
             evaluated: Vec::new(),
             prepared: Vec::new(),
@@ -207,6 +211,7 @@ impl<'c> Entry<'c> {
             answer,
             realm,
             growth,
+            erasures,
             ..
         } = match verdict.decided? {
             Ok(change) => change,
@@ -226,7 +231,13 @@ impl<'c> Entry<'c> {
             &growth,
             &mut mutation.writes,
         )?;
-        self.add(mutation, replaced);
+        let unreadable = |error: EngineError| writer.shard.stop_on_unreadable_row(&error);
+        let entries = ledger::append(
+            &*self.on.view,
+            erasures.iter().map(|one| (Some(&realm.value), one)),
+        );
+        mutation.extend(entries.map_err(unreadable)?);
+        self.add(mutation, replaced).map_err(unreadable)?;
         Ok((evaluation::outcome(&answer), answer))
     }
 
@@ -273,7 +284,9 @@ impl<'c> Entry<'c> {
             _ if mutation.request_birth.is_some_and(|birth| birth < floor) => Reply::RequestExpired { floor },
             Ok(Some(Some(guard))) => Reply::GuardFailed { guard },
             Ok(Some(None)) => {
-                self.add(mutation.clone(), &mut Vec::new());
+                if self.add(mutation.clone(), &mut Vec::new()).is_err() {
+                    return rows.finish(Err(ProposeError::NotAppended { leader: None }));
+                }
                 let stamp = self.on.state.stamp;
                 Reply::Applied { stamp }
             }
@@ -281,8 +294,9 @@ impl<'c> Entry<'c> {
         self.prepared.push(Prepared::Rows { rows, reply });
     }
 
-    /// Adds the rows of one change, with the next stamp.
-    fn add(&mut self, mutation: Mutation, replaced: &mut Vec<Replaced>) {
+    /// Adds the rows of one change, with the next stamp. Fails if its secrets cannot be sealed.
+    fn add(&mut self, mut mutation: Mutation, replaced: &mut Vec<Replaced>) -> Result<(), EngineError> {
+        keys::seal(&mut mutation.writes, self.key_id, &self.writer.shard.keys.ring)?;
         let stamp = self.on.state.stamp.next(self.on.wall);
         self.on.state.stamp = stamp;
         if IS_CHECKED {
@@ -292,22 +306,15 @@ impl<'c> Entry<'c> {
             });
         }
         for write in mutation.writes {
-            let (family, key, value) = match write {
-                Write::Put {
-                    family,
-                    key,
-                    key_id,
-                    body,
-                } => (family, key, Some(envelope::encode(key_id, stamp, &body))),
-                Write::Delete { family, key } => (family, key, None),
-            };
+            let ((family, key), value) = (write.row(), write.value(stamp));
             self.bytes += key.len() + value.as_ref().map_or(0, Bytes::len);
-            replaced.push(self.on.view.write(family, key, value));
+            replaced.push(self.on.view.write(family, key.clone(), value));
         }
         for event in mutation.events {
             self.bytes += event.len();
             self.events.push(envelope::encode(0, stamp, &event));
         }
+        Ok(())
     }
 
     /// Gives the entry up, and returns what was evaluated for it.

@@ -3,17 +3,18 @@
 use std::ops::Bound;
 
 use bytes::Bytes;
-use holdfast_accounts::{ItemKey, Tidy, item_bytes, needs_tidying};
-use holdfast_types::{AccountId, Item, Millis, Realm, RowKind};
+use holdfast_accounts::{ItemKey, Tidy, View as _, item_bytes, kind, needs_tidying};
+use holdfast_keys::Keyring;
+use holdfast_types::{AccountId, Item, Millis, Moving, Realm, RowKind};
 
 use super::{FAMILY, KIND, SUFFIX, decode, decode_inventory, decode_key, inventory_key, key};
 use crate::engine::{EngineError, View};
 use crate::schema::cursor::Cursor;
 use crate::schema::slotted::{self, Met};
-use crate::schema::{credential, row};
+use crate::schema::{RowView, credential, row};
 
-/// The most items that one step of a pass removes or moves. Other writes wait for such a step, so
-/// it is small. Simulated accounts have few items, and must need several steps nevertheless.
+/// Maximum number of items in one step. It is small, because other writes wait for the step. It is
+/// smaller in a simulation, so that accounts with few items need several steps.
 const STEP_ITEMS_MAX: usize = if cfg!(madsim) { 2 } else { 128 };
 const STEP_BYTES_MAX: u64 = 256 * 1024;
 /// A step also ends once its scan has read this much.
@@ -42,10 +43,12 @@ pub struct Scanned {
 /// caller, and never leads out of the scope. The items may have expired or have been deleted.
 pub fn scan<'v>(
     view: &'v dyn View,
+    keys: &'v Keyring,
     realm: &Realm,
     scope: Scope<'_>,
     after: Option<Bytes>,
 ) -> Box<dyn Iterator<Item = Result<Scanned, EngineError>> + Send + 'v> {
+    let read = move |met| read(keys, met);
     let prefix = match scope {
         Scope::Realm => return Box::new(slotted::scan(view, FAMILY, realm.number, after).map(read)),
         Scope::Account(id) => credential::key_beside(realm, id, SUFFIX),
@@ -59,13 +62,13 @@ pub fn scan<'v>(
         _ => Bound::Included(prefix),
     };
     let rows = Cursor::new(view, FAMILY, from, Bound::Excluded(end));
-    Box::new(rows.map(|row| read(row.map(Met::Own))))
+    Box::new(rows.map(move |row| read(row.map(Met::Own))))
 }
 
-fn read(met: Result<Met, EngineError>) -> Result<Scanned, EngineError> {
+fn read(keys: &Keyring, met: Result<Met, EngineError>) -> Result<Scanned, EngineError> {
     Ok(match met? {
         Met::Own((position, value)) if KIND.has_key(&position) => {
-            let item = row::open(KIND, &position, &value, decode)?.value;
+            let item = row::unseal(Some(keys), KIND, (&position, &value), decode)?.value;
             let item = Some((decode_key(&position)?, item));
             Scanned { position, item }
         }
@@ -76,6 +79,7 @@ fn read(met: Result<Met, EngineError>) -> Result<Scanned, EngineError> {
 /// The next step of the pass over an account's items. `None`: it has no inventory.
 pub fn tidy_step(
     view: &dyn View,
+    keys: &Keyring,
     realm: &Realm,
     account: &AccountId,
     log_clock: Millis,
@@ -101,7 +105,7 @@ pub fn tidy_step(
         .as_ref()
         .map(|place| key(realm, &ItemKey::new(account, place)));
     let (mut read_bytes, mut chosen_bytes) = (0, 0);
-    for row in scan(view, realm, Scope::Account(account), after) {
+    for row in scan(view, keys, realm, Scope::Account(account), after) {
         let Some((ItemKey { place, .. }, item)) = row?.item else {
             continue;
         };
@@ -122,4 +126,24 @@ pub fn tidy_step(
         }
     }
     Ok(Some(step))
+}
+
+/// The next step of the move in which this account's items take part, and the account whose pass
+/// makes it. `None`: they are at rest.
+pub fn next_move(
+    rows: &RowView,
+    keys: &Keyring,
+    account: &AccountId,
+    log_clock: Millis,
+) -> Result<Option<(AccountId, Tidy)>, EngineError> {
+    let from = match rows
+        .get::<kind::Inventory>(account)?
+        .and_then(|row| row.value.moving)
+    {
+        Some(Moving::ArrivingFrom(other)) => other,
+        Some(_) => account.clone(),
+        None => return Ok(None),
+    };
+    let step = tidy_step(rows.stored(), keys, rows.realm(), &from, log_clock)?;
+    Ok(step.map(|step| (from, step)))
 }

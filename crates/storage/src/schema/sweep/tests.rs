@@ -82,6 +82,7 @@ impl Replica {
             growth: Default::default(),
             taken: None,
             valid_until: None,
+            erasures: Default::default(),
         };
         encode_plan(&rows, &plan).unwrap()
     }

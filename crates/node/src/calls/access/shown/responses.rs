@@ -106,6 +106,17 @@ shows! {
     |_| Reach::Named, |request, _| vec![request.name.as_str()];
     ListAccountChangesRequest,
     ListCredentialsRequest,
+    ListConsentsRequest,
+}
+
+shows! {
+    |_| Reach::Batch, |_, response| response.keys.iter().map(|key| key.name.as_str()).collect();
+    BatchGetPurposeKeysRequest,
+}
+
+shows! {
+    |_| Reach::All, |_, response| response.effects.iter().map(|effect| effect.name.as_str()).collect();
+    ListRetentionEffectsRequest,
 }
 
 shows! {
@@ -169,4 +180,11 @@ shows! {
     UpdateAccessRequest,
     RevokeCertificateRequest,
     ListAuditRecordsRequest,
+    RecordConsentRequest,
+    GetErasureReceiptRequest,
+    AcknowledgeChangesRequest,
+    ForgetRequest,
+    RotateKeysRequest,
+    ListConsumersRequest,
+    DeleteConsumerRequest,
 }

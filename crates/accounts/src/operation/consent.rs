@@ -1,0 +1,196 @@
+//! Consent: the decisions of a person, and a key for each purpose while the consent holds.
+//!
+//! A merge moves both to the survivor, with their origin, so that services can still read what they
+//! have encrypted. Undoing the merge moves them back.
+
+use holdfast_types::{
+    AccountId, AccountState, Consents, Decision, Erasure, Origin, PurposeKey, PurposeKeyId, Refusal,
+};
+
+use crate::draft::{Draft, Effect, Stop};
+use crate::limits::{CONSENT_TEXT_BYTES_MAX, DECISIONS_KEPT, DECISIONS_MAX};
+use crate::{ChangeKind, NewConsent, Row, RowKey, View, kind};
+
+pub(super) fn record<V: View>(draft: &mut Draft<'_, V>, new: &NewConsent) -> Result<Effect, Stop<V::Error>> {
+    let id = &draft.request.account;
+    let mut consents = draft.as_stored::<kind::Consents>(id)?;
+    let is_known = consents.decisions.iter().any(|one| one.purpose == new.purpose);
+    let is_declared = draft.ctx.realm.config.purposes.contains_key(&new.purpose);
+    let check = &mut draft.check;
+    let undeclared = "is not a purpose that the realm has declared";
+    check.require(
+        is_declared || (is_known && new.key.is_none()),
+        "purpose",
+        undeclared,
+    );
+    let has_version = new.key.is_none() || !new.text_version.is_empty();
+    check.require(has_version, "text_version", "is required for a grant");
+    for (field, text) in [("text_version", &new.text_version), ("source", &new.source)] {
+        let too_long = format_args!("must have at most {CONSENT_TEXT_BYTES_MAX} bytes");
+        check.require(text.len() <= CONSENT_TEXT_BYTES_MAX, field, too_long);
+    }
+    check.finish()?;
+    let before = super::existing(draft)?;
+    match &new.key {
+        Some((key_id, key)) => {
+            super::require_changeable(&before)?;
+            let is_own = |key: &PurposeKey| key.purpose == new.purpose && key.origin.is_empty();
+            if !consents.keys.iter().any(is_own) {
+                consents.keys.push(PurposeKey {
+                    purpose: new.purpose.clone(),
+                    id: *key_id,
+                    key: key.clone(),
+                    origin: Origin::new(),
+                });
+            }
+        }
+        None => drop(destroy(draft, &mut consents, |key| key.purpose == new.purpose)),
+    }
+    let decision = Decision {
+        purpose: new.purpose.clone(),
+        is_granted: new.key.is_some(),
+        time: draft.ctx.now,
+        text_version: new.text_version.clone(),
+        source: new.source.clone(),
+        origin: Origin::new(),
+    };
+    add(&mut consents, decision);
+    // No limit keeps a person from withdrawing.
+    if new.key.is_some() {
+        super::at_most(DECISIONS_MAX, "consents", consents.decisions.len())?;
+    }
+    store(draft, id, consents);
+    Ok(Effect::new(ChangeKind::Updated, Some(before.clone()), before))
+}
+
+pub(super) fn withdraw_again<V: View>(
+    draft: &mut Draft<'_, V>,
+    key: PurposeKeyId,
+) -> Result<Effect, Stop<V::Error>> {
+    let before = draft.account()?.ok_or(Refusal::AccountNotFound)?;
+    let mut consents = draft.as_stored::<kind::Consents>(&before.id)?;
+    let gone = destroy(draft, &mut consents, |one| one.id == key).pop();
+    let Some(gone) = gone.filter(|_| before.state() != AccountState::Deleted) else {
+        return Ok(Effect::none(before));
+    };
+    let decision = Decision {
+        purpose: gone.purpose,
+        is_granted: false,
+        time: draft.ctx.now,
+        text_version: String::new(),
+        source: "repeated after a restore".into(),
+        origin: gone.origin,
+    };
+    add(&mut consents, decision);
+    store(draft, &before.id, consents);
+    Ok(Effect::new(ChangeKind::Updated, Some(before.clone()), before))
+}
+
+/// Removes keys, and notes each in the ledger.
+fn destroy<V: View>(
+    draft: &mut Draft<'_, V>,
+    consents: &mut Consents,
+    is_chosen: impl Fn(&PurposeKey) -> bool,
+) -> Vec<PurposeKey> {
+    let gone: Vec<PurposeKey> = consents.keys.extract_if(.., |key| is_chosen(key)).collect();
+    for key in &gone {
+        let accounts = key
+            .origin
+            .iter()
+            .chain([&draft.request.account])
+            .cloned()
+            .collect();
+        draft.note(Erasure::Withdrawn {
+            accounts,
+            key: key.id,
+        });
+    }
+    gone
+}
+
+/// Adds the newest decision, and drops the oldest one of its purpose and origin if there are too
+/// many.
+fn add(consents: &mut Consents, mut new: Decision) {
+    let all = &mut consents.decisions;
+    // The order decides what holds, and a merge sorts by time. An earlier leader's clock may have
+    // been ahead.
+    new.time = all.last().map_or(new.time, |last| new.time.max(last.time));
+    let is_alike = |one: &Decision| one.purpose == new.purpose && one.origin == new.origin;
+    if all.iter().filter(|one| is_alike(one)).count() >= DECISIONS_KEPT
+        && let Some(oldest) = all.iter().position(is_alike)
+    {
+        all.remove(oldest);
+    }
+    all.push(new);
+}
+
+/// Gives the survivor the decisions and keys of the merged account.
+pub(super) fn merge<V: View>(
+    draft: &mut Draft<'_, V>,
+    merged: &AccountId,
+    survivor: &AccountId,
+) -> Result<(), Stop<V::Error>> {
+    let Some(mut moved) = draft.find::<kind::Consents>(merged)? else {
+        return Ok(());
+    };
+    origins(&mut moved).for_each(|origin| origin.push(merged.clone()));
+    let mut all = draft.as_stored::<kind::Consents>(survivor)?;
+    all.keys.extend(moved.keys);
+    all.decisions.extend(moved.decisions);
+    all.decisions.sort_by_key(|one| one.time);
+    super::at_most(DECISIONS_MAX, "consents", all.decisions.len())?;
+    store(draft, merged, Consents::default());
+    store(draft, survivor, all);
+    Ok(())
+}
+
+/// Returns to an account what its merge has moved, apart from keys that were destroyed since.
+pub(super) fn undo_merge<V: View>(
+    draft: &mut Draft<'_, V>,
+    merged: &AccountId,
+    survivor: &AccountId,
+) -> Result<(), Stop<V::Error>> {
+    let mut rest = draft.as_stored::<kind::Consents>(survivor)?;
+    let goes_back = |origin: &Origin| origin.last() == Some(merged);
+    let mut back = Consents {
+        decisions: rest
+            .decisions
+            .extract_if(.., |one| goes_back(&one.origin))
+            .collect(),
+        keys: rest.keys.extract_if(.., |one| goes_back(&one.origin)).collect(),
+    };
+    if back == Consents::default() {
+        return Ok(());
+    }
+    origins(&mut back).for_each(|origin| drop(origin.pop()));
+    // A withdrawal at the survivor has destroyed this account's key, too.
+    let has_key = |purpose: &str| back.keys.iter().any(|key| key.purpose == purpose);
+    let withdrawals = rest
+        .decisions
+        .iter()
+        .rev()
+        .filter(|one| !one.is_granted && !has_key(&one.purpose));
+    for withdrawal in withdrawals.cloned().collect::<Vec<_>>() {
+        if back.is_granted(&withdrawal.purpose) {
+            let origin = Origin::new();
+            add(&mut back, Decision { origin, ..withdrawal });
+        }
+    }
+    store(draft, merged, back);
+    store(draft, survivor, rest);
+    Ok(())
+}
+
+fn origins(consents: &mut Consents) -> impl Iterator<Item = &mut Origin> {
+    let of_keys = consents.keys.iter_mut().map(|key| &mut key.origin);
+    of_keys.chain(consents.decisions.iter_mut().map(|one| &mut one.origin))
+}
+
+fn store<V: View>(draft: &mut Draft<'_, V>, account: &AccountId, consents: Consents) {
+    let key = RowKey::Consents(account.clone());
+    if consents == Consents::default() {
+        draft.delete(key);
+    } else {
+        draft.put(key, Row::Consents(consents));
+    }
+}

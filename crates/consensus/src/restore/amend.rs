@@ -1,0 +1,117 @@
+//! Changes a restored state before its cluster exists: applies further commands with the state
+//! machine of a node, as if they had been in the log.
+
+use std::io;
+use std::ops::Bound;
+use std::sync::Arc;
+
+use holdfast_machine::{Body, Command, Mutation, State};
+use holdfast_storage::command;
+use holdfast_storage::engine::{Batch, Direction, Engine, View};
+use holdfast_types::{Family, Millis, ShardId};
+use openraft::entry::RaftEntry;
+use openraft::storage::RaftStateMachine;
+
+use crate::apply::StateMachine;
+use crate::disk::{codec, entry, keys};
+use crate::fatal::FatalSink;
+use crate::log::store::LogStore;
+use crate::log::writer::LogWriter;
+use crate::status::LogPosition;
+use crate::type_config::{EncodedCommand, LogEntry, Payload, log_id};
+
+/// Memory for recently read rows. There are no readers, so a little is enough.
+const HOT_ROWS_BYTES: usize = 1 << 20;
+/// Number of entries of a survivor's log that are applied together.
+const ENTRIES_AT_ONCE: usize = 64;
+
+/// A state machine on an engine that no node uses. With `position`, the state counts as that after
+/// this entry.
+pub(super) fn machine(
+    engine: Arc<dyn Engine>,
+    shard: ShardId,
+    position: Option<LogPosition>,
+) -> io::Result<StateMachine> {
+    if let Some(position) = position {
+        let mut batch = Batch::default();
+        let last = log_id(position.term, position.index);
+        batch.put(Family::Meta, keys::applied(shard), codec::encode(&last));
+        engine.write(batch).map_err(io::Error::other)?;
+    }
+    // Its entries are in no log or are stored already, so it does not wait for a log writer.
+    let log = LogStore::open(engine.clone(), LogWriter::closed(), shard, 0)?;
+    Ok(StateMachine::open(engine, shard, log, HOT_ROWS_BYTES, FatalSink::new())?.0)
+}
+
+/// A state to which commands can be applied.
+pub struct Amending {
+    pub(super) engine: Arc<dyn Engine>,
+    pub(super) machine: StateMachine,
+}
+
+impl Amending {
+    /// The state of a stopped node after its whole log. The entries that it has not applied may
+    /// have been acknowledged, so they must come before any change. Use it on a copy.
+    pub async fn of_survivor(engine: Arc<dyn Engine>, shard: ShardId) -> io::Result<Self> {
+        let machine = machine(engine.clone(), shard, None)?;
+        let mut amending = Amending { engine, machine };
+        loop {
+            let (from, to) = (
+                keys::log(shard, amending.position().index + 1),
+                keys::log(shard, u64::MAX),
+            );
+            let view = amending.engine.view();
+            let rows = view.scan(
+                Family::RaftLog,
+                Bound::Included(&from),
+                Bound::Excluded(&to),
+                Direction::Forward,
+            );
+            let decode = |row: Result<(_, _), _>| {
+                entry::decode(&row.map_err(io::Error::other)?.1).map_err(io::Error::other)
+            };
+            let entries: Vec<LogEntry> = rows.take(ENTRIES_AT_ONCE).map(decode).collect::<Result<_, _>>()?;
+            if entries.is_empty() {
+                return Ok(amending);
+            }
+            amending.apply_entries(entries).await?;
+        }
+    }
+
+    /// The rows as they are now.
+    pub fn view(&self) -> Arc<dyn View> {
+        self.engine.view().into()
+    }
+
+    /// The shard's own state.
+    pub fn state(&self) -> &State {
+        self.machine.state()
+    }
+
+    /// The last entry that the state includes.
+    pub fn position(&self) -> LogPosition {
+        let last = self.machine.last_applied();
+        last.map_or(LogPosition { term: 0, index: 0 }, |last| LogPosition::of(&last))
+    }
+
+    /// Applies a command of this time. The caller has just read the rows, and nothing else writes
+    /// them, so the guards of a mutation are not checked.
+    pub async fn apply(&mut self, body: Body, wall: Millis) -> io::Result<()> {
+        let body = match body {
+            Body::Mutate(mutation) => Body::Mutate(Mutation {
+                guards: Vec::new(),
+                ..mutation
+            }),
+            other => other,
+        };
+        let (epoch, last) = (self.state().epoch, self.position());
+        let command = EncodedCommand(command::encode(&Command { epoch, wall, body }));
+        let entry = LogEntry::new(log_id(last.term, last.index + 1), Payload::Normal(command));
+        self.apply_entries(vec![entry]).await
+    }
+
+    async fn apply_entries(&mut self, entries: Vec<LogEntry>) -> io::Result<()> {
+        let entries = entries.into_iter().map(|entry| Ok((entry, None)));
+        self.machine.apply(futures::stream::iter(entries)).await
+    }
+}

@@ -1,0 +1,112 @@
+//! GetErasureReceipt. A receipt says only what rows of one view show, so each of its stages rests
+//! on evidence and none on the calendar.
+
+use std::time::Duration;
+
+use holdfast_accounts::find_person;
+use holdfast_backup::time_text;
+use holdfast_keys::note;
+use holdfast_storage::schema::keys::{self, RECEIPT_KEY};
+use holdfast_storage::schema::{consumer, ledger};
+use holdfast_types::AccountState;
+use holdfast_wire::convert::accounts::account_name;
+use holdfast_wire::convert::privacy as messages;
+use holdfast_wire::status::{Problem, Reason};
+use holdfast_wire::v1;
+
+use crate::base::failure::Failure;
+use crate::calls::Calls;
+use crate::calls::call::Call;
+use crate::calls::leader_reads::Read;
+use crate::shard::rows::fresh_rows;
+
+const REMAINS: &str = "the account's id, who changed which fields when, and keyed hashes of identifiers until their quarantine ends";
+const NOT_COVERED: &str = "exports, copies outside the backup place, removed members, the log lines of nodes, keys that a service has kept, and freed blocks of disks";
+
+impl Read for v1::GetErasureReceiptRequest {
+    async fn answer(self, calls: &Calls, call: &Call) -> Result<Self::Response, Failure> {
+        let (read, shard) = (
+            messages::about_account(&self.name, self.consistency, None)?,
+            &calls.shard,
+        );
+        let fresh = fresh_rows(shard, &read.realm, &read.freshness, call.deadline).await?;
+        let person = fresh.read(|rows| find_person(rows, &read.account)).await?;
+        let person = person.ok_or_else(|| Problem::not_readable(None))?;
+        let Some(deletion) = person
+            .deletion
+            .filter(|_| person.state() == AccountState::Deleted)
+        else {
+            let problem = Problem::new(
+                Reason::StateForbids,
+                "the account is not purged, so there is no receipt",
+            );
+            return Err(problem.fact("state", person.state().name()).into());
+        };
+        let found = fresh.read(|rows| {
+            let (view, realm) = (rows.stored(), rows.realm().number);
+            let entry = ledger::purge_of(view, realm, &person.id)?;
+            Ok((
+                keys::read(view)?.value,
+                entry,
+                ledger::stages(view)?.value,
+                consumer::all(view, realm)?,
+            ))
+        });
+        let (keys, entry, stages, consumers) = found.await?;
+        if keys.current().is_none() {
+            let why = "receipts are signed, but the cluster has no keys yet; see `holdfast key status`";
+            return Err(Failure::new(Reason::RootKeyMissing, why));
+        }
+        let entry = entry.ok_or_else(|| {
+            let why = "the leader is still adding the purges from before the upgrade to the ledger";
+            Problem::new(Reason::IndexNotReady, why).retry_after(Duration::from_secs(5))
+        })?;
+        let names = |wanted: bool| {
+            let chosen = consumers
+                .iter()
+                .filter(|(_, one)| (one.acknowledged_stamp >= entry.stamp.0) == wanted);
+            chosen.map(|(name, _)| name.clone()).collect()
+        };
+        let mut answer = v1::GetErasureReceiptResponse {
+            note: String::new(),
+            recorded: stages.recorded >= entry.number,
+            clean: stages.clean >= entry.number,
+            is_final: stages.settled >= entry.number,
+            acknowledged_consumers: names(true),
+            pending_consumers: names(false),
+            consistency_token: fresh.token(),
+        };
+        let lines = [
+            ("receipt", "holdfast erasure 1".into()),
+            ("cluster", shard.node.cluster_id().to_string()),
+            ("account", account_name(&read.realm, &read.account)),
+            ("purged as", account_name(&read.realm, &person.id)),
+            ("purged at", time_text(deletion.purge_time)),
+            ("ledger entry", entry.number.to_string()),
+            ("issued at", time_text(fresh.log_clock()?)),
+        ];
+        let lines = lines.into_iter().chain(evidence(&answer));
+        let text: String = lines.map(|(name, value)| format!("{name}: {value}\n")).collect();
+        let signer = keys.verifier_key.split('+').next().unwrap_or_default();
+        answer.note = note::sign(signer, &shard.keys.get(RECEIPT_KEY)?, &text);
+        Ok(answer)
+    }
+}
+
+/// The lines that say how far the erasure has come, and what it does not reach.
+fn evidence(answer: &v1::GetErasureReceiptResponse) -> [(&'static str, String); 7] {
+    let yes = |is: bool| if is { "yes" } else { "no" }.to_owned();
+    let list = |names: &[String]| match names {
+        [] => "(none)".into(),
+        names => names.join(", "),
+    };
+    [
+        ("recorded", yes(answer.recorded)),
+        ("clean", yes(answer.clean)),
+        ("final", yes(answer.is_final)),
+        ("acknowledged by", list(&answer.acknowledged_consumers)),
+        ("not acknowledged by", list(&answer.pending_consumers)),
+        ("remains", REMAINS.into()),
+        ("not covered", NOT_COVERED.into()),
+    ]
+}

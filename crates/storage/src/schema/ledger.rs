@@ -1,0 +1,226 @@
+//! The ledger of erasures, and how far they have come.
+//!
+//! | row | family | key after shard 0 (4 bytes) |
+//! |---|---|---|
+//! | an entry | audit | `e`, number (8) |
+//! | the number of an account's purge | audit | `m`, realm (4), account id |
+//! | the newest number | meta | `e` |
+//! | the stages | meta | `g` |
+//!
+//! An entry is written in the same batch as what it records. The numbers have no gap, and entries
+//! are never deleted, because a backup of any age may be restored.
+
+use std::ops::Bound;
+
+use bytes::Bytes;
+use holdfast_machine::{Mutation, envelope};
+use holdfast_types::{AccountId, Erasure, Family, Realm, RealmNumber, RowKind, Stamp};
+
+use super::cursor::Cursor;
+use super::{Damaged, Record, SHARD, account_ids, array, bytes, message, realm_key, row};
+use crate::engine::{EngineError, View};
+use crate::proto::{self, ErasureKind, ErasureNumber};
+pub use crate::proto::{Order, Stages};
+
+const KIND: RowKind = RowKind::Erasure;
+const FAMILY: Family = KIND.family();
+
+/// An entry of the ledger.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Entry {
+    /// Its number, from 1.
+    pub number: u64,
+    /// The stamp of the change that it records.
+    pub stamp: Stamp,
+    /// What has happened.
+    pub erasure: Erasure,
+    /// The realm's number.
+    pub realm: RealmNumber,
+    /// See [`Entry::is_of`].
+    pub fingerprint: Bytes,
+}
+
+impl Entry {
+    /// Whether the entry is about this realm. The number alone does not tell, because a restored
+    /// cluster may give it to another one.
+    pub fn is_of(&self, realm: &Realm) -> bool {
+        self.realm == realm.number && self.fingerprint == fingerprint(realm)
+    }
+
+    /// Decodes the stored value of an entry, as [`stored_after`] returns it.
+    pub fn decode(value: &Bytes) -> Result<Entry, Damaged> {
+        let envelope = envelope::decode(value).map_err(|error| Damaged::new(FAMILY, error.to_string()))?;
+        let stored: proto::Erasure = message(FAMILY, envelope.body)?;
+        let (kind, accounts) = (stored.kind(), account_ids(FAMILY, stored.accounts)?);
+        let erasure = match (kind, &accounts[..]) {
+            (ErasureKind::Purged, [account, merged @ ..]) => Erasure::Purged {
+                account: account.clone(),
+                merged: merged.to_vec(),
+            },
+            (ErasureKind::Merged, [account, survivor]) => Erasure::Merged {
+                account: account.clone(),
+                survivor: survivor.clone(),
+            },
+            (ErasureKind::MergeUndone, [account]) => Erasure::MergeUndone(account.clone()),
+            (ErasureKind::Withdrawn, _) => Erasure::Withdrawn {
+                key: array(FAMILY, "the id of a purpose key", &stored.key_id)?,
+                accounts,
+            },
+            (ErasureKind::RealmPurged, []) => Erasure::RealmPurged,
+            (ErasureKind::Replaced, []) => Erasure::Replaced,
+            _ => return Err(Damaged::new(FAMILY, "an erasure has an unknown kind")),
+        };
+        Ok(Entry {
+            number: stored.number,
+            stamp: envelope.stamp,
+            erasure,
+            realm: RealmNumber(stored.realm),
+            fingerprint: stored.realm_fingerprint,
+        })
+    }
+}
+
+fn fingerprint(realm: &Realm) -> Bytes {
+    let hash = blake3::derive_key("holdfast 2026 realm fingerprint v1", &realm.slot_key);
+    Bytes::copy_from_slice(&hash[..16])
+}
+
+fn encode(number: u64, realm: Option<&Realm>, erasure: &Erasure) -> Bytes {
+    let (kind, accounts, key_id): (_, Vec<&AccountId>, &[u8]) = match erasure {
+        Erasure::Purged { account, merged } => (
+            ErasureKind::Purged,
+            [account].into_iter().chain(merged).collect(),
+            &[],
+        ),
+        Erasure::Merged { account, survivor } => (ErasureKind::Merged, vec![account, survivor], &[]),
+        Erasure::MergeUndone(account) => (ErasureKind::MergeUndone, vec![account], &[]),
+        Erasure::Withdrawn { accounts, key } => (ErasureKind::Withdrawn, accounts.iter().collect(), key),
+        Erasure::RealmPurged => (ErasureKind::RealmPurged, Vec::new(), &[]),
+        Erasure::Replaced => (ErasureKind::Replaced, Vec::new(), &[]),
+    };
+    bytes(&proto::Erasure {
+        number,
+        realm: realm.map_or(0, |realm| realm.number.0),
+        realm_fingerprint: realm.map(fingerprint).unwrap_or_default(),
+        kind: kind.into(),
+        accounts: accounts.into_iter().map(ToString::to_string).collect(),
+        key_id: Bytes::copy_from_slice(key_id),
+    })
+}
+
+fn key(number: u64) -> Bytes {
+    [&KIND.prefix(SHARD)[..], &number.to_be_bytes()].concat().into()
+}
+
+/// The number of the newest entry. 0: there is none.
+pub fn last(view: &dyn View) -> Result<u64, EngineError> {
+    Ok(Record::<ErasureNumber>::single(view, RowKind::LastErasure)?
+        .value
+        .number)
+}
+
+/// The mutation that adds entries, unless another one is added first.
+pub fn append<'e>(
+    view: &dyn View,
+    erasures: impl IntoIterator<Item = (Option<&'e Realm>, &'e Erasure)>,
+) -> Result<Mutation, EngineError> {
+    let mut erasures = erasures.into_iter().peekable();
+    let mut mutation = Mutation::default();
+    if erasures.peek().is_none() {
+        return Ok(mutation);
+    }
+    let mut last = Record::<ErasureNumber>::single(view, RowKind::LastErasure)?;
+    for (realm, erasure) in erasures {
+        last.value.number += 1;
+        let number = last.value.number;
+        mutation
+            .writes
+            .push(row::put(KIND, key(number), encode(number, realm, erasure)));
+        if let (Some(realm), Erasure::Purged { account, .. }) = (realm, erasure) {
+            let key = realm_key(RowKind::Erased, realm.number, account.as_str());
+            mutation
+                .writes
+                .push(row::put(RowKind::Erased, key, bytes(&last.value)));
+        }
+    }
+    mutation.extend(last.mutation());
+    Ok(mutation)
+}
+
+/// The stored values of the entries after this number, in order.
+pub fn stored_after(view: &dyn View, number: u64) -> impl Iterator<Item = Result<Bytes, EngineError>> + Send {
+    let (from, end) = (Bound::Excluded(key(number)), Bound::Included(key(u64::MAX)));
+    Cursor::new(view, FAMILY, from, end).map(|row| Ok(row?.1))
+}
+
+/// The entry with this number.
+pub fn entry(view: &dyn View, number: u64) -> Result<Option<Entry>, EngineError> {
+    Ok(view
+        .get(FAMILY, &key(number))?
+        .as_ref()
+        .map(Entry::decode)
+        .transpose()?)
+}
+
+/// The entry for the purge of an account. `None`: it is not purged, or the purge is older than the
+/// ledger and has not been added yet.
+pub fn purge_of(
+    view: &dyn View,
+    realm: RealmNumber,
+    account: &AccountId,
+) -> Result<Option<Entry>, EngineError> {
+    let key = realm_key(RowKind::Erased, realm, account.as_str());
+    entry(
+        view,
+        Record::<ErasureNumber>::read(view, RowKind::Erased, key)?
+            .value
+            .number,
+    )
+}
+
+/// How far the erasures have come.
+pub fn stages(view: &dyn View) -> Result<Record<Stages>, EngineError> {
+    Record::single(view, RowKind::Stages)
+}
+
+impl Stages {
+    /// The newest order. Its number is 0 if there is none.
+    pub fn order(&self) -> Order {
+        self.orders.last().copied().unwrap_or_default()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn entries_come_back_as_they_were_stored() {
+        let [a, b] = ["a", "b"].map(|id| AccountId::new(id).unwrap());
+        let withdrawn = Erasure::Withdrawn {
+            accounts: vec![a.clone(), b.clone()],
+            key: *b"12345678",
+        };
+        assert_eq!(
+            &encode(7, None, &withdrawn)[..],
+            b"\x08\x07\x20\x04\x2a\x01a\x2a\x01b\x32\x0812345678"
+        );
+        for erasure in [
+            Erasure::Purged {
+                account: a.clone(),
+                merged: vec![b.clone()],
+            },
+            Erasure::Merged {
+                account: a.clone(),
+                survivor: b,
+            },
+            Erasure::MergeUndone(a),
+            Erasure::RealmPurged,
+            Erasure::Replaced,
+            withdrawn,
+        ] {
+            let entry = Entry::decode(&envelope::encode(0, Stamp(9), &encode(7, None, &erasure))).unwrap();
+            assert_eq!((entry.number, entry.stamp, entry.erasure), (7, Stamp(9), erasure));
+        }
+    }
+}

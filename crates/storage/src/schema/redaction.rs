@@ -1,0 +1,198 @@
+//! Deletes the free text about erased people from the change log and the audit log: reasons, the
+//! keys of items, and audited requests. Who did what and when stays.
+//!
+//! Both logs are scanned, and each account with such text is looked up. So this needs no list of
+//! the erased, and also finds what was written after a purge or about a merged account.
+
+use std::collections::BTreeMap;
+use std::ops::Bound;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use holdfast_accounts::{DueAction, Versioned, find_person};
+use holdfast_machine::{Mutation, layout};
+use holdfast_types::{AccountId, AccountState, AuditKind, Bucket, Millis, Realm, RealmNumber, RowKind};
+
+use super::cursor::Cursor;
+use super::{RowView, SHARD, bytes, due, ledger, message, realm, row};
+use crate::engine::{EngineError, Row, View};
+use crate::proto;
+
+/// The most rows that a step reads.
+const ROWS_MAX: usize = if cfg!(madsim) { 64 } else { 512 };
+/// A step also ends once it has read this much.
+const BYTES_MAX: usize = 256 * 1024;
+
+/// How far the scan has come.
+#[derive(Clone)]
+pub struct Progress {
+    /// The kinds and ranges that are left, the next one last.
+    ranges: Vec<(RowKind, Bound<Bytes>, Bytes)>,
+}
+
+impl Progress {
+    /// A scan of the audit log, and of the changes up to this log index.
+    pub fn through(index: u64) -> Self {
+        let first = layout::change_key(SHARD, 0, 0);
+        let changes = (
+            RowKind::Change,
+            Bound::Included(first),
+            layout::change_key(SHARD, index + 1, 0),
+        );
+        let [first, end] = [RowKind::Audit.prefix(SHARD), RowKind::Audit.prefix_end(SHARD)]
+            .map(|key| Bytes::copy_from_slice(&key));
+        Progress {
+            ranges: vec![(RowKind::Audit, Bound::Included(first), end), changes],
+        }
+    }
+}
+
+/// The next step, which may have no writes. `None`: the scan is complete.
+pub fn step(view: &Arc<dyn View>, progress: &mut Progress) -> Result<Option<Mutation>, EngineError> {
+    let Some((kind, from, end)) = progress.ranges.pop() else {
+        return Ok(None);
+    };
+    let (people, mut step, mut read_bytes) = (People::of(view)?, Mutation::default(), 0);
+    let rows = Cursor::new(&**view, kind.family(), from, Bound::Excluded(end.clone()));
+    for (count, found) in (1..).zip(rows) {
+        let found = found?;
+        let redacted = match kind {
+            RowKind::Change => people.change(&found)?,
+            _ => people.audit(&found)?,
+        };
+        if let Some(Versioned { value, stamp }) = redacted {
+            step.extend(row::replace(kind, found.0.clone(), stamp, value));
+        }
+        read_bytes += found.1.len();
+        if count >= ROWS_MAX || read_bytes >= BYTES_MAX {
+            progress.ranges.push((kind, Bound::Excluded(found.0), end));
+            break;
+        }
+    }
+    Ok(Some(step))
+}
+
+/// Whether rows are left that the erasures up to this number have still to delete: those of a
+/// realm, or items.
+pub fn rows_are_left(view: &Arc<dyn View>, number: u64, log_clock: Millis) -> Result<bool, EngineError> {
+    let people = People::of(view)?;
+    if people.has_purged_realms {
+        return Ok(true);
+    }
+    // The items of a purged account are due at once, and stay so until they are gone.
+    for row in due::dues_until(&**view, log_clock, Bucket(0)) {
+        let row = row?;
+        if let Some(rows) = people
+            .realms
+            .get(&row.realm)
+            .filter(|_| row.action.value == DueAction::TidyItems)
+            && let Some(person) = find_person(rows, &row.key.subject)?
+            && ledger::purge_of(&**view, row.realm, &person.id)?.is_some_and(|entry| entry.number <= number)
+        {
+            return Ok(true);
+        }
+    }
+    Ok(false)
+}
+
+/// The realms that are not purged.
+struct People {
+    realms: BTreeMap<RealmNumber, RowView>,
+    has_purged_realms: bool,
+}
+
+impl People {
+    fn of(view: &Arc<dyn View>) -> Result<Self, EngineError> {
+        let all: Vec<Versioned<Realm>> = realm::all(&**view).collect::<Result<_, _>>()?;
+        let count = all.len();
+        let left = all
+            .into_iter()
+            .filter(|realm| realm.value.deletion.is_none_or(|deletion| !deletion.purged));
+        let realms: BTreeMap<_, _> = left
+            .map(|realm| (realm.value.number, RowView::new(view.clone(), Arc::new(realm))))
+            .collect();
+        Ok(People {
+            has_purged_realms: realms.len() < count,
+            realms,
+        })
+    }
+
+    /// `if_absent`: the answer for an account that the realm does not have.
+    fn is_erased(rows: Option<&RowView>, account: &str, if_absent: bool) -> Result<bool, EngineError> {
+        let (Some(rows), Ok(account)) = (rows, AccountId::new(account)) else {
+            return Ok(true);
+        };
+        Ok(find_person(rows, &account)?.map_or(if_absent, |person| person.state() == AccountState::Deleted))
+    }
+
+    /// The record without its text, if it has to change.
+    fn change(&self, (key, value): &Row) -> Result<Option<Versioned<Bytes>>, EngineError> {
+        const KIND: RowKind = RowKind::Change;
+        let mut found = row::open(KIND, key, value, |record| {
+            message::<proto::ChangeEvent>(KIND.family(), record)
+        })?;
+        let event = &mut found.value;
+        let reason = event
+            .actor
+            .as_mut()
+            .map(|actor| std::mem::take(&mut actor.reason));
+        let has_text =
+            !std::mem::take(&mut event.items).is_empty() || reason.is_some_and(|reason| !reason.is_empty());
+        let rows = self.realms.get(&RealmNumber(event.realm));
+        let changes = has_text && Self::is_erased(rows, &event.account, false)?;
+        Ok(changes.then(|| found.map(|event| bytes(&event))))
+    }
+
+    /// The same for a row of the audit log. The entries of a group share their reason, so those of
+    /// erased people get a group of their own.
+    fn audit(&self, (key, value): &Row) -> Result<Option<Versioned<Bytes>>, EngineError> {
+        const KIND: RowKind = RowKind::Audit;
+        let mut found = row::open(KIND, key, value, |record| {
+            message::<proto::AuditRecords>(KIND.family(), record)
+        })?;
+        // The subject of such a record is the account's name.
+        let is_read = key.get(KIND.prefix(SHARD).len()) == Some(&(AuditKind::CredentialRead as u8));
+        let mut redacted = Vec::new();
+        for group in &mut found.value.groups {
+            let mut entries = Vec::new();
+            for mut entry in std::mem::take(&mut group.entries) {
+                let has_text = !group.reason.is_empty() || (!is_read && !entry.subject.is_empty());
+                if has_text && self.is_named_erased(if is_read { &entry.subject } else { &entry.account })? {
+                    entry.subject.retain(|_| is_read);
+                    entries.push(entry);
+                } else {
+                    group.entries.push(entry);
+                }
+            }
+            if !entries.is_empty() {
+                let reason = String::new();
+                redacted.push(proto::AuditGroup {
+                    entries,
+                    reason,
+                    ..group.clone()
+                });
+            }
+        }
+        if redacted.is_empty() {
+            return Ok(None);
+        }
+        found.value.groups.retain(|group| !group.entries.is_empty());
+        found.value.groups.extend(redacted);
+        Ok(Some(found.map(|records| bytes(&records))))
+    }
+
+    fn is_named_erased(&self, name: &str) -> Result<bool, EngineError> {
+        let Some((realm, account)) = name
+            .strip_prefix("realms/")
+            .and_then(|rest| rest.split_once("/accounts/"))
+        else {
+            return Ok(false);
+        };
+        let rows = self
+            .realms
+            .values()
+            .find(|rows| rows.realm().id.as_str() == realm);
+        // The account may have been in an earlier realm of this name. The first is never purged.
+        Self::is_erased(rows, account, rows.is_some_and(|rows| rows.realm().number.0 > 1))
+    }
+}

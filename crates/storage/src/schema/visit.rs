@@ -1,0 +1,257 @@
+//! The visit of all rows that belong to accounts. Its progress has the key shard 0 (4 bytes), `v`,
+//! in the meta family. A visit
+//!
+//! - writes secrets again that the newest data key has not sealed,
+//! - deletes the keyed hashes that are no longer needed: claims whose quarantine is over, and the
+//!   digests of creations in tombstones,
+//! - and adds the purges and merges from before feature level 3 to the ledger, once.
+//!
+//! It takes place every week, and whenever there is a new data key. Older keys are dropped only
+//! after a whole visit has met none of their rows.
+
+use std::collections::BTreeMap;
+use std::ops::Bound;
+
+use bytes::Bytes;
+use holdfast_accounts::limits::CLOCK_SKEW_MS_MAX;
+use holdfast_accounts::{ClaimState, Versioned};
+use holdfast_keys::Keyring;
+use holdfast_machine::{Expect, Mutation, envelope};
+use holdfast_markers::planted;
+use holdfast_types::{Erasure, Family, Millis, Realm, RealmNumber, RowKind, Slot};
+
+use super::cursor::Cursor;
+use super::keys::{self, RECEIPT_KEY};
+use super::{Damaged, Record, account, bytes, claim, ledger, realm, row, slotted};
+use crate::engine::{EngineError, Row, View};
+use crate::proto;
+pub use crate::proto::Visit;
+
+const FAMILIES: [Family; 4] = [
+    Family::Credential,
+    Family::Activity,
+    Family::Account,
+    Family::Claim,
+];
+/// The time from the end of a visit to the next one.
+const PAUSE_MS: u64 = 7 * 86_400_000;
+/// The most rows that a step reads, and the most that it writes.
+const ROWS_MAX: usize = if cfg!(madsim) { 32 } else { 4_096 };
+const WRITES_MAX: usize = if cfg!(madsim) { 4 } else { 128 };
+/// A step also ends once it has read this much.
+const BYTES_MAX: usize = 1024 * 1024;
+
+/// How far the visit has come.
+pub fn read(view: &dyn View) -> Result<Record<Visit>, EngineError> {
+    Record::single(view, RowKind::Visit)
+}
+
+impl Visit {
+    /// The progress of a cluster that has no account yet.
+    pub fn of_nothing(key_id: Option<u8>) -> Self {
+        Visit {
+            key_id: key_id.map_or(0, u32::from),
+            family: FAMILIES.len() as u32,
+            ledger_complete: true,
+            ..Visit::default()
+        }
+    }
+
+    /// The part of the secrets that it has visited, from 0 to 1.
+    pub fn ratio(&self) -> f64 {
+        ((f64::from(self.family) + f64::from(self.slot) / 65_536.0) / 2.0).min(1.0)
+    }
+}
+
+/// The next step, and the key of the last row that it has visited. `after` is that key of the step
+/// before, if that is known and has taken effect. `None`: there is nothing to do.
+pub fn step(
+    view: &dyn View,
+    ring: &Keyring,
+    log_clock: Millis,
+    after: Option<Bytes>,
+) -> Result<Option<(Mutation, Option<Bytes>)>, EngineError> {
+    let (mut visit, mut keys) = (read(view)?, keys::read(view)?);
+    let key_id = keys.value.current().map_or(0, u32::from);
+    let family = FAMILIES.get(visit.value.family as usize).copied();
+    let is_resealing = key_id != 0 && !keys.value.resealed;
+    let has_rested = visit
+        .stamp
+        .is_some_and(|stamp| stamp.millis().plus(PAUSE_MS) <= log_clock);
+    let is_unproven = is_resealing && visit.value.resealed_some;
+    let is_same_key = visit.value.key_id == key_id || planted!("data-key-dropped-early");
+    if !is_same_key || (family.is_none() && (has_rested || is_unproven)) {
+        visit.value = Visit {
+            key_id,
+            ledger_complete: visit.value.ledger_complete,
+            is_check: is_same_key && is_unproven,
+            ..Visit::default()
+        };
+        return Ok(Some((visit.mutation(), None)));
+    }
+    let Some(family) = family else {
+        if !is_resealing {
+            return Ok(None);
+        }
+        let is_needed = |key: &keys::WrappedKey| key.key_id() == RECEIPT_KEY || key.id == key_id;
+        keys.value.keys.retain(is_needed);
+        keys.value.resealed = true;
+        let mut end = keys.mutation();
+        end.extend(ledger::append(view, [(None, &Erasure::Replaced)])?);
+        return Ok(Some((end, None)));
+    };
+    let realms = realm::all(view).map(|realm| realm.map(|realm| (realm.value.number, realm.value)));
+    let mut step = Step {
+        view,
+        ring,
+        log_clock,
+        realms: realms.collect::<Result<_, _>>()?,
+        visit: &mut visit.value,
+        mutation: Mutation::default(),
+        erasures: Vec::new(),
+    };
+    let last = step.visit_rows(family, after)?;
+    let erasures = step
+        .erasures
+        .iter()
+        .map(|(realm, erasure)| (step.realms.get(realm), erasure));
+    let entries = ledger::append(view, erasures)?;
+    let mut mutation = step.mutation;
+    mutation.extend(entries);
+    mutation.extend(visit.mutation());
+    Ok(Some((mutation, last)))
+}
+
+struct Step<'s> {
+    view: &'s dyn View,
+    ring: &'s Keyring,
+    log_clock: Millis,
+    realms: BTreeMap<RealmNumber, Realm>,
+    visit: &'s mut Visit,
+    mutation: Mutation,
+    erasures: Vec<(RealmNumber, Erasure)>,
+}
+
+impl Step<'_> {
+    /// Returns the last key, unless the family has no more rows.
+    fn visit_rows(&mut self, family: Family, after: Option<Bytes>) -> Result<Option<Bytes>, EngineError> {
+        let first = || Bound::Included(slotted::key(Slot(self.visit.slot as u16), RealmNumber(0), b""));
+        let rows = Cursor::new(
+            self.view,
+            family,
+            after.map_or_else(first, Bound::Excluded),
+            Bound::Unbounded,
+        );
+        let mut read_bytes = 0;
+        for (count, found) in (1..).zip(rows) {
+            let found = found?;
+            match family {
+                Family::Account => self.account(&found)?,
+                Family::Claim => self.claim(&found)?,
+                _ => self.secret(family, &found)?,
+            }
+            read_bytes += found.1.len();
+            if count >= ROWS_MAX || self.mutation.guards.len() >= WRITES_MAX || read_bytes >= BYTES_MAX {
+                let slot = found.0.get(2..4).and_then(|slot| slot.try_into().ok());
+                self.visit.slot = slot.map_or(0, u16::from_be_bytes).into();
+                return Ok(Some(found.0));
+            }
+        }
+        self.visit.ledger_complete |= family == Family::Account;
+        (self.visit.family, self.visit.slot) = (self.visit.family + 1, 0);
+        Ok(None)
+    }
+
+    /// The record is written as it is, and the sequencer seals it.
+    fn secret(&mut self, family: Family, (key, value): &Row) -> Result<(), EngineError> {
+        let sealed_with = envelope::decode(value)
+            .map_err(|error| Damaged::new(family, error.to_string()))?
+            .key_id;
+        if u32::from(sealed_with) == self.visit.key_id || !RowKind::is_sealed(family, key) {
+            return Ok(());
+        }
+        for kind in RowKind::in_family(family).filter(|kind| kind.has_key(key)) {
+            let Versioned { value, stamp } = row::unseal(Some(self.ring), kind, (key, value), Ok)?;
+            self.mutation
+                .extend(row::put_if(kind, key.clone(), Expect::Stamp(stamp), value));
+            self.visit.resealed_some = true;
+        }
+        Ok(())
+    }
+
+    fn claim(&mut self, (key, value): &Row) -> Result<(), EngineError> {
+        const KIND: RowKind = RowKind::Claim;
+        let Versioned { value: claim, stamp } = row::open(KIND, key, value, claim::decode)?;
+        if matches!(claim.state, ClaimState::Quarantined { until } if until <= self.log_clock) {
+            self.mutation
+                .guards
+                .push(row::guard(KIND, key.clone(), Expect::Stamp(stamp)));
+            self.mutation.writes.push(row::delete(KIND, key.clone()));
+            self.replaced();
+        }
+        Ok(())
+    }
+
+    fn account(&mut self, (key, value): &Row) -> Result<(), EngineError> {
+        const KIND: RowKind = RowKind::Account;
+        let Versioned { value: header, stamp } = account::read_header(key, value)?;
+        let is_purged = header.deletion.is_some_and(|deletion| deletion.purged);
+        if !is_purged && header.merge.is_none() {
+            return Ok(());
+        }
+        let account::AccountKey {
+            realm, id: account, ..
+        } = account::decode_key(key)?;
+        let Some(rules) = self
+            .realms
+            .get(&realm)
+            .filter(|realm| realm.deletion.is_none_or(|one| !one.purged))
+        else {
+            return Ok(());
+        };
+        // By then, no retry of the request that created the account is accepted.
+        let is_unneeded = stamp
+            .millis()
+            .plus(2 * rules.config.request_window_ms + CLOCK_SKEW_MS_MAX)
+            <= self.log_clock;
+        if !self.visit.ledger_complete && ledger::purge_of(self.view, realm, &account)?.is_none() {
+            let erasure = match header
+                .merge
+                .clone()
+                .map(super::merge::merge_from_proto)
+                .transpose()?
+            {
+                Some(merge) => Erasure::Merged {
+                    account,
+                    survivor: merge.survivor,
+                },
+                None => Erasure::Purged {
+                    account,
+                    merged: Vec::new(),
+                },
+            };
+            self.mutation
+                .guards
+                .push(row::guard(KIND, key.clone(), Expect::Stamp(stamp)));
+            self.erasures.push((realm, erasure));
+        }
+        if header.creation.is_some() && is_unneeded {
+            let record = bytes(&proto::Account {
+                creation: None,
+                ..header
+            });
+            self.mutation
+                .extend(row::replace(KIND, key.clone(), stamp, record));
+            self.replaced();
+        }
+        Ok(())
+    }
+
+    /// Asks for a pass, once in each step.
+    fn replaced(&mut self) {
+        let entry = (RealmNumber(0), Erasure::Replaced);
+        if !self.erasures.contains(&entry) {
+            self.erasures.push(entry);
+        }
+    }
+}

@@ -1,0 +1,69 @@
+//! What a purge and an export for a person do with each kind of row. The match has no wildcard, so
+//! a new kind does not compile without an answer.
+
+use super::RowKind;
+
+/// What becomes of a row that is about a purged account.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Fate {
+    /// The purge deletes it, or takes the personal data out of it.
+    Deleted,
+    /// Steps after the purge delete it. A pass waits for them.
+    Tidied,
+    /// Its free text is deleted before a pass.
+    Redacted,
+    /// It has a keyed hash, and is deleted when its time is over.
+    Expires,
+    /// A pass removes it from the files of a node.
+    Rewritten,
+    /// It has nothing about a person but the account's id and times.
+    Kept,
+}
+
+impl RowKind {
+    /// The row's fate, and whether the export for a person shows what it has.
+    pub const fn privacy(self) -> (Fate, bool) {
+        use RowKind::*;
+        match self {
+            Account | Credentials | VerificationCodes | Remains | Consents | Activity => {
+                (Fate::Deleted, true)
+            }
+            // These have only secrets, what a legal hold keeps, and copies of the account's fields.
+            Retired | Held | Index | Indexed => (Fate::Deleted, false),
+            Item => (Fate::Tidied, true),
+            Inventory => (Fate::Tidied, false),
+            Change => (Fate::Redacted, true),
+            Audit => (Fate::Redacted, false),
+            Claim | Request => (Fate::Expires, false),
+            LogEntry | Staged | Restoring => (Fate::Rewritten, false),
+            Due | Erasure | Erased | Realm | Inhabited | Import | Sweep | Usage | Consumer | Retaining
+            | LastErasure | Stages | Keys | Visit | LastRealm | PasskeySweep | Member | Backup | Founding
+            | Access | State | Applied | Membership | Vote | Purged | Installing | HeldLog | Dispute
+            | Identity | PeerDirectory | Founder | Cleaned => (Fate::Kept, false),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{Content, Family, Owner};
+
+    #[test]
+    fn no_personal_row_is_kept_and_every_secret_of_an_account_is_sealed() {
+        for kind in RowKind::ALL {
+            let is_plain = kind.key_content().max(kind.record_content()) == Content::Plain;
+            assert!(
+                is_plain || kind.privacy().0 != Fate::Kept || *kind == RowKind::Realm,
+                "{kind:?}"
+            );
+            // `is_sealed` looks only at these two families.
+            if (kind.owner(), kind.record_content()) == (Owner::Account, Content::Secret) {
+                assert!(
+                    [Family::Credential, Family::Activity].contains(&kind.family()),
+                    "{kind:?}"
+                );
+            }
+        }
+    }
+}
