@@ -48,6 +48,10 @@ impl Subject for Simulated {
         Ok(())
     }
 
+    fn has_text(&self, text: &str) -> bool {
+        self.disk.find(text.as_bytes()).is_some()
+    }
+
     async fn crash(&mut self) -> bool {
         self.disk.crash();
         self.reopen().await;

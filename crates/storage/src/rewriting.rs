@@ -1,15 +1,16 @@
-//! Passes: after one, no file of a data directory contains a row that was deleted or replaced before
-//! it began.
+//! Passes: after one, no file of a data directory contains a row that was deleted or replaced
+//! before it began.
 //!
-//! An engine never changes a file, so a deleted row stays on the disk until everything that contains
-//! it is written again. A [`Pass`] has that done, in three stages:
+//! An engine never changes a file, so a deleted row stays on the disk until everything that
+//! contains it is written again. A [`Pass`] has that done, in three stages:
 //!
 //! 1. It waits until the views from before are closed. The engine keeps what they can see.
 //! 2. The engine rewrites its files, one step at a time.
 //! 3. It waits until the copies beside the store are gone: kept views, staged tables, damaged data
 //!    that was set aside, and the files that were replaced.
 //!
-//! A pass takes nothing away from a reader, and stores nothing. After a restart, another one begins.
+//! A pass takes nothing away from a reader, and stores nothing. After a restart, another one
+//! begins.
 
 use std::fmt;
 use std::sync::Arc;

@@ -11,8 +11,8 @@
 //! 4. **The manifest** keeps the first and the last key of deleted tables. It is filled until
 //!    RocksDB begins a new one.
 //!
-//! A manual compaction reports no error. So no stage trusts its own work: it looks at the files, and
-//! ends when they show that nothing is left.
+//! A manual compaction reports no error. So no stage trusts its own work: it looks at the files,
+//! and ends when they show that nothing is left.
 //!
 //! All numbered files of a store share one counter, so a number also says when a file was created.
 //! A pass only writes, flushes and compacts, so a crash leaves nothing unusual.

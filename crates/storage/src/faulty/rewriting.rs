@@ -1,7 +1,7 @@
 //! [Passes](crate::rewriting) on the simulated disk.
 //!
-//! Each family takes one step, which lasts longer than a flush and can fail like one. A step has its
-//! effect at its end, so a power cut loses it. While any earlier view is open, a step removes
+//! Each family takes one step, which lasts longer than a flush and can fail like one. A step has
+//! its effect at its end, so a power cut loses it. While any earlier view is open, a step removes
 //! nothing.
 
 use std::time::Duration;
