@@ -332,7 +332,9 @@ impl Stored {
             let mut words = line.splitn(4, ' ');
             let mut number = || words.next().unwrap().parse::<u64>().unwrap();
             let (inode, position, size) = (number(), number(), number());
-            by_path.insert(PathBuf::from(words.next().unwrap()), position);
+            // A pass syncs logs through descriptors of its own, whose position is 0.
+            let durable = by_path.entry(PathBuf::from(words.next().unwrap())).or_default();
+            *durable = position.max(*durable);
             by_inode.insert(inode, size);
         }
         (by_path, by_inode)

@@ -40,6 +40,7 @@ pub async fn a_pass_removes_what_is_gone<S: Subject>(mut subject: S) {
     let ingested = vec![(Bytes::from("key"), Bytes::from("personal-ingested"))];
     let loaded = ingest_rows(&*engine, vec![(Family::Audit, ingested)]).await;
     loaded.expect("a healthy engine ingests");
+    engine.staging().discard(0).await.expect("they are deleted");
     let mut batch = put("a", "personal-replaced");
     batch.put(Family::Account, "b", "personal-alive");
     batch.put(Family::Search, "personal-key", "");
