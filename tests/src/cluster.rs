@@ -19,6 +19,10 @@ use crate::{api, pause};
 /// margin for a machine that is compiling at the same time.
 pub const LEADER_LIMIT: Duration = Duration::from_secs(40);
 
+/// The content of each cluster's `root.key`. All have the same, so that each can restore the backups
+/// of the others.
+pub const ROOT_KEY: &str = "1 7e577e577e577e577e577e577e577e577e577e577e577e577e577e577e577e57\n";
+
 /// Settings of a test cluster.
 #[derive(Clone)]
 pub struct Options {
@@ -26,6 +30,8 @@ pub struct Options {
     pub nodes: u64,
     /// TOML that is added to every node's configuration.
     pub extra: String,
+    /// Whether the nodes get [`ROOT_KEY`], unless `extra` names a key. Earlier releases refuse it.
+    pub has_root_key: bool,
     /// The cluster's id, or `None` for a random one.
     pub cluster_id: Option<uuid::Uuid>,
     /// The address to listen on, or `None` for a fresh one. Two clusters may share an address if
@@ -48,6 +54,7 @@ impl Default for Options {
         Self {
             nodes: 3,
             extra: String::new(),
+            has_root_key: true,
             cluster_id: None,
             address: None,
         }
@@ -100,6 +107,7 @@ impl Cluster {
             options,
             processes: Processes::default(),
         };
+        fs::write(cluster.root_key_path(), ROOT_KEY).unwrap();
         for id in cluster.founders() {
             cluster.write_config(id, true, &cluster.data_dir(id));
         }
@@ -114,6 +122,11 @@ impl Cluster {
     /// The directory of this cluster: configurations, logs and data.
     pub fn path(&self) -> &Path {
         self.directory.as_ref().unwrap().path()
+    }
+
+    /// The file with the root key of all nodes.
+    pub fn root_key_path(&self) -> PathBuf {
+        self.path().join("root.key")
     }
 
     fn layout(&self) -> Layout {
@@ -175,6 +188,12 @@ impl Cluster {
         }
         if !self.options.extra.contains("[limits]") {
             text.push_str("\n[limits]\nmemory_budget_mib = 256\n");
+        }
+        if self.options.has_root_key && !self.options.extra.contains("[root_key]") {
+            text.push_str(&format!(
+                "\n[root_key]\nfile = \"{}\"\n",
+                self.root_key_path().display()
+            ));
         }
         fs::write(self.config_path(id), format!("{text}\n{}\n", self.options.extra)).unwrap();
     }

@@ -112,7 +112,10 @@ fn spawn(cluster: &mut Cluster, node: u64, previous: Option<&Path>) {
 /// `previous`: the release that creates the cluster, and that the absent voter still runs when it
 /// returns. `keeps_leading`: whether the leader goes on running while the absent voter returns.
 async fn story(which: Damaged, previous: Option<&Path>, keeps_leading: bool) {
-    let mut cluster = Cluster::lay_out(Options::default());
+    let mut cluster = Cluster::lay_out(Options {
+        has_root_key: previous.is_none(),
+        ..Options::default()
+    });
     for node in cluster.founders() {
         spawn(&mut cluster, node, previous);
     }

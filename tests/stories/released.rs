@@ -58,6 +58,7 @@ fn lay_out() -> Cluster {
     Cluster::lay_out(Options {
         cluster_id: Some(CLUSTER_ID),
         address: Some(ADDRESS),
+        has_root_key: false,
         ..Options::default()
     })
 }

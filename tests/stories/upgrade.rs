@@ -162,7 +162,10 @@ pub(crate) async fn finalize(cluster: &Cluster, account: &str) {
 #[ignore = "needs an earlier release; `cargo xtask test upgrade` builds it"]
 async fn an_upgrade_can_be_undone_under_load() {
     let (old, new) = (Program::at(previous_release()), Program::at(binary()));
-    let mut cluster = Cluster::lay_out(Options::default());
+    let mut cluster = Cluster::lay_out(Options {
+        has_root_key: false,
+        ..Options::default()
+    });
     fs::create_dir(place(&cluster)).unwrap();
     for node in cluster.founders() {
         old.spawn(&mut cluster, node);
