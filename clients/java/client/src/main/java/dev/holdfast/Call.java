@@ -1,0 +1,199 @@
+package dev.holdfast;
+
+import com.google.protobuf.Message;
+import dev.holdfast.v1.MethodRules.Effect;
+import io.grpc.Status.Code;
+import java.time.Duration;
+import java.util.Set;
+import java.util.concurrent.CompletableFuture;
+import java.util.concurrent.Future;
+import java.util.concurrent.ThreadLocalRandom;
+import java.util.concurrent.TimeUnit;
+
+/**
+ * One call: repeats the same request until there is a response, a permanent error, or the deadline.
+ *
+ * <p>Reads change nothing, and all attempts of a change have the same request ID, so both can
+ * always be repeated. A change without an ID is repeated only while no attempt has had an effect.
+ */
+final class Call {
+  private static final Set<String> ABSENT =
+      Set.of(
+          "ACCOUNT_NOT_FOUND",
+          "ACCOUNT_PURGED",
+          "IDENTIFIER_NOT_FOUND",
+          "ITEM_NOT_FOUND",
+          "CREDENTIAL_NOT_FOUND");
+
+  /** An attempt with less time would only make the outcome less certain. */
+  private static final long ATTEMPT_NS_MIN = TimeUnit.MILLISECONDS.toNanos(20);
+
+  final Rules rules;
+  final Message request;
+
+  /** Whether the result is null instead of an error if the thing does not exist. */
+  final boolean mayBeAbsent;
+
+  final CompletableFuture<Message> result = new CompletableFuture<>();
+
+  /** For a stream: the attempt that has delivered the first message. */
+  volatile Attempt opened;
+
+  private final Connection connection;
+  private final RequestIds ids = new RequestIds();
+  private final Duration timeout;
+  private final long deadlineNs;
+  private volatile boolean alone;
+  private int attempts;
+  private boolean inFlight;
+  private boolean mayHaveEffect;
+  private boolean ended;
+  private Failure lastFailure;
+
+  Call(Connection connection, Rules rules, Message request, Duration timeout, boolean mayBeAbsent) {
+    this.connection = connection;
+    this.rules = rules;
+    this.request = rules.effect() == Effect.EFFECT_ONCE ? ids.complete(request) : request;
+    this.timeout = timeout == null ? rules.timeout() : timeout;
+    this.mayBeAbsent = mayBeAbsent;
+    deadlineNs = System.nanoTime() + this.timeout.toNanos();
+  }
+
+  /** Exponential backoff with full jitter, from 25 ms to a second. */
+  static long backoffNs(int attempts) {
+    long capMs = Math.min(25L << Math.min(attempts - 1, 10), 1_000);
+    return ThreadLocalRandom.current().nextLong(TimeUnit.MILLISECONDS.toNanos(capMs));
+  }
+
+  Call start() {
+    Failure refusal = connection.admit(this);
+    if (refusal != null) {
+      fail(refusal);
+      return this;
+    }
+    Future<?> timer = connection.after(leftNs(), this::expire);
+    result.whenComplete((response, error) -> timer.cancel(false));
+    submit();
+    return this;
+  }
+
+  /** How long the next attempt may take. */
+  long limitNs() {
+    return Math.min(leftNs(), rules.attemptTimeout().toNanos());
+  }
+
+  /** Begins an attempt. Returns false if the call has ended, and must no longer be sent. */
+  synchronized boolean board() {
+    inFlight = !ended;
+    return inFlight;
+  }
+
+  /** Sends a boarded call without a batch. */
+  CompletableFuture<Attempt.Event> send() {
+    return connection.attempt(rules, request, limitNs(), attempt -> opened = attempt);
+  }
+
+  /** Takes the result of an attempt. */
+  void land(Attempt.Event event) {
+    if (event.failure() != null) {
+      failed(event.failure());
+    } else if (end()) {
+      result.complete(event.message());
+    } else if (rules.isStream()) {
+      opened.abandon();
+    }
+  }
+
+  /** Sends the call again without a batch, because the batch had no result for it. */
+  void leaveBatch(boolean noEffect) {
+    synchronized (this) {
+      inFlight = false;
+      mayHaveEffect |= !noEffect;
+    }
+    alone = true;
+    submit();
+  }
+
+  /** Ends the call with this failure, and with the outcome of all its attempts together. */
+  void fail(Failure failure) {
+    if (!end()) {
+      return;
+    }
+    boolean unknown;
+    synchronized (this) {
+      unknown =
+          rules.effect() != Effect.EFFECT_READ
+              && (mayHaveEffect || inFlight || ids.given)
+              && !(ids.found && !inFlight && failure.settles());
+    }
+    if (unknown) {
+      result.completeExceptionally(
+          new HoldfastException.OutcomeUnknown(failure, rules, request, ids.id));
+    } else if (mayBeAbsent && ABSENT.contains(failure.reason())) {
+      result.complete(null);
+    } else {
+      result.completeExceptionally(HoldfastException.of(failure));
+    }
+  }
+
+  private void submit() {
+    if ((alone || !connection.gatherer.offer(this)) && board()) {
+      send().thenAccept(this::land);
+    }
+  }
+
+  private void failed(Failure failure) {
+    long waitNs = 0;
+    boolean repeatable;
+    synchronized (this) {
+      inFlight = false;
+      mayHaveEffect |= !failure.noEffect();
+      lastFailure = failure;
+      attempts++;
+      repeatable = rules.effect() == Effect.EFFECT_READ || ids.found || !mayHaveEffect;
+      // Nodes that have not been tried yet are tried at once.
+      if (!failure.concernsOneNode() || attempts >= connection.nodesFor(rules).size()) {
+        waitNs =
+            backoffNs(attempts)
+                + (failure.retryAfter() == null ? 0 : failure.retryAfter().toNanos());
+      }
+    }
+    if (repeatable && failure.retryCanHelp() && waitNs + ATTEMPT_NS_MIN < leftNs()) {
+      connection.after(waitNs, this::submit);
+    } else {
+      fail(failure);
+    }
+  }
+
+  private void expire() {
+    Failure failure;
+    synchronized (this) {
+      failure = lastFailure;
+    }
+    fail(
+        failure != null
+            ? failure
+            : Failure.local(
+                Code.DEADLINE_EXCEEDED,
+                "no response from "
+                    + connection.nodesFor(rules)
+                    + " within "
+                    + timeout.toMillis()
+                    + " ms"));
+  }
+
+  private boolean end() {
+    synchronized (this) {
+      if (ended) {
+        return false;
+      }
+      ended = true;
+    }
+    connection.release(this);
+    return true;
+  }
+
+  private long leftNs() {
+    return deadlineNs - System.nanoTime();
+  }
+}

@@ -1,0 +1,137 @@
+package dev.holdfast;
+
+import com.google.protobuf.Message;
+import dev.holdfast.Nodes.Preference;
+import dev.holdfast.v1.MethodRules.Route;
+import io.grpc.Status.Code;
+import java.util.HashSet;
+import java.util.List;
+import java.util.Set;
+import java.util.concurrent.CompletableFuture;
+import java.util.concurrent.Future;
+import java.util.concurrent.RejectedExecutionException;
+import java.util.concurrent.ScheduledThreadPoolExecutor;
+import java.util.concurrent.TimeUnit;
+import java.util.function.Consumer;
+
+/** What all views of a client share: the nodes, the batches, the timer and the limit of calls. */
+final class Connection {
+  static final Failure CLOSED = Failure.local(Code.FAILED_PRECONDITION, "the client is closed");
+
+  final String caller;
+  final Gatherer gatherer;
+
+  private final Nodes clients;
+
+  /** Streams have connections of their own, so that they do not slow down other calls. */
+  private final Nodes streams;
+
+  private final Nodes admins;
+  private final Nodes chosen;
+  private final int callsMax;
+  private final Set<Call> calls = new HashSet<>();
+  private final ScheduledThreadPoolExecutor timer;
+  private boolean closed;
+
+  Connection(Settings settings) {
+    if (!settings.caller.matches("[ -~]*")) {
+      throw new IllegalArgumentException("the caller's name must be printable ASCII");
+    }
+    Certificates certificates = new Certificates(settings);
+    clients = new Nodes(settings.endpoints, certificates, Preference.LEADER);
+    streams = new Nodes(settings.endpoints, certificates, Preference.FOLLOWER);
+    admins = new Nodes(settings.adminEndpoints, certificates, Preference.LEADER);
+    chosen = new Nodes(settings.adminEndpoints, certificates, Preference.CONFIGURED);
+    caller = settings.caller;
+    callsMax = settings.callsMax;
+    gatherer = new Gatherer(this, settings.gather);
+    timer =
+        new ScheduledThreadPoolExecutor(
+            1,
+            work -> {
+              Thread thread = new Thread(work, "holdfast-timer");
+              thread.setDaemon(true);
+              return thread;
+            });
+    timer.setRemoveOnCancelPolicy(true);
+    if (certificates.hasTls()) {
+      timer.scheduleWithFixedDelay(
+          () -> {
+            if (certificates.renew()) {
+              all().forEach(Nodes::reconnect);
+            }
+          },
+          5,
+          5,
+          TimeUnit.SECONDS);
+    }
+  }
+
+  Nodes nodesFor(Rules rules) {
+    if (rules.onAdminPort()) {
+      return rules.route() == Route.ROUTE_CHOSEN_NODE ? chosen : admins;
+    }
+    return rules.isStream() ? streams : clients;
+  }
+
+  /** Counts a call as in progress. Returns why that is not possible, or null. */
+  synchronized Failure admit(Call call) {
+    Nodes nodes = nodesFor(call.rules);
+    if (nodes.size() == 0 || nodes == chosen && nodes.size() > 1) {
+      return Failure.local(
+          Code.INVALID_ARGUMENT,
+          call.rules.method().getBareMethodName()
+              + (nodes == chosen ? " needs exactly one admin endpoint" : " needs admin endpoints"));
+    }
+    if (closed) {
+      return CLOSED;
+    }
+    if (calls.size() >= callsMax) {
+      return Failure.local(
+          Code.RESOURCE_EXHAUSTED, "this client has " + callsMax + " calls in progress (callsMax)");
+    }
+    calls.add(call);
+    return null;
+  }
+
+  synchronized void release(Call call) {
+    calls.remove(call);
+  }
+
+  /** Sends a request once. The future has the first event, and never fails. */
+  CompletableFuture<Attempt.Event> attempt(
+      Rules rules, Message request, long limitNs, Consumer<Attempt> begun) {
+    try {
+      Attempt attempt = new Attempt(this, rules, request, limitNs);
+      begun.accept(attempt);
+      return attempt.first;
+    } catch (IllegalStateException | IllegalArgumentException noChannel) {
+      Failure failure = Failure.local(Code.FAILED_PRECONDITION, noChannel.getMessage());
+      return CompletableFuture.completedFuture(new Attempt.Event(null, failure));
+    }
+  }
+
+  /** Runs short work later. Closing the client drops the work, and ends the calls that need it. */
+  Future<?> after(long delayNs, Runnable work) {
+    try {
+      return timer.schedule(work, delayNs, TimeUnit.NANOSECONDS);
+    } catch (RejectedExecutionException afterClose) {
+      return CompletableFuture.completedFuture(null);
+    }
+  }
+
+  void close() {
+    List<Call> unfinished;
+    synchronized (this) {
+      closed = true;
+      unfinished = List.copyOf(calls);
+    }
+    unfinished.forEach(call -> call.fail(CLOSED));
+    all().forEach(Nodes::close);
+    timer.shutdownNow();
+  }
+
+  private List<Nodes> all() {
+    return List.of(clients, streams, admins, chosen);
+  }
+}

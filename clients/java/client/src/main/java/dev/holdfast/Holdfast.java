@@ -1,0 +1,204 @@
+package dev.holdfast;
+
+import com.google.protobuf.Descriptors.FieldDescriptor;
+import com.google.protobuf.Message;
+import dev.holdfast.v1.ChangeServiceGrpc;
+import dev.holdfast.v1.MethodRules.Effect;
+import dev.holdfast.v1.WatchAccountsRequest;
+import dev.holdfast.v1.WatchAccountsResponse;
+import io.grpc.MethodDescriptor;
+import java.time.Duration;
+import java.util.List;
+import java.util.Objects;
+import java.util.Optional;
+import java.util.concurrent.CompletableFuture;
+import java.util.concurrent.CompletionException;
+import java.util.concurrent.Executor;
+import java.util.concurrent.ForkJoinPool;
+import java.util.function.Function;
+import java.util.stream.Stream;
+
+/**
+ * A client of one cluster. It is thread-safe, and an application needs only one.
+ *
+ * <p>{@link #accounts} and {@link #items} cover the common cases. {@link #call} reaches every other
+ * method of the API. All calls get request IDs, follow the leader, and are retried until their
+ * timeout. They fail with a {@link HoldfastException}.
+ *
+ * <p>Neither an interrupt nor cancelling a future ends a call, because its outcome would then be
+ * unknown. Use {@link #withTimeout} to limit a wait.
+ */
+public final class Holdfast implements AutoCloseable {
+  /** Runs the application's callbacks, which would stop all calls if they blocked the network. */
+  static final Executor CALLBACKS =
+      new ForkJoinPool(
+          Math.max(2, Runtime.getRuntime().availableProcessors()),
+          ForkJoinPool.defaultForkJoinWorkerThreadFactory,
+          null,
+          true);
+
+  private final Connection connection;
+  private final String realm;
+  private final Duration timeout;
+
+  Holdfast(Connection connection, String realm, Duration timeout) {
+    this.connection = connection;
+    this.realm = realm;
+    this.timeout = timeout;
+  }
+
+  /** A client with the settings of the environment. See {@link Settings} for other ways. */
+  public static Holdfast connect() {
+    return Settings.from(System.getenv()).connect();
+  }
+
+  /** The same client with another timeout. Closing either closes both. */
+  public Holdfast withTimeout(Duration limit) {
+    return new Holdfast(connection, realm, Settings.positive(limit));
+  }
+
+  /** The same client in another realm. Closing either closes both. */
+  public Holdfast inRealm(String id) {
+    return new Holdfast(connection, Settings.segment("realm", id), timeout);
+  }
+
+  /** The realm as requests name it, such as {@code realms/default}. */
+  public String realmName() {
+    return "realms/" + realm;
+  }
+
+  /** An account as requests name it, such as {@code realms/default/accounts/ada}. */
+  public String accountName(String accountId) {
+    return "realms/" + realm + "/accounts/" + Settings.segment("an account ID", accountId);
+  }
+
+  /** The accounts of the realm. */
+  public Accounts accounts() {
+    return new Accounts(this);
+  }
+
+  /** The items of a collection, which the realm must declare. */
+  public Items items(String collection) {
+    return new Items(this, Settings.segment("a collection", collection));
+  }
+
+  /**
+   * Calls a method without streams, such as {@code CredentialServiceGrpc.getRecordLoginMethod()}.
+   * An empty {@code request_id} is filled in.
+   */
+  public <Q extends Message, R extends Message> R call(MethodDescriptor<Q, R> method, Q request) {
+    return await(start(method, request, false));
+  }
+
+  /** As {@link #call}, without blocking. */
+  public <Q extends Message, R extends Message> CompletableFuture<R> callAsync(
+      MethodDescriptor<Q, R> method, Q request) {
+    return handOver(start(method, request, false));
+  }
+
+  /** As {@link #call}, but empty if the account, identifier, credential or item does not exist. */
+  public <Q extends Message, R extends Message> Optional<R> find(
+      MethodDescriptor<Q, R> method, Q request) {
+    return Optional.ofNullable(await(start(method, request, true)));
+  }
+
+  /**
+   * The entries of all pages of a method with a {@code page_token}. It reads the first page now,
+   * and each further one when it is needed.
+   */
+  public <Q extends Message, R extends Message, T> Stream<T> list(
+      MethodDescriptor<Q, R> method, Q request, Function<R, List<T>> entries) {
+    FieldDescriptor token = request.getDescriptorForType().findFieldByName("page_token");
+    if (token == null) {
+      throw new IllegalArgumentException(method.getBareMethodName() + " has no pages");
+    }
+    return Stream.iterate(
+            call(method, request),
+            Objects::nonNull,
+            page -> {
+              Object next =
+                  page.getField(page.getDescriptorForType().findFieldByName("next_page_token"));
+              @SuppressWarnings("unchecked") // A builder builds the type that it came from.
+              Q following = (Q) request.toBuilder().setField(token, next).build();
+              return next.equals(token.getDefaultValue()) ? null : call(method, following);
+            })
+        .flatMap(page -> entries.apply(page).stream());
+  }
+
+  /** Opens a method that reads a stream, such as an export. Only its opening is retried. */
+  public <Q extends Message, R extends Message> Responses<R> stream(
+      MethodDescriptor<Q, R> method, Q request) {
+    Rules rules = Rules.of(method);
+    if (!rules.isStream() || rules.effect() != Effect.EFFECT_READ) {
+      throw new IllegalArgumentException(method.getBareMethodName() + " reads no stream");
+    }
+    return new Responses<R>(connection, rules, request, timeout).open();
+  }
+
+  /**
+   * Follows the changes of accounts, and resumes on another node if the stream breaks or falls
+   * silent. An empty {@code parent} means this client's realm. A request without a start gets the
+   * changes after this method has returned.
+   */
+  public Responses<WatchAccountsResponse> watch(WatchAccountsRequest request) {
+    WatchAccountsRequest whole =
+        request.getParent().isEmpty()
+            ? request.toBuilder().setParent(realmName()).build()
+            : request;
+    return stream(ChangeServiceGrpc.getWatchAccountsMethod(), whole);
+  }
+
+  /** Closes the connections. Calls in progress fail, and changes may have an unknown outcome. */
+  @Override
+  public void close() {
+    connection.close();
+  }
+
+  /** Begins a call. The future completes on a thread that must not be blocked. */
+  @SuppressWarnings("unchecked") // The method's marshaller makes responses of this type.
+  <Q extends Message, R extends Message> CompletableFuture<R> start(
+      MethodDescriptor<Q, R> method, Q request, boolean mayBeAbsent) {
+    Rules rules = Rules.of(method);
+    if (rules.isStream()) {
+      throw new IllegalArgumentException(method.getBareMethodName() + " needs Holdfast.stream");
+    }
+    Call call = new Call(connection, rules, request, timeout, mayBeAbsent);
+    return (CompletableFuture<R>) call.start().result;
+  }
+
+  /** When work that consists of several calls has to end. */
+  long deadlineNs() {
+    return System.nanoTime() + (timeout == null ? Duration.ofSeconds(10) : timeout).toNanos();
+  }
+
+  static <T> T await(CompletableFuture<T> future) {
+    try {
+      return future.join();
+    } catch (CompletionException wrapped) {
+      if (wrapped.getCause() instanceof HoldfastException error) {
+        // The stack of the network thread would not show which call has failed.
+        error.fillInStackTrace();
+        throw error;
+      }
+      throw wrapped;
+    }
+  }
+
+  static <T> CompletableFuture<T> handOver(CompletableFuture<T> future) {
+    CompletableFuture<T> handed = new CompletableFuture<>();
+    future.whenCompleteAsync(
+        (value, error) -> {
+          if (error == null) {
+            handed.complete(value);
+          } else {
+            handed.completeExceptionally(unwrap(error));
+          }
+        },
+        CALLBACKS);
+    return handed;
+  }
+
+  static Throwable unwrap(Throwable error) {
+    return error instanceof CompletionException ? error.getCause() : error;
+  }
+}

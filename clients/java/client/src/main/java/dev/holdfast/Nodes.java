@@ -1,0 +1,152 @@
+package dev.holdfast;
+
+import io.grpc.ManagedChannel;
+import java.net.URI;
+import java.net.URISyntaxException;
+import java.util.HashMap;
+import java.util.List;
+import java.util.Map;
+import java.util.concurrent.ThreadLocalRandom;
+import java.util.concurrent.TimeUnit;
+
+/**
+ * Chooses the node for the next attempt: the leader if it is known, otherwise the endpoints in
+ * turn. Any node can handle any request, but calling the leader saves a hop. An address that has
+ * just failed is not accepted as leader for a while, because followers keep naming a dead leader
+ * until they have elected another one.
+ */
+final class Nodes {
+  private static final long DISTRUST_NS = TimeUnit.MILLISECONDS.toNanos(1_500);
+
+  /** Which node a set of nodes prefers. */
+  enum Preference {
+    LEADER,
+    FOLLOWER,
+    CONFIGURED
+  }
+
+  /** The node of one attempt. */
+  record Target(String address, ManagedChannel channel) {}
+
+  private final Certificates certificates;
+  private final Preference preference;
+  private final List<String> seeds;
+  private final Map<String, Target> targets = new HashMap<>();
+  private final Map<String, Long> distrustedUntilNs = new HashMap<>();
+  private int cursor;
+  private String leader;
+  private boolean closed;
+
+  Nodes(List<String> endpoints, Certificates certificates, Preference preference) {
+    this.certificates = certificates;
+    this.preference = preference;
+    seeds = endpoints.stream().map(this::canonical).toList();
+    cursor = seeds.isEmpty() ? 0 : ThreadLocalRandom.current().nextInt(seeds.size());
+  }
+
+  int size() {
+    return seeds.size();
+  }
+
+  synchronized Target pick() {
+    if (closed) {
+      throw new IllegalStateException("the client is closed");
+    }
+    String address = seeds.get(cursor);
+    if (preference == Preference.LEADER && leader != null) {
+      address = leader;
+    } else if (preference == Preference.FOLLOWER) {
+      for (int offset = seeds.size() - 1; offset >= 0; offset--) {
+        String seed = seeds.get((cursor + offset) % seeds.size());
+        if (!seed.equals(leader) && !isDistrusted(seed)) {
+          address = seed;
+        }
+      }
+    }
+    return targets.computeIfAbsent(
+        address,
+        missing -> {
+          URI parts = URI.create("//" + missing);
+          String host = parts.getHost().replace("[", "").replace("]", "");
+          return new Target(missing, certificates.open(host, parts.getPort()));
+        });
+  }
+
+  /** Notes the leader that a node has named. */
+  synchronized void leaderIs(String address) {
+    if (address == null || address.equals(leader) || isDistrusted(address)) {
+      return;
+    }
+    try {
+      setLeader(canonical(address));
+    } catch (IllegalArgumentException invalid) {
+      // The endpoints still work, through forwarding.
+      setLeader(null);
+    }
+  }
+
+  /** Notes that an attempt has failed, and that another node may work. */
+  synchronized void failed(Target target) {
+    long nowNs = System.nanoTime();
+    distrustedUntilNs.values().removeIf(untilNs -> untilNs - nowNs < 0);
+    distrustedUntilNs.put(target.address(), nowNs + DISTRUST_NS);
+    if (target.address().equals(leader)) {
+      setLeader(null);
+    }
+    if (target.address().equals(seeds.get(cursor))) {
+      cursor = (cursor + 1) % seeds.size();
+    }
+  }
+
+  /** Makes later attempts use new connections. Attempts in progress finish on the old ones. */
+  synchronized void reconnect() {
+    targets.values().forEach(target -> target.channel().shutdown());
+    targets.clear();
+  }
+
+  synchronized void close() {
+    closed = true;
+    targets.values().forEach(target -> target.channel().shutdownNow());
+  }
+
+  @Override
+  public String toString() {
+    return String.join(",", seeds);
+  }
+
+  private void setLeader(String address) {
+    if (leader != null && !seeds.contains(leader) && targets.containsKey(leader)) {
+      targets.remove(leader).channel().shutdown();
+    }
+    leader = address;
+  }
+
+  private boolean isDistrusted(String address) {
+    Long untilNs = distrustedUntilNs.get(address);
+    return untilNs != null && untilNs - System.nanoTime() > 0;
+  }
+
+  private String canonical(String endpoint) {
+    // The endpoint is not quoted here, because a URL may contain a password.
+    if (endpoint.contains("@")) {
+      throw new IllegalArgumentException("an endpoint must not contain a user or a password");
+    }
+    if (endpoint.startsWith("https://") && !certificates.hasTls()) {
+      throw new IllegalArgumentException(endpoint + " needs the CA certificates of the nodes");
+    }
+    String address = endpoint.replaceFirst("^https?://", "").replaceFirst("/$", "");
+    String advice = "the endpoint " + endpoint + " must be HOST:PORT, as in 127.0.0.1:7101";
+    try {
+      URI parts = new URI("//" + address);
+      if (parts.getHost() == null
+          || parts.getPort() < 1
+          || parts.getPort() > 65_535
+          || !address.equals(parts.getRawAuthority())) {
+        throw new IllegalArgumentException(advice);
+      }
+      return address;
+    } catch (URISyntaxException malformed) {
+      throw new IllegalArgumentException(advice, malformed);
+    }
+  }
+}

@@ -1,0 +1,149 @@
+package dev.holdfast;
+
+import com.google.protobuf.Message;
+import dev.holdfast.v1.WatchAccountsRequest;
+import dev.holdfast.v1.WatchAccountsResponse;
+import java.time.Duration;
+import java.util.Optional;
+import java.util.concurrent.CompletableFuture;
+import java.util.concurrent.ExecutionException;
+import java.util.concurrent.TimeUnit;
+
+/**
+ * The messages of a stream, for one reader. Close it when you are done.
+ *
+ * <p>A stream of changes never ends. If it breaks, it resumes after the last message that it has
+ * returned. If that fails within the timeout and the error {@linkplain
+ * HoldfastException#isRetryable is retryable}, ask for the next message again.
+ *
+ * @param <R> the type of the messages
+ */
+public final class Responses<R extends Message> implements AutoCloseable {
+  /** An idle stream of changes has a message every five seconds. */
+  private static final long WATCH_SILENCE_NS_MAX = TimeUnit.SECONDS.toNanos(20);
+
+  private static final long SILENCE_NS_MAX = TimeUnit.MINUTES.toNanos(2);
+
+  /** Without followers that work, a stream would otherwise move after each message. */
+  private static final long LEAVE_AGAIN_NS = TimeUnit.MINUTES.toNanos(1);
+
+  private final Connection connection;
+  private final Rules rules;
+  private final Duration timeout;
+  private final boolean resumes;
+  private volatile Message request;
+  private volatile Attempt attempt;
+  private volatile long mayLeaveNs = System.nanoTime();
+  private volatile boolean closed;
+
+  /** The next message, if it has been requested but not yet been given to the reader. */
+  private CompletableFuture<Optional<R>> pending;
+
+  private CompletableFuture<Optional<R>> requested;
+
+  Responses(Connection connection, Rules rules, Message request, Duration timeout) {
+    this.connection = connection;
+    this.rules = rules;
+    this.request = request;
+    this.timeout = timeout;
+    resumes = request instanceof WatchAccountsRequest;
+  }
+
+  /** Waits for the next message. Empty: the stream has ended or was closed. */
+  public Optional<R> next() throws InterruptedException {
+    CompletableFuture<Optional<R>> next = take();
+    try {
+      return next.get();
+    } catch (ExecutionException failed) {
+      return Holdfast.await(next);
+    } catch (InterruptedException interrupted) {
+      synchronized (this) {
+        pending = next;
+      }
+      throw interrupted;
+    }
+  }
+
+  /** As {@link #next}, without blocking. Ask again only after the future has completed. */
+  public CompletableFuture<Optional<R>> nextAsync() {
+    return Holdfast.handOver(take());
+  }
+
+  @Override
+  public void close() {
+    closed = true;
+    Attempt current = attempt;
+    if (current != null) {
+      current.abandon();
+    }
+  }
+
+  /** Reads the first message. It has a cursor, so no later change is missed. */
+  Responses<R> open() {
+    CompletableFuture<Optional<R>> first = read();
+    Holdfast.await(first);
+    synchronized (this) {
+      pending = first;
+    }
+    return this;
+  }
+
+  private synchronized CompletableFuture<Optional<R>> take() {
+    if (pending == null && requested != null && !requested.isDone()) {
+      throw new IllegalStateException("the message before this one has not arrived yet");
+    }
+    requested = pending == null ? read() : pending;
+    pending = null;
+    return requested;
+  }
+
+  private CompletableFuture<Optional<R>> read() {
+    Attempt current = attempt;
+    if (closed) {
+      return CompletableFuture.completedFuture(Optional.empty());
+    }
+    if (current == null) {
+      Call call = new Call(connection, rules, request, timeout, false).start();
+      return call.result.thenApply(
+          first -> {
+            attempt = call.opened;
+            return deliver(first);
+          });
+    }
+    return current
+        .next(resumes ? WATCH_SILENCE_NS_MAX : SILENCE_NS_MAX)
+        .thenCompose(
+            event -> {
+              Failure failure = event.failure();
+              if (closed || event.message() != null || !resumes && failure == null) {
+                return CompletableFuture.completedFuture(deliver(event.message()));
+              }
+              if (resumes && (failure == null || failure.retryCanHelp())) {
+                attempt = null;
+                return read();
+              }
+              return CompletableFuture.failedFuture(HoldfastException.of(failure));
+            });
+  }
+
+  @SuppressWarnings("unchecked") // The method's marshaller makes messages of this type.
+  private Optional<R> deliver(Message message) {
+    if (closed) {
+      close();
+      return Optional.empty();
+    }
+    if (message instanceof WatchAccountsResponse changes) {
+      request = ((WatchAccountsRequest) request).toBuilder().setCursor(changes.getCursor()).build();
+      // The leader has more time for writes if a follower serves the stream.
+      if (changes.getFromLeader()
+          && connection.nodesFor(rules).size() > 1
+          && System.nanoTime() - mayLeaveNs >= 0) {
+        mayLeaveNs = System.nanoTime() + LEAVE_AGAIN_NS;
+        attempt.cameFromLeader();
+        attempt.abandon();
+        attempt = null;
+      }
+    }
+    return Optional.ofNullable((R) message);
+  }
+}

@@ -1,0 +1,165 @@
+package dev.holdfast;
+
+import java.nio.file.Path;
+import java.time.Duration;
+import java.util.Arrays;
+import java.util.List;
+import java.util.Map;
+import java.util.function.Consumer;
+import java.util.regex.Matcher;
+import java.util.regex.Pattern;
+
+/** How to reach a cluster. It holds the paths of keys, and never a key. */
+public final class Settings {
+  private static final Pattern DURATION = Pattern.compile("(\\d{1,9})(ms|s|m|h)");
+  private static final Map<String, Long> UNITS_MS =
+      Map.of("ms", 1L, "s", 1_000L, "m", 60_000L, "h", 3_600_000L);
+
+  List<String> endpoints = List.of();
+  List<String> adminEndpoints = List.of();
+  String realm = "default";
+  String caller = "";
+  Duration timeout;
+  Path tlsCa;
+  Path tlsCert;
+  Path tlsKey;
+  String tlsServerName;
+  int callsMax = 10_000;
+  boolean gather = true;
+
+  /** Settings without endpoints, for the realm {@code default}. */
+  public Settings() {}
+
+  /** Reads variables such as {@code HOLDFAST_ENDPOINTS}, as the command does. */
+  public static Settings from(Map<String, String> variables) {
+    Settings settings = new Settings();
+    Map<String, Consumer<String>> setters =
+        Map.of(
+            "HOLDFAST_ENDPOINTS", settings::endpoints,
+            "HOLDFAST_ADMIN_ENDPOINTS", settings::adminEndpoints,
+            "HOLDFAST_REALM", settings::realm,
+            "HOLDFAST_CALLER", settings::caller,
+            "HOLDFAST_TIMEOUT", text -> settings.timeout(duration(text)),
+            "HOLDFAST_TLS_CA", text -> settings.tlsCa(Path.of(text)),
+            "HOLDFAST_TLS_CERT", text -> settings.tlsCert(Path.of(text)),
+            "HOLDFAST_TLS_KEY", text -> settings.tlsKey(Path.of(text)),
+            "HOLDFAST_TLS_SERVER_NAME", settings::tlsServerName);
+    setters.forEach(
+        (name, setter) -> {
+          String value = variables.get(name);
+          if (value != null && !value.isBlank()) {
+            setter.accept(value.strip());
+          }
+        });
+    return settings;
+  }
+
+  /** The client ports of the nodes, as {@code HOST:PORT,HOST:PORT}. One that works is enough. */
+  public Settings endpoints(String addresses) {
+    endpoints = addresses(addresses);
+    return this;
+  }
+
+  /** The admin ports. Only the services for realms, access and the cluster need them. */
+  public Settings adminEndpoints(String addresses) {
+    adminEndpoints = addresses(addresses);
+    return this;
+  }
+
+  /** The realm of {@link Accounts} and {@link Items}, such as {@code default}. */
+  public Settings realm(String id) {
+    realm = segment("realm", id);
+    return this;
+  }
+
+  /** The name of this caller, if it has no certificate. Request IDs belong to a caller. */
+  public Settings caller(String name) {
+    caller = name;
+    return this;
+  }
+
+  /** How long a call may take with all its attempts. Default: the method's, and at least 10 s. */
+  public Settings timeout(Duration limit) {
+    timeout = positive(limit);
+    return this;
+  }
+
+  /** Turns TLS on. The PEM file has the authorities that sign the nodes' certificates. */
+  public Settings tlsCa(Path file) {
+    tlsCa = file;
+    return this;
+  }
+
+  /** This client's certificate. The client notices a renewed file within five seconds. */
+  public Settings tlsCert(Path file) {
+    tlsCert = file;
+    return this;
+  }
+
+  /** The key of this client's certificate, as PKCS #8 without a password. */
+  public Settings tlsKey(Path file) {
+    tlsKey = file;
+    return this;
+  }
+
+  /** The name in the nodes' certificates, if it differs from the host of the endpoint. */
+  public Settings tlsServerName(String name) {
+    tlsServerName = name;
+    return this;
+  }
+
+  /** The most calls in progress. Further ones fail at once, and have no effect. Default: 10,000. */
+  public Settings callsMax(int calls) {
+    if (calls < 1) {
+      throw new IllegalArgumentException("callsMax must be at least 1");
+    }
+    callsMax = calls;
+    return this;
+  }
+
+  /** Whether concurrent calls are combined into batches. Default: true. */
+  public Settings gather(boolean combine) {
+    gather = combine;
+    return this;
+  }
+
+  /**
+   * Makes a client, which connects at its first call.
+   *
+   * @throws IllegalArgumentException if there are no endpoints, or a TLS file cannot be used
+   */
+  public Holdfast connect() {
+    if (endpoints.isEmpty()) {
+      throw new IllegalArgumentException(
+          "there are no endpoints: set HOLDFAST_ENDPOINTS, or call Settings.endpoints");
+    }
+    return new Holdfast(new Connection(this), realm, timeout);
+  }
+
+  static Duration positive(Duration limit) {
+    if (limit.isNegative() || limit.isZero() || limit.toDays() > 365) {
+      throw new IllegalArgumentException("a timeout must be positive, and at most a year");
+    }
+    return limit;
+  }
+
+  /** Refuses a part of a name that would make it the name of something else. */
+  static String segment(String what, String id) {
+    if (id.isEmpty() || id.indexOf('/') >= 0) {
+      throw new IllegalArgumentException(what + " must not be empty or contain a slash");
+    }
+    return id;
+  }
+
+  private static List<String> addresses(String text) {
+    return Arrays.stream(text.split(",")).map(String::strip).filter(one -> !one.isEmpty()).toList();
+  }
+
+  private static Duration duration(String text) {
+    Matcher parts = DURATION.matcher(text);
+    if (!parts.matches()) {
+      throw new IllegalArgumentException("HOLDFAST_TIMEOUT must look like 500ms, 10s or 2m");
+    }
+    return Duration.ofMillis(Long.parseLong(parts.group(1)) * UNITS_MS.get(parts.group(2)));
+  }
+}

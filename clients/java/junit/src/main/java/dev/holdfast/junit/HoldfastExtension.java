@@ -1,0 +1,91 @@
+package dev.holdfast.junit;
+
+import com.google.protobuf.Duration;
+import com.google.protobuf.FieldMask;
+import dev.holdfast.Holdfast;
+import dev.holdfast.v1.Collection;
+import dev.holdfast.v1.CreateRealmRequest;
+import dev.holdfast.v1.DeleteRealmRequest;
+import dev.holdfast.v1.RealmServiceGrpc;
+import java.util.List;
+import java.util.UUID;
+import org.junit.jupiter.api.extension.ExtensionContext;
+import org.junit.jupiter.api.extension.ExtensionContext.Namespace;
+import org.junit.jupiter.api.extension.ParameterContext;
+import org.junit.jupiter.api.extension.ParameterResolver;
+
+/**
+ * Gives each test an empty realm of its own, through a parameter of the type {@link Holdfast}. All
+ * tests share one {@link TestNode}, which can also be a parameter. A test and its {@code
+ * BeforeEach} methods get the same realm.
+ */
+public final class HoldfastExtension implements ParameterResolver {
+  private final List<String> collections;
+
+  /** For {@code ExtendWith}. The realms have no collections. */
+  public HoldfastExtension() {
+    this(new String[0]);
+  }
+
+  /** For {@code RegisterExtension}. The realms have these collections of items. */
+  public HoldfastExtension(String... collections) {
+    this.collections = List.of(collections);
+  }
+
+  @Override
+  public boolean supportsParameter(ParameterContext parameter, ExtensionContext context) {
+    Class<?> type = parameter.getParameter().getType();
+    return type == Holdfast.class || type == TestNode.class;
+  }
+
+  @Override
+  public Object resolveParameter(ParameterContext parameter, ExtensionContext context) {
+    TestNode node =
+        context
+            .getRoot()
+            .getStore(Namespace.create(HoldfastExtension.class))
+            .getOrComputeIfAbsent(TestNode.class, key -> new TestNode(), TestNode.class);
+    if (parameter.getParameter().getType() == TestNode.class) {
+      return node;
+    }
+    // A store also finds the entries of its parents, so the key names the test.
+    return context
+        .getStore(Namespace.create(HoldfastExtension.class))
+        .getOrComputeIfAbsent(context.getUniqueId(), key -> create(node), Realm.class)
+        .client();
+  }
+
+  private Realm create(TestNode node) {
+    String id = "test-" + UUID.randomUUID();
+    Holdfast client = node.settings().realm(id).connect();
+    var request = CreateRealmRequest.newBuilder();
+    request.getRealmBuilder().setName(client.realmName());
+    for (String name : collections) {
+      request
+          .getRealmBuilder()
+          .getConfigBuilder()
+          .putCollections(name, Collection.getDefaultInstance());
+      request.setUpdateMask(FieldMask.newBuilder().addPaths("config.collections"));
+    }
+    client.call(RealmServiceGrpc.getCreateRealmMethod(), request.build());
+    return new Realm(id, client, node);
+  }
+
+  /** JUnit closes it after the test. A node has room for only 1,000 realms. */
+  private record Realm(String id, Holdfast client, TestNode node) implements AutoCloseable {
+    @Override
+    public void close() {
+      client.close();
+      // The test may have closed its own client.
+      try (Holdfast admin = node.settings().connect()) {
+        admin.call(
+            RealmServiceGrpc.getDeleteRealmMethod(),
+            DeleteRealmRequest.newBuilder()
+                .setName(client.realmName())
+                .setConfirm(id)
+                .setGrace(Duration.getDefaultInstance())
+                .build());
+      }
+    }
+  }
+}
