@@ -1,0 +1,417 @@
+package dev.holdfast.keycloak;
+
+import static org.junit.jupiter.api.Assertions.assertEquals;
+import static org.junit.jupiter.api.Assertions.assertFalse;
+import static org.junit.jupiter.api.Assertions.assertThrows;
+import static org.junit.jupiter.api.Assertions.assertTrue;
+import static org.junit.jupiter.api.Assumptions.assumeTrue;
+
+import dev.holdfast.Holdfast;
+import dev.holdfast.Values;
+import dev.holdfast.testing.Cluster;
+import dev.holdfast.testing.Processes;
+import dev.holdfast.v1.Account;
+import dev.holdfast.v1.AccountState;
+import dev.holdfast.v1.CredentialKind;
+import dev.holdfast.v1.CredentialServiceGrpc;
+import dev.holdfast.v1.GetLoginRecordRequest;
+import dev.holdfast.v1.GetLoginRecordResponse;
+import dev.holdfast.v1.Restriction;
+import dev.holdfast.v1.VerificationState;
+import java.io.File;
+import java.net.URI;
+import java.net.http.HttpClient;
+import java.net.http.HttpRequest;
+import java.net.http.HttpResponse;
+import java.nio.charset.StandardCharsets;
+import java.nio.file.Files;
+import java.nio.file.Path;
+import java.util.Arrays;
+import java.util.List;
+import java.util.Map;
+import org.junit.jupiter.api.AfterAll;
+import org.junit.jupiter.api.BeforeAll;
+import org.junit.jupiter.api.Test;
+import org.junit.jupiter.api.io.CleanupMode;
+import org.junit.jupiter.api.io.TempDir;
+import org.keycloak.models.utils.TimeBasedOTP;
+import org.openqa.selenium.By;
+import org.openqa.selenium.chrome.ChromeDriver;
+import org.openqa.selenium.chrome.ChromeDriverService;
+import org.openqa.selenium.chrome.ChromeOptions;
+
+/** The real Keycloak on three nodes, set up as docs/keycloak.md says, and used in a browser. */
+class KeycloakIT {
+  private static final HttpClient HTTP = HttpClient.newHttpClient();
+
+  @TempDir(cleanup = CleanupMode.ON_SUCCESS)
+  static Path directory;
+
+  private static Processes processes;
+  private static Cluster cluster;
+  private static Holdfast holdfast;
+  private static ChromeDriver browser;
+  private static String server;
+
+  @BeforeAll
+  static void start() throws Exception {
+    File chromium = program("chromium");
+    File chromedriver = program("chromedriver");
+    assumeTrue(chromium != null && chromedriver != null, "chromium or chromedriver is missing");
+    processes = new Processes(directory);
+    cluster = new Cluster(processes);
+    holdfast = cluster.settings().connect();
+
+    processes.run(Map.of(), List.of("cp", "-R", System.getProperty("keycloak.home") + "/.", "."));
+    Files.copy(Path.of(System.getProperty("provider.jar")), directory.resolve("providers/hf.jar"));
+    int port = Processes.freePort();
+    server = "http://127.0.0.1:" + port;
+    Process keycloak =
+        processes.start(
+            "keycloak",
+            Map.of(
+                "JAVA_OPTS",
+                String.join(" ", Processes.SMALL_JVM),
+                "KC_BOOTSTRAP_ADMIN_USERNAME",
+                "admin",
+                "KC_BOOTSTRAP_ADMIN_PASSWORD",
+                "admin"),
+            List.of(
+                directory.resolve("bin/kc.sh").toString(),
+                "start-dev",
+                "--cache=local",
+                "--http-host=127.0.0.1",
+                "--http-port=" + port));
+    Processes.await(
+        "Keycloak",
+        () ->
+            !keycloak.isAlive()
+                || send("GET", "/realms/master", "", "text/plain", null).statusCode() == 200);
+    assertTrue(keycloak.isAlive(), Files.readString(directory.resolve("keycloak.log")));
+
+    admin(
+        "POST",
+        "",
+        """
+        {"realm": "shop", "enabled": true, "registrationAllowed": true,
+         "passwordPolicy": "length(8)",
+         "clients": [{"clientId": "web", "publicClient": true, "redirectUris": ["%s/*"]}]}
+        """
+            .formatted(server));
+    String kcadm =
+        "kcadm.sh() { bin/kcadm.sh \"$@\" --config kcadm.json; }\n"
+            + "kcadm.sh config credentials --realm master --user admin --password admin --server ";
+    processes.run(
+        Map.of("KC_OPTS", String.join(" ", Processes.SMALL_JVM)),
+        List.of(
+            "bash",
+            "-ec",
+            kcadm
+                + server
+                + "\n"
+                + Processes.block(Path.of("../../docs/keycloak.md"), "bash", "")
+                    .replace("127.0.0.1:7101,127.0.0.1:7102,127.0.0.1:7103", cluster.endpoints())));
+
+    ChromeOptions options =
+        new ChromeOptions()
+            .setBinary(chromium)
+            .addArguments(
+                "--headless",
+                "--disable-gpu",
+                "--disable-quic",
+                "--no-first-run",
+                "--disable-background-networking",
+                "--disable-component-update",
+                "--disable-sync",
+                "--no-proxy-server",
+                "--host-resolver-rules=MAP * ~NOTFOUND, EXCLUDE 127.0.0.1",
+                "--user-data-dir=" + directory.resolve("browser"));
+    if (System.getProperty("user.name").equals("root")) {
+      options.addArguments("--no-sandbox");
+    }
+    browser =
+        new ChromeDriver(
+            new ChromeDriverService.Builder().usingDriverExecutable(chromedriver).build(), options);
+  }
+
+  @AfterAll
+  static void stop() throws Exception {
+    try (Processes running = processes;
+        Holdfast client = holdfast) {
+      if (browser != null) {
+        browser.quit();
+      }
+      if (running != null && client != null) {
+        String log = Files.readString(directory.resolve("keycloak.log"));
+        assertFalse(log.contains("correct horse") || log.contains("$argon2"), "a secret is logged");
+      }
+    }
+  }
+
+  @Test
+  void aPersonRegistersAndChangesThePassword() throws Exception {
+    open("registrations", "");
+    submit(
+        Map.of(
+            "username",
+            "mia",
+            "email",
+            "mia@example.com",
+            "firstName",
+            "Mia",
+            "lastName",
+            "Ito",
+            "password",
+            "correct horse",
+            "password-confirm",
+            "correct horse"));
+    assertLoggedIn();
+    Account mia = holdfast.accounts().lookup("mia@example.com").orElseThrow();
+    assertEquals(2, mia.getRevision(), "one write for the fields, and one for the password");
+    assertEquals("Mia Ito", mia.getDisplayName());
+    assertEquals(Map.of("given_name", "Mia", "family_name", "Ito"), Values.of(mia));
+
+    logIn("mia", "correct horse", "&kc_action=UPDATE_PASSWORD");
+    submit(Map.of("password-new", "short", "password-confirm", "short"));
+    assertPageSays("minimum length 8");
+    submit(Map.of("password-new", "battery staple", "password-confirm", "battery staple"));
+    assertLoggedIn();
+    logIn("mia", "correct horse", "");
+    assertPageSays("Invalid username or password");
+    assertEquals(1, record(mia.getAccountId()).getActivity().getFailuresSinceSuccess());
+    logIn("MIA@example.com", "battery staple", "");
+    assertLoggedIn();
+    logIn("not a name!", "battery staple", "");
+    assertPageSays("Invalid username or password");
+  }
+
+  @Test
+  void anImportedHashWorksUntilTheAccountIsRestricted() throws Exception {
+    imported("grace");
+    logIn("grace@example.com", "pässword", "");
+    String refresh =
+        "grant_type=refresh_token&client_id=web&refresh_token="
+            + field(
+                token(
+                        "shop",
+                        "grant_type=authorization_code&client_id=web&redirect_uri="
+                            + server
+                            + "/realms/shop&code="
+                            + assertLoggedIn())
+                    .body(),
+                "refresh_token");
+    assertTrue(
+        record("grace").getCredentials(0).getPasswordHash().getHash().startsWith("$argon2id"));
+    assertEquals(200, token("shop", refresh).statusCode());
+
+    cluster.command("account", "restrict", "grace", "fraud", "--actor", "kim");
+    assertTrue(token("shop", refresh).body().contains("User disabled"));
+    logIn("grace@example.com", "pässword", "");
+    assertFalse(browser.getCurrentUrl().contains("&code="));
+    admin("PUT", "/shop/users/f:holdfast:grace", "{\"enabled\": true}");
+    assertEquals(AccountState.ACCOUNT_STATE_SUSPENDED, record("grace").getState());
+    cluster.command("account", "unrestrict", "grace", "fraud", "--actor", "kim");
+    logIn("grace@example.com", "pässword", "");
+    assertLoggedIn();
+  }
+
+  @Test
+  void aLoginSucceedsWhileTheLeaderIsKilled() throws Exception {
+    imported("ada");
+    for (int round = 0; round < 2; round++) {
+      open("auth", "");
+      browser.findElement(By.id("username")).sendKeys("ada@example.com");
+      browser.findElement(By.id("password")).sendKeys("pässword");
+      int killed = cluster.killLeader();
+      submit(Map.of());
+      cluster.start(killed);
+      assertLoggedIn();
+    }
+  }
+
+  @Test
+  void anImportedAuthenticatorAppIsRequiredAndEachCodeWorksOnce() throws Exception {
+    imported("linus");
+    Files.writeString(directory.resolve("totp.txt"), "GEZDGNBVGY3TQOJQGEZDGNBVGY3TQOJQ");
+    cluster.command("credential", "add", "linus", "--kind", "totp", "--from", "totp.txt");
+    logIn("linus@example.com", "pässword", "");
+    String code =
+        new TimeBasedOTP().generateTOTP("12345678901234567890".getBytes(StandardCharsets.UTF_8));
+    submit(Map.of("otp", code));
+    assertLoggedIn();
+    logIn("linus@example.com", "pässword", "");
+    submit(Map.of("otp", code));
+    assertPageSays("Invalid authenticator code");
+  }
+
+  @Test
+  void anAdministratorManagesUsers() throws Exception {
+    admin(
+        "POST",
+        "/shop/users",
+        """
+        {"username": "ken", "email": "ken@example.com", "emailVerified": true, "enabled": true}\
+        """);
+    Account ken = holdfast.accounts().lookup("ken").orElseThrow();
+    assertEquals(
+        VerificationState.VERIFICATION_STATE_VERIFIED,
+        ken.getIdentifiers(0).getVerification().getState());
+    String id = "f:holdfast:" + ken.getAccountId();
+    for (String query : List.of("", "?search=ken", "?email=ken@example.com&exact=true")) {
+      assertTrue(admin("GET", "/shop/users" + query, "").contains(id), query);
+    }
+    admin(
+        "PUT",
+        "/shop/users/" + id,
+        """
+        {"email": "ken@example.org", "emailVerified": false, "firstName": "Ken", "enabled": false}\
+        """);
+    ken = holdfast.accounts().lookup("ken@example.org").orElseThrow();
+    assertEquals(2, ken.getRevision());
+    assertEquals("Ken", ken.getDisplayName());
+    assertEquals(
+        List.of("keycloak"), ken.getRestrictionsList().stream().map(Restriction::getCode).toList());
+    admin("PUT", "/shop/users/" + id, "{\"enabled\": true, \"emailVerified\": true}");
+    assertEquals(AccountState.ACCOUNT_STATE_ACTIVE, record(ken.getAccountId()).getState());
+    assertTrue(admin("GET", "/shop/users/" + id, "").contains("\"emailVerified\":true"));
+
+    admin("DELETE", "/shop/users/" + id, "");
+    assertEquals(
+        AccountState.ACCOUNT_STATE_PENDING_DELETION, record(ken.getAccountId()).getState());
+    assertEquals("[]", admin("GET", "/shop/users?search=ken", ""));
+    String reserved =
+        assertThrows(
+                IllegalStateException.class,
+                () -> admin("POST", "/shop/users", "{\"username\": \"ken\"}"))
+            .getMessage();
+    assertTrue(reserved.startsWith("409"), reserved);
+    String invalid =
+        assertThrows(
+                IllegalStateException.class,
+                () ->
+                    admin(
+                        "POST",
+                        "/shop/components",
+                        """
+                        {"name": "wrong", "providerId": "holdfast",
+                         "config": {"endpoints": ["127.0.0.1"]},
+                         "providerType": "org.keycloak.storage.UserStorageProvider"}\
+                        """))
+            .getMessage();
+    assertTrue(invalid.contains("HOST:PORT"), invalid);
+  }
+
+  private static void imported(String id) throws Exception {
+    Files.writeString(
+        directory.resolve(id + ".jsonl"),
+        """
+        {"user_id": "%1$s", "email": "%1$s@example.com", "given_name": "A", "family_name": "B", \
+        "password_hash": "%2$s"}
+        """
+            .formatted(id, SecretsTest.BCRYPT));
+    cluster.command("import", id + ".jsonl", "--from", "auth0");
+  }
+
+  private static GetLoginRecordResponse record(String id) {
+    return holdfast.call(
+        CredentialServiceGrpc.getGetLoginRecordMethod(),
+        GetLoginRecordRequest.newBuilder()
+            .setName(holdfast.accountName(id))
+            .addCredentialKinds(CredentialKind.CREDENTIAL_KIND_PASSWORD_HASH)
+            .build());
+  }
+
+  /** Opens a page of the login flow, without a session. */
+  private static void open(String page, String parameters) {
+    browser.executeCdpCommand("Network.clearBrowserCookies", Map.of());
+    browser.get(
+        server
+            + "/realms/shop/protocol/openid-connect/"
+            + page
+            + "?client_id=web&response_type=code&redirect_uri="
+            + server
+            + "/realms/shop"
+            + parameters);
+  }
+
+  private static void logIn(String name, String password, String parameters) throws Exception {
+    open("auth", parameters);
+    submit(Map.of("username", name, "password", password));
+  }
+
+  private static void submit(Map<String, String> fields) throws Exception {
+    fields.forEach((id, text) -> browser.findElement(By.id(id)).sendKeys(text));
+    browser.executeScript("window.submitted = true");
+    browser.findElement(By.cssSelector("form [type=submit]")).click();
+    Processes.await(
+        "the next page",
+        () ->
+            (Boolean)
+                browser.executeScript(
+                    "return !window.submitted && document.readyState == 'complete'"));
+  }
+
+  /** Returns the authorization code. */
+  private static String assertLoggedIn() {
+    String address = browser.getCurrentUrl();
+    assertTrue(
+        address.startsWith(server + "/realms/shop?") && address.contains("&code="),
+        () -> browser.findElement(By.tagName("body")).getText());
+    return address.replaceFirst(".*&code=([^&]*).*", "$1");
+  }
+
+  private static void assertPageSays(String text) {
+    String page = browser.findElement(By.tagName("body")).getText();
+    assertTrue(page.contains(text), page);
+  }
+
+  private static String admin(String method, String path, String json) throws Exception {
+    String login = "grant_type=password&client_id=admin-cli&username=admin&password=admin";
+    var response =
+        send(
+            method,
+            "/admin/realms" + path,
+            json,
+            "application/json",
+            field(token("master", login).body(), "access_token"));
+    if (response.statusCode() >= 300) {
+      throw new IllegalStateException(response.statusCode() + " " + response.body());
+    }
+    return response.body();
+  }
+
+  private static HttpResponse<String> token(String realm, String form) throws Exception {
+    return send(
+        "POST",
+        "/realms/" + realm + "/protocol/openid-connect/token",
+        form,
+        "application/x-www-form-urlencoded",
+        null);
+  }
+
+  private static HttpResponse<String> send(
+      String method, String path, String body, String type, String token) throws Exception {
+    var request =
+        HttpRequest.newBuilder(URI.create(server + path))
+            .header("Content-Type", type)
+            .version(HttpClient.Version.HTTP_1_1)
+            .method(method, HttpRequest.BodyPublishers.ofString(body));
+    if (token != null) {
+      request.header("Authorization", "Bearer " + token);
+    }
+    return HTTP.send(request.build(), HttpResponse.BodyHandlers.ofString());
+  }
+
+  private static String field(String json, String name) {
+    assertTrue(json.contains(name), json);
+    return json.replaceFirst(".*\"" + name + "\":\"([^\"]*)\".*", "$1");
+  }
+
+  private static File program(String name) {
+    return Arrays.stream(System.getenv("PATH").split(File.pathSeparator))
+        .map(folder -> new File(folder, name))
+        .filter(File::canExecute)
+        .findFirst()
+        .orElse(null);
+  }
+}
