@@ -44,6 +44,7 @@ struct Cli {
 enum Command {
     Demo(commands::demo::Demo),
     Serve(commands::serve::Serve),
+    TestNode(commands::test_node::TestNode),
     /// Create, show and change accounts.
     #[command(subcommand)]
     Account(Box<commands::account::Account>),
@@ -88,6 +89,7 @@ fn main() -> std::process::ExitCode {
     let result = match &cli.command {
         Command::Demo(demo) => commands::demo::run(demo, format),
         Command::Serve(serve) => commands::serve::run(serve, format),
+        Command::TestNode(_) => commands::test_node::run(),
         Command::Cert(Cert::Create(command)) => commands::cert::create(command, format),
         command => run_against_cluster(&cli.global, command),
     };
@@ -128,7 +130,10 @@ fn run_against_cluster(global: &args::Global, command: &Command) -> Result<(), F
                 Command::Recover(command) => commands::recover::run(command, global).await,
                 Command::Bench(command) => commands::bench::run(command, global).await,
                 Command::Cert(Cert::Revoke(command)) => commands::cert::revoke::run(command, global).await,
-                Command::Demo(_) | Command::Serve(_) | Command::Cert(Cert::Create(_)) => {
+                Command::Demo(_)
+                | Command::Serve(_)
+                | Command::TestNode(_)
+                | Command::Cert(Cert::Create(_)) => {
                     Err(Failure::new(Exit::Internal, "this command needs no cluster"))
                 }
             }

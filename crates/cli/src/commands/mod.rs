@@ -16,5 +16,6 @@ pub(crate) mod item;
 pub(crate) mod realm;
 pub(crate) mod recover;
 pub(crate) mod serve;
+pub(crate) mod test_node;
 pub(crate) mod top;
 pub(crate) mod watch;
