@@ -1,0 +1,322 @@
+"""The client for asyncio: any method of the API, and short forms for accounts and items."""
+
+import asyncio
+import inspect
+import json
+import time
+from collections.abc import AsyncGenerator, Callable, Mapping, Sequence
+from contextlib import aclosing
+from datetime import timedelta
+from typing import Any, Self, TypeVar, Unpack
+
+from . import _gather, v1
+from ._calls import TIMEOUT_S, Call, Caller, Options, Request, backoff
+from ._config import Config
+from ._errors import ConflictError, HoldfastError, NotFoundError, invalid
+from ._gather import Gather, Kind
+from ._values import Account, Item, Value, attributes_of, difference
+
+R = TypeVar("R")
+
+_ABSENT = {"ACCOUNT_NOT_FOUND", "ACCOUNT_PURGED", "IDENTIFIER_NOT_FOUND", "ITEM_NOT_FOUND"}
+
+
+class AsyncClient:
+    """A connection to a cluster. Keep one for all tasks of an event loop.
+
+    Without a `config`, it reads the HOLDFAST_ variables. It connects with its first call.
+    """
+
+    def __init__(self, config: Config | None = None) -> None:
+        self.config = config or Config.from_env()
+        self.realm = f"realms/{self.config.realm}"
+        """The realm's name, for the `parent` of requests."""
+        self.accounts = AsyncAccounts(self)
+        self.items = AsyncItems(self)
+        self._caller = Caller(self.config)
+        self._gathers: dict[Kind, Gather] = {}
+
+    async def call(self, request: Request[R], **options: Unpack[Options]) -> R:
+        """Calls the method that takes this request. A change gets a request ID if it has none."""
+        response: R = await self._caller.unary(Call(request, options, self.config))
+        return response
+
+    async def pages(
+        self, request: Request[R], **options: Unpack[Options]
+    ) -> AsyncGenerator[R, None]:
+        """All responses of a method that lists or searches. The timeout is for each page."""
+        page: Any = type(request)()
+        page.CopyFrom(request)
+        while True:
+            response = await self.call(page, **options)
+            page.page_token = response.next_page_token
+            yield response
+            if not page.page_token:
+                return
+
+    def stream(self, request: Request[R], **options: Unpack[Options]) -> AsyncGenerator[R, None]:
+        """The messages of a stream, such as an export. It raises an error if it breaks."""
+        return self._caller.stream(Call(request, options, self.config))
+
+    async def watch(
+        self, request: v1.WatchAccountsRequest | None = None, **options: Unpack[Options]
+    ) -> AsyncGenerator[v1.WatchAccountsResponse, None]:
+        """Follows the changes of the realm, by default from now. No change is missed or repeated.
+
+        Store each message's `cursor` once its changes are processed. A stream that breaks or falls
+        silent is resumed on another node. An error means that this has failed within the timeout.
+        """
+        position = v1.WatchAccountsRequest(parent=self.realm)
+        position.MergeFrom(request or v1.WatchAccountsRequest())
+        while True:
+            opened = False
+            try:
+                async with aclosing(self.stream(position, **options)) as messages:
+                    async for message in messages:
+                        opened, position.cursor = True, message.cursor
+                        yield message
+            except HoldfastError as error:
+                if not (opened and error.retryable):
+                    raise
+            await asyncio.sleep(backoff(1))
+
+    def name(self, account_id: str, collection: str | None = None, key: str | None = None) -> str:
+        """The name of an account, a collection or an item, for requests."""
+        # Such a part could turn the name into that of something else.
+        for field, part in (("account_id", account_id), ("collection", collection or "")):
+            if "/" in part:
+                raise invalid(field, "must not contain a slash")
+        name = f"{self.realm}/accounts/{account_id}"
+        name += "" if collection is None else f"/collections/{collection}"
+        return name if key is None else f"{name}/items/{key}"
+
+    async def close(self) -> None:
+        self._caller.channels.close()
+
+    async def __aenter__(self) -> Self:
+        return self
+
+    async def __aexit__(self, *_: object) -> None:
+        await self.close()
+
+    async def _gathered(self, kind: Kind, request: Any, options: Options) -> Any:
+        call = Call(request, options, self.config)
+        # A batch has one deadline, consistency and node for all of its calls.
+        if options.keys() - {"context"}:
+            return await self._caller.unary(call)
+        if kind not in self._gathers:
+            self._gathers[kind] = Gather(kind, self._caller, self.realm)
+        return await self._gathers[kind].send(call)
+
+
+async def _found(response: Any, field: str) -> Any:
+    """A field of an awaited response, or None if what was asked for does not exist."""
+    try:
+        response = await response
+    except NotFoundError as error:
+        if error.reason not in _ABSENT:
+            raise
+        return None
+    return getattr(response, field) if response.HasField(field) else None
+
+
+class AsyncAccounts:
+    """The accounts of the client's realm. Concurrent calls share batches."""
+
+    def __init__(self, client: AsyncClient) -> None:
+        self._client = client
+
+    async def create(
+        self,
+        *,
+        id: str = "",
+        email: str | None = None,
+        phone: str | None = None,
+        username: str | None = None,
+        display_name: str = "",
+        attributes: Mapping[str, Value] | None = None,
+        **options: Unpack[Options],
+    ) -> Account:
+        """Creates an account. Without an `id`, the cluster chooses one."""
+        given = {
+            v1.IDENTIFIER_KIND_EMAIL: email,
+            v1.IDENTIFIER_KIND_PHONE: phone,
+            v1.IDENTIFIER_KIND_USERNAME: username,
+        }
+        account = v1.Account(
+            identifiers=[v1.Identifier(kind=k, value=v) for k, v in given.items() if v is not None],
+            display_name=display_name,
+            attributes=attributes_of(attributes or {}),
+        )
+        request = v1.CreateAccountRequest(parent=self._client.realm, account_id=id, account=account)
+        return await self._change(request, options)
+
+    async def get(self, id: str, **options: Unpack[Options]) -> Account | None:
+        request = v1.GetAccountRequest(name=self._client.name(id))
+        found = await _found(self._client._gathered(_gather.ACCOUNTS, request, options), "account")
+        return None if found is None else Account.of(found)
+
+    async def lookup(
+        self, identifier: str | v1.IdentifierReference, **options: Unpack[Options]
+    ) -> Account | None:
+        """Finds an account. Text is an email if it has an @, a user name if it has a letter, and
+        otherwise a phone number."""
+        if isinstance(identifier, str):
+            kind = v1.IDENTIFIER_KIND_PHONE
+            if "@" in identifier or "\uff20" in identifier:
+                kind = v1.IDENTIFIER_KIND_EMAIL
+            elif any(character.isalpha() for character in identifier):
+                kind = v1.IDENTIFIER_KIND_USERNAME
+            identifier = v1.IdentifierReference(kind=kind, value=identifier)
+        request = v1.LookupAccountRequest(parent=self._client.realm, identifier=identifier)
+        found = await _found(self._client._gathered(_gather.LOOKUPS, request, options), "account")
+        return None if found is None else Account.of(found)
+
+    async def update(
+        self,
+        id: str,
+        change: Callable[[Account], object],
+        *,
+        context: v1.RequestContext | None = None,
+    ) -> Account:
+        """Reads the account, lets `change` alter it in place, and stores the difference.
+
+        If another caller was first, this begins again, until the client's timeout. So `change` may
+        run several times. It may be a coroutine function.
+        """
+        deadline = time.monotonic() + (self._client.config.timeout or TIMEOUT_S)
+        conflicts = 0
+        while True:
+            # The second call raises the error that says why there is no account.
+            account = await self.get(id) or Account.of(
+                (await self._client.call(v1.GetAccountRequest(name=self._client.name(id)))).account
+            )
+            if inspect.isawaitable(result := change(account)):
+                await result
+            if (request := difference(account)) is None:
+                return account
+            try:
+                return await self._change(request, {} if context is None else {"context": context})
+            except ConflictError as error:
+                if error.reason != "ETAG_MISMATCH" or time.monotonic() >= deadline:
+                    raise
+            conflicts += 1
+            await asyncio.sleep(backoff(conflicts))
+
+    async def delete(self, id: str, *, etag: str = "", **options: Unpack[Options]) -> Account:
+        """Deletes an account. It can be restored until it is purged."""
+        request = v1.DeleteAccountRequest(name=self._client.name(id), etag=etag)
+        return await self._change(request, options)
+
+    async def list(
+        self,
+        *,
+        states: Sequence[v1.AccountState] = (),
+        page_size: int = 0,
+        **options: Unpack[Options],
+    ) -> AsyncGenerator[Account, None]:
+        request = v1.ListAccountsRequest(
+            parent=self._client.realm, states=states, page_size=page_size
+        )
+        async for page in self._client.pages(request, **options):
+            for account in page.accounts:
+                yield Account.of(account)
+
+    async def _change(self, request: Any, options: Options) -> Account:
+        return Account.of((await self._client._gathered(_gather.CHANGES, request, options)).account)
+
+
+class AsyncItems:
+    """The items under accounts. Concurrent gets, puts and deletes share batches."""
+
+    def __init__(self, client: AsyncClient) -> None:
+        self._client = client
+
+    async def get(
+        self, account_id: str, collection: str, key: str, **options: Unpack[Options]
+    ) -> Item | None:
+        request = v1.GetItemRequest(name=self._client.name(account_id, collection, key))
+        found = await _found(self._client._gathered(_gather.ITEMS, request, options), "item")
+        return None if found is None else Item.of(found)
+
+    async def put(
+        self,
+        account_id: str,
+        collection: str,
+        key: str,
+        value: Any,
+        *,
+        ttl: timedelta | None = None,
+        etag: str | None = None,
+        if_absent: bool = False,
+        **options: Unpack[Options],
+    ) -> str:
+        """Stores bytes as they are, and any other value as JSON. Returns the new etag."""
+        write = v1.ItemWrite(collection=collection, key=key, ttl=ttl)
+        if isinstance(value, bytes):
+            write.data = value
+        else:
+            write.json = json.dumps(value, allow_nan=False, separators=(",", ":"))
+        return await self._write(account_id, write, etag, if_absent, options)
+
+    async def delete(
+        self,
+        account_id: str,
+        collection: str,
+        key: str,
+        *,
+        etag: str | None = None,
+        **options: Unpack[Options],
+    ) -> None:
+        """Deletes an item if it exists."""
+        write = v1.ItemWrite(collection=collection, key=key, delete=True)
+        await self._write(account_id, write, etag, False, options)
+
+    async def take(
+        self, account_id: str, collection: str, key: str, **options: Unpack[Options]
+    ) -> Item | None:
+        """Reads and deletes an item, so that only one caller gets it."""
+        request = v1.TakeItemRequest(name=self._client.name(account_id, collection, key))
+        found = await _found(self._client.call(request, **options), "item")
+        return None if found is None else Item.of(found)
+
+    async def increment(
+        self,
+        account_id: str,
+        collection: str,
+        key: str,
+        delta: int = 1,
+        *,
+        ttl: timedelta | None = None,
+        **options: Unpack[Options],
+    ) -> int:
+        """Adds to a counter, and returns its new value."""
+        name = self._client.name(account_id, collection, key)
+        request = v1.IncrementItemRequest(name=name, delta=delta, ttl=ttl)
+        return (await self._client.call(request, **options)).value
+
+    async def list(
+        self,
+        account_id: str,
+        collection: str,
+        *,
+        prefix: str = "",
+        page_size: int = 0,
+        **options: Unpack[Options],
+    ) -> AsyncGenerator[Item, None]:
+        parent = self._client.name(account_id, collection)
+        request = v1.ListItemsRequest(parent=parent, prefix=prefix, page_size=page_size)
+        async for page in self._client.pages(request, **options):
+            for item in page.items:
+                yield Item.of(item)
+
+    async def _write(
+        self, account_id: str, write: v1.ItemWrite, etag: str | None, absent: bool, options: Options
+    ) -> str:
+        # Only transactions have a method for batches.
+        request = v1.TransactRequest(name=self._client.name(account_id), writes=[write])
+        if etag is not None:
+            request.conditions.add(collection=write.collection, key=write.key, etag=etag)
+        if absent:
+            request.conditions.add(collection=write.collection, key=write.key, exists=False)
+        return str((await self._client._gathered(_gather.TRANSACTIONS, request, options)).item_etag)

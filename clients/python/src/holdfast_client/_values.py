@@ -1,0 +1,120 @@
+"""Accounts and items with plain Python values."""
+
+import json
+from collections.abc import Mapping
+from dataclasses import dataclass, field
+from datetime import UTC, datetime
+from typing import Any, Self
+
+from . import v1
+
+Value = str | int | float | bool | bytes | datetime | list[str]
+"""The value of an attribute. A datetime needs a time zone."""
+
+# A bool is also an int, so it comes first.
+_FIELDS = (
+    (bool, "bool_value"),
+    (int, "int64_value"),
+    (float, "double_value"),
+    (str, "string_value"),
+    (bytes, "bytes_value"),
+)
+_CHANGEABLE = ("display_name", "locale", "time_zone", "labels")
+
+
+@dataclass
+class Account:
+    """An account. `accounts.update` stores changes of the fields from `display_name` on."""
+
+    id: str
+    etag: str
+    message: v1.Account = field(repr=False)
+    """All that the node has sent, such as the identifiers and the restrictions."""
+    display_name: str
+    locale: str
+    time_zone: str
+    labels: dict[str, str]
+    attributes: dict[str, Value] = field(repr=False)
+
+    @classmethod
+    def of(cls, message: v1.Account) -> Self:
+        # A newer node may have kinds of values that this library does not know.
+        known = ((name, one) for name, one in message.attributes.items() if one.WhichOneof("value"))
+        return cls(
+            message.account_id,
+            message.etag,
+            message,
+            message.display_name,
+            message.locale,
+            message.time_zone,
+            dict(message.labels),
+            {name: _plain(one) for name, one in known},
+        )
+
+    @property
+    def is_active(self) -> bool:
+        """Whether the person may log in. Suspended and deleted accounts are found too."""
+        return self.message.state == v1.ACCOUNT_STATE_ACTIVE
+
+
+@dataclass(frozen=True)
+class Item:
+    key: str = field(repr=False)
+    value: Any = field(repr=False)
+    """Bytes, or what its JSON text means."""
+    etag: str
+    expire_time: datetime | None
+
+    @classmethod
+    def of(cls, message: v1.Item) -> Self:
+        return cls(
+            message.name.split("/", 7)[7],
+            json.loads(message.json) if message.HasField("json") else message.data,
+            message.etag,
+            message.expire_time.ToDatetime(UTC) if message.HasField("expire_time") else None,
+        )
+
+
+def _plain(attribute: v1.Attribute) -> Value:
+    if attribute.HasField("timestamp_value"):
+        return attribute.timestamp_value.ToDatetime(UTC)
+    if attribute.HasField("string_list_value"):
+        return list(attribute.string_list_value.values)
+    value: Value = getattr(attribute, str(attribute.WhichOneof("value")))
+    return value
+
+
+def _attribute(name: str, value: Any) -> v1.Attribute:
+    for kind, key in _FIELDS:
+        if isinstance(value, kind):
+            fields: dict[str, Any] = {key: value}
+            return v1.Attribute(**fields)
+    if isinstance(value, datetime) and value.tzinfo:
+        return v1.Attribute(timestamp_value=value)
+    if isinstance(value, list) and all(isinstance(one, str) for one in value):
+        return v1.Attribute(string_list_value=v1.StringList(values=value))
+    raise TypeError(
+        f"the attribute {name!r} must be a str, int, float, bool, bytes, list of str, "
+        "or datetime with a time zone"
+    )
+
+
+def attributes_of(values: Mapping[str, Value]) -> dict[str, v1.Attribute]:
+    return {name: _attribute(name, value) for name, value in values.items()}
+
+
+def difference(changed: Account) -> v1.UpdateAccountRequest | None:
+    """The request that stores what was changed since the account was read, if anything was."""
+    read = Account.of(changed.message)
+    fields = {
+        f: getattr(changed, f) for f in _CHANGEABLE if getattr(changed, f) != getattr(read, f)
+    }
+    before, after = attributes_of(read.attributes), attributes_of(changed.attributes)
+    request = v1.UpdateAccountRequest(
+        account=v1.Account(name=changed.message.name, **fields),
+        update_mask={"paths": list(fields)},
+        set_attributes={name: one for name, one in after.items() if one != before.get(name)},
+        remove_attributes=sorted(before.keys() - after.keys()),
+        etag=read.etag,
+    )
+    return request if fields or request.set_attributes or request.remove_attributes else None

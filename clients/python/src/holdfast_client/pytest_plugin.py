@@ -1,0 +1,34 @@
+"""Fixtures that give each test an empty realm on a real node. pytest finds them by itself."""
+
+from collections.abc import Iterator
+
+import pytest
+
+from . import Client, Config
+from .testing import Node
+
+
+def pytest_configure(config: pytest.Config) -> None:
+    config.addinivalue_line("markers", "holdfast_collections(*names): the collections of the realm")
+
+
+@pytest.fixture(scope="session")
+def holdfast_node() -> Iterator[Node]:
+    """The node of all tests."""
+    with Node() as node:
+        yield node
+
+
+@pytest.fixture
+def holdfast_config(holdfast_node: Node, request: pytest.FixtureRequest) -> Iterator[Config]:
+    """The settings for this test's realm, for an AsyncClient or for the code under test."""
+    marks = request.node.iter_markers("holdfast_collections")
+    with holdfast_node.realm(name for mark in marks for name in mark.args) as config:
+        yield config
+
+
+@pytest.fixture
+def holdfast(holdfast_config: Config) -> Iterator[Client]:
+    """A client of this test's realm."""
+    with Client(holdfast_config) as client:
+        yield client
