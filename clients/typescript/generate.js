@@ -1,0 +1,19 @@
+// Generates src/gen from the protocol files. Every build does it, so the code cannot go stale.
+
+import { execFileSync } from "node:child_process";
+import { copyFileSync, mkdirSync, readdirSync, rmSync, writeFileSync } from "node:fs";
+
+const plugins = [{ local: "protoc-gen-es", out: "src/gen", opt: "target=ts,import_extension=js" }];
+const inputs = [
+  { directory: "../../proto", paths: ["../../proto/holdfast/v1", "../../proto/google"] },
+];
+const template = JSON.stringify({ version: "v2", clean: true, plugins, inputs });
+execFileSync("buf", ["generate", "--template", template], { stdio: "inherit" });
+
+const modules = readdirSync("src/gen/holdfast/v1").map((file) => file.replace(/ts$/, "js"));
+const exports = modules.map((file) => `export * from "./holdfast/v1/${file}";\n`);
+writeFileSync("src/gen/v1.ts", exports.join(""));
+
+rmSync("dist", { recursive: true, force: true });
+mkdirSync("dist");
+copyFileSync("../../LICENSE", "dist/LICENSE");

@@ -1,0 +1,120 @@
+// The client: any method of the API, its pages and streams, and the watch.
+
+import { setTimeout as sleep } from "node:timers/promises";
+import type {
+  DescMethod,
+  DescMethodServerStreaming,
+  DescMethodUnary,
+  MessageInitShape,
+  MessageShape,
+} from "@bufbuild/protobuf";
+import { Accounts } from "./accounts.js";
+import { backoffMs, Call, Caller, type Options } from "./calls.js";
+import { type Config, check, configFromEnv, validate } from "./config.js";
+import { HoldfastError, invalid } from "./errors.js";
+import { Gather } from "./gather.js";
+import * as v1 from "./gen/v1.js";
+import { Items } from "./items.js";
+
+type Request<M extends DescMethod> = MessageInitShape<M["input"]>;
+type Response<M extends DescMethod> = MessageShape<M["output"]>;
+/** `signal` ends a stream from outside its loop. */
+type StreamOptions = Options & { signal?: AbortSignal };
+
+/** A connection to a cluster. Keep one for the whole process. It connects with its first call. */
+export class Client {
+  /** The realm's name, for the `parent` of requests. */
+  readonly realm: string;
+  readonly accounts: Accounts;
+  readonly items: Items;
+  readonly #caller: Caller;
+
+  /** Without a `config`, it reads the HOLDFAST_ variables. Invalid settings are a TypeError. */
+  constructor(readonly config: Config = configFromEnv()) {
+    validate(config);
+    this.realm = `realms/${config.realm ?? "default"}`;
+    this.#caller = new Caller(config);
+    const gather = new Gather(this.#caller, this.realm);
+    this.accounts = new Accounts(this, gather);
+    this.items = new Items(this, gather);
+  }
+
+  /** Calls a method, such as `v1.AccountService.method.undeleteAccount`, with a new request ID. */
+  async call<M extends DescMethodUnary>(
+    method: M,
+    request: Request<M>,
+    options: Options = {},
+  ): Promise<Response<M>> {
+    return (await this.#caller.unary(
+      new Call(method, request, options, this.config),
+    )) as Response<M>;
+  }
+
+  /** All responses of a method that lists or searches. The timeout is for each page. */
+  async *pages<M extends DescMethodUnary>(
+    method: M,
+    request: Request<M>,
+    options: Options = {},
+  ): AsyncGenerator<Response<M>> {
+    check(method.input.field.pageToken, `${method.name} has no pages`);
+    for (let page = request; ; ) {
+      const response = await this.call(method, page, options);
+      const pageToken = (response as { nextPageToken?: string }).nextPageToken;
+      yield response;
+      if (!pageToken) return;
+      page = { ...request, pageToken };
+    }
+  }
+
+  /** The messages of a stream, such as an export. It throws an error if it breaks. */
+  stream<M extends DescMethodServerStreaming>(
+    method: M,
+    request: Request<M>,
+    { signal, ...options }: StreamOptions = {},
+  ): AsyncGenerator<Response<M>> {
+    const call = new Call(method, request, options, this.config);
+    return this.#caller.stream(call, signal) as AsyncGenerator<Response<M>>;
+  }
+
+  /**
+   * Follows the changes of the realm, by default from now. No change is missed or repeated.
+   *
+   * Store each message's `cursor` once its changes are processed. A stream that breaks or falls
+   * silent is resumed on another node. An error means that this has failed within the timeout.
+   */
+  async *watch(
+    request: MessageInitShape<typeof v1.WatchAccountsRequestSchema> = {},
+    options: StreamOptions = {},
+  ): AsyncGenerator<v1.WatchAccountsResponse> {
+    const method = v1.ChangeService.method.watchAccounts;
+    const position = { ...request, parent: request.parent || this.realm };
+    for (;;) {
+      let opened = false;
+      try {
+        for await (const message of this.stream(method, position, options)) {
+          opened = true;
+          position.start = { case: "cursor", value: message.cursor };
+          yield message;
+        }
+      } catch (error) {
+        if (!(opened && error instanceof HoldfastError && error.retryable)) throw error;
+      }
+      await sleep(backoffMs(1));
+    }
+  }
+
+  /** The name of an account, a collection or an item, for requests. */
+  name(accountId: string, collection?: string, key?: string): string {
+    // Such a part could turn the name into that of something else.
+    if (accountId.includes("/")) throw invalid("account_id", "must not contain a slash");
+    if (collection?.includes("/")) throw invalid("collection", "must not contain a slash");
+    const account = `${this.realm}/accounts/${accountId}`;
+    const parent = collection === undefined ? account : `${account}/collections/${collection}`;
+    return key === undefined ? parent : `${parent}/items/${key}`;
+  }
+
+  /** Closes the connections. Idle ones do not keep the process alive. */
+  close(): void {
+    this.#caller.channels.close();
+  }
+}

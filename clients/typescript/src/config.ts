@@ -1,0 +1,70 @@
+// The settings of a client, and the environment variables that it shares with the command.
+
+/** Where the cluster is, and who calls it. */
+export interface Config {
+  /** The client ports of the nodes, as `host:port`. One that works is enough. */
+  endpoints: readonly string[];
+  /** The admin ports. Only calls about realms, roles and the cluster need them. */
+  adminEndpoints?: readonly string[];
+  /** By default `default`. */
+  realm?: string;
+  /** The caller's name if it has no certificate. Request IDs belong to a caller. */
+  caller?: string;
+  /** The time for a call with all its attempts. By default 10 s, or more if the method needs it. */
+  timeoutMs?: number;
+  /** The PEM file of the authorities that sign the nodes' certificates. It enables TLS. */
+  tlsCa?: string;
+  tlsCert?: string;
+  tlsKey?: string;
+  /** The name in the nodes' certificates, if it is not the host of the endpoint. */
+  tlsServerName?: string;
+}
+
+const UNIT_MS: Record<string, number> = { ms: 1, "": 1e3, s: 1e3, m: 6e4, h: 36e5, d: 864e5 };
+
+/** Reads the settings from HOLDFAST_ENDPOINTS, HOLDFAST_TLS_CA and so on. Lists have commas. */
+export function configFromEnv(env: Record<string, string | undefined> = process.env): Config {
+  const get = (name: string) => env[`HOLDFAST_${name}`] || undefined;
+  const addresses = (name: string) => get(name)?.match(/[^,\s]+/g) ?? [];
+  let timeoutMs: number | undefined;
+  if (get("TIMEOUT")) {
+    const [, number, unit] = get("TIMEOUT")?.match(/^(\d+(?:\.\d+)?)(ms|[smhd]?)$/) ?? [];
+    check(number, `HOLDFAST_TIMEOUT: "${get("TIMEOUT")}" is not like 500ms, 10s or 2m`);
+    timeoutMs = Number(number) * Number(UNIT_MS[unit ?? ""]);
+  }
+  return {
+    endpoints: addresses("ENDPOINTS"),
+    adminEndpoints: addresses("ADMIN_ENDPOINTS"),
+    realm: get("REALM"),
+    caller: get("CALLER"),
+    timeoutMs,
+    tlsCa: get("TLS_CA"),
+    tlsCert: get("TLS_CERT"),
+    tlsKey: get("TLS_KEY"),
+    tlsServerName: get("TLS_SERVER_NAME"),
+  };
+}
+
+export function validate(config: Config): void {
+  const { endpoints, tlsCa, tlsCert, tlsKey } = config;
+  const isList = Array.isArray(endpoints) && endpoints.length > 0;
+  check(isList, "endpoints (HOLDFAST_ENDPOINTS) must be a list of host:port");
+  for (const endpoint of [...endpoints, ...(config.adminEndpoints ?? [])]) {
+    check(isAddress(endpoint), `the endpoint "${endpoint}" must be host:port, as in db1:7101`);
+  }
+  check(/^[ -~]*$/.test(config.caller ?? ""), "caller must be printable ASCII");
+  check((config.timeoutMs ?? 1) > 0, "timeoutMs must be more than 0");
+  check(!tlsCert === !tlsKey, "tlsCert and tlsKey need each other");
+  check(tlsCa || !(tlsCert || config.tlsServerName), "TLS needs tlsCa (HOLDFAST_TLS_CA)");
+  const hasPem = [tlsCa, tlsCert, tlsKey].some((file) => file?.includes("-----BEGIN"));
+  check(!hasPem, "tlsCa, tlsCert and tlsKey are names of files, not their contents");
+}
+
+export function isAddress(text: string): boolean {
+  const port = Number(text.match(/^(?:[\w.-]+|\[[\da-fA-F:.]+\]):(\d{1,5})$/)?.[1]);
+  return port > 0 && port < 65536;
+}
+
+export function check(holds: unknown, otherwise: string): asserts holds {
+  if (!holds) throw new TypeError(otherwise);
+}

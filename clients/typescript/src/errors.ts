@@ -1,0 +1,188 @@
+// The errors that callers see, and the failure of a single attempt from which they are made.
+
+import { fromBinary, type Message } from "@bufbuild/protobuf";
+import { anyUnpack, type Duration, durationMs } from "@bufbuild/protobuf/wkt";
+import { type ServiceError, status } from "@grpc/grpc-js";
+import {
+  BadRequestSchema,
+  ErrorInfoSchema,
+  RetryInfoSchema,
+} from "./gen/google/rpc/error_details_pb.js";
+import { StatusSchema } from "./gen/google/rpc/status_pb.js";
+import type { BatchError } from "./gen/v1.js";
+
+/** The name of a gRPC code, such as `ALREADY_EXISTS`. */
+export type Code = keyof typeof status;
+
+/** A broken connection, a dead or frozen node, a reset stream, or a proxy. */
+const OF_NODE: Code[] = ["UNAVAILABLE", "DEADLINE_EXCEEDED", "UNKNOWN", "INTERNAL", "CANCELLED"];
+const NEVER_HANDLED: Code[] = ["UNIMPLEMENTED", "UNAUTHENTICATED", "PERMISSION_DENIED"];
+/** gRPC says only in words that it had no connection on which to send the request. */
+const NEVER_SENT = /^(No connection established|Name resolution failed)/;
+
+interface Details {
+  reason?: string;
+  metadata?: Record<string, string>;
+  violations?: { field: string; description: string }[];
+  retryDelay?: Duration;
+  neverSent?: boolean;
+}
+
+/** Why one attempt has failed. */
+export class Failure {
+  constructor(
+    readonly code: Code,
+    readonly message: string,
+    readonly details: Details = {},
+  ) {}
+
+  static ofCall(error: ServiceError, address: string): Failure {
+    const code = (status[error.code] ?? "UNKNOWN") as Code;
+    const [bytes] = error.metadata.get("grpc-status-details-bin");
+    const all = bytes instanceof Uint8Array ? fromBinary(StatusSchema, bytes).details : [];
+    const info = all.map((one) => anyUnpack(one, ErrorInfoSchema)).find(Boolean);
+    const bad = all.map((one) => anyUnpack(one, BadRequestSchema)).find(Boolean);
+    const retry = all.map((one) => anyUnpack(one, RetryInfoSchema)).find(Boolean);
+    let message = error.details;
+    if (code === "UNIMPLEMENTED") {
+      message = `${address} lacks this method (a wrong port, or an older release): ${message}`;
+    }
+    if (info?.domain !== "holdfast.v1") {
+      const neverSent = NEVER_HANDLED.includes(code) || NEVER_SENT.test(message);
+      return new Failure(code, `${address}: ${message}`, { neverSent });
+    }
+    const { reason, metadata } = info;
+    const [violations, retryDelay] = [bad?.fieldViolations, retry?.retryDelay];
+    return new Failure(code, message, { reason, metadata, violations, retryDelay });
+  }
+
+  static ofItem(error: BatchError): Failure {
+    return new Failure((status[error.code] ?? "UNKNOWN") as Code, error.message, error);
+  }
+
+  /** Whether this attempt changed nothing. An earlier one may have. */
+  get hadNoEffect(): boolean {
+    const { metadata, neverSent } = this.details;
+    return neverSent || [metadata?.outcome, metadata?.this_call].includes("NOT_APPLIED");
+  }
+
+  /** Whether the cluster says that no attempt with this request ID had an effect. */
+  get settles(): boolean {
+    return this.details.metadata?.outcome === "NOT_APPLIED" && !this.mayPass;
+  }
+
+  /** Whether the same request can succeed later. */
+  get mayPass(): boolean {
+    const { reason, retryDelay } = this.details;
+    if (!reason) return this.isAboutNode || this.code === "RESOURCE_EXHAUSTED";
+    if (reason === "REQUEST_ID_EXPIRED") return false;
+    const isLate = this.code === "UNAVAILABLE" || this.code === "DEADLINE_EXCEEDED";
+    return isLate || retryDelay !== undefined || !this.hadNoEffect;
+  }
+
+  /** Whether another node may succeed. An overloaded cluster refuses on all of them. */
+  get isAboutNode(): boolean {
+    return OF_NODE.includes(this.code);
+  }
+
+  get retryAfterMs(): number {
+    return this.details.retryDelay ? durationMs(this.details.retryDelay) : 0;
+  }
+}
+
+/** A call has failed. It has changed nothing, unless this is an {@link OutcomeUnknownError}. */
+export class HoldfastError extends Error {
+  readonly code: Code;
+  /** A name of `v1.Reason`. Empty if no node has answered. */
+  readonly reason: string;
+  /** The facts of the reason, such as `missing_role`. */
+  readonly metadata: Record<string, string>;
+  /** What is wrong with each invalid field. */
+  readonly violations: Record<string, string>;
+  /** Whether the same call can succeed later. */
+  readonly retryable: boolean;
+
+  constructor(failure: Failure, note = "") {
+    const { reason = "", metadata = {}, violations = [] } = failure.details;
+    const unsaid = violations
+      .filter((one) => !failure.message.includes(one.field))
+      .map((one) => `; ${one.field}: ${one.description}`);
+    super(`${reason || failure.code}: ${failure.message}${unsaid.join("")}${note}`);
+    this.name = new.target.name;
+    this.code = failure.code;
+    this.reason = reason;
+    this.metadata = metadata;
+    this.violations = Object.fromEntries(violations.map((one) => [one.field, one.description]));
+    this.retryable = failure.mayPass;
+  }
+}
+
+/**
+ * A change may have taken effect, or may still do so. The same call with the option `requestId`
+ * finds out, and takes effect at most once. An operator's change has no ID: read the state instead.
+ */
+export class OutcomeUnknownError extends HoldfastError {
+  readonly requestId: string | undefined;
+  // Private, so that a logged error does not show a password's hash.
+  readonly #request: Message;
+
+  constructor(failure: Failure, request: Message & { requestId?: string }) {
+    const of = request.requestId ? ` of request ${request.requestId}` : "";
+    super(failure, ` (the outcome${of} is unknown)`);
+    this.requestId = request.requestId;
+    this.#request = request;
+  }
+
+  /** The request as it was sent. A batch has its request IDs only here. */
+  get request(): Message {
+    return this.#request;
+  }
+}
+
+/** The request is wrong. See `violations`. */
+export class InvalidArgumentError extends HoldfastError {}
+/** The realm, the account or a part of it does not exist. */
+export class NotFoundError extends HoldfastError {}
+/** The ID, the identifier or the item is taken. */
+export class AlreadyExistsError extends HoldfastError {}
+/** Another caller was first, so the etag no longer matches. */
+export class ConflictError extends HoldfastError {}
+/** The state of the account or the cluster forbids the call. */
+export class FailedPreconditionError extends HoldfastError {}
+/** The caller lacks a role, or its certificate is no longer valid. */
+export class PermissionDeniedError extends HoldfastError {}
+/** No node has carried out the call before its deadline. */
+export class UnavailableError extends HoldfastError {}
+
+const TYPES: Partial<Record<Code, typeof HoldfastError>> = {
+  INVALID_ARGUMENT: InvalidArgumentError,
+  NOT_FOUND: NotFoundError,
+  ALREADY_EXISTS: AlreadyExistsError,
+  ABORTED: ConflictError,
+  FAILED_PRECONDITION: FailedPreconditionError,
+  PERMISSION_DENIED: PermissionDeniedError,
+  UNAUTHENTICATED: PermissionDeniedError,
+};
+
+/** The error of a call that had no effect. */
+export function refusal(failure: Failure): HoldfastError {
+  return new (TYPES[failure.code] ?? (failure.mayPass ? UnavailableError : HoldfastError))(failure);
+}
+
+/** The error for a field that a node would refuse in the same way. */
+export function invalid(field: string, description: string): HoldfastError {
+  const details = {
+    reason: "INVALID_FIELD",
+    violations: [{ field, description }],
+    neverSent: true,
+  };
+  return refusal(new Failure("INVALID_ARGUMENT", `${field}: ${description}`, details));
+}
+
+const ABSENT = ["ACCOUNT_NOT_FOUND", "ACCOUNT_PURGED", "IDENTIFIER_NOT_FOUND", "ITEM_NOT_FOUND"];
+
+/** Catches the error that says that what was asked for does not exist. */
+export function absent(error: unknown): undefined {
+  if (error instanceof NotFoundError && ABSENT.includes(error.reason)) return undefined;
+  throw error;
+}

@@ -1,0 +1,125 @@
+// The short forms for items.
+
+import type { MessageInitShape } from "@bufbuild/protobuf";
+import { type Duration, durationFromMs } from "@bufbuild/protobuf/wkt";
+import type { Options } from "./calls.js";
+import type { Client } from "./client.js";
+import { check } from "./config.js";
+import { absent } from "./errors.js";
+import type { Gather } from "./gather.js";
+import * as v1 from "./gen/v1.js";
+import { type Item, itemOf } from "./values.js";
+
+const { method } = v1.ItemService;
+
+type Conditional = Options & { etag?: string; ifAbsent?: boolean };
+
+function ttlOf(ms: number | undefined): Duration | undefined {
+  return ms === undefined ? undefined : durationFromMs(ms);
+}
+
+/** The items under accounts. Concurrent gets, puts and deletes share batches. */
+export class Items {
+  readonly #client: Client;
+  readonly #gather: Gather;
+
+  constructor(client: Client, gather: Gather) {
+    this.#client = client;
+    this.#gather = gather;
+  }
+
+  async get(
+    accountId: string,
+    collection: string,
+    key: string,
+    options: Options = {},
+  ): Promise<Item | undefined> {
+    const request = { name: this.#client.name(accountId, collection, key) };
+    const found = await this.#gather.send(method.getItem, request, options).catch(absent);
+    return found?.item && itemOf(found.item);
+  }
+
+  /** Stores a Uint8Array as it is, and any other value as JSON. Returns the new etag. */
+  async put(
+    accountId: string,
+    collection: string,
+    key: string,
+    value: unknown,
+    { ttlMs, ...options }: Conditional & { ttlMs?: number } = {},
+  ): Promise<string> {
+    const change =
+      value instanceof Uint8Array
+        ? ({ case: "data", value } as const)
+        : ({ case: "json", value: JSON.stringify(value) } as const);
+    check(change.value !== undefined, "the value of an item must be bytes, or have a JSON form");
+    return this.#write(accountId, { collection, key, change, ttl: ttlOf(ttlMs) }, options);
+  }
+
+  /** Deletes an item if it exists. */
+  async delete(
+    accountId: string,
+    collection: string,
+    key: string,
+    options: Options & { etag?: string } = {},
+  ): Promise<void> {
+    await this.#write(
+      accountId,
+      { collection, key, change: { case: "delete", value: true } },
+      options,
+    );
+  }
+
+  /** Reads and deletes an item, so that only one caller gets it. */
+  async take(
+    accountId: string,
+    collection: string,
+    key: string,
+    options: Options = {},
+  ): Promise<Item | undefined> {
+    const request = { name: this.#client.name(accountId, collection, key) };
+    const found = await this.#client.call(method.takeItem, request, options).catch(absent);
+    return found?.item && itemOf(found.item);
+  }
+
+  /** Adds to a counter, and returns its new value. */
+  async increment(
+    accountId: string,
+    collection: string,
+    key: string,
+    delta = 1n,
+    { ttlMs, ...options }: Options & { ttlMs?: number } = {},
+  ): Promise<bigint> {
+    const request = {
+      name: this.#client.name(accountId, collection, key),
+      delta,
+      ttl: ttlOf(ttlMs),
+    };
+    return (await this.#client.call(method.incrementItem, request, options)).value;
+  }
+
+  async *list(
+    accountId: string,
+    collection: string,
+    { prefix, pageSize, ...options }: Options & { prefix?: string; pageSize?: number } = {},
+  ): AsyncGenerator<Item> {
+    const request = { parent: this.#client.name(accountId, collection), prefix, pageSize };
+    for await (const page of this.#client.pages(method.listItems, request, options)) {
+      yield* page.items.map(itemOf);
+    }
+  }
+
+  /** Only transactions have a method for batches. */
+  async #write(
+    accountId: string,
+    write: MessageInitShape<typeof v1.ItemWriteSchema>,
+    { etag, ifAbsent, ...options }: Conditional,
+  ): Promise<string> {
+    const { collection, key } = write;
+    const conditions = [
+      ...(etag === undefined ? [] : [{ case: "etag", value: etag } as const]),
+      ...(ifAbsent ? [{ case: "exists", value: false } as const] : []),
+    ].map((expected) => ({ collection, key, expected }));
+    const request = { name: this.#client.name(accountId), conditions, writes: [write] };
+    return (await this.#gather.send(method.transact, request, options)).itemEtag ?? "";
+  }
+}
