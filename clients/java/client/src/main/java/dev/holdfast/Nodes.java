@@ -3,6 +3,7 @@ package dev.holdfast;
 import io.grpc.ManagedChannel;
 import java.net.URI;
 import java.net.URISyntaxException;
+import java.util.ArrayList;
 import java.util.HashMap;
 import java.util.List;
 import java.util.Map;
@@ -33,6 +34,10 @@ final class Nodes {
   private final List<String> seeds;
   private final Map<String, Target> targets = new HashMap<>();
   private final Map<String, Long> distrustedUntilNs = new HashMap<>();
+
+  /** Channels that take no new attempts, but may still have streams. */
+  private final List<ManagedChannel> retired = new ArrayList<>();
+
   private int cursor;
   private String leader;
   private boolean closed;
@@ -100,12 +105,13 @@ final class Nodes {
 
   /** Makes later attempts use new connections. Attempts in progress finish on the old ones. */
   synchronized void reconnect() {
-    targets.values().forEach(target -> target.channel().shutdown());
+    targets.values().forEach(this::retire);
     targets.clear();
   }
 
   synchronized void close() {
     closed = true;
+    retired.forEach(ManagedChannel::shutdownNow);
     targets.values().forEach(target -> target.channel().shutdownNow());
   }
 
@@ -114,9 +120,14 @@ final class Nodes {
     return String.join(",", seeds);
   }
 
+  private void retire(Target target) {
+    retired.removeIf(ManagedChannel::isTerminated);
+    retired.add(target.channel().shutdown());
+  }
+
   private void setLeader(String address) {
     if (leader != null && !seeds.contains(leader) && targets.containsKey(leader)) {
-      targets.remove(leader).channel().shutdown();
+      retire(targets.remove(leader));
     }
     leader = address;
   }
