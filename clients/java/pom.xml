@@ -19,6 +19,7 @@
     <module>junit</module>
     <module>driver</module>
     <module>testing</module>
+    <module>../../integrations/kafka</module>
     <module>../../integrations/keycloak</module>
   </modules>
 

@@ -59,7 +59,7 @@ class KeycloakIT {
     File chromedriver = program("chromedriver");
     assumeTrue(chromium != null && chromedriver != null, "chromium or chromedriver is missing");
     processes = new Processes(directory);
-    cluster = new Cluster(processes);
+    cluster = new Cluster(processes, 3);
     holdfast = cluster.settings().connect();
 
     processes.run(Map.of(), List.of("cp", "-R", System.getProperty("keycloak.home") + "/.", "."));

@@ -8,26 +8,57 @@ import dev.holdfast.v1.GetStatusRequest;
 import java.io.IOException;
 import java.nio.file.Files;
 import java.nio.file.Path;
+import java.nio.file.attribute.PosixFilePermissions;
 import java.time.Duration;
 import java.util.ArrayList;
+import java.util.HashMap;
 import java.util.List;
 import java.util.Map;
 import java.util.UUID;
 import java.util.stream.Collectors;
 
-/** Three nodes on loopback, whose leader a test can kill. */
+/** Nodes on loopback, whose leader a test can kill. */
 public final class Cluster {
+  /** What the nodes have beyond the defaults. */
+  public enum With {
+    /** The nodes require certificates, and this class calls as {@code ops.internal}. */
+    TLS,
+    /** A root key, which receipts need. */
+    ROOT_KEY
+  }
+
   private record Member(int id, String client, String admin, String peer) {}
 
   private final Processes processes;
+  private final boolean tls;
   private final List<Member> members = new ArrayList<>();
-  private final Process[] nodes = new Process[3];
+  private final Process[] nodes;
 
   /** Starts the nodes, and waits until they have a leader. */
-  public Cluster(Processes processes) throws IOException, InterruptedException {
+  public Cluster(Processes processes, int size, With... options)
+      throws IOException, InterruptedException {
+    tls = List.of(options).contains(With.TLS);
     this.processes = processes;
+    nodes = new Process[size];
     for (int id = 1; id <= nodes.length; id++) {
       members.add(new Member(id, address(), address(), address()));
+    }
+    if (tls) {
+      command("cert", "create-ca");
+      command("cert", "create-node", "localhost", "127.0.0.1");
+      command("cert", "create-client", "ops.internal");
+    }
+    String further =
+        tls
+            ? "tls = { cert = 'localhost.pem', key = 'localhost.key', ca = 'ca.pem',"
+                + " require_client_cert = true }"
+            : "";
+    if (List.of(options).contains(With.ROOT_KEY)) {
+      Path key =
+          Files.writeString(
+              processes.directory().resolve("root.key"), "1 " + "5a".repeat(32) + "\n");
+      Files.setPosixFilePermissions(key, PosixFilePermissions.fromString("rw-------"));
+      further += "\nroot_key = { file = 'root.key' }";
     }
     UUID cluster = UUID.randomUUID();
     String founders =
@@ -46,6 +77,7 @@ public final class Cluster {
           listen = { client = '%s', admin = '%s', peer = '%s', metrics = '%s' }
           limits = { memory_budget_mib = 512 }
           disk = { ballast_mib = 0 }
+          %s
           """
               .formatted(
                   one.id(),
@@ -55,7 +87,8 @@ public final class Cluster {
                   one.client(),
                   one.admin(),
                   one.peer(),
-                  address()));
+                  address(),
+                  further));
       start(one.id());
     }
     leader();
@@ -68,16 +101,20 @@ public final class Cluster {
 
   /** The environment with which the command and the clients find this cluster. */
   public Map<String, String> variables() {
-    Path programs = Path.of(TestNode.program()).getParent();
-    return Map.of(
-        "HOLDFAST_ENDPOINTS",
-        endpoints(),
-        "HOLDFAST_TIMEOUT",
-        "2m",
+    Map<String, String> variables = new HashMap<>();
+    variables.put("HOLDFAST_ENDPOINTS", endpoints());
+    variables.put(
         "HOLDFAST_ADMIN_ENDPOINTS",
-        members.stream().map(Member::admin).collect(Collectors.joining(",")),
-        "PATH",
-        (programs == null ? "" : programs + ":") + System.getenv("PATH"));
+        members.stream().map(Member::admin).collect(Collectors.joining(",")));
+    variables.put("HOLDFAST_TIMEOUT", "2m");
+    if (tls) {
+      variables.put("HOLDFAST_TLS_CA", processes.directory().resolve("ca.pem").toString());
+      variables.put(
+          "HOLDFAST_TLS_CERT", processes.directory().resolve("ops.internal.pem").toString());
+      variables.put(
+          "HOLDFAST_TLS_KEY", processes.directory().resolve("ops.internal.key").toString());
+    }
+    return variables;
   }
 
   /** The settings of a client. */

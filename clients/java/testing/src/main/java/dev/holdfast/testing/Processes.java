@@ -85,6 +85,13 @@ public final class Processes implements AutoCloseable {
     process.onExit().join();
   }
 
+  /** The CPU time that these processes have used together. */
+  public static long cpuNs(List<ProcessHandle> all) {
+    return all.stream()
+        .mapToLong(one -> one.info().totalCpuDuration().orElse(Duration.ZERO).toNanos())
+        .sum();
+  }
+
   /** The first code block of a page that has this language and contains this text. */
   public static String block(Path page, String language, String text) throws IOException {
     for (String part : Files.readString(page).split("\n```")) {

@@ -1,0 +1,66 @@
+package dev.holdfast.kafka;
+
+import java.util.List;
+import java.util.Map;
+import org.apache.kafka.common.config.ConfigDef;
+import org.apache.kafka.connect.connector.Task;
+import org.apache.kafka.connect.errors.ConnectException;
+import org.apache.kafka.connect.source.ExactlyOnceSupport;
+import org.apache.kafka.connect.source.SourceConnector;
+
+/** Copies a realm to Kafka: first its accounts, then its changes. One task keeps their order. */
+public final class HoldfastSourceConnector extends SourceConnector {
+  static final String VERSION =
+      String.valueOf(HoldfastSourceConnector.class.getPackage().getImplementationVersion());
+
+  private Map<String, String> properties;
+
+  @Override
+  public String version() {
+    return VERSION;
+  }
+
+  @Override
+  public ConfigDef config() {
+    return Options.DEFINITION;
+  }
+
+  @Override
+  public void start(Map<String, String> given) {
+    // This checks the addresses and the TLS files, and calls no node.
+    new Options(given).connect().close();
+    properties = given;
+  }
+
+  @Override
+  public Class<? extends Task> taskClass() {
+    return HoldfastSourceTask.class;
+  }
+
+  @Override
+  public List<Map<String, String>> taskConfigs(int tasksMax) {
+    return List.of(properties);
+  }
+
+  @Override
+  public ExactlyOnceSupport exactlyOnceSupport(Map<String, String> given) {
+    return ExactlyOnceSupport.SUPPORTED;
+  }
+
+  @Override
+  public boolean alterOffsets(Map<String, String> given, Map<Map<String, ?>, Map<String, ?>> all) {
+    all.forEach(
+        (partition, offset) -> {
+          if (offset != null && !new Options(given).partition().equals(partition)) {
+            throw new ConnectException("the partition must be " + new Options(given).partition());
+          }
+          Records.cursorOf(offset);
+        });
+    return true;
+  }
+
+  @Override
+  public void stop() {
+    properties = null;
+  }
+}

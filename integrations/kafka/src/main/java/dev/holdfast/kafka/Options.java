@@ -1,0 +1,107 @@
+package dev.holdfast.kafka;
+
+import dev.holdfast.Holdfast;
+import dev.holdfast.Settings;
+import java.util.HashMap;
+import java.util.Locale;
+import java.util.Map;
+import org.apache.kafka.common.config.AbstractConfig;
+import org.apache.kafka.common.config.ConfigDef;
+import org.apache.kafka.common.config.ConfigDef.Importance;
+import org.apache.kafka.common.config.ConfigDef.Type;
+import org.apache.kafka.common.config.ConfigException;
+
+/** The connector's configuration. {@code holdfast.tls.ca} means {@code HOLDFAST_TLS_CA}. */
+final class Options extends AbstractConfig {
+  static final String ENDPOINTS = "holdfast.endpoints";
+  static final String REALM = "holdfast.realm";
+  static final String CONSUMER = "holdfast.consumer";
+  static final String PREFIX = "topic.prefix";
+  static final String ACKNOWLEDGE_MS = "acknowledge.interval.ms";
+
+  static final ConfigDef DEFINITION =
+      new ConfigDef()
+          .define(
+              ENDPOINTS,
+              Type.STRING,
+              ConfigDef.NO_DEFAULT_VALUE,
+              Importance.HIGH,
+              "The client ports of the nodes, as HOST:PORT,HOST:PORT.")
+          .define(REALM, Type.STRING, "default", Importance.MEDIUM, "The realm to follow.")
+          .define(
+              CONSUMER,
+              Type.STRING,
+              "kafka",
+              matching("[a-z0-9_-]{1,63}"),
+              Importance.MEDIUM,
+              "The connector's name in Holdfast's status, metrics and erasure receipts.")
+          .define(
+              "holdfast.tls.ca",
+              Type.STRING,
+              "",
+              Importance.HIGH,
+              "The PEM file with the authorities that sign the nodes' certificates. It turns TLS"
+                  + " on.")
+          .define(
+              "holdfast.tls.cert",
+              Type.STRING,
+              "",
+              Importance.HIGH,
+              "The PEM file with the connector's certificate, which needs the role pipeline.")
+          .define(
+              "holdfast.tls.key",
+              Type.STRING,
+              "",
+              Importance.HIGH,
+              "The PEM file with the key of that certificate.")
+          .define(
+              "holdfast.tls.server.name",
+              Type.STRING,
+              "",
+              Importance.LOW,
+              "The name in the nodes' certificates, if it differs from the host of the endpoint.")
+          .define(
+              PREFIX,
+              Type.STRING,
+              "holdfast",
+              matching("[A-Za-z0-9._-]{1,240}"),
+              Importance.HIGH,
+              "The topics are PREFIX.accounts, PREFIX.changes and PREFIX.position.")
+          .define(
+              ACKNOWLEDGE_MS,
+              Type.LONG,
+              10_000L,
+              ConfigDef.Range.atLeast(1_000),
+              Importance.LOW,
+              "How often the connector tells Holdfast what Kafka has stored.");
+
+  Options(Map<String, String> properties) {
+    super(DEFINITION, properties, false);
+  }
+
+  Holdfast connect() {
+    Map<String, String> variables = new HashMap<>();
+    values()
+        .forEach(
+            (name, value) ->
+                variables.put(name.toUpperCase(Locale.ROOT).replace('.', '_'), value.toString()));
+    try {
+      return Settings.from(variables).caller(getString(CONSUMER)).connect();
+    } catch (IllegalArgumentException invalid) {
+      throw new ConfigException(invalid.getMessage());
+    }
+  }
+
+  /** The key under which Connect stores the cursor. */
+  Map<String, String> partition() {
+    return Map.of("realm", getString(REALM));
+  }
+
+  private static ConfigDef.Validator matching(String pattern) {
+    return (name, value) -> {
+      if (!(value instanceof String text) || !text.matches(pattern)) {
+        throw new ConfigException(name, value, "it must match " + pattern);
+      }
+    };
+  }
+}

@@ -1,0 +1,162 @@
+package dev.holdfast.kafka;
+
+import static org.junit.jupiter.api.Assertions.assertEquals;
+import static org.junit.jupiter.api.Assertions.assertNull;
+import static org.junit.jupiter.api.Assertions.assertTrue;
+
+import com.fasterxml.jackson.databind.JsonNode;
+import dev.holdfast.Accounts;
+import dev.holdfast.Holdfast;
+import dev.holdfast.testing.Cluster;
+import dev.holdfast.testing.Processes;
+import dev.holdfast.v1.GetErasureReceiptRequest;
+import dev.holdfast.v1.GetErasureReceiptResponse;
+import dev.holdfast.v1.PrivacyServiceGrpc;
+import java.nio.file.Files;
+import java.nio.file.Path;
+import java.time.Duration;
+import java.util.ArrayList;
+import java.util.HashMap;
+import java.util.List;
+import java.util.Map;
+import java.util.concurrent.CompletableFuture;
+import java.util.concurrent.atomic.AtomicBoolean;
+import java.util.stream.IntStream;
+import java.util.stream.LongStream;
+import org.apache.kafka.clients.consumer.KafkaConsumer;
+import org.junit.jupiter.api.Test;
+import org.junit.jupiter.api.io.CleanupMode;
+import org.junit.jupiter.api.io.TempDir;
+
+class KafkaIT {
+  private static final int ACCOUNTS = 200;
+
+  /** The revisions of each account's changes, in the order in which a consumer saw them. */
+  private final Map<String, List<Long>> revisions = new HashMap<>();
+
+  /** The revision in the last record of each account. Null after a tombstone. */
+  private final Map<String, Long> current = new HashMap<>();
+
+  @Test
+  void eachChangeArrivesOnceWhileWorkerAndLeaderAreKilled(
+      @TempDir(cleanup = CleanupMode.ON_SUCCESS) Path directory) throws Exception {
+    try (Processes processes = new Processes(directory)) {
+      Cluster cluster = new Cluster(processes, 3, Cluster.With.ROOT_KEY);
+      Kafka kafka = new Kafka(processes, cluster);
+      try (Holdfast holdfast = cluster.settings().connect()) {
+        Accounts accounts = holdfast.accounts();
+        IntStream.range(0, ACCOUNTS)
+            .mapToObj(
+                at -> accounts.createAsync("a" + at, draft -> draft.email(at + "@example.com")))
+            .toList()
+            .forEach(CompletableFuture::join);
+        kafka.runPage("holdfast.json");
+        try (var copies = kafka.consumer("holdfast.accounts")) {
+          Processes.await("the snapshot", () -> read(copies) && current.size() == ACCOUNTS);
+
+          AtomicBoolean enough = new AtomicBoolean();
+          var writer =
+              CompletableFuture.runAsync(
+                  () -> {
+                    for (long count = 0; !enough.get(); count++) {
+                      long value = count;
+                      accounts.update("a" + count % ACCOUNTS, draft -> draft.set("count", value));
+                    }
+                  },
+                  work -> new Thread(work).start());
+          try (var changes = kafka.consumer("holdfast.changes")) {
+            awaitMore(changes);
+            cluster.start(cluster.killLeader());
+            awaitMore(changes);
+            Processes.kill(kafka.worker);
+            cluster.start(cluster.killLeader());
+
+            // While the worker is away, a receipt has to wait for it.
+            accounts.create("erased", draft -> draft.email("erased@example.com"));
+            cluster.command("account", "purge", "erased", "--actor", "test", "--reason", "asked");
+            assertEquals(List.of("kafka"), receipt(holdfast).getPendingConsumersList());
+            kafka.startWorker();
+            Processes.await("the purge", () -> read(changes) && revisions.containsKey("erased"));
+            awaitMore(changes);
+            enough.set(true);
+            writer.join();
+
+            Map<String, Long> exported = export(cluster, directory);
+            Processes.await(
+                "the last change",
+                () ->
+                    read(changes)
+                        && exported.keySet().stream()
+                            .allMatch(
+                                id ->
+                                    exported.get(id) == 1
+                                        || revisions.get(id).contains(exported.get(id))));
+            exported.forEach(
+                (id, last) ->
+                    assertEquals(
+                        LongStream.rangeClosed(2, last).boxed().toList(),
+                        revisions.getOrDefault(id, List.of()),
+                        id));
+            assertEquals(List.of(1L, 2L), revisions.get("erased"));
+            System.out.println(
+                "changes that arrived exactly once: "
+                    + revisions.values().stream().mapToInt(List::size).sum());
+
+            exported.put("erased", null);
+            Processes.await("the last account", () -> read(copies) && current.equals(exported));
+            Processes.await(
+                "the acknowledgement",
+                () -> receipt(holdfast).getAcknowledgedConsumersList().contains("kafka"));
+
+            current.clear();
+            kafka.runPage("offsets");
+            Processes.await("a new snapshot", () -> read(copies) && current.equals(exported));
+            assertTrue(current.containsKey("erased"));
+            assertNull(current.get("erased"));
+          } finally {
+            enough.set(true);
+          }
+        }
+      }
+    }
+  }
+
+  private void awaitMore(KafkaConsumer<String, String> changes) throws Exception {
+    int wanted = 100 + revisions.values().stream().mapToInt(List::size).sum();
+    Processes.await(
+        "more changes",
+        () -> read(changes) && revisions.values().stream().mapToInt(List::size).sum() >= wanted);
+  }
+
+  private boolean read(KafkaConsumer<String, String> consumer) throws Exception {
+    for (var record : consumer.poll(Duration.ofMillis(200))) {
+      Long revision = null;
+      if (record.value() != null) {
+        revision = Kafka.JSON.readTree(record.value()).get("revision").asLong();
+      }
+      if (record.topic().endsWith("changes")) {
+        revisions.computeIfAbsent(record.key(), id -> new ArrayList<>()).add(revision);
+      } else {
+        current.put(record.key(), revision);
+      }
+    }
+    return true;
+  }
+
+  private static Map<String, Long> export(Cluster cluster, Path directory) throws Exception {
+    cluster.command("export", "export.jsonl");
+    Map<String, Long> exported = new HashMap<>();
+    for (String line : Files.readAllLines(directory.resolve("export.jsonl"))) {
+      JsonNode account = Kafka.JSON.readTree(line);
+      exported.put(account.get("account_id").asText(), account.get("revision").asLong());
+    }
+    assertEquals(ACCOUNTS, exported.size());
+    return exported;
+  }
+
+  private static GetErasureReceiptResponse receipt(Holdfast holdfast) {
+    return holdfast.call(
+        PrivacyServiceGrpc.getGetErasureReceiptMethod(),
+        GetErasureReceiptRequest.newBuilder().setName(holdfast.accountName("erased")).build());
+  }
+}

@@ -1,0 +1,91 @@
+package dev.holdfast.kafka;
+
+import static org.junit.jupiter.api.Assertions.assertEquals;
+import static org.junit.jupiter.api.Assertions.assertNull;
+import static org.junit.jupiter.api.Assertions.assertThrows;
+import static org.junit.jupiter.api.Assertions.assertTrue;
+
+import com.google.protobuf.ByteString;
+import dev.holdfast.Values;
+import dev.holdfast.v1.AccountState;
+import dev.holdfast.v1.ChangeKind;
+import dev.holdfast.v1.WatchAccountsResponse;
+import java.time.Instant;
+import java.util.Date;
+import java.util.List;
+import java.util.Map;
+import org.apache.kafka.common.config.ConfigException;
+import org.apache.kafka.connect.data.Struct;
+import org.apache.kafka.connect.errors.ConnectException;
+import org.apache.kafka.connect.source.SourceRecord;
+import org.junit.jupiter.api.Test;
+
+class RecordsTest {
+  private static final Map<String, String> CONFIG = Map.of(Options.ENDPOINTS, "127.0.0.1:1");
+
+  private final Records records = new Records(new Options(CONFIG), null);
+
+  static List<WatchAccountsResponse> message(String cursor, ChangeKind kind, AccountState state) {
+    var message = WatchAccountsResponse.newBuilder().setCursor(ByteString.copyFromUtf8(cursor));
+    message
+        .addChangesBuilder()
+        .setName("realms/default/accounts/ada")
+        .setKind(kind)
+        .getAccountBuilder()
+        .setState(state)
+        .putAttributes("born", Values.attribute(Instant.ofEpochMilli(5)));
+    return List.of(message.build());
+  }
+
+  @Test
+  void onlyTheLastRecordOfAPollHasItsCursor() {
+    var snapshot =
+        records.of(
+            message("one", ChangeKind.CHANGE_KIND_SNAPSHOT, AccountState.ACCOUNT_STATE_ACTIVE));
+    assertEquals(
+        List.of("holdfast.accounts", "holdfast.position"),
+        snapshot.stream().map(SourceRecord::topic).toList());
+    assertNull(snapshot.get(0).sourceOffset());
+    var update =
+        records.of(
+            message("two", ChangeKind.CHANGE_KIND_UPDATED, AccountState.ACCOUNT_STATE_ACTIVE));
+    assertEquals(
+        List.of("one", "one", "two"),
+        update.stream().map(one -> Records.cursorOf(one.sourceOffset()).toStringUtf8()).toList());
+    assertNull(update.get(0).valueSchema().field("account"));
+    Map<String, Struct> attributes = ((Struct) update.get(1).value()).getMap("attributes");
+    assertEquals(new Date(5), attributes.get("born").get("timestamp_value"));
+    assertNull(attributes.get("born").get("int64_value"));
+  }
+
+  @Test
+  void aChangeAfterAPurgeDoesNotReviveTheKey() {
+    SourceRecord account =
+        records
+            .of(
+                message(
+                    "one",
+                    ChangeKind.CHANGE_KIND_IDENTIFIER_RELEASED,
+                    AccountState.ACCOUNT_STATE_DELETED))
+            .get(1);
+    assertEquals("ada", account.key());
+    assertNull(account.value());
+    assertNull(account.valueSchema());
+  }
+
+  @Test
+  void badInputIsRefusedWithItsCause() {
+    var connector = new HoldfastSourceConnector();
+    assertTrue(
+        assertThrows(
+                ConfigException.class,
+                () -> connector.start(Map.of(Options.ENDPOINTS, "127.0.0.1")))
+            .getMessage()
+            .contains("HOST:PORT"));
+    assertThrows(
+        ConnectException.class,
+        () ->
+            connector.alterOffsets(
+                CONFIG, Map.of(Map.of("realm", "default"), Map.of("cursor", "not Base64"))));
+  }
+}
