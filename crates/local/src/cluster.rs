@@ -1,6 +1,7 @@
 //! The three nodes together: writing their configurations, waiting for them, and stopping them.
 
 use std::fs;
+use std::io::Write;
 use std::path::{Path, PathBuf};
 use std::process::Output;
 use std::time::Duration;
@@ -8,7 +9,7 @@ use std::time::Duration;
 use crate::error::LocalError;
 use crate::layout::Endpoint;
 use crate::node::LocalNode;
-use crate::{configuration, environment, wait_until};
+use crate::{ROOT_KEY_TABLE, configuration, ensure_root_key, environment, wait_until};
 
 /// The id of the account that shows that the cluster works.
 pub const FIRST_ACCOUNT: &str = "first-account";
@@ -80,9 +81,9 @@ impl LocalCluster {
         port.parse::<u16>().ok()?.checked_sub(1)
     }
 
-    /// Creates the directory, and the configurations that are missing. Clients reach node N on port
-    /// `base_port + N`. Its ports for operators, other nodes and metrics are 100, 200 and 300
-    /// higher.
+    /// Creates the directory, the root key, and the configurations that are missing. Clients reach
+    /// node N on port `base_port + N`. Its ports for operators, other nodes and metrics are 100,
+    /// 200 and 300 higher.
     ///
     /// `cluster_id` is a UUID. The ports and the id must not change while the cluster has data.
     pub fn lay_out(&self, base_port: u16, cluster_id: &str) -> Result<(), LocalError> {
@@ -94,6 +95,25 @@ impl LocalCluster {
                 fs::write(&path, configuration::text(node.id, base_port, cluster_id))
                     .map_err(|why| LocalError::io(format!("cannot write {}", path.display()), why))?;
             }
+        }
+        self.add_root_key()
+    }
+
+    /// Names a root key in each configuration that does not mention one, not even in a comment.
+    /// Creates the key for that. A key that is named but missing is not replaced.
+    pub fn add_root_key(&self) -> Result<(), LocalError> {
+        for path in self.nodes().map(|node| node.config()) {
+            let failed = |why| LocalError::io(format!("cannot add the root key to {}", path.display()), why);
+            if fs::read_to_string(&path).map_err(failed)?.contains("root_key") {
+                continue;
+            }
+            ensure_root_key(&self.home)?;
+            let table = format!(
+                "\n# The key that seals secrets. Releases before 0.3.0 refuse this table.\n{ROOT_KEY_TABLE}"
+            );
+            let file = fs::File::options().append(true).open(&path);
+            file.and_then(|mut file| file.write_all(table.as_bytes()))
+                .map_err(failed)?;
         }
         Ok(())
     }
@@ -275,6 +295,40 @@ mod tests {
             ["127.0.0.1:8101", "127.0.0.1:8102", "127.0.0.1:9103"]
         );
         assert_eq!(cluster.admin_endpoints().unwrap()[0], "127.0.0.1:8201");
+    }
+
+    #[test]
+    fn a_home_of_an_earlier_release_gets_one_root_key() {
+        use std::os::unix::fs::PermissionsExt;
+        let directory = tempfile::tempdir().unwrap();
+        let (cluster, key) = (
+            LocalCluster::new(directory.path()).unwrap(),
+            directory.path().join("root.key"),
+        );
+        let earlier = configuration::text(1, 8100, "id");
+        fs::write(cluster.nodes()[0].config(), &earlier).unwrap();
+        cluster.lay_out(8100, "id").unwrap();
+        let first = fs::read_to_string(&key).unwrap();
+        assert_eq!(
+            (first.len(), key.metadata().unwrap().permissions().mode() & 0o777),
+            (67, 0o600)
+        );
+        fs::remove_file(cluster.nodes()[2].config()).unwrap();
+        cluster.lay_out(8100, "id").unwrap();
+        assert_eq!(fs::read_to_string(&key).unwrap(), first);
+        let configs = cluster
+            .nodes()
+            .map(|node| fs::read_to_string(node.config()).unwrap());
+        assert!(configs[0].starts_with(&earlier));
+        assert!(
+            configs
+                .iter()
+                .all(|text| text.matches(ROOT_KEY_TABLE).count() == 1)
+        );
+        // Another key would only hide that the right one is lost.
+        fs::remove_file(&key).unwrap();
+        cluster.lay_out(8100, "id").unwrap();
+        assert!(!key.exists());
     }
 
     #[test]

@@ -9,8 +9,9 @@
 //! - [`Processes`] end with their owner. The tests and the benchmarks use them.
 //!
 //! All files of a cluster are in one directory, its *home*. For node 1 they are `node1.toml` (the
-//! configuration), `node1/` (the data), `node1.log` and `node1.pid`. A [`LocalCluster`] writes a
-//! configuration once and then leaves it alone, so users can change it.
+//! configuration), `node1/` (the data), `node1.log` and `node1.pid`. All nodes share `root.key`. A
+//! [`LocalCluster`] writes a configuration once, so users can change it. It only adds the root key
+//! to one that does not mention any.
 //!
 //! This crate talks to running nodes only through the `holdfast` command, as a user would.
 #![forbid(unsafe_code)]
@@ -22,6 +23,7 @@ mod error;
 mod layout;
 mod node;
 mod processes;
+mod root_key;
 mod wait;
 
 pub use cluster::{FIRST_ACCOUNT, LocalCluster, Stopped};
@@ -33,4 +35,5 @@ pub use layout::{
 };
 pub use node::LocalNode;
 pub use processes::Processes;
+pub use root_key::{ROOT_KEY_TABLE, ensure_root_key};
 pub use wait::{wait_exit, wait_until};

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
 use holdfast_client::{CallOptions, Client, ClientConfig, v1};
-use holdfast_local::{Endpoint, Layout, LocalNode, client_command};
+use holdfast_local::{Endpoint, Layout, LocalNode, ROOT_KEY_TABLE, client_command, ensure_root_key};
 
 use super::System;
 use crate::cluster::Site;
@@ -37,7 +37,13 @@ impl System for Holdfast {
     }
 
     fn lay_out(&self, site: &Site, node: &LocalNode) -> Result<()> {
-        let common = include_str!("../../settings/holdfast.toml");
+        let mut common = include_str!("../../settings/holdfast.toml").to_owned();
+        // Earlier releases have no keys, and refuse the table.
+        let help = Command::new(&site.program).args(["key", "--help"]).output()?;
+        if help.status.success() {
+            ensure_root_key(&site.home)?;
+            common += &format!("\n{ROOT_KEY_TABLE}");
+        }
         // A fill has as many streams as the default allows, which leaves none for a retry.
         let limits = format!(
             "[limits]\nmemory_budget_mib = {}\nmax_streams = 64\n",

@@ -104,7 +104,7 @@ fn lay_out(cluster: &LocalCluster, wanted: Option<u16>) -> Result<(), Failure> {
                 "--base-port: the cluster in {home} already uses {port}"
             ))
             .hint("leave the option out, or choose another --data-dir")),
-            _ => Ok(()),
+            _ => cluster.add_root_key().map_err(failure),
         };
     }
     if !is_empty(cluster.home())? {
