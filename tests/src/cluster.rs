@@ -19,8 +19,8 @@ use crate::{api, pause};
 /// margin for a machine that is compiling at the same time.
 pub const LEADER_LIMIT: Duration = Duration::from_secs(40);
 
-/// The content of each cluster's `root.key`. All have the same, so that each can restore the backups
-/// of the others.
+/// The content of each cluster's `root.key`. All have the same, so that each can restore the
+/// backups of the others.
 pub const ROOT_KEY: &str = "1 7e577e577e577e577e577e577e577e577e577e577e577e577e577e577e577e57\n";
 
 /// Settings of a test cluster.

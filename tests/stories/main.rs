@@ -33,6 +33,7 @@ mod overload;
 mod package;
 mod parquet;
 mod pipes;
+mod privacy_commands;
 mod python;
 mod rebuild;
 mod recover;

@@ -60,6 +60,24 @@ enum Command {
     /// Declare the collections of items.
     #[command(subcommand)]
     Collection(Box<commands::collection::Collection>),
+    /// Record and list consent, and read the keys of purposes.
+    #[command(subcommand)]
+    Consent(Box<commands::consent::Consent>),
+    /// Declare the purposes to which people can consent.
+    #[command(subcommand)]
+    Purpose(Box<commands::purpose::Purpose>),
+    /// Set and try the rules that delete old data.
+    #[command(subcommand)]
+    Retention(Box<commands::retention::Retention>),
+    /// Get and verify signed receipts of erasures.
+    #[command(subcommand)]
+    Receipt(Box<commands::receipt::Receipt>),
+    /// List, register and remove the consumers of changes that receipts name.
+    #[command(subcommand)]
+    Consumer(Box<commands::consumer::Consumer>),
+    /// Create the root key, and rotate the keys that seal secrets.
+    #[command(subcommand)]
+    Key(Box<commands::key::Key>),
     /// Show the cluster and change its membership.
     #[command(subcommand)]
     Cluster(commands::cluster::Cluster),
@@ -119,6 +137,12 @@ fn run_against_cluster(global: &args::Global, command: &Command) -> Result<(), F
                 Command::Identifier(command) => commands::identifier::run(command, global).await,
                 Command::Item(command) => commands::item::run(command, global).await,
                 Command::Collection(command) => commands::collection::run(command, global).await,
+                Command::Consent(command) => commands::consent::run(command, global).await,
+                Command::Purpose(command) => commands::purpose::run(command, global).await,
+                Command::Retention(command) => commands::retention::run(command, global).await,
+                Command::Receipt(command) => commands::receipt::run(command, global).await,
+                Command::Consumer(command) => commands::consumer::run(command, global).await,
+                Command::Key(command) => commands::key::run(command, global).await,
                 Command::Cluster(command) => commands::cluster::run(command, global).await,
                 Command::Top(command) => commands::top::run(command, global).await,
                 Command::Realm(command) => commands::realm::run(command, global).await,
@@ -138,10 +162,11 @@ fn run_against_cluster(global: &args::Global, command: &Command) -> Result<(), F
                 }
             }
         };
+        let handles_signals = matches!(command, Command::Watch(watch) if watch.handles_signals());
         tokio::select! {
             biased;
             result = work => result,
-            _ = tokio::signal::ctrl_c() => Err(Failure::interrupted()),
+            _ = tokio::signal::ctrl_c(), if !handles_signals => Err(Failure::interrupted()),
         }
     });
     // Do not wait for a thread that may be blocked reading standard input.

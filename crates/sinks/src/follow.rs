@@ -3,6 +3,7 @@
 use holdfast_client::v1::watch_accounts_request::Start;
 use holdfast_client::{CallOptions, Client, ClientError, v1};
 
+use crate::acknowledge::Acknowledger;
 use crate::cursor::CursorFile;
 use crate::encoding::unique_name;
 use crate::feed::Feed;
@@ -12,17 +13,47 @@ use crate::{Error, ErrorKind};
 /// Writes the changes that `request` asks for to `sink`, until its reader wants no more.
 ///
 /// The stream begins at the sink's own position, or else at the one in `cursor_file`. The start in
-/// `request` counts only if neither has one. `call` applies to opening the stream.
+/// `request` counts only if neither has one. `call` applies to opening the stream. `acknowledger`
+/// gets each position once the sink and the cursor file have it.
 ///
 /// # Errors
 /// If the stream cannot be opened, or a person must act. Once the stream is open, this waits for a
 /// cluster or a destination that is down.
 pub async fn follow(
     client: &Client,
+    request: v1::WatchAccountsRequest,
+    call: &CallOptions,
+    sink: &mut dyn Sink,
+    cursor_file: Option<&CursorFile>,
+    acknowledger: Option<&Acknowledger>,
+    notify: Notify,
+) -> Result<(), Error> {
+    let copying = Box::pin(copy(
+        client,
+        request,
+        call,
+        sink,
+        cursor_file,
+        acknowledger,
+        notify,
+    ));
+    let Some(acknowledger) = acknowledger else {
+        return copying.await;
+    };
+    tokio::select! {
+        biased;
+        error = Box::pin(acknowledger.run()) => Err(error),
+        ended = copying => ended,
+    }
+}
+
+async fn copy(
+    client: &Client,
     mut request: v1::WatchAccountsRequest,
     call: &CallOptions,
     sink: &mut dyn Sink,
     cursor_file: Option<&CursorFile>,
+    acknowledger: Option<&Acknowledger>,
     notify: Notify,
 ) -> Result<(), Error> {
     let mut snapshot = None;
@@ -47,6 +78,9 @@ pub async fn follow(
             }
             if let Some(file) = cursor_file {
                 file.store(&cursor, is_in_snapshot.then_some(snapshot.as_str()))?;
+            }
+            if let Some(acknowledger) = acknowledger.filter(|_| !is_in_snapshot) {
+                acknowledger.committed(cursor);
             }
         }
     }

@@ -2,7 +2,8 @@
 //!
 //! A [`Sink`] stores batches of changes. [`Lines`] writes them to a file or a pipe. A
 //! [`Destination`] opens the sinks that have a URL: a subject of NATS, or a table in PostgreSQL.
-//! [`follow()`] reads the cluster's stream, and hands it to any sink.
+//! [`follow()`] reads the cluster's stream, and hands it to any sink. An [`Acknowledger`] tells the
+//! cluster how far the sink has come.
 //!
 //! The cursor is stored after the changes before it are written, or in the same transaction. So if
 //! this process, a node or the destination is killed, the stream continues without a gap. Except
@@ -14,6 +15,7 @@
 #![forbid(unsafe_code)]
 #![warn(clippy::print_stderr, clippy::print_stdout)]
 
+mod acknowledge;
 mod address;
 mod cursor;
 mod destination;
@@ -27,6 +29,7 @@ mod outage;
 mod postgres;
 mod sink;
 
+pub use self::acknowledge::Acknowledger;
 pub use self::cursor::{CursorFile, Position};
 pub use self::destination::{Destination, Options};
 pub use self::encoding::{ChangeFormat, Origin};

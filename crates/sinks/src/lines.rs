@@ -59,6 +59,11 @@ impl Lines {
         self.kind == Kind::Named
     }
 
+    /// Whether written lines are synced to a disk. Those in a pipe are only handed on.
+    pub fn is_durable(&self) -> bool {
+        self.kind != Kind::Stream
+    }
+
     /// Writes whole lines. When this returns, the next process or the disk has them. They are
     /// unwanted if the reader has closed the pipe, as `| head` does.
     async fn write_lines(&mut self, lines: Vec<u8>) -> Result<Written, Error> {

@@ -6,8 +6,11 @@
 //!
 //! It acknowledges such a duplicate, too, even if the first message has been purged since. So a
 //! duplicate counts only after a retry or a restart, or if the stream still has the first message.
+//!
+//! With `erase=true`, a purge counts as written once the person's earlier messages are deleted.
 
 mod connection;
+mod erase;
 
 use std::collections::BTreeSet;
 use std::error::Error as _;
@@ -25,10 +28,11 @@ use futures::future::join_all;
 use holdfast_client::v1;
 
 use self::connection::{begin, check};
+use self::erase::Purge;
 use crate::address::Address;
 use crate::destination::Options;
 use crate::encoding::{ChangeFormat, Item, Origin, unique_name};
-use crate::outage::{self, Outage};
+use crate::outage::{self, Outage, Trouble};
 use crate::sink::{Batch, Notify, Sink, Written};
 use crate::{Error, ErrorKind};
 
@@ -44,6 +48,8 @@ pub(crate) struct Nats {
     /// The URL without user name, password and options, for messages.
     name: String,
     subject: String,
+    /// Whether each account has its own subject below `subject`, and a purge deletes messages.
+    erases: bool,
     format: ChangeFormat,
     context: Context,
     report: ServerReport,
@@ -76,6 +82,20 @@ impl Nats {
         let (name, subject) = (address.name(), address.path.clone());
         check(&subject)?;
         let wanted = address.take("stream")?;
+        let erases = match address.take("erase")?.as_deref() {
+            None | Some("false") => false,
+            Some("true") if !options.is_filtered => true,
+            Some("true") => {
+                let why = "erase=true needs all purges and merges, so omit --kind, --field and --state";
+                return Err(Error::invalid(why));
+            }
+            Some(_) => return Err(Error::invalid("the option erase must be true or false")),
+        };
+        let subjects = if erases {
+            format!("{subject}.*.*")
+        } else {
+            subject.clone()
+        };
         let report = ServerReport::default();
         let login = connection::options(&mut address, password)?.event_callback({
             let report = report.clone();
@@ -91,12 +111,13 @@ impl Nats {
         let hosts = address.hosts.split(',');
         let servers: Vec<String> = hosts.map(|host| format!("{}://{host}", address.scheme)).collect();
         let context = outage::first(&name, patience, notify, || {
-            begin(login.clone(), &servers, &subject, wanted.as_deref(), notify)
+            begin(login.clone(), &servers, &subjects, wanted.as_deref(), notify)
         })
         .await?;
         Ok(Nats {
             name,
             subject,
+            erases,
             format: options.format.unwrap_or(ChangeFormat::CloudEvents),
             context,
             report,
@@ -112,16 +133,19 @@ impl Nats {
     async fn publish(&mut self, changes: Vec<Unsent>, origin: &Origin) -> Result<Vec<Unsent>, Error> {
         let messages = changes.iter().map(|change| self.message(change, origin));
         let messages = messages.collect::<Result<Vec<_>, _>>()?;
-        let ended = join_all(messages.into_iter().map(|message| self.send(message))).await;
+        let sent = changes.iter().zip(messages);
+        let ended = join_all(sent.map(|(change, message)| self.send(&change.item.change, message))).await;
         let mut unsent = Vec::new();
         let mut last_error = None;
         for (mut change, ended) in changes.into_iter().zip(ended) {
             match ended {
-                Ok(ack) if !ack.duplicate => {
-                    self.may_repeat = false;
+                Ok(ack) if !ack.duplicate || change.may_be_stored || self.still_has(&ack).await => {
+                    self.may_repeat &= ack.duplicate;
+                    if self.erases && erase::is_purge(&change.item.change) {
+                        self.erase(&change.item.change, &ack).await?;
+                    }
                     continue;
                 }
-                Ok(ack) if change.may_be_stored || self.still_has(&ack).await => continue,
                 Ok(_) => change.id_suffix = format!("@{}", unique_name()),
                 Err(error) if is_too_large(&error) => self.omit_account(&mut change.item, &error)?,
                 Err(error) if is_lasting(&error) => {
@@ -136,14 +160,39 @@ impl Nats {
             unsent.push(change);
         }
         match last_error {
-            Some(error) => self.wait(&error).await?,
+            Some(error) => self.wait(&error.to_string()).await?,
             None => self.outage.over(),
         }
         Ok(unsent)
     }
 
+    /// Deletes the messages before a purge that the stream has stored.
+    async fn erase(&mut self, change: &v1::AccountChange, ack: &PublishAck) -> Result<(), Error> {
+        let purge = Purge {
+            subject: self.subject_of(change),
+            sequence: ack.sequence,
+        };
+        let stream = self.context.get_stream_no_info(&ack.stream).await;
+        let stream =
+            stream.map_err(|error| Error::new(ErrorKind::Internal, format!("{}: {error}", self.name)))?;
+        loop {
+            match erase::erase(&stream, &purge).await {
+                Ok(()) => return Ok(()),
+                Err(Trouble::Passing(why)) => self.wait(&why).await?,
+                Err(Trouble::Lasting(error)) => return Err(outage::of(&self.name, error)),
+            }
+        }
+    }
+
+    fn subject_of(&self, change: &v1::AccountChange) -> String {
+        match self.erases {
+            true => erase::subject_of(&self.subject, &change.name),
+            false => self.subject.clone(),
+        }
+    }
+
     /// Waits before the next attempt, and until there is a connection.
-    async fn wait(&mut self, error: &PublishError) -> Result<(), Error> {
+    async fn wait(&mut self, error: &str) -> Result<(), Error> {
         let report = self.report.lock().ok().and_then(|mut report| report.take());
         let report = report.map_or(String::new(), |report| format!(" ({report})"));
         let why = format!("{}: {error}{report}", self.name);
@@ -192,7 +241,8 @@ impl Nats {
     }
 
     fn message(&self, unsent: &Unsent, origin: &Origin) -> Result<PublishMessage, Error> {
-        let id = message_id(&self.subject, self.format, &unsent.item.change, origin) + &unsent.id_suffix;
+        let change = &unsent.item.change;
+        let id = message_id(&self.subject_of(change), self.format, change, origin) + &unsent.id_suffix;
         let kind = match self.format {
             ChangeFormat::Json => "application/json",
             ChangeFormat::CloudEvents => "application/cloudevents+json",
@@ -204,9 +254,13 @@ impl Nats {
     }
 
     /// Sends a message and waits for its acknowledgement.
-    async fn send(&self, message: PublishMessage) -> Result<PublishAck, PublishError> {
+    async fn send(
+        &self,
+        change: &v1::AccountChange,
+        message: PublishMessage,
+    ) -> Result<PublishAck, PublishError> {
         self.context
-            .send_publish(self.subject.clone(), message)
+            .send_publish(self.subject_of(change), message)
             .await?
             .await
     }

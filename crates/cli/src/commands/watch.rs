@@ -7,16 +7,16 @@ use std::time::Duration;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use clap::{Args, ValueEnum};
-use holdfast_client::v1;
 use holdfast_client::v1::watch_accounts_request::Start;
-use holdfast_formats::json::{change_kind, state};
-use holdfast_sinks::{ChangeFormat, CursorFile, Destination, Lines, Options, Sink, follow};
+use holdfast_client::{Client, v1};
+use holdfast_formats::json::{change_kind, state, time_text};
+use holdfast_sinks::{Acknowledger, ChangeFormat, CursorFile, Destination, Lines, Options, Sink, follow};
 use prost_types::Timestamp;
 use tokio::signal::unix::SignalKind;
 
 use crate::commands::export::position_file;
 use crate::terminal::args::{Global, Why, field_name, not_empty, since};
-use crate::terminal::exit::Failure;
+use crate::terminal::exit::{Exit, Failure};
 use crate::terminal::signals;
 
 /// How long to try to connect to the destination when the command starts. Later, it waits until the
@@ -34,7 +34,8 @@ pub(crate) struct Watch {
     #[arg(value_name = "FILE")]
     file: Option<PathBuf>,
     /// Write to a server instead: postgres://USER@HOST/DATABASE?table=NAME keeps a table equal to
-    /// the accounts, and nats://HOST/SUBJECT publishes each change to JetStream.
+    /// the accounts, and nats://HOST/SUBJECT publishes each change to JetStream. With ?erase=true,
+    /// NATS gets a subject for each account, and a purge deletes the person's earlier messages.
     #[arg(long, value_name = "URL", conflicts_with = "file")]
     to: Option<String>,
     /// File with the password for `--to`. The URL can contain it, too, and for PostgreSQL the
@@ -79,6 +80,11 @@ pub(crate) struct Watch {
     /// Name of this consumer in the cluster's metrics and status.
     #[arg(long, value_name = "NAME", value_parser = not_empty)]
     consumer: Option<String>,
+    /// Register the consumer in the cluster, and tell it how far the destination has stored the
+    /// changes. Receipts of erasures name the consumer from then on, until `holdfast consumer
+    /// remove`. Needs a table, or --cursor-file with a file or NATS.
+    #[arg(long, requires = "consumer")]
+    acknowledge: bool,
     #[command(flatten)]
     why: Why,
 }
@@ -129,7 +135,64 @@ pub(crate) async fn run(watch: &Watch, global: &Global) -> Result<(), Failure> {
         include_items: watch.items,
     };
     let (client, call) = (global.client()?, global.call());
-    Ok(follow(&client, request, &call, &mut *sink, cursor_file.as_ref(), notify).await?)
+    let acknowledger = match watch.acknowledge {
+        true => Some(register(&client, &request, is_continued || sink.start().is_some(), global).await?),
+        false => None,
+    };
+    let (file, acknowledger) = (cursor_file.as_ref(), acknowledger.as_ref());
+    let following = follow(&client, request, &call, &mut *sink, file, acknowledger, notify);
+    let Some(acknowledger) = acknowledger else {
+        return Ok(following.await?);
+    };
+    let mut signals = signals::Signals::install()?;
+    let ended = tokio::select! {
+        biased;
+        signal = signals.next() => match signal {
+            "SIGINT" => Err(Failure::interrupted()),
+            _ => Ok(()),
+        },
+        ended = Box::pin(following) => ended.map_err(Failure::from),
+    };
+    let flushed = acknowledger.flush().await;
+    ended.and(flushed.map_err(Failure::from))
+}
+
+/// Registers the consumer. Refuses a start after what it has acknowledged, because receipts would
+/// then say that it has stored the purges in between.
+async fn register(
+    client: &Client,
+    request: &v1::WatchAccountsRequest,
+    has_position: bool,
+    global: &Global,
+) -> Result<Acknowledger, Failure> {
+    let name = request.consumer.clone();
+    let (acknowledger, known) = Acknowledger::register(
+        client,
+        request.parent.clone(),
+        name.clone(),
+        &global.call(),
+        notify,
+    )
+    .await?;
+    let Some(acknowledged) = known.and_then(|consumer| consumer.acknowledged_time) else {
+        return Ok(acknowledger);
+    };
+    let leaves_gap = match &request.start {
+        None => !has_position,
+        Some(Start::StartTime(since)) => {
+            (since.seconds, since.nanos) > (acknowledged.seconds, acknowledged.nanos)
+        }
+        Some(_) => false,
+    };
+    if !leaves_gap {
+        return Ok(acknowledger);
+    }
+    let time = time_text(acknowledged);
+    let why = format!("the consumer {name} has stored the changes up to {time}, and would miss later ones");
+    Err(Failure::new(Exit::Conflict, why).hint(format!(
+        "name its cursor file, or begin with --since {time} or --snapshot; if its copy is deleted, run \
+         `holdfast consumer remove {name}`"
+    )))
 }
 
 fn notify(message: &str) {
@@ -146,11 +209,35 @@ fn survive_rotation() -> Result<(), Failure> {
 }
 
 impl Watch {
+    /// Whether the command itself handles Ctrl-C, because it has something to do at its end.
+    pub(crate) fn handles_signals(&self) -> bool {
+        self.acknowledge
+    }
+
+    /// Refuses --acknowledge if the destination could miss a purge without a trace.
+    fn check_acknowledgements(&self, is_table: bool) -> Result<(), Failure> {
+        let has_purges = self.kind.is_empty() || self.kind.contains(&v1::ChangeKind::Purged);
+        if self.acknowledge && (!has_purges || !self.field.is_empty()) {
+            let why = "--acknowledge needs all purges, so omit --field, and add `purged` to any --kind";
+            return Err(Failure::usage(why));
+        }
+        if self.acknowledge && !is_table && self.cursor_file.is_none() {
+            let why = "--acknowledge needs --cursor-file, because a restart would skip changes without it";
+            return Err(Failure::usage(why));
+        }
+        Ok(())
+    }
+
     /// Opens what the command line names. `is_continued`: an earlier run has stored a cursor.
     async fn sink(&self, is_continued: bool, global: &Global) -> Result<Box<dyn Sink>, Failure> {
         let format = self.format.map(ChangeFormat::from);
         let Some(url) = &self.to else {
+            self.check_acknowledgements(false)?;
             let lines = Lines::open(self.file.as_deref(), format.unwrap_or(ChangeFormat::Json), notify)?;
+            if self.acknowledge && !lines.is_durable() {
+                let why = "--acknowledge needs a file or --to, because the reader of a pipe may lose changes";
+                return Err(Failure::usage(why));
+            }
             if lines.is_named_file() {
                 survive_rotation()?;
             }
@@ -164,7 +251,9 @@ impl Watch {
                 "{option} cannot be used with a table, which holds all accounts and its own position"
             )));
         }
+        self.check_acknowledgements(destination.is_table())?;
         let options = Options {
+            is_filtered: !(self.kind.is_empty() && self.field.is_empty() && self.state.is_empty()),
             format,
             states: &self.state,
             is_continued,

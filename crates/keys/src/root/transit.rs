@@ -228,7 +228,7 @@ fn refusal(operation: &str, status: StatusCode, said: &str) -> Cause {
         ),
         401 | 403 => (
             false,
-            "the token was refused; renew it, and allow it `update` on encrypt and decrypt",
+            "the token was refused; renew it, and allow it `update` on encrypt and decrypt of an existing key",
         ),
         404 | 405 => (false, "no transit engine is at this path; correct transit_url"),
         503 if said.contains("sealed") => (true, "the server is sealed; unseal it"),

@@ -47,13 +47,13 @@ pub(super) fn options(address: &mut Address, password: Option<String>) -> Result
     }
     if !address.other_options().is_empty() {
         return Err(Error::invalid(
-            "a NATS URL can have the options stream, creds and tlsca, but no others",
+            "a NATS URL can have the options stream, erase, creds and tlsca, but no others",
         ));
     }
     Ok(options)
 }
 
-/// Connects, and finds or creates the stream.
+/// Connects, and finds or creates the stream. `subject` may end with wildcards.
 pub(super) async fn begin(
     options: ConnectOptions,
     servers: &[String],
@@ -87,7 +87,10 @@ pub(super) async fn begin(
 
 /// Creates a stream for the subject, and returns its name.
 async fn create(context: &Context, subject: &str, wanted: Option<&str>) -> Result<String, Trouble> {
-    let name = wanted.map_or_else(|| subject.replace('.', "-"), str::to_owned);
+    let name = wanted.map_or_else(
+        || subject.trim_end_matches(".*.*").replace('.', "-"),
+        str::to_owned,
+    );
     let config = stream::Config {
         name: name.clone(),
         subjects: vec![subject.to_owned()],

@@ -2,6 +2,7 @@
 
 mod create;
 mod delete;
+mod export;
 mod get;
 mod history;
 mod hold;
@@ -46,6 +47,7 @@ pub(crate) enum Account {
     List(list::List),
     Search(search::Search),
     History(history::History),
+    Export(export::Export),
 }
 
 /// Runs the command.
@@ -68,6 +70,7 @@ pub(crate) async fn run(command: &Account, global: &Global) -> Result<(), Failur
         Account::Unmerge(unmerge) => merge::undo(unmerge, global).await,
         Account::List(list) => list::run(list, global).await,
         Account::Search(search) => search::run(search, global).await,
+        Account::Export(export) => export::run(export, global).await,
         Account::History(history) => history::run(history, global).await,
     }
 }

@@ -2,9 +2,11 @@
 
 mod add_learner;
 mod drain;
+mod forget;
 mod log_level;
 mod membership;
 pub(super) mod nodes;
+pub(super) mod privacy;
 mod promote;
 mod remove;
 mod replace;
@@ -32,6 +34,7 @@ pub(crate) enum Cluster {
     Drain(drain::Drain),
     Upgrade(upgrade::Upgrade),
     Snapshot(snapshot::Snapshot),
+    Forget(forget::Forget),
     LogLevel(log_level::LogLevel),
 }
 
@@ -48,6 +51,7 @@ pub(crate) async fn run(command: &Cluster, global: &Global) -> Result<(), Failur
         Cluster::Drain(drain) => drain::run(drain, global).await,
         Cluster::Upgrade(upgrade) => upgrade::run(upgrade, global).await,
         Cluster::Snapshot(snapshot) => snapshot::run(snapshot, global).await,
+        Cluster::Forget(forget) => forget::run(forget, global).await,
         Cluster::LogLevel(change) => log_level::run(change, global).await,
     }
 }

@@ -4,7 +4,7 @@ mod add;
 mod list;
 mod revoke;
 mod secret;
-mod show;
+pub(crate) mod show;
 
 use clap::Subcommand;
 

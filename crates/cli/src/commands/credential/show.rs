@@ -37,7 +37,7 @@ pub(super) fn text(credential: &v1::Credential) -> String {
 }
 
 /// A credential as JSON.
-pub(super) fn json(credential: &v1::Credential) -> Value {
+pub(crate) fn json(credential: &v1::Credential) -> Value {
     json!({
         "credential_id": credential.credential_id,
         "kind": kind(credential),
@@ -64,7 +64,7 @@ pub(super) fn activity_text(activity: &v1::LoginActivity) -> String {
 }
 
 /// The last logins as JSON.
-pub(super) fn activity_json(activity: &v1::LoginActivity) -> Value {
+pub(crate) fn activity_json(activity: &v1::LoginActivity) -> Value {
     let last = |attempt: &Option<v1::LoginAttempt>| {
         let attempt = attempt.as_ref();
         attempt.map(|attempt| json!({ "method": attempt.method, "time": attempt.time.map(time_text) }))

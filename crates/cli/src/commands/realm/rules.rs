@@ -46,6 +46,11 @@ pub(crate) fn to_json(config: &v1::RealmConfig) -> Value {
         rules["caller_shares"] = shares
             .map(|(name, one)| (name.clone(), share_to_json(*one)))
             .collect();
+        let purposes = config.purposes.iter();
+        rules["purposes"] = purposes
+            .map(|(name, one)| (name.clone(), json!({ "callers": one.callers })))
+            .collect();
+        rules["retention"] = retention_to_json(&config.retention.clone().unwrap_or_default());
     }
     rules
 }
@@ -63,6 +68,16 @@ fn collection_to_json(collection: &v1::Collection) -> Value {
         "default_ttl": collection.default_ttl.map(|ttl| seconds_text(Some(ttl))),
         "feed": collection.feed,
         "on_merge": collection.on_merge().as_str_name(),
+    })
+}
+
+fn retention_to_json(retention: &v1::Retention) -> Value {
+    let attributes = retention.attributes.iter();
+    let attributes = attributes.map(|(name, length)| (name.clone(), seconds_text(Some(*length))));
+    json!({
+        "inactive_accounts": retention.inactive_accounts.map(|length| seconds_text(Some(length))),
+        "attributes": attributes.collect::<Value>(),
+        "accounts_per_day_max": retention.accounts_per_day_max,
     })
 }
 
@@ -105,11 +120,15 @@ pub(crate) struct Difference {
 
 /// The rules that differ between `there`, in JSON, and `here`. Rules that this release or the
 /// cluster does not know are ignored.
+///
+/// So are retention rules. An export has no logins, so after a restore they would take people who
+/// log in every day for inactive.
 pub(crate) fn differences(there: &Value, here: &v1::RealmConfig) -> Vec<Difference> {
     let Value::Object(here) = to_json(here) else {
         return Vec::new();
     };
     here.into_iter()
+        .filter(|(rule, _)| rule != "retention")
         .filter_map(|(rule, here)| {
             let there = there.get(&rule)?.clone();
             (there != here).then_some(Difference { rule, there, here })
@@ -169,7 +188,7 @@ pub(crate) fn change(differences: &[Difference]) -> Result<(v1::RealmConfig, Vec
             "passkey_counter_may_reset" => {
                 config.passkey_counter_may_reset = there.as_bool().ok_or_else(wrong)?
             }
-            "collections" | "share" | "caller_shares" => {
+            "collections" | "share" | "caller_shares" | "purposes" => {
                 let encoded = message(rule, there).ok_or_else(wrong)?.encode_to_vec();
                 config.merge(&encoded[..]).map_err(|_| wrong())?;
             }
@@ -208,8 +227,14 @@ mod tests {
             caller_shares: Default::default(),
             collections: Default::default(),
             share: Default::default(),
-            purposes: Default::default(),
-            retention: Default::default(),
+            purposes: [(
+                "ads".to_owned(),
+                v1::Purpose {
+                    callers: vec!["mailer".to_owned()],
+                },
+            )]
+            .into(),
+            retention: None,
         };
         let here = v1::RealmConfig {
             request_window: time(3_600),
@@ -219,7 +244,7 @@ mod tests {
         };
         let differences = differences(&to_json(&there), &here);
         let (config, paths) = change(&differences).unwrap();
-        assert_eq!(paths.len(), 14, "all but the request window: {paths:?}");
+        assert_eq!(paths.len(), 15, "all but the request window: {paths:?}");
         assert_eq!(
             v1::RealmConfig {
                 request_window: here.request_window,
@@ -235,6 +260,18 @@ mod tests {
                 .unwrap_err()
                 .starts_with("default_phone_region: 5")
         );
+    }
+
+    #[test]
+    fn retention_rules_are_not_copied() {
+        let here = v1::RealmConfig {
+            change_retention: Some(time::duration(Duration::from_secs(604_800))),
+            ..v1::RealmConfig::default()
+        };
+        let mut there = here.clone();
+        there.retention.get_or_insert_default().inactive_accounts = here.change_retention;
+        assert_eq!(to_json(&there)["retention"]["inactive_accounts"], "604800s");
+        assert!(differences(&to_json(&there), &here).is_empty());
     }
 
     #[test]

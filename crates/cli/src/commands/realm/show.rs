@@ -90,7 +90,7 @@ pub(super) fn to_json(realm: &v1::Realm) -> serde_json::Value {
 }
 
 /// The lines about what a realm has and may use.
-fn contents(realm: &v1::Realm, config: &v1::RealmConfig) -> [(&'static str, String); 4] {
+fn contents(realm: &v1::Realm, config: &v1::RealmConfig) -> [(&'static str, String); 6] {
     let usage = realm.usage.as_ref().map(|usage| {
         let all = format!(
             "accounts: {}, items: {}, bytes: {}",
@@ -106,6 +106,11 @@ fn contents(realm: &v1::Realm, config: &v1::RealmConfig) -> [(&'static str, Stri
             "collections",
             config.collections.keys().cloned().collect::<Vec<_>>().join(" "),
         ),
+        (
+            "purposes",
+            config.purposes.keys().cloned().collect::<Vec<_>>().join(" "),
+        ),
+        ("retention", retention_text(config)),
         ("shares", shares_text(config)),
         ("stored", usage.unwrap_or_default()),
         (
@@ -116,6 +121,29 @@ fn contents(realm: &v1::Realm, config: &v1::RealmConfig) -> [(&'static str, Stri
                 .unwrap_or_default(),
         ),
     ]
+}
+
+/// A line for each retention rule, and one for their limit. Empty if there is no rule.
+pub(crate) fn retention_text(config: &v1::RealmConfig) -> String {
+    let retention = config.retention.clone().unwrap_or_default();
+    let text = |length| duration_text(Some(length));
+    let accounts = retention.inactive_accounts.map(text);
+    let mut lines = Vec::from_iter(
+        accounts.map(|length| format!("accounts are deleted after {length} without activity")),
+    );
+    for (name, length) in retention.attributes {
+        lines.push(format!(
+            "the attribute {name} is removed {} after it was set",
+            text(length)
+        ));
+    }
+    if !lines.is_empty() {
+        lines.push(format!(
+            "accounts changed per day: at most {}",
+            retention.accounts_per_day_max
+        ));
+    }
+    lines.join("\n")
 }
 
 /// A line for each share.

@@ -5,8 +5,8 @@ use holdfast_formats::json::time_text;
 use serde_json::{Value, json};
 
 use super::millis;
-use crate::commands::cluster::membership;
 use crate::commands::cluster::nodes::Found;
+use crate::commands::cluster::{membership, privacy};
 
 /// The status of a node, or why it is unknown.
 pub(super) fn document(found: &Found) -> Value {
@@ -39,6 +39,7 @@ pub(super) fn document(found: &Found) -> Value {
             "consumer": watch.consumer,
             "lag_ms": watch.lag.map(millis),
         })).collect::<Vec<_>>(),
+        "privacy": node.privacy.as_ref().map(privacy::node_json),
         "alarms": node.alarms.iter().map(alarm).collect::<Vec<_>>(),
         "shards": status.shards.iter().map(shard).collect::<Vec<_>>(),
     })

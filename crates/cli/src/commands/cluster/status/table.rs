@@ -46,6 +46,7 @@ pub(super) fn text(all: &[Found]) -> String {
         text.push_str(&half_done(change));
     }
     text.push_str(&unfinished_upgrade(leader));
+    text.push_str(&unclean_erasure(any));
     for progress in progress.unwrap_or_default() {
         if let Some(snapshot) = &progress.snapshot {
             text.push_str(&format!("\nnode {} {}", progress.node_id, catching_up(snapshot)));
@@ -124,6 +125,18 @@ fn unfinished_upgrade(leader: Option<&v1::GetStatusResponse>) -> String {
         None => "until you finish it".to_owned(),
     };
     format!("\nthe last upgrade can be undone {until} (`holdfast cluster upgrade`)")
+}
+
+/// Names the oldest erasure that the files of a member may still contain. Empty if there is none.
+fn unclean_erasure(status: Option<&v1::GetStatusResponse>) -> String {
+    let privacy = status.and_then(|status| status.node.as_ref()?.privacy.as_ref());
+    let Some(time) = privacy.and_then(|privacy| privacy.oldest_unclean_time) else {
+        return String::new();
+    };
+    format!(
+        "\nthe oldest erasure that is still in the members' files is of {} (`holdfast cluster forget`)",
+        time_text(time)
+    )
 }
 
 /// For example `is receiving the state: 63 %, 12.3 GiB so far, about 4m 10s left`.

@@ -1,0 +1,100 @@
+//! How far erasures and keys have come, for the commands that show it or wait for it.
+
+use std::time::Duration;
+
+use holdfast_client::{Client, ClientError, v1};
+use holdfast_formats::json::time_text;
+use serde_json::{Value, json};
+use tokio::time::{Instant, sleep};
+
+use crate::terminal::args::Global;
+use crate::terminal::exit::{Exit, Failure};
+
+/// How often the cluster is asked while a command waits.
+const ASK_AGAIN: Duration = Duration::from_millis(500);
+/// How long a command waits by default.
+const PATIENCE: Duration = Duration::from_secs(600);
+
+pub(crate) type Status = v1::GetPrivacyStatusResponse;
+
+/// Asks one node, which asks the other members.
+pub(crate) async fn status(client: &Client, global: &Global) -> Result<Status, ClientError> {
+    let request = v1::GetPrivacyStatusRequest {};
+    client.get_privacy_status(request, &global.call()).await
+}
+
+/// Waits until `progress` returns `None`, and shows each of its lines when it is new. The cluster
+/// works on if this ends early, and `hint` says how to follow it then.
+pub(crate) async fn wait(
+    client: &Client,
+    global: &Global,
+    hint: &str,
+    progress: impl Fn(&Status) -> Option<Vec<String>>,
+) -> Result<Status, Failure> {
+    let give_up = Instant::now() + global.timeout.unwrap_or(PATIENCE);
+    // `--timeout` is for the whole wait. Each call has the usual limit.
+    let asking = Global {
+        timeout: global.timeout.min(Some(Duration::from_secs(10))),
+        ..global.clone()
+    };
+    let mut shown = Vec::new();
+    loop {
+        let lines = match status(client, &asking).await {
+            Ok(status) => match progress(&status) {
+                Some(lines) => lines,
+                None => return Ok(status),
+            },
+            Err(error) if error.is_retryable() => vec![format!("no node responds: {error}")],
+            Err(error) => return Err(Failure::from(error).hint(hint)),
+        };
+        if Instant::now() >= give_up {
+            let why = format!("not finished yet: {}", lines.join("; "));
+            return Err(Failure::new(Exit::Unavailable, why).hint(hint));
+        }
+        for line in lines.iter().filter(|line| !shown.contains(*line)) {
+            note!("{line}");
+        }
+        shown = lines;
+        sleep(ASK_AGAIN).await;
+    }
+}
+
+/// A line for each member. `describe` says what follows the member's name if it has reported.
+pub(crate) fn member_lines(status: &Status, describe: impl Fn(&v1::NodePrivacy) -> String) -> Vec<String> {
+    let line = |member: &v1::MemberPrivacy| match &member.privacy {
+        Some(privacy) => format!("node {} {}", member.node_id, describe(privacy)),
+        None => format!("node {} does not report: {}", member.node_id, member.error),
+    };
+    status.members.iter().map(line).collect()
+}
+
+/// A ratio in steps of five percent, so that a long wait has few lines.
+pub(crate) fn percent(ratio: f64) -> String {
+    format!("{} %", (ratio * 20.0) as u32 * 5)
+}
+
+/// The reports of all members as JSON.
+pub(crate) fn members_json(status: &Status) -> Value {
+    let member = |member: &v1::MemberPrivacy| {
+        let mut json = member
+            .privacy
+            .as_ref()
+            .map_or_else(|| json!({ "error": member.error }), node_json);
+        json["node_id"] = member.node_id.into();
+        json
+    };
+    status.members.iter().map(member).collect()
+}
+
+/// The report of one node as JSON.
+pub(super) fn node_json(privacy: &v1::NodePrivacy) -> Value {
+    json!({
+        "clean_number": privacy.clean_number,
+        "pass_ratio": privacy.pass_ratio,
+        "pass_obstacle": privacy.pass_obstacle,
+        "leader_obstacles": privacy.leader_obstacles,
+        "oldest_unclean_time": privacy.oldest_unclean_time.map(time_text),
+        "key_generation": privacy.key_generation,
+        "key_problem": privacy.key_problem,
+    })
+}

@@ -1,0 +1,206 @@
+//! `holdfast key …`
+
+use std::path::PathBuf;
+
+use clap::{Args, Subcommand};
+use holdfast_client::v1;
+use holdfast_formats::json::time_text;
+use holdfast_keys::key_file;
+use serde_json::{Value, json};
+
+use crate::commands::cluster::privacy::{self, Status};
+use crate::terminal::args::{Global, Why};
+use crate::terminal::exit::Failure;
+use crate::terminal::output;
+
+/// Create the root key, and rotate the keys that seal secrets.
+#[derive(Debug, Subcommand)]
+pub(crate) enum Key {
+    Create(Create),
+    Rotate(Rotate),
+    /// Show whether secrets are sealed, and which members have opened the keys.
+    Status,
+}
+
+/// Write a new root key to a file that only its owner can read. This needs no cluster.
+///
+/// Give each node a copy, and name it as `file` in the table [root_key] of its configuration. Keep
+/// another copy away from the backups: without it, their secrets cannot be read.
+#[derive(Debug, Args)]
+pub(crate) struct Create {
+    /// The file. An existing one is never overwritten.
+    file: PathBuf,
+    /// Add a version to an existing file. Copy it to all nodes, then run `holdfast key rotate`.
+    #[arg(long)]
+    add_version: bool,
+}
+
+/// Wrap the cluster's keys with the newest root key, and seal all secrets with a new data key.
+///
+/// Nothing changes until all members have opened the new keys. The command waits for the end. It
+/// ends with exit code 5 if that takes longer than --timeout, and the cluster goes on. Keep earlier
+/// versions of the root key as long as backups need them.
+#[derive(Debug, Args)]
+pub(crate) struct Rotate {
+    /// Only wrap the keys again, and keep the data key.
+    #[arg(long)]
+    root_only: bool,
+    /// Only start the rotation.
+    #[arg(long)]
+    no_wait: bool,
+    #[command(flatten)]
+    why: Why,
+}
+
+/// Runs the command.
+pub(crate) async fn run(command: &Key, global: &Global) -> Result<(), Failure> {
+    match command {
+        Key::Create(create) => create.run(global),
+        Key::Rotate(rotate) => rotate.run(global).await,
+        Key::Status => {
+            let status = privacy::status(&global.client()?, global).await?;
+            output::result(global.output, &document(&status), || text(&status))
+        }
+    }
+}
+
+impl Create {
+    fn run(&self, global: &Global) -> Result<(), Failure> {
+        let (made, next) = match self.add_version {
+            true => (
+                key_file::add_version(&self.file),
+                "copy the file to all nodes, then run `holdfast key rotate`",
+            ),
+            false => (
+                key_file::create(&self.file),
+                "name it in [root_key] on all nodes, and keep a copy away from the backups",
+            ),
+        };
+        let version = made.map_err(|error| Failure::usage(error.to_string()))?;
+        let file = self.file.display().to_string();
+        let document = json!({ "file": file, "root_key": version });
+        output::result(global.output, &document, || {
+            format!("{file} has {version}\n{next}")
+        })
+        .map_err(|failure| failure.after("the key was written"))
+    }
+}
+
+impl Rotate {
+    async fn run(&self, global: &Global) -> Result<(), Failure> {
+        let client = global.client()?;
+        let request = v1::RotateKeysRequest {
+            root_only: self.root_only,
+            context: self.why.context(),
+        };
+        // The leader may have to wait for a key service.
+        let asking = Global {
+            timeout: global.timeout.or(Some(std::time::Duration::from_secs(30))),
+            ..global.clone()
+        };
+        let generation = client.rotate_keys(request, &asking.call()).await?.generation;
+        if self.no_wait {
+            let document = json!({ "generation": generation, "done": false });
+            return output::result(global.output, &document, || {
+                format!("the rotation to generation {generation} has begun; `holdfast key status` follows it")
+            });
+        }
+        let hint = "the rotation goes on, so do not repeat it; `holdfast key status` follows it";
+        let status = privacy::wait(&client, global, hint, |status| progress(status, generation)).await?;
+        let mut document = document(&status);
+        document["done"] = true.into();
+        output::result(global.output, &document, || text(&status))
+            .map_err(|failure| failure.after("the keys were rotated"))
+    }
+}
+
+/// What the rotation waits for. `None`: this generation seals all secrets.
+fn progress(status: &Status, generation: u64) -> Option<Vec<String>> {
+    let keys = status.keys.clone().unwrap_or_default();
+    match keys.state() {
+        v1::KeyState::Sealed if keys.generation >= generation => None,
+        v1::KeyState::Resealing if keys.generation >= generation => Some(vec![state_text(&keys)]),
+        _ => Some(member_lines(status, generation)),
+    }
+}
+
+fn member_lines(status: &Status, generation: u64) -> Vec<String> {
+    privacy::member_lines(status, |node| match node.key_problem.as_str() {
+        "" if node.key_generation >= generation => format!("has opened generation {generation}"),
+        "" => format!("has not opened generation {generation} yet"),
+        problem => format!("has a problem: {problem}"),
+    })
+}
+
+fn state_text(keys: &v1::KeyStatus) -> String {
+    match keys.state() {
+        v1::KeyState::None => {
+            "not sealed: that needs [root_key] on all nodes, and a final upgrade".to_owned()
+        }
+        v1::KeyState::Proposed => "new keys wait until all members have opened them".to_owned(),
+        v1::KeyState::Resealing => format!("sealing older rows: {}", privacy::percent(keys.resealed_ratio)),
+        v1::KeyState::Sealed => "all secrets are sealed".to_owned(),
+        v1::KeyState::Unspecified => "unknown to this release".to_owned(),
+    }
+}
+
+fn text(status: &Status) -> String {
+    let keys = status.keys.clone().unwrap_or_default();
+    let data_key = |key: &v1::DataKey| {
+        let made = key.create_time.map(time_text).unwrap_or_default();
+        format!("{}, made {made}, under the root key \"{}\"", key.id, key.root_key)
+    };
+    let (generation, members) = match keys.generation {
+        0 => Default::default(),
+        generation => (generation.to_string(), member_lines(status, generation)),
+    };
+    output::fields(&[
+        ("state", state_text(&keys)),
+        ("generation", generation),
+        (
+            "data keys",
+            keys.data_keys.iter().map(data_key).collect::<Vec<_>>().join("\n"),
+        ),
+        ("next root key", keys.proposed_root_key),
+        ("receipt key", keys.verifier_key),
+        ("members", members.join("\n")),
+    ])
+}
+
+fn document(status: &Status) -> Value {
+    let keys = status.keys.clone().unwrap_or_default();
+    let data_key = |key: &v1::DataKey| {
+        let create_time = key.create_time.map(time_text);
+        json!({ "id": key.id, "root_key": key.root_key, "create_time": create_time })
+    };
+    json!({
+        "state": keys.state().as_str_name().trim_start_matches("KEY_STATE_"),
+        "generation": keys.generation,
+        "data_keys": keys.data_keys.iter().map(data_key).collect::<Value>(),
+        "proposed_root_key": keys.proposed_root_key,
+        "resealed_ratio": keys.resealed_ratio,
+        "verifier_key": keys.verifier_key,
+        "members": privacy::members_json(status),
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_node_that_has_not_heard_of_the_rotation_does_not_end_the_wait() {
+        let status = |state: v1::KeyState, generation| Status {
+            keys: Some(v1::KeyStatus {
+                state: state.into(),
+                generation,
+                ..Default::default()
+            }),
+            ..Default::default()
+        };
+        assert!(progress(&status(v1::KeyState::Sealed, 1), 2).is_some());
+        assert!(progress(&status(v1::KeyState::Resealing, 2), 2).is_some());
+        assert!(progress(&status(v1::KeyState::Sealed, 2), 2).is_none());
+        assert!(progress(&status(v1::KeyState::Sealed, 3), 2).is_none());
+    }
+}

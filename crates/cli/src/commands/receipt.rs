@@ -1,0 +1,134 @@
+//! `holdfast receipt …`
+
+use std::io::Read;
+use std::path::{Path, PathBuf};
+
+use clap::{Args, Subcommand};
+use holdfast_client::v1;
+use holdfast_formats::files;
+use holdfast_keys::note::{self, NOTE_BYTES_MAX, NoteError};
+use serde_json::json;
+
+use crate::commands::cluster::privacy;
+use crate::terminal::args::{Freshness, Global, not_empty, token_text};
+use crate::terminal::exit::{Exit, Failure};
+use crate::terminal::output;
+
+/// Get and verify signed receipts of erasures.
+#[derive(Debug, Subcommand)]
+pub(crate) enum Receipt {
+    Get(Get),
+    /// Print the public key with which the cluster's receipts are verified.
+    Key,
+    Verify(Verify),
+}
+
+/// Print a signed statement of how far the erasure of a purged account has come.
+///
+/// Store the output as it is, such as with `> receipt.txt`. Any change breaks the signature.
+#[derive(Debug, Args)]
+pub(crate) struct Get {
+    /// Id of the account.
+    account: String,
+    #[command(flatten)]
+    freshness: Freshness,
+}
+
+/// Check the signature of a receipt, and print what it says. This needs no cluster.
+///
+/// Exits with code 2 if this key has not signed exactly this receipt.
+#[derive(Debug, Args)]
+pub(crate) struct Verify {
+    /// The receipt (`-`: standard input).
+    file: PathBuf,
+    /// What `holdfast receipt key` has printed, or a file with it. Get it from the cluster's
+    /// operators, not with the receipt.
+    #[arg(long, value_parser = not_empty)]
+    key: String,
+}
+
+/// Runs the command.
+pub(crate) async fn run(command: &Receipt, global: &Global) -> Result<(), Failure> {
+    match command {
+        Receipt::Get(get) => get.run(global).await,
+        Receipt::Key => key(global).await,
+        Receipt::Verify(verify) => verify.run(global),
+    }
+}
+
+impl Get {
+    async fn run(&self, global: &Global) -> Result<(), Failure> {
+        let request = v1::GetErasureReceiptRequest {
+            name: global.account_name(&self.account),
+            consistency: self.freshness.consistency()?,
+        };
+        let receipt = global
+            .client()?
+            .get_erasure_receipt(request, &global.call())
+            .await?;
+        let document = json!({
+            "note": receipt.note,
+            "recorded": receipt.recorded,
+            "clean": receipt.clean,
+            "is_final": receipt.is_final,
+            "acknowledged_consumers": receipt.acknowledged_consumers,
+            "pending_consumers": receipt.pending_consumers,
+            "consistency_token": token_text(&receipt.consistency_token),
+        });
+        output::result(global.output, &document, || receipt.note)
+    }
+}
+
+async fn key(global: &Global) -> Result<(), Failure> {
+    let status = privacy::status(&global.client()?, global).await?;
+    let key = status.keys.unwrap_or_default().verifier_key;
+    if key.is_empty() {
+        return Err(
+            Failure::new(Exit::Conflict, "the cluster has no key for receipts yet")
+                .hint("it needs a root key on all nodes; see `holdfast key status`"),
+        );
+    }
+    output::result(global.output, &json!({ "verifier_key": key }), || key)
+}
+
+impl Verify {
+    fn run(&self, global: &Global) -> Result<(), Failure> {
+        // A key has two plus signs. It may also have slashes, and be too long for a file's name.
+        let key = match Path::new(&self.key) {
+            path if !path.is_file() && self.key.contains('+') => self.key.clone(),
+            path => String::from_utf8_lossy(&read(path)?).replace('\u{feff}', ""),
+        };
+        let receipt = read(&self.file)?;
+        let text = note::verify(&receipt, &key).map_err(|error| {
+            let (subject, hint) = match error {
+                NoteError::BadKey(_) => {
+                    return Failure::usage(format!("--key: {error}"))
+                        .hint("`holdfast receipt key` prints it");
+                }
+                NoteError::OtherKey { .. } => ("is not valid for this key", "each cluster has its own key"),
+                _ if receipt.starts_with(b"{") => {
+                    ("is JSON", "the receipt is its field `note`: `jq -j .note`")
+                }
+                _ => ("is not valid", "`holdfast receipt get` prints a new one"),
+            };
+            Failure::usage(format!("{} {subject}: {error}", self.file.display())).hint(hint)
+        })?;
+        let document = json!({ "valid": true, "text": text });
+        output::result(global.output, &document, || {
+            format!("{text}\nThe signature is valid.")
+        })
+    }
+}
+
+/// Reads one byte more than a receipt may have, so that a larger file is refused.
+fn read(path: &Path) -> Result<Vec<u8>, Failure> {
+    let failed = |error: std::io::Error| Failure::io(path.display(), &error);
+    let source: Box<dyn Read> = match files::is_stdin(path) {
+        true => Box::new(std::io::stdin()),
+        false => Box::new(std::fs::File::open(path).map_err(failed)?),
+    };
+    let mut content = Vec::new();
+    let mut limited = source.take(NOTE_BYTES_MAX as u64 + 1);
+    limited.read_to_end(&mut content).map_err(failed)?;
+    Ok(content)
+}

@@ -1,0 +1,236 @@
+//! `holdfast retention …`
+
+use std::time::Duration;
+
+use clap::{Args, Subcommand};
+use holdfast_client::v1;
+use holdfast_formats::json::{account_id, time_text};
+use holdfast_wire::convert::time;
+use serde_json::json;
+
+use crate::commands::realm::show::retention_text;
+use crate::commands::realm::{change_rules, current, rules};
+use crate::terminal::args::{Freshness, Global, Why, duration_with_unit, pair};
+use crate::terminal::exit::Failure;
+use crate::terminal::output::{self, Format};
+
+/// Set and try the rules that delete old data.
+#[derive(Debug, Subcommand)]
+pub(crate) enum Retention {
+    /// Show the rules of the realm.
+    Show,
+    Set(Set),
+    Check(Check),
+}
+
+/// Change the rules. Those that are not named stay as they are.
+///
+/// The cluster applies them soon afterwards, and then daily. A removed attribute cannot be brought
+/// back, so run `holdfast retention check` with the same options first.
+#[derive(Debug, Args)]
+pub(crate) struct Set {
+    #[command(flatten)]
+    rules: Rules,
+    #[command(flatten)]
+    why: Why,
+}
+
+/// List the accounts that the rules would change now. This changes nothing.
+///
+/// With the options of `set`, it tries the rules as they would be afterwards.
+#[derive(Debug, Args)]
+pub(crate) struct Check {
+    #[command(flatten)]
+    rules: Rules,
+    /// Maximum number of accounts to show. 0 shows all. The counts are always of all.
+    #[arg(long, value_name = "N", default_value_t = 100)]
+    limit: u64,
+    #[command(flatten)]
+    freshness: Freshness,
+}
+
+/// Changes of the rules.
+#[derive(Debug, Default, PartialEq, Args)]
+struct Rules {
+    /// Delete accounts that have had no login and no change for this long, such as 730d. They get
+    /// the usual grace period. 0s: never.
+    #[arg(long, value_name = "TIME", value_parser = duration_with_unit)]
+    inactive_accounts: Option<Duration>,
+    /// Remove an attribute this long after it was set, such as last_ip=90d. Nothing after the =
+    /// ends the rule. May be repeated.
+    #[arg(long, value_name = "NAME=TIME", value_parser = attribute)]
+    attribute: Vec<(String, Option<Duration>)>,
+    /// The rules change at most this many accounts per day. The first rule needs it.
+    #[arg(long, value_name = "COUNT", value_parser = clap::value_parser!(u64).range(1..))]
+    accounts_per_day_max: Option<u64>,
+}
+
+fn attribute(text: &str) -> Result<(String, Option<Duration>), String> {
+    let (name, length) = pair(text)?;
+    let length = (!length.is_empty()).then(|| duration_with_unit(&length));
+    Ok((name, length.transpose()?))
+}
+
+impl Rules {
+    fn apply(&self, retention: &mut v1::Retention) -> Result<(), Failure> {
+        if let Some(length) = self.inactive_accounts {
+            retention.inactive_accounts = (!length.is_zero()).then(|| time::duration(length));
+        }
+        for (name, length) in &self.attribute {
+            match length {
+                Some(length) => drop(retention.attributes.insert(name.clone(), time::duration(*length))),
+                // Otherwise a mistyped name would leave the rule in force without a word.
+                None if retention.attributes.remove(name).is_none() => {
+                    return Err(Failure::usage(format!(
+                        "--attribute: the realm has no rule for {name}"
+                    )));
+                }
+                None => {}
+            }
+        }
+        if let Some(count) = self.accounts_per_day_max {
+            retention.accounts_per_day_max = count;
+        }
+        Ok(())
+    }
+}
+
+fn has_rules(retention: &v1::Retention) -> bool {
+    retention.inactive_accounts.is_some() || !retention.attributes.is_empty()
+}
+
+/// Runs the command.
+pub(crate) async fn run(command: &Retention, global: &Global) -> Result<(), Failure> {
+    let realm = match command {
+        Retention::Show => current(global).await?,
+        Retention::Set(set) => set.run(global).await?,
+        Retention::Check(check) => return check.run(global).await,
+    };
+    let config = realm.config.unwrap_or_default();
+    let document = json!({ "retention": rules::to_json(&config)["retention"] });
+    output::result(global.output, &document, || match retention_text(&config) {
+        text if text.is_empty() => "the realm has no retention rules".to_owned(),
+        text => text,
+    })
+}
+
+impl Set {
+    async fn run(&self, global: &Global) -> Result<v1::Realm, Failure> {
+        if self.rules == Rules::default() {
+            return Err(Failure::usage(
+                "nothing to change; see `holdfast retention set --help`",
+            ));
+        }
+        let change = |config: &mut v1::RealmConfig| {
+            let retention = config.retention.get_or_insert_default();
+            self.rules.apply(retention)?;
+            if has_rules(retention) && retention.accounts_per_day_max == 0 {
+                return Err(Failure::usage(
+                    "the rules need a daily limit, which bounds the harm of a mistake",
+                )
+                .hint("add --accounts-per-day-max COUNT"));
+            }
+            Ok(())
+        };
+        change_rules(global, "retention", &self.why, change).await
+    }
+}
+
+impl Check {
+    async fn run(&self, global: &Global) -> Result<(), Failure> {
+        let config = current(global).await?.config.unwrap_or_default();
+        let mut retention = config.retention.unwrap_or_default();
+        self.rules.apply(&mut retention)?;
+        if !has_rules(&retention) {
+            return Err(
+                Failure::usage("there is no rule to try").hint("add --inactive-accounts or --attribute")
+            );
+        }
+        let daily = retention.accounts_per_day_max;
+        // A dry run has no daily limit, but the rules must be valid.
+        retention.accounts_per_day_max = daily.max(1);
+        let mut request = v1::ListRetentionEffectsRequest {
+            parent: global.realm_name(),
+            retention: Some(retention),
+            page_token: String::new(),
+            consistency: self.freshness.consistency()?,
+        };
+        let (client, mut counts) = (global.client()?, Counts::default());
+        loop {
+            let page = client
+                .list_retention_effects(request.clone(), &global.long_call())
+                .await?;
+            counts.examined += page.examined_accounts;
+            for effect in &page.effects {
+                if self.limit == 0 || counts.changed() < self.limit {
+                    output::line(&line(effect, global.output))?;
+                }
+                match effect.inactive_since_time {
+                    Some(_) => counts.deleted += 1,
+                    None => counts.trimmed += 1,
+                }
+            }
+            if page.next_page_token.is_empty() {
+                break;
+            }
+            request.page_token = page.next_page_token;
+        }
+        if self.limit > 0 && counts.changed() > self.limit {
+            note!("there are more accounts; --limit 0 shows all");
+        }
+        counts.print(daily, global)
+    }
+}
+
+fn line(effect: &v1::RetentionEffect, format: Format) -> String {
+    let (id, since) = (
+        account_id(&effect.name),
+        effect.inactive_since_time.map(time_text),
+    );
+    let attributes = &effect.expired_attributes;
+    match (format, since) {
+        (Format::Json, since) => {
+            json!({ "account_id": id, "inactive_since_time": since, "expired_attributes": attributes })
+                .to_string()
+        }
+        (Format::Human, Some(since)) => format!("{id} would be deleted: inactive since {since}"),
+        (Format::Human, None) => format!("{id} would lose {}", attributes.join(", ")),
+    }
+}
+
+/// Numbers of accounts.
+#[derive(Default)]
+struct Counts {
+    examined: u64,
+    deleted: u64,
+    /// These would lose attributes.
+    trimmed: u64,
+}
+
+impl Counts {
+    fn changed(&self) -> u64 {
+        self.deleted + self.trimmed
+    }
+
+    /// `daily` is the limit of the rules, or 0 if they have none yet.
+    fn print(&self, daily: u64, global: &Global) -> Result<(), Failure> {
+        let days = (daily > 0).then(|| self.changed().div_ceil(daily));
+        let document = json!({
+            "examined_accounts": self.examined,
+            "deleted_accounts": self.deleted,
+            "accounts_losing_attributes": self.trimmed,
+            "days": days,
+        });
+        output::result(global.output, &document, || {
+            output::fields(&[
+                ("accounts examined", self.examined.to_string()),
+                ("would be deleted", self.deleted.to_string()),
+                ("would lose attributes", self.trimmed.to_string()),
+                (
+                    "days at the daily limit",
+                    days.map(|days| days.to_string()).unwrap_or_default(),
+                ),
+            ]) + "nothing was changed"
+        })
+    }
+}

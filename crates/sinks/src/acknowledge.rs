@@ -1,0 +1,134 @@
+//! Tells the cluster how far the destination has stored the changes, for receipts of erasures.
+//!
+//! An acknowledgement is a write. So only the newest cursor is sent, every few seconds, and beside
+//! the stream, which never waits for it. One that fails is made up for by the next.
+
+use std::cell::{Cell, RefCell};
+use std::time::Duration;
+
+use holdfast_client::{CallOptions, Client, ClientError, Outcome, v1};
+use tonic::Code;
+
+use crate::sink::Notify;
+use crate::{Error, ErrorKind};
+
+/// The time between two acknowledgements.
+const INTERVAL: Duration = Duration::from_secs(3);
+/// The time limit of one. The last one delays the end of the command.
+const DEADLINE: Duration = Duration::from_secs(5);
+
+/// Acknowledges for one consumer.
+pub struct Acknowledger {
+    client: Client,
+    realm: String,
+    consumer: String,
+    notify: Notify,
+    /// The newest cursor that the destination has committed, until the cluster has it.
+    unsent: RefCell<Option<Vec<u8>>>,
+    /// Whether the last attempt failed, and the user was told.
+    is_failing: Cell<bool>,
+}
+
+impl Acknowledger {
+    /// Registers the consumer in this realm (`realms/{realm}`). Also returns what the cluster knows
+    /// of it, or `None` if the cluster is too old to register consumers. It is then registered by
+    /// its first acknowledgement after an upgrade.
+    ///
+    /// # Errors
+    /// If the cluster refuses, or does not answer within the deadline of `call`.
+    pub async fn register(
+        client: &Client,
+        realm: String,
+        consumer: String,
+        call: &CallOptions,
+        notify: Notify,
+    ) -> Result<(Self, Option<v1::Consumer>), Error> {
+        let acknowledger = Acknowledger {
+            client: client.clone(),
+            realm,
+            consumer,
+            notify,
+            unsent: RefCell::default(),
+            is_failing: Cell::default(),
+        };
+        let known = match acknowledger.send(Vec::new(), call).await {
+            Ok(response) => response.consumer,
+            Err(error) if is_too_old(&error) => {
+                acknowledger.report(&error);
+                None
+            }
+            Err(error) => return Err(refused(error)),
+        };
+        Ok((acknowledger, known))
+    }
+
+    /// Notes that the destination has committed all changes up to this cursor.
+    pub(crate) fn committed(&self, cursor: Vec<u8>) {
+        self.unsent.replace(Some(cursor));
+    }
+
+    /// Acknowledges regularly, until a person must act.
+    pub(crate) async fn run(&self) -> Error {
+        loop {
+            tokio::time::sleep(INTERVAL).await;
+            if let Err(error) = self.flush().await {
+                return error;
+            }
+        }
+    }
+
+    /// Acknowledges what is committed now. Call it when the stream has ended.
+    ///
+    /// # Errors
+    /// Only if a person must act. Other failures are reported through [`Notify`].
+    pub async fn flush(&self) -> Result<(), Error> {
+        let Some(cursor) = self.unsent.borrow().clone() else {
+            return Ok(());
+        };
+        match self.send(cursor.clone(), &CallOptions::deadline(DEADLINE)).await {
+            Ok(_) => {
+                self.unsent.borrow_mut().take_if(|newest| *newest == cursor);
+                if self.is_failing.replace(false) {
+                    (self.notify)("the cluster takes acknowledgements now");
+                }
+            }
+            Err(error) if is_too_old(&error) || error.is_retryable() || error.outcome == Outcome::Unknown => {
+                self.report(&error);
+            }
+            Err(error) => return Err(refused(error)),
+        }
+        Ok(())
+    }
+
+    async fn send(
+        &self,
+        cursor: Vec<u8>,
+        call: &CallOptions,
+    ) -> Result<v1::AcknowledgeChangesResponse, ClientError> {
+        let request = v1::AcknowledgeChangesRequest {
+            parent: self.realm.clone(),
+            consumer: self.consumer.clone(),
+            cursor: cursor.into(),
+        };
+        self.client.acknowledge_changes(request, call).await
+    }
+
+    fn report(&self, error: &ClientError) {
+        if self.is_failing.replace(true) {
+            return;
+        }
+        (self.notify)(&match is_too_old(error) {
+            true => "warning: the cluster takes no acknowledgements until it is upgraded".to_owned(),
+            false => format!("warning: the cluster has not taken an acknowledgement: {error}"),
+        });
+    }
+}
+
+fn is_too_old(error: &ClientError) -> bool {
+    error.code == Code::Unimplemented || error.reason == "UPGRADE_UNFINISHED"
+}
+
+fn refused(error: ClientError) -> Error {
+    let message = error.to_string();
+    Error::new(ErrorKind::Cluster(Box::new(error)), message)
+}

@@ -1,0 +1,164 @@
+//! Deletes the earlier messages of a person, once the stream has stored the purge.
+//!
+//! Each account has a subject of its own for that. The purge does not name the accounts that were
+//! merged into the purged one, but the earlier messages do. Such an account keeps the message of
+//! its merge, from which a consumer that is behind learns that the account is gone.
+//!
+//! Messages are deleted one by one, for two reasons. The server then overwrites them in its files.
+//! And a purge of a subject moves the consumers of some releases of the server past other messages.
+//!
+//! The work can be repeated after any interruption. Merged accounts come first, while the messages
+//! that name them exist. Older messages come first, so a merge never outlasts its undoing.
+
+use std::collections::BTreeSet;
+
+use async_nats::jetstream::stream::{DeleteMessageErrorKind, RawMessageErrorKind, Stream};
+use async_nats::jetstream::{self, ErrorCode};
+use holdfast_client::v1;
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
+use serde_json::Value;
+
+use crate::Error;
+use crate::outage::Trouble;
+
+/// The characters of an id that are encoded. A dot or a star would mean something in a subject.
+const ENCODED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_');
+
+/// `SUBJECT.REALM.ACCOUNT` for the account with this name.
+pub(super) fn subject_of(subject: &str, name: &str) -> String {
+    let ids = name.split('/').skip(1).step_by(2);
+    ids.fold(subject.to_owned(), |subject, id| {
+        format!("{subject}.{}", utf8_percent_encode(id, ENCODED))
+    })
+}
+
+/// Whether a change says that its account is purged. A snapshot says so only with the account.
+pub(super) fn is_purge(change: &v1::AccountChange) -> bool {
+    let is_deleted = |account: &v1::Account| account.state() == v1::AccountState::Deleted;
+    match change.kind() {
+        v1::ChangeKind::Snapshot => change.account.as_ref().is_some_and(is_deleted),
+        kind => kind == v1::ChangeKind::Purged,
+    }
+}
+
+/// A purge that the stream has stored.
+pub(super) struct Purge {
+    /// The subject of its account.
+    pub(super) subject: String,
+    pub(super) sequence: u64,
+}
+
+/// What one subject has before a purge.
+#[derive(Default)]
+struct Messages {
+    sequences: Vec<u64>,
+    /// The subjects of the accounts with which a merge still holds.
+    partners: BTreeSet<String>,
+    /// The sequence and the partner of the last merge, unless it was undone.
+    last_merge: Option<(u64, String)>,
+}
+
+/// Deletes the person's messages before the purge.
+pub(super) async fn erase(stream: &Stream<()>, purge: &Purge) -> Result<(), Trouble> {
+    let mut doomed = Vec::new();
+    let mut waiting = vec![(purge.subject.clone(), None)];
+    while let Some((subject, survivor)) = waiting.pop() {
+        let mut found = read(stream, &subject, purge.sequence).await?;
+        if let Some(survivor) = survivor {
+            // Both accounts must say that they are one person.
+            let Some((merge, _)) = found.last_merge.filter(|(_, partner)| *partner == survivor) else {
+                continue;
+            };
+            found.sequences.retain(|sequence| *sequence < merge);
+            found.partners.remove(&survivor);
+        }
+        let partners = found
+            .partners
+            .into_iter()
+            .filter(|partner| *partner != purge.subject);
+        waiting.extend(partners.map(|partner| (partner, Some(subject.clone()))));
+        doomed.push(found.sequences);
+    }
+    for sequence in doomed.into_iter().rev().flatten() {
+        delete(stream, sequence).await?;
+    }
+    Ok(())
+}
+
+async fn read(stream: &Stream<()>, subject: &str, before: u64) -> Result<Messages, Trouble> {
+    let mut found = Messages::default();
+    let realm = subject.rsplit_once('.').map_or("", |(realm, _)| realm);
+    loop {
+        let next = found.sequences.last().map_or(1, |last| last + 1);
+        let message = match Box::pin(stream.get_first_raw_message_by_subject(subject, next)).await {
+            Ok(message) if message.sequence >= before => return Ok(found),
+            // A server that does not know how to search ignores the subject.
+            Ok(message) if message.subject.as_str() != subject => {
+                let why = "erase=true needs release 2.9 of the NATS server or a later one";
+                return Err(Trouble::Lasting(Error::invalid(why)));
+            }
+            Ok(message) => message,
+            Err(error) => {
+                return match error.kind() {
+                    RawMessageErrorKind::NoMessageFound => Ok(found),
+                    RawMessageErrorKind::JetStream(refusal) => Err(refused(&refusal)),
+                    _ => Err(Trouble::Passing(format!(
+                        "cannot read an earlier message: {error}"
+                    ))),
+                };
+            }
+        };
+        found.sequences.push(message.sequence);
+        let event: Value = serde_json::from_slice(&message.payload).unwrap_or_default();
+        let change = event.get("data").unwrap_or(&event);
+        let Some(other) = change["other_account_id"].as_str() else {
+            continue;
+        };
+        let partner = format!("{realm}.{}", utf8_percent_encode(other, ENCODED));
+        if change["kind"] == "MERGED" {
+            found.last_merge = Some((message.sequence, partner.clone()));
+            found.partners.insert(partner);
+        } else if change["kind"] == "MERGE_UNDONE" {
+            found.last_merge = None;
+            found.partners.remove(&partner);
+        }
+    }
+}
+
+async fn delete(stream: &Stream<()>, sequence: u64) -> Result<(), Trouble> {
+    let Err(error) = Box::pin(stream.delete_message(sequence)).await else {
+        return Ok(());
+    };
+    let DeleteMessageErrorKind::JetStream(refusal) = error.kind() else {
+        return Err(Trouble::Passing(format!(
+            "cannot delete an earlier message: {error}"
+        )));
+    };
+    // The message may have expired since it was read. Servers have several errors for that.
+    let read = Box::pin(stream.get_raw_message(sequence)).await;
+    if read.is_err_and(|error| error.kind() == RawMessageErrorKind::NoMessageFound) {
+        return Ok(());
+    }
+    Err(refused(&refusal))
+}
+
+fn refused(refusal: &jetstream::Error) -> Trouble {
+    let why = format!("cannot delete the earlier messages of a purged account: {refusal}");
+    if refusal.code() == 400 || refusal.error_code() == ErrorCode::STREAM_MESSAGE_DELETE_FAILED {
+        return Trouble::Lasting(
+            Error::invalid(why).hint("the stream must not be sealed or have deny_delete"),
+        );
+    }
+    Trouble::Passing(why)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_id_is_one_token_without_wildcards() {
+        let subject = subject_of("acc.all", "realms/default/accounts/a.b-c_*>");
+        assert_eq!(subject, "acc.all.default.a%2Eb-c_%2A%3E");
+    }
+}
