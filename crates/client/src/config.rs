@@ -13,8 +13,8 @@ pub struct ClientConfig {
     /// Client ports of the nodes, as `host:port`. One that works is enough. `https://` before the
     /// host is accepted only with `tls`.
     pub endpoints: Vec<String>,
-    /// Admin ports of the nodes, as `host:port`. Only `ClusterService`, `RealmService` and
-    /// `AccessService` need them.
+    /// Admin ports of the nodes, as `host:port`. Only `ClusterService`, `RealmService`,
+    /// `PrivacyAdminService` and `AccessService` need them.
     pub admin_endpoints: Vec<String>,
     /// Name of the caller, used if there is no client certificate. A retry must use the same name,
     /// because request ids belong to a caller.

@@ -28,7 +28,7 @@ type Round = fn(&Observer) -> BoxFuture<'_, ()>;
 
 /// The rounds that the leader repeats, each with its name and the pause after it.
 const LEADER_ROUNDS: [(&str, Duration, Round); 16] = [
-    ("founding the realm", TICK, |parts| {
+    ("founding the realm", Duration::from_millis(100), |parts| {
         founding::found_realm(&parts.writer).boxed()
     }),
     ("the log clock", TICK, |parts| duties::tick(&parts.writer).boxed()),

@@ -10,8 +10,10 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use holdfast_accounts::{DueAction, Versioned, find_person};
-use holdfast_machine::{Mutation, layout};
-use holdfast_types::{AccountId, AccountState, AuditKind, Bucket, Millis, Realm, RealmNumber, RowKind};
+use holdfast_machine::{Guard, Mutation, layout};
+use holdfast_types::{
+    AccountId, AccountState, AuditKind, Bucket, Millis, Realm, RealmNumber, RowKind, Stamp,
+};
 
 use super::cursor::Cursor;
 use super::{RowView, SHARD, bytes, due, ledger, message, realm, row};
@@ -52,7 +54,7 @@ pub fn step(view: &Arc<dyn View>, progress: &mut Progress) -> Result<Option<Muta
     let Some((kind, from, end)) = progress.ranges.pop() else {
         return Ok(None);
     };
-    let (people, mut step, mut read_bytes) = (People::of(view)?, Mutation::default(), 0);
+    let (people, mut step, mut read_bytes) = (People::of(view, None)?, Mutation::default(), 0);
     let rows = Cursor::new(&**view, kind.family(), from, Bound::Excluded(end.clone()));
     for (count, found) in (1..).zip(rows) {
         let found = found?;
@@ -72,11 +74,28 @@ pub fn step(view: &Arc<dyn View>, progress: &mut Progress) -> Result<Option<Muta
     Ok(Some(step))
 }
 
+/// Takes the text about erased people out of new records of the audit log. A node may store its
+/// records long after the calls, when the scan has passed. The guard fails if a round begins first.
+pub fn of_new_records(
+    view: &Arc<dyn View>,
+    kind: AuditKind,
+    records: &Bytes,
+) -> Result<(Bytes, Vec<Guard>), EngineError> {
+    let stages = ledger::stages(&**view)?;
+    let (begun, guards) = (stages.value.begun, stages.mutation().guards);
+    let mut decoded = message::<proto::AuditRecords>(RowKind::Audit.family(), records.clone())?;
+    let changes = begun > 0
+        && People::of(view, Some(begun))?.redact(&mut decoded, kind == AuditKind::CredentialRead)?;
+    Ok((if changes { bytes(&decoded) } else { records.clone() }, guards))
+}
+
 /// Whether rows are left that the erasures up to this number have still to delete: those of a
 /// realm, or items.
 pub fn rows_are_left(view: &Arc<dyn View>, number: u64, log_clock: Millis) -> Result<bool, EngineError> {
-    let people = People::of(view)?;
-    if people.has_purged_realms {
+    let people = People::of(view, None)?;
+    // A realm's row has the stamp of its entry. Later purges must not keep a round from beginning.
+    let stamp = ledger::entry(&**view, number)?.map(|entry| entry.stamp);
+    if people.oldest_purge.is_some_and(|oldest| Some(oldest) <= stamp) {
         return Ok(true);
     }
     // The items of a purged account are due at once, and stay so until they are gone.
@@ -98,31 +117,42 @@ pub fn rows_are_left(view: &Arc<dyn View>, number: u64, log_clock: Millis) -> Re
 /// The realms that are not purged.
 struct People {
     realms: BTreeMap<RealmNumber, RowView>,
-    has_purged_realms: bool,
+    /// When the oldest purge of a realm began that has not ended.
+    oldest_purge: Option<Stamp>,
+    /// Only the purges up to this entry of the ledger count. `None`: all do.
+    through: Option<u64>,
 }
 
 impl People {
-    fn of(view: &Arc<dyn View>) -> Result<Self, EngineError> {
+    fn of(view: &Arc<dyn View>, through: Option<u64>) -> Result<Self, EngineError> {
         let all: Vec<Versioned<Realm>> = realm::all(&**view).collect::<Result<_, _>>()?;
-        let count = all.len();
-        let left = all
+        let (purged, left): (Vec<_>, Vec<_>) = all
             .into_iter()
-            .filter(|realm| realm.value.deletion.is_none_or(|deletion| !deletion.purged));
-        let realms: BTreeMap<_, _> = left
-            .map(|realm| (realm.value.number, RowView::new(view.clone(), Arc::new(realm))))
-            .collect();
+            .partition(|realm| realm.value.deletion.is_some_and(|deletion| deletion.purged));
+        let rows =
+            |realm: Versioned<Realm>| (realm.value.number, RowView::new(view.clone(), Arc::new(realm)));
         Ok(People {
-            has_purged_realms: realms.len() < count,
-            realms,
+            realms: left.into_iter().map(rows).collect(),
+            oldest_purge: purged.iter().map(|realm| realm.stamp).min(),
+            through,
         })
     }
 
     /// `if_absent`: the answer for an account that the realm does not have.
-    fn is_erased(rows: Option<&RowView>, account: &str, if_absent: bool) -> Result<bool, EngineError> {
+    fn is_erased(&self, rows: Option<&RowView>, account: &str, if_absent: bool) -> Result<bool, EngineError> {
         let (Some(rows), Ok(account)) = (rows, AccountId::new(account)) else {
             return Ok(true);
         };
-        Ok(find_person(rows, &account)?.map_or(if_absent, |person| person.state() == AccountState::Deleted))
+        let Some(person) = find_person(rows, &account)? else {
+            return Ok(if_absent);
+        };
+        Ok(match (person.state(), self.through) {
+            (AccountState::Deleted, Some(through)) => {
+                ledger::purge_of(rows.stored(), rows.realm().number, &person.id)?
+                    .is_some_and(|entry| entry.number <= through)
+            }
+            (state, _) => state == AccountState::Deleted,
+        })
     }
 
     /// The record without its text, if it has to change.
@@ -139,21 +169,26 @@ impl People {
         let has_text =
             !std::mem::take(&mut event.items).is_empty() || reason.is_some_and(|reason| !reason.is_empty());
         let rows = self.realms.get(&RealmNumber(event.realm));
-        let changes = has_text && Self::is_erased(rows, &event.account, false)?;
+        let changes = has_text && self.is_erased(rows, &event.account, false)?;
         Ok(changes.then(|| found.map(|event| bytes(&event))))
     }
 
-    /// The same for a row of the audit log. The entries of a group share their reason, so those of
-    /// erased people get a group of their own.
+    /// The same for a row of the audit log.
     fn audit(&self, (key, value): &Row) -> Result<Option<Versioned<Bytes>>, EngineError> {
         const KIND: RowKind = RowKind::Audit;
         let mut found = row::open(KIND, key, value, |record| {
             message::<proto::AuditRecords>(KIND.family(), record)
         })?;
-        // The subject of such a record is the account's name.
         let is_read = key.get(KIND.prefix(SHARD).len()) == Some(&(AuditKind::CredentialRead as u8));
+        let changes = self.redact(&mut found.value, is_read)?;
+        Ok(changes.then(|| found.map(|records| bytes(&records))))
+    }
+
+    /// Returns whether the records have changed. The entries of a group share their reason, so those
+    /// of erased people get a group of their own. `is_read`: their subjects are names of accounts.
+    fn redact(&self, records: &mut proto::AuditRecords, is_read: bool) -> Result<bool, EngineError> {
         let mut redacted = Vec::new();
-        for group in &mut found.value.groups {
+        for group in &mut records.groups {
             let mut entries = Vec::new();
             for mut entry in std::mem::take(&mut group.entries) {
                 let has_text = !group.reason.is_empty() || (!is_read && !entry.subject.is_empty());
@@ -173,12 +208,10 @@ impl People {
                 });
             }
         }
-        if redacted.is_empty() {
-            return Ok(None);
-        }
-        found.value.groups.retain(|group| !group.entries.is_empty());
-        found.value.groups.extend(redacted);
-        Ok(Some(found.map(|records| bytes(&records))))
+        let changes = !redacted.is_empty();
+        records.groups.retain(|group| !group.entries.is_empty());
+        records.groups.extend(redacted);
+        Ok(changes)
     }
 
     fn is_named_erased(&self, name: &str) -> Result<bool, EngineError> {
@@ -193,6 +226,6 @@ impl People {
             .values()
             .find(|rows| rows.realm().id.as_str() == realm);
         // The account may have been in an earlier realm of this name. The first is never purged.
-        Self::is_erased(rows, account, rows.is_some_and(|rows| rows.realm().number.0 > 1))
+        self.is_erased(rows, account, rows.is_some_and(|rows| rows.realm().number.0 > 1))
     }
 }

@@ -135,19 +135,22 @@ mod tests {
     fn the_key_of_the_configuration_is_used_if_none_is_given() {
         let directory = tempfile::tempdir().unwrap();
         let file = directory.path().join("backup.key");
-        assert!(
-            or_configured(Keys::default(), Some(&file))
-                .unwrap()
-                .keys
-                .is_empty()
-        );
+        let backup = holdfast_node::config::BackupSection {
+            key_file: Some(file.clone()),
+            ..Default::default()
+        };
+        let config = Config {
+            backup: Some(backup),
+            ..Config::default()
+        };
+        assert!(or_configured(Keys::default(), &config).unwrap().keys.is_empty());
         std::fs::write(&file, "ab".repeat(32)).unwrap();
-        let configured = or_configured(Keys::default(), Some(&file)).unwrap();
+        let configured = or_configured(Keys::default(), &config).unwrap();
         assert_eq!((configured.keys.len(), configured.allow_unencrypted), (1, true));
         let given = Keys {
             allow_unencrypted: false,
             ..configured
         };
-        assert!(!or_configured(given, Some(&file)).unwrap().allow_unencrypted);
+        assert!(!or_configured(given, &config).unwrap().allow_unencrypted);
     }
 }

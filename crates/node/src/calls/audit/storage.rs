@@ -37,10 +37,7 @@ impl Mutation for AuditStep {
         )
         .await?;
         let stored = calls.writer.change("the audit log", Basis::Applied, |view| {
-            Ok(Decision::write(
-                rows(&calls.shard, &**view, &self)?,
-                AuditReply {},
-            ))
+            Ok(Decision::write(rows(&calls.shard, view, &self)?, AuditReply {}))
         });
         Ok(stored.await?.value)
     }
@@ -51,7 +48,11 @@ fn kind_of(part: &AuditPart) -> Option<AuditKind> {
 }
 
 /// The rows of a step.
-fn rows(shard: &Shard, view: &dyn View, step: &AuditStep) -> Result<holdfast_machine::Mutation, Failure> {
+fn rows(
+    shard: &Shard,
+    view: &Arc<dyn View>,
+    step: &AuditStep,
+) -> Result<holdfast_machine::Mutation, Failure> {
     let mut mutation = holdfast_machine::Mutation::default();
     for part in &step.parts {
         let readable = schema::audit::check(&part.records).is_ok();
@@ -64,9 +65,13 @@ fn rows(shard: &Shard, view: &dyn View, step: &AuditStep) -> Result<holdfast_mac
             node: step.node_id,
             kind,
         };
-        let write = schema::audit::append(view, place, &part.records);
-        let write = write.map_err(|error| shard.stop_on_unreadable_row(&error))?;
-        mutation.writes.push(write);
+        let unreadable = |error| shard.stop_on_unreadable_row(&error);
+        let (records, guards) =
+            schema::redaction::of_new_records(view, kind, &part.records).map_err(unreadable)?;
+        mutation.guards = guards;
+        mutation
+            .writes
+            .push(schema::audit::append(&**view, place, &records).map_err(unreadable)?);
     }
     Ok(mutation)
 }

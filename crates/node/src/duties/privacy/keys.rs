@@ -22,25 +22,21 @@ use crate::duties::TICK;
 use crate::shard::{Shard, realms};
 use crate::write::{Writer, proposal};
 
-/// The pause between two looks while the cluster has no keys yet. Those of a new cluster are used at
-/// once.
-const PAUSE_FIRST: Duration = Duration::from_millis(100);
 /// The pause after the root key could not be used.
 const RETRY: Duration = Duration::from_secs(3);
 
 /// Opens the keys that the applied state has, as long as the node runs.
 pub(crate) async fn keep_open(shard: Arc<Shard>) {
-    while let Ok(stored) = shard.look(keys::read) {
+    while let (applied, Ok(stored)) = (shard.group.applied_index(), shard.look(keys::read)) {
         shard.keys.open(&stored.value).await;
-        let is_expected = stored.stamp.is_none() && shard.keys.root().is_ok();
-        let pause = if is_expected {
-            PAUSE_FIRST
+        if stored.stamp.is_none() && shard.keys.root().is_ok() {
+            // The keys of a new cluster are used at once.
+            let _timeout = shard.group.wait_applied(applied + 1, Instant::now() + TICK).await;
         } else if shard.keys.opened().problem.is_some() {
-            RETRY
+            tokio::time::sleep(RETRY).await;
         } else {
-            TICK
-        };
-        tokio::time::sleep(pause).await;
+            tokio::time::sleep(TICK).await;
+        }
     }
 }
 

@@ -15,8 +15,6 @@ use crate::duties::TICK;
 use crate::streams::bulk_reads::Priority;
 use crate::write::proposal;
 
-/// Other nodes store their audit records about a person within this time, milliseconds.
-const AUDIT_DELAY_MS: u64 = 2_500;
 /// The most orders that are remembered until they are final.
 const ORDERS_MAX: usize = 400;
 
@@ -42,7 +40,7 @@ pub(crate) async fn order(privacy: &Privacy) -> Result<(), Failure> {
     {
         return Ok(());
     }
-    let audited = time_of(number)?.plus(AUDIT_DELAY_MS);
+    advance(&privacy.writer, |stages| stages.begun = stages.begun.max(number)).await?;
     loop {
         let now = log_clock();
         let rows_are_left = privacy
@@ -52,7 +50,7 @@ pub(crate) async fn order(privacy: &Privacy) -> Result<(), Failure> {
             .await?;
         let why = "the items of purged accounts, or the rows of a purged realm, are still being deleted";
         privacy.note(Stage::Ordered, rows_are_left.then(|| why.to_owned()));
-        if !rows_are_left && now >= audited {
+        if !rows_are_left {
             break;
         }
         tokio::time::sleep(TICK).await;
