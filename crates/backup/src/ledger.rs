@@ -60,6 +60,12 @@ impl Ledger {
         LogArchive::in_directory(&self.place, self.directory.clone())
     }
 
+    /// Deletes the files with the first entry, so that a judge can see whether that is noticed.
+    #[cfg(madsim)]
+    pub async fn lose_first_entry(&self) -> Result<(), BackupError> {
+        self.archive().delete(|file| file.first == 1).await
+    }
+
     async fn end(&self) -> Result<Option<End>, BackupError> {
         let text = self.place.store.read(&self.directory, END, None).await?;
         let unreadable =

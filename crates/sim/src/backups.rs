@@ -13,7 +13,7 @@ use holdfast_node::config::BackupSection;
 use holdfast_storage::faulty::FaultyDisk;
 
 /// The name of the place for backups, which is in memory.
-const PLACE: &str = "backups";
+pub(crate) const PLACE: &str = "backups";
 
 /// The settings of every node.
 pub(crate) fn section() -> BackupSection {

@@ -26,7 +26,7 @@ use crate::config::{Configuration, Disk, Fault, Misnamed};
 use crate::fail_stop::FailStop;
 use crate::faults::{Armed, Links, Slowdowns};
 use crate::suspects::Suspects;
-use crate::trace;
+use crate::{privacy, trace};
 
 mod clock;
 mod machine;
@@ -61,6 +61,7 @@ pub struct Cluster {
     healthy: Disk,
     /// See [`Configuration::upgrade_final_after_s`].
     upgrade_final_after_s: Option<u64>,
+    has_root_key: bool,
     /// The number of voters that the nodes keep by themselves; 0: they do not change the voters.
     voters_kept: u64,
     machines: Mutex<BTreeMap<NodeId, Arc<Machine>>>,
@@ -94,6 +95,7 @@ impl Cluster {
             seed: configuration.seed,
             healthy: configuration.disk.clone(),
             upgrade_final_after_s: configuration.upgrade_final_after_s,
+            has_root_key: configuration.root_key,
             // The number of founders, or one more if it is even, because the setting must be odd.
             voters_kept: if has_spares { configuration.nodes | 1 } else { 0 },
             machines: Mutex::default(),
@@ -108,6 +110,7 @@ impl Cluster {
             change: Mutex::default(),
             ended,
         });
+        privacy::keys::begin();
         let founders: Vec<NodeId> = (1..=configuration.nodes).collect();
         let initial: Vec<InitialMember> = founders.iter().map(|id| member(*id)).collect();
         for id in founders {
@@ -124,6 +127,7 @@ impl Cluster {
         if let Some(after_s) = self.upgrade_final_after_s {
             config.automation.finalize_upgrade_after_s = after_s;
         }
+        config.root_key = self.has_root_key.then(|| privacy::keys::source_of(id));
         if self.voters_kept > 0 {
             config.automation.voters = self.voters_kept;
             config.automation.replace_after_s = REPLACE_AFTER_S;
@@ -165,6 +169,7 @@ impl Cluster {
         let seed = self.seed.wrapping_mul(31).wrapping_add(id);
         let disk = FaultyDisk::new(seed.wrapping_add(lost << 32));
         disk.configure(|faults| *faults = self.healthy_disk());
+        disk.keep_remnants_with(privacy::MARK.as_bytes());
         disk
     }
 

@@ -37,6 +37,9 @@ pub struct Configuration {
     /// release created the cluster.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub upgrade_final_after_s: Option<u64>,
+    /// Whether the nodes have a root key, and so seal secrets.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub root_key: bool,
     /// What clients do.
     pub workload: Workload,
     /// A founder that loses its power while the cluster is being created, and is restarted a moment
@@ -132,6 +135,9 @@ pub struct Workload {
     /// Whether further clients use items, and other realms.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub items: bool,
+    /// Whether people are erased and withdraw their consent, and keys are rotated. Needs a root key.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub privacy: bool,
     /// How often each action is chosen, relative to the others. Zero or absent means never.
     pub weights: std::collections::BTreeMap<Action, u32>,
 }

@@ -38,6 +38,8 @@ pub fn draw(seed: u64) -> Configuration {
         realm.login_failures_max = workload::FAILURES_MAX;
     }
     workload.items = upgrade_final_after_s.is_none() && choices.below(2) == 0;
+    let root_key = choices.below(4) > 0;
+    workload.privacy = root_key && upgrade_final_after_s.is_none() && choices.below(3) > 0;
     Configuration {
         seed,
         scenario: "swarm".to_owned(),
@@ -47,6 +49,7 @@ pub fn draw(seed: u64) -> Configuration {
         disk,
         realm,
         upgrade_final_after_s,
+        root_key,
         workload,
         founding,
         faults,

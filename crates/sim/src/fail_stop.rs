@@ -32,10 +32,11 @@ const RUN_TIME_MAX: Duration = Duration::from_secs(2);
 const KEPT_MAX: usize = 5;
 /// The services in which every answer is an acknowledgement, a vote or a result. A node with a
 /// failed disk must not give such answers. It may still tell operators and peers about itself.
-const BINDING: [&str; 5] = [
+const BINDING: [&str; 6] = [
     "/holdfast.v1.AccountService/",
     "/holdfast.v1.ItemService/",
     "/holdfast.v1.LifecycleService/",
+    "/holdfast.v1.PrivacyService/",
     "/holdfast.internal.v1.ForwardService/Forward",
     "/holdfast.internal.v1.PeerService/",
 ];

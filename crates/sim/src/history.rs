@@ -52,9 +52,14 @@ pub struct History {
     pub items: Vec<ItemEvent>,
 }
 
-/// Whether only the judge of logins, or that of items, knows this account.
+/// The ids of the accounts whose erasure is judged begin with this.
+pub const PEOPLE_ACCOUNTS: &str = "person.";
+
+/// Whether only the judge of logins, that of items, or that of erasures knows this account.
 pub fn is_set_apart(account: &str) -> bool {
-    account.starts_with(LOGIN_ACCOUNTS) || account.starts_with(ITEM_ACCOUNTS)
+    [LOGIN_ACCOUNTS, ITEM_ACCOUNTS, PEOPLE_ACCOUNTS]
+        .iter()
+        .any(|start| account.starts_with(start))
 }
 
 impl History {

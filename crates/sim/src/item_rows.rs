@@ -6,10 +6,13 @@ use std::ops::Bound::Unbounded;
 use std::sync::Arc;
 
 use holdfast_accounts::{View as _, item_bytes, kind, usage_of};
+use holdfast_keys::Keyring;
 use holdfast_storage::engine::{Direction, EngineError, View};
 use holdfast_storage::schema::item::{self, Scope};
 use holdfast_storage::schema::{self, RowView, usage};
 use holdfast_types::{Account, AccountState, Family, Millis, Owner, RowKind, Usage};
+
+use crate::privacy::keys::ring_of;
 
 /// What is wrong with the items and the realms in this view. The cluster must have been at rest for
 /// so long that its purges are complete.
@@ -18,8 +21,9 @@ use holdfast_types::{Account, AccountState, Family, Millis, Owner, RowKind, Usag
 /// If something stored cannot be read.
 pub(crate) fn check(view: &Arc<dyn View>, log_clock: Millis) -> Result<Vec<String>, EngineError> {
     let (mut problems, mut realms) = (Vec::new(), BTreeSet::new());
+    let ring = ring_of(&**view)?;
     for realm in schema::realm::all(&**view) {
-        let rows = RowView::new(Arc::clone(view), Arc::new(realm?));
+        let rows = RowView::new(Arc::clone(view), Arc::new(realm?)).opening(&ring);
         let (realm, id) = (rows.realm(), &rows.realm().id);
         realms.insert(realm.number.0.to_be_bytes());
         if realm
@@ -32,10 +36,10 @@ pub(crate) fn check(view: &Arc<dyn View>, log_clock: Millis) -> Result<Vec<Strin
         for account in schema::account::accounts_after(&**view, realm, None) {
             let account = account?.value;
             scanned = scanned + usage_of(&account);
-            problems.extend(check_inventory(&**view, &rows, &account)?);
+            problems.extend(check_inventory(&**view, &ring, &rows, &account)?);
         }
         let mut callers: BTreeMap<String, Usage> = BTreeMap::new();
-        for row in item::scan(&**view, realm, Scope::Realm, None) {
+        for row in item::scan(&**view, &ring, realm, Scope::Realm, None) {
             let Some((key, item)) = row?.item else { continue };
             let one = Usage {
                 items: i64::from(!key.place.is_internal()),
@@ -66,6 +70,7 @@ pub(crate) fn check(view: &Arc<dyn View>, log_clock: Millis) -> Result<Vec<Strin
 
 fn check_inventory(
     view: &dyn View,
+    ring: &Keyring,
     rows: &RowView,
     account: &Account,
 ) -> Result<Option<String>, EngineError> {
@@ -73,7 +78,7 @@ fn check_inventory(
     let is_left = stored.is_some();
     let inventory = stored.unwrap_or_default();
     let mut scanned: BTreeMap<String, [u64; 2]> = BTreeMap::new();
-    for row in item::scan(view, rows.realm(), Scope::Account(&account.id), None) {
+    for row in item::scan(view, ring, rows.realm(), Scope::Account(&account.id), None) {
         let Some((key, item)) = row?.item else { continue };
         let is_deleted = inventory.has_deleted(&key.place.collection, &item);
         scanned.entry(key.place.collection).or_default()[usize::from(is_deleted)] += 1;
@@ -107,7 +112,7 @@ fn without_realm(view: &dyn View, realms: &BTreeSet<[u8; 4]>) -> Result<BTreeSet
             continue;
         }
         // The realm follows a prefix, or the placement and the slot.
-        let at = if matches!(kind.family(), Family::Meta | Family::Search) {
+        let at = if matches!(kind.family(), Family::Meta | Family::Search | Family::Audit) {
             5
         } else {
             4

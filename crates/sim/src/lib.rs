@@ -47,6 +47,8 @@ pub mod one_run;
 #[cfg(madsim)]
 mod overheard;
 #[cfg(madsim)]
+mod privacy;
+#[cfg(madsim)]
 mod run_end;
 #[cfg(madsim)]
 mod suspects;

@@ -269,7 +269,7 @@ impl Seen {
     /// After a power cut, the state must include everything that is purged from the log.
     fn purged(&mut self, id: Node, durable: &dyn View) {
         let (purged, applied) = (durably_purged(durable), durably_applied(durable));
-        if purged > applied {
+        if purged > applied && !stored::is_installing(durable) {
             let message = format!(
                 "node {id}: the log is durably purged up to {purged}, but the durable state ends with entry {applied}"
             );

@@ -9,7 +9,7 @@
 //!    index. Then everything that clients ever named is read from every node.
 //! 4. *Power cycle*: all nodes lose power at the same moment. Everything must still be there, and
 //!    consumers of changes continue with the cursors that they had before. The scheduled backups
-//!    must have the newest state.
+//!    must have the newest state. Erased people must leave all disks, and stay erased in restores.
 //!
 //! The monitor checks the nodes during the whole run. The other judges are called at the end.
 
@@ -31,6 +31,7 @@ use crate::config::{Configuration, Fault, Scheduled};
 use crate::history::{EndState, History, Operation, Rules};
 use crate::judges::{self, Verdict, Violation};
 use crate::monitor::{Monitor, Observed};
+use crate::privacy::People;
 use crate::run_end::{self, RunEnd};
 use crate::runner::Failure;
 use crate::runner::child::{self, PATIENCE as PATIENCE_WALL};
@@ -153,7 +154,9 @@ async fn simulate(configuration: Configuration, recorder: Recorder) -> Summary {
     let mut counts = BTreeMap::new();
     let mut ends = Vec::new();
     let mut safety_from = 0;
-    if let Err(why) = workload::prepare(&cluster, &configuration).await {
+    let people = People::new(&cluster, &configuration);
+    let prepared = workload::prepare(&cluster, &configuration).await;
+    if let Err(why) = prepared.and(people.prepare().await) {
         wrong.push(violation("liveness", format!("the cluster did not begin: {why}")));
     } else {
         let faults = madsim::task::spawn({
@@ -161,14 +164,14 @@ async fn simulate(configuration: Configuration, recorder: Recorder) -> Summary {
             async move { faults::run(cluster, &configuration).await }
         });
         safety_from = trace::now();
-        workload::run(&cluster, &configuration, &recorder).await;
+        futures::join!(workload::run(&cluster, &configuration, &recorder), people.run());
         let happened = faults.await.unwrap_or_default();
         counts = happened.counts;
         wrong.extend(happened.violations);
         if let Ok(Some(happened)) = founding.await {
             *counts.entry(happened).or_default() += 1;
         }
-        ends = after_the_faults(&cluster, &configuration, &recorder, &mut wrong).await;
+        ends = after_the_faults(&cluster, &configuration, &recorder, &people, &mut wrong).await;
     }
     let observed = monitor.finish();
     let history = recorder.history();
@@ -180,6 +183,7 @@ async fn simulate(configuration: Configuration, recorder: Recorder) -> Summary {
     );
     let mut verdict = judge(&history, &ends, &configuration);
     verdict.violations.extend(wrong);
+    verdict.violations.extend(people.violations());
     verdict.violations.extend(cluster.fail_stop().violations());
     verdict.violations.extend(cluster.suspects().violations(&cluster));
     let mut summary = summarize(&configuration, &history, counts, observed, verdict);
@@ -195,6 +199,7 @@ async fn after_the_faults(
     cluster: &Arc<Cluster>,
     configuration: &Configuration,
     recorder: &Recorder,
+    people: &People,
     wrong: &mut Vec<Violation>,
 ) -> Vec<EndState> {
     let left = faults::heal(cluster, configuration).await;
@@ -243,6 +248,7 @@ async fn after_the_faults(
                 wrong.push(violation("backups", why));
             }
             let fresh = tasks();
+            people.finish(PATIENCE).await;
             let more = more(&at_rest, &fresh);
             if more.iter().map(|(count, _)| count).sum::<usize>() > TASKS_MORE_MAX {
                 let message = format!("tasks at rest that freshly started nodes have not: {more:?}");

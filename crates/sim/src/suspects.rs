@@ -19,13 +19,14 @@ use crate::trace;
 /// votes are on the network.
 const SETTLING: Duration = Duration::from_millis(200);
 /// The services that a suspect does not serve.
-const REFUSED: [&str; 6] = [
+const REFUSED: [&str; 7] = [
     "/holdfast.v1.AccountService/",
     "/holdfast.v1.ChangeService/",
     "/holdfast.v1.CredentialService/",
     "/holdfast.v1.IdentifierService/",
     "/holdfast.v1.ItemService/",
     "/holdfast.v1.LifecycleService/",
+    "/holdfast.v1.PrivacyService/",
 ];
 /// A part of the message with which an outvoted node stops.
 const OUTVOTED: &str = "differs from that of a majority";

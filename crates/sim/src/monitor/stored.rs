@@ -61,6 +61,11 @@ pub(super) fn durably_purged(disk: &dyn View) -> u64 {
     stored_index(disk, Family::RaftMeta, b'p')
 }
 
+/// Whether a snapshot is replacing the state. After a restart, the node begins with that.
+pub(super) fn is_installing(disk: &dyn View) -> bool {
+    matches!(disk.get(Family::RaftMeta, &[0, 0, 0, 0, b'i']), Ok(Some(_)))
+}
+
 /// The index in a stored log id: format, term, index.
 fn stored_index(disk: &dyn View, family: Family, tag: u8) -> u64 {
     let stored = disk.get(family, &[0, 0, 0, 0, tag]).ok().flatten();

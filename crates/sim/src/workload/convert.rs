@@ -86,7 +86,7 @@ pub(super) fn millis(time: &prost_types::Timestamp) -> u64 {
 }
 
 /// A duration of this many milliseconds.
-pub(super) fn duration(ms: u64) -> prost_types::Duration {
+pub(crate) fn duration(ms: u64) -> prost_types::Duration {
     prost_types::Duration {
         seconds: (ms / 1_000) as i64,
         nanos: (ms % 1_000) as i32 * 1_000_000,
@@ -94,7 +94,7 @@ pub(super) fn duration(ms: u64) -> prost_types::Duration {
 }
 
 /// The log index in a token, or `None` if the token is invalid.
-pub(super) fn position(token: &[u8]) -> Option<u64> {
+pub(crate) fn position(token: &[u8]) -> Option<u64> {
     ConsistencyToken::decode(token).ok().map(|token| token.index)
 }
 

@@ -24,7 +24,7 @@ pub(super) fn name(account: &str) -> String {
 }
 
 /// A request id that was created `age_ms` ago.
-pub(super) fn request_id(dice: &mut Dice, age_ms: u64) -> RequestId {
+pub(crate) fn request_id(dice: &mut Dice, age_ms: u64) -> RequestId {
     let now_ms = std::time::SystemTime::now()
         .duration_since(std::time::UNIX_EPOCH)
         .map_or(0, |elapsed| elapsed.as_millis() as u64);

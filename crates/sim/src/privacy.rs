@@ -1,0 +1,379 @@
+//! People who consent, withdraw, are merged and are erased, while passes run and keys are rotated.
+//!
+//! Each account's values contain a *marker* of its own. The disks keep every row with a marker until
+//! a pass removes it, as files do. `stories` makes the requests, and notes what is certain. Four
+//! judges go by these notes:
+//!
+//! - *erasure*: once the cluster calls a purge clean, no member's disk has the marker. Nothing of the
+//!   other people is lost.
+//! - *receipts*: a receipt names a consumer if and only if it has acknowledged the purge.
+//! - *keys*: new keys take effect only if every member has their root key. In the end, every node
+//!   reads all secrets with the newest root key alone.
+//! - *restores*: an earlier moment lacks exactly the erased people and the withdrawn keys.
+
+mod consumer;
+pub(crate) mod keys;
+mod restores;
+mod stories;
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use holdfast_client::{CallOptions, Client, ClientConfig, ClientError, v1};
+use parking_lot::Mutex;
+use tokio::time::{Instant, sleep};
+
+use crate::cluster::{self, Cluster};
+use crate::config::Configuration;
+use crate::judges::Violation;
+use crate::trace;
+use crate::workload::convert::duration;
+
+/// All markers begin with this.
+pub(crate) const MARK: &str = "zq9:";
+const REALM: &str = "realms/people";
+const PURPOSE: &str = "ads";
+/// The attribute that the realm's rules remove.
+const EXPIRING: &str = "address";
+/// The pause between two looks at the cluster, and before a request is sent again.
+const PAUSE: Duration = Duration::from_millis(150);
+
+/// Whether an account or a key exists.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Fate {
+    Kept,
+    /// The request to remove it has had no answer.
+    Unknown,
+    Removed,
+}
+
+/// What is known about an account.
+#[derive(Debug, Clone)]
+struct Person {
+    /// It had its values and its purpose key after this log entry.
+    complete_at: u64,
+    fate: Fate,
+    key: Bytes,
+    key_fate: Fate,
+    /// Its purge has at most this number in the ledger.
+    number: Option<u64>,
+    /// The disks were searched for it.
+    is_checked: bool,
+}
+
+#[derive(Debug, Default)]
+struct Notes {
+    people: BTreeMap<String, Person>,
+    /// The log entries after which a story was in the middle.
+    moments: Vec<u64>,
+    violations: Vec<Violation>,
+}
+
+/// The people of a run, and their judges. All clones share the notes.
+#[derive(Clone)]
+pub(crate) struct People {
+    cluster: Arc<Cluster>,
+    configuration: Arc<Configuration>,
+    notes: Arc<Mutex<Notes>>,
+}
+
+fn name(id: &str) -> String {
+    format!("{REALM}/accounts/{id}")
+}
+
+fn marker(id: &str) -> String {
+    format!("{MARK}{id};")
+}
+
+/// Repeats `$attempt` with new clients until it succeeds. After `$until`, its error is the result.
+macro_rules! insist {
+    ($people:expr, $until:expr, |$client:ident, $options:ident| $attempt:expr) => {
+        loop {
+            let ($client, $options) = (&$people.cluster.operators_client(), &$people.options());
+            match Box::pin($attempt).await {
+                Err(_) if tokio::time::Instant::now() < $until => {
+                    tokio::time::sleep($crate::privacy::PAUSE).await
+                }
+                answer => break answer,
+            }
+        }
+    };
+}
+use insist;
+
+impl People {
+    pub(crate) fn new(cluster: &Arc<Cluster>, configuration: &Configuration) -> Self {
+        People {
+            cluster: Arc::clone(cluster),
+            configuration: Arc::new(configuration.clone()),
+            notes: Arc::default(),
+        }
+    }
+
+    pub(crate) fn violations(&self) -> Vec<Violation> {
+        self.notes.lock().violations.clone()
+    }
+
+    fn wrong(&self, judge: &str, message: String) {
+        trace::event("violation", &message);
+        self.notes.lock().violations.push(Violation::new(judge, message));
+    }
+
+    fn options(&self) -> CallOptions {
+        CallOptions::deadline(Duration::from_millis(
+            self.configuration.workload.deadline_ms.max(1_000),
+        ))
+    }
+
+    /// Creates the realm.
+    pub(crate) async fn prepare(&self) -> Result<(), String> {
+        if !self.configuration.workload.privacy {
+            return Ok(());
+        }
+        let (people, until) = (self.clone(), Instant::now() + Duration::from_secs(60));
+        let work = async move { insist!(people, until, |client, options| create_realm(client, options)) };
+        let done = self.cluster.operators_machine().spawn(work).await;
+        done.map_err(|error| error.to_string())?
+            .map_err(|error| error.to_string())
+    }
+
+    /// Works for the safety phase.
+    pub(crate) async fn run(&self) {
+        if !self.configuration.workload.privacy {
+            return;
+        }
+        let until = Instant::now() + Duration::from_millis(self.configuration.safety_ms);
+        let people = self.clone();
+        let work = self.cluster.operators_machine().spawn(async move {
+            let watch = async {
+                while Instant::now() < until {
+                    drop(Box::pin(people.look()).await);
+                    sleep(PAUSE).await;
+                }
+            };
+            futures::join!(
+                Box::pin(people.tell_stories(until)),
+                Box::pin(people.rotate(until)),
+                watch
+            );
+        });
+        if let Err(error) = work.await {
+            self.wrong(
+                "clients",
+                format!("the people's client ended unexpectedly: {error}"),
+            );
+        }
+    }
+
+    /// Reads the status, and judges what it claims.
+    async fn look(&self) -> Result<v1::GetPrivacyStatusResponse, ClientError> {
+        let (client, request) = (self.cluster.operators_client(), v1::GetPrivacyStatusRequest {});
+        let status = client.get_privacy_status(request, &self.options()).await?;
+        self.judge_keys(&status);
+        let clean = status
+            .erasures
+            .as_ref()
+            .map_or(0, |erasures| erasures.clean_number);
+        let mut due = Vec::new();
+        for (id, person) in &mut self.notes.lock().people {
+            if !person.is_checked && person.number.is_some_and(|number| number <= clean) {
+                person.is_checked = true;
+                due.push(id.clone());
+            }
+        }
+        for (id, member) in due
+            .iter()
+            .flat_map(|id| status.members.iter().map(move |one| (id, one.node_id)))
+        {
+            if let Some(place) = self.cluster.disk(member).find(marker(id).as_bytes()) {
+                self.wrong(
+                    "erasure",
+                    format!("the purge of {id} is clean, but node {member} has it in {place}"),
+                );
+            }
+        }
+        Ok(status)
+    }
+
+    /// Judges the cluster once all faults are over.
+    pub(crate) async fn finish(&self, patience: Duration) {
+        if !self.configuration.workload.privacy {
+            return;
+        }
+        let (people, until) = (self.clone(), Instant::now() + patience);
+        let work = self.cluster.operators_machine().spawn(async move {
+            insist!(people, until, |client, options| people.settle(client, options))?;
+            for node in people.cluster.voters() {
+                let address = cluster::member_addresses(node).client;
+                insist!(people, until, |_client, options| people
+                    .read_all(&address, options))?;
+            }
+            Box::pin(people.judge_restores()).await
+        });
+        match work.await {
+            Ok(Ok(())) => {}
+            Ok(Err(why)) => self.wrong("erasure", format!("in the end, {why}")),
+            Err(error) => self.wrong(
+                "clients",
+                format!("the people's client ended unexpectedly: {error}"),
+            ),
+        }
+    }
+
+    /// Succeeds once all erasures are recorded, and clean unless a member no longer runs.
+    async fn settle(&self, client: &Client, options: &CallOptions) -> Result<(), String> {
+        let number = self
+            .forget(client, options)
+            .await
+            .map_err(|error| error.to_string())?;
+        let status = self.look().await.map_err(|error| error.to_string())?;
+        let (erasures, mut members) = (status.erasures.clone().unwrap_or_default(), status.members.iter());
+        let may_wait = members.any(|member| self.cluster.node(member.node_id).is_none());
+        match erasures.recorded_number >= number && (erasures.clean_number >= number || may_wait) {
+            true => Ok(()),
+            false => Err(format!("erasure {number} is not recorded and clean: {status:?}")),
+        }
+    }
+
+    /// Asks for a pass, and notes that it covers all purges so far.
+    async fn forget(&self, client: &Client, options: &CallOptions) -> Result<u64, ClientError> {
+        let number = client.forget(v1::ForgetRequest::default(), options).await?.number;
+        let mut notes = self.notes.lock();
+        for person in notes
+            .people
+            .values_mut()
+            .filter(|person| person.fate == Fate::Removed)
+        {
+            person.number.get_or_insert(number);
+        }
+        Ok(number)
+    }
+
+    /// Reads all people from one node. Fails until the rules for retention have been applied.
+    async fn read_all(&self, address: &str, options: &CallOptions) -> Result<(), String> {
+        let config = ClientConfig {
+            endpoints: vec![address.to_owned()],
+            ..self.cluster.client_config()
+        };
+        let client = Client::connect(config).map_err(|error| error.to_string())?;
+        let people = self.notes.lock().people.clone();
+        for (id, person) in people.iter().filter(|(_, person)| person.fate != Fate::Unknown) {
+            let failed = |error: ClientError| format!("{id} cannot be read from {address}: {error}");
+            let keys = purpose_keys(&client, id, options).await.map_err(failed)?;
+            if let Some(why) = person.judge_keys(keys.iter().map(|key| &key.id[..])) {
+                self.wrong("erasure", format!("on {address}, {id} {why}"));
+            }
+            let request = v1::GetAccountRequest {
+                name: name(id),
+                ..Default::default()
+            };
+            let account = match client.get_account(request, options).await {
+                Err(error) if error.reason == "ACCOUNT_PURGED" && person.fate == Fate::Removed => continue,
+                found => found.map_err(failed)?.account.unwrap_or_default(),
+            };
+            let is_merged = !account.merged_into.is_empty();
+            if !is_merged && (person.fate == Fate::Removed || account.display_name != marker(id)) {
+                self.wrong(
+                    "erasure",
+                    format!("{id} is {:?}, but reads {account:?}", person.fate),
+                );
+            }
+            if account.attributes.contains_key(EXPIRING) {
+                // The rules are applied soon after the realm has changed.
+                drop(retain(&client, 1_000_000 + trace::now_ms(), options).await);
+                sleep(Duration::from_secs(3)).await;
+                return Err(format!("{id} still has an attribute that has expired"));
+            }
+        }
+        Ok(())
+    }
+}
+
+impl Person {
+    /// What is wrong if the account has the keys with these ids.
+    fn judge_keys<'k>(&self, mut ids: impl Iterator<Item = &'k [u8]>) -> Option<&'static str> {
+        match (ids.any(|id| id == self.key), self.fate, self.key_fate) {
+            (true, Fate::Removed, _) | (true, _, Fate::Removed) => Some("has a key that was destroyed"),
+            (false, Fate::Kept, Fate::Kept) => Some("has lost its key"),
+            _ => None,
+        }
+    }
+}
+
+async fn purpose_keys(
+    client: &Client,
+    id: &str,
+    options: &CallOptions,
+) -> Result<Vec<v1::PurposeKey>, ClientError> {
+    let request = v1::BatchGetPurposeKeysRequest {
+        parent: REALM.into(),
+        names: vec![name(id)],
+        purpose: PURPOSE.into(),
+    };
+    Ok(client.batch_get_purpose_keys(request, options).await?.keys)
+}
+
+fn with_rules(
+    config: v1::RealmConfig,
+    fields: &[&str],
+) -> (Option<v1::Realm>, Option<prost_types::FieldMask>) {
+    let realm = v1::Realm {
+        name: REALM.into(),
+        config: Some(config),
+        ..Default::default()
+    };
+    let paths = fields.iter().map(|field| format!("config.{field}")).collect();
+    (Some(realm), Some(prost_types::FieldMask { paths }))
+}
+
+async fn create_realm(client: &Client, options: &CallOptions) -> Result<(), ClientError> {
+    let config = v1::RealmConfig {
+        purposes: [(PURPOSE.into(), v1::Purpose::default())].into(),
+        collections: [("notes".into(), v1::Collection::default())].into(),
+        search_indexes: vec!["display_name".into()],
+        ..Default::default()
+    };
+    let (realm, update_mask) = with_rules(config, &["purposes", "collections", "search_indexes"]);
+    let request = v1::CreateRealmRequest {
+        realm,
+        update_mask,
+        ..Default::default()
+    };
+    match client.create_realm(request, options).await {
+        Err(error) if error.reason != "REALM_EXISTS" => Err(error),
+        _ => Ok(()),
+    }
+}
+
+/// Sets the rules for retention, with this daily limit.
+async fn retain(client: &Client, limit: u64, options: &CallOptions) -> Result<(), ClientError> {
+    let request = v1::GetRealmRequest {
+        name: REALM.into(),
+        consistency: None,
+    };
+    let etag = client
+        .get_realm(request, options)
+        .await?
+        .realm
+        .unwrap_or_default()
+        .etag;
+    let retention = v1::Retention {
+        inactive_accounts: Some(duration(86_400_000)),
+        attributes: [(EXPIRING.into(), duration(1_000))].into(),
+        accounts_per_day_max: limit,
+    };
+    let config = v1::RealmConfig {
+        retention: Some(retention),
+        ..Default::default()
+    };
+    let (realm, update_mask) = with_rules(config, &["retention"]);
+    let request = v1::UpdateRealmRequest {
+        realm,
+        update_mask,
+        etag,
+        ..Default::default()
+    };
+    client.update_realm(request, options).await.map(drop)
+}

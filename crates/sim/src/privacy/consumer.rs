@@ -1,0 +1,82 @@
+//! A consumer that is sometimes behind, and the judge of what receipts say about it.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use bytes::Bytes;
+use holdfast_client::v1::watch_accounts_request::Start;
+use holdfast_client::{ClientError, v1};
+use tokio::time::timeout;
+
+use super::{People, REALM, name};
+
+const NAME: &str = "lake";
+/// It reads until no message has come for this long.
+const SILENCE: Duration = Duration::from_millis(200);
+
+/// What the consumer has stored.
+#[derive(Default)]
+pub(super) struct Consumer {
+    cursor: Bytes,
+    /// The names of the accounts whose purge it has stored.
+    purged: BTreeSet<String>,
+    /// It has had a cursor since before the first purge.
+    has_all: bool,
+}
+
+impl Consumer {
+    pub(super) async fn catch_up(&mut self, people: &People) -> Result<(), ClientError> {
+        let is_new = self.cursor.is_empty();
+        if is_new {
+            self.has_all = people.notes.lock().people.is_empty();
+        }
+        let request = v1::WatchAccountsRequest {
+            parent: REALM.into(),
+            start: (!is_new).then(|| Start::Cursor(self.cursor.clone())),
+            ..Default::default()
+        };
+        let (client, options) = (people.cluster.operators_client(), people.options());
+        let mut watch = Box::pin(client.watch_accounts(request, &options)).await?;
+        while let Ok(message) = timeout(SILENCE, Box::pin(watch.next())).await {
+            let message = message?;
+            let purges = message
+                .changes
+                .iter()
+                .filter(|change| change.kind() == v1::ChangeKind::Purged);
+            self.purged.extend(purges.map(|change| change.name.clone()));
+            self.cursor = message.cursor;
+            if message.changes.is_empty() {
+                break;
+            }
+        }
+        Ok(())
+    }
+
+    /// Acknowledges what it has stored, and reads the receipt of a purged account.
+    pub(super) async fn judge_receipt(&self, people: &People, id: &str) -> Result<(), ClientError> {
+        let (client, options) = (people.cluster.operators_client(), people.options());
+        let request = v1::AcknowledgeChangesRequest {
+            parent: REALM.into(),
+            consumer: NAME.into(),
+            cursor: self.cursor.clone(),
+        };
+        Box::pin(client.acknowledge_changes(request, &options)).await?;
+        let request = v1::GetErasureReceiptRequest {
+            name: name(id),
+            consistency: None,
+        };
+        let receipt = Box::pin(client.get_erasure_receipt(request, &options)).await?;
+        let has_it = self.purged.contains(&name(id));
+        if self.has_all && has_it != (receipt.acknowledged_consumers == [NAME]) {
+            let has = if has_it { "has" } else { "lacks" };
+            people.wrong(
+                "receipts",
+                format!(
+                    "the consumer {has} the purge of {id}, but the receipt is {}",
+                    receipt.note
+                ),
+            );
+        }
+        Ok(())
+    }
+}
