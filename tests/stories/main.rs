@@ -16,6 +16,7 @@ mod demo;
 mod destinations;
 mod disk_full;
 mod disputes;
+mod erasure;
 mod exactly_once;
 mod failures;
 mod freeze;

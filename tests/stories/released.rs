@@ -54,11 +54,12 @@ fn releases_with(file: &str) -> Vec<PathBuf> {
     releases
 }
 
-fn lay_out() -> Cluster {
+fn lay_out(release: &Path) -> Cluster {
     Cluster::lay_out(Options {
         cluster_id: Some(CLUSTER_ID),
         address: Some(ADDRESS),
-        has_root_key: false,
+        // Root keys came after these releases.
+        has_root_key: !release.ends_with("0.1.0") && !release.ends_with("0.2.0"),
         ..Options::default()
     })
 }
@@ -200,7 +201,7 @@ async fn wait_until_purged(cluster: &Cluster, id: &str) {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_store_of_a_release_opens_and_its_commands_still_work() {
     for release in releases_with("store.tar.gz") {
-        let mut cluster = lay_out();
+        let mut cluster = lay_out(&release);
         unpack(&release.join("store.tar.gz"), &cluster);
         for id in cluster.founders() {
             cluster.spawn(id);
@@ -260,6 +261,10 @@ async fn a_backup_of_a_release_and_its_log_become_a_cluster_with_the_same_state(
         let mut cluster = Cluster::lay_out(Options::one_node());
         unpack(&release.join("backups.tar.gz"), &cluster);
         let (place, config) = (backups(&cluster), cluster.config_path(1));
+        // For the oldest state, this reads all of the ledger of erasures.
+        let listed = backup(&cluster, &["list", &place]).await.json();
+        let oldest = listed["backups"][0]["name"].as_str().unwrap();
+        backup(&cluster, &["verify", &place, oldest]).await.json();
         let restore = ["restore", &place, "--config", config.to_str().unwrap()];
         assert_eq!(backup(&cluster, &restore).await.json()["proven"], true);
         cluster.spawn(1);
@@ -321,7 +326,7 @@ async fn keep_a_release() {
     )
     .unwrap();
 
-    let mut cluster = lay_out();
+    let mut cluster = lay_out(&release);
     start_archiving(&mut cluster).await;
     // The first backup comes before the story, so that the archived log has every kind of entry.
     archived(&cluster, &backups(&cluster), 0).await;

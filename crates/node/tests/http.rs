@@ -93,7 +93,9 @@ async fn every_unary_method_can_be_called_with_json() {
     let mut called = 0;
     for service in api.file.iter().flat_map(|file| &file.service) {
         let port = match service.name() {
-            "AccessService" | "ClusterService" | "RealmService" => cluster.configs[&1].listen_admin(),
+            "AccessService" | "ClusterService" | "PrivacyAdminService" | "RealmService" => {
+                cluster.configs[&1].listen_admin()
+            }
             _ => cluster.configs[&1].listen_client(),
         };
         for method in &service.method {

@@ -22,6 +22,7 @@ mod items;
 mod lifecycle;
 mod open_files;
 mod operations;
+mod privacy;
 mod realms;
 mod search;
 mod sequencer;

@@ -1,0 +1,102 @@
+//! Consent, retention, exports, receipts and keys. Passes and exports read on other threads, so most
+//! of these tests run in real time.
+
+mod consent;
+mod erasure;
+mod keys;
+mod retention;
+
+use std::path::Path;
+
+use holdfast_node::config::RootKeySource;
+use serde_json::{Value, json};
+use tempfile::TempDir;
+
+use crate::common::json::Api;
+use crate::common::{Cluster, eventually};
+
+const REALM: &str = "realms/default";
+const ANN: &str = "realms/default/accounts/ann";
+const BOB: &str = "realms/default/accounts/bob";
+/// All texts that a test looks for on the disks begin with this.
+const MARK: &str = "zq9";
+
+/// Nodes with the accounts `ann` and `bob`, the purposes `ads` and `mail`, and the collection
+/// `notes`.
+struct World {
+    cluster: Cluster,
+    api: Api,
+    /// Contains `root.key`.
+    folder: TempDir,
+}
+
+impl World {
+    async fn new(nodes: u64, has_root_key: bool) -> Self {
+        let (mut cluster, folder) = (Cluster::new(nodes), tempfile::tempdir().unwrap());
+        let file = folder.path().join("root.key");
+        holdfast_keys::key_file::create(&file).unwrap();
+        for id in 1..=nodes {
+            cluster.configs.get_mut(&id).unwrap().root_key = has_root_key.then(|| from_file(&file));
+            cluster.disks[&id].keep_remnants_with(MARK.as_bytes());
+            cluster.start(id).await;
+        }
+        cluster.wait_ready().await;
+        let api = Api::of(&cluster, if nodes > 1 { cluster.follower() } else { 1 });
+        api.set_rule(REALM, "purposes", json!({ "ads": {}, "mail": {} }))
+            .await;
+        api.set_rule(REALM, "collections", json!({ "notes": { "feed": true } }))
+            .await;
+        api.account(REALM, "ann").await;
+        api.account(REALM, "bob").await;
+        World { cluster, api, folder }
+    }
+
+    /// The nodes whose disks have this text.
+    fn having(&self, text: &str) -> Vec<u64> {
+        let disks = self.cluster.disks.iter();
+        let having = disks.filter(|(_, disk)| disk.find(text.as_bytes()).is_some());
+        having.map(|(id, _)| *id).collect()
+    }
+}
+
+fn from_file(file: &Path) -> RootKeySource {
+    RootKeySource {
+        file: Some(file.into()),
+        ..RootKeySource::default()
+    }
+}
+
+/// A 64-bit number in protobuf's JSON.
+fn number(value: &Value) -> u64 {
+    value.as_str().map_or(0, |text| text.parse().unwrap())
+}
+
+impl Api {
+    async fn privacy(&self) -> Value {
+        self.ok("GetPrivacyStatus", json!({})).await
+    }
+
+    /// Asks for a pass, and waits until all members have made it.
+    async fn forget(&self) {
+        let asked = number(&self.ok("Forget", json!({})).await["number"]);
+        eventually("the erasures are clean", async || {
+            number(&self.privacy().await["erasures"]["cleanNumber"]) >= asked
+        })
+        .await;
+    }
+
+    async fn erase(&self, account: &str) {
+        let request = json!({ "name": account, "context": { "reason": "asked" } });
+        self.ok("PurgeAccount", request).await;
+    }
+
+    async fn decide(&self, account: &str, purpose: &str, decision: &str) {
+        self.ok("RecordConsent", decided(account, purpose, decision))
+            .await;
+    }
+}
+
+fn decided(account: &str, purpose: &str, decision: &str) -> Value {
+    let decision = format!("CONSENT_DECISION_{decision}");
+    json!({ "name": account, "purpose": purpose, "decision": decision, "textVersion": "v1" })
+}

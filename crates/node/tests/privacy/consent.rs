@@ -1,0 +1,148 @@
+//! Consent, purpose keys and the export of a person.
+
+use holdfast_wire::v1;
+use holdfast_wire::v1::privacy_service_client::PrivacyServiceClient;
+use serde_json::{Value, json};
+
+use super::{ANN, BOB, REALM, World, decided};
+use crate::common::json::Api;
+use crate::common::request_id;
+
+impl Api {
+    /// The keys of an account, each with whether it only decrypts.
+    async fn keys(&self, account: &str, purpose: &str) -> Vec<(Value, bool)> {
+        let request = json!({ "parent": REALM, "names": [account], "purpose": purpose });
+        let found = self.ok("BatchGetPurposeKeys", request).await;
+        let keys = found["keys"].as_array().cloned().unwrap_or_default();
+        assert_eq!(keys.is_empty(), found["notFoundNames"] == json!([account]));
+        let key = |one: &Value| (one["key"].clone(), one["decryptOnly"] == true);
+        keys.iter().map(key).collect()
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_key_lasts_as_long_as_the_consent_and_never_comes_again() {
+    let World { api, .. } = &World::new(3, true).await;
+    assert_eq!(api.keys(ANN, "ads").await, []);
+    let mut grant = decided(ANN, "ads", "GRANTED");
+    grant["requestId"] = request_id().into();
+    api.ok("RecordConsent", grant.clone()).await;
+    api.decide(ANN, "mail", "GRANTED").await;
+    let (first, mail) = (api.keys(ANN, "ads").await, api.keys(ANN, "mail").await);
+    assert!(first.len() == 1 && first != mail);
+
+    // Consent to a new text keeps the key.
+    api.decide(ANN, "ads", "GRANTED").await;
+    assert_eq!(api.keys(ANN, "ads").await, first);
+    api.ok(
+        "PlaceLegalHold",
+        json!({ "name": ANN, "caseReference": "case 1" }),
+    )
+    .await;
+    api.decide(ANN, "ads", "WITHDRAWN").await;
+    // A late retry of the grant does not undo the withdrawal.
+    api.ok("RecordConsent", grant).await;
+    assert_eq!(api.keys(ANN, "ads").await, []);
+    let listed = api.ok("ListConsents", json!({ "name": ANN })).await;
+    assert_eq!(listed["grantedPurposes"], json!(["mail"]));
+    assert_eq!(listed["records"].as_array().unwrap().len(), 4);
+
+    api.decide(ANN, "ads", "GRANTED").await;
+    let second = api.keys(ANN, "ads").await;
+    assert!(second.len() == 1 && second != first);
+    assert_eq!(api.keys(ANN, "mail").await, mail);
+    api.ok("LiftLegalHold", json!({ "name": ANN, "caseReference": "case 1" }))
+        .await;
+    api.erase(ANN).await;
+    assert_eq!(api.keys(ANN, "mail").await, []);
+}
+
+#[tokio::test(start_paused = true)]
+async fn keys_follow_a_merge_and_its_undoing() {
+    let World { api, .. } = &World::new(1, true).await;
+    for (account, purpose) in [(ANN, "ads"), (BOB, "ads"), (BOB, "mail")] {
+        api.decide(account, purpose, "GRANTED").await;
+    }
+    let (of_ann, of_bob) = (api.keys(ANN, "ads").await, api.keys(BOB, "ads").await);
+    api.ok("MergeAccounts", json!({ "name": ANN, "mergedAccount": BOB }))
+        .await;
+    let both = [of_ann[0].clone(), (of_bob[0].0.clone(), true)];
+    assert_eq!(api.keys(ANN, "ads").await, both);
+    assert_eq!(api.keys(BOB, "ads").await, both);
+
+    api.decide(ANN, "mail", "WITHDRAWN").await;
+    api.ok("UndoMerge", json!({ "name": BOB })).await;
+    assert_eq!(api.keys(ANN, "ads").await, of_ann);
+    assert_eq!(api.keys(BOB, "ads").await, of_bob);
+    assert_eq!(api.keys(BOB, "mail").await, []);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_bad_decision_names_its_field() {
+    let World { api, .. } = &World::new(1, false).await;
+    for (field, value, expected) in [
+        ("purpose", json!("unknown"), "INVALID_FIELD purpose"),
+        ("decision", json!(0), "INVALID_FIELD decision"),
+        ("textVersion", json!(""), "INVALID_FIELD text_version"),
+        ("source", json!("x".repeat(129)), "INVALID_FIELD source"),
+        ("name", json!(format!("{ANN}e")), "ACCOUNT_NOT_FOUND"),
+    ] {
+        let mut request = decided(ANN, "ads", "GRANTED");
+        request[field] = value;
+        assert_eq!(api.fails("RecordConsent", request).await, expected);
+    }
+    // A person can still withdraw after the purpose was removed.
+    api.decide(ANN, "ads", "GRANTED").await;
+    api.set_rule(REALM, "purposes", json!({})).await;
+    api.decide(ANN, "ads", "WITHDRAWN").await;
+}
+
+#[tokio::test]
+async fn an_export_has_the_whole_person_and_no_secret() {
+    let World { api, .. } = &World::new(1, true).await;
+    let collections = json!({ "notes": { "feed": true }, "tokens": { "readRoles": ["ROLE_LOGIN"] } });
+    api.set_rule(REALM, "collections", collections).await;
+    api.account(REALM, "cem").await;
+    api.put(&format!("{REALM}/accounts/cem"), "notes/of-another", 1)
+        .await;
+    api.put(ANN, "tokens/hidden-key", 7_654_321).await;
+    api.put(BOB, "notes/of-bob", 2).await;
+    api.add_secret(BOB, "hidden-hash").await;
+    api.decide(BOB, "ads", "GRANTED").await;
+    api.ok("MergeAccounts", json!({ "name": ANN, "mergedAccount": BOB }))
+        .await;
+    api.get(ANN, "notes/of-bob").await;
+    api.ok(
+        "PlaceLegalHold",
+        json!({ "name": ANN, "caseReference": "hidden-case" }),
+    )
+    .await;
+
+    let request = v1::ExportPersonalDataRequest {
+        name: BOB.into(),
+        ..Default::default()
+    };
+    let mut client = PrivacyServiceClient::new(api.client.clone());
+    let mut stream = client.export_personal_data(request).await.unwrap().into_inner();
+    let mut all = v1::ExportPersonalDataResponse::default();
+    while let Some(part) = stream.message().await.unwrap() {
+        prost::Message::merge(&mut all, &*prost::Message::encode_to_vec(&part)).unwrap();
+    }
+    let names = all.accounts.iter().map(|one| &one.account.as_ref().unwrap().name);
+    assert!(names.eq([ANN, BOB]));
+    assert_eq!(all.accounts[0].consents[0].merged_account, BOB);
+    assert_eq!(
+        all.accounts
+            .iter()
+            .map(|one| one.credentials.len())
+            .sum::<usize>(),
+        1
+    );
+    assert_eq!(all.withheld_collections, ["tokens"]);
+    assert!(all.changes.len() >= 6, "{:?}", all.changes);
+    let text = String::from_utf8_lossy(&prost::Message::encode_to_vec(&all)).into_owned();
+    assert!(text.contains("of-bob") && text.contains("bob@example.com"));
+    for absent in ["hidden", "7654321", "of-another"] {
+        assert!(!text.contains(absent), "{absent}: {all:?}");
+    }
+}

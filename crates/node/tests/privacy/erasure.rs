@@ -1,0 +1,143 @@
+//! Passes and receipts.
+
+use holdfast_keys::note;
+use holdfast_wire::v1;
+use serde_json::{Value, json};
+
+use super::{ANN, BOB, REALM, World, number};
+use crate::common::eventually;
+use crate::common::json::Api;
+
+impl Api {
+    async fn rename(&self, account: &str, name: &str, reason: &str) {
+        let account = json!({ "name": account, "displayName": name });
+        let request =
+            json!({ "account": account, "updateMask": "displayName", "context": { "reason": reason } });
+        self.ok("UpdateAccount", request).await;
+    }
+
+    async fn receipt(&self, account: &str) -> Value {
+        self.ok("GetErasureReceipt", json!({ "name": account })).await
+    }
+}
+
+#[tokio::test]
+async fn a_member_that_is_down_keeps_an_erasure_from_being_clean() {
+    let mut world = World::new(3, true).await;
+    let (leader, absent) = (world.cluster.leader().unwrap(), world.cluster.follower());
+    let api = Api::of(&world.cluster, leader);
+    api.rename(ANN, "zq9-name", "zq9-reason").await;
+    api.rename(BOB, "zq9-stays", "zq9-why").await;
+    eventually("all have it", async || world.having("zq9-why").len() == 3).await;
+    world.cluster.stop(absent).await;
+    assert_eq!(
+        api.fails("GetErasureReceipt", json!({ "name": ANN })).await,
+        "STATE_FORBIDS"
+    );
+    api.erase(ANN).await;
+    api.ok("Forget", json!({})).await;
+    eventually("the leader names the member", async || {
+        let why = format!("node {absent} has not finished its pass");
+        api.privacy().await.to_string().contains(&why)
+    })
+    .await;
+    assert!(api.receipt(ANN).await["clean"].is_null());
+    assert!(api.privacy().await["erasures"]["oldestUncleanTime"].is_string());
+
+    world.cluster.start(absent).await;
+    api.forget().await;
+    assert_eq!(api.receipt(ANN).await["clean"], true);
+    for (text, nodes) in [
+        ("zq9-name", 0),
+        ("zq9-reason", 0),
+        ("zq9-stays", 3),
+        ("zq9-why", 3),
+    ] {
+        assert_eq!(world.having(text).len(), nodes, "{text}");
+    }
+}
+
+#[tokio::test]
+async fn one_pass_comes_by_itself_for_all_erasures_so_far() {
+    let mut world = World::new(1, false).await;
+    world.api.rename(ANN, "zq9-ann", "").await;
+    world.api.rename(BOB, "zq9-bob", "").await;
+    world.api.erase(ANN).await;
+    world.api.erase(BOB).await;
+    assert_eq!(
+        world.api.fails("GetErasureReceipt", json!({ "name": ANN })).await,
+        "ROOT_KEY_MISSING"
+    );
+    assert_eq!(world.having("zq9-ann"), [1]);
+    world.cluster.stop(1).await;
+    world.cluster.configs.get_mut(&1).unwrap().erasure.pass_after_s = 1;
+    world.cluster.start(1).await;
+    let api = Api::of(&world.cluster, 1);
+    eventually("a pass has ended", async || {
+        number(&api.privacy().await["erasures"]["cleanNumber"]) > 0
+    })
+    .await;
+    assert_eq!(number(&api.privacy().await["erasures"]["cleanNumber"]), 2);
+    assert!(world.having("zq9-").is_empty());
+}
+
+#[tokio::test]
+async fn a_receipt_is_signed_and_names_the_consumers_that_lack_the_purge() {
+    let World { api, cluster, .. } = &World::new(1, true).await;
+    let watch = v1::WatchAccountsRequest {
+        parent: REALM.into(),
+        ..Default::default()
+    };
+    let mut changes = cluster
+        .changes(1)
+        .watch_accounts(watch)
+        .await
+        .unwrap()
+        .into_inner();
+    let acknowledge = async |consumer: &str, cursor: &[u8]| {
+        let cursor = base64::Engine::encode(&base64::prelude::BASE64_STANDARD, cursor);
+        let request = json!({ "parent": REALM, "consumer": consumer, "cursor": cursor });
+        api.call("AcknowledgeChanges", request).await
+    };
+    let before = changes.message().await.unwrap().unwrap().cursor;
+    acknowledge("lake", &before).await.unwrap();
+    acknowledge("mailer", &[]).await.unwrap();
+    assert!(acknowledge("other", b"no cursor").await.is_err());
+    api.ok("MergeAccounts", json!({ "name": ANN, "mergedAccount": BOB }))
+        .await;
+    api.erase(ANN).await;
+    assert_eq!(
+        api.receipt(BOB).await["pendingConsumers"],
+        json!(["lake", "mailer"])
+    );
+
+    let after = loop {
+        let message = changes.message().await.unwrap().unwrap();
+        if message
+            .changes
+            .iter()
+            .any(|one| one.kind() == v1::ChangeKind::Purged)
+        {
+            break message.cursor;
+        }
+    };
+    acknowledge("lake", &after).await.unwrap();
+    acknowledge("lake", &before).await.unwrap();
+    let key = api.privacy().await["keys"]["verifierKey"].clone();
+    let (receipt, key) = (api.receipt(BOB).await, key.as_str().unwrap());
+    let signed = receipt["note"].as_str().unwrap();
+    let text = note::verify(signed.as_bytes(), key).unwrap();
+    for line in [
+        "acknowledged by: lake",
+        "not acknowledged by: mailer",
+        "clean: no",
+        &format!("purged as: {ANN}"),
+    ] {
+        assert!(text.lines().any(|found| found == line), "{line}: {text}");
+    }
+    assert!(note::verify(signed.replace("clean: no", "clean: yes").as_bytes(), key).is_err());
+
+    api.ok("DeleteConsumer", json!({ "parent": REALM, "consumer": "mailer" }))
+        .await;
+    assert!(api.receipt(ANN).await["pendingConsumers"].is_null());
+}

@@ -1,0 +1,157 @@
+//! Sealed secrets: the first key of a cluster that serves, rotations, and root keys that are wrong.
+
+use holdfast_accounts::testing::invented_hash;
+use holdfast_keys::key_file;
+use serde_json::json;
+
+use super::{ANN, BOB, REALM, World, from_file, number};
+use crate::common::eventually;
+use crate::common::json::Api;
+
+impl Api {
+    pub(super) async fn add_secret(&self, account: &str, mark: &str) {
+        let credential = json!({ "passwordHash": { "hash": invented_hash(&mark.replace('-', "")) } });
+        self.ok(
+            "AddCredential",
+            json!({ "name": account, "credential": credential }),
+        )
+        .await;
+    }
+
+    /// Whether the login record has this text, or the reason why it cannot be read.
+    async fn has_secret(&self, account: &str, mark: &str) -> Result<bool, String> {
+        let found = self
+            .call("GetLoginRecord", json!({ "parent": REALM, "name": account, "credentialKinds": ["CREDENTIAL_KIND_PASSWORD_HASH"] }))
+            .await;
+        found
+            .map(|found| found.to_string().contains(mark))
+            .map_err(|error| error.reason)
+    }
+
+    async fn has_alarm(&self, kind: &str) -> bool {
+        let status = self.call("GetStatus", json!({})).await;
+        status.is_ok_and(|status| status["node"]["alarms"].to_string().contains(kind))
+    }
+
+    async fn sealed(&self, generation: u64) {
+        eventually("all secrets are sealed", async || {
+            let keys = &self.privacy().await["keys"];
+            keys["state"] == "KEY_STATE_SEALED" && number(&keys["generation"]) == generation
+        })
+        .await;
+    }
+}
+
+impl World {
+    /// Restarts a node with a file of the folder as its root key.
+    async fn restart_with(&mut self, id: u64, file: Option<&str>) -> Api {
+        self.cluster.stop(id).await;
+        let source = file.map(|file| from_file(&self.folder.path().join(file)));
+        self.cluster.configs.get_mut(&id).unwrap().root_key = source;
+        self.cluster.start(id).await;
+        eventually("there is a leader", async || self.cluster.leader().is_some()).await;
+        Api::of(&self.cluster, id)
+    }
+}
+
+#[tokio::test]
+async fn secrets_are_sealed_once_every_member_has_the_root_key() {
+    let mut world = World::new(3, false).await;
+    world.api.add_secret(ANN, "zq9ann").await;
+    world.api.put(ANN, "notes/a", 987_654_321).await;
+    eventually("a node warns", async || {
+        world.api.has_alarm("SECRETS_NOT_SEALED").await
+    })
+    .await;
+    assert_eq!(world.api.fails("RotateKeys", json!({})).await, "ROOT_KEY_MISSING");
+    for id in 1..=2 {
+        world.restart_with(id, Some("root.key")).await;
+    }
+    Api::of(&world.cluster, 3).add_secret(BOB, "zq9bob").await;
+    eventually("all have it", async || world.having("zq9bob").len() == 3).await;
+
+    let api = world.restart_with(3, Some("root.key")).await;
+    api.sealed(1).await;
+    api.forget().await;
+    assert!(world.having("zq9").is_empty() && world.having("987654321").is_empty());
+    assert_eq!(api.has_secret(ANN, "zq9ann").await, Ok(true));
+    assert_eq!(api.has_secret(BOB, "zq9bob").await, Ok(true));
+    assert_eq!(api.get(ANN, "notes/a").await, "987654321");
+    eventually("the warning ends", async || {
+        !api.has_alarm("SECRETS_NOT_SEALED").await
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn a_node_without_the_root_key_says_so_and_loses_nothing() {
+    let mut world = World::new(1, true).await;
+    world.api.add_secret(ANN, "zq9ann").await;
+    assert!(world.having("zq9ann").is_empty());
+    key_file::create(&world.folder.path().join("wrong.key")).unwrap();
+    for file in [None, Some("wrong.key"), Some("later.key")] {
+        let api = world.restart_with(1, file).await;
+        eventually("it warns", async || api.has_alarm("ROOT_KEY_UNAVAILABLE").await).await;
+        assert_eq!(
+            api.has_secret(ANN, "zq9ann").await,
+            Err("NODE_NOT_SERVING".into())
+        );
+        let hash = json!({ "passwordHash": { "hash": invented_hash("zq9bob") } });
+        let refused = api
+            .fails("AddCredential", json!({ "name": BOB, "credential": hash }))
+            .await;
+        assert_eq!(refused, "NODE_NOT_SERVING");
+        api.ok("GetAccount", json!({ "name": ANN })).await;
+    }
+    // It needs no restart once the key is there.
+    let folder = world.folder.path();
+    std::fs::rename(folder.join("root.key"), folder.join("later.key")).unwrap();
+    let api = Api::of(&world.cluster, 1);
+    eventually("it reads", async || {
+        api.has_secret(ANN, "zq9ann").await == Ok(true)
+    })
+    .await;
+    assert!(world.having("zq9").is_empty());
+}
+
+#[tokio::test]
+async fn a_rotation_waits_for_a_member_that_lacks_the_new_root_key() {
+    let mut world = World::new(3, true).await;
+    world.api.add_secret(ANN, "zq9ann").await;
+    let (new, old) = (
+        world.folder.path().join("root.key"),
+        world.folder.path().join("old.key"),
+    );
+    std::fs::copy(&new, &old).unwrap();
+    let behind = world.cluster.follower();
+    let api = world.restart_with(behind, Some("old.key")).await;
+    key_file::add_version(&new).unwrap();
+    api.ok("RotateKeys", json!({})).await;
+    eventually("it warns", async || api.has_alarm("ROOT_KEY_UNAVAILABLE").await).await;
+    assert_eq!(api.privacy().await["keys"]["state"], "KEY_STATE_PROPOSED");
+    api.add_secret(BOB, "zq9bob").await;
+    assert_eq!(api.has_secret(BOB, "zq9bob").await, Ok(true));
+
+    // The leader stops in the middle of it.
+    let leader = world.cluster.leader().unwrap();
+    world.cluster.stop(leader).await;
+    std::fs::copy(&new, &old).unwrap();
+    world.cluster.start(leader).await;
+    api.sealed(2).await;
+    assert_eq!(
+        api.privacy().await["keys"]["dataKeys"].as_array().unwrap().len(),
+        1
+    );
+
+    // The first version of the root key is no longer needed.
+    let versions = std::fs::read_to_string(&new).unwrap();
+    let second = versions.lines().find(|line| line.starts_with("2 ")).unwrap();
+    std::fs::write(&old, second).unwrap();
+    let api = world.restart_with(behind, Some("old.key")).await;
+    for (account, mark) in [(ANN, "zq9ann"), (BOB, "zq9bob")] {
+        eventually("it reads", async || {
+            api.has_secret(account, mark).await == Ok(true)
+        })
+        .await;
+    }
+}

@@ -1,0 +1,142 @@
+//! Rules that delete old data.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use holdfast_types::{Clock, Millis};
+use serde_json::json;
+use uuid::{NoContext, Timestamp, Uuid};
+
+use super::{ANN, BOB, REALM, World};
+use crate::common::eventually;
+use crate::common::json::Api;
+use crate::common::time::TestClock;
+
+impl Api {
+    async fn has_attribute(&self, account: &str, name: &str) -> bool {
+        self.ok("GetAccount", json!({ "name": account })).await["account"]["attributes"][name].is_object()
+    }
+}
+
+#[tokio::test]
+async fn a_dry_run_lists_what_the_rules_then_remove_up_to_the_daily_limit() {
+    let World { api, .. } = &World::new(1, false).await;
+    let (cem, held) = (api.account(REALM, "cem").await, api.account(REALM, "held").await);
+    let all = [ANN, BOB, &cem, &held];
+    for name in all {
+        let attributes = json!({ "ip": { "stringValue": "192.0.2.1" }, "plan": { "stringValue": "duo" } });
+        api.ok(
+            "UpdateAccount",
+            json!({ "account": { "name": name }, "setAttributes": attributes }),
+        )
+        .await;
+    }
+    api.ok(
+        "PlaceLegalHold",
+        json!({ "name": held, "caseReference": "case 1" }),
+    )
+    .await;
+    let rules =
+        |max: u64| json!({ "attributes": { "ip": "1s", "plan": "86400s" }, "accountsPerDayMax": max });
+    let refused = api.try_rule(REALM, "retention", rules(0)).await.unwrap_err();
+    assert!(
+        refused.violations[0].field.ends_with("accounts_per_day_max"),
+        "{refused:?}"
+    );
+
+    let expected = all[..3]
+        .iter()
+        .map(|name| json!({ "name": name, "expiredAttributes": ["ip"] }));
+    let expected: Vec<_> = expected.collect();
+    eventually("the attributes have expired", async || {
+        let listed = api
+            .ok(
+                "ListRetentionEffects",
+                json!({ "parent": REALM, "retention": rules(2) }),
+            )
+            .await;
+        let mut effects = listed["effects"].as_array().cloned().unwrap_or_default();
+        effects.sort_by_key(|effect| effect["name"].to_string());
+        effects == expected
+    })
+    .await;
+    let having = async |attribute: &str| {
+        let mut count = 0;
+        for name in all {
+            count += usize::from(api.has_attribute(name, attribute).await);
+        }
+        count
+    };
+    assert_eq!(having("ip").await, 4);
+
+    api.set_rule(REALM, "retention", rules(2)).await;
+    eventually("two accounts have changed", async || having("ip").await <= 2).await;
+    tokio::time::sleep(Duration::from_millis(1_500)).await;
+    assert_eq!(having("ip").await, 2);
+    api.set_rule(REALM, "retention", rules(10)).await;
+    eventually("the third has changed", async || having("ip").await == 1).await;
+    assert!(api.has_attribute(&held, "ip").await);
+    assert_eq!(having("plan").await, 4);
+}
+
+/// A clock that is this many hours ahead.
+#[derive(Debug)]
+struct Ahead(u64);
+
+impl Clock for Ahead {
+    fn now(&self) -> Millis {
+        TestClock.now().plus(self.0 * 3_600_000)
+    }
+}
+
+impl World {
+    async fn restart_after(&mut self, hours: u64) -> Api {
+        let cluster = &mut self.cluster;
+        cluster.stop(1).await;
+        let engine = Arc::new(cluster.disks[&1].open().unwrap());
+        let node = holdfast_node::start(cluster.configs[&1].clone(), engine, Arc::new(Ahead(hours)));
+        cluster.nodes.insert(1, node.await.unwrap());
+        cluster.wait_ready().await;
+        Api::of(cluster, 1)
+    }
+}
+
+#[tokio::test]
+async fn an_account_is_deleted_only_if_nothing_shows_that_it_is_needed() {
+    let mut world = World::new(1, false).await;
+    let api = &world.api;
+    let (held, banned) = (
+        api.account(REALM, "held").await,
+        api.account(REALM, "banned").await,
+    );
+    let with_item = api.account(REALM, "with-item").await;
+    api.ok(
+        "PlaceLegalHold",
+        json!({ "name": held, "caseReference": "case 1" }),
+    )
+    .await;
+    api.ok("AddRestriction", json!({ "name": banned, "code": "fraud" }))
+        .await;
+    let rules = json!({ "inactiveAccounts": "172800s", "accountsPerDayMax": 10 });
+    api.set_rule(REALM, "retention", rules).await;
+
+    let api = world.restart_after(30).await;
+    let id = || Uuid::new_v7(Timestamp::from_unix(NoContext, Ahead(30).now().0 / 1_000, 0)).to_string();
+    let login = json!({ "name": BOB, "result": "LOGIN_RESULT_SUCCESS", "method": "link", "requestId": id() });
+    api.ok("RecordLogin", login).await;
+    let item = crate::items::item(&with_item, "notes/a");
+    api.ok("PutItem", json!({ "name": item, "json": "1", "requestId": id() }))
+        .await;
+
+    let api = world.restart_after(60).await;
+    let state =
+        async |name: &str| api.ok("GetAccount", json!({ "name": name })).await["account"]["state"].clone();
+    eventually("it is deleted", async || {
+        state(ANN).await == "ACCOUNT_STATE_PENDING_DELETION"
+    })
+    .await;
+    for name in [BOB, &held, &with_item] {
+        assert_eq!(state(name).await, "ACCOUNT_STATE_ACTIVE", "{name}");
+    }
+    assert_eq!(state(&banned).await, "ACCOUNT_STATE_SUSPENDED");
+}
