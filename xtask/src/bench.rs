@@ -14,6 +14,7 @@ cargo xtask bench SCENARIO [OPTION ...]   measure clusters; `cargo xtask bench S
   growth            more clients and more accounts
   features          exports, backups, logins, searches and the change feed
   items             items beside PostgreSQL, an account with a million, and shares
+  privacy           sealed secrets, purpose keys, and a pass over five million accounts
   --debug-build     build like `cargo xtask up`, to try the command; the results are too slow
 cargo xtask bench parts [FILTER]          measure writes, the storage engine and Raft alone; this takes
                                           criterion's options, such as --save-baseline and --baseline

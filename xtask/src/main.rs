@@ -54,7 +54,7 @@ cargo xtask COMMAND
   sim --planted [BUG ...]
                      plant bugs on purpose and count the seeds until a check finds them
   sim help           list all commands of the simulation: also show, pairs, regressions and ledger
-  bench large | peers | days | growth | features
+  bench large | peers | days | growth | features | items | privacy
                      compare with other stores, or measure bad days, growth and single features
   bench parts        benchmark writes, the storage engine and Raft alone (criterion)
   bench --help       list the benchmarks and their options

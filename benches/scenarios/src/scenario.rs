@@ -19,13 +19,14 @@ use crate::steps::Step;
 use crate::stores::{self, System};
 
 /// The scenarios that can be chosen by name.
-const BUILT_IN: [(&str, &str); 6] = [
+const BUILT_IN: [(&str, &str); 7] = [
     ("peers", include_str!("../scenarios/peers.toml")),
     ("days", include_str!("../scenarios/days.toml")),
     ("growth", include_str!("../scenarios/growth.toml")),
     ("features", include_str!("../scenarios/features.toml")),
     ("large", include_str!("../scenarios/large.toml")),
     ("items", include_str!("../scenarios/items.toml")),
+    ("privacy", include_str!("../scenarios/privacy.toml")),
 ];
 
 /// The measurements of one command.
@@ -87,6 +88,8 @@ pub(crate) struct Tuning {
     /// Number of PostgreSQL's connections that may read concurrently. The default is the fastest on
     /// two cores with all data in memory. A slow disk needs more.
     pub(crate) readers: usize,
+    /// Whether Holdfast has a root key, and so seals secrets.
+    pub(crate) root_key: bool,
 }
 
 impl Default for Tuning {
@@ -95,6 +98,7 @@ impl Default for Tuning {
             nodes: 3,
             memory_mib: 1024,
             readers: 8,
+            root_key: true,
         }
     }
 }

@@ -6,10 +6,11 @@
 
 pub(crate) mod job;
 
+mod batches;
 mod command;
+mod each;
 mod feed;
 mod load;
-mod passwords;
 mod purge;
 mod rest;
 mod short_timeout;
@@ -90,8 +91,12 @@ pub(crate) enum Step {
     Holdfast(Call),
     /// Removes a folder that a command has written, to free the disk for later steps.
     Remove { folder: PathBuf },
-    /// Gives this many of Holdfast's accounts a password hash.
-    Passwords { accounts: u64 },
+    /// Changes this many of Holdfast's accounts. Purges take the last ones, and others the first.
+    Each { change: each::Change, accounts: u64 },
+    /// Reads Holdfast's accounts in batches, or their purpose keys.
+    Batches { row: String, keys: bool },
+    /// Has Holdfast remove erased data from its files, and waits for that.
+    Forget { row: String },
     /// Purges Holdfast's first account, and waits until the realm has no items. The slowest
     /// operation of the row is the call itself.
     Purge { row: String },
@@ -151,6 +156,8 @@ impl Step {
             | Step::Divide { row, .. }
             | Step::Copy { row }
             | Step::Purge { row }
+            | Step::Batches { row, .. }
+            | Step::Forget { row }
             | Step::Consume { row, .. } => vec![row.clone()],
             _ => self.loads().into_iter().map(Load::row).collect(),
         }
@@ -205,7 +212,9 @@ impl Step {
                     | Step::Join {}
                     | Step::Holdfast(_)
                     | Step::Remove { .. }
-                    | Step::Passwords { .. }
+                    | Step::Each { .. }
+                    | Step::Batches { .. }
+                    | Step::Forget { .. }
                     | Step::Purge { .. }
                     | Step::Consume { .. }
             ) || step
@@ -313,9 +322,9 @@ impl<'a> Turn<'a> {
             Step::Holdfast(call) => self.call(call)?,
             Step::Remove { folder } => fs::remove_dir_all(self.cluster.site.home.join(folder))
                 .with_context(|| format!("cannot remove {}", folder.display()))?,
-            Step::Passwords { accounts } => {
-                passwords::add(&self.cluster.site, self.accounts().min(*accounts))?
-            }
+            Step::Each { change, accounts } => self.each(*change, *accounts)?,
+            Step::Batches { row, keys } => self.batches(row, *keys)?,
+            Step::Forget { row } => self.forget(row)?,
             Step::Consume { row, consumers } => self.consume(row, *consumers)?,
         }
         Ok(())

@@ -40,7 +40,7 @@ impl System for Holdfast {
         let mut common = include_str!("../../settings/holdfast.toml").to_owned();
         // Earlier releases have no keys, and refuse the table.
         let help = Command::new(&site.program).args(["key", "--help"]).output()?;
-        if help.status.success() {
+        if help.status.success() && site.tuning.root_key {
             ensure_root_key(&site.home)?;
             common += &format!("\n{ROOT_KEY_TABLE}");
         }
