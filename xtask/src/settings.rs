@@ -1,13 +1,13 @@
-//! Makes `docs/configuration.md` from the comments in `crates/node/src/config/mod.rs`.
+//! Makes `docs/configuration.md` from the comments of the settings.
 
 use std::fs;
 
 use crate::{Failure, workspace};
 
-const SOURCE: &str = "crates/node/src/config/mod.rs";
+const SOURCES: [&str; 2] = ["crates/node/src/config/mod.rs", "crates/keys/src/root/source.rs"];
 
 const HEAD: &str = "\
-<!-- Made by `cargo xtask pages` from the comments of crates/node/src/config/mod.rs. -->
+<!-- Made by `cargo xtask pages` from the comments of crates/node/src/config/mod.rs and crates/keys/src/root/source.rs. -->
 # Configuration
 
 `holdfast serve --config FILE` reads a TOML file. It needs only `node.id` and `[cluster]`; everything else has a default. An environment
@@ -21,13 +21,17 @@ changes them.
 
 /// The text of the page.
 pub(crate) fn page() -> Result<String, Failure> {
-    let source = fs::read_to_string(workspace::root().join(SOURCE))
-        .map_err(|why| format!("cannot read {SOURCE}: {why}"))?;
-    let sections = sections(&source);
-    if sections.is_empty() {
-        return Err(format!("{SOURCE} has no sections"));
+    let mut page = HEAD.to_owned();
+    for file in SOURCES {
+        let source = fs::read_to_string(workspace::root().join(file))
+            .map_err(|why| format!("cannot read {file}: {why}"))?;
+        let sections = sections(&source);
+        if sections.is_empty() {
+            return Err(format!("{file} has no sections"));
+        }
+        page.push_str(&sections);
     }
-    Ok(HEAD.to_owned() + &sections)
+    Ok(page)
 }
 
 /// A table for each struct whose comment begins with a TOML header, with its public fields.
