@@ -66,10 +66,14 @@ class KeycloakIT {
     Files.copy(Path.of(System.getProperty("provider.jar")), directory.resolve("providers/hf.jar"));
     int port = Processes.freePort();
     server = "http://127.0.0.1:" + port;
+    // Keycloak and Chromium would otherwise look for the machine's message bus.
+    String noBus = "unix:path=" + directory.resolve("no-bus");
     Process keycloak =
         processes.start(
             "keycloak",
             Map.of(
+                "DBUS_SYSTEM_BUS_ADDRESS",
+                noBus,
                 "JAVA_OPTS",
                 String.join(" ", Processes.SMALL_JVM),
                 "KC_BOOTSTRAP_ADMIN_USERNAME",
@@ -131,7 +135,12 @@ class KeycloakIT {
     }
     browser =
         new ChromeDriver(
-            new ChromeDriverService.Builder().usingDriverExecutable(chromedriver).build(), options);
+            new ChromeDriverService.Builder()
+                .usingDriverExecutable(chromedriver)
+                .withEnvironment(
+                    Map.of("DBUS_SYSTEM_BUS_ADDRESS", noBus, "DBUS_SESSION_BUS_ADDRESS", noBus))
+                .build(),
+            options);
   }
 
   @AfterAll
