@@ -1,35 +1,30 @@
-//! Clients in four languages. The examples of `proto/examples` work and pass their linters. They
-//! lose no call while the leader is killed or nodes are drained.
+//! Clients in all languages. The libraries are installed from their packages, and pass one
+//! [`suite`]. The examples work, and the published service config loses no call either.
 
+mod driver;
 mod login_service;
+mod packages;
 mod secured;
-#[path = "../../proto/examples/rust/sign_up.rs"]
-#[allow(dead_code, reason = "its `main` runs as a program of its own")]
-mod sign_up;
+mod suite;
 mod toolkit;
 
 use std::io::{BufRead, BufReader, Read};
 use std::process::{Child, ChildStdout, Stdio};
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use holdfast_client::{CallOptions, ClientError};
-use holdfast_tests::cluster::{Cluster, LEADER_LIMIT};
+use holdfast_tests::cluster::Cluster;
 use holdfast_tests::{api, skip};
 use holdfast_wire::v1;
 use serde_json::Value;
-use tokio::task::JoinHandle;
 
 use secured::Secured;
-use toolkit::{Recipe, Toolkit, rust_example};
+use toolkit::{Recipe, Toolkit, go_example, rust_example};
 pub(crate) use toolkit::{generate_python, python, python_with, run};
 
 /// Number of concurrent workers.
 const WORKERS: usize = 300;
 
-/// A process in which many workers make calls at the same time. It is written in another language
-/// than Rust.
+/// A process in which many workers make calls at the same time. See `tests/crowd`.
 struct Crowd {
     child: Child,
     output: BufReader<ChildStdout>,
@@ -69,51 +64,6 @@ impl Drop for Crowd {
     fn drop(&mut self) {
         let _ = self.child.kill();
         let _ = self.child.wait();
-    }
-}
-
-/// The workers of [`Crowd`], but written in Rust and run as tasks of this process.
-struct RustCrowd {
-    ended: Arc<AtomicBool>,
-    workers: Vec<JoinHandle<Result<u64, ClientError>>>,
-}
-
-impl RustCrowd {
-    fn start(addresses: &str) -> Self {
-        let client = sign_up::connect(addresses).unwrap();
-        let ended = Arc::new(AtomicBool::new(false));
-        let run = uuid::Uuid::now_v7();
-        let worker = |worker| {
-            let (client, ended) = (client.clone(), ended.clone());
-            tokio::spawn(async move {
-                let mut signed_up = 0;
-                // On a busy machine, an election can take longer than the default deadline.
-                let options = CallOptions::deadline(LEADER_LIMIT);
-                while !ended.load(Ordering::Relaxed) {
-                    let request =
-                        sign_up::sign_up_request(&format!("{worker}.{signed_up}@{run}.example.com"));
-                    client.create_account(request, &options).await?;
-                    signed_up += 1;
-                }
-                Ok(signed_up)
-            })
-        };
-        Self {
-            workers: (0..WORKERS).map(worker).collect(),
-            ended,
-        }
-    }
-
-    async fn stop(self) -> Value {
-        self.ended.store(true, Ordering::Relaxed);
-        let (mut signed_up, mut errors) = (0, Vec::new());
-        for worker in self.workers {
-            match worker.await.unwrap() {
-                Ok(some) => signed_up += some,
-                Err(error) => errors.push(error.to_string()),
-            }
-        }
-        serde_json::json!({ "signed_up": signed_up, "lost": errors.len(), "errors": errors })
     }
 }
 
@@ -169,13 +119,8 @@ async fn drain_each(cluster: &Cluster) {
 }
 
 /// The beginnings of errors after which a worker repeats its call. A call may exceed its deadline,
-/// because this machine is busy. And no channel retries a call whose connection broke after the
-/// response had begun, which Node.js reports in two ways.
-const REPEATED: [&str; 3] = [
-    "DEADLINE_EXCEEDED",
-    "UNAVAILABLE Connection dropped",
-    "UNAVAILABLE read ECONNRESET",
-];
+/// because this machine is busy.
+const REPEATED: [&str; 1] = ["DEADLINE_EXCEEDED"];
 
 /// Asserts that no call was lost. The gRPC channel retries all other failed calls by itself, as the
 /// published service config says.
@@ -193,10 +138,11 @@ fn assert_nothing_lost(during: &str, counted: &Value) {
     }
 }
 
-async fn check_clients(test: &str, toolkit: Result<Toolkit, String>) {
-    let toolkit = match toolkit {
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn plain_grpc_with_the_service_config_loses_no_call() {
+    let toolkit = match Toolkit::python() {
         Ok(toolkit) => toolkit,
-        Err(why) => return skip(test, &why),
+        Err(why) => return skip("plain_grpc_with_the_service_config_loses_no_call", &why),
     };
     for linter in &toolkit.linters {
         linter.run().unwrap();
@@ -214,50 +160,42 @@ async fn check_clients(test: &str, toolkit: Result<Toolkit, String>) {
     assert_nothing_lost("while nodes were drained", &crowd.stop());
 }
 
+/// One test, because the packages take long to build, and two builds would share their directories.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn python_clients_lose_no_call() {
-    check_clients("python_clients_lose_no_call", Toolkit::python()).await;
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn node_js_clients_lose_no_call() {
-    check_clients("node_js_clients_lose_no_call", Toolkit::node()).await;
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn java_clients_lose_no_call() {
-    check_clients("java_clients_lose_no_call", Toolkit::java()).await;
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn rust_clients_lose_no_call() {
-    let mut cluster = Cluster::start().await;
-    let addresses = addresses(&cluster);
-    sign_up_twice(&rust_example(), &addresses, "ada@example.com");
-
-    let crowd = RustCrowd::start(&addresses);
-    kill_the_leader(&mut cluster).await;
-    assert_nothing_lost("while the leader was killed", &crowd.stop().await);
-
-    let crowd = RustCrowd::start(&addresses);
-    drain_each(&cluster).await;
-    assert_nothing_lost("while nodes were drained", &crowd.stop().await);
+async fn all_libraries_work_from_their_packages_and_lose_no_call() {
+    let home = tempfile::tempdir().unwrap();
+    let (libraries, missing) = packages::install(home.path());
+    suite::run(&libraries).await;
+    if !missing.is_empty() {
+        skip(
+            "all_libraries_work_from_their_packages_and_lose_no_call",
+            &missing.join(" "),
+        );
+    }
 }
 
 /// The certificates are created with the commands of `docs/deploying.md`. All examples read them
-/// from the same three environment variables. The Java example is not run here, because Debian's
-/// Netty has no ALPN, which gRPC with TLS needs.
+/// from the same three environment variables.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_examples_reach_a_cluster_with_certificates() {
     const TEST: &str = "the_examples_reach_a_cluster_with_certificates";
     let secured = Secured::start();
     let addresses = addresses(&secured.cluster);
-    let example = secured.add_certificate(rust_example());
-    sign_up_twice(&example, &addresses, "rust@example.com");
-    for (language, toolkit) in [("python", Toolkit::python()), ("node.js", Toolkit::node())] {
-        match toolkit {
-            Ok(toolkit) => {
-                let example = secured.add_certificate(toolkit.example);
+    let python = Toolkit::python();
+    for (language, example) in [
+        ("rust", Ok(rust_example())),
+        (
+            "python",
+            python
+                .as_ref()
+                .map(|it| it.example.clone())
+                .map_err(String::clone),
+        ),
+        ("go", go_example()),
+    ] {
+        match example {
+            Ok(example) => {
+                let example = secured.add_certificate(example);
                 sign_up_twice(&example, &addresses, &format!("{language}@example.com"));
             }
             Err(why) => skip(TEST, &format!("{language}: {why}")),

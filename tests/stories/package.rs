@@ -36,8 +36,7 @@ fn the_packages_are_complete_and_can_be_installed_upgraded_and_removed() {
     }
     let out = tempfile::tempdir().unwrap();
     run(cli::xtask()
-        .arg("package")
-        .arg("--binary")
+        .args(["package", "--only", "program", "--binary"])
         .arg(binary())
         .arg("--out")
         .arg(out.path()))

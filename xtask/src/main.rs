@@ -12,6 +12,7 @@
 //! user would.
 
 mod bench;
+mod clients;
 mod down;
 mod generate;
 mod local;
@@ -43,7 +44,7 @@ cargo xtask COMMAND
   up                 build Holdfast and start three nodes on this machine, except those already running
   down [--wipe]      stop the nodes; --wipe also deletes their data
   test [STEP ...]    run all checks of CI in order, or only these steps:
-                     fmt, pages, clippy, deny, unit, doc-tests, sim, seeds, e2e, tour, docs
+                     fmt, pages, clippy, deny, unit, doc-tests, sim, seeds, clients, e2e, tour, docs
   test upgrade       build each release, and test an upgrade from it and the way back
   sim [--minutes M] [--ledger FILE]
                      run simulated clusters with different seeds on all cores, by default for a minute
@@ -63,8 +64,9 @@ cargo xtask COMMAND
   generate N [--seed N] [--out FILE] [--clean]
                      generate N accounts as JSON Lines, with deliberate errors unless --clean is given
   pages              update the pages and the OpenAPI document that are generated from the code
-  package [--binary FILE] [--out DIR]
-                     make a tarball and a Debian package in target/dist, from a release build or the given program
+  package [--binary FILE] [--out DIR] [--only program | libraries]
+                     make a tarball and a Debian package in target/dist, from a release build or the given program,
+                     and the jars, the wheel and the npm tarball of the client libraries
 ";
 
 fn main() -> ExitCode {

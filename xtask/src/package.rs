@@ -1,7 +1,7 @@
-//! `cargo xtask package`: makes a tarball and a Debian package.
+//! `cargo xtask package`: makes a tarball, a Debian package, and the client libraries' packages.
 //!
-//! Both contain the stripped program, the documentation, the licences of all libraries, and the
-//! unit and the configuration from `cluster/`. All times in them are those of the commit.
+//! The first two contain the stripped program, the documentation, the licences of all libraries,
+//! and the unit and the configuration from `cluster/`. All times in them are those of the commit.
 
 mod debian;
 mod notices;
@@ -11,11 +11,11 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use crate::workspace::output_of;
-use crate::{Failure, prerequisites, workspace};
+use crate::{Failure, clients, prerequisites, workspace};
 
 /// The files and directories of the documentation. Their places stay the same, so that the links
 /// between the pages work.
-const DOCUMENTATION: [&str; 9] = [
+const DOCUMENTATION: [&str; 11] = [
     "README.md",
     "CHANGELOG.md",
     "SECURITY.md",
@@ -23,7 +23,9 @@ const DOCUMENTATION: [&str; 9] = [
     "LICENSE",
     "docs",
     "proto/holdfast/v1",
-    "proto/examples",
+    "examples",
+    "clients/*/README.md",
+    "clients/go/example",
     "proto/openapi.json",
 ];
 
@@ -31,23 +33,26 @@ const DOCUMENTATION: [&str; 9] = [
 const NOTICES: &str = "LICENSES-OF-LIBRARIES";
 
 pub(crate) fn run(args: &[String]) -> Result<(), Failure> {
-    let (mut binary, mut out) = (None, None);
+    let (mut binary, mut out, mut only) = (None, None, None);
     let mut rest = args.iter();
     while let Some(arg) = rest.next() {
-        let value = rest.next().map(PathBuf::from);
-        match arg.as_str() {
-            "--binary" => binary = Some(value.ok_or("--binary needs a file")?),
-            "--out" => out = Some(value.ok_or("--out needs a directory")?),
-            _ => return Err(format!("unknown argument `{arg}`; there are --binary and --out")),
+        let value = rest.next().map(String::as_str);
+        match (arg.as_str(), value) {
+            ("--binary", _) => binary = Some(PathBuf::from(value.ok_or("--binary needs a file")?)),
+            ("--out", _) => out = Some(PathBuf::from(value.ok_or("--out needs a directory")?)),
+            ("--only", Some("program" | "libraries")) => only = value,
+            ("--only", _) => return Err("--only needs `program` or `libraries`".to_owned()),
+            _ => {
+                return Err(format!(
+                    "unknown argument `{arg}`; there are --binary, --out and --only"
+                ));
+            }
         }
     }
-    let binary = match binary {
-        Some(binary) => binary,
-        None => {
-            prerequisites::ensure()?;
-            workspace::build("holdfast-cli", "holdfast", true)?
-        }
-    };
+    if binary.is_none() && only != Some("libraries") {
+        prerequisites::ensure()?;
+        binary = Some(workspace::build("holdfast-cli", "holdfast", true)?);
+    }
     let out = match out {
         Some(out) => out,
         None => {
@@ -60,10 +65,37 @@ pub(crate) fn run(args: &[String]) -> Result<(), Failure> {
     };
     create_directory(&out)?;
     let out = fs::canonicalize(&out).map_err(|why| format!("cannot find {}: {why}", out.display()))?;
-    let stage = Stage::new(out.join("stage"), &binary)?;
-    println!("{}", tarball(&stage, &out)?.display());
+    if let Some(binary) = binary.filter(|_| only != Some("libraries")) {
+        program(&binary, &out)?;
+    }
+    if only != Some("program") {
+        libraries(&out.join("libraries"))?;
+    }
+    Ok(())
+}
+
+fn libraries(out: &Path) -> Result<(), Failure> {
+    create_directory(out)?;
+    for language in &clients::LANGUAGES {
+        match (language.package, language.missing()) {
+            (None, _) => {}
+            (Some(_), Some(why)) => println!("No package: {why}."),
+            (Some(script), None) => workspace::run(&mut language.command(script, out))
+                .map_err(|why| format!("clients/{}: {why}", language.name))?,
+        }
+    }
+    let files = fs::read_dir(out).map_err(|why| format!("cannot read {}: {why}", out.display()))?;
+    for file in files.flatten() {
+        println!("{}", file.path().display());
+    }
+    Ok(())
+}
+
+fn program(binary: &Path, out: &Path) -> Result<(), Failure> {
+    let stage = Stage::new(out.join("stage"), binary)?;
+    println!("{}", tarball(&stage, out)?.display());
     if workspace::installed("dpkg-deb") {
-        println!("{}", debian::package(&stage, &out)?.display());
+        println!("{}", debian::package(&stage, out)?.display());
     } else {
         println!("No Debian package: dpkg-deb is not installed (in the package dpkg).");
     }

@@ -23,12 +23,12 @@ use std::process::{Command, Stdio};
 use std::sync::mpsc;
 use std::time::{Duration, Instant};
 
-use crate::{Failure, pages, prerequisites, sim, workspace};
+use crate::{Failure, clients, pages, prerequisites, sim, workspace};
 use background::Background;
 use tally::Tally;
 
 /// The steps in order, each with its name on the command line and a description.
-const STEPS: [(&str, &str); 12] = [
+const STEPS: [(&str, &str); 13] = [
     (
         "fmt",
         "formatting, files that are never compiled, and circles of imports",
@@ -41,6 +41,10 @@ const STEPS: [(&str, &str); 12] = [
     (
         "seeds",
         "simulated clusters: stored runs, repeated runs, seeds derived from the commit, planted bugs",
+    ),
+    (
+        "clients",
+        "the client libraries and integrations: linters, type checkers and tests",
     ),
     ("e2e", "end-to-end tests with real processes"),
     ("upgrade", "an upgrade from each release, and the way back"),
@@ -220,6 +224,7 @@ fn step(name: &str, skips: &Path, tally: &mut Tally) -> Result<StepEnd, Failure>
                 Err(why) => StepEnd::Failed(why),
             });
         }
+        "clients" => return check_clients(tally),
         "e2e" => end_to_end_tests()?,
         "upgrade" => return test_upgrades(tally),
         "tour" => return take_tour(tally),
@@ -286,6 +291,37 @@ fn end_to_end_tests() -> Result<Command, Failure> {
     }
     command.env("HOLDFAST_BIN", workspace::build_holdfast()?);
     Ok(command)
+}
+
+/// Runs the checks of each language in `clients/`.
+fn check_clients(tally: &mut Tally) -> Result<StepEnd, Failure> {
+    let holdfast = match std::env::var_os("HOLDFAST_BIN") {
+        Some(given) => given.into(),
+        None => workspace::build_holdfast()?,
+    };
+    let home = workspace::target_dir()?.join("clients");
+    for language in &clients::LANGUAGES {
+        if let Some(why) = language.missing() {
+            println!("skipped: {why}");
+            tally.skipped += 1;
+            continue;
+        }
+        let (reports, began) = (home.join("reports"), Instant::now());
+        let _ = fs::remove_dir_all(&reports);
+        let failed = |why| format!("cannot use {}: {why}", reports.display());
+        fs::create_dir_all(&reports).map_err(failed)?;
+        let mut command = language.command(language.check, &reports);
+        command.env("CACHE", home.join(language.name));
+        let end = stream(command.env("HOLDFAST_BIN", &holdfast), tally)?;
+        for report in fs::read_dir(&reports).map_err(failed)? {
+            tally.read_junit(&fs::read_to_string(report.map_err(failed)?.path()).map_err(failed)?);
+        }
+        if let StepEnd::Failed(why) = end {
+            return Ok(StepEnd::Failed(format!("{}: {why}", language.name)));
+        }
+        println!("{}: ok after {:.0?}", language.name, began.elapsed());
+    }
+    Ok(StepEnd::Passed)
 }
 
 /// Runs the stories that need the program of an earlier release, once for each release.

@@ -1,4 +1,4 @@
-//! The login service of `proto/examples/python`. People use all of it while the leader is killed.
+//! The login service of `examples/login_service`. People use all of it while the leader is killed.
 //! Those who come from another service keep their passwords.
 
 use std::fs;

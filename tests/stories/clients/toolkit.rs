@@ -1,4 +1,4 @@
-//! Prepares packages, generated code and commands to run the examples of `proto/examples`.
+//! Prepares packages, generated code and commands to run the examples of `examples`.
 //!
 //! Nothing is installed on the system. Packages come from the languages' registries. They are
 //! downloaded once, to a folder beside the binary under test. The code generated from `proto/` is
@@ -32,30 +32,13 @@ const PYTHON_PACKAGES: [&str; 12] = [
     "types-protobuf",
 ];
 
-/// Debian packages of the Java example, with their dependencies.
-const JAVA_PACKAGES: [&str; 13] = [
-    "libgeronimo-annotation-1.3-spec-java",
-    "libgoogle-gson-java",
-    "libgrpc-java",
-    "libguava-java",
-    "libnetty-java",
-    "libperfmark-java",
-    "libprotobuf-dev",
-    "libprotobuf-java",
-    "liberror-prone-java",
-    "libjsr305-java",
-    "libopencensus-java",
-    "protobuf-compiler",
-    "protobuf-compiler-grpc-java-plugin",
-];
-
-/// The commands of one language.
+/// The commands of the Python example that uses gRPC without a library.
 pub(super) struct Toolkit {
     /// Creates one account. Arguments: `HOST:PORT,... EMAIL`.
     pub(super) example: Recipe,
     /// Creates accounts from many workers. Arguments: `HOST:PORT,... WORKERS`. See `tests/crowd`.
     pub(super) crowd: Recipe,
-    /// The language's usual linters, applied to the example.
+    /// The usual linters, applied to all examples in Python.
     pub(super) linters: Vec<Recipe>,
     _generated: TempDir,
 }
@@ -69,7 +52,7 @@ pub(super) struct Recipe {
 }
 
 impl Recipe {
-    fn new(program: impl Into<PathBuf>) -> Self {
+    pub(super) fn new(program: impl Into<PathBuf>) -> Self {
         Self {
             program: program.into(),
             arguments: Vec::new(),
@@ -77,12 +60,12 @@ impl Recipe {
         }
     }
 
-    fn arg(mut self, argument: impl AsRef<OsStr>) -> Self {
+    pub(super) fn arg(mut self, argument: impl AsRef<OsStr>) -> Self {
         self.arguments.push(argument.as_ref().to_owned());
         self
     }
 
-    fn args<A: AsRef<OsStr>>(mut self, arguments: impl IntoIterator<Item = A>) -> Self {
+    pub(super) fn args<A: AsRef<OsStr>>(mut self, arguments: impl IntoIterator<Item = A>) -> Self {
         let more = arguments.into_iter().map(|argument| argument.as_ref().to_owned());
         self.arguments.extend(more);
         self
@@ -111,6 +94,13 @@ impl Recipe {
 /// The command of the Rust example.
 pub(super) fn rust_example() -> Recipe {
     Recipe::new(env!("CARGO_BIN_EXE_sign_up"))
+}
+
+/// The command of the Go example.
+pub(super) fn go_example() -> Result<Recipe, String> {
+    let go = Recipe::new("go").args(["-C", "clients/go"]);
+    go.clone().args(["list", "-m"]).run()?;
+    Ok(go.args(["run", "./example"]))
 }
 
 /// The workspace's root.
@@ -193,13 +183,13 @@ pub(crate) fn generate_python(python: &Path, out: &Path, flags: &[&str]) {
     run(protoc.args(protocols())).unwrap();
 }
 
-/// The login service of `proto/examples/python`, and the people who use it. The first argument of
+/// The login service of `examples/login_service`, and the people who use it. The first argument of
 /// both is the service's address, `http://HOST:PORT`. See `tests/crowd/people.py`.
 pub(super) fn login_service() -> Result<(Recipe, Recipe), String> {
     // Python would use a proxy if one is configured, and a proxy cannot reach this machine's
     // loopback addresses.
     let python = Recipe::new(python()?).env("NO_PROXY", "*");
-    let service = root().join("proto/examples/python/login_service.py");
+    let service = root().join("examples/login_service/login_service.py");
     let people = root().join("tests/crowd/people.py");
     Ok((python.clone().arg(service), python.arg(people)))
 }
@@ -209,7 +199,7 @@ pub(super) fn login_service() -> Result<(Recipe, Recipe), String> {
 pub(super) fn login_cases() -> Result<Recipe, String> {
     Ok(Recipe::new(python()?)
         .env("NO_PROXY", "*")
-        .env("PYTHONPATH", root().join("proto/examples/python"))
+        .env("PYTHONPATH", root().join("examples/login_service"))
         .arg(root().join("tests/crowd/login_cases.py")))
 }
 
@@ -224,18 +214,23 @@ impl Toolkit {
             "--mypy_grpc_out",
         ];
         generate_python(&python, generated.path(), &flags);
-        let example = root().join("proto/examples/python");
+        let (example, service) = (
+            root().join("examples/plain_grpc"),
+            root().join("examples/login_service"),
+        );
         let modules = std::env::join_paths([generated.path(), &example]).unwrap();
         let tool = Recipe::new(&python).env("PYTHONPATH", &modules);
         let crowds = root().join("tests/crowd");
         let crowd = crowds.join("crowd.py");
-        let typed = std::env::join_paths([generated.path(), &example, &crowds]).unwrap();
+        let typed = std::env::join_paths([generated.path(), &example, &service, &crowds]).unwrap();
         let cache = generated.path().join("cache");
         let ruff = || tool.clone().env("RUFF_NO_CACHE", "true").args(["-m", "ruff"]);
         Ok(Self {
             linters: vec![
-                ruff().arg("check").arg(&example).arg(&crowds),
-                ruff().args(["format", "--check"]).arg(&example).arg(&crowds),
+                ruff().arg("check").args([&example, &service, &crowds]),
+                ruff()
+                    .args(["format", "--check"])
+                    .args([&example, &service, &crowds]),
                 tool.clone()
                     .env("MYPYPATH", &typed)
                     .args([
@@ -246,7 +241,7 @@ impl Toolkit {
                         "--cache-dir",
                     ])
                     .arg(cache)
-                    .args(["sign_up.py", "login_service.py"].map(|name| example.join(name)))
+                    .args([example.join("sign_up.py"), service.join("login_service.py")])
                     .args(["crowd.py", "login_cases.py", "people.py"].map(|name| crowds.join(name))),
             ],
             example: tool.clone().arg(example.join("sign_up.py")),
@@ -254,138 +249,10 @@ impl Toolkit {
             _generated: generated,
         })
     }
-
-    pub(super) fn node() -> Result<Self, String> {
-        let example = root().join("proto/examples/node");
-        let wanted = fs::read_to_string(example.join("package.json")).map_err(|why| why.to_string())?;
-        let folder = packages("node", &wanted, |folder| {
-            fs::copy(example.join("package.json"), folder.join("package.json"))
-                .map_err(|why| why.to_string())?;
-            let mut npm = Command::new("npm");
-            npm.args(["install", "--silent", "--no-audit", "--no-fund"]);
-            run(npm.current_dir(folder)).map(drop)
-        })?;
-        // Node.js looks for packages in the folders above a program. So the program is copied to a
-        // folder with a link to them.
-        let copy = tempfile::tempdir().unwrap();
-        std::os::unix::fs::symlink(folder.join("node_modules"), copy.path().join("node_modules")).unwrap();
-        for file in protocols()
-            .into_iter()
-            .chain(["holdfast/v1/service_config.json", "examples/node/sign_up.mjs"].map(PathBuf::from))
-            .chain([PathBuf::from("examples/node/tsconfig.json")])
-        {
-            let to = copy.path().join("proto").join(&file);
-            fs::create_dir_all(to.parent().unwrap()).unwrap();
-            fs::copy(root().join("proto").join(file), to).unwrap();
-        }
-        let program = copy.path().join("proto/examples/node/sign_up.mjs");
-        let tsc = folder.join("node_modules/.bin/tsc");
-        Ok(Self {
-            linters: vec![Recipe::new(tsc).arg("--project").arg(program.parent().unwrap())],
-            example: Recipe::new("node").arg(&program),
-            crowd: Recipe::new("node")
-                .arg(root().join("tests/crowd/crowd.mjs"))
-                .arg(program),
-            _generated: copy,
-        })
-    }
-
-    /// The linter is the compiler with all warnings as errors, as is usual for Java.
-    pub(super) fn java() -> Result<Self, String> {
-        run(Command::new("javac").arg("-version"))?;
-        let packages = packages("java", &JAVA_PACKAGES.join(" "), unpack_debian)?;
-        let generated = tempfile::tempdir().unwrap();
-        let (sources, classes) = (generated.path().join("sources"), generated.path().join("classes"));
-        fs::create_dir_all(&sources).unwrap();
-        let libraries = fs::read_dir(packages.join("usr/lib")).unwrap();
-        let libraries = libraries.map(|entry| entry.unwrap().path());
-        let mut protoc = Command::new(packages.join("usr/bin/protoc"));
-        protoc
-            .env("LD_LIBRARY_PATH", std::env::join_paths(libraries).unwrap())
-            .arg("--proto_path")
-            .arg(root().join("proto"))
-            .arg("--proto_path")
-            .arg(packages.join("usr/include"))
-            .arg(format!(
-                "--plugin=protoc-gen-grpc-java={}",
-                packages.join("usr/bin/grpc_java_plugin").display()
-            ))
-            .arg(format!("--java_out={}", sources.display()))
-            .arg(format!("--grpc-java_out={}", sources.display()));
-        run(protoc.args(protocols())).unwrap();
-
-        let jars = packages.join("usr/share/java").join("*");
-        let class_path = std::env::join_paths([classes.clone().into_os_string(), jars.into()]).unwrap();
-        let javac = |flags: &[&str]| {
-            // The second stage of just-in-time compilation does not pay off in a few seconds.
-            let quick = [
-                "-J-XX:TieredStopAtLevel=1",
-                "-J-XX:+UseSerialGC",
-                "-proc:none",
-                "-d",
-            ];
-            Recipe::new("javac")
-                .env("CLASSPATH", &class_path)
-                .args(quick)
-                .arg(&classes)
-                .args(flags)
-        };
-        let example = root().join("proto/examples/java/SignUp.java");
-        let crowd = root().join("tests/crowd/Crowd.java");
-        // Compiles only the generated classes that the programs use. All of them would take twice
-        // as long.
-        let found = javac(&["-nowarn", "-implicit:class", "-sourcepath"]).arg(&sources);
-        found.arg(&example).arg(&crowd).run().unwrap();
-        let java = Recipe::new("java")
-            .env("CLASSPATH", &class_path)
-            .args(["-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC"]);
-        Ok(Self {
-            linters: vec![javac(&["-Xlint:all", "-Werror"]).arg(example).arg(crowd)],
-            example: java.clone().arg("SignUp"),
-            crowd: java.arg("Crowd"),
-            _generated: generated,
-        })
-    }
-}
-
-/// Downloads Debian packages and unpacks them in `folder`. apt uses package lists and a cache in
-/// that folder, so the system is not changed.
-fn unpack_debian(folder: &Path) -> Result<(), String> {
-    let apt = |program: &str| {
-        let mut apt = Command::new(program);
-        apt.current_dir(folder);
-        for (setting, place) in [("Dir::State::Lists", "lists"), ("Dir::Cache", "cache")] {
-            let place = folder.join(place);
-            let _ = fs::create_dir_all(place.join("partial"));
-            apt.arg("--option").arg(format!("{setting}={}", place.display()));
-        }
-        apt
-    };
-    run(apt("apt-get").arg("update"))?;
-    // The names of protoc's libraries contain a version, which differs between Debian releases.
-    let depends = run(apt("apt-cache").args(["depends", "--recurse", "protobuf-compiler"]))?;
-    let libraries = depends.lines().filter(|name| {
-        let number = name
-            .strip_prefix("libproto")
-            .and_then(|rest| rest.strip_prefix(['b', 'c']));
-        number.is_some_and(|rest| {
-            rest.trim_start_matches("uf")
-                .starts_with(|c: char| c.is_ascii_digit())
-        })
-    });
-    run(apt("apt-get").arg("download").args(JAVA_PACKAGES).args(libraries))?;
-    for file in files(folder, "deb") {
-        run(Command::new("dpkg").arg("--extract").arg(&file).arg(folder))?;
-        fs::remove_file(file).map_err(|why| why.to_string())?;
-    }
-    for place in ["lists", "cache"] {
-        let _ = fs::remove_dir_all(folder.join(place));
-    }
-    Ok(())
 }
 
 /// All files below `folder` with this extension.
-fn files(folder: &Path, extension: &str) -> Vec<PathBuf> {
+pub(super) fn files(folder: &Path, extension: &str) -> Vec<PathBuf> {
     let mut found = Vec::new();
     for entry in fs::read_dir(folder).unwrap() {
         let path = entry.unwrap().path();

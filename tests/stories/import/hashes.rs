@@ -33,7 +33,7 @@ async fn every_imported_hash_can_be_checked() {
             .arg("-B")
             .arg(tests.join("stories/import/hashes.py"))
             .arg(step);
-        command.env("PYTHONPATH", tests.join("../proto/examples/python"));
+        command.env("PYTHONPATH", tests.join("../examples/login_service"));
         command
     };
     let directory = tempfile::tempdir().unwrap();

@@ -39,6 +39,19 @@ impl Tally {
         self.skipped += other.skipped;
     }
 
+    /// Adds the tests of a JUnit report, which the runners of all other languages can write.
+    pub(crate) fn read_junit(&mut self, report: &str) {
+        for case in report.split("<testcase ").skip(1) {
+            if case.contains("<failure") || case.contains("<error") {
+                self.failed += 1;
+            } else if case.contains("<skipped") {
+                self.skipped += 1;
+            } else {
+                self.passed += 1;
+            }
+        }
+    }
+
     /// Adds `line` if it is a closing line of `cargo test` or nextest.
     ///
     /// ```text
@@ -132,6 +145,16 @@ mod tests {
             ]),
             (5, 0, 0)
         );
+    }
+
+    #[test]
+    fn the_cases_of_a_junit_report_add_up() {
+        let mut tally = Tally::default();
+        tally.read_junit(
+            r#"<testsuite errors="1"><testcase name="a"/><testcase name="b"><failure/></testcase>
+            <testcase name="c"><error/></testcase><testcase name="d"><skipped/></testcase></testsuite>"#,
+        );
+        assert_eq!(tally.to_string(), "1 passed, 2 failed, 1 skipped");
     }
 
     #[test]

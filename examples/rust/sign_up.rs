@@ -16,7 +16,7 @@ use holdfast_client::v1::{Account, CreateAccountRequest, Identifier, IdentifierK
 use holdfast_client::{CallOptions, Client, ClientConfig, TlsOptions, new_request_id};
 
 /// Opens connections to all nodes. The addresses are `HOST:PORT,HOST:PORT,...`.
-pub(crate) fn connect(addresses: &str) -> Result<Client, Box<dyn Error>> {
+fn connect(addresses: &str) -> Result<Client, Box<dyn Error>> {
     let tls = match env::var("HOLDFAST_TLS_CA") {
         Err(_) => None,
         Ok(ca) => Some(TlsOptions {
@@ -38,7 +38,7 @@ pub(crate) fn connect(addresses: &str) -> Result<Client, Box<dyn Error>> {
 }
 
 /// Creates the request for an account with one email address and a generated id.
-pub(crate) fn sign_up_request(email: &str) -> CreateAccountRequest {
+fn sign_up_request(email: &str) -> CreateAccountRequest {
     let identifier = Identifier {
         kind: IdentifierKind::Email.into(),
         value: email.to_owned(),

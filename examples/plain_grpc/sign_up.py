@@ -1,4 +1,4 @@
-"""Create an account from Python, and retry while the cluster is unavailable.
+"""Create an account with gRPC alone, and retry while the cluster is unavailable.
 
 Usage: sign_up.py HOST:PORT,HOST:PORT,... EMAIL
 
@@ -19,7 +19,7 @@ import grpc
 from google.rpc import error_details_pb2, status_pb2
 from holdfast.v1 import account_pb2, account_service_pb2, account_service_pb2_grpc
 
-SERVICE_CONFIG = Path(__file__).parents[2] / "holdfast/v1/service_config.json"
+SERVICE_CONFIG = Path(__file__).parents[2] / "proto/holdfast/v1/service_config.json"
 # Codes after which a retry may succeed.
 PASSING = (
     grpc.StatusCode.UNAVAILABLE,

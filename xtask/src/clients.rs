@@ -1,0 +1,115 @@
+//! The client libraries in `clients/`: how each language checks and packages its own.
+//!
+//! `cargo xtask test clients` and `cargo xtask package` leave out a language whose toolchain is
+//! missing, and say so. Nothing else needs these toolchains.
+
+use std::path::Path;
+use std::process::Command;
+
+use crate::workspace;
+
+/// A language and its scripts. They run in `clients/NAME`.
+pub(crate) struct Language {
+    pub(crate) name: &'static str,
+    /// What must be installed, and a script that succeeds if it is.
+    toolchain: (&'static str, &'static str),
+    /// Runs the linter, the type checker and the tests. It leaves the tests' JUnit reports in
+    /// `$OUT`, and may keep tools in `$CACHE`.
+    pub(crate) check: &'static str,
+    /// Leaves the packages in `$OUT`.
+    pub(crate) package: Option<&'static str>,
+}
+
+pub(crate) const LANGUAGES: [Language; 4] = [
+    Language {
+        name: "python",
+        toolchain: (
+            "Python 3.11 with venv and pip",
+            "python3 -c 'import ensurepip, pip, sys; assert sys.version_info >= (3, 11)'",
+        ),
+        check: r#"
+            python3 -m venv --clear "$CACHE"
+            PATH="$CACHE/bin:$PATH"
+            pip install --quiet --disable-pip-version-check '.[dev]'
+            ruff check --no-cache
+            ruff format --check --no-cache
+            mypy --cache-dir "$CACHE/mypy"
+            pytest --quiet -p no:cacheprovider --junit-xml "$OUT/pytest.xml"
+        "#,
+        package: Some(
+            r#"python3 -m pip wheel --quiet --disable-pip-version-check --no-deps --wheel-dir "$OUT" ."#,
+        ),
+    },
+    Language {
+        name: "typescript",
+        toolchain: (
+            "Node.js 20 with npm",
+            "npm --version && node -e 'process.exit(parseInt(process.versions.node) >= 20 ? 0 : 1)'",
+        ),
+        check: r#"
+            npm ci --silent
+            npm run --silent lint
+            npm run --silent build
+            node --test --test-reporter spec --test-reporter-destination stdout \
+                --test-reporter junit --test-reporter-destination "$OUT/node.xml" test/client.test.js
+        "#,
+        package: Some(r#"npm ci --silent && npm pack --silent --pack-destination "$OUT" >/dev/null"#),
+    },
+    Language {
+        name: "go",
+        toolchain: ("Go 1.26", "go list -m >/dev/null"),
+        check: "gofmt -d . | (! grep .) && go vet ./...",
+        package: None,
+    },
+    // Its build includes the modules in `integrations/`.
+    Language {
+        name: "java",
+        toolchain: (
+            "a JDK 17 and Maven",
+            "mvn --version && javac --release 17 --version",
+        ),
+        check: r#"
+            shopt -s nullglob
+            rm -rf {.,../../integrations}/*/target/*-reports
+            status=0
+            mvn --batch-mode --quiet verify || status=$?
+            for report in {.,../../integrations}/*/target/*-reports/TEST-*.xml; do cp "$report" "$OUT"; done
+            exit $status
+        "#,
+        package: Some(
+            r#"
+            mvn --batch-mode --quiet -DskipTests package
+            cp pom.xml "$OUT/holdfast-parent.pom"
+            for jar in {.,../../integrations}/*/target/holdfast-*.jar; do
+                cp "$jar" "$OUT"
+                cp "${jar%/target/*}/pom.xml" "$OUT/$(basename "$jar" .jar).pom"
+            done
+            "#,
+        ),
+    },
+];
+
+impl Language {
+    /// Why this language must be left out, if it must.
+    pub(crate) fn missing(&self) -> Option<String> {
+        let (what, probe) = self.toolchain;
+        let output = self.shell(probe).output();
+        let is_there = output.is_ok_and(|output| output.status.success());
+        (!is_there).then(|| format!("clients/{} needs {what}", self.name))
+    }
+
+    /// The command that runs one of the scripts.
+    pub(crate) fn command(&self, script: &str, out: &Path) -> Command {
+        let mut command = self.shell(script);
+        command.env("OUT", out);
+        command
+    }
+
+    fn shell(&self, script: &str) -> Command {
+        let mut command = Command::new("bash");
+        command
+            .args(["-euo", "pipefail", "-c", script])
+            .current_dir(workspace::root().join("clients").join(self.name));
+        command
+    }
+}
