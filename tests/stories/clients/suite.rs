@@ -389,7 +389,13 @@ async fn wrong_settings_are_named(library: &Library, world: &World) {
         settings.server_name = Some("node.holdfast.internal");
     });
     let create = "create guest guest@example.com";
-    assert_fails(library, &guest, create, "refused PERMISSION_DENIED ROLE_MISSING").await;
+    assert_named(
+        library,
+        &guest,
+        create,
+        &["refused PERMISSION_DENIED ROLE_MISSING"],
+    )
+    .await;
 
     // The cluster has no node 9, so nothing listens there.
     let lost = start(&|settings| settings.endpoints = vec![world.cluster.client_address(9)]);
@@ -424,37 +430,44 @@ async fn wrong_settings_are_named(library: &Library, world: &World) {
 
 /// The error must have the request ID with which the caller can find out what has happened.
 async fn a_frozen_cluster_leaves_the_outcome_unknown(libraries: &[Library], world: &World) {
-    let mut drivers = Vec::new();
-    for library in libraries {
+    let start = |library| {
         let settings = Settings {
             timeout: IMPATIENT,
             ..world.settings(library)
         };
-        drivers.push(Driver::start(library, &settings));
-    }
-    // A request is only sent over an open connection. The first call finds the leader.
-    for driver in drivers.iter().cycle().take(3 * drivers.len()) {
-        eventually("a call succeeds", async || {
-            driver.ask("add pair0 warm").await.is_ok()
-        })
-        .await;
-    }
-    let nodes = world.cluster.founders();
-    nodes.iter().for_each(|node| world.cluster.freeze(*node));
-    let answers = join_all(drivers.iter().map(|driver| driver.ask("add pair0 frozen"))).await;
-    nodes.iter().for_each(|node| world.cluster.thaw(*node));
-    for (library, answer) in libraries.iter().zip(answers) {
-        let error = answer.unwrap_err();
-        println!("{}: {error}", library.name);
-        assert!(error.starts_with("unknown "), "{}: {error}", library.name);
-        let mut words = error.split(|letter: char| !letter.is_ascii_hexdigit() && letter != '-');
-        let id = words.find(|word| word.len() == 36).unwrap();
-        let outside = Native::new(&world.settings(library));
-        assert_eq!(
-            outside.add("pair0", "frozen", id).await,
-            Ok(1),
-            "{}",
-            library.name
-        );
+        (library, Driver::start(library, &settings))
+    };
+    let mut drivers: Vec<_> = libraries.iter().map(start).collect();
+    // A request is only sent over an open connection. A client without one rightly says that
+    // nothing has happened, and takes part in another round.
+    for round in 0.. {
+        if drivers.is_empty() {
+            return;
+        }
+        assert!(round < 5, "{} never sends its request", drivers[0].0.name);
+        for (_, driver) in drivers.iter().cycle().take(3 * drivers.len()) {
+            eventually("a call succeeds", async || {
+                driver.ask("add pair0 warm").await.is_ok()
+            })
+            .await;
+        }
+        let (nodes, key) = (world.cluster.founders(), format!("frozen{round}"));
+        let command = format!("add pair0 {key}");
+        nodes.iter().for_each(|node| world.cluster.freeze(*node));
+        let answers = join_all(drivers.iter().map(|(_, driver)| driver.ask(&command))).await;
+        nodes.iter().for_each(|node| world.cluster.thaw(*node));
+        for ((library, driver), answer) in std::mem::take(&mut drivers).into_iter().zip(answers) {
+            let (name, error) = (library.name, answer.unwrap_err());
+            println!("{name}: {error}");
+            let outside = Native::new(&world.settings(library));
+            if error.starts_with("unknown ") {
+                let mut words = error.split(|letter: char| !letter.is_ascii_hexdigit() && letter != '-');
+                let id = words.find(|word| word.len() == 36).unwrap();
+                assert_eq!(outside.add("pair0", &key, id).await, Ok(1), "{name}");
+            } else {
+                assert_eq!(outside.item("pair0", &key).await, Ok(None), "{name}");
+                drivers.push((library, driver));
+            }
+        }
     }
 }

@@ -58,8 +58,10 @@ fn run_in(home: &Path) -> Result<(), Failure> {
     let reserve = || reserve_port().map_err(|error| Failure::io("cannot find a free port", &error));
     let reserved = [reserve()?, reserve()?, reserve()?, reserve()?];
     let [client, admin, peer, metrics] = reserved.each_ref().map(|(_, address)| *address);
-    let file = home.join("node.toml");
+    let (file, key) = (home.join("node.toml"), home.join("root.key"));
     std::fs::write(&file, configuration(client, admin, peer, metrics))
+        // The key protects nothing here, but the methods about keys need one.
+        .and_then(|()| std::fs::write(&key, format!("1 {}\n", "7e57".repeat(16))))
         .map_err(|error| Failure::io("cannot write the configuration", &error))?;
     let data_dir = home.join("data").to_string_lossy().into_owned();
     let line = json!({
@@ -67,7 +69,10 @@ fn run_in(home: &Path) -> Result<(), Failure> {
     });
     let sources = Sources {
         file: Some(file),
-        flags: vec![("node.data_dir", Some(data_dir.into()))],
+        flags: vec![
+            ("node.data_dir", Some(data_dir.into())),
+            ("root_key.file", Some(key.to_string_lossy().as_ref().into())),
+        ],
         ..Sources::default()
     };
     let (config, _warnings) = valid(&sources, merge(&sources, std::iter::empty())?)?;
