@@ -360,8 +360,8 @@ async fn refusals_concern_only_their_call(Crowd { library, driver, .. }: &Crowd<
     }
 }
 
-/// Repeats a command until its error has one of these words. On a busy machine, the deadline may cut an
-/// attempt short before its cause is known.
+/// Repeats a command until its error has one of these words. On a busy machine, the deadline may
+/// cut an attempt short before its cause is known.
 async fn assert_named(library: &Library, driver: &Driver, command: &str, words: &[&str]) {
     let mut errors = Vec::new();
     while !errors
