@@ -184,7 +184,7 @@ async fn only_an_audited_decision_brings_an_erased_person_back() {
     );
 
     let ledger = folder.path().join(format!("erasures-{}", old.cluster_id));
-    let files = fs::read_dir(ledger).unwrap().map(|entry| entry.unwrap().path());
+    let files = fs::read_dir(&ledger).unwrap().map(|entry| entry.unwrap().path());
     fs::remove_file(files.min().unwrap()).unwrap();
     let (new, refused) = anew(&restore, true).await;
     assert!(
@@ -203,4 +203,22 @@ async fn only_an_audited_decision_brings_an_erased_person_back() {
     let output = holdfast(&new, &accept).await;
     let accepted = started((new, output)).await;
     assert!(exists(&accepted, "ann").await && !exists(&accepted, "bob").await);
+
+    old.spawn(1);
+    old.leader().await;
+    ok(&old, &format!("backup create {place}")).await;
+    let verified = holdfast(&old, &format!("backup verify {place}")).await;
+    assert!(
+        verified.code == Some(0) && verified.stderr.contains("lacks entry 1,"),
+        "{}",
+        verified.stderr
+    );
+    old.kill(1);
+    fs::remove_file(ledger.join("end.json")).unwrap();
+    let refused = anew(&restore, true).await.1;
+    assert!(
+        refused.code != Some(0) && refused.stderr.contains("lacks end.json"),
+        "{}",
+        refused.stderr
+    );
 }

@@ -74,6 +74,21 @@ impl Ledger {
             .transpose()
     }
 
+    /// The first entry that is recorded according to these stages, but no file has. It goes by names
+    /// alone, because older files may have another key.
+    ///
+    /// # Errors
+    /// If the place cannot be reached.
+    pub async fn first_missing(&self, stages: &Stages) -> Result<Option<u64>, BackupError> {
+        let mut next = stages.inherited + 1;
+        for file in self.archive().files().await? {
+            if file.first <= next {
+                next = next.max(file.last + 1);
+            }
+        }
+        Ok((next <= stages.recorded).then_some(next))
+    }
+
     /// Adds the entries of this view that the ledger lacks. `log_clock` is the view's time. Returns
     /// the number of the last one.
     ///
@@ -188,6 +203,13 @@ impl Later {
                 let end = match ledger.end().await {
                     Err(BackupError::LedgerGap(why)) => {
                         later.gaps.extend(is_own.then_some(why));
+                        None
+                    }
+                    Ok(None) if is_own => {
+                        let why = format!(
+                            "the ledger of cluster {cluster} lacks {END}, and may lack its newest entries"
+                        );
+                        later.gaps.push(why);
                         None
                     }
                     other => other?,

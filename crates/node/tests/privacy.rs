@@ -7,12 +7,16 @@ mod keys;
 mod retention;
 
 use std::path::Path;
+use std::sync::Arc;
 
 use holdfast_node::config::RootKeySource;
+use holdfast_storage::engine::{Engine, View};
+use holdfast_types::{Clock, Millis};
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
 use crate::common::json::Api;
+use crate::common::time::TestClock;
 use crate::common::{Cluster, eventually};
 
 const REALM: &str = "realms/default";
@@ -56,6 +60,30 @@ impl World {
         let disks = self.cluster.disks.iter();
         let having = disks.filter(|(_, disk)| disk.find(text.as_bytes()).is_some());
         having.map(|(id, _)| *id).collect()
+    }
+}
+
+/// A clock that is this many hours ahead.
+#[derive(Debug)]
+struct Ahead(u64);
+
+impl Clock for Ahead {
+    fn now(&self) -> Millis {
+        TestClock.now().plus(self.0 * 3_600_000)
+    }
+}
+
+impl World {
+    /// Also returns a view from before the start, which keeps any pass from ending.
+    async fn restart_after(&mut self, hours: u64) -> (Api, Box<dyn View>) {
+        let cluster = &mut self.cluster;
+        cluster.stop(1).await;
+        let engine = Arc::new(cluster.disks[&1].open().unwrap());
+        let view = engine.view();
+        let node = holdfast_node::start(cluster.configs[&1].clone(), engine, Arc::new(Ahead(hours)));
+        cluster.nodes.insert(1, node.await.unwrap());
+        cluster.wait_ready().await;
+        (Api::of(cluster, 1), view)
     }
 }
 

@@ -6,7 +6,7 @@
 //!
 //! - *erasure*: once the cluster calls a purge clean, no member's disk has the marker. Nothing of the
 //!   other people is lost.
-//! - *receipts*: a receipt names a consumer if and only if it has acknowledged the purge.
+//! - *receipts*: a receipt is right about whether the consumer has stored the purge.
 //! - *keys*: new keys take effect only if every member has their root key. In the end, every node
 //!   reads all secrets with the newest root key alone.
 //! - *restores*: an earlier moment lacks exactly the erased people and the withdrawn keys.

@@ -45,6 +45,9 @@ pub(crate) struct Rotate {
     /// Only wrap the keys again, and keep the data key.
     #[arg(long)]
     root_only: bool,
+    /// Go on although the new source lacks the present root key. Only running nodes can do that.
+    #[arg(long)]
+    root_key_lost: bool,
     /// Only start the rotation.
     #[arg(long)]
     no_wait: bool,
@@ -91,6 +94,7 @@ impl Rotate {
         let client = global.client()?;
         let request = v1::RotateKeysRequest {
             root_only: self.root_only,
+            root_key_lost: self.root_key_lost,
             context: self.why.context(),
         };
         // The leader may have to wait for a key service.

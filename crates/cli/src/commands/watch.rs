@@ -122,7 +122,7 @@ pub(crate) async fn run(watch: &Watch, global: &Global) -> Result<(), Failure> {
         watch.warn_of_deleted_copy();
     }
     let mut sink = watch.sink(is_continued, global).await?;
-    let request = v1::WatchAccountsRequest {
+    let mut request = v1::WatchAccountsRequest {
         parent: global.realm_name(),
         // The export that an earlier run began with may be gone.
         start: if is_continued { None } else { watch.start()? },
@@ -136,7 +136,15 @@ pub(crate) async fn run(watch: &Watch, global: &Global) -> Result<(), Failure> {
     };
     let (client, call) = (global.client()?, global.call());
     let acknowledger = match watch.acknowledge {
-        true => Some(register(&client, &request, is_continued || sink.start().is_some(), global).await?),
+        true => Some(
+            register(
+                &client,
+                &mut request,
+                is_continued || sink.start().is_some(),
+                global,
+            )
+            .await?,
+        ),
         false => None,
     };
     let (file, acknowledger) = (cursor_file.as_ref(), acknowledger.as_ref());
@@ -158,10 +166,10 @@ pub(crate) async fn run(watch: &Watch, global: &Global) -> Result<(), Failure> {
 }
 
 /// Registers the consumer. Refuses a start after what it has acknowledged, because receipts would
-/// then say that it has stored the purges in between.
+/// then say that it has stored the purges in between. Its first stream begins at its registration.
 async fn register(
     client: &Client,
-    request: &v1::WatchAccountsRequest,
+    request: &mut v1::WatchAccountsRequest,
     has_position: bool,
     global: &Global,
 ) -> Result<Acknowledger, Failure> {
@@ -174,9 +182,13 @@ async fn register(
         notify,
     )
     .await?;
-    let Some(acknowledged) = known.and_then(|consumer| consumer.acknowledged_time) else {
+    let known = known.unwrap_or_default();
+    let Some(acknowledged) = known.acknowledged_time.or(known.create_time) else {
         return Ok(acknowledger);
     };
+    if known.acknowledged_time.is_none() {
+        request.start.get_or_insert(Start::StartTime(acknowledged));
+    }
     let leaves_gap = match &request.start {
         None => !has_position,
         Some(Start::StartTime(since)) => {
@@ -188,7 +200,7 @@ async fn register(
         return Ok(acknowledger);
     }
     let time = time_text(acknowledged);
-    let why = format!("the consumer {name} has stored the changes up to {time}, and would miss later ones");
+    let why = format!("the consumer {name} has come up to the changes of {time}, and would miss later ones");
     Err(Failure::new(Exit::Conflict, why).hint(format!(
         "name its cursor file, or begin with --since {time} or --snapshot; if its copy is deleted, run \
          `holdfast consumer remove {name}`"

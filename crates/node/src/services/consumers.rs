@@ -42,7 +42,11 @@ fn to_message(id: String, consumer: Consumer) -> v1::Consumer {
 /// The stamp up to which a stream at this position has had all changes. 0: that is not known.
 fn stamp_before(view: &dyn View, position: &StreamPosition) -> Result<u64, EngineError> {
     let log = ChangeLog::open(view, SHARD, position.index)?;
-    if position.accounts != Delivered::All || position.index < log.state.change_floor {
+    let has_begun = match position.accounts {
+        Delivered::Since(time) => time <= log.state.stamp.millis(),
+        ref delivered => *delivered == Delivered::All,
+    };
+    if !has_begun || position.index < log.state.change_floor {
         return Ok(0);
     }
     let next = log
@@ -71,7 +75,8 @@ impl Mutation for v1::AcknowledgeChangesRequest {
                 let before = row.stamp.map(|_| row.value.clone());
                 if before.is_none() {
                     require_room(consumer::all(&**view, number).map_err(unreadable)?.len())?;
-                    row.value.create_time_ms = shard.wall().0;
+                    // Receipts compare it with the times of purges.
+                    row.value.create_time_ms = shard.group.state().stamp.millis().0;
                 }
                 if let Some(cursor) = &cursor {
                     if (cursor.cluster, cursor.realm) != (shard.node.token_cluster(), number) {

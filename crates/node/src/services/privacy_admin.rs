@@ -164,11 +164,11 @@ impl Mutation for v1::RotateKeysRequest {
         call: &Call,
         _: Option<Arc<Permit>>,
     ) -> Result<Self::Response, Failure> {
-        messages::context(self.context)?;
+        messages::context(self.context.clone())?;
         feature_level::ensure_level(&calls.writer, SAFEGUARDS_LEVEL, call.deadline).await?;
         // A new cluster gets its first keys with this realm.
         realms::by_number(&calls.shard, &calls.shard.group.view(), realms::DEFAULT)?;
-        let generation = privacy::keys::rotate(&calls.writer, self.root_only).await?;
+        let generation = privacy::keys::rotate(&calls.writer, &self).await?;
         let consistency_token = calls
             .shard
             .token(realms::DEFAULT, calls.shard.group.applied_index());

@@ -61,10 +61,12 @@ impl Read for v1::GetErasureReceiptRequest {
             let why = "the leader is still adding the purges from before the upgrade to the ledger";
             Problem::new(Reason::IndexNotReady, why).retry_after(Duration::from_secs(5))
         })?;
-        let names = |wanted: bool| {
-            let chosen = consumers
-                .iter()
-                .filter(|(_, one)| (one.acknowledged_stamp >= entry.stamp.0) == wanted);
+        // A consumer that came after the purge may be past it without having had it.
+        let names = |is_past: bool| {
+            let chosen = consumers.iter().filter(|(_, one)| {
+                (one.acknowledged_stamp >= entry.stamp.0) == is_past
+                    && (!is_past || one.create_time_ms < entry.stamp.millis().0)
+            });
             chosen.map(|(name, _)| name.clone()).collect()
         };
         let mut answer = v1::GetErasureReceiptResponse {

@@ -83,7 +83,8 @@ impl OpenKeys {
         state.problem = opened.err();
     }
 
-    async fn unwrap(&self, keys: &[WrappedKey]) -> Result<(), String> {
+    /// Opens these keys with the root key.
+    pub(crate) async fn unwrap(&self, keys: &[WrappedKey]) -> Result<(), String> {
         let needed = keys.last().map_or("", |key| &key.root_key);
         let root = self
             .root()

@@ -1,6 +1,7 @@
 //! Passes and receipts.
 
 use holdfast_keys::note;
+use holdfast_node::config::BackupSection;
 use holdfast_wire::v1;
 use serde_json::{Value, json};
 
@@ -123,6 +124,7 @@ async fn a_receipt_is_signed_and_names_the_consumers_that_lack_the_purge() {
     };
     acknowledge("lake", &after).await.unwrap();
     acknowledge("lake", &before).await.unwrap();
+    acknowledge("latecomer", &after).await.unwrap();
     let key = api.privacy().await["keys"]["verifierKey"].clone();
     let (receipt, key) = (api.receipt(BOB).await, key.as_str().unwrap());
     let signed = receipt["note"].as_str().unwrap();
@@ -140,4 +142,68 @@ async fn a_receipt_is_signed_and_names_the_consumers_that_lack_the_purge() {
     api.ok("DeleteConsumer", json!({ "parent": REALM, "consumer": "mailer" }))
         .await;
     assert!(api.receipt(ANN).await["pendingConsumers"].is_null());
+}
+
+#[tokio::test]
+async fn an_alarm_says_what_keeps_an_erasure_in_the_files_for_three_days() {
+    let mut world = World::new(1, false).await;
+    world.api.rename(ANN, "zq9-ann", "").await;
+    world.api.erase(ANN).await;
+    let (api, view) = world.restart_after(73).await;
+    eventually("it warns", async || api.has_alarm("ERASURE_LATE").await).await;
+    eventually("the pass waits", async || {
+        api.privacy().await["members"][0]["privacy"]["passObstacle"].is_string()
+    })
+    .await;
+    assert_eq!(world.having("zq9-ann"), [1]);
+    drop(view);
+    eventually("the warning ends", async || !api.has_alarm("ERASURE_LATE").await).await;
+    assert!(world.having("zq9-ann").is_empty());
+}
+
+#[tokio::test]
+async fn an_erasure_is_final_once_the_place_has_nothing_from_before_it() {
+    let mut world = World::new(1, true).await;
+    let cluster = &mut world.cluster;
+    cluster.stop(1).await;
+    cluster.configs.get_mut(&1).unwrap().backup = Some(BackupSection {
+        place: world.folder.path().display().to_string(),
+        log_interval_seconds: 1,
+        ..BackupSection::default()
+    });
+    cluster.start(1).await;
+    cluster.wait_ready().await;
+    let api = Api::of(cluster, 1);
+    api.erase(ANN).await;
+    api.forget().await;
+    let clean_at = cluster.nodes[&1].group().applied_index();
+    let log = world
+        .folder
+        .path()
+        .join(format!("log-{}", cluster.configs[&1].cluster.id));
+    // A file's name begins with its first entry.
+    let files = || {
+        let files = std::fs::read_dir(&log).unwrap().map(|file| file.unwrap().path());
+        let first =
+            |file: &std::path::Path| file.file_name()?.to_str()?.split('-').next()?.parse::<u64>().ok();
+        files.filter_map(move |file| Some((first(&file)? > clean_at, file)))
+    };
+    eventually("later entries are archived", async || {
+        api.rename(BOB, &crate::common::request_id(), "").await;
+        files().filter(|(is_later, _)| *is_later).count() > 1
+    })
+    .await;
+    let receipt = api.receipt(ANN).await;
+    assert!(
+        receipt["recorded"] == true && receipt["isFinal"].is_null(),
+        "{receipt}"
+    );
+
+    for (_, expired) in files().filter(|(is_later, _)| !is_later) {
+        std::fs::remove_file(expired).unwrap();
+    }
+    api.erase(BOB).await;
+    api.forget().await;
+    eventually("it is final", async || api.receipt(ANN).await["isFinal"] == true).await;
+    assert!(api.receipt(BOB).await["isFinal"].is_null());
 }

@@ -28,7 +28,7 @@ impl Api {
             .map_err(|error| error.reason)
     }
 
-    async fn has_alarm(&self, kind: &str) -> bool {
+    pub(super) async fn has_alarm(&self, kind: &str) -> bool {
         let status = self.call("GetStatus", json!({})).await;
         status.is_ok_and(|status| status["node"]["alarms"].to_string().contains(kind))
     }
@@ -154,4 +154,21 @@ async fn a_rotation_waits_for_a_member_that_lacks_the_new_root_key() {
         })
         .await;
     }
+}
+
+#[tokio::test]
+async fn another_root_key_is_taken_only_on_request() {
+    let mut world = World::new(1, true).await;
+    world.api.add_secret(ANN, "zq9ann").await;
+    let file = world.folder.path().join("root.key");
+    std::fs::remove_file(&file).unwrap();
+    key_file::create(&file).unwrap();
+    assert_eq!(world.api.fails("RotateKeys", json!({})).await, "ROOT_KEY_MISSING");
+    world.api.ok("RotateKeys", json!({ "rootKeyLost": true })).await;
+    world.api.sealed(2).await;
+    let api = world.restart_with(1, Some("root.key")).await;
+    eventually("it reads", async || {
+        api.has_secret(ANN, "zq9ann").await == Ok(true)
+    })
+    .await;
 }

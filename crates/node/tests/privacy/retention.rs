@@ -1,16 +1,14 @@
 //! Rules that delete old data.
 
-use std::sync::Arc;
 use std::time::Duration;
 
-use holdfast_types::{Clock, Millis};
+use holdfast_types::Clock;
 use serde_json::json;
 use uuid::{NoContext, Timestamp, Uuid};
 
-use super::{ANN, BOB, REALM, World};
+use super::{ANN, Ahead, BOB, REALM, World};
 use crate::common::eventually;
 use crate::common::json::Api;
-use crate::common::time::TestClock;
 
 impl Api {
     async fn has_attribute(&self, account: &str, name: &str) -> bool {
@@ -79,28 +77,6 @@ async fn a_dry_run_lists_what_the_rules_then_remove_up_to_the_daily_limit() {
     assert_eq!(having("plan").await, 4);
 }
 
-/// A clock that is this many hours ahead.
-#[derive(Debug)]
-struct Ahead(u64);
-
-impl Clock for Ahead {
-    fn now(&self) -> Millis {
-        TestClock.now().plus(self.0 * 3_600_000)
-    }
-}
-
-impl World {
-    async fn restart_after(&mut self, hours: u64) -> Api {
-        let cluster = &mut self.cluster;
-        cluster.stop(1).await;
-        let engine = Arc::new(cluster.disks[&1].open().unwrap());
-        let node = holdfast_node::start(cluster.configs[&1].clone(), engine, Arc::new(Ahead(hours)));
-        cluster.nodes.insert(1, node.await.unwrap());
-        cluster.wait_ready().await;
-        Api::of(cluster, 1)
-    }
-}
-
 #[tokio::test]
 async fn an_account_is_deleted_only_if_nothing_shows_that_it_is_needed() {
     let mut world = World::new(1, false).await;
@@ -120,7 +96,7 @@ async fn an_account_is_deleted_only_if_nothing_shows_that_it_is_needed() {
     let rules = json!({ "inactiveAccounts": "172800s", "accountsPerDayMax": 10 });
     api.set_rule(REALM, "retention", rules).await;
 
-    let api = world.restart_after(30).await;
+    let (api, _) = world.restart_after(30).await;
     let id = || Uuid::new_v7(Timestamp::from_unix(NoContext, Ahead(30).now().0 / 1_000, 0)).to_string();
     let login = json!({ "name": BOB, "result": "LOGIN_RESULT_SUCCESS", "method": "link", "requestId": id() });
     api.ok("RecordLogin", login).await;
@@ -128,7 +104,7 @@ async fn an_account_is_deleted_only_if_nothing_shows_that_it_is_needed() {
     api.ok("PutItem", json!({ "name": item, "json": "1", "requestId": id() }))
         .await;
 
-    let api = world.restart_after(60).await;
+    let (api, _) = world.restart_after(60).await;
     let state =
         async |name: &str| api.ok("GetAccount", json!({ "name": name })).await["account"]["state"].clone();
     eventually("it is deleted", async || {

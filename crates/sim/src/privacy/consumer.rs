@@ -67,7 +67,13 @@ impl Consumer {
         };
         let receipt = Box::pin(client.get_erasure_receipt(request, &options)).await?;
         let has_it = self.purged.contains(&name(id));
-        if self.has_all && has_it != (receipt.acknowledged_consumers == [NAME]) {
+        // A consumer that was registered after the purge is in neither list.
+        let wrong = if has_it {
+            &receipt.pending_consumers
+        } else {
+            &receipt.acknowledged_consumers
+        };
+        if self.has_all && !wrong.is_empty() {
             let has = if has_it { "has" } else { "lacks" };
             people.wrong(
                 "receipts",

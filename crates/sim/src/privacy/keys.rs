@@ -98,7 +98,7 @@ impl People {
             simulated::set(USUAL, &versions);
             let request = v1::RotateKeysRequest {
                 root_only: dice.percent(20),
-                context: None,
+                ..Default::default()
             };
             let client = self.cluster.operators_client();
             let rotated = Box::pin(client.rotate_keys(request, &self.options())).await;

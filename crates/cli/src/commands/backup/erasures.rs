@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use clap::Args;
-use holdfast_backup::{BackupError, Erasing, Keys, Later, Lineage, Place, Repeated, time_text};
+use holdfast_backup::{BackupError, Erasing, Keys, Later, Ledger, Lineage, Place, Repeated, time_text};
 use holdfast_consensus::Amending;
 use holdfast_keys::Keyring;
 use holdfast_node::{Config, SystemClock};
@@ -61,6 +61,25 @@ pub(super) async fn later(
 ) -> Result<Later, Failure> {
     let last = ledger::last(view).map_err(unreadable)?;
     Later::read(places, lineage, last, keys).await.map_err(failed)
+}
+
+/// A gap before the state in this view does not harm it, but the restore of an earlier one.
+pub(super) async fn warn_of_earlier_gap(
+    place: &Place,
+    cluster_id: &str,
+    view: &dyn View,
+) -> Result<(), Failure> {
+    let stages = ledger::stages(view).map_err(unreadable)?.value;
+    if let Some(number) = Ledger::new(place, cluster_id)
+        .first_missing(&stages)
+        .await
+        .map_err(failed)?
+    {
+        note!(
+            "warning: the ledger of erasures in this place lacks entry {number}, which restores of earlier moments need"
+        );
+    }
+    Ok(())
 }
 
 /// The erasures to repeat. Nothing has changed yet.
@@ -137,7 +156,7 @@ impl Erasures {
             .first()
         {
             Some(name) => Err(Failure::usage(format!(
-                "--spare: the ledger has no purge of {name} after the restored moment"
+                "--spare: the ledger has no purge of {name} after the restored moment; choose a moment before the purge, and name the survivor of a merge"
             ))),
             None => Ok(planned),
         }
@@ -205,7 +224,7 @@ impl Planned {
         );
         if self.later.known_until.is_none() {
             note!(
-                "warning: no ledger of erasures was found, so accounts that were purged after {known_until} are back; see --ledger"
+                "warning: no ledger of erasures was found, so accounts and purpose keys that were erased after {known_until} are back; see --ledger"
             );
         }
         let document = json!({

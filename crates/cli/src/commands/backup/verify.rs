@@ -70,6 +70,7 @@ pub(super) async fn run(verify: &Verify, global: &Global) -> Result<(), Failure>
     if !later.gaps.is_empty() {
         return Err(failed(BackupError::LedgerGap(later.gaps.join("; "))));
     }
+    erasures::warn_of_earlier_gap(place, &manifest.cluster_id, &*restored.restored.view()).await?;
     // This closes the files before their directory is deleted.
     drop(restored);
     drop(progress);

@@ -14,6 +14,7 @@ use holdfast_storage::schema::keys::{self, Keys, RECEIPT_KEY, WrappedKey};
 use holdfast_storage::schema::{Record, ledger, realm, visit};
 use holdfast_types::Erasure;
 use holdfast_wire::status::Reason;
+use holdfast_wire::v1;
 use tokio::time::Instant;
 
 use super::Privacy;
@@ -116,10 +117,18 @@ async fn propose(shard: &Shard, stored: &mut Keys, root_only: bool) -> Result<()
 }
 
 /// Begins a rotation, and returns its generation.
-pub(crate) async fn rotate(writer: &Writer, root_only: bool) -> Result<u64, Failure> {
+pub(crate) async fn rotate(writer: &Writer, request: &v1::RotateKeysRequest) -> Result<u64, Failure> {
     let term = proposal::leading(&writer.shard)?;
     let mut stored = writer.shard.look(keys::read)?;
-    propose(&writer.shard, &mut stored.value, root_only).await?;
+    if !request.root_key_lost
+        && !stored.value.keys.is_empty()
+        && let Err(why) = writer.shard.keys.unwrap(&stored.value.keys).await
+    {
+        let why =
+            format!("the leader's root key does not open the present keys, so nothing was changed: {why}");
+        return Err(Failure::new(Reason::RootKeyMissing, why));
+    }
+    propose(&writer.shard, &mut stored.value, request.root_only).await?;
     match writer.mutate(stored.mutation(), term).await? {
         true => Ok(stored.value.generation),
         false => Err(Failure::new(
