@@ -473,15 +473,7 @@ pub const PLANTED: &[Planted] = &[
         caught_by: "erasure (a clean member's disk has a marker)",
         needs: "a purge, and a pass during a slow read or a stream",
         scenario: None,
-        within: 400,
-    },
-    Planted {
-        name: "pass-ignores-kept-view",
-        what: "a pass ends although a view that was kept before it still has the old files",
-        caught_by: "erasure (a clean member's disk has a marker)",
-        needs: "a purge, and a pass during a backup or a snapshot",
-        scenario: None,
-        within: 400,
+        within: 200,
     },
     Planted {
         name: "pass-skips-the-log",

@@ -68,6 +68,8 @@ struct Notes {
     people: BTreeMap<String, Person>,
     /// The log entries after which a story was in the middle.
     moments: Vec<u64>,
+    /// The last of them at which a person who was erased later still had two accounts.
+    before_a_merge: Option<u64>,
     violations: Vec<Violation>,
 }
 

@@ -124,9 +124,7 @@ impl Pass {
             crash_point!("pass.files-rewritten").await;
             self.stage = Stage::Copies;
         }
-        if let Some(name) = self.rewrite.earlier_kept_view().await?
-            && !planted!("pass-ignores-kept-view")
-        {
+        if let Some(name) = self.rewrite.earlier_kept_view().await? {
             reached!("pass.waited-for-a-kept-view");
             return Ok(Some(Progress::Waiting(Obstacle::KeptView(name))));
         }

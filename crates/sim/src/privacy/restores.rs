@@ -38,8 +38,9 @@ impl People {
         };
         let first = manifest.shard()?.position().index;
         let mut moments = self.notes.lock().moments.clone();
-        moments.retain(|moment| *moment >= first);
         Dice::new(self.configuration.seed, CHOICES).shuffle(&mut moments);
+        moments.splice(..0, self.notes.lock().before_a_merge);
+        moments.retain(|moment| *moment >= first);
         let lineage = Lineage {
             cluster_id: manifest.cluster_id.clone(),
             ..Lineage::default()

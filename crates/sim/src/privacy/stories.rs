@@ -87,12 +87,15 @@ impl Story<'_> {
             change!(self, other, undo_merge, UndoMergeRequest { name: name(other) });
             person = &ids[..1];
         }
-        self.people.notes.lock().moments.extend(moments);
+        self.people.notes.lock().moments.extend(&moments);
         let (client, options) = (self.people.cluster.operators_client(), self.people.options());
         if self.dice.percent(60) {
             self.note(person, |one| one.fate = Fate::Unknown);
             change!(self, id, purge_account, PurgeAccountRequest { name: name(id) });
             self.note(person, |one| one.fate = Fate::Removed);
+            if person.len() > 1 {
+                self.people.notes.lock().before_a_merge = Some(moments[0]);
+            }
             if self.dice.percent(50) {
                 drop(Box::pin(consumer.catch_up(self.people)).await);
             }
