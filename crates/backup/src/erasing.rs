@@ -2,8 +2,8 @@
 //! exists.
 //!
 //! A person may have had other accounts at the restored moment than at the purge. So the merges
-//! are put right first. An account that was merged into the purged one later is purged, too. A merge
-//! that was undone later is undone, because the other account is another person's.
+//! are put right first. An account that was merged into the purged one later is purged, too. A
+//! merge that was undone later is undone, because the other account is another person's.
 //!
 //! The rows of items and the text in the logs are left to the new cluster. It is asked for a pass,
 //! which begins when it starts.
@@ -89,8 +89,8 @@ impl Erasing<'_> {
     /// Repeats the erasures, and gives the state the stages of a new cluster.
     ///
     /// # Errors
-    /// If the disk fails, a key is missing, or the rules refuse a change. The state must then not be
-    /// used.
+    /// If the disk fails, a key is missing, or the rules refuse a change. The state must then not
+    /// be used.
     pub async fn apply(&self, state: &mut Amending) -> Result<Repeated, BackupError> {
         let applied = self.apply_all(state).await;
         applied.map_err(|error| BackupError::Erasures(format!("later erasures cannot be repeated: {error}")))

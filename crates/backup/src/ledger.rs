@@ -74,8 +74,8 @@ impl Ledger {
             .transpose()
     }
 
-    /// The first entry that is recorded according to these stages, but no file has. It goes by names
-    /// alone, because older files may have another key.
+    /// The first entry that is recorded according to these stages, but no file has. It goes by
+    /// names alone, because older files may have another key.
     ///
     /// # Errors
     /// If the place cannot be reached.

@@ -20,8 +20,8 @@
 //! and compares the result with the manifest. It then applies the archived log up to the wanted
 //! [`Moment`](holdfast_consensus::Moment).
 //!
-//! A [`Ledger`] of erasures is there, too. [`Erasing`] repeats its entries in the restored state, so
-//! that no restore brings an erased person back.
+//! A [`Ledger`] of erasures is there, too. [`Erasing`] repeats its entries in the restored state,
+//! so that no restore brings an erased person back.
 //!
 //! A request to a bucket that fails is repeated as long as the [`Patience`] allows.
 #![forbid(unsafe_code)]

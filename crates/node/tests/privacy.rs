@@ -1,5 +1,5 @@
-//! Consent, retention, exports, receipts and keys. Passes and exports read on other threads, so most
-//! of these tests run in real time.
+//! Consent, retention, exports, receipts and keys. Passes and exports read on other threads, so
+//! most of these tests run in real time.
 
 mod consent;
 mod erasure;

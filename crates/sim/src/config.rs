@@ -135,7 +135,8 @@ pub struct Workload {
     /// Whether further clients use items, and other realms.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub items: bool,
-    /// Whether people are erased and withdraw their consent, and keys are rotated. Needs a root key.
+    /// Whether people are erased and withdraw their consent, and keys are rotated. Needs a root
+    /// key.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub privacy: bool,
     /// How often each action is chosen, relative to the others. Zero or absent means never.

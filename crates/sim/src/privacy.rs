@@ -1,10 +1,11 @@
 //! People who consent, withdraw, are merged and are erased, while passes run and keys are rotated.
 //!
-//! Each account's values contain a *marker* of its own. The disks keep every row with a marker until
-//! a pass removes it, as files do. `stories` makes the requests, and notes what is certain. Four
-//! judges go by these notes:
+//! Each account's values contain a *marker* of its own. The disks keep every row with a marker
+//! until a pass removes it, as files do. `stories` makes the requests, and notes what is certain.
+//! Four judges go by these notes:
 //!
-//! - *erasure*: once the cluster calls a purge clean, no member's disk has the marker. Nothing of the
+//! - *erasure*: once the cluster calls a purge clean, no member's disk has the marker. Nothing of
+//! the
 //!   other people is lost.
 //! - *receipts*: a receipt is right about whether the consumer has stored the purge.
 //! - *keys*: new keys take effect only if every member has their root key. In the end, every node

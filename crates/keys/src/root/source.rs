@@ -5,8 +5,8 @@ use std::path::PathBuf;
 use serde::{Deserialize, Serialize};
 
 /// `[root_key]`: Where the key comes from that seals secrets. Set one of `file`, `command` and
-/// `transit_url`. Without this section, secrets are stored as they are. `[previous_root_key]` has the
-/// same settings, for the earlier source while the cluster changes to another.
+/// `transit_url`. Without this section, secrets are stored as they are. `[previous_root_key]` has
+/// the same settings, for the earlier source while the cluster changes to another.
 #[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct RootKeySource {

@@ -39,8 +39,8 @@ const REST: u32 = 2;
 /// The pause after changes that were put off.
 const RETRY: Duration = Duration::from_millis(100);
 
-/// Makes all due changes. Each round visits all buckets, so new deadlines in the first buckets do not
-/// delay the last ones. A pass over many items takes turns with the other changes.
+/// Makes all due changes. Each round visits all buckets, so new deadlines in the first buckets do
+/// not delay the last ones. A pass over many items takes turns with the other changes.
 pub(crate) async fn make_due(calls: &Calls, threads: &BulkReads) {
     while let Ok(true) = round(calls, threads).await {}
 }

@@ -1,7 +1,7 @@
 //! The root keys of a run, their rotations and outages, and the judge of when keys take effect.
 //!
-//! One node has a source of its own, which gets each new version late. After a rotation, all sources
-//! lose the earlier versions.
+//! One node has a source of its own, which gets each new version late. After a rotation, all
+//! sources lose the earlier versions.
 
 use std::cell::Cell;
 use std::sync::Arc;

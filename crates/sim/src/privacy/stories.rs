@@ -65,7 +65,8 @@ impl Story<'_> {
         let mut person = &ids[..1];
         let is_undone = self.dice.percent(40);
         if self.dice.percent(70) {
-            // The reason is in the histories of both accounts, so it stays with the one that is kept.
+            // The reason is in the histories of both accounts, so it stays with the one that is
+            // kept.
             let about = if is_undone { other } else { id };
             moments.push(change!(
                 self,

@@ -184,8 +184,9 @@ impl People {
         Ok(changes.then(|| found.map(|records| bytes(&records))))
     }
 
-    /// Returns whether the records have changed. The entries of a group share their reason, so those
-    /// of erased people get a group of their own. `is_read`: their subjects are names of accounts.
+    /// Returns whether the records have changed. The entries of a group share their reason, so
+    /// those of erased people get a group of their own. `is_read`: their subjects are names of
+    /// accounts.
     fn redact(&self, records: &mut proto::AuditRecords, is_read: bool) -> Result<bool, EngineError> {
         let mut redacted = Vec::new();
         for group in &mut records.groups {

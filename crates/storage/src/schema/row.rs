@@ -52,7 +52,8 @@ fn envelope_of(kind: RowKind, key: &[u8], value: &Bytes) -> Result<envelope::Env
     envelope::decode(value).map_err(|error| Damaged::new(kind.family(), error.to_string()))
 }
 
-/// Removes the envelope from a stored value and decodes its record. For kinds that are never sealed.
+/// Removes the envelope from a stored value and decodes its record. For kinds that are never
+/// sealed.
 pub(super) fn open<T>(
     kind: RowKind,
     key: &[u8],

@@ -2,8 +2,8 @@
 //!
 //! There is one file for each part of the API. [`mutations`], [`reads`], [`batch`], [`search`],
 //! [`credentials`], [`identifiers`], [`lifecycle`], [`changes`], [`import`], [`realms`],
-//! [`realm_life`], [`items`], [`transactions`], [`privacy`], [`members`], [`access`] and [`audit`] read
-//! requests, [`accounts`] contains what they share and converts accounts for responses,
+//! [`realm_life`], [`items`], [`transactions`], [`privacy`], [`members`], [`access`] and [`audit`]
+//! read requests, [`accounts`] contains what they share and converts accounts for responses,
 //! [`read_mask`] leaves out what a read did not ask for, [`page`] and [`cursor`] handle opaque
 //! positions, and [`time`] converts times. All of them report violations through [`check::Check`],
 //! which collects them, so that a caller learns of all problems at once.

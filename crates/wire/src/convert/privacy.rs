@@ -1,5 +1,5 @@
-//! Converts the requests of PrivacyService and PrivacyAdminService, and a realm's purposes and rules
-//! for retention.
+//! Converts the requests of PrivacyService and PrivacyAdminService, and a realm's purposes and
+//! rules for retention.
 
 use std::collections::{BTreeMap, BTreeSet};
 

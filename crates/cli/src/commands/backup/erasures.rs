@@ -92,8 +92,8 @@ pub(crate) struct Planned {
 }
 
 impl Erasures {
-    /// Reads the ledgers in `first` and in the other places, and refuses if in doubt. `view` has the
-    /// state of the cluster `cluster_id`, and `config` is that of the new node.
+    /// Reads the ledgers in `first` and in the other places, and refuses if in doubt. `view` has
+    /// the state of the cluster `cluster_id`, and `config` is that of the new node.
     pub(crate) async fn plan(
         &self,
         first: Option<Place>,
@@ -163,8 +163,8 @@ impl Erasures {
     }
 }
 
-/// Opens the keys of the state. If that fails and they are not `needed` here, the node can still get
-/// its root key later.
+/// Opens the keys of the state. If that fails and they are not `needed` here, the node can still
+/// get its root key later.
 async fn open_keys(view: &dyn View, config: &Config, needed: bool) -> Result<Arc<Keyring>, Failure> {
     let (stored, ring) = (
         keys::read(view).map_err(unreadable)?.value.keys,

@@ -27,8 +27,8 @@ use crate::terminal::progress::is_visible;
 /// interrupted, run it again: it continues where it was.
 ///
 /// The new cluster has the same accounts, deletions in progress, reserved identifiers, request ids,
-/// etags and rules. It refuses the nodes, consistency tokens and cursors of the old one. Later purges
-/// and withdrawals of consent are repeated from the ledger in the same place.
+/// etags and rules. It refuses the nodes, consistency tokens and cursors of the old one. Later
+/// purges and withdrawals of consent are repeated from the ledger in the same place.
 #[derive(Debug, Args)]
 pub(crate) struct Restore {
     #[command(flatten)]

@@ -189,8 +189,8 @@ fn switch(shard: &Shard, mut stored: Record<Keys>) -> Result<Mutation, Failure> 
     stored.value.keys = std::mem::take(&mut stored.value.proposed);
     stored.value.resealed &= stored.value.current() == before;
     let mut mutation = stored.mutation();
-    // The files still have the keys under the earlier root key. After a new data key, the end of the
-    // visit asks for the pass.
+    // The files still have the keys under the earlier root key. After a new data key, the end of
+    // the visit asks for the pass.
     if stored.value.resealed {
         mutation.extend(shard.look(|view| ledger::append(view, [(None, &Erasure::Replaced)]))?);
     }
