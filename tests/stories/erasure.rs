@@ -183,7 +183,14 @@ async fn only_an_audited_decision_brings_an_erased_person_back() {
             .contains("mistake-17")
     );
 
-    let ledger = folder.path().join(format!("erasures-{}", old.cluster_id));
+    gaps_are_noticed(&mut old, folder.path()).await;
+}
+
+/// The ledger has the purge of `ann` in its first file, and that of `bob` in its second.
+async fn gaps_are_noticed(old: &mut Cluster, folder: &Path) {
+    let place = folder.display();
+    let restore = format!("backup restore {place}");
+    let ledger = folder.join(format!("erasures-{}", old.cluster_id));
     let files = fs::read_dir(&ledger).unwrap().map(|entry| entry.unwrap().path());
     fs::remove_file(files.min().unwrap()).unwrap();
     let (new, refused) = anew(&restore, true).await;
@@ -206,8 +213,8 @@ async fn only_an_audited_decision_brings_an_erased_person_back() {
 
     old.spawn(1);
     old.leader().await;
-    ok(&old, &format!("backup create {place}")).await;
-    let verified = holdfast(&old, &format!("backup verify {place}")).await;
+    ok(old, &format!("backup create {place}")).await;
+    let verified = holdfast(old, &format!("backup verify {place}")).await;
     assert!(
         verified.code == Some(0) && verified.stderr.contains("lacks entry 1,"),
         "{}",
