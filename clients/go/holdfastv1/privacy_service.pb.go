@@ -1014,9 +1014,9 @@ type GetErasureReceiptResponse struct {
 	Clean bool `protobuf:"varint,3,opt,name=clean,proto3" json:"clean,omitempty"`
 	// Whether the backup place has no backup and no log from before that.
 	IsFinal bool `protobuf:"varint,4,opt,name=is_final,json=isFinal,proto3" json:"is_final,omitempty"`
-	// The registered consumers that have acknowledged the purge.
+	// The consumers that were registered before the purge, and have acknowledged it.
 	AcknowledgedConsumers []string `protobuf:"bytes,5,rep,name=acknowledged_consumers,json=acknowledgedConsumers,proto3" json:"acknowledged_consumers,omitempty"`
-	// Those that have not.
+	// The registered consumers that have not come so far.
 	PendingConsumers []string `protobuf:"bytes,6,rep,name=pending_consumers,json=pendingConsumers,proto3" json:"pending_consumers,omitempty"`
 	// The position that this response reflects, for `Consistency.at_least_token`.
 	ConsistencyToken []byte `protobuf:"bytes,7,opt,name=consistency_token,json=consistencyToken,proto3" json:"consistency_token,omitempty"`
@@ -1815,7 +1815,10 @@ type RotateKeysRequest struct {
 	// Only wrap the keys with the newest root key. No row is sealed again.
 	RootOnly bool `protobuf:"varint,1,opt,name=root_only,json=rootOnly,proto3" json:"root_only,omitempty"`
 	// Actor and reason.
-	Context       *RequestContext `protobuf:"bytes,2,opt,name=context,proto3" json:"context,omitempty"`
+	Context *RequestContext `protobuf:"bytes,2,opt,name=context,proto3" json:"context,omitempty"`
+	// Go on although the leader's root key does not open the present keys. The leader must still have
+	// them in memory. Otherwise such a root key is taken for a mistake.
+	RootKeyLost   bool `protobuf:"varint,3,opt,name=root_key_lost,json=rootKeyLost,proto3" json:"root_key_lost,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1862,6 +1865,13 @@ func (x *RotateKeysRequest) GetContext() *RequestContext {
 		return x.Context
 	}
 	return nil
+}
+
+func (x *RotateKeysRequest) GetRootKeyLost() bool {
+	if x != nil {
+		return x.RootKeyLost
+	}
+	return false
 }
 
 // Response of RotateKeys.
@@ -2480,10 +2490,11 @@ const file_holdfast_v1_privacy_service_proto_rawDesc = "" +
 	"\acontext\x18\x01 \x01(\v2\x1b.holdfast.v1.RequestContextB\x04\xe2A\x01\x01R\acontext\"U\n" +
 	"\x0eForgetResponse\x12\x16\n" +
 	"\x06number\x18\x01 \x01(\x04R\x06number\x12+\n" +
-	"\x11consistency_token\x18\x02 \x01(\fR\x10consistencyToken\"s\n" +
+	"\x11consistency_token\x18\x02 \x01(\fR\x10consistencyToken\"\x9d\x01\n" +
 	"\x11RotateKeysRequest\x12!\n" +
 	"\troot_only\x18\x01 \x01(\bB\x04\xe2A\x01\x01R\brootOnly\x12;\n" +
-	"\acontext\x18\x02 \x01(\v2\x1b.holdfast.v1.RequestContextB\x04\xe2A\x01\x01R\acontext\"a\n" +
+	"\acontext\x18\x02 \x01(\v2\x1b.holdfast.v1.RequestContextB\x04\xe2A\x01\x01R\acontext\x12(\n" +
+	"\rroot_key_lost\x18\x03 \x01(\bB\x04\xe2A\x01\x01R\vrootKeyLost\"a\n" +
 	"\x12RotateKeysResponse\x12\x1e\n" +
 	"\n" +
 	"generation\x18\x01 \x01(\x04R\n" +
