@@ -24,8 +24,8 @@ pub(crate) enum Key {
 
 /// Write a new root key to a file that only its owner can read. This needs no cluster.
 ///
-/// Give each node a copy, and name it as `file` in the table [root_key] of its configuration. Keep
-/// another copy away from the backups: without it, their secrets cannot be read.
+/// Give each node a copy, and name it as `file` in the table `[root_key]` of its configuration.
+/// Keep another copy away from the backups: without it, their secrets cannot be read.
 #[derive(Debug, Args)]
 pub(crate) struct Create {
     /// The file. An existing one is never overwritten.
