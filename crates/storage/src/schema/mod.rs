@@ -2,7 +2,7 @@
 //! contains the format of the key, the conversion of the record to and from protobuf
 //! (`proto/holdfast/storage/v1`), and the scans of these rows.
 //!
-//! [`RowKind`](holdfast_types::RowKind) lists all kinds, with their families and prefixes. `row`
+//! [`RowKind`] lists all kinds, with their families and prefixes. `row`
 //! has the one function that writes a record and the one that opens it. The table at the end of
 //! this file connects the rows of the account rules with their files.
 //!
