@@ -45,7 +45,7 @@ const PATIENCE: Duration = Duration::from_secs(60);
 /// its tasks are counted.
 const LAST_ANSWERS: Duration = Duration::from_secs(20);
 /// The maximum memory of a run in MiB: the whole cluster, all its disks, and the history. In some
-/// hundred runs, at most 220 were measured. More means that something grows without limit.
+/// hundred runs, at most 240 were measured. More means that something grows without limit.
 const MEMORY_MAX_MIB: u64 = 400;
 /// A cluster at rest may have this many tasks more than after a restart of all its nodes. A few are
 /// normal, such as streams to former members. More than this is a leak.
