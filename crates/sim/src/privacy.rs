@@ -285,7 +285,8 @@ impl People {
             }
             if account.attributes.contains_key(EXPIRING) {
                 // The rules are applied soon after the realm has changed.
-                drop(retain(&client, 1_000_000 + trace::now_ms(), options).await);
+                let operator = self.cluster.operators_client();
+                drop(retain(&operator, 1_000_000 + trace::now_ms(), options).await);
                 sleep(Duration::from_secs(3)).await;
                 return Err(format!("{id} still has an attribute that has expired"));
             }
