@@ -12,7 +12,7 @@ use std::path::{Path, PathBuf};
 use protox::prost::Message;
 
 /// Messages that contain secrets, or stored records with secrets.
-const WITH_SECRETS: [&str; 15] = [
+const WITH_SECRETS: [&str; 16] = [
     ".holdfast.v1.PurposeKey",
     ".holdfast.v1.Item",
     ".holdfast.v1.ItemWrite",
@@ -27,6 +27,7 @@ const WITH_SECRETS: [&str; 15] = [
     ".holdfast.internal.v1.ForwardRequest",
     ".holdfast.internal.v1.ForwardReply",
     ".holdfast.internal.v1.AppendRequest",
+    ".holdfast.internal.v1.SnapshotChunk",
     ".holdfast.internal.v1.SnapshotRow",
 ];
 

@@ -35,5 +35,7 @@ without_secrets!(
     internal::ForwardRequest,
     internal::ForwardReply,
     internal::AppendRequest,
+    internal::SnapshotChunk,
+    internal::snapshot_chunk::Part,
     internal::SnapshotRow,
 );

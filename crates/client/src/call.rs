@@ -14,8 +14,9 @@ use tonic::{Code, Request, Response, Status};
 
 use crate::backoff;
 use crate::config::{CallOptions, ClientConfig};
-use crate::endpoints::{Endpoints, canonical_address};
+use crate::endpoints::{Endpoints, Target, canonical_address};
 use crate::error::{ClientError, Outcome};
+use crate::near::{Attempt, Nearby};
 use crate::retry::{Progress, RetryPolicy, Step};
 
 /// The key in a response's metadata for the leader's address. The address is that of the leader's
@@ -40,6 +41,8 @@ pub(crate) enum Effect {
 pub(crate) struct Call<'a> {
     pub(crate) config: &'a ClientConfig,
     pub(crate) endpoints: &'a Endpoints,
+    /// The nodes that are tried before `endpoints`.
+    pub(crate) nearby: Option<&'a Nearby>,
     pub(crate) caller: Option<&'a MetadataValue<Ascii>>,
     pub(crate) options: &'a CallOptions,
     pub(crate) effect: Effect,
@@ -77,11 +80,12 @@ impl Call<'_> {
             let left = deadline.saturating_duration_since(Instant::now());
             let limit = self.attempt_timeout.map_or(left, |timeout| timeout.min(left));
             attempts += 1;
-            let target = self.endpoints.pick();
+            let (target, near) = self.pick();
             let request = self.request(message.clone(), limit, &traceparent);
             let answer = tokio::time::timeout(limit, send(target.channel, request)).await;
             let status = match answer.unwrap_or_else(|_| Err(no_response(&target.address, limit))) {
                 Ok(response) => {
+                    near.into_iter().for_each(|near| near.end(false));
                     if let Some(leader) = text(response.metadata(), LEADER_HINT) {
                         self.endpoints.leader_is(leader);
                     }
@@ -91,6 +95,7 @@ impl Call<'_> {
             };
 
             let mut error = error_of(&status, &target.address);
+            near.into_iter().for_each(|near| near.end(is_of_the_node(&error)));
             let hint = text(status.metadata(), LEADER_HINT).or_else(|| self.hint_in(&error));
             let news = learn(self.endpoints, &error, hint, &target.address);
             let left = deadline.saturating_duration_since(Instant::now());
@@ -131,6 +136,17 @@ impl Call<'_> {
             }
             self.finish(&mut error, attempts, unknown);
             return Err(error);
+        }
+    }
+
+    /// The target of the next attempt.
+    fn pick(&self) -> (Target, Option<Attempt<'_>>) {
+        let near = self
+            .nearby
+            .and_then(|nearby| nearby.pick(self.endpoints.avoided().as_deref()));
+        match near {
+            Some((target, attempt)) => (target, Some(attempt)),
+            None => (self.endpoints.pick(), None),
         }
     }
 
@@ -195,6 +211,11 @@ pub(crate) fn error_of(status: &Status, address: &str) -> ClientError {
         error.message = format!("{address}: {}", error.message);
     }
     error
+}
+
+/// Whether a read failed because of its node, so that another one may answer it.
+fn is_of_the_node(error: &ClientError) -> bool {
+    error.is_retryable() && (error.code != Code::ResourceExhausted || error.reason == "OVERLOADED")
 }
 
 fn no_response(address: &str, limit: Duration) -> Status {

@@ -1,17 +1,24 @@
 //! The client: its configuration, its sets of endpoints, and how it calls methods through them.
 
 use std::sync::Arc;
+use std::time::Duration;
 
+use futures::future::BoxFuture;
+use holdfast_api::v1;
 use tonic::metadata::{Ascii, MetadataValue};
 
 use crate::call::{Call, Effect};
 use crate::config::{CallOptions, ClientConfig};
 use crate::endpoints::Endpoints;
 use crate::error::ClientError;
+use crate::near::{Near, Nearby};
 use crate::transport::{Connector, InvalidEndpoint};
 
 /// Maximum size of a response, in bytes. The service's own limit is far lower.
 pub(crate) const ANSWER_BYTES_MAX: usize = 16 * 1024 * 1024;
+
+/// How long asking for the list of nodes may take. That is enough to pass a frozen node.
+const LIST_DEADLINE: Duration = Duration::from_secs(5);
 
 /// A connection to a cluster. Cheap to clone: clones share connections and the known leader.
 ///
@@ -35,12 +42,20 @@ pub(crate) struct Shared {
     pub(crate) followers: Endpoints,
     pub(crate) admin: Option<Endpoints>,
     pub(crate) caller: Option<MetadataValue<Ascii>>,
+    nearby: Option<Nearby>,
 }
 
 impl Client {
     /// Prepares connections. They are opened by the first call that needs them. Must run within a
     /// Tokio runtime.
     pub fn connect(config: ClientConfig) -> Result<Self, InvalidEndpoint> {
+        Self::connect_near(config, Near::default())
+    }
+
+    /// Like [`connect`](Self::connect), but reads, exports and watches go to the healthy nodes of
+    /// the caller's zone, or else of its region. The client learns of these from its endpoints, in
+    /// the background. Until then, and without a near node, it chooses as usual.
+    pub fn connect_near(config: ClientConfig, near: Near) -> Result<Self, InvalidEndpoint> {
         let connector = Connector::new(&config)?;
         let start = crate::backoff::draw_index(config.endpoints.len());
         let accounts = Endpoints::new(&config.endpoints, connector.clone(), start)?;
@@ -59,7 +74,9 @@ impl Client {
             })?;
             Some(value)
         };
-        Ok(Client {
+        let nearby = (near != Near::default())
+            .then(|| Nearby::new(near, connector.clone(), crate::backoff::draw_index(1 << 16)));
+        let client = Client {
             shared: Arc::new(Shared {
                 config,
                 connector,
@@ -67,7 +84,32 @@ impl Client {
                 followers,
                 admin,
                 caller,
+                nearby,
             }),
+        };
+        client.nearby();
+        Ok(client)
+    }
+
+    /// The near nodes, if the caller has a zone or a region. Asks for their list if that is due.
+    fn nearby(&self) -> Option<&Nearby> {
+        let nearby = self.shared.nearby.as_ref()?;
+        if nearby.wants_list() {
+            tokio::spawn(self.clone().learn_nodes());
+        }
+        Some(nearby)
+    }
+
+    /// Boxed, because its call may start it again. After a failure, the earlier list stays.
+    fn learn_nodes(self) -> BoxFuture<'static, ()> {
+        Box::pin(async move {
+            let options = CallOptions::deadline(LIST_DEADLINE);
+            let listed = self.list_nodes(v1::ListNodesRequest {}, &options).await;
+            if let (Some(nearby), Ok(listed)) = (&self.shared.nearby, listed)
+                && !listed.nodes.is_empty()
+            {
+                nearby.learn(&listed.nodes);
+            }
         })
     }
 
@@ -83,6 +125,7 @@ impl Client {
             config: &shared.config,
             endpoints: &shared.accounts,
             caller: shared.caller.as_ref(),
+            nearby: (effect == Effect::Read).then(|| self.nearby()).flatten(),
             options,
             effect,
             attempt_timeout: Some(shared.config.attempt_timeout),
@@ -110,6 +153,7 @@ impl Client {
         let attempt_timeout = (effect == Effect::Read).then_some(shared.config.attempt_timeout);
         Ok(Call {
             endpoints,
+            nearby: None,
             attempt_timeout,
             on_client_port: false,
             ..self.call(options, effect)

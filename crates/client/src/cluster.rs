@@ -84,6 +84,7 @@ impl NodeClient {
         let call = self.client.call(options, effect);
         Call {
             endpoints: &self.endpoints,
+            nearby: None,
             attempt_timeout: None,
             on_client_port: false,
             ..call

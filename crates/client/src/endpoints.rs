@@ -112,6 +112,11 @@ impl Endpoints {
         self.lock().seeds.len()
     }
 
+    /// The leader, if it is known and should be avoided.
+    pub(crate) fn avoided(&self) -> Option<String> {
+        self.avoids_leader.then(|| self.lock().leader.clone()).flatten()
+    }
+
     /// Chooses the target of the next attempt.
     pub(crate) fn pick(&self) -> Target {
         let mut state = self.lock();

@@ -36,6 +36,8 @@
 //! passed first, and then repeating the call with [`Failure::request_id`] returns the result. Or
 //! the id is so old that the cluster may have forgotten it.
 //!
+//! With [`Client::connect_near`], reads stay in the caller's zone or region instead.
+//!
 //! An [`Import`] gives the same guarantee for each item. An [`Export`] that breaks must be started
 //! again. A [`Watch`] follows all changes and resumes by itself. A [`Gather`] combines concurrent
 //! reads and changes of many tasks into batches.
@@ -59,6 +61,7 @@ mod export;
 mod gather;
 mod import;
 mod methods;
+mod near;
 mod personal_export;
 mod request_id;
 pub mod retry;
@@ -76,6 +79,7 @@ pub use export::Export;
 pub use gather::Gather;
 pub use holdfast_api::v1;
 pub use import::{Import, ImportEvent, ImportOptions};
+pub use near::Near;
 pub use personal_export::PersonalExport;
 pub use request_id::new_request_id;
 pub use state_export::StateExport;

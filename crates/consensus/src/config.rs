@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use holdfast_types::{ClusterId, NodeId, ShardId};
+use holdfast_types::{ClusterId, Location, NodeId, ShardId};
 use serde::{Deserialize, Serialize};
 use tonic::transport::Endpoint;
 
@@ -52,6 +52,10 @@ pub struct ConsensusConfig {
     pub node_id: NodeId,
     /// The shard this group serves.
     pub shard: ShardId,
+    /// Where this node runs.
+    pub location: Location,
+    /// Whether entries and snapshots for members in other regions are compressed.
+    pub compresses_between_regions: bool,
     /// TLS on the peer port. `None` means plain text. Ignored in simulation.
     pub tls: Option<PeerTls>,
     /// Interval of the leader's heartbeats, milliseconds.
@@ -70,7 +74,7 @@ pub struct ConsensusConfig {
     /// this long, milliseconds. The installation as a whole has no limit. The sender waits at least
     /// as long for a receiver that is down, so that the transfer can continue.
     pub snapshot_install_ms_max: u64,
-    /// Timeout of one request to a peer, connecting included, milliseconds.
+    /// Timeout of one request to a peer in the same region, connecting included, milliseconds.
     pub rpc_timeout_ms: u64,
     /// Number of applied changes kept in the log, so that a follower needs no snapshot after a
     /// short absence. Here and below, an entry counts as many as it has changes, and at least as
@@ -110,6 +114,8 @@ impl ConsensusConfig {
             cluster_id,
             node_id,
             shard: ShardId(0),
+            location: Location::default(),
+            compresses_between_regions: true,
             tls: None,
             heartbeat_interval_ms: 100,
             election_timeout_ms_min: 500,

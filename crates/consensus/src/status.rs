@@ -1,6 +1,6 @@
 //! The status of a group.
 
-use holdfast_types::NodeId;
+use holdfast_types::{Location, NodeId};
 use serde::Serialize;
 
 use crate::config::PeerAddresses;
@@ -117,6 +117,8 @@ pub struct MemberStatus {
     pub role: MemberRole,
     /// Where it can be reached.
     pub addresses: PeerAddresses,
+    /// Where it runs.
+    pub location: Location,
     /// The last log index known to be stored there. Known only to the leader.
     pub matched: Option<u64>,
     /// Time since its last answer, milliseconds. Known only to the leader.

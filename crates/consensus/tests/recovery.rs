@@ -35,10 +35,10 @@ async fn the_last_node_becomes_a_new_cluster_with_its_whole_log() {
     // id.
     let joined = Member {
         joined: true,
-        retired: false,
+        ..Member::default()
     };
     let group = cluster.group(leader);
-    let sequenced = sequenced(&group.state(), joined);
+    let sequenced = sequenced(&group.state(), joined.clone());
     let mut entry = member::mutation(4, joined, Expect::Absent);
     entry.writes.push(account("unacknowledged", "value"));
     let deadline = Instant::now() + Duration::from_secs(1);

@@ -30,6 +30,27 @@ pub enum StartError {
         /// The node id.
         node: NodeId,
     },
+    /// Another node runs with this id, or with a later one of its line.
+    #[error(
+        "node {node} has no data, and another node with this number is running at {peer}. Each node needs a node.id \
+         of its own"
+    )]
+    IdInUse {
+        /// The node id.
+        node: NodeId,
+        /// The peer address of the other node.
+        peer: String,
+    },
+    /// The node has lost its data, and the others cannot take it in now. They may be able to later.
+    #[error(
+        "node {node} has lost its data, and returns by itself only while a majority of the voters answers. Start the \
+         other voters. If a majority has lost its data, put their disks back, or run `holdfast recover` on a node \
+         that still has its own"
+    )]
+    NoMajority {
+        /// The node id.
+        node: NodeId,
+    },
     /// This node was removed from its cluster.
     #[error(
         "node {node} was removed from its cluster, by membership {membership}; node ids are never reused. To \

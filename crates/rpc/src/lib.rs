@@ -43,3 +43,12 @@ pub use transport::connect_lazy;
 // The module's name in release 0.1.0.
 #[cfg(not(madsim))]
 pub use write_coalescing as gathered;
+
+/// Whether a call certainly did not arrive, because the other machine refused the connection.
+pub fn was_refused(status: &Status) -> bool {
+    let mut causes = std::iter::successors(std::error::Error::source(status), |error| error.source());
+    causes.any(|error| {
+        let io = error.downcast_ref::<std::io::Error>();
+        io.is_some_and(|io| io.kind() == std::io::ErrorKind::ConnectionRefused)
+    })
+}

@@ -12,6 +12,7 @@
 //! - [`refusal`]: why a request can be rejected.
 //! - [`access`] and [`audit`]: who may do what, and the log of who has done what.
 //! - [`placement`]: which shard stores a row. [`family`]: the tables of a node.
+//! - [`location`]: the zone and the region of a node.
 //! - [`row_kind`]: every kind of row in them.
 //! - [`token`] and [`position`]: what a client passes from a response to a later request.
 //! - [`ids`] and [`clock`]: names, numbers and time.
@@ -28,6 +29,7 @@ pub mod family;
 pub mod identifier;
 pub mod ids;
 pub mod item;
+pub mod location;
 pub mod placement;
 pub mod plural;
 pub mod position;
@@ -60,6 +62,7 @@ pub use ids::{AccountId, Actor, Caller, ClusterId, NodeId, RealmId, RealmNumber,
 pub use item::{
     Collection, HELD_ITEMS, Inventory, Item, ItemPlace, ItemValue, Moving, OnMerge, TAKEN_ITEMS, Tally,
 };
+pub use location::{Location, REBUILD_STEP, former_ids};
 pub use placement::{Bucket, Placement, ShardEpoch, ShardId, Slot};
 pub use plural::{counted, one_or_many};
 pub use position::{Delivered, OlderChange, StreamPosition};

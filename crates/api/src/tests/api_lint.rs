@@ -172,7 +172,7 @@ fn mutations_carry_their_id_and_context_and_reads_their_consistency() {
             let what = format!("{}.{}", service.name(), method.name());
             match (service.name(), method.name()) {
                 // Returns what this node knows, regardless of other nodes.
-                (_, "GetStatus" | "GetOverview" | "GetPrivacyStatus") => continue,
+                (_, "GetStatus" | "GetOverview" | "GetPrivacyStatus" | "ListNodes") => continue,
                 // The request's start and the cursors say which changes the stream has.
                 ("ChangeService", "WatchAccounts") => {
                     assert!(field(response, "cursor").is_some(), "{what}");

@@ -98,6 +98,16 @@ fn fatal(node_id: u64, reason: &str) -> Failure {
     stopped(format!("node {node_id} stopped: {reason}"))
 }
 
+/// The failure of a node without data that reached no member before it started. With
+/// `automation.rebuild_empty`, its next start asks them again.
+fn begins_again(node_id: u64, reason: &str) -> Failure {
+    Failure::new(
+        Exit::Unavailable,
+        format!("node {node_id} has no data, and stopped: {reason}"),
+    )
+    .hint("restart this node: automation.rebuild_empty then gives it a new id if it needs one")
+}
+
 /// The failure of a node that cannot continue. A lack of disk space or of file descriptors loses no
 /// data, so the node may be restarted.
 fn stopped(message: String) -> Failure {
@@ -163,6 +173,7 @@ async fn serve_until_told(config: Config, filter: Filter) -> Result<(), Failure>
     let configured_level = config.log.level.clone();
     let reserve_bytes = config.disk.reserve_mib * 1024 * 1024;
     let rebuild = Rebuild::new(&config);
+    let returns_empty = config.automation.rebuild_empty;
     let start = async {
         // Opening reads files for a long time after a crash, so it must not block the runtime.
         let opening = rebuild.clone();
@@ -172,7 +183,10 @@ async fn serve_until_told(config: Config, filter: Filter) -> Result<(), Failure>
         })??;
         let started =
             holdfast_node::start(opened.config, Arc::new(opened.engine), Arc::new(SystemClock)).await;
-        let node = started.map_err(|error| rebuild.explain(not_started(&error)))?;
+        let node = started.map_err(|error| match error {
+            StartError::IdUsed { node } if returns_empty => begins_again(node, "the others remember its id"),
+            error => rebuild.explain(not_started(&error)),
+        })?;
         Ok::<_, Failure>((Arc::new(node), opened.former_ids))
     };
     let (node, former_ids) = tokio::select! {
@@ -195,7 +209,10 @@ async fn serve_until_told(config: Config, filter: Filter) -> Result<(), Failure>
         filter(changed).map_err(|error| error.to_string())
     });
     let node_id = node.group().status().node_id;
-    let failed = |reason: String| Err(rebuild.explain(fatal(node_id, &reason)));
+    let failed = |reason: String| match returns_empty && !node.has_data() {
+        true => Err(begins_again(node_id, &reason)),
+        false => Err(rebuild.explain(fatal(node_id, &reason))),
+    };
     tokio::select! {
         biased;
         // A failed node must not acknowledge anything, so there is no clean shutdown.
@@ -221,10 +238,11 @@ async fn serve_until_told(config: Config, filter: Filter) -> Result<(), Failure>
 fn not_started(error: &StartError) -> Failure {
     let exit = match error {
         StartError::Config(_) | StartError::Transport(_) | StartError::Found(_) => Exit::Usage,
-        // Worth a restart: the address may become available.
-        StartError::NoSuchAddress(_) => Exit::Unavailable,
+        // Worth a restart: the address or the other voters may become available.
+        StartError::NoSuchAddress(_) | StartError::NoMajority { .. } => Exit::Unavailable,
         StartError::Consensus(_)
         | StartError::IdUsed { .. }
+        | StartError::IdInUse { .. }
         | StartError::Removed { .. }
         | StartError::OtherCluster { .. } => Exit::Fatal,
     };

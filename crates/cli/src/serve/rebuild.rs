@@ -12,18 +12,13 @@
 use std::sync::Weak;
 use std::time::Duration;
 
-use holdfast_node::config::ListenSection;
 use holdfast_node::{Config, DamagedData, NodeHandle};
 use holdfast_storage::engine::EngineError;
 use holdfast_storage_rocksdb::{RocksEngine, SetAside, without_advice};
-use holdfast_types::NodeId;
+use holdfast_types::{NodeId, REBUILD_STEP};
 
 use super::{engine_options, stopped};
 use crate::terminal::exit::{Exit, Failure};
-
-/// This is added to the id of a node whenever it begins again. It is larger than the ids that
-/// operators choose, so the new id is unused, and ends with the digits of the old one.
-const STEP: NodeId = 1_000_000;
 
 /// How often the damaged data is measured.
 const MEASURE: Duration = Duration::from_secs(10);
@@ -79,7 +74,7 @@ impl Rebuild {
 
     /// Sets the data aside. Returns the node's new id as it is stored.
     fn begin_again(&self, config: &Config, message: &str) -> Result<String, EngineError> {
-        let new_id = config.node.id.saturating_add(STEP);
+        let new_id = config.node.id.saturating_add(REBUILD_STEP);
         let stored = format!("{} {new_id}", config.cluster.id);
         let why = without_advice(message);
         self.aside.begin(&stored, why)?;
@@ -170,25 +165,14 @@ fn adopt(config: &mut Config, stored: Option<&str>) -> Vec<NodeId> {
         id.parse::<NodeId>().ok().filter(|_| is_same)
     });
     let Some(present) = present else { return Vec::new() };
-    let before = |id: &NodeId| id.checked_sub(STEP).filter(|id| *id > 0);
-    let mut former_ids: Vec<NodeId> = std::iter::successors(before(&present), before).collect();
-    former_ids.reverse();
+    let former_ids = holdfast_types::former_ids(present);
     if former_ids.contains(&config.node.id) {
         tracing::info!(
             configured_id = config.node.id,
             id = present,
             "this node has begun again after its data was damaged, so it has another id than in its configuration"
         );
-        // The default ports depend on the configured id.
-        config.listen = ListenSection {
-            client: Some(config.listen_client()),
-            admin: Some(config.listen_admin()),
-            peer: Some(config.listen_peer()),
-            metrics: Some(config.listen_metrics()),
-        };
-        config.node.id = present;
-        // The new node joins a cluster that exists.
-        config.cluster.initial_members.clear();
+        config.renumber(present);
     }
     former_ids
 }
@@ -236,7 +220,7 @@ mod tests {
         for _ in 0..2 {
             let opened = open(&config).unwrap();
             assert_eq!((opened.config.node.id, opened.former_ids), (1_000_003, vec![3]));
-            assert!(opened.config.cluster.initial_members.is_empty());
+            assert_eq!(opened.config.validate(), Ok(()));
             assert_eq!(opened.config.listen_peer().port(), 7303);
         }
 

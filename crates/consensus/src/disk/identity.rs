@@ -25,7 +25,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use holdfast_markers::{crash_point, reached};
 use holdfast_storage::engine::{Batch, Direction, Engine, EngineError};
-use holdfast_types::{ClusterId, Family, NodeId};
+use holdfast_types::{ClusterId, Family, NodeId, ShardId};
 use holdfast_wire::internal as wire;
 use parking_lot::{Mutex, MutexGuard};
 use uuid::Uuid;
@@ -51,19 +51,7 @@ pub(crate) async fn check(
 ) -> Result<Directory, StartError> {
     let stored = engine.view().get(Family::RaftMeta, &keys::identity())?;
     let Some(stored) = stored else {
-        let identity = Identity {
-            cluster_id: *cluster_id.0.as_bytes(),
-            node_id,
-            directory: *Uuid::now_v7().as_bytes(),
-            format: FORMAT,
-        };
-        let mut batch = Batch::default();
-        batch.put(Family::RaftMeta, keys::identity(), codec::encode(&identity));
-        engine.write(batch)?;
-        crash_point!("start.identity-not-synced").await;
-        engine.sync().await?;
-        crash_point!("start.identity-written").await;
-        return Ok(identity.directory);
+        return create(engine, cluster_id, node_id).await;
     };
     let found: Identity = codec::decode(&stored).map_err(|error| StartError::Damaged(error.to_string()))?;
     if found.format == UNFINISHED {
@@ -90,6 +78,73 @@ pub(crate) async fn check(
         });
     }
     Ok(found.directory)
+}
+
+/// Gives the directory an identity with a new name, durably.
+async fn create(
+    engine: &dyn Engine,
+    cluster_id: ClusterId,
+    node_id: NodeId,
+) -> Result<Directory, StartError> {
+    let identity = Identity {
+        cluster_id: *cluster_id.0.as_bytes(),
+        node_id,
+        directory: *Uuid::now_v7().as_bytes(),
+        format: FORMAT,
+    };
+    let mut batch = Batch::default();
+    batch.put(Family::RaftMeta, keys::identity(), codec::encode(&identity));
+    engine.write(batch)?;
+    crash_point!("start.identity-not-synced").await;
+    engine.sync().await?;
+    crash_point!("start.identity-written").await;
+    Ok(identity.directory)
+}
+
+/// Whose data directory an engine has, before its node starts.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Owner {
+    /// The node and the directory's name. `None`: the directory has never been used.
+    pub identity: Option<(NodeId, Directory)>,
+    /// Whether the directory has no vote, no log and no state, so its node has promised nothing.
+    pub is_empty: bool,
+}
+
+impl Owner {
+    /// Reads the owner. `None`: this release cannot use the directory for this cluster, and
+    /// [`Group::start`](crate::Group::start) will say why.
+    pub fn of(engine: &dyn Engine, cluster_id: ClusterId) -> Result<Option<Owner>, StartError> {
+        let view = engine.view();
+        let identity = match view.get(Family::RaftMeta, &keys::identity())? {
+            Some(stored) => match codec::decode::<Identity>(&stored) {
+                Ok(found) if found.format == FORMAT && found.cluster_id == *cluster_id.0.as_bytes() => {
+                    Some((found.node_id, found.directory))
+                }
+                _ => return Ok(None),
+            },
+            None => None,
+        };
+        let mut is_empty = view.get(Family::RaftMeta, &keys::vote(ShardId(0)))?.is_none();
+        for family in [Family::RaftLog, Family::Meta] {
+            let mut rows = view.scan(family, Bound::Unbounded, Bound::Unbounded, Direction::Forward);
+            is_empty = is_empty && rows.next().transpose()?.is_none();
+        }
+        Ok(Some(Owner { identity, is_empty }))
+    }
+
+    /// Gives an empty directory to the node with this id, under a new name. Does nothing to a
+    /// directory that is not empty.
+    pub async fn renumber(
+        self,
+        engine: &dyn Engine,
+        cluster_id: ClusterId,
+        node_id: NodeId,
+    ) -> Result<(), StartError> {
+        if self.is_empty {
+            create(engine, cluster_id, node_id).await?;
+        }
+        Ok(())
+    }
 }
 
 /// A node came with a different directory than before.

@@ -24,8 +24,8 @@ use crate::fatal::FatalSink;
 use crate::log::change_count::ChangeCount;
 use crate::log::store::LogStore;
 use crate::log::writer::LogWriter;
-use crate::members::best_successor;
 use crate::members::quorum::{heard_since, hold, is_majority};
+use crate::members::{best_successor, caught_up, patience};
 use crate::metric_definitions::{
     LEADER_CHANGES_TOTAL, RAFT_IS_LEADER, RAFT_SLOW_DISK_HANDOVERS_TOTAL, RAFT_TERM,
 };
@@ -38,6 +38,9 @@ use crate::type_config::{LogId, TypeConfig};
 
 /// How long a membership change may stay half done before the leader completes it.
 const JOINT_REST_MAX: Duration = Duration::from_secs(5);
+
+/// The least time that a staleness probe gets. The leader may be on another continent.
+const PROBE_MIN: Duration = Duration::from_secs(1);
 
 /// Without enough disk space, this many times `log_entries_kept_max` changes are kept for members
 /// that are catching up.
@@ -173,7 +176,7 @@ pub(crate) async fn probe_staleness(barrier: Barrier, every: Duration) {
         tokio::time::sleep(every).await;
         if barrier.staleness().is_none_or(|age| age >= every) {
             // An error is ignored: without a leader the maximum age grows, which is correct.
-            drop(barrier.pass(Instant::now() + every).await);
+            drop(barrier.pass(Instant::now() + every.max(PROBE_MIN)).await);
         }
     }
 }
@@ -235,6 +238,7 @@ impl Maintenance {
                 }
                 return;
             }
+            *self.peers.caught_up.lock() = caught_up(&metrics, patience(&self.peers));
             self.shorten_log(&metrics, &mut purges).await;
             applied.release_view();
             self.note_own(&metrics);

@@ -3,10 +3,11 @@
 //! `start` opens the group, and `peer_service` receives the messages of other members. In the
 //! background, `maintenance` purges the log, completes changes and hands over leadership, and
 //! `flushes` follows each snapshot. `trust` says whether this replica's state may be used, and
-//! `cleaning` has the log purged for a pass.
+//! `cleaning` has the log purged for a pass. `failover` shortens the wait for a leader that died.
 
 mod absence;
 mod cleaning;
+mod failover;
 pub(crate) mod flushes;
 pub(crate) mod maintenance;
 pub(crate) mod peer_service;
@@ -24,7 +25,7 @@ use holdfast_machine::State;
 use holdfast_markers::{planted, reached};
 use holdfast_metrics::handle;
 use holdfast_storage::engine::{Engine, EngineError, View};
-use holdfast_types::NodeId;
+use holdfast_types::{Location, NodeId};
 use holdfast_wire::internal::peer_service_server::PeerServiceServer;
 use openraft::async_runtime::WatchReceiver;
 use openraft::errors::{ClientWriteError, InitializeError as RaftInitializeError, RaftError};
@@ -38,6 +39,7 @@ use tokio::time::Instant;
 
 use self::cleaning::Cleaning;
 pub use self::cleaning::LogKept;
+use self::failover::{Failover, Pulse};
 pub use self::trust::NotRehearsed;
 use crate::apply::Raft;
 use crate::apply::applied::Applied;
@@ -150,7 +152,8 @@ impl Group {
         };
         let rounds = LeaderRounds::start(&parts);
         let barrier = Barrier::start(&parts, &rounds, &recovered);
-        let peer_service = PeerService::new(parts, rounds);
+        let pulse = Arc::new(Pulse::default());
+        let peer_service = PeerService::new(parts, rounds, pulse.clone());
         let mut inner = Inner {
             config,
             raft,
@@ -169,7 +172,7 @@ impl Group {
             fatal,
             tasks: Mutex::default(),
         };
-        inner.tasks = Mutex::new(inner.start_tasks(stored.tail, recovered_sender, members_back));
+        inner.tasks = Mutex::new(inner.start_tasks(stored.tail, recovered_sender, members_back, pulse));
         Ok(Group {
             inner: Arc::new(inner),
         })
@@ -457,6 +460,11 @@ impl Group {
             .collect()
     }
 
+    /// Says where the nodes run. The group does not store this.
+    pub fn set_locations(&self, locations: BTreeMap<NodeId, Location>) {
+        *self.inner.peers.locations.lock() = locations;
+    }
+
     /// Term of the last vote synced to disk. While a newer vote is being synced,
     /// [`GroupStatus::term`] is already later, and replies that depend on the newer vote are held
     /// back.
@@ -695,6 +703,7 @@ impl Inner {
         tail: Option<u64>,
         recovered: watch::Sender<bool>,
         members_back: mpsc::UnboundedReceiver<NodeId>,
+        pulse: Arc<Pulse>,
     ) -> Vec<JoinHandle<()>> {
         let recovery = maintenance::watch_recovery(self.raft.clone(), tail, recovered);
         let leadership = maintenance::watch_leadership(
@@ -720,6 +729,12 @@ impl Inner {
             Duration::from_millis(self.config.heartbeat_interval_ms) * 2,
         );
         let pauses = backoff_reset::end_pauses(self.raft.clone(), members_back);
+        let failover = Failover {
+            raft: self.raft.clone(),
+            log: self.log.clone(),
+            peers: self.peers.clone(),
+            pulse,
+        };
 
         let guarded = |what, task: BoxFuture<'static, ()>| tokio::spawn(self.fatal.clone().guard(what, task));
         let mut tasks = vec![
@@ -728,6 +743,7 @@ impl Inner {
             guarded("the log maintenance", upkeep.run().boxed()),
             guarded("the flushes", flushes.boxed()),
             guarded("the back-off reset", pauses.boxed()),
+            guarded("the failover", failover.run().boxed()),
             tokio::spawn(maintenance::stop_when_fatal(
                 self.raft.clone(),
                 self.fatal.clone(),
@@ -760,6 +776,7 @@ impl Inner {
                     MemberRole::Learner
                 },
                 addresses: addresses.clone(),
+                location: self.peers.location_of(*id),
                 matched: matched(*id).map(|id| id.index),
                 last_heard_ms: heard(*id),
                 snapshot: leads.then(|| self.peers.deliveries.status(*id)).flatten(),

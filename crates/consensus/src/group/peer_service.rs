@@ -29,10 +29,12 @@ use crate::disk::identity::{LearnError, OtherDirectory};
 use crate::disk::rollback_guard::{forgotten, put_back};
 use crate::disk::{codec, entry};
 use crate::fatal::FatalSink;
+use crate::group::failover::Pulse;
 use crate::group_parts::GroupParts;
 use crate::log::store::LogStore;
-use crate::network::convert;
+use crate::network::compression::Compressible;
 use crate::network::peers::Peers;
+use crate::network::{NetworkFactory, convert, relay};
 use crate::reads::leader_rounds::{LeaderError, LeaderRounds, Vouched};
 use crate::runtime::{stopped, timeout};
 use crate::snapshot::SnapshotData;
@@ -51,13 +53,14 @@ struct Inner {
     raft: Raft,
     log: LogStore,
     rounds: LeaderRounds,
+    pulse: Arc<Pulse>,
     /// True once this node is stopping.
     stopping: watch::Receiver<bool>,
     fatal: FatalSink,
 }
 
 impl PeerService {
-    pub(crate) fn new(parts: GroupParts, rounds: LeaderRounds) -> Self {
+    pub(crate) fn new(parts: GroupParts, rounds: LeaderRounds, pulse: Arc<Pulse>) -> Self {
         PeerService {
             inner: Arc::new(Inner {
                 fatal: parts.peers.fatal.clone(),
@@ -65,6 +68,7 @@ impl PeerService {
                 raft: parts.raft,
                 log: parts.log,
                 rounds,
+                pulse,
                 stopping: parts.stopping,
             }),
         }
@@ -302,8 +306,9 @@ impl PeerService {
     /// Receives and stages a snapshot.
     async fn receive(
         &self,
-        mut chunks: Streaming<wire::SnapshotChunk>,
+        chunks: Streaming<wire::SnapshotChunk>,
     ) -> Result<(wire::SnapshotStart, SnapshotData), Status> {
+        let mut chunks = chunks.map(|chunk| chunk?.decompress());
         let Some(wire::snapshot_chunk::Part::Start(mut start)) = next_part(&mut chunks).await? else {
             return Err(Status::invalid_argument(
                 "a snapshot must begin with its start message",
@@ -419,6 +424,7 @@ impl peer_service_server::PeerService for PeerService {
     ) -> Result<Response<wire::AppendReply>, Status> {
         let mut request = request.into_inner();
         self.check(request.header.take(), "append")?;
+        self.inner.pulse.beat();
         let request = convert::append_from_wire(request)?;
         let prev = request.prev_log_id;
         let last = request.entries.last().map(|entry| entry.log_id).or(prev);
@@ -465,7 +471,17 @@ impl peer_service_server::PeerService for PeerService {
         &self,
         request: Request<wire::VoteRequest>,
     ) -> Result<Response<wire::VoteReply>, Status> {
+        let leader_is_gone = request.get_ref().leader_is_gone;
         let request = self.checked_vote_request(request.into_inner(), "pre_vote")?;
+        if leader_is_gone {
+            let Inner { log, pulse, .. } = &*self.inner;
+            let term = request.vote.leader_id.term.saturating_sub(1);
+            let is_fit = request.last_log_id >= log.last_log_id() && term == log.voted_term();
+            return self.answer(wire::VoteReply {
+                granted: is_fit && pulse.agrees(term),
+                ..Default::default()
+            });
+        }
         let reply = self.ask(self.inner.raft.pre_vote(request)).await?;
         self.answer(convert::vote_reply_to_wire(&reply))
     }
@@ -514,6 +530,24 @@ impl peer_service_server::PeerService for PeerService {
             installed_bytes,
             last_row,
         })
+    }
+
+    type RelaySnapshotStream = BoxStream<'static, Result<wire::RelaySnapshotReply, Status>>;
+
+    async fn relay_snapshot(
+        &self,
+        request: Request<wire::RelaySnapshotRequest>,
+    ) -> Result<Response<Self::RelaySnapshotStream>, Status> {
+        let mut request = request.into_inner();
+        self.check(request.header.take(), "relay_snapshot")?;
+        let factory = NetworkFactory {
+            peers: self.inner.peers.clone(),
+            log: self.inner.log.clone(),
+        };
+        let replies = relay::send_for_leader(factory, &self.inner.raft, request).await?;
+        let fatal = self.inner.fatal.clone();
+        let replies = replies.map(move |reply| unless_failed(&fatal).and(reply));
+        self.answer(replies.take_until(stopped(self.inner.stopping.clone())).boxed())
     }
 
     async fn transfer_leader(

@@ -61,7 +61,7 @@ pub(crate) struct Change {
 }
 
 /// How long members may take to store an entry before they count as not answering.
-fn patience(peers: &Peers) -> Duration {
+pub(crate) fn patience(peers: &Peers) -> Duration {
     Duration::from_millis(peers.config.election_timeout_ms_max) * 2
 }
 
@@ -528,6 +528,23 @@ fn as_expected(metrics: &RaftMetrics<TypeConfig>, expected: Option<&str>) -> Res
         expected: expected.to_owned(),
         found,
     })
+}
+
+/// The other members that are close to the end of the log, and have answered this leader `within`
+/// this time.
+pub(crate) fn caught_up(metrics: &RaftMetrics<TypeConfig>, within: Duration) -> Vec<NodeId> {
+    let (Some(replication), Some(since)) = (&metrics.replication, Instant::now().checked_sub(within)) else {
+        return Vec::new();
+    };
+    let is_close = |node: &NodeId| {
+        let matched = replication.get(node).copied().flatten();
+        matched.is_some_and(|id| Some(id.index + CAUGHT_UP_ENTRIES) >= metrics.last_log_index)
+    };
+    let heard = quorum::heard_since(metrics, since).into_iter();
+    heard
+        .filter(|node| *node != metrics.id)
+        .filter(is_close)
+        .collect()
 }
 
 /// The voter with the longest log other than this node. A voter in `avoid` is chosen only if there

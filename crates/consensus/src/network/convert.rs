@@ -7,6 +7,7 @@ use openraft::raft::{
 use tonic::Status;
 
 use crate::disk::entry;
+use crate::network::compression::Compressible;
 use crate::type_config::{LogEntry, LogId, TypeConfig, Vote, log_id};
 
 pub(crate) fn log_id_to_wire(id: &LogId) -> wire::LogId {
@@ -47,6 +48,7 @@ pub(crate) fn append_to_wire(
         prev_log_id: request.prev_log_id.as_ref().map(log_id_to_wire),
         leader_commit: request.leader_commit.as_ref().map(log_id_to_wire),
         entries: request.entries.iter().map(entry::encode).collect(),
+        compressed: Default::default(),
     }
 }
 
@@ -54,6 +56,7 @@ pub(crate) fn append_to_wire(
 pub(crate) fn append_from_wire(
     request: wire::AppendRequest,
 ) -> Result<AppendEntriesRequest<TypeConfig>, Status> {
+    let request = request.decompress()?;
     let entries: Result<Vec<LogEntry>, _> = request.entries.iter().map(entry::decode).collect();
     Ok(AppendEntriesRequest {
         vote: vote_from_wire(request.vote)?,
@@ -98,6 +101,7 @@ pub(crate) fn vote_request_to_wire(
         vote: Some(vote_to_wire(&request.vote)),
         last_log_id: request.last_log_id.as_ref().map(log_id_to_wire),
         leadership_transfer: request.leadership_transfer,
+        leader_is_gone: false,
     }
 }
 

@@ -10,9 +10,12 @@
 
 pub(crate) mod backoff_reset;
 pub(crate) mod commit_notices;
+pub(crate) mod compression;
 pub(crate) mod confirmed;
 pub(crate) mod convert;
+mod heartbeats;
 pub(crate) mod peers;
+pub(crate) mod relay;
 pub(crate) mod request_stream;
 mod snapshots;
 mod stand_in_replies;
@@ -45,6 +48,8 @@ use tonic::{Code, Response, Status, Streaming};
 
 use crate::config::PeerAddresses;
 use crate::log::store::LogStore;
+use crate::network::compression::Compressible;
+use crate::network::heartbeats::LateAnswer;
 use crate::network::peers::{Peers, Purpose};
 use crate::runtime::timeout;
 use crate::snapshot::SnapshotData;
@@ -71,6 +76,7 @@ pub(crate) struct Network {
     /// The member's addresses when this connection was created.
     addresses: PeerAddresses,
     purpose: Purpose,
+    late_answer: LateAnswer,
 }
 
 impl NetworkFactory {
@@ -82,6 +88,7 @@ impl NetworkFactory {
             target,
             addresses: node.clone(),
             purpose,
+            late_answer: LateAnswer::default(),
         }
     }
 }
@@ -117,8 +124,12 @@ impl Network {
     fn client(
         &self,
     ) -> Result<wire::peer_service_client::PeerServiceClient<tonic::transport::Channel>, RpcError> {
+        let purpose = match self.purpose {
+            Purpose::Common if self.peers.is_far(self.target) => Purpose::Distant,
+            purpose => purpose,
+        };
         self.peers
-            .client(&self.address(), self.purpose)
+            .client(&self.address(), purpose)
             .map_err(|status| self.error(&status))
     }
 
@@ -187,7 +198,35 @@ impl Network {
     }
 
     fn call_ttl(&self) -> Duration {
-        Duration::from_millis(self.peers.config.rpc_timeout_ms)
+        match self.peers.is_far(self.target) {
+            true => self.stream_ttl(),
+            false => Duration::from_millis(self.peers.config.rpc_timeout_ms),
+        }
+    }
+
+    /// Sends one request outside the stream.
+    async fn append(
+        &self,
+        rpc: AppendEntriesRequest<TypeConfig>,
+    ) -> Result<AppendEntriesResponse<TypeConfig>, RpcError> {
+        let ttl = self.call_ttl();
+        let term = rpc.vote.leader_id.term;
+        this_leader_committed(&self.peers, &rpc);
+        let request = convert::append_to_wire(rpc, Some(self.header(ttl)));
+        let mut client = self.client()?;
+        let reply = self
+            .call(RPCTypes::AppendEntries, ttl, client.append(request))
+            .await?;
+        self.peers.backoff_reset.answered(self.target);
+        let result = convert::append_reply_from_wire(reply).map_err(|status| self.error(&status))?;
+        Ok(match result {
+            Ok(matched) => {
+                self.note_matched(term, matched.as_ref());
+                AppendEntriesResponse::PartialSuccess(matched)
+            }
+            Err(StreamAppendError::Conflict(_)) => AppendEntriesResponse::Conflict,
+            Err(StreamAppendError::HigherVote(vote)) => AppendEntriesResponse::HigherVote(vote),
+        })
     }
 
     async fn replicate<S>(&self, input: S) -> Result<BoxStream<'static, AppendResult>, RpcError>
@@ -228,11 +267,15 @@ impl Network {
         let mut header = self.header(Duration::ZERO);
         header.trace_parent = trace_parent;
         let mut header = Some(header);
-        let peers = self.peers.clone();
+        let (peers, target) = (self.peers.clone(), self.target);
         let requests = input.map(move |request| {
             sent.lock().push_back(Instant::now());
             this_leader_committed(&peers, &request);
-            convert::append_to_wire(request, header.take())
+            let request = convert::append_to_wire(request, header.take());
+            match request.header.is_none() && peers.compresses_for(target) {
+                true => request.compress(),
+                false => request,
+            }
         });
         let mut client = self.client()?;
         let call = client.stream_append(requests);
@@ -263,24 +306,10 @@ impl RaftNetworkV2<TypeConfig> for Network {
         if self.peers.stand_ins.of(self.target).is_some() {
             return Ok(AppendEntriesResponse::PartialSuccess(rpc.prev_log_id));
         }
-        let ttl = self.call_ttl();
-        let term = rpc.vote.leader_id.term;
-        this_leader_committed(&self.peers, &rpc);
-        let request = convert::append_to_wire(rpc, Some(self.header(ttl)));
-        let mut client = self.client()?;
-        let reply = self
-            .call(RPCTypes::AppendEntries, ttl, client.append(request))
-            .await?;
-        self.peers.backoff_reset.answered(self.target);
-        let result = convert::append_reply_from_wire(reply).map_err(|status| self.error(&status))?;
-        Ok(match result {
-            Ok(matched) => {
-                self.note_matched(term, matched.as_ref());
-                AppendEntriesResponse::PartialSuccess(matched)
-            }
-            Err(StreamAppendError::Conflict(_)) => AppendEntriesResponse::Conflict,
-            Err(StreamAppendError::HigherVote(vote)) => AppendEntriesResponse::HigherVote(vote),
-        })
+        match self.purpose {
+            Purpose::Heartbeat => self.heartbeat(rpc).await,
+            _ => self.append(rpc).await,
+        }
     }
 
     fn stream_append<'s, S>(

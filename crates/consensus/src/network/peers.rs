@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use holdfast_markers::planted;
-use holdfast_types::NodeId;
+use holdfast_types::{Location, NodeId};
 use holdfast_wire::internal as wire;
 use holdfast_wire::internal::peer_service_client::PeerServiceClient;
 use parking_lot::Mutex;
@@ -32,6 +32,8 @@ use crate::snapshot::deliveries::Deliveries;
 /// Maximum size of a message in either direction.
 pub(crate) const MESSAGE_BYTES_MAX: usize = 64 << 20;
 
+/// How long connecting may take. With TLS, that is two round trips, perhaps around the world.
+const CONNECT: Duration = Duration::from_secs(1);
 /// The minimum time between two log messages about a member that rejects this node.
 const TELL_OF_REFUSALS: Duration = Duration::from_secs(60);
 /// The minimum time between two log messages about a member that cannot be sent a snapshot.
@@ -70,6 +72,8 @@ impl Told {
 pub(crate) enum Purpose {
     /// Replication, votes, read indexes.
     Common,
+    /// Replication to another region, where a backlog can be seconds long.
+    Distant,
     /// Heartbeats.
     Heartbeat,
     /// Snapshots, which are large.
@@ -98,6 +102,10 @@ pub(crate) struct Peers {
     pub(crate) stand_ins: StandIns,
     /// The peer addresses in the newest membership.
     addresses: Mutex<BTreeMap<NodeId, String>>,
+    /// Where the nodes run, as far as the owner of the group has said.
+    pub(crate) locations: Mutex<BTreeMap<NodeId, Location>>,
+    /// The members that lack few entries and answer, while this node leads.
+    pub(crate) caught_up: Mutex<Vec<NodeId>>,
     channels: Mutex<BTreeMap<(String, Purpose), Channel>>,
     /// The certificates for new channels.
     tls: Mutex<Option<PeerTls>>,
@@ -130,6 +138,8 @@ impl Peers {
             deliveries: Deliveries::default(),
             stand_ins: StandIns::default(),
             addresses: Mutex::default(),
+            locations: Mutex::default(),
+            caught_up: Mutex::default(),
             channels: Mutex::new(BTreeMap::new()),
             told_of_refusals: Told::every(TELL_OF_REFUSALS),
             told_of_snapshots: Told::every(TELL_OF_SNAPSHOTS),
@@ -177,6 +187,23 @@ impl Peers {
         self.addresses.lock().get(&node).cloned()
     }
 
+    /// Where a node runs. Without names if that is not known.
+    pub(crate) fn location_of(&self, node: NodeId) -> Location {
+        self.locations.lock().get(&node).cloned().unwrap_or_default()
+    }
+
+    /// Whether a node is in another region than this one.
+    pub(crate) fn is_far(&self, node: NodeId) -> bool {
+        let locations = self.locations.lock();
+        let location = locations.get(&node);
+        location.is_some_and(|location| location.is_far_from(&self.config.location))
+    }
+
+    /// Whether entries and rows for a node are compressed.
+    pub(crate) fn compresses_for(&self, node: NodeId) -> bool {
+        self.config.compresses_between_regions && self.is_far(node)
+    }
+
     /// Uses other certificates from now on. The next message to each member opens a new connection.
     /// Calls and streams that have begun end on the old one.
     pub(crate) fn replace_tls(&self, tls: PeerTls) {
@@ -208,19 +235,20 @@ impl Peers {
     fn connect(&self, address: &str, purpose: Purpose) -> Result<Channel, Status> {
         let tls = self.tls.lock().clone();
         let scheme = if tls.is_some() { "https" } else { "http" };
-        let timeout = Duration::from_millis(self.config.rpc_timeout_ms);
         let alive = Duration::from_millis(self.config.election_timeout_ms_max);
         let pong = match purpose {
             Purpose::Common | Purpose::Heartbeat => alive * 2,
             Purpose::Snapshot if planted!("snapshot-pings-impatient") => alive * 2,
             // A ping waits behind the chunks, and a broken connection undoes the whole transfer.
-            Purpose::Snapshot => Duration::from_millis(self.config.snapshot_silence_ms_max).max(alive * 2),
+            Purpose::Snapshot | Purpose::Distant => {
+                Duration::from_millis(self.config.snapshot_silence_ms_max).max(alive * 2)
+            }
         };
         let endpoint = Endpoint::from_shared(format!("{scheme}://{address}"))
             .map_err(|error| {
                 Status::invalid_argument(format!("the peer address {address:?} is not valid: {error}"))
             })?
-            .connect_timeout(timeout)
+            .connect_timeout(CONNECT)
             .tcp_nodelay(true)
             .http2_keep_alive_interval(alive)
             .keep_alive_timeout(pong)

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use holdfast_markers::{crash_point, reached};
-use holdfast_storage::engine::EngineError;
+use holdfast_storage::engine::{EngineError, View};
 use holdfast_types::NodeId;
 use holdfast_wire::internal as wire;
 use holdfast_wire::internal::snapshot_chunk::Part;
@@ -25,6 +25,7 @@ use super::Network;
 use crate::apply::suspicion;
 use crate::config::PeerAddresses;
 use crate::disk::codec;
+use crate::network::compression::Compressible;
 use crate::network::convert;
 use crate::network::peers::{Peers, Purpose};
 use crate::runtime::timeout;
@@ -49,8 +50,6 @@ impl Network {
         let SnapshotData::Outgoing(view) = snapshot.snapshot else {
             return Err(NetworkError::from_string("an incoming snapshot cannot be forwarded").into());
         };
-        let sizes = self.peers.applied.usage().families;
-        let outgoing = Outgoing::new(view, self.peers.config.shard, sizes);
         let reply = tokio::select! {
             biased;
             closed = cancel => {
@@ -58,7 +57,7 @@ impl Network {
                 self.peers.deliveries.failed(self.target);
                 return Err(closed.into());
             }
-            reply = Box::pin(self.deliver(&vote, &snapshot.meta, &outgoing)) => reply,
+            reply = Box::pin(self.deliver_from_nearest(&vote, &snapshot.meta, view)) => reply,
         };
         let reply = reply.map_err(|status| {
             let error = self.error(&status);
@@ -83,21 +82,48 @@ impl Network {
         Ok(SnapshotResponse::new(vote))
     }
 
-    /// Makes attempts to send a snapshot, until the member has installed it or it is better to
-    /// begin again. `None`: see [`Network::while_it_moves`].
-    async fn deliver(
+    /// Has a near member send its state if there is one, and else sends this one.
+    async fn deliver_from_nearest(
         &self,
         vote: &Vote,
         meta: &SnapshotMeta,
-        outgoing: &Outgoing,
+        view: Box<dyn View>,
     ) -> Result<Option<wire::SnapshotReply>, Status> {
+        if let Some(sender) = self.near_sender() {
+            // No other member is troubled for a receiver that is down.
+            self.offer(None).await?;
+            let last = meta.last_log_id.map_or(0, |id| id.index);
+            self.peers.deliveries.begins(self.target, last);
+            match self.relay(sender, vote, last).await {
+                Ok(reply) => return Ok(Some(reply)),
+                Err(status) if status.code() == Code::ResourceExhausted => return Err(status),
+                Err(status) => {
+                    reached!("snapshot.not-relayed");
+                    let (node, why) = (self.target, status.message());
+                    tracing::info!(node, sender, why, "a near member could not send the snapshot");
+                }
+            }
+        }
+        self.deliver(vote, meta, view).await
+    }
+
+    /// Makes attempts to send a snapshot, until the member has installed it or it is better to
+    /// begin again. `None`: see [`Network::while_it_moves`].
+    pub(super) async fn deliver(
+        &self,
+        vote: &Vote,
+        meta: &SnapshotMeta,
+        view: Box<dyn View>,
+    ) -> Result<Option<wire::SnapshotReply>, Status> {
+        let sizes = self.peers.applied.usage().families;
+        let outgoing = Outgoing::new(view, self.peers.config.shard, sizes);
         let last = meta.last_log_id.map_or(0, |id| id.index);
         let offer = wire::SnapshotOffer {
             term: vote.leader_id.term,
             last_index: last,
             disk_bytes: outgoing.disk_bytes(),
         };
-        let mut answer = Ok(self.offer(offer).await?);
+        let mut answer = Ok(self.offer(Some(offer)).await?);
         self.peers.deliveries.begins(self.target, last);
         let began = Instant::now();
         let (mut rows_sent, mut advanced_at) = (0, began);
@@ -126,7 +152,7 @@ impl Network {
                 return Err(failure);
             }
             tokio::time::sleep(RETRY_PAUSE).await;
-            answer = self.offer(offer).await;
+            answer = self.offer(Some(offer)).await;
         }
     }
 
@@ -143,12 +169,12 @@ impl Network {
 
     /// Offers a snapshot. Fails unless the member can receive it now: openraft keeps trying to send
     /// a snapshot even to a member that is down.
-    async fn offer(&self, offer: wire::SnapshotOffer) -> Result<wire::SnapshotProgressReply, Status> {
+    async fn offer(&self, offer: Option<wire::SnapshotOffer>) -> Result<wire::SnapshotProgressReply, Status> {
         // A member with a copy of a suspect's state would judge in its favour.
         if self.peers.applied.suspicion.is_raised() {
             return Err(Status::unavailable(suspicion::REFUSAL));
         }
-        match self.ask_for_progress(Some(offer)).await {
+        match self.ask_for_progress(offer).await {
             Ok(reply) if reply.busy => Err(Status::unavailable(
                 "the node is still busy with an earlier snapshot",
             )),
@@ -349,7 +375,14 @@ impl SendingSnapshot {
         if let Some(share) = self.messages.share() {
             self.peers.deliveries.sent(self.target, bytes, share);
         }
-        Some((wire::SnapshotChunk { part: Some(part) }, self))
+        let chunk = wire::SnapshotChunk {
+            part: Some(part),
+            ..Default::default()
+        };
+        match self.peers.compresses_for(self.target) {
+            true => Some((chunk.compress(), self)),
+            false => Some((chunk, self)),
+        }
     }
 
     /// Stops this node because its state cannot be read. If this node continued to lead, the member

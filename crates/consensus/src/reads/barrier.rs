@@ -4,7 +4,7 @@
 //! ReadIndex), and returns an index. The read may look at the state once that index is applied. All
 //! reads that wait when a round begins share it, and later ones wait for the next round, so a round
 //! costs the same for one reader as for a thousand. The next round begins while the answers to the
-//! previous one are still on their way ([`ROUNDS_AT_ONCE`]).
+//! previous one are still on their way ([`Pace`]).
 //!
 //! There are two queues. [`LeaderRounds`](crate::reads::leader_rounds::LeaderRounds) runs the
 //! leader's quorum rounds, for its own readers and for followers. [`Barrier`] serves this node's
@@ -23,6 +23,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
+use futures::StreamExt;
+use futures::stream::FuturesUnordered;
 use holdfast_markers::{planted, reached};
 use holdfast_metrics::handle;
 use holdfast_types::NodeId;
@@ -42,7 +44,8 @@ use crate::metric_definitions::{BARRIER_BATCH_READERS, BARRIER_ROUND_READERS, BA
 use crate::network::convert;
 use crate::network::peers::{Peers, Purpose};
 use crate::network::request_stream::RequestStream;
-use crate::reads::leader_rounds::{LeaderError, LeaderRounds, ROUNDS_AT_ONCE};
+use crate::reads::leader_rounds::{LeaderError, LeaderRounds};
+use crate::reads::pace::Pace;
 use crate::runtime::{Shared, stopped, timeout, timeout_at};
 use crate::status::ReadPoint;
 use crate::trace;
@@ -139,21 +142,19 @@ impl Barrier {
         let (queue, waiting) = mpsc::unbounded_channel();
         let points: Arc<Mutex<Points>> = Arc::default();
         let peers = &parts.peers;
-        let waiting = Shared::new(waiting);
-        for _ in 0..ROUNDS_AT_ONCE {
-            let task = Rounds {
-                raft: parts.raft.clone(),
-                log: parts.log.clone(),
-                rounds: rounds.clone(),
-                peers: peers.clone(),
-                stream: None,
-                recovered: recovered.clone(),
-                stopping: parts.stopping.clone(),
-                waiting: waiting.clone(),
-                points: points.clone(),
-            };
-            tokio::spawn(peers.fatal.clone().guard("the read barrier", task.run()));
-        }
+        let task = Rounds {
+            raft: parts.raft.clone(),
+            log: parts.log.clone(),
+            rounds: rounds.clone(),
+            peers: peers.clone(),
+            streams: Mutex::default(),
+            pace: Mutex::default(),
+            recovered: recovered.clone(),
+            stopping: parts.stopping.clone(),
+            waiting: Shared::new(waiting),
+            points: points.clone(),
+        };
+        tokio::spawn(peers.fatal.clone().guard("the read barrier", task.run()));
         Barrier {
             queue,
             applied: peers.applied.clone(),
@@ -255,7 +256,9 @@ struct Rounds {
     log: LogStore,
     rounds: LeaderRounds,
     peers: Arc<Peers>,
-    stream: Option<LeaderStream>,
+    /// The streams that no round is using.
+    streams: Mutex<Vec<LeaderStream>>,
+    pace: Mutex<Pace>,
     recovered: watch::Receiver<bool>,
     stopping: watch::Receiver<bool>,
     waiting: Shared<Reader>,
@@ -263,28 +266,52 @@ struct Rounds {
 }
 
 impl Rounds {
-    async fn run(mut self) {
-        while let Some(readers) = self.waiting.take().await {
-            let mut readers = Readers(readers);
-            // Without a leader, a stopping node would retry until its readers give up.
-            let result = tokio::select! {
-                biased;
-                () = stopped(self.stopping.clone()) => {
-                    reached!("barrier.stopped");
-                    Err(BarrierError::Stopped)
+    /// Begins a round whenever readers wait and the pace allows it.
+    async fn run(self) {
+        let mut running = FuturesUnordered::new();
+        let mut began = Instant::now();
+        loop {
+            let pace = *self.pace.lock();
+            let next = async move {
+                if let Some(spacing) = pace.spacing() {
+                    tokio::time::sleep_until(began + spacing).await;
                 }
-                result = self.round(&mut readers) => result,
             };
-            if planted!("round-answers-later-readers") {
-                readers.0.extend(self.waiting.take_waiting());
+            let readers = async {
+                next.await;
+                self.waiting.take().await
+            };
+            tokio::select! {
+                biased;
+                Some(()) = running.next() => {}
+                readers = readers, if running.len() < pace.rounds() => {
+                    let Some(readers) = readers else { return };
+                    began = Instant::now();
+                    running.push(self.serve(Readers(readers)));
+                }
             }
-            readers.serve(&result);
         }
+    }
+
+    async fn serve(&self, mut readers: Readers) {
+        // Without a leader, a stopping node would retry until its readers give up.
+        let result = tokio::select! {
+            biased;
+            () = stopped(self.stopping.clone()) => {
+                reached!("barrier.stopped");
+                Err(BarrierError::Stopped)
+            }
+            result = self.round(&mut readers) => result,
+        };
+        if planted!("round-answers-later-readers") {
+            readers.0.extend(self.waiting.take_waiting());
+        }
+        readers.serve(&result);
     }
 
     /// Runs one round, and retries it until it succeeds or the last of its readers has given up.
     /// Every attempt begins after all its readers have arrived, so the first success serves all.
-    async fn round(&mut self, readers: &mut Readers) -> Result<ReadPoint, BarrierError> {
+    async fn round(&self, readers: &mut Readers) -> Result<ReadPoint, BarrierError> {
         let mut why = String::from("the time for the read was over before a round could begin");
         let Some(deadline) = readers.wait_until() else {
             return Err(BarrierError::NoLeader { why });
@@ -297,7 +324,7 @@ impl Rounds {
         if !*self.recovered.borrow() {
             reached!("barrier.waited-for-recovery");
         }
-        if timeout_at(deadline, self.recovered.wait_for(|recovered| *recovered))
+        if timeout_at(deadline, self.recovered.clone().wait_for(|recovered| *recovered))
             .await
             .is_err()
         {
@@ -317,6 +344,8 @@ impl Rounds {
             match self.attempt(deadline, trace_parent).await {
                 Ok(point) => {
                     handle!(histogram BARRIER_SECONDS).record(began.elapsed().as_secs_f64());
+                    let is_remote = point.term.is_none();
+                    self.pace.lock().note(began.elapsed() * u32::from(is_remote));
                     self.peers.confirmed.note(began);
                     let next_index = self.peers.applied.next_index();
                     self.points.lock().note(began, point.index, next_index);
@@ -326,8 +355,8 @@ impl Rounds {
             }
             reached!("barrier.tried-again");
             tokio::time::sleep(RETRY_PAUSE).await;
-            // While attempts fail, all tasks that run rounds may be in this loop, and no other task
-            // would serve the new readers.
+            // While attempts fail, all rounds may be in this loop, and no other would serve the new
+            // readers.
             let more = self.waiting.take_waiting();
             if !more.is_empty() {
                 reached!("barrier.joined-by-more");
@@ -336,7 +365,7 @@ impl Rounds {
         }
     }
 
-    async fn attempt(&mut self, deadline: Instant, trace_parent: &str) -> Result<ReadPoint, String> {
+    async fn attempt(&self, deadline: Instant, trace_parent: &str) -> Result<ReadPoint, String> {
         let (leader, address) = {
             let receiver = self.raft.metrics();
             let metrics = receiver.borrow_watched();
@@ -345,7 +374,11 @@ impl Rounds {
             (leader, node)
         };
         let remaining = deadline.saturating_duration_since(Instant::now());
-        let ttl = attempt_ttl(remaining, &self.peers.config);
+        let ttl = match leader.is_some_and(|leader| self.peers.is_far(leader)) {
+            // There is no time for a second attempt if one takes a large part of it.
+            true => remaining.min(Duration::from_millis(self.peers.config.election_timeout_ms_max) * 2),
+            false => attempt_ttl(remaining, &self.peers.config),
+        };
         match (leader, address) {
             (Some(id), _) if id == self.peers.config.node_id => {
                 match timeout(ttl, self.rounds.join()).await {
@@ -385,7 +418,7 @@ impl Rounds {
     /// Asks the leader. The request includes the term of this node's vote, read after all of these
     /// reads began, so that the leader can count this node as a voter that confirms it.
     async fn ask(
-        &mut self,
+        &self,
         leader: NodeId,
         address: String,
         ttl: Duration,
@@ -400,7 +433,11 @@ impl Rounds {
         };
         // The stream is taken out of `self`. If this call is dropped, the stream is dropped, too,
         // and the next request cannot get this request's answer.
-        let known = self.stream.take().filter(|stream| stream.address == address);
+        let known = self
+            .streams
+            .lock()
+            .pop()
+            .filter(|stream| stream.address == address);
         let mut stream = match known {
             Some(stream) => stream,
             None => {
@@ -421,7 +458,7 @@ impl Rounds {
         }
         match timeout(ttl, stream.requests.answer()).await {
             Ok(Ok(reply)) => {
-                self.stream = Some(stream);
+                self.streams.lock().push(stream);
                 match reply.result {
                     Some(Kind::ReadLogId(id)) => {
                         reached!("barrier.passed-by-asking");
@@ -437,7 +474,11 @@ impl Rounds {
                     )),
                 }
             }
-            Ok(Err(status)) => Err(format!("the leader, node {leader}, did not answer: {status}")),
+            Ok(Err(status)) => {
+                // The other streams have ended, too.
+                self.streams.lock().clear();
+                Err(format!("the leader, node {leader}, did not answer: {status}"))
+            }
             Err(_) => {
                 reached!("barrier.leader-silent");
                 Err(format!("the leader, node {leader}, did not answer in time"))

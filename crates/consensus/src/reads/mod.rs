@@ -5,3 +5,4 @@
 
 pub(crate) mod barrier;
 pub(crate) mod leader_rounds;
+mod pace;

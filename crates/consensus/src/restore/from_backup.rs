@@ -475,7 +475,11 @@ mod tests {
         let mut chunks = Chunks::without_start(Walk::new(from.view(), SHARD));
         let mut checks = StateChecks::default();
         while let Some(part) = chunks.next_chunk().unwrap() {
-            let chunk = wire::SnapshotChunk { part: Some(part) }.encode_to_vec();
+            let chunk = wire::SnapshotChunk {
+                part: Some(part),
+                ..Default::default()
+            }
+            .encode_to_vec();
             checks.add(chunk.clone().into()).unwrap();
             restoration.add(chunk.into()).await.unwrap();
         }

@@ -81,7 +81,12 @@ impl StateExport {
 }
 
 fn encode(part: Part) -> Bytes {
-    wire::SnapshotChunk { part: Some(part) }.encode_to_vec().into()
+    wire::SnapshotChunk {
+        part: Some(part),
+        ..Default::default()
+    }
+    .encode_to_vec()
+    .into()
 }
 
 /// What a chunk of an export has.

@@ -11,12 +11,13 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use futures::{Stream, TryStreamExt};
 use holdfast_markers::{crash_point, planted, reached};
 use holdfast_storage::engine::{Engine, EngineError};
 use holdfast_wire::internal as wire;
 use holdfast_wire::internal::snapshot_chunk::Part;
 use tokio::sync::{Mutex, OwnedMutexGuard};
-use tonic::{Status, Streaming};
+use tonic::Status;
 
 use crate::disk::codec::{self, TableNote};
 use crate::runtime::timeout;
@@ -106,7 +107,7 @@ impl Incoming {
     pub(crate) async fn receive(
         &self,
         start: &wire::SnapshotStart,
-        mut chunks: Streaming<wire::SnapshotChunk>,
+        mut chunks: impl Stream<Item = Result<wire::SnapshotChunk, Status>> + Unpin,
     ) -> Result<SnapshotData, Status> {
         let term = start.vote.map_or(0, |vote| vote.term);
         let source = source(term, start.last_log_id.map_or(0, |id| id.index));
@@ -213,8 +214,10 @@ fn not_staged(error: EngineError) -> Status {
     Status::unavailable(format!("staging a snapshot failed: {error}"))
 }
 
-pub(crate) async fn next_part(chunks: &mut Streaming<wire::SnapshotChunk>) -> Result<Option<Part>, Status> {
-    match timeout(SILENCE_MAX, chunks.message()).await {
+pub(crate) async fn next_part(
+    chunks: &mut (impl Stream<Item = Result<wire::SnapshotChunk, Status>> + Unpin),
+) -> Result<Option<Part>, Status> {
+    match timeout(SILENCE_MAX, chunks.try_next()).await {
         Ok(Ok(Some(chunk))) => match chunk.part {
             Some(part) => Ok(Some(part)),
             None => Err(Status::invalid_argument(

@@ -142,6 +142,8 @@ struct Times {
     spent: [Duration; Stage::ALL.len()],
     /// `None`: the request is not exported.
     steps: Option<Steps>,
+    /// The maximum age of what a stale read has read, if that is known.
+    staleness: Option<Duration>,
 }
 
 tokio::task_local! {
@@ -167,6 +169,7 @@ impl Timeline {
             since,
             spent: [Duration::ZERO; Stage::ALL.len()],
             steps,
+            staleness: None,
         })))
     }
 
@@ -203,6 +206,12 @@ impl Timeline {
         Some(steps)
     }
 
+    /// The maximum age of what the request has read. `None`: it is no stale read, or the age is not
+    /// known.
+    pub(crate) fn staleness(&self) -> Option<Duration> {
+        self.0.lock().staleness
+    }
+
     /// The time in each stage until now, by discriminant.
     pub(crate) fn spent(&self) -> [Duration; Stage::ALL.len()] {
         let times = self.0.lock();
@@ -210,6 +219,12 @@ impl Timeline {
         spent[times.stage as usize] += times.since.elapsed();
         spent
     }
+}
+
+/// Notes the maximum age of what the request of the current task reads.
+pub(crate) fn note_staleness(age: Option<Duration>) {
+    // Work without a request has no timeline.
+    let _ = TIMELINE.try_with(|timeline| timeline.0.lock().staleness = age);
 }
 
 /// Begins another stage of the request that the current task works for, if there is one. If the

@@ -2,13 +2,15 @@
 //! took.
 //!
 //! Prometheus has the same numbers for as long as it keeps them. This module has the last ten
-//! seconds, for the console and `holdfast top`, which work without Prometheus.
+//! seconds of each method, and the last hour of all together. The console and `holdfast top` show
+//! them, and work without Prometheus.
 
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use holdfast_api::methods::{self, Method};
+use holdfast_types::Millis;
 use holdfast_wire::convert::time;
 use holdfast_wire::v1;
 use parking_lot::Mutex;
@@ -17,6 +19,8 @@ use tonic::Code;
 
 /// The rates are averages over about this many seconds. The counters are copied once a second.
 const SECONDS: usize = 10;
+/// The number of samples in an hour. One is taken every [`SECONDS`].
+const SAMPLES: usize = 3_600 / SECONDS;
 /// Durations are counted in buckets, four for each power of two. The first has everything below 64
 /// microseconds. The last begins above an hour, which is the longest that a unary call may take.
 const BUCKETS: usize = 1 + 4 * OCTAVES;
@@ -30,6 +34,15 @@ pub(crate) struct Load {
     methods: Vec<Counters>,
     /// Copies of the counters, oldest first.
     copies: Mutex<VecDeque<Copied>>,
+    history: Mutex<History>,
+}
+
+#[derive(Debug)]
+struct History {
+    /// Oldest first.
+    samples: VecDeque<v1::LoadSample>,
+    /// When the last sample ended, and the reads and the writes until then.
+    before: (Instant, [Counts; 2]),
 }
 
 #[derive(Debug)]
@@ -60,6 +73,10 @@ impl Load {
         let load = Load {
             methods: methods::ALL.iter().map(|_| counters()).collect(),
             copies: Mutex::default(),
+            history: Mutex::new(History {
+                samples: VecDeque::new(),
+                before: (Instant::now(), [Counts::NONE; 2]),
+            }),
         };
         load.copy();
         load
@@ -85,6 +102,40 @@ impl Load {
         if copies.len() > SECONDS {
             copies.pop_front();
         }
+    }
+
+    /// Takes a sample for the history, if one is due. To be called once a second.
+    pub(crate) fn sample(&self, now: Millis, staleness: Option<Duration>) {
+        let mut history = self.history.lock();
+        let seconds = history.before.0.elapsed().as_secs_f64();
+        if seconds < SECONDS as f64 {
+            return;
+        }
+        let mut totals = [Counts::NONE; 2];
+        for (method, counters) in methods::ALL.iter().zip(&self.methods) {
+            if method.is_on_client_port() {
+                totals[usize::from(!method.reads())].add(&counters.read());
+            }
+        }
+        let [reads, writes] = [0, 1].map(|kind| totals[kind].since(&history.before.1[kind]));
+        if history.samples.len() == SAMPLES {
+            history.samples.pop_front();
+        }
+        history.samples.push_back(v1::LoadSample {
+            end_time: Some(time::timestamp(now)),
+            reads_per_second: reads.total() as f64 / seconds,
+            writes_per_second: writes.total() as f64 / seconds,
+            failures_per_second: (reads.failures + writes.failures) as f64 / seconds,
+            read_p99_duration: reads.p99().map(time::duration),
+            write_p99_duration: writes.p99().map(time::duration),
+            staleness: staleness.map(time::duration),
+        });
+        history.before = (Instant::now(), totals);
+    }
+
+    /// The samples of the last hour, oldest first.
+    pub(crate) fn history(&self) -> Vec<v1::LoadSample> {
+        self.history.lock().samples.iter().copied().collect()
     }
 
     /// The time since the oldest copy, and the methods that were called in it.
@@ -113,6 +164,29 @@ impl Counters {
 }
 
 impl Counts {
+    const NONE: Counts = Counts {
+        failures: 0,
+        calls: [0; BUCKETS],
+    };
+
+    fn add(&mut self, other: &Counts) {
+        self.failures += other.failures;
+        self.calls
+            .iter_mut()
+            .zip(other.calls)
+            .for_each(|(sum, calls)| *sum += calls);
+    }
+
+    fn total(&self) -> u64 {
+        self.calls.iter().sum()
+    }
+
+    /// `None`: there were no calls.
+    fn p99(&self) -> Option<Duration> {
+        let calls = self.total();
+        (calls > 0).then(|| self.quantile(calls - calls / 100))
+    }
+
     fn since(&self, before: &Counts) -> Counts {
         Counts {
             failures: self.failures - before.failures,
@@ -122,7 +196,7 @@ impl Counts {
 
     /// `None`: there were no calls.
     fn message(&self, method: &str, window: Duration) -> Option<v1::MethodLoad> {
-        let calls: u64 = self.calls.iter().sum();
+        let calls = self.total();
         let seconds = window.as_secs_f64();
         if calls == 0 || seconds == 0.0 {
             return None;
@@ -132,7 +206,7 @@ impl Counts {
             calls_per_second: calls as f64 / seconds,
             failures_per_second: self.failures as f64 / seconds,
             median_duration: Some(time::duration(self.quantile(calls.div_ceil(2)))),
-            p99_duration: Some(time::duration(self.quantile(calls - calls / 100))),
+            p99_duration: self.p99().map(time::duration),
         })
     }
 

@@ -27,7 +27,6 @@ use crate::calls::forwardable::Forwardable;
 use crate::calls::{Calls, access};
 use crate::metric_definitions::FORWARDED_TOTAL;
 use crate::shard::Shard;
-use crate::transport::peers;
 
 /// How long the router waits for a leader before it reports that there is none. Longer than two
 /// elections.
@@ -232,7 +231,7 @@ pub(crate) fn ask<M: Forwardable>(
 fn said_by_leader(status: tonic::Status) -> Failure {
     match ErrorView::of(&status) {
         Some(_) => Failure::There(Box::new(status)),
-        None if peers::never_sent(&status) => {
+        None if tonic::was_refused(&status) => {
             reached!("router.leader-not-there");
             Failure::no_leader("the last known leader does not respond")
         }

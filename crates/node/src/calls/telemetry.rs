@@ -159,6 +159,8 @@ impl Drop for Observed<'_> {
 
 /// The response metadata with the leader's address. Clients can use it to save a hop.
 const LEADER: &str = "holdfast-leader";
+/// The response metadata with the maximum age of a stale read, milliseconds.
+const STALENESS: &str = "holdfast-staleness-ms";
 
 /// The metadata that the caller gets with the answer or the error.
 pub(crate) struct ResponseMetadata<L> {
@@ -208,6 +210,11 @@ pub(crate) async fn observe<T>(
         // compresses headers, where it would displace values that repeat.
         value.set_sensitive(true);
         metadata.insert(TRACEPARENT, value);
+    }
+    if let Some(age) = observed.request.timeline.staleness() {
+        let mut value = MetadataValue::from(age.as_micros().div_ceil(1_000) as u64);
+        value.set_sensitive(true);
+        metadata.insert(STALENESS, value);
     }
     if let Some(value) = (extra.leader)().and_then(|leader| MetadataValue::try_from(leader).ok()) {
         metadata.insert(LEADER, value);

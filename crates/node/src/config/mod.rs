@@ -6,6 +6,7 @@
 //! [`Config::validate`] finds mistakes.
 
 mod validation;
+mod zones;
 
 use std::fmt;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
@@ -13,7 +14,7 @@ use std::path::PathBuf;
 
 pub use holdfast_keys::RootKeySource;
 use holdfast_keys::RootKeys;
-use holdfast_types::{AuditKind, ClusterId, NodeId};
+use holdfast_types::{AuditKind, ClusterId, Location, NodeId};
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
@@ -109,6 +110,16 @@ pub struct NodeSection {
     pub id: NodeId,
     /// Directory for the data. No other node may use it. Default: `data`.
     pub data_dir: PathBuf,
+    /// The machines that may fail together with this one, such as those of one data centre. Up to
+    /// 63 letters, digits, `-`, `_` and `.`. Default: none.
+    pub zone: Option<String>,
+    /// The zones that are within a few milliseconds of this one. Named like a zone. Default: none.
+    pub region: Option<String>,
+    /// Whether this node is a read replica: a learner that never gets a vote. Default: false.
+    pub read_replica: bool,
+    /// The name or IP address at which others reach this node, if it joins with `cluster.join`.
+    /// Default: the IP addresses in `[listen]`.
+    pub host: Option<String>,
 }
 
 impl Default for NodeSection {
@@ -116,12 +127,16 @@ impl Default for NodeSection {
         NodeSection {
             id: 0,
             data_dir: PathBuf::from("data"),
+            zone: None,
+            region: None,
+            read_replica: false,
+            host: None,
         }
     }
 }
 
 /// `[cluster]`
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, Default)]
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct ClusterSection {
     /// The cluster's UUID. It is the same on all nodes and never changes. No default: generate one
@@ -129,9 +144,26 @@ pub struct ClusterSection {
     pub id: Uuid,
     /// The nodes that create the cluster while none of them has data. Each entry has a node's `id`
     /// and its addresses `peer`, `client` and `admin`, as `host:port`. The list must be the same on
-    /// each of these nodes. Leave it out on a node that joins later through `holdfast cluster
-    /// add-learner`. Ignored once the cluster exists.
+    /// each of these nodes. Leave it out on a node that joins later. Ignored once the cluster
+    /// exists, except by `automation.rebuild_empty`.
     pub initial_members: Vec<InitialMember>,
+    /// Peer addresses of some members, as `host:port`. A node without data asks them to add it as a
+    /// learner. Default: none, and the node waits for `holdfast cluster add-learner`.
+    pub join: Vec<String>,
+    /// Whether this node compresses the log entries and snapshots that it sends to another region.
+    /// Default: true.
+    pub compress_between_regions: bool,
+}
+
+impl Default for ClusterSection {
+    fn default() -> Self {
+        ClusterSection {
+            id: Uuid::nil(),
+            initial_members: Vec::new(),
+            join: Vec::new(),
+            compress_between_regions: true,
+        }
+    }
 }
 
 /// One entry of `cluster.initial_members`. Other nodes and clients connect to these addresses. Each
@@ -156,7 +188,7 @@ pub struct InitialMember {
 #[serde(default, deny_unknown_fields)]
 pub struct ListenSection {
     /// AccountService, ChangeService, CredentialService, IdentifierService, ItemService,
-    /// LifecycleService, PrivacyService, health and reflection.
+    /// LifecycleService, NodeService, PrivacyService, health and reflection.
     pub client: Option<SocketAddr>,
     /// ClusterService, RealmService, AccessService, PrivacyAdminService, health and reflection.
     pub admin: Option<SocketAddr>,
@@ -506,8 +538,9 @@ impl Default for HistorySection {
     }
 }
 
-/// `[automation]`. What the cluster does without an operator. Except for `scrub_interval_s` and
-/// `rebuild_damaged`, the settings of the leader apply, so use the same ones on all nodes.
+/// `[automation]`. What the cluster does without an operator. Except for `scrub_interval_s`,
+/// `rebuild_damaged` and `rebuild_empty`, the settings of the leader apply, so use the same ones on
+/// all nodes.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct AutomationSection {
@@ -533,6 +566,14 @@ pub struct AutomationSection {
     /// kept in `damaged` in the data directory. While that exists, the node does not do this again.
     /// Default: false.
     pub rebuild_damaged: bool,
+    /// Whether this node may return by itself if its data directory is empty, as after the loss of
+    /// a volume. It takes a new number and gets the state from the other nodes, but only while a
+    /// majority of the voters answers. It asks the nodes in `cluster.initial_members` and
+    /// `cluster.join`. Default: false.
+    pub rebuild_empty: bool,
+    /// The zones in which the leader should be, best first. Default: none, and leadership stays
+    /// where it is.
+    pub leader_zones: Vec<String>,
 }
 
 impl Default for AutomationSection {
@@ -543,6 +584,8 @@ impl Default for AutomationSection {
             replace_after_s: 0,
             scrub_interval_s: 7 * 86_400,
             rebuild_damaged: false,
+            rebuild_empty: false,
+            leader_zones: Vec::new(),
         }
     }
 }
@@ -605,6 +648,42 @@ impl Config {
     /// The cluster this node belongs to.
     pub fn cluster_id(&self) -> ClusterId {
         ClusterId(self.cluster.id)
+    }
+
+    /// Where this node runs.
+    pub fn location(&self) -> Location {
+        Location {
+            zone: self.node.zone.clone().unwrap_or_default(),
+            region: self.node.region.clone().unwrap_or_default(),
+            read_replica: self.node.read_replica,
+        }
+    }
+
+    /// Makes this the configuration of a node that has begun again under another id.
+    pub fn renumber(&mut self, id: NodeId) {
+        // The default ports depend on the configured id.
+        self.listen = ListenSection {
+            client: Some(self.listen_client()),
+            admin: Some(self.listen_admin()),
+            peer: Some(self.listen_peer()),
+            metrics: Some(self.listen_metrics()),
+        };
+        self.node.id = id;
+    }
+
+    /// Whether this node helps to create the cluster. One that has begun again does not.
+    pub(crate) fn is_founder(&self) -> bool {
+        let mut founders = self.cluster.initial_members.iter();
+        founders.any(|founder| founder.id == self.node.id)
+    }
+
+    /// The address at which others reach a port of this node, as `host:port`.
+    pub(crate) fn reachable_at(&self, listener: SocketAddr) -> String {
+        match &self.node.host {
+            Some(host) if host.contains(':') => format!("[{host}]:{}", listener.port()),
+            Some(host) => format!("{host}:{}", listener.port()),
+            None => listener.to_string(),
+        }
     }
 
     /// Address of AccountService.

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 
-use holdfast_types::{AuditKind, Role};
+use holdfast_types::{AuditKind, Role, former_ids};
 use tokio::sync::Semaphore;
 
 use super::{Config, ConfigProblem};
@@ -30,6 +30,8 @@ impl Config {
     pub fn validate(&self) -> Result<(), Vec<ConfigProblem>> {
         let mut problems = Problems::default();
         self.validate_identity(&mut problems);
+        self.validate_zones(&mut problems);
+        self.validate_joining(&mut problems);
         self.validate_listeners(&mut problems);
         self.validate_numbers(&mut problems);
         self.validate_maxima(&mut problems);
@@ -86,7 +88,8 @@ impl Config {
                 }
             }
         }
-        if !ids.is_empty() && !ids.contains(&self.node.id) {
+        let is_listed = |id: &u64| ids.contains(id);
+        if !ids.is_empty() && !is_listed(&self.node.id) && !former_ids(self.node.id).iter().any(is_listed) {
             problems.add(
                 "cluster.initial_members",
                 format!(
@@ -128,7 +131,7 @@ impl Config {
                     "is needed to check clients' certificates (tls.require_client_cert)",
                 );
             }
-            if tls.ca.is_none() && self.cluster.initial_members.len() > 1 {
+            if tls.ca.is_none() && (self.cluster.initial_members.len() > 1 || !self.cluster.join.is_empty()) {
                 problems.add("tls.ca", "is needed to check the other nodes' certificates");
             }
         }
@@ -367,10 +370,10 @@ impl Config {
 }
 
 #[derive(Default)]
-struct Problems(Vec<ConfigProblem>);
+pub(super) struct Problems(Vec<ConfigProblem>);
 
 impl Problems {
-    fn add(&mut self, field: impl Into<String>, message: impl Into<String>) {
+    pub(super) fn add(&mut self, field: impl Into<String>, message: impl Into<String>) {
         self.0.push(ConfigProblem {
             field: field.into(),
             message: message.into(),
@@ -378,7 +381,7 @@ impl Problems {
     }
 }
 
-fn is_host_port(address: &str) -> bool {
+pub(super) fn is_host_port(address: &str) -> bool {
     match address.rsplit_once(':') {
         Some((host, port)) => {
             !host.is_empty()

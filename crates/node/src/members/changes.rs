@@ -5,12 +5,12 @@ use std::sync::Arc;
 
 use holdfast_consensus::{GroupStatus, MemberRole, MemberStatus};
 use holdfast_markers::{crash_point, reached};
-use holdfast_types::{Actor, NodeId};
+use holdfast_types::{Actor, FieldViolation, Location, NodeId, Rejection};
 use holdfast_wire::convert::members::{self, Terms};
 use holdfast_wire::status::Reason;
 use holdfast_wire::v1;
 
-use super::messages::{from_message, membership, to_message};
+use super::messages::{self, from_message, membership, to_message};
 use super::refusals::{changed, member, refused, refused_member};
 use crate::base::admission::Permit;
 use crate::base::failure::Failure;
@@ -44,7 +44,7 @@ macro_rules! membership_changes {
 }
 
 membership_changes! {
-    AddLearnerRequest => members::add_learner, add_learner, on shard, continues: false;
+    AddLearnerRequest => members::add_learner, add_learner, on writer, continues: false;
     PromoteMemberRequest => members::promote_member, promote, on shard, continues: false;
     RemoveMemberRequest => members::remove_member, remove, on writer, continues: false;
     ReplaceMemberRequest => members::replace_member, replace, on writer, continues: true;
@@ -80,22 +80,24 @@ fn planned(status: &GroupStatus, change: impl FnOnce(&mut Vec<v1::Member>)) -> P
 }
 
 async fn add_learner(
-    shard: &Shard,
+    writer: &Writer,
     call: &Call,
     learner: (NodeId, v1::MemberAddresses, Terms),
 ) -> Result<Planned, Failure> {
-    add(shard, call, learner, None).await
+    add(writer, call, learner, None).await
 }
 
 /// Adds a learner. If it is to replace the member `replaced`, it may have the same addresses.
 async fn add(
-    shard: &Shard,
+    writer: &Writer,
     call: &Call,
     (node, addresses, terms): (NodeId, v1::MemberAddresses, Terms),
     replaced: Option<NodeId>,
 ) -> Result<Planned, Failure> {
+    let shard = &writer.shard;
     let status = shard.group.status();
     expected(&status, &terms)?;
+    let mut location = roster::location(shard, node)?;
     let mut addresses = from_message(addresses);
     match status.members.iter().find(|member| member.id == node) {
         Some(known) if !known.addresses.same_ports(&addresses) => {
@@ -113,10 +115,14 @@ async fn add(
         Some(_) => {}
         None => {
             roster::free(shard, node)?;
-            addresses.directory = Some(joining::introduced(shard, node, &addresses).await?);
+            let (directory, reported) = joining::introduced(shard, node, &addresses).await?;
+            (addresses.directory, location) = (Some(directory), reported);
             // The node may have been added and removed in the meantime.
             roster::free(shard, node)?;
         }
+    }
+    if replaced.is_some_and(|old| votes(&status, old)) {
+        may_vote(&location, node, "new_node_id")?;
     }
     if terms.validate_only {
         return Ok(planned(&status, |members| {
@@ -125,10 +131,16 @@ async fn add(
                     node_id: node,
                     role: v1::MemberRole::Learner.into(),
                     addresses: Some(to_message(&addresses)),
+                    location: messages::location(&location),
                 });
             }
         }));
     }
+    // First, so that a read replica is never a member that could be given a vote.
+    if location != roster::location(shard, node)? {
+        roster::remember(writer, node, |member| member.location = location.clone()).await?;
+    }
+    roster::load_locations(shard, Some(node));
     let (group, based_on, until) = (&shard.group, terms.expected_membership_id, call.deadline.at());
     let added = match replaced {
         Some(old) => group.add_replacement(node, addresses, old, based_on, until).await,
@@ -143,13 +155,13 @@ async fn add(
 /// Adds a node that was rebuilt as a learner, at the addresses of the member `old` that it was
 /// before. `why` is logged.
 pub(crate) async fn take_in_rebuilt(
-    shard: &Shard,
+    writer: &Writer,
     call: &Call,
     (old, new): (NodeId, NodeId),
     why: &str,
 ) -> Result<(), Failure> {
-    confirmed(shard, call).await?;
-    let status = shard.group.status();
+    confirmed(&writer.shard, call).await?;
+    let status = writer.shard.group.status();
     let Some(member) = status.members.iter().find(|member| member.id == old) else {
         return Ok(());
     };
@@ -163,7 +175,7 @@ pub(crate) async fn take_in_rebuilt(
         },
     };
     let learner = (new, to_message(&member.addresses), terms);
-    add(shard, call, learner, Some(old)).await.map(drop)
+    add(writer, call, learner, Some(old)).await.map(drop)
 }
 
 /// Logs a change of the membership, with its actor and reason.
@@ -178,6 +190,9 @@ async fn promote(shard: &Shard, call: &Call, (node, terms): (NodeId, Terms)) -> 
     member(&status, node)?;
     if votes(&status, node) && !status.membership_changing() {
         return Ok(None);
+    }
+    if !votes(&status, node) {
+        may_vote(&roster::location(shard, node)?, node, "node_id")?;
     }
     if terms.validate_only {
         keeps_quorum(shard, call, None, Some(node)).await?;
@@ -240,6 +255,9 @@ async fn replace(writer: &Writer, call: &Call, replace: members::ReplaceMember) 
     // Either this request repeats one that is complete, or the old node was removed before the
     // replacement was complete. In the second case, only the new node's vote is missing.
     if known(new) && !known(old) && roster::is_retired(&writer.shard, old) {
+        if roster::location(&writer.shard, old)?.read_replica && !votes(&status, new) {
+            return Ok(None);
+        }
         if !votes(&status, new) {
             reached!("membership.replaced-after-removal");
         }
@@ -256,6 +274,10 @@ async fn replace(writer: &Writer, call: &Call, replace: members::ReplaceMember) 
         done(&terms.actor, &id, &format!("node {new} has replaced node {old}"));
         return Ok(None);
     }
+    let location = roster::location(&writer.shard, new)?;
+    if votes(&status, old) {
+        may_vote(&location, new, "new_node_id")?;
+    }
     keeps_quorum(&writer.shard, call, Some(old), Some(new)).await?;
     if terms.validate_only {
         return Ok(planned(&status, |members| {
@@ -264,6 +286,7 @@ async fn replace(writer: &Writer, call: &Call, replace: members::ReplaceMember) 
                 node_id: new,
                 role: v1::MemberRole::Voter.into(),
                 addresses: Some(addresses),
+                location: messages::location(&location),
             });
         }));
     }
@@ -273,7 +296,7 @@ async fn replace(writer: &Writer, call: &Call, replace: members::ReplaceMember) 
         expected_membership_id: None,
         ..terms.clone()
     };
-    add(&writer.shard, call, (new, addresses, terms), Some(old)).await?;
+    add(writer, call, (new, addresses, terms), Some(old)).await?;
     let swapped = swap(writer, call, &status, (old, new), next).await;
     swapped.map_err(|failure| failure.after(&format!("node {new} has joined to replace node {old}")))
 }
@@ -287,7 +310,9 @@ async fn swap(
     terms: Terms,
 ) -> Result<Planned, Failure> {
     if !votes(before, old) || votes(before, new) {
-        promote(&writer.shard, call, (new, terms.clone())).await?;
+        if !roster::location(&writer.shard, new)?.read_replica {
+            promote(&writer.shard, call, (new, terms.clone())).await?;
+        }
         return remove(writer, call, (old, terms)).await;
     }
     roster::remember(writer, old, |member| member.retired = true).await?;
@@ -317,7 +342,7 @@ async fn set_addresses(
     if status.members.iter().any(is_known) && !terms.validate_only {
         return Ok(None);
     }
-    let found = joining::introduced(shard, node, &addresses).await?;
+    let (found, _) = joining::introduced(shard, node, &addresses).await?;
     if shard.group.directory_of(node).is_some_and(|known| known != found) {
         return Err(Failure::new(
             Reason::MemberExists,
@@ -345,6 +370,16 @@ async fn set_addresses(
         .map_err(|error| refused(shard, error, Reason::MemberExists))?;
     done(&terms.actor, &id, &format!("node {node} is now at {peer}"));
     Ok(None)
+}
+
+/// Refuses to give a read replica a vote. `field` is where the request names the node.
+fn may_vote(location: &Location, node: NodeId, field: &str) -> Result<(), Rejection> {
+    if !location.read_replica {
+        return Ok(());
+    }
+    reached!("membership.read-replica-refused");
+    let why = format!("names node {node}, which is a read replica (node.read_replica) and never gets a vote");
+    Err(Rejection::Invalid(vec![FieldViolation::new(field, why)]))
 }
 
 fn votes(status: &GroupStatus, node: NodeId) -> bool {

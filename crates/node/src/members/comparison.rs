@@ -15,7 +15,7 @@ use tokio::time::Instant;
 
 use crate::members::leadership::hand_over;
 use crate::members::replicas::{self, Replica};
-use crate::members::{Members, joining};
+use crate::members::{Members, joining, messages};
 
 /// Pause between two rounds.
 const PAUSE: Duration = Duration::from_secs(2);
@@ -25,6 +25,8 @@ const PAUSE_FIRST: Duration = Duration::from_millis(50);
 const PAUSE_UNTRUSTED: Duration = Duration::from_millis(100);
 /// How long a member may take to report.
 const REPORT: Duration = Duration::from_millis(500);
+/// The same for a member in another region, which may need three round trips for the first report.
+const REPORT_FAR: Duration = Duration::from_millis(1_500);
 
 /// The result of asking each member once.
 struct Round {
@@ -128,13 +130,17 @@ async fn ask(members: &Members, member: &MemberStatus) -> Option<(Answer, Replic
         header: Some(members.node.peers.header(member.id)),
         digest: Some(replicas::to_message(StateDigest { index, digest })),
     });
-    request.set_timeout(REPORT);
+    let is_far = member.location.is_far_from(&members.node.config.location());
+    let limit = if is_far { REPORT_FAR } else { REPORT };
+    request.set_timeout(limit);
     let asked = members.node.clock.now();
-    let reply = tokio::time::timeout(REPORT, client.report(request)).await.ok()?;
+    let reply = tokio::time::timeout(limit, client.report(request)).await.ok()?;
     members.rebuilding.note(member.id, reply.as_ref().err());
     let report = reply.ok()?.into_inner();
     joining::heed(&members.shard, &report);
     members.writer.reported_levels.keep(member.id, &report);
+    let location = messages::location_in(&report);
+    members.reported_locations.lock().insert(member.id, location);
     // The member read its clock about halfway through the call.
     let middle = (asked.0 + members.node.clock.now().0) / 2;
     let answer = Answer {

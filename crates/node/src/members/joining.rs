@@ -15,11 +15,12 @@ use std::time::Duration;
 
 use holdfast_consensus::{Directory, InitializeError, PeerAddresses};
 use holdfast_markers::{crash_point, reached};
-use holdfast_types::{FieldViolation, NodeId, Rejection};
+use holdfast_types::{FieldViolation, Location, NodeId, Rejection};
 use holdfast_wire::internal::{ReportReply, ReportRequest};
 use holdfast_wire::status::{ErrorView, Problem, Reason};
 use tokio::time::Instant;
 
+use super::messages;
 use crate::base::failure::Failure;
 use crate::config::InitialMember;
 use crate::node::Node;
@@ -43,7 +44,7 @@ pub(crate) fn joined(shard: &Shard) -> bool {
 }
 
 /// Whether this node has any part of a log, even if only the founding membership.
-fn has_data(shard: &Shard) -> bool {
+pub(crate) fn has_data(shard: &Shard) -> bool {
     let status = shard.group.status();
     status.last_log.is_some() || !status.members.is_empty()
 }
@@ -52,7 +53,7 @@ fn has_data(shard: &Shard) -> bool {
 /// the cluster, or show that it can never join. In the second case, the node stops. Once it has
 /// joined, an answer from another cluster can no longer stop it.
 pub(crate) async fn until_joined(shard: Arc<Shard>) {
-    if shard.node.config.cluster.initial_members.is_empty() {
+    if !shard.node.config.is_founder() {
         return;
     }
     let mut told_at = Instant::now();
@@ -79,7 +80,7 @@ pub(crate) async fn until_joined(shard: Arc<Shard>) {
 /// founders write the same list of members, so none of them has to be first. If this node must wait
 /// for another founder, [`until_joined`] calls this again.
 pub(crate) async fn found(shard: &Shard) -> Result<(), StartError> {
-    if has_data(shard) || shard.node.config.cluster.initial_members.is_empty() {
+    if has_data(shard) || !shard.node.config.is_founder() {
         return Ok(());
     }
     let directories = match may_found(shard).await {
@@ -341,14 +342,14 @@ pub(crate) fn heed(shard: &Shard, report: &ReportReply) {
     }
 }
 
-/// Asks a future member, or one that has new addresses, for its node id, cluster and data
-/// directory. If the address were wrong (another node, a node of another cluster, or no node), the
-/// member would never catch up.
+/// Asks a future member, or one that has new addresses, for its node id, cluster, data directory
+/// and location. If the address were wrong (another node, a node of another cluster, or no node),
+/// the member would never catch up.
 pub(crate) async fn introduced(
     shard: &Shard,
     node: NodeId,
     addresses: &PeerAddresses,
-) -> Result<Directory, Failure> {
+) -> Result<(Directory, Location), Failure> {
     let peer = &addresses.peer;
     let request = ReportRequest {
         header: Some(shard.node.peers.header(node)),
@@ -368,7 +369,9 @@ pub(crate) async fn introduced(
                 return Err(too_old(node));
             }
             not_mixed_up(&reply, addresses)?;
-            return directory_in(&reply).ok_or_else(|| silent("its answer names no data directory"));
+            let directory =
+                directory_in(&reply).ok_or_else(|| silent("its answer names no data directory"))?;
+            return Ok((directory, messages::location_in(&reply)));
         }
         Ok(Err(status)) => status,
         Err(_) => return Err(silent("there was no reply in time")),

@@ -165,7 +165,12 @@ async fn other_voters(shard: &Shard, status: &GroupStatus, deadline: Instant) ->
 }
 
 /// The report of another member, if it answers in time.
-async fn report(shard: &Shard, status: &GroupStatus, node: NodeId, deadline: Instant) -> Option<ReportReply> {
+pub(super) async fn report(
+    shard: &Shard,
+    status: &GroupStatus,
+    node: NodeId,
+    deadline: Instant,
+) -> Option<ReportReply> {
     let member = status.members.iter().find(|member| member.id == node)?;
     let request = ReportRequest {
         header: Some(shard.node.peers.header(node)),

@@ -1,6 +1,8 @@
 //! The members as the API describes them.
 
 use holdfast_consensus::{GroupStatus, MemberRole, PeerAddresses};
+use holdfast_types::Location;
+use holdfast_wire::internal::ReportReply;
 use holdfast_wire::v1;
 
 /// The members and their roles.
@@ -18,6 +20,7 @@ pub(crate) fn membership(status: &GroupStatus) -> v1::Membership {
                 }
                 .into(),
                 addresses: Some(to_message(&member.addresses)),
+                location: location(&member.location),
             })
             .collect(),
     }
@@ -38,5 +41,24 @@ pub(crate) fn from_message(addresses: v1::MemberAddresses) -> PeerAddresses {
         client: addresses.client,
         admin: addresses.admin,
         directory: None,
+    }
+}
+
+/// A location as the API's message. `None` if it says nothing.
+pub(crate) fn location(location: &Location) -> Option<v1::Location> {
+    (*location != Location::default()).then(|| v1::Location {
+        zone: location.zone.clone(),
+        region: location.region.clone(),
+        read_replica: location.read_replica,
+    })
+}
+
+/// Where a node says that it runs.
+pub(crate) fn location_in(report: &ReportReply) -> Location {
+    let location = report.location.clone().unwrap_or_default();
+    Location {
+        zone: location.zone,
+        region: location.region,
+        read_replica: location.read_replica,
     }
 }

@@ -4,13 +4,16 @@
 //! make `changes` of the members, move the `leadership` and finish an `upgrade`. The leader makes
 //! the same changes by itself for `spares`, and for nodes that began again because their data was
 //! damaged (`rebuilding`). `comparison` asks the others about their clocks, disks and states, and
-//! `replicas` judges the states.
+//! `replicas` judges the states. `numbering` gives a node with an empty disk a new id, `applying`
+//! has it added without an operator, and `zones` keeps the leader in a preferred zone.
 
+pub(crate) mod applying;
 mod changes;
 pub(crate) mod comparison;
 pub(crate) mod joining;
 pub(crate) mod leadership;
 pub(crate) mod messages;
+pub(crate) mod numbering;
 pub(crate) mod overviews;
 pub(crate) mod rebuilding;
 pub(crate) mod refusals;
@@ -18,11 +21,17 @@ pub(crate) mod replicas;
 pub(crate) mod roster;
 pub(crate) mod spares;
 mod upgrade;
+pub(crate) mod zones;
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
+
+use holdfast_types::{Location, NodeId};
+use parking_lot::Mutex;
 
 use self::rebuilding::Rebuilding;
 use self::replicas::Differing;
+use self::zones::Tenure;
 use crate::calls::Calls;
 use crate::node::Node;
 use crate::shard::Shard;
@@ -38,6 +47,9 @@ pub(crate) struct Members {
     calls: Arc<Calls>,
     /// The members whose state differs from this node's.
     differing: Differing,
+    /// Where the other members have last said that they run.
+    reported_locations: Mutex<BTreeMap<NodeId, Location>>,
+    tenure: Tenure,
 }
 
 impl Members {
@@ -49,6 +61,8 @@ impl Members {
             writer: calls.writer.clone(),
             calls: calls.clone(),
             differing: Differing::default(),
+            reported_locations: Mutex::default(),
+            tenure: Tenure::default(),
         }
     }
 }

@@ -17,20 +17,31 @@ use crate::shard::Shard;
 pub(crate) const PATIENCE: Duration = Duration::from_secs(1);
 
 /// The overviews of the other members. That of a member which does not respond has only an error.
-pub(crate) async fn of_others(shard: &Shard, deadline: Deadline) -> Vec<v1::NodeOverview> {
+pub(crate) async fn of_others(
+    shard: &Shard,
+    deadline: Deadline,
+    with_history: bool,
+) -> Vec<v1::NodeOverview> {
     let patience = deadline.for_hop().min(PATIENCE);
     let me = shard.node.id();
     let others = shard.group.members().into_iter().filter(|(id, _)| *id != me);
-    let asking = others.map(|(id, addresses)| ask(&shard.node, id, addresses, patience));
+    let asking = others.map(|(id, addresses)| ask(&shard.node, id, addresses, patience, with_history));
     futures::future::join_all(asking).await
 }
 
-async fn ask(node: &Node, node_id: NodeId, addresses: PeerAddresses, patience: Duration) -> v1::NodeOverview {
+async fn ask(
+    node: &Node,
+    node_id: NodeId,
+    addresses: PeerAddresses,
+    patience: Duration,
+    with_history: bool,
+) -> v1::NodeOverview {
     let answer = async {
         let client = node.peers.client(&addresses.peer);
         let mut client = client.map_err(Failure::for_node)?;
         let mut request = tonic::Request::new(ObserveRequest {
             header: Some(node.peers.header(node_id)),
+            with_history,
         });
         request.set_timeout(patience);
         client.observe(request).await

@@ -1,4 +1,4 @@
-//! Brings nodes back that were rebuilt after their data was damaged.
+//! Brings nodes back that were rebuilt after their data was damaged or lost.
 //!
 //! Such a node may have lost votes and log entries that the other members rely on, so it must not
 //! vote under its old id again. `holdfast serve` starts it without data and under a new id, at its
@@ -37,7 +37,7 @@ const REFUSED: Duration = Duration::from_secs(10);
 /// The fact in a refusal that lists the ids that the refusing node had before it was rebuilt.
 const FORMER_IDS: &str = "former_node_ids";
 /// The reason that is logged for the changes.
-const WHY: &str = "its data was damaged, and it was rebuilt";
+const WHY: &str = "its data was damaged or lost, and it was rebuilt";
 
 /// The damaged data that a node has kept since it was rebuilt.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -52,13 +52,18 @@ pub struct DamagedData {
 #[derive(Debug, Default)]
 pub(crate) struct Rebuilding {
     /// The ids that this node had before it was rebuilt, the last one at the end.
-    pub(crate) former_ids: OnceLock<Vec<NodeId>>,
+    former_ids: OnceLock<Vec<NodeId>>,
     damaged_data: Mutex<Option<DamagedData>>,
     /// Members that were rebuilt, and the ids that they have now.
     rebuilt: Mutex<BTreeMap<NodeId, NodeId>>,
 }
 
 impl Rebuilding {
+    /// Notes that this node was rebuilt. Only the first call has an effect.
+    pub(crate) fn was(&self, former_ids: Vec<NodeId>) {
+        drop(self.former_ids.set(former_ids));
+    }
+
     /// Replaces what is known about this node's damaged data. `None`: it has none.
     pub(crate) fn keeps(&self, damaged: Option<DamagedData>) {
         *lock(&self.damaged_data) = damaged;
@@ -157,7 +162,7 @@ fn next(status: &GroupStatus, rebuilt: &BTreeMap<NodeId, NodeId>) -> Option<Step
 async fn take(calls: &Calls, status: &GroupStatus, step: Step) -> Result<(), Failure> {
     let call = Call::of_the_cluster(CHANGE);
     match step {
-        Step::TakeIn { old, new } => Box::pin(take_in_rebuilt(&calls.shard, &call, (old, new), WHY)).await,
+        Step::TakeIn { old, new } => Box::pin(take_in_rebuilt(&calls.writer, &call, (old, new), WHY)).await,
         Step::Replace { old, new } => spares::replace(calls, &call, status, (old, new), WHY).await,
         Step::Remove(node_id) => {
             let request = v1::RemoveMemberRequest {
@@ -179,8 +184,8 @@ pub(crate) fn condition(members: &Members) -> Option<Condition> {
     let damaged = lock(&members.rebuilding.damaged_data).clone();
     let what = match damaged {
         _ if !members.shard.is_member() => format!(
-            "the data of node {former} was damaged, so the node begins again as node {me}. It waits until the leader adds it. \
-             If node {former} is no longer a member, add this node with `holdfast cluster add-learner {me}`"
+            "the data of node {former} was damaged or lost, so the node begins again as node {me}. It waits until the leader \
+             adds it. If node {former} is no longer a member, add this node with `holdfast cluster add-learner {me}`"
         ),
         Some(DamagedData { directory, bytes }) => format!(
             "this node was node {former} until its data was damaged, and was rebuilt from the other nodes. Check its disk and \

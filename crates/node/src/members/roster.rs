@@ -5,13 +5,17 @@
 //! cluster remembers, in replicated rows, which ids have held a part of the log and which were
 //! removed. A removed id cannot be added again. `joining` refuses an empty node whose id has been
 //! used.
+//!
+//! The rows also say where each node runs. That is not in Raft's membership, because earlier
+//! releases could not read it there.
 
 use holdfast_machine::Expect;
 use holdfast_markers::reached;
 use holdfast_storage::schema::member::{self as row, Member};
-use holdfast_types::NodeId;
+use holdfast_types::{Location, NodeId};
 use holdfast_wire::status::Reason;
 
+use super::Members;
 use crate::base::failure::Failure;
 use crate::shard::Shard;
 use crate::write::Writer;
@@ -57,14 +61,18 @@ pub(crate) fn free(shard: &Shard, node: NodeId) -> Result<(), Failure> {
 }
 
 /// Changes the record of a node id. On the leader only.
-pub(crate) async fn remember(writer: &Writer, node: NodeId, change: fn(&mut Member)) -> Result<(), Failure> {
+pub(crate) async fn remember(
+    writer: &Writer,
+    node: NodeId,
+    change: impl Fn(&mut Member),
+) -> Result<(), Failure> {
     let changed = writer.change("the record of this node", Basis::Applied, |view| {
         let found = row::read(&**view, node).map_err(|error| writer.shard.stop_on_unreadable_row(&error))?;
         let (before, expect) = match found {
             Some(found) => (found.value, Expect::Stamp(found.stamp)),
             None => (Member::default(), Expect::Absent),
         };
-        let mut after = before;
+        let mut after = before.clone();
         change(&mut after);
         Ok(match after == before {
             true => Decision::keep(()),
@@ -74,17 +82,41 @@ pub(crate) async fn remember(writer: &Writer, node: NodeId, change: fn(&mut Memb
     changed.await.map(drop)
 }
 
-/// Records every member that is known to hold a part of the log. A duty of the leader.
-pub(crate) async fn keep(writer: &Writer) {
+/// Records every member that is known to hold a part of the log, and where it runs. A duty of the
+/// leader.
+pub(crate) async fn keep(members: &Members) {
+    let (writer, me) = (&members.writer, members.node.id());
+    let mut locations = members.reported_locations.lock().clone();
+    locations.insert(me, members.node.config.location());
     for member in writer.shard.group.status().members {
-        let holds = member.id == writer.node.id() || member.matched.is_some();
-        if holds
-            && remember(writer, member.id, |member| member.joined = true)
-                .await
-                .is_err()
-        {
+        let (holds, location) = (
+            member.id == me || member.matched.is_some(),
+            locations.get(&member.id),
+        );
+        let change = |record: &mut Member| {
+            record.joined |= holds;
+            record.location = location.unwrap_or(&record.location).clone();
+        };
+        if remember(writer, member.id, change).await.is_err() {
             return;
         }
+    }
+    load_locations(&writer.shard, None);
+}
+
+/// Where a node runs, as far as this node has applied the log.
+pub(crate) fn location(shard: &Shard, node: NodeId) -> Result<Location, Failure> {
+    let found = shard.look(|view| row::read(view, node))?;
+    Ok(found.map(|found| found.value.location).unwrap_or_default())
+}
+
+/// Tells consensus where the members run, and a node that is about to become one.
+pub(crate) fn load_locations(shard: &Shard, joining: Option<NodeId>) {
+    let nodes = shard.group.members().into_keys().chain(joining);
+    let locations = nodes.map(|node| Ok((node, location(shard, node)?)));
+    // After a failure, the node stops.
+    if let Ok(locations) = locations.collect::<Result<_, Failure>>() {
+        shard.group.set_locations(locations);
     }
 }
 

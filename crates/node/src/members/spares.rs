@@ -4,9 +4,10 @@
 //! - A voter that has not responded for `replace_after_s` is replaced by a learner that has caught
 //!   up. That includes a damaged node, because it stops by itself.
 //!
-//! Learners that are not needed for this are spares. The leader carries out the same requests that
-//! an operator would send, with the same checks: the voters change only while a majority of them,
-//! before and after the change, stores new log entries.
+//! Learners that are not needed for this are spares, unless they are read replicas. A voter is
+//! replaced from its own zone if possible. Otherwise the zone with the fewest voters comes first.
+//! The leader carries out the same requests that an operator would send, with the same checks: the
+//! voters change only while a majority of them, before and after the change, stores new entries.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -19,6 +20,7 @@ use holdfast_wire::v1;
 use tokio::time::Instant;
 
 use super::messages::to_message;
+use super::zones::{voters, voters_beside};
 use crate::base::failure::Failure;
 use crate::calls::Calls;
 use crate::calls::call::{Call, context_of_the_cluster};
@@ -87,12 +89,27 @@ fn pause_after(reason: Reason) -> Duration {
 
 /// Whether a learner has caught up and responds, so that it can get a vote.
 pub(crate) fn is_ready(status: &GroupStatus, member: &MemberStatus) -> bool {
+    member.role == MemberRole::Learner && !member.location.read_replica && has_caught_up(status, member)
+}
+
+/// Whether a member responds, and is close to the end of the log.
+pub(super) fn has_caught_up(status: &GroupStatus, member: &MemberStatus) -> bool {
     let responds = |silence_ms| Duration::from_millis(silence_ms) <= SILENCE_MAX;
-    member.role == MemberRole::Learner
-        && member.matched.is_some()
+    member.matched.is_some()
         && member.snapshot.is_none()
         && status.lag_entries(member) <= BEHIND_MAX
         && member.last_heard_ms.is_some_and(responds)
+}
+
+/// The best spare that is ready, to replace `old` or to be a further voter.
+fn spare(status: &GroupStatus, old: Option<&MemberStatus>) -> Option<NodeId> {
+    let ready = status.members.iter().filter(|member| is_ready(status, member));
+    let best = ready.min_by_key(|spare| {
+        let is_beside = old.is_some_and(|old| old.location.shares_zone(&spare.location));
+        let is_far = voters(status).all(|voter| voter.location.is_far_from(&spare.location));
+        (!is_beside, is_far, voters_beside(status, spare))
+    });
+    best.map(|spare| spare.id)
 }
 
 /// The change that is due. `leading`: how long this node has led.
@@ -101,26 +118,21 @@ fn next(status: &GroupStatus, automation: &AutomationSection, leading: Duration)
         return None;
     }
     let silence = |member: &MemberStatus| member.last_heard_ms.map_or(leading, Duration::from_millis);
-    let mut members = status.members.iter();
-    let spare = members.find(|member| is_ready(status, member))?.id;
-    let voters = || {
-        let members = status.members.iter();
-        members.filter(|member| member.role == MemberRole::Voter)
-    };
     let patience = Duration::from_secs(automation.replace_after_s);
     // A member that is installing a snapshot does not answer heartbeats.
     let is_dead = |voter: &&MemberStatus| {
         voter.id != status.node_id && voter.snapshot.is_none() && silence(voter) >= patience
     };
     if !patience.is_zero()
-        && let Some(dead) = voters().find(is_dead)
+        && let Some(dead) = voters(status).find(is_dead)
     {
         return Some(Step::Replace {
             old: dead.id,
-            new: spare,
+            new: spare(status, Some(dead))?,
         });
     }
-    ((voters().count() as u64) < automation.voters).then_some(Step::Promote(spare))
+    let is_short = (voters(status).count() as u64) < automation.voters;
+    spare(status, None).filter(|_| is_short).map(Step::Promote)
 }
 
 /// Carries out a change as if an operator had requested it.
@@ -181,10 +193,16 @@ pub(crate) mod testing {
             id,
             role,
             addresses: PeerAddresses::default(),
+            location: Default::default(),
             matched: Some(5_000),
             last_heard_ms: silence_s.map(|seconds| seconds * 1_000),
             snapshot: None,
         }
+    }
+
+    pub(crate) fn in_zone(mut member: MemberStatus, zone: &str) -> MemberStatus {
+        member.location.zone = zone.to_owned();
+        member
     }
 
     /// What node 1 knows as the leader.
@@ -220,7 +238,7 @@ pub(crate) mod testing {
 
 #[cfg(test)]
 mod tests {
-    use super::testing::{member, status};
+    use super::testing::{in_zone, member, status};
     use super::*;
 
     const HOUR: Duration = Duration::from_secs(3_600);
@@ -251,6 +269,24 @@ mod tests {
         // It has not responded since this node leads.
         assert_eq!(silent_for(None, HOUR), replaced);
         assert_eq!(silent_for(None, Duration::from_secs(599)), None);
+    }
+
+    #[test]
+    fn a_spare_of_the_same_zone_comes_first_and_a_read_replica_never() {
+        use MemberRole::{Learner, Voter};
+        let mut members = vec![
+            in_zone(member(1, Voter, None), "a"),
+            in_zone(member(2, Voter, Some(0)), "b"),
+            in_zone(member(3, Voter, Some(600)), "c"),
+            in_zone(member(4, Learner, Some(0)), "a"),
+            in_zone(member(5, Learner, Some(0)), "d"),
+            in_zone(member(6, Learner, Some(0)), "c"),
+        ];
+        for new in [Some(6), Some(5), Some(4), None] {
+            let step = next(&status(members.clone()), &settings(3, 600), HOUR);
+            assert_eq!(step, new.map(|new| Step::Replace { old: 3, new }));
+            members[new.unwrap_or(4) as usize - 1].location.read_replica = true;
+        }
     }
 
     #[test]

@@ -6,6 +6,9 @@
 //! quorum has recently confirmed a leader to this node. A leader that has lost its followers gets
 //! no such confirmation, and neither does a follower that has lost its leader. A suspect
 //! (`replicas`) has no quorum either, because no majority confirms its state.
+//!
+//! A read replica stays ready when it is cut off. The reads that allow old data have nowhere else to
+//! go in its region.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -35,7 +38,7 @@ fn readiness(shard: &Shard) -> Readiness {
         Phase::Stopping | Phase::Stopped => Readiness::Stopping,
         Phase::Serving if shard.group.is_suspect() => Readiness::NoQuorum,
         Phase::Serving if shard.is_locked() => Readiness::NoKey,
-        Phase::Serving if confirmed_lately(shard) => Readiness::Ready,
+        Phase::Serving if confirmed_lately(shard) || shard.node.config.node.read_replica => Readiness::Ready,
         Phase::Serving if shard.leadership().leader.is_some() => Readiness::NoQuorum,
         Phase::Serving => Readiness::NoLeader,
     }
@@ -120,7 +123,7 @@ impl Probe for NodeProbe {
         crate::calls::access::check_observer(&self.observer.calls, extensions)
     }
 
-    async fn overview(&self) -> Result<Bytes, String> {
-        self.newest.json(&self.observer).await
+    async fn overview(&self, with_history: bool) -> Result<Bytes, String> {
+        self.newest.json(&self.observer, with_history).await
     }
 }

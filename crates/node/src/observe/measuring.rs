@@ -10,7 +10,7 @@ use crate::base::alarms::Condition;
 use crate::base::lifecycle::Phase;
 use crate::calls::access;
 use crate::duties::{backups, certificates};
-use crate::members::{rebuilding, replicas};
+use crate::members::{rebuilding, replicas, roster, zones};
 use crate::observe::Observer;
 use crate::observe::gauges::{self, Gauges};
 use crate::observe::stragglers::Stragglers;
@@ -23,6 +23,7 @@ pub(crate) async fn measure(observer: Arc<Observer>) {
     let mut gauges = Gauges::default();
     let mut stragglers = Stragglers::default();
     loop {
+        roster::load_locations(&observer.shard, None);
         match observer.shard.engine.usage() {
             Ok(usage) => observer.node.disk.measured(&usage),
             Err(error) => observer.node.fatal.report(error.to_string()),
@@ -32,6 +33,8 @@ pub(crate) async fn measure(observer: Arc<Observer>) {
             .update(observer.node.clock.now(), conditions(&observer, &mut stragglers));
         gauges.record(&observer);
         observer.calls.load.copy();
+        let staleness = observer.shard.group.staleness();
+        observer.calls.load.sample(observer.node.clock.now(), staleness);
         observer.calls.slow_requests.next_second();
         observer
             .streams
@@ -84,5 +87,9 @@ fn conditions(observer: &Observer, stragglers: &mut Stragglers) -> Vec<Condition
     found.extend(observer.privacy.conditions());
     found.extend(access::conditions(&observer.shard));
     found.extend(rebuilding::condition(&observer.members));
+    found.extend(zones::condition(
+        &status,
+        &observer.node.config.automation.leader_zones,
+    ));
     found
 }

@@ -22,7 +22,7 @@ use crate::observe::{Observer, gauges};
 const KEPT: Duration = Duration::from_secs(1);
 
 /// What operators see of this node.
-pub(crate) fn of_this_node(observer: &Observer) -> v1::NodeOverview {
+pub(crate) fn of_this_node(observer: &Observer, with_history: bool) -> v1::NodeOverview {
     let (window, methods) = observer.calls.load.recent();
     v1::NodeOverview {
         node_id: observer.node.id(),
@@ -35,6 +35,11 @@ pub(crate) fn of_this_node(observer: &Observer) -> v1::NodeOverview {
             queues: gauges::queues(&observer.writer),
         }),
         slow_requests: observer.calls.slow_requests.latest(),
+        history: if with_history {
+            observer.calls.load.history()
+        } else {
+            Vec::new()
+        },
     }
 }
 
@@ -42,9 +47,10 @@ pub(crate) fn of_this_node(observer: &Observer) -> v1::NodeOverview {
 pub(crate) async fn of_cluster(
     observer: &Observer,
     deadline: Deadline,
+    with_history: bool,
 ) -> Result<v1::GetOverviewResponse, Failure> {
-    let mut nodes = overviews::of_others(&observer.shard, deadline).await;
-    nodes.push(of_this_node(observer));
+    let mut nodes = overviews::of_others(&observer.shard, deadline, with_history).await;
+    nodes.push(of_this_node(observer, with_history));
     nodes.sort_by_key(|node| node.node_id);
     let last_backup = backup::read(&*observer.shard.group.view())
         .map_err(|error| observer.shard.stop_on_unreadable_row(&error))?;
@@ -57,22 +63,22 @@ pub(crate) async fn of_cluster(
     })
 }
 
-/// The newest overview as JSON.
+/// The newest overview as JSON, without and with the history.
 #[derive(Debug, Default)]
 #[cfg_attr(madsim, allow(dead_code, reason = "there is no HTTP in simulation"))]
-pub(crate) struct Newest(Mutex<Option<(Instant, Bytes)>>);
+pub(crate) struct Newest([Mutex<Option<(Instant, Bytes)>>; 2]);
 
 #[cfg_attr(madsim, allow(dead_code, reason = "there is no HTTP in simulation"))]
 impl Newest {
     /// The overview, as GetOverview returns it with JSON. Callers at the same time share one.
-    pub(crate) async fn json(&self, observer: &Observer) -> Result<Bytes, String> {
-        let mut newest = self.0.lock().await;
+    pub(crate) async fn json(&self, observer: &Observer, with_history: bool) -> Result<Bytes, String> {
+        let mut newest = self.0[usize::from(with_history)].lock().await;
         if let Some((made, json)) = &*newest
             && made.elapsed() < KEPT
         {
             return Ok(json.clone());
         }
-        let overview = of_cluster(observer, Deadline::after(2 * PATIENCE)).await;
+        let overview = of_cluster(observer, Deadline::after(2 * PATIENCE), with_history).await;
         let overview = overview.map_err(|failure| failure.for_node().message().to_owned())?;
         let method = json::Method::at("/holdfast.v1.ClusterService/GetOverview")
             .ok_or("this program lacks the method GetOverview")?;

@@ -128,6 +128,7 @@ mod tests {
         MemberStatus {
             id: 4,
             role: MemberRole::Voter,
+            location: Default::default(),
             addresses: PeerAddresses::default(),
             matched: lag.map(|lag| LAST - lag),
             last_heard_ms: lag.map(|_| 10),

@@ -159,7 +159,7 @@ impl ClusterService for Service {
         request: Request<v1::GetOverviewRequest>,
     ) -> Result<Response<v1::GetOverviewResponse>, Status> {
         self.call(request, async |_message, call: Call, _permit| {
-            overview::of_cluster(&self.observer, call.deadline).await
+            overview::of_cluster(&self.observer, call.deadline, false).await
         })
         .await
     }

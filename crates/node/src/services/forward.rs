@@ -13,7 +13,8 @@ use holdfast_markers::reached;
 use holdfast_types::{Caller, NodeId};
 use holdfast_wire::internal::forward_service_server::ForwardService;
 use holdfast_wire::internal::{
-    ForwardReply, ForwardRequest, ObserveReply, ObserveRequest, ReportReply, ReportRequest,
+    CheckIdReply, CheckIdRequest, ForwardReply, ForwardRequest, JoinReply, JoinRequest, ObserveReply,
+    ObserveRequest, ReportReply, ReportRequest,
 };
 use holdfast_wire::status::{Problem, Reason};
 use holdfast_wire::{internal, v1};
@@ -33,7 +34,7 @@ use crate::calls::leader_reads::Read;
 use crate::calls::router::Mutation;
 use crate::calls::telemetry::Running;
 use crate::calls::{Calls, access};
-use crate::members::{joining, rebuilding, replicas, roster};
+use crate::members::{applying, joining, messages, numbering, rebuilding, replicas, roster, zones};
 use crate::observe::{Observer, overview};
 use crate::shard::Shard;
 use crate::transport::Presented;
@@ -81,13 +82,29 @@ impl ForwardService for Service {
     }
 
     async fn observe(&self, request: Request<ObserveRequest>) -> Result<Response<ObserveReply>, Status> {
-        let header = request.into_inner().header;
+        let ObserveRequest { header, with_history } = request.into_inner();
         self.node
             .peers
             .check(header.as_ref())
             .map_err(Failure::for_node)?;
-        let overview = Some(overview::of_this_node(&self.observer));
+        let overview = Some(overview::of_this_node(&self.observer, with_history));
         Ok(Response::new(ObserveReply { overview }))
+    }
+
+    async fn check_id(&self, request: Request<CheckIdRequest>) -> Result<Response<CheckIdReply>, Status> {
+        let CheckIdRequest { header, directory } = request.into_inner();
+        let sender = self.node.peers.check_cluster(header).map_err(Failure::for_node)?;
+        let reply = Ok(numbering::check(&self.shard, sender, &directory).await);
+        let reply = self.node.unless_failed(reply).map_err(Failure::for_node)?;
+        Ok(Response::new(reply))
+    }
+
+    async fn join(&self, request: Request<JoinRequest>) -> Result<Response<JoinReply>, Status> {
+        let JoinRequest { header, addresses } = request.into_inner();
+        let sender = self.node.peers.check_cluster(header).map_err(Failure::for_node)?;
+        let reply = applying::admit(&self.calls, sender, addresses).await;
+        let reply = self.node.unless_failed(reply).map_err(Failure::for_node)?;
+        Ok(Response::new(reply))
     }
 }
 
@@ -177,6 +194,7 @@ fn report(observer: &Observer, sender: NodeId, request: &ReportRequest) -> Repor
     }
     let digests = observer.shard.group.digests().into_iter();
     let usage = observer.shard.engine.usage().unwrap_or_default();
+    let leader_zones = observer.node.config.automation.leader_zones.clone();
     ReportReply {
         node_id: observer.node.id(),
         version: env!("CARGO_PKG_VERSION").to_owned(),
@@ -206,5 +224,8 @@ fn report(observer: &Observer, sender: NodeId, request: &ReportRequest) -> Repor
         client_port: observer.node.config.listen_client().port().into(),
         admin_port: observer.node.config.listen_admin().port().into(),
         digests: digests.map(replicas::to_message).collect(),
+        location: messages::location(&observer.node.config.location()),
+        fit_to_lead: !leader_zones.is_empty() && zones::is_fit_to_lead(&observer.members),
+        leader_zones,
     }
 }

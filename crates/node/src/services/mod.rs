@@ -20,6 +20,7 @@ mod lifecycle;
 mod list;
 mod login_rows;
 mod mutations;
+mod nodes;
 mod privacy;
 mod privacy_admin;
 mod realm;

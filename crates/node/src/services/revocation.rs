@@ -91,7 +91,9 @@ async fn refuse_if_in_use(shard: &Shard, call: &Call, serial: &SerialNumber) -> 
         let why = "this is the certificate that you are calling with; create a new one, and revoke this one with that";
         return Err(in_use(why.to_owned()).into());
     }
-    let others = overviews::of_others(shard, call.deadline).await.into_iter();
+    let others = overviews::of_others(shard, call.deadline, false)
+        .await
+        .into_iter();
     let mut users: Vec<_> = others
         .filter_map(|node| node.status)
         .filter(|status| status.certificate_serial_number == serial.as_str())

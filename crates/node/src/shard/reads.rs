@@ -56,6 +56,10 @@ pub(crate) async fn fresh_view(
         ReadMode::Stale(None) => {}
         ReadMode::Stale(Some(bound)) => within(shard, bound, deadline).await?,
     }
+    if matches!(freshness.mode, ReadMode::Stale(_)) {
+        // Before the view is taken, because the state only gets newer.
+        stages::note_staleness(shard.group.staleness());
+    }
     stages::enter(Stage::Read);
     let (view, index) = shard
         .group

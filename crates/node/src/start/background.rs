@@ -12,13 +12,13 @@ use crate::calls::audit;
 use crate::duties::{
     self, TICK, backups, certificates, due, expiry, founding, indexing, privacy, realms, retention, scrubbing,
 };
-use crate::members::{comparison, joining, rebuilding, roster, spares};
+use crate::members::{applying, comparison, joining, rebuilding, roster, spares, zones};
 use crate::observe::{Observer, health, measuring};
 use crate::shard::Shard;
 use crate::transport::Health;
 use crate::write::{feature_level, sequencer};
 
-/// Pause between two sweeps for due purges and restrictions, and between two updates of the roster.
+/// Pause between two sweeps for due purges and restrictions.
 const SWEEP: Duration = Duration::from_secs(5);
 /// Pause between two trims of history.
 const TRIM: Duration = Duration::from_secs(30);
@@ -27,7 +27,7 @@ const TRIM: Duration = Duration::from_secs(30);
 type Round = fn(&Observer) -> BoxFuture<'_, ()>;
 
 /// The rounds that the leader repeats, each with its name and the pause after it.
-const LEADER_ROUNDS: [(&str, Duration, Round); 16] = [
+const LEADER_ROUNDS: [(&str, Duration, Round); 17] = [
     ("founding the realm", Duration::from_millis(100), |parts| {
         founding::found_realm(&parts.writer).boxed()
     }),
@@ -47,7 +47,10 @@ const LEADER_ROUNDS: [(&str, Duration, Round); 16] = [
     ("building search indexes", TICK, |parts| {
         indexing::sweep(&parts.writer, &parts.streams.bulk_reads).boxed()
     }),
-    ("the roster", SWEEP, |parts| roster::keep(&parts.writer).boxed()),
+    ("the roster", TICK, |parts| roster::keep(&parts.members).boxed()),
+    ("the leader's zone", TICK, |parts| {
+        zones::prefer(&parts.members).boxed()
+    }),
     ("finishing upgrades", SWEEP, |parts| {
         feature_level::finalize_in_time(&parts.writer).boxed()
     }),
@@ -104,6 +107,7 @@ pub(super) fn start(parts: &Arc<Observer>, health: &Health) -> Vec<JoinHandle<()
     spawn("comparing members", comparison::repeat(members.clone()).boxed());
     spawn("looking for damage", scrubbing::repeat(shard.clone()).boxed());
     spawn("joining", joining::until_joined(shard.clone()).boxed());
+    spawn("asking to join", applying::apply(shard.clone()).boxed());
     spawn("the audit log", audit::keep(calls.clone()).boxed());
     spawn("opening keys", privacy::keys::keep_open(shard.clone()).boxed());
     spawn("passes", privacy::pass::repeat(parts.privacy.clone()).boxed());

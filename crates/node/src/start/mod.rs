@@ -1,7 +1,7 @@
 //! Starts a node, and stops it without errors for its clients.
 //!
 //! Start:
-//! 1. Bind the ports, so that a port in use is reported before anything else happens.
+//! 1. Find out the node's id, and bind the ports, so that a port in use is reported early.
 //! 2. Start consensus on the engine. It checks which node the data directory belongs to, and
 //!    completes what a crash interrupted.
 //! 3. Serve requests.
@@ -28,7 +28,7 @@ use std::time::Duration;
 use holdfast_consensus::{ConsensusConfig, FailStop, FatalSink, Group, LogWriter};
 use holdfast_markers::{crash_point, planted, reached};
 use holdfast_storage::engine::Engine;
-use holdfast_types::{Clock, NodeId};
+use holdfast_types::{Clock, NodeId, former_ids};
 use parking_lot::Mutex;
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
@@ -44,7 +44,7 @@ use crate::duties::certificates;
 use crate::duties::privacy::Privacy;
 use crate::members::leadership::hand_over;
 use crate::members::rebuilding::DamagedData;
-use crate::members::{Members, joining};
+use crate::members::{Members, joining, numbering};
 use crate::metric_definitions::UP_INFO;
 use crate::node::Node;
 use crate::observe::Observer;
@@ -69,6 +69,10 @@ const CLOSE: Duration = Duration::from_secs(2);
 /// How long a stop waits until the collector has the last traces.
 const LAST_TRACES: Duration = Duration::from_secs(2);
 
+/// How often a read replica finds out how old its state is, milliseconds. A read with a bound of a
+/// second then needs no round trip, anywhere on Earth.
+const REPLICA_PROBE_MS: u64 = 250;
+
 /// A running node.
 ///
 /// Dropping the handle does not stop the node. Killing the process does, or killing the node in a
@@ -88,13 +92,15 @@ pub struct NodeHandle {
 /// # Errors
 /// If the node must not run: see [`StartError`].
 pub async fn start(
-    config: Config,
+    mut config: Config,
     engine: Arc<dyn Engine>,
     clock: Arc<dyn Clock>,
 ) -> Result<NodeHandle, StartError> {
     config.validate().map_err(StartError::Config)?;
     transport::install_recorder();
     let tls = certificates::load(&config)?;
+    let configured_id = config.node.id;
+    Box::pin(numbering::choose(&mut config, &*engine, tls.as_ref())).await?;
     let exporter = SpanExporter::start(&config)?;
     let listeners = Listeners::bind(&config, tls.as_ref()).await?;
     let addresses = listeners.addresses();
@@ -104,6 +110,9 @@ pub async fn start(
     let group = start_consensus(&config, tls.as_ref(), &engine, &fatal).await?;
     let node = Arc::new(Node::new(config, clock, tls, fatal));
     let observer = assemble(Shard::new(node, group, engine), exporter);
+    if observer.node.id() != configured_id {
+        observer.members.rebuilding.was(former_ids(observer.node.id()));
+    }
 
     let health = Health::new();
     let Servers { public, mut internal } = serve(&observer, listeners, &health);
@@ -176,6 +185,11 @@ impl NodeHandle {
         self.observer.node.fatal.wait().await
     }
 
+    /// Whether the node has any part of a log.
+    pub fn has_data(&self) -> bool {
+        joining::has_data(&self.observer.shard)
+    }
+
     /// Reads the certificate files again now, instead of within the next seconds. New connections
     /// use them. If they cannot be used, the node keeps the earlier ones and raises an alarm.
     pub fn read_certificates(&self) {
@@ -193,7 +207,7 @@ impl NodeHandle {
     /// before, the last one at the end. The leader then gives it the vote of the node that it was.
     /// Only the first call has an effect.
     pub fn was_rebuilt(&self, former_ids: Vec<NodeId>) {
-        drop(self.observer.members.rebuilding.former_ids.set(former_ids));
+        self.observer.members.rebuilding.was(former_ids);
     }
 
     /// Tells a node that was rebuilt how much damaged data it still keeps. `None`: none.
@@ -266,7 +280,14 @@ async fn ended(servers: Vec<JoinHandle<()>>, within: Duration) -> Vec<JoinHandle
 
 fn consensus_config(config: &Config, tls: Option<&Tls>) -> ConsensusConfig {
     let budget_bytes = usize::try_from(config.limits.memory_budget_mib * 1024 * 1024).unwrap_or(usize::MAX);
+    let usual = ConsensusConfig::new(config.cluster_id(), config.node.id);
     ConsensusConfig {
+        location: config.location(),
+        compresses_between_regions: config.cluster.compress_between_regions,
+        staleness_probe_ms: match config.node.read_replica {
+            true => REPLICA_PROBE_MS,
+            false => usual.staleness_probe_ms,
+        },
         tls: tls.and_then(Tls::for_peers),
         heartbeat_interval_ms: config.raft.heartbeat_ms,
         election_timeout_ms_min: config.raft.election_timeout_ms_min,
@@ -280,7 +301,7 @@ fn consensus_config(config: &Config, tls: Option<&Tls>) -> ConsensusConfig {
         is_log_archived: config.backup.is_some(),
         log_cache_bytes: budget_bytes / 16,
         hot_rows_bytes: budget_bytes / 8,
-        ..ConsensusConfig::new(config.cluster_id(), config.node.id)
+        ..usual
     }
 }
 

@@ -12,6 +12,7 @@ use holdfast_wire::v1::credential_service_server::CredentialServiceServer;
 use holdfast_wire::v1::identifier_service_server::IdentifierServiceServer;
 use holdfast_wire::v1::item_service_server::ItemServiceServer;
 use holdfast_wire::v1::lifecycle_service_server::LifecycleServiceServer;
+use holdfast_wire::v1::node_service_server::NodeServiceServer;
 use holdfast_wire::v1::privacy_admin_service_server::PrivacyAdminServiceServer;
 use holdfast_wire::v1::privacy_service_server::PrivacyServiceServer;
 use holdfast_wire::v1::realm_service_server::RealmServiceServer;
@@ -89,6 +90,7 @@ pub(super) fn serve(observer: &Arc<Observer>, listeners: Listeners, health: &Hea
         .add_service(public!(IdentifierServiceServer))
         .add_service(public!(ItemServiceServer))
         .add_service(public!(LifecycleServiceServer))
+        .add_service(public!(NodeServiceServer))
         .add_service(public!(PrivacyServiceServer));
     let client = transport::with_standard(client, health);
     let admin = transport::public_server(bytes)

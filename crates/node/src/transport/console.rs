@@ -11,7 +11,7 @@ use axum::routing::get;
 use super::Probe;
 
 /// The files of the page: path, media type and content.
-const FILES: [(&str, &str, &str); 4] = [
+const FILES: [(&str, &str, &str); 5] = [
     (
         "/",
         "text/html; charset=utf-8",
@@ -32,6 +32,11 @@ const FILES: [(&str, &str, &str); 4] = [
         "text/javascript; charset=utf-8",
         include_str!("console/view.js"),
     ),
+    (
+        "/graphs.js",
+        "text/javascript; charset=utf-8",
+        include_str!("console/graphs.js"),
+    ),
 ];
 
 /// The browser runs only the scripts of this node, and shows the page in no frame of another site.
@@ -40,13 +45,17 @@ const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; c
 
 /// The routes of the console.
 pub(super) fn router<P: Probe>(probe: P) -> Router {
-    let data = get(move || async move { overview(&probe).await });
+    let data = |with_history: bool| {
+        let probe = probe.clone();
+        get(move || async move { overview(&probe, with_history).await })
+    };
     FILES
         .into_iter()
         .fold(Router::new(), |router, (path, media_type, content)| {
             router.route(path, get(move || async move { file(media_type, content) }))
         })
-        .route("/overview.json", data)
+        .route("/overview.json", data(false))
+        .route("/history.json", data(true))
 }
 
 fn file(media_type: &'static str, content: &'static str) -> Response {
@@ -54,8 +63,8 @@ fn file(media_type: &'static str, content: &'static str) -> Response {
 }
 
 /// What the page shows: the response of GetOverview as JSON.
-async fn overview(probe: &impl Probe) -> Response {
-    match probe.overview().await {
+async fn overview(probe: &impl Probe, with_history: bool) -> Response {
+    match probe.overview(with_history).await {
         Ok(json) => (headers("application/json"), json).into_response(),
         Err(why) => (
             StatusCode::SERVICE_UNAVAILABLE,

@@ -15,7 +15,7 @@ use tonic_health::pb::health_server::{Health as Service, HealthServer};
 use tonic_health::pb::{HealthCheckRequest, HealthCheckResponse};
 
 /// The names of services that can be checked. The first is the node as a whole.
-const SERVICES: [&str; 12] = [
+const SERVICES: [&str; 13] = [
     "",
     "holdfast.v1.AccessService",
     "holdfast.v1.AccountService",
@@ -25,6 +25,7 @@ const SERVICES: [&str; 12] = [
     "holdfast.v1.IdentifierService",
     "holdfast.v1.ItemService",
     "holdfast.v1.LifecycleService",
+    "holdfast.v1.NodeService",
     "holdfast.v1.PrivacyAdminService",
     "holdfast.v1.PrivacyService",
     "holdfast.v1.RealmService",

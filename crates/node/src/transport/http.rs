@@ -92,7 +92,7 @@ mod tests {
         fn admit(&self, _: &tonic::Extensions) -> Result<(), tonic::Status> {
             Ok(())
         }
-        async fn overview(&self) -> Result<Bytes, String> {
+        async fn overview(&self, _: bool) -> Result<Bytes, String> {
             Err("it has none".into())
         }
     }

@@ -190,7 +190,7 @@ pub(crate) trait Probe: Clone + Send + Sync + 'static {
     /// Refuses a request for the console or the metrics, unless its caller may see them.
     fn admit(&self, extensions: &Extensions) -> Result<(), Status>;
     /// What the console shows, as JSON.
-    fn overview(&self) -> impl Future<Output = Result<Bytes, String>> + Send;
+    fn overview(&self, with_history: bool) -> impl Future<Output = Result<Bytes, String>> + Send;
 }
 
 /// A socket or a certificate cannot be set up. The message says which one, and what to do.

@@ -10,7 +10,6 @@ use holdfast_wire::internal::forward_service_client::ForwardServiceClient;
 use holdfast_wire::status::{Problem, Reason};
 use parking_lot::Mutex;
 use tokio::time::Instant;
-use tonic::Status;
 use tonic::transport::Channel;
 
 use crate::base::failure::Failure;
@@ -79,6 +78,12 @@ impl Peers {
         }
     }
 
+    /// Checks that a call comes from this cluster. Its sender may not know this node's id.
+    pub(crate) fn check_cluster(&self, header: Option<ForwardHeader>) -> Result<NodeId, Failure> {
+        let to_node = self.me;
+        self.check(header.map(|header| ForwardHeader { to_node, ..header }).as_ref())
+    }
+
     /// Checks that a call comes from this cluster and is meant for this node.
     pub(crate) fn check(&self, header: Option<&ForwardHeader>) -> Result<NodeId, Failure> {
         match header {
@@ -128,17 +133,4 @@ impl Peers {
         .fact(CLUSTER_ID, self.cluster)
         .into()
     }
-}
-
-/// Whether a call certainly did not reach the other node, because the connection was refused.
-pub(crate) fn never_sent(status: &Status) -> bool {
-    let mut cause = std::error::Error::source(status);
-    while let Some(error) = cause {
-        let io = error.downcast_ref::<std::io::Error>();
-        if io.is_some_and(|io| io.kind() == std::io::ErrorKind::ConnectionRefused) {
-            return true;
-        }
-        cause = error.source();
-    }
-    false
 }

@@ -54,6 +54,10 @@ const AGE: Duration = Duration::from_secs(1_800);
 /// How often clients that connect to a draining node are told to leave.
 const AGAIN: Duration = Duration::from_secs(5);
 
+/// How much another node may send on a stream before this node has read it. At 150 ms of round
+/// trip, that allows 110 MB per second.
+const PEER_WINDOW_BYTES: u32 = 16 << 20;
+
 /// The layers around the services of a port.
 type Wrapped = Stack<TonicErrorsLayer, Stack<ConnectLayer, Plain>>;
 
@@ -131,6 +135,8 @@ async fn bound(
 /// The server of the peer port.
 pub(crate) fn peer_server() -> Server<Wrapped> {
     server(None)
+        .initial_stream_window_size(PEER_WINDOW_BYTES)
+        .initial_connection_window_size(2 * PEER_WINDOW_BYTES)
 }
 
 /// A server for clients, which may call it without gRPC. `message_bytes_max`: their largest

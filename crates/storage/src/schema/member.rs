@@ -8,7 +8,7 @@
 use bytes::{BufMut, Bytes, BytesMut};
 use holdfast_accounts::Versioned;
 use holdfast_machine::{Expect, Mutation};
-use holdfast_types::{Family, NodeId, RowKind};
+use holdfast_types::{Family, Location, NodeId, RowKind};
 
 use super::{Damaged, SHARD, bytes, message, row};
 use crate::engine::{EngineError, View};
@@ -19,13 +19,15 @@ const FAMILY: Family = KIND.family();
 const PREFIX: [u8; 5] = KIND.prefix(SHARD);
 
 /// What is recorded about a node id.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Member {
     /// The node has stored part of the log. If a node comes with this id and without data, it has
     /// lost that data and is refused.
     pub joined: bool,
     /// The node was removed. This is permanent.
     pub retired: bool,
+    /// What its configuration last said.
+    pub location: Location,
 }
 
 /// The key of a node id.
@@ -57,6 +59,9 @@ pub fn encode(member: Member) -> Bytes {
     bytes(&proto::Member {
         joined: member.joined,
         retired: member.retired,
+        zone: member.location.zone,
+        region: member.location.region,
+        read_replica: member.location.read_replica,
     })
 }
 
@@ -66,6 +71,11 @@ pub fn decode(record: Bytes) -> Result<Member, Damaged> {
     Ok(Member {
         joined: member.joined,
         retired: member.retired,
+        location: Location {
+            zone: member.zone,
+            region: member.region,
+            read_replica: member.read_replica,
+        },
     })
 }
 
@@ -83,6 +93,7 @@ mod tests {
                 Member {
                     joined: true,
                     retired: true,
+                    ..Member::default()
                 },
                 &[8, 1, 16, 1][..],
             ),
@@ -90,13 +101,18 @@ mod tests {
                 Member {
                     joined: true,
                     retired: false,
+                    location: Location {
+                        zone: "a".into(),
+                        region: "e".into(),
+                        read_replica: true,
+                    },
                 },
-                &[8, 1],
+                &[8, 1, 26, 1, b'a', 34, 1, b'e', 40, 1],
             ),
             (Member::default(), &[]),
         ] {
-            assert_eq!(&encode(member)[..], golden);
-            assert_eq!(decode(encode(member)), Ok(member));
+            assert_eq!(&encode(member.clone())[..], golden);
+            assert_eq!(decode(encode(member.clone())), Ok(member));
         }
         assert!(decode(Bytes::from_static(&[8])).is_err());
     }

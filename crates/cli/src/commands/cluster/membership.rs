@@ -1,5 +1,7 @@
 //! Options and output shared by all membership changes.
 
+use std::collections::BTreeMap;
+
 use clap::Args;
 use holdfast_client::v1;
 use serde_json::{Value, json};
@@ -77,7 +79,7 @@ pub(super) fn show(
     }
     output::result(global.output, &document, || {
         let rows = membership.members.iter().map(row).collect();
-        let table = output::table(&["NODE", "ROLE", "PEER", "CLIENT", "ADMIN"], rows);
+        let table = output::table(&["NODE", "ROLE", "PEER", "CLIENT", "ADMIN"], rows) + &by_zone(&membership);
         let warning = warning.map_or_else(String::new, |warning| format!("\nwarning: {warning}"));
         if validate_only {
             format!("{table}\nthis would be the result; nothing was changed (--validate-only){warning}")
@@ -125,16 +127,52 @@ fn row(member: &v1::Member) -> Vec<String> {
     ]
 }
 
+/// The members by region and zone, one line for each zone. Empty if no member has a location.
+pub(super) fn by_zone(membership: &v1::Membership) -> String {
+    let mut zones: BTreeMap<String, Vec<String>> = BTreeMap::new();
+    for member in &membership.members {
+        let location = member.location.clone().unwrap_or_default();
+        let named = [("region", location.region), ("zone", location.zone)].into_iter();
+        let named = named.filter(|(_, name)| !name.is_empty());
+        let place: Vec<String> = named.map(|(kind, name)| format!("{kind} {name}")).collect();
+        let role = match member.role() {
+            v1::MemberRole::Voter => "voter",
+            _ if location.read_replica => "read replica",
+            _ => "learner",
+        };
+        let place = if place.is_empty() {
+            "no zone".to_owned()
+        } else {
+            place.join(", ")
+        };
+        zones
+            .entry(place)
+            .or_default()
+            .push(format!("{role} {}", member.node_id));
+    }
+    if membership.members.iter().all(|member| member.location.is_none()) {
+        return String::new();
+    }
+    let lines = zones
+        .into_iter()
+        .map(|(place, members)| format!("\n{place}: {}", members.join(", ")));
+    lines.collect()
+}
+
 /// The membership as JSON.
 pub(super) fn document(membership: &v1::Membership) -> Value {
     let members: Vec<Value> = membership
         .members
         .iter()
         .map(|member| {
+            let location = member.location.clone().unwrap_or_default();
             json!({
                 "node_id": member.node_id,
                 "role": role_name(member.role()),
                 "addresses": addresses(member.addresses.as_ref()),
+                "zone": location.zone,
+                "region": location.region,
+                "read_replica": location.read_replica,
             })
         })
         .collect();
@@ -168,7 +206,7 @@ mod tests {
                     } else {
                         v1::MemberRole::Learner.into()
                     },
-                    addresses: None,
+                    ..Default::default()
                 })
                 .collect(),
             ..Default::default()

@@ -116,7 +116,7 @@ mod tests {
         let voter = |node_id| v1::Member {
             node_id,
             role: v1::MemberRole::Voter.into(),
-            addresses: None,
+            ..Default::default()
         };
         let heard = |node_id, seconds| v1::MemberProgress {
             node_id,

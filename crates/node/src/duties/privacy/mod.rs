@@ -131,7 +131,7 @@ impl Privacy {
 
     /// What all members report, sorted by id.
     pub(crate) async fn of_members(&self) -> Vec<v1::MemberPrivacy> {
-        let others = overviews::of_others(&self.shard, Deadline::after(Duration::from_secs(3))).await;
+        let others = overviews::of_others(&self.shard, Deadline::after(Duration::from_secs(3)), false).await;
         let others = others.into_iter().map(|other| v1::MemberPrivacy {
             node_id: other.node_id,
             privacy: other.status.and_then(|status| status.privacy),

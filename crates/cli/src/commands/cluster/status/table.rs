@@ -4,6 +4,7 @@ use holdfast_client::v1;
 use holdfast_formats::json::time_text;
 
 use super::millis;
+use crate::commands::cluster::membership::by_zone;
 use crate::commands::cluster::nodes::Found;
 use crate::terminal::output::{self, bytes};
 
@@ -38,6 +39,7 @@ pub(super) fn text(all: &[Found]) -> String {
         match membership_of(status) {
             Some(membership) if !membership.membership_id.is_empty() => {
                 text.push_str(&format!(", membership {}", membership.membership_id));
+                text.push_str(&by_zone(membership));
             }
             _ => text.push_str("; this node is not a member yet"),
         }

@@ -206,7 +206,7 @@ mod tests {
         let members = NODES.map(|node_id| v1::Member {
             node_id,
             role: v1::MemberRole::Voter.into(),
-            addresses: None,
+            ..Default::default()
         });
         let progress = NODES.map(|node_id| v1::MemberProgress {
             node_id,

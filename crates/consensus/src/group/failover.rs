@@ -1,0 +1,183 @@
+//! A fast election after the leader's process has ended.
+//!
+//! Silence may be a slow network, so Raft waits for a timeout. A refused connection says more: the
+//! leader's machine is there, and nothing listens. A voter that misses a heartbeat therefore calls
+//! the leader. If that is refused, it asks the other voters whether they have found the same. With
+//! a majority, it stands at once, as if the leader had handed over to it.
+//!
+//! This only decides when an election begins. The election itself is Raft's, so a wrong guess costs
+//! no more than a change of the leader.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::StreamExt;
+use futures::stream::FuturesUnordered;
+use holdfast_markers::reached;
+use holdfast_types::NodeId;
+use holdfast_wire::internal as wire;
+use openraft::async_runtime::WatchReceiver;
+use openraft::raft::{TransferLeaderRequest, VoteRequest};
+use parking_lot::Mutex;
+use tokio::time::{Instant, sleep, sleep_until};
+
+use crate::apply::Raft;
+use crate::log::store::LogStore;
+use crate::members::quorum::is_majority;
+use crate::network::convert;
+use crate::network::peers::{Peers, Purpose};
+use crate::runtime::timeout;
+use crate::type_config::{StoredMembership, Vote};
+
+/// What this node knows about its leader's process.
+#[derive(Default)]
+pub(crate) struct Pulse(Mutex<Findings>);
+
+#[derive(Default)]
+struct Findings {
+    heartbeat: Option<Instant>,
+    /// The term whose leader has refused a connection since its last heartbeat.
+    gone_in: Option<u64>,
+    /// When this node last agreed that another one stands.
+    agreed: Option<Instant>,
+}
+
+impl Pulse {
+    /// Notes that a heartbeat has arrived.
+    pub(crate) fn beat(&self) {
+        *self.0.lock() = Findings {
+            heartbeat: Some(Instant::now()),
+            ..Findings::default()
+        };
+    }
+
+    /// Whether this node has found, too, that the leader of `term` is gone. If so, it leaves the
+    /// election to the node that asks.
+    pub(crate) fn agrees(&self, term: u64) -> bool {
+        let mut findings = self.0.lock();
+        let agrees = findings.gone_in == Some(term);
+        if agrees {
+            findings.agreed = Some(Instant::now());
+        }
+        agrees
+    }
+
+    fn last(&self) -> Option<Instant> {
+        self.0.lock().heartbeat
+    }
+}
+
+/// Watches the leader of a voter.
+pub(crate) struct Failover {
+    pub(crate) raft: Raft,
+    pub(crate) log: LogStore,
+    pub(crate) peers: Arc<Peers>,
+    pub(crate) pulse: Arc<Pulse>,
+}
+
+impl Failover {
+    pub(crate) async fn run(self) {
+        let config = &self.peers.config;
+        let interval = Duration::from_millis(config.heartbeat_interval_ms);
+        let (missed, step) = (interval * 3 / 2, interval / 5);
+        // By then, Raft's own timeout has ended.
+        let hopeless = Duration::from_millis(config.election_timeout_ms_max) * 2;
+        loop {
+            match self.pulse.last().filter(|last| last.elapsed() < hopeless) {
+                Some(last) if last.elapsed() < missed => sleep_until(last + missed).await,
+                Some(last) => {
+                    self.attempt(last, step).await;
+                    sleep(step).await;
+                }
+                None => sleep(interval).await,
+            }
+        }
+    }
+
+    /// Stands for election if a majority finds that the leader is gone. `last`: its last heartbeat.
+    async fn attempt(&self, last: Instant, step: Duration) -> Option<()> {
+        let me = self.peers.config.node_id;
+        let (vote, leader, membership) = {
+            let receiver = self.raft.metrics();
+            let metrics = receiver.borrow_watched();
+            let leader = metrics.current_leader.filter(|leader| *leader != me)?;
+            (metrics.vote, leader, metrics.membership_config.clone())
+        };
+        let followers = membership.voter_ids().filter(|voter| *voter != leader);
+        let followers: Vec<NodeId> = followers.collect();
+        let turn = followers.iter().position(|voter| *voter == me)? as u32;
+        if !self.refuses(leader, &membership).await || self.pulse.last() != Some(last) {
+            return None;
+        }
+        let term = vote.leader_id.term;
+        self.pulse.0.lock().gone_in = Some(term);
+        // Two voters that stand at once would split the votes.
+        sleep(step * (1 + 2 * turn)).await;
+        let is_open = || {
+            let findings = self.pulse.0.lock();
+            let is_taken = findings.agreed.is_some_and(|agreed| agreed.elapsed() < step * 10);
+            findings.gone_in == Some(term) && !is_taken && !self.peers.applied.suspicion.is_raised()
+        };
+        if !is_open() || !self.has_majority(term, &followers, &membership).await || !is_open() {
+            return None;
+        }
+        reached!("election.leader-is-gone");
+        tracing::info!(
+            leader,
+            term,
+            "the leader's process has ended, so this node stands for election"
+        );
+        let standing = self
+            .raft
+            .handle_transfer_leader(TransferLeaderRequest::new(vote, me, None));
+        self.peers.fatal.unless_failed(standing).await.map(drop)
+    }
+
+    /// Whether the leader's machine refuses a connection. Any call that changes nothing shows that.
+    async fn refuses(&self, leader: NodeId, membership: &StoredMembership) -> bool {
+        let ttl = Duration::from_millis(self.peers.config.heartbeat_interval_ms);
+        let answer = async {
+            let member = membership.get_node(&leader)?;
+            let mut client = self.peers.client(&member.peer, Purpose::Heartbeat).ok()?;
+            let request = wire::SnapshotProgressRequest {
+                header: Some(self.peers.header(leader, member.directory, ttl)),
+                offer: None,
+            };
+            timeout(ttl, client.snapshot_progress(request)).await.ok()?.err()
+        };
+        answer.await.is_some_and(|status| tonic::was_refused(&status))
+    }
+
+    /// Whether a majority has lost the leader of `term`, and has no longer log than this node.
+    async fn has_majority(&self, term: u64, followers: &[NodeId], membership: &StoredMembership) -> bool {
+        let me = self.peers.config.node_id;
+        let ttl = Duration::from_millis(self.peers.config.rpc_timeout_ms);
+        let request = VoteRequest::new(Vote::new(term + 1, me), self.log.last_log_id());
+        let ask = |voter: NodeId| {
+            let request = &request;
+            async move {
+                let member = membership.get_node(&voter)?;
+                let header = self.peers.header(voter, member.directory, ttl);
+                let request = wire::VoteRequest {
+                    leader_is_gone: true,
+                    ..convert::vote_request_to_wire(request, header)
+                };
+                let mut client = self.peers.client(&member.peer, Purpose::Common).ok()?;
+                let reply = timeout(ttl, client.pre_vote(request)).await.ok()?.ok()?;
+                reply.into_inner().granted.then_some(voter)
+            }
+        };
+        let others = followers.iter().copied().filter(|voter| *voter != me);
+        let mut answers: FuturesUnordered<_> = others.map(ask).collect();
+        let mut agreed = BTreeSet::from([me]);
+        while let Some(answer) = answers.next().await {
+            agreed.extend(answer);
+            let mut sets = membership.get_joint_config().iter();
+            if sets.all(|voters| is_majority(voters, &agreed)) {
+                return true;
+            }
+        }
+        false
+    }
+}

@@ -1,0 +1,153 @@
+//! A snapshot from a near member, so that the state crosses an ocean only once.
+//!
+//! The leader asks a member of the receiver's region to send its own state, with the leader's vote.
+//! That state has only committed entries, and at least those of the leader's snapshot. It may have
+//! more. The leader then sends entries that the receiver has already, which does no harm.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::stream::BoxStream;
+use futures::{FutureExt, StreamExt};
+use holdfast_markers::reached;
+use holdfast_types::NodeId;
+use holdfast_wire::internal as wire;
+use openraft::async_runtime::WatchReceiver;
+use tonic::Status;
+
+use super::{Network, NetworkFactory, convert};
+use crate::apply::Raft;
+use crate::network::peers::{Peers, Purpose};
+use crate::runtime::timeout;
+use crate::snapshot::SnapshotData;
+use crate::status::SnapshotStep;
+use crate::type_config::Vote;
+
+/// How often the sender reports its progress to the leader.
+const REPORT: Duration = Duration::from_secs(1);
+/// How long the sender may take to apply the entries of the leader's snapshot.
+const CATCH_UP: Duration = Duration::from_secs(10);
+
+impl Network {
+    /// A member that is nearer to the receiver than this leader is, and has caught up.
+    pub(super) fn near_sender(&self) -> Option<NodeId> {
+        let receiver = self.peers.location_of(self.target);
+        if !receiver.is_far_from(&self.peers.config.location) {
+            return None;
+        }
+        let others = self.peers.caught_up.lock().clone().into_iter();
+        others
+            .filter(|node| *node != self.target)
+            .map(|node| (node, self.peers.location_of(node)))
+            .filter(|(_, location)| location.shares_region(&receiver))
+            .max_by_key(|(_, location)| location.shares_zone(&receiver))
+            .map(|(node, _)| node)
+    }
+
+    /// Has `sender` send a state with the entry at `last`, and waits until that is installed.
+    pub(super) async fn relay(
+        &self,
+        sender: NodeId,
+        vote: &Vote,
+        last: u64,
+    ) -> Result<wire::SnapshotReply, Status> {
+        let (peers, deliveries) = (&self.peers, &self.peers.deliveries);
+        let silent = |_| Status::deadline_exceeded("it does not report its progress");
+        let silence_max = Duration::from_millis(peers.config.snapshot_silence_ms_max);
+        let address = peers.address_of(sender);
+        let address = address.ok_or_else(|| Status::not_found("it is no longer a member"))?;
+        let mut client = peers.client(&address, Purpose::Snapshot)?;
+        let asked = client.relay_snapshot(wire::RelaySnapshotRequest {
+            header: Some(peers.header(sender, None, Duration::ZERO)),
+            vote: Some(convert::vote_to_wire(vote)),
+            last_index_min: last,
+            receiver: self.target,
+        });
+        let mut reports = timeout(silence_max, asked).await.map_err(silent)??.into_inner();
+        let mut sent_bytes = 0;
+        loop {
+            let report = timeout(silence_max, reports.message()).await.map_err(silent)??;
+            let report = report.ok_or_else(|| Status::aborted("its reports ended early"))?;
+            if let Some(reply) = report.installed {
+                reached!("snapshot.relayed");
+                tracing::info!(node = self.target, sender, "a near member has sent the snapshot");
+                return Ok(reply);
+            } else if report.installing {
+                deliveries.heard(self.target);
+                deliveries.installs(self.target, report.share);
+            } else if report.sent_bytes > sent_bytes {
+                deliveries.sent(self.target, report.sent_bytes - sent_bytes, report.share);
+                sent_bytes = report.sent_bytes;
+            }
+        }
+    }
+}
+
+/// The sender's part. The transfer ends when the leader stops reading the replies.
+pub(crate) async fn send_for_leader(
+    factory: NetworkFactory,
+    raft: &Raft,
+    request: wire::RelaySnapshotRequest,
+) -> Result<BoxStream<'static, Result<wire::RelaySnapshotReply, Status>>, Status> {
+    let (peers, receiver) = (&factory.peers, request.receiver);
+    let vote = convert::vote_from_wire(request.vote)?;
+    let caught_up = timeout(CATCH_UP, peers.applied.wait(request.last_index_min)).await;
+    caught_up.map_err(|_| Status::unavailable("it has not caught up"))?;
+    let snapshot = peers.fatal.unless_failed(raft.get_snapshot()).await;
+    let snapshot = snapshot.and_then(Result::ok).flatten();
+    let snapshot = snapshot.ok_or_else(|| Status::unavailable("it is stopping"))?;
+    // A leader must not seem to send the entries of a later one.
+    let term = snapshot.meta.last_log_id.map(|id| id.leader_id.term);
+    if term > Some(vote.leader_id.term) || !peers.applied.is_trusted() {
+        return Err(Status::unavailable(
+            "its state cannot be sent in this leader's name",
+        ));
+    }
+    let membership = raft.metrics().borrow_watched().membership_config.clone();
+    let addresses = membership.get_node(&receiver);
+    let addresses = addresses.ok_or_else(|| Status::unavailable("it does not know the receiver"))?;
+    let SnapshotData::Outgoing(view) = snapshot.snapshot else {
+        return Err(Status::internal("an incoming snapshot cannot be forwarded"));
+    };
+    let network = factory.network(receiver, addresses, Purpose::Snapshot);
+    let transfer = async move { network.deliver(&vote, &snapshot.meta, view).await }.boxed();
+    let state = Some((transfer, Relaying(peers.clone(), receiver)));
+    let replies = futures::stream::unfold(state, move |state| async move {
+        let (mut transfer, relaying) = state?;
+        match timeout(REPORT, &mut transfer).await {
+            Ok(ended) => Some((ended.map(|reply| installed(reply, &vote)), None)),
+            Err(_) => Some((Ok(relaying.progress()), Some((transfer, relaying)))),
+        }
+    });
+    Ok(replies.boxed())
+}
+
+/// The last reply. Without an answer of the receiver, it has accepted the leader's vote.
+fn installed(reply: Option<wire::SnapshotReply>, vote: &Vote) -> wire::RelaySnapshotReply {
+    let vote = Some(convert::vote_to_wire(vote));
+    wire::RelaySnapshotReply {
+        installed: reply.or(Some(wire::SnapshotReply { vote })),
+        ..Default::default()
+    }
+}
+
+/// A transfer to a member. The sender keeps its log for it until this is dropped.
+struct Relaying(Arc<Peers>, NodeId);
+
+impl Relaying {
+    fn progress(&self) -> wire::RelaySnapshotReply {
+        let status = self.0.deliveries.status(self.1);
+        status.map_or_else(Default::default, |status| wire::RelaySnapshotReply {
+            sent_bytes: status.sent_bytes,
+            installing: status.step == SnapshotStep::Installing,
+            share: status.share,
+            installed: None,
+        })
+    }
+}
+
+impl Drop for Relaying {
+    fn drop(&mut self) {
+        self.0.deliveries.failed(self.1);
+    }
+}

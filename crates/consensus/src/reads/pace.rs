@@ -1,0 +1,68 @@
+//! How many read rounds a member has in progress, by its distance from the leader.
+//!
+//! A reader must wait for a round that begins after it. With two rounds at a time, a reader on
+//! another continent would wait for up to two round trips. So a far member begins a round every few
+//! milliseconds, and no more often, so that its readers cost the leader the same however many they
+//! are.
+
+use std::time::Duration;
+
+use crate::reads::leader_rounds::ROUNDS_AT_ONCE;
+
+/// The time between two rounds of a far member.
+const SPACING: Duration = Duration::from_millis(10);
+/// Maximum number of rounds in progress. It is enough for any distance on Earth.
+const ROUNDS_MAX: usize = 48;
+
+/// What a member has learned about the time that its rounds take.
+#[derive(Debug, Default, Clone, Copy)]
+pub(super) struct Pace {
+    /// The last rounds that another node has answered, newest first.
+    round_trips: [Duration; 3],
+}
+
+impl Pace {
+    /// Notes how long a round took. Zero: this node leads.
+    pub(super) fn note(&mut self, round_trip: Duration) {
+        self.round_trips.rotate_right(1);
+        self.round_trips[0] = round_trip;
+    }
+
+    /// The shortest recent round trip. A single slow answer does not make a leader far.
+    pub(super) fn round_trip(&self) -> Duration {
+        self.round_trips.into_iter().min().unwrap_or_default()
+    }
+
+    /// Maximum number of rounds in progress.
+    pub(super) fn rounds(&self) -> usize {
+        match self.spacing() {
+            Some(spacing) => (self.round_trip().div_duration_f64(spacing) as usize + 2).min(ROUNDS_MAX),
+            None => ROUNDS_AT_ONCE,
+        }
+    }
+
+    /// The least time between the beginnings of two rounds. `None`: the leader is near.
+    pub(super) fn spacing(&self) -> Option<Duration> {
+        (self.round_trip() > SPACING * ROUNDS_AT_ONCE as u32).then_some(SPACING)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_far_member_has_many_rounds() {
+        let after = |round_trips_ms: [u64; 3]| {
+            let mut pace = Pace::default();
+            round_trips_ms
+                .map(Duration::from_millis)
+                .into_iter()
+                .for_each(|took| pace.note(took));
+            (pace.rounds(), pace.spacing())
+        };
+        assert_eq!(after([1, 900, 900]), (2, None));
+        assert_eq!(after([155, 170, 400]), (17, Some(SPACING)));
+        assert_eq!(after([5_000; 3]), (ROUNDS_MAX, Some(SPACING)));
+    }
+}

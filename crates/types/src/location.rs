@@ -1,0 +1,74 @@
+//! Where a node runs, and the ids that it has over time.
+
+use serde::Serialize;
+
+use crate::ids::NodeId;
+
+/// Where a node runs, as its configuration says. An empty name means none.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize)]
+pub struct Location {
+    /// The machines that may fail together, such as those of one data centre.
+    pub zone: String,
+    /// The zones that are within a few milliseconds of each other.
+    pub region: String,
+    /// Whether the node never gets a vote.
+    pub read_replica: bool,
+}
+
+impl Location {
+    /// Whether both have a zone, and it is the same. Regions may use the same names for zones.
+    pub fn shares_zone(&self, other: &Location) -> bool {
+        !self.zone.is_empty() && (&self.zone, &self.region) == (&other.zone, &other.region)
+    }
+
+    /// Whether both have a region, and it is the same.
+    pub fn shares_region(&self, other: &Location) -> bool {
+        !self.region.is_empty() && self.region == other.region
+    }
+
+    /// Whether both have a region, and it is not the same.
+    pub fn is_far_from(&self, other: &Location) -> bool {
+        !self.region.is_empty() && !other.region.is_empty() && self.region != other.region
+    }
+}
+
+/// This is added to the id of a node whenever it begins again without its data. It is larger than
+/// the ids that operators choose, so the new id ends with the digits of the old one. The ids that
+/// differ by multiples of it are a node's *line*.
+pub const REBUILD_STEP: NodeId = 1_000_000;
+
+/// The earlier ids in the line of a node, the last one at the end.
+pub fn former_ids(node: NodeId) -> Vec<NodeId> {
+    // Operators may choose any id, however large. No node begins again this often.
+    const FORMER_MAX: usize = 1_000;
+    let before = |id: &NodeId| id.checked_sub(REBUILD_STEP).filter(|id| *id > 0);
+    let former = std::iter::successors(before(&node), before).take(FORMER_MAX);
+    let mut former: Vec<NodeId> = former.collect();
+    former.reverse();
+    former
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn nodes_without_names_are_neither_near_nor_far() {
+        let at = |region: &str, zone: &str| Location {
+            zone: zone.into(),
+            region: region.into(),
+            read_replica: false,
+        };
+        let (nowhere, paris) = (at("", ""), at("eu", "a"));
+        assert!(!nowhere.shares_zone(&nowhere) && !nowhere.shares_region(&nowhere));
+        assert!(!nowhere.is_far_from(&paris) && !paris.is_far_from(&nowhere));
+        assert!(paris.shares_zone(&paris) && paris.shares_region(&at("eu", "b")));
+        assert!(!paris.shares_zone(&at("us", "a")) && paris.is_far_from(&at("us", "a")));
+    }
+
+    #[test]
+    fn a_line_begins_with_the_configured_id() {
+        assert_eq!(former_ids(3), [0; 0]);
+        assert_eq!(former_ids(2_000_003), [3, 1_000_003]);
+    }
+}
