@@ -39,6 +39,7 @@ mod python;
 mod rebuild;
 mod recover;
 mod reflection;
+mod regions;
 mod released;
 mod replace;
 mod search;

@@ -414,6 +414,7 @@ mod tests {
             cluster: ClusterSection {
                 id: Uuid::from_u128(7),
                 initial_members: vec![member(1), member(2), member(3)],
+                ..ClusterSection::default()
             },
             ..Config::default()
         }

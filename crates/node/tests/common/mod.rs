@@ -63,10 +63,12 @@ impl Cluster {
                     node: NodeSection {
                         id,
                         data_dir: format!("memory/{id}").into(),
+                        ..NodeSection::default()
                     },
                     cluster: ClusterSection {
                         id: Uuid::from_u128(0x0198_0000_0000_7000_8000_0000_0000_0001),
                         initial_members: initial_members.clone(),
+                        ..ClusterSection::default()
                     },
                     listen: ListenSection {
                         peer: Some(address(id, 0).parse().unwrap()),
