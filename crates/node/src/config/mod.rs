@@ -270,7 +270,7 @@ impl LimitsSection {
 
 /// `[raft]`. A follower starts an election if it hears nothing from the leader for
 /// `election_timeout_ms_max` (the lease) plus a random time between the two timeouts: 1000 to 1300
-/// ms with the defaults.
+/// ms with the defaults. It does not wait if the leader's machine refuses connections.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct RaftSection {
