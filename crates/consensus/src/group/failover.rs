@@ -14,7 +14,7 @@ use std::time::Duration;
 
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
-use holdfast_markers::reached;
+use holdfast_markers::{planted, reached};
 use holdfast_types::NodeId;
 use holdfast_wire::internal as wire;
 use openraft::async_runtime::WatchReceiver;
@@ -136,7 +136,7 @@ impl Failover {
 
     /// Whether the leader's machine refuses a connection. Any call that changes nothing shows that.
     async fn refuses(&self, leader: NodeId, membership: &StoredMembership) -> bool {
-        let ttl = Duration::from_millis(self.peers.config.heartbeat_interval_ms);
+        let ttl = Duration::from_millis(self.peers.config.rpc_timeout_ms);
         let answer = async {
             let member = membership.get_node(&leader)?;
             let mut client = self.peers.client(&member.peer, Purpose::Heartbeat).ok()?;
@@ -146,7 +146,7 @@ impl Failover {
             };
             timeout(ttl, client.snapshot_progress(request)).await.ok()?.err()
         };
-        answer.await.is_some_and(|status| tonic::was_refused(&status))
+        answer.await.is_some_and(|status| tonic::was_refused(&status)) && !planted!("refusal-overlooked")
     }
 
     /// Whether a majority has lost the leader of `term`, and has no longer log than this node.

@@ -264,7 +264,11 @@ impl Maintenance {
         let mut at = self.positions(metrics);
         let lacking = at.lacking(&applied.changes());
         let kept = purges.room.for_log(&at, lacking, config, usage);
-        at.awaited = purges.absence.awaited(at.needed, at.purged, config, usage);
+        // A member that needs a snapshot anyway must not hide one that the log can still help.
+        let matched = metrics.replication.iter().flat_map(|all| all.values());
+        let matched = matched.map(|id| id.map_or(0, |id| id.index));
+        let oldest = matched.filter(|index| *index >= at.purged).min();
+        at.awaited = purges.absence.awaited(oldest, at.purged, config, usage);
         // A voter that was down may need the log to judge this node's state.
         let is_trusted = applied.is_trusted();
         let needed = match is_trusted {

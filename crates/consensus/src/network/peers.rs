@@ -4,7 +4,7 @@
 //! channel, so that no backlog delays them. Snapshots have one too, so that they do not delay other
 //! messages. Channels connect on first use and reconnect by themselves.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -106,6 +106,9 @@ pub(crate) struct Peers {
     pub(crate) locations: Mutex<BTreeMap<NodeId, Location>>,
     /// The members that lack few entries and answer, while this node leads.
     pub(crate) caught_up: Mutex<Vec<NodeId>>,
+    /// The members whose next snapshot this node sends itself, because a near member has failed to.
+    /// Only such a transfer continues after a broken link between the regions.
+    pub(crate) relays_failed: Mutex<BTreeSet<NodeId>>,
     channels: Mutex<BTreeMap<(String, Purpose), Channel>>,
     /// The certificates for new channels.
     tls: Mutex<Option<PeerTls>>,
@@ -140,6 +143,7 @@ impl Peers {
             addresses: Mutex::default(),
             locations: Mutex::default(),
             caught_up: Mutex::default(),
+            relays_failed: Mutex::default(),
             channels: Mutex::new(BTreeMap::new()),
             told_of_refusals: Told::every(TELL_OF_REFUSALS),
             told_of_snapshots: Told::every(TELL_OF_SNAPSHOTS),

@@ -32,7 +32,8 @@ impl Network {
     /// A member that is nearer to the receiver than this leader is, and has caught up.
     pub(super) fn near_sender(&self) -> Option<NodeId> {
         let receiver = self.peers.location_of(self.target);
-        if !receiver.is_far_from(&self.peers.config.location) {
+        let has_failed = self.peers.relays_failed.lock().contains(&self.target);
+        if has_failed || !receiver.is_far_from(&self.peers.config.location) {
             return None;
         }
         let others = self.peers.caught_up.lock().clone().into_iter();
@@ -96,9 +97,8 @@ pub(crate) async fn send_for_leader(
     let snapshot = peers.fatal.unless_failed(raft.get_snapshot()).await;
     let snapshot = snapshot.and_then(Result::ok).flatten();
     let snapshot = snapshot.ok_or_else(|| Status::unavailable("it is stopping"))?;
-    // A leader must not seem to send the entries of a later one.
-    let term = snapshot.meta.last_log_id.map(|id| id.leader_id.term);
-    if term > Some(vote.leader_id.term) || !peers.applied.is_trusted() {
+    // A later leader may have committed entries that this one lacks, also some of earlier terms.
+    if factory.log.voted_term() > vote.leader_id.term || !peers.applied.is_trusted() {
         return Err(Status::unavailable(
             "its state cannot be sent in this leader's name",
         ));

@@ -73,6 +73,7 @@ impl Network {
         })?;
         reached!("snapshot.sent");
         self.peers.deliveries.arrived(self.target);
+        self.peers.relays_failed.lock().remove(&self.target);
         let vote = match reply {
             Some(reply) => convert::vote_from_wire(reply.vote).map_err(|status| self.error(&status))?,
             // If the member had voted in a later term, it would not have accepted the snapshot from
@@ -99,6 +100,7 @@ impl Network {
                 Err(status) if status.code() == Code::ResourceExhausted => return Err(status),
                 Err(status) => {
                     reached!("snapshot.not-relayed");
+                    self.peers.relays_failed.lock().insert(self.target);
                     let (node, why) = (self.target, status.message());
                     tracing::info!(node, sender, why, "a near member could not send the snapshot");
                 }

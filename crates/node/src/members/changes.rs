@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use holdfast_consensus::{GroupStatus, MemberRole, MemberStatus};
-use holdfast_markers::{crash_point, reached};
+use holdfast_markers::{crash_point, planted, reached};
 use holdfast_types::{Actor, FieldViolation, Location, NodeId, Rejection};
 use holdfast_wire::convert::members::{self, Terms};
 use holdfast_wire::status::Reason;
@@ -19,7 +19,10 @@ use crate::calls::call::{Call, THE_CLUSTER};
 use crate::calls::router::Mutation;
 use crate::members::{joining, roster};
 use crate::shard::{Shard, reads};
-use crate::write::Writer;
+use crate::write::{Writer, feature_level};
+
+/// The feature level from which all leaders know read replicas.
+const READ_REPLICA_LEVEL: u32 = 3;
 
 macro_rules! membership_changes {
     ($($request:ident => $convert:path, $change:path, on $part:ident, continues: $continues:literal;)*) => {
@@ -135,6 +138,10 @@ async fn add(
                 });
             }
         }));
+    }
+    if location.read_replica && !feature_level::is_available(shard, READ_REPLICA_LEVEL) {
+        // A leader of release 0.2.0 would take it for a spare.
+        feature_level::ensure_level(writer, READ_REPLICA_LEVEL, call.deadline).await?;
     }
     // First, so that a read replica is never a member that could be given a vote.
     if location != roster::location(shard, node)? {
@@ -374,7 +381,7 @@ async fn set_addresses(
 
 /// Refuses to give a read replica a vote. `field` is where the request names the node.
 fn may_vote(location: &Location, node: NodeId, field: &str) -> Result<(), Rejection> {
-    if !location.read_replica {
+    if !location.read_replica || planted!("replica-gets-a-vote") {
         return Ok(());
     }
     reached!("membership.read-replica-refused");

@@ -8,18 +8,21 @@
 //! Safety does not rest on these answers. Members refuse a used id by the name of its directory,
 //! and the node then asks again at its next start.
 
+use std::collections::BTreeSet;
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::join_all;
 use holdfast_consensus::{Directory, Owner};
-use holdfast_markers::reached;
+use holdfast_markers::{planted, reached};
 use holdfast_storage::engine::Engine;
 use holdfast_types::{NodeId, REBUILD_STEP, former_ids};
 use holdfast_wire::internal::{CheckIdReply, CheckIdRequest};
 use tokio::time::Instant;
 
-use super::{leadership, roster};
+use super::{joining, leadership, roster};
 use crate::config::Config;
+use crate::node::Node;
 use crate::shard::Shard;
 use crate::start_error::StartError;
 use crate::transport::Tls;
@@ -54,7 +57,7 @@ pub(crate) async fn choose(
     }
     let old_id = config.node.id;
     let new_id = usable_id(config, owner.identity.map(|(_, directory)| directory), tls).await?;
-    if new_id != old_id {
+    if new_id != old_id && !planted!("emptied-node-keeps-its-id") {
         reached!("numbering.empty-node-renumbered");
         owner.renumber(engine, config.cluster_id(), new_id).await?;
         config.renumber(new_id);
@@ -75,26 +78,10 @@ async fn usable_id(
     tls: Option<&Tls>,
 ) -> Result<NodeId, StartError> {
     let (node, may_rebuild) = (config.node.id, config.automation.rebuild_empty);
-    let founders = config.cluster.initial_members.iter().filter(|_| may_rebuild);
-    let mut seeds: Vec<&String> = founders
-        .map(|founder| &founder.peer)
-        .chain(&config.cluster.join)
-        .collect();
-    seeds.sort();
-    seeds.dedup();
     let peers = Peers::new(config.cluster_id(), node, tls.cloned(), 1 << 20);
-    let request = CheckIdRequest {
-        header: Some(peers.header(0)),
-        directory: directory.map(Vec::from).unwrap_or_default().into(),
-    };
     let give_up = Instant::now() + PATIENCE;
     loop {
-        let answers = join_all(seeds.iter().map(|seed| ask(&peers, seed, request.clone()))).await;
-        let best = answers
-            .into_iter()
-            .flatten()
-            .max_by_key(|answer| (answer.confirmed, answer.node_id));
-        match best.filter(|answer| answer.node_id != node) {
+        match objection(config, &peers, directory).await {
             None => return Ok(node),
             Some(CheckIdReply { running_at: peer, .. }) if !peer.is_empty() => {
                 return Err(StartError::IdInUse { node, peer });
@@ -110,10 +97,46 @@ async fn usable_id(
     }
 }
 
-async fn ask(peers: &Peers, address: &str, request: CheckIdRequest) -> Option<CheckIdReply> {
-    let mut client = peers.client(address).ok()?;
-    let reply = tokio::time::timeout(ASK, client.check_id(request)).await;
-    Some(reply.ok()?.ok()?.into_inner())
+/// Stops a node that has started without an answer, once it learns that its id is used. The members
+/// may know it by a later id, and then never call it by this one.
+pub(crate) async fn ask_until_added(shard: Arc<Shard>) {
+    let Node {
+        config, peers, fatal, ..
+    } = &*shard.node;
+    while !joining::has_data(&shard) {
+        tokio::time::sleep(ASK).await;
+        let objection = objection(config, peers, Some(shard.group.directory())).await;
+        if objection.is_some_and(|answer| answer.confirmed) && !joining::has_data(&shard) {
+            return fatal.report(StartError::IdUsed { node: config.node.id }.to_string());
+        }
+    }
+}
+
+/// Asks the members that the configuration names. `None`: none of them objects to the node's id.
+async fn objection(config: &Config, peers: &Peers, directory: Option<Directory>) -> Option<CheckIdReply> {
+    let founders = config.cluster.initial_members.iter();
+    let founders = founders.filter(|_| config.automation.rebuild_empty);
+    let seeds: BTreeSet<&String> = founders
+        .map(|founder| &founder.peer)
+        .chain(&config.cluster.join)
+        .collect();
+    let mut asked = Vec::new();
+    for seed in seeds {
+        let Ok(mut client) = peers.client(seed) else {
+            continue;
+        };
+        let request = CheckIdRequest {
+            header: Some(peers.header(0)),
+            directory: directory.map(Vec::from).unwrap_or_default().into(),
+        };
+        asked.push(async move {
+            let reply = tokio::time::timeout(ASK, client.check_id(request)).await;
+            Some(reply.ok()?.ok()?.into_inner())
+        });
+    }
+    let answers = join_all(asked).await.into_iter().flatten();
+    let best = answers.max_by_key(|answer| (!answer.running_at.is_empty(), answer.confirmed, answer.node_id));
+    best.filter(|answer| answer.node_id != config.node.id)
 }
 
 /// Answers a node without data that wants to start as `node`, with this directory.

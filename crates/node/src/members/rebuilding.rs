@@ -145,6 +145,14 @@ fn next(status: &GroupStatus, rebuilt: &BTreeMap<NodeId, NodeId>) -> Option<Step
         .iter()
         .filter_map(|(old, new)| Some((member(*old)?, *new)))
         .collect();
+    // A node that lost its data again while it caught up has two former selves at its address.
+    let has_twin = |new: NodeId| pairs.iter().filter(|(_, other)| *other == new).count() > 1;
+    let mut outdated = pairs
+        .iter()
+        .filter(|(old, new)| old.role == MemberRole::Learner && has_twin(*new));
+    if let Some((old, _)) = outdated.next() {
+        return Some(Step::Remove(old.id));
+    }
     // One node after the other: the next one is added once this one has replaced its former self.
     let begun = pairs.iter().find(|(_, new)| member(*new).is_some());
     let (old, new) = *begun.or(pairs.first())?;
@@ -247,6 +255,14 @@ mod tests {
         // A spare was rebuilt, and remains one.
         members[2] = member(3, Learner, None);
         assert_eq!(next(&members), Some(Step::Remove(3)));
+    }
+
+    #[test]
+    fn a_node_may_lose_its_data_again_while_it_catches_up() {
+        let mut members: Vec<_> = (1..=3).map(|id| member(id, MemberRole::Voter, None)).collect();
+        members.push(member(13, MemberRole::Learner, None));
+        let step = next(&status(members), &BTreeMap::from([(3, 23), (13, 23)]));
+        assert_eq!(step, Some(Step::Remove(13)));
     }
 
     #[test]

@@ -7,7 +7,7 @@
 use std::time::Duration;
 
 use holdfast_consensus::{GroupStatus, MemberRole, MemberStatus};
-use holdfast_markers::reached;
+use holdfast_markers::{planted, reached};
 use holdfast_storage::engine::Stall;
 use holdfast_types::NodeId;
 use holdfast_wire::v1;
@@ -18,8 +18,10 @@ use super::{Members, leadership, spares};
 use crate::base::alarms::Condition;
 use crate::base::lifecycle::Phase;
 
-/// How long a node leads before it hands over for its zone.
+/// How long a node leads before it hands over for its zone. That doubles with each time that it has
+/// done so within [`REMEMBERED`], because the preferred node may fail only while it leads.
 const LEADS_MIN: Duration = Duration::from_secs(10);
+const REMEMBERED: Duration = Duration::from_secs(3_600);
 /// How long a node runs before it gets leadership for its zone. One that keeps crashing never does.
 const UPTIME_MIN: Duration = Duration::from_secs(15);
 /// How long a former leader does not get leadership back for its zone.
@@ -29,9 +31,13 @@ const TRANSFER: Duration = Duration::from_secs(5);
 /// The pause after a transfer has failed, because each attempt may interrupt writes.
 const FAILED: Duration = Duration::from_secs(60);
 
-/// The last term in which this node has led.
+/// When this node has led.
 #[derive(Debug, Default)]
-pub(crate) struct Tenure(Mutex<Option<Led>>);
+pub(crate) struct Tenure {
+    last: Mutex<Option<Led>>,
+    /// When it has handed over for its zone.
+    handovers: Mutex<Vec<Instant>>,
+}
 
 #[derive(Debug, Clone, Copy)]
 struct Led {
@@ -43,10 +49,17 @@ struct Led {
 impl Tenure {
     /// Notes that this node leads now. Returns for how long it has.
     fn leads(&self, term: u64) -> Duration {
-        let (mut last, until) = (self.0.lock(), Instant::now());
+        let (mut last, until) = (self.last.lock(), Instant::now());
         let since = last.filter(|led| led.term == term).map_or(until, |led| led.since);
         *last = Some(Led { term, since, until });
         until - since
+    }
+
+    /// How long this node must lead before it hands over.
+    fn patience(&self) -> Duration {
+        let mut handovers = self.handovers.lock();
+        handovers.retain(|at| at.elapsed() < REMEMBERED);
+        LEADS_MIN * 2_u32.saturating_pow(handovers.len() as u32)
     }
 }
 
@@ -55,7 +68,7 @@ pub(crate) fn is_fit_to_lead(members: &Members) -> bool {
     let (node, shard) = (&members.node, &members.shard);
     let has_rested = members
         .tenure
-        .0
+        .last
         .lock()
         .is_none_or(|led| led.until.elapsed() >= REST);
     let is_well =
@@ -68,7 +81,10 @@ pub(crate) fn is_fit_to_lead(members: &Members) -> bool {
 /// Hands leadership to a voter in a better zone, if one is fit. A duty of the leader.
 pub(crate) async fn prefer(members: &Members) {
     let (shard, preferred) = (&members.shard, &members.node.config.automation.leader_zones);
-    if preferred.is_empty() || members.tenure.leads(shard.leadership().term) < LEADS_MIN {
+    if planted!("preferred-zone-ignored") {
+        return;
+    }
+    if preferred.is_empty() || members.tenure.leads(shard.leadership().term) < members.tenure.patience() {
         return;
     }
     let status = shard.group.status();
@@ -81,6 +97,7 @@ pub(crate) async fn prefer(members: &Members) {
         }
         match shard.group.transfer_leadership(Some(to), &[], deadline).await {
             Ok(leader) => {
+                members.tenure.handovers.lock().push(Instant::now());
                 reached!("leadership.moved-to-a-preferred-zone");
                 tracing::info!(leader, "leadership was handed over to a preferred zone");
             }

@@ -127,7 +127,7 @@ pub(crate) async fn read_barrier(shard: &Shard, deadline: Deadline) -> Result<()
 
 async fn within(shard: &Shard, bound: Duration, deadline: Deadline) -> Result<(), Failure> {
     let fresh = |shard: &Shard| shard.group.staleness().is_some_and(|age| age <= bound);
-    if fresh(shard) {
+    if fresh(shard) || (planted!("replica-ignores-the-bound") && shard.node.config.node.read_replica) {
         return Ok(());
     }
     if read_barrier(shard, deadline).await.is_ok() {
@@ -150,6 +150,9 @@ async fn reach(shard: &Shard, token: &ConsistencyToken, deadline: Deadline) -> R
     if token.cluster != shard.node.token_cluster() || token.shard != SHARD {
         let violation = FieldViolation::new(AT_LEAST_FIELD, "is a token of another cluster");
         return Err(Rejection::Invalid(vec![violation]).into());
+    }
+    if planted!("replica-ignores-the-token") && shard.node.config.node.read_replica {
+        return Ok(());
     }
     if shard.group.applied_index() < token.index {
         reached!("reads.token-waited-for");
