@@ -15,6 +15,7 @@ cargo xtask bench SCENARIO [OPTION ...]   measure clusters; `cargo xtask bench S
   features          exports, backups, logins, searches and the change feed
   items             items beside PostgreSQL, an account with a million, and shares
   privacy           sealed secrets, purpose keys, and a pass over five million accounts
+  regions           read replicas at 80 and 150 ms of round trip, in network namespaces
   --debug-build     build like `cargo xtask up`, to try the command; the results are too slow
 cargo xtask bench parts [FILTER]          measure writes, the storage engine and Raft alone; this takes
                                           criterion's options, such as --save-baseline and --baseline

@@ -1,13 +1,17 @@
-//! The running nodes of one store. They listen on loopback and share one disk.
+//! The running nodes of one store. They share one disk. They listen on loopback, unless the part
+//! has [regions](crate::regions).
 
+use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail};
 use holdfast_local::{Layout, LocalNode, Processes, free_base_port_from, wait_until};
 use serde::Deserialize;
 
+use crate::regions::{Network, Region};
 use crate::scenario::{Part, Tuning};
 use crate::slow_disk::SlowDisk;
 use crate::stores::System;
@@ -34,11 +38,40 @@ pub(crate) struct Site {
     pub(crate) home: PathBuf,
     pub(crate) layout: Layout,
     pub(crate) tuning: Tuning,
+    pub(crate) network: Option<Arc<Network>>,
+    /// The region of each read replica.
+    pub(crate) replicas: BTreeMap<u64, Region>,
 }
 
 impl Site {
     pub(crate) fn node(&self, id: u64) -> LocalNode {
         LocalNode::new(id, &self.home)
+    }
+
+    pub(crate) fn network(&self) -> Result<&Network> {
+        self.network
+            .as_deref()
+            .context("regions need a part with a step `replica`")
+    }
+
+    pub(crate) fn region_of(&self, id: u64) -> Region {
+        self.replicas.get(&id).copied().unwrap_or(Region::Voters)
+    }
+
+    pub(crate) fn replicas_in(&self, region: Region) -> Vec<u64> {
+        let ids = self.replicas.keys().copied();
+        ids.filter(|id| self.region_of(*id) == region).collect()
+    }
+
+    /// The layout that has the addresses of this node.
+    pub(crate) fn layout_of(&self, id: u64) -> Layout {
+        Layout {
+            host: self
+                .replicas
+                .get(&id)
+                .map_or(self.layout.host, |region| region.host()),
+            ..self.layout.clone()
+        }
     }
 }
 
@@ -78,16 +111,22 @@ impl Cluster {
         let home = directory.join(system.name());
         fs::create_dir(&home).with_context(|| format!("cannot create {}", home.display()))?;
         let base_port = free_base_port_from(FIRST_BASE_PORT).context("there are no free ports")?;
+        let mut layout = Layout::new(base_port, &uuid::Uuid::now_v7().to_string());
+        layout.founders = part.tuning.nodes;
+        let mut network = None;
+        if part.needs_regions() {
+            network = Some(Arc::new(Network::new(&home)?));
+            layout.host = Region::Voters.host();
+        }
         let mut cluster = Cluster {
             slow_disk: part.needs_slow_disk().then(|| SlowDisk::new(&home)).transpose()?,
             site: Site {
                 system,
                 program: system.program(holdfast)?,
                 home,
-                layout: Layout {
-                    founders: part.tuning.nodes,
-                    ..Layout::new(base_port, &uuid::Uuid::now_v7().to_string())
-                },
+                layout,
+                network,
+                replicas: BTreeMap::new(),
                 tuning: part.tuning,
             },
             processes: Processes::default(),
@@ -114,6 +153,7 @@ impl Cluster {
     pub(crate) fn renew(&mut self) -> Result<()> {
         self.end();
         self.filled = 0;
+        self.site.replicas.clear();
         for id in 1..=std::mem::take(&mut self.nodes) {
             fs::remove_dir_all(self.site.node(id).data_dir())?;
         }
@@ -130,6 +170,12 @@ impl Cluster {
         Ok(self.nodes)
     }
 
+    /// Starts an empty read replica, which joins by itself. Returns its id.
+    pub(crate) fn add_replica(&mut self, region: Region) -> Result<u64> {
+        self.site.replicas.insert(self.nodes + 1, region);
+        self.add_node()
+    }
+
     /// Starts the nodes that are not running, and waits until they have caught up.
     pub(crate) fn restart(&mut self) -> Result<()> {
         let running = self.processes.running();
@@ -138,9 +184,12 @@ impl Cluster {
         away.iter().try_for_each(|id| self.wait_for(*id, WORK_LIMIT))
     }
 
-    fn spawn(&mut self, id: u64) -> Result<()> {
+    pub(crate) fn spawn(&mut self, id: u64) -> Result<()> {
         let node = self.site.node(id);
         let mut command = self.site.system.server(&self.site, &node);
+        if let Some(network) = &self.site.network {
+            command = network.inside(self.site.region_of(id), &command);
+        }
         node.log_output(&mut command)?;
         if let Some(slow_disk) = &self.slow_disk {
             slow_disk.preload(id, &mut command)?;

@@ -15,6 +15,7 @@ mod items;
 #[cfg(test)]
 mod measured_functions;
 mod preface;
+mod regions;
 mod run;
 mod sample;
 mod scenario;
@@ -35,7 +36,7 @@ use clap::Parser;
 use tempfile::TempDir;
 
 use crate::sample::Samples;
-use crate::scenario::{Choices, Scenario};
+use crate::scenario::{Choices, Part, Scenario};
 
 /// The allocator of `holdfast bench`, so that all drivers benefit equally.
 #[global_allocator]
@@ -73,6 +74,9 @@ fn main() -> ExitCode {
 
 fn measure(program: &Program) -> Result<()> {
     let scenario = Scenario::find(&program.scenario)?.with(&program.choices)?;
+    if scenario.parts.iter().any(Part::needs_regions) {
+        regions::isolate()?;
+    }
     let holdfast = fs::canonicalize(&program.holdfast)
         .with_context(|| format!("cannot find {}", program.holdfast.display()))?;
     // This also finds a missing store before anything is measured.

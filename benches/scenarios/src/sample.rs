@@ -56,6 +56,18 @@ pub(crate) enum Figure {
     DiskPeak,
     DiskPerAccount,
     IdleCpu,
+    LeaderBusy,
+    /// This includes what the leader uses at rest.
+    LeaderCpuTime,
+    /// Of the replicas in the load's region.
+    ReplicaCpuTime,
+    ReplicaToLeader,
+    /// What has left the voters' region, like the next two.
+    BytesSent,
+    Sent,
+    SentInBestSecond,
+    LogDisk,
+    LogEntries,
 }
 
 impl Figure {
@@ -83,6 +95,15 @@ impl Figure {
             Figure::DiskPeak => "most disk, MiB",
             Figure::DiskPerAccount => "disk per account, bytes",
             Figure::IdleCpu => "CPU time of the idle nodes, % of a core",
+            Figure::LeaderBusy => "leader busy, % of a core",
+            Figure::LeaderCpuTime => "leader's CPU time per operation, µs",
+            Figure::ReplicaCpuTime => "replica's CPU time per operation, µs",
+            Figure::ReplicaToLeader => "replica ÷ leader",
+            Figure::BytesSent => "bytes to other regions per operation",
+            Figure::Sent => "sent to other regions, MiB",
+            Figure::SentInBestSecond => "most in one second, MiB",
+            Figure::LogDisk => "Raft log, MiB",
+            Figure::LogEntries => "entries in the log",
         }
     }
 }

@@ -19,7 +19,7 @@ use crate::steps::Step;
 use crate::stores::{self, System};
 
 /// The scenarios that can be chosen by name.
-const BUILT_IN: [(&str, &str); 7] = [
+const BUILT_IN: [(&str, &str); 8] = [
     ("peers", include_str!("../scenarios/peers.toml")),
     ("days", include_str!("../scenarios/days.toml")),
     ("growth", include_str!("../scenarios/growth.toml")),
@@ -27,6 +27,7 @@ const BUILT_IN: [(&str, &str); 7] = [
     ("large", include_str!("../scenarios/large.toml")),
     ("items", include_str!("../scenarios/items.toml")),
     ("privacy", include_str!("../scenarios/privacy.toml")),
+    ("regions", include_str!("../scenarios/regions.toml")),
 ];
 
 /// The measurements of one command.
@@ -90,6 +91,8 @@ pub(crate) struct Tuning {
     pub(crate) readers: usize,
     /// Whether Holdfast has a root key, and so seals secrets.
     pub(crate) root_key: bool,
+    /// Whether Holdfast compresses what it sends to other regions.
+    pub(crate) compress: bool,
 }
 
 impl Default for Tuning {
@@ -99,6 +102,7 @@ impl Default for Tuning {
             memory_mib: 1024,
             readers: 8,
             root_key: true,
+            compress: true,
         }
     }
 }
@@ -226,6 +230,12 @@ impl Part {
             || steps.any(|step| matches!(step, Step::SlowDisk { .. } | Step::Uncache {}))
     }
 
+    /// Whether the nodes run in [regions](crate::regions).
+    pub(crate) fn needs_regions(&self) -> bool {
+        let mut steps = self.steps.iter().flat_map(Step::with_inner_steps);
+        steps.any(|step| matches!(step, Step::Replica { .. }))
+    }
+
     fn check(&self) -> Result<()> {
         ensure!(
             (0.1..=86_400.0).contains(&self.seconds),
@@ -237,6 +247,11 @@ impl Part {
             "`accounts`, `rounds` and `warm_up_seconds` must be at least 1"
         );
         ensure!([1, 3].contains(&self.tuning.nodes), "`nodes` must be 1 or 3");
+        let is_holdfast = |store: &&dyn System| store.name() == stores::holdfast::Holdfast.name();
+        ensure!(
+            !self.needs_regions() || self.stores.iter().all(is_holdfast),
+            "only Holdfast can have replicas"
+        );
         for store in &self.stores {
             let can = self.shape == Shape::Plain || store.has_realistic_accounts();
             ensure!(can, "the driver of {} has no realistic accounts", store.name());

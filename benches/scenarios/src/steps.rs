@@ -11,7 +11,9 @@ mod command;
 mod each;
 mod feed;
 mod load;
+mod opened;
 mod purge;
+mod replicas;
 mod rest;
 mod short_timeout;
 mod timed;
@@ -29,6 +31,7 @@ use self::feed::Consumers;
 use self::load::Load;
 use crate::cluster::{Cluster, Nodes, STOP_LIMIT, WORK_LIMIT};
 use crate::items::Items;
+use crate::regions::Region;
 use crate::sample::{Figure, Sample, Samples, mib};
 use crate::scenario::Part;
 use crate::slow_disk::SlowDisk;
@@ -87,6 +90,16 @@ pub(crate) enum Step {
     Copy { row: String },
     /// Adds an empty node to Holdfast as a learner, and waits until it has caught up.
     Join {},
+    /// Adds an empty read replica to Holdfast, and waits until it has caught up.
+    Replica { region: Region, row: Option<String> },
+    /// Starts a replica that is not running, and measures how it catches up.
+    CatchUp { node: u64, row: String },
+    /// Has Holdfast's leader delete the start of its log, so that a new member needs a snapshot.
+    ShortenLog {},
+    /// Measures the CPU time of the leader without a load, in a part with replicas.
+    IdleLeader { row: String },
+    /// Measures the memory, the disk and the log of Holdfast's leader.
+    LeaderSize { row: String },
     /// Runs a command of `holdfast`.
     Holdfast(Call),
     /// Removes a folder that a command has written, to free the disk for later steps.
@@ -150,11 +163,15 @@ impl Step {
             Step::Fill { row, .. }
             | Step::FillItems { row, .. }
             | Step::Settle { row }
+            | Step::Replica { row, .. }
             | Step::Holdfast(Call { row, .. }) => row.iter().cloned().collect(),
             Step::Size { row }
             | Step::Time { row, .. }
             | Step::Divide { row, .. }
             | Step::Copy { row }
+            | Step::CatchUp { row, .. }
+            | Step::IdleLeader { row }
+            | Step::LeaderSize { row }
             | Step::Purge { row }
             | Step::Batches { row, .. }
             | Step::Forget { row }
@@ -196,6 +213,7 @@ impl Step {
                     is_plain,
                     "a load beside a step cannot have `during`, `beside` or `against`"
                 );
+                ensure!(load.region.is_none(), "a load beside a step cannot have `region`");
                 load.check()?;
             }
         }
@@ -210,6 +228,8 @@ impl Step {
                 step,
                 Step::Copy { .. }
                     | Step::Join {}
+                    | Step::ShortenLog {}
+                    | Step::LeaderSize { .. }
                     | Step::Holdfast(_)
                     | Step::Remove { .. }
                     | Step::Each { .. }
@@ -313,12 +333,12 @@ impl<'a> Turn<'a> {
                         .uncache(id, &self.cluster.site.node(id).data_dir())?;
                 }
             }
-            Step::Join {} => {
-                let id = self.cluster.add_node()?;
-                let site = &self.cluster.site;
-                output_of(&mut holdfast::command(site, &holdfast::add_learner(site, id)))?;
-                self.cluster.wait_for(id, WORK_LIMIT)?;
-            }
+            Step::Join {} => self.join()?,
+            Step::Replica { region, row } => self.add_replica(*region, row.as_deref())?,
+            Step::CatchUp { node, row } => self.bring_back(*node, row)?,
+            Step::ShortenLog {} => self.shorten_log()?,
+            Step::IdleLeader { row } => self.idle_leader(row)?,
+            Step::LeaderSize { row } => self.leader_size(row)?,
             Step::Holdfast(call) => self.call(call)?,
             Step::Remove { folder } => fs::remove_dir_all(self.cluster.site.home.join(folder))
                 .with_context(|| format!("cannot remove {}", folder.display()))?,
@@ -328,6 +348,13 @@ impl<'a> Turn<'a> {
             Step::Consume { row, consumers } => self.consume(row, *consumers)?,
         }
         Ok(())
+    }
+
+    fn join(&mut self) -> Result<()> {
+        let id = self.cluster.add_node()?;
+        let site = &self.cluster.site;
+        output_of(&mut holdfast::command(site, &holdfast::add_learner(site, id)))?;
+        self.cluster.wait_for(id, WORK_LIMIT)
     }
 
     fn slow_disk(&self) -> Result<&SlowDisk> {

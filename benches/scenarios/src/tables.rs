@@ -1,8 +1,8 @@
 //! Turns samples into Markdown tables.
 //!
 //! A part with several stores gets one table for each figure, with a column for each store. All
-//! parts with one store share one table, with a column for each figure. A cell has the median of
-//! its samples, and the lowest and the highest in brackets.
+//! parts with one store share one table, with a column for each figure. But each part with regions
+//! has its own. A cell has the median of its samples, and the lowest and the highest in brackets.
 
 use std::collections::BTreeSet;
 
@@ -13,7 +13,9 @@ use crate::scenario::Part;
 pub(crate) fn of(parts: &[Part], samples: &[Sample]) -> String {
     let all: Vec<&Sample> = samples.iter().collect();
     let (compared, alone): (Vec<&Part>, Vec<&Part>) = parts.iter().partition(|part| part.stores.len() > 1);
-    let mut text = by_figure(&alone, &all);
+    let (own, shared): (Vec<&Part>, Vec<&Part>) = alone.into_iter().partition(|part| part.needs_regions());
+    let mut text = by_figure(&shared, &all);
+    text.extend(own.into_iter().map(|part| by_figure(&[part], &all)));
     for part in compared {
         let samples = shown(part, &all);
         for figure in figures(&[part], &samples) {

@@ -7,8 +7,10 @@ use std::time::Duration;
 use anyhow::{Result, ensure};
 use holdfast_bench::{Measurement, Options, Progress, Stage, Store};
 
+use super::opened::Opened;
 use super::short_timeout::ShortTimeout;
 use crate::items::{AsAccounts, Driver, Items};
+use crate::regions::Region;
 use crate::task::{Signals, block_on};
 use crate::usage::{Meter, Used};
 
@@ -25,6 +27,10 @@ pub(crate) struct Job<'a> {
     pub(crate) items: Option<Items>,
     /// The clients' share, in requests per second.
     pub(crate) limit: Option<u32>,
+    /// The region of the clients.
+    pub(crate) region: Option<Region>,
+    /// How old the state may be that reads see.
+    pub(crate) staleness: Option<Duration>,
     pub(super) meter: Meter,
     pub(super) signals: &'a Signals,
 }
@@ -55,6 +61,7 @@ impl Job<'_> {
             let store = connect().await?;
             match self.timeout {
                 Some(limit) => self.drive(&ShortTimeout { store, limit }).await,
+                None if self.region.is_some() => self.drive(&Opened::new(store, self.clients()).await?).await,
                 None => self.drive(&store).await,
             }
         })

@@ -10,6 +10,7 @@ use super::job::{Done, Job};
 use super::{Beside, Step, Turn};
 use crate::cluster::Nodes;
 use crate::items::{Items, VALUE_BYTES};
+use crate::regions::Region;
 use crate::run::in_order;
 use crate::sample::Figure;
 use crate::stores::System;
@@ -57,6 +58,10 @@ pub(crate) struct Load {
     items: Option<Items>,
     /// Clients give up on a call after this time.
     timeout_ms: Option<u64>,
+    /// The clients run in this region, and read from its replicas if it has any.
+    pub(super) region: Option<Region>,
+    /// Holdfast's reads accept a state of this age.
+    stale_ms: Option<u64>,
     /// The stores that cannot do this.
     #[serde(default)]
     pub(super) except: Vec<&'static dyn System>,
@@ -94,6 +99,11 @@ impl Load {
         ensure!(
             self.share.is_none() || self.rate.is_none(),
             "a load cannot have both `share` and `rate`"
+        );
+        ensure!(
+            self.region.is_none()
+                || (self.during.is_empty() && self.beside.is_none() && self.share.is_none()),
+            "a load with `region` cannot have `during`, `beside` or `share`"
         );
         Ok(())
     }
@@ -178,7 +188,16 @@ impl Turn<'_> {
         let (options, row) = (self.prepare(load)?, load.row());
         let nodes = self.cluster.meter()?.pids;
         let (due, term) = (options.rate, self.term(load)?);
+        let mut rates = None;
         let (measurement, used) = self.with(load.beside.as_ref(), &row, |turn| {
+            if let Some(region) = load.region {
+                let (watched, network) = (turn.watched(region)?, turn.cluster.site.network()?);
+                network.move_to(Some(region))?;
+                let task = turn.start(options, load.items, Some(load))?;
+                rates = Some(turn.rates(&watched)?);
+                let done = measured(task);
+                return network.move_to(None).and(done);
+            }
             let task = turn.start(options, load.items, Some(load))?;
             if !task.has_ended() {
                 turn.during(&load.during)?;
@@ -192,6 +211,11 @@ impl Turn<'_> {
             );
         }
         let mut figures = of_clients(&measurement);
+        figures.extend(
+            rates
+                .iter()
+                .flat_map(|rates| rates.figures(measurement.throughput)),
+        );
         figures.extend(due.map(|due| (Figure::Due, due)));
         if let Some((first, last)) = term.zip(self.term(load)?) {
             figures.push((Figure::Elections, last.saturating_sub(first) as f64));
@@ -321,6 +345,8 @@ impl Turn<'_> {
             (options.record_bytes, options.batch) = (Some(VALUE_BYTES), ITEM_BATCH);
         }
         let limit = load.and_then(|load| load.limit);
+        let region = load.and_then(|load| load.region);
+        let staleness = load.and_then(|load| load.stale_ms).map(Duration::from_millis);
         let has_events = load.is_some_and(|load| !load.during.is_empty());
         Ok(move |signals: &Signals| {
             let job = Job {
@@ -330,6 +356,8 @@ impl Turn<'_> {
                 has_events,
                 items,
                 limit,
+                region,
+                staleness,
                 meter: meter.clone(),
                 signals,
             };

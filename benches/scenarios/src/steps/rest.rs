@@ -26,7 +26,13 @@ impl Turn<'_> {
     /// this one. Nodes that stay busy are reported, but are no error.
     pub(super) fn wait_until_idle(&self) -> Result<()> {
         let (began, limit) = (Instant::now(), PATIENCE_MAX.min(PATIENCE * self.part.length()));
-        while !is_idle(self.used_in(WINDOW)?) {
+        // Each replica has heartbeats and probes of its own, and costs the leader some more.
+        let allowance = 1.0 + self.cluster.site.replicas.len() as f64 / 2.0;
+        let of_voters = |used: Used| Used {
+            cpu_seconds: used.cpu_seconds / allowance,
+            ..used
+        };
+        while !is_idle(of_voters(self.used_in(WINDOW)?)) {
             if began.elapsed() >= limit {
                 eprintln!("{:>22}the nodes are still busy after {limit:?}", "");
                 break;

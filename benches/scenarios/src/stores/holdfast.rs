@@ -8,11 +8,12 @@ use std::process::Command;
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
-use holdfast_client::{CallOptions, Client, ClientConfig, v1};
+use holdfast_client::{CallOptions, Client, ClientConfig, Near, v1};
 use holdfast_local::{Endpoint, Layout, LocalNode, ROOT_KEY_TABLE, client_command, ensure_root_key};
 
 use super::System;
 use crate::cluster::Site;
+use crate::regions::Region;
 use crate::steps::job::{Done, Job};
 use crate::task::{POLL, as_if_remote, block_on};
 
@@ -50,7 +51,12 @@ impl System for Holdfast {
             site.tuning.memory_mib
         );
         let is_founder = node.id <= site.layout.founders;
-        let own = site.layout.configuration(node.id, &node.data_dir(), is_founder);
+        let mut own = site
+            .layout_of(node.id)
+            .configuration(node.id, &node.data_dir(), is_founder);
+        if site.network.is_some() {
+            own = with_region(&own, site, node.id);
+        }
         fs::write(node.config(), format!("{own}\n{limits}\n{common}"))?;
         if node.id == 1 {
             // `holdfast backup restore` needs the configuration of a new cluster.
@@ -65,7 +71,10 @@ impl System for Holdfast {
     }
 
     fn server(&self, site: &Site, node: &LocalNode) -> Command {
-        node.serve_command(&site.program)
+        let mut command = node.serve_command(&site.program);
+        // The addresses of regions are not loopback, but exist only in the benchmark's namespaces.
+        command.args(site.network.as_ref().map(|_| "--insecure"));
+        command
     }
 
     fn check_node(&self, site: &Site, node: u64) -> Result<()> {
@@ -84,11 +93,11 @@ impl System for Holdfast {
     }
 
     fn leader(&self, site: &Site) -> Result<u64> {
-        block_on(async { Ok(leader(site, &client(site)?).await?.0) })
+        Ok(status_of_leader(site)?.0)
     }
 
     fn term(&self, site: &Site) -> Result<Option<u64>> {
-        block_on(async { Ok(Some(leader(site, &client(site)?).await?.1.term)) })
+        Ok(Some(status_of_leader(site)?.1.term))
     }
 
     fn drive(&self, site: &Site, job: Job<'_>) -> Result<Done> {
@@ -99,9 +108,17 @@ impl System for Holdfast {
             as_if_remote()?;
             (caller, options.attempts_max) = (items::LIMITED_CALLER, Some(1));
         }
+        if let Some(staleness) = job.staleness {
+            let max_staleness = Some(staleness.try_into()?);
+            options.consistency = Some(v1::Consistency {
+                mode: Some(v1::consistency::Mode::Stale(v1::StaleRead { max_staleness })),
+                ..v1::Consistency::default()
+            });
+        }
+        let region = job.region;
         let connect = || {
             (0..clients)
-                .map(|_| client_of(site, caller))
+                .map(|_| client_of(site, caller, region))
                 .collect::<Result<_>>()
         };
         match job.items {
@@ -117,16 +134,56 @@ impl System for Holdfast {
 
 /// One SDK client. This must be called in a runtime.
 pub(crate) fn client(site: &Site) -> Result<Client> {
-    client_of(site, "")
+    client_of(site, "", None)
 }
 
-fn client_of(site: &Site, caller: &str) -> Result<Client> {
-    Ok(Client::connect(ClientConfig {
+/// A client that reads from the replicas of its region. If there are none, it calls the leader.
+fn client_of(site: &Site, caller: &str, region: Option<Region>) -> Result<Client> {
+    let config = ClientConfig {
         caller: caller.to_owned(),
         endpoints: site.layout.addresses(Endpoint::Client),
         admin_endpoints: site.layout.addresses(Endpoint::Admin),
         ..ClientConfig::default()
-    })?)
+    };
+    let Some(region) = region.filter(|region| !site.replicas_in(*region).is_empty()) else {
+        return Ok(Client::connect(config)?);
+    };
+    let near = Near {
+        zone: region.name(),
+        region: region.name(),
+    };
+    Ok(Client::connect_near(config, near)?)
+}
+
+/// Adds a node's place to its configuration. Each voter has a zone of its own.
+fn with_region(configuration: &str, site: &Site, id: u64) -> String {
+    let region = site.region_of(id).name();
+    let mut node = format!("[node]\nregion = '{region}'\n");
+    let mut cluster = format!("[cluster]\ncompress_between_regions = {}\n", site.tuning.compress);
+    if site.replicas.contains_key(&id) {
+        node += &format!("zone = '{region}'\nread_replica = true");
+        cluster += &format!("join = {:?}", site.layout.addresses(Endpoint::Peer));
+    } else {
+        node += &format!("zone = 'zone{id}'");
+    }
+    configuration
+        .replacen("[node]", &node, 1)
+        .replacen("[cluster]", &cluster, 1)
+}
+
+/// The id of the leader, and the status of its shard. This tries only once.
+pub(crate) fn status_of_leader(site: &Site) -> Result<(u64, v1::ShardStatus)> {
+    block_on(async { leader(site, &client(site)?).await })
+}
+
+/// The size of a founder's Raft log.
+pub(crate) fn log_bytes(site: &Site, node: u64) -> Result<u64> {
+    block_on(async {
+        let (address, options) = (site.layout.address(Endpoint::Admin, node), CallOptions::default());
+        let status = client(site)?.get_status_of(&address, &options).await?;
+        let disk = status.node.and_then(|node| node.disk);
+        Ok(disk.context("the status has no disk")?.log_bytes)
+    })
 }
 
 /// A `holdfast` command for this cluster, which runs in its home. Spaces separate the `words`.
@@ -156,7 +213,7 @@ async fn shard_of(site: &Site, client: &Client, node: u64) -> Result<v1::ShardSt
         attempts_max: Some(1),
         ..CallOptions::deadline(STATUS_LIMIT)
     };
-    let address = site.layout.address(Endpoint::Admin, node);
+    let address = site.layout_of(node).address(Endpoint::Admin, node);
     let status = client.get_status_of(&address, &once).await?;
     let serves = |node: v1::NodeStatus| node.serving() == v1::ServingState::Serving;
     ensure!(status.node.is_some_and(serves), "it does not serve requests");
