@@ -173,8 +173,8 @@ const (
 	// There are rules about who may do what, but the node does not enforce them, because it does not
 	// ask for certificates.
 	AlarmKind_ALARM_KIND_ROLES_NOT_ENFORCED AlarmKind = 11
-	// The data of the node was damaged, so the node began again without data. The alarm lasts until
-	// an operator has deleted the damaged data.
+	// The data of the node was damaged or lost, so the node began again without data. The alarm lasts
+	// until the node is a member, and an operator has deleted any damaged data.
 	AlarmKind_ALARM_KIND_NODE_REBUILT AlarmKind = 12
 	// A client has lately called with a certificate that expires soon, or has expired.
 	AlarmKind_ALARM_KIND_CLIENT_CERTIFICATE_EXPIRES AlarmKind = 13
@@ -185,6 +185,9 @@ const (
 	AlarmKind_ALARM_KIND_SECRETS_NOT_SEALED AlarmKind = 15
 	// The node cannot open the keys of the cluster. Calls that need a secret fail on it.
 	AlarmKind_ALARM_KIND_ROOT_KEY_UNAVAILABLE AlarmKind = 16
+	// The loss of one zone would leave no majority, a zone that should have the leader has no voter,
+	// or a voter is configured as a read replica.
+	AlarmKind_ALARM_KIND_ZONES_AT_RISK AlarmKind = 17
 )
 
 // Enum value maps for AlarmKind.
@@ -207,6 +210,7 @@ var (
 		14: "ALARM_KIND_ERASURE_LATE",
 		15: "ALARM_KIND_SECRETS_NOT_SEALED",
 		16: "ALARM_KIND_ROOT_KEY_UNAVAILABLE",
+		17: "ALARM_KIND_ZONES_AT_RISK",
 	}
 	AlarmKind_value = map[string]int32{
 		"ALARM_KIND_UNSPECIFIED":                0,
@@ -226,6 +230,7 @@ var (
 		"ALARM_KIND_ERASURE_LATE":               14,
 		"ALARM_KIND_SECRETS_NOT_SEALED":         15,
 		"ALARM_KIND_ROOT_KEY_UNAVAILABLE":       16,
+		"ALARM_KIND_ZONES_AT_RISK":              17,
 	}
 )
 
@@ -447,7 +452,9 @@ type Member struct {
 	// Its role.
 	Role MemberRole `protobuf:"varint,2,opt,name=role,proto3,enum=holdfast.v1.MemberRole" json:"role,omitempty"`
 	// Its addresses.
-	Addresses     *MemberAddresses `protobuf:"bytes,3,opt,name=addresses,proto3" json:"addresses,omitempty"`
+	Addresses *MemberAddresses `protobuf:"bytes,3,opt,name=addresses,proto3" json:"addresses,omitempty"`
+	// Where it runs. Unset: it has no zone and no region, and is no read replica.
+	Location      *Location `protobuf:"bytes,4,opt,name=location,proto3" json:"location,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -499,6 +506,13 @@ func (x *Member) GetRole() MemberRole {
 func (x *Member) GetAddresses() *MemberAddresses {
 	if x != nil {
 		return x.Addresses
+	}
+	return nil
+}
+
+func (x *Member) GetLocation() *Location {
+	if x != nil {
+		return x.Location
 	}
 	return nil
 }
@@ -3157,7 +3171,9 @@ type NodeOverview struct {
 	Load *NodeLoad `protobuf:"bytes,5,opt,name=load,proto3" json:"load,omitempty"`
 	// The latest slow requests, newest first, at most 50. The setting `log.slow_request_ms` says
 	// which are slow.
-	SlowRequests  []*RequestTiming `protobuf:"bytes,6,rep,name=slow_requests,json=slowRequests,proto3" json:"slow_requests,omitempty"`
+	SlowRequests []*RequestTiming `protobuf:"bytes,6,rep,name=slow_requests,json=slowRequests,proto3" json:"slow_requests,omitempty"`
+	// The last hour, oldest first. Only the console's `/history.json` has it.
+	History       []*LoadSample `protobuf:"bytes,7,rep,name=history,proto3" json:"history,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3234,6 +3250,113 @@ func (x *NodeOverview) GetSlowRequests() []*RequestTiming {
 	return nil
 }
 
+func (x *NodeOverview) GetHistory() []*LoadSample {
+	if x != nil {
+		return x.History
+	}
+	return nil
+}
+
+// What a node did in about ten seconds. Streams and calls of operators are left out.
+type LoadSample struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// When that time ended, according to the node's clock.
+	EndTime *timestamppb.Timestamp `protobuf:"bytes,1,opt,name=end_time,json=endTime,proto3" json:"end_time,omitempty"`
+	// Finished calls per second that only read.
+	ReadsPerSecond float64 `protobuf:"fixed64,2,opt,name=reads_per_second,json=readsPerSecond,proto3" json:"reads_per_second,omitempty"`
+	// Finished calls per second that change something.
+	WritesPerSecond float64 `protobuf:"fixed64,3,opt,name=writes_per_second,json=writesPerSecond,proto3" json:"writes_per_second,omitempty"`
+	// Calls per second that failed because of the cluster, as in `MethodLoad`.
+	FailuresPerSecond float64 `protobuf:"fixed64,4,opt,name=failures_per_second,json=failuresPerSecond,proto3" json:"failures_per_second,omitempty"`
+	// 99 % of the reads took at most about this long. Unset: there were none.
+	ReadP99Duration *durationpb.Duration `protobuf:"bytes,5,opt,name=read_p99_duration,json=readP99Duration,proto3" json:"read_p99_duration,omitempty"`
+	// The same for the writes.
+	WriteP99Duration *durationpb.Duration `protobuf:"bytes,6,opt,name=write_p99_duration,json=writeP99Duration,proto3" json:"write_p99_duration,omitempty"`
+	// Upper bound on the age of the node's state at the end. Unset: unknown.
+	Staleness     *durationpb.Duration `protobuf:"bytes,7,opt,name=staleness,proto3" json:"staleness,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *LoadSample) Reset() {
+	*x = LoadSample{}
+	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[40]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *LoadSample) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*LoadSample) ProtoMessage() {}
+
+func (x *LoadSample) ProtoReflect() protoreflect.Message {
+	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[40]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use LoadSample.ProtoReflect.Descriptor instead.
+func (*LoadSample) Descriptor() ([]byte, []int) {
+	return file_holdfast_v1_cluster_service_proto_rawDescGZIP(), []int{40}
+}
+
+func (x *LoadSample) GetEndTime() *timestamppb.Timestamp {
+	if x != nil {
+		return x.EndTime
+	}
+	return nil
+}
+
+func (x *LoadSample) GetReadsPerSecond() float64 {
+	if x != nil {
+		return x.ReadsPerSecond
+	}
+	return 0
+}
+
+func (x *LoadSample) GetWritesPerSecond() float64 {
+	if x != nil {
+		return x.WritesPerSecond
+	}
+	return 0
+}
+
+func (x *LoadSample) GetFailuresPerSecond() float64 {
+	if x != nil {
+		return x.FailuresPerSecond
+	}
+	return 0
+}
+
+func (x *LoadSample) GetReadP99Duration() *durationpb.Duration {
+	if x != nil {
+		return x.ReadP99Duration
+	}
+	return nil
+}
+
+func (x *LoadSample) GetWriteP99Duration() *durationpb.Duration {
+	if x != nil {
+		return x.WriteP99Duration
+	}
+	return nil
+}
+
+func (x *LoadSample) GetStaleness() *durationpb.Duration {
+	if x != nil {
+		return x.Staleness
+	}
+	return nil
+}
+
 // What a node has been doing.
 type NodeLoad struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -3249,7 +3372,7 @@ type NodeLoad struct {
 
 func (x *NodeLoad) Reset() {
 	*x = NodeLoad{}
-	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[40]
+	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3261,7 +3384,7 @@ func (x *NodeLoad) String() string {
 func (*NodeLoad) ProtoMessage() {}
 
 func (x *NodeLoad) ProtoReflect() protoreflect.Message {
-	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[40]
+	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3274,7 +3397,7 @@ func (x *NodeLoad) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeLoad.ProtoReflect.Descriptor instead.
 func (*NodeLoad) Descriptor() ([]byte, []int) {
-	return file_holdfast_v1_cluster_service_proto_rawDescGZIP(), []int{40}
+	return file_holdfast_v1_cluster_service_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *NodeLoad) GetWindow() *durationpb.Duration {
@@ -3318,7 +3441,7 @@ type MethodLoad struct {
 
 func (x *MethodLoad) Reset() {
 	*x = MethodLoad{}
-	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[41]
+	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3330,7 +3453,7 @@ func (x *MethodLoad) String() string {
 func (*MethodLoad) ProtoMessage() {}
 
 func (x *MethodLoad) ProtoReflect() protoreflect.Message {
-	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[41]
+	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3343,7 +3466,7 @@ func (x *MethodLoad) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MethodLoad.ProtoReflect.Descriptor instead.
 func (*MethodLoad) Descriptor() ([]byte, []int) {
-	return file_holdfast_v1_cluster_service_proto_rawDescGZIP(), []int{41}
+	return file_holdfast_v1_cluster_service_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *MethodLoad) GetMethod() string {
@@ -3399,7 +3522,7 @@ type QueueStatus struct {
 
 func (x *QueueStatus) Reset() {
 	*x = QueueStatus{}
-	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[42]
+	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3411,7 +3534,7 @@ func (x *QueueStatus) String() string {
 func (*QueueStatus) ProtoMessage() {}
 
 func (x *QueueStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[42]
+	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3424,7 +3547,7 @@ func (x *QueueStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QueueStatus.ProtoReflect.Descriptor instead.
 func (*QueueStatus) Descriptor() ([]byte, []int) {
-	return file_holdfast_v1_cluster_service_proto_rawDescGZIP(), []int{42}
+	return file_holdfast_v1_cluster_service_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *QueueStatus) GetQueue() string {
@@ -3479,7 +3602,7 @@ type RequestTiming struct {
 
 func (x *RequestTiming) Reset() {
 	*x = RequestTiming{}
-	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[43]
+	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3491,7 +3614,7 @@ func (x *RequestTiming) String() string {
 func (*RequestTiming) ProtoMessage() {}
 
 func (x *RequestTiming) ProtoReflect() protoreflect.Message {
-	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[43]
+	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3504,7 +3627,7 @@ func (x *RequestTiming) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RequestTiming.ProtoReflect.Descriptor instead.
 func (*RequestTiming) Descriptor() ([]byte, []int) {
-	return file_holdfast_v1_cluster_service_proto_rawDescGZIP(), []int{43}
+	return file_holdfast_v1_cluster_service_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *RequestTiming) GetEndTime() *timestamppb.Timestamp {
@@ -3570,7 +3693,7 @@ type RequestStage struct {
 
 func (x *RequestStage) Reset() {
 	*x = RequestStage{}
-	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[44]
+	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3582,7 +3705,7 @@ func (x *RequestStage) String() string {
 func (*RequestStage) ProtoMessage() {}
 
 func (x *RequestStage) ProtoReflect() protoreflect.Message {
-	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[44]
+	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3595,7 +3718,7 @@ func (x *RequestStage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RequestStage.ProtoReflect.Descriptor instead.
 func (*RequestStage) Descriptor() ([]byte, []int) {
-	return file_holdfast_v1_cluster_service_proto_rawDescGZIP(), []int{44}
+	return file_holdfast_v1_cluster_service_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *RequestStage) GetStage() string {
@@ -3627,7 +3750,7 @@ type Backup struct {
 
 func (x *Backup) Reset() {
 	*x = Backup{}
-	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[45]
+	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3639,7 +3762,7 @@ func (x *Backup) String() string {
 func (*Backup) ProtoMessage() {}
 
 func (x *Backup) ProtoReflect() protoreflect.Message {
-	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[45]
+	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3652,7 +3775,7 @@ func (x *Backup) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Backup.ProtoReflect.Descriptor instead.
 func (*Backup) Descriptor() ([]byte, []int) {
-	return file_holdfast_v1_cluster_service_proto_rawDescGZIP(), []int{45}
+	return file_holdfast_v1_cluster_service_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *Backup) GetName() string {
@@ -3690,7 +3813,7 @@ type SetLogLevelRequest struct {
 
 func (x *SetLogLevelRequest) Reset() {
 	*x = SetLogLevelRequest{}
-	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[46]
+	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3702,7 +3825,7 @@ func (x *SetLogLevelRequest) String() string {
 func (*SetLogLevelRequest) ProtoMessage() {}
 
 func (x *SetLogLevelRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[46]
+	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3715,7 +3838,7 @@ func (x *SetLogLevelRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetLogLevelRequest.ProtoReflect.Descriptor instead.
 func (*SetLogLevelRequest) Descriptor() ([]byte, []int) {
-	return file_holdfast_v1_cluster_service_proto_rawDescGZIP(), []int{46}
+	return file_holdfast_v1_cluster_service_proto_rawDescGZIP(), []int{47}
 }
 
 func (x *SetLogLevelRequest) GetLevel() string {
@@ -3743,7 +3866,7 @@ type SetLogLevelResponse struct {
 
 func (x *SetLogLevelResponse) Reset() {
 	*x = SetLogLevelResponse{}
-	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[47]
+	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3755,7 +3878,7 @@ func (x *SetLogLevelResponse) String() string {
 func (*SetLogLevelResponse) ProtoMessage() {}
 
 func (x *SetLogLevelResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[47]
+	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3768,7 +3891,7 @@ func (x *SetLogLevelResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetLogLevelResponse.ProtoReflect.Descriptor instead.
 func (*SetLogLevelResponse) Descriptor() ([]byte, []int) {
-	return file_holdfast_v1_cluster_service_proto_rawDescGZIP(), []int{47}
+	return file_holdfast_v1_cluster_service_proto_rawDescGZIP(), []int{48}
 }
 
 func (x *SetLogLevelResponse) GetLevel() string {
@@ -3791,7 +3914,7 @@ type RecordBackupRequest struct {
 
 func (x *RecordBackupRequest) Reset() {
 	*x = RecordBackupRequest{}
-	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[48]
+	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3803,7 +3926,7 @@ func (x *RecordBackupRequest) String() string {
 func (*RecordBackupRequest) ProtoMessage() {}
 
 func (x *RecordBackupRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[48]
+	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3816,7 +3939,7 @@ func (x *RecordBackupRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RecordBackupRequest.ProtoReflect.Descriptor instead.
 func (*RecordBackupRequest) Descriptor() ([]byte, []int) {
-	return file_holdfast_v1_cluster_service_proto_rawDescGZIP(), []int{48}
+	return file_holdfast_v1_cluster_service_proto_rawDescGZIP(), []int{49}
 }
 
 func (x *RecordBackupRequest) GetBackup() *Backup {
@@ -3844,7 +3967,7 @@ type RecordBackupResponse struct {
 
 func (x *RecordBackupResponse) Reset() {
 	*x = RecordBackupResponse{}
-	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[49]
+	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3856,7 +3979,7 @@ func (x *RecordBackupResponse) String() string {
 func (*RecordBackupResponse) ProtoMessage() {}
 
 func (x *RecordBackupResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[49]
+	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3869,7 +3992,7 @@ func (x *RecordBackupResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RecordBackupResponse.ProtoReflect.Descriptor instead.
 func (*RecordBackupResponse) Descriptor() ([]byte, []int) {
-	return file_holdfast_v1_cluster_service_proto_rawDescGZIP(), []int{49}
+	return file_holdfast_v1_cluster_service_proto_rawDescGZIP(), []int{50}
 }
 
 func (x *RecordBackupResponse) GetLastBackup() *Backup {
@@ -3883,15 +4006,16 @@ var File_holdfast_v1_cluster_service_proto protoreflect.FileDescriptor
 
 const file_holdfast_v1_cluster_service_proto_rawDesc = "" +
 	"\n" +
-	"!holdfast/v1/cluster_service.proto\x12\vholdfast.v1\x1a\x1fgoogle/api/field_behavior.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x18holdfast/v1/common.proto\x1a\x1eholdfast/v1/method_rules.proto\"e\n" +
+	"!holdfast/v1/cluster_service.proto\x12\vholdfast.v1\x1a\x1fgoogle/api/field_behavior.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x18holdfast/v1/common.proto\x1a\x1eholdfast/v1/method_rules.proto\x1a\x1eholdfast/v1/node_service.proto\"e\n" +
 	"\x0fMemberAddresses\x12\x18\n" +
 	"\x04peer\x18\x01 \x01(\tB\x04\xe2A\x01\x02R\x04peer\x12\x1c\n" +
 	"\x06client\x18\x02 \x01(\tB\x04\xe2A\x01\x02R\x06client\x12\x1a\n" +
-	"\x05admin\x18\x03 \x01(\tB\x04\xe2A\x01\x02R\x05admin\"\x8a\x01\n" +
+	"\x05admin\x18\x03 \x01(\tB\x04\xe2A\x01\x02R\x05admin\"\xbd\x01\n" +
 	"\x06Member\x12\x17\n" +
 	"\anode_id\x18\x01 \x01(\x04R\x06nodeId\x12+\n" +
 	"\x04role\x18\x02 \x01(\x0e2\x17.holdfast.v1.MemberRoleR\x04role\x12:\n" +
-	"\taddresses\x18\x03 \x01(\v2\x1c.holdfast.v1.MemberAddressesR\taddresses\"`\n" +
+	"\taddresses\x18\x03 \x01(\v2\x1c.holdfast.v1.MemberAddressesR\taddresses\x121\n" +
+	"\blocation\x18\x04 \x01(\v2\x15.holdfast.v1.LocationR\blocation\"`\n" +
 	"\n" +
 	"Membership\x12#\n" +
 	"\rmembership_id\x18\x01 \x01(\tR\fmembershipId\x12-\n" +
@@ -4104,14 +4228,24 @@ const file_holdfast_v1_cluster_service_proto_rawDesc = "" +
 	"createTime\x12/\n" +
 	"\x05nodes\x18\x04 \x03(\v2\x19.holdfast.v1.NodeOverviewR\x05nodes\x124\n" +
 	"\vlast_backup\x18\x05 \x01(\v2\x13.holdfast.v1.BackupR\n" +
-	"lastBackup\"\x8c\x02\n" +
+	"lastBackup\"\xbf\x02\n" +
 	"\fNodeOverview\x12\x17\n" +
 	"\anode_id\x18\x01 \x01(\x04R\x06nodeId\x12\x14\n" +
 	"\x05error\x18\x02 \x01(\tR\x05error\x12/\n" +
 	"\x06status\x18\x03 \x01(\v2\x17.holdfast.v1.NodeStatusR\x06status\x120\n" +
 	"\x06shards\x18\x04 \x03(\v2\x18.holdfast.v1.ShardStatusR\x06shards\x12)\n" +
 	"\x04load\x18\x05 \x01(\v2\x15.holdfast.v1.NodeLoadR\x04load\x12?\n" +
-	"\rslow_requests\x18\x06 \x03(\v2\x1a.holdfast.v1.RequestTimingR\fslowRequests\"\xa2\x01\n" +
+	"\rslow_requests\x18\x06 \x03(\v2\x1a.holdfast.v1.RequestTimingR\fslowRequests\x121\n" +
+	"\ahistory\x18\a \x03(\v2\x17.holdfast.v1.LoadSampleR\ahistory\"\x92\x03\n" +
+	"\n" +
+	"LoadSample\x125\n" +
+	"\bend_time\x18\x01 \x01(\v2\x1a.google.protobuf.TimestampR\aendTime\x12(\n" +
+	"\x10reads_per_second\x18\x02 \x01(\x01R\x0ereadsPerSecond\x12*\n" +
+	"\x11writes_per_second\x18\x03 \x01(\x01R\x0fwritesPerSecond\x12.\n" +
+	"\x13failures_per_second\x18\x04 \x01(\x01R\x11failuresPerSecond\x12E\n" +
+	"\x11read_p99_duration\x18\x05 \x01(\v2\x19.google.protobuf.DurationR\x0freadP99Duration\x12G\n" +
+	"\x12write_p99_duration\x18\x06 \x01(\v2\x19.google.protobuf.DurationR\x10writeP99Duration\x127\n" +
+	"\tstaleness\x18\a \x01(\v2\x19.google.protobuf.DurationR\tstaleness\"\xa2\x01\n" +
 	"\bNodeLoad\x121\n" +
 	"\x06window\x18\x01 \x01(\v2\x19.google.protobuf.DurationR\x06window\x121\n" +
 	"\amethods\x18\x02 \x03(\v2\x17.holdfast.v1.MethodLoadR\amethods\x120\n" +
@@ -4166,7 +4300,7 @@ const file_holdfast_v1_cluster_service_proto_rawDesc = "" +
 	"\x16SERVING_STATE_STARTING\x10\x01\x12\x19\n" +
 	"\x15SERVING_STATE_SERVING\x10\x02\x12\x1a\n" +
 	"\x16SERVING_STATE_DRAINING\x10\x03\x12\x1b\n" +
-	"\x17SERVING_STATE_NO_QUORUM\x10\x04*\x9d\x04\n" +
+	"\x17SERVING_STATE_NO_QUORUM\x10\x04*\xbb\x04\n" +
 	"\tAlarmKind\x12\x1a\n" +
 	"\x16ALARM_KIND_UNSPECIFIED\x10\x00\x12\x18\n" +
 	"\x14ALARM_KIND_DISK_FULL\x10\x01\x12\x18\n" +
@@ -4185,7 +4319,8 @@ const file_holdfast_v1_cluster_service_proto_rawDesc = "" +
 	"%ALARM_KIND_CLIENT_CERTIFICATE_EXPIRES\x10\r\x12\x1b\n" +
 	"\x17ALARM_KIND_ERASURE_LATE\x10\x0e\x12!\n" +
 	"\x1dALARM_KIND_SECRETS_NOT_SEALED\x10\x0f\x12#\n" +
-	"\x1fALARM_KIND_ROOT_KEY_UNAVAILABLE\x10\x10*\xb1\x01\n" +
+	"\x1fALARM_KIND_ROOT_KEY_UNAVAILABLE\x10\x10\x12\x1c\n" +
+	"\x18ALARM_KIND_ZONES_AT_RISK\x10\x11*\xb1\x01\n" +
 	"\vReplicaRole\x12\x1c\n" +
 	"\x18REPLICA_ROLE_UNSPECIFIED\x10\x00\x12\x17\n" +
 	"\x13REPLICA_ROLE_LEADER\x10\x01\x12\x19\n" +
@@ -4231,7 +4366,7 @@ func file_holdfast_v1_cluster_service_proto_rawDescGZIP() []byte {
 }
 
 var file_holdfast_v1_cluster_service_proto_enumTypes = make([]protoimpl.EnumInfo, 5)
-var file_holdfast_v1_cluster_service_proto_msgTypes = make([]protoimpl.MessageInfo, 50)
+var file_holdfast_v1_cluster_service_proto_msgTypes = make([]protoimpl.MessageInfo, 51)
 var file_holdfast_v1_cluster_service_proto_goTypes = []any{
 	(MemberRole)(0),                    // 0: holdfast.v1.MemberRole
 	(ServingState)(0),                  // 1: holdfast.v1.ServingState
@@ -4278,129 +4413,137 @@ var file_holdfast_v1_cluster_service_proto_goTypes = []any{
 	(*GetOverviewRequest)(nil),         // 42: holdfast.v1.GetOverviewRequest
 	(*GetOverviewResponse)(nil),        // 43: holdfast.v1.GetOverviewResponse
 	(*NodeOverview)(nil),               // 44: holdfast.v1.NodeOverview
-	(*NodeLoad)(nil),                   // 45: holdfast.v1.NodeLoad
-	(*MethodLoad)(nil),                 // 46: holdfast.v1.MethodLoad
-	(*QueueStatus)(nil),                // 47: holdfast.v1.QueueStatus
-	(*RequestTiming)(nil),              // 48: holdfast.v1.RequestTiming
-	(*RequestStage)(nil),               // 49: holdfast.v1.RequestStage
-	(*Backup)(nil),                     // 50: holdfast.v1.Backup
-	(*SetLogLevelRequest)(nil),         // 51: holdfast.v1.SetLogLevelRequest
-	(*SetLogLevelResponse)(nil),        // 52: holdfast.v1.SetLogLevelResponse
-	(*RecordBackupRequest)(nil),        // 53: holdfast.v1.RecordBackupRequest
-	(*RecordBackupResponse)(nil),       // 54: holdfast.v1.RecordBackupResponse
-	(*timestamppb.Timestamp)(nil),      // 55: google.protobuf.Timestamp
-	(*durationpb.Duration)(nil),        // 56: google.protobuf.Duration
-	(*RequestContext)(nil),             // 57: holdfast.v1.RequestContext
-	(*Consistency)(nil),                // 58: holdfast.v1.Consistency
+	(*LoadSample)(nil),                 // 45: holdfast.v1.LoadSample
+	(*NodeLoad)(nil),                   // 46: holdfast.v1.NodeLoad
+	(*MethodLoad)(nil),                 // 47: holdfast.v1.MethodLoad
+	(*QueueStatus)(nil),                // 48: holdfast.v1.QueueStatus
+	(*RequestTiming)(nil),              // 49: holdfast.v1.RequestTiming
+	(*RequestStage)(nil),               // 50: holdfast.v1.RequestStage
+	(*Backup)(nil),                     // 51: holdfast.v1.Backup
+	(*SetLogLevelRequest)(nil),         // 52: holdfast.v1.SetLogLevelRequest
+	(*SetLogLevelResponse)(nil),        // 53: holdfast.v1.SetLogLevelResponse
+	(*RecordBackupRequest)(nil),        // 54: holdfast.v1.RecordBackupRequest
+	(*RecordBackupResponse)(nil),       // 55: holdfast.v1.RecordBackupResponse
+	(*Location)(nil),                   // 56: holdfast.v1.Location
+	(*timestamppb.Timestamp)(nil),      // 57: google.protobuf.Timestamp
+	(*durationpb.Duration)(nil),        // 58: google.protobuf.Duration
+	(*RequestContext)(nil),             // 59: holdfast.v1.RequestContext
+	(*Consistency)(nil),                // 60: holdfast.v1.Consistency
 }
 var file_holdfast_v1_cluster_service_proto_depIdxs = []int32{
 	0,  // 0: holdfast.v1.Member.role:type_name -> holdfast.v1.MemberRole
 	5,  // 1: holdfast.v1.Member.addresses:type_name -> holdfast.v1.MemberAddresses
-	6,  // 2: holdfast.v1.Membership.members:type_name -> holdfast.v1.Member
-	10, // 3: holdfast.v1.GetStatusResponse.node:type_name -> holdfast.v1.NodeStatus
-	15, // 4: holdfast.v1.GetStatusResponse.shards:type_name -> holdfast.v1.ShardStatus
-	1,  // 5: holdfast.v1.NodeStatus.serving:type_name -> holdfast.v1.ServingState
-	55, // 6: holdfast.v1.NodeStatus.start_time:type_name -> google.protobuf.Timestamp
-	5,  // 7: holdfast.v1.NodeStatus.addresses:type_name -> holdfast.v1.MemberAddresses
-	13, // 8: holdfast.v1.NodeStatus.disk:type_name -> holdfast.v1.DiskStatus
-	14, // 9: holdfast.v1.NodeStatus.alarms:type_name -> holdfast.v1.Alarm
-	12, // 10: holdfast.v1.NodeStatus.watches:type_name -> holdfast.v1.WatchStatus
-	55, // 11: holdfast.v1.NodeStatus.log_archive_time:type_name -> google.protobuf.Timestamp
-	11, // 12: holdfast.v1.NodeStatus.privacy:type_name -> holdfast.v1.NodePrivacy
-	55, // 13: holdfast.v1.NodePrivacy.oldest_unclean_time:type_name -> google.protobuf.Timestamp
-	56, // 14: holdfast.v1.WatchStatus.lag:type_name -> google.protobuf.Duration
-	2,  // 15: holdfast.v1.Alarm.kind:type_name -> holdfast.v1.AlarmKind
-	55, // 16: holdfast.v1.Alarm.raise_time:type_name -> google.protobuf.Timestamp
-	3,  // 17: holdfast.v1.ShardStatus.role:type_name -> holdfast.v1.ReplicaRole
-	55, // 18: holdfast.v1.ShardStatus.log_time:type_name -> google.protobuf.Timestamp
-	56, // 19: holdfast.v1.ShardStatus.staleness:type_name -> google.protobuf.Duration
-	7,  // 20: holdfast.v1.ShardStatus.membership:type_name -> holdfast.v1.Membership
-	17, // 21: holdfast.v1.ShardStatus.progress:type_name -> holdfast.v1.MemberProgress
-	16, // 22: holdfast.v1.ShardStatus.membership_change:type_name -> holdfast.v1.MembershipChange
-	55, // 23: holdfast.v1.ShardStatus.finalize_time:type_name -> google.protobuf.Timestamp
-	56, // 24: holdfast.v1.MemberProgress.last_heard:type_name -> google.protobuf.Duration
-	18, // 25: holdfast.v1.MemberProgress.snapshot:type_name -> holdfast.v1.SnapshotProgress
-	4,  // 26: holdfast.v1.SnapshotProgress.step:type_name -> holdfast.v1.SnapshotStep
-	56, // 27: holdfast.v1.SnapshotProgress.time_left:type_name -> google.protobuf.Duration
-	5,  // 28: holdfast.v1.AddLearnerRequest.addresses:type_name -> holdfast.v1.MemberAddresses
-	57, // 29: holdfast.v1.AddLearnerRequest.context:type_name -> holdfast.v1.RequestContext
-	7,  // 30: holdfast.v1.AddLearnerResponse.membership:type_name -> holdfast.v1.Membership
-	57, // 31: holdfast.v1.PromoteMemberRequest.context:type_name -> holdfast.v1.RequestContext
-	7,  // 32: holdfast.v1.PromoteMemberResponse.membership:type_name -> holdfast.v1.Membership
-	57, // 33: holdfast.v1.RemoveMemberRequest.context:type_name -> holdfast.v1.RequestContext
-	7,  // 34: holdfast.v1.RemoveMemberResponse.membership:type_name -> holdfast.v1.Membership
-	5,  // 35: holdfast.v1.ReplaceMemberRequest.addresses:type_name -> holdfast.v1.MemberAddresses
-	57, // 36: holdfast.v1.ReplaceMemberRequest.context:type_name -> holdfast.v1.RequestContext
-	7,  // 37: holdfast.v1.ReplaceMemberResponse.membership:type_name -> holdfast.v1.Membership
-	5,  // 38: holdfast.v1.SetMemberAddressesRequest.addresses:type_name -> holdfast.v1.MemberAddresses
-	57, // 39: holdfast.v1.SetMemberAddressesRequest.context:type_name -> holdfast.v1.RequestContext
-	7,  // 40: holdfast.v1.SetMemberAddressesResponse.membership:type_name -> holdfast.v1.Membership
-	57, // 41: holdfast.v1.TransferLeadershipRequest.context:type_name -> holdfast.v1.RequestContext
-	57, // 42: holdfast.v1.DrainRequest.context:type_name -> holdfast.v1.RequestContext
-	10, // 43: holdfast.v1.DrainResponse.node:type_name -> holdfast.v1.NodeStatus
-	57, // 44: holdfast.v1.FinalizeUpgradeRequest.context:type_name -> holdfast.v1.RequestContext
-	57, // 45: holdfast.v1.TriggerSnapshotRequest.context:type_name -> holdfast.v1.RequestContext
-	58, // 46: holdfast.v1.ExportStateRequest.consistency:type_name -> holdfast.v1.Consistency
-	57, // 47: holdfast.v1.ExportStateRequest.context:type_name -> holdfast.v1.RequestContext
-	57, // 48: holdfast.v1.ReleaseStateRequest.context:type_name -> holdfast.v1.RequestContext
-	41, // 49: holdfast.v1.ExportStateResponse.header:type_name -> holdfast.v1.StateHeader
-	55, // 50: holdfast.v1.StateHeader.log_time:type_name -> google.protobuf.Timestamp
-	55, // 51: holdfast.v1.GetOverviewResponse.create_time:type_name -> google.protobuf.Timestamp
-	44, // 52: holdfast.v1.GetOverviewResponse.nodes:type_name -> holdfast.v1.NodeOverview
-	50, // 53: holdfast.v1.GetOverviewResponse.last_backup:type_name -> holdfast.v1.Backup
-	10, // 54: holdfast.v1.NodeOverview.status:type_name -> holdfast.v1.NodeStatus
-	15, // 55: holdfast.v1.NodeOverview.shards:type_name -> holdfast.v1.ShardStatus
-	45, // 56: holdfast.v1.NodeOverview.load:type_name -> holdfast.v1.NodeLoad
-	48, // 57: holdfast.v1.NodeOverview.slow_requests:type_name -> holdfast.v1.RequestTiming
-	56, // 58: holdfast.v1.NodeLoad.window:type_name -> google.protobuf.Duration
-	46, // 59: holdfast.v1.NodeLoad.methods:type_name -> holdfast.v1.MethodLoad
-	47, // 60: holdfast.v1.NodeLoad.queues:type_name -> holdfast.v1.QueueStatus
-	56, // 61: holdfast.v1.MethodLoad.median_duration:type_name -> google.protobuf.Duration
-	56, // 62: holdfast.v1.MethodLoad.p99_duration:type_name -> google.protobuf.Duration
-	55, // 63: holdfast.v1.RequestTiming.end_time:type_name -> google.protobuf.Timestamp
-	56, // 64: holdfast.v1.RequestTiming.duration:type_name -> google.protobuf.Duration
-	49, // 65: holdfast.v1.RequestTiming.stages:type_name -> holdfast.v1.RequestStage
-	56, // 66: holdfast.v1.RequestStage.duration:type_name -> google.protobuf.Duration
-	55, // 67: holdfast.v1.Backup.state_time:type_name -> google.protobuf.Timestamp
-	57, // 68: holdfast.v1.SetLogLevelRequest.context:type_name -> holdfast.v1.RequestContext
-	50, // 69: holdfast.v1.RecordBackupRequest.backup:type_name -> holdfast.v1.Backup
-	57, // 70: holdfast.v1.RecordBackupRequest.context:type_name -> holdfast.v1.RequestContext
-	50, // 71: holdfast.v1.RecordBackupResponse.last_backup:type_name -> holdfast.v1.Backup
-	8,  // 72: holdfast.v1.ClusterService.GetStatus:input_type -> holdfast.v1.GetStatusRequest
-	19, // 73: holdfast.v1.ClusterService.AddLearner:input_type -> holdfast.v1.AddLearnerRequest
-	21, // 74: holdfast.v1.ClusterService.PromoteMember:input_type -> holdfast.v1.PromoteMemberRequest
-	23, // 75: holdfast.v1.ClusterService.RemoveMember:input_type -> holdfast.v1.RemoveMemberRequest
-	25, // 76: holdfast.v1.ClusterService.ReplaceMember:input_type -> holdfast.v1.ReplaceMemberRequest
-	27, // 77: holdfast.v1.ClusterService.SetMemberAddresses:input_type -> holdfast.v1.SetMemberAddressesRequest
-	29, // 78: holdfast.v1.ClusterService.TransferLeadership:input_type -> holdfast.v1.TransferLeadershipRequest
-	31, // 79: holdfast.v1.ClusterService.Drain:input_type -> holdfast.v1.DrainRequest
-	33, // 80: holdfast.v1.ClusterService.FinalizeUpgrade:input_type -> holdfast.v1.FinalizeUpgradeRequest
-	35, // 81: holdfast.v1.ClusterService.TriggerSnapshot:input_type -> holdfast.v1.TriggerSnapshotRequest
-	37, // 82: holdfast.v1.ClusterService.ExportState:input_type -> holdfast.v1.ExportStateRequest
-	38, // 83: holdfast.v1.ClusterService.ReleaseState:input_type -> holdfast.v1.ReleaseStateRequest
-	42, // 84: holdfast.v1.ClusterService.GetOverview:input_type -> holdfast.v1.GetOverviewRequest
-	51, // 85: holdfast.v1.ClusterService.SetLogLevel:input_type -> holdfast.v1.SetLogLevelRequest
-	53, // 86: holdfast.v1.ClusterService.RecordBackup:input_type -> holdfast.v1.RecordBackupRequest
-	9,  // 87: holdfast.v1.ClusterService.GetStatus:output_type -> holdfast.v1.GetStatusResponse
-	20, // 88: holdfast.v1.ClusterService.AddLearner:output_type -> holdfast.v1.AddLearnerResponse
-	22, // 89: holdfast.v1.ClusterService.PromoteMember:output_type -> holdfast.v1.PromoteMemberResponse
-	24, // 90: holdfast.v1.ClusterService.RemoveMember:output_type -> holdfast.v1.RemoveMemberResponse
-	26, // 91: holdfast.v1.ClusterService.ReplaceMember:output_type -> holdfast.v1.ReplaceMemberResponse
-	28, // 92: holdfast.v1.ClusterService.SetMemberAddresses:output_type -> holdfast.v1.SetMemberAddressesResponse
-	30, // 93: holdfast.v1.ClusterService.TransferLeadership:output_type -> holdfast.v1.TransferLeadershipResponse
-	32, // 94: holdfast.v1.ClusterService.Drain:output_type -> holdfast.v1.DrainResponse
-	34, // 95: holdfast.v1.ClusterService.FinalizeUpgrade:output_type -> holdfast.v1.FinalizeUpgradeResponse
-	36, // 96: holdfast.v1.ClusterService.TriggerSnapshot:output_type -> holdfast.v1.TriggerSnapshotResponse
-	40, // 97: holdfast.v1.ClusterService.ExportState:output_type -> holdfast.v1.ExportStateResponse
-	39, // 98: holdfast.v1.ClusterService.ReleaseState:output_type -> holdfast.v1.ReleaseStateResponse
-	43, // 99: holdfast.v1.ClusterService.GetOverview:output_type -> holdfast.v1.GetOverviewResponse
-	52, // 100: holdfast.v1.ClusterService.SetLogLevel:output_type -> holdfast.v1.SetLogLevelResponse
-	54, // 101: holdfast.v1.ClusterService.RecordBackup:output_type -> holdfast.v1.RecordBackupResponse
-	87, // [87:102] is the sub-list for method output_type
-	72, // [72:87] is the sub-list for method input_type
-	72, // [72:72] is the sub-list for extension type_name
-	72, // [72:72] is the sub-list for extension extendee
-	0,  // [0:72] is the sub-list for field type_name
+	56, // 2: holdfast.v1.Member.location:type_name -> holdfast.v1.Location
+	6,  // 3: holdfast.v1.Membership.members:type_name -> holdfast.v1.Member
+	10, // 4: holdfast.v1.GetStatusResponse.node:type_name -> holdfast.v1.NodeStatus
+	15, // 5: holdfast.v1.GetStatusResponse.shards:type_name -> holdfast.v1.ShardStatus
+	1,  // 6: holdfast.v1.NodeStatus.serving:type_name -> holdfast.v1.ServingState
+	57, // 7: holdfast.v1.NodeStatus.start_time:type_name -> google.protobuf.Timestamp
+	5,  // 8: holdfast.v1.NodeStatus.addresses:type_name -> holdfast.v1.MemberAddresses
+	13, // 9: holdfast.v1.NodeStatus.disk:type_name -> holdfast.v1.DiskStatus
+	14, // 10: holdfast.v1.NodeStatus.alarms:type_name -> holdfast.v1.Alarm
+	12, // 11: holdfast.v1.NodeStatus.watches:type_name -> holdfast.v1.WatchStatus
+	57, // 12: holdfast.v1.NodeStatus.log_archive_time:type_name -> google.protobuf.Timestamp
+	11, // 13: holdfast.v1.NodeStatus.privacy:type_name -> holdfast.v1.NodePrivacy
+	57, // 14: holdfast.v1.NodePrivacy.oldest_unclean_time:type_name -> google.protobuf.Timestamp
+	58, // 15: holdfast.v1.WatchStatus.lag:type_name -> google.protobuf.Duration
+	2,  // 16: holdfast.v1.Alarm.kind:type_name -> holdfast.v1.AlarmKind
+	57, // 17: holdfast.v1.Alarm.raise_time:type_name -> google.protobuf.Timestamp
+	3,  // 18: holdfast.v1.ShardStatus.role:type_name -> holdfast.v1.ReplicaRole
+	57, // 19: holdfast.v1.ShardStatus.log_time:type_name -> google.protobuf.Timestamp
+	58, // 20: holdfast.v1.ShardStatus.staleness:type_name -> google.protobuf.Duration
+	7,  // 21: holdfast.v1.ShardStatus.membership:type_name -> holdfast.v1.Membership
+	17, // 22: holdfast.v1.ShardStatus.progress:type_name -> holdfast.v1.MemberProgress
+	16, // 23: holdfast.v1.ShardStatus.membership_change:type_name -> holdfast.v1.MembershipChange
+	57, // 24: holdfast.v1.ShardStatus.finalize_time:type_name -> google.protobuf.Timestamp
+	58, // 25: holdfast.v1.MemberProgress.last_heard:type_name -> google.protobuf.Duration
+	18, // 26: holdfast.v1.MemberProgress.snapshot:type_name -> holdfast.v1.SnapshotProgress
+	4,  // 27: holdfast.v1.SnapshotProgress.step:type_name -> holdfast.v1.SnapshotStep
+	58, // 28: holdfast.v1.SnapshotProgress.time_left:type_name -> google.protobuf.Duration
+	5,  // 29: holdfast.v1.AddLearnerRequest.addresses:type_name -> holdfast.v1.MemberAddresses
+	59, // 30: holdfast.v1.AddLearnerRequest.context:type_name -> holdfast.v1.RequestContext
+	7,  // 31: holdfast.v1.AddLearnerResponse.membership:type_name -> holdfast.v1.Membership
+	59, // 32: holdfast.v1.PromoteMemberRequest.context:type_name -> holdfast.v1.RequestContext
+	7,  // 33: holdfast.v1.PromoteMemberResponse.membership:type_name -> holdfast.v1.Membership
+	59, // 34: holdfast.v1.RemoveMemberRequest.context:type_name -> holdfast.v1.RequestContext
+	7,  // 35: holdfast.v1.RemoveMemberResponse.membership:type_name -> holdfast.v1.Membership
+	5,  // 36: holdfast.v1.ReplaceMemberRequest.addresses:type_name -> holdfast.v1.MemberAddresses
+	59, // 37: holdfast.v1.ReplaceMemberRequest.context:type_name -> holdfast.v1.RequestContext
+	7,  // 38: holdfast.v1.ReplaceMemberResponse.membership:type_name -> holdfast.v1.Membership
+	5,  // 39: holdfast.v1.SetMemberAddressesRequest.addresses:type_name -> holdfast.v1.MemberAddresses
+	59, // 40: holdfast.v1.SetMemberAddressesRequest.context:type_name -> holdfast.v1.RequestContext
+	7,  // 41: holdfast.v1.SetMemberAddressesResponse.membership:type_name -> holdfast.v1.Membership
+	59, // 42: holdfast.v1.TransferLeadershipRequest.context:type_name -> holdfast.v1.RequestContext
+	59, // 43: holdfast.v1.DrainRequest.context:type_name -> holdfast.v1.RequestContext
+	10, // 44: holdfast.v1.DrainResponse.node:type_name -> holdfast.v1.NodeStatus
+	59, // 45: holdfast.v1.FinalizeUpgradeRequest.context:type_name -> holdfast.v1.RequestContext
+	59, // 46: holdfast.v1.TriggerSnapshotRequest.context:type_name -> holdfast.v1.RequestContext
+	60, // 47: holdfast.v1.ExportStateRequest.consistency:type_name -> holdfast.v1.Consistency
+	59, // 48: holdfast.v1.ExportStateRequest.context:type_name -> holdfast.v1.RequestContext
+	59, // 49: holdfast.v1.ReleaseStateRequest.context:type_name -> holdfast.v1.RequestContext
+	41, // 50: holdfast.v1.ExportStateResponse.header:type_name -> holdfast.v1.StateHeader
+	57, // 51: holdfast.v1.StateHeader.log_time:type_name -> google.protobuf.Timestamp
+	57, // 52: holdfast.v1.GetOverviewResponse.create_time:type_name -> google.protobuf.Timestamp
+	44, // 53: holdfast.v1.GetOverviewResponse.nodes:type_name -> holdfast.v1.NodeOverview
+	51, // 54: holdfast.v1.GetOverviewResponse.last_backup:type_name -> holdfast.v1.Backup
+	10, // 55: holdfast.v1.NodeOverview.status:type_name -> holdfast.v1.NodeStatus
+	15, // 56: holdfast.v1.NodeOverview.shards:type_name -> holdfast.v1.ShardStatus
+	46, // 57: holdfast.v1.NodeOverview.load:type_name -> holdfast.v1.NodeLoad
+	49, // 58: holdfast.v1.NodeOverview.slow_requests:type_name -> holdfast.v1.RequestTiming
+	45, // 59: holdfast.v1.NodeOverview.history:type_name -> holdfast.v1.LoadSample
+	57, // 60: holdfast.v1.LoadSample.end_time:type_name -> google.protobuf.Timestamp
+	58, // 61: holdfast.v1.LoadSample.read_p99_duration:type_name -> google.protobuf.Duration
+	58, // 62: holdfast.v1.LoadSample.write_p99_duration:type_name -> google.protobuf.Duration
+	58, // 63: holdfast.v1.LoadSample.staleness:type_name -> google.protobuf.Duration
+	58, // 64: holdfast.v1.NodeLoad.window:type_name -> google.protobuf.Duration
+	47, // 65: holdfast.v1.NodeLoad.methods:type_name -> holdfast.v1.MethodLoad
+	48, // 66: holdfast.v1.NodeLoad.queues:type_name -> holdfast.v1.QueueStatus
+	58, // 67: holdfast.v1.MethodLoad.median_duration:type_name -> google.protobuf.Duration
+	58, // 68: holdfast.v1.MethodLoad.p99_duration:type_name -> google.protobuf.Duration
+	57, // 69: holdfast.v1.RequestTiming.end_time:type_name -> google.protobuf.Timestamp
+	58, // 70: holdfast.v1.RequestTiming.duration:type_name -> google.protobuf.Duration
+	50, // 71: holdfast.v1.RequestTiming.stages:type_name -> holdfast.v1.RequestStage
+	58, // 72: holdfast.v1.RequestStage.duration:type_name -> google.protobuf.Duration
+	57, // 73: holdfast.v1.Backup.state_time:type_name -> google.protobuf.Timestamp
+	59, // 74: holdfast.v1.SetLogLevelRequest.context:type_name -> holdfast.v1.RequestContext
+	51, // 75: holdfast.v1.RecordBackupRequest.backup:type_name -> holdfast.v1.Backup
+	59, // 76: holdfast.v1.RecordBackupRequest.context:type_name -> holdfast.v1.RequestContext
+	51, // 77: holdfast.v1.RecordBackupResponse.last_backup:type_name -> holdfast.v1.Backup
+	8,  // 78: holdfast.v1.ClusterService.GetStatus:input_type -> holdfast.v1.GetStatusRequest
+	19, // 79: holdfast.v1.ClusterService.AddLearner:input_type -> holdfast.v1.AddLearnerRequest
+	21, // 80: holdfast.v1.ClusterService.PromoteMember:input_type -> holdfast.v1.PromoteMemberRequest
+	23, // 81: holdfast.v1.ClusterService.RemoveMember:input_type -> holdfast.v1.RemoveMemberRequest
+	25, // 82: holdfast.v1.ClusterService.ReplaceMember:input_type -> holdfast.v1.ReplaceMemberRequest
+	27, // 83: holdfast.v1.ClusterService.SetMemberAddresses:input_type -> holdfast.v1.SetMemberAddressesRequest
+	29, // 84: holdfast.v1.ClusterService.TransferLeadership:input_type -> holdfast.v1.TransferLeadershipRequest
+	31, // 85: holdfast.v1.ClusterService.Drain:input_type -> holdfast.v1.DrainRequest
+	33, // 86: holdfast.v1.ClusterService.FinalizeUpgrade:input_type -> holdfast.v1.FinalizeUpgradeRequest
+	35, // 87: holdfast.v1.ClusterService.TriggerSnapshot:input_type -> holdfast.v1.TriggerSnapshotRequest
+	37, // 88: holdfast.v1.ClusterService.ExportState:input_type -> holdfast.v1.ExportStateRequest
+	38, // 89: holdfast.v1.ClusterService.ReleaseState:input_type -> holdfast.v1.ReleaseStateRequest
+	42, // 90: holdfast.v1.ClusterService.GetOverview:input_type -> holdfast.v1.GetOverviewRequest
+	52, // 91: holdfast.v1.ClusterService.SetLogLevel:input_type -> holdfast.v1.SetLogLevelRequest
+	54, // 92: holdfast.v1.ClusterService.RecordBackup:input_type -> holdfast.v1.RecordBackupRequest
+	9,  // 93: holdfast.v1.ClusterService.GetStatus:output_type -> holdfast.v1.GetStatusResponse
+	20, // 94: holdfast.v1.ClusterService.AddLearner:output_type -> holdfast.v1.AddLearnerResponse
+	22, // 95: holdfast.v1.ClusterService.PromoteMember:output_type -> holdfast.v1.PromoteMemberResponse
+	24, // 96: holdfast.v1.ClusterService.RemoveMember:output_type -> holdfast.v1.RemoveMemberResponse
+	26, // 97: holdfast.v1.ClusterService.ReplaceMember:output_type -> holdfast.v1.ReplaceMemberResponse
+	28, // 98: holdfast.v1.ClusterService.SetMemberAddresses:output_type -> holdfast.v1.SetMemberAddressesResponse
+	30, // 99: holdfast.v1.ClusterService.TransferLeadership:output_type -> holdfast.v1.TransferLeadershipResponse
+	32, // 100: holdfast.v1.ClusterService.Drain:output_type -> holdfast.v1.DrainResponse
+	34, // 101: holdfast.v1.ClusterService.FinalizeUpgrade:output_type -> holdfast.v1.FinalizeUpgradeResponse
+	36, // 102: holdfast.v1.ClusterService.TriggerSnapshot:output_type -> holdfast.v1.TriggerSnapshotResponse
+	40, // 103: holdfast.v1.ClusterService.ExportState:output_type -> holdfast.v1.ExportStateResponse
+	39, // 104: holdfast.v1.ClusterService.ReleaseState:output_type -> holdfast.v1.ReleaseStateResponse
+	43, // 105: holdfast.v1.ClusterService.GetOverview:output_type -> holdfast.v1.GetOverviewResponse
+	53, // 106: holdfast.v1.ClusterService.SetLogLevel:output_type -> holdfast.v1.SetLogLevelResponse
+	55, // 107: holdfast.v1.ClusterService.RecordBackup:output_type -> holdfast.v1.RecordBackupResponse
+	93, // [93:108] is the sub-list for method output_type
+	78, // [78:93] is the sub-list for method input_type
+	78, // [78:78] is the sub-list for extension type_name
+	78, // [78:78] is the sub-list for extension extendee
+	0,  // [0:78] is the sub-list for field type_name
 }
 
 func init() { file_holdfast_v1_cluster_service_proto_init() }
@@ -4410,6 +4553,7 @@ func file_holdfast_v1_cluster_service_proto_init() {
 	}
 	file_holdfast_v1_common_proto_init()
 	file_holdfast_v1_method_rules_proto_init()
+	file_holdfast_v1_node_service_proto_init()
 	file_holdfast_v1_cluster_service_proto_msgTypes[6].OneofWrappers = []any{}
 	file_holdfast_v1_cluster_service_proto_msgTypes[12].OneofWrappers = []any{}
 	file_holdfast_v1_cluster_service_proto_msgTypes[35].OneofWrappers = []any{
@@ -4422,7 +4566,7 @@ func file_holdfast_v1_cluster_service_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_holdfast_v1_cluster_service_proto_rawDesc), len(file_holdfast_v1_cluster_service_proto_rawDesc)),
 			NumEnums:      5,
-			NumMessages:   50,
+			NumMessages:   51,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -66,8 +66,9 @@ type ClusterServiceClient interface {
 	// has the port of another service of the node, MEMBER_EXISTS, MEMBERSHIP_CHANGED,
 	// MEMBERSHIP_CHANGE_IN_PROGRESS.
 	AddLearner(ctx context.Context, in *AddLearnerRequest, opts ...grpc.CallOption) (*AddLearnerResponse, error)
-	// Makes a learner a voter, once it has caught up. Errors: MEMBER_NOT_FOUND, MEMBER_LAGS,
-	// QUORUM_AT_RISK, MEMBERSHIP_CHANGED, MEMBERSHIP_CHANGE_IN_PROGRESS.
+	// Makes a learner a voter, once it has caught up. Errors: INVALID_FIELD if it is a read replica,
+	// MEMBER_NOT_FOUND, MEMBER_LAGS, QUORUM_AT_RISK, MEMBERSHIP_CHANGED,
+	// MEMBERSHIP_CHANGE_IN_PROGRESS.
 	PromoteMember(ctx context.Context, in *PromoteMemberRequest, opts ...grpc.CallOption) (*PromoteMemberResponse, error)
 	// Removes a member permanently: its node id is never reused. Errors: MEMBER_NOT_FOUND,
 	// QUORUM_AT_RISK, MEMBERSHIP_CHANGED, MEMBERSHIP_CHANGE_IN_PROGRESS.
@@ -320,8 +321,9 @@ type ClusterServiceServer interface {
 	// has the port of another service of the node, MEMBER_EXISTS, MEMBERSHIP_CHANGED,
 	// MEMBERSHIP_CHANGE_IN_PROGRESS.
 	AddLearner(context.Context, *AddLearnerRequest) (*AddLearnerResponse, error)
-	// Makes a learner a voter, once it has caught up. Errors: MEMBER_NOT_FOUND, MEMBER_LAGS,
-	// QUORUM_AT_RISK, MEMBERSHIP_CHANGED, MEMBERSHIP_CHANGE_IN_PROGRESS.
+	// Makes a learner a voter, once it has caught up. Errors: INVALID_FIELD if it is a read replica,
+	// MEMBER_NOT_FOUND, MEMBER_LAGS, QUORUM_AT_RISK, MEMBERSHIP_CHANGED,
+	// MEMBERSHIP_CHANGE_IN_PROGRESS.
 	PromoteMember(context.Context, *PromoteMemberRequest) (*PromoteMemberResponse, error)
 	// Removes a member permanently: its node id is never reused. Errors: MEMBER_NOT_FOUND,
 	// QUORUM_AT_RISK, MEMBERSHIP_CHANGED, MEMBERSHIP_CHANGE_IN_PROGRESS.

@@ -227,7 +227,8 @@ func (*LinearizableRead) Descriptor() ([]byte, []int) {
 	return file_holdfast_v1_common_proto_rawDescGZIP(), []int{2}
 }
 
-// A read that may return older data.
+// A read that may return older data. The response's metadata `holdfast-staleness-ms` has an upper
+// bound on its age, if the node knows one.
 type StaleRead struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// How old the data may be, measured from the last moment at which a quorum is known to have
