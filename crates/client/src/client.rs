@@ -105,11 +105,11 @@ impl Client {
         Box::pin(async move {
             let options = CallOptions::deadline(LIST_DEADLINE);
             let listed = self.list_nodes(v1::ListNodesRequest {}, &options).await;
-            if let (Some(nearby), Ok(listed)) = (&self.shared.nearby, listed)
-                && !listed.nodes.is_empty()
-            {
+            let Some(nearby) = &self.shared.nearby else { return };
+            if let Some(listed) = listed.ok().filter(|listed| !listed.nodes.is_empty()) {
                 nearby.learn(&listed.nodes);
             }
+            nearby.has_asked.send_replace(true);
         })
     }
 

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use holdfast_api::v1;
 use parking_lot::Mutex;
+use tokio::sync::watch;
 use tokio::time::Instant;
 use tonic::transport::Channel;
 
@@ -41,6 +42,8 @@ pub(crate) struct Nearby {
     caller: Near,
     connector: Connector,
     state: Mutex<State>,
+    /// Whether the first attempt to get the list has ended.
+    pub(crate) has_asked: watch::Sender<bool>,
 }
 
 struct State {
@@ -97,6 +100,7 @@ impl Nearby {
             caller,
             connector,
             state: Mutex::new(state),
+            has_asked: watch::channel(false).0,
         }
     }
 

@@ -11,6 +11,8 @@ use crate::error::{ClientError, Outcome};
 
 /// Maximum time between two messages of an export.
 const EXPORT_SILENCE_MAX: Duration = Duration::from_secs(30);
+/// How long a stream waits for the first list of near nodes.
+const LIST_PATIENCE: Duration = Duration::from_secs(1);
 
 impl Call<'_> {
     /// Opens a stream and reads its first message. `header_of` returns what the caller needs from
@@ -27,6 +29,11 @@ impl Call<'_> {
         S: Fn(Channel, Request<M>) -> F,
         F: Future<Output = Result<Response<Streaming<T>>, Status>>,
     {
+        // A stream stays on its node, so it waits a moment until the near ones are known.
+        if let Some(nearby) = self.nearby {
+            let mut has_asked = nearby.has_asked.subscribe();
+            drop(tokio::time::timeout(LIST_PATIENCE, has_asked.wait_for(|has| *has)).await);
+        }
         let call = Call {
             opens_stream: true,
             ..self

@@ -140,9 +140,7 @@ pub(super) fn voters_beside(status: &GroupStatus, member: &MemberStatus) -> usiz
 
 /// The leader's alarm about the zones of the voters.
 pub(crate) fn condition(status: &GroupStatus, preferred: &[String]) -> Option<Condition> {
-    // The zones are recorded a moment after a cluster is created.
-    let is_known = voters(status).any(|voter| voter.location != Default::default());
-    if status.leader != Some(status.node_id) || status.membership_changing() || !is_known {
+    if status.leader != Some(status.node_id) || status.membership_changing() {
         return None;
     }
     let (all, mut found) = (voters(status).count(), Vec::new());
@@ -156,10 +154,9 @@ pub(crate) fn condition(status: &GroupStatus, preferred: &[String]) -> Option<Co
              three zones"
         ));
     }
-    for zone in preferred
-        .iter()
-        .filter(|zone| voters(status).all(|voter| voter.location.zone != **zone))
-    {
+    // The zones are recorded a moment after a cluster is created.
+    let may_be_in = |zone: &str| voters(status).any(|voter| ["", zone].contains(&&*voter.location.zone));
+    for zone in preferred.iter().filter(|zone| !may_be_in(zone)) {
         found.push(format!(
             "automation.leader_zones names zone {zone}, which has no voter and so never gets the leader"
         ));
@@ -209,6 +206,7 @@ mod tests {
         ] {
             assert_eq!(alarm(fine, &[]), "");
         }
+        assert_eq!(alarm(&["a", "", ""], &["b".into()]), "", "not recorded yet");
         assert!(alarm(&["a", "b", "b"], &[]).starts_with("zone b has 2 of the 3 voters"));
         assert!(alarm(&["a", "a", "b", "c"], &[]).starts_with("zone a has 2 of the 4 voters"));
         assert!(alarm(&["a", "b", "c"], &["d".into()]).contains("names zone d, which has no voter"));
