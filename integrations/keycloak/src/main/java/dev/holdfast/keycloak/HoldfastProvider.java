@@ -26,6 +26,7 @@ import org.keycloak.credential.CredentialInput;
 import org.keycloak.credential.CredentialInputUpdater;
 import org.keycloak.credential.CredentialInputValidator;
 import org.keycloak.credential.CredentialModel;
+import org.keycloak.credential.CredentialProvider;
 import org.keycloak.models.GroupModel;
 import org.keycloak.models.KeycloakSession;
 import org.keycloak.models.ModelException;
@@ -195,7 +196,7 @@ public final class HoldfastProvider
     }
     return PASSWORD.equals(input.getType())
         ? logins(user).checkPassword(answer)
-        : logins(user).checkCode(answer);
+        : logins(user).checkCode(answer, () -> isValidInKeycloak(realm, user, input));
   }
 
   @Override
@@ -246,6 +247,12 @@ public final class HoldfastProvider
   @Override
   public void close() {
     // The client belongs to the factory.
+  }
+
+  /** Checks a code against an app in Keycloak's own database, which uses the code up there. */
+  private boolean isValidInKeycloak(RealmModel realm, UserModel user, CredentialInput input) {
+    Object apps = session.getProvider(CredentialProvider.class, "keycloak-otp");
+    return apps instanceof CredentialInputValidator own && own.isValid(realm, user, input);
   }
 
   private Logins logins(UserModel user) {

@@ -18,6 +18,7 @@ import dev.holdfast.v1.ReplaceCredentialRequest;
 import java.time.Instant;
 import java.util.List;
 import java.util.OptionalLong;
+import java.util.function.BooleanSupplier;
 import org.bouncycastle.crypto.DataLengthException;
 
 /** The credentials of one account, used in the steps that docs/logins.md describes. */
@@ -72,8 +73,17 @@ record Logins(Holdfast holdfast, String name) {
     return true;
   }
 
-  boolean checkCode(String code) {
+  /**
+   * Checks a code against the apps in Holdfast and in Keycloak. Keycloak tries its own apps after
+   * each refusal, so a code is always used up there, too. Otherwise it would work twice for an app
+   * that both know.
+   */
+  boolean checkCode(String code, BooleanSupplier useInKeycloak) {
     List<Credential> apps = secrets(CredentialKind.CREDENTIAL_KIND_TOTP);
+    if (apps.isEmpty()) {
+      return false;
+    }
+    boolean validInKeycloak = useInKeycloak.getAsBoolean();
     var login = RecordLoginRequest.newBuilder().setMethod("totp");
     for (Credential app : apps) {
       OptionalLong step = Secrets.stepOf(code, app.getTotp(), Instant.now());
@@ -86,7 +96,9 @@ record Logins(Holdfast holdfast, String name) {
         return record(login, LoginResult.LOGIN_RESULT_SUCCESS);
       }
     }
-    return !apps.isEmpty() && record(login, LoginResult.LOGIN_RESULT_FAILURE);
+    return record(
+        login,
+        validInKeycloak ? LoginResult.LOGIN_RESULT_SUCCESS : LoginResult.LOGIN_RESULT_FAILURE);
   }
 
   void setPassword(String password) {

@@ -27,6 +27,7 @@ import java.nio.charset.StandardCharsets;
 import java.nio.file.Files;
 import java.nio.file.Path;
 import java.util.Arrays;
+import java.util.Calendar;
 import java.util.List;
 import java.util.Map;
 import org.junit.jupiter.api.AfterAll;
@@ -34,6 +35,7 @@ import org.junit.jupiter.api.BeforeAll;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.io.CleanupMode;
 import org.junit.jupiter.api.io.TempDir;
+import org.keycloak.models.utils.Base32;
 import org.keycloak.models.utils.TimeBasedOTP;
 import org.openqa.selenium.By;
 import org.openqa.selenium.chrome.ChromeDriver;
@@ -43,6 +45,7 @@ import org.openqa.selenium.chrome.ChromeOptions;
 /** The real Keycloak on three nodes, set up as docs/keycloak.md says, and used in a browser. */
 class KeycloakIT {
   private static final HttpClient HTTP = HttpClient.newHttpClient();
+  private static final String SECRET = "12345678901234567890";
 
   @TempDir(cleanup = CleanupMode.ON_SUCCESS)
   static Path directory;
@@ -241,14 +244,42 @@ class KeycloakIT {
   @Test
   void anImportedAuthenticatorAppIsRequiredAndEachCodeWorksOnce() throws Exception {
     imported("linus");
-    Files.writeString(directory.resolve("totp.txt"), "GEZDGNBVGY3TQOJQGEZDGNBVGY3TQOJQ");
-    cluster.command("credential", "add", "linus", "--kind", "totp", "--from", "totp.txt");
+    addAppInHoldfast("linus", SECRET);
     logIn("linus@example.com", "pässword", "");
-    String code =
-        new TimeBasedOTP().generateTOTP("12345678901234567890".getBytes(StandardCharsets.UTF_8));
+    String code = code(SECRET, 0);
     submit(Map.of("otp", code));
     assertLoggedIn();
     logIn("linus@example.com", "pässword", "");
+    submit(Map.of("otp", code));
+    assertPageSays("Invalid authenticator code");
+  }
+
+  @Test
+  void withAnAppInEachStoreEitherCodeIsASuccess() throws Exception {
+    imported("edsger");
+    String own = addAppInKeycloak("edsger");
+    addAppInHoldfast("edsger", SECRET);
+    for (String secret : List.of(own, SECRET)) {
+      logIn("edsger@example.com", "pässword", "");
+      submit(Map.of("otp", code(secret, 100)));
+      assertPageSays("Invalid authenticator code");
+      assertEquals(1, record("edsger").getActivity().getFailuresSinceSuccess());
+      submit(Map.of("otp", code(secret, 1)));
+      assertLoggedIn();
+      assertEquals(0, record("edsger").getActivity().getFailuresSinceSuccess());
+    }
+  }
+
+  @Test
+  void aCodeOfAnAppThatBothStoresKnowWorksOnce() throws Exception {
+    imported("barbara");
+    String secret = addAppInKeycloak("barbara");
+    addAppInHoldfast("barbara", secret);
+    logIn("barbara@example.com", "pässword", "");
+    String code = code(secret, 1);
+    submit(Map.of("otp", code));
+    assertLoggedIn();
+    logIn("barbara@example.com", "pässword", "");
     submit(Map.of("otp", code));
     assertPageSays("Invalid authenticator code");
   }
@@ -319,6 +350,30 @@ class KeycloakIT {
         """
             .formatted(id, SecretsTest.BCRYPT));
     cluster.command("import", id + ".jsonl", "--from", "auth0");
+  }
+
+  /** Returns the app's secret. Its current code is used up. */
+  private static String addAppInKeycloak(String id) throws Exception {
+    logIn(id + "@example.com", "pässword", "&kc_action=CONFIGURE_TOTP");
+    String secret = browser.findElement(By.id("totpSecret")).getDomProperty("value");
+    submit(Map.of("totp", code(secret, 0), "userLabel", "phone"));
+    assertLoggedIn();
+    return secret;
+  }
+
+  private static void addAppInHoldfast(String id, String secret) throws Exception {
+    Files.writeString(
+        directory.resolve("totp.txt"), Base32.encode(secret.getBytes(StandardCharsets.UTF_8)));
+    cluster.command("credential", "add", id, "--kind", "totp", "--from", "totp.txt");
+  }
+
+  /** The code that an app shows this many steps from now. Both stores accept the next one. */
+  private static String code(String secret, int steps) {
+    Calendar then = Calendar.getInstance();
+    then.add(Calendar.SECOND, 30 * steps);
+    TimeBasedOTP app = new TimeBasedOTP();
+    app.setCalendar(then);
+    return app.generateTOTP(secret.getBytes(StandardCharsets.UTF_8));
   }
 
   private static GetLoginRecordResponse record(String id) {
