@@ -1,9 +1,16 @@
-// Fills the page with the newest overview every two seconds. All text is set as text, never as
-// markup, because parts of it come from users and other nodes.
+// Fills the page with the newest overview every two seconds, and with the history every ten. All
+// text is set as text, never as markup, because parts of it come from users and other nodes.
 
-import * as view from "/view.js";
+import * as graphs from "./graphs.js";
+import * as view from "./view.js";
 
-const PAUSE_MS = 2000;
+const OVERVIEW_PAUSE_MS = 2000;
+const HISTORY_PAUSE_MS = 10_000;
+/** A request that takes longer has failed. Otherwise a node that hangs would look healthy. */
+const PATIENCE_MS = 10_000;
+
+/** What the graphs show. `chosen` is the id of the only node to draw. @type {{ all: graphs.Series[], now: number, chosen?: string }} */
+const past = { all: [], now: 0 };
 
 /** The tables, and what stands in their place while they are empty. @type {[string, (overview: any) => view.Table, string][]} */
 const TABLES = [
@@ -39,8 +46,17 @@ function draw({ head, rows }) {
   // The row of a node that does not respond is short, and does not show which columns are numbers.
   const full = rows.find((row) => row.length === head.length) ?? [];
   titles.append(...head.map((text, at) => element("th", { text, kind: isNumber(full[at]) ? "number" : "" })));
-  const body = table.createTBody();
+  /** @type {HTMLTableSectionElement | undefined} */
+  let body;
   for (const row of rows) {
+    if (row[0].kind === "group") {
+      const heading = element("th", row[0], head.length);
+      heading.setAttribute("scope", "rowgroup");
+      body = table.createTBody();
+      body.insertRow().append(heading);
+      continue;
+    }
+    body ??= table.createTBody();
     // The last cell of a short row takes the rest of the width.
     const rest = 1 + head.length - row.length;
     body.insertRow().append(...row.map((cell, at) => element("td", cell, at === row.length - 1 ? rest : 1)));
@@ -59,17 +75,51 @@ function show(overview) {
   }
 }
 
-async function repeat() {
-  try {
-    const response = await fetch("/overview.json");
-    if (!response.ok) throw new Error(await response.text());
-    show(await response.json());
-  } catch (error) {
-    const why = error instanceof Error ? error.message : String(error);
-    place("summary").textContent = `This node does not respond, so the page is out of date: ${why}`;
-    place("summary").className = "bad";
-  }
-  setTimeout(repeat, PAUSE_MS);
+/** @param {view.Message} history */
+function showHistory(history) {
+  const names = () => JSON.stringify(past.all.map(({ name, group }) => [name, group]));
+  const before = names();
+  past.all = graphs.merge(past.all, history);
+  past.now = Date.parse(history.createTime);
+  // New buttons would take the keyboard's focus away.
+  if (names() !== before) place("legend").replaceChildren(...graphs.legend(past.all));
+  place("numbers").replaceChildren(draw(graphs.numbers(past.all, past.now)));
+  place("history-problem").textContent = "";
+  drawGraphs();
 }
 
-repeat();
+function drawGraphs() {
+  const chosen = past.all.filter(({ id }) => id === past.chosen);
+  place("graphs").replaceChildren(...graphs.graphs(past.all, chosen.length > 0 ? chosen : past.all, past.now));
+  for (const button of place("legend").querySelectorAll("button")) {
+    button.setAttribute("aria-pressed", String(button.value === past.chosen));
+  }
+}
+
+/**
+ * Fetches `path` again and again, and gives it to `use`. The element `problem` shows a failure.
+ * @param {string} path @param {number} pauseMs @param {(response: view.Message) => void} use
+ * @param {string} problem @param {string} consequence
+ */
+async function repeat(path, pauseMs, use, problem, consequence) {
+  try {
+    const response = await fetch(path, { signal: AbortSignal.timeout(PATIENCE_MS) });
+    if (!response.ok) throw new Error(await response.text());
+    use(await response.json());
+  } catch (error) {
+    const why = error instanceof Error ? error.message : String(error);
+    place(problem).textContent = `This node does not respond, so ${consequence}: ${why}`;
+    place(problem).className = "bad";
+  }
+  setTimeout(() => repeat(path, pauseMs, use, problem, consequence), pauseMs);
+}
+
+place("legend").addEventListener("click", ({ target }) => {
+  const button = target instanceof Element && target.closest("button");
+  if (!button) return;
+  past.chosen = button.value === past.chosen ? undefined : button.value;
+  drawGraphs();
+});
+
+repeat("/overview.json", OVERVIEW_PAUSE_MS, show, "summary", "the page is out of date");
+repeat("/history.json", HISTORY_PAUSE_MS, showHistory, "history-problem", "the graphs are out of date");

@@ -5,10 +5,12 @@
 // and fields with their default value are missing.
 
 /**
- * A cell of a table. `kind` is a class of the style sheet.
+ * A cell of a table. `kind` is a class of the style sheet. A row whose only cell has the kind
+ * "group" is the heading of the rows below it.
  * @typedef {{ text: string, kind?: string }} Cell
  * @typedef {{ head: string[], rows: Cell[][] }} Table
  * @typedef {Record<string, any>} Message
+ * @typedef {{ node: Message, group: string, isReplica: boolean }} Member
  */
 
 /** @param {unknown} text @param {string} [kind] @returns {Cell} */
@@ -67,6 +69,24 @@ const methodsOf = (node) => node.load?.methods ?? [];
 const leaderOf = (overview) =>
   nodesOf(overview).find((node) => node.shards?.[0]?.role === "REPLICA_ROLE_LEADER");
 
+/**
+ * The nodes, sorted by region and zone. `group` names both, and is empty if no node has either.
+ * @param {Message} overview @returns {Member[]}
+ */
+export function members(overview) {
+  // The membership also has the locations of nodes that do not respond. The leader's is the newest.
+  /** @type {Message[]} */
+  const listed = [leaderOf(overview), ...nodesOf(overview)].flatMap((node) => node?.shards?.[0]?.membership?.members ?? []);
+  const all = nodesOf(overview).map((node) => {
+    const { region, zone, readReplica } = listed.find((one) => one.nodeId === node.nodeId)?.location ?? {};
+    const group = region ? `Region ${region}${zone ? `, zone ${zone}` : ""}` : zone ? `Zone ${zone}` : "";
+    return { node, group, isReplica: readReplica === true };
+  });
+  const located = all.filter(({ group }) => group).sort((a, b) => a.group.localeCompare(b.group, "en"));
+  if (located.length === 0) return all;
+  return [...located, ...all.filter(({ group }) => !group).map((member) => ({ ...member, group: "No zone" }))];
+}
+
 /** One sentence about the cluster. @param {Message} overview @returns {Cell} */
 export function summary(overview) {
   const silent = nodesOf(overview).filter((node) => node.error);
@@ -95,9 +115,11 @@ export function alarms(overview) {
 /** @param {Message} overview @returns {Table} */
 export function nodes(overview) {
   const progress = leaderOf(overview)?.shards[0].progress ?? [];
-  const rows = nodesOf(overview).map((node) => {
-    if (node.error) return [cell(node.nodeId), cell(node.error, "bad wrapped broken")];
+  /** @type {(member: Member) => Cell[]} */
+  const row = ({ node, isReplica }) => {
     const { status = {}, shards = [{}] } = node;
+    const role = cell(isReplica ? "read replica" : short(shards[0].role, "REPLICA_ROLE_"));
+    if (node.error) return [cell(node.nodeId), role, cell(node.error, "bad wrapped broken")];
     const serves = short(status.serving, "SERVING_STATE_");
     const member = progress.find((/** @type {Message} */ one) => one.nodeId === node.nodeId);
     const disk = status.disk ?? {};
@@ -105,7 +127,7 @@ export function nodes(overview) {
       methodsOf(node).reduce((total, method) => total + (method[field] ?? 0), 0);
     return [
       cell(node.nodeId),
-      cell(short(shards[0].role, "REPLICA_ROLE_")),
+      role,
       cell(serves, serves === "serving" ? "good" : "bad"),
       number(member?.matchedIndex === undefined ? "" : (member.lagEntries ?? 0)),
       number(perSecond(sum("callsPerSecond"))),
@@ -115,7 +137,10 @@ export function nodes(overview) {
       cell(status.version),
       cell(status.addresses?.client),
     ];
-  });
+  };
+  const rows = members(overview).flatMap((member, at, all) =>
+    member.group === (all[at - 1]?.group ?? "") ? [row(member)] : [[cell(member.group, "group")], row(member)],
+  );
   const head = ["Node", "Role", "State", "Lag", "Requests/s", "Failures/s", "Disk free", "Runs for", "Release", "Address"];
   return { head, rows };
 }
