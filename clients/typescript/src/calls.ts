@@ -22,6 +22,7 @@ import { type ClientReadableStream, Metadata, type ServiceError } from "@grpc/gr
 import { type Config, check, isAddress } from "./config.js";
 import { Failure, type HoldfastError, OutcomeUnknownError, refusal } from "./errors.js";
 import * as v1 from "./gen/v1.js";
+import { Nearby } from "./near.js";
 import { Channels, Nodes } from "./nodes.js";
 
 export const TIMEOUT_MS = 10_000;
@@ -31,6 +32,7 @@ const ATTEMPT_MS = 3000;
 const ATTEMPT_MS_MIN = 20;
 /** An idle watch has a message every five seconds. */
 const SILENCE_MS_MAX = 30_000;
+const LIST_TIMEOUT_MS = 5000;
 
 /** The options of one call. */
 export interface Options {
@@ -152,12 +154,16 @@ export class Caller {
   readonly #clientPorts: Nodes;
   readonly #adminPorts: Nodes;
   readonly #metadata = new Metadata();
+  readonly #nearby: Nearby | undefined;
+  #listing: Promise<void> | undefined;
 
   constructor(readonly config: Config) {
     this.channels = new Channels(config);
     this.#clientPorts = new Nodes(config.endpoints);
     this.#adminPorts = new Nodes(config.adminEndpoints ?? []);
     if (config.caller) this.#metadata.set("holdfast-caller", config.caller);
+    const { zone = "", region = "" } = config;
+    this.#nearby = zone || region ? new Nearby(zone, region) : undefined;
   }
 
   unary(call: Call): Promise<Message> {
@@ -226,12 +232,20 @@ export class Caller {
     const nodes = this.#nodes(call);
     const isStream = call.method.methodKind !== "unary";
     let patienceMs = Math.max(ATTEMPT_MS, isStream ? 0 : (rules.deadlineS * 1000) / 3);
+    const nearby = this.#nearbyFor(call);
+    if (nearby?.wantsList()) this.#listing = this.#listNodes(nearby);
+    // Only a stream waits for the list, because it stays on its node.
+    if (nearby && isStream) {
+      await Promise.race([this.#listing, sleep(call.leftMs / 2, undefined, { ref: false })]);
+    }
     for (let attempts = 1; call.leftMs > (attempts > 1 ? ATTEMPT_MS_MIN : 0); attempts++) {
       // Streams leave the leader its time for writes.
-      const address = call.node ?? nodes.pick(isStream);
+      const near = nearby?.pick(isStream ? nodes.leader : undefined);
+      const address = call.node ?? near ?? nodes.pick(isStream);
       check(address, `${path} needs adminEndpoints (HOLDFAST_ADMIN_ENDPOINTS)`);
       const limitMs = call.isRepeatable ? Math.min(call.leftMs, patienceMs) : call.leftMs;
-      const result = await attempt(address, limitMs);
+      const send = () => attempt(address, limitMs);
+      const result = await (nearby ? nearby.time(address, send) : send());
       if (!(result instanceof Failure)) return result;
       call.note(result);
       // If all nodes are merely slow, attempts of the same length would never succeed.
@@ -247,6 +261,20 @@ export class Caller {
     throw call.error();
   }
 
+  #nearbyFor(call: Call): Nearby | undefined {
+    return call.isRead && !call.node && !rulesOf(call.method).isAdmin ? this.#nearby : undefined;
+  }
+
+  async #listNodes(nearby: Nearby): Promise<void> {
+    const method = v1.NodeService.method.listNodes;
+    const call = new Call(method, {}, { timeoutMs: LIST_TIMEOUT_MS }, this.config);
+    try {
+      nearby.learn(((await this.unary(call)) as v1.ListNodesResponse).nodes);
+    } catch {
+      // The earlier list stays. An older node does not have the method.
+    }
+  }
+
   #arguments(call: Call) {
     const read = (bytes: Buffer): Message => fromBinary(call.method.output, bytes);
     const { path } = rulesOf(call.method);
@@ -259,7 +287,10 @@ export class Caller {
 
   #learn(call: Call, address: string, error: ServiceError): Failure {
     const failure = Failure.ofCall(error, address);
-    if (failure.isAboutNode) this.#nodes(call).failed(address);
+    if (failure.isAboutNode) {
+      this.#nodes(call).failed(address);
+      this.#nearbyFor(call)?.failed(address);
+    }
     this.#nodes(call).heard(error.metadata);
     return failure;
   }

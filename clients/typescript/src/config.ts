@@ -18,6 +18,10 @@ export interface Config {
   tlsKey?: string;
   /** The name in the nodes' certificates, if it is not the host of the endpoint. */
   tlsServerName?: string;
+  /** The caller's zone, as `node.zone` names it. Reads go to its nodes while they work. */
+  zone?: string;
+  /** The region for reads if no node of the zone works. By default that of the zone's nodes. */
+  region?: string;
 }
 
 const UNIT_MS: Record<string, number> = { ms: 1, "": 1e3, s: 1e3, m: 6e4, h: 36e5, d: 864e5 };
@@ -42,6 +46,8 @@ export function configFromEnv(env: Record<string, string | undefined> = process.
     tlsCert: get("TLS_CERT"),
     tlsKey: get("TLS_KEY"),
     tlsServerName: get("TLS_SERVER_NAME"),
+    zone: get("ZONE"),
+    region: get("REGION"),
   };
 }
 

@@ -36,6 +36,10 @@ export class Nodes {
     return this.#turn.length;
   }
 
+  get leader(): string | undefined {
+    return this.#leader;
+  }
+
   /** The leader, or with `follower` another node, if one is known to work. */
   pick(follower: boolean): string | undefined {
     const isOther = (one: string) => one !== this.#leader && this.#trusts(one);

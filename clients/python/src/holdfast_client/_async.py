@@ -91,7 +91,7 @@ class AsyncClient:
         return name if key is None else f"{name}/items/{key}"
 
     async def close(self) -> None:
-        self._caller.channels.close()
+        self._caller.close()
 
     async def __aenter__(self) -> Self:
         return self

@@ -28,6 +28,7 @@ from grpc import StatusCode as Code
 from . import v1
 from ._config import Config, is_address
 from ._errors import Failure, HoldfastError, OutcomeUnknownError, refusal
+from ._near import Nearby
 from ._nodes import Channels, Nodes
 
 R_co = TypeVar("R_co", covariant=True)
@@ -40,6 +41,7 @@ _ATTEMPT_S = 3
 _ATTEMPT_S_MIN = 0.02
 # An idle watch has a message every five seconds.
 _SILENCE_S_MAX = 30
+_LIST_TIMEOUT_S = 5
 
 
 class Request(Protocol[R_co]):
@@ -174,6 +176,13 @@ class Caller:
         self.channels = Channels(config)
         self._nodes = {False: Nodes(config.endpoints), True: Nodes(config.admin_endpoints)}
         self._metadata = (("holdfast-caller", config.caller),) if config.caller else ()
+        self._nearby = Nearby(config.zone, config.region) if config.zone or config.region else None
+        self._listings: set[asyncio.Task[None]] = set()
+
+    def close(self) -> None:
+        for listing in self._listings:
+            listing.cancel()
+        self.channels.close()
 
     async def unary(self, call: Call) -> Any:
         if call.method.descriptor.server_streaming:
@@ -225,7 +234,7 @@ class Caller:
                 yield message
                 message = await read(rpc, _SILENCE_S_MAX)
         except (grpc.RpcError, TimeoutError) as error:
-            call.note(self._learn(self._nodes[call.method.is_admin], address, error))
+            call.note(self._learn(call, address, error))
             raise call.error() from None
         finally:
             rpc.cancel()
@@ -239,20 +248,30 @@ class Caller:
             raise ValueError(f"{call.method.path} needs admin_endpoints (HOLDFAST_ADMIN_ENDPOINTS)")
         is_stream = call.method.descriptor.server_streaming
         patience = _ATTEMPT_S if is_stream else max(_ATTEMPT_S, call.method.rules.deadline_s / 3)
+        nearby = self._nearby_for(call)
+        if nearby and nearby.wants_list():
+            listing = asyncio.create_task(self._list_nodes(nearby))
+            self._listings.add(listing)
+            listing.add_done_callback(self._listings.discard)
+        # Only a stream waits for the list, because it stays on its node.
+        if nearby and is_stream and self._listings:
+            await asyncio.wait(self._listings, timeout=call.left() / 2)
         attempts = 0
         while (left := call.left()) >= _ATTEMPT_S_MIN or (left > 0 and not attempts):
             attempts += 1
             # Streams leave the leader its time for writes.
-            address = call.node or nodes.pick(follower=is_stream)
-            try:
-                rpc, result = await attempt(
-                    address, min(left, patience) if call.is_repeatable else left
-                )
-            except (grpc.RpcError, TimeoutError) as error:
-                failure = self._learn(nodes, address, error)
-            else:
-                nodes.leader_is(_leader_in(rpc.initial_metadata()))
-                return result
+            near = nearby.pick(nodes.leader if is_stream else None) if nearby else None
+            address = call.node or near or nodes.pick(follower=is_stream)
+            with nearby.timing(address) if nearby else contextlib.nullcontext():
+                try:
+                    rpc, result = await attempt(
+                        address, min(left, patience) if call.is_repeatable else left
+                    )
+                except (grpc.RpcError, TimeoutError) as error:
+                    failure = self._learn(call, address, error)
+                else:
+                    nodes.leader_is(_leader_in(rpc.initial_metadata()))
+                    return result
             call.note(failure)
             # If all nodes are merely slow, attempts of the same length would never succeed.
             patience *= 2 if failure.code == Code.DEADLINE_EXCEEDED else 1
@@ -266,15 +285,28 @@ class Caller:
                 await asyncio.sleep(wait)
         raise call.error()
 
-    @staticmethod
-    def _learn(nodes: Nodes, address: str, error: Any) -> Failure:
+    def _nearby_for(self, call: Call) -> Nearby | None:
+        return self._nearby if call.is_read and not (call.method.is_admin or call.node) else None
+
+    async def _list_nodes(self, nearby: Nearby) -> None:
+        """After a failure, such as that of an older node without the method, the old list stays."""
+        call = Call(v1.ListNodesRequest(), {"timeout": _LIST_TIMEOUT_S}, self.config)
+        with contextlib.suppress(HoldfastError):
+            if not self.channels.closed:
+                nearby.learn((await self.unary(call)).nodes)
+
+    def _learn(self, call: Call, address: str, error: Any) -> Failure:
+        nodes = self._nodes[call.method.is_admin]
         if isinstance(error, TimeoutError):
-            nodes.failed(address)
-            return Failure(Code.DEADLINE_EXCEEDED, f"{address} has stopped sending")
-        failure = Failure.of_call(error, address)
+            failure = Failure(Code.DEADLINE_EXCEEDED, f"{address} has stopped sending")
+            leader = None
+        else:
+            failure, leader = Failure.of_call(error, address), _leader_in(error.trailing_metadata())
         if failure.is_about_node:
             nodes.failed(address)
-        nodes.leader_is(_leader_in(error.trailing_metadata()))
+            if nearby := self._nearby_for(call):
+                nearby.failed(address)
+        nodes.leader_is(leader)
         return failure
 
 

@@ -28,6 +28,10 @@ class Config:
     tls_key: str | None = None
     tls_server_name: str | None = None
     """The name in the nodes' certificates, if it is not the host of the endpoint."""
+    zone: str = ""
+    """The caller's zone, as `node.zone` names it. Reads go to its nodes while they work."""
+    region: str = ""
+    """The region for reads if no node of the zone works. By default that of the zone's nodes."""
 
     def __post_init__(self) -> None:
         if not self.endpoints or isinstance(self.endpoints, str):
@@ -71,6 +75,8 @@ class Config:
             tls_cert=get("TLS_CERT"),
             tls_key=get("TLS_KEY"),
             tls_server_name=get("TLS_SERVER_NAME"),
+            zone=get("ZONE") or "",
+            region=get("REGION") or "",
         )
 
 

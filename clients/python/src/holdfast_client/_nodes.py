@@ -36,7 +36,7 @@ class Nodes:
 
     def __init__(self, addresses: Sequence[str]) -> None:
         self._turn = deque(random.sample(addresses, len(addresses)))
-        self._leader: str | None = None
+        self.leader: str | None = None
         self._failed_at: dict[str, float] = {}
 
     def __len__(self) -> int:
@@ -45,18 +45,18 @@ class Nodes:
     def pick(self, *, follower: bool) -> str:
         """The leader, or with `follower` another node, if one is known to work."""
         if follower:
-            others = (one for one in self._turn if one != self._leader and self._trusts(one))
+            others = (one for one in self._turn if one != self.leader and self._trusts(one))
             return next(others, self._turn[0])
-        return self._leader or self._turn[0]
+        return self.leader or self._turn[0]
 
     def leader_is(self, address: str | None) -> None:
-        if address and address != self._leader and self._trusts(address) and is_address(address):
-            self._leader = address
+        if address and address != self.leader and self._trusts(address) and is_address(address):
+            self.leader = address
 
     def failed(self, address: str) -> None:
         self._failed_at[address] = time.monotonic()
-        if self._leader == address:
-            self._leader = None
+        if self.leader == address:
+            self.leader = None
         if address in self._turn:
             self._turn.remove(address)
             self._turn.append(address)

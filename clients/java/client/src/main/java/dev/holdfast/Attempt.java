@@ -28,6 +28,10 @@ final class Attempt extends ClientCall.Listener<Message> {
   private final Connection connection;
   private final Nodes nodes;
   private final Nodes.Target target;
+
+  /** Null unless the node was chosen because it is near. */
+  private final Nearby.Visit visit;
+
   private final ClientCall<Message, Message> call;
   private final boolean isStream;
   private volatile boolean sent;
@@ -43,7 +47,8 @@ final class Attempt extends ClientCall.Listener<Message> {
   Attempt(Connection connection, Rules rules, Message request, long limitNs) {
     this.connection = connection;
     nodes = connection.nodesFor(rules);
-    target = nodes.pick();
+    visit = connection.visit(rules);
+    target = visit == null ? nodes.pick() : nodes.to(visit.address());
     isStream = rules.isStream();
     CallOptions options = CallOptions.DEFAULT.withStreamTracerFactory(new Sending());
     if (!isStream) {
@@ -105,6 +110,7 @@ final class Attempt extends ClientCall.Listener<Message> {
       response = message;
       return;
     }
+    endVisit(false);
     CompletableFuture<Event> waiting;
     synchronized (this) {
       waiting = awaited;
@@ -115,12 +121,16 @@ final class Attempt extends ClientCall.Listener<Message> {
   @Override
   public void onClose(Status status, Metadata trailers) {
     if (status.isOk() && (isStream || response != null)) {
+      endVisit(false);
       end(new Event(response, null));
       return;
     }
     Status error = status.isOk() ? Status.INTERNAL.withDescription("no response") : status;
     Failure failure = Failure.of(error, trailers, target.address(), sent);
-    if (!abandoned && (failure.concernsOneNode() || isStream && failure.retryCanHelp())) {
+    boolean failed =
+        !abandoned && (failure.concernsOneNode() || isStream && failure.retryCanHelp());
+    endVisit(failed);
+    if (failed) {
       nodes.failed(target);
     }
     if (!sent) {
@@ -129,6 +139,12 @@ final class Attempt extends ClientCall.Listener<Message> {
     }
     nodes.leaderIs(trailers.get(LEADER));
     end(new Event(null, failure));
+  }
+
+  private void endVisit(boolean failed) {
+    if (visit != null) {
+      visit.end(failed);
+    }
   }
 
   private void end(Event event) {
@@ -148,6 +164,7 @@ final class Attempt extends ClientCall.Listener<Message> {
         connection.after(
             limitNs,
             () -> {
+              endVisit(true);
               nodes.failed(target);
               String silent = target.address() + " sent nothing for " + limitNs / 1_000_000 + " ms";
               end(new Event(null, Failure.local(Status.Code.UNAVAILABLE, silent)));

@@ -73,7 +73,7 @@ final class Call {
     }
     Future<?> timer = connection.after(leftNs(), this::expire);
     result.whenComplete((response, error) -> timer.cancel(false));
-    submit();
+    connection.prepare(rules, leftNs() / 2, this::submit);
     return this;
   }
 

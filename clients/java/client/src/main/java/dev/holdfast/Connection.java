@@ -2,8 +2,13 @@ package dev.holdfast;
 
 import com.google.protobuf.Message;
 import dev.holdfast.Nodes.Preference;
+import dev.holdfast.v1.ListNodesRequest;
+import dev.holdfast.v1.ListNodesResponse;
+import dev.holdfast.v1.MethodRules.Effect;
 import dev.holdfast.v1.MethodRules.Route;
+import dev.holdfast.v1.NodeServiceGrpc;
 import io.grpc.Status.Code;
+import java.time.Duration;
 import java.util.HashSet;
 import java.util.List;
 import java.util.Set;
@@ -18,6 +23,8 @@ import java.util.function.Consumer;
 final class Connection {
   static final Failure CLOSED = Failure.local(Code.FAILED_PRECONDITION, "the client is closed");
 
+  private static final Duration LIST_TIMEOUT = Duration.ofSeconds(5);
+
   final String caller;
   final Gatherer gatherer;
 
@@ -28,6 +35,13 @@ final class Connection {
 
   private final Nodes admins;
   private final Nodes chosen;
+
+  /** Null without a zone and a region. */
+  private final Nearby nearby;
+
+  /** Completes when the first request for the list of nodes has ended, in whichever way. */
+  private final CompletableFuture<Void> listed = new CompletableFuture<>();
+
   private final int callsMax;
   private final Set<Call> calls = new HashSet<>();
   private final ScheduledThreadPoolExecutor timer;
@@ -42,6 +56,8 @@ final class Connection {
     streams = new Nodes(settings.endpoints, certificates, Preference.FOLLOWER);
     admins = new Nodes(settings.adminEndpoints, certificates, Preference.LEADER);
     chosen = new Nodes(settings.adminEndpoints, certificates, Preference.CONFIGURED);
+    boolean located = !settings.zone.isEmpty() || !settings.region.isEmpty();
+    nearby = located ? new Nearby(settings.zone, settings.region) : null;
     caller = settings.caller;
     callsMax = settings.callsMax;
     gatherer = new Gatherer(this, settings.gather);
@@ -72,6 +88,26 @@ final class Connection {
       return rules.route() == Route.ROUTE_CHOSEN_NODE ? chosen : admins;
     }
     return rules.isStream() ? streams : clients;
+  }
+
+  /** Begins an attempt on a near node. Null: the call goes where it would go without a zone. */
+  Nearby.Visit visit(Rules rules) {
+    return staysNear(rules) ? nearby.pick(nodesFor(rules).shunned()) : null;
+  }
+
+  /**
+   * Asks for the list of nodes if that is due, and submits a call. Only a stream waits for the
+   * first list, because it stays on its node.
+   */
+  void prepare(Rules rules, long waitNsMax, Runnable submit) {
+    if (staysNear(rules) && nearby.wantsList()) {
+      after(0, this::listNodes);
+    }
+    if (staysNear(rules) && rules.isStream()) {
+      listed.copy().completeOnTimeout(null, waitNsMax, TimeUnit.NANOSECONDS).thenRun(submit);
+    } else {
+      submit.run();
+    }
   }
 
   /** Counts a call as in progress. Returns why that is not possible, or null. */
@@ -129,6 +165,28 @@ final class Connection {
     unfinished.forEach(call -> call.fail(CLOSED));
     all().forEach(Nodes::close);
     timer.shutdownNow();
+  }
+
+  private boolean staysNear(Rules rules) {
+    return nearby != null && rules.effect() == Effect.EFFECT_READ && !rules.onAdminPort();
+  }
+
+  /** After a failure, such as that of an older node without the method, the earlier list stays. */
+  private void listNodes() {
+    Rules rules = Rules.of(NodeServiceGrpc.getListNodesMethod());
+    new Call(this, rules, ListNodesRequest.getDefaultInstance(), LIST_TIMEOUT, false)
+        .start()
+        .result
+        .whenComplete(
+            (response, error) -> {
+              if (response instanceof ListNodesResponse list) {
+                nearby.learn(
+                    list.getNodesList().stream()
+                        .filter(node -> clients.isAddress(node.getAddress()))
+                        .toList());
+              }
+              listed.complete(null);
+            });
   }
 
   private List<Nodes> all() {

@@ -54,9 +54,6 @@ final class Nodes {
   }
 
   synchronized Target pick() {
-    if (closed) {
-      throw new IllegalStateException("the client is closed");
-    }
     String address = seeds.get(cursor);
     if (preference == Preference.LEADER && leader != null) {
       address = leader;
@@ -67,6 +64,27 @@ final class Nodes {
           address = seed;
         }
       }
+    }
+    return to(address);
+  }
+
+  /** The leader, if it is known and should be avoided. */
+  synchronized String shunned() {
+    return preference == Preference.FOLLOWER ? leader : null;
+  }
+
+  /** Whether an address that a node has named can be called. */
+  boolean isAddress(String address) {
+    try {
+      return canonical(address).equals(address);
+    } catch (IllegalArgumentException invalid) {
+      return false;
+    }
+  }
+
+  synchronized Target to(String address) {
+    if (closed) {
+      throw new IllegalStateException("the client is closed");
     }
     return targets.computeIfAbsent(
         address,

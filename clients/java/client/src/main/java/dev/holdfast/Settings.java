@@ -19,6 +19,8 @@ public final class Settings {
   List<String> adminEndpoints = List.of();
   String realm = "default";
   String caller = "";
+  String zone = "";
+  String region = "";
   Duration timeout;
   Path tlsCa;
   Path tlsCert;
@@ -34,16 +36,18 @@ public final class Settings {
   public static Settings from(Map<String, String> variables) {
     Settings settings = new Settings();
     Map<String, Consumer<String>> setters =
-        Map.of(
-            "HOLDFAST_ENDPOINTS", settings::endpoints,
-            "HOLDFAST_ADMIN_ENDPOINTS", settings::adminEndpoints,
-            "HOLDFAST_REALM", settings::realm,
-            "HOLDFAST_CALLER", settings::caller,
-            "HOLDFAST_TIMEOUT", text -> settings.timeout(duration(text)),
-            "HOLDFAST_TLS_CA", text -> settings.tlsCa(Path.of(text)),
-            "HOLDFAST_TLS_CERT", text -> settings.tlsCert(Path.of(text)),
-            "HOLDFAST_TLS_KEY", text -> settings.tlsKey(Path.of(text)),
-            "HOLDFAST_TLS_SERVER_NAME", settings::tlsServerName);
+        Map.ofEntries(
+            Map.entry("HOLDFAST_ENDPOINTS", settings::endpoints),
+            Map.entry("HOLDFAST_ADMIN_ENDPOINTS", settings::adminEndpoints),
+            Map.entry("HOLDFAST_REALM", settings::realm),
+            Map.entry("HOLDFAST_CALLER", settings::caller),
+            Map.entry("HOLDFAST_ZONE", settings::zone),
+            Map.entry("HOLDFAST_REGION", settings::region),
+            Map.entry("HOLDFAST_TIMEOUT", text -> settings.timeout(duration(text))),
+            Map.entry("HOLDFAST_TLS_CA", text -> settings.tlsCa(Path.of(text))),
+            Map.entry("HOLDFAST_TLS_CERT", text -> settings.tlsCert(Path.of(text))),
+            Map.entry("HOLDFAST_TLS_KEY", text -> settings.tlsKey(Path.of(text))),
+            Map.entry("HOLDFAST_TLS_SERVER_NAME", settings::tlsServerName));
     setters.forEach(
         (name, setter) -> {
           String value = variables.get(name);
@@ -75,6 +79,18 @@ public final class Settings {
   /** The name of this caller, if it has no certificate. Request IDs belong to a caller. */
   public Settings caller(String name) {
     caller = name;
+    return this;
+  }
+
+  /** The caller's zone, as {@code node.zone} names it. Reads go to its nodes while they work. */
+  public Settings zone(String name) {
+    zone = name;
+    return this;
+  }
+
+  /** The region for reads if no node of the zone works. Default: that of the zone's nodes. */
+  public Settings region(String name) {
+    region = name;
     return this;
   }
 

@@ -36,6 +36,18 @@ final class Options extends AbstractConfig {
               Importance.MEDIUM,
               "The connector's name in Holdfast's status, metrics and erasure receipts.")
           .define(
+              "holdfast.zone",
+              Type.STRING,
+              "",
+              Importance.LOW,
+              "The workers' zone. The connector reads from a node there if it can.")
+          .define(
+              "holdfast.region",
+              Type.STRING,
+              "",
+              Importance.LOW,
+              "The workers' region. Empty: that of the zone's nodes.")
+          .define(
               "holdfast.tls.ca",
               Type.STRING,
               "",

@@ -23,6 +23,8 @@ public final class HoldfastProviderFactory implements UserStorageProviderFactory
       List.of(
           text("endpoints", "Endpoints", "The client ports of the nodes, as HOST:PORT,HOST:PORT."),
           text("realm", "Holdfast realm", "The realm of the accounts. Empty: default."),
+          text("zone", "Zone", "Keycloak's zone. Reads go to the nodes there while they work."),
+          text("region", "Region", "Keycloak's region. Empty: that of the zone's nodes."),
           text("tls_ca", "CA certificates", "A PEM file on Keycloak's machine. It turns TLS on."),
           text("tls_cert", "Certificate", "A PEM file. The certificate needs the role login."),
           text("tls_key", "Key", "The PEM file with the key of the certificate."),

@@ -131,6 +131,19 @@ class ScriptedNodeTest {
   }
 
   @Test
+  void aZoneChangesNothingWithANodeThatCannotListTheOthers() {
+    answerGetsAfter(CompletableFuture.completedFuture(null));
+    on(
+        ChangeServiceGrpc.getWatchAccountsMethod(),
+        (request, out) -> out.onNext(WatchAccountsResponse.getDefaultInstance()));
+    try (Holdfast located = settings.zone("a").connect()) {
+      located.watch(WatchAccountsRequest.getDefaultInstance()).close();
+      assertTrue(located.accounts().get("ada").isPresent());
+    }
+    assertEquals(2, received.size());
+  }
+
+  @Test
   void anUnknownOutcomeSurvivesALaterRefusalAndCanBeResolved() {
     CompletableFuture<Void> mended = new CompletableFuture<>();
     on(

@@ -1,0 +1,113 @@
+// Chooses a near node for a read: one of the caller's zone, or else of its region.
+//
+// The nodes of a zone take turns. One that has failed is left out for a while. So is one that is
+// much slower than another near node, or has stopped answering. Without a near node that is well,
+// reads go where they would go without a zone.
+
+import { isAddress } from "./config.js";
+import type * as v1 from "./gen/v1.js";
+
+const LIST_AGE_MS_MAX = 30_000;
+/** If no near node is well, one may have been added or replaced. */
+const LIST_AGE_IN_NEED_MS = 2000;
+const REST_MS = 5000;
+/** A node is slow if it takes this many times as long as the fastest, and the margin more. */
+const SLOW_FACTOR = 3;
+const SLOW_MARGIN_MS = 10;
+const SILENCE_MS_MAX = 500;
+
+class Node {
+  isInZone = false;
+  /** The fastest of the last answers counts, because some reads are slow on any node. */
+  tookMs: number[] = [];
+  waiting = 0;
+  silentSince = 0;
+  restsUntil = 0;
+
+  rest(): void {
+    this.tookMs = [];
+    this.restsUntil = performance.now() + REST_MS;
+  }
+}
+
+/** The nodes near the caller. */
+export class Nearby {
+  #nodes = new Map<string, Node>();
+  #turn = Math.floor(Math.random() * 2 ** 16);
+  #askedAt = -Infinity;
+
+  constructor(
+    readonly zone: string,
+    readonly region: string,
+  ) {}
+
+  /** Whether the list should be asked for now. If so, notes that it is. */
+  wantsList(): boolean {
+    const now = performance.now();
+    const isInNeed = [...this.#nodes.values()].every((node) => node.restsUntil > now);
+    if (now - this.#askedAt < (isInNeed ? LIST_AGE_IN_NEED_MS : LIST_AGE_MS_MAX)) return false;
+    this.#askedAt = now;
+    return true;
+  }
+
+  /** Keeps the near nodes of this list. A node that is no member yet has an empty list. */
+  learn(listed: v1.NodeEndpoint[]): void {
+    if (listed.length === 0) return;
+    const isInZone = ({ location: at }: v1.NodeEndpoint) =>
+      this.zone !== "" && at?.zone === this.zone && ["", at.region].includes(this.region);
+    const region = listed.find(isInZone)?.location?.region ?? this.region;
+    const known = this.#nodes;
+    this.#nodes = new Map();
+    for (const one of listed) {
+      const isNear = isInZone(one) || (region !== "" && one.location?.region === region);
+      if (!isNear || !isAddress(one.address)) continue;
+      const node = known.get(one.address) ?? new Node();
+      node.isInZone = isInZone(one);
+      this.#nodes.set(one.address, node);
+    }
+  }
+
+  /** A near node that is well. It is `shunned` only if there is no other. */
+  pick(shunned: string | undefined): string | undefined {
+    const now = performance.now();
+    this.#restSlowNodes(now);
+    const rank = ([address, node]: [string, Node]) =>
+      (address === shunned ? 0 : 2) + (node.isInZone ? 1 : 0);
+    const well = [...this.#nodes].filter(([, node]) => node.restsUntil <= now);
+    const bestRank = Math.max(...well.map(rank));
+    const best = well.filter((one) => rank(one) === bestRank);
+    return best[this.#turn++ % best.length]?.[0];
+  }
+
+  /** Times an attempt on any node. */
+  async time<T>(address: string, attempt: () => Promise<T>): Promise<T> {
+    const node = this.#nodes.get(address) ?? new Node();
+    const began = performance.now();
+    if (node.waiting++ === 0) node.silentSince = began;
+    try {
+      const result = await attempt();
+      // A node that has just failed rests, and a quick failure is no quick answer.
+      if (node.restsUntil <= performance.now()) {
+        node.silentSince = performance.now();
+        node.tookMs = [node.silentSince - began, ...node.tookMs.slice(0, 3)];
+      }
+      return result;
+    } finally {
+      node.waiting--;
+    }
+  }
+
+  failed(address: string): void {
+    this.#nodes.get(address)?.rest();
+  }
+
+  #restSlowNodes(now: number): void {
+    const all = [...this.#nodes.values()].flatMap((node) => node.tookMs);
+    const slowMs = (all.length > 0 ? Math.min(...all) : 0) * SLOW_FACTOR + SLOW_MARGIN_MS;
+    for (const node of this.#nodes.values()) {
+      const isSilent = node.waiting > 0 && now - node.silentSince > slowMs + SILENCE_MS_MAX;
+      const isSlow = node.tookMs.length > 0 && Math.min(...node.tookMs) > slowMs;
+      if (node.restsUntil <= now && (isSilent || isSlow)) node.rest();
+    }
+  }
+}
