@@ -31,6 +31,7 @@ final class Kafka {
   private final Processes processes;
   private final String broker = "127.0.0.1:" + Processes.freePort();
   private final String rest = "127.0.0.1:" + Processes.freePort();
+  final Process brokerProcess;
   Process worker;
 
   Kafka(Processes processes, Cluster cluster, String... workerOptions) throws Exception {
@@ -66,8 +67,9 @@ final class Kafka {
             "--cluster-id=" + Uuid.randomUuid(),
             "--config",
             "broker.properties"));
-    processes.start(
-        "broker", Map.of(), Processes.java(CLASS_PATH, "kafka.Kafka", "broker.properties"));
+    brokerProcess =
+        processes.start(
+            "broker", Map.of(), Processes.java(CLASS_PATH, "kafka.Kafka", "broker.properties"));
 
     Path jar = Path.of(System.getProperty("connector.jar"));
     Files.copy(jar, Files.createDirectory(directory.resolve("plugins")).resolve(jar.getFileName()));
