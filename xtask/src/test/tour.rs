@@ -35,6 +35,8 @@ static SPECIAL: &[(&str, Special)] = &[
     ("cargo test", NotRun("the step unit does this")),
     ("CXXFLAGS=", NotRun("takes long, and REPOSITORY is an example")),
     ("podman ", NotRun("needs podman and a package")),
+    ("helm ", NotRun("needs Kubernetes; see tests/stories/kubernetes.rs")),
+    ("kubectl ", NotRun("needs Kubernetes; see tests/stories/kubernetes.rs")),
     ("chown ", NotRun("needs root")),
     ("systemctl ", NotRun("needs systemd")),
     ("holdfast serve ", NotRun("needs an installed package; see tests/stories/command_line.rs")),

@@ -1,0 +1,60 @@
+{{/*
+Takes the root context, the layout and a group. Gives the group's node.toml. A pod adds its id and
+its host through the environment.
+*/}}
+{{- define "holdfast.config" -}}
+{{- $values := (index . 0).Values -}}
+{{- $layout := index . 1 -}}
+{{- $group := index . 2 -}}
+{{- /* Spares are asked, too, because they may have become voters. */ -}}
+{{- $join := list -}}
+{{- $defaults := dict -}}
+{{- range $layout.nodes -}}
+  {{- if ne .role "replica" }}{{ $join = append $join (printf "%s:7300" .host) }}{{ end -}}
+  {{- if eq .role "spare" }}{{ $defaults = dict "replace_after_s" 1800 }}{{ end -}}
+{{- end -}}
+{{- /* The data is below the mount point, because the node may not change the mode of that. */ -}}
+{{- $own := dict
+  "node" (dict "data_dir" "/var/lib/holdfast/data" "zone" $group.zone "region" $layout.region "read_replica" (eq $group.role "replica"))
+  "cluster" (dict "id" $values.clusterId "join" $join)
+  "listen" (dict "client" "0.0.0.0:7100" "admin" "0.0.0.0:7200" "peer" "0.0.0.0:7300" "metrics" "0.0.0.0:7400")
+  "tls" (dict "cert" "/etc/holdfast/tls.crt" "key" "/etc/holdfast/tls.key" "ca" "/etc/holdfast/ca.crt")
+  "automation" (dict "voters" (len $layout.voters) "leader_zones" $values.leaderZones "rebuild_empty" $values.rebuildEmpty)
+-}}
+{{- if $values.rootKey.secret }}{{ $_ := set $own "root_key" (dict "file" "/etc/holdfast/root.key") }}{{ end -}}
+{{- if or $values.backup.bucket $values.backup.claim -}}
+  {{- $_ := set $own "backup" (dict "place" ($values.backup.bucket | default "/mnt/backups")) -}}
+  {{- if $values.backup.keySecret }}{{ $_ := set $own.backup "key_file" "/etc/holdfast/backup.key" }}{{ end -}}
+{{- end -}}
+{{- $sections := dict "automation" $defaults -}}
+{{- range $source := list $own $values.config -}}
+  {{- range $section, $settings := $source -}}
+    {{- $_ := set $sections $section (get $sections $section | default dict) -}}
+    {{- range $name, $value := $settings }}{{ $_ := set (get $sections $section) $name $value }}{{ end -}}
+  {{- end -}}
+{{- end -}}
+{{- range $section, $settings := $values.config -}}
+  {{- range $name, $_ := $settings -}}
+    {{- $setting := printf "%s.%s" $section $name -}}
+    {{- if or (hasKey (get $own $section | default dict) $name) (has $setting (list "node.id" "node.host" "cluster.initial_members")) -}}
+      {{- fail (printf "remove config.%s: the chart sets it from its other values" $setting) -}}
+    {{- end -}}
+  {{- end -}}
+{{- end -}}
+{{- /* toToml would write the numbers of a values file as fractions. */ -}}
+{{- range $section, $settings := $sections }}
+[{{ $section }}]
+  {{- range $name, $value := $settings }}
+{{ $name }} = {{ toJson $value }}
+  {{- end }}
+{{- end }}
+{{- if eq $group.role "voter" }}
+  {{- range $layout.voters }}
+[[cluster.initial_members]]
+id = {{ int .id }}
+peer = "{{ .host }}:7300"
+client = "{{ .host }}:7100"
+admin = "{{ .host }}:7200"
+  {{- end }}
+{{- end }}
+{{- end -}}

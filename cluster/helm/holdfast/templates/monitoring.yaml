@@ -1,0 +1,40 @@
+{{- if .Values.monitoring.enabled }}
+{{- $layout := include "holdfast.layout" . | fromJson }}
+{{- $labels := merge (include "holdfast.labels" . | fromYaml) .Values.monitoring.labels }}
+{{- /* alerts.yml is a link to cluster/alerts.yml. `helm package` stores its content. */}}
+{{- $alerts := .Files.Get "alerts.yml" | fromYaml }}
+{{- if not $alerts.groups }}
+  {{- fail "the chart's alerts.yml has no rules: copy the chart with `helm package`, which follows this link" }}
+{{- end }}
+{{- /* If the leader may be in another region, this region's Prometheus cannot tell that there is none. */}}
+{{- $elsewhere := false }}
+{{- range $layout.nodes }}
+  {{- if and (ne .role "replica") (ne .region $layout.region) }}{{ $elsewhere = true }}{{ end }}
+{{- end }}
+{{- range $group := $alerts.groups }}
+  {{- range $group.rules }}
+    {{- if and $elsewhere (eq .alert "HoldfastNoLeader") }}{{ $_ := set $group "rules" (without $group.rules .) }}{{ end }}
+  {{- end }}
+{{- end }}
+apiVersion: monitoring.coreos.com/v1
+kind: PodMonitor
+metadata:
+  name: {{ .Release.Name }}
+  labels: {{- toYaml $labels | nindent 4 }}
+spec:
+  selector:
+    matchLabels: {{- include "holdfast.selector" . | nindent 6 }}
+  podMetricsEndpoints:
+    - port: metrics
+      # The rules expect this job, and name the instance in their messages.
+      relabelings:
+        - { action: replace, targetLabel: job, replacement: holdfast }
+        - { action: replace, targetLabel: instance, sourceLabels: [__meta_kubernetes_pod_name] }
+---
+apiVersion: monitoring.coreos.com/v1
+kind: PrometheusRule
+metadata:
+  name: {{ .Release.Name }}
+  labels: {{- toYaml $labels | nindent 4 }}
+spec: {{- toYaml $alerts | nindent 2 }}
+{{- end }}
