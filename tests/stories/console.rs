@@ -1,14 +1,8 @@
 //! The console: the web page beside a node's metrics, and `holdfast top`.
 
-use std::fs;
-use std::path::Path;
-use std::process::{Child, Command, Stdio};
-use std::time::Duration;
+mod browser;
+mod pictures;
 
-use axum::Router;
-use axum::http::header;
-use axum::response::Html;
-use axum::routing::get;
 use holdfast_client::CallOptions;
 use holdfast_tests::api::http_get;
 use holdfast_tests::cluster::{Cluster, LEADER_LIMIT};
@@ -16,19 +10,13 @@ use holdfast_tests::{cli, eventually, skip};
 use holdfast_wire::v1;
 use serde_json::Value;
 
+use self::browser::{browse, browser, serve_copy, title};
+use crate::regions::{add_replica, in_zones};
+
+const NO_BROWSER: &str = "Chromium is not installed (in Debian's package chromium)";
+
 /// Text from users that would be markup if the page did not escape it.
 const MARKUP: &str = "<b>nightly</b>";
-
-/// Width of the page in its pictures, in pixels.
-const PICTURE_WIDTH: u32 = 1200;
-
-/// What clients do in the pictures, as arguments of `holdfast`.
-const LOAD: [&str; 4] = [
-    "bench --workload mix --accounts 2000 --rate 300 --clients 16 --seconds 600 --no-progress",
-    "bench --workload login-record --accounts 2000 --rate 80 --clients 8 --seconds 600 --no-progress",
-    "bench --workload sign-up-storm --rate 10 --clients 4 --seconds 600 --no-progress",
-    "watch --consumer warehouse",
-];
 
 /// A cluster that knows of a backup whose name looks like markup.
 async fn start() -> Cluster {
@@ -100,7 +88,7 @@ async fn each_node_serves_a_page_about_all_nodes() {
 async fn a_browser_shows_the_page() {
     const TEST: &str = "a_browser_shows_the_page";
     let Some(browser) = browser() else {
-        return skip(TEST, "Chromium is not installed (in Debian's package chromium)");
+        return skip(TEST, NO_BROWSER);
     };
     let cluster = start().await;
     let profile = tempfile::tempdir().unwrap();
@@ -109,6 +97,7 @@ async fn a_browser_shows_the_page() {
         let page = browse(browser, profile.path(), &["--dump-dom"], &url).await;
         let escaped = MARKUP.replace('<', "&lt;").replace('>', "&gt;");
         assert!(!page.contains(MARKUP), "text became markup: {page}");
+        assert!(!page.contains("No zone"), "{page}");
         page.contains("reads waiting for a majority")
             && page.contains("Z</td>")
             && page.contains(&escaped)
@@ -118,122 +107,52 @@ async fn a_browser_shows_the_page() {
     .await;
 }
 
-/// Takes the pictures for `docs/monitoring.md`. Other work on this machine makes requests slow, and
-/// the pictures show that.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "writes to docs/pictures; run it after a change of the page"]
-async fn take_pictures() {
-    let browser = browser().expect("Chromium must be installed (Debian's package chromium)");
-    let cluster = Cluster::start().await;
-    let backups = cluster.path().join("backups");
-    for args in [
-        &["bench", "--prepare", "2000"][..],
-        &["backup", "create", backups.to_str().unwrap()],
-    ] {
-        let output = cli::run(&cluster, args).await;
-        assert_eq!(output.code, Some(0), "{}", output.stderr);
-    }
-    let load = LOAD.map(|line| Background::start(&cluster, line));
-    // The page shows the requests of the last ten seconds. Wait until the preparation is older.
-    tokio::time::sleep(Duration::from_secs(15)).await;
-    let copy = serve_copy(&cluster.metrics_address(1)).await;
-    drop(load);
-
-    let files = tempfile::tempdir().unwrap();
-    let measured = browse(browser, files.path(), &["--dump-dom"], &format!("{copy}height")).await;
-    let (_, height) = measured.split_once("<title>").unwrap();
-    let (height, _) = height.split_once("</title>").unwrap();
-    let size = format!("--window-size={PICTURE_WIDTH},{height}");
-    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/pictures");
-    fs::create_dir_all(&folder).unwrap();
-    for (name, theme) in [
-        ("console-light.png", None),
-        ("console-dark.png", Some("--force-dark-mode")),
-    ] {
-        let taken = files.path().join(name);
-        let screenshot = format!("--screenshot={}", taken.display());
-        let mut options = vec![size.as_str(), &screenshot];
-        options.extend(theme);
-        browse(browser, files.path(), &options, &copy).await;
-        fs::copy(taken, folder.join(name)).unwrap();
-    }
-}
-
-/// A `holdfast` command that runs until this is dropped.
-struct Background(Child);
-
-impl Background {
-    fn start(cluster: &Cluster, line: &str) -> Self {
-        let args: Vec<&str> = line.split(' ').collect();
-        let mut command = cli::command(cluster, &args);
-        Self(command.stdout(Stdio::null()).spawn().unwrap())
-    }
-}
-
-impl Drop for Background {
-    fn drop(&mut self) {
-        let _ = self.0.kill();
-        let _ = self.0.wait();
-    }
-}
-
-/// Serves a copy of a node's page, and returns its URL. With a copy, both pictures show the same
-/// moment, and the browser does not slow down the requests in them. The title of `/height` is the
-/// height of the page in pixels.
-async fn serve_copy(node: &str) -> String {
-    let measure = format!(
-        "<iframe src='/' width='{PICTURE_WIDTH}'></iframe><script>setTimeout(() => \
-         document.title = frames[0].document.documentElement.scrollHeight, 2000)</script>"
-    );
-    let mut router: Router = Router::new().route("/height", get(Html(measure)));
-    for path in ["/overview.json", "/", "/console.css", "/console.js", "/view.js"] {
-        let response = http_get(node, path).await;
-        let (head, body) = response.split_once("\r\n\r\n").unwrap();
-        let mut lines = head.lines();
-        let media_type = lines
-            .find_map(|line| line.strip_prefix("content-type: "))
-            .unwrap();
-        let file = ([(header::CONTENT_TYPE, media_type.to_owned())], body.to_owned());
-        router = router.route(path, get(file));
-    }
-    let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let url = format!("http://{}/", listener.local_addr().unwrap());
-    tokio::spawn(async move { axum::serve(listener, router).await.unwrap() });
-    url
-}
-
-/// The first browser that is installed.
-fn browser() -> Option<&'static str> {
-    let works = |name: &&str| {
-        let version = Command::new(name).arg("--version").output();
-        version.is_ok_and(|output| output.status.success())
+async fn a_browser_shows_zones_and_graphs() {
+    let Some(browser) = browser() else {
+        return skip("a_browser_shows_zones_and_graphs", NO_BROWSER);
     };
-    ["chromium", "chromium-browser", "google-chrome"]
-        .into_iter()
-        .find(works)
+    let mut cluster = in_zones(3, "").await;
+    add_replica(&mut cluster, 4).await;
+    let output = cli::run(&cluster, &["account", "create", "--id", "ada"]).await;
+    assert_eq!(output.code, Some(0), "{}", output.stderr);
+    let profile = tempfile::tempdir().unwrap();
+    let url = format!("http://{}/", cluster.metrics_address(1));
+    let page = async || browse(browser, profile.path(), &["--dump-dom"], &url).await;
+    let replica = "Region us, zone d</th></tr><tr><td>4</td><td>read replica</td>";
+    eventually("the page shows zones, and a line for each node", async || {
+        let page = page().await;
+        // The last graph is that of the lag, which an idle node has too.
+        let (_, lag) = page.rsplit_once("<figure>").unwrap_or_default();
+        page.contains(replica)
+            && page.contains("Region eu, zone b</th></tr><tr><td>2</td>")
+            && page.contains("Read replica 4</button>")
+            && page.contains("Duration of writes, 99 %: highest")
+            && lag.matches(" d=\"M").count() == 4
+    })
+    .await;
+
+    cluster.kill(4);
+    eventually("a lost replica stays in its zone", async || {
+        let page = page().await;
+        page.contains(replica) && page.contains("Node 4 does not respond")
+    })
+    .await;
 }
 
-/// Opens a page, runs its scripts, does what `options` say, and returns what the browser prints.
-/// With `--dump-dom`, that is the page.
-async fn browse(browser: &'static str, profile: &Path, options: &[&str], url: &str) -> String {
-    let mut command = Command::new(browser);
-    command
-        .args(["--headless", "--disable-gpu", "--disable-quic", "--no-first-run"])
-        .args([
-            "--disable-background-networking",
-            "--disable-component-update",
-            "--disable-sync",
-        ])
-        .arg(format!("--user-data-dir={}", profile.display()))
-        .args(["--virtual-time-budget=3000", "--hide-scrollbars"])
-        .args(options)
-        .arg(url)
-        .stderr(Stdio::null());
-    if rustix::process::geteuid().is_root() {
-        // Chromium does not start as root with its sandbox.
-        command.arg("--no-sandbox");
-    }
-    let output = tokio::task::spawn_blocking(move || command.output());
-    let output = output.await.unwrap().unwrap();
-    String::from_utf8_lossy(&output.stdout).into_owned()
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_browser_shows_an_hour_of_fifteen_nodes() {
+    let Some(browser) = browser() else {
+        return skip("a_browser_shows_an_hour_of_fifteen_nodes", NO_BROWSER);
+    };
+    let cluster = Cluster::single().await;
+    let node = cluster.metrics_address(1);
+    let response = http_get(&node, "/").await;
+    let (_, page) = response.split_once("\r\n\r\n").unwrap();
+    let script = format!("<head><script>{}</script>", include_str!("console/an_hour.js"));
+    let url = serve_copy(&node, page.replacen("<head>", &script, 1)).await + "extra";
+    let profile = tempfile::tempdir().unwrap();
+    let options = ["--dump-dom", "--virtual-time-budget=30000"];
+    let page = browse(browser, profile.path(), &options, &url).await;
+    assert_eq!(title(&page), "passed");
 }

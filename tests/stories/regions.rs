@@ -13,7 +13,7 @@ use holdfast_wire::v1;
 const ZONES: [&str; 5] = ["a", "b", "c", "a", "b"];
 
 /// Starts voters in the region `eu`, with these further settings.
-async fn in_zones(nodes: u64, extra: &str) -> Cluster {
+pub(crate) async fn in_zones(nodes: u64, extra: &str) -> Cluster {
     let mut cluster = Cluster::lay_out(Options {
         nodes,
         extra: extra.to_owned(),
@@ -35,7 +35,7 @@ fn configure(cluster: &Cluster, id: u64, section: &str, settings: &str) {
 }
 
 /// Starts a read replica in the region `us`, and waits until it has joined by itself.
-async fn add_replica(cluster: &mut Cluster, id: u64) {
+pub(crate) async fn add_replica(cluster: &mut Cluster, id: u64) {
     cluster.write_config(id, false, &cluster.data_dir(id));
     configure(
         cluster,

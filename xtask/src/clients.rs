@@ -50,6 +50,11 @@ pub(crate) const LANGUAGES: [Language; 4] = [
             npm ci --silent
             npm run --silent lint
             npm run --silent build
+            # The same tools check the console's page.
+            console=(../../crates/node/src/transport/console ../../tests/stories/console)
+            npx biome lint --error-on-warnings "${console[@]}"
+            npx tsc --ignoreConfig --noEmit --allowJs --checkJs --strict --target es2022 --types '' \
+                $(find "${console[@]}" -name '*.js')
             node --test --test-reporter spec --test-reporter-destination stdout \
                 --test-reporter junit --test-reporter-destination "$OUT/node.xml" test/client.test.js
         "#,
