@@ -26,6 +26,7 @@ mod identity;
 mod import;
 mod items;
 mod kill_restart;
+mod kubernetes;
 mod machine;
 mod many;
 mod monitoring;

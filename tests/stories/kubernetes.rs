@@ -1,0 +1,149 @@
+//! The Helm chart in `cluster/helm/holdfast`.
+//!
+//! No test runs a container. The tests here read what the chart renders, `control_plane` gives it to
+//! a real API server, and `pods` starts real nodes from it.
+
+mod control_plane;
+mod helm;
+mod pods;
+mod process;
+
+use holdfast_tests::skip;
+use serde_json::{Value, json};
+
+use self::helm::{CHART, Helm, named, of_kind};
+
+/// Options that spoil the valid values, and words of the refusal.
+#[rustfmt::skip]
+const REFUSALS: &[(&str, &str)] = &[
+    ("clusterId=", "clusterId is required"),
+    ("clusterId=production", "/clusterId"),
+    ("leaderZones={us-a}", "leaderZones names us-a, which has no voter"),
+    ("regions.us.groups.a.firstId=39,regions.us.groups.a.count=2", "eu/spare and us/a both have the node id 40"),
+    ("regions.eu.groups.a.count=3", "the zone eu/eu-a has 3 of 5 voters"),
+    ("regions.eu.groups.c.zone=eu-b", "the zone eu/eu-b has 2 of 3 voters"),
+    ("regions.eu.groups.a.count=2", "there are 4 voters"),
+    ("regions.eu.groups.a.firstId=1000010", "/regions/eu/groups/a/firstId"),
+    ("regions.eu.groups.a.role=leader", "/regions/eu/groups/a/role"),
+    ("region=", "one of: eu, us"),
+    ("regions.ap.groups.a.role=replica,regions.ap.groups.a.zone=a,regions.ap.groups.a.firstId=1", "regions.ap.domain is required"),
+    ("regions.ap.groups.a.role=replica,regions.ap.groups.a.zone=a,regions.ap.groups.a.firstId=1,regions.ap.domain=ap.example", "regions.ap.networks is required"),
+    ("image.repository=", "image.repository is required"),
+    ("tls.secret=mine", "either tls.secret or tls.issuerRef"),
+    ("backup.bucket=", "settings for backups, but no place"),
+    ("backup.claim=nfs", "only one of backup.bucket and backup.claim"),
+    ("backup.bucket=,backup.claim=nfs", "other regions cannot reach backup.claim"),
+    ("config.tls.metrics=true", "cannot be used with config.tls.metrics"),
+    ("config.automation.voters=5", "remove config.automation.voters"),
+    ("config.node.id=1", "remove config.node.id"),
+    ("replicaCount=3", "replicaCount"),
+];
+
+#[test]
+fn the_chart_passes_lint_and_refuses_mistakes() {
+    let helm = match Helm::new(&[]) {
+        Ok(helm) => helm,
+        Err(why) => return skip("the_chart_passes_lint_and_refuses_mistakes", &why),
+    };
+    for region in ["region=eu", "region=us"] {
+        helm.succeed(
+            "helm",
+            &[
+                "lint",
+                "--strict",
+                CHART,
+                "--values",
+                helm.values,
+                "--set",
+                region,
+            ],
+        );
+    }
+    for (mistake, words) in REFUSALS {
+        let output = helm.release("template", mistake);
+        assert_eq!(output.code, Some(1), "{mistake} was accepted");
+        assert!(output.stderr.contains(words), "{mistake}: {}", output.stderr);
+    }
+    let chart = helm.succeed("helm", &["show", "chart", CHART]).stdout;
+    for field in ["version", "appVersion"] {
+        let line = format!("{field}: {}", env!("CARGO_PKG_VERSION"));
+        assert!(
+            chart.lines().any(|found| found == line),
+            "Chart.yaml needs `{line}`"
+        );
+    }
+}
+
+#[test]
+fn each_region_gets_its_own_nodes_rules_and_alerts() {
+    let helm = match Helm::new(&[]) {
+        Ok(helm) => helm,
+        Err(why) => return skip("each_region_gets_its_own_nodes_rules_and_alerts", &why),
+    };
+    let (eu, us) = (helm.render("region=eu"), helm.render("region=us"));
+    assert_eq!(of_kind(&eu, "StatefulSet").count(), 4);
+    let sets: Vec<&Value> = of_kind(&us, "StatefulSet").collect();
+    assert_eq!(
+        (sets.len(), &sets[0]["spec"]["ordinals"]["start"]),
+        (1, &json!(110))
+    );
+    let machines = &sets[0]["spec"]["template"]["spec"]["nodeSelector"];
+    assert_eq!(machines, &json!({ "topology.kubernetes.io/zone": "us-a" }));
+
+    // No operators are named, so only nodes reach the admin port. An empty `from` would admit all.
+    let rules = named(&eu, "NetworkPolicy", "holdfast")["spec"]["ingress"].clone();
+    let ports: Vec<&Value> = rules
+        .as_array()
+        .unwrap()
+        .iter()
+        .map(|rule| &rule["ports"])
+        .collect();
+    let [client, admin, peer, metrics] = [7100, 7200, 7300, 7400].map(|port| json!({ "port": port }));
+    assert_eq!(json!(ports), json!([[client, admin, peer], [client], [metrics]]));
+    assert_eq!(
+        rules[0]["from"][1],
+        json!({ "ipBlock": { "cidr": "10.2.0.0/16" } })
+    );
+
+    let file = include_str!("../../cluster/alerts.yml");
+    let mut expected: Vec<&str> = file
+        .lines()
+        .filter_map(|line| line.trim().strip_prefix("- alert: "))
+        .collect();
+    let alerts = |objects: &[Value]| -> Value {
+        let rules = &named(objects, "PrometheusRule", "holdfast")["spec"]["groups"][0]["rules"];
+        rules
+            .as_array()
+            .unwrap()
+            .iter()
+            .map(|rule| rule["alert"].clone())
+            .collect()
+    };
+    assert_eq!(alerts(&eu), json!(expected));
+    // A region of replicas never has the leader.
+    assert_eq!(expected.remove(0), "HoldfastNoLeader");
+    assert_eq!(alerts(&us), json!(expected));
+}
+
+#[test]
+fn the_values_in_the_manual_can_be_installed_from_a_package() {
+    let helm = match Helm::new(&[]) {
+        Ok(helm) => helm,
+        Err(why) => return skip("the_values_in_the_manual_can_be_installed_from_a_package", &why),
+    };
+    helm.succeed("helm", &["package", CHART]);
+    let package = format!("holdfast-{}.tgz", env!("CARGO_PKG_VERSION"));
+    let mut args = vec!["template".to_owned(), "holdfast".to_owned(), package];
+    args.push("--set=region=eu,monitoring.enabled=true".to_owned());
+    // Each block adds to those before it.
+    let blocks = include_str!("../../docs/kubernetes.md")
+        .split("```yaml\n")
+        .skip(1);
+    for (number, block) in blocks.enumerate() {
+        let file = helm.write(&format!("{number}.yaml"), block.split("```").next().unwrap());
+        args.push(format!("--values={file}"));
+        let rendered = helm.succeed("helm", &args.iter().map(String::as_str).collect::<Vec<_>>());
+        assert!(rendered.stdout.contains("alert: HoldfastNoLeader"));
+    }
+    assert!(args.len() > 5, "the page has fewer than two examples");
+}

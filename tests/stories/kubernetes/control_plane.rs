@@ -1,0 +1,202 @@
+//! The chart is installed and upgraded on a real API server. The real controller of StatefulSets
+//! makes the pods and their claims. There is no machine, so the pods stay pending.
+
+use std::path::Path;
+use std::time::Duration;
+
+use holdfast_tests::{eventually, skip};
+use serde_json::{Value, json};
+
+use super::helm::{Helm, NAMESPACE, TOKEN, list, named, of_kind, succeeded, text};
+use super::process::Process;
+use crate::certificates::Authority;
+
+const SERVERS: [&str; 3] = ["etcd", "kube-apiserver", "kube-controller-manager"];
+/// The kinds that other programs add to Kubernetes. Here they accept any content.
+const FOREIGN_KINDS: [(&str, &str); 3] = [
+    ("cert-manager.io", "Certificate"),
+    ("monitoring.coreos.com", "PodMonitor"),
+    ("monitoring.coreos.com", "PrometheusRule"),
+];
+
+/// Starts [`SERVERS`] at the address of the kubeconfig.
+async fn start(helm: &Helm, authority: &Authority) -> [Process; 3] {
+    let serve = |program: &str, options: &str| {
+        let mut command = helm.command(program);
+        command.args(options.split_whitespace());
+        Process::start(&mut command, Path::new(&helm.file(&format!("{program}.log"))))
+    };
+    let (address, cert, key) = (
+        helm.address,
+        authority.file("node.pem"),
+        authority.file("node.key"),
+    );
+    helm.trust(&authority.file("ca.pem"));
+    helm.write("tokens.csv", &format!("{TOKEN},test,test,system:masters\n"));
+    let (clients, peers) = (format!("http://{address}:2379"), format!("http://{address}:2380"));
+    let options = format!(
+        "--data-dir=etcd --listen-client-urls={clients} --advertise-client-urls={clients} \
+         --listen-peer-urls={peers} --initial-advertise-peer-urls={peers} --initial-cluster=default={peers}"
+    );
+    let etcd = serve("etcd", &options);
+    let options = format!(
+        "--etcd-servers={clients} --bind-address={address} --advertise-address={address} --secure-port=6443 \
+         --endpoint-reconciler-type=none --service-cluster-ip-range=10.96.0.0/24 --token-auth-file=tokens.csv \
+         --authorization-mode=RBAC --tls-cert-file={cert} --tls-private-key-file={key} \
+         --service-account-issuer=test --service-account-key-file={cert} --service-account-signing-key-file={key}"
+    );
+    let api = serve("kube-apiserver", &options);
+    eventually("the API server is ready", async || {
+        tokio::time::sleep(Duration::from_millis(500)).await;
+        helm.run("kubectl", &["get", "--raw=/readyz"]).code == Some(0)
+    })
+    .await;
+    let options = "--kubeconfig=kubeconfig --controllers=statefulset --leader-elect=false --secure-port=0";
+    [serve("kube-controller-manager", options), api, etcd]
+}
+
+/// Creates the foreign kinds, and a namespace that admits only pods of the restricted profile.
+fn prepare(helm: &Helm) {
+    let labels = json!({
+        "pod-security.kubernetes.io/enforce": "restricted",
+        "pod-security.kubernetes.io/warn": "restricted",
+    });
+    let mut items = vec![
+        json!({ "apiVersion": "v1", "kind": "Namespace", "metadata": { "name": NAMESPACE, "labels": labels } }),
+    ];
+    for (group, kind) in FOREIGN_KINDS {
+        let plural = format!("{}s", kind.to_lowercase());
+        let schema =
+            json!({ "openAPIV3Schema": { "type": "object", "x-kubernetes-preserve-unknown-fields": true } });
+        items.push(json!({
+            "apiVersion": "apiextensions.k8s.io/v1",
+            "kind": "CustomResourceDefinition",
+            "metadata": { "name": format!("{plural}.{group}") },
+            "spec": {
+                "group": group,
+                "scope": "Namespaced",
+                "names": { "kind": kind, "plural": plural },
+                "versions": [{ "name": "v1", "served": true, "storage": true, "schema": schema }],
+            },
+        }));
+    }
+    let all = json!({ "apiVersion": "v1", "kind": "List", "items": items });
+    helm.succeed(
+        "kubectl",
+        &[
+            "create",
+            "--filename",
+            &helm.write("prepared.json", &all.to_string()),
+        ],
+    );
+    helm.succeed(
+        "kubectl",
+        &["wait", "--for=condition=Established", "crd", "--all"],
+    );
+}
+
+fn get(helm: &Helm, kinds: &str) -> Vec<Value> {
+    let found = helm.succeed("kubectl", &["get", kinds, "--output=json"]).stdout;
+    list(&serde_json::from_str::<Value>(&found).unwrap()["items"]).to_vec()
+}
+
+/// Waits until there are this many pods.
+async fn pods(helm: &Helm, count: usize) -> Vec<Value> {
+    eventually("the controller has made the pods", async || {
+        get(helm, "pods").len() == count
+    })
+    .await;
+    get(helm, "pods")
+}
+
+/// Runs `helm VERB`, and expects no warning from the server.
+fn apply(helm: &Helm, verb: &str, set: &str) {
+    let output = succeeded(helm.release(verb, set));
+    assert!(!output.stderr.contains("Warning"), "{}", output.stderr);
+}
+
+/// How many of the pods have all of these labels.
+fn selected(pods: &[Value], labels: &Value) -> usize {
+    let labels = labels.as_object().unwrap();
+    let matches = |pod: &&Value| {
+        labels
+            .iter()
+            .all(|(key, value)| pod["metadata"]["labels"][key] == *value)
+    };
+    pods.iter().filter(matches).count()
+}
+
+#[tokio::test]
+async fn an_api_server_accepts_an_installation_and_an_upgrade() {
+    let helm = match Helm::new(&SERVERS) {
+        Ok(helm) => helm,
+        Err(why) => return skip("an_api_server_accepts_an_installation_and_an_upgrade", &why),
+    };
+    let authority = Authority::new(helm.address, "1d");
+    let _servers = start(&helm, &authority).await;
+    prepare(&helm);
+
+    apply(&helm, "install", "region=eu");
+    let before = pods(&helm, 4).await;
+    let others = get(&helm, "configmaps,services,poddisruptionbudgets");
+    let config = text(&named(&others, "ConfigMap", "holdfast-a")["data"]["node.toml"]);
+    // Kubernetes gives each pod the id and the name by which the configuration knows it.
+    for (pod, id) in before.iter().zip(["10", "20", "30", "40"]) {
+        assert_eq!(pod["metadata"]["labels"]["apps.kubernetes.io/pod-index"], id);
+        let (host, service) = (text(&pod["spec"]["hostname"]), text(&pod["spec"]["subdomain"]));
+        assert!(
+            config.contains(&format!("\"{host}.{service}.{NAMESPACE}.svc.")),
+            "{host}: {config}"
+        );
+        assert_eq!(
+            named(&others, "Service", service)["spec"]["publishNotReadyAddresses"],
+            true
+        );
+    }
+    for service in ["holdfast", "holdfast-nodes"] {
+        assert_eq!(
+            selected(&before, &named(&others, "Service", service)["spec"]["selector"]),
+            4
+        );
+    }
+
+    // An upgrade adds pods, but restarts none: all voters would stop at the same moment.
+    let grown = "image.tag=next,regions.eu.groups.a.count=2,regions.eu.groups.b.count=2,\
+        regions.eu.groups.r.role=replica,regions.eu.groups.r.zone=eu-a,regions.eu.groups.r.firstId=50,\
+        tls.issuerRef=null,tls.secret=mine,extraSecrets={token},config.log.level=debug";
+    apply(&helm, "upgrade", grown);
+    let after = pods(&helm, 7).await;
+    for pod in &before {
+        let same = named(&after, "Pod", text(&pod["metadata"]["name"]));
+        assert_eq!(same["metadata"]["uid"], pod["metadata"]["uid"]);
+    }
+    let budgets = get(&helm, "poddisruptionbudgets");
+    let covered = |budget: &Value| selected(&after, &budget["spec"]["selector"]["matchLabels"]);
+    assert_eq!(budgets.iter().map(covered).collect::<Vec<_>>(), [6, 1]);
+
+    let renumbered = helm.release("upgrade", "regions.eu.groups.c.firstId=31");
+    assert!(
+        renumbered.stderr.contains("must stay 30"),
+        "{}",
+        renumbered.stderr
+    );
+    // The server does warn if there is a reason.
+    let as_root = helm.release("upgrade", &format!("{grown},podSecurityContext.runAsUser=0"));
+    assert!(
+        as_root.stderr.contains("Warning: would violate PodSecurity"),
+        "{}",
+        as_root.stderr
+    );
+
+    // A claim without an owner is not collected.
+    helm.succeed("helm", &["uninstall", "holdfast"]);
+    let left = get(&helm, "statefulsets,persistentvolumeclaims");
+    let is_kept = |claim: &&Value| list(&claim["metadata"]["ownerReferences"]).is_empty();
+    assert_eq!(
+        (
+            left.len(),
+            of_kind(&left, "PersistentVolumeClaim").filter(is_kept).count()
+        ),
+        (7, 7)
+    );
+}
