@@ -108,6 +108,8 @@ struct Network {
     cut: BTreeSet<(Place, Place)>,
     /// Directed links with extra faults.
     poor: BTreeMap<(Place, Place), Poor>,
+    /// The region of each far machine, and the latency from there to the region of all others.
+    far: BTreeMap<Place, (usize, Duration)>,
     /// Machines without power.
     dark: BTreeSet<Place>,
     /// Machines whose processes are paused while the kernel keeps running.
@@ -146,6 +148,12 @@ pub fn worsen(from: Place, to: Place, how: Option<Poor>) {
         Some(how) => network.poor.insert((from, to), how),
         None => network.poor.remove(&(from, to)),
     });
+}
+
+/// Puts a machine in a far region. A message between two regions takes longer by the greater of
+/// their latencies.
+pub fn move_away(place: Place, region: usize, latency: Duration) {
+    with(|network| network.far.insert(place, (region, latency)));
 }
 
 /// Calls `listener` for each message from now on. The listener must not send messages itself.
@@ -223,6 +231,11 @@ impl Network {
         }
         let mut random = madsim::rand::thread_rng();
         let mut takes = random.gen_range(self.weather.latency_min..=self.weather.latency_max);
+        let (here, there) = (self.far.get(&from), self.far.get(&to));
+        if here != there {
+            let latencies = here.into_iter().chain(there).map(|(_, latency)| *latency);
+            takes += latencies.max().unwrap_or_default();
+        }
         let mut loss = self.weather.loss;
         if let Some(poor) = self.poor.get(&(from, to)) {
             takes += poor.latency;

@@ -22,7 +22,7 @@ use madsim::runtime::{Handle, NodeHandle as MachineHandle};
 use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::{Notify, mpsc};
 
-use crate::config::{Configuration, Disk, Fault, Misnamed};
+use crate::config::{Configuration, Disk, Fault, Misnamed, Regions};
 use crate::fail_stop::FailStop;
 use crate::faults::{Armed, Links, Slowdowns};
 use crate::suspects::Suspects;
@@ -32,12 +32,14 @@ mod clock;
 mod machine;
 mod membership;
 mod processes;
+mod regions;
 mod settings;
 
 pub use clock::SkewedClock;
 use machine::{Inside, Machine, MachineState};
 use membership::Change;
 use processes::supervise;
+pub(crate) use regions::{ZONES, machine_of, region_name, zone_of};
 pub(crate) use settings::OPERATORS;
 use settings::{
     ADMIN_PORT, CLIENT_PORT, OTHER_CLUSTER_ID, OTHER_PEER_PORT, PEER_PORT, address, client_config, member,
@@ -64,6 +66,11 @@ pub struct Cluster {
     has_root_key: bool,
     /// The number of voters that the nodes keep by themselves; 0: they do not change the voters.
     voters_kept: u64,
+    /// Whether a node with an empty disk may return by itself.
+    rebuilds_empty: bool,
+    regions: Option<Regions>,
+    /// The machines in far regions, and the numbers of these.
+    far: Mutex<BTreeMap<madsim::task::NodeId, usize>>,
     machines: Mutex<BTreeMap<NodeId, Arc<Machine>>>,
     outsiders: Mutex<Vec<MachineHandle>>,
     operators_machine: MachineHandle,
@@ -86,10 +93,8 @@ impl Cluster {
     /// Starts the founders on empty disks.
     pub fn start(handle: &Handle, configuration: &Configuration) -> Arc<Self> {
         let (ended, ends) = mpsc::unbounded_channel();
-        let has_spares = configuration
-            .faults
-            .iter()
-            .any(|scheduled| matches!(scheduled.fault, Fault::SpareTakesOver { .. }));
+        let faults = || configuration.faults.iter().map(|scheduled| &scheduled.fault);
+        let has_spares = faults().any(|fault| matches!(fault, Fault::SpareTakesOver { .. }));
         let cluster = Arc::new(Cluster {
             handle: handle.clone(),
             seed: configuration.seed,
@@ -98,6 +103,10 @@ impl Cluster {
             has_root_key: configuration.root_key,
             // The number of founders, or one more if it is even, because the setting must be odd.
             voters_kept: if has_spares { configuration.nodes | 1 } else { 0 },
+            rebuilds_empty: faults()
+                .any(|fault| matches!(fault, Fault::EmptyDisk { .. } | Fault::EmptyMajority { .. })),
+            regions: configuration.regions.clone(),
+            far: Mutex::default(),
             machines: Mutex::default(),
             outsiders: Mutex::default(),
             operators_machine: outsider(handle, "operators", OPERATORS_MACHINE),
@@ -132,6 +141,8 @@ impl Cluster {
             config.automation.voters = self.voters_kept;
             config.automation.replace_after_s = REPLACE_AFTER_S;
         }
+        config.automation.rebuild_empty = self.rebuilds_empty;
+        self.locate(&mut config);
         let inside = Arc::new(Inside {
             id,
             disks: Mutex::new(vec![self.new_disk(id, 0)]),
@@ -175,13 +186,16 @@ impl Cluster {
 
     /// Replaces the disk by an empty one. The process must not be running.
     pub(crate) fn wipe(&self, id: NodeId) {
-        let machine = self.machine(id);
-        let mut disks = lock(&machine.inside.disks);
-        let empty = self.new_disk(id, disks.len() as u64);
-        disks.push(empty);
-        drop(disks);
-        machine.inside.watch_disk();
+        self.insert_disk(id, self.new_disk(id, self.disks(id).len() as u64));
         trace::event("wipe", &format!("node={id}"));
+    }
+
+    /// Replaces the disk by this one. The process must not be running.
+    pub(crate) fn insert_disk(&self, id: NodeId, disk: FaultyDisk) {
+        let machine = self.machine(id);
+        self.fail_stop.ended(id, self.incarnation(id), disk.last());
+        lock(&machine.inside.disks).push(disk);
+        machine.inside.watch_disk();
     }
 
     /// All disks that a node has had, the present one last.
@@ -216,9 +230,13 @@ impl Cluster {
 
     /// Adds a machine for a node that will join later, under the next unused id. Returns the id.
     pub fn add_joiner(&self) -> NodeId {
-        let id = self.ids().last().map_or(1, |last| last + 1);
+        let id = self.next_id();
         self.add_machine(node_config(id, Vec::new()));
         id
+    }
+
+    fn next_id(&self) -> NodeId {
+        self.ids().last().map_or(1, |last| last + 1)
     }
 
     /// Adds a machine that is not a node, for example one for clients.
@@ -278,7 +296,8 @@ impl Cluster {
         }
     }
 
-    /// The ids of all nodes, including those that were removed.
+    /// The ids of all machines, including those whose nodes were removed. A machine has the first id
+    /// of its node.
     pub fn ids(&self) -> Vec<NodeId> {
         lock(&self.machines).keys().copied().collect()
     }
@@ -390,7 +409,7 @@ impl Cluster {
         let machines = lock(&self.machines);
         Arc::clone(
             machines
-                .get(&id)
+                .get(&machine_of(id))
                 .expect("only ids of machines that were added are used"),
         )
     }

@@ -40,6 +40,9 @@ pub struct Configuration {
     /// Whether the nodes have a root key, and so seal secrets.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub root_key: bool,
+    /// The zones and regions. `None`: the nodes know of none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub regions: Option<Regions>,
     /// What clients do.
     pub workload: Workload,
     /// A founder that loses its power while the cluster is being created, and is restarted a moment
@@ -67,6 +70,15 @@ pub struct Network {
     /// The share of refused connections that get no reply until the caller gives up, as with a
     /// firewall that drops packets.
     pub silent: f64,
+}
+
+/// The voters are in the zones `a`, `b` and `c` of one region. Other regions are far away.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub struct Regions {
+    /// The zones in which the leader should be, best first.
+    pub leader_zones: Vec<String>,
+    /// For each far region, how much longer a message to or from it takes, in milliseconds.
+    pub latencies_ms: Vec<u64>,
 }
 
 /// How long syncs and reads take.

@@ -40,7 +40,7 @@ pub fn draw(seed: u64) -> Configuration {
     workload.items = upgrade_final_after_s.is_none() && choices.below(2) == 0;
     let root_key = choices.below(4) > 0;
     workload.privacy = root_key && upgrade_final_after_s.is_none() && choices.below(3) > 0;
-    Configuration {
+    let mut run = Configuration {
         seed,
         scenario: "swarm".to_owned(),
         nodes,
@@ -50,12 +50,15 @@ pub fn draw(seed: u64) -> Configuration {
         realm,
         upgrade_final_after_s,
         root_key,
+        regions: None,
         workload,
         founding,
         faults,
         ending,
         planted: None,
-    }
+    };
+    faults::draw_regions(&mut choices, &mut run);
+    run
 }
 
 /// See [`Configuration::upgrade_final_after_s`]. In a third of the runs, release 0.1.0 created the

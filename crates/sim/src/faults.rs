@@ -16,6 +16,7 @@ mod mistakes;
 mod network;
 mod operators;
 mod process;
+mod regions;
 mod stories;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -32,7 +33,7 @@ use crate::judges::Violation;
 use crate::{trace, workload};
 
 pub(crate) use crash_points::{Armed, listen};
-pub use draw::{draw, draw_founding, draw_story, varieties};
+pub use draw::{draw, draw_founding, draw_regions, draw_story, varieties};
 pub(crate) use network::{Links, Slowdowns};
 
 /// How long the fault during the cluster's creation lasts. A founder that reaches the drawn crash
@@ -196,6 +197,7 @@ impl Run {
     }
 
     /// Begins a fault, waits and undoes it. Returns whether it happened.
+    #[allow(clippy::too_many_lines, reason = "one arm for each fault")]
     async fn inject(&self, fault: &Fault, lasting: Duration, choices: &mut SplitMix64) -> bool {
         match fault {
             Fault::Partition { side, one_way } => network::partition(self, side, *one_way, lasting).await,
@@ -268,6 +270,16 @@ impl Run {
                 stories::wrong_state(self, *target, *restart, lasting).await
             }
             Fault::SnapshotPause => stories::snapshot_pause(self, lasting).await,
+            Fault::AddReplica { region } => regions::add_replica(self, *region),
+            Fault::PromoteReplica => operators::promote_replica(self).await,
+            Fault::LoseZone { target } => regions::lose_zone(self, *target, lasting).await,
+            Fault::LoseRegion { region } => regions::lose_region(self, *region, lasting).await,
+            Fault::IsolateRegion { region } => regions::isolate_region(self, *region, lasting).await,
+            Fault::Failover => regions::failover(self, lasting).await,
+            Fault::EmptyDisk { target, told, times } => {
+                regions::empty_disk(self, *target, *told, *times).await
+            }
+            Fault::EmptyMajority { told } => regions::empty_majority(self, *told, lasting).await,
         }
     }
 
@@ -277,6 +289,7 @@ impl Run {
         let found = match target {
             Target::Node(id) => self.cluster.ids().contains(&id).then_some(id),
             Target::Leader => leader,
+            Target::Replica => self.cluster.replicas().first().copied(),
             Target::Follower => {
                 let running = |id: &NodeId| Some(*id) != leader && self.cluster.node(*id).is_some();
                 self.cluster.voters().into_iter().find(running)

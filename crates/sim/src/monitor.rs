@@ -184,6 +184,7 @@ impl Seen {
             return;
         }
         self.queues(id, &status);
+        self.voters(cluster, id, &status);
         let (applied, state) = node.group().applied();
         let seen_applied = self.nodes.get(&id).map_or(0, |seen| seen.applied);
         let durable = cluster.disk(id).durable();
@@ -211,6 +212,17 @@ impl Seen {
         let last = status.last_log.map_or(0, |last| last.index);
         self.tail_matching(id, applied + 1, last.min(applied + TAIL_MAX), &*written);
         self.quorum(cluster, id, &status, applied);
+    }
+
+    /// A read replica is never among the voters.
+    fn voters(&mut self, cluster: &Cluster, id: Node, status: &GroupStatus) {
+        let mut voters = status.voter_sets.iter().flatten();
+        if let Some(replica) = voters.find(|voter| cluster.is_replica(**voter)) {
+            self.violation(
+                "vote",
+                format!("node {id} counts the read replica {replica} as a voter"),
+            );
+        }
     }
 
     /// The queues of a node must stay short: only admitted requests wait in them, and the number of

@@ -10,10 +10,12 @@
 //! 4. *Power cycle*: all nodes lose power at the same moment. Everything must still be there, and
 //!    consumers of changes continue with the cursors that they had before. The scheduled backups
 //!    must have the newest state. Erased people must leave all disks, and stay erased in restores.
+//!    Leadership must move to a preferred zone.
 //!
 //! The monitor checks the nodes during the whole run. The other judges are called at the end.
 
 mod at_rest;
+mod zones;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -230,6 +232,7 @@ async fn after_the_faults(
     for id in cluster.ids() {
         cluster.release(id);
     }
+    let zones = madsim::task::spawn(zones::judge(Arc::clone(cluster), configuration.clone()));
     match converge(cluster, &none_behind).await {
         Err(why) => wrong.push(violation("liveness", format!("after the power cycle, {why}"))),
         Ok(()) => {
@@ -255,6 +258,9 @@ async fn after_the_faults(
                 wrong.push(violation("bounds", message));
             }
         }
+    }
+    if let Ok(Err(why)) = zones.await {
+        wrong.push(violation("zones", why));
     }
     ends
 }

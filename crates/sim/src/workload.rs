@@ -47,6 +47,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use holdfast_client::Near;
 use tokio::time::Instant;
 
 use crate::cluster::{self, Cluster};
@@ -115,12 +116,25 @@ pub async fn run(
     let places: Vec<_> = (1..=PLACES)
         .map(|place| cluster.outside(&format!("clients-{place}")))
         .collect();
+    let far = configuration
+        .regions
+        .as_ref()
+        .map(|_| cluster.outside("far-clients"));
+    if let Some(far) = &far {
+        cluster.move_away(far.id(), 0);
+    }
     let mut clients = Vec::new();
     let lookers = workload.calls_per_second_min.map_or(0, |_| LOOKERS);
     for number in 1..=workload.clients + lookers {
-        match Worker::new(number, configuration, cluster, recorder, &world) {
+        let (mut place, mut near) = (&places[number as usize % places.len()], Near::default());
+        // With regions, a quarter of the clients read in a far region, and a quarter in one zone.
+        match (&far, number % 4) {
+            (Some(far), 0) => (place, near.region) = (far, cluster::region_name(0)),
+            (Some(_), 1) => near.zone = cluster::zone_of(number.into()).to_owned(),
+            _ => {}
+        }
+        match Worker::new(number, near, configuration, cluster, recorder, &world) {
             Ok(worker) => {
-                let place = &places[number as usize % places.len()];
                 clients.push(if number <= workload.clients {
                     place.spawn(worker.run(until))
                 } else {

@@ -32,6 +32,7 @@ fn calm(seed: u64) -> Configuration {
         safety_ms: SAFETY_MS,
         faults: Vec::new(),
         founding: None,
+        regions: None,
         ending: Ending::Healed,
         ..draw(seed)
     }

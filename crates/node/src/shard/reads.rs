@@ -58,7 +58,8 @@ pub(crate) async fn fresh_view(
     }
     if matches!(freshness.mode, ReadMode::Stale(_)) {
         // Before the view is taken, because the state only gets newer.
-        stages::note_staleness(shard.group.staleness());
+        let share = if planted!("staleness-understated") { 10 } else { 1 };
+        stages::note_staleness(shard.group.staleness().map(|age| age / share));
     }
     stages::enter(Stage::Read);
     let (view, index) = shard

@@ -121,11 +121,11 @@ impl Inside {
             (config, state.incarnation)
         };
         let id = self.id;
-        let clock = Arc::clone(&self.clock);
+        let (clock, rebuilds_empty) = (Arc::clone(&self.clock), config.automation.rebuild_empty);
         let started = match self.disk().open() {
             Ok(engine) => holdfast_node::start(config, Arc::new(engine), clock)
                 .await
-                .map_err(|error| (is_final(&error), error.to_string())),
+                .map_err(|error| (is_final(&error, rebuilds_empty), error.to_string())),
             Err(error) => Err((true, error.to_string())),
         };
         match started {
@@ -169,10 +169,12 @@ impl Inside {
 
 /// Whether restarting the node cannot help. If only reads from the disk failed, they may succeed
 /// the next time.
-fn is_final(error: &StartError) -> bool {
+fn is_final(error: &StartError, rebuilds_empty: bool) -> bool {
     use holdfast_consensus::StartError as Consensus;
     match error {
         StartError::Transport(_) | StartError::Consensus(Consensus::Raft(_)) => false,
+        StartError::NoMajority { .. } => false,
+        StartError::IdUsed { .. } => !rebuilds_empty,
         StartError::Consensus(Consensus::Engine(error)) => matches!(error, EngineError::Damaged { .. }),
         _ => true,
     }

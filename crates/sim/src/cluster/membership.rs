@@ -7,7 +7,7 @@ use holdfast_types::NodeId;
 use holdfast_wire::v1;
 use parking_lot::MutexGuard;
 
-use super::{Cluster, lock};
+use super::{Cluster, lock, machine_of};
 
 /// Operators' changes that are in progress, and nodes that need their attention.
 #[derive(Debug, Default)]
@@ -103,7 +103,7 @@ impl Cluster {
     /// The status of the running node that knows the newest membership. This need not be the node
     /// that has applied the most entries: that node may have been removed, and the remaining
     /// members may have restarted and not yet applied their logs again.
-    fn foremost(&self) -> Option<GroupStatus> {
+    pub(crate) fn foremost(&self) -> Option<GroupStatus> {
         let running = self.ids().into_iter().filter_map(|id| self.node(id));
         running
             .map(|node| node.group().status())
@@ -132,13 +132,13 @@ impl Cluster {
     }
 }
 
-/// The members with a vote.
+/// The machines of the members with a vote.
 fn voters_in(status: &GroupStatus) -> Vec<NodeId> {
     let voters = status
         .members
         .iter()
         .filter(|member| member.role == MemberRole::Voter);
-    voters.map(|member| member.id).collect()
+    voters.map(|member| machine_of(member.id)).collect()
 }
 
 /// The log index of the entry that contains the membership.

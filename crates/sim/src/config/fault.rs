@@ -14,6 +14,8 @@ pub enum Target {
     Leader,
     /// The first running voter that is not the leader.
     Follower,
+    /// The first read replica.
+    Replica,
 }
 
 /// The faults. A fault that destroys a copy of the data is skipped if more than a minority of the
@@ -286,6 +288,44 @@ pub enum Fault {
     },
     /// Story: the link to a new node pauses while it receives a snapshot.
     SnapshotPause,
+    /// Regions: a read replica starts, and joins by itself.
+    AddReplica {
+        /// The number of its region, from 0.
+        region: usize,
+    },
+    /// Regions: an operator asks to give a read replica a vote.
+    PromoteReplica,
+    /// Regions: all machines of a zone lose power.
+    LoseZone {
+        /// A node of the zone.
+        target: Target,
+    },
+    /// Regions: all nodes of a far region lose power.
+    LoseRegion {
+        /// The number of the region, from 0.
+        region: usize,
+    },
+    /// Regions: the nodes and clients of a far region reach only each other.
+    IsolateRegion {
+        /// The number of the region, from 0.
+        region: usize,
+    },
+    /// Story: the leader is killed, and must be replaced before the election timeout.
+    Failover,
+    /// Story: a node loses its disk, and must return by itself under a new id.
+    EmptyDisk {
+        /// The node.
+        target: Target,
+        /// Whether the node can reach the other nodes at its start.
+        told: bool,
+        /// How often this happens, one time after the other.
+        times: u64,
+    },
+    /// Story: a majority of the voters lose their disks, and get them back when the fault ends.
+    EmptyMajority {
+        /// Whether they can reach the other nodes at their start.
+        told: bool,
+    },
 }
 
 impl Fault {
@@ -338,6 +378,14 @@ impl Fault {
             Fault::Stranger => "stranger",
             Fault::WrongState { .. } => "wrong-state",
             Fault::SnapshotPause => "snapshot-pause",
+            Fault::AddReplica { .. } => "add-replica",
+            Fault::PromoteReplica => "promote-replica",
+            Fault::LoseZone { .. } => "lose-zone",
+            Fault::LoseRegion { .. } => "lose-region",
+            Fault::IsolateRegion { .. } => "isolate-region",
+            Fault::Failover => "failover",
+            Fault::EmptyDisk { .. } => "empty-disk",
+            Fault::EmptyMajority { .. } => "empty-majority",
         }
     }
 }

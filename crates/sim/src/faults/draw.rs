@@ -4,10 +4,13 @@
 //! remaining ones more deeply, and no fault hides what another would have shown. Some runs have no
 //! faults, and some have exactly one kind.
 
+mod regions;
+
 use std::collections::BTreeSet;
 
 use holdfast_types::SplitMix64;
 
+pub use self::regions::draw_regions;
 use crate::config::{Ending, Fault, FoundingCrash, Misnamed, Node, Part, Scheduled, Target};
 
 /// No faults happen in this time at the start, so that there is data to lose.
@@ -213,6 +216,8 @@ pub fn varieties() -> BTreeSet<String> {
     let kinds = KINDS
         .iter()
         .chain(STORIES)
+        .chain(regions::KINDS)
+        .chain(regions::STORIES)
         .map(|kind| (kind.make)(&mut choices, 5));
     let founding = super::crash_points::FOUNDING_POINTS.iter();
     let founding = founding.map(|point| format!("founding-crash {point}"));
@@ -271,16 +276,19 @@ pub fn draw_story(choices: &mut SplitMix64, faults: &mut Vec<Scheduled>, nodes: 
     if choices.below(12) > 0 {
         return;
     }
-    faults.retain(|scheduled| {
-        matches!(
-            scheduled.fault,
-            Fault::LoseAnswers { .. } | Fault::LoseRequests { .. }
-        )
-    });
+    faults.retain(is_of_clients);
     // The first story has more forms.
     let story = &STORIES[usize::from(choices.below(4) == 0)];
     faults.extend(place(choices, story, nodes, safety_ms));
     faults.sort_by_key(|scheduled| scheduled.at_ms);
+}
+
+/// Whether a fault affects only the links between clients and nodes.
+fn is_of_clients(scheduled: &Scheduled) -> bool {
+    matches!(
+        scheduled.fault,
+        Fault::LoseAnswers { .. } | Fault::LoseRequests { .. }
+    )
 }
 
 /// A fault at a crash point happens only if a node passes that point while the fault waits. This

@@ -278,7 +278,8 @@ pub(super) async fn alone(run: &Run, place: Place, lasting: Duration) {
     cut_for(run, links, lasting).await;
 }
 
-async fn cut_for(run: &Run, links: Vec<(Place, Place)>, lasting: Duration) -> bool {
+/// Cuts these links for a while.
+pub(super) async fn cut_for(run: &Run, links: Vec<(Place, Place)>, lasting: Duration) -> bool {
     for (from, to) in &links {
         run.cluster.links().cut(*from, *to);
     }

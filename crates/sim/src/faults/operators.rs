@@ -16,7 +16,7 @@ use tokio::time::{Instant, sleep, sleep_until};
 
 use self::membership::{add_spare, admit, members, replace, tell_addresses};
 use super::Run;
-use crate::cluster::{Cluster, admin_address, member_addresses};
+use crate::cluster::{Cluster, admin_address, machine_of, member_addresses};
 use crate::config::Target;
 use crate::trace;
 use crate::workload::REALM;
@@ -113,6 +113,26 @@ pub(super) async fn take_in(run: &Run, id: NodeId, addresses: v1::MemberAddresse
     .await;
     say("take_in", id, &taken);
     taken.is_ok()
+}
+
+/// Asks once to give a read replica a vote. The monitor notices if it gets one.
+pub(super) async fn promote_replica(run: &Run) -> bool {
+    let Some(id) = run.find(Target::Replica) else {
+        return false;
+    };
+    let client = run.cluster.operators_client();
+    let request = v1::PromoteMemberRequest {
+        node_id: id,
+        ..v1::PromoteMemberRequest::default()
+    };
+    let promoted = on_operators_machine(run, async move {
+        client
+            .promote_member(request, &CallOptions::deadline(ATTEMPT))
+            .await
+    })
+    .await;
+    say("promote", id, &promoted);
+    true
 }
 
 /// Replaces a healthy voter by a new node.
@@ -366,10 +386,11 @@ pub(super) async fn heal(cluster: &std::sync::Arc<Cluster>) {
             sleep(PAUSE).await;
         }
         // A node that is not a member by now was removed, or was meant for a replacement that is no
-        // longer needed. It will never become a member.
+        // longer needed. It will never become a member. Only a read replica still joins by itself.
         if let Some(members) = members(&cluster, until).await {
             for id in cluster.ids() {
-                if !members.iter().any(|member| member.node_id == id) && !cluster.is_gone(id) {
+                let is_member = members.iter().any(|member| machine_of(member.node_id) == id);
+                if !is_member && !cluster.is_gone(id) && !cluster.is_replica(id) {
                     cluster.retire(id);
                 }
             }

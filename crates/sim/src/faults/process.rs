@@ -5,7 +5,7 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep, sleep_until};
 
 use super::Run;
-use crate::config::Target;
+use crate::config::{Node, Target};
 
 /// How long a supervisor waits for a process to stop before killing it.
 const STOP: Duration = Duration::from_secs(20);
@@ -72,17 +72,22 @@ pub(super) async fn pause(run: &Run, target: Target, lasting: Duration) -> bool 
 
 /// All nodes lose power at the same moment.
 pub(super) async fn blackout(run: &Run, lasting: Duration) -> bool {
+    power_off(run, |_| true, lasting).await
+}
+
+/// The chosen nodes lose power at the same moment.
+pub(super) async fn power_off(run: &Run, chosen: impl Fn(Node) -> bool, lasting: Duration) -> bool {
     let mut ids = run.cluster.ids();
-    ids.retain(|id| !run.cluster.is_gone(*id));
+    ids.retain(|id| !run.cluster.is_gone(*id) && chosen(*id));
     for id in &ids {
         run.cluster.hold_down(*id);
         run.cluster.cut_power(*id);
     }
     sleep(lasting).await;
-    for id in ids {
-        run.cluster.release(id);
+    for id in &ids {
+        run.cluster.release(*id);
     }
-    true
+    !ids.is_empty()
 }
 
 /// The node is down until the leader has purged the next entry that the node needs, or until the

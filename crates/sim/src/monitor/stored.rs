@@ -8,7 +8,7 @@ use holdfast_storage::engine::{Direction, View};
 use holdfast_storage::faulty::FaultyDisk;
 use holdfast_types::Family;
 
-use crate::cluster::Cluster;
+use crate::cluster::{Cluster, machine_of};
 use crate::config::Node;
 
 /// Identifies an entry, by the first bytes stored for it.
@@ -28,7 +28,7 @@ pub(super) fn holds_durably(cluster: &Cluster, node: Node, entry: LogPosition) -
             None => durably_applied(&*disk) >= entry.index,
         }
     };
-    cluster.ids().contains(&node) && cluster.disks(node).into_iter().any(holds)
+    cluster.ids().contains(&machine_of(node)) && cluster.disks(node).into_iter().any(holds)
 }
 
 /// The shard's log entries on a disk. A key is the shard and the index. A value begins with the

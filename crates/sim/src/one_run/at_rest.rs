@@ -24,7 +24,7 @@ pub(super) async fn converge(cluster: &Cluster, behind: &[BTreeSet<NodeId>]) -> 
         if cluster.leader().is_none() || !cluster.settled() {
             continue;
         }
-        let voters = cluster.voters();
+        let voters = [cluster.voters(), cluster.replicas()].concat();
         let seen: BTreeMap<_, _> = voters
             .iter()
             .filter_map(|id| {
@@ -55,7 +55,7 @@ pub(super) async fn converge(cluster: &Cluster, behind: &[BTreeSet<NodeId>]) -> 
             };
         }
         let indexes: Vec<_> = seen.iter().map(|(id, (applied, _))| (*id, *applied)).collect();
-        last = format!("voters {voters:?}, applied {indexes:?}");
+        last = format!("members {voters:?}, applied {indexes:?}");
     }
     Err(format!("the replicas did not converge: {last}"))
 }
@@ -66,6 +66,7 @@ pub(super) fn one_membership(cluster: &Cluster) -> Result<(), String> {
     let known: BTreeMap<_, _> = cluster
         .voters()
         .into_iter()
+        .chain(cluster.replicas())
         .filter_map(|id| {
             let status = cluster.node(id)?.group().status();
             let members: Vec<_> = status
@@ -85,10 +86,14 @@ pub(super) fn one_membership(cluster: &Cluster) -> Result<(), String> {
 /// The state on every member's disk.
 pub(super) fn end_states(cluster: &Cluster, history: &History, wrong: &mut Vec<Violation>) -> Vec<EndState> {
     let identifiers = identifiers(history);
-    let mut states = Vec::new();
-    for id in cluster.voters() {
+    let mut states: Vec<EndState> = Vec::new();
+    for id in [cluster.voters(), cluster.replicas()].concat() {
         let Some(node) = cluster.node(id) else { continue };
         let (applied, state) = node.group().applied();
+        // The final reads have not waited for a read replica, so it may be a moment behind.
+        if cluster.is_replica(id) && states.iter().all(|voter| voter.applied != applied) {
+            continue;
+        }
         let view = node.group().view();
         for (judge, found) in [
             ("search", index_rows::check(&*view)),

@@ -16,7 +16,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use holdfast_client::v1::account_service_client::AccountServiceClient;
-use holdfast_client::{CallOptions, Client, ClientConfig, ClientError, Outcome as Known, v1};
+use holdfast_client::{CallOptions, Client, ClientConfig, ClientError, Near, Outcome as Known, v1};
 use parking_lot::Mutex;
 use tonic::transport::{Channel, Endpoint as Address};
 use tonic::{Code, Request, Response, Status};
@@ -142,6 +142,7 @@ impl Caller {
     pub(super) fn new(
         number: u32,
         endpoints: Vec<String>,
+        near: Near,
         deadline: Duration,
         recorder: Recorder,
         world: World,
@@ -155,7 +156,7 @@ impl Caller {
         };
         Ok(Caller {
             number,
-            client: Client::connect(config).map_err(|error| error.to_string())?,
+            client: Client::connect_near(config, near).map_err(|error| error.to_string())?,
             recorder,
             world,
             deadline,

@@ -5,6 +5,7 @@ use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
+use holdfast_client::Near;
 use tokio::time::{Instant, sleep};
 
 use super::call::{Caller, Freshness, Order, Via};
@@ -138,7 +139,14 @@ async fn read_everywhere(live: Vec<Endpoint>, recorder: Recorder, search: bool) 
 }
 
 fn caller(number: u32, endpoints: Vec<String>, recorder: &Recorder) -> Result<Caller, String> {
-    Caller::new(number, endpoints, DEADLINE, recorder.clone(), World::new(1, 0, 1))
+    Caller::new(
+        number,
+        endpoints,
+        Near::default(),
+        DEADLINE,
+        recorder.clone(),
+        World::new(1, 0, 1),
+    )
 }
 
 /// The reads that one reader makes from a node.

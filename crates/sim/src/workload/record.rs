@@ -7,7 +7,9 @@ use parking_lot::{Mutex, MutexGuard};
 
 use super::repeats::Late;
 use super::trace_text;
-use crate::history::{FeedMessage, History, Input, ItemEvent, LoginEvent, Operation, Outcome, RESTRICTING};
+use crate::history::{
+    Consistency, FeedMessage, History, Input, ItemEvent, LoginEvent, Operation, Outcome, RESTRICTING,
+};
 use crate::trace;
 
 /// Collects what clients see. All clones share one history.
@@ -74,6 +76,17 @@ impl Recorder {
             outcome: Outcome::Unknown,
         });
         Call(id)
+    }
+
+    /// Lowers the bound of a stale read of an account to the age that its answer names.
+    pub(super) fn at_most_stale(&self, call: Call, age_ms: u64) {
+        if let Input::Get {
+            consistency: Consistency::Stale { max_ms },
+            ..
+        } = &mut self.lock().history.operations[call.0 as usize - 1].input
+        {
+            *max_ms = Some(max_ms.map_or(age_ms, |asked| asked.min(age_ms)));
+        }
     }
 
     /// Records the end of a call.

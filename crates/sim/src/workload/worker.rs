@@ -4,6 +4,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use holdfast_client::Near;
 use tokio::time::{Instant, sleep};
 
 use super::call::{Caller, Via};
@@ -51,6 +52,7 @@ pub(super) enum Step {
 impl Worker {
     pub(super) fn new(
         number: u32,
+        near: Near,
         configuration: &Configuration,
         cluster: &Arc<Cluster>,
         recorder: &Recorder,
@@ -60,7 +62,7 @@ impl Worker {
         let mut endpoints: Vec<String> = nodes(cluster).into_iter().map(|node| node.client).collect();
         dice.shuffle(&mut endpoints);
         let deadline = Duration::from_millis(configuration.workload.deadline_ms);
-        let caller = Caller::new(number, endpoints, deadline, recorder.clone(), world.clone())?;
+        let caller = Caller::new(number, endpoints, near, deadline, recorder.clone(), world.clone())?;
         Ok(Worker {
             caller,
             dice,

@@ -4,6 +4,7 @@ use holdfast_client::{ClientError, v1};
 
 use super::{Caller, Freshness, Via};
 use crate::history::{AccountView, Input, Outcome, Output, is_set_apart};
+use crate::workload::Endpoint;
 use crate::workload::convert::{self, failed_read};
 use crate::workload::record::Call;
 use crate::workload::request::{REALM, Typed, name};
@@ -33,9 +34,31 @@ impl Caller {
             consistency: fresh.asked.clone(),
             ..v1::GetAccountRequest::default()
         };
-        let answer = send!(self, via, get_account, message);
+        let answer = match via {
+            Via::Node(node) => self.get_from(node, call, message).await,
+            Via::Client => ask!(self, get_account, message),
+        };
         let answer = answer.map(|answer| (answer.account, answer.consistency_token));
         self.found(call, Some(account), answer)
+    }
+
+    /// Reads an account from one node. If the answer says how stale it is, that is judged too.
+    async fn get_from(
+        &self,
+        node: &Endpoint,
+        call: Call,
+        message: v1::GetAccountRequest,
+    ) -> Result<v1::GetAccountResponse, ClientError> {
+        let mut service = self.service(node)?;
+        let read = async {
+            let answer = service.get_account(self.request(message)).await?;
+            let age = answer.metadata().get("holdfast-staleness-ms");
+            if let Some(age_ms) = age.and_then(|age| age.to_str().ok()?.parse().ok()) {
+                self.recorder.at_most_stale(call, age_ms);
+            }
+            Ok(answer)
+        };
+        self.once(Box::pin(read)).await
     }
 
     /// Looks up the account that has an identifier.

@@ -1,0 +1,55 @@
+//! The judge of the leader's zone. It watches a cluster without faults, from a restart of all nodes.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::time::{Instant, sleep};
+
+use crate::cluster::{Cluster, zone_of};
+use crate::config::Configuration;
+
+/// How often the judge looks for the leader.
+const LOOK: Duration = Duration::from_millis(20);
+/// Elections in this time after the restart may have any winner.
+const FIRST_ELECTIONS: Duration = Duration::from_secs(5);
+/// How long the judge watches at least. Nodes hand over after 15 seconds.
+const WATCH_MIN: Duration = Duration::from_secs(22);
+/// How long leadership may take to arrive. This includes the pause after one failed transfer.
+const WATCH_MAX: Duration = Duration::from_secs(120);
+
+/// Leadership must reach the best zone with a voter that has not led yet. On a network that loses
+/// nothing, it must move only to better zones.
+pub(super) async fn judge(cluster: Arc<Cluster>, configuration: Configuration) -> Result<(), String> {
+    let Some(regions) = &configuration.regions else {
+        return Ok(());
+    };
+    let rank = |id| {
+        let position = regions.leader_zones.iter().position(|zone| zone == zone_of(id));
+        position.unwrap_or(usize::MAX)
+    };
+    let (began, mut have_led, mut last) = (Instant::now(), BTreeSet::new(), None);
+    while began.elapsed() < WATCH_MAX {
+        sleep(LOOK).await;
+        let Some(leader) = cluster.leader() else { continue };
+        have_led.insert(leader);
+        if let Some(before) = last.replace(leader)
+            && before != leader
+            && rank(leader) >= rank(before)
+            && began.elapsed() > FIRST_ELECTIONS
+            && configuration.network.loss == 0.0
+        {
+            return Err(format!(
+                "without a fault, leadership moved from node {before} to node {leader}, whose zone is no better"
+            ));
+        }
+        let is_better = |id| rank(id) < rank(leader) && !have_led.contains(&id) && cluster.node(id).is_some();
+        if began.elapsed() >= WATCH_MIN && !cluster.voters().into_iter().any(is_better) {
+            return Ok(());
+        }
+    }
+    Err(format!(
+        "node {last:?} still leads, although the zones {:?} are preferred",
+        regions.leader_zones
+    ))
+}
