@@ -80,9 +80,18 @@ impl Secured {
 
     /// `sections` are added to the configuration of each node.
     pub(crate) fn start_with(authority: &Authority, address: Ipv4Addr, nodes: u64, sections: &str) -> Self {
+        let mut cluster = Self::lay_out(authority, address, nodes, sections);
+        for id in cluster.founders() {
+            cluster.spawn(id);
+        }
+        Self { cluster }
+    }
+
+    /// Writes the nodes' files, and starts none.
+    pub(crate) fn lay_out(authority: &Authority, address: Ipv4Addr, nodes: u64, sections: &str) -> Cluster {
         let tls =
             "[tls]\ncert = \"node.pem\"\nkey = \"node.key\"\nca = \"ca.pem\"\nrequire_client_cert = true\n";
-        let mut cluster = Cluster::lay_out(Options {
+        let cluster = Cluster::lay_out(Options {
             nodes,
             extra: format!("{tls}{sections}"),
             address: Some(address),
@@ -91,10 +100,7 @@ impl Secured {
         for name in ["node.pem", "node.key", "ca.pem"] {
             fs::write(cluster.path().join(name), authority.read(name)).unwrap();
         }
-        for id in cluster.founders() {
-            cluster.spawn(id);
-        }
-        Self { cluster }
+        cluster
     }
 
     fn replace(&self, name: &str, content: &str) {

@@ -7,6 +7,7 @@ mod packages;
 mod secured;
 mod suite;
 mod toolkit;
+mod zones;
 
 use std::io::{BufRead, BufReader, Read};
 use std::process::{Child, ChildStdout, Stdio};

@@ -13,6 +13,7 @@ from dataclasses import replace
 from datetime import UTC, datetime, timedelta
 from http.client import HTTPConnection
 
+import grpc
 import pytest
 
 from holdfast_client import (
@@ -283,3 +284,18 @@ input()
     while os.path.exists(home):
         assert time.monotonic() < end
         time.sleep(0.05)
+
+
+def test_a_zone_changes_nothing_with_a_node_that_cannot_list_the_others():
+    server = grpc.server(ThreadPoolExecutor(2))
+    watch = {"WatchAccounts": grpc.unary_stream_rpc_method_handler(lambda *_: iter([b""]))}
+    server.add_generic_rpc_handlers(
+        [grpc.method_handlers_generic_handler("holdfast.v1.ChangeService", watch)]
+    )
+    address = f"127.0.0.1:{server.add_insecure_port('127.0.0.1:0')}"
+    server.start()
+    try:
+        with Client(Config([address], zone="a")) as client:
+            assert list(client.stream(v1.WatchAccountsRequest())) == [v1.WatchAccountsResponse()]
+    finally:
+        server.stop(None)

@@ -2,7 +2,8 @@
 
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { inspect } from "node:util";
+import { inspect, promisify } from "node:util";
+import { Server, ServerCredentials } from "@grpc/grpc-js";
 import { Client, configFromEnv, v1 } from "holdfast-client";
 import { testClient, testNode } from "holdfast-client/testing";
 
@@ -238,4 +239,17 @@ test("wrong settings are refused at once", () => {
     const env = { HOLDFAST_ENDPOINTS: "db1:7101", [`HOLDFAST_${name}`]: value };
     assert.throws(() => new Client(configFromEnv(env)), why);
   }
+});
+
+test("a zone changes nothing with a node that cannot list the others", async (t) => {
+  const server = new Server();
+  t.after(() => server.forceShutdown());
+  const same = (bytes) => bytes;
+  const watch = (call) => call.write(Buffer.of(), () => call.end());
+  server.register("/holdfast.v1.ChangeService/WatchAccounts", watch, same, same, "serverStream");
+  const bind = promisify(server.bindAsync.bind(server));
+  const port = await bind("127.0.0.1:0", ServerCredentials.createInsecure());
+  const client = new Client({ endpoints: [`127.0.0.1:${port}`], zone: "a" });
+  t.after(() => client.close());
+  assert.equal((await all(client.stream(v1.ChangeService.method.watchAccounts, {}))).length, 1);
 });

@@ -12,7 +12,9 @@ use std::process::{Child, Stdio};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use holdfast_client::{CallOptions, Client, ClientConfig, ClientError, Gather, Outcome, TlsOptions, v1};
+use holdfast_client::{
+    CallOptions, Client, ClientConfig, ClientError, Gather, Near, Outcome, TlsOptions, v1,
+};
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 
 use super::toolkit::Recipe;
@@ -36,6 +38,8 @@ pub(super) struct Settings {
     /// The path of the certificate and its key, without `.pem` and `.key`.
     pub(super) identity: String,
     pub(super) server_name: Option<&'static str>,
+    /// Empty: none.
+    pub(super) zone: String,
 }
 
 impl Settings {
@@ -77,6 +81,7 @@ impl Driver {
         let mut child = (program.command())
             .env("HOLDFAST_ENDPOINTS", settings.endpoints.join(","))
             .env("HOLDFAST_REALM", &settings.realm)
+            .env("HOLDFAST_ZONE", &settings.zone)
             .env("HOLDFAST_TIMEOUT", format!("{}s", settings.timeout.as_secs()))
             .env("HOLDFAST_TLS_CA", &settings.ca)
             .env("HOLDFAST_TLS_CERT", format!("{}.pem", settings.identity))
@@ -201,7 +206,11 @@ pub(super) struct Native {
 
 impl Native {
     pub(super) fn new(settings: &Settings) -> Self {
-        let client = Client::connect(settings.config()).unwrap();
+        let near = Near {
+            zone: settings.zone.clone(),
+            ..Near::default()
+        };
+        let client = Client::connect_near(settings.config(), near).unwrap();
         let realm = format!("realms/{}", settings.realm);
         let gather = client.gather(&realm, CallOptions::default());
         Self {

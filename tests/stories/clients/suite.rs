@@ -15,26 +15,28 @@ use holdfast_tests::{cli, eventually};
 use tokio::time::sleep;
 
 use super::driver::{Answers, COLLECTION, Driver, Library, Native, Settings, count};
+use super::zones;
 use crate::certificates::{Authority, Secured};
 
 /// The concurrent callers of each library.
 const WORKERS: usize = 24;
 
 /// The timeout of calls that must succeed. On a busy machine, an election may take long.
-const PATIENT: Duration = Duration::from_secs(90);
+pub(super) const PATIENT: Duration = Duration::from_secs(90);
 /// The timeout of calls that cannot succeed.
 const IMPATIENT: Duration = Duration::from_secs(2);
 
 /// The caller that may do everything.
 const OPERATOR: &str = "shop.example";
 
-struct World {
-    cluster: Cluster,
+pub(super) struct World {
+    pub(super) cluster: Cluster,
     authority: Authority,
 }
 
 pub(super) async fn run(libraries: &[Library]) {
     let mut world = World::start(libraries).await;
+    zones::reads_stay_near(libraries, &mut world).await;
     let crowds = join_all(libraries.iter().map(|library| Crowd::start(library, &world))).await;
     let (crowds, watches): (Vec<_>, Vec<_>) = crowds.into_iter().unzip();
     let ended = Cell::new(false);
@@ -62,7 +64,11 @@ impl World {
         let authority = Authority::new(address, "365d");
         authority.create(&["create-client", "guest.example"]);
         authority.create(&["create-client", "expired.example", "--valid", "1s"]);
-        let Secured { cluster } = Secured::start(&authority, address, 3);
+        let mut cluster = Secured::lay_out(&authority, address, 3, "");
+        for node in cluster.founders() {
+            zones::locate(&cluster, node);
+            cluster.spawn(node);
+        }
         let world = Self { cluster, authority };
         world.leader().await;
         world.operate(&["collection", "set", COLLECTION]).await;
@@ -83,7 +89,7 @@ impl World {
         assert_eq!(output.code, Some(0), "{args:?}: {}", output.stderr);
     }
 
-    fn settings_in(&self, realm: &str) -> Settings {
+    pub(super) fn settings_in(&self, realm: &str) -> Settings {
         let nodes = self.cluster.founders().into_iter();
         Settings {
             endpoints: nodes.map(|id| self.cluster.client_address(id)).collect(),
@@ -92,6 +98,7 @@ impl World {
             ca: self.authority.file("ca.pem"),
             identity: self.authority.file(OPERATOR),
             server_name: None,
+            zone: String::new(),
         }
     }
 
@@ -104,7 +111,7 @@ impl World {
     }
 
     /// Waits until all nodes answer and one of them leads, and returns that node.
-    async fn leader(&self) -> u64 {
+    pub(super) async fn leader(&self) -> u64 {
         let (client, leader) = (self.client(), Cell::new(None));
         eventually("a node leads", async || {
             for id in self.cluster.founders() {
