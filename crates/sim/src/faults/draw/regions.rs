@@ -23,7 +23,7 @@ pub(super) const STORIES: &[Kind] = &[
         |c, _| Fault::EmptyMajority {
             told: c.below(2) == 0,
         },
-        (12_000, 12_000),
+        (14_000, 14_000),
         1,
     ),
 ];
