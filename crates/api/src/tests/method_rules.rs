@@ -17,7 +17,7 @@ fn method(verb: &str) -> &'static Method {
 /// see more than was meant. A new method needs no entry.
 #[rustfmt::skip]
 const PROMISED: [(Callers, Audit, &str); 13] = [
-    (Callers::All, Audit::Refusals, "GetCaller"),
+    (Callers::All, Audit::Refusals, "GetCaller ListNodes"),
     (Callers::With(&[Reader, Support, Pipeline, Application, Login]), Audit::Refusals,
         "GetAccount BatchGetAccounts LookupAccount BatchLookupAccounts SearchAccounts ListAccountChanges \
          CheckIdentifier GetStatus GetOverview GetRealm"),
@@ -107,8 +107,10 @@ fn every_write_and_every_read_is_forwarded() {
     for method in ALL {
         let fits = match method.permit {
             Permit::Write => method.route == Route::Leader && method.effect != Effect::Read,
-            // GetCaller says how the node that was asked knows the caller.
-            Permit::Read if method.name.ends_with("/GetCaller") => method.route == Route::AnyNode,
+            // These say how the node that was asked knows the caller, and the other nodes.
+            Permit::Read if ["GetCaller", "ListNodes"].contains(&method.service_and_verb().1) => {
+                method.route == Route::AnyNode
+            }
             Permit::Read => method.route == Route::CurrentNode && method.effect == Effect::Read,
             Permit::Stream | Permit::Watch => matches!(method.route, Route::AnyNode | Route::ChosenNode),
             // Otherwise applications could fill a queue without limit.
@@ -148,8 +150,9 @@ fn every_request_about_accounts_names_its_realm() {
             .get_message_by_name(&format!("holdfast.v1.{verb}Request"))
             .unwrap();
         let names = ["parent", "name", "account"].map(|field| request.get_field_by_name(field).is_some());
-        // An import names it in its first message.
-        assert!(names.contains(&true) || verb == "ImportAccounts", "{verb}");
+        // An import names it in its first message. The list of nodes has no accounts.
+        let needs_none = matches!(verb, "ImportAccounts" | "ListNodes");
+        assert!(names.contains(&true) || needs_none, "{verb}");
     }
     let realm = |parent: &str, name: &str| {
         let request = v1::GetLoginRecordRequest {
