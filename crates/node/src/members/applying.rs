@@ -7,8 +7,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use holdfast_markers::reached;
-use holdfast_types::NodeId;
+use holdfast_types::{NodeId, former_ids};
 use holdfast_wire::internal::{JoinReply, JoinRequest};
+use holdfast_wire::status::Reason;
 use holdfast_wire::v1;
 use tokio::time::Instant;
 use tonic::Status;
@@ -86,6 +87,19 @@ pub(crate) async fn admit(
         let leader = leadership.leader.and_then(peer);
         let leader = leader.ok_or_else(|| Failure::no_leader("no leader is known"))?;
         return Ok(JoinReply { leader });
+    }
+    // At the same addresses, `rebuilding` adds it. At others, it may have that id by mistake.
+    let members = calls.shard.group.members();
+    if let Some((former, at)) = former_ids(node_id)
+        .iter()
+        .find_map(|id| members.get_key_value(id))
+    {
+        let why = format!(
+            "this node was node {former}, which is a member at {}. At that address, it takes that member's place \
+             by itself. Any other machine needs a node.id of its own and an empty directory",
+            at.peer
+        );
+        return Err(Failure::new(Reason::MemberExists, why));
     }
     let request = v1::AddLearnerRequest {
         node_id,

@@ -131,7 +131,11 @@ async fn within(shard: &Shard, bound: Duration, deadline: Deadline) -> Result<()
     if fresh(shard) || (planted!("replica-ignores-the-bound") && shard.node.config.node.read_replica) {
         return Ok(());
     }
-    if read_barrier(shard, deadline).await.is_ok() {
+    // A read replica can be cut off for hours, and no login should wait for its deadline then.
+    let is_cut_off = shard.node.config.node.read_replica
+        && shard.group.staleness().is_some()
+        && shard.group.confirmed_leader().is_none();
+    if !is_cut_off && read_barrier(shard, deadline).await.is_ok() {
         reached!("reads.stale-needed-a-barrier");
         return Ok(());
     }

@@ -29,10 +29,10 @@ pub(super) const STORIES: &[Kind] = &[
 ];
 
 /// Adds regions to one in four runs that have no story. A third of these get a story instead of
-/// their faults.
+/// their faults. A cluster admits no read replica while its upgrade can be undone.
 pub fn draw_regions(choices: &mut SplitMix64, run: &mut Configuration) {
     let is_story = |one: &Scheduled| matches!(one.fault, Fault::WrongState { .. } | Fault::SnapshotPause);
-    if choices.below(4) > 0 || run.faults.iter().any(is_story) {
+    if choices.below(4) > 0 || run.faults.iter().any(is_story) || run.upgrade_final_after_s.is_some() {
         return;
     }
     let far = 1 + choices.below(2);
