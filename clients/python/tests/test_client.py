@@ -85,6 +85,10 @@ def test_an_update_stores_the_difference_and_repeats_after_a_conflict(holdfast):
     assert (seen, ada.attributes, ada.display_name) == ([1, 10], {"n": 11, "on": True}, "Ada")
     assert ada.attributes["on"] is True
     assert holdfast.accounts.update("ada", lambda _: None).etag == ada.etag
+    with pytest.raises(AttributeError):
+        holdfast.accounts.update("ada", lambda one: setattr(one, "email", "b@example.com"))
+    with pytest.raises(TypeError, match="in place"):
+        holdfast.accounts.update("ada", lambda one: replace(one, display_name="A"))
     with pytest.raises(NotFoundError, match="ACCOUNT_NOT_FOUND"):
         holdfast.accounts.update("grace", change)
     with pytest.raises(ConflictError):

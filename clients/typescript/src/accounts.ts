@@ -4,6 +4,7 @@ import { setTimeout as sleep } from "node:timers/promises";
 import type { MessageInitShape } from "@bufbuild/protobuf";
 import { backoffMs, type Options, TIMEOUT_MS } from "./calls.js";
 import type { Client } from "./client.js";
+import { check } from "./config.js";
 import { absent, ConflictError } from "./errors.js";
 import type { Gather } from "./gather.js";
 import * as v1 from "./gen/v1.js";
@@ -80,7 +81,10 @@ export class Accounts {
       const account =
         (await this.get(id)) ??
         accountOf((await this.#client.call(method.getAccount, { name })).account);
-      await change(account);
+      const result = await change(account);
+      // Only a copy lacks the message, which is not enumerable.
+      const isCopy = result instanceof Object && "isActive" in result && !("message" in result);
+      check(!isCopy, "update needs a change in place, not a changed copy");
       const request = difference(account);
       if (!request) return account;
       try {

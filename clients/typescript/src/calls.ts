@@ -144,7 +144,8 @@ export class Call {
   /** The error of all attempts together. */
   error(): HoldfastError {
     const isCertain = this.isRead || !this.mayHaveApplied || this.failure.settles;
-    return isCertain ? refusal(this.failure) : new OutcomeUnknownError(this.failure, this.request);
+    if (isCertain) return refusal(this.failure);
+    return new OutcomeUnknownError(this.failure, this.method, this.request);
   }
 }
 

@@ -5,13 +5,14 @@ import type {
   DescMethod,
   DescMethodServerStreaming,
   DescMethodUnary,
+  Message,
   MessageInitShape,
   MessageShape,
 } from "@bufbuild/protobuf";
 import { Accounts } from "./accounts.js";
 import { backoffMs, Call, Caller, type Options } from "./calls.js";
 import { type Config, check, configFromEnv, validate } from "./config.js";
-import { HoldfastError, invalid } from "./errors.js";
+import { HoldfastError, invalid, type OutcomeUnknownError } from "./errors.js";
 import { Gather } from "./gather.js";
 import * as v1 from "./gen/v1.js";
 import { Items } from "./items.js";
@@ -48,6 +49,11 @@ export class Client {
     return (await this.#caller.unary(
       new Call(method, request, options, this.config),
     )) as Response<M>;
+  }
+
+  /** Sends the request of an unknown outcome again, and returns its method's response. */
+  repeat(error: OutcomeUnknownError, options: Options = {}): Promise<Message> {
+    return this.call(error.method as DescMethodUnary, error.request, options);
   }
 
   /** All responses of a method that lists or searches. The timeout is for each page. */

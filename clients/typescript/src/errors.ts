@@ -1,6 +1,6 @@
 // The errors that callers see, and the failure of a single attempt from which they are made.
 
-import { fromBinary, type Message } from "@bufbuild/protobuf";
+import { type DescMethod, fromBinary, type Message } from "@bufbuild/protobuf";
 import { anyUnpack, type Duration, durationMs } from "@bufbuild/protobuf/wkt";
 import { type ServiceError, status } from "@grpc/grpc-js";
 import {
@@ -118,19 +118,26 @@ export class HoldfastError extends Error {
 }
 
 /**
- * A change may have taken effect, or may still do so. The same call with the option `requestId`
- * finds out, and takes effect at most once. An operator's change has no ID: read the state instead.
+ * A change may have taken effect, or may still do so. `client.repeat(error)` finds out, and takes
+ * effect at most once. An operator's change has no ID: read the state instead.
  */
 export class OutcomeUnknownError extends HoldfastError {
   readonly requestId: string | undefined;
   // Private, so that a logged error does not show a password's hash.
   readonly #request: Message;
+  readonly #method: DescMethod;
 
-  constructor(failure: Failure, request: Message & { requestId?: string }) {
+  constructor(failure: Failure, method: DescMethod, request: Message & { requestId?: string }) {
     const of = request.requestId ? ` of request ${request.requestId}` : "";
     super(failure, ` (the outcome${of} is unknown)`);
     this.requestId = request.requestId;
     this.#request = request;
+    this.#method = method;
+  }
+
+  /** The method that was called. A short form such as `items.put` may use another than it says. */
+  get method(): DescMethod {
+    return this.#method;
   }
 
   /** The request as it was sent. A batch has its request IDs only here. */

@@ -84,7 +84,9 @@ export function accountOf(message: v1.Account | undefined): Account {
     message,
   };
   // The message would only repeat the rest in `console.log`, and its bigints break JSON.
-  return Object.defineProperty(account, "message", { enumerable: false });
+  Object.defineProperty(account, "message", { enumerable: false });
+  // So that `account.email = …` throws, because `accounts.update` would not store it.
+  return Object.preventExtensions(account);
 }
 
 export function itemOf({ name, value, etag, expireTime }: v1.Item): Item {

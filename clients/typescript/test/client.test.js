@@ -68,6 +68,9 @@ test("an update stores the difference, and repeats after a conflict", async (t) 
   const { attributes, displayName, etag } = await accounts.update("ada", change);
   assert.deepEqual([seen, attributes, displayName], [[1n, 10n], { n: 11n, names: ["a"] }, "Ada"]);
   assert.equal((await accounts.update("ada", () => {})).etag, etag);
+  const [misspelled, copied] = [(it) => (it.email = "b@example.com"), (it) => ({ ...it })];
+  await assert.rejects(accounts.update("ada", misspelled), TypeError);
+  await assert.rejects(accounts.update("ada", copied), /in place/);
   await assert.rejects(accounts.update("grace", change), { reason: "ACCOUNT_NOT_FOUND" });
   await assert.rejects(accounts.delete("ada", { etag: "1" }), { name: "ConflictError" });
   assert.equal((await accounts.delete("ada")).isActive, false);
@@ -214,7 +217,8 @@ test("errors name their cause", async (t) => {
 });
 
 test("an expired request ID leaves the outcome unknown, and no secret is printed", async (t) => {
-  const { accounts, items } = await testClient(t, things);
+  const client = await testClient(t, things);
+  const { accounts, items } = client;
   await accounts.create(ada);
   const requestId = "01700000-0000-7000-8000-000000000000";
   const error = await items.put("ada", "things", "hush", "hush", { requestId }).catch((it) => it);
@@ -222,6 +226,7 @@ test("an expired request ID leaves the outcome unknown, and no secret is printed
     [error.name, error.reason, error.retryable, error.requestId, error.request.writes[0].key],
     ["OutcomeUnknownError", "REQUEST_ID_EXPIRED", false, requestId, "hush"],
   );
+  await assert.rejects(client.repeat(error), { reason: "REQUEST_ID_EXPIRED", requestId });
   await items.put("ada", "things", "hush", "hush");
   const shown = [error, await items.get("ada", "things", "hush")];
   assert.doesNotMatch(inspect(shown, { depth: null }), /hush/);

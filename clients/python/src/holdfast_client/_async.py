@@ -191,8 +191,13 @@ class AsyncAccounts:
             account = await self.get(id) or Account.of(
                 (await self._client.call(v1.GetAccountRequest(name=self._client.name(id)))).account
             )
-            if inspect.isawaitable(result := change(account)):
-                await result
+            result = change(account)
+            # The blocking client's thread may return a coroutine, too.
+            while inspect.isawaitable(result):
+                result = await result
+            is_other = isinstance(result, Account) and result is not account
+            if is_other and getattr(result, "message", None) is account.message:
+                raise TypeError("update needs a change in place, not a changed copy")
             if (request := difference(account)) is None:
                 return account
             try:

@@ -22,7 +22,8 @@ _FIELDS = (
 _CHANGEABLE = ("display_name", "locale", "time_zone", "labels")
 
 
-@dataclass
+# With slots, `account.email = …` raises an error. `accounts.update` would not store it.
+@dataclass(slots=True)
 class Account:
     """An account. `accounts.update` stores changes of the fields from `display_name` on."""
 
