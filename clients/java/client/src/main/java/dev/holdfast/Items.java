@@ -8,7 +8,6 @@ import dev.holdfast.v1.GetItemRequest;
 import dev.holdfast.v1.GetItemResponse;
 import dev.holdfast.v1.IncrementItemRequest;
 import dev.holdfast.v1.IncrementItemResponse;
-import dev.holdfast.v1.Item;
 import dev.holdfast.v1.ItemServiceGrpc;
 import dev.holdfast.v1.ItemWrite;
 import dev.holdfast.v1.ListItemsRequest;
@@ -114,22 +113,25 @@ public final class Items {
             .setPrefix(prefix)
             .setPageSize(1_000)
             .build();
-    return holdfast.list(
-        ItemServiceGrpc.getListItemsMethod(), request, ListItemsResponse::getItemsList);
+    return holdfast
+        .list(ItemServiceGrpc.getListItemsMethod(), request, ListItemsResponse::getItemsList)
+        .map(Item::new);
   }
 
   private CompletableFuture<Optional<Item>> getting(String accountId, String key) {
     var request = GetItemRequest.newBuilder().setName(name(accountId, key)).build();
     return holdfast
         .start(ItemServiceGrpc.getGetItemMethod(), request, true)
-        .thenApply(found -> Optional.ofNullable(found).map(GetItemResponse::getItem));
+        .thenApply(
+            found -> Optional.ofNullable(found).map(GetItemResponse::getItem).map(Item::new));
   }
 
   private CompletableFuture<Optional<Item>> taking(String accountId, String key) {
     var request = TakeItemRequest.newBuilder().setName(name(accountId, key)).build();
     return holdfast
         .start(ItemServiceGrpc.getTakeItemMethod(), request, true)
-        .thenApply(found -> Optional.ofNullable(found).map(TakeItemResponse::getItem));
+        .thenApply(
+            found -> Optional.ofNullable(found).map(TakeItemResponse::getItem).map(Item::new));
   }
 
   private CompletableFuture<Long> incrementing(String accountId, String key, long delta) {

@@ -10,6 +10,7 @@ import static org.junit.jupiter.api.Assertions.assertTrue;
 import dev.holdfast.Accounts;
 import dev.holdfast.Holdfast;
 import dev.holdfast.HoldfastException;
+import dev.holdfast.Item;
 import dev.holdfast.Items;
 import dev.holdfast.Values;
 import dev.holdfast.junit.HoldfastExtension;
@@ -21,7 +22,6 @@ import dev.holdfast.v1.BatchChangeAccountsRequest;
 import dev.holdfast.v1.ExportAccountsRequest;
 import dev.holdfast.v1.GetAccountRequest;
 import dev.holdfast.v1.Identifier;
-import dev.holdfast.v1.Item;
 import dev.holdfast.v1.WatchAccountsRequest;
 import java.nio.file.Files;
 import java.nio.file.Path;
@@ -174,8 +174,8 @@ class OneNodeTest {
     for (int at = 8; at < 300; at++) {
       assertEquals("a" + at, creates.get(at).join().getAccountId());
       assertEquals("a" + at, lookups.get(at).join().orElseThrow().getAccountId());
-      assertEquals("" + at, items.get(at).join().orElseThrow().getJson());
-      assertEquals(puts.get(at).join(), items.get(at).join().orElseThrow().getEtag());
+      assertEquals("" + at, items.get(at).join().orElseThrow().json());
+      assertEquals(puts.get(at).join(), items.get(at).join().orElseThrow().etag());
       if (at != 250) {
         assertEquals(creates.get(at).join(), gets.get(at).join().orElseThrow());
       }
@@ -203,9 +203,14 @@ class OneNodeTest {
     devices.put("ada", "phone/1", "{\"model\": 1}");
     devices.expiringAfter(Duration.ofHours(1)).put("ada", "phone/2", new byte[] {1});
     assertEquals(5, devices.increment("ada", "count", 5));
+    List<Item> phones = devices.list("ada", "phone/").toList();
+    assertEquals(List.of("phone/1", "phone/2"), phones.stream().map(Item::key).toList());
     assertEquals(
-        List.of(false, true), devices.list("ada", "phone/").map(Item::hasExpireTime).toList());
-    assertEquals("{\"model\": 1}", devices.take("ada", "phone/1").orElseThrow().getJson());
+        List.of(false, true), phones.stream().map(item -> item.expireTime().isPresent()).toList());
+    assertEquals(1, phones.get(1).data()[0]);
+    assertThrows(IllegalStateException.class, phones.get(1)::json);
+    assertEquals("Item[etag=" + phones.get(0).etag() + "]", phones.get(0).toString());
+    assertEquals("{\"model\": 1}", devices.take("ada", "phone/1").orElseThrow().json());
     assertEquals(Optional.empty(), devices.take("ada", "phone/1"));
     devices.delete("ada", "phone/2");
     assertEquals(Optional.empty(), devices.get("ada", "phone/2"));
