@@ -1,7 +1,7 @@
 //! The Helm chart in `cluster/helm/holdfast`.
 //!
-//! No test runs a container. The tests here read what the chart renders, `control_plane` gives it to
-//! a real API server, and `pods` starts real nodes from it.
+//! No test runs a container. The tests here read what the chart renders, `control_plane` gives it
+//! to a real API server, and `pods` starts real nodes from it.
 
 mod control_plane;
 mod helm;

@@ -296,8 +296,8 @@ impl Cluster {
         }
     }
 
-    /// The ids of all machines, including those whose nodes were removed. A machine has the first id
-    /// of its node.
+    /// The ids of all machines, including those whose nodes were removed. A machine has the first
+    /// id of its node.
     pub fn ids(&self) -> Vec<NodeId> {
         lock(&self.machines).keys().copied().collect()
     }

@@ -1,7 +1,7 @@
 //! A node with `cluster.join` asks to be added as a learner, so that no operator has to.
 //!
-//! It asks on the peer port, so it needs the certificate of a node. The leader makes the same checks
-//! as for an operator's request.
+//! It asks on the peer port, so it needs the certificate of a node. The leader makes the same
+//! checks as for an operator's request.
 
 use std::sync::Arc;
 use std::time::Duration;

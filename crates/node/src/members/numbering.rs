@@ -2,8 +2,8 @@
 //!
 //! A node whose directory is empty may have had votes and log entries, so it must not take part
 //! under its old id. Before it starts, it asks the members that its configuration names. If they
-//! remember the id and `automation.rebuild_empty` allows it, the node takes the next id of its line.
-//! `rebuilding` then puts it in the place of the node that it was.
+//! remember the id and `automation.rebuild_empty` allows it, the node takes the next id of its
+//! line. `rebuilding` then puts it in the place of the node that it was.
 //!
 //! Safety does not rest on these answers. Members refuse a used id by the name of its directory,
 //! and the node then asks again at its next start.

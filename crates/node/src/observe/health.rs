@@ -7,8 +7,8 @@
 //! no such confirmation, and neither does a follower that has lost its leader. A suspect
 //! (`replicas`) has no quorum either, because no majority confirms its state.
 //!
-//! A read replica stays ready when it is cut off. The reads that allow old data have nowhere else to
-//! go in its region.
+//! A read replica stays ready when it is cut off. The reads that allow old data have nowhere else
+//! to go in its region.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,4 +1,5 @@
-//! The judge of the leader's zone. It watches a cluster without faults, from a restart of all nodes.
+//! The judge of the leader's zone. It watches a cluster without faults, from a restart of all
+//! nodes.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
