@@ -114,6 +114,11 @@ impl Import {
                     "the import stopped at line {number}, and can be repeated: {}",
                     failure.message
                 );
+                if failure.exit == Exit::UnknownOutcome {
+                    // The usual hint names a request id, and each line has its own.
+                    failure.hint =
+                        Some("import the same file again; existing items stay as they are".to_owned());
+                }
                 failure
             };
             match fate.map_err(stopped)? {
