@@ -177,6 +177,17 @@ async fn shares_stop_growth_and_floods_but_not_deletes_or_other_realms() {
     api.ok("GetAccount", json!({ "name": here })).await;
     sleep(refused.retry_after.unwrap()).await;
     api.ok("GetAccount", json!({ "name": there })).await;
+
+    // A caller that does not wait as told gets some of its refusals late.
+    let mut waits = Vec::new();
+    for _ in 0..1_000 {
+        let began = tokio::time::Instant::now();
+        if api.call("GetAccount", json!({ "name": there })).await.is_err() {
+            waits.push(began.elapsed().as_millis());
+        }
+    }
+    assert!(waits[..100].iter().all(|ms| *ms < 50), "{waits:?}");
+    assert!(waits.iter().any(|ms| *ms > 50), "{waits:?}");
 }
 
 #[tokio::test(start_paused = true)]

@@ -4,6 +4,10 @@
 //! keeps one point in time for each share, and each request moves it forward: by 10 ms, if the
 //! share allows 100 requests per second. The node refuses calls while that time is a second or more
 //! ahead. So a batch is never refused for its size, but a large one delays the next calls.
+//!
+//! A refusal costs almost as much as a read, so refusing alone does not stop a flood. The node
+//! therefore sends only a few refusals at once, and holds the others back. A caller has a limited
+//! number of threads or streams, and each of them then sends its next call later.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -14,21 +18,40 @@ use holdfast_markers::reached;
 use holdfast_types::{Realm, RealmNumber};
 use holdfast_wire::status::{Problem, Reason};
 use parking_lot::Mutex;
+use tokio::sync::Semaphore;
 use tokio::time::Instant;
 
+use crate::base::deadline::Deadline;
 use crate::calls::call::Call;
 use crate::metric_definitions::SHARE_REFUSED_TOTAL;
 use crate::shard::{Shard, realms};
 
 /// How far ahead a share may be used.
 const BURST: Duration = Duration::from_secs(1);
+/// The refusals per second that a node sends at once. Callers that wait as told rarely get more.
+const PROMPT_REFUSALS: u32 = 200;
+/// The longest time for which a refusal is held back.
+const HOLD_MAX: Duration = Duration::from_secs(1);
+/// Maximum number of refusals that are held back. Each takes a few KiB.
+const HELD_MAX: usize = 4_096;
 
 /// A realm and a caller. `None`: the whole realm.
 type Share = (RealmNumber, Option<String>);
 
 /// The shares that were used lately.
-#[derive(Default)]
-pub(crate) struct Rates(Mutex<Paid>);
+pub(crate) struct Rates {
+    paid: Mutex<Paid>,
+    held: Semaphore,
+}
+
+impl Default for Rates {
+    fn default() -> Self {
+        Rates {
+            paid: Mutex::default(),
+            held: Semaphore::new(HELD_MAX),
+        }
+    }
+}
 
 #[derive(Default)]
 struct Paid {
@@ -36,6 +59,8 @@ struct Paid {
     /// The number of entries at which those of the past are dropped. Callers without a certificate
     /// choose their names, so there may be any number of them.
     tidy_at: usize,
+    /// Like an entry of `until`, for the refusals that were sent at once.
+    refusals_until: Option<Instant>,
 }
 
 impl Rates {
@@ -52,7 +77,19 @@ impl Rates {
         let limits = limits(&realm_of(shard, call)?.value, call.caller.as_str());
         let now = Instant::now();
         // Without the burst, so that a stream leaves room for the other calls of its share.
-        Some(self.0.lock().pay(limits, weight, now)).filter(|until| *until > now)
+        Some(self.paid.lock().pay(limits, weight, now)).filter(|until| *until > now)
+    }
+
+    /// Waits until a refusal may be sent.
+    pub(crate) async fn hold_refusal(&self, deadline: Deadline) {
+        if self.paid.lock().may_refuse_at_once(Instant::now()) {
+            return;
+        }
+        if let Ok(_place) = self.held.try_acquire() {
+            // The time is random, so that the next calls do not arrive together.
+            let longest = HOLD_MAX.min(deadline.left() / 2);
+            tokio::time::sleep(longest.mul_f64(rand::random())).await;
+        }
     }
 
     fn take(&self, realm: &Realm, caller: &str, weight: usize, now: Instant) -> Result<(), Problem> {
@@ -60,7 +97,7 @@ impl Rates {
         if limits.is_empty() {
             return Ok(());
         }
-        let mut paid = self.0.lock();
+        let mut paid = self.paid.lock();
         // A refused call costs nothing. Otherwise one caller could use up the share of its realm.
         for (key, limit) in &limits {
             let ahead = paid
@@ -77,6 +114,15 @@ impl Rates {
 }
 
 impl Paid {
+    fn may_refuse_at_once(&mut self, now: Instant) -> bool {
+        let until = self.refusals_until.map_or(now, |until| until.max(now));
+        let may = until < now + BURST;
+        if may {
+            self.refusals_until = Some(until + Duration::from_secs(1) / PROMPT_REFUSALS);
+        }
+        may
+    }
+
     /// Returns the instant up to which the most used of these shares is paid for.
     fn pay(&mut self, limits: Vec<(Share, u32)>, weight: usize, now: Instant) -> Instant {
         let weight = u32::try_from(weight.clamp(1, holdfast_api::BATCH_ITEMS_MAX)).unwrap_or(1);
@@ -177,6 +223,32 @@ mod tests {
         rates.take(&realm, "shop", 1, now + wait).unwrap();
     }
 
+    /// How many refusals `threads` get in ten seconds, if each calls once per millisecond.
+    async fn refusals_of(threads: usize, budget: Duration) -> usize {
+        let (rates, end) = (Rates::default(), Instant::now() + Duration::from_secs(10));
+        let thread = async || {
+            let mut refusals = 0;
+            while Instant::now() < end {
+                let deadline = Deadline::after(budget);
+                rates.hold_refusal(deadline).await;
+                assert!(!deadline.passed());
+                refusals += 1;
+                tokio::time::sleep(Duration::from_millis(1)).await;
+            }
+            refusals
+        };
+        let all = futures::future::join_all((0..threads).map(|_| thread()));
+        all.await.into_iter().sum()
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_flood_is_slowed_down_and_gets_its_refusals_in_time() {
+        // 2,200 at once, and two per second and thread. Without the wait, there are a million.
+        let refusals = refusals_of(100, Duration::from_secs(10)).await;
+        assert!((3_500..5_000).contains(&refusals), "{refusals}");
+        assert!(refusals_of(100, Duration::from_millis(100)).await > 5 * refusals);
+    }
+
     #[test]
     fn callers_of_the_past_take_no_memory() {
         let (rates, realm, start) = (Rates::default(), realm(0, 10), Instant::now());
@@ -190,6 +262,6 @@ mod tests {
                 )
                 .unwrap();
         }
-        assert!(rates.0.lock().until.len() < 100);
+        assert!(rates.paid.lock().until.len() < 100);
     }
 }

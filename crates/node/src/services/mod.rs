@@ -37,7 +37,7 @@ use futures::TryFutureExt;
 use holdfast_api::encoded::Encoded;
 use holdfast_api::methods::{Method, Rpc};
 use holdfast_types::Rejection;
-use holdfast_wire::status::{OutcomeView, Problem};
+use holdfast_wire::status::{OutcomeView, Problem, Reason};
 use tonic::{Request, Response, Status};
 
 use crate::base::admission::{Permit, Work};
@@ -91,6 +91,7 @@ impl Service {
     {
         let method = M::METHOD;
         let trace = TraceContext::of_call(request.metadata(), self.calls.sampling_ratio());
+        let mut beyond_share = None;
         let body = async {
             let mut call = Call::of(self.node.tls.as_ref(), &request, method, &trace)?;
             call.realm = request.get_ref().realm();
@@ -111,6 +112,7 @@ impl Service {
             let ended = self.allowed(method, &begun.call, weight, work).await;
             unfinished.finished();
             let error = ended.as_ref().err().map(Failure::reason);
+            beyond_share = (error == Some(Reason::RateShareUsed)).then_some(deadline);
             begun.ended(&self.calls, error, deadline).await;
             self.node.unless_failed(ended)
         };
@@ -122,7 +124,12 @@ impl Service {
             leader: || self.leader_for(method),
         };
         let body = holdfast_consensus::traced(header, body);
-        observe(&self.calls, method, &trace, extra, body).await
+        let answer = observe(&self.calls, method, &trace, extra, body).await;
+        if let Some(deadline) = beyond_share {
+            // The call has no permit any more, and the wait does not count as this node's latency.
+            Box::pin(self.calls.rates.hold_refusal(deadline)).await;
+        }
+        answer
     }
 
     /// Runs the work of a call if its caller has a role for this method, and is within its share.
