@@ -6,7 +6,7 @@
 //! process around a node. The formats of files are in the crate `holdfast-formats`, and the
 //! destinations of changes in `holdfast-sinks`. RocksDB is linked only here and in
 //! `storage-rocksdb`.
-#![forbid(unsafe_code)]
+#![deny(unsafe_code)]
 // Use `note!`, which cannot panic.
 #![warn(clippy::print_stderr)]
 
@@ -29,6 +29,14 @@ use crate::terminal::exit::{self, Exit, Failure};
 #[cfg(not(madsim))]
 #[global_allocator]
 static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
+
+/// jemalloc's options. By default it keeps freed memory for ten seconds or more, and adds a page to
+/// each large block. A node would then exceed its budget whenever its cache is refilled.
+#[cfg(not(madsim))]
+#[expect(unsafe_code, reason = "jemalloc reads a C string through this symbol")]
+#[unsafe(export_name = "malloc_conf")]
+static ALLOCATOR_OPTIONS: &[u8; 90] =
+    b"background_thread:true,max_background_threads:1,dirty_decay_ms:1000,cache_oblivious:false\0";
 
 /// A replicated database for customer accounts.
 #[derive(Debug, Parser)]

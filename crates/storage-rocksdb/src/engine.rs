@@ -124,6 +124,12 @@ impl RocksEngine {
         })
     }
 
+    /// Lets the block cache shrink, to half of its size at most, so that the whole process stays
+    /// within this many bytes.
+    pub fn keep_process_within(&self, bytes: u64) {
+        self.core.tuning.cache_size.lock().process_bytes_max = usize::try_from(bytes).ok();
+    }
+
     /// For tests of fail-stop: the next sync fails as if the operating system had reported an
     /// error.
     pub fn fail_next_sync(&self) {

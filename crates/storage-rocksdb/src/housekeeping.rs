@@ -1,5 +1,5 @@
-//! Periodic work: updates gauges, manages the ballast and the kept views, reports background
-//! errors, and has old files rewritten.
+//! Periodic work: sizes the cache, updates gauges, manages the ballast and the kept views, reports
+//! background errors, and has old files rewritten.
 
 use std::sync::{Arc, mpsc};
 use std::thread::JoinHandle;
@@ -11,10 +11,11 @@ use crate::ballast::BallastChange;
 use crate::database::Core;
 use crate::{erasure, open_files, syncer, usage};
 
-/// How often the file system and RocksDB are queried.
-const INTERVAL: Duration = Duration::from_secs(5);
-/// How many of these intervals are an hour. Old files are looked for, and warnings are repeated,
-/// that often.
+/// How often the size of the cache is adjusted.
+const TICK: Duration = Duration::from_millis(250);
+/// The ticks of a round. The file system and RocksDB are queried once in each.
+const ROUND: u32 = 20;
+/// How many rounds are an hour. Old files are looked for, and warnings are repeated, that often.
 const HOUR: u64 = 720;
 
 /// The housekeeping thread. Dropping this value stops it.
@@ -33,7 +34,11 @@ impl Housekeeping {
         let thread = syncer::spawn("holdfast-housekeeping", move || {
             let mut errors = 0;
             let mut round: u64 = 0;
-            while stopped.recv_timeout(INTERVAL) == Err(mpsc::RecvTimeoutError::Timeout) {
+            let tick = |_| {
+                core.tuning.cache_size.lock().adjust(&core.tuning.cache);
+                stopped.recv_timeout(TICK) == Err(mpsc::RecvTimeoutError::Timeout)
+            };
+            while (0..ROUND).all(tick) {
                 let files = usage::list_files(&core);
                 keep(&core);
                 report_background_errors(&core, &mut errors);

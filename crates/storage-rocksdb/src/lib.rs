@@ -48,6 +48,7 @@ mod file_system;
 mod housekeeping;
 mod kept;
 mod layout;
+mod memory;
 mod metric_definitions;
 mod open_files;
 mod rewriting;

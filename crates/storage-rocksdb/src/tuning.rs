@@ -27,7 +27,7 @@
 //! order of their keys, would read the disk at random.
 //!
 //! **One memory budget**: the block cache. Memory tables, index and filter blocks are charged to
-//! it.
+//! it. It shrinks while the process needs the memory ([`crate::memory`]).
 //!
 //! **One disk read for a row, and none for an absent one.** That needs all filters and indexes in
 //! the cache. They take about 2 % of the size of the tables, and have priority over other blocks.
@@ -47,11 +47,13 @@ use std::path::Path;
 use std::thread::available_parallelism;
 
 use holdfast_types::Family;
+use parking_lot::Mutex;
 use rocksdb::{
     BlockBasedIndexType, BlockBasedOptions, Cache, ColumnFamilyDescriptor, DBCompressionType, DBRecoveryMode,
     Env, LogLevel, LruCacheOptions, Options, WriteBufferManager,
 };
 
+use crate::memory::CacheSize;
 use crate::{erasure, open_files};
 
 const MIB: usize = 1 << 20;
@@ -90,6 +92,7 @@ const BLOB_BYTES_MIN: u64 = 400;
 /// The shared caches and the sizes derived from the memory budget.
 pub(crate) struct Tuning {
     pub(crate) cache: Cache,
+    pub(crate) cache_size: Mutex<CacheSize>,
     buffers: WriteBufferManager,
     buffer_bytes: usize,
 }
@@ -144,6 +147,7 @@ impl Tuning {
                 cache.clone(),
             ),
             cache,
+            cache_size: Mutex::new(CacheSize::new(budget)),
             buffer_bytes,
         }
     }

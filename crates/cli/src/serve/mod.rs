@@ -181,6 +181,8 @@ async fn serve_until_told(config: Config, filter: Filter) -> Result<(), Failure>
         let opened = opened.map_err(|error| {
             Failure::new(Exit::Internal, format!("opening the data directory: {error}"))
         })??;
+        let budget_bytes = opened.config.limits.memory_budget_mib << 20;
+        opened.engine.keep_process_within(budget_bytes);
         let started =
             holdfast_node::start(opened.config, Arc::new(opened.engine), Arc::new(SystemClock)).await;
         let node = started.map_err(|error| match error {
