@@ -153,8 +153,10 @@ async fn a_replica_gets_its_state_from_a_near_one_and_never_a_vote() {
     let log = cluster.log(4);
     assert!(log.contains("sending a snapshot to a member"), "{log}");
 
-    let refused = cli::run(&cluster, &["cluster", "promote", "5"]).await;
-    assert!(refused.stderr.contains("is a read replica"), "{}", refused.stderr);
+    for command in ["promote", "transfer"] {
+        let refused = cli::run(&cluster, &["cluster", command, "5"]).await;
+        assert!(refused.stderr.contains("is a read replica"), "{}", refused.stderr);
+    }
     assert_eq!(members(&cluster).await, [vec![1, 2, 3], vec![4, 5]]);
 }
 

@@ -380,7 +380,7 @@ async fn set_addresses(
 }
 
 /// Refuses to give a read replica a vote. `field` is where the request names the node.
-fn may_vote(location: &Location, node: NodeId, field: &str) -> Result<(), Rejection> {
+pub(super) fn may_vote(location: &Location, node: NodeId, field: &str) -> Result<(), Rejection> {
     if !location.read_replica || planted!("replica-gets-a-vote") {
         return Ok(());
     }

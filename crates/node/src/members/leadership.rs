@@ -13,7 +13,9 @@ use holdfast_wire::status::Reason;
 use holdfast_wire::v1;
 use tokio::time::Instant;
 
+use super::changes::may_vote;
 use super::refusals::{member, refused_member};
+use super::roster;
 use crate::base::admission::Permit;
 use crate::base::failure::Failure;
 use crate::base::lifecycle::Phase;
@@ -75,6 +77,7 @@ impl Mutation for v1::TransferLeadershipRequest {
         if let Some(to) = to {
             let status = calls.shard.group.status();
             member(&status, to)?;
+            may_vote(&roster::location(&calls.shard, to)?, to, "node_id")?;
             not_draining(&calls.shard, &status, to, call.deadline.at()).await?;
         }
         let handed = transfer(&calls.shard, to, call.deadline.at()).await;
