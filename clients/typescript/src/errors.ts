@@ -39,11 +39,13 @@ export class Failure {
   static ofCall(error: ServiceError, address: string): Failure {
     const code = (status[error.code] ?? "UNKNOWN") as Code;
     const [bytes] = error.metadata.get("grpc-status-details-bin");
-    const all = bytes instanceof Uint8Array ? fromBinary(StatusSchema, bytes).details : [];
+    const rich = bytes instanceof Uint8Array ? fromBinary(StatusSchema, bytes) : undefined;
+    const all = rich?.details ?? [];
     const info = all.map((one) => anyUnpack(one, ErrorInfoSchema)).find(Boolean);
     const bad = all.map((one) => anyUnpack(one, BadRequestSchema)).find(Boolean);
     const retry = all.map((one) => anyUnpack(one, RetryInfoSchema)).find(Boolean);
-    let message = error.details;
+    // grpc-js leaves some characters of its own copy percent-encoded.
+    let message = rich?.message ?? error.details;
     if (code === "UNIMPLEMENTED") {
       message = `${address} lacks this method (a wrong port, or an older release): ${message}`;
     }
