@@ -30,13 +30,13 @@ use crate::terminal::exit::{self, Exit, Failure};
 #[global_allocator]
 static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
 
-/// jemalloc's options. By default it keeps freed memory for ten seconds or more, and adds a page to
-/// each large block. A node would then exceed its budget whenever its cache is refilled.
+/// jemalloc's options. By default it keeps freed memory for ten seconds or more. A node would then
+/// exceed its budget whenever its cache is refilled.
 #[cfg(not(madsim))]
 #[expect(unsafe_code, reason = "jemalloc reads a C string through this symbol")]
 #[unsafe(export_name = "malloc_conf")]
-static ALLOCATOR_OPTIONS: &[u8; 90] =
-    b"background_thread:true,max_background_threads:1,dirty_decay_ms:1000,cache_oblivious:false\0";
+static ALLOCATOR_OPTIONS: &[u8; 68] =
+    b"background_thread:true,max_background_threads:1,dirty_decay_ms:1000\0";
 
 /// A replicated database for customer accounts.
 #[derive(Debug, Parser)]
