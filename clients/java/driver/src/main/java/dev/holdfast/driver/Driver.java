@@ -73,7 +73,7 @@ public final class Driver {
       case "item" ->
           things
               .get(words[2], words[3])
-              .map(item -> item.getJson().replace("\"", ""))
+              .map(item -> item.json().replace("\"", ""))
               .orElse("none");
       case "list" -> accounts.list(7).map(Account::getAccountId).collect(Collectors.joining(","));
       case "watch" -> watch(holdfast, words[0]);
