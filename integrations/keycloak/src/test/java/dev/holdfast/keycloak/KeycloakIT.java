@@ -133,6 +133,11 @@ class KeycloakIT {
                 "--no-proxy-server",
                 "--host-resolver-rules=MAP * ~NOTFOUND, EXCLUDE 127.0.0.1",
                 "--user-data-dir=" + directory.resolve("browser"));
+    // After a login, the password manager opens a dialog that takes the clicks meant for the page.
+    options.setExperimentalOption(
+        "prefs",
+        Map.of(
+            "credentials_enable_service", false, "profile.password_manager_leak_detection", false));
     if (System.getProperty("user.name").equals("root")) {
       options.addArguments("--no-sandbox");
     }
