@@ -10,6 +10,10 @@ use crate::{Claim, Kind, Row, RowKey, kind};
 /// with their usage, consent, sealed secrets and the ledger of erasures.
 pub const SAFEGUARDS_LEVEL: u32 = 3;
 
+/// The feature level that has the rows and fields that release 0.3.0 cannot read, such as the name
+/// of the founding and requests for deletion in the ledger.
+pub const HISTORY_LEVEL: u32 = 4;
+
 /// A row's value, and the stamp of the change that last wrote it. Guards compare the stamp.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Versioned<T> {
