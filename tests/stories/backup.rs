@@ -3,6 +3,7 @@
 
 mod bucket;
 mod continued;
+mod founding;
 mod keys;
 pub(crate) mod moments;
 mod node;

@@ -44,7 +44,9 @@ fn series_in(scrape: &str) -> BTreeSet<String> {
 async fn alerts_and_the_dashboard_use_only_metrics_that_nodes_have() {
     let address = fresh_address();
     let authority = Authority::new(address, "365d");
-    let secured = Secured::start_with(&authority, address, 1, "[backup]\nplace = \"backups\"\n");
+    let place = tempfile::tempdir().unwrap();
+    let backups = format!("[backup]\nplace = \"{}\"\n", place.path().display());
+    let secured = Secured::start_with(&authority, address, 1, &backups);
     let cluster = &secured.cluster;
     eventually("the cluster serves", async || {
         let create = ["account", "create", "--id", "measured"];

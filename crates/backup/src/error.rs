@@ -6,6 +6,20 @@ use holdfast_storage::engine::says_disk_full;
 /// Why a backup cannot be written or read. The message says what to do if it is not obvious.
 #[derive(Debug, thiserror::Error)]
 pub enum BackupError {
+    /// The place has the log or the ledger of another cluster with the same id.
+    #[error(
+        "two clusters have the same id: this node belongs to the founding {own}, but {place} to the founding \
+         {other}. So this cluster writes nothing there. Delete no backup. If this cluster was founded by mistake, \
+         stop it. Otherwise give it another place"
+    )]
+    OtherFounding {
+        /// The place.
+        place: String,
+        /// The founding that wants to write.
+        own: holdfast_consensus::Founding,
+        /// The founding that has written.
+        other: holdfast_consensus::Founding,
+    },
     /// The place is neither a folder nor a bucket, or the name is not valid.
     #[error("{0}")]
     Invalid(String),

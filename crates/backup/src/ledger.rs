@@ -21,7 +21,7 @@ use serde::{Deserialize, Serialize};
 use crate::log_archive::{LOG, LogArchive, LogContent, LogFile};
 use crate::{BackupError, Format, Key, Keys, Place};
 
-const DIRECTORY: &str = "erasures-";
+pub(crate) const DIRECTORY: &str = "erasures-";
 const END: &str = "end.json";
 /// Maximum number of entries in a file.
 const FILE_ENTRIES: usize = if cfg!(madsim) { 2 } else { 50_000 };

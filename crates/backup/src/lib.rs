@@ -29,6 +29,7 @@
 mod erasing;
 mod error;
 mod format;
+mod founding;
 mod frames;
 mod key;
 mod ledger;

@@ -59,6 +59,7 @@ pub use apply::catch_up::CatchUp;
 pub use apply::recent_digests::StateDigest;
 pub use apply::suspicion::Disputes;
 pub use config::{ConsensusConfig, Directory, PeerAddresses, PeerTls};
+pub use disk::founding::{Founding, TwoClusters};
 pub use disk::identity::Owner;
 pub use error::{
     BarrierError, FlushError, InitializeError, MembershipError, ProposeError, StartError, Timeout,

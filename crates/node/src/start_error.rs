@@ -22,9 +22,10 @@ pub enum StartError {
     Consensus(#[from] holdfast_consensus::StartError),
     /// The data directory is empty, but this node id has been used before.
     #[error(
-        "node {node} has no data, but its cluster remembers this node id. The node's data is lost, and a node that has \
-         lost its votes and log entries must not rejoin under its old id. Give the machine a new node id, leave out \
-         cluster.initial_members, and put it in the place of node {node} with `holdfast cluster replace`"
+        "node {node} has no data, but its cluster remembers this node id. Check its volume and node.data_dir. A node \
+         that has lost its votes and log entries must not rejoin under its old id. If the data is lost, give the \
+         machine a new node id, leave out cluster.initial_members, and put it in the place of node {node} \
+         with `holdfast cluster replace`"
     )]
     IdUsed {
         /// The node id.

@@ -14,6 +14,7 @@ mod common;
 mod credentials;
 mod detours;
 mod failures;
+mod founding;
 mod health;
 mod http;
 mod identifier_life;

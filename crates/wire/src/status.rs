@@ -392,6 +392,7 @@ fn code_of(reason: Reason) -> Code {
         | Reason::MemberLags
         | Reason::MemberDraining
         | Reason::OtherNodeAnswers
+        | Reason::FoundingRefused
         | Reason::QuorumAtRisk
         | Reason::CredentialUsed
         | Reason::VerificationCodeUsed

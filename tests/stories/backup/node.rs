@@ -158,6 +158,13 @@ impl ClusterService for Node {
         unknown()
     }
 
+    async fn init_cluster(
+        &self,
+        _request: Request<v1::InitClusterRequest>,
+    ) -> Result<Response<v1::InitClusterResponse>, Status> {
+        unknown()
+    }
+
     async fn set_log_level(
         &self,
         _request: Request<v1::SetLogLevelRequest>,

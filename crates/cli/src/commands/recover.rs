@@ -75,6 +75,7 @@ async fn create(recover: &Recover, config: &Config, global: &Global) -> Result<(
     };
     let survivor = Survivor::read(&engine, SHARD).await.map_err(unusable)?;
     let cluster = super::backup::new_cluster(config, &survivor.cluster_id.to_string())?;
+    super::backup::check_id_is_new(config).await?;
     let report = report(&survivor);
     if !is_confirmed(recover, &survivor, &report).await? {
         let mut document = document(&survivor);

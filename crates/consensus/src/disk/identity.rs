@@ -32,6 +32,7 @@ use uuid::Uuid;
 
 use crate::config::Directory;
 use crate::disk::codec::{self, Identity};
+use crate::disk::founding::{Founding, Others};
 use crate::disk::keys;
 use crate::error::StartError;
 
@@ -166,6 +167,7 @@ pub(crate) enum LearnError {
 pub(crate) struct Directories {
     /// This node's own.
     pub(crate) own: Directory,
+    pub(crate) other_foundings: Others,
     engine: Arc<dyn Engine>,
     known: Mutex<Known>,
     /// Held while a new directory is stored, because callers may continue only once it is stored.
@@ -180,6 +182,7 @@ struct Known {
     founders: BTreeMap<NodeId, Directory>,
     /// `founders` in the form in which every message carries them.
     told: Vec<wire::Founder>,
+    founding: Option<Founding>,
     /// The directory with which each other node was first met.
     met: BTreeMap<NodeId, Directory>,
 }
@@ -193,6 +196,7 @@ impl Known {
                 directory: Bytes::copy_from_slice(directory),
             })
             .collect();
+        self.founding = Founding::by(&self.told);
         self.founders = founders;
     }
 
@@ -229,6 +233,7 @@ impl Directories {
         drop(view);
         Ok(Directories {
             own,
+            other_foundings: Others::open(engine.clone())?,
             engine,
             known: Mutex::new(known),
             writing: Mutex::default(),
@@ -238,6 +243,11 @@ impl Directories {
     /// The known directory of `node`.
     pub(crate) fn of(&self, node: NodeId) -> Option<Directory> {
         self.lock().of(node)
+    }
+
+    /// The founding by the known founders.
+    pub(crate) fn founding(&self) -> Option<Founding> {
+        self.lock().founding
     }
 
     /// The founders as they are sent in every message.

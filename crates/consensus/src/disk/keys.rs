@@ -92,6 +92,12 @@ pub(crate) fn peer_directory(node: NodeId) -> Bytes {
     of_node(RowKind::PeerDirectory, DIRECTORY, node)
 }
 
+/// An earlier founding with this cluster's id: its time and its name. No node has the id 0, so
+/// earlier releases ignore the row, and a recovery deletes it with those of the old members.
+pub(crate) fn earlier_founding() -> Bytes {
+    peer_directory(0)
+}
+
 /// The data directory of a founder.
 pub(crate) fn founder(node: NodeId) -> Bytes {
     of_node(RowKind::Founder, DIRECTORY, node)

@@ -9,6 +9,7 @@ mod absence;
 mod cleaning;
 mod failover;
 pub(crate) mod flushes;
+mod founding;
 pub(crate) mod maintenance;
 pub(crate) mod peer_service;
 pub(crate) mod start;

@@ -25,6 +25,7 @@ use crate::apply::Raft;
 use crate::apply::rehearsal::{Rehearsal, RehearsalError};
 use crate::apply::suspicion;
 use crate::config::Directory;
+use crate::disk::founding::{Founding, TwoClusters};
 use crate::disk::identity::{LearnError, OtherDirectory};
 use crate::disk::rollback_guard::{forgotten, put_back};
 use crate::disk::{codec, entry};
@@ -87,6 +88,7 @@ impl PeerService {
                 config.node_id, config.cluster_id
             )));
         }
+        self.check_founding(&header)?;
         if header.to_node != config.node_id {
             return Err(Status::failed_precondition(format!(
                 "this address belongs to node {}, not to node {}; check the addresses",
@@ -119,6 +121,28 @@ impl PeerService {
         Ok(())
     }
 
+    /// Rejects nodes of another founding. This comes before the checks that can stop this node,
+    /// because what such a node knows about directories and logs is not about this cluster.
+    fn check_founding(&self, header: &wire::PeerHeader) -> Result<(), Status> {
+        let (node, directories) = (Some(header.from_node), &self.inner.peers.directories);
+        let own = directories.founding().filter(|_| self.inner.log.joined());
+        let Some(other) = Founding::by(&header.founders).filter(|other| Some(*other) != own) else {
+            return Ok(());
+        };
+        // A founding that has applied nothing may have been abandoned.
+        if header.applied_next > 0 {
+            directories
+                .other_foundings
+                .note(own, node, other, &self.inner.fatal);
+        }
+        match own {
+            Some(own) => Err(Status::failed_precondition(
+                TwoClusters { own, node, other }.to_string(),
+            )),
+            None => Ok(()),
+        }
+    }
+
     /// Rejects nodes that have lost their data directory, and detects that this node has lost its
     /// own.
     fn check_directories(&self, header: &wire::PeerHeader) -> Result<(), Status> {
@@ -129,8 +153,8 @@ impl PeerService {
         let wiped = |node: NodeId| {
             format!(
                 "node {node} has a different data directory than before, so its votes and acknowledged data are \
-                 missing. Start the machine with a new node id and an empty directory, and replace node {node} with it: \
-                 `holdfast cluster replace`"
+                 missing. Check its volume and node.data_dir. If the data is lost, start the machine with a new node id \
+                 and another, empty directory, and replace node {node} with it: `holdfast cluster replace`"
             )
         };
         if !header.to_directory.is_empty() && header.to_directory[..] != directories.own {

@@ -206,7 +206,7 @@ pub(crate) fn ask<M: Forwardable>(
     let span_id = stages::enter(Stage::Forward);
     let mut client = shard.node.peers.client(&address)?;
     let mut request = tonic::Request::new(ForwardRequest {
-        header: Some(shard.node.peers.header(leader)),
+        header: Some(shard.header(leader)),
         method: M::NAME.to_owned(),
         request: message.encode_to_vec().into(),
         caller: call.caller.as_str().to_owned(),

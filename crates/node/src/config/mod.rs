@@ -12,6 +12,7 @@ use std::fmt;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::PathBuf;
 
+use holdfast_consensus::PeerAddresses;
 pub use holdfast_keys::RootKeySource;
 use holdfast_keys::RootKeys;
 use holdfast_types::{AuditKind, ClusterId, Location, NodeId};
@@ -117,8 +118,8 @@ pub struct NodeSection {
     pub region: Option<String>,
     /// Whether this node is a read replica: a learner that never gets a vote. Default: false.
     pub read_replica: bool,
-    /// The name or IP address at which others reach this node, if it joins with `cluster.join`.
-    /// Default: the IP addresses in `[listen]`.
+    /// The name or IP address at which others reach this node, if it joins with `cluster.join`, or
+    /// is restored or recovered. Default: the IP addresses in `[listen]`.
     pub host: Option<String>,
 }
 
@@ -147,6 +148,13 @@ pub struct ClusterSection {
     /// each of these nodes. Leave it out on a node that joins later. Ignored once the cluster
     /// exists, except by `automation.rebuild_empty`.
     pub initial_members: Vec<InitialMember>,
+    /// When these nodes create the cluster: `on-command`, which is `holdfast cluster init`, or
+    /// `at-first-start`. Use `on-command` for data that matters, because a start without the volume
+    /// looks like a first start. Default: `at-first-start`.
+    pub found: Found,
+    /// Lets the later of two clusters with one id serve clients: the name of its founding, from the
+    /// alarm TWO_CLUSTERS. Default: none.
+    pub keep_founding: Option<String>,
     /// Peer addresses of some members, as `host:port`. A node without data asks them to add it as a
     /// learner. Default: none, and the node waits for `holdfast cluster add-learner`.
     pub join: Vec<String>,
@@ -160,10 +168,22 @@ impl Default for ClusterSection {
         ClusterSection {
             id: Uuid::nil(),
             initial_members: Vec::new(),
+            found: Found::AtFirstStart,
+            keep_founding: None,
             join: Vec::new(),
             compress_between_regions: true,
         }
     }
+}
+
+/// When the nodes of `cluster.initial_members` create the cluster.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum Found {
+    /// As soon as all of them run without data.
+    AtFirstStart,
+    /// When an operator calls InitCluster.
+    OnCommand,
 }
 
 /// One entry of `cluster.initial_members`. Other nodes and clients connect to these addresses. Each
@@ -179,6 +199,18 @@ pub struct InitialMember {
     pub client: String,
     /// Address of its admin port.
     pub admin: String,
+}
+
+impl InitialMember {
+    /// Its addresses, without a data directory.
+    pub(crate) fn addresses(&self) -> PeerAddresses {
+        PeerAddresses {
+            peer: self.peer.clone(),
+            client: self.client.clone(),
+            admin: self.admin.clone(),
+            directory: None,
+        }
+    }
 }
 
 /// `[listen]`: IP address and port of each endpoint. Defaults for node N: loopback, ports 7100+N
@@ -675,6 +707,36 @@ impl Config {
     pub(crate) fn is_founder(&self) -> bool {
         let mut founders = self.cluster.initial_members.iter();
         founders.any(|founder| founder.id == self.node.id)
+    }
+
+    /// The name in `cluster.keep_founding`.
+    pub(crate) fn kept_founding(&self) -> Option<u64> {
+        u64::from_str_radix(self.cluster.keep_founding.as_ref()?, 16).ok()
+    }
+
+    /// Whether `cluster.join` names a node that is not a founder.
+    pub(crate) fn joins_others(&self) -> bool {
+        let founders = &self.cluster.initial_members;
+        let is_other = |seed: &String| founders.iter().all(|founder| founder.peer != *seed);
+        self.cluster.join.iter().any(is_other)
+    }
+
+    /// Where others reach this node: at its entry in `cluster.initial_members`, or else at
+    /// `node.host` and its ports. `None`: it listens on all addresses, and names none.
+    pub fn own_addresses(&self) -> Option<PeerAddresses> {
+        let mut founders = self.cluster.initial_members.iter();
+        if let Some(me) = founders.find(|founder| founder.id == self.node.id) {
+            return Some(me.addresses());
+        }
+        let at = |listener: SocketAddr| {
+            (self.node.host.is_some() || !listener.ip().is_unspecified()).then(|| self.reachable_at(listener))
+        };
+        Some(PeerAddresses {
+            peer: at(self.listen_peer())?,
+            client: at(self.listen_client())?,
+            admin: at(self.listen_admin())?,
+            directory: None,
+        })
     }
 
     /// The address at which others reach a port of this node, as `host:port`.

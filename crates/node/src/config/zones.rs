@@ -45,6 +45,12 @@ impl Config {
                 );
             }
         }
+        if cluster.keep_founding.is_some() && self.kept_founding().is_none() {
+            problems.add(
+                "cluster.keep_founding",
+                "must be the 16 hexadecimal digits that the alarm TWO_CLUSTERS names",
+            );
+        }
         let ports = [self.listen_peer(), self.listen_client(), self.listen_admin()];
         match &self.node.host {
             Some(host) if !is_name(host) && host.parse::<Ipv6Addr>().is_err() => {

@@ -109,8 +109,9 @@ enum Problem {
     #[error("entry {0} is no longer in this node's log, and no other node has archived it yet")]
     Purged(u64),
     #[error(
-        "after entry {0}, the archive has another history than this cluster, so its data was put back from copies; set \
-         backup.place to another place on all nodes"
+        "at entry {0}, the archive has another history than this cluster, so nothing is archived. The cluster was \
+         founded again, or its data was put back from copies. Delete no backup. If the archive has the right history, \
+         stop the nodes and restore it. Otherwise set backup.place to another place on all nodes"
     )]
     OtherHistory(u64),
     #[error(
@@ -118,6 +119,18 @@ enum Problem {
          set backup.place to another place on all nodes"
     )]
     NoKey,
+}
+
+impl Problem {
+    /// Whether it does not pass by itself.
+    fn needs_operator(&self) -> bool {
+        matches!(
+            self,
+            Problem::NoKey
+                | Problem::OtherHistory(_)
+                | Problem::Backup(BackupError::Key(_) | BackupError::OtherFounding { .. })
+        )
+    }
 }
 
 /// The key that is in the key file now.
@@ -248,7 +261,7 @@ pub(crate) fn condition(backups: &Backups) -> Option<Condition> {
         let why = state.log_problem.as_ref();
         let why = why.map_or("no node continues the archive".into(), Problem::to_string);
         found.push(format!("{until}: {why}"));
-    } else if let Some(why @ (Problem::NoKey | Problem::Backup(BackupError::Key(_)))) = &state.log_problem {
+    } else if let Some(why) = state.log_problem.as_ref().filter(|why| why.needs_operator()) {
         // Other nodes may hide this until it is this node's turn.
         found.push(why.to_string());
     }

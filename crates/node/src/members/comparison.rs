@@ -127,7 +127,7 @@ async fn ask(members: &Members, member: &MemberStatus) -> Option<(Answer, Replic
     let (index, state) = members.shard.group.applied();
     let digest = state.digest;
     let mut request = tonic::Request::new(ReportRequest {
-        header: Some(members.node.peers.header(member.id)),
+        header: Some(members.shard.header(member.id)),
         digest: Some(replicas::to_message(StateDigest { index, digest })),
     });
     let is_far = member.location.is_far_from(&members.node.config.location());
@@ -136,7 +136,13 @@ async fn ask(members: &Members, member: &MemberStatus) -> Option<(Answer, Replic
     let asked = members.node.clock.now();
     let reply = tokio::time::timeout(limit, client.report(request)).await.ok()?;
     members.rebuilding.note(member.id, reply.as_ref().err());
+    let reply = reply.inspect_err(|refusal| members.shard.note_refusal(member.id, refusal));
     let report = reply.ok()?.into_inner();
+    // Releases before 0.4.0 also answer a node of another founding.
+    let directory = members.shard.group.directory_of(member.id);
+    if report.joined && directory.is_some_and(|known| known != report.directory[..]) {
+        return None;
+    }
     joining::heed(&members.shard, &report);
     members.writer.reported_levels.keep(member.id, &report);
     let location = messages::location_in(&report);

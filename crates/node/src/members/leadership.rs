@@ -176,7 +176,7 @@ pub(super) async fn report(
 ) -> Option<ReportReply> {
     let member = status.members.iter().find(|member| member.id == node)?;
     let request = ReportRequest {
-        header: Some(shard.node.peers.header(node)),
+        header: Some(shard.header(node)),
         ..ReportRequest::default()
     };
     let mut client = shard.node.peers.client(&member.addresses.peer).ok()?;

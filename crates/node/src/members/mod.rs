@@ -1,5 +1,7 @@
 //! The members of the cluster.
 //!
+//! `founding` creates the cluster, after `founders` has asked the other nodes.
+//!
 //! `joining` makes a node a member, and `roster` remembers the ids of all that ever were. Operators
 //! make `changes` of the members, move the `leadership` and finish an `upgrade`. The leader makes
 //! the same changes by itself for `spares`, and for nodes that began again because their data was
@@ -10,6 +12,8 @@
 pub(crate) mod applying;
 mod changes;
 pub(crate) mod comparison;
+mod founders;
+pub(crate) mod founding;
 pub(crate) mod joining;
 pub(crate) mod leadership;
 pub(crate) mod messages;
@@ -47,6 +51,8 @@ pub(crate) struct Members {
     calls: Arc<Calls>,
     /// The members whose state differs from this node's.
     differing: Differing,
+    /// Why this node did not create the cluster when it last tried.
+    founding_obstacle: Mutex<Option<String>>,
     /// Where the other members have last said that they run.
     reported_locations: Mutex<BTreeMap<NodeId, Location>>,
     tenure: Tenure,
@@ -61,6 +67,7 @@ impl Members {
             writer: calls.writer.clone(),
             calls: calls.clone(),
             differing: Differing::default(),
+            founding_obstacle: Mutex::default(),
             reported_locations: Mutex::default(),
             tenure: Tenure::default(),
         }

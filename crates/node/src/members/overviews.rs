@@ -10,7 +10,6 @@ use tonic::Code;
 
 use crate::base::deadline::Deadline;
 use crate::base::failure::Failure;
-use crate::node::Node;
 use crate::shard::Shard;
 
 /// How long another member may take to respond.
@@ -25,22 +24,22 @@ pub(crate) async fn of_others(
     let patience = deadline.for_hop().min(PATIENCE);
     let me = shard.node.id();
     let others = shard.group.members().into_iter().filter(|(id, _)| *id != me);
-    let asking = others.map(|(id, addresses)| ask(&shard.node, id, addresses, patience, with_history));
+    let asking = others.map(|(id, addresses)| ask(shard, id, addresses, patience, with_history));
     futures::future::join_all(asking).await
 }
 
 async fn ask(
-    node: &Node,
+    shard: &Shard,
     node_id: NodeId,
     addresses: PeerAddresses,
     patience: Duration,
     with_history: bool,
 ) -> v1::NodeOverview {
     let answer = async {
-        let client = node.peers.client(&addresses.peer);
+        let client = shard.node.peers.client(&addresses.peer);
         let mut client = client.map_err(Failure::for_node)?;
         let mut request = tonic::Request::new(ObserveRequest {
-            header: Some(node.peers.header(node_id)),
+            header: Some(shard.header(node_id)),
             with_history,
         });
         request.set_timeout(patience);

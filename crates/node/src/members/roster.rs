@@ -3,7 +3,7 @@
 //! If a node loses its log and votes again under its old id, it can undo what a quorum agreed on
 //! (Alagappan et al., *Protocol-Aware Recovery for Consensus-Based Storage*, FAST'18). So the
 //! cluster remembers, in replicated rows, which ids have held a part of the log and which were
-//! removed. A removed id cannot be added again. `joining` refuses an empty node whose id has been
+//! removed. A removed id cannot be added again. `founders` refuses an empty node whose id has been
 //! used.
 //!
 //! The rows also say where each node runs. That is not in Raft's membership, because earlier

@@ -36,6 +36,7 @@ fn readiness(shard: &Shard) -> Readiness {
         Phase::Starting => Readiness::Starting,
         Phase::Draining => Readiness::Draining,
         Phase::Stopping | Phase::Stopped => Readiness::Stopping,
+        Phase::Serving if shard.founded_again().is_some() => Readiness::SecondCluster,
         Phase::Serving if shard.group.is_suspect() => Readiness::NoQuorum,
         Phase::Serving if shard.is_locked() => Readiness::NoKey,
         Phase::Serving if confirmed_lately(shard) || shard.node.config.node.read_replica => Readiness::Ready,

@@ -10,7 +10,7 @@ use crate::base::alarms::Condition;
 use crate::base::lifecycle::Phase;
 use crate::calls::access;
 use crate::duties::{backups, certificates};
-use crate::members::{rebuilding, replicas, roster, zones};
+use crate::members::{founding, rebuilding, replicas, roster, zones};
 use crate::observe::Observer;
 use crate::observe::gauges::{self, Gauges};
 use crate::observe::stragglers::Stragglers;
@@ -86,6 +86,7 @@ fn conditions(observer: &Observer, stragglers: &mut Stragglers) -> Vec<Condition
     found.extend(backups::condition(&observer.backups));
     found.extend(observer.privacy.conditions());
     found.extend(access::conditions(&observer.shard));
+    found.extend(founding::conditions(&observer.members, &status));
     found.extend(rebuilding::condition(&observer.members));
     found.extend(zones::condition(
         &status,

@@ -13,6 +13,7 @@ use tonic::{Request, Response, Status};
 use super::Service;
 use crate::base::lifecycle::Phase;
 use crate::calls::call::Call;
+use crate::members::founding;
 use crate::members::leadership::{not_the_last, step_down};
 use crate::members::refusals::refused_member;
 use crate::observe::overview;
@@ -34,6 +35,26 @@ impl ClusterService for Service {
                 cluster_id: self.node.cluster_id().to_string(),
                 node: Some(node_status(&self.observer)),
                 shards: vec![shard_status(&self.calls.writer)],
+            })
+        })
+        .await
+    }
+
+    async fn init_cluster(
+        &self,
+        request: Request<v1::InitClusterRequest>,
+    ) -> Result<Response<v1::InitClusterResponse>, Status> {
+        self.call(request, async |message, call: Call, _permit| {
+            let (without_place, actor) = members::init_cluster(message)?;
+            tracing::info!(
+                actor = actor.actor,
+                reason = actor.reason,
+                "the founding was requested"
+            );
+            let founded = founding::on_command(&self.shard, without_place, call.deadline);
+            Ok(v1::InitClusterResponse {
+                created: Box::pin(founded).await?,
+                cluster_id: self.node.cluster_id().to_string(),
             })
         })
         .await

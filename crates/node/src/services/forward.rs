@@ -43,9 +43,8 @@ use crate::transport::Presented;
 impl ForwardService for Service {
     async fn forward(&self, request: Request<ForwardRequest>) -> Result<Response<ForwardReply>, Status> {
         let message = request.into_inner();
-        self.node
-            .peers
-            .check(message.header.as_ref())
+        self.shard
+            .check_sender(message.header.as_ref())
             .map_err(Failure::for_node)?;
         let trace = TraceContext::of_forwarded(&message.trace_parent, self.calls.exporter.is_some());
         let span = tracing::info_span!("forwarded", method = message.method, trace_id = %trace.trace_id);
@@ -71,9 +70,8 @@ impl ForwardService for Service {
     async fn report(&self, request: Request<ReportRequest>) -> Result<Response<ReportReply>, Status> {
         let request = request.into_inner();
         let sender = self
-            .node
-            .peers
-            .check(request.header.as_ref())
+            .shard
+            .check_sender(request.header.as_ref())
             .map_err(|refusal| {
                 let refusal = joining::to_stranger(&self.shard, refusal);
                 rebuilding::with_former_ids(&self.members, refusal).for_node()
@@ -83,9 +81,8 @@ impl ForwardService for Service {
 
     async fn observe(&self, request: Request<ObserveRequest>) -> Result<Response<ObserveReply>, Status> {
         let ObserveRequest { header, with_history } = request.into_inner();
-        self.node
-            .peers
-            .check(header.as_ref())
+        self.shard
+            .check_sender(header.as_ref())
             .map_err(Failure::for_node)?;
         let overview = Some(overview::of_this_node(&self.observer, with_history));
         Ok(Response::new(ObserveReply { overview }))

@@ -5,6 +5,7 @@
 //! opens secrets. Nothing here changes a row; that takes a [`Writer`](crate::write::Writer).
 
 pub(crate) mod collections;
+pub(crate) mod founding;
 pub(crate) mod keys;
 pub(crate) mod reads;
 mod realm_cache;
@@ -122,8 +123,12 @@ impl Shard {
         self.node.failure().or_else(suspected)
     }
 
-    /// The answer to every call about accounts while this node is a suspect.
+    /// The answer to every call about accounts while this node is a suspect, or belongs to the
+    /// later of two clusters with one id.
     fn suspicion(&self) -> Option<Problem> {
+        if let Some(two) = self.founded_again() {
+            return Some(Problem::new(Reason::NodeNotServing, two.to_string()));
+        }
         if !self.group.is_suspect() || planted!("suspect-serves") {
             return None;
         }

@@ -12,7 +12,7 @@ use crate::calls::audit;
 use crate::duties::{
     self, TICK, backups, certificates, due, expiry, founding, indexing, privacy, realms, retention, scrubbing,
 };
-use crate::members::{applying, comparison, joining, numbering, rebuilding, roster, spares, zones};
+use crate::members::{applying, comparison, numbering, rebuilding, roster, spares, zones};
 use crate::observe::{Observer, health, measuring};
 use crate::shard::Shard;
 use crate::transport::Health;
@@ -106,7 +106,6 @@ pub(super) fn start(parts: &Arc<Observer>, health: &Health) -> Vec<JoinHandle<()
     );
     spawn("comparing members", comparison::repeat(members.clone()).boxed());
     spawn("looking for damage", scrubbing::repeat(shard.clone()).boxed());
-    spawn("joining", joining::until_joined(shard.clone()).boxed());
     spawn(
         "checking its id",
         numbering::ask_until_added(shard.clone()).boxed(),

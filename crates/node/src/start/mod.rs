@@ -44,7 +44,7 @@ use crate::duties::certificates;
 use crate::duties::privacy::Privacy;
 use crate::members::leadership::hand_over;
 use crate::members::rebuilding::DamagedData;
-use crate::members::{Members, joining, numbering};
+use crate::members::{Members, founding, joining, numbering};
 use crate::metric_definitions::UP_INFO;
 use crate::node::Node;
 use crate::observe::Observer;
@@ -118,11 +118,13 @@ pub async fn start(
     let Servers { public, mut internal } = serve(&observer, listeners, &health);
     internal.push(tokio::spawn(stop_when_fatal(observer.node.clone())));
     let mut background = background::start(&observer, &health);
-    if let Err(error) = joining::found(&observer.shard).await {
+    if let Err(error) = Box::pin(founding::at_start(&observer.shard)).await {
         observer.node.lifecycle.advance(Phase::Stopped);
         observer.shard.group.shutdown().await;
         return Err(error);
     }
+    let joined = Box::pin(founding::until_joined(observer.members.clone()));
+    background.push(tokio::spawn(observer.node.fatal.clone().guard("joining", joined)));
     background.push(tokio::spawn(log_leaders(observer.shard.clone())));
     let node = observer.node.id();
     metrics::gauge!(UP_INFO, "version" => env!("CARGO_PKG_VERSION"), "node" => node.to_string()).set(1);

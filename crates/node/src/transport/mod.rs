@@ -159,6 +159,8 @@ pub(crate) enum Readiness {
     NoQuorum,
     /// The node has not opened the keys with which secrets are sealed.
     NoKey,
+    /// An earlier cluster has the same id.
+    SecondCluster,
     /// An operator drained the node.
     Draining,
     /// The node is stopping.
@@ -174,6 +176,7 @@ impl Readiness {
             Readiness::NoLeader => "no leader",
             Readiness::NoQuorum => "no quorum",
             Readiness::NoKey => "no key",
+            Readiness::SecondCluster => "second cluster",
             Readiness::Draining => "draining",
             Readiness::Stopping => "stopping",
         }

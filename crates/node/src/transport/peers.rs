@@ -69,12 +69,13 @@ impl Peers {
             .max_encoding_message_size(bytes))
     }
 
-    /// The header of a call from this node to node `to`.
+    /// The header of a call to node `to`, while this node has not joined a cluster.
     pub(crate) fn header(&self, to: NodeId) -> ForwardHeader {
         ForwardHeader {
             cluster_id: Bytes::copy_from_slice(self.cluster.0.as_bytes()),
             from_node: self.me,
             to_node: to,
+            founding: None,
         }
     }
 

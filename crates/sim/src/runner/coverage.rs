@@ -80,9 +80,8 @@ const NOT_HERE: &[(&str, &str, &str)] = &[
     ),
     (
         "roster.waits-for-who-voted",
-        "a founder logs this after waiting for ten seconds; if another founder has voted, the cluster has been created by \
-         then",
-        "nowhere: it is only a log message",
+        "a founder must ask between another one's vote and its first entry",
+        "nowhere: it only chooses a message",
     ),
     (
         "start.others-founded-first",

@@ -158,6 +158,13 @@ pub fn finalize_upgrade(message: v1::FinalizeUpgradeRequest) -> Result<Actor, Re
     check.finish(Some(actor))
 }
 
+/// Reads an InitCluster request: whether the backup place need not answer, and the actor.
+pub fn init_cluster(message: v1::InitClusterRequest) -> Result<(bool, Actor), Rejection> {
+    let mut check = Check::new();
+    let actor = check.actor(message.context);
+    check.finish(Some((message.without_asking_backups, actor)))
+}
+
 /// Reads a TriggerSnapshot request: the actor.
 pub fn trigger_snapshot(message: v1::TriggerSnapshotRequest) -> Result<Actor, Rejection> {
     let mut check = Check::new();

@@ -14,7 +14,7 @@ use std::sync::Arc;
 
 use clap::{Args, Subcommand};
 use holdfast_backup::{BackupError, Key, Keys, Manifest, Patience, Place, Step, Trouble};
-use holdfast_consensus::{Moment, NewCluster, PeerAddresses, ReplayError, Replayed, RestoreError};
+use holdfast_consensus::{Moment, NewCluster, ReplayError, Replayed, RestoreError};
 use holdfast_formats::text;
 use holdfast_node::Config;
 use holdfast_storage::engine::{Engine, says_disk_full};
@@ -166,6 +166,7 @@ pub(super) fn failed(error: BackupError) -> Failure {
         BackupError::Exists { .. }
         | BackupError::Unfinished { .. }
         | BackupError::TakenOver(_)
+        | BackupError::OtherFounding { .. }
         | BackupError::NotDeleted(_)
         | BackupError::Erasures(_)
         | BackupError::LedgerGap(_)
@@ -198,6 +199,10 @@ pub(super) fn failed(error: BackupError) -> Failure {
             "add --to-index {} for the last moment before the gap, or name {name} to get that backup as it is",
             first - 1
         )),
+        BackupError::Replay(ReplayError::Differs { .. } | ReplayError::OtherHistory { .. }) => failure.hint(
+            "a second cluster with the same id may have continued the archive. Earlier moments are not affected: try \
+             --to-index or --to-time, or name a backup to get it as it is",
+        ),
         BackupError::LogEnds { .. } => {
             failure.hint("leave out the moment to get the newest state that there is")
         }
@@ -249,21 +254,37 @@ pub(super) fn new_cluster(config: &Config, old_cluster_id: &str) -> Result<NewCl
         ))
         .hint("create one with `uuidgen`"));
     }
-    let members = &config.cluster.initial_members;
-    let me = members.iter().find(|member| member.id == config.node.id);
-    let me = me.ok_or_else(|| {
-        Failure::usage("cluster.initial_members: must list this node, because the others need its addresses")
+    let addresses = config.own_addresses().ok_or_else(|| {
+        Failure::usage(
+            "node.host: must be set, because the node listens on all of its addresses and others need one",
+        )
     })?;
     Ok(NewCluster {
         cluster_id,
-        node_id: me.id,
-        addresses: PeerAddresses {
-            peer: me.peer.clone(),
-            client: me.client.clone(),
-            admin: me.admin.clone(),
-            directory: None,
-        },
+        node_id: config.node.id,
+        addresses,
     })
+}
+
+/// Refuses the id of a cluster that has run, as far as the configured place knows. A restore that
+/// is repeated after the loss of a disk would otherwise split that cluster.
+pub(super) async fn check_id_is_new(config: &Config) -> Result<(), Failure> {
+    let Some(place) = config.ledger_place() else {
+        return Ok(());
+    };
+    let id = config.cluster_id().to_string();
+    match async { Place::open(place)?.briefly().knows(&id).await }.await {
+        Ok(false) => {}
+        Ok(true) => {
+            let why = format!("cluster.id: {place} shows that a cluster with the id {id} has run already");
+            return Err(Failure::new(Exit::Conflict, why).hint(
+                "if only this node has lost its data, replace it; a new cluster needs a new id from `uuidgen`",
+            ));
+        }
+        // The place may be lost together with the cluster.
+        Err(error) => note!("warning: it cannot be checked that no cluster has had the id {id}: {error}"),
+    }
+    Ok(())
 }
 
 #[cfg(test)]
@@ -286,13 +307,20 @@ mod tests {
         );
 
         config.cluster.id = "0198f0c2-0000-7000-8000-000000000002".parse().unwrap();
+        assert_eq!(
+            new_cluster(&config, old).unwrap().addresses.peer,
+            "127.0.0.1:7302"
+        );
+        config.listen.peer = "0.0.0.0:7300".parse().ok();
         let refused = new_cluster(&config, old).unwrap_err();
         assert!(
-            refused.message.contains("must list this node"),
+            refused.message.contains("node.host: must be set"),
             "{}",
             refused.message
         );
 
+        config.node.host = Some("hf2".into());
+        assert_eq!(new_cluster(&config, old).unwrap().addresses.peer, "hf2:7300");
         config.cluster.initial_members.push(InitialMember {
             id: 2,
             peer: "a:1".into(),

@@ -67,6 +67,7 @@ pub(super) async fn run(restore: &Restore, global: &Global) -> Result<(), Failur
     let found = restore.selected.find().await?;
     let manifest = &found.manifest;
     let cluster = new_cluster(&config, &manifest.cluster_id)?;
+    super::check_id_is_new(&config).await?;
     data_dir::keep_new_files_private();
     let directory = &config.node.data_dir;
     data_dir::create(directory)?;

@@ -3,6 +3,7 @@
 mod add_learner;
 mod drain;
 mod forget;
+mod init;
 mod log_level;
 mod membership;
 pub(super) mod nodes;
@@ -25,6 +26,7 @@ use crate::terminal::exit::Failure;
 #[derive(Debug, Subcommand)]
 pub(crate) enum Cluster {
     Status(status::Status),
+    Init(init::Init),
     AddLearner(add_learner::AddLearner),
     Promote(promote::Promote),
     Remove(remove::Remove),
@@ -42,6 +44,7 @@ pub(crate) enum Cluster {
 pub(crate) async fn run(command: &Cluster, global: &Global) -> Result<(), Failure> {
     match command {
         Cluster::Status(status) => status::run(status, global).await,
+        Cluster::Init(init) => init::run(init, global).await,
         Cluster::AddLearner(add) => add_learner::run(add, global).await,
         Cluster::Promote(promote) => promote::run(promote, global).await,
         Cluster::Remove(remove) => remove::run(remove, global).await,

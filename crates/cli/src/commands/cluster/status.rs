@@ -17,7 +17,7 @@ use crate::terminal::output;
 
 /// Show the nodes with their roles, progress, disk space and alarms.
 ///
-/// Exits with code 5 if there is no known leader.
+/// Exits with code 5 if there is no known leader, and with 4 if two clusters have the same id.
 #[derive(Debug, Args)]
 pub(crate) struct Status {}
 
@@ -37,6 +37,14 @@ pub(super) async fn run(_: &Status, global: &Global) -> Result<(), Failure> {
     }
     let nodes: Vec<Value> = found.iter().map(document).collect();
     output::result(global.output, &json!({ "nodes": nodes }), || text(&found))?;
+    let answered = found
+        .iter()
+        .filter_map(|found| found.status.as_ref().ok()?.node.as_ref());
+    let mut alarms = answered.flat_map(|node| &node.alarms);
+    if alarms.any(|alarm| alarm.kind() == v1::AlarmKind::TwoClusters) {
+        return Err(Failure::new(Exit::Conflict, "two clusters have the same id")
+            .hint("delete nothing; the alarm TWO_CLUSTERS says when each was founded"));
+    }
     if !led(&found) {
         return Err(
             Failure::new(Exit::Unavailable, "the cluster has no known leader").hint(
@@ -66,7 +74,7 @@ fn reasons(found: &[Found]) -> String {
 /// Whether there is a leader with a quorum. A leader that has lost its quorum may still report
 /// itself as leader for a while. So a leader counts only if a majority of the voters responded to
 /// it recently. A leader that a follower names counts only if the follower's data is fresh.
-fn led(found: &[Found]) -> bool {
+pub(super) fn led(found: &[Found]) -> bool {
     found
         .iter()
         .filter_map(|found| found.status.as_ref().ok())

@@ -3,10 +3,11 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use holdfast_backup::{BackupError, Format, LogArchive, LogContent, LogFile, Pace};
+use holdfast_backup::{BackupError, Format, Keys, LogArchive, LogContent, LogFile, Pace, Place};
 use holdfast_consensus::{AppliedLog, GroupStatus, LogPart, MemberRole};
 use holdfast_markers::{crash_point, unlucky};
 use holdfast_types::NodeId;
+use tokio::time::Instant;
 
 use super::{Problem, open_place, present_key};
 use crate::config::BackupSection;
@@ -18,6 +19,8 @@ const FILE_BYTES: usize = 32 << 20;
 /// If this node's log lacks the next entry, it looks this many times whether another node has
 /// archived the entry. Then it leaves a gap in the archive.
 const LOOKS_BEFORE_A_GAP: u32 = 10;
+/// How long this node waits to catch up, if the archive is ahead of it.
+const CATCH_UP: Duration = Duration::from_secs(2);
 
 /// Archives the log when it is this node's turn.
 pub(crate) async fn archive_log(backups: Arc<Backups>) {
@@ -34,6 +37,8 @@ pub(crate) async fn archive_log(backups: Arc<Backups>) {
         section,
         log: backups.shard.group.applied_log(),
         archive: LogArchive::new(&place, &cluster),
+        place,
+        is_same_history: false,
         end: None,
         is_mine: false,
         quiet_looks: 0,
@@ -50,6 +55,10 @@ struct Archiver<'c> {
     section: &'c BackupSection,
     log: AppliedLog,
     archive: LogArchive,
+    place: Place,
+    /// Whether the archive was compared with this node's log. Once is enough, because a node gets
+    /// another history only at a start.
+    is_same_history: bool,
     /// The file with the newest archived entry.
     end: Option<LogFile>,
     /// Whether this node has written that file.
@@ -64,8 +73,25 @@ impl Archiver<'_> {
         if unlucky!("backup.place-out-of-reach") {
             return Ok(());
         }
+        if self.backups.shard.group.founding().is_none() {
+            return Ok(());
+        }
+        let is_reserved = self.backups.shard.check_place(&self.place).await?;
+        if !is_reserved {
+            // Another folder may have been mounted there.
+            (self.is_same_history, self.end, self.is_mine) = (false, None, false);
+        }
         let applied = self.backups.shard.group.applied_index();
         let end = self.archive.newest(self.end.as_ref(), applied).await?;
+        if let Some(end) = end.as_ref().filter(|_| !self.is_same_history)
+            && !self.compare(end, is_reserved).await?
+        {
+            return Ok(());
+        }
+        self.is_same_history = true;
+        if !is_reserved {
+            self.backups.shard.reserve_place(&self.place).await?;
+        }
         if end == self.end {
             self.quiet_looks = self.quiet_looks.saturating_add(1);
         } else {
@@ -80,6 +106,53 @@ impl Archiver<'_> {
             return Ok(());
         }
         self.continue_archive().await
+    }
+
+    /// Checks that the last archived entry is the one in this node's log. Terms do not prove that:
+    /// another history has the same ones. `false`: this node cannot tell yet.
+    async fn compare(&self, end: &LogFile, is_reserved: bool) -> Result<bool, Problem> {
+        let group = &self.backups.shard.group;
+        if group.applied_index() < end.last {
+            if group.read_barrier(Instant::now() + CATCH_UP).await.is_err() {
+                return Ok(false);
+            }
+            // Only committed entries are archived, and this node now has all of those.
+            if group.applied_index() < end.last {
+                return Err(Problem::OtherHistory(end.last));
+            }
+        }
+        let Some(own) = self.log.read(end.last, 1).await? else {
+            return Ok(false);
+        };
+        // Without the entries, only the time shows an archive of an earlier founding.
+        let is_earlier = group
+            .founding()
+            .is_some_and(|founding| (1..founding.time.0).contains(&end.time.0));
+        let by_time = match is_earlier && !is_reserved {
+            true => Err(Problem::OtherHistory(end.last)),
+            false => Ok(true),
+        };
+        // The entry is purged, or it is the first one, which each founder writes for itself.
+        if own.first() > end.last || end.last == 0 {
+            return by_time;
+        }
+        let keys = Keys {
+            keys: Vec::from_iter(present_key(self.section)?),
+            allow_unencrypted: true,
+        };
+        match self.archive.read(end.clone(), &keys).await {
+            Ok(archived) if archived.entries.last() == own.stored().next().as_ref() => Ok(true),
+            Ok(_) => Err(Problem::OtherHistory(end.last)),
+            // A former key or a damaged file must not end all further backups.
+            Err(error)
+                if matches!(error, BackupError::Key(_) | BackupError::DamagedLog { .. })
+                    || error.is_of_one_backup() =>
+            {
+                tracing::warn!(%error, "the end of the archive is compared with the log only by its term and time");
+                by_time
+            }
+            Err(error) => Err(error.into()),
+        }
     }
 
     /// Checks that this node could continue the archive, also if it is not its turn.

@@ -105,6 +105,10 @@ impl Maker<'_> {
     /// Continues this node's backup, or makes one if it is due. Returns the pause until the next
     /// look.
     async fn look(&mut self, key: Option<&Key>, is_archiver: bool) -> Result<Duration, Problem> {
+        // The archiver reserves the place once it has found this cluster's history there.
+        if !self.backups.shard.check_place(&self.place.briefly()).await? {
+            return Ok(Duration::ZERO);
+        }
         if self.copier.may_resume
             && let Some(made) = self.copier.resume(&self.schedule, key).await?
         {

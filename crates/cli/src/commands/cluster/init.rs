@@ -1,0 +1,95 @@
+//! `holdfast cluster init`
+
+use std::time::{Duration, Instant};
+
+use clap::Args;
+use holdfast_client::{Client, ClientError, v1};
+use serde_json::json;
+use tonic::Code;
+
+use super::{nodes, status};
+use crate::terminal::args::{Global, Why, duration};
+use crate::terminal::exit::{Exit, Failure};
+use crate::terminal::output;
+
+/// The pause between two attempts.
+const PAUSE: Duration = Duration::from_millis(250);
+/// How long a new cluster may take to elect its first leader.
+const ELECTION: Duration = Duration::from_secs(30);
+
+/// Create a new, empty cluster from the nodes in `cluster.initial_members`.
+///
+/// All of them must be running. Does nothing if the cluster exists. Exits with code 4 if the backup
+/// place shows that it has existed.
+#[derive(Debug, Args)]
+pub(crate) struct Init {
+    /// How long to keep trying while nodes are starting.
+    #[arg(long, value_name = "DURATION", default_value = "10s", value_parser = duration)]
+    wait: Duration,
+    /// Go on if the backup place cannot be reached.
+    #[arg(long)]
+    without_asking_backups: bool,
+    #[command(flatten)]
+    why: Why,
+}
+
+/// Runs the command.
+pub(super) async fn run(init: &Init, global: &Global) -> Result<(), Failure> {
+    let (client, began) = (global.client()?, Instant::now());
+    let request = v1::InitClusterRequest {
+        without_asking_backups: init.without_asking_backups,
+        context: init.why.context(),
+    };
+    let v1::InitClusterResponse { cluster_id, created } = 'asking: loop {
+        let mut errors = Vec::new();
+        for address in &global.admin_endpoints {
+            match client
+                .node(address)?
+                .init_cluster(request.clone(), &global.call())
+                .await
+            {
+                Ok(answer) => break 'asking answer,
+                Err(error) => errors.push(error),
+            }
+        }
+        let is_worth_waiting = errors.iter().any(may_pass);
+        // A node's own answer says more than a connection that failed.
+        let error = errors
+            .into_iter()
+            .min_by_key(|error| (error.reason.is_empty(), !may_pass(error)));
+        let error = error.ok_or_else(|| Failure::usage("--admin-endpoints names no node"))?;
+        if !is_worth_waiting || began.elapsed() >= init.wait {
+            return Err(error.into());
+        }
+        tokio::time::sleep(PAUSE).await;
+    };
+    if created {
+        wait_for_leader(&client, global).await?;
+    }
+    let document = json!({ "cluster_id": cluster_id, "created": created });
+    output::result(global.output, &document, || match created {
+        true => format!("created cluster {cluster_id}"),
+        false => format!("cluster {cluster_id} exists already; nothing was changed"),
+    })
+}
+
+fn may_pass(error: &ClientError) -> bool {
+    matches!(error.code, Code::Unavailable | Code::DeadlineExceeded)
+}
+
+async fn wait_for_leader(client: &Client, global: &Global) -> Result<(), Failure> {
+    let began = Instant::now();
+    while !status::led(&nodes::all(client, global).await?) {
+        if began.elapsed() >= ELECTION {
+            let failure = Failure::new(
+                Exit::Unavailable,
+                "the cluster was created, but has no leader yet",
+            );
+            return Err(
+                failure.hint("check that its nodes reach each other, and run `holdfast cluster status`")
+            );
+        }
+        tokio::time::sleep(PAUSE).await;
+    }
+    Ok(())
+}

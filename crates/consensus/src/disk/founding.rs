@@ -1,0 +1,174 @@
+//! Tells two clusters with the same id apart.
+//!
+//! An operator chooses a cluster's id, so empty nodes can found a second cluster with it. But the
+//! names of the founders' directories are random, and every member of every release knows them.
+//! Their hash is the name of the founding.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+
+use holdfast_storage::engine::{Batch, Engine, EngineError};
+use holdfast_types::{Family, Millis, NodeId};
+use holdfast_wire::convert::time;
+use holdfast_wire::internal as wire;
+use parking_lot::Mutex;
+use tokio::time::Instant;
+
+use crate::disk::keys;
+use crate::fatal::FatalSink;
+
+/// How long a call of another founding is remembered. Members call each other every two seconds.
+const MEMORY: Duration = Duration::from_secs(30);
+
+/// The beginning of a cluster. An earlier one is less than a later one.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Founding {
+    /// When the last of the founders got its data directory.
+    pub time: Millis,
+    /// Its random name.
+    pub name: u64,
+}
+
+impl Founding {
+    /// The founding by these nodes. Backup places store the name, so this must never change.
+    pub(crate) fn by(founders: &[wire::Founder]) -> Option<Self> {
+        let directories: Vec<&[u8]> = founders.iter().map(|founder| &founder.directory[..]).collect();
+        // A directory's name is a UUID of version 7, which begins with 48 bits of time.
+        let created = |name: &&[u8]| Some(u64::from_be_bytes(*name.first_chunk()?) >> 16);
+        Some(Founding {
+            time: Millis(directories.iter().filter_map(created).max()?),
+            name: xxhash_rust::xxh3::xxh3_64(&directories.concat()),
+        })
+    }
+}
+
+impl std::fmt::Display for Founding {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "{:016x} of {}", self.name, time::timestamp(self.time))
+    }
+}
+
+/// Another founding has this cluster's id.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+#[error(
+    "two clusters have the same id: this node belongs to the founding {own}, and has met the founding {other}{}. \
+     Delete no data directory. The later cluster refuses clients, because its nodes have probably started without \
+     their volumes. Stop them, and check their mounts and node.data_dir. If the later cluster is the right one, \
+     restart its nodes with cluster.keep_founding = \"{:016x}\"",
+    .node.map(|node| format!(" at node {node}")).unwrap_or_default(),
+    std::cmp::max(.own, .other).name
+)]
+pub struct TwoClusters {
+    /// This node's founding.
+    pub own: Founding,
+    /// A node of the other founding, if one was lately met.
+    pub node: Option<NodeId>,
+    /// The other founding.
+    pub other: Founding,
+}
+
+/// The foundings that this node has met while it did not belong to them.
+pub(crate) struct Others {
+    engine: Arc<dyn Engine>,
+    lately: Mutex<BTreeMap<Founding, (Option<NodeId>, Instant)>>,
+    /// One from before this node's own. It is stored, because its silence proves nothing.
+    earlier: OnceLock<Founding>,
+}
+
+impl Others {
+    pub(crate) fn open(engine: Arc<dyn Engine>) -> Result<Self, EngineError> {
+        let stored = engine.view().get(Family::RaftMeta, &keys::earlier_founding())?;
+        // `Directories::open` refuses a row of another length.
+        let earlier = stored.and_then(|stored| {
+            Some(Founding {
+                time: Millis(u64::from_be_bytes(*stored.first_chunk()?)),
+                name: u64::from_be_bytes(*stored.last_chunk()?),
+            })
+        });
+        Ok(Others {
+            engine,
+            lately: Mutex::default(),
+            earlier: earlier.map(OnceLock::from).unwrap_or_default(),
+        })
+    }
+
+    /// Remembers a founding other than this node's `own`. The next sync of the log makes that
+    /// durable.
+    pub(crate) fn note(
+        &self,
+        own: Option<Founding>,
+        node: Option<NodeId>,
+        other: Founding,
+        fatal: &FatalSink,
+    ) {
+        self.lately.lock().insert(other, (node, Instant::now()));
+        if Some(other) < own && self.earlier.set(other).is_ok() {
+            let mut batch = Batch::default();
+            let stored = [other.time.0, other.name].map(u64::to_be_bytes).concat();
+            batch.put(Family::RaftMeta, keys::earlier_founding(), stored);
+            if let Err(error) = self.engine.write(batch) {
+                fatal.report(format!(
+                    "storing that another cluster has this id failed: {error}"
+                ));
+            }
+        }
+    }
+
+    /// A founding from before this node's own, if it has ever met one.
+    pub(crate) fn earlier(&self) -> Option<Founding> {
+        self.earlier.get().copied()
+    }
+
+    /// The earliest that was lately met, apart from this node's `own`, with one of its members.
+    pub(crate) fn lately(&self, own: Option<Founding>) -> Option<(Option<NodeId>, Founding)> {
+        let mut lately = self.lately.lock();
+        lately.retain(|founding, (_, at)| at.elapsed() < MEMORY && Some(*founding) != own);
+        let (founding, (node, _)) = lately.first_key_value()?;
+        Some((*node, *founding))
+    }
+}
+
+#[cfg(all(test, not(madsim)))]
+mod tests {
+    use holdfast_storage::faulty::FaultyDisk;
+
+    use super::*;
+
+    #[test]
+    fn only_an_earlier_founding_is_stored() {
+        let engine: Arc<dyn Engine> = Arc::new(FaultyDisk::new(1).open().unwrap());
+        let at = |time| Founding {
+            time: Millis(time),
+            name: 7,
+        };
+        let others = Others::open(engine.clone()).unwrap();
+        for (own, other) in [(None, at(1)), (Some(at(3)), at(4)), (Some(at(3)), at(2))] {
+            others.note(own, None, other, &FatalSink::new());
+        }
+        let stored = engine.view().get(Family::RaftMeta, &keys::earlier_founding());
+        assert_eq!(
+            stored.unwrap().unwrap()[..],
+            [0, 0, 0, 0, 0, 0, 0, 2, 0, 0, 0, 0, 0, 0, 0, 7]
+        );
+        assert_eq!(Others::open(engine).unwrap().earlier(), Some(at(2)));
+    }
+
+    #[test]
+    fn the_name_of_a_founding_never_changes() {
+        let founder = |node, name: u128| wire::Founder {
+            node,
+            directory: name.to_be_bytes().to_vec().into(),
+        };
+        let founders = [
+            founder(1, 0x0198_f0c2_0005_7000_8000_0000_0000_0001),
+            founder(2, 0x0198_f0c2_0000_7000_8000_0000_0000_0002),
+        ];
+        let founding = Founding::by(&founders).unwrap();
+        assert_eq!(
+            (founding.time, founding.name),
+            (Millis(0x0198_f0c2_0005), 0x87b5_26c0_ed31_41e1)
+        );
+        assert_eq!(Founding::by(&[]), None);
+    }
+}

@@ -1,0 +1,254 @@
+//! A cluster is founded once, and two foundings with one id never mix.
+
+use std::time::Duration;
+
+use holdfast_node::StartError;
+use holdfast_node::config::Found;
+use holdfast_storage::faulty::FaultyDisk;
+use holdfast_wire::v1::{self, AlarmKind};
+use tokio::time::sleep;
+use tonic::Status;
+
+use crate::common::{Cluster, create, eventually, lookup, reason, within};
+
+async fn init(cluster: &Cluster, id: u64) -> Result<bool, Status> {
+    let answer = cluster
+        .cluster(id)
+        .init_cluster(v1::InitClusterRequest::default())
+        .await?;
+    Ok(answer.into_inner().created)
+}
+
+async fn alarm(cluster: &Cluster, id: u64, kind: AlarmKind) -> Option<String> {
+    let status = cluster
+        .cluster(id)
+        .get_status(v1::GetStatusRequest {})
+        .await
+        .unwrap();
+    let mut alarms = status.into_inner().node.unwrap().alarms.into_iter();
+    Some(alarms.find(|alarm| alarm.kind() == kind)?.message)
+}
+
+async fn expect_alarm(cluster: &Cluster, id: u64, kind: AlarmKind, text: &str) {
+    eventually(text, || async {
+        alarm(cluster, id, kind)
+            .await
+            .is_some_and(|message| message.contains(text))
+    })
+    .await;
+}
+
+/// Stops a node, and gives it an empty disk. Returns the disk that it had.
+async fn unmount(cluster: &mut Cluster, id: u64) -> FaultyDisk {
+    cluster.stop(id).await;
+    cluster.disks.insert(id, FaultyDisk::new(id + 100)).unwrap()
+}
+
+/// Node 1 founds a cluster alone, which then grows to three voters.
+async fn grown() -> Cluster {
+    let mut cluster = Cluster::new(3);
+    let first = cluster.addresses(1).peer;
+    for id in 1..=3 {
+        let config = cluster.configs.get_mut(&id).unwrap();
+        config.automation.voters = 3;
+        config.cluster.initial_members.truncate(usize::from(id == 1));
+        config.cluster.join.extend((id != 1).then(|| first.clone()));
+        cluster.start(id).await;
+    }
+    expect_alarm(&cluster, 1, AlarmKind::MayFoundAgain, "only 1 of 3 voters").await;
+    cluster
+        .accounts(1)
+        .create_account(create("ann@example.com"))
+        .await
+        .unwrap();
+    cluster
+}
+
+#[tokio::test(start_paused = true)]
+async fn nodes_that_wait_for_the_command_found_nothing_without_their_volumes() {
+    let mut cluster = Cluster::new(3);
+    for config in cluster.configs.values_mut() {
+        config.cluster.found = Found::OnCommand;
+    }
+    cluster.start(1).await;
+    cluster.start(2).await;
+    let early = init(&cluster, 1).await.unwrap_err();
+    assert!(early.message().contains("Node 3 does not answer"), "{early}");
+    cluster.start(3).await;
+    expect_alarm(&cluster, 2, AlarmKind::NotFounded, "holdfast cluster init").await;
+    assert!(init(&cluster, 2).await.unwrap());
+    cluster.wait_ready().await;
+    for id in 1..=3 {
+        assert!(!init(&cluster, id).await.unwrap(), "it exists");
+    }
+    cluster
+        .accounts(1)
+        .create_account(create("ann@example.com"))
+        .await
+        .unwrap();
+
+    let mut volumes = Vec::new();
+    for id in 1..=3 {
+        volumes.push((id, unmount(&mut cluster, id).await));
+    }
+    for id in 1..=3 {
+        cluster.start(id).await;
+    }
+    sleep(Duration::from_secs(15)).await;
+    assert!(cluster.nodes.values().all(|node| !node.has_data()));
+    for (id, volume) in volumes {
+        cluster.stop(id).await;
+        cluster.disks.insert(id, volume);
+        cluster.start(id).await;
+    }
+    cluster.wait_ready().await;
+    cluster
+        .accounts(3)
+        .lookup_account(lookup("ann@example.com"))
+        .await
+        .unwrap();
+}
+
+#[tokio::test(start_paused = true)]
+async fn volumes_come_back_one_by_one_beside_a_second_founding() {
+    let mut cluster = Cluster::started(3).await;
+    cluster
+        .accounts(1)
+        .create_account(create("ann@example.com"))
+        .await
+        .unwrap();
+    let mut volumes = Vec::new();
+    for id in 1..=3 {
+        volumes.push((id, unmount(&mut cluster, id).await));
+    }
+    for id in 1..=3 {
+        cluster.start(id).await;
+    }
+    cluster.wait_ready().await;
+    for (id, volume) in volumes {
+        cluster.stop(id).await;
+        cluster.disks.insert(id, volume);
+        cluster.start(id).await;
+        if id < 3 {
+            for side in [id, 3] {
+                expect_alarm(&cluster, side, AlarmKind::TwoClusters, "Delete no data directory").await;
+            }
+            let taken = cluster
+                .accounts(3)
+                .create_account(create("ann@example.com"))
+                .await;
+            assert_eq!(reason(&taken.unwrap_err()), "NODE_NOT_SERVING");
+        }
+    }
+    cluster.wait_ready().await;
+    sleep(Duration::from_secs(35)).await;
+    for id in 1..=3 {
+        cluster
+            .accounts(id)
+            .lookup_account(lookup("ann@example.com"))
+            .await
+            .unwrap();
+        assert_eq!(alarm(&cluster, id, AlarmKind::TwoClusters).await, None);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn empty_voters_do_not_outvote_the_last_copy() {
+    let mut cluster = Cluster::new(2);
+    let voter = cluster.addresses(1).peer;
+    cluster
+        .configs
+        .get_mut(&1)
+        .unwrap()
+        .cluster
+        .initial_members
+        .truncate(1);
+    let replica = cluster.configs.get_mut(&2).unwrap();
+    (replica.cluster.initial_members, replica.cluster.join) = (Vec::new(), vec![voter]);
+    replica.node.read_replica = true;
+    cluster.start(1).await;
+    cluster.wait_ready().await;
+    cluster.start(2).await;
+    cluster
+        .accounts(1)
+        .create_account(create("ann@example.com"))
+        .await
+        .unwrap();
+    eventually("the replica has the account", || async {
+        cluster
+            .accounts(2)
+            .lookup_account(lookup("ann@example.com"))
+            .await
+            .is_ok()
+    })
+    .await;
+    cluster.stop(2).await;
+    unmount(&mut cluster, 1).await;
+    cluster.start(1).await;
+    cluster.wait_ready().await;
+    sleep(Duration::from_secs(10)).await;
+
+    cluster.start(2).await;
+    let write = within(Duration::from_secs(5), create("bob@example.com"));
+    cluster.accounts(2).create_account(write).await.unwrap_err();
+    for id in 1..=2 {
+        expect_alarm(
+            &cluster,
+            id,
+            AlarmKind::TwoClusters,
+            "two clusters have the same id",
+        )
+        .await;
+        assert!(!cluster.nodes[&id].group().is_suspect());
+    }
+
+    // The empty cluster stays closed without the replica, until an operator chooses it.
+    let name = cluster.nodes[&1].group().founding().unwrap().name;
+    cluster.stop(2).await;
+    for kept in [None, Some(name ^ 1), Some(name)] {
+        cluster.stop(1).await;
+        cluster.configs.get_mut(&1).unwrap().cluster.keep_founding = kept.map(|name| format!("{name:016x}"));
+        cluster.start(1).await;
+        sleep(Duration::from_secs(5)).await;
+        let created = cluster
+            .accounts(1)
+            .create_account(create("ann@example.com"))
+            .await;
+        assert_eq!(created.is_ok(), kept == Some(name), "{created:?}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_emptied_founder_waits_for_the_nodes_that_it_would_join() {
+    let mut cluster = grown().await;
+    cluster.stop(2).await;
+    cluster.stop(3).await;
+    unmount(&mut cluster, 1).await;
+    cluster.configs.get_mut(&1).unwrap().cluster.join = vec![cluster.addresses(2).peer];
+    cluster.start(1).await;
+    expect_alarm(&cluster, 1, AlarmKind::NotFounded, "in cluster.join").await;
+    assert!(!cluster.nodes[&1].has_data());
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_emptied_founder_that_knows_no_other_node_says_what_it_needs() {
+    let mut cluster = grown().await;
+    unmount(&mut cluster, 1).await;
+    cluster.configs.get_mut(&1).unwrap().automation.rebuild_empty = true;
+    let refused = cluster.try_start(1).await.unwrap_err();
+    assert!(
+        matches!(&refused, StartError::Config(problems) if problems[0].field == "cluster.join"),
+        "{refused}"
+    );
+    sleep(Duration::from_secs(3)).await;
+    cluster.configs.get_mut(&1).unwrap().cluster.join = vec![cluster.addresses(2).peer];
+    cluster.start(1).await;
+    eventually("it has returned", || async {
+        cluster
+            .accounts(1)
+            .lookup_account(lookup("ann@example.com"))
+            .await
+            .is_ok()
+    })
+    .await;
+}
