@@ -1,5 +1,6 @@
 //! An erased person leaves every file of every node, and no restore brings them back.
 
+mod ledgers;
 mod planted;
 
 use std::fs;
@@ -186,16 +187,24 @@ async fn only_an_audited_decision_brings_an_erased_person_back() {
     gaps_are_noticed(&mut old, folder.path()).await;
 }
 
-/// The ledger has the purge of `ann` in its first file, and that of `bob` in its second.
+/// Deletes all entries but the fourth, which is the purge of `bob`. Those before are the hold of
+/// `ann`, its end and her purge.
+fn lose_first_entries(ledger: &Path) {
+    for entry in fs::read_dir(ledger).unwrap().map(Result::unwrap) {
+        if entry.file_name().to_str().unwrap() < format!("{:020}", 4).as_str() {
+            fs::remove_file(entry.path()).unwrap();
+        }
+    }
+}
+
 async fn gaps_are_noticed(old: &mut Cluster, folder: &Path) {
     let place = folder.display();
     let restore = format!("backup restore {place}");
     let ledger = folder.join(format!("erasures-{}", old.cluster_id));
-    let files = fs::read_dir(&ledger).unwrap().map(|entry| entry.unwrap().path());
-    fs::remove_file(files.min().unwrap()).unwrap();
+    lose_first_entries(&ledger);
     let (new, refused) = anew(&restore, true).await;
     assert!(
-        refused.code != Some(0) && refused.stderr.contains("lacks the entries 1 to 1"),
+        refused.code != Some(0) && refused.stderr.contains("lacks the entries 2 to 3"),
         "{}",
         refused.stderr
     );
@@ -214,13 +223,15 @@ async fn gaps_are_noticed(old: &mut Cluster, folder: &Path) {
     old.spawn(1);
     old.leader().await;
     ok(old, &format!("backup create {place}")).await;
+    old.kill(1);
+    // The leader may have written them again.
+    lose_first_entries(&ledger);
     let verified = holdfast(old, &format!("backup verify {place}")).await;
     assert!(
         verified.code == Some(0) && verified.stderr.contains("lacks entry 1,"),
         "{}",
         verified.stderr
     );
-    old.kill(1);
     fs::remove_file(ledger.join("end.json")).unwrap();
     let refused = anew(&restore, true).await.1;
     assert!(

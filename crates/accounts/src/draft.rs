@@ -294,6 +294,11 @@ impl<'a, V: View> Draft<'a, V> {
         self.view.feature_level() >= SAFEGUARDS_LEVEL
     }
 
+    /// Whether the ledger takes requests for deletion and legal holds.
+    pub(crate) fn notes_requests(&self) -> bool {
+        self.view.feature_level() >= crate::HISTORY_LEVEL
+    }
+
     /// Notes that the plan has an effect that needs this right.
     pub(crate) fn need(&mut self, right: Right) {
         self.rights.insert(right);

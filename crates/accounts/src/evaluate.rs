@@ -128,8 +128,12 @@ fn run_operation<V: View>(draft: &mut Draft<'_, V>) -> Result<Effect, Stop<V::Er
         Operation::Privacy(change) => operation::privacy(draft, change),
     }?;
     // Logins are exempt from the limits: a failed login must count, and may restrict the account,
-    // even if its record is too large.
-    if effect.kind.is_some() && !matches!(request.operation, Operation::RecordLogin(_)) {
+    // even if its record is too large. Nor may a restore drop a hold for that reason.
+    let is_exempt = matches!(
+        request.operation,
+        Operation::RecordLogin(_) | Operation::Privacy(Privacy::Reinstate(_))
+    );
+    if effect.kind.is_some() && !is_exempt {
         check_limits(effect.before.as_ref(), &effect.after, draft.record_bytes_max())?;
     }
     Ok(effect)

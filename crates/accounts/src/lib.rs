@@ -8,7 +8,8 @@
 //! diverge.
 //!
 //! ```text
-//! Request ──► has this request id run? ──► is the request well formed? ──► operation (one file each)
+//! Request ──► has this request id run? ──► is the request well formed? ──► operation (one file
+//! each)
 //!                 │ yes                        │ no                          │            │
 //!                 ▼                            ▼                             ▼            ▼
 //!             Replay(record)           Rejected: nothing written      Plan: effect   Plan: refusal
@@ -95,7 +96,8 @@ pub use request::{
     ChangeIdentifiers, Expiry, ExportedForm, IdentifierChange, IdentifierOperation, IdentifierRef,
     ImportMode, ImportedCredential, ItemAction, ItemCondition, ItemStep, Login, NewAccount, NewAttribute,
     NewConsent, NewCredential, NewIdentifier, NewVerification, NewVerificationCode, Operation, Past, Privacy,
-    Redemption, ReplaceCredential, Request, StepPath, Tidy, Transaction, Update, Use, UsedCredential,
+    Redemption, Reinstatement, ReplaceCredential, Request, StepPath, Tidy, Transaction, Update, Use,
+    UsedCredential,
 };
 pub use retention::{Expired, expired};
 pub use rows::{DueKey, HeldKey, ItemKey, Kind, RequestKey, Row, RowKey, kind};

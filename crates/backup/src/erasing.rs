@@ -1,5 +1,6 @@
 //! Repeats [later erasures](Later) in a restored state, with the account rules, before its cluster
-//! exists.
+//! exists: purges, withdrawals, requests for deletion, their undoing, and legal holds. `fates`
+//! works out what must change, and `in_realm` changes it.
 //!
 //! A person may have had other accounts at the restored moment than at the purge. So the merges
 //! are put right first. An account that was merged into the purged one later is purged, too. A
@@ -8,27 +9,33 @@
 //! The rows of items and the text in the logs are left to the new cluster. It is asked for a pass,
 //! which begins when it starts.
 
+mod fates;
+mod in_realm;
+mod losses;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use holdfast_accounts::{
-    self as accounts, Context, Evaluation, Lifecycle, Operation, Outcome, Privacy, Request, SAFEGUARDS_LEVEL,
-    Versioned, View as _, kind,
-};
+use holdfast_accounts::{DueAction, HISTORY_LEVEL, Reinstatement, SAFEGUARDS_LEVEL, Versioned, View as _};
 use holdfast_consensus::Amending;
 use holdfast_keys::Keyring;
 use holdfast_machine::{Body, Mutation};
 use holdfast_markers::planted;
-use holdfast_storage::engine::EngineError;
-use holdfast_storage::schema::ledger::{self, Entry, Stages};
-use holdfast_storage::schema::{self, RowView, audit, realm_purge, usage};
+use holdfast_storage::engine::{EngineError, View};
+use holdfast_storage::schema::ledger::{self, Stages};
+use holdfast_storage::schema::{self, RowView, audit, due};
 use holdfast_types::{
-    AccountId, Actor, AuditEntry, AuditGroup, AuditKind, AuditPlace, AuditedCall, Caller, Deletion, Erasure,
-    MergeObstacle, Millis, Realm, Refusal,
+    AccountId, Actor, AuditEntry, AuditGroup, AuditKind, AuditPlace, AuditedCall, Bucket, Deletion, Erasure,
+    Millis, Realm, RealmNumber,
 };
 
+use self::fates::{Fates, subjects};
+use self::in_realm::{InRealm, Step};
+pub use self::losses::{Loss, losses};
 use crate::{BackupError, Later};
 
+/// The most decisions in one row of the audit log, or in one change of the ledger.
+const DECISIONS_AT_ONCE: usize = 500;
 /// The caller of the changes.
 const CALLER: &str = "holdfast";
 
@@ -38,8 +45,10 @@ pub struct Erasing<'e> {
     pub cluster_id: &'e str,
     /// The erasures. Its gaps are accepted.
     pub later: &'e Later,
-    /// The names of the accounts and realms that come back although they were purged.
+    /// The names of the accounts and realms that stay although they were deleted or purged.
     pub spared: &'e BTreeSet<String>,
+    /// For how long nothing is purged and no rule for retention applies, in milliseconds.
+    pub pause_ms: u64,
     /// Who has accepted gaps or spared accounts, and why.
     pub actor: &'e Actor,
     /// The keys of the state.
@@ -57,6 +66,23 @@ pub struct Repeated {
     pub realms: u64,
     /// The purpose keys that were destroyed.
     pub keys: u64,
+    /// The accounts and realms whose deletion is now pending.
+    pub deletions: u64,
+    /// Those whose deletion was undone.
+    pub undeletions: u64,
+    /// The accounts whose legal holds were brought up to date.
+    pub holds: u64,
+    /// The accounts and realms whose purge is due when the cluster starts.
+    pub due: u64,
+    /// Those whose purge was put off to the end of the pause.
+    pub postponed: u64,
+}
+
+impl Repeated {
+    fn count(&mut self, before: Option<Deletion>, after: Option<Deletion>) {
+        self.deletions += u64::from(before.is_none() && after.is_some());
+        self.undeletions += u64::from(before.is_some() && after.is_none());
+    }
 }
 
 /// Why a step failed.
@@ -68,24 +94,14 @@ enum Failed {
     Apply(#[from] std::io::Error),
     #[error("account {0} cannot be changed: {1}")]
     Rules(AccountId, String),
+    #[error(
+        "a related cluster has erased account {merged}, which this state has merged into {survivor} for good; spare \
+         {merged}, and decide about {survivor} in the new cluster"
+    )]
+    Merged { merged: AccountId, survivor: AccountId },
 }
 
 impl Erasing<'_> {
-    /// The spared names that no later purge is about.
-    pub fn unknown_spared(
-        &self,
-        view: &dyn holdfast_storage::engine::View,
-    ) -> Result<Vec<String>, EngineError> {
-        let mut unknown = self.spared.clone();
-        for realm in schema::realm::all(view) {
-            let realm = realm?.value;
-            for entry in self.later.entries.iter().filter(|entry| entry.is_of(&realm)) {
-                unknown.remove(&name_of(&realm, &entry.erasure).unwrap_or_default());
-            }
-        }
-        Ok(unknown.into_iter().collect())
-    }
-
     /// Repeats the erasures, and gives the state the stages of a new cluster.
     ///
     /// # Errors
@@ -97,69 +113,184 @@ impl Erasing<'_> {
     }
 
     async fn apply_all(&self, state: &mut Amending) -> Result<Repeated, Failed> {
-        let then = state.state().stamp.millis();
-        let (mut repeated, has_entries) = (Repeated::default(), !self.later.entries.is_empty());
-        if has_entries {
-            // The old cluster has had this level, or it would have no ledger.
-            state
-                .apply(
-                    Body::RaiseFeatureLevel {
-                        level: SAFEGUARDS_LEVEL,
-                    },
-                    then,
-                )
-                .await?;
-            let realms: Vec<_> = schema::realm::all(&*state.view()).collect::<Result<_, _>>()?;
-            let realms = realms
-                .into_iter()
-                .filter(|realm| realm.value.deletion.is_none_or(|one| !one.purged));
-            let realms: Vec<_> = realms.map(Arc::new).collect();
-            let mut people = Vec::new();
-            // All merges are undone first, while the log clock has not passed their deadlines.
-            for realm in &realms {
-                people.push(
-                    InRealm {
-                        erasing: self,
-                        state,
-                        realm,
-                    }
-                    .sort_out()
-                    .await?,
-                );
-            }
-            for (realm, people) in realms.iter().zip(people) {
-                InRealm {
-                    erasing: self,
-                    state,
-                    realm,
-                }
-                .erase(people, &mut repeated)
-                .await?;
-            }
+        let (then, mut repeated) = (state.state().stamp.millis(), Repeated::default());
+        if let Some(level) = self.level() {
+            state.apply(Body::RaiseFeatureLevel { level }, then).await?;
         }
-        let view = state.view();
-        let (mut stages, last) = (ledger::stages(&*view)?, ledger::last(&*view)?);
-        let ancestors = stages
-            .value
-            .ancestors
-            .iter()
-            .cloned()
-            .chain([self.cluster_id.to_owned()]);
-        // Even a state that was clean has come here through older rows, if the log was replayed.
+        let (all, mut steps) = (realms(&*state.view())?, Vec::new());
+        // All merges are undone first, while the log clock has not passed their deadlines.
+        for realm in &all {
+            let spared = subjects(&realm.value, self.spared);
+            let mut fates = Fates::read(&*state.view(), &realm.value, self.later, spared.clone())?;
+            spared
+                .into_iter()
+                .for_each(|subject| fates.spare(subject, self.now));
+            InRealm::new(self, state, realm).sort_out(&mut fates).await?;
+            steps.extend(
+                self.steps(&realm.value, &fates)
+                    .into_iter()
+                    .map(|(time, step)| (time, realm, step)),
+            );
+        }
+        steps.sort_by_key(|(time, ..)| *time);
+        for (time, realm, step) in steps {
+            InRealm::new(self, state, realm)
+                .take(step, time, &mut repeated)
+                .await?;
+        }
+        self.pause(state, &mut repeated).await?;
+        // What was spared is news to the related clusters, so it goes into the new ledger's files.
+        let inherited = ledger::last(&*state.view())?;
+        self.note_spared(state, &all).await?;
+        let mut stages = ledger::stages(&*state.view())?;
+        let paused_until = if self.pause_ms > 0 {
+            self.now.plus(self.pause_ms).0
+        } else {
+            0
+        };
         stages.value = Stages {
-            ancestors: ancestors.collect(),
-            inherited: last,
-            asked: last,
+            ancestors: [&stages.value.ancestors[..], &[self.cluster_id.to_owned()]].concat(),
+            inherited,
+            // Even a state that was clean has come here through older rows, if the log was
+            // replayed.
+            asked: ledger::last(&*state.view())?,
+            repeated: self.later.repeated.clone(),
+            paused_until_ms: stages.value.paused_until_ms.max(paused_until),
             ..Stages::default()
         };
-        let mut mutation = stages.mutation();
-        mutation.extend(self.audited(state)?);
-        state.apply(Body::Mutate(mutation), then).await?;
+        state.apply(Body::Mutate(stages.mutation()), then).await?;
+        self.audit(state).await?;
         Ok(repeated)
     }
 
-    /// The records of the operator's decisions.
-    fn audited(&self, state: &Amending) -> Result<Mutation, EngineError> {
+    /// The feature level that the changes need. A cluster has had the level of its entries.
+    fn level(&self) -> Option<u32> {
+        let of_entries = self.later.entries.iter().map(|entry| match entry.erasure {
+            Erasure::Deleted { .. }
+            | Erasure::Undeleted(_)
+            | Erasure::Held { .. }
+            | Erasure::Lifted { .. }
+            | Erasure::Spared(_) => HISTORY_LEVEL,
+            _ => SAFEGUARDS_LEVEL,
+        });
+        let has_decisions = self.pause_ms > 0 || !self.spared.is_empty();
+        of_entries.chain(has_decisions.then_some(HISTORY_LEVEL)).max()
+    }
+
+    /// The changes in a realm, with their times.
+    fn steps(&self, realm: &Realm, fates: &Fates) -> Vec<(Millis, Step)> {
+        let mut steps = Vec::new();
+        for entry in self.later.entries.iter().filter(|entry| entry.is_of(realm)) {
+            if let Erasure::Withdrawn { accounts, key } = &entry.erasure
+                && !planted!("withdrawn-key-returns")
+            {
+                steps.extend(
+                    accounts
+                        .iter()
+                        .map(|one| (entry.stamp.millis(), Step::Withdraw(one.clone(), *key))),
+                );
+            }
+        }
+        for (account, fate) in fates.of_accounts() {
+            if let Some(time) = fate.purged {
+                steps.extend(
+                    fates
+                        .person(account)
+                        .into_iter()
+                        .map(|one| (time, Step::Purge(one))),
+                );
+            }
+        }
+        let changes = fates.changes().into_iter();
+        steps.extend(changes.map(|(account, (time, change))| (time, Step::Reinstate(account, change))));
+        let Some(fate) = fates.all.get(&None) else {
+            return steps;
+        };
+        if let Some(time) = fate.purged {
+            // Nothing may be written to a realm once its purge has begun.
+            steps.retain(|(at, _)| *at <= time);
+            steps.push((
+                time,
+                Step::Realm(Some(Deletion {
+                    request_time: time,
+                    purge_time: time,
+                    purged: true,
+                })),
+            ));
+        } else if let Some(deletion) = fate.change.deletion.filter(|one| *one != realm.deletion) {
+            steps.push((fate.time, Step::Realm(deletion)));
+        }
+        steps
+    }
+
+    /// Moves the purges that are due before the end of the pause to its end, so that each deletion
+    /// can be undone until then. Without a pause, it only counts them.
+    async fn pause(&self, state: &mut Amending, repeated: &mut Repeated) -> Result<(), Failed> {
+        let purge_time = self.now.plus(self.pause_ms);
+        let put_off = |deletion: Deletion| Deletion {
+            purge_time,
+            ..deletion
+        };
+        let mut due = due_purges(&*state.view(), purge_time)?;
+        for realm in realms(&*state.view())? {
+            let accounts = due.remove(&realm.value.number).unwrap_or_default();
+            let own = realm.value.deletion.filter(|one| one.purge_time <= purge_time);
+            let count = accounts.len() as u64 + u64::from(own.is_some());
+            if self.pause_ms == 0 {
+                repeated.due += count;
+                continue;
+            }
+            repeated.postponed += count;
+            for account in accounts {
+                let stored = RowView::new(state.view(), realm.clone()).standing(&account)?;
+                let change = Reinstatement {
+                    deletion: stored.map(|row| row.value.deletion.map(put_off)),
+                    ..Reinstatement::default()
+                };
+                InRealm::new(self, state, &realm)
+                    .take(Step::Reinstate(account, change), Millis(0), repeated)
+                    .await?;
+            }
+            if own.is_some() {
+                InRealm::new(self, state, &realm)
+                    .take(Step::Realm(own.map(put_off)), Millis(0), repeated)
+                    .await?;
+            }
+        }
+        Ok(())
+    }
+
+    async fn note_spared(
+        &self,
+        state: &mut Amending,
+        realms: &[Arc<Versioned<Realm>>],
+    ) -> Result<(), Failed> {
+        // These entries must sort after those that they overrule, even if this clock is behind.
+        let newest = self
+            .later
+            .entries
+            .last()
+            .map(|entry| entry.stamp.millis().plus(1));
+        let time = self.now.max(newest.unwrap_or_default());
+        for realm in realms {
+            let spared: Vec<_> = subjects(&realm.value, self.spared)
+                .into_iter()
+                .map(Erasure::Spared)
+                .collect();
+            for some in spared.chunks(DECISIONS_AT_ONCE) {
+                let entries =
+                    ledger::append(&*state.view(), some.iter().map(|one| (Some(&realm.value), one)))?;
+                state.apply(Body::Mutate(entries), time).await?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Records the operator's decisions.
+    async fn audit(&self, state: &mut Amending) -> Result<(), Failed> {
+        if state.state().feature_level < 2 {
+            return Ok(());
+        }
         let entry = |request: String, account: &str| AuditEntry {
             time: self.now,
             request,
@@ -176,9 +307,10 @@ impl Erasing<'_> {
             .gaps
             .iter()
             .map(|gap| entry(serde_json::json!({ "accept": gap }).to_string(), ""));
-        let entries: Vec<AuditEntry> = spared.chain(gaps).collect();
-        let mut mutation = Mutation::default();
-        if !entries.is_empty() && state.state().feature_level > 1 {
+        let pause = (self.pause_ms > 0)
+            .then(|| entry(serde_json::json!({ "pause_ms": self.pause_ms }).to_string(), ""));
+        let entries: Vec<AuditEntry> = spared.chain(gaps).chain(pause).collect();
+        for (row, entries) in (0..).zip(entries.chunks(DECISIONS_AT_ONCE)) {
             let call = AuditedCall {
                 caller: CALLER.into(),
                 method: "restore".into(),
@@ -187,230 +319,43 @@ impl Erasing<'_> {
                 ..AuditedCall::default()
             };
             let place = AuditPlace {
-                time: self.now,
+                time: self.now.plus(row),
                 node: 0,
                 kind: AuditKind::Act,
             };
-            let records = audit::encode(place.time, place.kind, &[AuditGroup { call, entries }]);
-            mutation
-                .writes
-                .push(audit::append(&*state.view(), place, &records)?);
-        }
-        Ok(mutation)
-    }
-}
-
-/// The name of what a purge has removed.
-fn name_of(realm: &Realm, erasure: &Erasure) -> Option<String> {
-    match erasure {
-        Erasure::Purged { account, .. } => Some(format!("realms/{}/accounts/{account}", realm.id)),
-        Erasure::RealmPurged => Some(format!("realms/{}", realm.id)),
-        _ => None,
-    }
-}
-
-/// For each purged account, those that were a part of it in the end.
-type People = BTreeMap<AccountId, Vec<AccountId>>;
-
-struct InRealm<'r> {
-    erasing: &'r Erasing<'r>,
-    state: &'r mut Amending,
-    realm: &'r Arc<Versioned<Realm>>,
-}
-
-impl<'r> InRealm<'r> {
-    /// The later entries of this realm, without what is spared.
-    fn entries(&self) -> impl Iterator<Item = &'r Entry> + use<'r> {
-        let (erasing, realm) = (self.erasing, &self.realm.value);
-        let is_spared = move |entry: &Entry| {
-            name_of(realm, &entry.erasure).is_some_and(|name| erasing.spared.contains(&name))
-        };
-        erasing
-            .later
-            .entries
-            .iter()
-            .filter(move |entry| entry.is_of(realm) && !is_spared(entry))
-    }
-
-    fn rows(&self) -> RowView {
-        let rows = RowView::new(self.state.view(), self.realm.clone());
-        rows.opening(self.erasing.ring).for_a_plan(self.state.state())
-    }
-
-    /// The survivor of each account that was merged in the end.
-    fn survivors(&self) -> Result<BTreeMap<AccountId, AccountId>, EngineError> {
-        let (mut survivors, view) = (BTreeMap::new(), self.state.view());
-        let earlier =
-            ledger::stored_after(&*view, 0).map(|stored| Ok::<_, EngineError>(Entry::decode(&stored?)?));
-        for entry in earlier.chain(self.entries().cloned().map(Ok)) {
-            let entry = entry?;
-            match entry.erasure {
-                _ if entry.realm != self.realm.value.number => {}
-                Erasure::Merged { account, survivor } => drop(survivors.insert(account, survivor)),
-                Erasure::MergeUndone(account) => drop(survivors.remove(&account)),
-                Erasure::Purged { account, merged } => {
-                    survivors.extend(merged.into_iter().map(|one| (one, account.clone())))
-                }
-                _ => {}
-            }
-        }
-        Ok(survivors)
-    }
-
-    /// Finds the accounts of each purged person, and separates them from those of other people.
-    async fn sort_out(mut self) -> Result<People, Failed> {
-        let purged = self.entries().filter_map(|entry| match &entry.erasure {
-            Erasure::Purged { account, .. } => Some((account.clone(), vec![account.clone()])),
-            _ => None,
-        });
-        let mut people: People = purged.collect();
-        if people.is_empty() {
-            return Ok(people);
-        }
-        let survivors = self.survivors()?;
-        for merged in survivors.keys().filter(|_| !planted!("merge-not-followed")) {
-            // Imported merges may form a circle.
-            let chain =
-                std::iter::successors(Some(merged), |one| survivors.get(*one)).take(survivors.len() + 1);
-            if let Some(accounts) = chain.last().and_then(|last| people.get_mut(last)) {
-                accounts.push(merged.clone());
-            }
-        }
-        for account in people.values().flatten() {
-            self.finish_move(account).await?;
-            let rows = self.rows();
-            let own = rows
-                .standing(account)?
-                .and_then(|row| row.value.merge)
-                .map(|merge| (account.clone(), merge.survivor));
-            let remains = rows
-                .get::<kind::Remains>(account)?
-                .into_iter()
-                .flat_map(|row| row.value);
-            let merges: Vec<_> = own
-                .into_iter()
-                .chain(remains.map(|one| (one.account.id, account.clone())))
-                .collect();
-            for (merged, survivor) in merges {
-                if survivors.get(&merged) != Some(&survivor) {
-                    self.finish_move(&survivor).await?;
-                    self.finish_move(&merged).await?;
-                    self.change(&merged, Operation::Lifecycle(Lifecycle::UndoMerge), Millis(0))
-                        .await?;
-                    self.finish_move(&merged).await?;
-                }
-            }
-        }
-        Ok(people)
-    }
-
-    async fn erase(mut self, mut people: People, repeated: &mut Repeated) -> Result<(), Failed> {
-        for entry in self.entries() {
-            let time = entry.stamp.millis();
-            match &entry.erasure {
-                Erasure::Purged { account, .. } => {
-                    for account in people.remove(account).into_iter().flatten() {
-                        let existed = self.rows().has_account(&account)?;
-                        let changed = self
-                            .change(&account, Operation::Privacy(Privacy::PurgeAgain), time)
-                            .await?;
-                        repeated.accounts += u64::from(existed && changed);
-                    }
-                }
-                Erasure::Withdrawn { accounts, key } if !planted!("withdrawn-key-returns") => {
-                    for account in accounts {
-                        let Some(holder) = accounts::find_person(&self.rows(), account)? else {
-                            continue;
-                        };
-                        let operation = Operation::Privacy(Privacy::WithdrawAgain(*key));
-                        repeated.keys += u64::from(self.change(&holder.id, operation, time).await?);
-                    }
-                }
-                Erasure::RealmPurged => {
-                    let deletion = Deletion {
-                        request_time: time,
-                        purge_time: time,
-                        purged: true,
-                    };
-                    let begin = realm_purge::begin(&*self.state.view(), self.realm, deletion)?;
-                    repeated.realms += 1;
-                    return Ok(self.state.apply(Body::Mutate(begin), time).await?);
-                }
-                _ => {}
-            }
+            let records = audit::encode(
+                place.time,
+                place.kind,
+                &[AuditGroup {
+                    call,
+                    entries: entries.to_vec(),
+                }],
+            );
+            let mutation = Mutation {
+                writes: vec![audit::append(&*state.view(), place, &records)?],
+                ..Mutation::default()
+            };
+            state.apply(Body::Mutate(mutation), Millis(0)).await?;
         }
         Ok(())
     }
+}
 
-    /// Neither a purge nor an undo is possible while items move.
-    async fn finish_move(&mut self, account: &AccountId) -> Result<(), Failed> {
-        loop {
-            let log_clock = self.state.state().stamp.millis();
-            let Some((from, step)) =
-                schema::item::next_move(&self.rows(), self.erasing.ring, account, log_clock)?
-            else {
-                return Ok(());
-            };
-            if !self.change(&from, Operation::Tidy(step), log_clock).await? {
-                return Err(Failed::Rules(from, "its items do not move".into()));
-            }
+/// The realms whose purge has not begun.
+fn realms(view: &dyn View) -> Result<Vec<Arc<Versioned<Realm>>>, EngineError> {
+    let mut all: Vec<_> = schema::realm::all(view).collect::<Result<_, _>>()?;
+    all.retain(|realm| realm.value.deletion.is_none_or(|one| !one.purged));
+    Ok(all.into_iter().map(Arc::new).collect())
+}
+
+/// The accounts whose purge is due at this time.
+fn due_purges(view: &dyn View, time: Millis) -> Result<BTreeMap<RealmNumber, Vec<AccountId>>, EngineError> {
+    let mut accounts: BTreeMap<_, Vec<_>> = BTreeMap::new();
+    for row in due::dues_until(view, time, Bucket(0)) {
+        let row = row?;
+        if row.action.value == DueAction::PurgeAccount {
+            accounts.entry(row.realm).or_default().push(row.key.subject);
         }
     }
-
-    /// Does what the sequencer does with a request. Returns whether anything has changed.
-    async fn change(
-        &mut self,
-        account: &AccountId,
-        operation: Operation,
-        time: Millis,
-    ) -> Result<bool, Failed> {
-        let (rows, realm, log_clock) = (self.rows(), &self.realm.value, self.state.state().stamp.millis());
-        let request = Request {
-            realm: realm.number,
-            caller: Caller::new(CALLER),
-            actor: Actor::default(),
-            request_id: None,
-            account: account.clone(),
-            operation,
-        };
-        let refused = |why: String| Failed::Rules(account.clone(), why);
-        let plan = match accounts::evaluate(
-            &rows,
-            &Context {
-                realm,
-                now: time.max(log_clock),
-                log_clock,
-            },
-            &request,
-        ) {
-            Ok(Evaluation::Propose(plan)) => plan,
-            other => return Err(refused(format!("{:?}", other.err()))),
-        };
-        match &plan.outcome {
-            // Such a merge was final before the restored moment, so it was never undone.
-            Outcome::Refused {
-                refusal: Refusal::MergeForbidden(MergeObstacle::Final),
-                ..
-            } => return Ok(false),
-            Outcome::Refused { refusal, .. } => return Err(refused(format!("{refusal:?}"))),
-            _ if plan.writes.is_empty() => return Ok(false),
-            _ => {}
-        }
-        let (view, mut mutation) = (rows.stored(), schema::encode_changes(&rows, &plan)?);
-        for (payer, by) in &plan.growth {
-            let sum = usage::grown(view, realm.number, payer)? + *by;
-            mutation.writes.push(usage::write(realm.number, payer, sum));
-        }
-        mutation.extend(ledger::append(
-            view,
-            plan.erasures.iter().map(|one| (Some(realm), one)),
-        )?);
-        schema::keys::seal(
-            &mut mutation.writes,
-            schema::keys::read(view)?.value.current(),
-            self.erasing.ring,
-        )?;
-        self.state.apply(Body::Mutate(mutation), time).await?;
-        Ok(true)
-    }
+    Ok(accounts)
 }

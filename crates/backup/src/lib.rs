@@ -47,11 +47,11 @@ mod time;
 mod workers;
 mod write;
 
-pub use erasing::{Erasing, Repeated};
+pub use erasing::{Erasing, Loss, Repeated, losses};
 pub use error::{BackupError, StoreError, Trouble};
 pub use format::Format;
 pub use key::{Key, Keys};
-pub use ledger::{Later, Ledger, Lineage, oldest_copy};
+pub use ledger::{Doubt, Keeper, Later, Ledger, Lineage, oldest_copy};
 pub use log_archive::{Continuation, Examined, LogArchive, LogContent, LogFile};
 pub use manifest::{Encryption, Kind, Manifest, ShardCopy, StoredFile, digest_text};
 pub use pace::Pace;

@@ -4,7 +4,10 @@
 mod consent;
 mod erasure;
 mod keys;
+mod ledger;
+mod restores;
 mod retention;
+mod site;
 
 use std::path::Path;
 use std::sync::Arc;

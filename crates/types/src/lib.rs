@@ -66,7 +66,9 @@ pub use location::{Location, REBUILD_STEP, former_ids};
 pub use placement::{Bucket, Placement, ShardEpoch, ShardId, Slot};
 pub use plural::{counted, one_or_many};
 pub use position::{Delivered, OlderChange, StreamPosition};
-pub use privacy::{Consents, Decision, Erasure, Origin, Purpose, PurposeKey, PurposeKeyId, Retention};
+pub use privacy::{
+    CaseId, Consents, Decision, Erasure, Origin, Purpose, PurposeKey, PurposeKeyId, Retention,
+};
 pub use realm::{ClaimKey, Realm, RealmConfig, UnverifiedPolicy};
 pub use refusal::{FieldViolation, ItemObstacle, MergeObstacle, Refusal, Rejection};
 pub use row_kind::{Content, Fate, Owner, RowKind};

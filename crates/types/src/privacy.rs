@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
-use crate::{AccountId, Millis, Secret};
+use crate::{AccountId, Deletion, LegalHold, Millis, Realm, Secret};
 
 /// A use of personal data to which a person can consent.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
@@ -93,6 +93,41 @@ impl Consents {
     }
 }
 
+/// A keyed hash of the case of a legal hold. The ledger is kept for good, and the text of a case
+/// may be personal, so the ledger has only this.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub struct CaseId(pub [u8; 8]);
+
+impl CaseId {
+    const PREFIX: &str = "restored-";
+
+    /// The id of a case. A case and its [placeholder](CaseId::placeholder) have the same one.
+    pub fn of(realm: &Realm, case_reference: &str) -> Self {
+        let digits = case_reference.strip_prefix(Self::PREFIX);
+        let named = digits.and_then(|digits| u64::from_str_radix(digits, 16).ok());
+        let named = named.map(|number| CaseId(number.to_be_bytes()));
+        named
+            .filter(|id| id.placeholder() == case_reference)
+            .unwrap_or_else(|| {
+                let material = [&realm.slot_key[..], case_reference.as_bytes()].concat();
+                let hash = blake3::derive_key("holdfast 2026 case of a legal hold v1", &material);
+                CaseId(std::array::from_fn(|at| hash[at]))
+            })
+    }
+
+    /// The case reference of a hold that a restore has repeated.
+    pub fn placeholder(self) -> String {
+        format!("{}{:016x}", Self::PREFIX, u64::from_be_bytes(self.0))
+    }
+}
+
+impl LegalHold {
+    /// Whether this is the hold for that case, even if it has only its placeholder.
+    pub fn is_for(&self, realm: &Realm, case_reference: &str) -> bool {
+        CaseId::of(realm, &self.case_reference) == CaseId::of(realm, case_reference)
+    }
+}
+
 /// What a restore must repeat, or must know in order to repeat something else.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Erasure {
@@ -123,4 +158,47 @@ pub enum Erasure {
     RealmPurged,
     /// Rows were replaced whose earlier versions must leave the files, such as unsealed secrets.
     Replaced,
+    /// A deletion was requested.
+    Deleted {
+        /// The account. `None`: the realm.
+        account: Option<AccountId>,
+        /// The times of the request and of the purge.
+        deletion: Deletion,
+        /// Whether a rule for retention has requested it.
+        is_by_rule: bool,
+    },
+    /// The deletion of this account was undone. `None`: that of the realm.
+    Undeleted(Option<AccountId>),
+    /// A legal hold was placed.
+    Held {
+        /// The account.
+        account: AccountId,
+        /// The case.
+        case: CaseId,
+        /// When it was placed.
+        time: Millis,
+    },
+    /// A legal hold was lifted.
+    Lifted {
+        /// The account.
+        account: AccountId,
+        /// The case.
+        case: CaseId,
+    },
+    /// A restore has kept this account in spite of its deletion or purge. `None`: the realm.
+    Spared(Option<AccountId>),
+}
+
+impl Erasure {
+    /// The entry for a change of the pending deletion of an account, or else of the realm.
+    pub fn of_deletion(account: Option<AccountId>, after: Option<Deletion>, is_by_rule: bool) -> Self {
+        match after {
+            Some(deletion) => Erasure::Deleted {
+                account,
+                deletion,
+                is_by_rule,
+            },
+            None => Erasure::Undeleted(account),
+        }
+    }
 }

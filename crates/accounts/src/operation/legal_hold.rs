@@ -18,7 +18,7 @@ pub(super) fn place<V: View>(
     let before = super::existing(draft)?;
     let mut after = before.clone();
     let holds = &mut after.legal_holds;
-    holds.retain(|hold| hold.case_reference != case_reference);
+    holds.retain(|hold| !hold.is_for(draft.ctx.realm, case_reference));
     holds.push(LegalHold {
         case_reference: case_reference.to_owned(),
         actor: draft.request.actor.actor.clone(),
@@ -40,7 +40,7 @@ pub(super) fn lift<V: View>(
     let mut after = before.clone();
     after
         .legal_holds
-        .retain(|hold| hold.case_reference != case_reference);
+        .retain(|hold| !hold.is_for(draft.ctx.realm, case_reference));
     if after.legal_holds.len() == before.legal_holds.len() {
         return Err(Stop::Refused(Refusal::LegalHoldNotFound));
     }

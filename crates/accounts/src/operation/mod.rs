@@ -17,6 +17,7 @@ mod patch;
 mod privacy;
 mod purge;
 mod record_login;
+mod reinstate;
 mod restore;
 mod restriction;
 mod tidy;

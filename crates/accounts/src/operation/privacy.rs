@@ -1,6 +1,6 @@
 //! The operations of [`Privacy`].
 
-use super::{consent, delete, purge};
+use super::{consent, delete, purge, reinstate};
 use crate::draft::{Draft, Effect, Stop};
 use crate::retention::{self, Expired};
 use crate::{ChangeKind, Privacy, RowKey, Versioned, View, kind};
@@ -11,6 +11,7 @@ pub(crate) fn privacy<V: View>(draft: &mut Draft<'_, V>, change: &Privacy) -> Re
         Privacy::Retain => retain(draft),
         Privacy::PurgeAgain => purge::purge_again(draft),
         Privacy::WithdrawAgain(key) => consent::withdraw_again(draft, *key),
+        Privacy::Reinstate(later) => reinstate::reinstate(draft, later),
     }
 }
 

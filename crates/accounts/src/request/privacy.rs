@@ -1,6 +1,8 @@
 //! The requests about consent, retention, and erasures that a restore repeats.
 
-use holdfast_types::{PurposeKeyId, Secret};
+use std::collections::BTreeMap;
+
+use holdfast_types::{CaseId, Deletion, Millis, PurposeKeyId, Secret};
 
 /// A change that protects a person's data.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -14,6 +16,17 @@ pub enum Privacy {
     PurgeAgain,
     /// Repeats the destruction of this key in a restored state.
     WithdrawAgain(PurposeKeyId),
+    /// Gives an account of a restored state the deletion and the holds that it had later.
+    Reinstate(Reinstatement),
+}
+
+/// What has become of an account's deletion and legal holds.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Reinstatement {
+    /// `None`: it stays as it is. `Some(None)`: it was undone.
+    pub deletion: Option<Option<Deletion>>,
+    /// When each hold was placed. `None`: it was lifted. Other holds stay as they are.
+    pub holds: BTreeMap<CaseId, Option<Millis>>,
 }
 
 /// A decision to record.

@@ -1,16 +1,21 @@
 //! The entries of the ledger of erasures. They follow from the change of an account's record, so an
-//! imported tombstone or merge has one, too.
+//! imported tombstone, merge, deletion or hold has one, too.
 
-use holdfast_types::{Account, AccountState, Erasure};
+use std::collections::BTreeMap;
+
+use holdfast_types::{Account, AccountState, CaseId, Erasure, Millis};
 
 use crate::draft::{Draft, Stop};
-use crate::{View, kind};
+use crate::{Operation, Privacy, View, kind};
 
 pub(super) fn settle<V: View>(
     draft: &mut Draft<'_, V>,
     before: Option<&Account>,
     after: &Account,
 ) -> Result<(), Stop<V::Error>> {
+    if draft.notes_requests() && !matches!(after.state(), AccountState::Deleted | AccountState::Merged) {
+        note_requests(draft, before, after);
+    }
     let was = before.map(Account::state);
     if was == Some(after.state()) || !draft.has_safeguards() {
         return Ok(());
@@ -27,4 +32,35 @@ pub(super) fn settle<V: View>(
         draft.note(Erasure::Purged { account, merged });
     }
     Ok(())
+}
+
+/// Notes what decides whether the account will be purged.
+fn note_requests<V: View>(draft: &mut Draft<'_, V>, before: Option<&Account>, after: &Account) {
+    let (realm, account) = (draft.ctx.realm, || after.id.clone());
+    if before.and_then(|before| before.deletion) != after.deletion {
+        let is_by_rule = matches!(draft.request.operation, Operation::Privacy(Privacy::Retain));
+        draft.note(Erasure::of_deletion(Some(account()), after.deletion, is_by_rule));
+    }
+    let cases = |account: &Account| -> BTreeMap<CaseId, Millis> {
+        let holds = account.legal_holds.iter();
+        holds
+            .map(|hold| (CaseId::of(realm, &hold.case_reference), hold.create_time))
+            .collect()
+    };
+    let mut had = before.map(cases).unwrap_or_default();
+    for (case, time) in cases(after) {
+        if had.remove(&case).is_none() {
+            draft.note(Erasure::Held {
+                account: account(),
+                case,
+                time,
+            });
+        }
+    }
+    for case in had.into_keys() {
+        draft.note(Erasure::Lifted {
+            account: account(),
+            case,
+        });
+    }
 }

@@ -18,7 +18,9 @@ pub(super) fn settle<V: View>(draft: &mut Draft<'_, V>, before: Option<&Account>
     }
     let copy = before.filter(|_| draft.has_safeguards());
     for hold in &mut after.legal_holds {
-        let earlier = had.iter().find(|old| old.case_reference == hold.case_reference);
+        let earlier = had
+            .iter()
+            .find(|old| old.is_for(draft.ctx.realm, &hold.case_reference));
         hold.kept_revision = earlier.and_then(|old| old.kept_revision.or(copy.map(|copy| copy.revision)));
     }
     let (kept, keeps) = (revisions(had), revisions(&after.legal_holds));

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use clap::Args;
-use holdfast_backup::{Keys, Place};
+use holdfast_backup::Keys;
 use holdfast_consensus::{Amending, FormerMember, Survivor};
 use holdfast_formats::json::time_text;
 use holdfast_node::Config;
@@ -16,7 +16,7 @@ use holdfast_wire::convert::time::timestamp;
 use serde_json::{Value, json};
 use tokio::net::TcpStream;
 
-use super::backup::{Erasures, failed, open_engine, or_configured, read_key, with_advice};
+use super::backup::{Erasures, open_engine, or_configured, read_key, with_advice};
 use crate::serve::{data_dir, settings};
 use crate::terminal::args::Global;
 use crate::terminal::exit::{Exit, Failure};
@@ -47,9 +47,12 @@ pub(crate) struct Recover {
     #[arg(long, value_name = "ID,…", value_delimiter = ',')]
     lost: Vec<u64>,
     /// File with the key that encrypts the ledger of erasures. May be repeated. Default: the
-    /// `backup.key_file` of the configuration.
+    /// `backup.key_file` or `erasure.ledger_key_file` of the configuration.
     #[arg(long, value_name = "FILE", env = "HOLDFAST_BACKUP_KEY_FILE")]
     key_file: Vec<PathBuf>,
+    /// Read a ledger that is not encrypted, although a key is given. Nothing proves who wrote it.
+    #[arg(long)]
+    allow_unencrypted: bool,
     #[command(flatten)]
     erasures: Erasures,
 }
@@ -130,20 +133,15 @@ async fn erase_again(
     let given = recover.key_file.iter().map(|path| read_key(path));
     let given = Keys {
         keys: given.collect::<Result<_, _>>()?,
-        allow_unencrypted: false,
+        allow_unencrypted: recover.allow_unencrypted,
     };
     let keys = or_configured(given, config)?;
-    let place = config
-        .ledger_place()
-        .map(Place::open)
-        .transpose()
-        .map_err(failed)?;
     let state = Amending::of_survivor(copy.clone(), SHARD).await;
     let mut state = state.map_err(|error| with_advice(Failure::new(Exit::Internal, error.to_string())))?;
     let cluster_id = survivor.cluster_id.to_string();
     let planned = recover
         .erasures
-        .plan(place, &cluster_id, &*state.view(), &keys, config)
+        .plan(None, &cluster_id, &state.view(), &keys, config)
         .await?;
     planned.apply(&mut state).await
 }

@@ -33,3 +33,17 @@ impl Signals {
 pub(crate) fn listen(kind: SignalKind) -> Result<Signal, Failure> {
     signal(kind).map_err(|error| Failure::io("signals", &error))
 }
+
+/// SIGHUP, unless it is ignored. `nohup` does that, to let a program outlive its terminal.
+pub(crate) fn hangup() -> Result<Option<Signal>, Failure> {
+    let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
+    let ignored = status
+        .lines()
+        .find_map(|line| line.strip_prefix("SigIgn:"))
+        .and_then(|mask| u64::from_str_radix(mask.trim(), 16).ok());
+    // The lowest bit stands for signal 1, which is SIGHUP.
+    if ignored.is_some_and(|mask| mask & 1 == 1) {
+        return Ok(None);
+    }
+    listen(SignalKind::hangup()).map(Some)
+}

@@ -79,6 +79,12 @@ impl Config {
             .or(self.erasure.ledger_place.as_ref())
             .map(String::as_str)
     }
+
+    /// The file with the key that encrypts the ledger of erasures.
+    pub fn ledger_key_file(&self) -> Option<&std::path::Path> {
+        let of_backups = self.backup.as_ref().and_then(|backup| backup.key_file.as_deref());
+        of_backups.or(self.erasure.ledger_key_file.as_deref())
+    }
 }
 
 /// `[erasure]`
@@ -91,6 +97,9 @@ pub struct ErasureSection {
     /// Folder or bucket for the ledger of erasures, in a cluster without `[backup]`. Choose the one
     /// that has your backups. Default: none, and a restore undoes later erasures.
     pub ledger_place: Option<String>,
+    /// File with the key that encrypts the ledger in `ledger_place`. Choose the one that you give
+    /// to `backup create`. Default: none, and the ledger is not encrypted.
+    pub ledger_key_file: Option<PathBuf>,
 }
 
 impl Default for ErasureSection {
@@ -98,6 +107,7 @@ impl Default for ErasureSection {
         ErasureSection {
             pass_after_s: 86_400,
             ledger_place: None,
+            ledger_key_file: None,
         }
     }
 }

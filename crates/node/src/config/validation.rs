@@ -287,6 +287,10 @@ impl Config {
             );
         }
         match &self.erasure.ledger_place {
+            None if self.erasure.ledger_key_file.is_some() => problems.add(
+                "erasure.ledger_key_file",
+                "needs erasure.ledger_place; with [backup], backup.key_file encrypts the ledger",
+            ),
             Some(_) if self.backup.is_some() => problems.add(
                 "erasure.ledger_place",
                 "must not be set with [backup], whose place has the ledger",

@@ -135,13 +135,14 @@ impl Problem {
 
 /// The key that is in the key file now.
 pub(super) fn present_key(section: &BackupSection) -> Result<Option<Key>, BackupError> {
-    let Some(path) = &section.key_file else {
-        return Ok(None);
-    };
+    section.key_file.as_deref().map(read_key).transpose()
+}
+
+/// The key in a file.
+pub(super) fn read_key(path: &std::path::Path) -> Result<Key, BackupError> {
     let failed = |why: String| BackupError::Key(format!("{}: {why}", path.display()));
     let text = std::fs::read_to_string(path).map_err(|error| failed(error.to_string()))?;
-    let key = Key::parse(&text).map_err(|error| failed(error.to_string()))?;
-    Ok(Some(key))
+    Key::parse(&text).map_err(|error| failed(error.to_string()))
 }
 
 /// The time between two full backups. If only the first one is wanted, it is a hundred years.

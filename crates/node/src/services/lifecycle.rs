@@ -81,10 +81,13 @@ impl Read for v1::GetHeldAccountRequest {
         let fresh = fresh_rows(&calls.shard, &read.realm, &read.freshness, call.deadline).await?;
         let found = fresh.read(|rows| find_account(rows, &read.account)).await?;
         let account = found.ok_or_else(|| Problem::not_readable(None))?.value;
-        let hold = account
-            .legal_holds
-            .iter()
-            .find(|hold| hold.case_reference == read.case_reference);
+        let find = |rows: &RowView| {
+            let mut holds = account.legal_holds.iter();
+            Ok(holds
+                .find(|hold| hold.is_for(rows.realm(), &read.case_reference))
+                .cloned())
+        };
+        let hold = fresh.read(find).await?;
         let hold = hold.ok_or_else(|| {
             Failure::new(
                 Reason::LegalHoldNotFound,

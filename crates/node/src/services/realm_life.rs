@@ -3,10 +3,10 @@
 
 use std::sync::Arc;
 
-use holdfast_accounts::{SAFEGUARDS_LEVEL, check_config};
+use holdfast_accounts::{HISTORY_LEVEL, SAFEGUARDS_LEVEL, Versioned, check_config};
 use holdfast_storage::engine::{EngineError, View};
 use holdfast_storage::schema;
-use holdfast_types::{Deletion, Realm, RealmId, Rejection, SearchIndexes};
+use holdfast_types::{Deletion, Erasure, Realm, RealmId, Rejection, SearchIndexes};
 use holdfast_wire::convert::realm_life::{self, RealmChange};
 use holdfast_wire::convert::realms::{self as messages, NewRules};
 use holdfast_wire::status::{Problem, Reason};
@@ -187,7 +187,7 @@ fn delete(shard: &Shard, view: &Arc<dyn View>, request: &RealmChange<u64>) -> Re
         purge_time: now.plus(request.details),
         purged: false,
     };
-    Ok(schema::realm::with_deletion(&found, Some(deletion)))
+    with_deletion(shard, &**view, &found, Some(deletion))
 }
 
 fn undelete(shard: &Shard, view: &Arc<dyn View>, request: &RealmChange<()>) -> Result<Changed, Failure> {
@@ -196,7 +196,7 @@ fn undelete(shard: &Shard, view: &Arc<dyn View>, request: &RealmChange<()>) -> R
         // The leader may not have noticed yet that the grace period is over.
         deletion.purged |= deletion.purge_time <= shard.wall();
         if !deletion.purged {
-            return Ok(schema::realm::with_deletion(&found, None));
+            return with_deletion(shard, &**view, &found, None);
         }
         let deletion = Some(deletion);
         realms::require_in_use(&Realm {
@@ -205,4 +205,22 @@ fn undelete(shard: &Shard, view: &Arc<dyn View>, request: &RealmChange<()>) -> R
         })?;
     }
     Ok((found.value.clone(), Default::default()))
+}
+
+/// Changes the deletion of a realm, and notes that in the ledger.
+fn with_deletion(
+    shard: &Shard,
+    view: &dyn View,
+    realm: &Versioned<Realm>,
+    deletion: Option<Deletion>,
+) -> Result<Changed, Failure> {
+    let (after, mut mutation) = schema::realm::with_deletion(realm, deletion);
+    if shard.state_in(view)?.feature_level >= HISTORY_LEVEL {
+        let entry = schema::ledger::append(
+            view,
+            [(Some(&after), &Erasure::of_deletion(None, deletion, false))],
+        );
+        mutation.extend(entry.map_err(|error| shard.stop_on_unreadable_row(&error))?);
+    }
+    Ok((after, mutation))
 }

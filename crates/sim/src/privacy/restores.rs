@@ -11,7 +11,7 @@ use holdfast_consensus::Moment;
 use holdfast_keys::Keyring;
 use holdfast_storage::engine::View;
 use holdfast_storage::faulty::FaultyDisk;
-use holdfast_storage::schema::{self, RowView, ledger};
+use holdfast_storage::schema::{self, RowView};
 use holdfast_types::{AccountId, AccountState, Actor, Millis};
 
 use super::{Fate, People, REALM, keys};
@@ -49,11 +49,17 @@ impl People {
             Box::pin(self.restore(&place, &manifest, &lineage, moment)).await?;
         }
         let (places, keys) = ([place.clone()], Keys::default());
-        let before = Later::read(&places, &lineage, 0, &keys).await?;
+        let empty = FaultyDisk::new(0).written();
+        let before = Later::read(&places, &lineage, &*empty, &keys).await?;
         Ledger::new(&place, &lineage.cluster_id)
             .lose_first_entry()
             .await?;
-        if !before.entries.is_empty() && Later::read(&places, &lineage, 0, &keys).await?.gaps.is_empty() {
+        if !before.entries.is_empty()
+            && Later::read(&places, &lineage, &*empty, &keys)
+                .await?
+                .gaps
+                .is_empty()
+        {
             self.wrong(
                 "restores",
                 "the ledger has lost an entry, but shows no gap".into(),
@@ -80,8 +86,7 @@ impl People {
         )
         .await?;
         let mut state = replayed.restored.amend(replayed.position).await?;
-        let last = ledger::last(&*state.view())?;
-        let later = Later::read(std::slice::from_ref(place), lineage, last, &keys).await?;
+        let later = Later::read(std::slice::from_ref(place), lineage, &*state.view(), &keys).await?;
         if let Some(gap) = later.gaps.first() {
             return Err(gap.clone().into());
         }
@@ -93,6 +98,7 @@ impl People {
             actor: &Actor::default(),
             ring: &ring,
             now: Millis(0),
+            pause_ms: 0,
         };
         erasing.apply(&mut state).await?;
         self.compare(&state.view(), &ring, moment)

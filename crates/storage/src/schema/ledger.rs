@@ -14,7 +14,9 @@ use std::ops::Bound;
 
 use bytes::Bytes;
 use holdfast_machine::{Mutation, envelope};
-use holdfast_types::{AccountId, Erasure, Family, Realm, RealmNumber, RowKind, Stamp};
+use holdfast_types::{
+    AccountId, CaseId, Deletion, Erasure, Family, Millis, Realm, RealmNumber, RowKind, Stamp,
+};
 
 use super::cursor::Cursor;
 use super::{Damaged, Record, SHARD, account_ids, array, bytes, message, realm_key, row};
@@ -52,6 +54,7 @@ impl Entry {
         let envelope = envelope::decode(value).map_err(|error| Damaged::new(FAMILY, error.to_string()))?;
         let stored: proto::Erasure = message(FAMILY, envelope.body)?;
         let (kind, accounts) = (stored.kind(), account_ids(FAMILY, stored.accounts)?);
+        let case = || array(FAMILY, "the id of a case", &stored.key_id).map(CaseId);
         let erasure = match (kind, &accounts[..]) {
             (ErasureKind::Purged, [account, merged @ ..]) => Erasure::Purged {
                 account: account.clone(),
@@ -68,6 +71,26 @@ impl Entry {
             },
             (ErasureKind::RealmPurged, []) => Erasure::RealmPurged,
             (ErasureKind::Replaced, []) => Erasure::Replaced,
+            (ErasureKind::Deleted, [] | [_]) => Erasure::Deleted {
+                account: accounts.first().cloned(),
+                deletion: Deletion {
+                    request_time: Millis(stored.request_time_ms),
+                    purge_time: Millis(stored.purge_time_ms),
+                    purged: false,
+                },
+                is_by_rule: stored.is_by_rule,
+            },
+            (ErasureKind::Undeleted, [] | [_]) => Erasure::Undeleted(accounts.first().cloned()),
+            (ErasureKind::Held, [account]) => Erasure::Held {
+                account: account.clone(),
+                case: case()?,
+                time: Millis(stored.request_time_ms),
+            },
+            (ErasureKind::Lifted, [account]) => Erasure::Lifted {
+                account: account.clone(),
+                case: case()?,
+            },
+            (ErasureKind::Spared, [] | [_]) => Erasure::Spared(accounts.first().cloned()),
             _ => return Err(Damaged::new(FAMILY, "an erasure has an unknown kind")),
         };
         Ok(Entry {
@@ -80,12 +103,14 @@ impl Entry {
     }
 }
 
-fn fingerprint(realm: &Realm) -> Bytes {
+/// 16 bytes that tell realms apart, also those of different clusters.
+pub fn fingerprint(realm: &Realm) -> Bytes {
     let hash = blake3::derive_key("holdfast 2026 realm fingerprint v1", &realm.slot_key);
     Bytes::copy_from_slice(&hash[..16])
 }
 
 fn encode(number: u64, realm: Option<&Realm>, erasure: &Erasure) -> Bytes {
+    let mut details = proto::Erasure::default();
     let (kind, accounts, key_id): (_, Vec<&AccountId>, &[u8]) = match erasure {
         Erasure::Purged { account, merged } => (
             ErasureKind::Purged,
@@ -97,6 +122,23 @@ fn encode(number: u64, realm: Option<&Realm>, erasure: &Erasure) -> Bytes {
         Erasure::Withdrawn { accounts, key } => (ErasureKind::Withdrawn, accounts.iter().collect(), key),
         Erasure::RealmPurged => (ErasureKind::RealmPurged, Vec::new(), &[]),
         Erasure::Replaced => (ErasureKind::Replaced, Vec::new(), &[]),
+        Erasure::Deleted {
+            account,
+            deletion,
+            is_by_rule,
+        } => {
+            details.request_time_ms = deletion.request_time.0;
+            details.purge_time_ms = deletion.purge_time.0;
+            details.is_by_rule = *is_by_rule;
+            (ErasureKind::Deleted, account.iter().collect(), &[])
+        }
+        Erasure::Undeleted(account) => (ErasureKind::Undeleted, account.iter().collect(), &[]),
+        Erasure::Held { account, case, time } => {
+            details.request_time_ms = time.0;
+            (ErasureKind::Held, vec![account], &case.0)
+        }
+        Erasure::Lifted { account, case } => (ErasureKind::Lifted, vec![account], &case.0),
+        Erasure::Spared(account) => (ErasureKind::Spared, account.iter().collect(), &[]),
     };
     bytes(&proto::Erasure {
         number,
@@ -105,6 +147,7 @@ fn encode(number: u64, realm: Option<&Realm>, erasure: &Erasure) -> Bytes {
         kind: kind.into(),
         accounts: accounts.into_iter().map(ToString::to_string).collect(),
         key_id: Bytes::copy_from_slice(key_id),
+        ..details
     })
 }
 
@@ -193,6 +236,45 @@ impl Stages {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn deletions_and_holds_keep_their_bytes() {
+        let (a, case) = (|| AccountId::new("a").unwrap(), CaseId(*b"12345678"));
+        let deletion = Some(Deletion {
+            request_time: Millis(1),
+            purge_time: Millis(2),
+            purged: false,
+        });
+        let samples: [(_, &[u8]); 6] = [
+            (
+                Erasure::of_deletion(Some(a()), deletion, true),
+                b"\x20\x07\x2a\x01a\x38\x01\x40\x02\x48\x01",
+            ),
+            (
+                Erasure::of_deletion(None, deletion, false),
+                b"\x20\x07\x38\x01\x40\x02",
+            ),
+            (Erasure::Undeleted(Some(a())), b"\x20\x08\x2a\x01a"),
+            (
+                Erasure::Held {
+                    account: a(),
+                    case,
+                    time: Millis(3),
+                },
+                b"\x20\x09\x2a\x01a\x32\x0812345678\x38\x03",
+            ),
+            (
+                Erasure::Lifted { account: a(), case },
+                b"\x20\x0a\x2a\x01a\x32\x0812345678",
+            ),
+            (Erasure::Spared(None), b"\x20\x0b"),
+        ];
+        for (erasure, stored) in samples {
+            assert_eq!(encode(0, None, &erasure), stored);
+            let entry = Entry::decode(&envelope::encode(0, Stamp(9), stored)).unwrap();
+            assert_eq!(entry.erasure, erasure);
+        }
+    }
 
     #[test]
     fn entries_come_back_as_they_were_stored() {

@@ -4,7 +4,8 @@
 //! - writes secrets again that the newest data key has not sealed,
 //! - deletes the keyed hashes that are no longer needed: claims whose quarantine is over, and the
 //!   digests of creations in tombstones,
-//! - and adds the purges and merges from before feature level 3 to the ledger, once.
+//! - and adds the purges and merges from before feature level 3 to the ledger, once. The same goes
+//!   for the pending deletions and legal holds from before level 4.
 //!
 //! It takes place every week, and whenever there is a new data key. Older keys are dropped only
 //! after a whole visit has met none of their rows.
@@ -14,11 +15,11 @@ use std::ops::Bound;
 
 use bytes::Bytes;
 use holdfast_accounts::limits::CLOCK_SKEW_MS_MAX;
-use holdfast_accounts::{ClaimState, Versioned};
+use holdfast_accounts::{ClaimState, HISTORY_LEVEL, Versioned};
 use holdfast_keys::Keyring;
 use holdfast_machine::{Expect, Mutation, envelope};
 use holdfast_markers::planted;
-use holdfast_types::{Erasure, Family, Millis, Realm, RealmNumber, RowKind, Slot};
+use holdfast_types::{CaseId, Erasure, Family, Millis, Realm, RealmNumber, RowKind, Slot};
 
 use super::cursor::Cursor;
 use super::keys::{self, RECEIPT_KEY};
@@ -53,6 +54,7 @@ impl Visit {
             key_id: key_id.map_or(0, u32::from),
             family: FAMILIES.len() as u32,
             ledger_complete: true,
+            has_requests: true,
             ..Visit::default()
         }
     }
@@ -69,6 +71,7 @@ pub fn step(
     view: &dyn View,
     ring: &Keyring,
     log_clock: Millis,
+    feature_level: u32,
     after: Option<Bytes>,
 ) -> Result<Option<(Mutation, Option<Bytes>)>, EngineError> {
     let (mut visit, mut keys) = (read(view)?, keys::read(view)?);
@@ -80,10 +83,13 @@ pub fn step(
         .is_some_and(|stamp| stamp.millis().plus(PAUSE_MS) <= log_clock);
     let is_unproven = is_resealing && visit.value.resealed_some;
     let is_same_key = visit.value.key_id == key_id || planted!("data-key-dropped-early");
-    if !is_same_key || (family.is_none() && (has_rested || is_unproven)) {
+    let adds_requests = feature_level >= HISTORY_LEVEL && !visit.value.has_requests;
+    if !is_same_key || (family.is_none() && (has_rested || is_unproven || adds_requests)) {
         visit.value = Visit {
             key_id,
             ledger_complete: visit.value.ledger_complete,
+            has_requests: visit.value.has_requests,
+            adds_requests,
             is_check: is_same_key && is_unproven,
             ..Visit::default()
         };
@@ -158,6 +164,10 @@ impl Step<'_> {
             }
         }
         self.visit.ledger_complete |= family == Family::Account;
+        if family == Family::Account && std::mem::take(&mut self.visit.adds_requests) {
+            self.add_deleted_realms()?;
+            self.visit.has_requests = true;
+        }
         (self.visit.family, self.visit.slot) = (self.visit.family + 1, 0);
         Ok(None)
     }
@@ -197,7 +207,7 @@ impl Step<'_> {
         let Versioned { value: header, stamp } = account::read_header(key, value)?;
         let is_purged = header.deletion.is_some_and(|deletion| deletion.purged);
         if !is_purged && header.merge.is_none() {
-            return Ok(());
+            return self.add_requests(key, Versioned { value: header, stamp });
         }
         let account::AccountKey {
             realm, id: account, ..
@@ -243,6 +253,43 @@ impl Step<'_> {
             self.mutation
                 .extend(row::replace(KIND, key.clone(), stamp, record));
             self.replaced();
+        }
+        Ok(())
+    }
+
+    /// Adds the pending deletion and the holds of an account to the ledger, if this visit does
+    /// that.
+    fn add_requests(&mut self, key: &Bytes, header: Versioned<proto::Account>) -> Result<(), EngineError> {
+        let (deletion, holds) = (header.value.deletion, header.value.legal_holds);
+        if !self.visit.adds_requests || (deletion.is_none() && holds.is_empty()) {
+            return Ok(());
+        }
+        let account::AccountKey { realm, id, .. } = account::decode_key(key)?;
+        let Some(rules) = self.realms.get(&realm) else {
+            return Ok(());
+        };
+        let deleted = deletion.map(|one| {
+            Erasure::of_deletion(Some(id.clone()), Some(account::deletion_from_proto(one)), false)
+        });
+        let held = holds.iter().map(|hold| Erasure::Held {
+            account: id.clone(),
+            case: CaseId::of(rules, &hold.case_reference),
+            time: Millis(hold.create_time_ms),
+        });
+        self.erasures.extend(held.chain(deleted).map(|one| (realm, one)));
+        let guard = row::guard(RowKind::Account, key.clone(), Expect::Stamp(header.stamp));
+        self.mutation.guards.push(guard);
+        Ok(())
+    }
+
+    fn add_deleted_realms(&mut self) -> Result<(), EngineError> {
+        for found in realm::all(self.view) {
+            let found = found?;
+            if found.value.deletion.is_some_and(|deletion| !deletion.purged) {
+                let deleted = Erasure::of_deletion(None, found.value.deletion, false);
+                self.erasures.push((found.value.number, deleted));
+                self.mutation.guards.push(realm::guard(&found));
+            }
         }
         Ok(())
     }

@@ -1,46 +1,49 @@
-//! What `restore`, `verify` and `recover` do about the erasures that came after their state.
+//! What `restore` and `recover` do about the erasures that came after their state.
 
 use std::collections::BTreeSet;
+use std::path::PathBuf;
 use std::sync::Arc;
+use std::time::Duration;
 
 use clap::Args;
-use holdfast_backup::{BackupError, Erasing, Keys, Later, Ledger, Lineage, Place, Repeated, time_text};
+use holdfast_accounts::HISTORY_LEVEL;
+use holdfast_backup::{Erasing, Keys, Later, Place, Repeated, time_text};
 use holdfast_consensus::Amending;
+use holdfast_formats::text;
 use holdfast_keys::Keyring;
 use holdfast_node::{Config, SystemClock};
 use holdfast_storage::engine::{EngineError, View};
 use holdfast_storage::schema::keys::{self, WrappedKey};
-use holdfast_storage::schema::ledger;
 use holdfast_types::{Actor, Clock, Millis, counted};
 use serde_json::{Value, json};
-use uuid::Uuid;
 
-use super::{failed, patience};
-use crate::terminal::args::not_empty;
+use super::ledgers::{Ledgers, refusal};
+use super::{failed, patience, read_key};
+use crate::terminal::args::{duration_with_unit, not_empty};
 use crate::terminal::exit::{Exit, Failure};
 
 /// Options about later erasures.
 #[derive(Debug, Args)]
 #[command(next_help_heading = "Erasures")]
 pub(crate) struct Erasures {
-    /// Another folder or bucket with ledgers of erasures. May be repeated.
-    #[arg(long, value_name = "PLACE", value_parser = not_empty)]
-    ledger: Vec<String>,
-    /// Also repeat the erasures of this cluster, which was restored from the same one and has taken
-    /// its place. May be repeated.
-    #[arg(long, value_name = "CLUSTER")]
-    erasures_of: Vec<Uuid>,
-    /// Do not repeat those of this cluster, for example because it was a test. May be repeated.
-    #[arg(long, value_name = "CLUSTER")]
-    not_erasures_of: Vec<Uuid>,
-    /// Bring back an account or a realm that was purged by mistake: ID for the default realm,
+    #[command(flatten)]
+    ledgers: Ledgers,
+    /// Keep an account or a realm that was deleted or purged by mistake: ID for the default realm,
     /// realms/REALM/accounts/ID or realms/REALM. May be repeated.
     #[arg(long, value_name = "NAME", value_parser = not_empty, requires = "reason")]
     spare: Vec<String>,
-    /// Go on although a ledger has gaps. The people whose entries are missing come back.
+    /// The same for the first word of each line in this file. `backup verify --list-erased` writes
+    /// such lines.
+    #[arg(long, value_name = "FILE", requires = "reason")]
+    spare_file: Option<PathBuf>,
+    /// Give yourself this long to look, such as 7d, and at most 30d. Until then no grace period
+    /// that has begun ends, and no rule for retention applies.
+    #[arg(long, value_name = "TIME", value_parser = pause, requires = "reason")]
+    pause_purges: Option<Duration>,
+    /// Go on although a ledger is missing or has gaps. The people in the lost entries come back.
     #[arg(long, requires = "reason")]
     accept_missing_erasures: bool,
-    /// Why, for the audit log of the new cluster. Required with the two options before.
+    /// Why, for the audit log of the new cluster. Required with the four options before.
     #[arg(long, value_name = "TEXT", value_parser = not_empty)]
     reason: Option<String>,
     /// Opaque id of the person who has decided that.
@@ -48,38 +51,17 @@ pub(crate) struct Erasures {
     actor: Option<String>,
 }
 
-fn unreadable(error: EngineError) -> Failure {
+pub(super) fn unreadable(error: EngineError) -> Failure {
     Failure::new(Exit::Internal, error.to_string())
 }
 
-/// Reads what came after the state in this view, without judging it.
-pub(super) async fn later(
-    places: &[Place],
-    lineage: &Lineage,
-    view: &dyn View,
-    keys: &Keys,
-) -> Result<Later, Failure> {
-    let last = ledger::last(view).map_err(unreadable)?;
-    Later::read(places, lineage, last, keys).await.map_err(failed)
-}
-
-/// A gap before the state in this view does not harm it, but the restore of an earlier one.
-pub(super) async fn warn_of_earlier_gap(
-    place: &Place,
-    cluster_id: &str,
-    view: &dyn View,
-) -> Result<(), Failure> {
-    let stages = ledger::stages(view).map_err(unreadable)?.value;
-    if let Some(number) = Ledger::new(place, cluster_id)
-        .first_missing(&stages)
-        .await
-        .map_err(failed)?
-    {
-        note!(
-            "warning: the ledger of erasures in this place lacks entry {number}, which restores of earlier moments need"
-        );
-    }
-    Ok(())
+/// A pause delays erasures that people have asked for, so a typing error must not make it endless.
+fn pause(text: &str) -> Result<Duration, String> {
+    let length = duration_with_unit(text)?;
+    let is_allowed = (1..=30 * 86_400).contains(&length.as_secs());
+    is_allowed
+        .then_some(length)
+        .ok_or_else(|| "must be from 1s to 30d".to_owned())
 }
 
 /// The erasures to repeat. Nothing has changed yet.
@@ -87,78 +69,92 @@ pub(crate) struct Planned {
     cluster_id: String,
     later: Later,
     spared: BTreeSet<String>,
+    pause_ms: u64,
     actor: Actor,
     ring: Arc<Keyring>,
 }
 
 impl Erasures {
-    /// Reads the ledgers in `first` and in the other places, and refuses if in doubt. `view` has
-    /// the state of the cluster `cluster_id`, and `config` is that of the new node.
+    /// The full names of what is spared.
+    fn spared(&self) -> Result<BTreeSet<String>, Failure> {
+        let mut names = self.spare.clone();
+        if let Some(file) = &self.spare_file {
+            let lines = text::read(file)?;
+            names.extend(
+                lines
+                    .lines()
+                    .filter_map(|line| line.split_whitespace().next())
+                    .map(String::from),
+            );
+            if names.len() == self.spare.len() {
+                return Err(Failure::usage(format!(
+                    "--spare-file: {} has no name",
+                    file.display()
+                )));
+            }
+        }
+        let full_name = |name: String| match name.starts_with("realms/") {
+            true => name,
+            false => format!("realms/default/accounts/{name}"),
+        };
+        Ok(names.into_iter().map(full_name).collect())
+    }
+
+    /// Reads the ledgers in the place of the backup, in that of the new node's `config` and in
+    /// those of the options, and refuses if in doubt. `view` has the state of the cluster
+    /// `cluster_id`.
     pub(crate) async fn plan(
         &self,
-        first: Option<Place>,
+        of_backup: Option<Place>,
         cluster_id: &str,
-        view: &dyn View,
+        view: &Arc<dyn View>,
         keys: &Keys,
         config: &Config,
     ) -> Result<Planned, Failure> {
-        let mut places = Vec::from_iter(first);
-        for name in &self.ledger {
-            places.push(Place::open(name).map_err(failed)?.with_patience(patience()));
-        }
-        let decided =
-            |ids: &[Uuid], counts: bool| ids.iter().map(|id| (id.to_string(), counts)).collect::<Vec<_>>();
-        let lineage = Lineage {
-            cluster_id: cluster_id.to_owned(),
-            descendants: [
-                decided(&self.not_erasures_of, false),
-                decided(&self.erasures_of, true),
-            ]
-            .concat()
-            .into_iter()
-            .collect(),
-        };
-        let later = later(&places, &lineage, view, keys).await?;
-        if let Some(other) = later.undecided.first() {
-            let why = format!("cluster {other} was restored from this one, and has erased people since");
-            return Err(Failure::new(Exit::Conflict, why).hint(format!(
-                "add --erasures-of {other} if it has taken this one's place, or --not-erasures-of {other} if it was a test"
-            )));
-        }
-        if !later.gaps.is_empty() && !self.accept_missing_erasures {
-            return Err(failed(BackupError::LedgerGap(later.gaps.join("; "))).hint(
-                "add --ledger PLACE or --key-file FILE if the entries are elsewhere or have another key; if they are \
-                 lost, add --accept-missing-erasures --reason TEXT",
-            ));
-        }
-        let full_name = |name: &String| {
-            if name.starts_with("realms/") {
-                name.clone()
-            } else {
-                format!("realms/default/accounts/{name}")
+        let (mut places, mut keys) = (Vec::from_iter(of_backup), keys.clone());
+        match config.ledger_place().map(Place::open) {
+            Some(Ok(place)) => places.push(place.with_patience(patience())),
+            Some(Err(error)) if places.is_empty() => return Err(failed(error)),
+            // The folder may be meant only for the new cluster. If a ledger is missed, that is a
+            // gap.
+            Some(Err(error)) => {
+                note!("warning: no ledger was read from the place in the configuration: {error}")
             }
-        };
+            None => {}
+        }
+        // The backup may have been made with another key than the ledger.
+        if let Some(file) = config.ledger_key_file().filter(|file| file.exists()) {
+            let key = read_key(file)?;
+            keys.keys.retain(|other| other.fingerprint() != key.fingerprint());
+            keys.keys.push(key);
+        }
+        let places = self.ledgers.places(places)?;
+        let later = self.ledgers.read(&places, cluster_id, &**view, &keys).await?;
+        if let Some(doubt) = later.doubt(self.accept_missing_erasures) {
+            return Err(refusal(&doubt));
+        }
+        let spared = self.spared()?;
+        let has_changes = !later.entries.is_empty() || !spared.is_empty() || self.pause_purges.is_some();
         let planned = Planned {
-            cluster_id: lineage.cluster_id,
-            ring: open_keys(view, config, !later.entries.is_empty()).await?,
+            cluster_id: cluster_id.to_owned(),
+            ring: open_keys(&**view, config, has_changes).await?,
             later,
-            spared: self.spare.iter().map(full_name).collect(),
+            spared,
+            pause_ms: self.pause_purges.map_or(0, |length| length.as_millis() as u64),
             actor: Actor {
                 actor: self.actor.clone().unwrap_or_default(),
                 reason: self.reason.clone().unwrap_or_default(),
                 ..Actor::default()
             },
         };
-        match planned
-            .erasing()
-            .unknown_spared(view)
-            .map_err(unreadable)?
-            .first()
-        {
-            Some(name) => Err(Failure::usage(format!(
-                "--spare: the ledger has no purge of {name} after the restored moment; choose a moment before the purge, and name the survivor of a merge"
-            ))),
-            None => Ok(planned),
+        let wrong = planned.erasing().wrongly_spared(view).map_err(unreadable)?;
+        let lines: Vec<_> = wrong
+            .iter()
+            .map(|(name, why)| format!("--spare: {name} {why}"))
+            .collect();
+        match lines.is_empty() {
+            true => Ok(planned),
+            false => Err(Failure::usage(lines.join("\n"))),
         }
     }
 }
@@ -203,6 +199,7 @@ impl Planned {
             cluster_id: &self.cluster_id,
             later: &self.later,
             spared: &self.spared,
+            pause_ms: self.pause_ms,
             actor: &self.actor,
             ring: &self.ring,
             now: SystemClock.now(),
@@ -212,11 +209,16 @@ impl Planned {
     /// Repeats the erasures. Returns the report, as JSON and as a line.
     pub(crate) async fn apply(self, state: &mut Amending) -> Result<(Value, String), Failure> {
         let then = state.state().stamp.millis();
+        let is_of_earlier_release = state.state().feature_level < HISTORY_LEVEL;
+        let erasing = self.erasing();
+        let repeated = erasing.apply(state).await.map_err(failed)?;
         let Repeated {
             accounts,
             realms,
             keys,
-        } = self.erasing().apply(state).await.map_err(failed)?;
+            ..
+        } = repeated;
+        let paused_until = (self.pause_ms > 0).then(|| time_text(erasing.now.plus(self.pause_ms)));
         let known_until = time_text(
             self.later
                 .known_until
@@ -226,6 +228,10 @@ impl Planned {
             note!(
                 "warning: no ledger of erasures was found, so accounts and purpose keys that were erased after {known_until} are back; see --ledger"
             );
+        } else if is_of_earlier_release {
+            note!(
+                "warning: the ledger has requests for deletion, their undoing and legal holds only since the upgrade to 0.4.0 was final; earlier ones after the restored moment may be lost"
+            );
         }
         let document = json!({
             "known_until": known_until,
@@ -233,6 +239,12 @@ impl Planned {
             "purged_accounts": accounts,
             "purged_realms": realms,
             "destroyed_keys": keys,
+            "repeated_deletions": repeated.deletions,
+            "undone_deletions": repeated.undeletions,
+            "accounts_with_changed_holds": repeated.holds,
+            "due_purges": repeated.due,
+            "postponed_purges": repeated.postponed,
+            "paused_until": paused_until,
             "spared": self.spared,
             "missing": self.later.gaps,
         });
@@ -249,9 +261,28 @@ impl Planned {
         Ok((
             document,
             format!(
-                "erasures are known until {known_until}{missing}; erased again: {}",
-                parts.join(", ")
+                "erasures are known until {known_until}{missing}; erased again: {}{}",
+                parts.join(", "),
+                details(&repeated, paused_until)
             ),
         ))
     }
+}
+
+/// A further line of the report for each kind of change that was made.
+fn details(repeated: &Repeated, paused_until: Option<String>) -> String {
+    let counts = [
+        ("requests for deletion repeated", repeated.deletions),
+        ("deletions undone", repeated.undeletions),
+        ("accounts whose legal holds have changed", repeated.holds),
+        (
+            "purges that are due when the node starts (see --pause-purges)",
+            repeated.due,
+        ),
+        ("purges put off", repeated.postponed),
+    ];
+    let lines = counts.iter().filter(|(_, count)| *count > 0);
+    let lines = lines.map(|(what, count)| format!("\n{what}: {count}"));
+    let pause = paused_until.map(|until| format!("\npurges and retention are paused until {until}"));
+    lines.chain(pause).collect()
 }

@@ -3,9 +3,11 @@
 mod copy_progress;
 mod create;
 mod erasures;
+mod ledgers;
 mod list;
 mod moment;
 mod restore;
+mod scratch;
 mod source;
 mod verify;
 

@@ -28,7 +28,8 @@ use crate::terminal::progress::is_visible;
 ///
 /// The new cluster has the same accounts, deletions in progress, reserved identifiers, request ids,
 /// etags and rules. It refuses the nodes, consistency tokens and cursors of the old one. Later
-/// purges and withdrawals of consent are repeated from the ledger in the same place.
+/// purges, deletions, legal holds and withdrawals of consent are repeated from the ledger, which is
+/// looked for in the same place and in that of the configuration.
 #[derive(Debug, Args)]
 pub(crate) struct Restore {
     #[command(flatten)]
@@ -46,10 +47,7 @@ pub(crate) struct Restore {
 /// The keys on the command line, or else the key of the new node. That key may be meant only for
 /// its future backups, so it need not exist yet, and the old backup need not be encrypted.
 pub(crate) fn or_configured(given: Keys, config: &Config) -> Result<Keys, Failure> {
-    let key_file = config
-        .backup
-        .as_ref()
-        .and_then(|backup| backup.key_file.as_deref());
+    let key_file = config.ledger_key_file();
     match key_file.filter(|file| given.keys.is_empty() && file.exists()) {
         Some(file) => Ok(Keys {
             keys: vec![read_key(file)?],
@@ -86,7 +84,7 @@ pub(super) async fn run(restore: &Restore, global: &Global) -> Result<(), Failur
         .plan(
             Some(found.place.clone()),
             &manifest.cluster_id,
-            &*view,
+            &view,
             &keys,
             &config,
         )

@@ -1,18 +1,25 @@
 //! `holdfast backup verify`
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 use clap::Args;
-use holdfast_backup::{BackupError, Lineage, digest_text, time_text};
+use holdfast_backup::{Doubt, Keys, Later, Ledger, digest_text, losses, time_text};
+use holdfast_storage::engine::View;
+use holdfast_storage::schema::ledger;
 use serde_json::json;
 
 use super::copy_progress::CopyProgress;
-use super::{Selected, document, erasures, failed, open_engine};
+use super::erasures::unreadable;
+use super::ledgers::{Ledgers, advice, refusal};
+use super::scratch::Scratch;
+use super::{Found, Selected, document, failed, open_engine};
 use crate::serve::data_dir;
 use crate::terminal::args::Global;
 use crate::terminal::exit::Failure;
 use crate::terminal::output;
 use crate::terminal::progress::{is_visible, thousands};
+use crate::terminal::signals::{Signals, hangup};
 
 /// Check what `restore` would restore, in a temporary directory.
 ///
@@ -35,42 +42,46 @@ pub(crate) struct Verify {
     /// Hide the progress display.
     #[arg(long)]
     no_progress: bool,
+    #[command(flatten)]
+    ledgers: Ledgers,
+    /// Only warn if a ledger is missing or has gaps.
+    #[arg(long)]
+    accept_missing_erasures: bool,
+    /// Write a line to this file for each account or realm that would be purged or pending deletion
+    /// after a restore: name, `purged` or `deleted`, time of the request, `retention` or `request`.
+    #[arg(long, value_name = "FILE")]
+    list_erased: Option<PathBuf>,
 }
 
 /// Runs the command.
 pub(super) async fn run(verify: &Verify, global: &Global) -> Result<(), Failure> {
+    // Without handlers, these signals would end the process before the copy is removed.
+    let (mut signals, mut hangup) = (Signals::install()?, hangup()?);
+    tokio::select! {
+        biased;
+        _ = signals.next() => Err(Failure::interrupted()),
+        Some(()) = async { hangup.as_mut()?.recv().await } => Err(Failure::interrupted()),
+        result = check(verify, global) => result,
+    }
+}
+
+async fn check(verify: &Verify, global: &Global) -> Result<(), Failure> {
     data_dir::keep_new_files_private();
     let keys = verify.selected.keys()?;
     let found = verify.selected.find().await?;
     let (place, manifest) = (&found.place, &found.manifest);
-    let temporary = tempfile::Builder::new()
-        .prefix("holdfast-verify-")
-        .tempdir_in(&verify.temp_dir)
-        .map_err(|error| Failure::io(verify.temp_dir.display(), &error))?;
+    let temporary =
+        Scratch::new(&verify.temp_dir).map_err(|error| Failure::io(verify.temp_dir.display(), &error))?;
     let visible = is_visible(global.output, verify.no_progress);
     let mut progress = CopyProgress::new(manifest.bytes(), visible);
-    let engine = open_engine(temporary.path()).await?;
+    let engine = open_engine(&temporary.data()).await?;
     let copied = |step| progress.restored(step);
     let restored = found.restore(&keys, engine, copied).await?;
     let (position, is_proven) = (restored.position, restored.is_proven);
     let state = restored.restored.state();
     let log_time = time_text(state.stamp.millis());
     let state_digest = digest_text(state.digest);
-    let lineage = Lineage {
-        cluster_id: manifest.cluster_id.clone(),
-        ..Lineage::default()
-    };
-    let later = erasures::later(
-        std::slice::from_ref(place),
-        &lineage,
-        &*restored.restored.view(),
-        &keys,
-    )
-    .await?;
-    if !later.gaps.is_empty() {
-        return Err(failed(BackupError::LedgerGap(later.gaps.join("; "))));
-    }
-    erasures::warn_of_earlier_gap(place, &manifest.cluster_id, &*restored.restored.view()).await?;
+    let later = check_ledgers(verify, &found, &restored.restored.view(), &keys).await?;
     // This closes the files before their directory is deleted.
     drop(restored);
     drop(progress);
@@ -80,6 +91,8 @@ pub(super) async fn run(verify: &Verify, global: &Global) -> Result<(), Failure>
     document["state_digest"] = json!(state_digest);
     document["proven"] = json!(is_proven);
     document["erasures_known_until"] = json!(later.known_until.map(time_text));
+    document["missing_erasures"] = json!(later.gaps);
+    document["undecided_clusters"] = json!(later.undecided);
     output::result(global.output, &document, || {
         let rows: u64 = manifest.shards.iter().map(|shard| shard.rows).sum();
         let mut text = format!(
@@ -99,4 +112,60 @@ pub(super) async fn run(verify: &Verify, global: &Global) -> Result<(), Failure>
         }
         text
     })
+}
+
+/// Reads the ledgers as a restore would.
+async fn check_ledgers(
+    verify: &Verify,
+    found: &Found,
+    view: &Arc<dyn View>,
+    keys: &Keys,
+) -> Result<Later, Failure> {
+    let (places, cluster_id) = (
+        verify.ledgers.places(vec![found.place.clone()])?,
+        &found.manifest.cluster_id,
+    );
+    let later = verify.ledgers.read(&places, cluster_id, &**view, keys).await?;
+    match later.doubt(verify.accept_missing_erasures) {
+        // The backup is good whatever the operator decides, but the list depends on it.
+        Some(doubt @ Doubt::Undecided(_)) if verify.list_erased.is_none() => {
+            note!("warning: a restore needs a decision: {doubt}; {}", advice(&doubt));
+        }
+        Some(doubt) => return Err(refusal(&doubt)),
+        None => {}
+    }
+    for gap in &later.gaps {
+        note!("warning: {gap}");
+    }
+    // A gap before this state does not harm it, but the restore of an earlier one.
+    let (stages, mut missing) = (ledger::stages(&**view).map_err(unreadable)?.value, Vec::new());
+    for place in &places {
+        missing.push(
+            Ledger::new(place, cluster_id)
+                .first_missing(&stages)
+                .await
+                .map_err(failed)?,
+        );
+    }
+    if !missing.contains(&None)
+        && let Some(number) = missing.into_iter().flatten().max()
+    {
+        note!("warning: the ledger of erasures lacks entry {number}, which restores of earlier moments need");
+    }
+    if let Some(file) = &verify.list_erased {
+        list_erased(file, view, &later)?;
+    }
+    Ok(later)
+}
+
+fn list_erased(file: &Path, view: &Arc<dyn View>, later: &Later) -> Result<(), Failure> {
+    let lines = losses(view, later)
+        .map_err(unreadable)?
+        .into_iter()
+        .map(|(name, loss)| {
+            let what = if loss.is_purged { "purged" } else { "deleted" };
+            let cause = if loss.is_by_rule { "retention" } else { "request" };
+            format!("{name} {what} {} {cause}\n", time_text(loss.request_time))
+        });
+    std::fs::write(file, lines.collect::<String>()).map_err(|error| Failure::io(file.display(), &error))
 }

@@ -2,10 +2,10 @@
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use tokio::signal::unix::{Signal, SignalKind};
+use tokio::signal::unix::Signal;
 
 use crate::terminal::exit::Failure;
-use crate::terminal::signals::{self, Signals};
+use crate::terminal::signals::{Signals, hangup};
 
 /// Number of signals received.
 static RECEIVED: AtomicUsize = AtomicUsize::new(0);
@@ -43,18 +43,4 @@ async fn count(mut signals: Signals, mut hangup: Option<Signal>) {
         }
         RECEIVED.fetch_add(1, Ordering::Relaxed);
     }
-}
-
-/// SIGHUP, unless it is ignored. `nohup` does that, to let a program outlive its terminal.
-fn hangup() -> Result<Option<Signal>, Failure> {
-    let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
-    let ignored = status
-        .lines()
-        .find_map(|line| line.strip_prefix("SigIgn:"))
-        .and_then(|mask| u64::from_str_radix(mask.trim(), 16).ok());
-    // The lowest bit stands for signal 1, which is SIGHUP.
-    if ignored.is_some_and(|mask| mask & 1 == 1) {
-        return Ok(None);
-    }
-    signals::listen(SignalKind::hangup()).map(Some)
 }

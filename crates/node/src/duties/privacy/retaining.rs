@@ -60,6 +60,9 @@ pub(crate) fn find(
 
 /// Applies what is due in all realms.
 pub(crate) async fn lead(privacy: &Privacy) -> Result<(), Failure> {
+    if privacy.shard.group.state().stamp.millis().0 < privacy.stages()?.paused_until_ms {
+        return Ok(());
+    }
     let realms: Vec<_> = privacy.shard.look(|view| schema::realm::all(view).collect())?;
     for realm in realms.into_iter().map(Arc::new) {
         while realm.value.deletion.is_none()

@@ -22,8 +22,9 @@ pub(crate) async fn lead(privacy: &Privacy) -> Result<(), Failure> {
             shard.group.state().stamp.millis(),
             after.clone(),
         );
+        let level = shard.group.state().feature_level;
         let step = privacy.scan(Priority::Lowest, move |view| {
-            schema::visit::step(&**view, &ring, log_clock, from)
+            schema::visit::step(&**view, &ring, log_clock, level, from)
         });
         let Some((mutation, last)) = step.await? else {
             return Ok(());

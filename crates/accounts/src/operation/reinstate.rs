@@ -1,0 +1,40 @@
+//! Reinstate: a restore repeats a deletion, its undoing, and changes of legal holds. These were
+//! allowed when they happened, so neither a deadline nor a limit refuses them now.
+
+use holdfast_types::{CaseId, LegalHold};
+
+use crate::draft::{Draft, Effect, Stop};
+use crate::{ChangeKind, Reinstatement, View};
+
+pub(super) fn reinstate<V: View>(
+    draft: &mut Draft<'_, V>,
+    later: &Reinstatement,
+) -> Result<Effect, Stop<V::Error>> {
+    let before = super::existing(draft)?;
+    let mut after = before.clone();
+    after.deletion = later.deletion.unwrap_or(before.deletion);
+    let holds = &mut after.legal_holds;
+    for (case, placed) in &later.holds {
+        let is_it = |hold: &LegalHold| CaseId::of(draft.ctx.realm, &hold.case_reference) == *case;
+        match *placed {
+            None => holds.retain(|hold| !is_it(hold)),
+            Some(_) if holds.iter().any(is_it) => {}
+            Some(create_time) => holds.push(LegalHold {
+                case_reference: case.placeholder(),
+                actor: String::new(),
+                create_time,
+                kept_revision: None,
+            }),
+        }
+    }
+    holds.sort_by(|one, other| one.case_reference.cmp(&other.case_reference));
+    let kind = match (before.deletion, after.deletion) {
+        (None, Some(_)) => ChangeKind::DeletionRequested,
+        (Some(_), None) => ChangeKind::Undeleted,
+        // An undoing is a change even if the deletion came after the restored moment. Otherwise a
+        // rule for retention would find the account inactive, and delete it again.
+        _ if after == before && later.deletion != Some(None) => return Ok(Effect::none(before)),
+        _ => ChangeKind::Updated,
+    };
+    Ok(Effect::new(kind, Some(before), after))
+}

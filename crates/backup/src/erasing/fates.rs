@@ -1,0 +1,236 @@
+//! What became of a realm and its accounts in the end, according to the later entries.
+//!
+//! The newest entry about a deletion or a hold counts, whichever ledger has it. That includes the
+//! state's own entries, which may be newer than those of a related cluster.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use holdfast_accounts::Reinstatement;
+use holdfast_markers::planted;
+use holdfast_storage::engine::{EngineError, View};
+use holdfast_storage::schema::ledger::{self, Entry};
+use holdfast_types::{AccountId, Erasure, Millis, Realm};
+
+use crate::Later;
+
+/// An account. `None`: the realm itself.
+pub(super) type Subject = Option<AccountId>;
+
+/// The name that operators use.
+pub(super) fn name_of(realm: &Realm, subject: &Subject) -> String {
+    match subject {
+        Some(account) => format!("realms/{}/accounts/{account}", realm.id),
+        None => format!("realms/{}", realm.id),
+    }
+}
+
+/// What those of these names stand for that are in this realm.
+pub(super) fn subjects(realm: &Realm, names: &BTreeSet<String>) -> Vec<Subject> {
+    let own = name_of(realm, &None);
+    let subject = |name: &String| match name.strip_prefix(&own)? {
+        "" => Some(None),
+        rest => AccountId::new(rest.strip_prefix("/accounts/")?).ok().map(Some),
+    };
+    names.iter().filter_map(subject).collect()
+}
+
+/// What must change about an account or a realm.
+#[derive(Debug, Default)]
+pub(super) struct Fate {
+    /// When it was purged.
+    pub(super) purged: Option<Millis>,
+    pub(super) change: Reinstatement,
+    /// Whether a rule for retention has requested its deletion.
+    pub(super) is_by_rule: bool,
+    pub(super) is_spared: bool,
+    /// The time of the last entry.
+    pub(super) time: Millis,
+}
+
+impl Fate {
+    pub(super) fn is_erased(&self) -> bool {
+        self.purged.is_some() || self.change.deletion.flatten().is_some()
+    }
+
+    fn spare(&mut self) {
+        (self.purged, self.is_by_rule, self.is_spared) = (None, false, true);
+        self.change.deletion = (!planted!("spared-stays-pending")).then_some(None);
+    }
+
+    /// An entry that is not new is in the state, so it only overrules earlier ones.
+    fn follow(&mut self, entry: &Entry, is_new: bool) {
+        self.time = entry.stamp.millis();
+        match &entry.erasure {
+            Erasure::Deleted { .. } if planted!("restore-forgets-deletion") => {}
+            Erasure::Deleted {
+                deletion, is_by_rule, ..
+            } => {
+                self.change.deletion = is_new.then_some(Some(*deletion));
+                self.is_by_rule = *is_by_rule;
+            }
+            Erasure::Spared(_) if is_new => self.spare(),
+            Erasure::Undeleted(_) | Erasure::Spared(_) => {
+                (self.change.deletion, self.is_by_rule) = (is_new.then_some(None), false);
+            }
+            Erasure::Held { case, time, .. } if is_new => drop(self.change.holds.insert(*case, Some(*time))),
+            Erasure::Lifted { case, .. } if is_new => drop(self.change.holds.insert(*case, None)),
+            Erasure::Held { case, .. } | Erasure::Lifted { case, .. } => drop(self.change.holds.remove(case)),
+            Erasure::Purged { .. } | Erasure::RealmPurged if is_new => {
+                self.purged = self.purged.or(Some(self.time));
+            }
+            _ => {}
+        }
+    }
+}
+
+/// Whose fate an entry changes.
+fn subject_of(erasure: &Erasure) -> Option<Subject> {
+    match erasure {
+        Erasure::Purged { account, .. } | Erasure::Held { account, .. } | Erasure::Lifted { account, .. } => {
+            Some(Some(account.clone()))
+        }
+        Erasure::Deleted { account, .. } | Erasure::Undeleted(account) | Erasure::Spared(account) => {
+            Some(account.clone())
+        }
+        Erasure::RealmPurged => Some(None),
+        Erasure::Merged { .. } | Erasure::MergeUndone(_) | Erasure::Withdrawn { .. } | Erasure::Replaced => {
+            None
+        }
+    }
+}
+
+/// The fates in one realm.
+#[derive(Default)]
+pub(super) struct Fates {
+    pub(super) all: BTreeMap<Subject, Fate>,
+    /// The survivor of each account that was merged in the end.
+    pub(super) survivors: BTreeMap<AccountId, AccountId>,
+    /// The accounts that were merged into each last survivor.
+    parts: BTreeMap<AccountId, Vec<AccountId>>,
+}
+
+impl Fates {
+    /// The fates of all that the later entries are about, and of these others.
+    pub(super) fn read(
+        view: &dyn View,
+        realm: &Realm,
+        later: &Later,
+        others: Vec<Subject>,
+    ) -> Result<Self, EngineError> {
+        let new: Vec<&Entry> = later.entries.iter().filter(|entry| entry.is_of(realm)).collect();
+        let subjects = new
+            .iter()
+            .filter_map(|entry| subject_of(&entry.erasure))
+            .chain(others);
+        let mut fates = Fates {
+            all: subjects.map(|subject| (subject, Fate::default())).collect(),
+            ..Fates::default()
+        };
+        if new.is_empty() && fates.all.is_empty() {
+            return Ok(fates);
+        }
+        let mut waiting = new.iter().peekable();
+        for stored in ledger::stored_after(view, 0) {
+            let known = Entry::decode(&stored?)?;
+            while let Some(entry) = waiting.next_if(|entry| entry.stamp < known.stamp) {
+                fates.follow(entry, true);
+            }
+            if known.realm == realm.number {
+                fates.follow(&known, false);
+                fates.follow_merges(&known.erasure);
+            }
+        }
+        waiting.for_each(|entry| fates.follow(entry, true));
+        new.iter().for_each(|entry| fates.follow_merges(&entry.erasure));
+        let survivors = &fates.survivors;
+        for merged in survivors.keys().filter(|_| !planted!("merge-not-followed")) {
+            // Imported merges may form a circle.
+            let chain =
+                std::iter::successors(Some(merged), |one| survivors.get(*one)).take(survivors.len() + 1);
+            if let Some(last) = chain.last() {
+                fates.parts.entry(last.clone()).or_default().push(merged.clone());
+            }
+        }
+        Ok(fates)
+    }
+
+    fn follow(&mut self, entry: &Entry, is_new: bool) {
+        if let Some(fate) = subject_of(&entry.erasure).and_then(|subject| self.all.get_mut(&subject)) {
+            fate.follow(entry, is_new);
+        }
+    }
+
+    fn follow_merges(&mut self, erasure: &Erasure) {
+        match erasure {
+            Erasure::Merged { account, survivor } => {
+                drop(self.survivors.insert(account.clone(), survivor.clone()))
+            }
+            // A related cluster may have had the account without its merge.
+            Erasure::MergeUndone(account)
+            | Erasure::Deleted {
+                account: Some(account),
+                ..
+            }
+            | Erasure::Undeleted(Some(account)) => drop(self.survivors.remove(account)),
+            Erasure::Purged { account, merged } => {
+                self.survivors.remove(account);
+                self.survivors
+                    .extend(merged.iter().map(|one| (one.clone(), account.clone())));
+            }
+            _ => {}
+        }
+    }
+
+    /// Applies the operator's decision, at this time.
+    pub(super) fn spare(&mut self, subject: Subject, now: Millis) {
+        let fate = self.all.entry(subject).or_default();
+        fate.spare();
+        fate.time = fate.time.max(now);
+    }
+
+    pub(super) fn of_accounts(&self) -> impl Iterator<Item = (&AccountId, &Fate)> {
+        self.all
+            .iter()
+            .filter_map(|(subject, fate)| Some((subject.as_ref()?, fate)))
+    }
+
+    /// This account, and those that were a part of it in the end.
+    pub(super) fn person(&self, account: &AccountId) -> Vec<AccountId> {
+        let parts = self.parts.get(account).into_iter().flatten();
+        [account].into_iter().chain(parts).cloned().collect()
+    }
+
+    /// Notes that a merge was undone in the state. That copies the holds that the survivor has
+    /// there, although some may have been lifted before the real undoing.
+    pub(super) fn separate(&mut self, merged: &AccountId, survivor: &AccountId) {
+        let holds = self
+            .all
+            .get(&Some(survivor.clone()))
+            .map(|fate| fate.change.holds.clone());
+        for (case, _) in holds.into_iter().flatten().filter(|(_, placed)| placed.is_none()) {
+            let fate = self.all.entry(Some(merged.clone())).or_default();
+            fate.change.holds.entry(case).or_insert(None);
+        }
+    }
+
+    /// The changes of the accounts that are not purged, with their times. A survivor's deletion and
+    /// holds also cover the accounts that were merged into it.
+    pub(super) fn changes(&self) -> BTreeMap<AccountId, (Millis, Reinstatement)> {
+        let kept = || self.of_accounts().filter(|(_, fate)| fate.purged.is_none());
+        let own = kept().map(|(account, fate)| (account.clone(), (fate.time, fate.change.clone())));
+        let mut changes: BTreeMap<_, _> = own.collect();
+        for (account, fate) in kept() {
+            for part in self.parts.get(account).into_iter().flatten() {
+                let (time, change) = changes.entry(part.clone()).or_default();
+                *time = fate.time.max(*time);
+                if fate.is_erased() || fate.is_spared {
+                    change.deletion = fate.change.deletion;
+                }
+                change
+                    .holds
+                    .extend(fate.change.holds.iter().filter(|(_, placed)| placed.is_some()));
+            }
+        }
+        changes
+    }
+}

@@ -1,0 +1,237 @@
+//! The changes that a restore makes in one realm.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use holdfast_accounts::{
+    self as accounts, Context, Evaluation, Lifecycle, Operation, Outcome, Privacy, Reinstatement, Request,
+    Versioned, View as _, kind,
+};
+use holdfast_consensus::Amending;
+use holdfast_machine::Body;
+use holdfast_storage::schema::{self, RowView, ledger, realm_purge, usage};
+use holdfast_types::{
+    AccountId, AccountState, Actor, Caller, Deletion, Erasure, MergeObstacle, Millis, PurposeKeyId, Realm,
+    Refusal,
+};
+
+use super::fates::Fates;
+use super::{CALLER, Erasing, Failed, Repeated};
+
+/// One change.
+pub(super) enum Step {
+    Purge(AccountId),
+    Withdraw(AccountId, PurposeKeyId),
+    Reinstate(AccountId, Reinstatement),
+    /// Gives the realm this deletion. If that says so, the purge begins.
+    Realm(Option<Deletion>),
+}
+
+pub(super) struct InRealm<'r> {
+    erasing: &'r Erasing<'r>,
+    state: &'r mut Amending,
+    realm: &'r Arc<Versioned<Realm>>,
+}
+
+impl<'r> InRealm<'r> {
+    pub(super) fn new(
+        erasing: &'r Erasing<'r>,
+        state: &'r mut Amending,
+        realm: &'r Arc<Versioned<Realm>>,
+    ) -> Self {
+        InRealm {
+            erasing,
+            state,
+            realm,
+        }
+    }
+
+    fn rows(&self) -> RowView {
+        let rows = RowView::new(self.state.view(), self.realm.clone());
+        rows.opening(self.erasing.ring).for_a_plan(self.state.state())
+    }
+
+    /// Separates the accounts of each erased or held person from those of other people.
+    pub(super) async fn sort_out(mut self, fates: &mut Fates) -> Result<(), Failed> {
+        let mut concerned = BTreeSet::new();
+        for (account, fate) in fates.of_accounts() {
+            if fate.is_erased() || fate.change.holds.values().any(Option::is_some) {
+                concerned.extend(fates.person(account));
+            }
+        }
+        // A survivor's deletion may be older than the state.
+        for entry in &self.erasing.later.entries {
+            if let Erasure::MergeUndone(account) = &entry.erasure
+                && entry.is_of(&self.realm.value)
+                && accounts::find_person(&self.rows(), account)?.is_some_and(|one| one.deletion.is_some())
+            {
+                concerned.insert(account.clone());
+            }
+        }
+        for account in &concerned {
+            self.finish_move(account).await?;
+            let rows = self.rows();
+            let own = rows
+                .standing(account)?
+                .and_then(|row| row.value.merge)
+                .map(|merge| (account.clone(), merge.survivor));
+            let remains = rows
+                .get::<kind::Remains>(account)?
+                .into_iter()
+                .flat_map(|row| row.value);
+            let merges: Vec<_> = own
+                .into_iter()
+                .chain(remains.map(|one| (one.account.id, account.clone())))
+                .collect();
+            for (merged, survivor) in merges {
+                if fates.survivors.get(&merged) == Some(&survivor) {
+                    continue;
+                }
+                self.finish_move(&survivor).await?;
+                self.finish_move(&merged).await?;
+                if self
+                    .change(&merged, Operation::Lifecycle(Lifecycle::UndoMerge), Millis(0))
+                    .await?
+                {
+                    self.finish_move(&merged).await?;
+                    fates.separate(&merged, &survivor);
+                } else if fates
+                    .all
+                    .get(&Some(merged.clone()))
+                    .is_some_and(|fate| fate.is_erased())
+                    && accounts::find_person(&self.rows(), &merged)?.is_some_and(|one| one.deletion.is_none())
+                {
+                    return Err(Failed::Merged { merged, survivor });
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Makes a change as of this time, and counts it.
+    pub(super) async fn take(
+        mut self,
+        step: Step,
+        time: Millis,
+        repeated: &mut Repeated,
+    ) -> Result<(), Failed> {
+        match step {
+            Step::Purge(account) => {
+                let existed = self.rows().has_account(&account)?;
+                let changed = self
+                    .change(&account, Operation::Privacy(Privacy::PurgeAgain), time)
+                    .await?;
+                repeated.accounts += u64::from(existed && changed);
+            }
+            Step::Withdraw(account, key) => {
+                if let Some(holder) = accounts::find_person(&self.rows(), &account)? {
+                    let operation = Operation::Privacy(Privacy::WithdrawAgain(key));
+                    repeated.keys += u64::from(self.change(&holder.id, operation, time).await?);
+                }
+            }
+            Step::Reinstate(account, mut change) => {
+                let holder = accounts::find_person(&self.rows(), &account)?;
+                let Some(before) = holder.filter(|one| one.state() != AccountState::Deleted) else {
+                    return Ok(());
+                };
+                if before.id != account {
+                    // Its data is with the survivor, so only a hold there keeps it.
+                    change.deletion = None;
+                    change.holds.retain(|_, placed| placed.is_some());
+                }
+                repeated.count(before.deletion, change.deletion.unwrap_or(before.deletion));
+                let has_holds = !change.holds.is_empty();
+                self.finish_move(&before.id).await?;
+                let changed = self
+                    .change(&before.id, Operation::Privacy(Privacy::Reinstate(change)), time)
+                    .await?;
+                repeated.holds += u64::from(changed && has_holds);
+            }
+            Step::Realm(Some(deletion)) if deletion.purged => {
+                let begin = realm_purge::begin(&*self.state.view(), self.realm, deletion)?;
+                self.state.apply(Body::Mutate(begin), time).await?;
+                repeated.realms += 1;
+            }
+            Step::Realm(deletion) => {
+                let (after, mut mutation) = schema::realm::with_deletion(self.realm, deletion);
+                let entry = Erasure::of_deletion(None, deletion, false);
+                mutation.extend(ledger::append(&*self.state.view(), [(Some(&after), &entry)])?);
+                self.state.apply(Body::Mutate(mutation), time).await?;
+                repeated.count(self.realm.value.deletion, deletion);
+            }
+        }
+        Ok(())
+    }
+
+    /// Neither a purge nor an undo is possible while items move.
+    async fn finish_move(&mut self, account: &AccountId) -> Result<(), Failed> {
+        loop {
+            let log_clock = self.state.state().stamp.millis();
+            let Some((from, step)) =
+                schema::item::next_move(&self.rows(), self.erasing.ring, account, log_clock)?
+            else {
+                return Ok(());
+            };
+            if !self.change(&from, Operation::Tidy(step), log_clock).await? {
+                return Err(Failed::Rules(from, "its items do not move".into()));
+            }
+        }
+    }
+
+    /// Does what the sequencer does with a request. Returns whether anything has changed.
+    async fn change(
+        &mut self,
+        account: &AccountId,
+        operation: Operation,
+        time: Millis,
+    ) -> Result<bool, Failed> {
+        let (rows, realm, log_clock) = (self.rows(), &self.realm.value, self.state.state().stamp.millis());
+        let request = Request {
+            realm: realm.number,
+            caller: Caller::new(CALLER),
+            actor: Actor::default(),
+            request_id: None,
+            account: account.clone(),
+            operation,
+        };
+        let refused = |why: String| Failed::Rules(account.clone(), why);
+        let plan = match accounts::evaluate(
+            &rows,
+            &Context {
+                realm,
+                now: time.max(log_clock),
+                log_clock,
+            },
+            &request,
+        ) {
+            Ok(Evaluation::Propose(plan)) => plan,
+            other => return Err(refused(format!("{:?}", other.err()))),
+        };
+        match &plan.outcome {
+            // Such a merge was final before the restored moment, so it was never undone.
+            Outcome::Refused {
+                refusal: Refusal::MergeForbidden(MergeObstacle::Final),
+                ..
+            } => return Ok(false),
+            Outcome::Refused { refusal, .. } => return Err(refused(format!("{refusal:?}"))),
+            _ if plan.writes.is_empty() => return Ok(false),
+            _ => {}
+        }
+        let (view, mut mutation) = (rows.stored(), schema::encode_changes(&rows, &plan)?);
+        for (payer, by) in &plan.growth {
+            let sum = usage::grown(view, realm.number, payer)? + *by;
+            mutation.writes.push(usage::write(realm.number, payer, sum));
+        }
+        mutation.extend(ledger::append(
+            view,
+            plan.erasures.iter().map(|one| (Some(realm), one)),
+        )?);
+        schema::keys::seal(
+            &mut mutation.writes,
+            schema::keys::read(view)?.value.current(),
+            self.erasing.ring,
+        )?;
+        self.state.apply(Body::Mutate(mutation), time).await?;
+        Ok(true)
+    }
+}

@@ -1,0 +1,78 @@
+//! The temporary copy of `backup verify`. It has readable data of people who may have been purged
+//! since, so it must not stay behind. A command that was killed cannot remove its copy. The next
+//! one does, and knows it by a lock that nobody holds.
+
+use std::fs::{self, File};
+use std::io::{self, Write};
+use std::path::{Path, PathBuf};
+
+const PREFIX: &str = "holdfast-verify-";
+/// This file is empty until it is locked.
+const LOCK: &str = "in-use";
+const DATA: &str = "data";
+/// How often the removal is tried. After a signal, other threads may still be adding files.
+const ATTEMPTS: usize = 20;
+
+/// A directory that is removed when this is dropped.
+pub(super) struct Scratch {
+    path: PathBuf,
+    lock: File,
+}
+
+impl Scratch {
+    /// Creates one in `parent`, and removes the abandoned ones there.
+    pub(super) fn new(parent: &Path) -> io::Result<Self> {
+        // The user may be allowed to write to a directory, but not to list it.
+        for entry in fs::read_dir(parent).into_iter().flatten().flatten() {
+            if entry.file_name().to_string_lossy().starts_with(PREFIX)
+                && entry.file_type().is_ok_and(|kind| kind.is_dir())
+            {
+                drop(Self::abandoned(entry.path()));
+            }
+        }
+        let directory = tempfile::Builder::new().prefix(PREFIX).tempdir_in(parent)?;
+        let lock = File::create(directory.path().join(LOCK))?;
+        let mut scratch = Scratch {
+            path: directory.keep(),
+            lock,
+        };
+        scratch.lock.lock()?;
+        writeln!(scratch.lock, "{}", std::process::id())?;
+        fs::create_dir(scratch.data())?;
+        Ok(scratch)
+    }
+
+    fn abandoned(path: PathBuf) -> Option<Self> {
+        let file = path.join(LOCK);
+        fs::symlink_metadata(&file)
+            .ok()
+            .filter(|found| found.is_file() && found.len() > 0)?;
+        let lock = File::options().write(true).open(file).ok()?;
+        lock.try_lock().ok()?;
+        Some(Scratch { path, lock })
+    }
+
+    /// An empty directory for the copy.
+    pub(super) fn data(&self) -> PathBuf {
+        self.path.join(DATA)
+    }
+}
+
+impl Drop for Scratch {
+    fn drop(&mut self) {
+        let remove = |path: &Path| match fs::remove_dir_all(path) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+            other => other,
+        };
+        // The lock goes last, so that the next command finishes a removal that was cut short.
+        let attempt = || remove(&self.data()).and_then(|()| remove(&self.path));
+        if (1..ATTEMPTS).all(|_| attempt().is_err())
+            && let Err(error) = attempt()
+        {
+            note!(
+                "warning: the temporary copy in {} cannot be removed: {error}",
+                self.path.display()
+            );
+        }
+    }
+}

@@ -1,0 +1,155 @@
+//! The ledger outside the cluster: it is repaired, encrypted, and never given another history.
+
+use std::collections::BTreeMap;
+use std::fs;
+use std::path::{Path, PathBuf};
+
+use holdfast_backup::{Doubt, Key, Keys};
+use serde_json::json;
+
+use super::site::{Choices, Site};
+use super::{ANN, BOB, REALM, number};
+use crate::common::eventually;
+
+fn contents(directory: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
+    let paths = fs::read_dir(directory)
+        .unwrap()
+        .map(|entry| entry.unwrap().path());
+    paths
+        .map(|path| (path.clone(), fs::read(path).unwrap()))
+        .collect()
+}
+
+impl Site {
+    async fn warns(&self, text: &str) {
+        eventually(text, async || self.api().has_alarm(text).await).await;
+    }
+
+    async fn recorded(&self) -> u64 {
+        number(&self.api().privacy().await["erasures"]["recordedNumber"])
+    }
+}
+
+#[tokio::test]
+async fn lost_and_damaged_files_are_written_again() {
+    let mut site = Site::with(&["ann", "bob"]).await;
+    let before = site.copy().await;
+    for name in [ANN, BOB] {
+        site.api().erase(name).await;
+        site.record().await;
+    }
+    let harms: [fn(&Path); 3] = [
+        |file| fs::remove_file(file).unwrap(),
+        |file| fs::write(file, "garbage").unwrap(),
+        |file| fs::remove_dir_all(file.parent().unwrap()).unwrap(),
+    ];
+    for (round, harm) in harms.iter().enumerate() {
+        harm(contents(&site.ledger()).keys().next().unwrap());
+        assert!(matches!(before.doubt(&[]).await, Some(Doubt::Gaps(_))), "{round}");
+        // A new entry saves waiting for the next interval.
+        let api = site.api();
+        api.erase(&api.account(REALM, &format!("other-{round}")).await)
+            .await;
+        site.record().await;
+        assert_eq!(before.doubt(&[]).await, None, "{round}");
+    }
+    let (_, repeated) = before.restore(Choices::default()).await;
+    assert_eq!(repeated.accounts, 2);
+}
+
+#[tokio::test]
+async fn a_cluster_that_was_put_back_warns_and_can_be_recovered() {
+    let mut site = Site::with(&["ann", "bob"]).await;
+    let before = site.copy().await;
+    site.api().erase(ANN).await;
+    site.record().await;
+    site.cluster.stop(1).await;
+    let ledger = contents(&site.ledger());
+
+    let mut back = site;
+    back.cluster.disks.insert(1, before.disk());
+    back.run().await;
+    back.warns("erased people are back").await;
+    // This purge gets the number that the other one has in the ledger.
+    back.api().erase(BOB).await;
+    let forked = back.copy().await;
+    back.warns("erased people are back").await;
+    assert_eq!((back.recorded().await, contents(&back.ledger())), (0, ledger));
+    let (recovered, _) = forked.restore(Choices::default()).await;
+    assert_eq!(recovered.states(&["ann", "bob"]).await, ["gone", "gone"]);
+}
+
+#[tokio::test]
+async fn a_second_founding_leaves_the_ledger_of_the_first_alone() {
+    for has_entries in [false, true] {
+        let mut first = Site::with(&["ann"]).await;
+        if has_entries {
+            first.api().erase(ANN).await;
+        }
+        first.record().await;
+        first.cluster.stop(1).await;
+
+        let mut second = Site::with(&[]).await;
+        // The ledger gets there after the founding, as when a mount comes back.
+        second.cluster.stop(1).await;
+        fs::remove_dir_all(second.ledger()).unwrap();
+        fs::rename(first.ledger(), second.ledger()).unwrap();
+        let mut ledger = contents(&second.ledger());
+        second.run().await;
+        for id in ["cem", "dan"] {
+            second.api().erase(&second.api().account(REALM, id).await).await;
+        }
+        second.warns("another cluster with the same id").await;
+        if has_entries {
+            let end = second.ledger().join("end.json");
+            fs::remove_file(&end).unwrap();
+            ledger.remove(&end);
+            second.copy().await;
+            second.warns("that this cluster lacks").await;
+        }
+        assert_eq!((second.recorded().await, contents(&second.ledger())), (0, ledger));
+    }
+}
+
+#[tokio::test]
+async fn a_key_also_encrypts_the_files_from_before() {
+    let mut site = Site::with(&["ann"]).await;
+    let before = site.copy().await;
+    site.api().erase(ANN).await;
+    site.record().await;
+    let (file, text) = (site.place.path().join("ledger.key"), "ab".repeat(32));
+    let keys = Keys::from(Key::parse(&text).unwrap());
+    assert_eq!(
+        before.later(&[], &keys).await.doubt(true),
+        Some(Doubt::Unencrypted)
+    );
+
+    fs::write(&file, text).unwrap();
+    site.cluster.configs.get_mut(&1).unwrap().erasure.ledger_key_file = Some(file.clone());
+    site.copy().await;
+    eventually("it is encrypted", async || {
+        before.later(&[], &keys).await.entries.len() == 1
+    })
+    .await;
+    assert!(matches!(before.doubt(&[]).await, Some(Doubt::Gaps(why)) if why.contains("name its key file")));
+
+    fs::remove_file(file).unwrap();
+    site.copy().await;
+    site.warns("cannot be checked").await;
+}
+
+#[tokio::test]
+async fn entries_that_the_place_has_lost_do_not_count_as_recorded() {
+    let site = Site::with(&["ann", "bob"]).await;
+    site.api().erase(ANN).await;
+    site.record().await;
+    let other =
+        json!({ "ancestors": [], "inherited": 0, "last": 0, "last_stamp": 0, "time_ms": 1, "origin": "00" });
+    fs::remove_dir_all(site.ledger()).unwrap();
+    fs::create_dir(site.ledger()).unwrap();
+    fs::write(site.ledger().join("end.json"), other.to_string()).unwrap();
+    site.api().erase(BOB).await;
+    site.api().ok("Forget", json!({})).await;
+    site.warns("another cluster with the same id").await;
+    assert_eq!(site.recorded().await, 0);
+}

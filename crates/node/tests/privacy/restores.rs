@@ -1,0 +1,274 @@
+//! What a restore repeats from the ledgers, and what an operator can keep it from.
+
+use holdfast_accounts::HISTORY_LEVEL;
+use holdfast_backup::{Doubt, Keys, losses};
+use holdfast_keys::Keyring;
+use holdfast_machine::Body;
+use holdfast_storage::schema::{ledger, visit};
+use holdfast_types::Millis;
+use serde_json::json;
+
+use super::site::{Choices, Site};
+use super::{ANN, BOB, REALM};
+use crate::common::new_uuid;
+
+/// Hours after which a grace period is over.
+const MONTH: u64 = 31 * 24;
+
+impl Site {
+    /// Creates a realm, and returns the name of its only account.
+    async fn realm(&self, id: &str) -> String {
+        let name = format!("realms/{id}");
+        self.api()
+            .ok("CreateRealm", json!({ "realm": { "name": name } }))
+            .await;
+        self.api().account(&name, "ann").await
+    }
+
+    async fn delete_realm(&self, id: &str) {
+        let request = json!({ "name": format!("realms/{id}"), "confirm": id, "grace": "86400s" });
+        self.api().ok("DeleteRealm", request).await;
+    }
+}
+
+#[tokio::test]
+async fn deletions_their_undoing_and_holds_are_repeated() {
+    let all = ["ann", "bob", "cem", "dan", "eve"];
+    let mut old = Site::with(&all).await;
+    let (closed, reopened) = (old.realm("closed").await, old.realm("reopened").await);
+    old.delete_realm("reopened").await;
+    old.act("delete bob, delete cem, hold dan, delete dan").await;
+    let before = old.copy().await;
+    old.act("delete ann, undelete bob, hold cem, lift dan, delete eve, undelete eve")
+        .await;
+    old.delete_realm("closed").await;
+    old.api()
+        .ok("UndeleteRealm", json!({ "name": "realms/reopened" }))
+        .await;
+    old.record().await;
+
+    let (mut new, repeated) = before.restore(Choices::default()).await;
+    assert_eq!(
+        (repeated.deletions, repeated.undeletions, repeated.holds),
+        (2, 2, 2)
+    );
+    assert_eq!(
+        new.states(&all).await,
+        ["pending", "active", "held", "pending", "active"]
+    );
+    assert_eq!(
+        new.states(&[&closed, &reopened]).await,
+        ["REALM_DELETED", "active"]
+    );
+    let deadline = old.get("ann").await["purgeTime"].take();
+    assert!(deadline.is_string() && new.get("ann").await["purgeTime"] == deadline);
+
+    new.restart_after(MONTH).await;
+    new.becomes("ann", "gone").await;
+    new.becomes("dan", "gone").await;
+    new.becomes(&closed, "REALM_NOT_FOUND").await;
+    assert_eq!(
+        new.states(&["bob", "cem", &reopened]).await,
+        ["active", "held", "active"]
+    );
+    let case = new.get("cem").await["legalHolds"][0]["caseReference"].take();
+    assert!(
+        case.as_str().unwrap().starts_with("restored-"),
+        "the ledger has no text"
+    );
+    new.act("lift cem").await;
+    new.becomes("cem", "gone").await;
+}
+
+#[tokio::test]
+async fn deletions_and_holds_follow_the_person_through_merges() {
+    let all = ["a1", "a2", "b1", "b2", "c1", "c2", "d1", "d2", "e1", "e2"];
+    let mut old = Site::with(&all).await;
+    old.act("merge b1 b2, merge c1 c2, hold c1, merge d1 d2, delete d1")
+        .await;
+    let before = old.copy().await;
+    old.act("merge a1 a2, delete a1, unmerge b2, delete b1, lift c1, unmerge c2, delete c2")
+        .await;
+    old.act("unmerge d2, merge e1 e2, hold e1").await;
+    old.record().await;
+    let (new, _) = before.restore(Choices::default()).await;
+    let expected = "pending pending pending active active pending pending active held held";
+    assert_eq!(new.states(&all).await.join(" "), expected);
+}
+
+#[tokio::test]
+async fn what_is_spared_stays() {
+    let mut old = Site::with(&["ann", "bob", "cem", "dan"]).await;
+    let in_shop = old.realm("shop").await;
+    old.delete_realm("shop").await;
+    old.act("delete ann, delete bob").await;
+    let before = old.copy().await;
+    old.restart_after(MONTH).await;
+    for (id, state) in [("ann", "gone"), ("bob", "gone"), (&in_shop, "REALM_NOT_FOUND")] {
+        old.becomes(id, state).await;
+    }
+    old.act("delete cem").await;
+    old.record().await;
+    old.cluster.stop(1).await;
+    let sparing = |spared| Choices {
+        spared,
+        hours: MONTH,
+        ..Choices::default()
+    };
+    for (name, why) in [
+        (&["dan"], "is not deleted"),
+        (&["nobody"], "does not exist"),
+        (&["realms/shop/accounts/ann"], "spare the realm"),
+    ] {
+        let refusal = before.try_restore(sparing(name)).await.err().unwrap();
+        assert!(refusal.contains(why), "{refusal}");
+    }
+
+    let (mut new, repeated) = before.restore(sparing(&["ann", "cem", "realms/shop"])).await;
+    let (all, expected) = (
+        ["ann", "bob", "cem", &in_shop],
+        ["active", "gone", "active", "active"],
+    );
+    assert_eq!(new.states(&all).await, expected);
+    assert_eq!(repeated.due, 0);
+    new.record().await;
+    // The decision outlasts the next restore, whichever cluster's state that begins with.
+    let relatives = &[(old.id, true), (new.id, true)];
+    for state in [new.copy().await, before] {
+        let (mut next, _) = state
+            .restore(Choices {
+                relatives,
+                hours: MONTH,
+                ..Choices::default()
+            })
+            .await;
+        assert_eq!(next.states(&all).await, expected);
+        next.cluster.stop(1).await;
+    }
+}
+
+#[tokio::test]
+async fn a_wrong_rule_does_not_delete_a_spared_account_again() {
+    let mut old = Site::with(&["ann", "bob"]).await;
+    let rules = json!({ "inactiveAccounts": "172800s", "accountsPerDayMax": 10 });
+    old.api().set_rule(REALM, "retention", rules).await;
+    let before = old.copy().await;
+    old.act("delete bob").await;
+    old.restart_after(72).await;
+    old.becomes("ann", "pending").await;
+    old.record().await;
+    let (state, later) = (before.state().await, before.later(&[], &Keys::default()).await);
+    let listed = losses(&state.view(), &later).unwrap();
+    assert_eq!(
+        (listed.len(), listed[ANN].is_by_rule, listed[BOB].is_by_rule),
+        (2, true, false)
+    );
+
+    let (new, _) = before
+        .restore(Choices {
+            spared: &["ann"],
+            hours: 72,
+            ..Choices::default()
+        })
+        .await;
+    let due = new
+        .api()
+        .ok("ListRetentionEffects", json!({ "parent": REALM }))
+        .await;
+    assert!(due["effects"][0].is_null(), "{due}");
+    assert_eq!(new.states(&["ann", "bob"]).await, ["active", "pending"]);
+}
+
+#[tokio::test]
+async fn a_pause_leaves_time_to_undo_what_is_due() {
+    let mut old = Site::with(&["ann", "bob", "idle"]).await;
+    let in_shop = old.realm("shop").await;
+    let rules = json!({ "inactiveAccounts": "864000s", "accountsPerDayMax": 10 });
+    old.api().set_rule(REALM, "retention", rules).await;
+    old.delete_realm("shop").await;
+    old.act("delete ann, delete bob").await;
+    let choices = Choices {
+        hours: MONTH,
+        pause_hours: 24,
+        ..Choices::default()
+    };
+    let (mut new, repeated) = old.copy().await.restore(choices).await;
+    assert_eq!((repeated.postponed, repeated.due), (3, 0));
+    new.act("undelete ann").await;
+    // A pass takes several rounds of the leader's duties.
+    new.api().forget().await;
+    new.api()
+        .ok("UndeleteRealm", json!({ "name": "realms/shop" }))
+        .await;
+    assert_eq!(new.states(&["bob", "idle"]).await, ["pending", "active"]);
+
+    new.restart_after(25).await;
+    new.becomes("bob", "gone").await;
+    new.becomes("idle", "pending").await;
+    assert_eq!(new.states(&["ann", &in_shop]).await, ["active", "active"]);
+}
+
+#[tokio::test]
+async fn the_ledgers_of_siblings_and_ancestors_need_a_decision() {
+    let all = ["ann", "bob", "cem", "dan"];
+    let mut a = Site::with(&all).await;
+    let of_a = a.copy().await;
+    a.act("purge dan").await;
+    a.record().await;
+    let (mut b, _) = of_a.restore(Choices::default()).await;
+    let (c, _) = of_a.restore(Choices::default()).await;
+    c.record().await;
+    assert_eq!(b.copy().await.doubt(&[]).await, None);
+    c.act("purge ann, delete cem, undelete cem").await;
+    c.record().await;
+    b.act("delete cem").await;
+    let of_b = b.copy().await;
+    let undecided = |site: &Site| Some(Doubt::Undecided(site.id.to_string()));
+    assert_eq!(of_b.doubt(&[]).await, undecided(&c));
+    assert_eq!(of_b.doubt(&[(c.id, false)]).await, None);
+    let stranger = new_uuid();
+    assert_eq!(
+        of_b.doubt(&[(stranger, true)]).await,
+        Some(Doubt::Unrelated(stranger.to_string()))
+    );
+    a.act("purge bob").await;
+    a.record().await;
+    assert_eq!(of_b.doubt(&[(c.id, true)]).await, undecided(&a));
+
+    let relatives = &[(a.id, true), (c.id, true)];
+    let (mut d, _) = of_b
+        .restore(Choices {
+            relatives,
+            ..Choices::default()
+        })
+        .await;
+    assert_eq!(d.states(&all).await, ["gone", "gone", "pending", "gone"]);
+    assert_eq!(d.copy().await.doubt(&[]).await, None);
+    std::fs::remove_file(c.ledger().join("end.json")).unwrap();
+    assert_eq!(of_b.doubt(&[(a.id, true)]).await, undecided(&c));
+}
+
+#[tokio::test]
+async fn requests_from_before_the_upgrade_enter_the_ledger_once() {
+    let mut site = Site::with(&["ann", "bob", "cem"]).await;
+    site.realm("shop").await;
+    site.delete_realm("shop").await;
+    site.act("delete ann, hold bob").await;
+    let mut state = site.copy().await.state().await;
+    let mut progress = visit::read(&*state.view()).unwrap();
+    progress.value.has_requests = false;
+    state
+        .apply(Body::Mutate(progress.mutation()), Millis(0))
+        .await
+        .unwrap();
+    for (level, last) in [(HISTORY_LEVEL - 1, 3), (HISTORY_LEVEL, 6), (HISTORY_LEVEL, 6)] {
+        while let Some((step, _)) =
+            visit::step(&*state.view(), &Keyring::default(), Millis(0), level, None).unwrap()
+        {
+            state.apply(Body::Mutate(step), Millis(0)).await.unwrap();
+        }
+        assert_eq!(ledger::last(&*state.view()).unwrap(), last);
+    }
+    let erasure = |number| ledger::entry(&*state.view(), number).unwrap().unwrap().erasure;
+    assert!((1..=3).all(|original| (4..=6).any(|added| erasure(added) == erasure(original))));
+}
