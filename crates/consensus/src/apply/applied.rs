@@ -11,7 +11,7 @@ use holdfast_machine::{ApplyError, FEATURE_LEVEL, Sequenced, State, layout};
 use holdfast_markers::{crash_point, planted};
 use holdfast_metrics::handle;
 use holdfast_storage::engine::{Batch, Engine, EngineError, Stall, Usage, View};
-use holdfast_types::{Family, ShardId};
+use holdfast_types::{Family, Millis, ShardId};
 use parking_lot::{Mutex, MutexGuard, RwLock};
 use tokio::sync::watch;
 
@@ -271,6 +271,13 @@ impl Applied {
                 std::future::pending::<()>().await;
             }
         }
+    }
+
+    /// Waits until the log clock has reached `time`.
+    pub(crate) async fn wait_log_clock(&self, time: Millis) {
+        let mut next = self.next_index.subscribe();
+        let _waiting = Waiting::begin();
+        while self.state().stamp.millis() < time && next.changed().await.is_ok() {}
     }
 
     /// The state of a node that has applied nothing.

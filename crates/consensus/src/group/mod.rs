@@ -26,7 +26,7 @@ use holdfast_machine::State;
 use holdfast_markers::{planted, reached};
 use holdfast_metrics::handle;
 use holdfast_storage::engine::{Engine, EngineError, View};
-use holdfast_types::{Location, NodeId};
+use holdfast_types::{Location, Millis, NodeId};
 use holdfast_wire::internal::peer_service_server::PeerServiceServer;
 use openraft::async_runtime::WatchReceiver;
 use openraft::errors::{ClientWriteError, InitializeError as RaftInitializeError, RaftError};
@@ -331,6 +331,13 @@ impl Group {
     /// Waits until the entry at `index` is applied here.
     pub async fn wait_applied(&self, index: u64, deadline: Instant) -> Result<(), Timeout> {
         timeout_at(deadline, self.inner.applied.wait(index))
+            .await
+            .map_err(|_| Timeout)
+    }
+
+    /// Waits until the log clock of the applied state has reached `time`.
+    pub async fn wait_log_clock(&self, time: Millis, deadline: Instant) -> Result<(), Timeout> {
+        timeout_at(deadline, self.inner.applied.wait_log_clock(time))
             .await
             .map_err(|_| Timeout)
     }

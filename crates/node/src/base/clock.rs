@@ -28,6 +28,10 @@ use crate::metric_definitions::{CLOCK_OFFSET_MILLISECONDS, CLOCK_OFFSET_SECONDS}
 /// milliseconds.
 const LEAP_MS_MAX: u64 = 60_000;
 
+/// For how long after its time something may still be served or used, milliseconds. It covers the
+/// pause between two ticks of the log clock, and the usual difference between two nodes' clocks.
+pub(crate) const EXPIRY_LATE_MS_MAX: u64 = 1_000;
+
 /// The operating system's clock.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct SystemClock;
@@ -108,6 +112,18 @@ impl ClockGuard {
         believed && self.trusted()
     }
 
+    /// The cluster's time when this clock shows `now`, as well as this node can tell without the
+    /// log. A clock that was set back since a quorum agreed with it does not delay this time.
+    pub(crate) fn estimate(&self, now: Millis) -> Millis {
+        if !self.trusted() {
+            return Millis(now.0.saturating_add_signed(-self.offset_ms()));
+        }
+        let steady = self
+            .confirmation()
+            .map(|(then, at)| then.plus(at.elapsed().as_millis() as u64));
+        now.max(steady.unwrap_or(now))
+    }
+
     /// Whether a quorum has agreed with this clock since the start.
     pub(crate) fn confirmed(&self) -> bool {
         self.confirmation().is_some()
@@ -163,6 +179,18 @@ mod tests {
                 "{ahead:?}"
             );
         }
+    }
+
+    #[test]
+    fn the_estimate_corrects_a_wrong_clock() {
+        let (guard, now) = (ClockGuard::new(500), Millis(1_000_000));
+        assert_eq!(guard.estimate(now), now);
+        guard.measured(at(now), vec![20, -3], 3);
+        assert!(guard.estimate(now.minus(60_000)) >= now, "it was set back");
+        guard.measured(at(now), vec![9_000, 9_000], 3);
+        assert_eq!(guard.estimate(now), now.plus(9_000));
+        guard.measured(at(now), vec![-9_000, -9_000], 3);
+        assert_eq!(guard.estimate(now), now.minus(9_000));
     }
 
     /// Prometheus expects seconds. The gauge in milliseconds remains for existing dashboards.

@@ -11,7 +11,8 @@ use holdfast_markers::planted;
 use holdfast_storage::reading::TOGETHER;
 use holdfast_storage::schema::item::{self, Scanned, Scope};
 use holdfast_types::{
-    AccountId, FieldViolation, HELD_ITEMS, Inventory, Item, ItemObstacle, ItemPlace, RealmId, Rejection,
+    AccountId, FieldViolation, HELD_ITEMS, Inventory, Item, ItemObstacle, ItemPlace, Millis, RealmId,
+    Rejection,
 };
 use holdfast_wire::convert::items::{self as messages, GetItems, ListItems};
 use holdfast_wire::status::Problem;
@@ -79,13 +80,18 @@ fn readable<T>(found: Found<T>) -> Result<(AccountId, T), Problem> {
 impl Read for v1::GetItemRequest {
     async fn answer(self, calls: &Calls, call: &Call) -> Result<Self::Response, Failure> {
         let get = messages::get_item(self)?;
-        let fresh = rows_for(calls, call, &get, |_| "name".to_owned()).await?;
-        let (key, log_clock) = (&get.keys[0], fresh.log_clock()?);
-        let (account, item) = readable(
-            fresh
-                .read(|rows| accounts::find_item(rows, key, log_clock))
-                .await?,
-        )?;
+        let key = &get.keys[0];
+        let (fresh, account, item) = loop {
+            let fresh = rows_for(calls, call, &get, |_| "name".to_owned()).await?;
+            let clock = fresh.expiry_clock()?;
+            let (account, item) = readable(fresh.read(|rows| accounts::find_item(rows, key, clock)).await?)?;
+            if fresh
+                .may_serve(item.as_ref().and_then(|item| item.expire_time))
+                .await?
+            {
+                break (fresh, account, item);
+            }
+        };
         let item = item.ok_or_else(|| Problem::of_item(ItemObstacle::Absent))?;
         Ok(v1::GetItemResponse {
             item: Some(messages::to_message(
@@ -100,68 +106,94 @@ impl Read for v1::GetItemRequest {
 impl Read for v1::BatchGetItemsRequest {
     async fn answer(self, calls: &Calls, call: &Call) -> Result<Self::Response, Failure> {
         let get = messages::batch_get_items(&self)?;
-        let fresh = rows_for(calls, call, &get, |at| format!("names[{at}]")).await?;
-        let log_clock = fresh.log_clock()?;
-        let mut answer = v1::BatchGetItemsResponse {
-            consistency_token: fresh.token(),
-            ..Default::default()
-        };
-        let (mut names, mut bytes) = (self.names.into_iter(), 0);
-        for keys in get.keys.chunks(TOGETHER) {
-            if bytes > ANSWER_BYTES {
-                break;
-            }
-            let found = fresh.read_each(keys, |rows, key| accounts::find_item(rows, key, log_clock));
-            for (found, name) in found.await?.into_iter().zip(&mut names) {
-                match found {
-                    Found::In(_, Some(item)) => {
-                        let item = messages::to_message(name, item);
-                        bytes += item.encoded_len();
-                        match bytes <= ANSWER_BYTES {
-                            true => answer.items.push(item),
-                            false => answer.unread_names.push(item.name),
-                        }
-                    }
-                    Found::In(_, None) | Found::Refused(_) => answer.not_found_names.push(name),
-                    Found::Moving => return Err(Rejection::ItemsMoving.into()),
-                }
+        loop {
+            let fresh = rows_for(calls, call, &get, |at| format!("names[{at}]")).await?;
+            let (answer, end) = batch(&fresh, &get, &self.names).await?;
+            if fresh.may_serve(end).await? {
+                return Ok(answer);
             }
         }
-        answer.unread_names.extend(names);
-        Ok(answer)
     }
+}
+
+/// The answer to a batch, and when the first of its items expires.
+async fn batch(
+    fresh: &FreshRows<'_>,
+    get: &GetItems,
+    names: &[String],
+) -> Result<(v1::BatchGetItemsResponse, Option<Millis>), Failure> {
+    let (clock, mut end) = (fresh.expiry_clock()?, None);
+    let mut answer = v1::BatchGetItemsResponse {
+        consistency_token: fresh.token(),
+        ..Default::default()
+    };
+    let (mut names, mut bytes) = (names.iter().cloned(), 0);
+    for keys in get.keys.chunks(TOGETHER) {
+        if bytes > ANSWER_BYTES {
+            break;
+        }
+        let found = fresh.read_each(keys, |rows, key| accounts::find_item(rows, key, clock));
+        for (found, name) in found.await?.into_iter().zip(&mut names) {
+            match found {
+                Found::In(_, Some(item)) => {
+                    end = first_end(end, &item);
+                    let item = messages::to_message(name, item);
+                    bytes += item.encoded_len();
+                    match bytes <= ANSWER_BYTES {
+                        true => answer.items.push(item),
+                        false => answer.unread_names.push(item.name),
+                    }
+                }
+                Found::In(_, None) | Found::Refused(_) => answer.not_found_names.push(name),
+                Found::Moving => return Err(Rejection::ItemsMoving.into()),
+            }
+        }
+    }
+    answer.unread_names.extend(names);
+    Ok((answer, end))
+}
+
+fn first_end(so_far: Option<Millis>, item: &Item) -> Option<Millis> {
+    so_far.into_iter().chain(item.expire_time).min()
 }
 
 impl Read for v1::ListItemsRequest {
     async fn answer(self, calls: &Calls, call: &Call) -> Result<Self::Response, Failure> {
         let list = messages::list_items(self)?;
-        let fresh = fresh_rows(&calls.shard, &list.realm, &list.freshness, call.deadline).await?;
-        if let Some(collection) = &list.collection {
-            if collection != HELD_ITEMS {
-                require_declared(&fresh, collection, || "parent".to_owned())?;
+        loop {
+            let fresh = fresh_rows(&calls.shard, &list.realm, &list.freshness, call.deadline).await?;
+            if let Some(collection) = &list.collection {
+                if collection != HELD_ITEMS {
+                    require_declared(&fresh, collection, || "parent".to_owned())?;
+                }
+                collections::require(&calls.shard, &call.caller, fresh.realm(), collection, Use::Read)?;
             }
-            collections::require(&calls.shard, &call.caller, fresh.realm(), collection, Use::Read)?;
+            let owner = match &list.account {
+                Some(id) => Some(readable(
+                    fresh.read(|rows| accounts::find_inventory(rows, id)).await?,
+                )?),
+                None => None,
+            };
+            let page = Page {
+                clock: fresh.expiry_clock()?,
+                calls,
+                call,
+                fresh: &fresh,
+                list: &list,
+                owner,
+            };
+            let (answer, end) = page.read().await?;
+            if fresh.may_serve(end).await? {
+                return Ok(answer);
+            }
         }
-        let owner = match &list.account {
-            Some(id) => Some(readable(
-                fresh.read(|rows| accounts::find_inventory(rows, id)).await?,
-            )?),
-            None => None,
-        };
-        Page {
-            calls,
-            call,
-            fresh: &fresh,
-            list: &list,
-            owner,
-        }
-        .read()
-        .await
     }
 }
 
 /// One page of a list.
 struct Page<'a> {
+    /// The time that decides what has expired.
+    clock: Millis,
     calls: &'a Calls,
     call: &'a Call,
     fresh: &'a FreshRows<'a>,
@@ -171,7 +203,8 @@ struct Page<'a> {
 }
 
 impl Page<'_> {
-    async fn read(mut self) -> Result<v1::ListItemsResponse, Failure> {
+    /// The page, and when the first of its items expires.
+    async fn read(mut self) -> Result<(v1::ListItemsResponse, Option<Millis>), Failure> {
         let (fresh, list, shard) = (self.fresh, self.list, &self.calls.shard);
         let account = self.owner.as_ref().map(|(id, _)| id.clone());
         let first = account.as_ref().zip(list.collection.as_ref());
@@ -192,13 +225,14 @@ impl Page<'_> {
             consistency_token: fresh.token(),
             ..Default::default()
         };
-        let (mut bytes, mut scanned) = (0, 0_usize);
+        let (mut bytes, mut scanned, mut end) = (0, 0_usize, None);
         while let Some(row) = rows.next() {
             let Scanned { position, item } = row.map_err(|error| shard.stop_on_unreadable_row(&error))?;
             scanned += 1;
             if let Some((key, item)) = item
                 && self.has(&key, &item).await?
             {
+                end = first_end(end, &item);
                 let item =
                     messages::to_message(messages::item_name(&list.realm, &key.account, &key.place), item);
                 bytes += item.encoded_len();
@@ -215,7 +249,7 @@ impl Page<'_> {
                 tokio::task::yield_now().await;
             }
         }
-        Ok(answer)
+        Ok((answer, end))
     }
 
     /// Whether a stored item belongs to the list.
@@ -242,7 +276,7 @@ impl Page<'_> {
         if inventory.moving.is_some() {
             return Err(Rejection::ItemsMoving.into());
         }
-        let is_listed = accounts::is_listed(inventory, place, item, self.fresh.log_clock()?);
+        let is_listed = accounts::is_listed(inventory, place, item, self.clock);
         if is_listed && self.list.collection.is_none() {
             collections::require(
                 &self.calls.shard,

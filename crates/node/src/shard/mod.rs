@@ -2,10 +2,13 @@
 //!
 //! `reads` makes the local state as fresh as a caller requires, and `rows` reads it. `realms` and
 //! `rules` find the two rows that every call needs: its realm, and who may do what. `keys`
-//! opens secrets. Nothing here changes a row; that takes a [`Writer`](crate::write::Writer).
+//! opens secrets, and `expiry` keeps expired items out of answers.
+//!
+//! Nothing here changes a row; that takes a [`Writer`](crate::write::Writer).
 
 pub(crate) mod collections;
 pub(crate) mod founding;
+mod expiry;
 pub(crate) mod keys;
 pub(crate) mod reads;
 mod realm_cache;

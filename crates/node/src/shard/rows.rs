@@ -11,7 +11,7 @@ use holdfast_storage::engine::{EngineError, View};
 use holdfast_storage::reading::{self, Likely, Reading};
 use holdfast_storage::schema::RowView;
 use holdfast_types::{Millis, Realm, RealmId};
-use holdfast_wire::convert::reads::Freshness;
+use holdfast_wire::convert::reads::{Freshness, ReadMode};
 use holdfast_wire::status::{OutcomeView, Problem};
 
 use crate::base::deadline::Deadline;
@@ -21,8 +21,10 @@ use crate::shard::{Shard, realms};
 
 /// A realm's rows, as fresh as a call requires.
 pub(crate) struct FreshRows<'s> {
-    shard: &'s Shard,
-    deadline: Deadline,
+    pub(super) shard: &'s Shard,
+    pub(super) deadline: Deadline,
+    /// Whether the call accepts old rows.
+    pub(super) is_stale: bool,
     realm: Arc<Versioned<Realm>>,
     /// For scans.
     pub(crate) view: Arc<dyn View>,
@@ -41,6 +43,7 @@ pub(crate) async fn fresh_rows<'s>(
     Ok(FreshRows {
         shard,
         deadline,
+        is_stale: matches!(freshness.mode, ReadMode::Stale(_)),
         realm: realms::by_name(shard, &view, realm)?,
         view,
         index,
@@ -57,7 +60,7 @@ impl FreshRows<'_> {
         self.shard.token(self.realm().number, self.index)
     }
 
-    /// The log clock of these rows, which decides what has expired.
+    /// The log clock of these rows.
     pub(crate) fn log_clock(&self) -> Result<Millis, Failure> {
         Ok(self.shard.state_in(&*self.view)?.stamp.millis())
     }

@@ -31,7 +31,9 @@ const LEADER_ROUNDS: [(&str, Duration, Round); 17] = [
     ("founding the realm", Duration::from_millis(100), |parts| {
         founding::found_realm(&parts.writer).boxed()
     }),
-    ("the log clock", TICK, |parts| duties::tick(&parts.writer).boxed()),
+    ("the log clock", Duration::from_millis(100), |parts| {
+        duties::tick(&parts.writer).boxed()
+    }),
     ("due changes of accounts", SWEEP, |parts| {
         due::make_due(&parts.calls, &parts.streams.bulk_reads).boxed()
     }),

@@ -61,13 +61,14 @@ pub(crate) async fn start(
     permit: Option<Permit>,
 ) -> Result<Answers, Failure> {
     let shard = &streams.shard;
-    let fresh = fresh_rows(
-        shard,
-        &about.realm,
-        &about.freshness,
-        call.deadline.at_most(BEGIN),
-    )
-    .await?;
+    let deadline = call.deadline.at_most(BEGIN);
+    let fresh = loop {
+        let fresh = fresh_rows(shard, &about.realm, &about.freshness, deadline).await?;
+        // A stream cannot begin again, so it assumes an item that expires right after these rows.
+        if fresh.may_serve(Some(fresh.log_clock()?.plus(1))).await? {
+            break fresh;
+        }
+    };
     let person = fresh.read(|rows| find_person(rows, &about.account)).await?;
     let person = person.ok_or_else(|| Problem::not_readable(None))?.id;
     let inventory = fresh.read(|rows| rows.get::<kind::Inventory>(&person)).await?;
@@ -79,6 +80,7 @@ pub(crate) async fn start(
         ring: shard.keys.ring.clone(),
         index: fresh.index,
         log_clock: fresh.log_clock()?,
+        expiry_clock: fresh.expiry_clock()?,
         withheld: BTreeSet::new(),
         parts: VecDeque::new(),
     };
@@ -133,6 +135,7 @@ struct Export {
     ring: Arc<Keyring>,
     index: u64,
     log_clock: Millis,
+    expiry_clock: Millis,
     withheld: BTreeSet<String>,
     parts: VecDeque<Part>,
 }
@@ -340,7 +343,9 @@ impl Export {
             let Scanned { position, item } = row?;
             if let Some((key, item)) = item
                 && !key.place.is_internal()
-                && inventory.value.has(&key.place.collection, &item, self.log_clock)
+                && inventory
+                    .value
+                    .has(&key.place.collection, &item, self.expiry_clock)
             {
                 let is_withheld = self.withheld.contains(&key.place.collection);
                 let place = if is_withheld {

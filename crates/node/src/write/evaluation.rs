@@ -7,10 +7,12 @@ use holdfast_accounts::{
     self as accounts, EvaluateError, Evaluation, ItemAction, ItemKey, ItemsDone, Operation, Outcome, Plan,
     Request, Right, View as _, kind,
 };
+use holdfast_markers::planted;
 use holdfast_storage::schema::RowView;
-use holdfast_types::{AccountState, ItemPlace, Millis, Realm, Refusal, Rejection, Role};
+use holdfast_types::{AccountState, ItemPlace, Millis, Realm, Refusal, Rejection, Role, Stamp};
 use holdfast_wire::status::{Problem, Reason};
 
+use crate::base::clock::EXPIRY_LATE_MS_MAX;
 use crate::base::failure::Failure;
 use crate::metric_definitions::EVALUATIONS_TOTAL;
 use crate::node::Node;
@@ -27,6 +29,18 @@ pub(crate) enum NoPlan {
     Rejected(Rejection),
     /// Stored rows contradict each other.
     Inconsistent(String),
+}
+
+/// The stamp after which a request is evaluated, if `last` is the newest one. The log clock stands
+/// still in an outage. The first request afterwards moves it, so that it uses nothing that has
+/// expired meanwhile. Its entry has a later stamp, so the log agrees once it takes effect.
+pub(crate) fn current_stamp(last: Stamp, wall: Millis) -> Stamp {
+    let is_behind = last.millis().plus(EXPIRY_LATE_MS_MAX) < wall;
+    if is_behind && !planted!("expiry-by-stale-clock") {
+        last.next(wall)
+    } else {
+        last
+    }
 }
 
 /// Evaluates the request on these rows, at this time. This has no effects.

@@ -41,6 +41,8 @@ pub(super) struct Evaluator<'s> {
     /// The applied rows, under those that are proposed.
     pub(super) view: Arc<ProposedView>,
     pub(super) state: State,
+    /// Whether the log clock of `state` was moved because it had fallen behind.
+    pub(super) has_moved_clock: bool,
 }
 
 /// The result of an evaluation, and what it rests on besides its rows.
@@ -124,14 +126,25 @@ impl<'s> Evaluator<'s> {
     ) -> Result<Self, Failure> {
         // Taken now, so it includes every entry that is no longer in progress.
         let applied = shard.group.view();
-        Ok(Evaluator {
+        let mut evaluator = Evaluator {
             shard,
             term,
-            wall: shard.wall(),
+            wall: Millis(0),
+            has_moved_clock: false,
             state: tip.map_or_else(|| shard.state_in(&*applied), Ok)?,
             view: Arc::new(ProposedView::new(applied.clone(), in_progress)),
             applied,
-        })
+        };
+        evaluator.read_clock();
+        Ok(evaluator)
+    }
+
+    /// Makes the present the time of the next evaluations.
+    pub(super) fn read_clock(&mut self) {
+        self.wall = self.shard.wall();
+        let stamp = evaluation::current_stamp(self.state.stamp, self.wall);
+        self.has_moved_clock |= stamp != self.state.stamp;
+        self.state.stamp = stamp;
     }
 
     /// Evaluates requests, and waits for the files that they need.

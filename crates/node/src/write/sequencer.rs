@@ -204,6 +204,7 @@ async fn propose(writer: &Arc<Writer>, chain: &mut Chain, entry: Entry<'_>) {
     let Ready {
         term,
         base,
+        has_moved_clock,
         command,
         tip,
         written,
@@ -216,7 +217,8 @@ async fn propose(writer: &Arc<Writer>, chain: &mut Chain, entry: Entry<'_>) {
     // If the state differs, the answers rest on entries in progress, or an entry whose outcome was
     // unknown has been applied since their evaluation. In that case, the entry proposed here has no
     // effect, and its requests are evaluated again.
-    if prepared.iter().all(Prepared::is_mere_answer) && writer.shard.group.state().digest == base {
+    let changes_nothing = !has_moved_clock && prepared.iter().all(Prepared::is_mere_answer);
+    if changes_nothing && writer.shard.group.state().digest == base {
         Prepared::enter(&prepared, Stage::Confirm);
         tokio::spawn(confirm(writer.clone(), prepared, tally, term));
         return;

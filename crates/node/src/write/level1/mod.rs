@@ -33,7 +33,9 @@ use tokio::time::Instant;
 use tracing::Instrument;
 
 use super::answered;
-use super::evaluation::{ATTEMPTS, NoPlan, allow, applied, contended, count, evaluate_on, outcome, room_for};
+use super::evaluation::{
+    ATTEMPTS, NoPlan, allow, applied, contended, count, current_stamp, evaluate_on, outcome, room_for,
+};
 use super::proposal::{ProposalOutcome, leading, proposal_outcome, propose};
 use crate::base::admission::Permit;
 use crate::base::deadline::Deadline;
@@ -193,7 +195,9 @@ fn evaluate(shard: &Shard, request: &Request) -> Result<Evaluated, Failure> {
     let rows = RowView::new(view, realm)
         .for_a_plan(&state)
         .sharing(shard.realms.inhabited(request.realm));
-    let evaluation = evaluate_on(&rows, shard.wall(), state.stamp.millis(), request).map_err(unreadable)?;
+    let wall = shard.wall();
+    let log_clock = current_stamp(state.stamp, wall).millis();
+    let evaluation = evaluate_on(&rows, wall, log_clock, request).map_err(unreadable)?;
     Ok(Evaluated {
         rows,
         index,

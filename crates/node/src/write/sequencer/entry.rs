@@ -70,6 +70,8 @@ pub(super) struct Ready {
     pub(super) term: u64,
     /// The digest of the state that it was evaluated on.
     pub(super) base: [u8; 16],
+    /// Whether its answers rest on a time that the log has not reached.
+    pub(super) has_moved_clock: bool,
     pub(super) command: Command,
     /// The state once it is applied.
     pub(super) tip: State,
@@ -113,7 +115,7 @@ impl<'c> Entry<'c> {
 
     pub(super) async fn take(&mut self, waiting: Waiting) {
         // The entry may have waited for those in progress since it began.
-        self.on.wall = self.writer.shard.wall();
+        self.on.read_clock();
         match waiting {
             Waiting::Job(job) => self.take_job(job).await,
             Waiting::Rows(rows) => {
@@ -347,6 +349,7 @@ impl<'c> Entry<'c> {
         Ready {
             term: self.on.term,
             base: self.on.state.digest,
+            has_moved_clock: self.on.has_moved_clock,
             command: Command {
                 epoch: tip.epoch,
                 wall: self.on.wall,
