@@ -2,8 +2,8 @@
 //!
 //! Replication uses one bidirectional stream. Requests are sent as the log grows, and answers
 //! arrive in order. The stream has no deadline, but it ends if a request stays unanswered for too
-//! long. Snapshots have their own limits ([`snapshots`]). Everything else is a call with a
-//! deadline, so that an unresponsive peer never blocks this node.
+//! long ([`patience`]). Snapshots have their own limits ([`snapshots`]). Everything else is a call
+//! with a deadline, so that an unresponsive peer never blocks this node.
 //!
 //! `peers` has the connections, and what the senders of messages share. Messages from other members
 //! arrive in `group::peer_service`.
@@ -14,6 +14,8 @@ pub(crate) mod compression;
 pub(crate) mod confirmed;
 pub(crate) mod convert;
 mod heartbeats;
+mod held_entries;
+mod patience;
 pub(crate) mod peers;
 pub(crate) mod relay;
 pub(crate) mod request_stream;
@@ -21,7 +23,6 @@ mod snapshots;
 mod stand_in_replies;
 pub(crate) mod stand_ins;
 
-use std::collections::VecDeque;
 use std::future::Future;
 use std::pin::Pin;
 use std::sync::Arc;
@@ -38,11 +39,12 @@ use holdfast_wire::internal as wire;
 use openraft::errors::{NetworkError, RPCError, ReplicationClosed, StreamingError, Timeout, Unreachable};
 use openraft::network::{RPCOption, RPCTypes, RaftNetworkFactory, RaftNetworkV2, stream_append_sequential};
 use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, StreamAppendError, TransferLeaderError,
-    TransferLeaderRequest, TransferLeaderResponse, VoteRequest, VoteResponse,
+    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, StreamAppendError, StreamAppendResult,
+    TransferLeaderError, TransferLeaderRequest, TransferLeaderResponse, VoteRequest, VoteResponse,
 };
 use openraft::{OptionalSend, storage::Snapshot};
 use parking_lot::Mutex;
+use prost::Message;
 use tokio::time::Instant;
 use tonic::{Code, Response, Status, Streaming};
 
@@ -50,6 +52,7 @@ use crate::config::PeerAddresses;
 use crate::log::store::LogStore;
 use crate::network::compression::Compressible;
 use crate::network::heartbeats::LateAnswer;
+use crate::network::patience::{Slowness, Unanswered};
 use crate::network::peers::{Peers, Purpose};
 use crate::runtime::timeout;
 use crate::snapshot::SnapshotData;
@@ -77,6 +80,8 @@ pub(crate) struct Network {
     addresses: PeerAddresses,
     purpose: Purpose,
     late_answer: LateAnswer,
+    slowness: Slowness,
+    has_replicated: bool,
 }
 
 impl NetworkFactory {
@@ -89,6 +94,8 @@ impl NetworkFactory {
             addresses: node.clone(),
             purpose,
             late_answer: LateAnswer::default(),
+            slowness: Slowness::default(),
+            has_replicated: false,
         }
     }
 }
@@ -124,12 +131,8 @@ impl Network {
     fn client(
         &self,
     ) -> Result<wire::peer_service_client::PeerServiceClient<tonic::transport::Channel>, RpcError> {
-        let purpose = match self.purpose {
-            Purpose::Common if self.peers.is_far(self.target) => Purpose::Distant,
-            purpose => purpose,
-        };
         self.peers
-            .client(&self.address(), purpose)
+            .client(&self.address(), self.purpose)
             .map_err(|status| self.error(&status))
     }
 
@@ -186,8 +189,8 @@ impl Network {
         }
     }
 
-    /// How long one request of the replication stream may stay unanswered. This is longer than a
-    /// call's timeout, because the answer waits for the peer's disk.
+    /// How long a small request of the replication stream may stay unanswered. This is longer than
+    /// a call's timeout, because the answer waits for the peer's disk.
     fn stream_ttl(&self) -> Duration {
         Duration::from_millis(
             self.peers
@@ -209,7 +212,18 @@ impl Network {
         &self,
         rpc: AppendEntriesRequest<TypeConfig>,
     ) -> Result<AppendEntriesResponse<TypeConfig>, RpcError> {
-        let ttl = self.call_ttl();
+        Ok(match self.append_within(rpc, self.call_ttl()).await? {
+            Ok(matched) => AppendEntriesResponse::PartialSuccess(matched),
+            Err(StreamAppendError::Conflict(_)) => AppendEntriesResponse::Conflict,
+            Err(StreamAppendError::HigherVote(vote)) => AppendEntriesResponse::HigherVote(vote),
+        })
+    }
+
+    async fn append_within(
+        &self,
+        rpc: AppendEntriesRequest<TypeConfig>,
+        ttl: Duration,
+    ) -> Result<StreamAppendResult<TypeConfig>, RpcError> {
         let term = rpc.vote.leader_id.term;
         this_leader_committed(&self.peers, &rpc);
         let request = convert::append_to_wire(rpc, Some(self.header(ttl)));
@@ -219,14 +233,40 @@ impl Network {
             .await?;
         self.peers.backoff_reset.answered(self.target);
         let result = convert::append_reply_from_wire(reply).map_err(|status| self.error(&status))?;
-        Ok(match result {
-            Ok(matched) => {
-                self.note_matched(term, matched.as_ref());
-                AppendEntriesResponse::PartialSuccess(matched)
+        if let Ok(matched) = &result {
+            self.note_matched(term, matched.as_ref());
+        }
+        Ok(result)
+    }
+
+    /// Opens a replication stream. The member accepts it once it has the whole first request.
+    async fn open_stream(
+        &self,
+        requests: impl Stream<Item = wire::AppendRequest> + Send + 'static,
+        unanswered: &Mutex<Unanswered>,
+    ) -> Result<Streaming<wire::AppendReply>, RpcError> {
+        let client = self.peers.client(&self.address(), Purpose::Replication);
+        let mut client = client.map_err(|status| self.error(&status))?;
+        let mut call = Box::pin(client.stream_append(requests));
+        loop {
+            if let Ok(answers) = timeout(self.stream_ttl(), &mut call).await {
+                return answers
+                    .map(Response::into_inner)
+                    .map_err(|status| self.error(&status));
             }
-            Err(StreamAppendError::Conflict(_)) => AppendEntriesResponse::Conflict,
-            Err(StreamAppendError::HigherVote(vote)) => AppendEntriesResponse::HigherVote(vote),
-        })
+            self.unless_late(unanswered)?;
+        }
+    }
+
+    /// Fails if a replication stream has waited too long for an answer. The next stream then gets a
+    /// new connection, because this one is dead or has a backlog.
+    fn unless_late(&self, unanswered: &Mutex<Unanswered>) -> Result<(), RpcError> {
+        let Some(limit) = unanswered.lock().give_up_if_late() else {
+            return Ok(());
+        };
+        reached!("network.replication-unanswered");
+        self.peers.disconnect(&self.address(), Purpose::Replication);
+        Err(self.timed_out(RPCTypes::AppendEntries, limit))
     }
 
     async fn replicate<S>(&self, input: S) -> Result<BoxStream<'static, AppendResult>, RpcError>
@@ -245,12 +285,15 @@ impl Network {
         // Wait for the first request before connecting. After a failure, openraft pauses by
         // delaying this request. If this node connected first, it would try a peer that refuses
         // connections again and again without a pause.
-        let Some(first) = input.next().await else {
+        let Some(mut first) = input.next().await else {
             if outdated.load(Ordering::Relaxed) {
                 return Err(purged().into());
             }
             return Ok(futures::stream::empty().boxed());
         };
+        if let Some(answer) = Box::pin(self.skip_held(&mut first)).await? {
+            return Ok(futures::stream::iter([Ok(answer)]).boxed());
+        }
         let term = first.vote.leader_id.term;
         let trace_parent = trace::of_entries(&first.entries);
         let input = self.peers.commit_notices.delay(&first, input);
@@ -262,26 +305,22 @@ impl Network {
             });
             return Ok(held.boxed());
         }
-        let unanswered: Arc<Mutex<VecDeque<Instant>>> = Arc::default();
+        let unanswered = Unanswered::new(self.stream_ttl(), self.slowness.clone());
+        let unanswered = Arc::new(Mutex::new(unanswered));
         let sent = unanswered.clone();
         let mut header = self.header(Duration::ZERO);
         header.trace_parent = trace_parent;
         let mut header = Some(header);
         let (peers, target) = (self.peers.clone(), self.target);
         let requests = input.map(move |request| {
-            sent.lock().push_back(Instant::now());
             this_leader_committed(&peers, &request);
             let request = convert::append_to_wire(request, header.take());
-            match request.header.is_none() && peers.compresses_for(target) {
-                true => request.compress(),
-                false => request,
-            }
+            let compresses = request.header.is_none() && peers.compresses_for(target);
+            let request = if compresses { request.compress() } else { request };
+            sent.lock().sent(request.encoded_len());
+            request
         });
-        let mut client = self.client()?;
-        let call = client.stream_append(requests);
-        let answers = self
-            .call(RPCTypes::AppendEntries, self.stream_ttl(), call)
-            .await?;
+        let answers = self.open_stream(requests, &unanswered).await?;
         let replies = Replies {
             _hold: hold,
             network: self.clone(),
@@ -322,6 +361,10 @@ impl RaftNetworkV2<TypeConfig> for Network {
     {
         if self.purpose == Purpose::Heartbeat {
             return stream_append_sequential(self, input, option);
+        }
+        if !std::mem::replace(&mut self.has_replicated, true) {
+            // The connection of an earlier term may have died unnoticed.
+            self.peers.disconnect(&self.address(), Purpose::Replication);
         }
         Box::pin(async move {
             let (peers, target) = (self.peers.clone(), self.target);
@@ -489,8 +532,7 @@ struct Replies {
     /// The leader's term.
     term: u64,
     answers: Streaming<wire::AppendReply>,
-    /// When the unanswered requests were sent.
-    unanswered: Arc<Mutex<VecDeque<Instant>>>,
+    unanswered: Arc<Mutex<Unanswered>>,
     /// Whether the requests ended because the next entries to send have been purged.
     outdated: Arc<AtomicBool>,
 }
@@ -503,13 +545,12 @@ impl Replies {
             if let Ok(answer) = timeout(ttl, self.answers.message()).await {
                 break answer;
             }
-            let oldest = self.unanswered.lock().front().copied();
-            if oldest.is_some_and(|sent| sent.elapsed() >= ttl) {
-                reached!("network.replication-unanswered");
-                return Some((Err(self.network.timed_out(RPCTypes::AppendEntries, ttl)), None));
+            let is_idle = self.unanswered.lock().is_empty();
+            if !is_idle && let Err(late) = self.network.unless_late(&self.unanswered) {
+                return Some((Err(late), None));
             }
         };
-        self.unanswered.lock().pop_front();
+        self.unanswered.lock().answered();
         match answer.and_then(|answer| answer.map(convert::append_reply_from_wire).transpose()) {
             Ok(Some(Ok(matched))) => {
                 self.network.note_matched(self.term, matched.as_ref());

@@ -1,8 +1,8 @@
 //! Connections to the other members.
 //!
 //! Each peer has one channel for everything that is answered quickly. Heartbeats have a separate
-//! channel, so that no backlog delays them. Snapshots have one too, so that they do not delay other
-//! messages. Channels connect on first use and reconnect by themselves.
+//! channel, so that no backlog delays them. Log entries and snapshots each have one too, so that
+//! they do not delay other messages. Channels connect on first use and reconnect by themselves.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -34,6 +34,8 @@ pub(crate) const MESSAGE_BYTES_MAX: usize = 64 << 20;
 
 /// How long connecting may take. With TLS, that is two round trips, perhaps around the world.
 const CONNECT: Duration = Duration::from_secs(1);
+/// How long a ping may take on a connection for log entries.
+const REPLICATION_PONG: Duration = Duration::from_secs(600);
 /// The minimum time between two log messages about a member that rejects this node.
 const TELL_OF_REFUSALS: Duration = Duration::from_secs(60);
 /// The minimum time between two log messages about a member that cannot be sent a snapshot.
@@ -70,10 +72,10 @@ impl Told {
 /// What a channel is for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Purpose {
-    /// Replication, votes, read indexes.
+    /// Votes, read indexes.
     Common,
-    /// Replication to another region, where a backlog can be seconds long.
-    Distant,
+    /// Log entries, whose backlog can be seconds long.
+    Replication,
     /// Heartbeats.
     Heartbeat,
     /// Snapshots, which are large.
@@ -215,6 +217,11 @@ impl Peers {
         self.channels.lock().clear();
     }
 
+    /// Has the next call open a new connection. Calls that have begun end on the old one.
+    pub(crate) fn disconnect(&self, address: &str, purpose: Purpose) {
+        self.channels.lock().remove(&(address.to_owned(), purpose));
+    }
+
     /// A client for the peer at `address`.
     pub(crate) fn client(
         &self,
@@ -244,9 +251,9 @@ impl Peers {
             Purpose::Common | Purpose::Heartbeat => alive * 2,
             Purpose::Snapshot if planted!("snapshot-pings-impatient") => alive * 2,
             // A ping waits behind the chunks, and a broken connection undoes the whole transfer.
-            Purpose::Snapshot | Purpose::Distant => {
-                Duration::from_millis(self.config.snapshot_silence_ms_max).max(alive * 2)
-            }
+            Purpose::Snapshot => Duration::from_millis(self.config.snapshot_silence_ms_max).max(alive * 2),
+            // A ping waits behind the entries. The stream notices a dead connection by itself.
+            Purpose::Replication => REPLICATION_PONG,
         };
         let endpoint = Endpoint::from_shared(format!("{scheme}://{address}"))
             .map_err(|error| {

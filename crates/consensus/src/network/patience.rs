@@ -1,0 +1,124 @@
+//! How long a request of the replication stream may stay unanswered.
+//!
+//! A member answers once it has a whole request, and one entry can have megabytes. So a request
+//! gets time for its bytes. That time doubles whenever it was too short, so that the same bytes are
+//! not sent for ever.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU32, Ordering};
+use std::time::Duration;
+
+use holdfast_markers::planted;
+use tokio::time::Instant;
+
+/// The slowest link that needs no second attempt.
+const BYTES_PER_SECOND: u32 = 50_000;
+/// The largest factor for the time of the bytes. A slower link is full with heartbeats.
+const SLOWNESS_MAX: u32 = 16;
+/// Smaller requests say nothing about the speed of a link.
+const TELLING_BYTES: usize = 16 << 10;
+
+/// The factor for the time of the bytes to one member. It outlasts a stream.
+#[derive(Clone)]
+pub(super) struct Slowness(Arc<AtomicU32>);
+
+impl Default for Slowness {
+    fn default() -> Self {
+        Slowness(Arc::new(AtomicU32::new(1)))
+    }
+}
+
+/// The unanswered requests of one stream.
+pub(super) struct Unanswered {
+    /// Their sizes, oldest first.
+    bytes: VecDeque<usize>,
+    /// When the oldest one was sent, or the one before it was answered if that is later.
+    since: Instant,
+    /// The time for a request without bytes.
+    ttl: Duration,
+    slowness: Slowness,
+}
+
+impl Unanswered {
+    pub(super) fn new(ttl: Duration, slowness: Slowness) -> Self {
+        Unanswered {
+            bytes: VecDeque::new(),
+            since: Instant::now(),
+            ttl,
+            slowness,
+        }
+    }
+
+    pub(super) fn sent(&mut self, bytes: usize) {
+        if self.bytes.is_empty() {
+            self.since = Instant::now();
+        }
+        self.bytes.push_back(bytes);
+    }
+
+    pub(super) fn answered(&mut self) {
+        let bytes = self.bytes.pop_front().unwrap_or(0);
+        if bytes >= TELLING_BYTES && self.since.elapsed() < time_of(bytes) {
+            self.slowness.0.store(1, Ordering::Relaxed);
+        }
+        self.since = Instant::now();
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.bytes.is_empty()
+    }
+
+    /// Gives the stream up if its time is over, and returns that time.
+    pub(super) fn give_up_if_late(&self) -> Option<Duration> {
+        let bytes = self.bytes.iter().copied().max().unwrap_or(0);
+        let slowness = self.slowness.0.load(Ordering::Relaxed);
+        let limit = self.ttl + time_of(bytes) * slowness;
+        if self.since.elapsed() < limit {
+            return None;
+        }
+        if bytes >= TELLING_BYTES {
+            self.slowness
+                .0
+                .store(SLOWNESS_MAX.min(2 * slowness), Ordering::Relaxed);
+        }
+        Some(limit)
+    }
+}
+
+fn time_of(bytes: usize) -> Duration {
+    if bytes < TELLING_BYTES || planted!("append-times-out-on-slow-link") {
+        return Duration::ZERO;
+    }
+    Duration::from_secs(bytes as u64) / BYTES_PER_SECOND
+}
+
+#[cfg(all(test, not(madsim)))]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn the_time_for_bytes_grows_until_it_is_enough() {
+        let slowness = Slowness::default();
+        let table = [
+            (100, 1, Some(1)),
+            (1_000_000, 60, Some(21)),
+            (1_000_000, 60, Some(41)),
+            (1_000_000, 60, None),
+            (1_000_000, 60, None),
+            (100, 1, Some(1)),
+            // The link is fast again.
+            (1_000_000, 2, None),
+            (1_000_000, 60, Some(21)),
+        ];
+        for (bytes, takes_s, limit_s) in table {
+            let mut stream = Unanswered::new(Duration::from_secs(1), slowness.clone());
+            stream.sent(bytes);
+            tokio::time::sleep(Duration::from_secs(takes_s)).await;
+            assert_eq!(stream.give_up_if_late(), limit_s.map(Duration::from_secs));
+            if limit_s.is_none() {
+                stream.answered();
+            }
+        }
+    }
+}
