@@ -38,6 +38,22 @@ groups:
         annotations:
           summary: "Node {{ $labels.member }} is {{ $value }} log entries behind."
 
+      # This includes spares and read replicas.
+      - alert: HoldfastMemberStuck
+        expr: max(holdfast_alarms{kind="member_lags"}) > 0
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: A member does not answer the leader, or does not catch up. `holdfast cluster status` names it.
+
+      # A read replica stays ready while it is cut off or behind.
+      - alert: HoldfastStateOld
+        expr: holdfast_staleness_seconds > 30 and holdfast_ready == 1
+        for: 1m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} serves data that may be {{ $value | humanizeDuration }} old."
+
       # Alarms of the nodes, such as a slow disk. For some kinds there is also an alert of its own below.
       - alert: HoldfastAlarm
         expr: holdfast_alarms{kind!~"no_leader|member_lags|disk_full|clock_skew|certificate_expires|certificate_refused"} > 0

@@ -16,6 +16,21 @@ tests:
           - labels: ALERTS{alertname="HoldfastConsumerGone", alertstate="firing", consumer="gone", severity="warning"}
             value: 1
 
+  # One replica is cut off, and one is still receiving its first state.
+  - interval: 1m
+    input_series:
+      - { series: 'holdfast_staleness_seconds{instance="cut"}', values: 0+60x10 }
+      - { series: 'holdfast_ready{instance="cut"}', values: 1x10 }
+      - { series: 'holdfast_staleness_seconds{instance="new"}', values: 600x10 }
+      - { series: 'holdfast_ready{instance="new"}', values: 0x10 }
+      - { series: 'holdfast_alarms{instance="leader", kind="member_lags"}', values: 0 1x9 }
+    promql_expr_test:
+      - expr: count by (alertname, instance) (ALERTS{alertstate="firing", alertname=~".*(Old|Stuck)"})
+        eval_time: 7m
+        exp_samples:
+          - { labels: '{alertname="HoldfastStateOld", instance="cut"}', value: 1 }
+          - { labels: '{alertname="HoldfastMemberStuck"}', value: 1 }
+
   # A backup begins 24 hours after the one before. It runs for 5 hours, and then fails.
   - interval: 1m
     input_series:

@@ -15,7 +15,7 @@ use tokio::time::Instant;
 
 use crate::members::leadership::hand_over;
 use crate::members::replicas::{self, Replica};
-use crate::members::{Members, joining, messages};
+use crate::members::{Members, joining, messages, removal};
 
 /// Pause between two rounds.
 const PAUSE: Duration = Duration::from_secs(2);
@@ -100,6 +100,8 @@ pub(crate) async fn repeat(members: Arc<Members>) {
             round.count(role, answer);
             others.extend(replica);
         }
+        let answered = others.iter().map(|replica: &Replica| replica.node).collect();
+        members.contacts.end_round(&status, &answered);
         members
             .node
             .disk
@@ -137,6 +139,7 @@ async fn ask(members: &Members, member: &MemberStatus) -> Option<(Answer, Replic
     let reply = tokio::time::timeout(limit, client.report(request)).await.ok()?;
     members.rebuilding.note(member.id, reply.as_ref().err());
     let reply = reply.inspect_err(|refusal| members.shard.note_refusal(member.id, refusal));
+    let reply = reply.inspect_err(|refusal| removal::heed(&members.shard, refusal));
     let report = reply.ok()?.into_inner();
     // Releases before 0.4.0 also answer a node of another founding.
     let directory = members.shard.group.directory_of(member.id);
@@ -144,6 +147,7 @@ async fn ask(members: &Members, member: &MemberStatus) -> Option<(Answer, Replic
         return None;
     }
     joining::heed(&members.shard, &report);
+    members.contacts.heard(members.node.id(), &report);
     members.writer.reported_levels.keep(member.id, &report);
     let location = messages::location_in(&report);
     members.reported_locations.lock().insert(member.id, location);

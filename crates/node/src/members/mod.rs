@@ -8,12 +8,14 @@
 //! damaged (`rebuilding`). `comparison` asks the others about their clocks, disks and states, and
 //! `replicas` judges the states. `numbering` gives a node with an empty disk a new id, `applying`
 //! has it added without an operator, and `zones` keeps the leader in a preferred zone.
+//! `contacts` knows who can call whom, and `removal` reaches nodes that have missed theirs.
 
 pub(crate) mod applying;
 mod changes;
 pub(crate) mod comparison;
 mod founders;
 pub(crate) mod founding;
+pub(crate) mod contacts;
 pub(crate) mod joining;
 pub(crate) mod leadership;
 pub(crate) mod messages;
@@ -21,6 +23,7 @@ pub(crate) mod numbering;
 pub(crate) mod overviews;
 pub(crate) mod rebuilding;
 pub(crate) mod refusals;
+pub(crate) mod removal;
 pub(crate) mod replicas;
 pub(crate) mod roster;
 pub(crate) mod spares;
@@ -33,6 +36,7 @@ use std::sync::Arc;
 use holdfast_types::{Location, NodeId};
 use parking_lot::Mutex;
 
+use self::contacts::Contacts;
 use self::rebuilding::Rebuilding;
 use self::replicas::Differing;
 use self::zones::Tenure;
@@ -47,6 +51,7 @@ pub(crate) struct Members {
     pub(crate) shard: Arc<Shard>,
     /// The nodes that began again because their data was damaged.
     pub(crate) rebuilding: Rebuilding,
+    pub(crate) contacts: Contacts,
     writer: Arc<Writer>,
     calls: Arc<Calls>,
     /// The members whose state differs from this node's.
@@ -64,6 +69,7 @@ impl Members {
             node: calls.node.clone(),
             shard: calls.shard.clone(),
             rebuilding: Rebuilding::default(),
+            contacts: Contacts::default(),
             writer: calls.writer.clone(),
             calls: calls.clone(),
             differing: Differing::default(),

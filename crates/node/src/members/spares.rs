@@ -19,6 +19,7 @@ use holdfast_wire::status::Reason;
 use holdfast_wire::v1;
 use tokio::time::Instant;
 
+use super::Members;
 use super::messages::to_message;
 use super::zones::{voters, voters_beside};
 use crate::base::failure::Failure;
@@ -99,6 +100,28 @@ pub(super) fn has_caught_up(status: &GroupStatus, member: &MemberStatus) -> bool
         && member.snapshot.is_none()
         && status.lag_entries(member) <= BEHIND_MAX
         && member.last_heard_ms.is_some_and(responds)
+}
+
+/// Whether this node is about to get a vote: that of a voter whose address it has taken, or one
+/// that is missing for `automation.voters`. The leader's setting counts. With its own, a node could
+/// hold up the rolling update that brings the setting to the leader.
+pub(crate) fn awaits_vote(members: &Members) -> bool {
+    let status = members.shard.group.status();
+    let wanted = status
+        .leader
+        .and_then(|leader| members.contacts.voters_wanted_by(leader));
+    is_vote_due(&status, wanted.unwrap_or(members.node.config.automation.voters))
+}
+
+fn is_vote_due(status: &GroupStatus, voters_wanted: u64) -> bool {
+    let address = |id: &NodeId| {
+        let member = status.members.iter().find(|member| member.id == *id);
+        member.map(|member| &member.addresses.peer)
+    };
+    let me = &status.node_id;
+    let mut without_me = status.voter_sets.iter().filter(|set| !set.contains(me));
+    without_me
+        .any(|set| (set.len() as u64) < voters_wanted || set.iter().any(|id| address(id) == address(me)))
 }
 
 /// The best spare that is ready, to replace `old` or to be a further voter.
@@ -330,5 +353,24 @@ mod tests {
         let mut changing = status(members);
         changing.voter_sets.push(vec![1, 2, 3, 4]);
         assert_eq!(next(&changing, &settings(5, 600), HOUR), None);
+    }
+
+    #[test]
+    fn a_vote_is_due_until_the_change_is_complete() {
+        let is_due = |sets: &[&[NodeId]], wanted, own_address: &str| {
+            let mut status = status((1..=4).map(|id| member(id, MemberRole::Voter, Some(0))).collect());
+            for (member, address) in status.members.iter_mut().zip(["a", "b", "c", own_address]) {
+                member.addresses.peer = address.into();
+            }
+            status.node_id = 4;
+            status.voter_sets = sets.iter().map(|set| set.to_vec()).collect();
+            is_vote_due(&status, wanted)
+        };
+        assert!(!is_due(&[&[1, 2, 3]], 3, "d"), "a spare");
+        assert!(is_due(&[&[1, 2, 3]], 5, "d"));
+        assert!(!is_due(&[&[1, 2, 3, 4]], 5, "d"));
+        assert!(is_due(&[&[1, 2, 3]], 0, "c"));
+        assert!(is_due(&[&[1, 2, 3], &[1, 2, 4]], 0, "c"));
+        assert!(!is_due(&[&[1, 2, 4]], 0, "c"));
     }
 }

@@ -7,10 +7,14 @@
 //! no such confirmation, and neither does a follower that has lost its leader. A suspect
 //! (`replicas`) has no quorum either, because no majority confirms its state.
 //!
-//! A read replica stays ready when it is cut off. The reads that allow old data have nowhere else
-//! to go in its region.
+//! No node is ready before it has caught up once. After that, a read replica stays ready when it is
+//! cut off or behind. The reads that allow old data have nowhere else to go in its region.
+//!
+//! Rolling restarts take "ready" as the permission to stop the next voter. So a node that is about
+//! to get a vote is not ready until it has it.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -18,9 +22,11 @@ use holdfast_markers::reached;
 use tokio::time::Instant;
 
 use crate::base::lifecycle::Phase;
+use crate::members::spares;
 use crate::metric_definitions::{READY, STALENESS_SECONDS};
 use crate::observe::Observer;
 use crate::observe::overview::Newest;
+use crate::observe::stragglers::BEHIND_MAX;
 use crate::shard::Shard;
 use crate::transport::{Health, Probe, Readiness};
 
@@ -31,7 +37,9 @@ const PROBE: Duration = Duration::from_secs(2);
 const CHECK_INTERVAL: Duration = Duration::from_millis(250);
 
 /// Whether clients should use this node now.
-fn readiness(shard: &Shard) -> Readiness {
+pub(crate) fn readiness(observer: &Observer) -> Readiness {
+    let shard = &observer.shard;
+    let has_caught_up = has_caught_up(observer);
     match shard.node.lifecycle.phase() {
         Phase::Starting => Readiness::Starting,
         Phase::Draining => Readiness::Draining,
@@ -39,33 +47,56 @@ fn readiness(shard: &Shard) -> Readiness {
         Phase::Serving if shard.founded_again().is_some() => Readiness::SecondCluster,
         Phase::Serving if shard.group.is_suspect() => Readiness::NoQuorum,
         Phase::Serving if shard.is_locked() => Readiness::NoKey,
-        Phase::Serving if confirmed_lately(shard) || shard.node.config.node.read_replica => Readiness::Ready,
-        Phase::Serving if shard.leadership().leader.is_some() => Readiness::NoQuorum,
-        Phase::Serving => Readiness::NoLeader,
+        Phase::Serving if has_caught_up && shard.node.config.node.read_replica => Readiness::Ready,
+        // The leader's heartbeats arrive before the first entries.
+        Phase::Serving if !has_caught_up && !shard.is_member() => Readiness::CatchingUp,
+        Phase::Serving if !confirmed_lately(shard) => match shard.leadership().leader {
+            Some(_) => Readiness::NoQuorum,
+            None => Readiness::NoLeader,
+        },
+        Phase::Serving if !has_caught_up || is_far_behind(shard) => Readiness::CatchingUp,
+        Phase::Serving if spares::awaits_vote(&observer.members) => Readiness::NoVoteYet,
+        Phase::Serving => Readiness::Ready,
     }
+}
+
+/// Whether this node's state has been current at some time since its start.
+pub(super) fn has_caught_up(observer: &Observer) -> bool {
+    let is_current = is_current(&observer.shard);
+    observer.has_caught_up.fetch_or(is_current, Ordering::Relaxed) || is_current
+}
+
+/// Whether the state is no older than a probe and an election can make it.
+fn is_current(shard: &Shard) -> bool {
+    let election = Duration::from_millis(shard.node.config.raft.election_timeout_ms_max * 4);
+    shard.group.staleness().is_some_and(|age| age <= PROBE + election)
+}
+
+fn is_far_behind(shard: &Shard) -> bool {
+    !is_current(shard) && shard.group.staleness().is_none_or(|age| age > BEHIND_MAX)
 }
 
 /// Whether a quorum confirms a leader, or did so within the time that an election may take.
 fn confirmed_lately(shard: &Shard) -> bool {
-    let election = Duration::from_millis(shard.node.config.raft.election_timeout_ms_max * 4);
-    let age = shard.group.staleness();
-    shard.group.confirmed_leader().is_some() || age.is_some_and(|age| age <= PROBE + election)
+    shard.group.confirmed_leader().is_some() || is_current(shard)
 }
 
 /// Keeps `health` up to date until the node stops.
-pub(crate) async fn keep_up_to_date(shard: Arc<Shard>, health: Health) {
+pub(crate) async fn keep_up_to_date(observer: Arc<Observer>, health: Health) {
+    let shard = &observer.shard;
     let mut leadership = shard.group.leadership();
     let mut phases = shard.node.lifecycle.phases();
     let mut last = None;
     loop {
         let phase = *phases.borrow_and_update();
         leadership.mark_unchanged();
-        if phase == Phase::Serving && shard.group.confirmed_leader().is_none() {
+        let is_unsure = shard.group.confirmed_leader().is_none() || !has_caught_up(&observer);
+        if phase == Phase::Serving && is_unsure {
             // The node has just started, or a quorum may be back. The regular probe runs only once
             // a second, so a quorum is asked now.
             drop(shard.group.read_barrier(Instant::now() + CHECK_INTERVAL).await);
         }
-        let readiness = readiness(&shard);
+        let readiness = readiness(&observer);
         if last != Some(readiness) {
             last = Some(readiness);
             if readiness == Readiness::NoQuorum {
@@ -117,7 +148,7 @@ impl Probe for NodeProbe {
     }
 
     fn readiness(&self) -> Readiness {
-        readiness(&self.observer.shard)
+        readiness(&self.observer)
     }
 
     fn admit(&self, extensions: &tonic::Extensions) -> Result<(), tonic::Status> {

@@ -60,8 +60,8 @@ fn conditions(observer: &Observer, stragglers: &mut Stragglers) -> Vec<Condition
     }
     let is_new = observer.node.started.elapsed() < Duration::from_millis(gauges::patience_ms(&observer.node));
     if observer.shard.group.confirmed_leader().is_none() && !status.members.is_empty() && !is_new {
-        let what = "no majority of the voters confirms a leader, so nothing can be written; check that more than half of them are running";
-        raise(v1::AlarmKind::NoLeader, None, what.to_owned());
+        let what = observer.members.contacts.why_no_leader(&status);
+        raise(v1::AlarmKind::NoLeader, None, what);
     }
     if !observer.node.clock_guard.trusted() {
         let ahead = observer.node.clock_guard.offset_ms();

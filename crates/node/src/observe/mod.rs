@@ -14,6 +14,7 @@ pub(crate) mod status;
 mod stragglers;
 
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 
 use self::log_level::LogLevel;
 use crate::base::alarms::Alarms;
@@ -38,4 +39,6 @@ pub(crate) struct Observer {
     pub(crate) privacy: Arc<Privacy>,
     pub(crate) alarms: Alarms,
     pub(crate) log_level: LogLevel,
+    /// Whether the state has been current at some time since the start.
+    pub(crate) has_caught_up: AtomicBool,
 }

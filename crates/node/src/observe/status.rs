@@ -10,7 +10,7 @@ use holdfast_wire::v1;
 
 use crate::base::lifecycle::Phase;
 use crate::members::messages::{membership, to_message};
-use crate::observe::Observer;
+use crate::observe::{Observer, health};
 use crate::shard::{SHARD, size_of};
 use crate::transport::Tls;
 use crate::write::{Writer, feature_level};
@@ -21,6 +21,7 @@ pub(crate) fn node_status(observer: &Observer) -> v1::NodeStatus {
     let serving = match observer.node.lifecycle.phase() {
         Phase::Starting => v1::ServingState::Starting,
         Phase::Serving if observer.shard.group.confirmed_leader().is_none() => v1::ServingState::NoQuorum,
+        Phase::Serving if !health::has_caught_up(observer) => v1::ServingState::Starting,
         Phase::Serving => v1::ServingState::Serving,
         Phase::Draining | Phase::Stopping | Phase::Stopped => v1::ServingState::Draining,
     };

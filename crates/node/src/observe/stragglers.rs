@@ -1,13 +1,14 @@
 //! Alarms about members that do not answer the leader, or that stay far behind it.
 //!
 //! A new member is far behind, and so is one that was down for long. Both catch up by themselves.
-//! So a distance raises an alarm only if it has not shrunk for a while. A new member, and each
-//! member of a new leader, also gets some time for its first answer.
+//! So a member raises an alarm only if it lacks an old entry and has not come closer since that was
+//! written. The number of entries says little, because one may have bytes or megabytes. A new
+//! member, and each member of a new leader, also gets some time for its first answer.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
-use holdfast_consensus::{GroupStatus, MemberStatus, SnapshotStatus};
+use holdfast_consensus::{GroupStatus, MemberStatus};
 use holdfast_types::NodeId;
 use holdfast_wire::v1;
 use tokio::time::Instant;
@@ -16,28 +17,27 @@ use crate::base::alarms::Condition;
 use crate::node::Node;
 use crate::observe::gauges;
 
-/// A member that lacks more log entries than this is far behind. A healthy member lacks a few
-/// hundred under full load.
-const FAR_BEHIND_ENTRIES: u64 = 100_000;
-/// A member that is far behind must come closer within this time.
-const CLOSER_WITHIN: Duration = Duration::from_secs(60);
+/// A member that lacks an entry of this age is far behind.
+pub(super) const BEHIND_MAX: Duration = Duration::from_secs(30);
 
 /// The members that may need attention, as the leader knows them.
 #[derive(Debug, Default)]
 pub(crate) struct Stragglers {
-    far_behind: BTreeMap<NodeId, Straggler>,
+    /// Where each member was during the last [`BEHIND_MAX`], oldest first.
+    positions: BTreeMap<NodeId, VecDeque<Position>>,
     /// The members that have never answered this leader, and since when it has waited for that.
     unheard: BTreeMap<NodeId, Instant>,
 }
 
 #[derive(Debug, Clone, Copy)]
-struct Straggler {
-    /// The smallest number of entries that it has lacked.
-    least_entries: u64,
-    /// The progress of the snapshot that it receives, if it needs one.
-    snapshot: Option<SnapshotStatus>,
-    /// When it last came closer.
-    closer: Instant,
+struct Position {
+    at: Instant,
+    /// The last log index that the member has.
+    matched: u64,
+    /// The number of entries that it lacks.
+    lacks: u64,
+    /// The bytes and the share of the snapshot that it receives, if it needs one.
+    snapshot: Option<(u64, f64)>,
 }
 
 impl Stragglers {
@@ -61,8 +61,9 @@ impl Stragglers {
             let behind = status.lag_entries(member);
             self.is_stuck(id, now).then(|| {
                 format!(
-                    "node {id} is {behind} log entries behind and does not catch up; check its disk and \
-                     network"
+                    "node {id} at {} is {behind} log entries and more than {BEHIND_MAX:?} behind, and does not \
+                     catch up; check its disk and network",
+                    member.addresses.peer
                 )
             })
         };
@@ -76,35 +77,40 @@ impl Stragglers {
         others.into_iter().filter_map(condition).collect()
     }
 
-    /// Takes the number of entries that each member lacks. The number says nothing about a member
-    /// that has not accepted an entry from this leader yet.
+    /// Takes the number of entries that each member lacks.
     fn update<'a>(&mut self, now: Instant, lags: impl Iterator<Item = (&'a MemberStatus, u64)>) {
-        let before = std::mem::take(self);
+        let mut before = std::mem::take(self);
         for (member, entries) in lags {
             if member.last_heard_ms.is_none() {
                 let since = before.unheard.get(&member.id).copied().unwrap_or(now);
                 self.unheard.insert(member.id, since);
             }
-            if member.matched.is_none() || entries <= FAR_BEHIND_ENTRIES {
-                continue;
+            let mut positions = before.positions.remove(&member.id).unwrap_or_default();
+            positions.push_back(Position {
+                at: now,
+                matched: member.matched.unwrap_or(0),
+                lacks: entries,
+                snapshot: member
+                    .snapshot
+                    .map(|snapshot| (snapshot.sent_bytes, snapshot.share)),
+            });
+            while positions.get(1).is_some_and(|next| now - next.at >= BEHIND_MAX) {
+                positions.pop_front();
             }
-            let known = before.far_behind.get(&member.id);
-            let least_entries = known.map_or(entries, |known| known.least_entries.min(entries));
-            let same = known
-                .filter(|known| known.least_entries == least_entries && known.snapshot == member.snapshot);
-            let straggler = Straggler {
-                least_entries,
-                snapshot: member.snapshot,
-                closer: same.map_or(now, |known| known.closer),
-            };
-            self.far_behind.insert(member.id, straggler);
+            self.positions.insert(member.id, positions);
         }
     }
 
     /// Whether the member is far behind and has not come closer for too long.
     fn is_stuck(&self, id: NodeId, now: Instant) -> bool {
-        let straggler = self.far_behind.get(&id);
-        straggler.is_some_and(|straggler| now.duration_since(straggler.closer) >= CLOSER_WITHIN)
+        let ends = self
+            .positions
+            .get(&id)
+            .and_then(|all| all.front().zip(all.back()));
+        ends.is_some_and(|(then, last)| {
+            let is_far_behind = now - then.at >= BEHIND_MAX && last.matched < then.matched + then.lacks;
+            is_far_behind && last.lacks >= then.lacks && last.snapshot == then.snapshot
+        })
     }
 
     /// Whether the member has never answered this leader, but has had less time than `patience`.
@@ -116,7 +122,7 @@ impl Stragglers {
 
 #[cfg(test)]
 mod tests {
-    use holdfast_consensus::{MemberRole, PeerAddresses, SnapshotStep};
+    use holdfast_consensus::{MemberRole, PeerAddresses, SnapshotStatus, SnapshotStep};
 
     use super::*;
 
@@ -162,7 +168,7 @@ mod tests {
         // A new member has no position until it has received the state. When it is promoted, it has
         // caught up.
         let new = std::iter::repeat_n(None::<u64>, 200);
-        assert!(!is_stuck(new.clone(), |_| None));
+        assert!(!is_stuck(new.clone(), |second| Some(second * 1_000)));
         assert!(!is_stuck(new.chain([Some(7)]), |_| None));
         // A member that was down for long receives the state again.
         assert!(!is_stuck([Some(5_000_000); 200], |second| Some(second * 1_000)));
@@ -170,12 +176,25 @@ mod tests {
 
     #[test]
     fn a_member_that_stays_far_behind_raises_an_alarm() {
-        assert!(!is_stuck([Some(200_000); 60], |_| None));
-        assert!(is_stuck([Some(200_000); 61], |_| None));
+        assert!(!is_stuck([Some(200_000); 30], |_| None));
+        assert!(is_stuck([Some(200_000); 31], |_| None));
         let growing = (0..100).map(|second| Some(200_000 + second));
         assert!(is_stuck(growing, |_| None));
         assert!(is_stuck([Some(200_000); 61], |_| Some(5)));
-        assert!(!is_stuck([Some(FAR_BEHIND_ENTRIES); 100], |_| None));
+        assert!(is_stuck([Some(50); 31], |_| None), "few entries, but old ones");
+        assert!(is_stuck([None; 31], |_| None), "no transfer begins");
+    }
+
+    #[test]
+    fn a_member_that_lacks_only_new_entries_raises_no_alarm() {
+        assert!(!is_stuck([Some(0); 100], |_| None));
+        let (began, mut stragglers) = (Instant::now(), Stragglers::default());
+        for second in 0..100 {
+            let (now, mut member) = (began + Duration::from_secs(second), member(Some(0), None));
+            member.matched = Some(second * 1_000);
+            stragglers.update(now, [(&member, 5_000)].into_iter());
+            assert!(!stragglers.is_stuck(4, now));
+        }
     }
 
     #[test]

@@ -34,7 +34,7 @@ use crate::calls::leader_reads::Read;
 use crate::calls::router::Mutation;
 use crate::calls::telemetry::Running;
 use crate::calls::{Calls, access};
-use crate::members::{applying, joining, messages, numbering, rebuilding, replicas, roster, zones};
+use crate::members::{applying, joining, messages, numbering, rebuilding, removal, replicas, roster, zones};
 use crate::observe::{Observer, overview};
 use crate::shard::Shard;
 use crate::transport::Presented;
@@ -74,6 +74,7 @@ impl ForwardService for Service {
             .check_sender(request.header.as_ref())
             .map_err(|refusal| {
                 let refusal = joining::to_stranger(&self.shard, refusal);
+                let refusal = removal::tell(&self.shard, request.header.clone(), refusal);
                 rebuilding::with_former_ids(&self.members, refusal).for_node()
             })?;
         Ok(Response::new(report(&self.observer, sender, &request)))
@@ -222,6 +223,9 @@ fn report(observer: &Observer, sender: NodeId, request: &ReportRequest) -> Repor
         admin_port: observer.node.config.listen_admin().port().into(),
         digests: digests.map(replicas::to_message).collect(),
         location: messages::location(&observer.node.config.location()),
+        silent_members: observer.members.contacts.silent(),
+        lacks_leader: observer.shard.group.confirmed_leader().is_none(),
+        voters_wanted: observer.node.config.automation.voters,
         fit_to_lead: !leader_zones.is_empty() && zones::is_fit_to_lead(&observer.members),
         leader_zones,
     }

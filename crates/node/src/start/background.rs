@@ -12,7 +12,9 @@ use crate::calls::audit;
 use crate::duties::{
     self, TICK, backups, certificates, due, expiry, founding, indexing, privacy, realms, retention, scrubbing,
 };
-use crate::members::{applying, comparison, numbering, rebuilding, roster, spares, zones};
+use crate::members::{
+    applying, comparison, contacts, numbering, rebuilding, removal, roster, spares, zones,
+};
 use crate::observe::{Observer, health, measuring};
 use crate::shard::Shard;
 use crate::transport::Health;
@@ -27,7 +29,7 @@ const TRIM: Duration = Duration::from_secs(30);
 type Round = fn(&Observer) -> BoxFuture<'_, ()>;
 
 /// The rounds that the leader repeats, each with its name and the pause after it.
-const LEADER_ROUNDS: [(&str, Duration, Round); 17] = [
+const LEADER_ROUNDS: [(&str, Duration, Round); 18] = [
     ("founding the realm", Duration::from_millis(100), |parts| {
         founding::found_realm(&parts.writer).boxed()
     }),
@@ -52,6 +54,9 @@ const LEADER_ROUNDS: [(&str, Duration, Round); 17] = [
     ("the roster", TICK, |parts| roster::keep(&parts.members).boxed()),
     ("the leader's zone", TICK, |parts| {
         zones::prefer(&parts.members).boxed()
+    }),
+    ("the way to the leader", TICK, |parts| {
+        contacts::hand_over_if_unreachable(&parts.members).boxed()
     }),
     ("finishing upgrades", SWEEP, |parts| {
         feature_level::finalize_in_time(&parts.writer).boxed()
@@ -104,7 +109,7 @@ pub(super) fn start(parts: &Arc<Observer>, health: &Health) -> Vec<JoinHandle<()
     spawn("measuring", measuring::measure(parts.clone()).boxed());
     spawn(
         "telling its health",
-        health::keep_up_to_date(shard.clone(), health.clone()).boxed(),
+        health::keep_up_to_date(parts.clone(), health.clone()).boxed(),
     );
     spawn("comparing members", comparison::repeat(members.clone()).boxed());
     spawn("looking for damage", scrubbing::repeat(shard.clone()).boxed());
@@ -113,6 +118,10 @@ pub(super) fn start(parts: &Arc<Observer>, health: &Health) -> Vec<JoinHandle<()
         numbering::ask_until_added(shard.clone()).boxed(),
     );
     spawn("asking to join", applying::apply(shard.clone()).boxed());
+    spawn(
+        "asking about its removal",
+        removal::ask_while_cut_off(shard.clone()).boxed(),
+    );
     spawn("the audit log", audit::keep(calls.clone()).boxed());
     spawn("opening keys", privacy::keys::keep_open(shard.clone()).boxed());
     spawn("passes", privacy::pass::repeat(parts.privacy.clone()).boxed());

@@ -168,6 +168,7 @@ fn assemble(shard: Shard, exporter: Option<SpanExporter>) -> Arc<Observer> {
         backups: Arc::new(Backups::new(&streams)),
         privacy: Arc::new(Privacy::new(&streams)),
         alarms: Alarms::default(),
+        has_caught_up: false.into(),
         log_level: LogLevel::new(&shard.node.config.log.level),
         shard,
         writer,

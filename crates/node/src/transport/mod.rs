@@ -161,6 +161,10 @@ pub(crate) enum Readiness {
     NoKey,
     /// An earlier cluster has the same id.
     SecondCluster,
+    /// The node lacks too much of the log.
+    CatchingUp,
+    /// The node is about to become a voter.
+    NoVoteYet,
     /// An operator drained the node.
     Draining,
     /// The node is stopping.
@@ -177,6 +181,8 @@ impl Readiness {
             Readiness::NoQuorum => "no quorum",
             Readiness::NoKey => "no key",
             Readiness::SecondCluster => "second cluster",
+            Readiness::CatchingUp => "catching up",
+            Readiness::NoVoteYet => "no vote yet",
             Readiness::Draining => "draining",
             Readiness::Stopping => "stopping",
         }
