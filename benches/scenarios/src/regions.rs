@@ -2,7 +2,7 @@
 //!
 //! Each region is a network namespace. A small program (`distance.c`) forwards their IP packets
 //! between TUN devices, each after half a round trip. So TCP sees the real round trip. The links
-//! lose nothing, and have no limit on their bandwidth.
+//! lose nothing, and have no limit on their bandwidth unless a step [sets one](Network::limit).
 //!
 //! The benchmark has a namespace of its own, with a direct link to each region. It uses these to
 //! watch the nodes. For a load, it [moves](Network::move_to) into one region, and reaches the
@@ -11,6 +11,7 @@
 use std::fs;
 use std::io::{BufRead, BufReader};
 use std::net::Ipv4Addr;
+use std::num::NonZeroU32;
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
@@ -158,6 +159,16 @@ impl Network {
             ip(&format!("route replace {host}/32 {via} dev {link}"))?;
         }
         Ok(())
+    }
+
+    /// Limits what leaves the voters' region. Packets that would wait for over 200 ms are lost.
+    pub(crate) fn limit(&self, kbit_per_second: NonZeroU32) -> Result<()> {
+        let words =
+            format!("qdisc replace dev wan root tbf rate {kbit_per_second}kbit burst 16k latency 200ms");
+        let mut tc = self.inside(Region::Voters, Command::new("tc").args(words.split(' ')));
+        output_of(&mut tc)
+            .map(drop)
+            .context("a bandwidth needs `tc`, and `tbf` in the kernel")
     }
 
     /// The bytes of all IP packets that have left the voters' region.

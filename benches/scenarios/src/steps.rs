@@ -19,6 +19,7 @@ mod short_timeout;
 mod timed;
 
 use std::fs;
+use std::num::NonZeroU32;
 use std::path::PathBuf;
 use std::thread::sleep;
 use std::time::{Duration, Instant};
@@ -92,6 +93,8 @@ pub(crate) enum Step {
     Join {},
     /// Adds an empty read replica to Holdfast, and waits until it has caught up.
     Replica { region: Region, row: Option<String> },
+    /// Limits the bandwidth from the voters to all other regions, in a part with replicas.
+    Bandwidth { kbit_per_second: NonZeroU32 },
     /// Starts a replica that is not running, and measures how it catches up.
     CatchUp { node: u64, row: String },
     /// Has Holdfast's leader delete the start of its log, so that a new member needs a snapshot.
@@ -335,6 +338,7 @@ impl<'a> Turn<'a> {
             }
             Step::Join {} => self.join()?,
             Step::Replica { region, row } => self.add_replica(*region, row.as_deref())?,
+            Step::Bandwidth { kbit_per_second } => self.cluster.site.network()?.limit(*kbit_per_second)?,
             Step::CatchUp { node, row } => self.bring_back(*node, row)?,
             Step::ShortenLog {} => self.shorten_log()?,
             Step::IdleLeader { row } => self.idle_leader(row)?,
