@@ -24,6 +24,7 @@ mod lifecycle;
 mod open_files;
 mod operations;
 mod privacy;
+mod progress;
 mod realms;
 mod search;
 mod sequencer;

@@ -3,6 +3,7 @@
 pub(crate) mod http;
 pub(crate) mod imports;
 pub(crate) mod json;
+pub(crate) mod link;
 pub(crate) mod secured;
 pub(crate) mod stored;
 pub(crate) mod time;
