@@ -13,9 +13,9 @@
 pub(crate) mod applying;
 mod changes;
 pub(crate) mod comparison;
+pub(crate) mod contacts;
 mod founders;
 pub(crate) mod founding;
-pub(crate) mod contacts;
 pub(crate) mod joining;
 pub(crate) mod leadership;
 pub(crate) mod messages;

@@ -22,7 +22,9 @@ const ASK: Duration = Duration::from_secs(5);
 
 /// Adds to a refusal that its caller was removed from this cluster, if it was.
 pub(crate) fn tell(shard: &Shard, header: Option<ForwardHeader>, refusal: Failure) -> Failure {
-    let sender = shard.node.peers.check_cluster(header);
+    // The same id may mean another node in another founding, so all other checks must pass.
+    let to_node = shard.node.id();
+    let sender = shard.check_sender(header.map(|header| ForwardHeader { to_node, ..header }).as_ref());
     match (sender.map(|sender| roster::removed_by(shard, sender)), refusal) {
         (Ok(membership), Failure::Here(problem)) if !membership.is_empty() => {
             (*problem).fact(REMOVED_BY, membership).into()

@@ -7,8 +7,8 @@
 //! Nothing here changes a row; that takes a [`Writer`](crate::write::Writer).
 
 pub(crate) mod collections;
-pub(crate) mod founding;
 mod expiry;
+pub(crate) mod founding;
 pub(crate) mod keys;
 pub(crate) mod reads;
 mod realm_cache;

@@ -12,9 +12,7 @@ use crate::calls::audit;
 use crate::duties::{
     self, TICK, backups, certificates, due, expiry, founding, indexing, privacy, realms, retention, scrubbing,
 };
-use crate::members::{
-    applying, comparison, contacts, numbering, rebuilding, removal, roster, spares, zones,
-};
+use crate::members::{applying, comparison, contacts, numbering, rebuilding, removal, roster, spares, zones};
 use crate::observe::{Observer, health, measuring};
 use crate::shard::Shard;
 use crate::transport::Health;
