@@ -73,7 +73,7 @@ pub(crate) async fn ask_while_cut_off(shard: Arc<Shard>) {
 /// The refusal of whichever node is at `address`. No node has the id 0.
 async fn refusal_at(shard: &Shard, address: &str) -> Option<Status> {
     let request = ReportRequest {
-        header: Some(shard.node.peers.header(0)),
+        header: Some(shard.header(0)),
         ..ReportRequest::default()
     };
     let mut client = shard.node.peers.client(address).ok()?;
