@@ -1,5 +1,7 @@
 //! Servers that a test can kill, each on a loopback address or on ports of its own.
 
+mod cloud;
+
 use std::net::{Ipv4Addr, SocketAddr, TcpListener, TcpStream};
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
@@ -10,6 +12,7 @@ use std::{env, fs};
 use rustix::process::{Pid, Signal, geteuid, kill_process};
 use tempfile::TempDir;
 
+pub use self::cloud::{AZURE_ACCOUNT, AZURE_KEY};
 use crate::cluster::fresh_address;
 
 /// Time limit for a server to accept connections. After a kill, PostgreSQL waits until the last of

@@ -2,6 +2,7 @@
 //! interrupted or damaged is never restored.
 
 mod bucket;
+mod clouds;
 mod continued;
 mod founding;
 mod keys;

@@ -49,9 +49,9 @@ pub struct Backup {
 }
 
 impl Place {
-    /// Opens `s3://BUCKET/PREFIX` or a folder that exists. The credentials, the region and the
-    /// endpoint of a bucket come from the environment (`AWS_ACCESS_KEY_ID`, `AWS_REGION`,
-    /// `AWS_ENDPOINT_URL` and others) or from the machine's role.
+    /// Opens `s3://BUCKET/PREFIX`, `gs://BUCKET/PREFIX`, `az://CONTAINER/PREFIX` or a folder that
+    /// exists. The credentials and the endpoint of a bucket come from the variables of the
+    /// environment that begin with `AWS_`, `GOOGLE_` or `AZURE_`.
     pub fn open(place: &str) -> Result<Self, BackupError> {
         let variables = std::env::vars_os()
             .filter_map(|(name, value)| Some((name.into_string().ok()?, value.into_string().ok()?)));
@@ -97,7 +97,7 @@ impl Place {
         }
     }
 
-    /// Whether the answers so far have shown that this is a bucket with versions. Deleting a file
+    /// Whether this is a bucket with versions, or one that may have soft delete. Deleting a file
     /// then only hides it, until a lifecycle rule of the bucket removes it.
     pub fn keeps_versions(&self) -> bool {
         self.store.keeps_versions()

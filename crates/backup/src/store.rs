@@ -52,6 +52,19 @@ struct Opened {
     /// The common prefix of all files.
     root: Path,
     medium: Medium,
+    versions: Versions,
+}
+
+/// How it is known whether a place keeps deleted files.
+#[derive(Clone, Copy)]
+#[cfg_attr(madsim, allow(dead_code))]
+enum Versions {
+    /// It does if an answer names a version.
+    Shown,
+    /// It may, and no answer would show that.
+    Assumed,
+    /// It does not.
+    RuledOut,
 }
 
 /// What the answers have shown about a bucket.
@@ -80,7 +93,7 @@ impl std::fmt::Debug for Store {
 }
 
 impl Store {
-    /// Opens `s3://BUCKET/PREFIX` or a folder that exists.
+    /// Opens a bucket, or a folder that exists.
     pub(crate) fn open(place: &str, variables: &Variables) -> Result<Self, BackupError> {
         Ok(Store {
             opened: Arc::new(open(place, variables)?),
@@ -98,9 +111,13 @@ impl Store {
         }
     }
 
-    /// Whether an answer has shown that the bucket keeps deleted files as old versions.
+    /// Whether the bucket keeps deleted files as old versions, or may do so unseen.
     pub(crate) fn keeps_versions(&self) -> bool {
-        self.learned.keeps_versions.load(Ordering::Relaxed)
+        match self.opened.versions {
+            Versions::Shown => self.learned.keeps_versions.load(Ordering::Relaxed),
+            Versions::Assumed => true,
+            Versions::RuledOut => false,
+        }
     }
 
     /// The files and directories at the top, without what is in the directories.
@@ -120,15 +137,19 @@ impl Store {
         pick: impl Fn(&ObjectMeta) -> Option<T>,
     ) -> Result<Vec<T>, BackupError> {
         let prefix = self.opened.root.clone().join(directory);
+        let after = &after.map(|after| self.path(directory, after));
         let list = |client: Client| match after {
-            Some(after) => client.list_with_offset(Some(&prefix), &self.path(directory, after)),
+            Some(after) => client.list_with_offset(Some(&prefix), after),
             None => client.list(Some(&prefix)),
         };
         let (list, pick) = (&list, &pick);
         let picked = |client: Client| async move {
             let (mut files, mut picked) = (list(client), Vec::new());
             while let Some(file) = files.try_next().await? {
-                picked.extend(pick(&file));
+                // Some servers ignore the offset.
+                if after.as_ref().is_none_or(|after| file.location > *after) {
+                    picked.extend(pick(&file));
+                }
             }
             Ok(picked)
         };

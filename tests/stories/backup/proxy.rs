@@ -25,6 +25,9 @@ pub(super) enum Fate {
     LoseAnswer,
     /// The same before the last byte of the answer's body.
     CutAnswer,
+    /// fake-gcs-server answers an upload. It takes those of the XML API only with a signed URL, and
+    /// answers without the headers that Google sends. The proxy adds both.
+    GoogleUpload,
 }
 
 /// Decides by the request's first line and headers.
@@ -32,7 +35,7 @@ type Rule = Box<dyn FnMut(&str) -> Fate + Send>;
 
 /// A proxy on a port of its own.
 pub(super) struct Proxy {
-    address: SocketAddr,
+    pub(super) address: SocketAddr,
     rule: Arc<Mutex<Rule>>,
 }
 
@@ -82,6 +85,13 @@ async fn serve(client: TcpStream, bucket: SocketAddr, rule: Arc<Mutex<Rule>>) ->
             let body = format!("<Error><Code>{code}</Code></Error>");
             let length = body.len();
             format!("HTTP/1.1 {status} No\r\nconnection: close\r\ncontent-length: {length}\r\n\r\n{body}")
+                .into()
+        }
+        Fate::GoogleUpload => {
+            let signed = head.replacen(" HTTP/", "?X-Goog-Algorithm=none HTTP/", 1);
+            let answer = String::from_utf8(forward(bucket, &signed, &body).await?).unwrap();
+            answer
+                .replacen("\r\n", "\r\netag: \"1\"\r\nx-goog-generation: 1\r\n", 1)
                 .into()
         }
         Fate::Pass | Fate::LoseAnswer | Fate::CutAnswer => forward(bucket, &head, &body).await?,

@@ -1,37 +1,37 @@
-//! A bucket of S3 or of a service with its interface: the settings, and what its errors mean.
+//! What the buckets of all services share: the settings of their clients, and what errors mean.
 
+mod azure;
+mod google;
+mod s3;
+
+use std::str::FromStr;
 use std::sync::Arc;
 
-use object_store::aws::{AmazonS3Builder, AmazonS3ConfigKey, Checksum};
 use object_store::client::HttpError;
 use object_store::path::Path;
-use object_store::{Certificate, ClientOptions, Error, RetryConfig};
+use object_store::{Certificate, ClientOptions, Error, ObjectStore, RetryConfig};
 
 use super::patience::ATTEMPT;
 use super::real::{Medium, causes, describe};
-use super::{Client, Opened, Variables};
+use super::{Client, Opened, Variables, Versions};
 use crate::error::{StoreError, Trouble};
 
-/// How the URL of a bucket begins.
-pub(super) const SCHEME: &str = "s3://";
+/// Makes the clients for a URL, without a connection.
+type Connect = fn(&str, &Settings<'_>) -> Result<Clients, String>;
 
-/// With none of these variables, the credentials are those of the machine's role.
-const CREDENTIALS: [&str; 5] = [
-    "AWS_ACCESS_KEY_ID",
-    "AWS_WEB_IDENTITY_TOKEN_FILE",
-    "AWS_CONTAINER_CREDENTIALS_RELATIVE_URI",
-    "AWS_CONTAINER_CREDENTIALS_FULL_URI",
-    "AWS_SKIP_SIGNATURE",
-];
-/// Variables with which Amazon's tools find credentials in files. object_store reads no such files.
-const PROFILES: [&str; 3] = [
-    "AWS_PROFILE",
-    "AWS_DEFAULT_PROFILE",
-    "AWS_SHARED_CREDENTIALS_FILE",
+/// How the URLs of each service begin, and how the names of its variables do.
+const SERVICES: [(&str, &str, Connect); 3] = [
+    ("s3://", "AWS_", s3::connect),
+    ("gs://", "GOOGLE_", google::connect),
+    ("az://", "AZURE_", azure::connect),
 ];
 
-/// What the codes of S3's errors mean, where the HTTP status does not say it.
-const CODES: [(&str, Trouble); 11] = [
+/// What the codes of errors mean, where the HTTP status does not say it.
+const CODES: [(&str, Trouble); 15] = [
+    ("BlobArchived", Trouble::Cold),
+    ("BlobBeingRehydrated", Trouble::Cold),
+    ("BlobImmutableDueToPolicy", Trouble::Denied),
+    ("BlobImmutableDueToLegalHold", Trouble::Denied),
     ("InvalidObjectState", Trouble::Cold),
     ("SlowDown", Trouble::Passing),
     ("InternalError", Trouble::Passing),
@@ -48,105 +48,141 @@ const CODES: [(&str, Trouble); 11] = [
 
 /// A bucket that was opened.
 pub(super) struct Bucket {
-    uses_machine_role: bool,
+    prefix: &'static str,
+    credentials_hint: &'static str,
 }
 
-/// Opens `s3://BUCKET/PREFIX`, without a connection.
+/// The parts of [`Opened`] that depend on the service.
+struct Clients {
+    client: Client,
+    basic_client: Option<Client>,
+    versions: Versions,
+    /// What to add to a failure that the credentials may have caused.
+    credentials_hint: &'static str,
+}
+
+/// Opens `SCHEME://BUCKET/PREFIX`, without a connection.
 pub(super) fn open(url: &str, variables: &Variables) -> Result<Opened, String> {
+    let service = SERVICES.into_iter().find(|(scheme, ..)| url.starts_with(scheme));
+    let (scheme, prefix, connect) = service.ok_or(
+        "it is neither a folder nor a bucket of the form s3://BUCKET/PREFIX, gs://BUCKET/PREFIX or az://CONTAINER/PREFIX",
+    )?;
     // This fails if the process has a default provider already, which is fine.
     let _ = rustls::crypto::ring::default_provider().install_default();
-    let uses_machine_role = CREDENTIALS.iter().all(|name| get(variables, name).is_none());
-    if uses_machine_role && let Some(name) = PROFILES.iter().find(|name| get(variables, name).is_some()) {
-        return Err(format!(
-            "{name} is set, but Holdfast reads no profiles; set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, as \
-             `aws configure export-credentials --format env` prints them, or unset it to use the machine's role"
-        ));
-    }
-    // `Store::ask` repeats requests, for longer and in more cases than object_store would.
-    let once = RetryConfig {
+    let Clients {
+        client,
+        basic_client,
+        versions,
+        credentials_hint,
+    } = connect(url, &Settings { prefix, variables })?;
+    let root = url[scheme.len()..].split_once('/').map_or("", |(_, root)| root);
+    Ok(Opened {
+        client,
+        basic_client,
+        versions,
+        root: Path::parse(root).map_err(|error| describe(&error))?,
+        medium: Medium::Bucket(Bucket {
+            prefix,
+            credentials_hint,
+        }),
+    })
+}
+
+/// `Store::ask` repeats requests, for longer and in more cases than object_store would.
+fn no_retries() -> RetryConfig {
+    RetryConfig {
         max_retries: 0,
         ..RetryConfig::default()
-    };
-    let mut builder = AmazonS3Builder::new()
-        .with_url(url)
-        .with_retry(once)
-        .with_client_options(client_options(variables)?);
-    for (name, value) in variables {
-        if name.starts_with("AWS_")
-            && !value.is_empty()
-            && let Ok(key) = name.to_ascii_lowercase().parse::<AmazonS3ConfigKey>()
-        {
-            builder = builder.with_config(key, value);
+    }
+}
+
+/// The variables of one service. Methods take their names without the prefix.
+struct Settings<'v> {
+    prefix: &'static str,
+    variables: &'v Variables,
+}
+
+impl Settings<'_> {
+    fn get(&self, name: &str) -> Option<&str> {
+        let value = self.variables.get(&format!("{}{name}", self.prefix))?;
+        (!value.trim().is_empty()).then_some(value)
+    }
+
+    fn has(&self, name: &str) -> bool {
+        self.get(name).is_some()
+    }
+
+    fn is_on(&self, name: &str) -> bool {
+        let value = self.get(name).unwrap_or_default().to_ascii_lowercase();
+        ["1", "true", "on", "yes", "y"].contains(&value.as_str())
+    }
+
+    /// Those that object_store knows. A value that was read from a file often ends with a newline.
+    fn known<K: FromStr>(&self) -> impl Iterator<Item = (K, &str)> {
+        self.variables.keys().filter_map(|name| {
+            let value = self.get(name.strip_prefix(self.prefix)?)?;
+            Some((name.to_ascii_lowercase().parse().ok()?, value.trim()))
+        })
+    }
+
+    /// No answer shows whether a bucket has soft delete, so only its owner can rule that out.
+    fn versions_or(&self, without_soft_delete: Versions) -> Versions {
+        match self.is_on("DELETES_ARE_FINAL") {
+            true => without_soft_delete,
+            false => Versions::Assumed,
         }
     }
-    let prefix = url.strip_prefix(SCHEME).and_then(|rest| rest.split_once('/'));
-    let root = Path::parse(prefix.map_or("", |(_, prefix)| prefix)).map_err(|error| describe(&error))?;
-    let basic = builder.clone().with_disable_bulk_delete(true);
-    // A bucket with Object Lock refuses uploads without a checksum.
-    if get(variables, "AWS_CHECKSUM_ALGORITHM").is_none() {
-        builder = builder.with_checksum_algorithm(Checksum::SHA256);
-    }
-    Ok(Opened {
-        client: build(builder)?,
-        basic_client: Some(build(basic)?),
-        root,
-        medium: Medium::Bucket(Bucket { uses_machine_role }),
-    })
-}
 
-fn get<'v>(variables: &'v Variables, name: &str) -> Option<&'v str> {
-    let value = variables.get(name)?;
-    (!value.is_empty()).then_some(value)
-}
-
-/// The time limit, and whom the client trusts.
-fn client_options(variables: &Variables) -> Result<ClientOptions, String> {
-    let mut options = ClientOptions::new().with_timeout(ATTEMPT);
-    let names = ["AWS_ENDPOINT_URL_S3", "AWS_ENDPOINT_URL", "AWS_ENDPOINT"];
-    let endpoint = names.iter().find_map(|name| Some((name, get(variables, name)?)));
-    if let Some((name, endpoint)) = endpoint {
-        let scheme = reqwest::Url::parse(endpoint).map(|url| url.scheme().to_owned());
-        match scheme.as_deref() {
-            Ok("https") if endpoint.trim() == endpoint => {}
-            Ok("http") if endpoint.trim() == endpoint => {
-                let allowed = get(variables, "AWS_ALLOW_HTTP").unwrap_or_default();
-                if !["1", "true", "on", "yes", "y"].contains(&allowed.to_ascii_lowercase().as_str()) {
-                    return Err(format!(
-                        "{name} begins with http://, so anyone on the network could read what is sent; use \
-                         https://, or set AWS_ALLOW_HTTP=true"
-                    ));
+    /// The time limit, and whom the client trusts. `endpoints` are the variables that may name the
+    /// server. With `has_keys`, no other server is asked for credentials.
+    fn client_options(&self, endpoints: &[&str], has_keys: bool) -> Result<ClientOptions, String> {
+        let (prefix, mut options) = (self.prefix, ClientOptions::new().with_timeout(ATTEMPT));
+        if let Some((name, endpoint)) = endpoints.iter().find_map(|name| Some((name, self.get(name)?))) {
+            let scheme = reqwest::Url::parse(endpoint).map(|url| url.scheme().to_owned());
+            match scheme.as_deref() {
+                Ok("https") if endpoint.trim() == endpoint => {}
+                Ok("http") if endpoint.trim() == endpoint => {
+                    if !self.is_on("ALLOW_HTTP") {
+                        return Err(format!(
+                            "{prefix}{name} begins with http://, so anyone on the network could read what is sent; use \
+                             https://, or set {prefix}ALLOW_HTTP=true"
+                        ));
+                    }
+                    options = options.with_no_system_certificates(has_keys);
                 }
-                // With these keys, no request uses TLS.
-                let has_keys = get(variables, "AWS_ACCESS_KEY_ID").is_some();
-                options = options.with_no_system_certificates(has_keys);
+                _ => return Err(format!("{prefix}{name} is not a URL such as https://HOST:PORT")),
             }
-            _ => return Err(format!("{name} is not a URL such as https://HOST:PORT")),
         }
+        if let Some(file) = self.get("CA_BUNDLE") {
+            let pem = std::fs::read(file).map_err(|error| format!("{prefix}CA_BUNDLE: {file}: {error}"))?;
+            let authorities = Certificate::from_pem_bundle(&pem).unwrap_or_default();
+            if authorities.is_empty() {
+                return Err(format!(
+                    "{prefix}CA_BUNDLE: {file} has no certificates in PEM format"
+                ));
+            }
+            options = options.with_no_system_certificates(true);
+            for authority in authorities {
+                options = options.with_root_certificate(authority);
+            }
+        }
+        Ok(options)
     }
-    if let Some(file) = get(variables, "AWS_CA_BUNDLE") {
-        let pem = std::fs::read(file).map_err(|error| format!("AWS_CA_BUNDLE: {file}: {error}"))?;
-        let authorities = Certificate::from_pem_bundle(&pem).unwrap_or_default();
-        if authorities.is_empty() {
-            return Err(format!("AWS_CA_BUNDLE: {file} has no certificates in PEM format"));
-        }
-        options = options.with_no_system_certificates(true);
-        for authority in authorities {
-            options = options.with_root_certificate(authority);
-        }
-    }
-    Ok(options)
-}
 
-fn build(builder: AmazonS3Builder) -> Result<Client, String> {
-    let why = match builder.build() {
-        Ok(client) => return Ok(Arc::new(client)),
-        Err(error) => describe(&error),
-    };
-    Err(if why.contains("No CA certificates") {
-        format!("{why}; install the package ca-certificates, or set AWS_CA_BUNDLE to a PEM file")
-    } else {
-        why
-    })
+    fn client(&self, built: Result<impl ObjectStore, Error>) -> Result<Client, String> {
+        let why = match built {
+            Ok(client) => return Ok(Arc::new(client)),
+            Err(error) => describe(&error),
+        };
+        Err(if why.contains("No CA certificates") {
+            format!(
+                "{why}; install the package ca-certificates, or set {}CA_BUNDLE to a PEM file",
+                self.prefix
+            )
+        } else {
+            why
+        })
+    }
 }
 
 impl Bucket {
@@ -167,12 +203,11 @@ impl Bucket {
         };
         let advice = match trouble {
             Trouble::Cold => "; the file is in cold storage, so ask the bucket to restore it first",
-            Trouble::Refused if why.contains("invalid peer certificate") => {
-                "; AWS_CA_BUNDLE names a PEM file with the authorities to trust"
-            }
-            Trouble::Unreachable | Trouble::Denied | Trouble::Refused if self.uses_machine_role => {
-                "; AWS_ACCESS_KEY_ID is not set, so the machine's role is used (~/.aws/credentials is not read)"
-            }
+            Trouble::Refused if why.contains("invalid peer certificate") => &format!(
+                "; {}CA_BUNDLE names a PEM file with the authorities to trust",
+                self.prefix
+            ),
+            Trouble::Unreachable | Trouble::Denied | Trouble::Refused => self.credentials_hint,
             _ => "",
         };
         StoreError::new(trouble, why + advice)
@@ -198,48 +233,5 @@ fn of_answer(text: &str) -> Trouble {
         // A proxy in trouble may answer with a page of its own, or with half of the answer.
         None if text.contains("Got invalid") => Trouble::Passing,
         _ => Trouble::Refused,
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    fn refusal(more: &[(&str, &str)]) -> Option<String> {
-        let usual = [
-            ("AWS_ENDPOINT_URL", "http://127.0.0.1:9"),
-            ("AWS_ALLOW_HTTP", "true"),
-            ("AWS_ACCESS_KEY_ID", "made-up"),
-            ("AWS_SECRET_ACCESS_KEY", "made-up"),
-        ];
-        let pairs = usual.iter().chain(more);
-        let variables = pairs.map(|(name, value)| (name.to_string(), value.to_string()));
-        open("s3://bucket/prefix", &variables.collect()).err()
-    }
-
-    #[test]
-    fn a_setting_that_cannot_work_is_refused_by_name() {
-        assert_eq!(refusal(&[]), None);
-        assert_eq!(refusal(&[("AWS_PROFILE", "other")]), None, "the keys come first");
-        for (variables, words) in [
-            (&[("AWS_ALLOW_HTTP", "")][..], "set AWS_ALLOW_HTTP=true"),
-            (&[("AWS_ALLOW_HTTP", "false")], "set AWS_ALLOW_HTTP=true"),
-            (
-                &[("AWS_ENDPOINT_URL", "127.0.0.1:9")],
-                "AWS_ENDPOINT_URL is not a URL",
-            ),
-            (
-                &[("AWS_CA_BUNDLE", "/no/such/file")],
-                "AWS_CA_BUNDLE: /no/such/file",
-            ),
-            (&[("AWS_CA_BUNDLE", "/dev/null")], "has no certificates"),
-            (
-                &[("AWS_ACCESS_KEY_ID", ""), ("AWS_PROFILE", "other")],
-                "AWS_PROFILE is set",
-            ),
-        ] {
-            let refusal = refusal(variables).unwrap();
-            assert!(refusal.contains(words), "{refusal}");
-        }
     }
 }

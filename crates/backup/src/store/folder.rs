@@ -34,6 +34,7 @@ pub(super) fn open(place: &str) -> Result<Opened, String> {
     Ok(Opened {
         client: Arc::new(client.with_fsync(true).with_automatic_cleanup(true)),
         basic_client: None,
+        versions: super::Versions::RuledOut,
         root: Path::default(),
         medium: Medium::Folder(Folder {
             path,

@@ -16,15 +16,10 @@ pub(super) enum Medium {
     Bucket(Bucket),
 }
 
-/// Opens `s3://BUCKET/PREFIX` or a folder that exists.
+/// Opens a bucket, or a folder that exists.
 pub(super) fn open(place: &str, variables: &Variables) -> Result<Opened, BackupError> {
-    let opened = if place.starts_with(bucket::SCHEME) {
+    let opened = if place.contains("://") {
         bucket::open(place, variables).map_err(|why| format!("cannot open {place}: {why}"))
-    } else if place.contains("://") {
-        let scheme = bucket::SCHEME;
-        Err(format!(
-            "{place} is neither a folder nor a bucket of the form {scheme}BUCKET/PREFIX"
-        ))
     } else {
         folder::open(place)
     };

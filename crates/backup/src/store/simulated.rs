@@ -26,6 +26,7 @@ pub(super) fn open(place: &str, _variables: &Variables) -> Result<Opened, Backup
     Ok(Opened {
         client,
         basic_client: None,
+        versions: super::Versions::RuledOut,
         root: Path::default(),
         medium: Medium,
     })

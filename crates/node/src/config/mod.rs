@@ -638,8 +638,8 @@ impl Default for AutomationSection {
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct BackupSection {
-    /// Folder or bucket for the backups: DIR or `s3://BUCKET/PREFIX`. It must exist, and all nodes
-    /// must reach it. No default.
+    /// Folder or bucket for the backups: DIR, `s3://BUCKET/PREFIX`, `gs://BUCKET/PREFIX` or
+    /// `az://CONTAINER/PREFIX`. It must exist, and all nodes must reach it. No default.
     pub place: String,
     /// File with the key that encrypts the backups: 64 hexadecimal digits, as from `openssl rand
     /// -hex 32`. Default: none, and the backups are not encrypted.

@@ -33,7 +33,7 @@ const ATTEMPTS_MAX: u32 = 5;
 /// overloaded or away, each file is tried for 15 minutes.
 #[derive(Debug, Args)]
 pub(crate) struct Create {
-    /// Folder or bucket for the backup: DIR or s3://BUCKET/PREFIX.
+    /// Folder or bucket for the backup: DIR, or BUCKET/PREFIX after s3://, gs:// or az://.
     #[arg(value_name = "PLACE")]
     place: String,
     /// Name of the backup. Default: the time.
