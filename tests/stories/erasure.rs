@@ -2,6 +2,7 @@
 
 mod ledgers;
 mod planted;
+mod root_keys;
 
 use std::fs;
 use std::path::{Path, PathBuf};

@@ -29,7 +29,9 @@ pub fn evaluate<V: View>(
 ) -> Result<Evaluation, EvaluateError<V::Error>> {
     // Release 0.1.0 allowed accounts whose UUIDs differ only in case. A restore keeps them apart,
     // so it uses the id exactly as it is spelled.
-    if let Operation::Restore { .. } | Operation::Privacy(Privacy::PurgeAgain) = request.operation {
+    if let Operation::Restore { .. } | Operation::Privacy(Privacy::PurgeAgain | Privacy::GiveUp(_)) =
+        request.operation
+    {
         return evaluate_as_stored(view, ctx, request);
     }
     match stored_id(view, &request.account).map_err(EvaluateError::View)? {
@@ -128,10 +130,10 @@ fn run_operation<V: View>(draft: &mut Draft<'_, V>) -> Result<Effect, Stop<V::Er
         Operation::Privacy(change) => operation::privacy(draft, change),
     }?;
     // Logins are exempt from the limits: a failed login must count, and may restrict the account,
-    // even if its record is too large. Nor may a restore drop a hold for that reason.
+    // even if its record is too large. Nor may that drop a restored hold, or `secrets_lost`.
     let is_exempt = matches!(
         request.operation,
-        Operation::RecordLogin(_) | Operation::Privacy(Privacy::Reinstate(_))
+        Operation::RecordLogin(_) | Operation::Privacy(Privacy::Reinstate(_) | Privacy::GiveUp(_))
     );
     if effect.kind.is_some() && !is_exempt {
         check_limits(effect.before.as_ref(), &effect.after, draft.record_bytes_max())?;

@@ -94,10 +94,10 @@ pub use realm::{check_config, is_attribute_name, is_collection_name, renames_cla
 pub use record::{Claim, ClaimState, DueAction, ImportAction, ItemsDone, Outcome, RequestRecord};
 pub use request::{
     ChangeIdentifiers, Expiry, ExportedForm, IdentifierChange, IdentifierOperation, IdentifierRef,
-    ImportMode, ImportedCredential, ItemAction, ItemCondition, ItemStep, Login, NewAccount, NewAttribute,
-    NewConsent, NewCredential, NewIdentifier, NewVerification, NewVerificationCode, Operation, Past, Privacy,
-    Redemption, Reinstatement, ReplaceCredential, Request, StepPath, Tidy, Transaction, Update, Use,
-    UsedCredential,
+    ImportMode, ImportedCredential, ItemAction, ItemCondition, ItemStep, Login, Lost, NewAccount,
+    NewAttribute, NewConsent, NewCredential, NewIdentifier, NewVerification, NewVerificationCode, Operation,
+    Past, Privacy, Redemption, Reinstatement, ReplaceCredential, Request, StepPath, Tidy, Transaction,
+    Update, Use, UsedCredential,
 };
 pub use retention::{Expired, expired};
 pub use rows::{DueKey, HeldKey, ItemKey, Kind, RequestKey, Row, RowKey, kind};

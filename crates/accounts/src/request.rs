@@ -16,7 +16,7 @@ use crate::{Lifecycle, RestrictionTerms};
 
 pub use identifiers::{IdentifierOperation, NewVerificationCode, Redemption};
 pub use items::{Expiry, ItemAction, ItemCondition, ItemStep, StepPath, Tidy, Transaction};
-pub use privacy::{NewConsent, Privacy, Reinstatement};
+pub use privacy::{Lost, NewConsent, Privacy, Reinstatement};
 
 /// One mutation of one account.
 #[derive(Debug, Clone, PartialEq)]

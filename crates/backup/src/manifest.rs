@@ -96,6 +96,10 @@ pub struct ShardCopy {
     /// The approximate size of the state on its node's disk. `None` in backups of release 0.2.0.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub disk_bytes: Option<u64>,
+    /// Names the root key that the secrets need. Empty: they are not sealed. `None` in backups of
+    /// releases before 0.4.0.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub root_key: Option<String>,
     /// The files with the rows, in order.
     pub files: Vec<StoredFile>,
 }

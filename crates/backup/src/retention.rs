@@ -122,6 +122,7 @@ mod tests {
             rows: 0,
             rows_digest: String::new(),
             disk_bytes: None,
+            root_key: None,
             files: Vec::new(),
         };
         Manifest {

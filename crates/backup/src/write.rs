@@ -55,6 +55,8 @@ pub struct Source {
     pub state_digest: [u8; 16],
     /// The approximate size of the state on the node's disk.
     pub disk_bytes: u64,
+    /// See [`ShardCopy::root_key`].
+    pub root_key: Option<String>,
     /// The name under which the node keeps the state. `None`: it does not, so the backup cannot be
     /// continued.
     pub kept_state: Option<String>,
@@ -96,6 +98,7 @@ impl<'r> Writer<'r> {
             rows: 0,
             rows_digest: String::new(),
             disk_bytes: Some(source.disk_bytes),
+            root_key: source.root_key,
             files: Vec::new(),
         };
         let manifest = Manifest {

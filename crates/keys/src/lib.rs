@@ -15,6 +15,7 @@ mod data_key;
 pub mod key_file;
 mod keyring;
 pub mod note;
+mod receipt_key;
 #[cfg(feature = "root")]
 mod root;
 #[cfg(all(feature = "root", madsim))]
@@ -22,5 +23,6 @@ pub mod simulated;
 
 pub use data_key::{DataKey, Wrapped};
 pub use keyring::{Keyring, OpenError};
+pub use receipt_key::ReceiptKey;
 #[cfg(feature = "root")]
-pub use root::{RootKeyError, RootKeySource, RootKeys};
+pub use root::{RootKeyError, RootKeySource, RootKeys, Token};

@@ -5,6 +5,7 @@ mod consent;
 mod erasure;
 mod keys;
 mod ledger;
+mod lost_key;
 mod restores;
 mod retention;
 mod site;
@@ -93,6 +94,7 @@ impl World {
 fn from_file(file: &Path) -> RootKeySource {
     RootKeySource {
         file: Some(file.into()),
+        check_every_s: Some(1),
         ..RootKeySource::default()
     }
 }

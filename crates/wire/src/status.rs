@@ -404,6 +404,7 @@ fn code_of(reason: Reason) -> Code {
         | Reason::CertificateInUse
         | Reason::ItemNotACounter
         | Reason::RootKeyMissing
+        | Reason::SecretsNotLost
         | Reason::OperatorNeeded => Code::FailedPrecondition,
         Reason::EtagMismatch | Reason::Contention | Reason::MembershipChanged => Code::Aborted,
         Reason::NoLeader

@@ -84,6 +84,7 @@ async fn copy(from: &Place, to: &Place, name: &str, new_name: &str) -> Manifest 
             .unwrap()
             .to_be_bytes(),
         disk_bytes: shard.disk_bytes.unwrap(),
+        root_key: shard.root_key.clone(),
         kept_state: None,
     };
     let reserved = to.reserve(new_name).await.unwrap();

@@ -7,6 +7,7 @@ mod consent;
 mod create;
 mod credentials;
 mod delete;
+mod give_up;
 mod identifiers;
 mod import;
 mod imported_credentials;
@@ -148,7 +149,13 @@ fn restrictions<V: View>(
         }
         restriction
     };
-    codes.iter().map(place).collect()
+    // A job that writes whole accounts does not know this code, and would let everybody in.
+    let stays = before
+        .iter()
+        .map(|one| &one.code)
+        .filter(|code| *code == give_up::SECRETS_LOST);
+    let all: BTreeSet<&String> = codes.iter().chain(stays).collect();
+    all.into_iter().map(place).collect()
 }
 
 /// Refuses a change after which the account would have too many of something.

@@ -8,6 +8,7 @@ use crate::{ChangeKind, Privacy, RowKey, Versioned, View, kind};
 pub(crate) fn privacy<V: View>(draft: &mut Draft<'_, V>, change: &Privacy) -> Result<Effect, Stop<V::Error>> {
     match change {
         Privacy::Consent(new) => consent::record(draft, new),
+        Privacy::GiveUp(lost) => super::give_up::give_up(draft, *lost),
         Privacy::Retain => retain(draft),
         Privacy::PurgeAgain => purge::purge_again(draft),
         Privacy::WithdrawAgain(key) => consent::withdraw_again(draft, *key),

@@ -18,6 +18,8 @@ pub enum Privacy {
     WithdrawAgain(PurposeKeyId),
     /// Gives an account of a restored state the deletion and the holds that it had later.
     Reinstate(Reinstatement),
+    /// Gives up secrets whose root key is lost, without reading them.
+    GiveUp(Lost),
 }
 
 /// What has become of an account's deletion and legal holds.
@@ -27,6 +29,17 @@ pub struct Reinstatement {
     pub deletion: Option<Option<Deletion>>,
     /// When each hold was placed. `None`: it was lifted. Other holds stay as they are.
     pub holds: BTreeMap<CaseId, Option<Millis>>,
+}
+
+/// What an account has, but nobody can open any more.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Lost {
+    /// Its credentials.
+    Credentials,
+    /// Its decisions and purpose keys.
+    Consents,
+    /// Its items. Only the inventory changes, so the caller deletes their rows.
+    Items,
 }
 
 /// A decision to record.

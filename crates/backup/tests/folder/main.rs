@@ -97,6 +97,7 @@ fn source(export: &StateExport) -> Source {
         feature_level: holdfast_machine::FEATURE_LEVEL,
         state_digest: export.state().digest,
         disk_bytes: 2 << 20,
+        root_key: None,
         kept_state: Some("kept".into()),
     }
 }

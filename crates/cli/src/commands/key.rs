@@ -9,8 +9,8 @@ use holdfast_keys::key_file;
 use serde_json::{Value, json};
 
 use crate::commands::cluster::privacy::{self, Status};
-use crate::terminal::args::{Global, Why};
-use crate::terminal::exit::Failure;
+use crate::terminal::args::{Global, Why, not_empty};
+use crate::terminal::exit::{Exit, Failure};
 use crate::terminal::output;
 
 /// Create the root key, and rotate the keys that seal secrets.
@@ -18,6 +18,7 @@ use crate::terminal::output;
 pub(crate) enum Key {
     Create(Create),
     Rotate(Rotate),
+    GiveUpSecrets(GiveUpSecrets),
     /// Show whether secrets are sealed, and which members have opened the keys.
     Status,
 }
@@ -48,9 +49,27 @@ pub(crate) struct Rotate {
     /// Go on although the new source lacks the present root key. Only running nodes can do that.
     #[arg(long)]
     root_key_lost: bool,
+    /// Also replace the key that signs receipts. Earlier receipts verify with the earlier key.
+    #[arg(long)]
+    receipt_key: bool,
     /// Only start the rotation.
     #[arg(long)]
     no_wait: bool,
+    #[command(flatten)]
+    why: Why,
+}
+
+/// Delete all credentials, codes, items and consents, because their root key is lost for good.
+///
+/// This cannot be undone. The accounts stay. Each one that loses credentials or items gets the
+/// restriction `secrets_lost`, so that nobody logs in with fewer factors. First make a backup, in
+/// case the key is found, and give all nodes a new root key. The cluster refuses while any member
+/// may still have the keys.
+#[derive(Debug, Args)]
+pub(crate) struct GiveUpSecrets {
+    /// The root key that is lost, exactly as `holdfast key status` names it.
+    #[arg(long, value_name = "NAME", value_parser = not_empty, requires = "reason")]
+    lost_root_key: String,
     #[command(flatten)]
     why: Why,
 }
@@ -60,6 +79,7 @@ pub(crate) async fn run(command: &Key, global: &Global) -> Result<(), Failure> {
     match command {
         Key::Create(create) => create.run(global),
         Key::Rotate(rotate) => rotate.run(global).await,
+        Key::GiveUpSecrets(give_up) => give_up.run(global).await,
         Key::Status => {
             let status = privacy::status(&global.client()?, global).await?;
             output::result(global.output, &document(&status), || text(&status))
@@ -95,14 +115,16 @@ impl Rotate {
         let request = v1::RotateKeysRequest {
             root_only: self.root_only,
             root_key_lost: self.root_key_lost,
+            receipt_key: self.receipt_key,
             context: self.why.context(),
         };
-        // The leader may have to wait for a key service.
-        let asking = Global {
-            timeout: global.timeout.or(Some(std::time::Duration::from_secs(30))),
-            ..global.clone()
-        };
-        let generation = client.rotate_keys(request, &asking.call()).await?.generation;
+        if self.receipt_key {
+            require_receipt_rotation(&privacy::status(&client, global).await?)?;
+        }
+        let generation = client
+            .rotate_keys(request, &patient(global).call())
+            .await?
+            .generation;
         if self.no_wait {
             let document = json!({ "generation": generation, "done": false });
             return output::result(global.output, &document, || {
@@ -118,12 +140,62 @@ impl Rotate {
     }
 }
 
+impl GiveUpSecrets {
+    async fn run(&self, global: &Global) -> Result<(), Failure> {
+        let client = global.client()?;
+        let request = v1::GiveUpSecretsRequest {
+            lost_root_key: self.lost_root_key.clone(),
+            context: self.why.context(),
+        };
+        let generation = client
+            .give_up_secrets(request, &patient(global).call())
+            .await?
+            .generation;
+        let hint = "the cluster goes on; `holdfast key status` follows it";
+        let waiting = |status: &Status| {
+            let has_keys = |member: &v1::MemberPrivacy| {
+                member
+                    .privacy
+                    .as_ref()
+                    .is_some_and(|one| one.key_generation >= generation)
+            };
+            let is_open = status.members.iter().all(has_keys);
+            progress(status, generation).or_else(|| (!is_open).then(|| member_lines(status, generation)))
+        };
+        let status = privacy::wait(&client, global, hint, waiting).await?;
+        output::result(global.output, &document(&status), || text(&status))
+            .map_err(|failure| failure.after("the secrets were given up"))
+    }
+}
+
+/// The options of a call in which the leader may have to wait for a key service.
+fn patient(global: &Global) -> Global {
+    Global {
+        timeout: global.timeout.or(Some(std::time::Duration::from_secs(30))),
+        ..global.clone()
+    }
+}
+
+/// Release 0.3.0 would ignore the wish for a new receipt key, and report success. Only its nodes
+/// have opened keys without saying that they are in memory.
+fn require_receipt_rotation(status: &Status) -> Result<(), Failure> {
+    let mut reports = status.members.iter().filter_map(|member| member.privacy.as_ref());
+    if reports.any(|one| one.key_generation > 0 && !one.keys_in_memory) {
+        let why = "--receipt-key needs release 0.4.0 and open keys on all nodes, so nothing was changed";
+        return Err(Failure::new(Exit::Conflict, why)
+            .hint("see `holdfast cluster upgrade` and `holdfast key status`"));
+    }
+    Ok(())
+}
+
 /// What the rotation waits for. `None`: this generation seals all secrets.
 fn progress(status: &Status, generation: u64) -> Option<Vec<String>> {
     let keys = status.keys.clone().unwrap_or_default();
     match keys.state() {
         v1::KeyState::Sealed if keys.generation >= generation => None,
-        v1::KeyState::Resealing if keys.generation >= generation => Some(vec![state_text(&keys)]),
+        v1::KeyState::Resealing | v1::KeyState::GivingUp if keys.generation >= generation => {
+            Some(vec![state_text(&keys)])
+        }
         _ => Some(member_lines(status, generation)),
     }
 }
@@ -144,6 +216,7 @@ fn state_text(keys: &v1::KeyStatus) -> String {
         v1::KeyState::Proposed => "new keys wait until all members have opened them".to_owned(),
         v1::KeyState::Resealing => format!("sealing older rows: {}", privacy::percent(keys.resealed_ratio)),
         v1::KeyState::Sealed => "all secrets are sealed".to_owned(),
+        v1::KeyState::GivingUp => "deleting the secrets of the lost root key".to_owned(),
         v1::KeyState::Unspecified => "unknown to this release".to_owned(),
     }
 }
@@ -184,6 +257,7 @@ fn document(status: &Status) -> Value {
         "proposed_root_key": keys.proposed_root_key,
         "resealed_ratio": keys.resealed_ratio,
         "verifier_key": keys.verifier_key,
+        "earlier_verifier_keys": keys.earlier_verifier_keys,
         "members": privacy::members_json(status),
     })
 }

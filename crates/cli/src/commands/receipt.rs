@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 use clap::{Args, Subcommand};
 use holdfast_client::v1;
 use holdfast_formats::files;
+use holdfast_keys::ReceiptKey;
 use holdfast_keys::note::{self, NOTE_BYTES_MAX, NoteError};
 use serde_json::json;
 
@@ -19,7 +20,11 @@ use crate::terminal::output;
 pub(crate) enum Receipt {
     Get(Get),
     /// Print the public key with which the cluster's receipts are verified.
-    Key,
+    Key {
+        /// Also print the keys of earlier receipts, newest first, one on each line.
+        #[arg(long)]
+        all: bool,
+    },
     Verify(Verify),
 }
 
@@ -51,7 +56,7 @@ pub(crate) struct Verify {
 pub(crate) async fn run(command: &Receipt, global: &Global) -> Result<(), Failure> {
     match command {
         Receipt::Get(get) => get.run(global).await,
-        Receipt::Key => key(global).await,
+        Receipt::Key { all } => key(*all, global).await,
         Receipt::Verify(verify) => verify.run(global),
     }
 }
@@ -79,16 +84,48 @@ impl Get {
     }
 }
 
-async fn key(global: &Global) -> Result<(), Failure> {
+async fn key(all: bool, global: &Global) -> Result<(), Failure> {
     let status = privacy::status(&global.client()?, global).await?;
-    let key = status.keys.unwrap_or_default().verifier_key;
+    let v1::KeyStatus {
+        verifier_key: key,
+        earlier_verifier_keys: earlier,
+        ..
+    } = status.keys.unwrap_or_default();
     if key.is_empty() {
         return Err(
             Failure::new(Exit::Conflict, "the cluster has no key for receipts yet")
                 .hint("it needs a root key on all nodes; see `holdfast key status`"),
         );
     }
-    output::result(global.output, &json!({ "verifier_key": key }), || key)
+    let document = json!({ "verifier_key": key, "earlier_verifier_keys": earlier });
+    output::result(global.output, &document, || {
+        let earlier = earlier.into_iter().rev().filter(|_| all);
+        [key].into_iter().chain(earlier).collect::<Vec<_>>().join("\n")
+    })
+}
+
+/// The text of a receipt that one of these keys has signed. `keys` has one on each line.
+fn verify_with_any(receipt: &[u8], keys: &str) -> Result<String, NoteError> {
+    let mut refusal = NoteError::BadKey("it must have the form NAME+ID+KEY");
+    for key in keys.lines().map(str::trim).filter(|key| !key.is_empty()).rev() {
+        match note::verify(receipt, key) {
+            Err(error @ NoteError::OtherKey { .. }) => refusal = error,
+            verified => return verified.inspect(|text| warn_of_inherited_key(text, key)),
+        }
+    }
+    Err(refusal)
+}
+
+/// With release 0.3.0, a restored cluster signed with the key of the original.
+fn warn_of_inherited_key(text: &str, key: &str) {
+    let issuer = text.lines().find_map(|line| line.strip_prefix("cluster: "));
+    if let Some((issuer, maker)) = issuer.zip(ReceiptKey::cluster_of(key))
+        && issuer != maker
+    {
+        note!(
+            "warning: this receipt is from the restored cluster {issuer}, and says nothing about the key's cluster {maker}"
+        );
+    }
 }
 
 impl Verify {
@@ -99,13 +136,13 @@ impl Verify {
             path => String::from_utf8_lossy(&read(path)?).replace('\u{feff}', ""),
         };
         let receipt = read(&self.file)?;
-        let text = note::verify(&receipt, &key).map_err(|error| {
+        let text = verify_with_any(&receipt, &key).map_err(|error| {
             let (subject, hint) = match error {
                 NoteError::BadKey(_) => {
                     return Failure::usage(format!("--key: {error}"))
                         .hint("`holdfast receipt key` prints it");
                 }
-                NoteError::OtherKey { .. } => ("is not valid for this key", "each cluster has its own key"),
+                NoteError::OtherKey { .. } => ("is not valid for this key", "each cluster has its own key, and `holdfast receipt key --all` also prints its earlier ones"),
                 _ if receipt.starts_with(b"{") => {
                     ("is JSON", "the receipt is its field `note`: `jq -j .note`")
                 }

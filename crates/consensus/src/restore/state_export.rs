@@ -31,6 +31,7 @@ use crate::status::LogPosition;
 pub struct StateExport {
     position: LogPosition,
     state: State,
+    root_key: String,
     view: Arc<dyn View>,
     shard: ShardId,
     chunks: Chunks,
@@ -45,7 +46,9 @@ impl StateExport {
             return Ok(None);
         }
         let stored = Stored::load(&*view, shard)?;
+        let wrapped = holdfast_storage::schema::keys::read(&*view).map_err(io::Error::other)?;
         Ok(stored.last.map(|last| StateExport {
+            root_key: wrapped.value.root_key(),
             position: LogPosition::of(&last),
             state: stored.state,
             chunks: Chunks::without_start(Walk::new(view.clone(), shard)),
@@ -72,6 +75,11 @@ impl StateExport {
     /// The shard's own state: log clock, feature level, digest of everything applied.
     pub fn state(&self) -> &State {
         &self.state
+    }
+
+    /// Names the root key that the state's secrets need. Empty: they are not sealed.
+    pub fn root_key(&self) -> &str {
+        &self.root_key
     }
 
     /// The next encoded chunk, of about 512 KiB. `None` after the last one.

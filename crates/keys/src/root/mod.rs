@@ -16,13 +16,17 @@ mod source;
 mod tests;
 #[cfg(not(madsim))]
 pub(crate) mod text;
+mod token;
 #[cfg(not(madsim))]
 mod transit;
 pub(crate) mod versions;
 
+use std::time::Duration;
+
 pub(crate) use error::Cause;
 pub use error::RootKeyError;
 pub use source::RootKeySource;
+pub use token::Token;
 use versions::Versions;
 
 use crate::{DataKey, Wrapped};
@@ -43,6 +47,31 @@ impl RootKeys {
     /// `previous` only unwraps. It serves while a cluster moves from one source to another.
     pub fn new(current: RootKeySource, previous: Option<RootKeySource>) -> Self {
         RootKeys { current, previous }
+    }
+
+    /// How often a running node tries its root key.
+    pub fn check_every(&self) -> Duration {
+        self.current.check_every()
+    }
+
+    /// Renews the token of each source that has a token file, and returns what the server says
+    /// about it. An error means that the token's end is not known.
+    pub async fn renew_tokens(&self) -> Vec<Result<Token, RootKeyError>> {
+        let mut tokens = Vec::new();
+        for source in std::iter::once(&self.current).chain(&self.previous) {
+            if source.transit_token_file.is_none() {
+                continue;
+            }
+            let renewed = match Opened::from_source(source).await {
+                #[cfg(not(madsim))]
+                Ok(Opened::Transit(transit)) => transit.renew(source.shown()).await,
+                Ok(Opened::Versions(_)) => continue,
+                Err(cause) => Err(cause),
+            };
+            let failed = |cause| RootKeyError::new("cannot renew the token", [(source.shown(), cause)]);
+            tokens.push(renewed.map_err(failed));
+        }
+        tokens
     }
 
     /// Wraps each key with the newest version of the current source.

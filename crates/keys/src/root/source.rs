@@ -1,6 +1,7 @@
 //! Where a root key comes from, as a node's configuration says it.
 
 use std::path::PathBuf;
+use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
@@ -17,10 +18,14 @@ pub struct RootKeySource {
     /// A key of the transit engine of OpenBao or Vault, such as
     /// `https://bao.example:8200/v1/transit/keys/holdfast`.
     pub transit_url: Option<String>,
-    /// A file with the token for that server. An agent on this machine may add the token instead.
+    /// A file with the token for that server. The node renews it. An agent on this machine may add
+    /// the token instead.
     pub transit_token_file: Option<PathBuf>,
     /// A PEM file with the authorities of that server. The default is those of the system.
     pub transit_ca_file: Option<PathBuf>,
+    /// Seconds between two checks that the node could still start with this key. Default: 10, or
+    /// 300 for a command.
+    pub check_every_s: Option<u64>,
 }
 
 impl RootKeySource {
@@ -44,6 +49,12 @@ impl RootKeySource {
                 "must begin with a program, as in [\"/usr/local/bin/print-key\", \"holdfast\"]",
             );
         }
+        if self
+            .check_every_s
+            .is_some_and(|seconds| !(1..=86_400).contains(&seconds))
+        {
+            add("check_every_s", "must be from 1 to 86400");
+        }
         let files = [
             ("file", &self.file),
             ("transit_token_file", &self.transit_token_file),
@@ -65,6 +76,12 @@ impl RootKeySource {
             _ => {}
         }
         problems
+    }
+
+    /// The pause between two checks. A command may ask a service that charges for each call.
+    pub(super) fn check_every(&self) -> Duration {
+        let default_s = if self.command.is_some() { 300 } else { 10 };
+        Duration::from_secs(self.check_every_s.unwrap_or(default_s))
     }
 
     /// Names the source in a message. It leaves out a command's arguments, which may be secret.

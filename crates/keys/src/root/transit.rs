@@ -11,12 +11,12 @@ use std::time::Duration;
 
 use base64::prelude::{BASE64_STANDARD, Engine};
 use reqwest::header::{CONTENT_TYPE, HeaderValue};
-use reqwest::{Certificate, Client, StatusCode, Url};
+use reqwest::{Certificate, Client, RequestBuilder, StatusCode, Url};
 use serde::Deserialize;
 use zeroize::Zeroizing;
 
 use super::command::quote;
-use super::{BY_TRANSIT, Cause, RootKeySource, text};
+use super::{BY_TRANSIT, Cause, RootKeySource, Token, text};
 use crate::{DataKey, Wrapped};
 
 const REQUEST_TIME_MAX: Duration = Duration::from_secs(10);
@@ -25,6 +25,8 @@ const REQUEST_TIME_MAX: Duration = Duration::from_secs(10);
 pub(super) struct Address {
     /// The URL up to `/keys/`.
     engine: String,
+    /// The URL of the calls about tokens. The server finds the namespace from the token.
+    tokens: String,
     key: String,
     pub(super) is_loopback: bool,
 }
@@ -51,11 +53,14 @@ impl Address {
             .trim_end_matches('/')
             .rsplit_once("/keys/")
             .ok_or(FORM)?;
-        if !engine.contains("/v1/") || key.contains('/') {
-            return Err(FORM);
-        }
+        let (base, _) = engine
+            .split_once("/v1/")
+            .filter(|_| !key.contains('/'))
+            .ok_or(FORM)?;
+        let origin = url.origin().ascii_serialization();
         Ok(Address {
-            engine: format!("{}{engine}", url.origin().ascii_serialization()),
+            engine: format!("{origin}{engine}"),
+            tokens: format!("{origin}{base}/v1/auth/token"),
             key: key.to_owned(),
             is_loopback,
         })
@@ -80,6 +85,8 @@ struct Answer {
 struct Data {
     ciphertext: String,
     plaintext: String,
+    ttl: i64,
+    creation_ttl: u64,
 }
 
 impl Transit {
@@ -142,13 +149,50 @@ impl Transit {
 
     async fn ask(&self, operation: &str, field: &str, value: &str) -> Result<Data, Cause> {
         let url = format!("{}/{operation}/{}", self.address.engine, self.address.key);
-        let mut request = self.client.post(url).header(CONTENT_TYPE, "application/json");
+        let request = self
+            .client
+            .post(url)
+            .body(serde_json::json!({ field: value }).to_string());
+        let (status, answer) = self.send(request).await?;
+        if status.is_success() {
+            return answer.data.ok_or_else(not_transit);
+        }
+        let said = answer.errors.join("; ").replace(value, "[hidden]");
+        Err(refusal(operation, status, &quote(&said)))
+    }
+
+    /// Renews the token if the server allows that. `source` names the server in messages.
+    pub(super) async fn renew(&self, source: String) -> Result<Token, Cause> {
+        let url = |call: &str| format!("{}/{call}", self.address.tokens);
+        let refused = |call: &str, status: StatusCode, answer: &Answer| {
+            let said = quote(&answer.errors.join("; "));
+            format!(
+                "auth/token/{call} answered with status {} and \"{said}\"",
+                status.as_u16()
+            )
+        };
+        let (status, answer) = self.send(self.client.post(url("renew-self")).body("{}")).await?;
+        let refusal = (!status.is_success()).then(|| refused("renew-self", status, &answer));
+        let (status, answer) = self.send(self.client.get(url("lookup-self"))).await?;
+        if !status.is_success() {
+            return Err(Cause::passing(refused("lookup-self", status, &answer)));
+        }
+        let data = answer.data.ok_or_else(not_transit)?;
+        Ok(Token {
+            source,
+            lifetime_s: data.creation_ttl,
+            left_s: data.ttl.try_into().unwrap_or(0),
+            refusal,
+        })
+    }
+
+    async fn send(&self, mut request: RequestBuilder) -> Result<(StatusCode, Answer), Cause> {
+        request = request.header(CONTENT_TYPE, "application/json");
         // An agent can be set to refuse requests without this header.
         request = request.header("X-Vault-Request", "true");
         if let Some(token) = &self.token {
             request = request.header("X-Vault-Token", token);
         }
-        let request = request.body(serde_json::json!({ field: value }).to_string());
         let mut response = request.send().await.map_err(unanswered)?;
         let mut body = Zeroizing::new(Vec::with_capacity(4096));
         while let Some(chunk) = response.chunk().await.map_err(unanswered)? {
@@ -157,12 +201,10 @@ impl Transit {
             }
             body.extend_from_slice(&chunk);
         }
-        let answer: Answer = serde_json::from_slice(&body).unwrap_or_default();
-        if response.status().is_success() {
-            return answer.data.ok_or_else(not_transit);
-        }
-        let said = answer.errors.join("; ").replace(value, "[hidden]");
-        Err(refusal(operation, response.status(), &quote(&said)))
+        Ok((
+            response.status(),
+            serde_json::from_slice(&body).unwrap_or_default(),
+        ))
     }
 }
 
@@ -228,7 +270,7 @@ fn refusal(operation: &str, status: StatusCode, said: &str) -> Cause {
         ),
         401 | 403 => (
             false,
-            "the token was refused; renew it, and allow it `update` on encrypt and decrypt of an existing key",
+            "the token was refused; replace it, and allow it `update` on encrypt and decrypt of an existing key",
         ),
         404 | 405 => (false, "no transit engine is at this path; correct transit_url"),
         503 if said.contains("sealed") => (true, "the server is sealed; unseal it"),

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use holdfast_accounts::{Expired, SAFEGUARDS_LEVEL};
+use holdfast_accounts::{Expired, HISTORY_LEVEL, SAFEGUARDS_LEVEL};
 use holdfast_storage::schema::keys::{self, RECEIPT_KEY};
 use holdfast_storage::schema::{self, ledger, visit};
 use holdfast_types::Millis;
@@ -72,6 +72,14 @@ impl PrivacyAdminService for Service {
             .await
     }
 
+    async fn give_up_secrets(
+        &self,
+        request: Request<v1::GiveUpSecretsRequest>,
+    ) -> Result<Response<v1::GiveUpSecretsResponse>, Status> {
+        self.mutate(request, |message| messages::give_up_secrets(&message))
+            .await
+    }
+
     async fn list_consumers(
         &self,
         request: Request<v1::ListConsumersRequest>,
@@ -98,6 +106,7 @@ impl PrivacyAdminService for Service {
 fn key_status(shard: &Shard) -> Result<v1::KeyStatus, Failure> {
     let (stored, visit) = (shard.look(keys::read)?.value, shard.look(visit::read)?.value);
     let state = match stored.current() {
+        _ if stored.giving_up => v1::KeyState::GivingUp,
         _ if !stored.proposed.is_empty() => v1::KeyState::Proposed,
         None => v1::KeyState::None,
         Some(_) if stored.resealed => v1::KeyState::Sealed,
@@ -114,6 +123,20 @@ fn key_status(shard: &Shard) -> Result<v1::KeyStatus, Failure> {
         });
     let is_visiting =
         state == v1::KeyState::Resealing && stored.current().map(u32::from) == Some(visit.key_id);
+    let mut earlier_verifier_keys = stored.earlier_verifier_keys.clone();
+    let verifier_key = match stored.current() {
+        // A key that is only proposed may still be replaced.
+        None => String::new(),
+        Some(_) if shard.keys.is_inherited(&stored) => {
+            earlier_verifier_keys.push(stored.verifier_key.clone());
+            shard
+                .keys
+                .signer(&stored)
+                .map(|key| key.verifier_key())
+                .unwrap_or_default()
+        }
+        Some(_) => stored.verifier_key.clone(),
+    };
     Ok(v1::KeyStatus {
         state: state.into(),
         generation: stored.generation,
@@ -129,11 +152,8 @@ fn key_status(shard: &Shard) -> Result<v1::KeyStatus, Failure> {
             (true, false) => f64::from(u8::from(visit.is_check)),
             (false, _) => 0.0,
         },
-        // A key that is only proposed may still be replaced.
-        verifier_key: stored
-            .current()
-            .map(|_| stored.verifier_key.clone())
-            .unwrap_or_default(),
+        verifier_key,
+        earlier_verifier_keys,
     })
 }
 
@@ -165,7 +185,12 @@ impl Mutation for v1::RotateKeysRequest {
         _: Option<Arc<Permit>>,
     ) -> Result<Self::Response, Failure> {
         messages::context(self.context.clone())?;
-        feature_level::ensure_level(&calls.writer, SAFEGUARDS_LEVEL, call.deadline).await?;
+        let level = if self.receipt_key {
+            HISTORY_LEVEL
+        } else {
+            SAFEGUARDS_LEVEL
+        };
+        feature_level::ensure_level(&calls.writer, level, call.deadline).await?;
         // A new cluster gets its first keys with this realm.
         realms::by_number(&calls.shard, &calls.shard.group.view(), realms::DEFAULT)?;
         let generation = privacy::keys::rotate(&calls.writer, &self).await?;
@@ -173,6 +198,26 @@ impl Mutation for v1::RotateKeysRequest {
             .shard
             .token(realms::DEFAULT, calls.shard.group.applied_index());
         Ok(v1::RotateKeysResponse {
+            generation,
+            consistency_token,
+        })
+    }
+}
+
+impl Mutation for v1::GiveUpSecretsRequest {
+    async fn run(
+        self,
+        calls: &Calls,
+        call: &Call,
+        _: Option<Arc<Permit>>,
+    ) -> Result<Self::Response, Failure> {
+        messages::give_up_secrets(&self)?;
+        feature_level::ensure_level(&calls.writer, HISTORY_LEVEL, call.deadline).await?;
+        let generation = privacy::giving_up::begin(&calls.writer, &self.lost_root_key).await?;
+        let consistency_token = calls
+            .shard
+            .token(realms::DEFAULT, calls.shard.group.applied_index());
+        Ok(v1::GiveUpSecretsResponse {
             generation,
             consistency_token,
         })

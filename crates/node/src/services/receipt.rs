@@ -5,8 +5,7 @@ use std::time::Duration;
 
 use holdfast_accounts::find_person;
 use holdfast_backup::time_text;
-use holdfast_keys::note;
-use holdfast_storage::schema::keys::{self, RECEIPT_KEY};
+use holdfast_storage::schema::keys;
 use holdfast_storage::schema::{consumer, ledger};
 use holdfast_types::AccountState;
 use holdfast_wire::convert::accounts::account_name;
@@ -89,8 +88,7 @@ impl Read for v1::GetErasureReceiptRequest {
         ];
         let lines = lines.into_iter().chain(evidence(&answer));
         let text: String = lines.map(|(name, value)| format!("{name}: {value}\n")).collect();
-        let signer = keys.verifier_key.split('+').next().unwrap_or_default();
-        answer.note = note::sign(signer, &shard.keys.get(RECEIPT_KEY)?, &text);
+        answer.note = shard.keys.signer(&keys)?.sign(&text);
         Ok(answer)
     }
 }

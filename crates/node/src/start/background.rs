@@ -121,7 +121,11 @@ pub(super) fn start(parts: &Arc<Observer>, health: &Health) -> Vec<JoinHandle<()
         removal::ask_while_cut_off(shard.clone()).boxed(),
     );
     spawn("the audit log", audit::keep(calls.clone()).boxed());
-    spawn("opening keys", privacy::keys::keep_open(shard.clone()).boxed());
+    spawn(
+        "opening keys",
+        privacy::root_key::keep_open(shard.clone()).boxed(),
+    );
+    spawn("tokens", privacy::root_key::keep_tokens(shard.clone()).boxed());
     spawn("passes", privacy::pass::repeat(parts.privacy.clone()).boxed());
     if node.config.ledger_place().is_some() {
         spawn("the ledger", privacy::ledger::keep(parts.privacy.clone()).boxed());

@@ -180,6 +180,7 @@ fn header(shard: &Shard, export: &StateExport, kept: Option<Uuid>) -> v1::StateH
         feature_level: state.feature_level,
         state_digest: bytes::Bytes::copy_from_slice(&state.digest),
         state_bytes: size_of(&usage, &Family::STATE),
+        root_key: Some(export.root_key().to_owned()),
         kept_state: kept.map(|name| name.to_string()).unwrap_or_default(),
     }
 }

@@ -1,7 +1,7 @@
 //! Sealed secrets: the first key of a cluster that serves, rotations, and root keys that are wrong.
 
 use holdfast_accounts::testing::invented_hash;
-use holdfast_keys::key_file;
+use holdfast_keys::{key_file, note};
 use serde_json::json;
 
 use super::{ANN, BOB, REALM, World, from_file, number};
@@ -19,7 +19,7 @@ impl Api {
     }
 
     /// Whether the login record has this text, or the reason why it cannot be read.
-    async fn has_secret(&self, account: &str, mark: &str) -> Result<bool, String> {
+    pub(super) async fn has_secret(&self, account: &str, mark: &str) -> Result<bool, String> {
         let found = self
             .call("GetLoginRecord", json!({ "parent": REALM, "name": account, "credentialKinds": ["CREDENTIAL_KIND_PASSWORD_HASH"] }))
             .await;
@@ -33,7 +33,7 @@ impl Api {
         status.is_ok_and(|status| status["node"]["alarms"].to_string().contains(kind))
     }
 
-    async fn sealed(&self, generation: u64) {
+    pub(super) async fn sealed(&self, generation: u64) {
         eventually("all secrets are sealed", async || {
             let keys = &self.privacy().await["keys"];
             keys["state"] == "KEY_STATE_SEALED" && number(&keys["generation"]) == generation
@@ -44,7 +44,7 @@ impl Api {
 
 impl World {
     /// Restarts a node with a file of the folder as its root key.
-    async fn restart_with(&mut self, id: u64, file: Option<&str>) -> Api {
+    pub(super) async fn restart_with(&mut self, id: u64, file: Option<&str>) -> Api {
         self.cluster.stop(id).await;
         let source = file.map(|file| from_file(&self.folder.path().join(file)));
         self.cluster.configs.get_mut(&id).unwrap().root_key = source;
@@ -169,6 +169,51 @@ async fn another_root_key_is_taken_only_on_request() {
     let api = world.restart_with(1, Some("root.key")).await;
     eventually("it reads", async || {
         api.has_secret(ANN, "zq9ann").await == Ok(true)
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn a_new_receipt_key_signs_only_once_every_member_has_it() {
+    let mut world = World::new(3, true).await;
+    world.api.erase(ANN).await;
+    let api = Api::of(&world.cluster, world.cluster.leader().unwrap());
+    let key = async || {
+        api.privacy().await["keys"]["verifierKey"]
+            .as_str()
+            .unwrap()
+            .to_owned()
+    };
+    let signs_with = async |api: &Api, key: &str| {
+        let receipt = api.call("GetErasureReceipt", json!({ "name": ANN })).await;
+        receipt.is_ok_and(|receipt| note::verify(receipt["note"].as_str().unwrap().as_bytes(), key).is_ok())
+    };
+    let (old, away) = (key().await, world.cluster.follower());
+    world.cluster.stop(away).await;
+    api.ok("RotateKeys", json!({ "receiptKey": true, "rootOnly": true }))
+        .await;
+    // This replaces the waiting rotation, but not the wish for a new receipt key.
+    api.ok("RotateKeys", json!({})).await;
+    eventually("two members have opened the keys", async || {
+        api.privacy().await["members"]
+            .to_string()
+            .matches(r#""keyGeneration":"3""#)
+            .count()
+            == 2
+    })
+    .await;
+    assert!(key().await == old && signs_with(&api, &old).await);
+
+    world.cluster.start(away).await;
+    api.sealed(3).await;
+    let new = key().await;
+    assert!(signs_with(&api, &new).await && !signs_with(&api, &old).await);
+    api.ok("RotateKeys", json!({ "rootOnly": true })).await;
+    api.sealed(4).await;
+    assert_eq!(api.privacy().await["keys"]["earlierVerifierKeys"], json!([old]));
+    let restarted = world.restart_with(away, Some("root.key")).await;
+    eventually("it signs with the new key", async || {
+        signs_with(&restarted, &new).await
     })
     .await;
 }

@@ -5,9 +5,9 @@
 //! and no row is sealed with an older key once a newer one is in the log. The row's key is the
 //! associated data, so a sealed record opens in no other row.
 
-use holdfast_keys::{Keyring, Wrapped};
+use holdfast_keys::{Keyring, ReceiptKey, Wrapped};
 use holdfast_machine::Write;
-use holdfast_types::{Family, RowKind};
+use holdfast_types::{Family, Millis, RowKind};
 
 use super::Record;
 use super::row::PLAIN;
@@ -26,6 +26,47 @@ impl Keys {
     /// The id of the key that seals what is written.
     pub fn current(&self) -> Option<u8> {
         self.keys.last().map(WrappedKey::key_id)
+    }
+
+    /// Names the root key that the secrets need. Empty: they are not sealed.
+    pub fn root_key(&self) -> String {
+        // A transit key may be rotated between two of its answers.
+        let mut names: Vec<&str> = self.keys.iter().map(|key| key.root_key.as_str()).collect();
+        names.dedup();
+        names.join(" and ")
+    }
+
+    /// The id of a data key of this generation. A key that was proposed in vain may be in some
+    /// rings, so its id is not used again soon.
+    pub fn id_of_generation(&self) -> u32 {
+        ((self.generation - 1) % 255 + 1) as u32
+    }
+
+    /// Replaces the public part of the receipt key, and remembers the earlier one.
+    pub fn replace_verifier_key(&mut self, new: String) {
+        let earlier = std::mem::replace(&mut self.verifier_key, new);
+        self.earlier_verifier_keys.push(earlier);
+    }
+
+    /// Replaces keys that are lost, and begins to [give up](super::give_up) the secrets. `wrapped`
+    /// has the seed of `receipt_key`, and then a new data key.
+    pub fn give_up(&mut self, receipt_key: &ReceiptKey, wrapped: Vec<Wrapped>, now: Millis) {
+        self.generation += 1;
+        if self.current().map(u32::from) == Some(self.id_of_generation()) {
+            self.generation += 1;
+        }
+        let ids = [RECEIPT_KEY.into(), self.id_of_generation()];
+        let stored = |(id, wrapped): (u32, Wrapped)| WrappedKey {
+            id,
+            root_key: wrapped.root_key,
+            wrapped: wrapped.bytes.into(),
+            create_time_ms: now.0,
+        };
+        self.keys = ids.into_iter().zip(wrapped).map(stored).collect();
+        self.replace_verifier_key(receipt_key.verifier_key());
+        self.proposed.clear();
+        self.proposed_verifier_key.clear();
+        (self.resealed, self.giving_up) = (false, true);
     }
 }
 
@@ -77,4 +118,24 @@ pub fn has_secrets(view: &dyn View) -> Result<bool, EngineError> {
         }
     }
     Ok(false)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_fields_of_level_4_keep_their_bytes() {
+        let keys = Keys {
+            verifier_key: "b".into(),
+            proposed_verifier_key: "c".into(),
+            earlier_verifier_keys: vec!["a".into()],
+            giving_up: true,
+            ..Keys::default()
+        };
+        assert_eq!(
+            &crate::schema::bytes(&keys)[..],
+            b"\x2a\x01b\x32\x01c\x3a\x01a\x40\x01"
+        );
+    }
 }

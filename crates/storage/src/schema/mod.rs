@@ -33,6 +33,7 @@ pub mod credential;
 mod cursor;
 pub mod due;
 pub mod founding;
+pub mod give_up;
 pub mod held;
 pub mod import;
 pub mod index;

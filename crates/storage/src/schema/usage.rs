@@ -3,7 +3,7 @@
 //!
 //! From feature level 3 on, the sequencer adds the growth of each change to the part `r` for the
 //! realm, and to `c` with the name of a caller. The part `b`, the *base*, has what a realm stored
-//! before that. It is written once, and until then the realm's usage is not known.
+//! before that. Until it is written, the realm's usage is not known.
 
 use std::collections::BTreeMap;
 use std::ops::Bound;
@@ -81,6 +81,42 @@ pub fn of_callers(view: &dyn View, realm: RealmNumber) -> Result<BTreeMap<String
         Ok((name, row::open(KIND, &key, &value, decode)?.value))
     });
     read.collect()
+}
+
+/// The mutation that adds to what a realm stores, without the sequencer. It changes the base if
+/// there is one, because a guard on the growth would hardly ever hold in a busy realm.
+pub(super) fn correct(view: &dyn View, realm: RealmNumber, by: Usage) -> Result<Mutation, EngineError> {
+    let key = match base(view, realm)? {
+        Some(_) => key_of_part(realm, BASE, ""),
+        None => key(realm, &Payer::Realm),
+    };
+    let stored = row::get(view, KIND, &key, decode)?;
+    let (expect, sum) = stored.map_or((Expect::Absent, by), |row| {
+        (Expect::Stamp(row.stamp), row.value + by)
+    });
+    Ok(row::put_if(KIND, key, expect, encode(sum)))
+}
+
+/// The mutation after which the row with this key counts no items.
+pub(super) fn without_items(view: &dyn View, key: &Bytes) -> Result<Mutation, EngineError> {
+    let parts = key[PREFIX.len()..].split_first_chunk::<4>();
+    let (realm, part) = parts.ok_or_else(|| Damaged::new(FAMILY, "its key has the wrong format"))?;
+    let (realm, mut mutation) = (RealmNumber(u32::from_be_bytes(*realm)), Mutation::default());
+    match part {
+        // Callers pay only for items.
+        [b'c', ..] => mutation.writes.push(row::delete(KIND, key.clone())),
+        b"r" => {
+            let sum = base(view, realm)?.unwrap_or_default() + grown(view, realm, &Payer::Realm)?;
+            let by = Usage {
+                items: -sum.items,
+                item_bytes: -sum.item_bytes,
+                ..Usage::default()
+            };
+            mutation = correct(view, realm, by)?;
+        }
+        _ => {}
+    }
+    Ok(mutation)
 }
 
 fn encode(usage: Usage) -> Bytes {

@@ -75,6 +75,9 @@ pub fn step(
     after: Option<Bytes>,
 ) -> Result<Option<(Mutation, Option<Bytes>)>, EngineError> {
     let (mut visit, mut keys) = (read(view)?, keys::read(view)?);
+    if keys.value.giving_up {
+        return Ok(None);
+    }
     let key_id = keys.value.current().map_or(0, u32::from);
     let family = FAMILIES.get(visit.value.family as usize).copied();
     let is_resealing = key_id != 0 && !keys.value.resealed;

@@ -101,6 +101,21 @@ pub fn context(context: Option<v1::RequestContext>) -> Result<(), Rejection> {
     check.finish(Some(()))
 }
 
+/// Checks a GiveUpSecrets request.
+pub fn give_up_secrets(message: &v1::GiveUpSecretsRequest) -> Result<(), Rejection> {
+    let mut check = Check::new();
+    if check.actor(message.context.clone()).reason.trim().is_empty() {
+        check.wrong("context.reason", "is required, for the audit log");
+    }
+    if message.lost_root_key.is_empty() {
+        check.wrong(
+            "lost_root_key",
+            "is required; `holdfast key status` names the root key",
+        );
+    }
+    check.finish(Some(()))
+}
+
 /// Reads a BatchGetPurposeKeys request.
 pub fn batch_get_purpose_keys(
     message: &v1::BatchGetPurposeKeysRequest,

@@ -10,14 +10,13 @@ use holdfast_accounts::HISTORY_LEVEL;
 use holdfast_backup::{Erasing, Keys, Later, Place, Repeated, time_text};
 use holdfast_consensus::Amending;
 use holdfast_formats::text;
-use holdfast_keys::Keyring;
 use holdfast_node::{Config, SystemClock};
 use holdfast_storage::engine::{EngineError, View};
-use holdfast_storage::schema::keys::{self, WrappedKey};
-use holdfast_types::{Actor, Clock, Millis, counted};
+use holdfast_types::{Actor, Clock, Erasure, Millis, counted};
 use serde_json::{Value, json};
 
 use super::ledgers::{Ledgers, refusal};
+use super::secrets::Secrets;
 use super::{failed, patience, read_key};
 use crate::terminal::args::{duration_with_unit, not_empty};
 use crate::terminal::exit::{Exit, Failure};
@@ -43,7 +42,11 @@ pub(crate) struct Erasures {
     /// Go on although a ledger is missing or has gaps. The people in the lost entries come back.
     #[arg(long, requires = "reason")]
     accept_missing_erasures: bool,
-    /// Why, for the audit log of the new cluster. Required with the four options before.
+    /// The root key is lost for good: keep the accounts, but no credentials, codes, items and
+    /// consents. Accounts that had credentials or items get the restriction `secrets_lost`.
+    #[arg(long, requires = "reason")]
+    give_up_secrets: bool,
+    /// Why, for the audit log of the new cluster. Required with the five options before.
     #[arg(long, value_name = "TEXT", value_parser = not_empty)]
     reason: Option<String>,
     /// Opaque id of the person who has decided that.
@@ -71,7 +74,7 @@ pub(crate) struct Planned {
     spared: BTreeSet<String>,
     pause_ms: u64,
     actor: Actor,
-    ring: Arc<Keyring>,
+    secrets: Secrets,
 }
 
 impl Erasures {
@@ -134,10 +137,18 @@ impl Erasures {
             return Err(refusal(&doubt));
         }
         let spared = self.spared()?;
-        let has_changes = !later.entries.is_empty() || !spared.is_empty() || self.pause_purges.is_some();
+        let has_changes = later
+            .entries
+            .iter()
+            .any(|entry| entry.erasure != Erasure::Replaced)
+            || !spared.is_empty()
+            || self.pause_purges.is_some();
         let planned = Planned {
             cluster_id: cluster_id.to_owned(),
-            ring: open_keys(&**view, config, has_changes).await?,
+            secrets: match self.give_up_secrets {
+                true => Secrets::give_up(&**view, config, &later).await?,
+                false => Secrets::keep(&**view, config, has_changes).await?,
+            },
             later,
             spared,
             pause_ms: self.pause_purges.map_or(0, |length| length.as_millis() as u64),
@@ -159,40 +170,6 @@ impl Erasures {
     }
 }
 
-/// Opens the keys of the state. If that fails and they are not `needed` here, the node can still
-/// get its root key later.
-async fn open_keys(view: &dyn View, config: &Config, needed: bool) -> Result<Arc<Keyring>, Failure> {
-    let (stored, ring) = (
-        keys::read(view).map_err(unreadable)?.value.keys,
-        Keyring::default(),
-    );
-    let Some(newest) = stored.last() else {
-        return Ok(ring.into());
-    };
-    let wrapped: Vec<_> = stored.iter().map(WrappedKey::to_wrapped).collect();
-    let opened = match config.root_keys() {
-        Some(root) => root.unwrap(&wrapped).await.map_err(|error| error.to_string()),
-        None => Err(format!(
-            "the configuration has no [root_key], and the state needs {}",
-            newest.root_key
-        )),
-    };
-    match opened {
-        Ok(opened) => stored
-            .iter()
-            .zip(opened)
-            .for_each(|(key, opened)| ring.insert(key.key_id(), opened)),
-        Err(why) if needed => {
-            let failure = Failure::usage(format!(
-                "the secrets of the state cannot be opened, so later erasures cannot be repeated: {why}"
-            ));
-            return Err(failure.hint("name the old cluster's root key in [root_key] or [previous_root_key], and run the command again"));
-        }
-        Err(why) => note!("warning: the new node cannot open its secrets yet: {why}"),
-    }
-    Ok(ring.into())
-}
-
 impl Planned {
     fn erasing(&self) -> Erasing<'_> {
         Erasing {
@@ -201,7 +178,7 @@ impl Planned {
             spared: &self.spared,
             pause_ms: self.pause_ms,
             actor: &self.actor,
-            ring: &self.ring,
+            ring: &self.secrets.ring,
             now: SystemClock.now(),
         }
     }
@@ -210,6 +187,7 @@ impl Planned {
     pub(crate) async fn apply(self, state: &mut Amending) -> Result<(Value, String), Failure> {
         let then = state.state().stamp.millis();
         let is_of_earlier_release = state.state().feature_level < HISTORY_LEVEL;
+        let secrets_given_up = self.secrets.apply(state, &self.actor).await?;
         let erasing = self.erasing();
         let repeated = erasing.apply(state).await.map_err(failed)?;
         let Repeated {
@@ -245,6 +223,7 @@ impl Planned {
             "due_purges": repeated.due,
             "postponed_purges": repeated.postponed,
             "paused_until": paused_until,
+            "secrets_given_up": secrets_given_up,
             "spared": self.spared,
             "missing": self.later.gaps,
         });

@@ -15,10 +15,11 @@ use crate::terminal::progress::thousands;
 /// List the backups in a folder or a bucket, the newest last.
 ///
 /// With the archived log, each backup can be continued to any moment up to the one shown. KEY is
-/// the fingerprint of the key that the backup is encrypted with.
+/// the fingerprint of the key that the backup is encrypted with. ROOT KEY is what its secrets
+/// need. A later moment may need a later one, and `holdfast backup verify` names that.
 #[derive(Debug, Args)]
 pub(crate) struct List {
-    /// Folder or bucket with the backups: DIR or s3://BUCKET/PREFIX.
+    /// Folder or bucket with the backups: DIR, or BUCKET/PREFIX after s3://, gs:// or az://.
     #[arg(value_name = "PLACE")]
     place: String,
 }
@@ -61,6 +62,10 @@ impl Entry {
             match &manifest.encryption {
                 Some(encryption) => encryption.key_fingerprint.clone().unwrap_or("unknown".into()),
                 None => "not encrypted".into(),
+            },
+            match shard.and_then(|shard| shard.root_key.as_deref()) {
+                Some("") => "not sealed".into(),
+                name => name.unwrap_or("unknown").into(),
             },
         ]
     }
@@ -107,6 +112,7 @@ pub(super) async fn run(list: &List, global: &Global) -> Result<(), Failure> {
             "SIZE",
             "CLUSTER",
             "KEY",
+            "ROOT KEY",
         ],
         entries.iter().map(Entry::row).collect(),
     ))?;
@@ -128,7 +134,8 @@ pub(super) async fn run(list: &List, global: &Global) -> Result<(), Failure> {
     if place.keeps_versions() {
         note!(
             "the bucket keeps deleted backups as old versions, with the accounts that were purged since, unless a \
-             lifecycle rule removes them"
+             lifecycle rule removes them; for gs:// and az:// this is assumed, unless GOOGLE_DELETES_ARE_FINAL or \
+             AZURE_DELETES_ARE_FINAL is true"
         );
     }
     Ok(())

@@ -8,6 +8,7 @@ mod list;
 mod moment;
 mod restore;
 mod scratch;
+mod secrets;
 mod source;
 mod verify;
 
@@ -55,7 +56,7 @@ pub(crate) async fn run(command: &Backup, global: &Global) -> Result<(), Failure
 /// The state to read.
 #[derive(Debug, Args)]
 struct Selected {
-    /// Folder or bucket with the backups: DIR or s3://BUCKET/PREFIX.
+    /// Folder or bucket with the backups: DIR, or BUCKET/PREFIX after s3://, gs:// or az://.
     #[arg(value_name = "PLACE")]
     place: String,
     /// Name of the backup. Default: the newest complete one that is not later than the wanted

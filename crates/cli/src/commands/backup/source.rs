@@ -185,6 +185,7 @@ fn source(header: &v1::StateHeader, now: jiff::Timestamp) -> Result<Source, Fail
         feature_level: header.feature_level,
         state_digest,
         disk_bytes: header.state_bytes,
+        root_key: header.root_key.clone(),
         kept_state: Some(header.kept_state.clone()).filter(|name| !name.is_empty()),
     })
 }

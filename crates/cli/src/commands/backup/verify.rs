@@ -13,6 +13,7 @@ use super::copy_progress::CopyProgress;
 use super::erasures::unreadable;
 use super::ledgers::{Ledgers, advice, refusal};
 use super::scratch::Scratch;
+use super::secrets::{self, RootKeyTrial};
 use super::{Found, Selected, document, failed, open_engine};
 use crate::serve::data_dir;
 use crate::terminal::args::Global;
@@ -25,11 +26,14 @@ use crate::terminal::signals::{Signals, hangup};
 ///
 /// Every row is read back from there and compared with what the node stored when the backup was
 /// made. Then the archived log is applied, and digests of the cluster's state prove the result.
-/// The ledger of later erasures must have no gap. No secret is opened, so no root key is needed.
+/// The ledger of later erasures must have no gap. The command names the root key that the secrets
+/// need, and tries it if you give one.
 #[derive(Debug, Args)]
 pub(crate) struct Verify {
     #[command(flatten)]
     selected: Selected,
+    #[command(flatten)]
+    trial: RootKeyTrial,
     /// Directory for the temporary copy. It needs about as much space as the data of a node.
     #[arg(
         long,
@@ -68,6 +72,7 @@ pub(super) async fn run(verify: &Verify, global: &Global) -> Result<(), Failure>
 async fn check(verify: &Verify, global: &Global) -> Result<(), Failure> {
     data_dir::keep_new_files_private();
     let keys = verify.selected.keys()?;
+    let root = verify.trial.root_keys()?;
     let found = verify.selected.find().await?;
     let (place, manifest) = (&found.place, &found.manifest);
     let temporary =
@@ -82,6 +87,7 @@ async fn check(verify: &Verify, global: &Global) -> Result<(), Failure> {
     let log_time = time_text(state.stamp.millis());
     let state_digest = digest_text(state.digest);
     let later = check_ledgers(verify, &found, &restored.restored.view(), &keys).await?;
+    let (root_key, root_key_line) = secrets::verify(&*restored.restored.view(), root.as_ref()).await?;
     // This closes the files before their directory is deleted.
     drop(restored);
     drop(progress);
@@ -89,6 +95,7 @@ async fn check(verify: &Verify, global: &Global) -> Result<(), Failure> {
     document["log_index"] = json!(position.index);
     document["log_time"] = json!(log_time);
     document["state_digest"] = json!(state_digest);
+    document["root_key"] = root_key;
     document["proven"] = json!(is_proven);
     document["erasures_known_until"] = json!(later.known_until.map(time_text));
     document["missing_erasures"] = json!(later.gaps);
@@ -110,7 +117,7 @@ async fn check(verify: &Verify, global: &Global) -> Result<(), Failure> {
                 position.index
             ));
         }
-        text
+        text + &root_key_line
     })
 }
 

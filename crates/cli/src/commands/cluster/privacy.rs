@@ -96,5 +96,6 @@ pub(super) fn node_json(privacy: &v1::NodePrivacy) -> Value {
         "oldest_unclean_time": privacy.oldest_unclean_time.map(time_text),
         "key_generation": privacy.key_generation,
         "key_problem": privacy.key_problem,
+        "keys_in_memory": privacy.keys_in_memory,
     })
 }

@@ -133,6 +133,7 @@ impl<'c> Copier<'c> {
             feature_level: export.state().feature_level,
             state_digest: export.state().digest,
             disk_bytes: size_of(&shard.engine.usage().unwrap_or_default(), &Family::STATE),
+            root_key: Some(export.root_key().to_owned()),
             kept_state: is_kept.then(|| VIEW.to_owned()),
         };
         Ok((export, source))

@@ -4,10 +4,9 @@
 //! root key. So a member with a wrong or missing root key stops a rotation before anything depends
 //! on it, and no member needs the key service while it serves.
 
-use std::sync::Arc;
 use std::time::Duration;
 
-use holdfast_keys::{DataKey, note};
+use holdfast_keys::DataKey;
 use holdfast_machine::Mutation;
 use holdfast_markers::{planted, reached};
 use holdfast_storage::schema::keys::{self, Keys, RECEIPT_KEY, WrappedKey};
@@ -19,27 +18,11 @@ use tokio::time::Instant;
 
 use super::Privacy;
 use crate::base::failure::Failure;
-use crate::duties::TICK;
 use crate::shard::{Shard, realms};
 use crate::write::{Writer, proposal};
 
-/// The pause after the root key could not be used.
-const RETRY: Duration = Duration::from_secs(3);
-
-/// Opens the keys that the applied state has, as long as the node runs.
-pub(crate) async fn keep_open(shard: Arc<Shard>) {
-    while let (applied, Ok(stored)) = (shard.group.applied_index(), shard.look(keys::read)) {
-        shard.keys.open(&stored.value).await;
-        if stored.stamp.is_none() && shard.keys.root().is_ok() {
-            // The keys of a new cluster are used at once.
-            let _timeout = shard.group.wait_applied(applied + 1, Instant::now() + TICK).await;
-        } else if shard.keys.opened().problem.is_some() {
-            tokio::time::sleep(RETRY).await;
-        } else {
-            tokio::time::sleep(TICK).await;
-        }
-    }
-}
+/// How long a leader without keys waits for another member to take over.
+const HANDOVER: Duration = Duration::from_secs(3);
 
 /// The rows with which a new cluster is founded: its keys, if this node has a root key.
 pub(crate) async fn first(shard: &Shard) -> Result<Mutation, Failure> {
@@ -57,7 +40,7 @@ pub(crate) async fn first(shard: &Shard) -> Result<Mutation, Failure> {
 }
 
 async fn propose_first(shard: &Shard, stored: &mut Keys) -> Result<(), Failure> {
-    let proposed = propose(shard, stored, false).await;
+    let proposed = propose(shard, stored, &v1::RotateKeysRequest::default()).await;
     let why = proposed
         .as_ref()
         .err()
@@ -66,22 +49,30 @@ async fn propose_first(shard: &Shard, stored: &mut Keys) -> Result<(), Failure> 
     proposed
 }
 
-/// Proposes the keys, wrapped by the newest root key. Unless `root_only`, there is a new data key.
-async fn propose(shard: &Shard, stored: &mut Keys, root_only: bool) -> Result<(), Failure> {
-    let unusable = |why: String| {
-        Failure::new(
-            Reason::RootKeyMissing,
-            format!("the leader cannot use the root key: {why}"),
-        )
-    };
+/// The failure of a leader whose root key does not work.
+pub(super) fn unusable(why: String) -> Failure {
+    Failure::new(
+        Reason::RootKeyMissing,
+        format!("the leader cannot use the root key: {why}"),
+    )
+}
+
+/// Proposes the keys, wrapped by the newest root key. `wanted` says which of them are new.
+async fn propose(shard: &Shard, stored: &mut Keys, wanted: &v1::RotateKeysRequest) -> Result<(), Failure> {
     let root = shard.keys.root().map_err(unusable)?;
     stored.generation += 1;
     let mut all = stored.keys.clone();
     let mut plain: Vec<DataKey> = all
         .iter()
-        .map(|key| shard.keys.get(key.key_id()))
+        .map(|key| shard.keys.get(stored, key.key_id()))
         .collect::<Result<_, _>>()?;
     let create_time_ms = shard.wall().0;
+    // A rotation that replaces a waiting one must not keep a receipt key that may be stolen.
+    if !all.is_empty() && (wanted.receipt_key || !stored.proposed_verifier_key.is_empty()) {
+        let key = shard.keys.new_receipt_key();
+        stored.proposed_verifier_key = key.verifier_key();
+        (all[0].create_time_ms, plain[0]) = (create_time_ms, key.seed().clone());
+    }
     let mut add = |id: u32, key: DataKey| {
         all.push(WrappedKey {
             id,
@@ -91,13 +82,12 @@ async fn propose(shard: &Shard, stored: &mut Keys, root_only: bool) -> Result<()
         plain.push(key);
     };
     if stored.keys.is_empty() {
-        let key = DataKey::random();
-        stored.verifier_key = note::verifier_key(&format!("holdfast/{}", shard.node.cluster_id()), &key);
-        add(RECEIPT_KEY.into(), key);
+        let key = shard.keys.new_receipt_key();
+        stored.verifier_key = key.verifier_key();
+        add(RECEIPT_KEY.into(), key.seed().clone());
     }
-    if stored.keys.is_empty() || !root_only {
-        // A key that was proposed in vain may be in some rings, so its id is not used again soon.
-        let id = ((stored.generation - 1) % 255 + 1) as u32;
+    if stored.keys.is_empty() || !wanted.root_only {
+        let id = stored.id_of_generation();
         if stored.keys.iter().any(|key| key.id == id) {
             let why =
                 "the id of the next data key is still in use; rotate once with `root_only`, which skips it";
@@ -120,6 +110,11 @@ async fn propose(shard: &Shard, stored: &mut Keys, root_only: bool) -> Result<()
 pub(crate) async fn rotate(writer: &Writer, request: &v1::RotateKeysRequest) -> Result<u64, Failure> {
     let term = proposal::leading(&writer.shard)?;
     let mut stored = writer.shard.look(keys::read)?;
+    if stored.value.giving_up {
+        return Err(unusable(
+            "the secrets are being given up; rotate when `holdfast key status` shows the end".into(),
+        ));
+    }
     if !request.root_key_lost
         && !stored.value.keys.is_empty()
         && let Err(why) = writer.shard.keys.unwrap(&stored.value.keys).await
@@ -128,7 +123,12 @@ pub(crate) async fn rotate(writer: &Writer, request: &v1::RotateKeysRequest) -> 
             format!("the leader's root key does not open the present keys, so nothing was changed: {why}");
         return Err(Failure::new(Reason::RootKeyMissing, why));
     }
-    propose(&writer.shard, &mut stored.value, request.root_only).await?;
+    propose(&writer.shard, &mut stored.value, request).await?;
+    store(writer, &stored, term).await
+}
+
+/// Stores keys that a caller has asked for, and returns their generation.
+pub(super) async fn store(writer: &Writer, stored: &Record<Keys>, term: u64) -> Result<u64, Failure> {
     match writer.mutate(stored.mutation(), term).await? {
         true => Ok(stored.value.generation),
         false => Err(Failure::new(
@@ -143,6 +143,9 @@ pub(crate) async fn rotate(writer: &Writer, request: &v1::RotateKeysRequest) -> 
 pub(crate) async fn lead(privacy: &Privacy) -> Result<(), Failure> {
     let shard = &privacy.shard;
     let (term, mut stored) = (proposal::leading(shard)?, shard.look(keys::read)?);
+    if stored.value.giving_up {
+        return super::giving_up::lead(privacy, term).await;
+    }
     let is_founded = shard.look(|view| realm::read(view, realms::DEFAULT))?.is_some();
     if stored.stamp.is_none() && is_founded && privacy.has_level() && shard.keys.root().is_ok() {
         propose_first(shard, &mut stored.value).await?;
@@ -168,7 +171,7 @@ pub(crate) async fn lead(privacy: &Privacy) -> Result<(), Failure> {
             reached!("keys.leadership-handed-over");
             if shard
                 .group
-                .transfer_leadership(Some(other), &[], Instant::now() + RETRY)
+                .transfer_leadership(Some(other), &[], Instant::now() + HANDOVER)
                 .await
                 .is_ok()
             {
@@ -186,6 +189,14 @@ pub(crate) async fn lead(privacy: &Privacy) -> Result<(), Failure> {
 /// The mutation with which the proposed keys take effect.
 fn switch(shard: &Shard, mut stored: Record<Keys>) -> Result<Mutation, Failure> {
     let before = stored.value.current();
+    let verifier_key = std::mem::take(&mut stored.value.proposed_verifier_key);
+    if !verifier_key.is_empty() {
+        if shard.keys.is_inherited(&stored.value) {
+            let derived = shard.keys.signer(&stored.value)?.verifier_key();
+            stored.value.replace_verifier_key(derived);
+        }
+        stored.value.replace_verifier_key(verifier_key);
+    }
     stored.value.keys = std::mem::take(&mut stored.value.proposed);
     stored.value.resealed &= stored.value.current() == before;
     let mut mutation = stored.mutation();

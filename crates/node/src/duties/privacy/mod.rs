@@ -2,13 +2,16 @@
 //!
 //! A purge deletes rows and adds an entry to the ledger. The leader copies the entry out of the
 //! cluster (`ledger`). In `rounds`, it deletes what is left in the state, and then orders a `pass`,
-//! in which each member rewrites its files. `keys` opens and rotates the keys, `visit` seals older
-//! rows and deletes expired hashes, and `retaining` applies the rules for retention.
+//! in which each member rewrites its files. `root_key` opens the keys, `keys` rotates them, and
+//! `giving_up` replaces lost ones. `visit` seals older rows and deletes expired hashes, and
+//! `retaining` applies the rules for retention.
 
+pub(crate) mod giving_up;
 pub(crate) mod keys;
 pub(crate) mod ledger;
 pub(crate) mod pass;
 pub(crate) mod retaining;
+pub(crate) mod root_key;
 pub(crate) mod rounds;
 pub(crate) mod visit;
 
@@ -125,7 +128,10 @@ impl Privacy {
             leader_obstacles: self.obstacles().into_values().collect(),
             oldest_unclean_time: self.oldest_unclean().map(time::timestamp),
             key_generation: keys.generation,
-            key_problem: keys.problem.unwrap_or_default(),
+            key_problem: keys.concern().unwrap_or_default(),
+            keys_in_memory: self.shard.look(schema::keys::read).is_ok_and(|stored| {
+                !stored.value.keys.is_empty() && !self.shard.keys.is_locked(&stored.value)
+            }),
         }
     }
 
@@ -199,7 +205,7 @@ impl Privacy {
             .map(|stored| stored.value)
             .unwrap_or_default();
         metrics::gauge!(SECRETS_SEALED).set(f64::from(u8::from(stored.resealed)));
-        if let Some(why) = self.shard.keys.opened().problem {
+        if let Some(why) = self.shard.keys.opened().concern() {
             raise(v1::AlarmKind::RootKeyUnavailable, why);
         }
         if stored.keys.is_empty() && self.shard.look(schema::keys::has_secrets).unwrap_or_default() {

@@ -101,6 +101,13 @@ pub(super) fn step(found: &[Found], due: &Due) -> Step {
     if shard.membership_change.is_some() {
         return Step::Wait("a change of the voters is in progress".to_owned());
     }
+    if let Some(why) = found
+        .iter()
+        .filter_map(node_of)
+        .find_map(|node| key_trouble(node, due))
+    {
+        return Step::Wait(why);
+    }
     let members = membership::members(shard);
     let mut due_nodes = Vec::new();
     let mut troubles = Vec::new();
@@ -133,6 +140,20 @@ pub(super) fn step(found: &[Found], due: &Due) -> Step {
 
 fn node_of(found: &Found) -> Option<&v1::NodeStatus> {
     found.status.as_ref().ok()?.node.as_ref()
+}
+
+/// Why a restart might lose the keys. Nodes usually share the source of their root key, so the
+/// trouble of one stops all restarts. Only a node without keys may need its restart to get them.
+fn key_trouble(node: &v1::NodeStatus, due: &Due) -> Option<String> {
+    let privacy = node.privacy.as_ref().filter(|one| !one.key_problem.is_empty())?;
+    // Release 0.3.0 reports only the generation.
+    let has_keys = privacy.keys_in_memory || privacy.key_generation > 0;
+    (has_keys || !due.includes(node)).then(|| {
+        format!(
+            "node {} has a problem with its root key: {}",
+            node.node_id, privacy.key_problem
+        )
+    })
 }
 
 /// Why no other node should be restarted while this one is in its present state.

@@ -185,6 +185,7 @@ shows! {
     AcknowledgeChangesRequest,
     ForgetRequest,
     RotateKeysRequest,
+    GiveUpSecretsRequest,
     ListConsumersRequest,
     DeleteConsumerRequest,
 }

@@ -1,0 +1,59 @@
+//! Gives up secrets that nobody can open any more.
+//!
+//! Nothing shows which factors the account had, and a service may keep one in an item. Without
+//! them, a mailed code or an external login alone would let someone in. So the same change
+//! restricts the account, until a caller removes that restriction by its name.
+
+use holdfast_types::{AccountState, ItemPlace, Refusal, Restriction};
+
+use crate::draft::{Draft, Effect, Stop};
+use crate::{ChangeKind, ItemKey, Lost, RowKey, View};
+
+/// The code of the restriction.
+pub(super) const SECRETS_LOST: &str = "secrets_lost";
+
+pub(super) fn give_up<V: View>(draft: &mut Draft<'_, V>, lost: Lost) -> Result<Effect, Stop<V::Error>> {
+    let before = draft.account()?.ok_or(Refusal::AccountNotFound)?;
+    let (kind, may_be_a_factor) = match lost {
+        Lost::Credentials => {
+            draft.delete(RowKey::Credentials(before.id.clone()));
+            (Some(ChangeKind::CredentialsChanged), true)
+        }
+        Lost::Consents => {
+            draft.delete(RowKey::Consents(before.id.clone()));
+            (Some(ChangeKind::Updated), false)
+        }
+        Lost::Items => (None, empty_inventory(draft)?),
+    };
+    if matches!(before.state(), AccountState::Deleted | AccountState::Merged) {
+        return Ok(Effect::none(before));
+    }
+    let restriction = Restriction {
+        code: SECRETS_LOST.into(),
+        create_time: draft.ctx.now,
+        ..Restriction::default()
+    };
+    let mut after = before.clone();
+    let is_restricted = may_be_a_factor && super::restriction::extend(&mut after, restriction);
+    Ok(match is_restricted.then_some(ChangeKind::Updated).or(kind) {
+        Some(kind) => Effect::new(kind, Some(before), after).because("the root key was lost"),
+        None => Effect::none(before),
+    })
+}
+
+/// Returns whether the account had items, or was about to get some from a merge.
+fn empty_inventory<V: View>(draft: &mut Draft<'_, V>) -> Result<bool, Stop<V::Error>> {
+    let id = &draft.request.account;
+    draft.open_items(id)?;
+    let inventory = draft.inventory_mut(id);
+    (inventory.due, inventory.soonest, inventory.visited) = (None, None, None);
+    let (mut had_items, is_hidden) = (inventory.moving.take().is_some(), inventory.is_set_aside);
+    for (collection, tally) in std::mem::take(&mut inventory.collections) {
+        let place = ItemPlace::new(collection, "");
+        if tally.items > 0 && !place.is_internal() && !is_hidden {
+            had_items = true;
+            draft.announce(&ItemKey::new(id, &place), true);
+        }
+    }
+    Ok(had_items)
+}

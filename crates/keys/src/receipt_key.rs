@@ -1,0 +1,73 @@
+//! The key with which one cluster signs its receipts.
+//!
+//! A restored cluster inherits the stored key of the original. It must not sign with that, or a
+//! purge in a test copy would give a receipt that is valid for production. So it derives its own
+//! key from the stored one and its id. That needs no write, and holds from the first receipt on.
+
+use zeroize::Zeroizing;
+
+use crate::{DataKey, note};
+
+const NAME_PREFIX: &str = "holdfast/";
+const CONTEXT: &str = "holdfast 2026 receipt key of a restored cluster v1";
+
+/// Signs in the name of one cluster.
+#[derive(Debug, Clone)]
+pub struct ReceiptKey {
+    name: String,
+    seed: DataKey,
+}
+
+impl ReceiptKey {
+    /// The key that this cluster has made from `seed`.
+    pub fn new(cluster_id: &str, seed: DataKey) -> Self {
+        let name = format!("{NAME_PREFIX}{cluster_id}");
+        ReceiptKey { name, seed }
+    }
+
+    /// The id of the cluster that a public key is named after.
+    pub fn cluster_of(verifier_key: &str) -> Option<&str> {
+        Some(verifier_key.strip_prefix(NAME_PREFIX)?.split_once('+')?.0)
+    }
+
+    /// The key of this cluster: the same one if the cluster has made it, or else a derived one.
+    pub fn for_cluster(self, cluster_id: &str) -> Self {
+        if self.name.strip_prefix(NAME_PREFIX) == Some(cluster_id) {
+            return self;
+        }
+        let material = Zeroizing::new([self.seed.bytes(), cluster_id.as_bytes()].concat());
+        Self::new(cluster_id, blake3::derive_key(CONTEXT, &material).into())
+    }
+
+    /// The secret part, to be wrapped.
+    pub fn seed(&self) -> &DataKey {
+        &self.seed
+    }
+
+    /// The public part.
+    pub fn verifier_key(&self) -> String {
+        note::verifier_key(&self.name, &self.seed)
+    }
+
+    /// The text as a signed note.
+    pub fn sign(&self, text: &str) -> String {
+        note::sign(&self.name, &self.seed, text)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_restored_cluster_derives_a_key_that_never_changes() {
+        let seed = DataKey::from([7; 32]);
+        let of = |cluster| ReceiptKey::new("a", seed.clone()).for_cluster(cluster);
+        assert_eq!(of("a").verifier_key(), note::verifier_key("holdfast/a", &seed));
+        assert!(of("b").seed != seed && of("b").seed != of("c").seed);
+        assert_eq!(
+            of("b").verifier_key(),
+            "holdfast/b+9fd2c291+AVo7jIb9w5EejewDYwytIURVvEcNlew6Q20hwR9o8ZdM"
+        );
+    }
+}

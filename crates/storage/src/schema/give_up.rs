@@ -1,0 +1,230 @@
+//! Deletes all secrets after the loss of their root key, and keeps the accounts. A leader and a
+//! restore take the same steps.
+//!
+//! While [`Keys::giving_up`](keys::Keys::giving_up) is set, no node has the key that seals, so no
+//! secret is written behind the steps. A read of a sealed row fails until a step has restricted its
+//! account. Each step does only what is left, so a new leader simply begins again.
+
+use std::collections::BTreeMap;
+use std::ops::Bound;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use holdfast_accounts::{
+    self as accounts, ClaimState, Context, EvaluateError, Evaluation, Lost, Operation, Outcome, Privacy,
+    Request, Versioned, View as _,
+};
+use holdfast_machine::{Expect, Mutation, State};
+use holdfast_types::{
+    AccountId, Actor, Caller, Family, LoginNamespace, Payer, Realm, RealmNumber, RowKind, Usage,
+};
+
+use super::cursor::Cursor;
+use super::{Damaged, RowView, account, claim, encode_plan, item, keys, realm, row, usage};
+use crate::engine::{EngineError, Row, View};
+
+/// The kinds of rows, in the order in which they are treated. The remains of merges go first, so
+/// that no undo returns only some of an account's factors. An account has one row of each kind that
+/// changes it, so it changes at most once in a step.
+const KINDS: [RowKind; 9] = [
+    RowKind::Remains,
+    RowKind::VerificationCodes,
+    RowKind::Credentials,
+    RowKind::Retired,
+    RowKind::Consents,
+    RowKind::Inventory,
+    RowKind::Item,
+    RowKind::Claim,
+    RowKind::Usage,
+];
+/// A step ends once it has read this many rows, has this many writes, or has met this many bytes.
+const ROWS_MAX: usize = 4_096;
+const WRITES_MAX: usize = 256;
+const BYTES_MAX: u64 = 1024 * 1024;
+
+/// How far the steps have come.
+#[derive(Debug, Clone, Default)]
+pub struct Progress {
+    kind: usize,
+    after: Option<Bytes>,
+}
+
+/// The next step, and the progress once it has taken effect. `state` is that of the view. `None`:
+/// no secrets are being given up.
+pub fn step(
+    view: &Arc<dyn View>,
+    state: &State,
+    progress: &Progress,
+) -> Result<Option<(Mutation, Progress)>, EngineError> {
+    let mut keys = keys::read(&**view)?;
+    if !keys.value.giving_up {
+        return Ok(None);
+    }
+    let Some(&kind) = KINDS.get(progress.kind) else {
+        keys.value.giving_up = false;
+        return Ok(Some((keys.mutation(), Progress::default())));
+    };
+    let mut step = Step {
+        view,
+        state,
+        // A late step must not delete the secrets that were written after the end.
+        mutation: Mutation {
+            guards: keys.mutation().guards,
+            ..Mutation::default()
+        },
+        growth: BTreeMap::new(),
+        bytes: 0,
+    };
+    let mut next = Progress {
+        kind: progress.kind + 1,
+        after: None,
+    };
+    let from = progress.after.clone().map_or(Bound::Unbounded, Bound::Excluded);
+    for (count, found) in (1..).zip(Cursor::new(&**view, kind.family(), from, Bound::Unbounded)) {
+        let found = found?;
+        if kind.has_key(&found.0) {
+            step.treat(kind, &found)?;
+        }
+        step.bytes += found.1.len() as u64;
+        if count >= ROWS_MAX || step.mutation.writes.len() >= WRITES_MAX || step.bytes >= BYTES_MAX {
+            next = Progress {
+                kind: progress.kind,
+                after: Some(found.0),
+            };
+            break;
+        }
+    }
+    for (realm, by) in step.growth {
+        step.mutation.extend(usage::correct(&**view, realm, by)?);
+    }
+    Ok(Some((step.mutation, next)))
+}
+
+/// The account that this one is merged into, and stays merged into without the secrets.
+pub fn survivor_of(view: &dyn View, realm: &Realm, id: &AccountId) -> Result<Option<AccountId>, EngineError> {
+    let decode = |record| account::decode(id.clone(), record);
+    let found = row::get(view, RowKind::Account, &account::key(realm, id), decode)?;
+    Ok(found.and_then(|row| row.value.merge).map(|merge| merge.survivor))
+}
+
+struct Step<'s> {
+    view: &'s Arc<dyn View>,
+    state: &'s State,
+    mutation: Mutation,
+    growth: BTreeMap<RealmNumber, Usage>,
+    bytes: u64,
+}
+
+impl Step<'_> {
+    fn treat(&mut self, kind: RowKind, (key, value): &Row) -> Result<(), EngineError> {
+        match kind {
+            RowKind::Credentials => self.change(kind, key, Lost::Credentials)?,
+            RowKind::Consents => self.change(kind, key, Lost::Consents)?,
+            RowKind::Inventory => {
+                let inventory = row::open(kind, key, value, item::decode_inventory)?.value;
+                if !inventory.collections.is_empty() || inventory.moving.is_some() {
+                    self.change(kind, key, Lost::Items)?;
+                }
+            }
+            RowKind::Claim => self.free_passkey(key, value)?,
+            RowKind::Usage => self.mutation.extend(usage::without_items(&**self.view, key)?),
+            _ => self.mutation.writes.push(row::delete(kind, key.clone())),
+        }
+        Ok(())
+    }
+
+    /// The rows of a realm. `None`: it is being purged.
+    fn rows(&self, number: RealmNumber) -> Result<Option<RowView>, EngineError> {
+        let stays = |realm: &Versioned<Realm>| realm.value.deletion.is_none_or(|one| !one.purged);
+        let realm = realm::read(&**self.view, number)?.filter(stays);
+        Ok(realm.map(|realm| RowView::new(self.view.clone(), Arc::new(realm)).for_a_plan(self.state)))
+    }
+
+    /// Lets the account rules give up the row with this key.
+    fn change(&mut self, kind: RowKind, key: &Bytes, lost: Lost) -> Result<(), EngineError> {
+        let suffix_bytes = if lost == Lost::Credentials {
+            0
+        } else {
+            kind.suffix().len()
+        };
+        let owner = account::decode_key(&key[..key.len() - suffix_bytes])?;
+        let Some(rows) = self.rows(owner.realm)? else {
+            self.mutation.writes.push(row::delete(kind, key.clone()));
+            return Ok(());
+        };
+        let request = Request {
+            realm: owner.realm,
+            caller: Caller::new("holdfast"),
+            actor: Actor::default(),
+            request_id: None,
+            account: owner.id,
+            operation: Operation::Privacy(Privacy::GiveUp(lost)),
+        };
+        let log_clock = self.state.stamp.millis();
+        let context = Context {
+            realm: rows.realm(),
+            now: log_clock,
+            log_clock,
+        };
+        let plan = match accounts::evaluate(&rows, &context, &request) {
+            Ok(Evaluation::Propose(plan)) if !matches!(plan.outcome, Outcome::Refused { .. }) => plan,
+            Err(EvaluateError::View(error)) => return Err(error),
+            _ => {
+                let what = format!("it does not fit the account {}", request.account);
+                return Err(Damaged::new(kind.family(), what).into());
+            }
+        };
+        if let Some(by) = plan.growth.get(&Payer::Realm) {
+            let sum = self.growth.entry(owner.realm).or_default();
+            *sum = *sum + *by;
+        }
+        self.bytes += plan.account_after.as_ref().map_or(0, accounts::record_bytes);
+        let mut change = encode_plan(&rows, &plan)?;
+        self.mutation.events.append(&mut change.events);
+        self.mutation.extend(change);
+        Ok(())
+    }
+
+    /// Deletes a claim if it is that of a passkey. Those look like the claims of external
+    /// identifiers, but their owners do not list them.
+    fn free_passkey(&mut self, key: &Bytes, value: &Bytes) -> Result<(), EngineError> {
+        const KIND: RowKind = RowKind::Claim;
+        let Some(&[_, _, _, _, a, b, c, d, namespace]) = key.first_chunk::<9>() else {
+            return Err(Damaged::new(Family::Claim, "its key has the wrong format").into());
+        };
+        let Versioned { value: held, stamp } = row::open(KIND, key, value, claim::decode)?;
+        if namespace == LoginNamespace::External as u8
+            && matches!(held.state, ClaimState::Held { .. })
+            && let Some(rows) = self.rows(RealmNumber(u32::from_be_bytes([a, b, c, d])))?
+            && let Some(owner) = rows.account(&held.owner)?
+        {
+            let mut listed = owner
+                .value
+                .identifiers
+                .iter()
+                .flat_map(|one| claim::keys(rows.realm(), &one.canonical));
+            if !listed.any(|listed| listed == *key) {
+                self.mutation
+                    .guards
+                    .push(row::guard(KIND, key.clone(), Expect::Stamp(stamp)));
+                self.mutation.writes.push(row::delete(KIND, key.clone()));
+            }
+        }
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use holdfast_types::{Content, Owner};
+
+    use super::*;
+
+    #[test]
+    fn every_kind_that_is_sealed_is_given_up() {
+        for kind in RowKind::ALL {
+            let is_sealed = (kind.owner(), kind.record_content()) == (Owner::Account, Content::Secret);
+            assert!(!is_sealed || KINDS.contains(kind), "{kind:?}");
+        }
+    }
+}
