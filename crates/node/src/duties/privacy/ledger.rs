@@ -106,6 +106,7 @@ fn report(privacy: &Privacy, error: Option<&BackupError>) {
 async fn copy(privacy: &Privacy, place: &Place, keeper: &mut Keeper) -> Result<(), BackupError> {
     let shard = &privacy.shard;
     let key = shard.node.config.ledger_key_file().map(read_key).transpose()?;
+    let is_reserved = shard.check_place(place).await?;
     // The view is at least as new as this time.
     let (log_clock, view) = (shard.group.state().stamp.millis(), shard.group.view());
     let ledger = Ledger::new(place, &shard.node.cluster_id().to_string());
@@ -133,7 +134,12 @@ async fn copy(privacy: &Privacy, place: &Place, keeper: &mut Keeper) -> Result<(
     });
     // If this fails, the next copy records it.
     drop(noted.await);
-    copied.map(drop)
+    copied?;
+    // With scheduled backups, the archiver reserves the place after it has compared the log.
+    if !is_reserved && shard.node.config.backup.is_none() {
+        shard.reserve_place(place).await?;
+    }
+    Ok(())
 }
 
 /// Makes the clean erasures final whose orders are older than all that the place has.
