@@ -8,6 +8,7 @@ use futures::{Stream, StreamExt};
 use prost::Message;
 use tokio::time::{Instant, timeout};
 
+use crate::bandwidth::carry;
 use crate::codec::Streaming;
 use crate::codegen::http::uri::PathAndQuery;
 use crate::codegen::{BoxMessage, IdentityInterceptor, RequestExt};
@@ -41,7 +42,21 @@ struct Open {
     answers: Receiver<Answer>,
     /// Tells the server when the caller has stopped waiting for answers.
     _waiting: Waiting,
-    _connection: Arc<Held>,
+    connection: Arc<Held>,
+}
+
+impl Open {
+    /// Waits for the bytes of a response. Only the client knows its type, and so its size.
+    async fn download<M: Message + 'static>(&mut self, message: BoxMessage) -> Result<M, Status> {
+        let message: M = unbox(message)?;
+        carry(
+            self.connection.0.server,
+            self.connection.0.client,
+            message.encoded_len(),
+        )
+        .await;
+        Ok(message)
+    }
 }
 
 impl<F: Interceptor> Grpc<Channel, F> {
@@ -79,6 +94,7 @@ impl<F: Interceptor> Grpc<Channel, F> {
             if let Some(later) = network::twin(&path) {
                 send_twin(&connection, &path, &metadata, Box::new(across(&message)), later);
             }
+            carry(connection.0.client, connection.0.server, message.encoded_len()).await;
             let asked = Asked::One(Box::new(across(&message)));
             let open = open(&connection, path, metadata, asked)?;
             single(open).await
@@ -131,6 +147,7 @@ impl<F: Interceptor> Grpc<Channel, F> {
         let call = async {
             let (metadata, message) = self.intercept(request)?;
             let connection = self.channel.connection().await?;
+            carry(connection.0.client, connection.0.server, message.encoded_len()).await;
             let asked = Asked::One(Box::new(across(&message)));
             let open = open(&connection, path, metadata, asked)?;
             many(open, ()).await
@@ -190,7 +207,7 @@ fn open(
     Ok(Open {
         answers,
         _waiting: waiting,
-        _connection: Arc::clone(connection),
+        connection: Arc::clone(connection),
     })
 }
 
@@ -229,6 +246,7 @@ fn pump<M: Message + Default + 'static>(
         let mut messages = std::pin::pin!(messages);
         while let Some(message) = messages.next().await {
             network::say(client, server, &path, Said::AsksMore);
+            carry(client, server, message.encoded_len()).await;
             if sender.send(Some(Box::new(across(&message)))).await.is_err() {
                 // The server has stopped reading.
                 return;
@@ -240,19 +258,19 @@ fn pump<M: Message + Default + 'static>(
     (Asked::Many(receiver), task.cancel_on_drop())
 }
 
-async fn single<M: 'static>(mut open: Open) -> Result<Response<M>, Status> {
+async fn single<M: Message + 'static>(mut open: Open) -> Result<Response<M>, Status> {
     let metadata = head(&mut open).await?;
     match open.answers.receive().await? {
         Answer::Message(message) => Ok(Response::from_parts(
             metadata,
-            unbox(message?)?,
+            open.download(message?).await?,
             Extensions::new(),
         )),
         Answer::Head(_) | Answer::End => Err(Status::internal("the response has no message")),
     }
 }
 
-async fn many<M: Send + 'static>(
+async fn many<M: Message + 'static>(
     mut open: Open,
     pump: impl Send + 'static,
 ) -> Result<Response<Streaming<M>>, Status> {
@@ -260,7 +278,7 @@ async fn many<M: Send + 'static>(
     let stream = futures::stream::unfold(Some((open, pump)), |state| async {
         let (mut open, pump) = state?;
         let next = match open.answers.receive().await {
-            Ok(Answer::Message(Ok(message))) => unbox(message),
+            Ok(Answer::Message(Ok(message))) => open.download(message).await,
             Ok(Answer::Message(Err(status))) | Err(status) => Err(status),
             Ok(Answer::Head(_) | Answer::End) => return None,
         };

@@ -13,7 +13,7 @@
 //! - a process that dies closes its connections, so its peers soon learn of it, but a machine that
 //!   loses power tells its peers nothing;
 //! - when a caller goes away, its handler is dropped as soon as the news arrives;
-//! - a slow reader slows the writer down.
+//! - a slow reader slows the writer down, and so does a link with a limited `bandwidth`.
 //!
 //! `network` simulates the network and its faults, `connection` one connection, and `pipe` one
 //! direction of one call. Generated code and the other crates use [`client`] and [`transport`].
@@ -21,6 +21,8 @@
 
 pub use madsim_tonic::*;
 
+#[cfg(madsim)]
+pub mod bandwidth;
 #[cfg(madsim)]
 pub mod client;
 #[cfg(madsim)]

@@ -3,6 +3,7 @@
 
 use std::future::Future;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+use std::num::NonZeroU64;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::task::{Context, Poll};
@@ -13,7 +14,7 @@ use holdfast_rpc::client::Grpc;
 use holdfast_rpc::codegen::http::uri::PathAndQuery;
 use holdfast_rpc::codegen::{BoxFuture, BoxMessage, BoxMessageStream, Service};
 use holdfast_rpc::transport::{Channel, Endpoint, NamedService, Server};
-use holdfast_rpc::{Code, Request, Response, Status, Streaming, network};
+use holdfast_rpc::{Code, Request, Response, Status, Streaming, bandwidth, network};
 use madsim::runtime::{Handle, NodeHandle, Runtime};
 use tokio::time::{Instant, sleep};
 
@@ -337,5 +338,23 @@ fn a_connection_that_a_dying_process_had_not_taken_up_ends_with_it() {
         handle.restart(server);
         sleep(Duration::from_millis(100)).await;
         assert_eq!(scene.add(1).await.0.unwrap(), 2);
+    });
+}
+
+#[test]
+fn calls_share_the_bandwidth_of_each_direction() {
+    play(async |scene: Scene| {
+        // Such a request and its answer have 10 bytes each, which take 80 ms at 1 kbit/s.
+        let call = async || scene.add(1 << 60).await.1.as_millis();
+        call().await;
+        bandwidth::limit(scene.client.id(), scene.server.id(), NonZeroU64::new(1));
+        let (one, other) = futures::join!(call(), call());
+        assert!((180..210).contains(&one.min(other)), "{one} {other}");
+        assert!((260..290).contains(&one.max(other)), "{one} {other}");
+        bandwidth::limit_all(NonZeroU64::new(1));
+        assert!((260..290).contains(&call().await));
+        bandwidth::limit_all(None);
+        bandwidth::limit(scene.client.id(), scene.server.id(), None);
+        assert!(call().await < 130);
     });
 }

@@ -34,6 +34,7 @@ mod membership;
 mod processes;
 mod regions;
 mod settings;
+mod succession;
 
 pub use clock::SkewedClock;
 use machine::{Inside, Machine, MachineState};
@@ -46,6 +47,7 @@ use settings::{
     node_config,
 };
 pub use settings::{admin_address, ip, member_addresses};
+use succession::Succession;
 
 /// The node id of the other cluster's only machine.
 const STRANGER: NodeId = 99;
@@ -69,6 +71,10 @@ pub struct Cluster {
     /// Whether a node with an empty disk may return by itself.
     rebuilds_empty: bool,
     regions: Option<Regions>,
+    /// `None`: the run is no long life.
+    succession: Option<Succession>,
+    /// The first node of each cluster that was restored or recovered.
+    restored_nodes: Mutex<Vec<NodeId>>,
     /// The machines in far regions, and the numbers of these.
     far: Mutex<BTreeMap<madsim::task::NodeId, usize>>,
     machines: Mutex<BTreeMap<NodeId, Arc<Machine>>>,
@@ -106,6 +112,11 @@ impl Cluster {
             rebuilds_empty: faults()
                 .any(|fault| matches!(fault, Fault::EmptyDisk { .. } | Fault::EmptyMajority { .. })),
             regions: configuration.regions.clone(),
+            succession: configuration.life.as_ref().map(|life| Succession {
+                founds_on_command: life.founds_on_command,
+                voters: configuration.nodes,
+            }),
+            restored_nodes: Mutex::default(),
             far: Mutex::default(),
             machines: Mutex::default(),
             outsiders: Mutex::default(),
@@ -131,7 +142,12 @@ impl Cluster {
 
     /// Adds a machine with an empty disk and starts a node on it. The node's id is
     /// `config.node.id`.
-    pub fn add_machine(&self, mut config: Config) {
+    pub fn add_machine(&self, config: Config) {
+        let disk = self.new_disk(config.node.id, 0);
+        self.add_machine_with(config, disk);
+    }
+
+    fn add_machine_with(&self, mut config: Config, disk: FaultyDisk) {
         let id = config.node.id;
         if let Some(after_s) = self.upgrade_final_after_s {
             config.automation.finalize_upgrade_after_s = after_s;
@@ -143,9 +159,10 @@ impl Cluster {
         }
         config.automation.rebuild_empty = self.rebuilds_empty;
         self.locate(&mut config);
+        self.enrol(&mut config);
         let inside = Arc::new(Inside {
             id,
-            disks: Mutex::new(vec![self.new_disk(id, 0)]),
+            disks: Mutex::new(vec![disk]),
             clock: Arc::new(SkewedClock::default()),
             ended: self.ended.clone(),
             fail_stop: Arc::clone(&self.fail_stop),
@@ -176,7 +193,7 @@ impl Cluster {
     }
 
     /// An empty disk for a machine that has lost `lost` disks before.
-    fn new_disk(&self, id: NodeId, lost: u64) -> FaultyDisk {
+    pub(crate) fn new_disk(&self, id: NodeId, lost: u64) -> FaultyDisk {
         let seed = self.seed.wrapping_mul(31).wrapping_add(id);
         let disk = FaultyDisk::new(seed.wrapping_add(lost << 32));
         disk.configure(|faults| *faults = self.healthy_disk());
@@ -354,7 +371,7 @@ impl Cluster {
     /// The founders alone would not do, because all of them may have been replaced.
     pub(crate) fn operators_client(&self) -> Client {
         let ids = self.ids();
-        let there: Vec<_> = ids.iter().copied().filter(|id| !self.is_gone(*id)).collect();
+        let there = self.present();
         let config = client_config(if there.is_empty() { &ids } else { &there });
         Client::connect(config).expect("the simulated addresses are well formed")
     }

@@ -24,7 +24,7 @@ const UNDECIDED_MAX: f64 = 0.001;
 const RUNS_MIN: u64 = 20;
 
 const USAGE: &str = "\
-holdfast-sim [swarm] [--minutes M] [--count N] [--first SEED] [--jobs J] [--reports DIR] [--ledger FILE --commit ID]
+holdfast-sim [swarm] [--minutes M] [--count N] [--first SEED] [--lives] [--jobs J] [--reports DIR] [--ledger FILE --commit ID]
                                     many seeds, each in its own process; prints totals, and the marks that no run reached
 holdfast-sim run --seed N           one seed, with its whole trace
 holdfast-sim run --scenario NAME    a stored run: a file of regressions/, without `.toml`
@@ -82,6 +82,7 @@ struct Options {
     configuration: Option<PathBuf>,
     logs: Option<Level>,
     quiet: bool,
+    lives: bool,
     reports: Option<PathBuf>,
     planted: Option<String>,
     pick: Option<u64>,
@@ -101,6 +102,10 @@ impl Options {
         while let Some(arg) = args.next() {
             if arg == "--quiet" {
                 options.quiet = true;
+                continue;
+            }
+            if arg == "--lives" {
+                options.lives = true;
                 continue;
             }
             if !arg.starts_with("--") {
@@ -216,6 +221,7 @@ fn run_swarm(options: &Options) -> Result<bool, Failure> {
         done: ledger
             .as_ref()
             .map_or_else(Default::default, |(_, ledger)| ledger.done.clone()),
+        lives_only: options.lives,
         count: options.count,
         time: match (options.minutes, options.count) {
             (Some(minutes), _) => Some(Duration::from_secs_f64(minutes * 60.0)),
@@ -248,7 +254,8 @@ fn run_swarm(options: &Options) -> Result<bool, Failure> {
     for run in &swarm.failures {
         swarm::announce(run);
     }
-    let too_few = swarm.totals.operations_per_second() < OPERATIONS_MIN;
+    // A life has no safety phase.
+    let too_few = !options.lives && swarm.totals.operations_per_second() < OPERATIONS_MIN;
     let busy = !(too_few && swarm.totals.runs >= RUNS_MIN);
     if !busy {
         println!("FAILED: clients began fewer than {OPERATIONS_MIN} operations per simulated second");

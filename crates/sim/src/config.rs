@@ -7,10 +7,14 @@
 //! check whether the run still fails.
 
 mod fault;
+mod life;
+
+use std::num::NonZeroU64;
 
 use serde::{Deserialize, Serialize};
 
 pub use self::fault::{DiskFailure, Fault, Misnamed, Part, Target};
+pub use self::life::{Chapter, Life};
 
 /// A node's number, from 1.
 pub type Node = u64;
@@ -53,6 +57,10 @@ pub struct Configuration {
     pub faults: Vec<Scheduled>,
     /// What stays wrong after the safety phase.
     pub ending: Ending,
+    /// A long life, which takes the place of the phases and their faults. Of the workload it uses
+    /// the number of clients, their pause and their deadline, and of the rules the grace period.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub life: Option<Life>,
     /// A bug to plant in this run, if the program was built with planted bugs.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub planted: Option<String>,
@@ -70,6 +78,9 @@ pub struct Network {
     /// The share of refused connections that get no reply until the caller gives up, as with a
     /// firewall that drops packets.
     pub silent: f64,
+    /// The bandwidth of each link. `None`: no limit.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub kbit_per_s: Option<NonZeroU64>,
 }
 
 /// The voters are in the zones `a`, `b` and `c` of one region. Other regions are far away.
@@ -94,7 +105,8 @@ pub struct Disk {
 }
 
 /// The realm's rules, with periods short enough to end within a run.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
 pub struct RealmRules {
     /// How long a released identifier stays reserved, in milliseconds.
     pub quarantine_ms: u64,
@@ -111,7 +123,8 @@ pub struct RealmRules {
 }
 
 /// What clients do.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
 pub struct Workload {
     /// How many clients work at the same time.
     pub clients: u32,

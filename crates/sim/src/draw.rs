@@ -5,11 +5,21 @@
 
 use holdfast_types::SplitMix64;
 
-use crate::config::{Configuration, Disk, Network};
-use crate::{faults, workload};
+use crate::config::{Configuration, Disk, Life, Network};
+use crate::{faults, life, workload};
 
 /// The configuration of a seed.
 pub fn draw(seed: u64) -> Configuration {
+    let run = draw_phases(seed);
+    if Life::is_drawn_by(seed) {
+        life::draw(run)
+    } else {
+        run
+    }
+}
+
+/// A run that is no long life.
+pub fn draw_phases(seed: u64) -> Configuration {
     // The simulator and the disks also draw from the seed. A different number is used here, so that
     // their random choices do not repeat these.
     let mut choices = SplitMix64::new(seed ^ 0x686f_6c64_6661_7374);
@@ -55,6 +65,7 @@ pub fn draw(seed: u64) -> Configuration {
         founding,
         faults,
         ending,
+        life: None,
         planted: None,
     };
     faults::draw_regions(&mut choices, &mut run);
@@ -75,6 +86,7 @@ fn network(choices: &mut SplitMix64) -> Network {
         latency_min_us,
         latency_max_us: latency_min_us + 100 + choices.below(10_000),
         loss: [0.0, 0.0, 0.001, 0.01][choices.below(4) as usize],
+        kbit_per_s: None,
         silent: [0.0, 0.5, 1.0][choices.below(3) as usize],
     }
 }

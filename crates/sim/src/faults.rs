@@ -35,6 +35,7 @@ use crate::{trace, workload};
 pub(crate) use crash_points::{Armed, listen};
 pub use draw::{draw, draw_founding, draw_regions, draw_story, varieties};
 pub(crate) use network::{Links, Slowdowns};
+pub(crate) use operators::add_voter;
 
 /// How long the fault during the cluster's creation lasts. A founder that reaches the drawn crash
 /// point in this time loses its power, and gets it back when the fault ends.

@@ -8,6 +8,8 @@
 //! program runs one seed per process, because some sources of order (wake-up counters) are
 //! process-wide.
 //!
+//! `life` is another kind of run, in which the same people outlive several clusters.
+//!
 //! `config` describes a run, `history` contains what clients saw, `judges` check whether that is
 //! correct, and `runner` starts many runs and adds up their results. Modules that need no simulator
 //! are also compiled and tested in a normal build. The others exist only in a simulation (`--cfg
@@ -40,6 +42,8 @@ pub mod faults;
 mod index_rows;
 #[cfg(madsim)]
 mod item_rows;
+#[cfg(madsim)]
+mod life;
 #[cfg(madsim)]
 pub mod monitor;
 #[cfg(madsim)]

@@ -74,6 +74,8 @@ struct Seen {
     /// Digests of the state: applied index → digest, and the first node that had it.
     digests: BTreeMap<u64, ([u8; 16], Node)>,
     nodes: BTreeMap<Node, NodeSeen>,
+    /// The number of terms with a leader in the clusters before this one.
+    earlier_elections: u64,
     looks: u64,
     most_tasks: usize,
     longest_queue: u64,
@@ -134,13 +136,26 @@ impl Monitor {
         Monitor { seen, task }
     }
 
+    /// Forgets the terms and the log of a cluster, because another one takes its place.
+    pub(crate) fn begin_again(&self) {
+        let mut seen = lock(&self.seen);
+        *seen = Seen {
+            violations: std::mem::take(&mut seen.violations),
+            earlier_elections: seen.earlier_elections + seen.leaders.len() as u64,
+            looks: seen.looks,
+            most_tasks: seen.most_tasks,
+            longest_queue: seen.longest_queue,
+            ..Seen::default()
+        };
+    }
+
     /// Ends the checks and returns their results.
     pub fn finish(self) -> Observed {
         self.task.abort();
         let seen = lock(&self.seen);
         Observed {
             violations: seen.violations.clone(),
-            elections: seen.leaders.len() as u64,
+            elections: seen.earlier_elections + seen.leaders.len() as u64,
             looks: seen.looks,
             most_tasks: seen.most_tasks,
             longest_queue: seen.longest_queue,

@@ -13,6 +13,7 @@
 //!    Leadership must move to a preferred zone.
 //!
 //! The monitor checks the nodes during the whole run. The other judges are called at the end.
+//! A long life has the chapters of `life` in place of these phases.
 
 mod at_rest;
 mod zones;
@@ -27,7 +28,8 @@ use madsim::runtime::{Handle, Runtime};
 use tokio::time::sleep;
 use tracing::Level;
 
-use self::at_rest::{converge, end_states, more, one_membership, tasks};
+pub(crate) use self::at_rest::converge;
+use self::at_rest::{end_states, more, one_membership, tasks};
 use crate::cluster::Cluster;
 use crate::config::{Configuration, Fault, Scheduled};
 use crate::history::{EndState, History, Operation, Rules};
@@ -39,10 +41,10 @@ use crate::runner::Failure;
 use crate::runner::child::{self, PATIENCE as PATIENCE_WALL};
 use crate::summary::Summary;
 use crate::workload::{self, Recorder};
-use crate::{backups, faults, overheard, trace};
+use crate::{backups, faults, life, overheard, trace};
 
 /// How long the cluster may take to recover once no fault prevents it.
-const PATIENCE: Duration = Duration::from_secs(60);
+pub(crate) const PATIENCE: Duration = Duration::from_secs(60);
 /// How long to wait until no request is in progress any more, so that the cluster is at rest when
 /// its tasks are counted.
 const LAST_ANSWERS: Duration = Duration::from_secs(20);
@@ -116,10 +118,13 @@ fn on_a_fresh_thread<T: Send>(act: impl FnOnce() -> T + Send) -> T {
 /// decides about [`FOUNDED_AT_LEVEL_1`].
 fn draw_luck(configuration: &Configuration) {
     let founded_at_level_1 = configuration.upgrade_final_after_s.is_some();
+    let is_life = configuration.life.is_some();
     let has_bad_luck = !configuration.seed.is_multiple_of(2);
     let mut choices = SplitMix64::new(configuration.seed ^ 0x6c75_636b);
     holdfast_markers::simulated::set_luck_hook(Box::new(move |name| match name {
         FOUNDED_AT_LEVEL_1 => founded_at_level_1,
+        // A life waits for the first backup of each cluster, and a retry comes a minute later.
+        "backup.interrupted" if is_life => false,
         _ => has_bad_luck && choices.below(4) == 0,
     }));
 }
@@ -145,10 +150,42 @@ fn plant(bug: Option<&str>) -> Result<(), Failure> {
 async fn simulate(configuration: Configuration, recorder: Recorder) -> Summary {
     let handle = Handle::current();
     let cluster = Cluster::start(&handle, &configuration);
-    let mut wrong = Vec::new();
     let monitor = Monitor::start(Arc::clone(&cluster));
     faults::listen(&cluster);
     overheard::listen(&cluster, cluster.fail_stop());
+    if let Some(chapters) = &configuration.life {
+        let lived = Box::pin(life::run(&cluster, &configuration, chapters, &monitor)).await;
+        let verdict = Verdict {
+            violations: [
+                Vec::from_iter(lived.violation),
+                cluster.suspects().violations(&cluster),
+            ]
+            .concat(),
+            checked: lived.checked,
+            undecided: 0,
+        };
+        let summary = summarize(
+            &configuration,
+            &History::default(),
+            lived.faults,
+            monitor.finish(),
+            verdict,
+        );
+        return Summary {
+            operations: lived.operations,
+            ..summary
+        };
+    }
+    Box::pin(phases(cluster, configuration, recorder, monitor)).await
+}
+
+async fn phases(
+    cluster: Arc<Cluster>,
+    configuration: Configuration,
+    recorder: Recorder,
+    monitor: Monitor,
+) -> Summary {
+    let mut wrong = Vec::new();
     let founding = madsim::task::spawn({
         let (cluster, configuration) = (Arc::clone(&cluster), configuration.clone());
         async move { faults::found(cluster, &configuration).await }

@@ -14,7 +14,7 @@
 
 mod consumer;
 pub(crate) mod keys;
-mod restores;
+pub(crate) mod restores;
 mod stories;
 
 use std::collections::BTreeMap;
@@ -34,8 +34,8 @@ use crate::workload::convert::duration;
 
 /// All markers begin with this.
 pub(crate) const MARK: &str = "zq9:";
-const REALM: &str = "realms/people";
-const PURPOSE: &str = "ads";
+pub(crate) const REALM: &str = "realms/people";
+pub(crate) const PURPOSE: &str = "ads";
 /// The attribute that the realm's rules remove.
 const EXPIRING: &str = "address";
 /// The pause between two looks at the cluster, and before a request is sent again.
@@ -82,11 +82,11 @@ pub(crate) struct People {
     notes: Arc<Mutex<Notes>>,
 }
 
-fn name(id: &str) -> String {
+pub(crate) fn name(id: &str) -> String {
     format!("{REALM}/accounts/{id}")
 }
 
-fn marker(id: &str) -> String {
+pub(crate) fn marker(id: &str) -> String {
     format!("{MARK}{id};")
 }
 
@@ -319,7 +319,7 @@ async fn purpose_keys(
     Ok(client.batch_get_purpose_keys(request, options).await?.keys)
 }
 
-fn with_rules(
+pub(crate) fn with_rules(
     config: v1::RealmConfig,
     fields: &[&str],
 ) -> (Option<v1::Realm>, Option<prost_types::FieldMask>) {

@@ -17,7 +17,8 @@ const AROUND_MAX: u64 = 1_000_000_000;
 const AROUND_MIN: u64 = 1_000_000;
 
 /// Events in the trace that show what was done to the cluster, and how it reacted.
-const TIMELINE: [&str; 26] = [
+const TIMELINE: [&str; 27] = [
+    "chapter",
     "machine",
     "prepared",
     "fault",

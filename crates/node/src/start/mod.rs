@@ -48,11 +48,12 @@ use crate::members::{Members, founding, joining, numbering};
 use crate::metric_definitions::UP_INFO;
 use crate::node::Node;
 use crate::observe::Observer;
+use crate::observe::health::NodeProbe;
 use crate::observe::log_level::LogLevel;
 use crate::shard::Shard;
 use crate::start_error::StartError;
 use crate::streams::Streams;
-use crate::transport::{self, Health, SpanExporter, Tls};
+use crate::transport::{self, Health, Probe, Readiness, SpanExporter, Tls};
 use crate::write::Writer;
 
 /// How long a stop waits for another node to take over leadership.
@@ -186,6 +187,11 @@ impl NodeHandle {
     /// Waits until the node fails, and returns the reason. The caller should then end the process.
     pub async fn wait_fatal(&self) -> String {
         self.observer.node.fatal.wait().await
+    }
+
+    /// Whether clients should use this node now, as `/readyz` says.
+    pub fn is_ready(&self) -> bool {
+        NodeProbe::new(&self.observer).readiness() == Readiness::Ready
     }
 
     /// Whether the node has any part of a log.

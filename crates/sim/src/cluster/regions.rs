@@ -40,16 +40,17 @@ impl Cluster {
         }
     }
 
-    /// Adds a read replica in a far region. It asks the other nodes to add it.
-    pub(crate) fn add_replica(&self, region: usize) {
+    /// Adds a read replica in a far region. It asks the other nodes to add it. Returns its id.
+    pub(crate) fn add_replica(&self, region: usize) -> NodeId {
         let id = self.next_id();
         let mut config = node_config(id, Vec::new());
         config.node.read_replica = true;
         config.node.region = Some(region_name(region));
-        let seeds = self.ids().into_iter().filter(|id| !self.is_gone(*id));
+        let seeds = self.present().into_iter();
         config.cluster.join = seeds.map(|id| member(id).peer).collect();
         self.add_machine(config);
         self.move_away(self.place(id), region);
+        id
     }
 
     /// Puts a machine in a far region.
@@ -71,6 +72,9 @@ impl Cluster {
 
     /// The read replicas, whether they are members yet or not.
     pub(crate) fn replicas(&self) -> Vec<NodeId> {
-        self.ids().into_iter().filter(|id| self.is_replica(*id)).collect()
+        self.present()
+            .into_iter()
+            .filter(|id| self.is_replica(*id))
+            .collect()
     }
 }

@@ -67,6 +67,7 @@ impl Slowdowns {
             factors: Mutex::default(),
         };
         slowdowns.end_all();
+        tonic::bandwidth::limit_all(fair.kbit_per_s);
         slowdowns
     }
 

@@ -46,6 +46,13 @@ pub(super) async fn add_node(run: &Run, lasting: Duration) -> bool {
     !run.cluster.change().joining.contains(&id)
 }
 
+/// Like [`add_node`], but returns as soon as the node votes.
+pub(crate) async fn add_voter(cluster: &Cluster) -> bool {
+    let id = cluster.add_joiner();
+    Box::pin(admit(cluster, id, Instant::now() + HEAL)).await;
+    cluster.voters().contains(&id)
+}
+
 /// A new node joins as a learner. [`heal`] makes it a voter.
 pub(super) async fn add_learner(run: &Run, id: NodeId, lasting: Duration) {
     let until = Instant::now() + lasting;

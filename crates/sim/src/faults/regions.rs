@@ -7,7 +7,7 @@ use holdfast_types::{NodeId, REBUILD_STEP};
 use tokio::time::{Instant, sleep};
 
 use super::{Run, network, process};
-use crate::cluster::{Cluster, zone_of};
+use crate::cluster::{Cluster, machine_of, zone_of};
 use crate::config::Target;
 use crate::trace;
 
@@ -74,11 +74,26 @@ pub(super) async fn failover(run: &Run, lasting: Duration) -> bool {
 pub(super) async fn empty_disk(run: &Run, target: Target, told: bool, times: u64) -> bool {
     let Some(id) = run.find(target) else { return false };
     let cluster = &run.cluster;
-    let Some(role) = role_of(cluster, id) else {
+    // The node may have lost a disk before.
+    let mut members = cluster.foremost().into_iter().flat_map(|status| status.members);
+    let Some((id_now, role)) = members
+        .find(|one| machine_of(one.id) == id)
+        .map(|one| (one.id, one.role))
+    else {
         return false;
     };
-    for old in (0..times).map(|time| id + time * REBUILD_STEP) {
+    for old in (0..times).map(|time| id_now + time * REBUILD_STEP) {
         empty(run, &[id], told).await;
+        if cluster
+            .node(id)
+            .is_some_and(|node| node.group().status().voter_sets.iter().flatten().eq([&id]))
+        {
+            run.violation(
+                "one history",
+                format!("node {old} lost its disk, and has founded a second cluster"),
+            );
+            break;
+        }
         let new = old + REBUILD_STEP;
         let is_back =
             || cluster.settled() && (role_of(cluster, old), role_of(cluster, new)) == (None, Some(role));

@@ -22,6 +22,7 @@ mod moves;
 #[cfg(all(test, not(madsim)))]
 mod mutation;
 pub mod order;
+pub mod person;
 #[cfg(all(test, not(madsim)))]
 mod purges;
 pub mod scans;

@@ -16,7 +16,7 @@ use crate::{end_state, index_rows, item_rows};
 
 /// Waits until all members, except those of one of the sets in `behind`, have applied the same
 /// index. Then compares their digests.
-pub(super) async fn converge(cluster: &Cluster, behind: &[BTreeSet<NodeId>]) -> Result<(), String> {
+pub(crate) async fn converge(cluster: &Cluster, behind: &[BTreeSet<NodeId>]) -> Result<(), String> {
     let until = Instant::now() + PATIENCE;
     let mut last = String::from("there is no leader, or a membership change is in progress");
     while Instant::now() < until {

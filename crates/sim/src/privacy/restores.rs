@@ -7,21 +7,46 @@ use std::sync::Arc;
 
 use holdfast_accounts::{View as _, find_person, kind};
 use holdfast_backup::{Erasing, Keys, Later, Ledger, Lineage, Manifest, Place, restore};
-use holdfast_consensus::Moment;
+use holdfast_consensus::{Amending, Moment};
 use holdfast_keys::Keyring;
 use holdfast_storage::engine::View;
 use holdfast_storage::faulty::FaultyDisk;
 use holdfast_storage::schema::{self, RowView};
-use holdfast_types::{AccountId, AccountState, Actor, Millis};
+use holdfast_types::{AccountId, AccountState, Actor, Clock};
 
 use super::{Fate, People, REALM, keys};
 use crate::backups::PLACE;
+use crate::cluster::SkewedClock;
 use crate::workload::dice::Dice;
 
 /// Separates these random choices from those of the clients.
 const CHOICES: u64 = 402;
 
-type Failed = Box<dyn Error + Send + Sync>;
+pub(crate) type Failed = Box<dyn Error + Send + Sync>;
+
+/// Repeats what the ledgers have after a restored or recovered state.
+pub(crate) async fn erase_again(
+    state: &mut Amending,
+    lineage: &Lineage,
+    spared: &BTreeSet<String>,
+) -> Result<(), Failed> {
+    let later = Later::read(&[Place::open(PLACE)?], lineage, &*state.view(), &Keys::default()).await?;
+    if let Some(doubt) = later.doubt(false) {
+        return Err(doubt.into());
+    }
+    let ring = keys::ring_of(&*state.view())?;
+    let erasing = Erasing {
+        cluster_id: &lineage.cluster_id,
+        later: &later,
+        spared,
+        actor: &Actor::default(),
+        ring: &ring,
+        now: SkewedClock::default().now(),
+        pause_ms: 0,
+    };
+    erasing.apply(state).await?;
+    Ok(())
+}
 
 impl People {
     pub(super) async fn judge_restores(&self) -> Result<(), String> {
@@ -86,21 +111,8 @@ impl People {
         )
         .await?;
         let mut state = replayed.restored.amend(replayed.position).await?;
-        let later = Later::read(std::slice::from_ref(place), lineage, &*state.view(), &keys).await?;
-        if let Some(gap) = later.gaps.first() {
-            return Err(gap.clone().into());
-        }
+        erase_again(&mut state, lineage, &BTreeSet::new()).await?;
         let ring = keys::ring_of(&*state.view())?;
-        let erasing = Erasing {
-            cluster_id: &lineage.cluster_id,
-            later: &later,
-            spared: &BTreeSet::new(),
-            actor: &Actor::default(),
-            ring: &ring,
-            now: Millis(0),
-            pause_ms: 0,
-        };
-        erasing.apply(&mut state).await?;
         self.compare(&state.view(), &ring, moment)
     }
 

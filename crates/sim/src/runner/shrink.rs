@@ -33,7 +33,10 @@ pub fn shrink(configuration: Configuration, path: &Path) -> Result<Configuration
     loop {
         let before = smallest.clone();
         smallest = work.fewer_faults(smallest)?;
-        smallest = work.less_work(smallest)?;
+        smallest = match smallest.life {
+            Some(_) => work.fewer_chapters(smallest)?,
+            None => work.less_work(smallest)?,
+        };
         if smallest == before {
             work.store(&smallest, path)?;
             // A leftover file does no harm, so a failure to delete it is ignored.
@@ -78,6 +81,20 @@ impl Shrinker<'_> {
                 }
             }
             chunk /= 2;
+        }
+        Ok(smallest)
+    }
+
+    /// Removes the chapters of a long life one by one, from the last.
+    fn fewer_chapters(&mut self, mut smallest: Configuration) -> Result<Configuration, Failure> {
+        for at in (0..smallest.life.as_ref().map_or(0, |life| life.chapters.len())).rev() {
+            let mut smaller = smallest.clone();
+            if let Some(life) = &mut smaller.life {
+                life.chapters.remove(at);
+            }
+            if self.still_fails(&smaller)? {
+                smallest = smaller;
+            }
         }
         Ok(smallest)
     }

@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 use parking_lot::Mutex;
 
 use super::{Failure, Totals, child};
+use crate::config::Life;
 use crate::summary::Summary;
 
 /// How often results are saved during a swarm.
@@ -22,7 +23,9 @@ pub struct Plan {
     pub first: u64,
     /// Seeds to skip, because they have already been run.
     pub done: BTreeSet<u64>,
-    /// The maximum number of runs.
+    /// Whether to skip the seeds that draw no long life.
+    pub lives_only: bool,
+    /// The maximum number of seeds.
     pub count: Option<u64>,
     /// No run is started once the swarm has taken this long.
     pub time: Option<Duration>,
@@ -45,6 +48,7 @@ impl Default for Plan {
         Plan {
             first: 1,
             done: BTreeSet::new(),
+            lives_only: false,
             count: None,
             time: None,
             jobs: std::thread::available_parallelism().map_or(1, usize::from),
@@ -149,7 +153,7 @@ fn work(plan: &Plan, next: &AtomicU64, began: Instant, shared: &Mutex<Shared>) {
             let failed = plan.stop_at_failure && !shared.swarm.failures.is_empty();
             let late = plan.time.is_some_and(|time| began.elapsed() >= time);
             let mut seed = next.load(Ordering::SeqCst);
-            while plan.done.contains(&seed) {
+            while plan.done.contains(&seed) || (plan.lives_only && !Life::is_drawn_by(seed)) {
                 seed += 1;
             }
             let all = plan.count.is_some_and(|count| seed - plan.first >= count);

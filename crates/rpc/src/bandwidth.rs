@@ -1,0 +1,65 @@
+//! How fast the simulated links carry bytes. A link has no limit unless it is given one.
+//!
+//! A message crosses its link in frames, as in HTTP/2. So concurrent calls share the link, a small
+//! message overtakes a large one, and a call that is given up sends no more. Nothing is buffered:
+//! a stream takes its next message once the last one has crossed.
+
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+use std::num::NonZeroU64;
+use std::time::Duration;
+
+use madsim::task::NodeId as Place;
+use tokio::time::{Instant, sleep_until};
+
+/// HTTP/2's default size of a frame.
+const FRAME_BYTES: usize = 16 << 10;
+/// The simulator cannot sleep for less. Shorter times add up until they reach this.
+const SLEEP_MIN: Duration = Duration::from_millis(1);
+
+#[derive(Default)]
+struct Links {
+    usual_kbit_per_s: Option<NonZeroU64>,
+    kbit_per_s: BTreeMap<(Place, Place), NonZeroU64>,
+    busy_until: BTreeMap<(Place, Place), Instant>,
+}
+
+thread_local! {
+    static LINKS: RefCell<Links> = RefCell::default();
+}
+
+/// Sets the bandwidth of each link that has none of its own. `None`: no limit.
+pub fn limit_all(kbit_per_s: Option<NonZeroU64>) {
+    LINKS.with_borrow_mut(|links| links.usual_kbit_per_s = kbit_per_s);
+}
+
+/// Sets the bandwidth from one machine to another. `None`: that of all other links.
+pub fn limit(from: Place, to: Place, kbit_per_s: Option<NonZeroU64>) {
+    LINKS.with_borrow_mut(|links| match kbit_per_s {
+        Some(limit) => links.kbit_per_s.insert((from, to), limit),
+        None => links.kbit_per_s.remove(&(from, to)),
+    });
+}
+
+impl Links {
+    /// Queues a frame, and returns when it will have been sent. `None`: the link has no limit.
+    fn queue(&mut self, link: (Place, Place), bytes: usize) -> Option<Instant> {
+        let kbit_per_s = self.kbit_per_s.get(&link).copied().or(self.usual_kbit_per_s)?;
+        let now = Instant::now();
+        let busy_until = self.busy_until.entry(link).or_insert(now);
+        *busy_until = now.max(*busy_until) + Duration::from_nanos(bytes as u64 * 8_000_000 / kbit_per_s);
+        Some(*busy_until)
+    }
+}
+
+/// Waits until the link has carried this many bytes. The latency comes on top.
+pub(crate) async fn carry(from: Place, to: Place, bytes: usize) {
+    for sent in (0..bytes).step_by(FRAME_BYTES) {
+        let frame = FRAME_BYTES.min(bytes - sent);
+        match LINKS.with_borrow_mut(|links| links.queue((from, to), frame)) {
+            None => return,
+            Some(at) if at >= Instant::now() + SLEEP_MIN => sleep_until(at).await,
+            Some(_) => {}
+        }
+    }
+}

@@ -1,0 +1,237 @@
+//! A long life: the same people use every feature, while their cluster is restored or recovered,
+//! grows and loses disks.
+//!
+//! A life is a list of [`Chapter`]s. People work during each. Between two chapters all requests
+//! have their answers, so the model is exact there, and restores go back to these moments.
+//!
+//! | judge | where |
+//! |---|---|
+//! | *one history*, *nothing lost*, *nothing forgotten* | `judges::person`, after each request |
+//! | *ready* | `readiness`, all the time; `delays`, for expiry and slow links |
+//! | *receipts* | `receipts`, all the time |
+//!
+//! The monitor checks each cluster as in other runs. A life ends at its first violation, because
+//! the model is of no use after it.
+
+mod calls;
+mod delays;
+mod disasters;
+mod draw;
+mod people;
+mod readiness;
+mod reading;
+mod receipts;
+
+use std::cell::{Cell, RefCell};
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::future::try_join_all;
+use holdfast_client::Client;
+use holdfast_types::NodeId;
+use tokio::time::{Instant, sleep};
+
+use self::disasters::Checkpoint;
+pub(crate) use self::draw::draw;
+use crate::cluster::Cluster;
+use crate::config::{Chapter, Configuration, Fault, Life, Scheduled, Target};
+use crate::judges::Violation;
+use crate::judges::person::Person;
+use crate::monitor::Monitor;
+use crate::one_run::{PATIENCE, converge};
+use crate::workload::dice::Dice;
+use crate::{faults, trace};
+
+/// Separates these random choices from all others.
+const CHOICES: u64 = 500;
+/// The pause between two looks at the cluster, and before a request is sent again.
+const PAUSE: Duration = Duration::from_millis(150);
+/// How long people work where a chapter has nothing else to wait for.
+const A_WHILE: Duration = Duration::from_secs(3);
+
+/// A result, or the violation that ends the life.
+type Judged<T = ()> = Result<T, Violation>;
+
+/// What has happened in a life.
+#[derive(Default)]
+pub(crate) struct Lived {
+    /// The number of faults of each kind.
+    pub(crate) faults: BTreeMap<String, u64>,
+    /// The number of calls with each outcome.
+    pub(crate) operations: BTreeMap<String, u64>,
+    /// The number of people, answers and receipts that were judged.
+    pub(crate) checked: u64,
+    pub(crate) violation: Option<Violation>,
+}
+
+/// What all parts of a life share. They run in one task, on a machine that no fault affects.
+struct World<'w> {
+    cluster: &'w Arc<Cluster>,
+    configuration: &'w Configuration,
+    monitor: &'w Monitor,
+    client: RefCell<Client>,
+    dice: RefCell<Dice>,
+    people: RefCell<Vec<Person>>,
+    /// The moments that can be restored, oldest first.
+    checkpoints: RefCell<Vec<Checkpoint>>,
+    /// The clusters and accounts for which the disks were searched.
+    searched: RefCell<BTreeSet<(uuid::Uuid, String)>>,
+    lived: RefCell<Lived>,
+}
+
+/// Runs a life on a cluster whose nodes have just started.
+pub(crate) async fn run(
+    cluster: &Arc<Cluster>,
+    configuration: &Configuration,
+    life: &Life,
+    monitor: &Monitor,
+) -> Lived {
+    let world = World {
+        cluster,
+        configuration,
+        monitor,
+        client: cluster.operators_client().into(),
+        dice: Dice::new(configuration.seed, CHOICES).into(),
+        people: RefCell::default(),
+        checkpoints: RefCell::default(),
+        searched: RefCell::default(),
+        lived: RefCell::default(),
+    };
+    let judged = async {
+        Box::pin(world.prepare(life)).await?;
+        tokio::select! {
+            biased;
+            judged = Box::pin(world.live(life)) => judged,
+            judged = Box::pin(world.watch_readiness()) => judged,
+            judged = Box::pin(world.watch_receipts()) => judged,
+        }
+    };
+    let violation = judged
+        .await
+        .inspect_err(|wrong| trace::event("violation", &wrong.message))
+        .err();
+    Lived {
+        violation,
+        ..world.lived.take()
+    }
+}
+
+impl World<'_> {
+    async fn live(&self, life: &Life) -> Judged {
+        self.work_for(A_WHILE).await?;
+        for chapter in &life.chapters {
+            self.settle().await?;
+            self.checkpoint().await?;
+            trace::event("chapter", &format!("{chapter:?}"));
+            Box::pin(self.tell(chapter)).await?;
+        }
+        self.settle().await?;
+        self.await_purges().await?;
+        self.judge_everyone().await?;
+        self.forget().await?;
+        self.await_erasures("clean", |status| status.clean_number).await?;
+        sleep(receipts::ROUND * 2).await;
+        Ok(())
+    }
+
+    async fn tell(&self, chapter: &Chapter) -> Judged {
+        match chapter {
+            Chapter::Fault { fault, for_ms } => {
+                self.forget().await?;
+                self.work_during(self.inject(fault.clone(), *for_ms)).await
+            }
+            Chapter::EmptyFirstNode => {
+                let target = Target::Node(self.cluster.present()[0]);
+                let fault = Fault::EmptyDisk {
+                    target,
+                    told: false,
+                    times: 1,
+                };
+                self.work_during(self.inject(fault, 0)).await
+            }
+            Chapter::Outage { leader_stays } => self.work_during(self.outage(*leader_stays)).await,
+            Chapter::SlowLink { kbit_per_s, is_new } => {
+                self.work_during(self.slow_link(*kbit_per_s, *is_new)).await
+            }
+            Chapter::Restore { back } => self.restore(*back).await,
+            Chapter::Spare => self.spare().await,
+            Chapter::Recover => self.recover().await,
+        }
+    }
+
+    /// Lets people work until `event` is over and their last requests have answers.
+    async fn work_during(&self, event: impl Future<Output = Judged>) -> Judged {
+        let is_over = Cell::new(false);
+        let event = async { event.await.map(|()| is_over.set(true)) };
+        let clients =
+            (0..self.configuration.workload.clients).map(|client| self.work(client as usize, &is_over));
+        futures::try_join!(Box::pin(event), try_join_all(clients)).map(drop)
+    }
+
+    async fn work_for(&self, time: Duration) -> Judged {
+        let wait = async {
+            sleep(time).await;
+            Ok(())
+        };
+        self.work_during(wait).await
+    }
+
+    /// Begins a fault, waits and undoes it.
+    async fn inject(&self, fault: Fault, for_ms: u64) -> Judged {
+        let only_this = Configuration {
+            faults: vec![Scheduled {
+                at_ms: 0,
+                for_ms,
+                fault,
+            }],
+            ..self.configuration.clone()
+        };
+        let happened = faults::run(Arc::clone(self.cluster), &only_this).await;
+        happened.counts.keys().for_each(|kind| self.count_fault(kind));
+        happened.violations.into_iter().next().map_or(Ok(()), Err)
+    }
+
+    fn count_fault(&self, kind: &str) {
+        *self.lived.borrow_mut().faults.entry(kind.to_owned()).or_default() += 1;
+    }
+
+    /// Waits until all members have the same state, and are ready.
+    async fn settle(&self) -> Judged {
+        let converged = converge(self.cluster, &[BTreeSet::new()]).await;
+        converged.map_err(|why| Violation::new("one history", why))?;
+        let all_ready = async || Ok(self.cluster.present().into_iter().all(|id| self.is_ready(id)));
+        eventually("ready", "all nodes are ready", all_ready).await
+    }
+
+    /// The last log entry that a node has applied. 0: it does not run.
+    fn applied(&self, id: NodeId) -> u64 {
+        self.cluster.node(id).map_or(0, |node| node.group().applied().0)
+    }
+
+    /// The last log entry that any node has applied.
+    fn newest(&self) -> u64 {
+        let all = self.cluster.present().into_iter().map(|id| self.applied(id));
+        all.max().unwrap_or(0)
+    }
+
+    /// A random number below `bound`.
+    fn below(&self, bound: usize) -> usize {
+        self.dice.borrow_mut().below(bound as u64) as usize
+    }
+}
+
+/// Waits until `condition` holds. `judge` objects if that takes longer than [`PATIENCE`].
+async fn eventually(judge: &str, what: &str, condition: impl AsyncFn() -> Judged<bool>) -> Judged {
+    let give_up = Instant::now() + PATIENCE;
+    while !condition().await? {
+        if Instant::now() >= give_up {
+            return Err(Violation::new(
+                judge,
+                format!("it takes more than {PATIENCE:?} until {what}"),
+            ));
+        }
+        sleep(PAUSE).await;
+    }
+    Ok(())
+}

@@ -1,0 +1,188 @@
+//! Calls that are repeated until they have an answer, and the realm that they use.
+
+use std::time::Duration;
+
+use futures::future::LocalBoxFuture;
+use holdfast_client::{CallOptions, Client, ClientConfig, ClientError, v1};
+use holdfast_types::NodeId;
+use tokio::time::{Instant, sleep};
+
+use super::{Judged, PAUSE, World, eventually};
+use crate::cluster::{admin_address, member_addresses};
+use crate::config::Life;
+use crate::judges::Violation;
+use crate::one_run::PATIENCE;
+use crate::privacy::{PURPOSE, REALM, name, with_rules};
+use crate::workload::convert::duration;
+use crate::workload::request::request_id;
+
+/// An account that every state of every cluster has.
+pub(super) const WITNESS: &str = "witness";
+const COLLECTION: &str = "notes";
+/// The refusals that people may meet. They are answers, so the request is not sent again.
+const REFUSALS: [&str; 8] = [
+    "ACCOUNT_NOT_FOUND",
+    "ACCOUNT_PURGED",
+    "CREDENTIAL_NOT_FOUND",
+    "ITEM_NOT_FOUND",
+    "LEGAL_HOLD",
+    "MERGE_FORBIDDEN",
+    "REALM_EXISTS",
+    "STATE_FORBIDS",
+];
+
+/// Sends a request with these fields until it has an answer. `None`: it was refused.
+macro_rules! call {
+    ($world:expr, $method:ident, $request:ident { $($field:ident: $value:expr),* }) => {{
+        #[allow(clippy::needless_update, reason = "only some callers name all fields")]
+        let request = &v1::$request { $($field: $value,)* ..Default::default() };
+        $world.insist(stringify!($method), &|client, options| {
+            Box::pin(async move { client.$method(request.clone(), &options).await })
+        }).await?
+    }};
+}
+pub(super) use call;
+
+/// Like [`call!`], for a change of an account. All attempts have one request id.
+macro_rules! change {
+    ($world:expr, $method:ident, $request:ident { $($field:ident: $value:expr),* }) => {
+        $crate::life::calls::call!($world, $method, $request {
+            $($field: $value,)*
+            request_id: $world.request_id(),
+            context: Some(v1::RequestContext { reason: "asked for".into(), ..Default::default() })
+        })
+    };
+}
+pub(super) use change;
+
+type Attempt<'a, T> = LocalBoxFuture<'a, Result<T, ClientError>>;
+
+/// The name of an account's collection.
+pub(super) fn collection(id: &str) -> String {
+    format!("{}/collections/{COLLECTION}", name(id))
+}
+
+/// The name of an item.
+pub(super) fn item(id: &str, key: &str) -> String {
+    format!("{}/items/{key}", collection(id))
+}
+
+impl World<'_> {
+    pub(super) async fn insist<'a, T>(
+        &self,
+        method: &str,
+        attempt: &dyn Fn(Client, CallOptions) -> Attempt<'a, T>,
+    ) -> Judged<Option<T>> {
+        let give_up = Instant::now() + PATIENCE;
+        let count = |outcome: &str| {
+            *self
+                .lived
+                .borrow_mut()
+                .operations
+                .entry(outcome.into())
+                .or_default() += 1
+        };
+        loop {
+            let client = self.client.borrow().clone();
+            match attempt(client, self.options()).await {
+                Err(error) if !REFUSALS.contains(&error.reason.as_str()) => {
+                    count("unknown");
+                    if Instant::now() >= give_up {
+                        return Err(Violation::new(
+                            "liveness",
+                            format!("{method} keeps failing: {error}"),
+                        ));
+                    }
+                    sleep(PAUSE).await;
+                    self.client.replace(self.cluster.operators_client());
+                }
+                answer => {
+                    count(if answer.is_ok() { "ok" } else { "not" });
+                    return Ok(answer.ok());
+                }
+            }
+        }
+    }
+
+    pub(super) fn options(&self) -> CallOptions {
+        CallOptions::deadline(Duration::from_millis(self.configuration.workload.deadline_ms))
+    }
+
+    pub(super) fn request_id(&self) -> String {
+        request_id(&mut self.dice.borrow_mut(), 0).to_string()
+    }
+
+    /// A client whose first call goes to this node and to no other.
+    pub(super) fn client_of(&self, id: NodeId) -> Client {
+        let config = ClientConfig {
+            endpoints: vec![member_addresses(id).client],
+            attempts_max: 1,
+            ..self.cluster.client_config()
+        };
+        Client::connect(config).expect("the simulated addresses are well formed")
+    }
+
+    /// Founds the cluster, and creates the realm and the witness.
+    pub(super) async fn prepare(&self, life: &Life) -> Judged {
+        if life.founds_on_command {
+            self.insist("init_cluster", &|client, options| {
+                Box::pin(async move {
+                    let node = client
+                        .node(&admin_address(1))
+                        .expect("the simulated addresses are well formed");
+                    node.init_cluster(v1::InitClusterRequest::default(), &options)
+                        .await
+                })
+            })
+            .await?;
+        }
+        let config = v1::RealmConfig {
+            purposes: [(PURPOSE.into(), v1::Purpose::default())].into(),
+            collections: [(COLLECTION.into(), v1::Collection::default())].into(),
+            deletion_grace: Some(duration(self.configuration.realm.deletion_grace_ms)),
+            ..Default::default()
+        };
+        let (rules, mask) = with_rules(config, &["purposes", "collections", "deletion_grace"]);
+        call!(
+            self,
+            create_realm,
+            CreateRealmRequest {
+                realm: rules,
+                update_mask: mask
+            }
+        );
+        change!(
+            self,
+            create_account,
+            CreateAccountRequest {
+                parent: REALM.into(),
+                account_id: WITNESS.into(),
+                account: Some(v1::Account::default())
+            }
+        );
+        self.settle().await
+    }
+
+    /// Asks for a pass.
+    pub(super) async fn forget(&self) -> Judged {
+        call!(self, forget, ForgetRequest {});
+        Ok(())
+    }
+
+    /// Waits until the ledger's present entries have reached a stage.
+    pub(super) async fn await_erasures(&self, stage: &str, reached: fn(&v1::ErasureStatus) -> u64) -> Judged {
+        let last = self.erasures().await?.last_number;
+        let is_reached = async || Ok(reached(&self.erasures().await?) >= last);
+        eventually(
+            "nothing forgotten",
+            &format!("erasure {last} is {stage}"),
+            is_reached,
+        )
+        .await
+    }
+
+    async fn erasures(&self) -> Judged<v1::ErasureStatus> {
+        let status = call!(self, get_privacy_status, GetPrivacyStatusRequest {});
+        Ok(status.and_then(|status| status.erasures).unwrap_or_default())
+    }
+}

@@ -1,0 +1,100 @@
+//! Derives a long life from a seed.
+
+use std::num::NonZeroU64;
+
+use crate::config::{Chapter, Configuration, Ending, Fault, Life, RealmRules, Regions, Target, Workload};
+use crate::workload::dice::Dice;
+
+/// Separates these random choices from all others.
+const CHOICES: u64 = 501;
+
+/// A life with the seed, the latencies and the disks of another run. It has two disasters.
+pub(crate) fn draw(mut run: Configuration) -> Configuration {
+    let dice = &mut Dice::new(run.seed, CHOICES);
+    let mut chapters = vec![
+        fault(dice),
+        disaster(dice),
+        Chapter::EmptyFirstNode,
+        Chapter::Outage {
+            leader_stays: dice.percent(50),
+        },
+        fault(dice),
+        disaster(dice),
+    ];
+    if dice.percent(40) {
+        chapters.push(Chapter::SlowLink {
+            kbit_per_s: NonZeroU64::MIN.saturating_add(dice.between(3_000, 8_000)),
+            is_new: dice.percent(40),
+        });
+    }
+    dice.shuffle(&mut chapters[2..]);
+    run.network.kbit_per_s = NonZeroU64::new(dice.between(100, 1_000) * 1_000);
+    // The limits for catching up do not allow for many lost messages.
+    run.network.loss = run.network.loss.min(0.001);
+    Configuration {
+        nodes: 3,
+        safety_ms: 0,
+        realm: RealmRules {
+            deletion_grace_ms: dice.between(4_000, 10_000),
+            ..RealmRules::default()
+        },
+        upgrade_final_after_s: None,
+        root_key: true,
+        regions: Some(Regions {
+            leader_zones: Vec::new(),
+            latencies_ms: vec![dice.between(20, 75)],
+        }),
+        workload: Workload {
+            clients: 4,
+            pause_ms: dice.between(200, 600),
+            deadline_ms: 2_000,
+            ..Workload::default()
+        },
+        founding: None,
+        faults: Vec::new(),
+        ending: Ending::Healed,
+        life: Some(Life {
+            founds_on_command: dice.percent(50),
+            chapters,
+        }),
+        ..run
+    }
+}
+
+fn disaster(dice: &mut Dice) -> Chapter {
+    match dice.below(4) {
+        0 => Chapter::Recover,
+        1 => Chapter::Spare,
+        _ => Chapter::Restore {
+            back: dice.below(4) as usize,
+        },
+    }
+}
+
+fn fault(dice: &mut Dice) -> Chapter {
+    let target = if dice.percent(60) {
+        Target::Leader
+    } else {
+        Target::Follower
+    };
+    let fault = match dice.below(7) {
+        0 => Fault::CutPower { target },
+        1 => Fault::Pause { target },
+        2 => Fault::Isolate {
+            target,
+            heard: false,
+            hears: false,
+        },
+        3 => Fault::Blackout,
+        4 => Fault::AddReplica { region: 0 },
+        _ => Fault::EmptyDisk {
+            target,
+            told: true,
+            times: 1,
+        },
+    };
+    Chapter::Fault {
+        fault,
+        for_ms: dice.between(1_000, 4_000),
+    }
+}

@@ -1,0 +1,184 @@
+//! The judge *receipts*: each claim of a receipt is checked where it can be seen.
+//!
+//! Three consumers keep copies of the accounts, and acknowledge every cursor that they get. Two of
+//! them miss purges. No receipt may name a consumer whose copy still has the account.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use bytes::Bytes;
+use holdfast_client::v1::watch_accounts_request::Start;
+use holdfast_client::{Client, ClientError, v1};
+use tokio::time::{sleep, timeout};
+
+use super::{Judged, World};
+use crate::judges::Violation;
+use crate::judges::person::{FIRST, Stage};
+use crate::privacy::{REALM, marker, name};
+use crate::trace;
+
+/// The pause between two rounds.
+pub(super) const ROUND: Duration = Duration::from_millis(1_500);
+/// How long a consumer reads in each round.
+const READING: Duration = Duration::from_millis(100);
+/// The number of receipts that are judged in each round.
+const RECEIPTS: usize = 4;
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Habit {
+    /// It follows all changes.
+    Complete,
+    /// It asks only for creations and updates.
+    Filtering,
+    /// It sometimes loses its cursor, and goes on from the present with its old copy.
+    Forgetful,
+}
+
+struct Consumer {
+    habit: Habit,
+    cursor: Bytes,
+    /// The names of the accounts in its copy.
+    copy: BTreeSet<String>,
+}
+
+impl Consumer {
+    fn new(habit: Habit) -> Self {
+        Consumer {
+            habit,
+            cursor: Bytes::new(),
+            copy: BTreeSet::new(),
+        }
+    }
+
+    fn name(&self) -> String {
+        format!("{:?}", self.habit).to_lowercase()
+    }
+
+    async fn follow(&mut self, world: &World<'_>, client: &Client) -> Result<(), ClientError> {
+        let start = if self.cursor.is_empty() {
+            self.acknowledge(world, client).await?;
+            Some(Start::Snapshot(v1::SnapshotStart {}))
+        } else {
+            let forgets = self.habit == Habit::Forgetful && world.below(3) == 0;
+            (!forgets).then(|| Start::Cursor(self.cursor.clone()))
+        };
+        let mut request = v1::WatchAccountsRequest {
+            parent: REALM.into(),
+            start,
+            include_accounts: true,
+            ..Default::default()
+        };
+        if self.habit == Habit::Filtering {
+            request.kinds = vec![v1::ChangeKind::Created.into(), v1::ChangeKind::Updated.into()];
+        }
+        let mut watch = Box::pin(client.watch_accounts(request, &world.options())).await?;
+        let read = async {
+            loop {
+                match Box::pin(watch.next()).await {
+                    Ok(message) => self.store(message),
+                    Err(error) => return error,
+                }
+            }
+        };
+        match timeout(READING, read).await {
+            Ok(error) => Err(error),
+            Err(_) => self.acknowledge(world, client).await,
+        }
+    }
+
+    fn store(&mut self, message: v1::WatchAccountsResponse) {
+        for change in message.changes {
+            let is_tombstone = change
+                .account
+                .as_ref()
+                .is_some_and(|one| one.state() == v1::AccountState::Deleted);
+            if is_tombstone || change.kind() == v1::ChangeKind::Purged {
+                self.copy.remove(&change.name);
+            } else {
+                self.copy.insert(change.name);
+            }
+        }
+        self.cursor = message.cursor;
+    }
+
+    async fn acknowledge(&self, world: &World<'_>, client: &Client) -> Result<(), ClientError> {
+        let request = v1::AcknowledgeChangesRequest {
+            parent: REALM.into(),
+            consumer: self.name(),
+            cursor: self.cursor.clone(),
+        };
+        Box::pin(client.acknowledge_changes(request, &world.options()))
+            .await
+            .map(drop)
+    }
+}
+
+impl World<'_> {
+    /// Returns only with a violation.
+    pub(super) async fn watch_receipts(&self) -> Judged {
+        loop {
+            // A new cluster refuses the old cursors, so the consumers make new copies.
+            let cluster_id = self.cluster.id();
+            let mut consumers = [Habit::Complete, Habit::Filtering, Habit::Forgetful].map(Consumer::new);
+            while self.cluster.id() == cluster_id {
+                let client = self.cluster.operators_client();
+                for consumer in &mut consumers {
+                    if let Err(error) = consumer.follow(self, &client).await {
+                        trace::event("consumer", &format!("name={} {error}", consumer.name()));
+                    }
+                }
+                let mut purged = self.people_who(|person| person.stage(FIRST) == Stage::Gone);
+                self.dice.borrow_mut().shuffle(&mut purged);
+                for who in purged.into_iter().take(RECEIPTS) {
+                    let [id, _] = self.person(who).ids;
+                    let request = v1::GetErasureReceiptRequest {
+                        name: name(&id),
+                        consistency: None,
+                    };
+                    let receipt = Box::pin(client.get_erasure_receipt(request, &self.options())).await;
+                    if let (Ok(receipt), true) = (receipt, self.cluster.id() == cluster_id) {
+                        self.judge_receipt(&id, &receipt, &consumers)?;
+                    }
+                }
+                sleep(ROUND).await;
+            }
+        }
+    }
+
+    fn judge_receipt(
+        &self,
+        id: &str,
+        receipt: &v1::GetErasureReceiptResponse,
+        consumers: &[Consumer],
+    ) -> Judged {
+        let (named, clean) = (&receipt.acknowledged_consumers, receipt.clean);
+        trace::event(
+            "receipt",
+            &format!("account={id} clean={clean} acknowledged={named:?}"),
+        );
+        self.lived.borrow_mut().checked += 1;
+        let wrong = |what: String| Err(Violation::new("receipts", format!("the receipt of {id} {what}")));
+        for consumer in consumers.iter().filter(|one| one.copy.contains(&name(id))) {
+            if named.contains(&consumer.name()) {
+                return wrong(format!(
+                    "names the consumer {}, which never got the purge",
+                    consumer.name()
+                ));
+            }
+        }
+        // A search of the disks is slow, so each cluster has one for each account.
+        if clean
+            && self
+                .searched
+                .borrow_mut()
+                .insert((self.cluster.id(), id.to_owned()))
+        {
+            for node in self.cluster.present() {
+                if let Some(place) = self.cluster.disk(node).find(marker(id).as_bytes()) {
+                    return wrong(format!("says clean, but node {node} has the account in {place}"));
+                }
+            }
+        }
+        Ok(())
+    }
+}
