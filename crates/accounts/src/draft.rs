@@ -14,8 +14,8 @@ use crate::check::Check;
 use crate::items::Ledger;
 use crate::limits::RECORD_BYTES_MAX;
 use crate::{
-    ChangeKind, Claim, Context, ItemsDone, Kind, Lifecycle, Operation, Outcome, Plan, Request, Right, Row,
-    RowKey, SAFEGUARDS_LEVEL, Versioned, View, kind,
+    ChangeKind, Claim, Context, HISTORY_LEVEL, ItemsDone, Kind, Lifecycle, Operation, Outcome, Plan, Request,
+    Right, Row, RowKey, SAFEGUARDS_LEVEL, Versioned, View, kind,
 };
 
 pub(crate) use losses::Loser;
@@ -121,6 +121,8 @@ pub(crate) struct Draft<'a, V: View> {
     growth: BTreeMap<Payer, Usage>,
     erasures: Vec<Erasure>,
     pub(crate) ledger: Ledger,
+    /// See [`Plan::protective_bytes`].
+    pub(crate) protective_bytes: i64,
     /// See [`Plan::valid_until`].
     pub(crate) valid_until: Option<Millis>,
     pub(crate) taken: Option<Item>,
@@ -141,6 +143,7 @@ impl<'a, V: View> Draft<'a, V> {
             growth: BTreeMap::new(),
             erasures: Vec::new(),
             ledger: Ledger::default(),
+            protective_bytes: 0,
             valid_until: None,
             taken: None,
         }
@@ -294,9 +297,9 @@ impl<'a, V: View> Draft<'a, V> {
         self.view.feature_level() >= SAFEGUARDS_LEVEL
     }
 
-    /// Whether the ledger takes requests for deletion and legal holds.
-    pub(crate) fn notes_requests(&self) -> bool {
-        self.view.feature_level() >= crate::HISTORY_LEVEL
+    /// Whether the plan may have the rows of [`HISTORY_LEVEL`].
+    pub(crate) fn has_history(&self) -> bool {
+        self.view.feature_level() >= HISTORY_LEVEL
     }
 
     /// Notes that the plan has an effect that needs this right.
@@ -350,6 +353,7 @@ impl<'a, V: View> Draft<'a, V> {
         self.losses.clear();
         self.rights.clear();
         self.growth.clear();
+        self.protective_bytes = 0;
         self.erasures.clear();
         self.ledger = Ledger::default();
         self.taken = None;
@@ -367,6 +371,7 @@ impl<'a, V: View> Draft<'a, V> {
             request_birth: self.request.request_id.map(RequestId::birth),
             rights: self.rights,
             growth: self.growth,
+            protective_bytes: self.protective_bytes,
             erasures: self.erasures,
             valid_until: self.valid_until,
             taken: self.taken,

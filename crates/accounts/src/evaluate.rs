@@ -10,7 +10,8 @@ use crate::lookup::stored_id;
 use crate::size::record_bytes;
 use crate::{
     ChangeEvent, ChangeKind, Context, EvaluateError, Evaluation, ImportAction, Operation, Outcome, Plan,
-    Privacy, Request, RequestKey, RequestRecord, Row, RowKey, View, event, kind, operation, settle,
+    Privacy, Request, RequestKey, RequestRecord, Row, RowKey, View, event, kind, operation, retention,
+    settle,
 };
 
 /// Evaluates a request against a view of the stored rows.
@@ -251,6 +252,9 @@ fn write_account<V: View>(
         items: Vec::new(),
     };
     settle::account(draft, before, after)?;
+    if let Some(before) = before {
+        retention::note_change(draft, kind, before)?;
+    }
     draft.put(key, Row::Account(after.clone()));
     Ok(event)
 }

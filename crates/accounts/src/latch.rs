@@ -52,7 +52,7 @@ pub fn latch_keys(request: &Request, config: &RealmConfig) -> Vec<RowKey> {
         Operation::Identifier(IdentifierOperation::Release(identifier)) => {
             name(identifier.kind, &identifier.value, &identifier.issuer);
         }
-        Operation::Lifecycle(Lifecycle::MergeAccount { merged }) => {
+        Operation::Lifecycle(Lifecycle::MergeAccount { merged, .. }) => {
             accounts.insert(merged.clone());
         }
         Operation::Update(_)

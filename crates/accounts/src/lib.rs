@@ -99,7 +99,7 @@ pub use request::{
     Past, Privacy, Redemption, Reinstatement, ReplaceCredential, Request, StepPath, Tidy, Transaction,
     Update, Use, UsedCredential,
 };
-pub use retention::{Expired, expired};
+pub use retention::{Expired, expired, expired_attributes};
 pub use rows::{DueKey, HeldKey, ItemKey, Kind, RequestKey, Row, RowKey, kind};
 pub use search::{IndexedValue, Search, Wanted, indexed_values, search_field, searched_text};
 pub use secrets::{passkey_claim, passkey_claims};

@@ -1,7 +1,7 @@
 //! The requests about an account's lifecycle: restrictions one by one, legal holds, a purge without
 //! a grace period, and merges.
 
-use holdfast_types::{AccountId, Millis};
+use holdfast_types::{AccountId, Millis, Secret};
 
 /// A change that decides whether an account may be used, must be kept, or is deleted.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -38,6 +38,9 @@ pub enum Lifecycle {
     MergeAccount {
         /// The account that is merged into this one.
         merged: AccountId,
+        /// Random bytes for the purpose keys that the survivor needs. They are no part of the
+        /// request's identity. Without them, it gets no new keys.
+        key_seed: Option<Secret<[u8; 32]>>,
     },
     /// Separates this account from the one that it was merged into.
     UndoMerge,

@@ -41,6 +41,8 @@ pub struct Plan {
     /// By how much the plan changes what is stored. All plans add to the same few rows, so these
     /// are neither among its guards nor among its writes.
     pub growth: BTreeMap<Payer, Usage>,
+    /// The part of the realm's growth that bans and verifications take. No share refuses that.
+    pub protective_bytes: i64,
     /// Its entries for the ledger of erasures. The sequencer numbers them.
     pub erasures: Vec<Erasure>,
     /// The plan is wrong once the log clock has reached this time, because an item expires then.
@@ -58,6 +60,15 @@ pub enum Right {
     Hold,
     /// A merge moves or deletes the items of this collection.
     MergeItems(String),
+    /// A restored item exceeds a limit of its collection, as after a merge or a lower limit.
+    Exceed {
+        /// What is limited.
+        what: &'static str,
+        /// The limit.
+        limit: u64,
+        /// The number or size after the plan.
+        actual: u64,
+    },
 }
 
 /// The result of evaluating a request.

@@ -129,6 +129,27 @@ impl Operation {
         }
     }
 
+    /// Whether Holdfast decides on its changes by itself, so that they show no use of the account.
+    /// A login changes the account only to lock it.
+    pub(crate) fn is_upkeep(&self) -> bool {
+        matches!(
+            self,
+            Operation::Tidy(_)
+                | Operation::RecordLogin(_)
+                | Operation::Lifecycle(Lifecycle::EndRestrictions { .. })
+                | Operation::Privacy(Privacy::Retain | Privacy::ExpireAttributes | Privacy::GiveUp(_))
+        )
+    }
+
+    /// Whether it erases data at a person's request. That works in a deleted realm, too.
+    pub fn erases(&self) -> bool {
+        matches!(
+            self,
+            Operation::Lifecycle(Lifecycle::PurgeNow { .. })
+                | Operation::Privacy(Privacy::Consent(NewConsent { key: None, .. }))
+        )
+    }
+
     /// Whether the operation usually creates its account.
     pub fn creates(&self) -> bool {
         matches!(

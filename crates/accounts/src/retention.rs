@@ -1,9 +1,14 @@
 //! What a realm's rules for retention do to an account. A dry run and the change itself decide
-//! with the same function.
+//! with the same functions.
+//!
+//! The stamps of an account's rows say when it was last used. Its update time does not, because an
+//! import may set that to the past. When Holdfast changes a row by itself, it notes the time that
+//! the row had before. So the changes of callers cost nothing more.
 
-use holdfast_types::{Account, AccountState, Millis, Retention};
+use holdfast_types::{Account, AccountState, Idle, LoginActivity, Millis, Retention, Stamp};
 
-use crate::{Versioned, View, kind};
+use crate::draft::{Draft, Stop};
+use crate::{ChangeKind, Row, RowKey, Versioned, View, kind};
 
 /// What is due for an account.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -24,46 +29,89 @@ pub fn expired<V: View>(
     account: &Versioned<Account>,
     log_clock: Millis,
 ) -> Result<Option<Expired>, V::Error> {
-    let id = &account.value.id;
-    decide(rules, account, log_clock, || {
-        let login = view
-            .get::<kind::Activity>(id)?
-            .and_then(|row| row.value.last_success);
-        let items = view.get::<kind::Inventory>(id)?.map(|row| row.stamp.millis());
-        Ok(login.map(|login| login.time).max(items))
-    })
-}
-
-/// `last_use` returns the time of the last login or change of items. The stamp of the account's row
-/// counts, not its update time, because an import may set that to the past.
-pub(crate) fn decide<E>(
-    rules: &Retention,
-    Versioned {
+    let Versioned {
         value: account,
         stamp,
-    }: &Versioned<Account>,
-    log_clock: Millis,
-    last_use: impl FnOnce() -> Result<Option<Millis>, E>,
-) -> Result<Option<Expired>, E> {
-    let state = account.state();
-    if !account.legal_holds.is_empty() || !matches!(state, AccountState::Active | AccountState::Suspended) {
-        return Ok(None);
-    }
-    let is_over = |since: Millis, ms: u64| since.plus(ms) <= log_clock;
-    // The deletion of a suspended account would end its ban.
-    if let Some(ms) = rules
-        .inactive_ms
-        .filter(|ms| state == AccountState::Active && is_over(stamp.millis(), *ms))
-    {
-        let active = last_use()?.unwrap_or_default().max(stamp.millis());
-        if is_over(active, ms) {
-            return Ok(Some(Expired::Account(active)));
+    } = account;
+    if let Some(limit) = inactive_until(rules, account, log_clock) {
+        let activity = view.get::<kind::Activity>(&account.id)?.map(|row| row.value);
+        let used = last_use(account, *stamp, &activity.unwrap_or_default());
+        if used <= limit {
+            let items = view.get::<kind::Inventory>(&account.id)?;
+            let used = items.map_or(used, |row| used.max(row.value.last_use(row.stamp)));
+            if used <= limit {
+                return Ok(Some(Expired::Account(used)));
+            }
         }
+    }
+    let names = expired_attributes(rules, account, log_clock);
+    Ok((!names.is_empty()).then_some(Expired::Attributes(names)))
+}
+
+/// Whether the realm's rules delete this account, which the plan has read.
+pub(crate) fn is_inactive<V: View>(
+    draft: &mut Draft<'_, V>,
+    account: &Account,
+) -> Result<bool, Stop<V::Error>> {
+    let (ctx, id) = (draft.ctx, &account.id);
+    let Some(limit) = inactive_until(&ctx.realm.config.retention, account, ctx.log_clock) else {
+        return Ok(false);
+    };
+    let activity = draft.as_stored::<kind::Activity>(id)?;
+    let items = draft.as_stored::<kind::Inventory>(id)?;
+    let [own, of_items] = [RowKey::Account(id.clone()), RowKey::Inventory(id.clone())]
+        .map(|key| draft.stamp_as_read(&key).unwrap_or_default());
+    Ok(last_use(account, own, &activity).max(items.last_use(of_items)) <= limit)
+}
+
+/// The account is deleted if it was not used after this time. `None`: it stays in any case.
+fn inactive_until(rules: &Retention, account: &Account, log_clock: Millis) -> Option<Millis> {
+    let limit = Millis(log_clock.0.checked_sub(rules.inactive_ms?)?);
+    // The deletion of a suspended account would end its ban.
+    let is_exempt = account.state() != AccountState::Active || !account.legal_holds.is_empty();
+    (!is_exempt && account.create_time <= limit).then_some(limit)
+}
+
+/// The attributes that the rules remove from this account at this time of the log clock.
+pub fn expired_attributes(rules: &Retention, account: &Account, log_clock: Millis) -> Vec<String> {
+    if !account.legal_holds.is_empty()
+        || !matches!(account.state(), AccountState::Active | AccountState::Suspended)
+    {
+        return Vec::new();
     }
     let names = account.attributes.iter().filter(|(name, attribute)| {
         let kept_ms = rules.attributes_ms.get(*name);
-        kept_ms.is_some_and(|ms| is_over(attribute.update_time, *ms))
+        kept_ms.is_some_and(|ms| attribute.update_time.plus(*ms) <= log_clock)
     });
-    let names: Vec<String> = names.map(|(name, _)| name.clone()).collect();
-    Ok((!names.is_empty()).then_some(Expired::Attributes(names)))
+    names.map(|(name, _)| name.clone()).collect()
+}
+
+/// The last login, or change by a caller. `stamp` is that of the account's row.
+fn last_use(account: &Account, stamp: Stamp, activity: &LoginActivity) -> Millis {
+    let login = activity.last_success.as_ref().map(|login| login.time);
+    last_change(account, stamp, activity).max(login.unwrap_or_default())
+}
+
+fn last_change(account: &Account, stamp: Stamp, activity: &LoginActivity) -> Millis {
+    let idle = activity.idle.filter(|idle| idle.revision == account.revision);
+    idle.map_or(stamp.millis(), |idle| idle.since)
+}
+
+/// Keeps a change from counting as a use of the account, unless a caller has asked for it.
+pub(crate) fn note_change<V: View>(
+    draft: &mut Draft<'_, V>,
+    change: ChangeKind,
+    before: &Account,
+) -> Result<(), Stop<V::Error>> {
+    let is_upkeep = draft.request.operation.is_upkeep() || change == ChangeKind::IdentifierDisplaced;
+    if is_upkeep && draft.has_history() {
+        let mut activity = draft.as_planned::<kind::Activity>(&before.id)?;
+        let stamp = draft.stamp_as_read(&RowKey::Account(before.id.clone()));
+        activity.idle = stamp.map(|stamp| Idle {
+            since: last_change(before, stamp, &activity),
+            revision: before.revision + 1,
+        });
+        draft.put(RowKey::Activity(before.id.clone()), Row::Activity(activity));
+    }
+    Ok(())
 }

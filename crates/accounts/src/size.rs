@@ -28,9 +28,6 @@ pub fn record_bytes(account: &Account) -> u64 {
         .labels
         .iter()
         .map(|(name, value)| OVERHEAD_BYTES + len(name) + len(value));
-    let restrictions = account.restrictions.iter().map(|restriction| {
-        OVERHEAD_BYTES + len(&restriction.code) + len(&restriction.actor) + len(&restriction.case_reference)
-    });
     let legal_holds = account
         .legal_holds
         .iter()
@@ -40,8 +37,17 @@ pub fn record_bytes(account: &Account) -> u64 {
         + account.identifiers.iter().map(identifier_bytes).sum::<u64>()
         + attributes.sum::<u64>()
         + labels.sum::<u64>()
-        + restrictions.sum::<u64>()
+        + protective_bytes(account)
         + legal_holds.sum::<u64>()
+}
+
+/// The part of [`record_bytes`] that restrictions and the verifications of identifiers take.
+pub(crate) fn protective_bytes(account: &Account) -> u64 {
+    let restrictions = account.restrictions.iter().map(|restriction| {
+        OVERHEAD_BYTES + len(&restriction.code) + len(&restriction.actor) + len(&restriction.case_reference)
+    });
+    let proofs = account.identifiers.iter().flat_map(|one| &one.verification);
+    restrictions.chain(proofs.map(|proof| len(&proof.method))).sum()
 }
 
 /// What an account adds to the usage of its realm, without its items.
@@ -59,11 +65,7 @@ pub fn usage_of(account: &Account) -> Usage {
 
 fn identifier_bytes(identifier: &Identifier) -> u64 {
     let canonical = &identifier.canonical;
-    let method = identifier
-        .verification
-        .as_ref()
-        .map_or(0, |proof| len(&proof.method));
-    OVERHEAD_BYTES + len(&identifier.value) + len(&canonical.issuer) + len(&canonical.text) + method
+    OVERHEAD_BYTES + len(&identifier.value) + len(&canonical.issuer) + len(&canonical.text)
 }
 
 fn value_bytes(value: &AttributeValue) -> u64 {

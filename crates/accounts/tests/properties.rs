@@ -164,7 +164,7 @@ fn lifecycle_operation() -> impl Strategy<Value = Operation> {
         2 => case().prop_map(|case_reference| Lifecycle::LiftLegalHold { case_reference }),
         1 => Just(Lifecycle::PurgeNow { etag: None }),
         3 => select(&ACCOUNTS[..]).prop_map(|id| Lifecycle::MergeAccount {
-            merged: AccountId::new(id).unwrap(),
+            merged: AccountId::new(id).unwrap(), key_seed: None,
         }),
         3 => Just(Lifecycle::UndoMerge),
         2 => Just(Lifecycle::EndMerge { deadline: Millis(0) }),

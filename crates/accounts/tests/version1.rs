@@ -92,6 +92,7 @@ impl World {
             request_birth: None,
             rights: Default::default(),
             growth: Default::default(),
+            protective_bytes: 0,
             taken: None,
             valid_until: None,
             erasures: Default::default(),

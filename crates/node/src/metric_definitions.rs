@@ -23,6 +23,11 @@ holdfast_metrics::table! {
     counter ADMISSION_REFUSED_TOTAL = "holdfast_admission_refused_total" ["work": "read", "write", "stream", "watch", "item"];
     /// Requests refused because a realm or a caller had used up its share
     counter SHARE_REFUSED_TOTAL = "holdfast_share_refused_total" ["limit": "rate", "storage"];
+    /// Size of the accounts and items, by realm: for `default`, and for those that have a share of
+    /// storage or at least 1 MiB. NaN once that no longer holds
+    gauge REALM_STORED_BYTES: Bytes = "holdfast_realm_stored_bytes";
+    /// The share of storage of these realms; +Inf: the realm has none
+    gauge REALM_SHARE_BYTES: Bytes = "holdfast_realm_share_bytes";
     /// Age of the oldest erasure that is still in the files of a member. 0: there is none
     gauge ERASURE_UNCLEAN_SECONDS: Seconds = "holdfast_erasure_unclean_seconds";
     /// 1 if all secrets are sealed with the newest data key

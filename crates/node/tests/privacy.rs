@@ -2,6 +2,7 @@
 //! most of these tests run in real time.
 
 mod consent;
+mod consumers;
 mod erasure;
 mod keys;
 mod ledger;

@@ -1,5 +1,8 @@
 //! Several realms in one cluster: their lives, their usage, their shares and their roles.
 
+mod limits;
+mod rights;
+
 use std::ops::Bound::Unbounded;
 use std::time::Duration;
 

@@ -367,6 +367,7 @@ async fn retain(client: &Client, limit: u64, options: &CallOptions) -> Result<()
         inactive_accounts: Some(duration(86_400_000)),
         attributes: [(EXPIRING.into(), duration(1_000))].into(),
         accounts_per_day_max: limit,
+        attribute_removals_per_day_max: 0,
     };
     let config = v1::RealmConfig {
         retention: Some(retention),

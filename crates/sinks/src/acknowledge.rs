@@ -27,6 +27,8 @@ pub struct Acknowledger {
     unsent: RefCell<Option<Vec<u8>>>,
     /// Whether the last attempt failed, and the user was told.
     is_failing: Cell<bool>,
+    /// What the user was last told about a missed purge.
+    gap: RefCell<String>,
 }
 
 impl Acknowledger {
@@ -50,6 +52,7 @@ impl Acknowledger {
             notify,
             unsent: RefCell::default(),
             is_failing: Cell::default(),
+            gap: RefCell::default(),
         };
         let known = match acknowledger.send(Vec::new(), call).await {
             Ok(response) => response.consumer,
@@ -86,7 +89,10 @@ impl Acknowledger {
             return Ok(());
         };
         match self.send(cursor.clone(), &CallOptions::deadline(DEADLINE)).await {
-            Ok(_) => {
+            Ok(v1::AcknowledgeChangesResponse { gap, .. }) => {
+                if self.gap.replace(gap.clone()) != gap && !gap.is_empty() {
+                    (self.notify)(&format!("warning: {gap}"));
+                }
                 self.unsent.borrow_mut().take_if(|newest| *newest == cursor);
                 if self.is_failing.replace(false) {
                     (self.notify)("the cluster takes acknowledgements now");

@@ -22,10 +22,12 @@ pub enum Role {
     Login,
     /// May do everything.
     Operator,
+    /// May do nothing. A rule with only this keeps the rule for other callers from applying.
+    None,
 }
 
 impl Role {
-    /// All roles.
+    /// All roles that allow something.
     pub const ALL: [Role; 6] = [
         Role::Reader,
         Role::Support,
@@ -44,6 +46,7 @@ impl Role {
             Role::Application => "application",
             Role::Login => "login",
             Role::Operator => "operator",
+            Role::None => "none",
         }
     }
 }
@@ -169,12 +172,30 @@ impl AccessRules {
     fn granted(&self, caller: &str, realm: Option<&RealmId>) -> impl Iterator<Item = Role> {
         let name = self.name_in_rules(caller);
         let there = realm.and_then(|realm| self.realm_roles.get(name)?.get(realm));
-        self.roles.get(name).into_iter().chain(there).flatten().copied()
+        let roles = self.roles.get(name).into_iter().chain(there).flatten();
+        roles.copied().filter(|role| *role != Role::None)
     }
 
     fn name_in_rules<'a>(&self, caller: &'a str) -> &'a str {
-        let has_rule = self.roles.contains_key(caller) || self.realm_roles.contains_key(caller);
-        if has_rule { caller } else { OTHER_CALLERS }
+        if self.has_rule(caller) {
+            caller
+        } else {
+            OTHER_CALLERS
+        }
+    }
+
+    fn has_rule(&self, caller: &str) -> bool {
+        self.roles.contains_key(caller) || self.realm_roles.contains_key(caller)
+    }
+
+    /// Gives a rule without roles to those of these callers that have no rule left. Otherwise the
+    /// loss of a role in one realm would give them the roles of all other callers.
+    fn keep_apart<'a>(&mut self, callers: impl Iterator<Item = &'a String>) {
+        for caller in callers {
+            if self.has_rule(OTHER_CALLERS) && !self.has_rule(caller) {
+                self.roles.insert(caller.clone(), BTreeSet::from([Role::None]));
+            }
+        }
     }
 
     /// The rules after a change by `caller`.
@@ -206,16 +227,20 @@ impl AccessRules {
                 return Err(AccessRefusal::CallerNoOperator);
             }
         }
-        let actual = roles.len() + realm_roles.values().map(BTreeMap::len).sum::<usize>();
-        if actual > ACCESS_RULES_MAX {
-            return Err(AccessRefusal::TooMany { actual });
-        }
-        Ok(AccessRules {
+        let mut after = AccessRules {
             revision: self.revision + 1,
             roles,
             realm_roles,
             revoked: self.revoked.clone(),
-        })
+        };
+        if let AccessChange::Set(new, _) = change {
+            after.keep_apart(self.realm_roles.keys().filter(|name| !new.contains_key(*name)));
+        }
+        let actual = after.roles.len() + after.realm_roles.values().map(BTreeMap::len).sum::<usize>();
+        if actual > ACCESS_RULES_MAX {
+            return Err(AccessRefusal::TooMany { actual });
+        }
+        Ok(after)
     }
 
     /// The rules without those of one realm. `None`: it has none.
@@ -225,6 +250,7 @@ impl AccessRules {
             realms.remove(realm);
             !realms.is_empty()
         });
+        after.keep_apart(self.realm_roles.keys());
         after.revision += 1;
         (after.realm_roles != self.realm_roles).then_some(after)
     }
@@ -280,6 +306,27 @@ mod tests {
         assert_eq!(one.roles.len(), 1);
         let open = one.changed(&AccessChange::RemoveAll, "ops").unwrap();
         assert!(open.allow("anyone", None, &[]) && open.revision == 3);
+    }
+
+    #[test]
+    fn losing_the_last_role_in_a_realm_adds_no_right() {
+        let shop = RealmId::new("shop").unwrap();
+        let in_shop = |roles: &[Role]| {
+            let realms = BTreeMap::from([(shop.clone(), roles.iter().copied().collect())]);
+            AccessChange::Set(BTreeMap::new(), RealmRoles::from([("guest".to_owned(), realms)]))
+        };
+        let first = set(&[("ops", &[Role::Operator]), (OTHER_CALLERS, &[Role::Pipeline])]);
+        let rules = AccessRules::default().changed(&first, "ops").unwrap();
+        let rules = rules.changed(&in_shop(&[Role::Reader]), "ops").unwrap();
+        for after in [
+            rules.without_realm(&shop).unwrap(),
+            rules.changed(&in_shop(&[]), "ops").unwrap(),
+        ] {
+            let later = after.changed(&first, "ops").unwrap();
+            assert_eq!(later.roles_of("guest", Some(&shop)), []);
+            let removed = later.changed(&set(&[("guest", &[])]), "ops").unwrap();
+            assert_eq!(removed.roles_of("guest", None), [Role::Pipeline]);
+        }
     }
 
     #[test]

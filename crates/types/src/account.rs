@@ -65,9 +65,14 @@ impl Account {
     /// What is left of the account without its data: the id, the revision and the times.
     #[must_use]
     pub fn emptied(&self) -> Account {
+        Account::without_data(self.id.clone(), self.revision, self.create_time, self.update_time)
+    }
+
+    /// An account that has nothing else.
+    pub fn without_data(id: AccountId, revision: u64, create_time: Millis, update_time: Millis) -> Account {
         Account {
-            id: self.id.clone(),
-            revision: self.revision,
+            id,
+            revision,
             display_name: String::new(),
             locale: String::new(),
             time_zone: String::new(),
@@ -78,8 +83,8 @@ impl Account {
             legal_holds: Vec::new(),
             deletion: None,
             merge: None,
-            create_time: self.create_time,
-            update_time: self.update_time,
+            create_time,
+            update_time,
         }
     }
 }

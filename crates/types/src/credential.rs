@@ -223,6 +223,17 @@ pub struct LoginActivity {
     pub last_failure: Option<LoginAttempt>,
     /// Number of failures since the last success, the end of a lock, or a new password.
     pub failures: u64,
+    /// The last changes of the account that show no use of it.
+    pub idle: Option<Idle>,
+}
+
+/// Holdfast itself has made all changes of an account after a time, up to a revision.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Idle {
+    /// When a caller last changed the account.
+    pub since: Millis,
+    /// The account's revision after these changes. A later one is a caller's.
+    pub revision: u64,
 }
 
 /// An attempt to log in.

@@ -35,6 +35,20 @@ pub struct Collection {
     pub feed: bool,
     /// What a merge does with it.
     pub on_merge: OnMerge,
+    /// What an operator has said about [`Self::is_secret`].
+    pub secret: Option<bool>,
+}
+
+impl Collection {
+    /// Whether it may hold what lets a person in. Unless an operator has said, every collection
+    /// with few readers may.
+    pub fn is_secret(&self) -> bool {
+        let is_for_logins = self
+            .read_roles
+            .iter()
+            .all(|role| matches!(role, Role::Login | Role::Operator));
+        self.secret.unwrap_or(is_for_logins || !self.callers.is_empty())
+    }
 }
 
 impl Default for Collection {
@@ -49,6 +63,7 @@ impl Default for Collection {
             default_ttl_ms: None,
             feed: false,
             on_merge: OnMerge::Move,
+            secret: None,
         }
     }
 }
@@ -170,6 +185,8 @@ pub struct Inventory {
     pub last_event: Option<Stamp>,
     /// Whether an event was written with this row, and so has its stamp.
     pub has_event: bool,
+    /// When a caller last changed the items, if Holdfast has written the row by itself since.
+    pub idle_since: Option<Millis>,
 }
 
 impl Inventory {
@@ -182,6 +199,11 @@ impl Inventory {
     /// Whether a stored item exists when the log clock shows this time.
     pub fn has(&self, collection: &str, item: &Item, log_clock: Millis) -> bool {
         !self.has_deleted(collection, item) && !item.has_expired(log_clock)
+    }
+
+    /// When a caller last changed the items. `stamp` is that of the inventory's row.
+    pub fn last_use(&self, stamp: Stamp) -> Millis {
+        self.idle_since.unwrap_or(stamp.millis())
     }
 
     /// The stamp of the last event about the items. `stamp` is that of the inventory's row.

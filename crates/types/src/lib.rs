@@ -53,7 +53,7 @@ pub use account::{
 pub use audit::{AuditEntry, AuditGroup, AuditKind, AuditPlace, AuditedCall};
 pub use clock::{Clock, Expect, Millis, Stamp};
 pub use credential::{
-    Credential, CredentialId, CredentialKind, CredentialValue, LoginActivity, LoginAttempt, Passkey,
+    Credential, CredentialId, CredentialKind, CredentialValue, Idle, LoginActivity, LoginAttempt, Passkey,
     PasskeyDetails, RecoveryCode, RetiredSecret, Secret, Totp, TotpAlgorithm,
 };
 pub use family::Family;

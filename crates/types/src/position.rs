@@ -16,6 +16,26 @@ pub struct StreamPosition {
     pub accounts: Delivered,
 }
 
+impl StreamPosition {
+    /// No log entry has this many changes.
+    const ENDING: u32 = u32::MAX;
+
+    /// The position of a stream whose realm is purged. It has left the log at `index`, and has
+    /// delivered the purges of these accounts, in the order of their ids.
+    pub fn ending(index: u64, accounts: Delivered) -> Self {
+        StreamPosition {
+            index,
+            sequence: Self::ENDING,
+            accounts,
+        }
+    }
+
+    /// Whether it is such a position.
+    pub fn is_ending(&self) -> bool {
+        self.sequence == Self::ENDING
+    }
+}
+
 /// The part of its snapshot that a stream has delivered.
 ///
 /// Changes of other accounts are skipped. They are not lost: the snapshot later delivers each of

@@ -22,6 +22,8 @@ pub struct Retention {
     pub attributes_ms: BTreeMap<String, u64>,
     /// The rules change at most this many accounts per day.
     pub accounts_per_day_max: u64,
+    /// At most this many accounts lose attributes per day, besides those. 0: they count as those.
+    pub attribute_removals_per_day_max: u64,
 }
 
 impl Retention {

@@ -136,6 +136,10 @@ row_kinds! {
     Erasure: Audit, Prefix(b'e'), Cluster, Plain, Plain;
     /// The number of the entry for an account's purge. Prefix, realm, account id.
     Erased: Audit, Prefix(b'm'), Account, Plain, Plain;
+    /// What remains of a purged realm. Prefix, name, `/`, realm.
+    PurgedRealm: Audit, Prefix(b'p'), Cluster, Plain, Plain;
+    /// What remains of an account of a purged realm. Prefix, realm, account id.
+    FormerAccount: Audit, Prefix(b'o'), Cluster, Plain, Plain;
 
     /// The rules and keys of a realm. Prefix, realm.
     Realm: Meta, Prefix(b'r'), Realm, Plain, Secret;
@@ -147,8 +151,8 @@ row_kinds! {
     Sweep: Meta, Prefix(b'x'), Realm, Plain, Plain;
     /// A part of what a realm or a caller stores. Prefix, realm, part.
     Usage: Meta, Prefix(b'u'), Realm, Plain, Plain;
-    /// A registered consumer of changes. Prefix, realm, name.
-    Consumer: Meta, Prefix(b'c'), Realm, Plain, Plain;
+    /// A registered consumer of changes, which outlasts its realm. Prefix, realm, name.
+    Consumer: Meta, Prefix(b'c'), Cluster, Plain, Plain;
     /// How far the rules for retention have been applied. Prefix, realm.
     Retaining: Meta, Prefix(b't'), Realm, Plain, Plain;
     /// The number of the newest erasure. Prefix.

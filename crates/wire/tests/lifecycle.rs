@@ -80,7 +80,10 @@ fn both_accounts_of_a_merge_are_in_one_realm() {
         })
     };
     let merged = AccountId::new("bob").unwrap();
-    let expected = Operation::Lifecycle(Lifecycle::MergeAccount { merged });
+    let expected = Operation::Lifecycle(Lifecycle::MergeAccount {
+        merged,
+        key_seed: None,
+    });
     assert_eq!(merge("realms/default/accounts/bob").unwrap().operation, expected);
     for name in ["realms/other/accounts/bob", "bob", ""] {
         assert_eq!(wrong_fields(merge(name)), ["merged_account"]);

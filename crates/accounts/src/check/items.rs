@@ -4,7 +4,7 @@
 use holdfast_types::{Collection, ItemValue};
 
 use super::{Check, WantedChange};
-use crate::limits::{CLOCK_SKEW_MS_MAX, ITEM_TTL_MS_MAX};
+use crate::limits::{CLOCK_SKEW_MS_MAX, ITEM_TTL_MS_MAX, ITEM_VALUE_BYTES_MAX};
 use crate::{Expiry, ItemAction, ItemStep, StepPath, Transaction};
 
 impl<'a> Check<'a> {
@@ -41,7 +41,8 @@ impl<'a> Check<'a> {
                 expiry,
                 restored,
             } => {
-                let (bytes, limit) = (value.as_bytes().len(), collection.value_bytes_max as usize);
+                let limit = restored.map_or(collection.value_bytes_max, |_| ITEM_VALUE_BYTES_MAX);
+                let (bytes, limit) = (value.as_bytes().len(), limit as usize);
                 if bytes > limit {
                     let field = if matches!(value, ItemValue::Json(_)) {
                         "json"

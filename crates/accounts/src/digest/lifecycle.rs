@@ -60,7 +60,7 @@ impl Hash {
                 self.tag(6);
                 self.option(etag.as_deref(), Self::text);
             }
-            Lifecycle::MergeAccount { merged } => {
+            Lifecycle::MergeAccount { merged, .. } => {
                 self.tag(7);
                 self.text(merged.as_str());
             }
@@ -140,7 +140,10 @@ pub(super) mod tests {
                 case_reference: case.into(),
             })
         };
-        let merge = |merged| Lifecycle::MergeAccount { merged: id(merged) };
+        let merge = |merged| Lifecycle::MergeAccount {
+            merged: id(merged),
+            key_seed: None,
+        };
         let changes = [
             add("fraud", None, ""),
             add("fraud", None, "7"),

@@ -299,6 +299,9 @@ impl<V: View> Draft<'_, V> {
         inventory.last_event = self
             .stamp_as_read(&key)
             .and_then(|stamp| inventory.newest_event(stamp));
+        let is_upkeep = self.has_history() && self.request.operation.is_upkeep();
+        let stamp = self.stamp_as_read(&key).unwrap_or_default();
+        inventory.idle_since = is_upkeep.then(|| inventory.last_use(stamp));
         inventory.has_event = !changes.is_empty();
         let previous = inventory.last_event;
         // Any other account keeps its inventory, so that no etag comes again.

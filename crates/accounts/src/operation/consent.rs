@@ -1,10 +1,13 @@
 //! Consent: the decisions of a person, and a key for each purpose while the consent holds.
 //!
 //! A merge moves both to the survivor, with their origin, so that services can still read what they
-//! have encrypted. Undoing the merge moves them back.
+//! have encrypted. Undoing the merge moves them back. After both, an account has keys for exactly
+//! the purposes to which it consents.
+
+use std::collections::BTreeSet;
 
 use holdfast_types::{
-    AccountId, AccountState, Consents, Decision, Erasure, Origin, PurposeKey, PurposeKeyId, Refusal,
+    AccountId, AccountState, Consents, Decision, Erasure, Origin, PurposeKey, PurposeKeyId, Refusal, Secret,
 };
 
 use crate::draft::{Draft, Effect, Stop};
@@ -31,11 +34,12 @@ pub(super) fn record<V: View>(draft: &mut Draft<'_, V>, new: &NewConsent) -> Res
     }
     check.finish()?;
     let before = super::existing(draft)?;
+    // A merge of release 0.3.0 may have left such keys.
+    destroy_withdrawn(draft, id, &mut consents);
     match &new.key {
         Some((key_id, key)) => {
             super::require_changeable(&before)?;
-            let is_own = |key: &PurposeKey| key.purpose == new.purpose && key.origin.is_empty();
-            if !consents.keys.iter().any(is_own) {
+            if !has_own_key(&consents, &new.purpose) {
                 consents.keys.push(PurposeKey {
                     purpose: new.purpose.clone(),
                     id: *key_id,
@@ -44,7 +48,9 @@ pub(super) fn record<V: View>(draft: &mut Draft<'_, V>, new: &NewConsent) -> Res
                 });
             }
         }
-        None => drop(destroy(draft, &mut consents, |key| key.purpose == new.purpose)),
+        None => drop(destroy(draft, id, &mut consents, |key| {
+            key.purpose == new.purpose
+        })),
     }
     let decision = Decision {
         purpose: new.purpose.clone(),
@@ -69,7 +75,7 @@ pub(super) fn withdraw_again<V: View>(
 ) -> Result<Effect, Stop<V::Error>> {
     let before = draft.account()?.ok_or(Refusal::AccountNotFound)?;
     let mut consents = draft.as_stored::<kind::Consents>(&before.id)?;
-    let gone = destroy(draft, &mut consents, |one| one.id == key).pop();
+    let gone = destroy(draft, &before.id, &mut consents, |one| one.id == key).pop();
     let Some(gone) = gone.filter(|_| before.state() != AccountState::Deleted) else {
         return Ok(Effect::none(before));
     };
@@ -86,20 +92,52 @@ pub(super) fn withdraw_again<V: View>(
     Ok(Effect::new(ChangeKind::Updated, Some(before.clone()), before))
 }
 
+fn has_own_key(consents: &Consents, purpose: &str) -> bool {
+    consents
+        .keys
+        .iter()
+        .any(|key| key.purpose == purpose && key.origin.is_empty())
+}
+
+/// The purposes to which the person consents.
+fn granted(consents: &Consents) -> BTreeSet<String> {
+    let mut purposes: BTreeSet<String> = consents.decisions.iter().map(|one| one.purpose.clone()).collect();
+    purposes.retain(|purpose| consents.is_granted(purpose));
+    purposes
+}
+
+/// Destroys the keys of all other purposes.
+fn destroy_withdrawn<V: View>(draft: &mut Draft<'_, V>, holder: &AccountId, consents: &mut Consents) {
+    let granted = granted(consents);
+    destroy(draft, holder, consents, |key| !granted.contains(&key.purpose));
+}
+
+/// A new key. The seed is never stored, so the key cannot be derived again.
+fn derived_key(seed: &Secret<[u8; 32]>, purpose: String) -> PurposeKey {
+    let (mut id, mut key) = ([0; 8], [0; 32]);
+    let mut bytes = blake3::Hasher::new_keyed(&seed.0)
+        .update(purpose.as_bytes())
+        .finalize_xof();
+    bytes.fill(&mut key);
+    bytes.fill(&mut id);
+    PurposeKey {
+        purpose,
+        id,
+        key: Secret(key),
+        origin: Origin::new(),
+    }
+}
+
 /// Removes keys, and notes each in the ledger.
 fn destroy<V: View>(
     draft: &mut Draft<'_, V>,
+    holder: &AccountId,
     consents: &mut Consents,
     is_chosen: impl Fn(&PurposeKey) -> bool,
 ) -> Vec<PurposeKey> {
     let gone: Vec<PurposeKey> = consents.keys.extract_if(.., |key| is_chosen(key)).collect();
     for key in &gone {
-        let accounts = key
-            .origin
-            .iter()
-            .chain([&draft.request.account])
-            .cloned()
-            .collect();
+        let accounts = key.origin.iter().chain([holder]).cloned().collect();
         draft.note(Erasure::Withdrawn {
             accounts,
             key: key.id,
@@ -124,21 +162,31 @@ fn add(consents: &mut Consents, mut new: Decision) {
     all.push(new);
 }
 
-/// Gives the survivor the decisions and keys of the merged account.
+/// Gives the survivor the decisions and keys of the merged account. The latest decision about each
+/// purpose then takes effect as if the survivor had made it.
 pub(super) fn merge<V: View>(
     draft: &mut Draft<'_, V>,
     merged: &AccountId,
     survivor: &AccountId,
+    key_seed: Option<&Secret<[u8; 32]>>,
 ) -> Result<(), Stop<V::Error>> {
     let Some(mut moved) = draft.find::<kind::Consents>(merged)? else {
         return Ok(());
     };
     origins(&mut moved).for_each(|origin| origin.push(merged.clone()));
     let mut all = draft.as_stored::<kind::Consents>(survivor)?;
+    destroy_withdrawn(draft, survivor, &mut moved);
+    destroy_withdrawn(draft, survivor, &mut all);
     all.keys.extend(moved.keys);
     all.decisions.extend(moved.decisions);
     all.decisions.sort_by_key(|one| one.time);
     super::at_most(DECISIONS_MAX, "consents", all.decisions.len())?;
+    destroy_withdrawn(draft, survivor, &mut all);
+    for purpose in granted(&all) {
+        if let Some(seed) = key_seed.filter(|_| !has_own_key(&all, &purpose)) {
+            all.keys.push(derived_key(seed, purpose));
+        }
+    }
     store(draft, merged, Consents::default());
     store(draft, survivor, all);
     Ok(())
@@ -151,6 +199,7 @@ pub(super) fn undo_merge<V: View>(
     survivor: &AccountId,
 ) -> Result<(), Stop<V::Error>> {
     let mut rest = draft.as_stored::<kind::Consents>(survivor)?;
+    let joint = rest.decisions.clone();
     let goes_back = |origin: &Origin| origin.last() == Some(merged);
     let mut back = Consents {
         decisions: rest
@@ -163,21 +212,23 @@ pub(super) fn undo_merge<V: View>(
         return Ok(());
     }
     origins(&mut back).for_each(|origin| drop(origin.pop()));
-    // A withdrawal at the survivor has destroyed this account's key, too.
-    let has_key = |purpose: &str| back.keys.iter().any(|key| key.purpose == purpose);
-    let withdrawals = rest
-        .decisions
-        .iter()
-        .rev()
-        .filter(|one| !one.is_granted && !has_key(&one.purpose));
-    for withdrawal in withdrawals.cloned().collect::<Vec<_>>() {
-        if back.is_granted(&withdrawal.purpose) {
-            let origin = Origin::new();
-            add(&mut back, Decision { origin, ..withdrawal });
+    for (account, mut consents) in [(merged, back), (survivor, rest)] {
+        // A withdrawal of either account has destroyed the keys of both.
+        for withdrawal in joint.iter().rev().filter(|one| !one.is_granted) {
+            if consents.is_granted(&withdrawal.purpose) && consents.keys_for(&withdrawal.purpose).is_empty() {
+                let origin = Origin::new();
+                add(
+                    &mut consents,
+                    Decision {
+                        origin,
+                        ..withdrawal.clone()
+                    },
+                );
+            }
         }
+        destroy_withdrawn(draft, account, &mut consents);
+        store(draft, account, consents);
     }
-    store(draft, merged, back);
-    store(draft, survivor, rest);
     Ok(())
 }
 

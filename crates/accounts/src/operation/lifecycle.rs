@@ -15,7 +15,7 @@ pub(crate) fn lifecycle<V: View>(
         Lifecycle::PlaceLegalHold { case_reference } => legal_hold::place(draft, case_reference),
         Lifecycle::LiftLegalHold { case_reference } => legal_hold::lift(draft, case_reference),
         Lifecycle::PurgeNow { etag } => purge::purge_now(draft, etag.as_deref()),
-        Lifecycle::MergeAccount { merged } => merge::merge(draft, merged),
+        Lifecycle::MergeAccount { merged, key_seed } => merge::merge(draft, merged, key_seed.as_ref()),
         Lifecycle::UndoMerge => merge::undo(draft),
         Lifecycle::EndMerge { deadline } => merge::end(draft, *deadline),
     }

@@ -12,7 +12,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use holdfast_markers::reached;
 use holdfast_types::{
     Account, AccountId, AccountState, Credential, FieldViolation, Identifier, LoginActivity, Merge,
-    MergeObstacle, Millis, Refusal, Rejection, Restriction,
+    MergeObstacle, Millis, Refusal, Rejection, Restriction, Secret,
 };
 
 use super::{at_most, consent, credentials, restriction};
@@ -26,7 +26,11 @@ use crate::{ChangeKind, DueAction, DueKey, Moved, Remains, Row, RowKey, View, it
 /// kept. The hold is checked again after this many milliseconds.
 const HELD_MS: u64 = 86_400_000;
 
-pub(super) fn merge<V: View>(draft: &mut Draft<'_, V>, merged: &AccountId) -> Result<Effect, Stop<V::Error>> {
+pub(super) fn merge<V: View>(
+    draft: &mut Draft<'_, V>,
+    merged: &AccountId,
+    key_seed: Option<&Secret<[u8; 32]>>,
+) -> Result<Effect, Stop<V::Error>> {
     draft.check.finish()?;
     let merged = draft.stored(merged)?;
     if merged == draft.request.account {
@@ -39,7 +43,7 @@ pub(super) fn merge<V: View>(draft: &mut Draft<'_, V>, merged: &AccountId) -> Re
     let mut all_remains = draft.as_stored::<kind::Remains>(&survivor.id)?;
     at_most(MERGES_MAX, "merges", all_remains.len() + 1)?;
     items::merge(draft, &other.id, &survivor.id)?;
-    consent::merge(draft, &other.id, &survivor.id)?;
+    consent::merge(draft, &other.id, &survivor.id, key_seed)?;
     let mut after = survivor.clone();
     let mut remains = Remains {
         account: other.clone(),

@@ -163,6 +163,7 @@ fn record(activity: &mut LoginActivity, succeeded: bool, attempt: LoginAttempt) 
         last_success,
         last_failure,
         failures,
+        ..
     } = activity;
     let newest = |last: &Option<LoginAttempt>| last.as_ref().is_none_or(|last| last.time <= attempt.time);
     let (after_success, after_failure) = (newest(last_success), newest(last_failure));

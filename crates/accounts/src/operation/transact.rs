@@ -8,7 +8,9 @@ use holdfast_types::{Account, AccountState, Item, ItemObstacle, ItemPlace, ItemV
 
 use crate::draft::{Draft, Effect, Stop};
 use crate::items::require_usable;
-use crate::{ChangeKind, Expiry, ItemAction, ItemCondition, ItemKey, ItemStep, ItemsDone, Transaction, View};
+use crate::{
+    ChangeKind, Expiry, ItemAction, ItemCondition, ItemKey, ItemStep, ItemsDone, Right, Transaction, View,
+};
 
 /// The most that one transaction may replace or delete under a legal hold. The copies are part of
 /// its log entry, for which all other writes wait.
@@ -62,7 +64,7 @@ pub(crate) fn transact<'a, V: View>(
     check_held(draft.held_item_bytes())?;
     // After all steps, so that a transaction may add one item and delete another.
     for (step, key) in steps.iter().zip(&keys) {
-        check_count(draft, step, key)?;
+        check_limits(draft, step, key)?;
     }
     let effect = if transaction.changes_account() {
         let before = super::changeable(draft, None)?;
@@ -228,14 +230,35 @@ fn check_held(actual: u64) -> Result<(), Refusal> {
 }
 
 /// Refuses a new item in a full collection. One that is too full, because its limit was lowered or
-/// because of a merge, may still change and shrink.
-fn check_count<V: View>(draft: &Draft<'_, V>, step: &ItemStep, key: &ItemKey) -> Result<(), Refusal> {
+/// because of a merge, may still change and shrink. What was exported from it can be restored.
+fn check_limits<V: View>(draft: &mut Draft<'_, V>, step: &ItemStep, key: &ItemKey) -> Result<(), Refusal> {
     let name = &key.place.collection;
     let Some(rules) = draft.ctx.realm.config.collections.get(name) else {
         return Ok(());
     };
     let (before, after) = draft.item_counts(&key.account, name);
-    if matches!(step.action, ItemAction::Put { .. } | ItemAction::Add { .. })
+    if let ItemAction::Put {
+        value,
+        restored: Some(_),
+        ..
+    } = &step.action
+    {
+        let (limit, actual) = (u64::from(rules.value_bytes_max), value.as_bytes().len() as u64);
+        if actual > limit {
+            draft.need(Right::Exceed {
+                what: "value_bytes",
+                limit,
+                actual,
+            });
+        }
+        if after > before.max(rules.items_max) {
+            draft.need(Right::Exceed {
+                what: "items",
+                limit: rules.items_max,
+                actual: after,
+            });
+        }
+    } else if matches!(step.action, ItemAction::Put { .. } | ItemAction::Add { .. })
         && after > before.max(rules.items_max)
     {
         return Err(Refusal::LimitExceeded {

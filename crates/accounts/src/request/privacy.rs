@@ -11,6 +11,8 @@ pub enum Privacy {
     Consent(NewConsent),
     /// Applies the realm's rules for retention. Holdfast sends this without a request id.
     Retain,
+    /// The same, but only with the rules for attributes.
+    ExpireAttributes,
     /// Repeats a purge in a restored state, whatever holds the account had then. An account that
     /// did not exist yet gets its tombstone.
     PurgeAgain,

@@ -13,7 +13,7 @@ pub(super) fn settle<V: View>(
     before: Option<&Account>,
     after: &Account,
 ) -> Result<(), Stop<V::Error>> {
-    if draft.notes_requests() && !matches!(after.state(), AccountState::Deleted | AccountState::Merged) {
+    if draft.has_history() && !matches!(after.state(), AccountState::Deleted | AccountState::Merged) {
         note_requests(draft, before, after);
     }
     let was = before.map(Account::state);

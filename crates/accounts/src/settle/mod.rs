@@ -20,6 +20,7 @@ use holdfast_types::{
 use crate::draft::{Draft, Effect, Stop};
 use crate::operation::LOCKED_OUT;
 use crate::secrets::secrets;
+use crate::size::protective_bytes;
 use crate::{ChangeKind, Right, Row, RowKey, View, items, kind, usage_of};
 
 pub(crate) use codes::{end_codes, store_codes};
@@ -69,6 +70,7 @@ pub(crate) fn account<V: View>(
     let Some(before) = before else {
         return Ok(());
     };
+    draft.protective_bytes += protective_bytes(after).cast_signed() - protective_bytes(before).cast_signed();
     items::after_change(draft, before, after)?;
     codes::after_change(draft, before, after)?;
     let is_locked = |account: &Account| account.restrictions.iter().any(|one| one.code == LOCKED_OUT);

@@ -51,6 +51,7 @@ impl World {
             "purge-now" => Lifecycle::PurgeNow { etag: etag.clone() },
             "merge" => Lifecycle::MergeAccount {
                 merged: AccountId::new(content[0]).unwrap(),
+                key_seed: None,
             },
             "unmerge" => Lifecycle::UndoMerge,
             "end-merge" => Lifecycle::EndMerge {

@@ -51,6 +51,10 @@ pub(crate) struct Set {
     /// What a merge does with the items of the merged account [at first: move].
     #[arg(long, value_enum)]
     on_merge: Option<OnMerge>,
+    /// Whether it may let someone into the account, as tokens do. The export for a person then
+    /// leaves it out [at first: true with --callers, or if only login may read it].
+    #[arg(long, value_name = "BOOL")]
+    secret: Option<bool>,
     #[command(flatten)]
     why: Why,
 }
@@ -112,6 +116,7 @@ pub(crate) async fn run(command: &Collection, global: &Global) -> Result<(), Fai
             "TTL",
             "FEED",
             "ON MERGE",
+            "SECRET",
         ];
         output::table(&head, config.collections.iter().map(row).collect())
     })
@@ -135,6 +140,7 @@ impl Set {
         collection.value_bytes_max = self.value_bytes_max.unwrap_or(collection.value_bytes_max);
         collection.items_max = self.items_max.unwrap_or(collection.items_max);
         collection.feed = self.feed.unwrap_or(collection.feed);
+        collection.secret = self.secret.or(collection.secret);
         if let Some(ttl) = self.default_ttl {
             collection.default_ttl = (!ttl.is_zero()).then(|| time::duration(ttl));
         }
@@ -169,5 +175,6 @@ fn row((name, collection): (&String, &v1::Collection)) -> Vec<String> {
             .map_or("-".to_owned(), |ttl| duration_text(Some(ttl))),
         collection.feed.to_string(),
         fate.to_lowercase().replace('_', "-"),
+        collection.secret.map_or("-".to_owned(), |is| is.to_string()),
     ]
 }

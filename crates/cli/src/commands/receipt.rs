@@ -28,13 +28,17 @@ pub(crate) enum Receipt {
     Verify(Verify),
 }
 
-/// Print a signed statement of how far the erasure of a purged account has come.
+/// Print a signed statement of how far the erasure of a purged account or realm has come.
 ///
 /// Store the output as it is, such as with `> receipt.txt`. Any change breaks the signature.
 #[derive(Debug, Args)]
 pub(crate) struct Get {
     /// Id of the account.
-    account: String,
+    #[arg(required_unless_present = "whole_realm")]
+    account: Option<String>,
+    /// The receipt for the purged realm that --realm names.
+    #[arg(long, conflicts_with = "account")]
+    whole_realm: bool,
     #[command(flatten)]
     freshness: Freshness,
 }
@@ -64,7 +68,10 @@ pub(crate) async fn run(command: &Receipt, global: &Global) -> Result<(), Failur
 impl Get {
     async fn run(&self, global: &Global) -> Result<(), Failure> {
         let request = v1::GetErasureReceiptRequest {
-            name: global.account_name(&self.account),
+            name: match &self.account {
+                Some(account) => global.account_name(account),
+                None => global.realm_name(),
+            },
             consistency: self.freshness.consistency()?,
         };
         let receipt = global

@@ -63,6 +63,10 @@ struct Rules {
     /// The rules change at most this many accounts per day. The first rule needs it.
     #[arg(long, value_name = "COUNT", value_parser = clap::value_parser!(u64).range(1..))]
     accounts_per_day_max: Option<u64>,
+    /// At most this many accounts lose attributes per day. --accounts-per-day-max then counts only
+    /// deletions. 0: it counts both.
+    #[arg(long, value_name = "COUNT")]
+    attribute_removals_per_day_max: Option<u64>,
 }
 
 fn attribute(text: &str) -> Result<(String, Option<Duration>), String> {
@@ -87,6 +91,9 @@ impl Rules {
                 }
                 None => {}
             }
+        }
+        if let Some(count) = self.attribute_removals_per_day_max {
+            retention.attribute_removals_per_day_max = count;
         }
         if let Some(count) = self.accounts_per_day_max {
             retention.accounts_per_day_max = count;
@@ -146,7 +153,10 @@ impl Check {
                 Failure::usage("there is no rule to try").hint("add --inactive-accounts or --attribute")
             );
         }
-        let daily = retention.accounts_per_day_max;
+        let (daily, removals) = (
+            retention.accounts_per_day_max,
+            retention.attribute_removals_per_day_max,
+        );
         // A dry run has no daily limit, but the rules must be valid.
         retention.accounts_per_day_max = daily.max(1);
         let mut request = v1::ListRetentionEffectsRequest {
@@ -178,7 +188,7 @@ impl Check {
         if self.limit > 0 && counts.changed() > self.limit {
             note!("there are more accounts; --limit 0 shows all");
         }
-        counts.print(daily, global)
+        counts.print(daily, removals, global)
     }
 }
 
@@ -212,9 +222,12 @@ impl Counts {
         self.deleted + self.trimmed
     }
 
-    /// `daily` is the limit of the rules, or 0 if they have none yet.
-    fn print(&self, daily: u64, global: &Global) -> Result<(), Failure> {
-        let days = (daily > 0).then(|| self.changed().div_ceil(daily));
+    /// `daily` and `removals` are the limits of the rules, or 0 if they have none.
+    fn print(&self, daily: u64, removals: u64, global: &Global) -> Result<(), Failure> {
+        let days = (daily > 0).then(|| match removals {
+            0 => self.changed().div_ceil(daily),
+            _ => self.deleted.div_ceil(daily).max(self.trimmed.div_ceil(removals)),
+        });
         let document = json!({
             "examined_accounts": self.examined,
             "deleted_accounts": self.deleted,

@@ -202,8 +202,8 @@ async fn register(
     let time = time_text(acknowledged);
     let why = format!("the consumer {name} has come up to the changes of {time}, and would miss later ones");
     Err(Failure::new(Exit::Conflict, why).hint(format!(
-        "name its cursor file, or begin with --since {time} or --snapshot; if its copy is deleted, run \
-         `holdfast consumer remove {name}`"
+        "name its cursor file, or begin with --since {time} or --snapshot --accounts; if its copy is deleted, \
+         run `holdfast consumer remove {name}`"
     )))
 }
 

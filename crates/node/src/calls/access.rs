@@ -33,7 +33,7 @@ use crate::base::failure::Failure;
 use crate::calls::call::{self, Call};
 use crate::calls::{Calls, audit};
 use crate::shard::rules::require;
-use crate::shard::{Shard, reads, realms, rules};
+use crate::shard::{Shard, purged, reads, realms, rules};
 use crate::transport::{self, Shown};
 
 /// How long the confirmation of a refusal may take. Longer than an election.
@@ -47,7 +47,12 @@ pub(crate) fn check(shard: &Shard, callers: Callers, call: &Call) -> Result<(), 
     certificate::check(shard, call)?;
     match callers {
         Callers::All => Ok(()),
-        Callers::With(roles) => require(shard, &call.caller, call.realm.as_ref(), roles),
+        Callers::With(roles) => {
+            require(shard, &call.caller, call.realm.as_ref(), roles).or_else(|refusal| match &call.realm {
+                Some(realm) if purged::admits(shard, realm, &call.caller, roles) => Ok(()),
+                _ => Err(refusal),
+            })
+        }
     }
 }
 
@@ -120,18 +125,27 @@ pub(crate) async fn while_allowed(
         Ok::<_, Failure>(realm.transpose()?.map(|realm| realm.value.number))
     };
     let first = number()?;
+    let allowed = || {
+        check(shard, callers, call)?;
+        if number()? != first {
+            let why = "the realm was purged, and a new one has its name";
+            return Err(Failure::new(Reason::RealmNotFound, why));
+        }
+        Ok(())
+    };
+    until_refused(allowed, work).await
+}
+
+/// Runs the work of a stream, and ends it when a regular check fails.
+pub(crate) async fn until_refused(
+    allowed: impl Fn() -> Result<(), Failure>,
+    work: impl Future<Output = Result<(), Failure>>,
+) -> Result<(), Failure> {
     let refused = async {
         loop {
             tokio::time::sleep(CHECK_STREAM).await;
-            match check(shard, callers, call).and_then(|()| number()) {
-                Ok(now) if now == first => {}
-                Ok(_) => {
-                    return Failure::new(
-                        Reason::RealmNotFound,
-                        "the realm was purged, and a new one has its name",
-                    );
-                }
-                Err(refusal) => return refusal,
+            if let Err(refusal) = allowed() {
+                return refusal;
             }
         }
     };

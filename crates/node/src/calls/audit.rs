@@ -113,13 +113,7 @@ impl Begun {
             refused(calls, &self.call, self.method, reason);
         } else if self.record(calls, error) {
             // Boxed. Otherwise the future of every call would reserve memory for this rare step.
-            Box::pin(async {
-                // If this takes too long, the record is stored later. The answer must still arrive
-                // in time.
-                let patience = PATIENCE.min(deadline.left() / 2);
-                drop(tokio::time::timeout(patience, flush(calls)).await);
-            })
-            .await;
+            Box::pin(flush_before_answer(calls, deadline)).await;
         }
     }
 
@@ -304,6 +298,11 @@ pub(crate) async fn flush(calls: &Calls) {
         }
         waiting.steps.pop_front();
     }
+}
+
+/// If this takes too long, the records are stored later. The answer must still arrive in time.
+pub(crate) async fn flush_before_answer(calls: &Calls, deadline: Deadline) {
+    drop(tokio::time::timeout(PATIENCE.min(deadline.left() / 2), flush(calls)).await);
 }
 
 /// Whether the cluster stores the audit log.

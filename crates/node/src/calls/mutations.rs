@@ -112,7 +112,7 @@ async fn admit(
     mutation: &mutations::Mutation,
     call: &Call,
 ) -> Result<Arc<Versioned<Realm>>, Failure> {
-    let realm = realm_of(&writer.shard, &mutation.realm, call).await?;
+    let realm = realm_of(&writer.shard, mutation, call).await?;
     feature_level::ensure(writer, &mutation.operation, call.deadline).await?;
     if let Operation::Transact(transaction) = &mutation.operation {
         collections::require_for(&writer.shard, &call.caller, &realm.value, transaction)?;
@@ -128,14 +128,22 @@ fn request_of(mutation: mutations::Mutation, realm: &Realm, call: &Call) -> (Rea
     (name, request)
 }
 
-/// The realm with this name, on the leader.
-async fn realm_of(shard: &Shard, name: &RealmId, call: &Call) -> Result<Arc<Versioned<Realm>>, Failure> {
-    match realms::by_name(shard, &shard.group.view(), name) {
+/// The realm of a mutation, on the leader.
+async fn realm_of(
+    shard: &Shard,
+    mutation: &mutations::Mutation,
+    call: &Call,
+) -> Result<Arc<Versioned<Realm>>, Failure> {
+    let find = || match mutation.operation.erases() {
+        true => realms::even_if_deleted(shard, &shard.group.view(), &mutation.realm),
+        false => realms::by_name(shard, &shard.group.view(), &mutation.realm),
+    };
+    match find() {
         // A leader that was deposed without noticing may not know the realm yet.
         Err(failure) if matches!(failure.reason(), Reason::RealmNotFound | Reason::RealmDeleted) => {
             // Boxed. Otherwise every mutation would reserve memory for this rare step.
             Box::pin(reads::read_barrier(shard, call.deadline)).await?;
-            realms::by_name(shard, &shard.group.view(), name)
+            find()
         }
         found => found,
     }

@@ -13,6 +13,7 @@ use crate::duties::{backups, certificates};
 use crate::members::{founding, rebuilding, replicas, roster, zones};
 use crate::observe::Observer;
 use crate::observe::gauges::{self, Gauges};
+use crate::observe::realms::Realms;
 use crate::observe::stragglers::Stragglers;
 
 /// Pause between two measurements of this node.
@@ -22,15 +23,16 @@ const MEASURE: Duration = Duration::from_secs(1);
 pub(crate) async fn measure(observer: Arc<Observer>) {
     let mut gauges = Gauges::default();
     let mut stragglers = Stragglers::default();
+    let mut realms = Realms::default();
     loop {
         roster::load_locations(&observer.shard, None);
         match observer.shard.engine.usage() {
             Ok(usage) => observer.node.disk.measured(&usage),
             Err(error) => observer.node.fatal.report(error.to_string()),
         }
-        observer
-            .alarms
-            .update(observer.node.clock.now(), conditions(&observer, &mut stragglers));
+        let mut found = conditions(&observer, &mut stragglers);
+        found.extend(realms.conditions(&observer.shard));
+        observer.alarms.update(observer.node.clock.now(), found);
         gauges.record(&observer);
         observer.calls.load.copy();
         let staleness = observer.shard.group.staleness();

@@ -10,6 +10,7 @@ pub(crate) mod health;
 pub(crate) mod log_level;
 pub(crate) mod measuring;
 pub(crate) mod overview;
+mod realms;
 pub(crate) mod status;
 mod stragglers;
 

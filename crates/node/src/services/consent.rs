@@ -24,6 +24,18 @@ use crate::calls::router::Mutation;
 use crate::shard::rows::fresh_rows;
 use crate::shard::{Shard, rules};
 
+/// Random bytes for a purpose key.
+pub(super) fn random<const N: usize>() -> Result<[u8; N], Failure> {
+    let mut bytes = [0; N];
+    getrandom::fill(&mut bytes).map_err(|error| {
+        Failure::new(
+            Reason::Internal,
+            format!("the operating system provides no random numbers: {error}"),
+        )
+    })?;
+    Ok(bytes)
+}
+
 impl Mutation for v1::RecordConsentRequest {
     async fn run(
         self,
@@ -31,15 +43,7 @@ impl Mutation for v1::RecordConsentRequest {
         call: &Call,
         permit: Option<Arc<Permit>>,
     ) -> Result<Self::Response, Failure> {
-        let (mut id, mut key) = ([0; 8], [0; 32]);
-        getrandom::fill(&mut id)
-            .and_then(|()| getrandom::fill(&mut key))
-            .map_err(|error| {
-                Failure::new(
-                    Reason::Internal,
-                    format!("the operating system provides no random numbers: {error}"),
-                )
-            })?;
+        let (id, key) = (random()?, random()?);
         let (_, done) = carry_out(calls, messages::record_consent(self, (id, key))?, call, permit).await?;
         Ok(v1::RecordConsentResponse {
             revision: done.revision,

@@ -3,15 +3,17 @@
 //! A consumer's position is stored as a stamp, because the entry of a purge in the ledger has the
 //! stamp of its change. Unlike a cursor, a stamp also keeps its meaning in a restored cluster.
 
+mod proof;
+
 use std::sync::Arc;
 
 use holdfast_accounts::SAFEGUARDS_LEVEL;
-use holdfast_markers::planted;
+use holdfast_backup::time_text;
 use holdfast_storage::engine::{EngineError, View};
-use holdfast_storage::schema::change::ChangeLog;
 use holdfast_storage::schema::consumer::{self, Consumer};
 use holdfast_storage::schema::realm;
-use holdfast_types::{Delivered, FieldViolation, Millis, Rejection, Stamp, StreamPosition};
+use holdfast_types::{FieldViolation, Millis, RealmNumber, Rejection, Role, Stamp};
+use holdfast_wire::convert::cursor::Cursor;
 use holdfast_wire::convert::{privacy as messages, time};
 use holdfast_wire::status::{Problem, Reason};
 use holdfast_wire::v1;
@@ -22,8 +24,9 @@ use crate::calls::Calls;
 use crate::calls::call::Call;
 use crate::calls::leader_reads::Read;
 use crate::calls::router::Mutation;
-use crate::shard::rows::fresh_rows;
-use crate::shard::{SHARD, realms, rules};
+use crate::shard::purged::Known;
+use crate::shard::reads::fresh_view;
+use crate::shard::{Shard, rules};
 use crate::write::change::{Basis, Decision};
 
 /// The most consumers of a realm. A receipt names all of them.
@@ -39,24 +42,6 @@ fn to_message(id: String, consumer: Consumer) -> v1::Consumer {
     }
 }
 
-/// The stamp up to which a stream at this position has had all changes. 0: that is not known.
-fn stamp_before(view: &dyn View, position: &StreamPosition) -> Result<u64, EngineError> {
-    let log = ChangeLog::open(view, SHARD, position.index)?;
-    let has_begun = match position.accounts {
-        Delivered::Since(time) => time <= log.state.stamp.millis(),
-        ref delivered => *delivered == Delivered::All,
-    };
-    if !has_begun || position.index < log.state.change_floor {
-        return Ok(0);
-    }
-    let next = log
-        .changes_from(position.index, position.sequence)
-        .next()
-        .transpose()?;
-    let next = next.filter(|_| !planted!("sent-counts-as-acknowledged"));
-    Ok(next.map_or(log.state.stamp.0, |next| next.event.stamp.0 - 1))
-}
-
 impl Mutation for v1::AcknowledgeChangesRequest {
     async fn run(
         self,
@@ -65,42 +50,73 @@ impl Mutation for v1::AcknowledgeChangesRequest {
         _: Option<Arc<Permit>>,
     ) -> Result<Self::Response, Failure> {
         let ((name, cursor), shard) = (messages::acknowledge_changes(&self)?, &calls.shard);
-        let unreadable = |error: EngineError| shard.stop_on_unreadable_row(&error);
+        let decide = |view: &Arc<dyn View>| {
+            let unreadable = |error: EngineError| shard.stop_on_unreadable_row(&error);
+            let meant = (&name, cursor.as_ref().map(|cursor| cursor.realm));
+            let known = Known::find(shard, view, meant, (&call.caller, &[Role::Pipeline]))?;
+            let (number, mut missed) = (known.number(), None);
+            let mut row = consumer::read(&**view, number, &self.consumer).map_err(unreadable)?;
+            let before = row.stamp.map(|_| row.value.clone());
+            if before.is_none() {
+                known.require_in_use()?;
+                require_room(consumer::all(&**view, number).map_err(unreadable)?.len())?;
+                // Receipts compare it with the times of purges.
+                row.value.create_time_ms = shard.group.state().stamp.millis().0;
+            }
+            if let Some(cursor) = &cursor {
+                require_own_cursor(shard, number, cursor)?;
+                require_owner(calls, call, &row.value)?;
+                let proven = proof::of(&**view, &known, &row.value, cursor).map_err(unreadable)?;
+                row.value.acknowledged_stamp = row.value.acknowledged_stamp.max(proven.through.0);
+                missed = proven.missed;
+                call.caller.as_str().clone_into(&mut row.value.caller);
+            }
+            if before.as_ref() == Some(&row.value) {
+                return Ok(Decision::keep((number, row.value, missed)));
+            }
+            let mut mutation = row.mutation();
+            if let Known::Present(found) = &known {
+                mutation.guards.push(realm::guard(found));
+            }
+            Ok(Decision::write(mutation, (number, row.value, missed))
+                .needing(SAFEGUARDS_LEVEL, call.deadline))
+        };
         let changed = calls
             .writer
-            .change("the consumer", Basis::Acknowledged(call.deadline), |view| {
-                let found = realms::by_name(shard, view, &name)?;
-                let number = found.value.number;
-                let mut row = consumer::read(&**view, number, &self.consumer).map_err(unreadable)?;
-                let before = row.stamp.map(|_| row.value.clone());
-                if before.is_none() {
-                    require_room(consumer::all(&**view, number).map_err(unreadable)?.len())?;
-                    // Receipts compare it with the times of purges.
-                    row.value.create_time_ms = shard.group.state().stamp.millis().0;
-                }
-                if let Some(cursor) = &cursor {
-                    if (cursor.cluster, cursor.realm) != (shard.node.token_cluster(), number) {
-                        let violation = FieldViolation::new("cursor", "is of another cluster or realm");
-                        return Err(Rejection::Invalid(vec![violation]).into());
-                    }
-                    require_owner(calls, call, &row.value)?;
-                    let stamp = stamp_before(&**view, &cursor.position).map_err(unreadable)?;
-                    row.value.acknowledged_stamp = row.value.acknowledged_stamp.max(stamp);
-                    call.caller.as_str().clone_into(&mut row.value.caller);
-                }
-                if before.as_ref() == Some(&row.value) {
-                    return Ok(Decision::keep((number, row.value)));
-                }
-                let mut mutation = row.mutation();
-                mutation.guards.push(realm::guard(&found));
-                Ok(Decision::write(mutation, (number, row.value)).needing(SAFEGUARDS_LEVEL, call.deadline))
-            });
-        let changed = changed.await?;
+            .change("the consumer", Basis::Acknowledged(call.deadline), decide)
+            .await?;
+        let (number, consumer, missed) = changed.value;
+        let gap = missed.map(|purge| gap_text(&self.consumer, purge));
+        // Programs from before 0.4.0 do not show the response's text.
+        if let Some(why) = gap.as_ref().filter(|_| changed.is_written) {
+            tracing::warn!(realm = %name, why, "a consumer has missed a purge");
+        }
         Ok(v1::AcknowledgeChangesResponse {
-            consistency_token: shard.token(changed.value.0, changed.index),
-            consumer: Some(to_message(self.consumer, changed.value.1)),
+            consistency_token: shard.token(number, changed.index),
+            consumer: Some(to_message(self.consumer, consumer)),
+            gap: gap.unwrap_or_default(),
         })
     }
+}
+
+fn gap_text(consumer: &str, purge: Stamp) -> String {
+    format!(
+        "the consumer {consumer} was not sent the purge of {}, so receipts name it as pending from then on. Follow all \
+         purges from that time, or begin with a snapshot that includes the accounts in every state. If its copy was \
+         emptied since, run `holdfast consumer remove {consumer}`",
+        time_text(purge.millis())
+    )
+}
+
+fn require_own_cursor(shard: &Shard, realm: RealmNumber, cursor: &Cursor) -> Result<(), Rejection> {
+    let wrong = if (cursor.cluster, cursor.realm) != (shard.node.token_cluster(), realm) {
+        "is of another cluster or realm"
+    } else if cursor.position.index > shard.group.applied_index() + 1 {
+        "is ahead of this cluster, which was restored from an older copy; begin with a snapshot"
+    } else {
+        return Ok(());
+    };
+    Err(Rejection::Invalid(vec![FieldViolation::new("cursor", wrong)]))
 }
 
 fn require_room(consumers: usize) -> Result<(), Problem> {
@@ -132,13 +148,15 @@ fn require_owner(calls: &Calls, call: &Call, consumer: &Consumer) -> Result<(), 
 impl Read for v1::ListConsumersRequest {
     async fn answer(self, calls: &Calls, call: &Call) -> Result<Self::Response, Failure> {
         let (realm, freshness) = messages::about_realm(&self.parent, self.consistency)?;
-        let fresh = fresh_rows(&calls.shard, &realm, &freshness, call.deadline).await?;
-        let all = fresh
-            .read(|rows| consumer::all(rows.stored(), rows.realm().number))
-            .await?;
+        let shard = &calls.shard;
+        let fresh = fresh_view(shard, &freshness, call.deadline).await?;
+        let roles = [Role::Support, Role::Pipeline];
+        let number = Known::find(shard, &fresh.view, (&realm, None), (&call.caller, &roles))?.number();
+        let all =
+            consumer::all(&*fresh.view, number).map_err(|error| shard.stop_on_unreadable_row(&error))?;
         Ok(v1::ListConsumersResponse {
             consumers: all.into_iter().map(|(id, one)| to_message(id, one)).collect(),
-            consistency_token: fresh.token(),
+            consistency_token: shard.token(number, fresh.index),
         })
     }
 }
@@ -154,7 +172,7 @@ impl Mutation for v1::DeleteConsumerRequest {
         let changed = calls
             .writer
             .change("the consumer", Basis::Acknowledged(call.deadline), |view| {
-                let number = realms::by_name(shard, view, &name)?.value.number;
+                let number = Known::find(shard, view, (&name, None), (&call.caller, &[]))?.number();
                 let row = consumer::read(&**view, number, &self.consumer)
                     .map_err(|error| shard.stop_on_unreadable_row(&error))?;
                 Ok(row

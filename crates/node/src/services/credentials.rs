@@ -62,7 +62,8 @@ impl CredentialService for Service {
             request,
             async |message: v1::GetLoginRecordRequest, call: Call, _permit| {
                 let read = messages::get_login_record(message.clone())?;
-                let record = leader_reads::answer(&self.calls, message, &call).await?.decoded();
+                let mut record = leader_reads::answer(&self.calls, message, &call).await?.decoded();
+                self.sight(&call).limit(&mut record.account);
                 // The audit log has it from this node, also if the leader has answered.
                 if !read.kinds.is_empty() {
                     audit::credentials_read(&self.calls, &call, read.actor, &record.name);

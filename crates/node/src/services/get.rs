@@ -21,6 +21,7 @@ use crate::base::failure::Failure;
 use crate::calls::Calls;
 use crate::calls::call::Call;
 use crate::calls::leader_reads::Read;
+use crate::shard::holds::Sight;
 use crate::shard::rows::{FreshRows, fresh_rows};
 
 impl Read for v1::GetAccountRequest {
@@ -37,7 +38,8 @@ impl Read for v1::GetAccountRequest {
                 let found = fresh.read(|rows| accounts::read_account(rows, &read.account));
                 let account = readable(found.await?).map_err(Problem::not_readable)?;
                 let id = account.id.clone();
-                encoded(&fresh, account, &id, &read.mask)
+                let sight = Sight::of(&calls.shard, &call.caller, Some(&read.realm));
+                encoded(&fresh, account, &id, &read.mask, sight)
             }
         };
         let rest = v1::GetAccountResponse {
@@ -57,6 +59,7 @@ impl Read for v1::BatchGetAccountsRequest {
     async fn answer_encoded(self, calls: &Calls, call: &Call) -> Result<Encoded<Self::Response>, Failure> {
         let read = reads::batch_get_accounts(self)?;
         let fresh = fresh_rows(&calls.shard, &read.realm, &read.freshness, call.deadline).await?;
+        let sight = Sight::of(&calls.shard, &call.caller, Some(&read.realm));
         let name = |id| messages::account_name(&fresh.realm().id, id);
         let mut answer = Encoded::from(v1::BatchGetAccountsResponse {
             consistency_token: fresh.token(),
@@ -68,7 +71,7 @@ impl Read for v1::BatchGetAccountsRequest {
                 answer.rest.unread_names.extend(ids.iter().map(name));
                 continue;
             }
-            for (id, account) in ids.iter().zip(each(&fresh, ids, &read.mask).await?) {
+            for (id, account) in ids.iter().zip(each(&fresh, ids, &read.mask, sight).await?) {
                 let is_full = bytes >= ANSWER_BYTES;
                 bytes += account.as_ref().map_or(0, Bytes::len);
                 match account {
@@ -89,6 +92,7 @@ async fn each(
     fresh: &FreshRows<'_>,
     ids: &[AccountId],
     mask: &ReadMask,
+    sight: Sight<'_>,
 ) -> Result<Vec<Option<Bytes>>, Failure> {
     let mut all: Vec<_> = ids.iter().map(|id| copied(fresh, id, mask)).collect();
     let others: Vec<usize> = (0..ids.len()).filter(|at| all[*at].is_none()).collect();
@@ -98,7 +102,7 @@ async fn each(
         // different case.
         all[at] = readable(found)
             .ok()
-            .map(|account| encoded(fresh, account, &ids[at], mask));
+            .map(|account| encoded(fresh, account, &ids[at], mask, sight));
     }
     Ok(all)
 }
@@ -114,12 +118,21 @@ fn copied(fresh: &FreshRows<'_>, id: &AccountId, mask: &ReadMask) -> Option<Byte
 }
 
 /// Encodes an account under the name of `id`, and offers it to the cache.
-fn encoded(fresh: &FreshRows<'_>, account: Account, id: &AccountId, mask: &ReadMask) -> Bytes {
+fn encoded(
+    fresh: &FreshRows<'_>,
+    account: Account,
+    id: &AccountId,
+    mask: &ReadMask,
+    sight: Sight<'_>,
+) -> Bytes {
     let realm = fresh.realm();
     let is_as_stored = account.id == *id;
-    // What a merged account shows depends on the row of its survivor, too.
-    let is_reusable = is_as_stored && mask.selects_all() && account.merge.is_none();
+    // What a merged account shows depends on the row of its survivor, too. What a held one shows
+    // depends on the caller.
+    let is_reusable =
+        is_as_stored && mask.selects_all() && account.merge.is_none() && account.legal_holds.is_empty();
     let mut message = mask.apply(messages::to_message(&realm.id, account));
+    sight.limit([&mut message]);
     if !is_as_stored {
         message.name = messages::account_name(&realm.id, id);
     }

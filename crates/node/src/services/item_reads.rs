@@ -4,16 +4,19 @@
 //! account has. A page of a list is a range of keys in one view. It ends after a limited number of
 //! rows, even if all of them have expired.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use holdfast_accounts::{self as accounts, Found, ItemKey, View as _, kind};
+use holdfast_api::methods;
 use holdfast_markers::planted;
 use holdfast_storage::reading::TOGETHER;
 use holdfast_storage::schema::item::{self, Scanned, Scope};
 use holdfast_types::{
-    AccountId, FieldViolation, HELD_ITEMS, Inventory, Item, ItemObstacle, ItemPlace, Millis, RealmId,
-    Rejection,
+    AccountId, AuditKind, FieldViolation, HELD_ITEMS, Inventory, Item, ItemObstacle, ItemPlace, Millis,
+    RealmId, Rejection,
 };
+use holdfast_wire::convert::accounts::account_name;
 use holdfast_wire::convert::items::{self as messages, GetItems, ListItems};
 use holdfast_wire::status::Problem;
 use holdfast_wire::v1;
@@ -21,9 +24,9 @@ use prost::Message;
 
 use super::account::ANSWER_BYTES;
 use crate::base::failure::Failure;
-use crate::calls::Calls;
 use crate::calls::call::Call;
 use crate::calls::leader_reads::Read;
+use crate::calls::{Calls, audit};
 use crate::shard::collections::{self, Use};
 use crate::shard::reads::ROWS_PER_TURN;
 use crate::shard::rows::{FreshRows, fresh_rows};
@@ -184,10 +187,23 @@ impl Read for v1::ListItemsRequest {
             };
             let (answer, end) = page.read().await?;
             if fresh.may_serve(end).await? {
+                if list.collection.as_deref() == Some(HELD_ITEMS) {
+                    Box::pin(record_held(calls, call, &list, &answer.items)).await;
+                }
                 return Ok(answer);
             }
         }
     }
+}
+
+/// Records for each account that what its legal holds keep was read, as GetHeldAccount does.
+async fn record_held(calls: &Calls, call: &Call, list: &ListItems, items: &[v1::Item]) {
+    let named = list.account.as_ref().map(|id| account_name(&list.realm, id));
+    let owners = items.iter().map(|item| messages::account_of(&item.name));
+    for account in owners.chain(named.as_deref()).collect::<BTreeSet<_>>() {
+        audit::effect(calls, AuditKind::Act, call, methods::LIST_ITEMS.name, account);
+    }
+    audit::flush_before_answer(calls, call.deadline).await;
 }
 
 /// One page of a list.

@@ -53,6 +53,7 @@ use crate::members::Members;
 use crate::node::Node;
 use crate::observe::Observer;
 use crate::shard::Shard;
+use crate::shard::holds::Sight;
 use crate::streams::Streams;
 
 /// The implementation of all public services.
@@ -174,7 +175,8 @@ impl Service {
             if let Some(oversight) = oversight {
                 oversight.before_change(&self.calls, &call)?;
             }
-            let response = router::route(&self.calls, &message, &call, permit.map(Arc::new)).await?;
+            let mut response = router::route(&self.calls, &message, &call, permit.map(Arc::new)).await?;
+            M::limit(&mut response, self.sight(&call));
             if let Some(oversight) = oversight {
                 oversight.changed(&self.calls, &call, M::METHOD, &message.shown(&response));
             }
@@ -199,7 +201,9 @@ impl Service {
         self.call(request, async |message: M, call, _permit| {
             let oversight = Oversight::of(&self.calls, &call, message.reach())?;
             let overseen = oversight.map(|oversight| (oversight, Box::new(message.clone())));
-            let response = leader_reads::answer(&self.calls, message, &call).await?;
+            let mut response = leader_reads::answer(&self.calls, message, &call).await?;
+            // `get` has done this for the accounts that it has encoded.
+            M::limit(&mut response.rest, self.sight(&call));
             let Some((oversight, message)) = overseen else {
                 return Ok(response);
             };
@@ -208,6 +212,10 @@ impl Service {
             Ok(response.into())
         })
         .await
+    }
+
+    fn sight<'a>(&'a self, call: &'a Call) -> Sight<'a> {
+        Sight::of(&self.shard, &call.caller, call.realm.as_ref())
     }
 
     /// The leader's address for the port on which this method is served.

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use holdfast_accounts::{Lifecycle, Operation};
-use holdfast_types::AccountId;
+use holdfast_types::{AccountId, Secret};
 use holdfast_wire::convert::{accounts, lifecycle, mutations};
 use holdfast_wire::v1;
 
@@ -22,7 +22,7 @@ struct Merge(Option<AccountId>);
 impl Merge {
     fn of(operation: &Operation) -> Option<Self> {
         match operation {
-            Operation::Lifecycle(Lifecycle::MergeAccount { merged }) => Some(Merge(Some(merged.clone()))),
+            Operation::Lifecycle(Lifecycle::MergeAccount { merged, .. }) => Some(Merge(Some(merged.clone()))),
             Operation::Lifecycle(Lifecycle::UndoMerge) => Some(Merge(None)),
             _ => None,
         }
@@ -37,6 +37,15 @@ impl Merge {
             done.index = done.index.max(index);
         }
     }
+}
+
+/// Reads a merge, and draws the random bytes for its purpose keys.
+fn merge_accounts(request: v1::MergeAccountsRequest) -> Result<mutations::Mutation, Failure> {
+    let mut mutation = lifecycle::merge_accounts(request)?;
+    if let Operation::Lifecycle(Lifecycle::MergeAccount { key_seed, .. }) = &mut mutation.operation {
+        *key_seed = Some(Secret(super::consent::random()?));
+    }
+    Ok(mutation)
 }
 
 macro_rules! account_mutations {
@@ -77,6 +86,6 @@ account_mutations! {
     PlaceLegalHoldRequest => lifecycle::place_legal_hold;
     LiftLegalHoldRequest => lifecycle::lift_legal_hold;
     PurgeAccountRequest => lifecycle::purge_account;
-    MergeAccountsRequest => lifecycle::merge_accounts;
+    MergeAccountsRequest => merge_accounts;
     UndoMergeRequest => lifecycle::undo_merge;
 }

@@ -138,7 +138,12 @@ fn decide(
             .fact("current_etag", current)
             .into());
     }
-    let config = update.rules.apply(&found.value.config);
+    let mut config = update.rules.apply(&found.value.config);
+    // A program from before 0.4.0 sends all collections back without this field.
+    for (name, collection) in &mut config.collections {
+        let before = found.value.config.collections.get(name);
+        collection.secret = collection.secret.or(before.and_then(|before| before.secret));
+    }
     if takes_from_others(&config) != takes_from_others(&found.value.config) {
         rules::require(shard, &call.caller, None, &[])?;
     }

@@ -24,6 +24,7 @@ use crate::calls::router::Mutation;
 use crate::shard::reads::fresh_view;
 use crate::shard::{Shard, realms, rules};
 use crate::write::change::{Basis, Decision};
+use crate::write::feature_level;
 
 /// The most realms of a cluster. Some duties read all of them every second.
 const REALMS_MAX: usize = 1_000;
@@ -97,9 +98,10 @@ async fn change<T: Sync>(
         .change("the realms", Basis::Acknowledged(call.deadline), |view| {
             rules::require(&calls.shard, &call.caller, None, &[])?;
             let (realm, mutation) = decide(&calls.shard, view, &request)?;
+            let level = feature_level::needed_for_rules(&realm.config).max(SAFEGUARDS_LEVEL);
             Ok(match request.validate_only || mutation.writes.is_empty() {
                 true => Decision::keep(realm),
-                false => Decision::write(mutation, realm).needing(SAFEGUARDS_LEVEL, call.deadline),
+                false => Decision::write(mutation, realm).needing(level, call.deadline),
             })
         });
     let changed = changed.await?;

@@ -1,54 +1,47 @@
 //! GetErasureReceipt. A receipt says only what rows of one view show, so each of its stages rests
 //! on evidence and none on the calendar.
 
+mod subject;
+
 use std::time::Duration;
 
-use holdfast_accounts::find_person;
 use holdfast_backup::time_text;
 use holdfast_storage::schema::keys;
 use holdfast_storage::schema::{consumer, ledger};
-use holdfast_types::AccountState;
-use holdfast_wire::convert::accounts::account_name;
 use holdfast_wire::convert::privacy as messages;
 use holdfast_wire::status::{Problem, Reason};
 use holdfast_wire::v1;
 
+use self::subject::Asked;
 use crate::base::failure::Failure;
 use crate::calls::Calls;
 use crate::calls::call::Call;
 use crate::calls::leader_reads::Read;
-use crate::shard::rows::fresh_rows;
+use crate::shard::reads::fresh_view;
 
-const REMAINS: &str = "the account's id, who changed which fields when, and keyed hashes of identifiers until their quarantine ends";
 const NOT_COVERED: &str = "exports, copies outside the backup place, removed members, the log lines of nodes, keys that a service has kept, and freed blocks of disks";
 
 impl Read for v1::GetErasureReceiptRequest {
     async fn answer(self, calls: &Calls, call: &Call) -> Result<Self::Response, Failure> {
-        let (read, shard) = (
-            messages::about_account(&self.name, self.consistency, None)?,
-            &calls.shard,
-        );
-        let fresh = fresh_rows(shard, &read.realm, &read.freshness, call.deadline).await?;
-        let person = fresh.read(|rows| find_person(rows, &read.account)).await?;
-        let person = person.ok_or_else(|| Problem::not_readable(None))?;
-        let Some(deletion) = person
-            .deletion
-            .filter(|_| person.state() == AccountState::Deleted)
-        else {
-            let problem = Problem::new(
-                Reason::StateForbids,
-                "the account is not purged, so there is no receipt",
-            );
-            return Err(problem.fact("state", person.state().name()).into());
+        let ((realm, account, freshness), shard) = (messages::get_erasure_receipt(self)?, &calls.shard);
+        let fresh = fresh_view(shard, &freshness, call.deadline).await?;
+        let asked = Asked {
+            shard,
+            view: &fresh.view,
+            realm: &realm,
+            caller: &call.caller,
+            deadline: call.deadline,
         };
-        let found = fresh.read(|rows| {
-            let (view, realm) = (rows.stored(), rows.realm().number);
-            let entry = ledger::purge_of(view, realm, &person.id)?;
+        let subject = match &account {
+            Some(account) => asked.account(account).await?,
+            None => asked.whole_realm()?,
+        };
+        let found = asked.read(|view| {
             Ok((
-                keys::read(view)?.value,
-                entry,
-                ledger::stages(view)?.value,
-                consumer::all(view, realm)?,
+                keys::read(&*view)?.value,
+                ledger::entry(&*view, subject.entry)?,
+                ledger::stages(&*view)?.value,
+                consumer::all(&*view, subject.realm)?,
             ))
         });
         let (keys, entry, stages, consumers) = found.await?;
@@ -75,18 +68,25 @@ impl Read for v1::GetErasureReceiptRequest {
             is_final: stages.settled >= entry.number,
             acknowledged_consumers: names(true),
             pending_consumers: names(false),
-            consistency_token: fresh.token(),
+            consistency_token: shard.token(subject.realm, fresh.index),
         };
         let lines = [
             ("receipt", "holdfast erasure 1".into()),
             ("cluster", shard.node.cluster_id().to_string()),
-            ("account", account_name(&read.realm, &read.account)),
-            ("purged as", account_name(&read.realm, &person.id)),
-            ("purged at", time_text(deletion.purge_time)),
-            ("ledger entry", entry.number.to_string()),
-            ("issued at", time_text(fresh.log_clock()?)),
         ];
-        let lines = lines.into_iter().chain(evidence(&answer));
+        let times = [
+            ("purged at", time_text(subject.purge_time)),
+            ("ledger entry", entry.number.to_string()),
+            (
+                "issued at",
+                time_text(shard.state_in(&*fresh.view)?.stamp.millis()),
+            ),
+        ];
+        let lines = lines
+            .into_iter()
+            .chain(subject.lines)
+            .chain(times)
+            .chain(evidence(&answer, subject.remains));
         let text: String = lines.map(|(name, value)| format!("{name}: {value}\n")).collect();
         answer.note = shard.keys.signer(&keys)?.sign(&text);
         Ok(answer)
@@ -94,7 +94,7 @@ impl Read for v1::GetErasureReceiptRequest {
 }
 
 /// The lines that say how far the erasure has come, and what it does not reach.
-fn evidence(answer: &v1::GetErasureReceiptResponse) -> [(&'static str, String); 7] {
+fn evidence(answer: &v1::GetErasureReceiptResponse, remains: &str) -> [(&'static str, String); 7] {
     let yes = |is: bool| if is { "yes" } else { "no" }.to_owned();
     let list = |names: &[String]| match names {
         [] => "(none)".into(),
@@ -106,7 +106,7 @@ fn evidence(answer: &v1::GetErasureReceiptResponse) -> [(&'static str, String); 
         ("final", yes(answer.is_final)),
         ("acknowledged by", list(&answer.acknowledged_consumers)),
         ("not acknowledged by", list(&answer.pending_consumers)),
-        ("remains", REMAINS.into()),
+        ("remains", remains.into()),
         ("not covered", NOT_COVERED.into()),
     ]
 }

@@ -3,9 +3,9 @@
 
 use std::sync::Arc;
 
-use holdfast_accounts::SAFEGUARDS_LEVEL;
+use holdfast_accounts::{HISTORY_LEVEL, SAFEGUARDS_LEVEL};
 use holdfast_storage::schema;
-use holdfast_types::{ACCESS_RULES_MAX, AccessChange, AccessRefusal, AccessRules, Caller};
+use holdfast_types::{ACCESS_RULES_MAX, AccessChange, AccessRefusal, AccessRules, Caller, Role};
 use holdfast_wire::convert::{access as messages, audit, time};
 use holdfast_wire::status::{Problem, Reason};
 use holdfast_wire::v1;
@@ -144,7 +144,9 @@ impl Mutation for v1::UpdateAccessRequest {
                 return Ok(Decision::keep(rules));
             }
             let mutation = schema::access::change(found.as_deref(), &rules);
-            let level = if rules.realm_roles.is_empty() {
+            // Release 0.3.0 would drop a rule without roles at its next change of the rules.
+            let gives_none = matches!(&update.change, AccessChange::Set(new, _) if new.values().any(|roles| roles.contains(&Role::None)));
+            let level = if gives_none { HISTORY_LEVEL } else if rules.realm_roles.is_empty() {
                 feature_level::ACCESS_RULES
             } else {
                 SAFEGUARDS_LEVEL

@@ -9,7 +9,9 @@
 pub(crate) mod collections;
 mod expiry;
 pub(crate) mod founding;
+pub(crate) mod holds;
 pub(crate) mod keys;
+pub(crate) mod purged;
 pub(crate) mod reads;
 mod realm_cache;
 pub(crate) mod realms;

@@ -54,6 +54,11 @@ pub(crate) fn require_in_use(realm: &Realm) -> Result<(), Problem> {
     Err(Problem::new(Reason::RealmDeleted, why).fact("purge_time_ms", deletion.purge_time.0))
 }
 
+/// Whether the purge of the realm has begun.
+pub(crate) fn is_purged(realm: &Realm) -> bool {
+    realm.deletion.is_some_and(|deletion| deletion.purged)
+}
+
 /// The realm with this name, which may be deleted.
 pub(crate) fn even_if_deleted(
     shard: &Shard,

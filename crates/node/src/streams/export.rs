@@ -29,10 +29,10 @@ use tracing::Instrument;
 
 use super::outbox::Outbox;
 use crate::base::admission::Permit;
-use crate::base::deadline::Deadline;
 use crate::base::failure::Failure;
 use crate::calls::access;
 use crate::calls::call::Call;
+use crate::shard::holds::Sight;
 use crate::shard::reads::{FreshView, ROWS_PER_TURN, fresh_view};
 use crate::shard::{SHARD, realms};
 use crate::streams::Streams;
@@ -64,10 +64,10 @@ pub(crate) async fn start(
     let outbox = Outbox::new(UNREAD_MAX, READER);
     let answers = outbox.answers(streams.shard.clone());
     let work = {
-        let (streams, deadline, call) = (streams.clone(), call.deadline, call.clone());
+        let (streams, call) = (streams.clone(), call.clone());
         async move {
             // `send_all` takes the view, so the view is closed before the last batches are read.
-            let export = send_all(&streams, fresh, realm, export, deadline, &outbox);
+            let export = send_all(&streams, fresh, realm, export, &call, &outbox);
             let export =
                 access::while_allowed(&streams.shard, methods::EXPORT_ACCOUNTS.callers, &call, export);
             let ended = outbox.filled(&streams.shard, export).await;
@@ -84,7 +84,7 @@ async fn send_all(
     fresh: FreshView,
     realm: Arc<Versioned<Realm>>,
     export: ExportAccounts,
-    deadline: Deadline,
+    call: &Call,
     outbox: &Outbox<v1::ExportAccountsResponse>,
 ) -> Result<(), Failure> {
     let position = v1::ShardPosition {
@@ -112,12 +112,13 @@ async fn send_all(
         let now = Instant::now();
         let is_last = !has_more && !filling.batch.accounts.is_empty();
         if filling.is_due(now) || is_last {
+            Sight::of(&streams.shard, &call.caller, Some(&realm.value.id)).limit(&mut filling.batch.accounts);
             outbox.send(answer(Payload::Batch(filling.take(now)))).await?;
         }
         if !has_more {
             return Ok(());
         }
-        if deadline.passed() {
+        if call.deadline.passed() {
             return Err(Problem::deadline(OutcomeView::NotApplied).into());
         }
         tokio::task::yield_now().await;

@@ -126,7 +126,8 @@ impl<T: Send + 'static> Outbox<T> {
         }
     }
 
-    async fn read(&self) -> Result<(), Failure> {
+    /// Waits until the caller has read all answers.
+    pub(crate) async fn read(&self) -> Result<(), Failure> {
         let all = self.sender.reserve_many(self.sender.max_capacity());
         match tokio::time::timeout(self.patience, all).await {
             // An error means that the caller has left, so there is nothing to wait for.

@@ -18,8 +18,8 @@ use holdfast_storage::schema::RowView;
 use holdfast_storage::schema::change::{ChangeLog, Found};
 use holdfast_storage::schema::item::{self, Scanned, Scope};
 use holdfast_types::{
-    Account, AccountId, AccountState, Credential, ItemPlace, LoginActivity, Millis, OlderChange, Realm,
-    Rejection, Role,
+    Account, AccountId, AccountState, Collection, Credential, ItemPlace, LoginActivity, Millis, OlderChange,
+    Realm, Rejection,
 };
 use holdfast_wire::convert::privacy::{AboutAccount, decision_to_message};
 use holdfast_wire::convert::{accounts, credentials, items, time};
@@ -144,13 +144,7 @@ struct Export {
 /// declared.
 fn is_withheld(realm: &Realm, collection: &str) -> bool {
     let rules = realm.config.collections.get(collection);
-    rules.is_none_or(|rules| {
-        !rules.callers.is_empty()
-            || rules
-                .read_roles
-                .iter()
-                .all(|role| matches!(role, Role::Login | Role::Operator))
-    })
+    rules.is_none_or(Collection::is_secret)
 }
 
 impl Export {

@@ -98,6 +98,11 @@ pub(crate) fn allow(
     rights.iter().try_for_each(|right| match right {
         Right::LetIn => rules::require(shard, caller, Some(&realm.id), &[Role::Login]),
         Right::Hold => rules::require(shard, caller, Some(&realm.id), &[]),
+        Right::Exceed { what, limit, actual } => rules::require(shard, caller, Some(&realm.id), &[]).map_err(|_| {
+            let why = format!("{what} would be {actual}, but the collection allows {limit}; only an operator can restore more");
+            let problem = Problem::new(Reason::LimitExceeded, why.clone()).violation("name", why);
+            problem.fact("what", what).fact("limit", limit).fact("actual", actual).into()
+        }),
         Right::MergeItems(name) => collections::require_to_merge(shard, caller, realm, name),
     })
 }

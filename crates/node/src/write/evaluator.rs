@@ -58,6 +58,7 @@ pub(super) struct Change {
     pub(super) answer: Answer,
     pub(super) realm: Arc<Versioned<Realm>>,
     pub(super) growth: BTreeMap<Payer, Usage>,
+    pub(super) protective_bytes: i64,
     pub(super) erasures: Vec<Erasure>,
     /// The change is wrong once the log clock has reached this time.
     valid_until: Option<Millis>,
@@ -193,8 +194,10 @@ impl<'s> Evaluator<'s> {
         let moment = self.moment(&rules);
         let decide = || {
             let (realm, inhabited) = rules?;
-            // Deadlines in a deleted realm still pass, until its purge begins.
-            if request.request_id.is_some() || realm.value.deletion.is_some_and(|deletion| deletion.purged) {
+            // Deadlines and erasures in a deleted realm still take effect, until its purge begins.
+            if (request.request_id.is_some() && !request.operation.erases())
+                || realms::is_purged(&realm.value)
+            {
                 realms::require_in_use(&realm.value)?;
             }
             let rows = self.shard.rows(rows, realm.clone()).for_a_plan(&self.state);
@@ -233,6 +236,7 @@ impl<'s> Evaluator<'s> {
         Ok(Ok(Change {
             realm,
             growth: std::mem::take(&mut plan.growth),
+            protective_bytes: plan.protective_bytes,
             erasures: std::mem::take(&mut plan.erasures),
             valid_until: plan.valid_until,
             mutation: encode(rows, &plan)?,

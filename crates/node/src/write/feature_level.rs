@@ -18,7 +18,8 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use holdfast_accounts::{
-    IdentifierChange, IdentifierOperation, ImportMode, NewAccount, Operation, Past, SAFEGUARDS_LEVEL, Use,
+    HISTORY_LEVEL, IdentifierChange, IdentifierOperation, ImportMode, NewAccount, Operation, Past,
+    SAFEGUARDS_LEVEL, Use,
 };
 use holdfast_machine::{Body, FEATURE_LEVEL};
 use holdfast_storage::schema;
@@ -153,6 +154,11 @@ fn has_new_facts(past: &Past) -> bool {
 /// The feature level that all members must support before these rules are proposed. Earlier
 /// releases would drop the newer ones.
 pub(crate) fn needed_for_rules(config: &RealmConfig) -> u32 {
+    if config.retention.attribute_removals_per_day_max > 0
+        || config.collections.values().any(|one| one.secret.is_some())
+    {
+        return HISTORY_LEVEL;
+    }
     let unset = RealmConfig::default();
     let has_shares = config.share != unset.share || !config.caller_shares.is_empty();
     if has_shares

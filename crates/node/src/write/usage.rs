@@ -23,17 +23,21 @@ pub(super) fn count(
     shard: &Shard,
     view: &dyn View,
     (request, realm): (&Request, &Realm),
-    growth: &BTreeMap<Payer, Usage>,
+    (growth, protective_bytes): (&BTreeMap<Payer, Usage>, i64),
     writes: &mut Vec<Write>,
 ) -> Result<(), Failure> {
     let unreadable = |error: EngineError| shard.stop_on_unreadable_row(&error);
     for (payer, by) in growth {
         let sum = usage::grown(view, realm.number, payer).map_err(unreadable)? + *by;
-        let (share, limit) = match payer {
-            Payer::Realm => ("realm", realm.config.share.stored_bytes_max),
-            Payer::Caller(name) => ("caller", realm.config.share_of(name).stored_bytes_max),
+        let (share, limit, exempt) = match payer {
+            Payer::Realm => (
+                "realm",
+                realm.config.share.stored_bytes_max,
+                protective_bytes.max(0),
+            ),
+            Payer::Caller(name) => ("caller", realm.config.share_of(name).stored_bytes_max, 0),
         };
-        if by.bytes() > 0 && request.operation.adds_data() {
+        if by.bytes() > exempt && request.operation.adds_data() {
             if by.items > 0 {
                 shard.node.room_to_grow()?;
             }

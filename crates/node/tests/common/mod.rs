@@ -1,5 +1,6 @@
 //! Nodes in one process: real sockets on loopback, engines in memory.
 
+pub(crate) mod consumer;
 pub(crate) mod http;
 pub(crate) mod imports;
 pub(crate) mod json;

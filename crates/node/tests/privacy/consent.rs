@@ -78,6 +78,34 @@ async fn keys_follow_a_merge_and_its_undoing() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_merge_creates_and_destroys_keys_as_the_latest_decision_would() {
+    let World { api, .. } = &World::new(1, true).await;
+    let merge = json!({ "name": ANN, "mergedAccount": BOB });
+    api.decide(ANN, "ads", "GRANTED").await;
+    api.decide(BOB, "ads", "WITHDRAWN").await;
+    api.decide(BOB, "mail", "GRANTED").await;
+    let (ads, of_bob) = (api.keys(ANN, "ads").await, api.keys(BOB, "mail").await);
+    api.ok("MergeAccounts", merge.clone()).await;
+    let mail = api.keys(ANN, "mail").await;
+    assert!(!mail[0].1 && mail[0] != of_bob[0]);
+    assert_eq!(mail[1..], [(of_bob[0].0.clone(), true)]);
+
+    api.ok("UndoMerge", json!({ "name": BOB })).await;
+    assert_eq!(api.keys(BOB, "mail").await, of_bob);
+    assert!(api.ok("ListConsents", json!({ "name": ANN })).await["grantedPurposes"].is_null());
+    for (purpose, destroyed) in [("ads", &ads[0]), ("mail", &mail[0])] {
+        api.decide(ANN, purpose, "GRANTED").await;
+        assert_ne!(&api.keys(ANN, purpose).await[0], destroyed, "{purpose}");
+    }
+
+    // The survivor's later withdrawal destroys the key that arrives.
+    api.decide(ANN, "mail", "WITHDRAWN").await;
+    api.ok("MergeAccounts", merge).await;
+    api.decide(ANN, "mail", "GRANTED").await;
+    assert_eq!(api.keys(ANN, "mail").await.len(), 1);
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_bad_decision_names_its_field() {
     let World { api, .. } = &World::new(1, false).await;
     for (field, value, expected) in [
@@ -118,16 +146,7 @@ async fn an_export_has_the_whole_person_and_no_secret() {
     )
     .await;
 
-    let request = v1::ExportPersonalDataRequest {
-        name: BOB.into(),
-        ..Default::default()
-    };
-    let mut client = PrivacyServiceClient::new(api.client.clone());
-    let mut stream = client.export_personal_data(request).await.unwrap().into_inner();
-    let mut all = v1::ExportPersonalDataResponse::default();
-    while let Some(part) = stream.message().await.unwrap() {
-        prost::Message::merge(&mut all, &*prost::Message::encode_to_vec(&part)).unwrap();
-    }
+    let all = exported(api, BOB).await;
     let names = all.accounts.iter().map(|one| &one.account.as_ref().unwrap().name);
     assert!(names.eq([ANN, BOB]));
     assert_eq!(all.accounts[0].consents[0].merged_account, BOB);
@@ -145,4 +164,38 @@ async fn an_export_has_the_whole_person_and_no_secret() {
     for absent in ["hidden", "7654321", "of-another"] {
         assert!(!text.contains(absent), "{absent}: {all:?}");
     }
+}
+
+async fn exported(api: &Api, account: &str) -> v1::ExportPersonalDataResponse {
+    let request = v1::ExportPersonalDataRequest {
+        name: account.into(),
+        ..Default::default()
+    };
+    let mut client = PrivacyServiceClient::new(api.client.clone());
+    let mut stream = client.export_personal_data(request).await.unwrap().into_inner();
+    let mut all = v1::ExportPersonalDataResponse::default();
+    while let Some(part) = stream.message().await.unwrap() {
+        prost::Message::merge(&mut all, &*prost::Message::encode_to_vec(&part)).unwrap();
+    }
+    all
+}
+
+#[tokio::test]
+async fn a_collection_says_whether_an_export_withholds_it() {
+    let World { api, .. } = &World::new(1, true).await;
+    let rules = json!({ "health": { "callers": ["clinic"], "secret": false }, "links": { "secret": true } });
+    api.set_rule(REALM, "collections", rules).await;
+    // A program that does not know the setting leaves it as it is.
+    api.set_rule(
+        REALM,
+        "collections",
+        json!({ "health": { "callers": ["clinic"] }, "links": {} }),
+    )
+    .await;
+    api.put(ANN, "health/pulse", 61).await;
+    api.put(ANN, "links/a", 1).await;
+    let all = exported(api, ANN).await;
+    assert_eq!(all.withheld_collections, ["links"]);
+    let values: Vec<_> = all.items.into_iter().map(|item| item.value).collect();
+    assert_eq!(values, [Some(v1::item::Value::Json("61".into())), None]);
 }

@@ -17,7 +17,7 @@ impl Api {
         self.ok("UpdateAccount", request).await;
     }
 
-    async fn receipt(&self, account: &str) -> Value {
+    pub(super) async fn receipt(&self, account: &str) -> Value {
         self.ok("GetErasureReceipt", json!({ "name": account })).await
     }
 }

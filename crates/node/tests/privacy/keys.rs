@@ -28,7 +28,7 @@ impl Api {
             .map_err(|error| error.reason)
     }
 
-    pub(super) async fn has_alarm(&self, kind: &str) -> bool {
+    pub(crate) async fn has_alarm(&self, kind: &str) -> bool {
         let status = self.call("GetStatus", json!({})).await;
         status.is_ok_and(|status| status["node"]["alarms"].to_string().contains(kind))
     }

@@ -116,3 +116,98 @@ async fn an_account_is_deleted_only_if_nothing_shows_that_it_is_needed() {
     }
     assert_eq!(state(&banned).await, "ACCOUNT_STATE_SUSPENDED");
 }
+
+async fn set_address(api: &Api, account: &str) {
+    let attributes = json!({ "ip": { "stringValue": "192.0.2.1" } });
+    api.ok(
+        "UpdateAccount",
+        json!({ "account": { "name": account }, "setAttributes": attributes }),
+    )
+    .await;
+}
+
+async fn is_in(api: &Api, account: &str, state: &str) -> bool {
+    api.ok("GetAccount", json!({ "name": account })).await["account"]["state"]
+        == format!("ACCOUNT_STATE_{state}")
+}
+
+#[tokio::test]
+async fn changes_that_the_cluster_makes_by_itself_are_no_activity() {
+    let mut world = World::new(1, false).await;
+    let api = &world.api;
+    let (locked, used) = (
+        api.account(REALM, "locked").await,
+        api.account(REALM, "used").await,
+    );
+    set_address(api, ANN).await;
+    set_address(api, &used).await;
+    let item = crate::items::item(BOB, "notes/a");
+    api.ok("PutItem", json!({ "name": item, "json": "1", "ttl": "3600s" }))
+        .await;
+    api.set_rule(REALM, "loginLockout", json!("1s")).await;
+    api.set_rule(REALM, "loginFailuresMax", json!(1)).await;
+    let rules =
+        json!({ "inactiveAccounts": "172800s", "attributes": { "ip": "3600s" }, "accountsPerDayMax": 10 });
+    api.set_rule(REALM, "retention", rules).await;
+
+    let (api, _) = world.restart_after(30).await;
+    let id = || Uuid::new_v7(Timestamp::from_unix(NoContext, Ahead(30).now().0 / 1_000, 0)).to_string();
+    let login =
+        json!({ "name": locked, "result": "LOGIN_RESULT_FAILURE", "method": "link", "requestId": id() });
+    assert_eq!(
+        api.ok("RecordLogin", login).await["state"],
+        "ACCOUNT_STATE_SUSPENDED"
+    );
+    eventually("the attributes, the item and the lock have expired", async || {
+        let has_attribute = api.has_attribute(ANN, "ip").await || api.has_attribute(&used, "ip").await;
+        !has_attribute && api.usage(REALM).await[1] == 0 && is_in(&api, &locked, "ACTIVE").await
+    })
+    .await;
+    let account = json!({ "name": used, "displayName": "Used" });
+    api.ok(
+        "UpdateAccount",
+        json!({ "account": account, "updateMask": "displayName", "requestId": id() }),
+    )
+    .await;
+
+    let (api, _) = world.restart_after(60).await;
+    for name in [ANN, BOB, &locked] {
+        eventually(name, async || is_in(&api, name, "PENDING_DELETION").await).await;
+    }
+    assert!(is_in(&api, &used, "ACTIVE").await);
+}
+
+#[tokio::test]
+async fn attributes_have_their_own_limit_and_a_backlog_raises_an_alarm() {
+    let mut world = World::new(1, false).await;
+    let cem = world.api.account(REALM, "cem").await;
+    let all = [ANN, BOB, &cem];
+    for name in all {
+        set_address(&world.api, name).await;
+    }
+    let (api, _) = world.restart_after(30).await;
+    let mut rules = json!({ "inactiveAccounts": "86400s", "attributes": { "ip": "1s" } });
+    (rules["accountsPerDayMax"], rules["attributeRemovalsPerDayMax"]) = (1.into(), 100.into());
+    api.set_rule(REALM, "retention", rules.clone()).await;
+    let counts = async || {
+        let mut counts = [0; 2];
+        for name in all {
+            counts[0] += usize::from(is_in(&api, name, "PENDING_DELETION").await);
+            counts[1] += usize::from(!api.has_attribute(name, "ip").await);
+        }
+        counts
+    };
+    eventually("it warns", async || api.has_alarm("RETENTION_BEHIND").await).await;
+    eventually("one is deleted, and two have lost the attribute", async || {
+        counts().await == [1, 2]
+    })
+    .await;
+
+    rules["accountsPerDayMax"] = 3.into();
+    api.set_rule(REALM, "retention", rules).await;
+    eventually("all are deleted", async || counts().await == [3, 2]).await;
+    eventually("the warning ends", async || {
+        !api.has_alarm("RETENTION_BEHIND").await
+    })
+    .await;
+}

@@ -68,7 +68,8 @@ pub fn decode(record: Bytes) -> Result<AccessRules, Damaged> {
     let stored: proto::AccessRules = message(FAMILY, record)?;
     let mut roles = BTreeMap::new();
     for rule in stored.rules {
-        roles.insert(rule.caller, roles_from_stored(rule.roles)?);
+        let given = Some(roles_from_stored(rule.roles)?).filter(|given| !given.is_empty());
+        roles.insert(rule.caller, given.unwrap_or_else(|| BTreeSet::from([Role::None])));
     }
     let mut realm_roles = RealmRoles::new();
     for rule in stored.realm_rules {
@@ -91,22 +92,28 @@ pub fn decode(record: Bytes) -> Result<AccessRules, Damaged> {
 }
 
 pub(super) fn roles_to_stored(roles: &BTreeSet<Role>) -> Vec<i32> {
-    roles.iter().map(|role| to_stored(*role).into()).collect()
+    roles
+        .iter()
+        .filter_map(|role| to_stored(*role))
+        .map(Into::into)
+        .collect()
 }
 
 pub(super) fn roles_from_stored(roles: Vec<i32>) -> Result<BTreeSet<Role>, Damaged> {
     roles.into_iter().map(from_stored).collect()
 }
 
-fn to_stored(role: Role) -> proto::Role {
-    match role {
+/// [`Role::None`] is stored as a rule without roles, which release 0.3.0 enforces, too.
+fn to_stored(role: Role) -> Option<proto::Role> {
+    Some(match role {
         Role::Reader => proto::Role::Reader,
         Role::Support => proto::Role::Support,
         Role::Pipeline => proto::Role::Pipeline,
         Role::Application => proto::Role::Application,
         Role::Login => proto::Role::Login,
         Role::Operator => proto::Role::Operator,
-    }
+        Role::None => return None,
+    })
 }
 
 fn from_stored(number: i32) -> Result<Role, Damaged> {
@@ -189,6 +196,14 @@ mod tests {
         store(Stamp(10), &AccessRules::default());
         let changed = read_again(&*engine.view(), Some(&first)).unwrap().unwrap();
         assert_eq!(changed.value, AccessRules::default());
+    }
+
+    #[test]
+    fn golden_bytes_of_a_rule_without_roles() {
+        let golden = Bytes::from_static(&[18, 3, 10, 1, b'g']);
+        let rules = decode(golden.clone()).unwrap();
+        assert_eq!(rules.roles["g"], BTreeSet::from([Role::None]));
+        assert_eq!(encode(&rules), golden);
     }
 
     #[test]

@@ -2,7 +2,7 @@
 //! login leaves the account's row as it is.
 
 use bytes::Bytes;
-use holdfast_types::{Family, LoginActivity, LoginAttempt, Millis, RowKind};
+use holdfast_types::{Family, Idle, LoginActivity, LoginAttempt, Millis, RowKind};
 
 use super::{Damaged, bytes, message};
 use crate::proto;
@@ -20,6 +20,10 @@ pub fn encode(activity: &LoginActivity) -> Bytes {
         last_success: activity.last_success.as_ref().map(attempt),
         last_failure: activity.last_failure.as_ref().map(attempt),
         failures: activity.failures,
+        idle: activity.idle.map(|idle| proto::Idle {
+            since_ms: idle.since.0,
+            revision: idle.revision,
+        }),
     })
 }
 
@@ -34,6 +38,10 @@ pub fn decode(record: Bytes) -> Result<LoginActivity, Damaged> {
         last_success: row.last_success.map(attempt),
         last_failure: row.last_failure.map(attempt),
         failures: row.failures,
+        idle: row.idle.map(|idle| Idle {
+            since: Millis(idle.since_ms),
+            revision: idle.revision,
+        }),
     })
 }
 
@@ -68,7 +76,17 @@ mod tests {
             last_success: attempt(1),
             last_failure: attempt(2),
             failures: 3,
+            idle: None,
         };
         assert_eq!(hex(&encode(&activity)), "0a050a016d100112050a016d10021803");
+        let idle = LoginActivity {
+            idle: Some(Idle {
+                since: Millis(4),
+                revision: 5,
+            }),
+            ..LoginActivity::default()
+        };
+        assert_eq!(hex(&encode(&idle)), "220408041005");
+        assert_eq!(decode(encode(&idle)), Ok(idle));
     }
 }

@@ -20,6 +20,7 @@ pub(super) fn to_proto(collection: &Collection) -> proto::Collection {
         items_max: collection.items_max,
         default_ttl_ms: collection.default_ttl_ms,
         feed: collection.feed,
+        secret: collection.secret,
         on_merge: on_merge.into(),
     }
 }
@@ -44,6 +45,7 @@ pub(super) fn from_proto(stored: proto::Collection) -> Result<Collection, Damage
         items_max: stored.items_max,
         default_ttl_ms: stored.default_ttl_ms,
         feed: stored.feed,
+        secret: stored.secret,
     })
 }
 

@@ -119,6 +119,7 @@ pub fn encode_inventory(inventory: &Inventory) -> Bytes {
         visited: visited.map(|ItemPlace { collection, key }| proto::ItemPlace { collection, key }),
         last_event_stamp: inventory.last_event.map(|stamp| stamp.0),
         has_event: inventory.has_event,
+        idle_since_ms: inventory.idle_since.map(|time| time.0),
     })
 }
 
@@ -160,6 +161,7 @@ pub fn decode_inventory(record: Bytes) -> Result<Inventory, Damaged> {
             .map(|place| ItemPlace::new(place.collection, place.key)),
         last_event: stored.last_event_stamp.map(Stamp),
         has_event: stored.has_event,
+        idle_since: stored.idle_since_ms.map(Millis),
     })
 }
 
@@ -209,9 +211,15 @@ mod tests {
             visited: Some(ItemPlace::new("a", "k")),
             last_event: Some(Stamp(7)),
             has_event: true,
+            idle_since: None,
         };
         let bytes = "0801120b0a016112060802100318041801220162380540064a060a016112016b50075801";
         assert_eq!(hex(&encode_inventory(&inventory)), bytes);
+        let idle = Inventory {
+            idle_since: Some(Millis(8)),
+            ..inventory.clone()
+        };
+        assert_eq!(hex(&encode_inventory(&idle)), format!("{bytes}6008"));
         assert_eq!(decode_inventory(encode_inventory(&inventory)), Ok(inventory));
     }
 }

@@ -205,6 +205,22 @@ pub fn entry(view: &dyn View, number: u64) -> Result<Option<Entry>, EngineError>
         .transpose()?)
 }
 
+/// The entries with a later stamp than this one, in order. Stamps rise with the numbers.
+pub fn later_than(
+    view: &dyn View,
+    stamp: Stamp,
+) -> Result<impl Iterator<Item = Result<Entry, EngineError>>, EngineError> {
+    let (mut earlier, mut end) = (0, last(view)?);
+    while earlier < end {
+        let middle = earlier + (end - earlier).div_ceil(2);
+        match entry(view, middle)? {
+            Some(found) if found.stamp <= stamp => earlier = middle,
+            _ => end = middle - 1,
+        }
+    }
+    Ok(stored_after(view, earlier).map(|value| Ok(Entry::decode(&value?)?)))
+}
+
 /// The entry for the purge of an account. `None`: it is not purged, or the purge is older than the
 /// ledger and has not been added yet.
 pub fn purge_of(

@@ -47,6 +47,7 @@ pub mod member;
 pub mod merge;
 pub mod passkey_sweep;
 mod plan;
+pub mod purged_realm;
 pub mod realm;
 pub mod realm_purge;
 pub mod redaction;

@@ -211,6 +211,7 @@ mod tests {
             request_birth: None,
             rights: Default::default(),
             growth: Default::default(),
+            protective_bytes: 0,
             taken: None,
             valid_until: None,
             erasures: Default::default(),

@@ -3,18 +3,24 @@
 //! No request writes to such a realm. So the steps need no guards, and a new leader simply begins
 //! again. Three kinds of rows are left to the duties that delete them anyway: request records,
 //! deadlines and the change log. None of them can be read without the realm.
+//!
+//! From feature level 4 on, the ids of its accounts and its consumers remain ([`purged_realm`]).
 
+use std::collections::BTreeSet;
 use std::ops::Bound;
 
 use bytes::Bytes;
-use holdfast_accounts::Versioned;
+use holdfast_accounts::{HISTORY_LEVEL, Versioned};
 use holdfast_machine::{Mutation, Write};
-use holdfast_types::{Deletion, Erasure, Family, Realm, RealmNumber, RowKind};
+use holdfast_types::{Deletion, Erasure, Family, Realm, RealmNumber, Role, RowKind};
 
+use super::change::ChangeLog;
 use super::cursor::Cursor;
+use super::purged_realm::{self, PurgedRealm};
 use super::slotted::{self, Met};
-use super::{SHARD, access, ledger, realm};
+use super::{SHARD, access, account, consumer, ledger, realm};
 use crate::engine::{EngineError, View};
+use crate::proto;
 
 /// The most rows that a step visits.
 const ROWS_MAX: usize = if cfg!(madsim) { 8 } else { 512 };
@@ -53,11 +59,28 @@ pub fn begin(view: &dyn View, realm: &Versioned<Realm>, deletion: Deletion) -> R
         ..deletion
     };
     let (_, mut begin) = realm::with_deletion(realm, Some(deletion));
+    let (name, mut pipelines) = (&realm.value.id, BTreeSet::new());
     // The roles must not apply to a later realm with this name.
     if let Some(rules) = access::read_again(view, None)?
-        && let Some(after) = rules.value.without_realm(&realm.value.id)
+        && let Some(after) = rules.value.without_realm(name)
     {
         begin.extend(access::change(Some(&rules), &after));
+        let owners = consumer::all(view, realm.value.number)?.into_iter();
+        pipelines.extend(owners.map(|(_, consumer)| consumer.caller));
+        pipelines.extend(rules.value.realm_roles.keys().cloned());
+        pipelines.retain(|caller| {
+            let [had, has] =
+                [&rules.value, &after].map(|rules| rules.allow(caller, Some(name), &[Role::Pipeline]));
+            had && !has
+        });
+    }
+    if ChangeLog::open(view, SHARD, 0)?.state.feature_level >= HISTORY_LEVEL {
+        let record = proto::PurgedRealm {
+            realm: realm.value.number.0,
+            entry: ledger::last(view)? + 1,
+            pipelines: pipelines.into_iter().collect(),
+        };
+        begin.writes.push(purged_realm::write(name, &record));
     }
     begin.extend(ledger::append(
         view,
@@ -80,8 +103,10 @@ pub fn step(
     progress: &mut Progress,
 ) -> Result<Option<Mutation>, EngineError> {
     let after = progress.after.take();
+    let remains = remains_of(view, realm)?;
     let (family, rows): (_, Result<Vec<Met>, _>) = match REGIONS.get(progress.region) {
         None => return Ok(None),
+        Some(Region::Prefixed(RowKind::Consumer)) if remains.is_some() => (Family::Meta, Ok(Vec::new())),
         Some(&Region::Slotted(family)) => (
             family,
             slotted::scan(view, family, realm, after).take(ROWS_MAX).collect(),
@@ -101,14 +126,26 @@ pub fn step(
         Some(Met::Own((key, _)) | Met::Foreign(key)) => progress.after = Some(key.clone()),
         None => progress.region += 1,
     }
-    let writes = rows.into_iter().filter_map(|met| match met {
-        Met::Own((key, _)) => Some(Write::Delete { family, key }),
-        Met::Foreign(_) => None,
-    });
-    Ok(Some(Mutation {
-        writes: writes.collect(),
-        ..Mutation::default()
-    }))
+    let mut step = Mutation::default();
+    for met in rows {
+        let Met::Own((key, value)) = met else { continue };
+        if let Some(remains) = remains.as_ref().filter(|_| family == Family::Account) {
+            let account = account::read(account::decode_key(&key)?.id, &key, &value)?;
+            step.writes.push(remains.keep(view, &account.value)?);
+        }
+        step.writes.push(Write::Delete { family, key });
+    }
+    Ok(Some(step))
+}
+
+/// `None`: the purge began below feature level 4, or has ended.
+fn remains_of(view: &dyn View, number: RealmNumber) -> Result<Option<PurgedRealm>, EngineError> {
+    let Some(realm) = realm::read(view, number)? else {
+        return Ok(None);
+    };
+    Ok(purged_realm::named(view, &realm.value.id)?
+        .pop()
+        .filter(|last| last.number == number))
 }
 
 #[cfg(test)]

@@ -18,6 +18,7 @@ pub(super) fn rules_to_proto(rules: &Retention) -> Option<proto::Retention> {
         inactive_ms: rules.inactive_ms,
         attributes_ms: rules.attributes_ms.clone(),
         accounts_per_day_max: rules.accounts_per_day_max,
+        attribute_removals_per_day_max: rules.attribute_removals_per_day_max,
     })
 }
 
@@ -27,5 +28,6 @@ pub(super) fn rules_from_proto(stored: Option<proto::Retention>) -> Retention {
         inactive_ms: stored.inactive_ms,
         attributes_ms: stored.attributes_ms,
         accounts_per_day_max: stored.accounts_per_day_max,
+        attribute_removals_per_day_max: stored.attribute_removals_per_day_max,
     }
 }

@@ -34,6 +34,7 @@ impl RowKind {
             Inventory => (Fate::Tidied, false),
             Change => (Fate::Redacted, true),
             Audit => (Fate::Redacted, false),
+            PurgedRealm | FormerAccount => (Fate::Kept, false),
             Claim | Request => (Fate::Expires, false),
             LogEntry | Staged | Restoring => (Fate::Rewritten, false),
             Due | Erasure | Erased | Realm | Inhabited | Import | Sweep | Usage | Consumer | Retaining

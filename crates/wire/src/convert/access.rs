@@ -55,7 +55,10 @@ pub fn update_access(message: v1::UpdateAccessRequest) -> Result<UpdateAccess, R
     for (at, rule) in message.rules.into_iter().enumerate() {
         let field = format!("rules[{at}]");
         caller(&mut check, &format!("{field}.caller"), &rule.caller);
-        let roles = roles(&mut check, &format!("{field}.roles"), &rule.caller, &rule.roles);
+        let roles = match rule.roles == [i32::from(v1::Role::None)] {
+            true => BTreeSet::from([Role::None]),
+            false => roles(&mut check, &format!("{field}.roles"), &rule.caller, &rule.roles),
+        };
         if rules.insert(rule.caller, roles).is_some() {
             check.wrong(format!("{field}.caller"), "occurs twice");
         }
@@ -169,6 +172,11 @@ pub(super) fn roles(check: &mut Check, field: &str, caller: &str, roles: &[i32])
                 continue;
             }
             Ok(v1::Role::Operator) => Role::Operator,
+            Ok(v1::Role::None) => {
+                let why = "can be NONE only as the single role in a caller's rule for all realms";
+                check.wrong(format!("{field}[{at}]"), why);
+                continue;
+            }
             Ok(v1::Role::Unspecified) | Err(_) => {
                 let known = "must be READER, SUPPORT, PIPELINE, APPLICATION, LOGIN or OPERATOR";
                 check.wrong(format!("{field}[{at}]"), known);
@@ -232,6 +240,7 @@ pub fn role_to_message(role: Role) -> v1::Role {
         Role::Application => v1::Role::Application,
         Role::Login => v1::Role::Login,
         Role::Operator => v1::Role::Operator,
+        Role::None => v1::Role::None,
     }
 }
 

@@ -57,6 +57,7 @@ fn collection(check: &mut Check, field: &str, message: &v1::Collection) -> Colle
             .default_ttl
             .and_then(|ttl| ttl_ms(check, &format!("{field}.default_ttl"), ttl)),
         feed: message.feed,
+        secret: message.secret,
         on_merge: match v1::OnMerge::try_from(message.on_merge) {
             Ok(v1::OnMerge::Unspecified | v1::OnMerge::Move) => OnMerge::Move,
             Ok(v1::OnMerge::SetAside) => OnMerge::SetAside,
@@ -101,6 +102,7 @@ pub(super) fn to_message(collection: &Collection) -> v1::Collection {
         items_max: collection.items_max,
         default_ttl: collection.default_ttl_ms.map(time::duration_ms),
         feed: collection.feed,
+        secret: collection.secret,
         on_merge: on_merge.into(),
     }
 }

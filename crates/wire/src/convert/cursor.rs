@@ -7,17 +7,21 @@
 //! |---|---|
 //! | start of the cluster's id | 8 |
 //! | realm, shard | 4 each |
-//! | epoch of the shard | 8 |
+//! | stamp after which the stream has had every purge | 8 |
 //! | log index and sequence of the next change | 8 and 4 |
 //! | which changes follow: 0 all, 1 those of delivered accounts, 2 those since a time | 1 |
 //! | 0: nothing, 1: the last account delivered, 2: the time in milliseconds | the rest |
+//!
+//! Releases up to 0.3.0 wrote the shard's epoch in place of the stamp, and never read it. So their
+//! nodes and programs can use today's cursors. An epoch reads as a stamp of 1970, so their cursors
+//! count as complete.
 //!
 //! The digest of a page token is that of the account's name, and its position is the place of the
 //! next older change.
 
 use bytes::Bytes;
 use holdfast_types::{
-    AccountId, Delivered, Millis, OlderChange, RealmNumber, ShardEpoch, ShardId, Stamp, StreamPosition,
+    AccountId, Delivered, Millis, OlderChange, RealmNumber, ShardId, Stamp, StreamPosition,
 };
 
 use super::changes::Filter;
@@ -32,8 +36,8 @@ pub struct Cursor {
     pub realm: RealmNumber,
     /// The shard.
     pub shard: ShardId,
-    /// The shard's epoch when the cursor was issued.
-    pub epoch: ShardEpoch,
+    /// The stream has delivered every purge between this stamp and its position.
+    pub purges_after: Stamp,
     /// What has been delivered.
     pub position: StreamPosition,
 }
@@ -49,7 +53,7 @@ impl Cursor {
         let mut bytes = self.cluster.to_vec();
         bytes.extend_from_slice(&self.realm.0.to_be_bytes());
         bytes.extend_from_slice(&self.shard.0.to_be_bytes());
-        bytes.extend_from_slice(&self.epoch.0.to_be_bytes());
+        bytes.extend_from_slice(&self.purges_after.0.to_be_bytes());
         bytes.extend_from_slice(&index.to_be_bytes());
         bytes.extend_from_slice(&sequence.to_be_bytes());
         match accounts {
@@ -87,7 +91,7 @@ fn read(rest: &mut &[u8]) -> Option<Cursor> {
     let cluster = take(rest)?;
     let realm = RealmNumber(u32::from_be_bytes(take(rest)?));
     let shard = ShardId(u32::from_be_bytes(take(rest)?));
-    let epoch = ShardEpoch(u64::from_be_bytes(take(rest)?));
+    let purges_after = Stamp(u64::from_be_bytes(take(rest)?));
     let index = u64::from_be_bytes(take(rest)?);
     let sequence = u32::from_be_bytes(take(rest)?);
     let accounts = match take::<1>(rest)? {
@@ -104,7 +108,7 @@ fn read(rest: &mut &[u8]) -> Option<Cursor> {
         cluster,
         realm,
         shard,
-        epoch,
+        purges_after,
         position: StreamPosition {
             index,
             sequence,
@@ -173,7 +177,7 @@ mod tests {
                 cluster: [9; 8],
                 realm: RealmNumber(1),
                 shard: ShardId(2),
-                epoch: ShardEpoch(3),
+                purges_after: Stamp(3),
                 position: StreamPosition {
                     index: 44,
                     sequence: 5,
@@ -200,6 +204,19 @@ mod tests {
         for bad in [&b""[..], b"x", &[0; 50]] {
             assert!(Cursor::decode(&filter, bad).is_err(), "{bad:?}");
         }
+    }
+
+    #[test]
+    fn a_cursor_of_an_earlier_release_has_the_same_form_and_no_gap() {
+        let (place, epoch) = (b"cluster!\0\0\0\x01\0\0\0\0", b"\0\0\0\0\0\0\0\x01");
+        let position = [&place[..], epoch, b"\0\0\0\0\0\0\0\x2c\0\0\0\x05\0"].concat();
+        let released = sealed::seal(Filter::default().digest(), &position);
+        let cursor = Cursor::decode_any(&released).unwrap();
+        assert_eq!(
+            (cursor.purges_after.millis(), cursor.position.index),
+            (Millis(0), 44)
+        );
+        assert_eq!(cursor.encode(&Filter::default()), released);
     }
 
     #[test]

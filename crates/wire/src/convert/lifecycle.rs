@@ -144,7 +144,12 @@ pub fn merge_accounts(message: v1::MergeAccountsRequest) -> Result<Mutation, Rej
     }
     let request_id = check.request_id("request_id", &message.request_id);
     let actor = check.actor(message.context);
-    let change = merged.map(|(_, merged)| Operation::Lifecycle(Lifecycle::MergeAccount { merged }));
+    let change = merged.map(|(_, merged)| {
+        Operation::Lifecycle(Lifecycle::MergeAccount {
+            merged,
+            key_seed: None,
+        })
+    });
     finish_masked(check, name, request_id, actor, change, message.read_mask)
 }
 

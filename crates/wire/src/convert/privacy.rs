@@ -94,6 +94,21 @@ pub fn about_realm(
     check.finish(realm.map(|realm| (realm, freshness)))
 }
 
+/// Reads a GetErasureReceipt request, which is about an account or a whole realm.
+pub fn get_erasure_receipt(
+    message: v1::GetErasureReceiptRequest,
+) -> Result<(RealmId, Option<AccountId>, Freshness), Rejection> {
+    let (mut check, name) = (Check::new(), &message.name);
+    let named = match name.strip_prefix("realms/") {
+        Some(rest) if !rest.contains('/') => check.realm_name("name", name).map(|realm| (realm, None)),
+        _ => check
+            .account_name("name", name)
+            .map(|(realm, id)| (realm, Some(id))),
+    };
+    let freshness = freshness(&mut check, message.consistency);
+    check.finish(named.map(|(realm, account)| (realm, account, freshness)))
+}
+
 /// Checks the field `context` of a request.
 pub fn context(context: Option<v1::RequestContext>) -> Result<(), Rejection> {
     let mut check = Check::new();
@@ -289,6 +304,7 @@ pub(super) fn retention(check: &mut Check, field: &str, message: &v1::Retention)
             .filter_map(read)
             .collect(),
         accounts_per_day_max: message.accounts_per_day_max,
+        attribute_removals_per_day_max: message.attribute_removals_per_day_max,
     }
 }
 
@@ -301,5 +317,6 @@ pub(super) fn retention_to_message(rules: &Retention) -> Option<v1::Retention> {
             .map(|(name, ms)| (name.clone(), time::duration_ms(*ms)))
             .collect(),
         accounts_per_day_max: rules.accounts_per_day_max,
+        attribute_removals_per_day_max: rules.attribute_removals_per_day_max,
     })
 }

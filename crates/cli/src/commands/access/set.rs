@@ -15,7 +15,7 @@ const OTHERS: &str = "*";
 /// Each rule replaces the previous one of its caller; NAME= removes it. The first rule puts roles
 /// in force: from then on, callers without a rule are refused. `*=ROLE,…` is the rule for them. The
 /// first change must include it, or `*=` to refuse them. The roles are reader, support, pipeline,
-/// application, login and operator.
+/// application, login and operator. NAME=none refuses a caller, whatever the others may do.
 ///
 /// You must be an operator afterwards, so that a mistake cannot lock out the last operator.
 /// `holdfast access whoami` shows your name.

@@ -164,6 +164,12 @@ impl<'d, W: Write> Writer<'d, W> {
                 export_time: message.export_time.map(time_text).unwrap_or_default(),
                 withheld_collections: message.withheld_collections,
             };
+            for name in &head.withheld_collections {
+                note!(
+                    "the contents of the collection {name} are withheld; if they cannot let anyone into the account, \
+                     run `holdfast collection set {name} --secret false`"
+                );
+            }
             self.document.begin(&mut self.out, &head)?;
             self.document.begin_section(&mut self.out, Section::Accounts)?;
             self.open = Some(0);

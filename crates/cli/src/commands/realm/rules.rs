@@ -59,7 +59,7 @@ pub(crate) fn to_json(config: &v1::RealmConfig) -> Value {
 fn collection_to_json(collection: &v1::Collection) -> Value {
     let names =
         |roles: &mut dyn Iterator<Item = v1::Role>| roles.map(|role| role.as_str_name()).collect::<Vec<_>>();
-    json!({
+    let mut rules = json!({
         "read_roles": names(&mut collection.read_roles()),
         "write_roles": names(&mut collection.write_roles()),
         "callers": collection.callers,
@@ -68,17 +68,26 @@ fn collection_to_json(collection: &v1::Collection) -> Value {
         "default_ttl": collection.default_ttl.map(|ttl| seconds_text(Some(ttl))),
         "feed": collection.feed,
         "on_merge": collection.on_merge().as_str_name(),
-    })
+    });
+    // Left out if unset, so that the rules equal those in the exports of earlier releases.
+    if let Some(secret) = collection.secret {
+        rules["secret"] = secret.into();
+    }
+    rules
 }
 
 fn retention_to_json(retention: &v1::Retention) -> Value {
     let attributes = retention.attributes.iter();
     let attributes = attributes.map(|(name, length)| (name.clone(), seconds_text(Some(*length))));
-    json!({
+    let mut rules = json!({
         "inactive_accounts": retention.inactive_accounts.map(|length| seconds_text(Some(length))),
         "attributes": attributes.collect::<Value>(),
         "accounts_per_day_max": retention.accounts_per_day_max,
-    })
+    });
+    if retention.attribute_removals_per_day_max > 0 {
+        rules["attribute_removals_per_day_max"] = retention.attribute_removals_per_day_max.into();
+    }
+    rules
 }
 
 fn share_to_json(share: v1::Share) -> Value {

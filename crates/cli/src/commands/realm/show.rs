@@ -138,10 +138,17 @@ pub(crate) fn retention_text(config: &v1::RealmConfig) -> String {
         ));
     }
     if !lines.is_empty() {
-        lines.push(format!(
-            "accounts changed per day: at most {}",
-            retention.accounts_per_day_max
-        ));
+        lines.push(
+            match (
+                retention.accounts_per_day_max,
+                retention.attribute_removals_per_day_max,
+            ) {
+                (changes, 0) => format!("accounts changed per day: at most {changes}"),
+                (deletions, removals) => {
+                    format!("accounts per day: at most {deletions} deleted, and {removals} losing attributes")
+                }
+            },
+        );
     }
     lines.join("\n")
 }

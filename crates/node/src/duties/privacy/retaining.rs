@@ -1,15 +1,17 @@
 //! Applies the realms' rules for retention: once a day, and after the realm has changed.
 //!
-//! The accounts of a step count against the daily limit before they are changed. So no failure lets
-//! the rules exceed it. If the limit is reached, the next day goes on where this one has stopped.
+//! The accounts of a step count against the daily limits before they are changed. So no failure
+//! lets the rules exceed them. Once all limits are reached, the visit stops before the next account
+//! that is due, and the next day goes on there.
 
 use std::future::ready;
 use std::sync::Arc;
 
-use holdfast_accounts::{self as accounts, Expired, Operation, Versioned};
+use holdfast_accounts::{self as accounts, Expired, HISTORY_LEVEL, Operation, Versioned};
 use holdfast_markers::reached;
 use holdfast_storage::engine::EngineError;
-use holdfast_storage::schema::{self, RowView, retaining};
+use holdfast_storage::schema::retaining::{self, Retaining};
+use holdfast_storage::schema::{self, RowView};
 use holdfast_types::{AccountId, Millis, Realm, Retention};
 
 use super::Privacy;
@@ -23,7 +25,7 @@ use crate::write::{self, proposal};
 const DAY_MS: u64 = 86_400_000;
 /// The most accounts that a step examines, and the most that it changes.
 const EXAMINED_MAX: usize = 4_096;
-const CHANGED_MAX: u64 = 32;
+const CHANGED_MAX: usize = 32;
 
 /// What rules would do to some accounts.
 #[derive(Default)]
@@ -78,50 +80,39 @@ async fn step(privacy: &Privacy, realm: &Arc<Versioned<Realm>>) -> Result<bool, 
     let (shard, number) = (&privacy.shard, realm.value.number);
     let (term, log_clock) = (proposal::leading(shard)?, shard.group.state().stamp.millis());
     let mut row = shard.look(|view| retaining::read(view, number))?;
-    let (progress, day) = (&mut row.value, log_clock.0 / DAY_MS);
-    if progress.revision != realm.value.revision {
-        progress.last_account.clear();
-    } else if progress.day == day && progress.last_account.is_empty() {
-        return Ok(false);
+    let (mut progress, day) = (row.value.clone(), log_clock.0 / DAY_MS);
+    let rules = &realm.value.config.retention;
+    // Release 0.3.0 does not know of backlogs.
+    let has_backlog = shard.group.state().feature_level >= HISTORY_LEVEL;
+    if (progress.day, progress.revision) == (day, realm.value.revision) {
+        let is_stopped = is_spent(rules, &progress) && (progress.is_behind || !has_backlog);
+        if is_stopped || progress.last_account.is_empty() {
+            return Ok(false);
+        }
+    } else {
+        if progress.day != day {
+            (progress.changed, progress.attribute_removals) = (0, 0);
+        }
+        if progress.revision != realm.value.revision {
+            progress.last_account.clear();
+        }
+        (progress.day, progress.revision, progress.is_behind) = (day, realm.value.revision, false);
     }
-    let changed = if progress.day == day { progress.changed } else { 0 };
-    let room = realm
-        .value
-        .config
-        .retention
-        .accounts_per_day_max
-        .saturating_sub(changed)
-        .min(CHANGED_MAX);
-    if room == 0 {
-        return Ok(false);
-    }
-    let (after, rules) = (AccountId::new(progress.last_account.clone()).ok(), realm.clone());
-    let found = privacy.scan(Priority::Lowest, move |view| {
-        let rows = RowView::new(view.clone(), rules.clone());
-        find(
-            &rows,
-            &rules.value.config.retention,
-            log_clock,
-            after.as_ref(),
-            room as usize,
-        )
+    let scanned = realm.clone();
+    let chosen = privacy.scan(Priority::Lowest, move |view| {
+        let chosen = choose(&RowView::new(view.clone(), scanned), log_clock, &mut progress)?;
+        progress.is_behind &= has_backlog;
+        Ok((chosen, progress))
     });
-    let found = found.await?;
-    *progress = retaining::Retaining {
-        day,
-        changed: changed + found.expired.len() as u64,
-        revision: realm.value.revision,
-        last_account: found.last.map(|last| last.to_string()).unwrap_or_default(),
-    };
+    let (chosen, progress) = chosen.await?;
+    row.value = progress;
     let mut mutation = row.mutation();
     mutation.guards.push(schema::realm::guard(realm));
     if !privacy.writer.mutate(mutation, term).await? {
         return Ok(false);
     }
-    let retain = |(account, _): &(AccountId, Expired)| {
-        tidying::request(number, account, Operation::Privacy(accounts::Privacy::Retain), "")
-    };
-    let requests: Vec<_> = found.expired.iter().map(retain).collect();
+    let request = |(account, change)| tidying::request(number, &account, Operation::Privacy(change), "");
+    let requests: Vec<_> = chosen.into_iter().map(request).collect();
     if !requests.is_empty() {
         reached!("retention.applied");
         let answers = write::run_all(
@@ -135,4 +126,64 @@ async fn step(privacy: &Privacy, realm: &Arc<Versioned<Realm>>) -> Result<bool, 
         metrics::counter!(RETENTION_CHANGES_TOTAL).increment(answers.iter().flatten().count() as u64);
     }
     Ok(true)
+}
+
+/// Whether the limits allow no more changes on this day.
+fn is_spent(rules: &Retention, progress: &Retaining) -> bool {
+    let has_room = progress.changed < rules.accounts_per_day_max;
+    let may_remove = match rules.attribute_removals_per_day_max {
+        0 => has_room,
+        limit => progress.attribute_removals < limit,
+    };
+    let may_delete = has_room && rules.inactive_ms.is_some();
+    !may_delete && (!may_remove || rules.attributes_ms.is_empty())
+}
+
+/// Counts a change, if its limit allows it.
+fn count(rules: &Retention, progress: &mut Retaining, change: &accounts::Privacy) -> bool {
+    let (used, limit) = match (change, rules.attribute_removals_per_day_max) {
+        (accounts::Privacy::ExpireAttributes, limit @ 1..) => (&mut progress.attribute_removals, limit),
+        _ => (&mut progress.changed, rules.accounts_per_day_max),
+    };
+    let has_room = *used < limit;
+    *used += u64::from(has_room);
+    progress.is_behind |= !has_room;
+    has_room
+}
+
+/// Chooses and counts the changes of the next step.
+fn choose(
+    rows: &RowView,
+    log_clock: Millis,
+    progress: &mut Retaining,
+) -> Result<Vec<(AccountId, accounts::Privacy)>, EngineError> {
+    let (rules, mut chosen) = (&rows.realm().config.retention, Vec::new());
+    let after = AccountId::new(progress.last_account.clone()).ok();
+    let all = schema::account::accounts_after(rows.stored(), rows.realm(), after.as_ref());
+    for (examined, account) in (1..).zip(all) {
+        let account = account?;
+        if let Some(expired) = accounts::expired(rows, rules, &account, log_clock)? {
+            if is_spent(rules, progress) {
+                progress.is_behind = true;
+                return Ok(chosen);
+            }
+            // An account whose deletion has to wait still loses its attributes in time.
+            let has_attributes = !accounts::expired_attributes(rules, &account.value, log_clock).is_empty();
+            let due = [
+                matches!(expired, Expired::Account(_)).then_some(accounts::Privacy::Retain),
+                has_attributes.then_some(accounts::Privacy::ExpireAttributes),
+            ];
+            let change = due
+                .into_iter()
+                .flatten()
+                .find(|change| count(rules, progress, change));
+            chosen.extend(change.map(|change| (account.value.id.clone(), change)));
+        }
+        account.value.id.as_str().clone_into(&mut progress.last_account);
+        if examined >= EXAMINED_MAX || chosen.len() >= CHANGED_MAX {
+            return Ok(chosen);
+        }
+    }
+    progress.last_account.clear();
+    Ok(chosen)
 }

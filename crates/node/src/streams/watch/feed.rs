@@ -3,13 +3,15 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use holdfast_accounts::{ChangeEvent, Versioned, note_survivor};
+use holdfast_accounts::{ChangeEvent, ChangeKind, Versioned, note_survivor};
 use holdfast_markers::planted;
 use holdfast_storage::engine::{EngineError, View};
 use holdfast_storage::schema;
 use holdfast_storage::schema::RowView;
 use holdfast_storage::schema::change::{ChangeLog, ChangeRow};
-use holdfast_types::{Account, AccountId, AccountState, Caller, Delivered, Millis, Realm, StreamPosition};
+use holdfast_types::{
+    Account, AccountId, AccountState, Caller, Delivered, Millis, Realm, Stamp, StreamPosition,
+};
 use holdfast_wire::convert::changes::{self, Filter};
 use holdfast_wire::convert::cursor::Cursor;
 use holdfast_wire::convert::{accounts, time};
@@ -17,6 +19,7 @@ use holdfast_wire::v1;
 use prost::Message;
 
 use crate::shard::collections::{self, Use};
+use crate::shard::holds::Sight;
 use crate::shard::{SHARD, Shard, realms};
 use crate::streams::changes::to_message;
 
@@ -43,7 +46,11 @@ pub(super) struct Feed {
     pub(super) caller: Caller,
     pub(super) filter: Filter,
     pub(super) include_accounts: bool,
+    /// Whether receipts name its consumer.
+    pub(super) is_registered: bool,
     pub(super) position: StreamPosition,
+    /// Every purge after this stamp was delivered, or will be by the snapshot.
+    pub(super) purges_after: Stamp,
     /// The changes of the next message.
     pub(super) changes: Vec<v1::AccountChange>,
     /// Their size.
@@ -92,6 +99,8 @@ impl Feed {
             let state = account.map_or(AccountState::Active, Account::state);
             if self.follows(&row) && self.filter.has_change(&row.event.value, state) {
                 self.add(to_message(&self.realm.value.id, row, account), account);
+            } else if self.is_needed_purge(&row) {
+                self.purges_after = row.event.stamp;
             }
         }
         if were_last {
@@ -134,14 +143,37 @@ impl Feed {
     /// than the stream's beginning.
     fn follows(&self, change: &ChangeRow) -> bool {
         let realm = &self.realm.value;
-        let key = |account: &AccountId| schema::account::key(realm, account);
         let delivered = match &self.position.accounts {
             Delivered::All => true,
             Delivered::Since(time) => change.event.stamp.millis() >= *time,
-            Delivered::Through(None) => false,
-            Delivered::Through(Some(last)) => key(&change.event.value.account) <= key(last),
+            Delivered::Through(_) => !self.is_still_to_come(&change.event.value.account),
         };
-        change.realm == realm.number && delivered
+        // Otherwise a purge during its snapshot would leave a gap in what a consumer acknowledges.
+        let comes_early =
+            self.is_registered && !self.position.accounts.is_complete() && self.is_needed_purge(change);
+        change.realm == realm.number && (delivered || comes_early)
+    }
+
+    /// Whether a snapshot tells the consumer which accounts are purged.
+    pub(super) fn shows_tombstones(&self) -> bool {
+        self.include_accounts && self.filter.has_state(AccountState::Deleted)
+    }
+
+    /// Whether the change is a purge in this realm that the rest of the snapshot will not show.
+    fn is_needed_purge(&self, change: &ChangeRow) -> bool {
+        let event = &change.event.value;
+        event.kind == ChangeKind::Purged
+            && change.realm == self.realm.value.number
+            && !(self.shows_tombstones() && self.is_still_to_come(&event.account))
+    }
+
+    /// Whether the snapshot has yet to reach this account.
+    fn is_still_to_come(&self, account: &AccountId) -> bool {
+        let key = |account: &AccountId| schema::account::key(&self.realm.value, account);
+        match &self.position.accounts {
+            Delivered::All | Delivered::Since(_) => false,
+            Delivered::Through(last) => last.as_ref().is_none_or(|last| key(account) > key(last)),
+        }
     }
 
     /// Reads the next accounts of the snapshot.
@@ -206,11 +238,15 @@ impl Feed {
         if self.filter.items {
             self.hide_forbidden_keys(shard);
         }
+        let sight = Sight::of(shard, &self.caller, Some(&self.realm.value.id));
+        self.changes
+            .iter_mut()
+            .for_each(|change| sight.limit_change(change));
         let cursor = Cursor {
             cluster: shard.node.token_cluster(),
             realm: self.realm.value.number,
             shard: SHARD,
-            epoch: shard.group.state().epoch,
+            purges_after: self.purges_after,
             position: self.position.clone(),
         };
         let has_all_accounts = self.position.accounts.is_complete();

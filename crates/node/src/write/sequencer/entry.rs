@@ -213,6 +213,7 @@ impl<'c> Entry<'c> {
             answer,
             realm,
             growth,
+            protective_bytes,
             erasures,
             ..
         } = match verdict.decided? {
@@ -230,7 +231,7 @@ impl<'c> Entry<'c> {
             &writer.shard,
             &*self.on.view,
             (request, &realm.value),
-            &growth,
+            (&growth, protective_bytes),
             &mut mutation.writes,
         )?;
         let unreadable = |error: EngineError| writer.shard.stop_on_unreadable_row(&error);

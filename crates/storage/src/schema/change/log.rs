@@ -73,6 +73,12 @@ impl<'v> ChangeLog<'v> {
         changes_from(self.view, self.state.shard, index, sequence)
     }
 
+    /// The newest stamp that is older than all changes from this place on.
+    pub fn stamp_before(&self, index: u64, sequence: u32) -> Result<Stamp, EngineError> {
+        let next = self.changes_from(index, sequence).next().transpose()?;
+        Ok(next.map_or(self.state.stamp, |next| Stamp(next.event.stamp.0 - 1)))
+    }
+
     /// The first change at or after a log index.
     pub fn first_from(&self, index: u64) -> Result<Option<Place>, EngineError> {
         let first = self.rows(index..u64::MAX, Direction::Forward).next();

@@ -6,6 +6,7 @@ use holdfast_wire::v1::search_accounts_request::Query;
 
 use super::Reach;
 use crate::calls::forwardable::Forwardable;
+use crate::shard::holds::Sight;
 
 /// A request whose response may show accounts.
 pub(crate) trait Shows: Forwardable {
@@ -14,10 +15,16 @@ pub(crate) trait Shows: Forwardable {
 
     /// The names of the accounts that the response shows something of.
     fn shown<'a>(&'a self, response: &'a Self::Response) -> Vec<&'a str>;
+
+    /// Removes what the caller may not see of legal holds.
+    fn limit(response: &mut Self::Response, sight: Sight<'_>);
 }
 
 macro_rules! shows {
     ($reach:expr, $shown:expr; $($request:ident,)+) => {
+        shows! { $reach, $shown, |_, _| (); $($request,)+ }
+    };
+    ($reach:expr, $shown:expr, $limit:expr; $($request:ident,)+) => {
         $(
             impl Shows for v1::$request {
                 fn reach(&self) -> Reach {
@@ -28,6 +35,11 @@ macro_rules! shows {
                 fn shown<'a>(&'a self, response: &'a Self::Response) -> Vec<&'a str> {
                     let shown: fn(&'a Self, &'a Self::Response) -> Vec<&'a str> = $shown;
                     shown(self, response)
+                }
+
+                fn limit(response: &mut Self::Response, sight: Sight<'_>) {
+                    let limit: fn(&mut Self::Response, Sight<'_>) = $limit;
+                    limit(response, sight);
                 }
             }
         )+
@@ -58,32 +70,38 @@ fn reach_of_search(search: &v1::SearchAccountsRequest) -> Reach {
 }
 
 shows! {
-    |_| Reach::All, |_, response| names(&response.accounts);
+    |_| Reach::All, |_, response| names(&response.accounts),
+    |response, sight| sight.limit(&mut response.accounts);
     ListAccountsRequest,
 }
 
 shows! {
-    reach_of_search, |_, response| names(&response.accounts);
+    reach_of_search, |_, response| names(&response.accounts),
+    |response, sight| sight.limit(&mut response.accounts);
     SearchAccountsRequest,
 }
 
 shows! {
-    |_| Reach::Batch, |_, response| names(&response.accounts);
+    |_| Reach::Batch, |_, response| names(&response.accounts),
+    |response, sight| sight.limit(&mut response.accounts);
     BatchGetAccountsRequest,
 }
 
 shows! {
-    |_| Reach::Batch, |_, response| names(response.results.iter().flat_map(|result| &result.account));
+    |_| Reach::Batch, |_, response| names(response.results.iter().flat_map(|result| &result.account)),
+    |response, sight| sight.limit(response.results.iter_mut().flat_map(|result| &mut result.account));
     BatchLookupAccountsRequest,
 }
 
 shows! {
-    |_| Reach::Named, |_, response| names(response.results.iter().flat_map(|result| &result.account));
+    |_| Reach::Named, |_, response| names(response.results.iter().flat_map(|result| &result.account)),
+    |response, sight| sight.limit(response.results.iter_mut().flat_map(|result| &mut result.account));
     BatchChangeAccountsRequest,
 }
 
 shows! {
-    |_| Reach::Named, |_, response| names(&response.account);
+    |_| Reach::Named, |_, response| names(&response.account),
+    |response, sight| sight.limit(&mut response.account);
     CreateAccountRequest,
     GetAccountRequest,
     GetHeldAccountRequest,
@@ -103,8 +121,13 @@ shows! {
 }
 
 shows! {
-    |_| Reach::Named, |request, _| vec![request.name.as_str()];
+    |_| Reach::Named, |request, _| vec![request.name.as_str()],
+    |response, sight| response.changes.iter_mut().for_each(|change| sight.limit_change(change));
     ListAccountChangesRequest,
+}
+
+shows! {
+    |_| Reach::Named, |request, _| vec![request.name.as_str()];
     ListCredentialsRequest,
     ListConsentsRequest,
 }
@@ -139,6 +162,11 @@ shows! {
     GetItemRequest,
     TakeItemRequest,
     IncrementItemRequest,
+}
+
+shows! {
+    |_| Reach::Named, |request, _| vec![account_of(&request.name)],
+    |response, sight| sight.limit(&mut response.account);
     TransactRequest,
 }
 
@@ -147,6 +175,10 @@ shows! {
         // The name of a transaction that has failed may be any text.
         let done = request.transactions.iter().zip(&response.results).filter(|(_, result)| result.error.is_none());
         done.map(|(one, _)| account_of(&one.name)).collect()
+    },
+    |response, sight| {
+        let done = response.results.iter_mut().flat_map(|result| &mut result.response);
+        sight.limit(done.flat_map(|one| &mut one.account));
     };
     BatchTransactRequest,
 }

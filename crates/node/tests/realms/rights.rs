@@ -1,0 +1,124 @@
+//! What callers may do after the purge of their realm, and what they see of legal holds.
+
+use holdfast_wire::v1;
+use holdfast_wire::v1::account_service_client::AccountServiceClient;
+use serde_json::{Value, json};
+
+use super::{DEFAULT, SHOP, deletion, with_roles, with_shop};
+use crate::common::json::Api;
+use crate::common::{eventually, request_id};
+
+async fn set_access(ops: &Api, mut change: Value) {
+    change["etag"] = ops.ok("GetAccess", json!({})).await["access"]["etag"].clone();
+    ops.ok("UpdateAccess", change).await;
+}
+
+#[tokio::test]
+async fn the_purge_of_a_realm_adds_no_right_but_its_pipeline_can_finish() {
+    let (_secured, [ops, shop, boss, _]) = with_roles().await;
+    let pipeline = |caller: &str| json!([{ "caller": caller, "realm": SHOP, "roles": ["ROLE_PIPELINE"] }]);
+    let others = json!([{ "caller": "*", "roles": ["ROLE_LOGIN", "ROLE_PIPELINE"] }]);
+    set_access(&ops, json!({ "rules": others, "realmRules": pipeline("shop") })).await;
+    let ann = ops.account(SHOP, "ann").await;
+    let mut lake = shop.consume(SHOP, "lake", json!({})).await;
+    lake.acknowledge().await;
+    ops.ok("DeleteRealm", deletion("0s")).await;
+    lake.reach(&ann, v1::ChangeKind::Purged).await;
+    lake.acknowledge().await;
+
+    // A program may send the rules back as it has read them.
+    let rules = ops.ok("GetAccess", json!({})).await["access"]["rules"].clone();
+    set_access(&ops, json!({ "rules": rules })).await;
+    for guest in [&shop, &boss] {
+        assert_eq!(
+            guest.fails("ListAccounts", json!({ "parent": DEFAULT })).await,
+            "ROLE_MISSING"
+        );
+    }
+    let register = json!({ "parent": SHOP, "consumer": "lake" });
+    assert_eq!(
+        boss.fails("AcknowledgeChanges", register.clone()).await,
+        "ROLE_MISSING"
+    );
+
+    // The old realm and a new one of its name share no pipeline.
+    with_shop(&ops).await;
+    set_access(&ops, json!({ "realmRules": pipeline("boss") })).await;
+    assert_eq!(shop.fails("AcknowledgeChanges", register).await, "ROLE_MISSING");
+    let of_old = json!({ "parent": SHOP, "consumer": "other", "cursor": lake.cursor });
+    assert_eq!(boss.fails("AcknowledgeChanges", of_old).await, "ROLE_MISSING");
+}
+
+#[tokio::test]
+async fn only_operators_see_the_case_and_the_reason_of_a_hold() {
+    let (_secured, [ops, shop, boss, _]) = with_roles().await;
+    set_access(
+        &ops,
+        json!({ "rules": [{ "caller": "shop", "roles": ["ROLE_LOGIN", "ROLE_PIPELINE"] }] }),
+    )
+    .await;
+    let ann = ops.account(SHOP, "ann").await;
+    let mut lake = shop
+        .consume(SHOP, "lake", json!({ "includeAccounts": true }))
+        .await;
+    let context = json!({ "actor": "hush-actor", "reason": "hush-reason" });
+    boss.ok(
+        "PlaceLegalHold",
+        json!({ "name": ann, "caseReference": "hush-case", "context": context }),
+    )
+    .await;
+    let (account, mask) = (json!({ "name": ann, "displayName": "Ann" }), "displayName");
+    let transaction = || json!({ "name": ann, "account": { "displayName": "A" }, "updateMask": mask, "requestId": request_id() });
+    for (verb, request) in [
+        ("GetAccount", json!({ "name": ann })),
+        ("BatchGetAccounts", json!({ "parent": SHOP, "names": [ann] })),
+        ("ListAccounts", json!({ "parent": SHOP })),
+        ("ListAccountChanges", json!({ "name": ann })),
+        ("GetLoginRecord", json!({ "name": ann, "readMask": "legalHolds" })),
+        ("UpdateAccount", json!({ "account": account, "updateMask": mask })),
+        ("Transact", transaction()),
+        (
+            "BatchTransact",
+            json!({ "parent": SHOP, "transactions": [transaction()] }),
+        ),
+    ] {
+        // In turns, because a node keeps the accounts that it has encoded.
+        for (caller, sees) in [(&boss, true), (&shop, false), (&ops, true)] {
+            let answer = caller.ok(verb, request.clone()).await.to_string();
+            assert!(
+                answer.contains("legal") && answer.contains("hush") == sees,
+                "{verb}: {answer}"
+            );
+        }
+    }
+    lake.reach(&ann, v1::ChangeKind::Updated).await;
+    let request = v1::ExportAccountsRequest {
+        parent: SHOP.into(),
+        ..Default::default()
+    };
+    let export = AccountServiceClient::new(shop.client.clone())
+        .export_accounts(request)
+        .await;
+    let mut export = export.unwrap().into_inner();
+    let (_header, batch) = (export.message().await, export.message().await.unwrap().unwrap());
+    for bytes in [
+        prost::Message::encode_to_vec(&lake.changes[0]),
+        prost::Message::encode_to_vec(&batch),
+    ] {
+        let text = String::from_utf8_lossy(&bytes);
+        assert!(text.contains("(withheld)") && !text.contains("hush"), "{text}");
+    }
+
+    boss.ok(
+        "ListItems",
+        json!({ "parent": format!("{ann}/collections/_held") }),
+    )
+    .await;
+    eventually("the read is recorded", async || {
+        ops.ok("ListAuditRecords", json!({ "account": ann }))
+            .await
+            .to_string()
+            .contains("ListItems")
+    })
+    .await;
+}

@@ -1,0 +1,192 @@
+//! What remains of a purged realm, so that receipts can be issued and consumers can empty their
+//! copies. Like a tombstone, it has only ids and times.
+//!
+//! | row | key in the audit family, after shard 0 (4 bytes) |
+//! |---|---|
+//! | the realm | `p`, name, `/`, realm (4) |
+//! | one of its accounts | `o`, realm (4), account id |
+
+use std::ops::Bound;
+
+use bytes::Bytes;
+use holdfast_accounts::Versioned;
+use holdfast_machine::Write;
+use holdfast_types::{Account, AccountId, Family, RealmId, RealmNumber, RowKind, Stamp};
+
+use super::cursor::Cursor;
+use super::{Damaged, SHARD, bytes, ledger, message, realm_key, row};
+use crate::engine::{EngineError, View};
+use crate::proto;
+pub use crate::proto::FormerAccount;
+
+const REALM: RowKind = RowKind::PurgedRealm;
+const ACCOUNT: RowKind = RowKind::FormerAccount;
+const FAMILY: Family = REALM.family();
+
+/// A realm whose purge has begun.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct PurgedRealm {
+    /// Its name, which a later realm may have, too.
+    pub id: RealmId,
+    /// Its number.
+    pub number: RealmNumber,
+    /// The number of its purge in the ledger.
+    pub entry: u64,
+    /// The stamp of that entry.
+    pub stamp: Stamp,
+    /// The callers that lost the right to follow its changes with the purge.
+    pub pipelines: Vec<String>,
+}
+
+fn key(name: &RealmId, realm: u32) -> Bytes {
+    [
+        &REALM.prefix(SHARD)[..],
+        name.as_str().as_bytes(),
+        b"/",
+        &realm.to_be_bytes(),
+    ]
+    .concat()
+    .into()
+}
+
+/// The write that records a purge. It belongs into the mutation that adds the ledger's entry.
+pub(super) fn write(name: &RealmId, record: &proto::PurgedRealm) -> Write {
+    row::put(REALM, key(name, record.realm), bytes(record))
+}
+
+/// The purged realms that had this name, oldest first.
+pub fn named(view: &dyn View, name: &RealmId) -> Result<Vec<PurgedRealm>, EngineError> {
+    let rows = Cursor::new(
+        view,
+        FAMILY,
+        Bound::Included(key(name, 0)),
+        Bound::Included(key(name, u32::MAX)),
+    );
+    let read = rows.map(|found| {
+        let (key, value) = found?;
+        let Versioned { value, stamp } = row::open(REALM, &key, &value, |record| {
+            message::<proto::PurgedRealm>(FAMILY, record)
+        })?;
+        Ok(PurgedRealm {
+            id: name.clone(),
+            number: RealmNumber(value.realm),
+            entry: value.entry,
+            stamp,
+            pipelines: value.pipelines,
+        })
+    });
+    read.collect()
+}
+
+impl PurgedRealm {
+    /// The write that keeps the id of an account whose row the purge deletes.
+    pub(super) fn keep(&self, view: &dyn View, account: &Account) -> Result<Write, EngineError> {
+        let earlier = account.deletion.filter(|deletion| deletion.purged);
+        let own_entry = match earlier {
+            Some(_) => ledger::purge_of(view, self.number, &account.id)?,
+            None => None,
+        };
+        let former = FormerAccount {
+            entry: own_entry.map_or(self.entry, |entry| entry.number),
+            revision: account.revision + u64::from(earlier.is_none()),
+            create_time_ms: account.create_time.0,
+            purge_time_ms: earlier
+                .map_or(self.stamp.millis(), |deletion| deletion.purge_time)
+                .0,
+        };
+        Ok(row::put(
+            ACCOUNT,
+            self.key_of(account.id.as_str()),
+            bytes(&former),
+        ))
+    }
+
+    fn key_of(&self, account: &str) -> Bytes {
+        realm_key(ACCOUNT, self.number, account)
+    }
+
+    /// Whether all rows of the realm are gone. Until then, some of its accounts are not listed.
+    pub fn is_complete(&self, view: &dyn View) -> Result<bool, EngineError> {
+        Ok(super::realm::read(view, self.number)?.is_none())
+    }
+
+    /// The account with this id, in any spelling.
+    pub fn account(&self, view: &dyn View, id: &AccountId) -> Result<Option<FormerAccount>, EngineError> {
+        for id in std::iter::once(id.clone()).chain(id.other_spellings()) {
+            let key = self.key_of(id.as_str());
+            if let Some(found) = row::get(view, ACCOUNT, &key, |record| message(FAMILY, record))? {
+                return Ok(Some(found.value));
+            }
+        }
+        Ok(None)
+    }
+
+    /// Up to `count` accounts after this one, in the order of their ids.
+    pub fn accounts_after(
+        &self,
+        view: &dyn View,
+        after: Option<&AccountId>,
+        count: usize,
+    ) -> Result<Vec<(AccountId, FormerAccount)>, EngineError> {
+        let from = self.key_of(after.map_or("", AccountId::as_str));
+        let end = realm_key(ACCOUNT, RealmNumber(self.number.0 + 1), "");
+        let id_at = end.len();
+        let rows = Cursor::new(view, FAMILY, Bound::Excluded(from), Bound::Excluded(end));
+        let read = rows.take(count).map(|found| {
+            let (key, value) = found?;
+            let id = AccountId::new(String::from_utf8_lossy(&key[id_at..]).into_owned());
+            let id = id.map_err(|error| Damaged::new(FAMILY, error.reason))?;
+            Ok((
+                id,
+                row::open(ACCOUNT, &key, &value, |record| message(FAMILY, record))?.value,
+            ))
+        });
+        read.collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use holdfast_machine::envelope;
+
+    use super::*;
+    use crate::engine::{Batch, Engine};
+    use crate::faulty::FaultyDisk;
+
+    #[test]
+    fn golden_bytes() {
+        let (engine, mut batch) = (FaultyDisk::new(0).open().unwrap(), Batch::default());
+        let rows: [(&[u8], &[u8]); 2] = [
+            (b"\0\0\0\0pshop/\0\0\0\x02", b"\x08\x02\x10\x07\x1a\x04lake"),
+            (b"\0\0\0\0o\0\0\0\x02ann", b"\x08\x07\x10\x03\x18\x04\x20\x05"),
+        ];
+        for (key, record) in rows {
+            batch.put(
+                FAMILY,
+                Bytes::from_static(key),
+                envelope::encode(0, Stamp(9), record),
+            );
+        }
+        engine.write(batch).unwrap();
+        let view = engine.view();
+        let shop = PurgedRealm {
+            id: RealmId::new("shop").unwrap(),
+            number: RealmNumber(2),
+            entry: 7,
+            stamp: Stamp(9),
+            pipelines: vec!["lake".into()],
+        };
+        let former = FormerAccount {
+            entry: 7,
+            revision: 3,
+            create_time_ms: 4,
+            purge_time_ms: 5,
+        };
+        assert_eq!(
+            shop.accounts_after(&*view, None, 9).unwrap(),
+            [(AccountId::new("ann").unwrap(), former)]
+        );
+        assert_eq!(named(&*view, &RealmId::new("sho").unwrap()).unwrap(), []);
+        assert_eq!(named(&*view, &shop.id).unwrap(), [shop]);
+    }
+}
