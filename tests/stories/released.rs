@@ -8,6 +8,7 @@
 mod answers;
 mod command_help;
 mod cursor;
+mod receipt;
 mod story;
 
 use std::collections::BTreeSet;
@@ -152,12 +153,8 @@ fn lines(names: &BTreeSet<String>) -> String {
     names.iter().map(|name| format!("{name}\n")).collect()
 }
 
-/// Lines of `file` that are not in `today`. None if there is no such file, because only data was
-/// kept.
+/// Lines of `file` that are not in `today`.
 fn missing(file: &Path, today: &BTreeSet<String>) -> Vec<String> {
-    if !file.exists() {
-        return Vec::new();
-    }
     let then = fs::read_to_string(file).unwrap();
     then.lines()
         .filter(|name| !today.contains(*name))
@@ -211,6 +208,9 @@ async fn a_store_of_a_release_opens_and_its_commands_still_work() {
         repeat_create(&cluster, then.request_id.as_str().unwrap()).await;
         if release.join(cursor::FILE).exists() {
             cursor::assert_continues_with(&cluster, &release, "twice").await;
+        }
+        if release.join(receipt::FILE).exists() {
+            receipt::assert_valid(&cluster, &release);
         }
 
         // The ids and emails in the store stay reserved. The story asserts that for those of its
@@ -333,6 +333,7 @@ async fn keep_a_release() {
     let story = release.join("story.txt");
     let last_answer = story::run(&mut cluster, &story, STORED_RUN, Value::Null).await;
     wait_until_purged(&cluster, "gone1").await;
+    receipt::keep(&cluster, &release);
     cursor::keep(&cluster, &release).await;
     let request_id = api::request_id();
     repeat_create(&cluster, &request_id).await;
@@ -350,7 +351,7 @@ async fn keep_a_release() {
     cluster.kill_all();
     pack(
         &cluster,
-        &["node1", "node2", "node3"],
+        &["node1", "node2", "node3", "root.key"],
         &release.join("store.tar.gz"),
     );
     pack(&cluster, &["backups"], &release.join("backups.tar.gz"));

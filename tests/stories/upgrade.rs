@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::{Duration, SystemTime};
 
-use holdfast_client::{CallOptions, ClientError, v1};
+use holdfast_client::{CallOptions, v1};
 use holdfast_tests::cluster::{Cluster, LEADER_LIMIT, Options, binary};
 use holdfast_tests::load::{self, Load};
 use holdfast_tests::{api, cli};
@@ -39,13 +39,21 @@ struct Program {
     path: PathBuf,
     /// Whether it can archive the log. Release 0.1.0 refuses the settings for that.
     has_backups: bool,
+    /// Whether it takes a root key, as releases from 0.3.0 on do.
+    has_keys: bool,
 }
 
 impl Program {
     fn at(path: PathBuf) -> Self {
-        let help = Command::new(&path).args(["backup", "--help"]).output();
-        let has_backups = help.unwrap().status.success();
-        Self { path, has_backups }
+        let has = |command| {
+            let help = Command::new(&path).args([command, "--help"]).output();
+            help.unwrap().status.success()
+        };
+        Self {
+            has_backups: has("backup"),
+            has_keys: has("key"),
+            path,
+        }
     }
 
     fn spawn(&self, cluster: &mut Cluster, node: u64) {
@@ -92,8 +100,8 @@ async fn restart_all(cluster: &mut Cluster, load: &Load, program: &Program, opti
     assert_eq!(restarted, cluster.founders(), "each node once");
 }
 
-/// Gives the account a credential that needs this feature level.
-async fn use_level(cluster: &Cluster, level: u32, account: &str) -> Result<(), ClientError> {
+/// Makes a change that needs this feature level. An error has the reason of the refusal.
+async fn use_level(cluster: &Cluster, level: u32, account: &str) -> Result<(), String> {
     let value = match level {
         2 => v1::credential::Value::PasswordHash(v1::PasswordHash {
             hash: holdfast_accounts::testing::invented_hash("password"),
@@ -105,6 +113,23 @@ async fn use_level(cluster: &Cluster, level: u32, account: &str) -> Result<(), C
             rp_id: "example.com".to_owned(),
             ..Default::default()
         }),
+        4 => {
+            let set = [
+                "collection",
+                "set",
+                "upgraded",
+                "--secret",
+                "false",
+                "--output",
+                "json",
+            ];
+            let output = cli::run(cluster, &set).await;
+            return if output.code == Some(0) {
+                Ok(())
+            } else {
+                Err(output.stdout + &output.stderr)
+            };
+        }
         _ => panic!("add a request that needs feature level {level}"),
     };
     let add = v1::AddCredentialRequest {
@@ -117,7 +142,8 @@ async fn use_level(cluster: &Cluster, level: u32, account: &str) -> Result<(), C
         context: None,
     };
     let options = CallOptions::deadline(LEADER_LIMIT);
-    cluster.client().add_credential(add, &options).await.map(drop)
+    let added = cluster.client().add_credential(add, &options).await;
+    added.map(drop).map_err(|error| format!("{error:?}"))
 }
 
 /// The feature levels that the nodes support, and that the cluster does not have yet.
@@ -133,7 +159,7 @@ async fn assert_can_be_undone(cluster: &Cluster, account: &str) {
     assert!(!levels.is_empty(), "the upgrade is already final");
     for level in levels {
         let refused = use_level(cluster, level, account).await.unwrap_err();
-        assert_eq!(refused.reason, "UPGRADE_UNFINISHED", "{refused:?}");
+        assert!(refused.contains("UPGRADE_UNFINISHED"), "{refused}");
     }
 }
 
@@ -163,7 +189,7 @@ pub(crate) async fn finalize(cluster: &Cluster, account: &str) {
 async fn an_upgrade_can_be_undone_under_load() {
     let (old, new) = (Program::at(previous_release()), Program::at(binary()));
     let mut cluster = Cluster::lay_out(Options {
-        has_root_key: false,
+        has_root_key: old.has_keys,
         ..Options::default()
     });
     fs::create_dir(place(&cluster)).unwrap();

@@ -18,7 +18,12 @@ pub(super) struct Release {
 }
 
 /// All releases, the newest first.
-pub(super) const RELEASES: [Release; 2] = [
+pub(super) const RELEASES: [Release; 3] = [
+    Release {
+        version: "0.3.0",
+        commit: "c0752bdd087865b3ecf3ff3d2eb0992049345bab",
+        stories: &["upgrade::", "disputes::"],
+    },
     Release {
         version: "0.2.0",
         commit: "f63f912395bb0afe4a01c86bc612aea9133ead93",
