@@ -62,11 +62,23 @@ pub(crate) const LANGUAGES: [Language; 4] = [
     },
     Language {
         name: "go",
-        toolchain: ("Go 1.26", "go list -m >/dev/null"),
-        check: "gofmt -d . | (! grep .) && go vet ./...",
+        toolchain: ("Go 1.26 and npm", "go list -m && npm --version"),
+        check: r#"
+            gofmt -d . | (! grep .)
+            go vet ./...
+            # The generated code is checked in, so it must be what the protocol gives today.
+            buf=../typescript/node_modules/.bin/buf
+            [ -x $buf ] || npm ci --silent --prefix ../typescript
+            rm -rf "$CACHE"
+            $buf generate --output "$CACHE"
+            diff --recursive --brief "$CACHE/holdfastv1" holdfastv1 &&
+                diff --brief ../../proto/holdfast/v1/service_config.json . ||
+                { echo 'clients/go is out of date; run `go generate` there'; exit 1; }
+        "#,
         package: None,
     },
-    // Its build includes the modules in `integrations/`.
+    // Its build includes the modules in `integrations/`. The profile `servers` tests them in the
+    // real Keycloak and Kafka.
     Language {
         name: "java",
         toolchain: (
@@ -77,8 +89,12 @@ pub(crate) const LANGUAGES: [Language; 4] = [
             shopt -s nullglob
             rm -rf {.,../../integrations}/*/target/*-reports
             status=0
-            mvn --batch-mode --quiet verify || status=$?
+            mvn --batch-mode --quiet --activate-profiles servers verify || status=$?
             for report in {.,../../integrations}/*/target/*-reports/TEST-*.xml; do cp "$report" "$OUT"; done
+            for module in ../../integrations/*/; do
+                compgen -G "${module}target/failsafe-reports/TEST-*.xml" >/dev/null ||
+                    { echo "no test of $module has run with its server"; status=1; }
+            done
             exit $status
         "#,
         package: Some(

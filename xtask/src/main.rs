@@ -44,8 +44,10 @@ cargo xtask COMMAND
   up                 build Holdfast and start three nodes on this machine, except those already running
   down [--wipe]      stop the nodes; --wipe also deletes their data
   test [STEP ...]    run all checks of CI in order, or only these steps:
-                     fmt, pages, clippy, deny, unit, doc-tests, sim, seeds, clients, e2e, tour, docs
+                     fmt, pages, clippy, deny, unit, doc-tests, sim-build, sim, seeds, clients, e2e, tour, docs
   test upgrade       build each release, and test an upgrade from it and the way back
+  test advisories    look the dependencies up in the RustSec database, which needs the internet
+  test image         as root: build the container image with Debian's tools, and run it
   sim [--minutes M] [--ledger FILE]
                      run simulated clusters with different seeds on all cores, by default for a minute
   sim --seed N | --scenario NAME

@@ -12,9 +12,15 @@ use crate::{Failure, rocksdb, workspace};
 
 /// Makes sure that everything can be built. Otherwise, the error says what to install.
 pub(crate) fn ensure() -> Result<(), Failure> {
+    ensure_compilers()?;
+    rocksdb::ensure()
+}
+
+/// Makes sure that RocksDB can be compiled.
+pub(crate) fn ensure_compilers() -> Result<(), Failure> {
     let missing = missing();
     if missing.is_empty() {
-        return rocksdb::ensure();
+        return Ok(());
     }
     for (package, why) in &missing {
         println!("Missing: {package} ({why}).");
@@ -33,7 +39,7 @@ pub(crate) fn ensure() -> Result<(), Failure> {
             packages.join(", ")
         ));
     }
-    rocksdb::ensure()
+    Ok(())
 }
 
 /// The missing packages with their Debian names, and what each is needed for.

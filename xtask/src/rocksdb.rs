@@ -78,7 +78,7 @@ pub(crate) fn ensure() -> Result<(), Failure> {
         return Ok(());
     }
     let sources = Sources::find()?;
-    let directory = cache()?.join(sources.key()?);
+    let directory = workspace::cache()?.join("rocksdb").join(sources.key()?);
     if !directory.join("librocksdb.a").exists() {
         sources.compile(&directory)?;
     }
@@ -97,16 +97,6 @@ fn write_cargo_config(directory: &Path) -> Result<(), Failure> {
         return Ok(());
     }
     fs::write(&path, text).map_err(|why| format!("cannot write {}: {why}", path.display()))
-}
-
-/// `$XDG_CACHE_HOME/holdfast/rocksdb`, or below the home directory.
-fn cache() -> Result<PathBuf, Failure> {
-    let home = || std::env::var_os("HOME").map(|home| Path::new(&home).join(".cache"));
-    std::env::var_os("XDG_CACHE_HOME")
-        .map(PathBuf::from)
-        .or_else(home)
-        .map(|cache| cache.join("holdfast/rocksdb"))
-        .ok_or_else(|| "neither HOME nor XDG_CACHE_HOME is set".to_owned())
 }
 
 /// The directories with the sources of RocksDB, and of the compression libraries whose headers it

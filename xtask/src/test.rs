@@ -1,19 +1,22 @@
 //! `cargo xtask test`: runs all checks of CI, ordered so that common mistakes are found early.
 //!
-//! `cargo xtask test upgrade` builds the earlier releases, so it runs only when it is named.
+//! It first installs the programs that the tests need. A few steps run only when they are named.
 //!
 //! The command stops at the first step that fails. The last line, `N passed, N failed, N skipped`,
 //! adds up the results of all test runners. A test that cannot run on this machine, for example
 //! without Python or user namespaces, writes the reason to the file named by `HOLDFAST_TEST_SKIPS`.
-//! It is then listed and counted as skipped rather than passed.
+//! It is then listed and counted as skipped rather than passed. If the variable `CI` is set, its
+//! step fails.
 
 mod background;
 mod circles;
 mod columns;
+mod ignored;
 mod links;
 mod modules;
 mod releases;
 mod tally;
+mod tools;
 mod tour;
 
 use std::fs;
@@ -23,20 +26,22 @@ use std::process::{Command, Stdio};
 use std::sync::mpsc;
 use std::time::{Duration, Instant};
 
-use crate::{Failure, clients, pages, prerequisites, sim, workspace};
+use crate::{Failure, clients, package, pages, prerequisites, rocksdb, sim, workspace};
 use background::Background;
 use tally::Tally;
 
 /// The steps in order, each with its name on the command line and a description.
-const STEPS: [(&str, &str); 13] = [
+const STEPS: [(&str, &str); 16] = [
     (
         "fmt",
-        "formatting, files that are never compiled, and circles of imports",
+        "formatting, files that are never compiled, ignored tests, and circles of imports",
     ),
     ("pages", "links between pages, and pages made from the code"),
     ("clippy", "lints, warnings denied"),
     ("deny", "licences, bans, sources"),
+    ("advisories", "known vulnerabilities of dependencies"),
     ("unit", "unit, property and contract tests"),
+    ("sim-build", "the build of the simulation"),
     ("sim", "the simulated cluster"),
     (
         "seeds",
@@ -48,13 +53,18 @@ const STEPS: [(&str, &str); 13] = [
     ),
     ("e2e", "end-to-end tests with real processes"),
     ("upgrade", "an upgrade from each release, and the way back"),
+    (
+        "image",
+        "the container image, as its user and with a read-only root",
+    ),
     ("tour", "the commands of the README and the pages in docs/"),
     ("doc-tests", "examples in the documentation"),
     ("docs", "documentation, warnings denied"),
 ];
 
-/// The steps that run only when they are named, because they take long.
-const ONLY_BY_NAME: [&str; 1] = ["upgrade"];
+/// The steps that run only when they are named, because they need the internet, old builds or a
+/// container engine.
+const ONLY_BY_NAME: [&str; 3] = ["advisories", "upgrade", "image"];
 
 /// The packages with tests that exist only in the simulation. In each package, these tests are a
 /// separate program called `simulated`.
@@ -65,10 +75,11 @@ const SIMULATED_PACKAGES: [&str; 3] = ["holdfast-sim", "holdfast-rpc", "holdfast
 /// features.
 const STORIES: [&str; 3] = ["--workspace", "--test", "stories"];
 
-/// The steps that run in the background if none is named, and the step with which they begin.
-/// Beside the tests before it, which keep the cores busy, they would exceed their time limits.
-const IN_THE_BACKGROUND: [&str; 2] = ["sim", "seeds"];
-const BACKGROUND_BEGINS: &str = "tour";
+/// What runs in the background if no step is named: the step with which it begins, its own steps,
+/// and its niceness. The build takes only the CPU time that the other steps leave. The simulations
+/// would then exceed their time limits, so they begin once the cores are free.
+const IN_THE_BACKGROUND: [(&str, &[&str], u8); 2] =
+    [("pages", &["sim-build"], 19), ("tour", &["sim", "seeds"], 5)];
 
 /// The result of a step.
 enum StepEnd {
@@ -86,26 +97,44 @@ pub(crate) fn run(args: &[String]) -> Result<(), Failure> {
             names.join(", ")
         ));
     }
-    prerequisites::ensure()?;
+    tools::enter_path()?;
+    let is_strict = std::env::var("CI").is_ok_and(|value| !["", "0", "false"].contains(&value.as_str()));
+    let steps: Vec<_> = STEPS
+        .into_iter()
+        .filter(|(name, _)| is_wanted(name, args))
+        .collect();
+    set_up(
+        &steps.iter().map(|(name, _)| *name).collect::<Vec<_>>(),
+        is_strict,
+    )?;
     let target = workspace::target_dir()?;
     fs::create_dir_all(&target).map_err(|why| format!("cannot create {}: {why}", target.display()))?;
     let skips = target.join(format!("holdfast-test-skips-{}.txt", std::process::id()));
     fs::write(&skips, "").map_err(|why| format!("cannot write {}: {why}", skips.display()))?;
 
     let began = Instant::now();
-    let mut results = Results::default();
-    let mut background = None;
-    for (name, what) in STEPS.into_iter().filter(|(name, _)| is_wanted(name, args)) {
-        if args.is_empty() && name == BACKGROUND_BEGINS {
-            background = Some(Background::start(&IN_THE_BACKGROUND)?);
+    let mut results = Results {
+        is_strict,
+        ..Results::default()
+    };
+    let mut backgrounds = Vec::new();
+    for (name, what) in steps {
+        for (begins, steps, niceness) in IN_THE_BACKGROUND {
+            if args.is_empty() && name == begins {
+                backgrounds.push(Background::start(steps, niceness)?);
+            }
         }
-        results.run(name, what, |tally| step(name, &skips, tally))?;
+        results.run(name, what, |tally| {
+            let end = step(name, &skips, tally)?;
+            take_skips(&skips, tally)?;
+            Ok(end)
+        })?;
         if results.failure.is_some() {
-            background = None;
+            backgrounds.clear();
             break;
         }
     }
-    if let Some(background) = background {
+    for background in backgrounds {
         results.run("background", "the rest of its steps, and their output", |tally| {
             Ok(match background.finish(tally)? {
                 true => StepEnd::Passed,
@@ -113,16 +142,45 @@ pub(crate) fn run(args: &[String]) -> Result<(), Failure> {
             })
         })?;
     }
-    close(&skips, results.tally, &results.timings, began.elapsed());
+    let _ = fs::remove_file(skips);
+    close(&results.tally, &results.timings, began.elapsed());
     results.failure.map_or(Ok(()), Err)
+}
+
+/// Installs what these steps need. The downloads go on while RocksDB is compiled.
+fn set_up(steps: &[&str], is_strict: bool) -> Result<(), Failure> {
+    prerequisites::ensure_compilers()?;
+    std::thread::scope(|scope| {
+        let compiling = scope.spawn(rocksdb::ensure);
+        let installed = tools::install(steps);
+        compiling.join().map_err(|_| "the build of RocksDB panicked")??;
+        match installed {
+            Err(why) if !is_strict => println!("Some tests will be skipped:\n{why}"),
+            other => other?,
+        }
+        Ok(())
+    })
+}
+
+/// Moves the skips that tests have reported in `file` to `tally`.
+fn take_skips(file: &Path, tally: &mut Tally) -> Result<(), Failure> {
+    let failed = |why| format!("cannot use {}: {why}", file.display());
+    for line in fs::read_to_string(file).map_err(failed)?.lines() {
+        // The test runner counted the skipped test as passed.
+        tally.passed = tally.passed.saturating_sub(1);
+        tally.skip(line);
+    }
+    fs::write(file, "").map_err(failed)
 }
 
 /// The results of the steps so far.
 #[derive(Default)]
 struct Results {
+    /// Whether a step fails if a part of it could not run.
+    is_strict: bool,
     tally: Tally,
     /// The name of each step, how long it took, and how it ended.
-    timings: Vec<(&'static str, Duration, String)>,
+    timings: Vec<(&'static str, Duration, &'static str)>,
     failure: Option<Failure>,
 }
 
@@ -136,13 +194,16 @@ impl Results {
     ) -> Result<(), Failure> {
         println!("\n==> {name}: {what}");
         let (began, failed_before) = (Instant::now(), self.tally.failed);
-        let word = match step(&mut self.tally)? {
-            StepEnd::Passed => "ok".to_owned(),
-            StepEnd::Skipped(why) => {
-                println!("skipped: {why}");
-                self.tally.skipped += 1;
-                format!("skipped: {why}")
-            }
+        let mut end = step(&mut self.tally)?;
+        if let StepEnd::Skipped(why) = &end {
+            self.tally.skip(&format!("{name}: {why}"));
+        }
+        if self.is_strict && !self.tally.not_run.is_empty() && !matches!(end, StepEnd::Failed(_)) {
+            end = StepEnd::Failed(format!("CI allows no skip:\n{}", self.tally.not_run.join("\n")));
+        }
+        let word = match end {
+            StepEnd::Passed => "ok",
+            StepEnd::Skipped(_) => "skipped",
             StepEnd::Failed(why) => {
                 // If the step counted no failed test, it runs none or ended early. Then count the
                 // step itself.
@@ -150,7 +211,7 @@ impl Results {
                     self.tally.failed += 1;
                 }
                 self.failure = Some(format!("{name}: {why}"));
-                "FAILED".to_owned()
+                "FAILED"
             }
         };
         self.timings.push((name, began.elapsed(), word));
@@ -161,26 +222,25 @@ impl Results {
 /// Whether this process runs this step. `args` are the steps on the command line.
 fn is_wanted(name: &str, args: &[String]) -> bool {
     if args.is_empty() {
-        !ONLY_BY_NAME.contains(&name) && !IN_THE_BACKGROUND.contains(&name)
+        !ONLY_BY_NAME.contains(&name)
+            && !IN_THE_BACKGROUND
+                .iter()
+                .any(|(_, steps, _)| steps.contains(&name))
     } else {
         args.iter().any(|arg| arg == name)
     }
 }
 
 /// Prints the duration of each step, the skipped tests and the last line.
-fn close(skips: &Path, mut tally: Tally, timings: &[(&str, Duration, String)], total: Duration) {
+fn close(tally: &Tally, timings: &[(&str, Duration, &str)], total: Duration) {
     println!("\n==> summary");
     for (name, took, word) in timings {
         println!("{name:>10} {:>8.1} s  {word}", took.as_secs_f64());
     }
     println!("{:>10} {:>8.1} s", "total", total.as_secs_f64());
-    for line in fs::read_to_string(skips).unwrap_or_default().lines() {
+    for line in &tally.not_run {
         println!("skipped: {line}");
-        // The test runner counted the skipped test as passed.
-        tally.passed = tally.passed.saturating_sub(1);
-        tally.skipped += 1;
     }
-    let _ = fs::remove_file(skips);
     println!("{tally}");
 }
 
@@ -189,6 +249,7 @@ fn step(name: &str, skips: &Path, tally: &mut Tally) -> Result<StepEnd, Failure>
         "fmt" => {
             if let Err(why) = columns::check()
                 .and_then(|()| modules::check())
+                .and_then(|()| ignored::check())
                 .and_then(|()| circles::check())
             {
                 return Ok(StepEnd::Failed(why));
@@ -202,18 +263,16 @@ fn step(name: &str, skips: &Path, tally: &mut Tally) -> Result<StepEnd, Failure>
             });
         }
         "clippy" => cargo(&["clippy", "--workspace", "--all-targets", "--", "-D", "warnings"]),
-        "deny" => {
-            if !workspace::installed("cargo-deny") {
-                return Ok(StepEnd::Skipped(
-                    "cargo-deny is not installed (cargo install cargo-deny)".to_owned(),
-                ));
-            }
-            // Advisories are checked by a separate command, because they need a database from the
-            // network.
-            cargo(&["deny", "--workspace", "check", "bans", "licenses", "sources"])
+        "deny" | "advisories" if !workspace::installed("cargo-deny") => {
+            return Ok(StepEnd::Skipped(
+                "cargo-deny is not installed (cargo install cargo-deny)".to_owned(),
+            ));
         }
+        "deny" => cargo(&["deny", "--workspace", "check", "bans", "licenses", "sources"]),
+        "advisories" => cargo(&["deny", "--workspace", "check", "advisories"]),
         "unit" => unit_tests(),
         "doc-tests" => cargo(&["test", "--workspace", "--doc"]),
+        "sim-build" => simulated(&["build", "--bins"])?,
         "sim" => simulated_tests()?,
         "seeds" => {
             return Ok(match sim::continuous_integration() {
@@ -227,6 +286,7 @@ fn step(name: &str, skips: &Path, tally: &mut Tally) -> Result<StepEnd, Failure>
         "clients" => return check_clients(tally),
         "e2e" => end_to_end_tests()?,
         "upgrade" => return test_upgrades(tally),
+        "image" => image_test()?,
         "tour" => return take_tour(tally),
         "docs" => {
             let mut command = cargo(&["doc", "--workspace", "--no-deps"]);
@@ -262,23 +322,38 @@ fn unit_tests() -> Command {
     command
 }
 
-fn simulated_tests() -> Result<Command, Failure> {
+/// Cargo with these arguments, for the tests that exist only in the simulation.
+fn simulated(args: &[&str]) -> Result<Command, Failure> {
     let mut command = sim::cargo()?;
-    // Two simulations must not run in one process at the same time. nextest starts a process for
-    // each test. `cargo test` does not, so it gets `--test-threads=1`.
-    let nextest = has_nextest();
-    command.args(if nextest {
-        ["nextest", "run"].as_slice()
-    } else {
-        ["test"].as_slice()
-    });
+    command.args(args);
     for package in SIMULATED_PACKAGES {
         command.args(["--package", package]);
     }
     command.args(sim::FEATURES).args(["--test", "simulated"]);
-    if !nextest {
-        command.args(["--", "--test-threads=1"]);
+    Ok(command)
+}
+
+fn simulated_tests() -> Result<Command, Failure> {
+    // Two simulations must not run in one process at the same time. nextest starts a process for
+    // each test. `cargo test` does not, so it gets `--test-threads=1`.
+    if has_nextest() {
+        return simulated(&["nextest", "run"]);
     }
+    let mut command = simulated(&["test"])?;
+    command.args(["--", "--test-threads=1"]);
+    Ok(command)
+}
+
+/// Makes the Debian package, and returns the command that tests an image with it.
+fn image_test() -> Result<Command, Failure> {
+    if !prerequisites::is_root() {
+        return Err("only root can run the step `image`".to_owned());
+    }
+    let out = workspace::target_dir()?.join(concat!("image-", env!("CARGO_PKG_VERSION")));
+    let [binary, out] = [workspace::build_holdfast()?, out].map(|path| path.display().to_string());
+    package::run(&["--only", "program", "--binary", &binary, "--out", &out].map(str::to_owned))?;
+    let mut command = Command::new(workspace::root().join("tests/stories/package/image.sh"));
+    command.arg(out);
     Ok(command)
 }
 
@@ -302,8 +377,7 @@ fn check_clients(tally: &mut Tally) -> Result<StepEnd, Failure> {
     let home = workspace::target_dir()?.join("clients");
     for language in &clients::LANGUAGES {
         if let Some(why) = language.missing() {
-            println!("skipped: {why}");
-            tally.skipped += 1;
+            tally.skip(&why);
             continue;
         }
         let (reports, began) = (home.join("reports"), Instant::now());
@@ -399,4 +473,43 @@ fn read_lines(pipe: impl Read + Send + 'static, lines: mpsc::Sender<Vec<u8>>) ->
             }
         }
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_kind_of_skip_fails_its_step_only_in_ci() {
+        type Step = fn(&mut Tally) -> Result<StepEnd, Failure>;
+        let steps: [Step; 3] = [
+            |_| Ok(StepEnd::Skipped("no browser".to_owned())),
+            |tally| {
+                tally.read_junit(r#"<testcase name="no browser"><skipped/></testcase>"#);
+                Ok(StepEnd::Passed)
+            },
+            |tally| {
+                let file = std::env::temp_dir().join(format!("holdfast-skips-{}", std::process::id()));
+                fs::write(&file, "console: no browser\n").unwrap();
+                take_skips(&file, tally)?;
+                fs::remove_file(file).unwrap();
+                Ok(StepEnd::Passed)
+            },
+        ];
+        for (step, is_strict) in steps.into_iter().flat_map(|step| [(step, false), (step, true)]) {
+            let mut results = Results {
+                is_strict,
+                ..Results::default()
+            };
+            results.run("e2e", "", step).unwrap();
+            assert_eq!(
+                (results.tally.skipped, results.tally.failed),
+                (1, u64::from(is_strict))
+            );
+            assert_eq!(
+                results.failure.is_some_and(|why| why.contains("no browser")),
+                is_strict
+            );
+        }
+    }
 }

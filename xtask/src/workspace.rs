@@ -18,6 +18,16 @@ pub(crate) fn root() -> PathBuf {
         .map_or_else(|| PathBuf::from("."), Path::to_path_buf)
 }
 
+/// What all clones share: `$XDG_CACHE_HOME/holdfast`, or that below the home directory.
+pub(crate) fn cache() -> Result<PathBuf, Failure> {
+    let home = || std::env::var_os("HOME").map(|home| Path::new(&home).join(".cache"));
+    std::env::var_os("XDG_CACHE_HOME")
+        .map(PathBuf::from)
+        .or_else(home)
+        .map(|cache| cache.join("holdfast"))
+        .ok_or_else(|| "neither HOME nor XDG_CACHE_HOME is set".to_owned())
+}
+
 /// A `cargo` command in the workspace root.
 pub(crate) fn cargo() -> Command {
     let mut command = Command::new(std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));

@@ -1,7 +1,7 @@
 //! Runs steps in a second process, beside the others.
 //!
-//! The commands of the pages mostly wait, while the simulations and their build need only CPU time.
-//! So they run at the same time, and the simulations have a lower priority.
+//! Tests with real processes and the commands of the pages often wait, while the simulations and
+//! their build need only CPU time. So they run at the same time, with a lower priority.
 
 use std::fs::{self, File};
 use std::os::unix::process::CommandExt;
@@ -11,9 +11,9 @@ use std::process::{Child, Command, Stdio};
 use super::tally::Tally;
 use crate::{Failure, workspace};
 
-/// Runs its arguments with a low priority. It ends all that they have started as soon as its input
-/// is closed, so they do not outlive this process, however that ends.
-const SCRIPT: &str = r#"exec 3<&0; { read -r line <&3; kill 0; } & exec nice -n 5 "$@" </dev/null"#;
+/// Runs its arguments with `nice`. It ends all that they have started as soon as its input is
+/// closed, so they do not outlive this process, however that ends.
+const SCRIPT: &str = r#"exec 3<&0; { read -r line <&3; kill 0; } & exec nice "$@" </dev/null"#;
 
 /// Steps that are running. Dropping this ends them.
 pub(super) struct Background {
@@ -22,13 +22,13 @@ pub(super) struct Background {
 }
 
 impl Background {
-    /// Starts `cargo xtask test` with these steps.
-    pub(super) fn start(steps: &[&str]) -> Result<Self, Failure> {
-        let log = workspace::target_dir()?.join("holdfast-test-background.log");
+    /// Starts `cargo xtask test` with these steps. `niceness` goes up to 19, the lowest priority.
+    pub(super) fn start(steps: &[&str], niceness: u8) -> Result<Self, Failure> {
+        let log = workspace::target_dir()?.join(format!("holdfast-test-{}.log", steps.join("-")));
         let failed = |why| format!("cannot start the steps {}: {why}", steps.join(", "));
         let output = File::create(&log).map_err(failed)?;
         let child = Command::new("sh")
-            .args(["-c", SCRIPT, "sh"])
+            .args(["-c", SCRIPT, "sh", "-n", &niceness.to_string()])
             .arg(std::env::current_exe().map_err(failed)?)
             .arg("test")
             .args(steps)

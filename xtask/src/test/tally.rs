@@ -8,6 +8,9 @@ pub(crate) struct Tally {
     pub(crate) passed: u64,
     pub(crate) failed: u64,
     pub(crate) skipped: u64,
+    /// The skipped tests and steps that should have run, with the reasons. The others are ignored
+    /// on purpose.
+    pub(crate) not_run: Vec<String>,
 }
 
 /// The last line of `cargo xtask test`.
@@ -30,6 +33,7 @@ impl Tally {
             passed: passed.parse().ok()?,
             failed: failed.parse().ok()?,
             skipped: skipped.parse().ok()?,
+            not_run: Vec::new(),
         })
     }
 
@@ -39,13 +43,19 @@ impl Tally {
         self.skipped += other.skipped;
     }
 
+    /// Adds a test or a step that could not run.
+    pub(crate) fn skip(&mut self, what: &str) {
+        self.skipped += 1;
+        self.not_run.push(what.to_owned());
+    }
+
     /// Adds the tests of a JUnit report, which the runners of all other languages can write.
     pub(crate) fn read_junit(&mut self, report: &str) {
         for case in report.split("<testcase ").skip(1) {
             if case.contains("<failure") || case.contains("<error") {
                 self.failed += 1;
             } else if case.contains("<skipped") {
-                self.skipped += 1;
+                self.skip(case.split_once('>').map_or(case, |(names, _)| names));
             } else {
                 self.passed += 1;
             }
@@ -120,6 +130,7 @@ mod tests {
             passed: 12,
             failed: 1,
             skipped: 3,
+            not_run: Vec::new(),
         };
         assert_eq!(Tally::of_last_line(&tally.to_string()), Some(tally));
         let runner = "     Summary [   0.713s] 41 tests run: 38 passed, 1 failed, 2 skipped";
@@ -155,6 +166,7 @@ mod tests {
             <testcase name="c"><error/></testcase><testcase name="d"><skipped/></testcase></testsuite>"#,
         );
         assert_eq!(tally.to_string(), "1 passed, 2 failed, 1 skipped");
+        assert_eq!(tally.not_run, [r#"name="d""#]);
     }
 
     #[test]

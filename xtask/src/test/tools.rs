@@ -1,0 +1,146 @@
+//! Installs the programs that the steps of `cargo xtask test` need besides the compiler.
+//!
+//! Most come from Debian. Those that Debian 12 lacks come from conda-forge if micromamba is there,
+//! and are kept in the user's cache. A test whose program is still missing reports a skip.
+
+use std::fs;
+use std::os::unix::process::CommandExt;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use self::Source::{CondaForge, Debian, Script};
+use crate::{Failure, prerequisites, workspace};
+
+/// Where a tool comes from.
+enum Source {
+    /// Packages of Debian.
+    Debian(&'static str),
+    /// A package of conda-forge, and those of its programs that go into the `PATH`.
+    CondaForge(&'static str, &'static str),
+    /// A script that installs a program of npm or Go in `$TOOLS/bin`.
+    Script(&'static str),
+}
+
+/// The steps that need a tool, its source, and a script that succeeds if it is installed.
+type Tool = (&'static str, Source, &'static str);
+
+#[rustfmt::skip]
+static TOOLS: &[Tool] = &[
+    ("unit", Debian("fiu-utils"), "type fiu-run"),
+    ("unit e2e", Debian("iproute2"), "type ip"),
+    ("clients e2e tour", Debian("curl jq"), "type curl jq"),
+    ("e2e image", Debian("dpkg-dev"), "type dpkg-shlibdeps"),
+    ("e2e", Debian("postgresql"), "type initdb || ls /usr/lib/postgresql/*/bin/initdb"),
+    ("e2e", Debian("nats-server"), "type nats-server || ls /usr/sbin/nats-server"),
+    ("e2e", Debian("openssl"), "type openssl"),
+    ("e2e", Debian("prometheus"), "type promtool"),
+    ("clients e2e", Debian("chromium chromium-driver"), "type chromium chromedriver"),
+    ("clients e2e", Debian("python3-venv python3-pip"), "python3 -c 'import ensurepip, pip'"),
+    ("clients e2e", Debian("default-jdk-headless"), "type javac"),
+    ("clients e2e", Debian("maven"), "type mvn"),
+    ("image", Debian("mmdebstrap podman runc"), "type mmdebstrap podman runc"),
+    ("unit sim e2e", CondaForge("cargo-nextest", "cargo-nextest"), "type cargo-nextest"),
+    ("deny advisories", CondaForge("cargo-deny", "cargo-deny"), "type cargo-deny"),
+    ("clients e2e", CondaForge("nodejs", "node npm npx"), "type npm && node --version | grep -E '^v[2-9][0-9]'"),
+    // From 1.21 on, Go fetches the toolchain that a module asks for.
+    ("clients e2e", CondaForge("go-nocgo", "go gofmt"), "go env GOTOOLCHAIN | grep ."),
+    ("e2e", CondaForge("seaweedfs", "weed"), "type weed"),
+    ("e2e", CondaForge("kubernetes-helm", "helm"), "type helm"),
+    ("e2e", CondaForge("kubernetes-client", "kubectl"), "type kubectl"),
+    ("e2e", CondaForge("kubernetes-server", "kube-apiserver kube-controller-manager"), "type kube-apiserver"),
+    ("e2e", CondaForge("etcd", "etcd"), "type etcd"),
+    ("unit e2e", CondaForge("vault", "vault"), "type vault"),
+    // Emulators of Azure's and Google's storage.
+    ("e2e", Script(r#"npm install --silent --global --prefix "$TOOLS" --ignore-scripts azurite@3.37.0"#), "type azurite-blob"),
+    ("e2e", Script(r#"GOBIN="$TOOLS/bin" CGO_ENABLED=0 go install github.com/fsouza/fake-gcs-server@v1.56.1"#), "type fake-gcs-server"),
+];
+
+fn home() -> Result<PathBuf, Failure> {
+    Ok(workspace::cache()?.join("tools"))
+}
+
+/// Starts this program again with the tools in its `PATH`, unless they are there. Changing the
+/// environment of a running process would need unsafe code.
+pub(super) fn enter_path() -> Result<(), Failure> {
+    let programs = home()?.join("bin");
+    let path = std::env::var_os("PATH").unwrap_or_default();
+    if std::env::split_paths(&path).any(|directory| directory == programs) {
+        return Ok(());
+    }
+    let failed = |why| format!("cannot start xtask again: {why}");
+    let mut again = Command::new(std::env::current_exe().map_err(failed)?);
+    again.args(std::env::args_os().skip(1));
+    Err(failed(again.env("PATH", workspace::path_with(&programs)?).exec()))
+}
+
+/// Installs as much as possible of what these steps lack. An error names the rest.
+pub(super) fn install(steps: &[&str]) -> Result<(), Failure> {
+    let (mut debian, mut failures) = (Vec::new(), Vec::new());
+    for (users, source, probe) in TOOLS {
+        if !users.split(' ').any(|user| steps.contains(&user)) || succeeds(probe) {
+            continue;
+        }
+        match source {
+            Debian(packages) => debian.extend(packages.split(' ')),
+            Script(script) => {
+                println!("Running: {script}");
+                let ended = workspace::run(Command::new("bash").args(["-c", script]).env("TOOLS", home()?));
+                failures.extend(ended.err().map(|why| format!("`{script}` failed: {why}")));
+            }
+            CondaForge(package, programs) => {
+                let failure = from_conda_forge(&home()?, package, programs).err();
+                failures.extend(failure.map(|why| format!("cannot install {package}: {why}")));
+            }
+        }
+    }
+    if !debian.is_empty() {
+        let by_hand = format!("install what Debian calls {}", debian.join(", "));
+        failures.extend(prerequisites::install(&debian, &by_hand).err());
+    }
+    match failures.is_empty() {
+        true => Ok(()),
+        false => Err(failures.join("\n")),
+    }
+}
+
+fn succeeds(script: &str) -> bool {
+    let output = Command::new("bash").args(["-c", script]).output();
+    output.is_ok_and(|output| output.status.success())
+}
+
+/// Only `programs` are linked, so that the package's dependencies hide no program of the system.
+fn from_conda_forge(home: &Path, package: &str, programs: &str) -> Result<(), Failure> {
+    if !workspace::installed("micromamba") {
+        return Err("it comes from conda-forge, and micromamba is not in the PATH".to_owned());
+    }
+    let (prefix, links) = (home.join(package), home.join("bin"));
+    println!("Installing {package} from conda-forge in {}.", prefix.display());
+    let failed = |why| format!("cannot write to {}: {why}", home.display());
+    fs::create_dir_all(&links).map_err(failed)?;
+    // micromamba refuses the remains of an interrupted installation.
+    if prefix.exists() {
+        fs::remove_dir_all(&prefix).map_err(failed)?;
+    }
+    let mut create = Command::new("micromamba");
+    create.args([
+        "create",
+        "--yes",
+        "--quiet",
+        "--channel",
+        "conda-forge",
+        "--prefix",
+    ]);
+    workspace::run(create.arg(&prefix).arg(package))?;
+    let programs = programs.split(' ').map(|name| prefix.join("bin").join(name));
+    workspace::run(Command::new("ln").arg("-sf").args(programs).arg(links))
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn each_tool_is_for_steps_that_exist() {
+        for step in super::TOOLS.iter().flat_map(|(users, ..)| users.split(' ')) {
+            assert!(crate::test::STEPS.iter().any(|(name, _)| *name == step), "{step}");
+        }
+    }
+}
