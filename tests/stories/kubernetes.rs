@@ -5,13 +5,14 @@
 
 mod control_plane;
 mod helm;
+mod machines;
 mod pods;
 mod process;
 
 use holdfast_tests::skip;
 use serde_json::{Value, json};
 
-use self::helm::{CHART, Helm, named, of_kind};
+use self::helm::{CHART, Helm, list, named, of_kind, text};
 
 /// Options that spoil the valid values, and words of the refusal.
 #[rustfmt::skip]
@@ -36,6 +37,19 @@ const REFUSALS: &[(&str, &str)] = &[
     ("config.tls.metrics=true", "cannot be used with config.tls.metrics"),
     ("config.automation.voters=5", "remove config.automation.voters"),
     ("config.node.id=1", "remove config.node.id"),
+    ("config.cluster.found=at-first-start", "remove config.cluster.found"),
+    ("extraEnv[0].name=HOLDFAST_CLUSTER__ID", "settings go into `config`"),
+    ("podLabels.holdfast/group=a", "remove holdfast/group from podLabels"),
+    ("config.limits.memory_budget_mib=32768", "has a memory limit of 4Gi"),
+    ("regions.eu.groups.b.resources.limits.memory=0.5G", "the group b has a memory limit of 0.5G"),
+    ("resources.limits.memory=500000000", "has a memory limit of 500000000"),
+    ("region=us,regions.us.groups.a.count=0", "set `stopped: true`"),
+    ("dataDirectory=..", "/dataDirectory"),
+    ("restore.node=110", "must be one of: 10, 20, 30, 40"),
+    ("restore.place=/mnt/old", "must be one of: 10, 20, 30, 40"),
+    ("restore.node=10,restore.cluster=5F1F8F5E-8a8d-4f5b-9a57-1f2f4a6f7d11", "needs a new clusterId"),
+    ("restore.node=10,recover.node=10", "only one of restore and recover"),
+    ("recover.node=10", "needs a new dataDirectory"),
     ("replicaCount=3", "replicaCount"),
 ];
 
@@ -80,7 +94,10 @@ fn each_region_gets_its_own_nodes_rules_and_alerts() {
         Ok(helm) => helm,
         Err(why) => return skip("each_region_gets_its_own_nodes_rules_and_alerts", &why),
     };
-    let (eu, us) = (helm.render("region=eu"), helm.render("region=us"));
+    let (eu, us) = (
+        helm.render("template", "region=eu"),
+        helm.render("template", "region=us"),
+    );
     assert_eq!(of_kind(&eu, "StatefulSet").count(), 4);
     let sets: Vec<&Value> = of_kind(&us, "StatefulSet").collect();
     assert_eq!(
@@ -90,7 +107,8 @@ fn each_region_gets_its_own_nodes_rules_and_alerts() {
     let machines = &sets[0]["spec"]["template"]["spec"]["nodeSelector"];
     assert_eq!(machines, &json!({ "topology.kubernetes.io/zone": "us-a" }));
 
-    // No operators are named, so only nodes reach the admin port. An empty `from` would admit all.
+    // No operators are named, so only nodes and jobs reach the admin port. An empty `from` would
+    // admit all.
     let rules = named(&eu, "NetworkPolicy", "holdfast")["spec"]["ingress"].clone();
     let ports: Vec<&Value> = rules
         .as_array()
@@ -99,7 +117,10 @@ fn each_region_gets_its_own_nodes_rules_and_alerts() {
         .map(|rule| &rule["ports"])
         .collect();
     let [client, admin, peer, metrics] = [7100, 7200, 7300, 7400].map(|port| json!({ "port": port }));
-    assert_eq!(json!(ports), json!([[client, admin, peer], [client], [metrics]]));
+    assert_eq!(
+        json!(ports),
+        json!([[client, admin, peer], [admin], [client], [metrics]])
+    );
     assert_eq!(
         rules[0]["from"][1],
         json!({ "ipBlock": { "cidr": "10.2.0.0/16" } })
@@ -123,6 +144,61 @@ fn each_region_gets_its_own_nodes_rules_and_alerts() {
     // A region of replicas never has the leader.
     assert_eq!(expected.remove(0), "HoldfastNoLeader");
     assert_eq!(alerts(&us), json!(expected));
+}
+
+#[test]
+fn jobs_run_only_where_they_belong_and_do_not_count_as_nodes() {
+    let helm = match Helm::new(&[]) {
+        Ok(helm) => helm,
+        Err(why) => return skip("jobs_run_only_where_they_belong_and_do_not_count_as_nodes", &why),
+    };
+    for (set, expected) in [
+        ("region=eu", &["init", "verify"][..]),
+        ("init=false", &["verify"]),
+        ("stopped=true", &["verify"]),
+        ("restore.node=10", &["fill", "verify"]),
+        ("region=us", &[]),
+        ("region=us,restore.node=10", &[]),
+    ] {
+        let objects = helm.render("template", set);
+        let jobs = of_kind(&objects, "Job").chain(of_kind(&objects, "CronJob"));
+        let jobs = jobs.filter(|job| job["metadata"]["annotations"]["helm.sh/hook"].is_null());
+        let names: Vec<&str> = jobs
+            .filter_map(|job| text(&job["metadata"]["name"]).split('-').nth(1))
+            .collect();
+        assert_eq!(names, expected, "{set}");
+    }
+
+    let objects = helm.render("template", "region=eu");
+    let config = text(&named(&objects, "ConfigMap", "holdfast-a")["data"]["node.toml"]);
+    assert!(
+        config.contains("holdfast-a-110."),
+        "founders ask the replica: {config}"
+    );
+    let admitted = &named(&objects, "NetworkPolicy", "holdfast")["spec"]["ingress"][1]["from"][0];
+    for (kind, name, containers) in [("StatefulSet", "holdfast-a", 2), ("Job", "holdfast-init", 1)] {
+        let pod = &named(&objects, kind, name)["spec"]["template"];
+        let labels = &pod["metadata"]["labels"];
+        let has = |wanted: &Value| {
+            wanted
+                .as_object()
+                .unwrap()
+                .iter()
+                .all(|(key, value)| labels[key] == *value)
+        };
+        assert_eq!(
+            has(&named(&objects, "Service", "holdfast")["spec"]["selector"]),
+            kind != "Job"
+        );
+        assert_eq!(has(&admitted["podSelector"]["matchLabels"]), kind == "Job");
+        assert_eq!(labels["team"], "identity");
+        assert_eq!(list(&pod["spec"]["containers"]).len(), containers);
+        assert_eq!(pod["spec"]["initContainers"][0]["name"], "prepare");
+        let mounts = list(&pod["spec"]["containers"][0]["volumeMounts"]);
+        for path in ["/tmp", "/run/agent"] {
+            assert!(mounts.iter().any(|mount| mount["mountPath"] == path), "{path}");
+        }
+    }
 }
 
 #[test]

@@ -1,13 +1,38 @@
 # docs/kubernetes.md has an example. Secrets and claims are named here, but you create them.
 
-# Required: the cluster's UUID, from `uuidgen`. It never changes.
+# Required: the cluster's UUID, from `uuidgen`. Only a restore or a recovery changes it.
 clusterId: ""
+# The directory on each volume that has the data. It changes together with clusterId.
+dataDirectory: data
+# Whether an installation founds the cluster. With `helm template` or Argo CD, every run counts as
+# an installation, so set this to false after the first one.
+init: true
+
+# Stops all nodes, and keeps their volumes. `restore` and `recover` keep them stopped, too.
+stopped: false
+# A job that runs `holdfast backup restore` on the volume of one node.
+restore: {}
+#  node: 10
+#  # The ID of the cluster that made the backups. Required if the place has those of several.
+#  cluster: 5f1f8f5e-8a8d-4f5b-9a57-1f2f4a6f7d11
+#  # Default: the place in `backup`.
+#  place: s3://BUCKET/PREFIX
+#  args: [--to-time, "2026-01-31T14:32:10Z"]
+# A job that runs `holdfast recover` on the volume of a node that is left.
+recover: {}
+#  node: 20
+#  # The old dataDirectory. Default: data.
+#  directory: data
+#  # All other members. Without this, the job only reports what the node has.
+#  lost: [10, 30]
+#  args: []
 
 image:
   # Required: where you have pushed the image of cluster/Containerfile.
   repository: ""
   # Default: the chart's appVersion.
   tag: ""
+  pullPolicy: ""
   pullSecrets: []
 
 # Required: all regions of the cluster. Each has a release in its own Kubernetes cluster.
@@ -41,7 +66,7 @@ rootKey:
   secret: ""
 
 backup:
-  # Set at most one of the two. A bucket, as s3://BUCKET/PREFIX:
+  # Set at most one of the two. A bucket, as s3://BUCKET/PREFIX, gs://BUCKET/PREFIX or az://CONTAINER/PREFIX:
   bucket: ""
   # Or a PersistentVolumeClaim that all pods can write to (ReadWriteMany):
   claim: ""
@@ -49,6 +74,11 @@ backup:
   keySecret: ""
   # A Secret with variables such as AWS_ACCESS_KEY_ID and AWS_REGION.
   environmentSecret: ""
+  # A CronJob that runs `holdfast backup verify`, with the resources and the storage of a voter.
+  verify:
+    # Such as "0 3 * * 0". Default: never.
+    schedule: ""
+    args: []
 
 # Further settings of all nodes, by section, as in docs/configuration.md.
 config:
@@ -80,7 +110,25 @@ podSecurityContext:
   runAsUser: 10001
   runAsGroup: 10001
   fsGroup: 10001
+# These apply to the pods of nodes and of jobs.
+podLabels: {}
 podAnnotations: {}
+extraEnv: []
+extraVolumes: []
+extraVolumeMounts: []
+initContainers: []
+# Further containers beside each node. Jobs do not get them, because they would never end. If jobs
+# need one, too, make it an init container with `restartPolicy: Always`.
+sidecars: []
+jobs:
+  # Of the jobs that found the cluster and check an upgrade.
+  resources:
+    requests: { cpu: 100m, memory: 128Mi }
+    limits: { memory: 512Mi }
+  # These override podAnnotations, for example to keep an injected sidecar away.
+  podAnnotations: {}
+# Of the Service for clients.
+serviceAnnotations: {}
 # For example for a role that may use the bucket.
 serviceAccountAnnotations: {}
 

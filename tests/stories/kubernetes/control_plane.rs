@@ -7,7 +7,7 @@ use std::time::Duration;
 use holdfast_tests::{eventually, skip};
 use serde_json::{Value, json};
 
-use super::helm::{Helm, NAMESPACE, TOKEN, list, named, of_kind, succeeded, text};
+use super::helm::{Helm, NAMESPACE, NEW_CLUSTER, TOKEN, list, named, of_kind, succeeded, text};
 use super::process::Process;
 use crate::certificates::Authority;
 
@@ -17,6 +17,26 @@ const FOREIGN_KINDS: [(&str, &str); 3] = [
     ("cert-manager.io", "Certificate"),
     ("monitoring.coreos.com", "PodMonitor"),
     ("monitoring.coreos.com", "PrometheusRule"),
+];
+
+/// Five voters, a spare and a replica.
+const GROWN: &str = "image.tag=next,regions.eu.groups.a.count=2,regions.eu.groups.b.count=2,\
+    regions.eu.groups.r.role=replica,regions.eu.groups.r.zone=eu-a,regions.eu.groups.r.firstId=50,\
+    tls.issuerRef=null,tls.secret=mine,extraSecrets={token},config.log.level=debug";
+const RENAMED: &str = "regions.eu.groups.c.count=0,regions.eu.groups.zone-c.role=voter,\
+    regions.eu.groups.zone-c.zone=eu-c,regions.eu.groups.zone-c.firstId=30";
+/// Changes of [`GROWN`] that would part nodes from their data, and words of the refusal.
+#[rustfmt::skip]
+const CHANGES: [(&str, &str); 9] = [
+    (RENAMED, "must keep the name c"),
+    ("regions.eu.groups.c.firstId=31", "must stay 30"),
+    ("regions.eu.groups.c.zone=eu-d", "must stay eu-c"),
+    ("regions.eu.groups.spare.role=replica", "cannot become replicas"),
+    ("region=us", "has the nodes of the region eu"),
+    ("clusterId=0e7a1c52-3b9d-4c6e-8f10-2a4b6c8d0e1f", "clusterId must stay 5f1f8f5e"),
+    ("dataDirectory=other,stopped=true", "dataDirectory must stay data"),
+    (NEW_CLUSTER, "dataDirectory must stay data"),
+    ("restore.node=10", "nodes still run"),
 ];
 
 /// Starts [`SERVERS`] at the address of the kubeconfig.
@@ -109,10 +129,22 @@ async fn pods(helm: &Helm, count: usize) -> Vec<Value> {
     get(helm, "pods")
 }
 
-/// Runs `helm VERB`, and expects no warning from the server.
+/// Runs `helm VERB`, and expects no warning from the server. No hook could end here.
 fn apply(helm: &Helm, verb: &str, set: &str) {
-    let output = succeeded(helm.release(verb, set));
+    let output = succeeded(helm.release(&format!("{verb} --no-hooks"), set));
     assert!(!output.stderr.contains("Warning"), "{}", output.stderr);
+}
+
+#[track_caller]
+fn refuses(helm: &Helm, verb: &str, set: &str, words: &str) {
+    let output = helm.release(&format!("{verb} --timeout=2s"), set);
+    assert_eq!(output.code, Some(1), "{set} was accepted");
+    assert!(output.stderr.contains(words), "{set}: {}", output.stderr);
+    assert!(!output.stderr.contains("Warning"), "{}", output.stderr);
+}
+
+fn names(helm: &Helm, kinds: &str) -> String {
+    helm.succeed("kubectl", &["get", kinds, "--output=name"]).stdout
 }
 
 /// How many of the pods have all of these labels.
@@ -137,6 +169,7 @@ async fn an_api_server_accepts_an_installation_and_an_upgrade() {
     prepare(&helm);
 
     apply(&helm, "install", "region=eu");
+    assert_eq!(names(&helm, "jobs"), "job.batch/holdfast-init\n");
     let before = pods(&helm, 4).await;
     let others = get(&helm, "configmaps,services,poddisruptionbudgets");
     let config = text(&named(&others, "ConfigMap", "holdfast-a")["data"]["node.toml"]);
@@ -161,10 +194,8 @@ async fn an_api_server_accepts_an_installation_and_an_upgrade() {
     }
 
     // An upgrade adds pods, but restarts none: all voters would stop at the same moment.
-    let grown = "image.tag=next,regions.eu.groups.a.count=2,regions.eu.groups.b.count=2,\
-        regions.eu.groups.r.role=replica,regions.eu.groups.r.zone=eu-a,regions.eu.groups.r.firstId=50,\
-        tls.issuerRef=null,tls.secret=mine,extraSecrets={token},config.log.level=debug";
-    apply(&helm, "upgrade", grown);
+    apply(&helm, "upgrade", GROWN);
+    assert_eq!(names(&helm, "jobs"), "", "only an installation founds");
     let after = pods(&helm, 7).await;
     for pod in &before {
         let same = named(&after, "Pod", text(&pod["metadata"]["name"]));
@@ -173,24 +204,88 @@ async fn an_api_server_accepts_an_installation_and_an_upgrade() {
     let budgets = get(&helm, "poddisruptionbudgets");
     let covered = |budget: &Value| selected(&after, &budget["spec"]["selector"]["matchLabels"]);
     assert_eq!(budgets.iter().map(covered).collect::<Vec<_>>(), [6, 1]);
+    let kept: Value = budgets
+        .iter()
+        .map(|budget| budget["spec"]["minAvailable"].clone())
+        .collect();
+    assert_eq!(kept, json!([5, 0]));
 
-    let renumbered = helm.release("upgrade", "regions.eu.groups.c.firstId=31");
-    assert!(
-        renumbered.stderr.contains("must stay 30"),
-        "{}",
-        renumbered.stderr
+    harmful_changes_are_refused(&helm);
+    a_restore_keeps_its_claim(&helm).await;
+    claims_outlast_the_release(&helm);
+}
+
+fn harmful_changes_are_refused(helm: &Helm) {
+    let bound = r#"--patch={"spec":{"volumeName":"disk"}}"#;
+    helm.succeed("kubectl", &["patch", "pvc/data-holdfast-c-30", bound]);
+    for (change, words) in CHANGES {
+        refuses(helm, "upgrade", &format!("{GROWN},{change}"), words);
+    }
+    // Helm waits for the checks. That of the members runs only if pods would go.
+    refuses(helm, "upgrade", GROWN, "pre-upgrade hooks failed");
+    assert_eq!(names(helm, "jobs"), "job.batch/holdfast-settings\n");
+    refuses(helm, "upgrade", "region=eu", "pre-upgrade hooks failed");
+    assert!(names(helm, "jobs").contains("holdfast-members"));
+    assert_eq!(get(helm, "pods").len(), 7);
+}
+
+async fn a_restore_keeps_its_claim(helm: &Helm) {
+    apply(helm, "upgrade", &format!("{GROWN},stopped=true"));
+    eventually("all pods are gone", async || {
+        get(helm, "statefulsets")
+            .iter()
+            .all(|set| set["status"]["replicas"] == 0)
+    })
+    .await;
+    let claim = "pvc/data-holdfast-a-10";
+    helm.succeed(
+        "kubectl",
+        &["patch", claim, r#"--patch={"metadata":{"finalizers":null}}"#],
     );
+    helm.succeed("kubectl", &["delete", claim]);
+    let uid = || {
+        helm.succeed(
+            "kubectl",
+            &[
+                "get",
+                claim,
+                "--output=jsonpath={.metadata.uid}{.metadata.deletionTimestamp}",
+            ],
+        )
+        .stdout
+    };
+
+    let restored = format!("{GROWN},{NEW_CLUSTER}");
+    apply(helm, "upgrade", &format!("{restored},restore.node=10"));
+    let (made, first) = (uid(), names(helm, "jobs"));
+    apply(
+        helm,
+        "upgrade",
+        &format!("{restored},restore.node=10,restore.args={{--to-index=7}}"),
+    );
+    assert_ne!(names(helm, "jobs"), first, "other options make another job");
+    assert_eq!(names(helm, "pods"), "");
+    apply(helm, "upgrade", &restored);
+    pods(helm, 7).await;
+    assert_eq!(uid(), made);
+    assert!(!names(helm, "jobs").contains("fill"));
+
     // The server does warn if there is a reason.
-    let as_root = helm.release("upgrade", &format!("{grown},podSecurityContext.runAsUser=0"));
+    let as_root = helm.release(
+        "upgrade --no-hooks",
+        &format!("{restored},podSecurityContext.runAsUser=0"),
+    );
     assert!(
         as_root.stderr.contains("Warning: would violate PodSecurity"),
         "{}",
         as_root.stderr
     );
+}
 
+fn claims_outlast_the_release(helm: &Helm) {
     // A claim without an owner is not collected.
     helm.succeed("helm", &["uninstall", "holdfast"]);
-    let left = get(&helm, "statefulsets,persistentvolumeclaims");
+    let left = get(helm, "statefulsets,persistentvolumeclaims");
     let is_kept = |claim: &&Value| list(&claim["metadata"]["ownerReferences"]).is_empty();
     assert_eq!(
         (
@@ -199,4 +294,17 @@ async fn an_api_server_accepts_an_installation_and_an_upgrade() {
         ),
         (7, 7)
     );
+    refuses(
+        helm,
+        "install",
+        &format!("{GROWN},{RENAMED}"),
+        "must keep the name c",
+    );
+    refuses(
+        helm,
+        "install",
+        &format!("{GROWN},regions.eu.groups.c.firstId=31"),
+        "no group uses (data-holdfast-c-30)",
+    );
+    apply(helm, "install", &format!("{GROWN},{NEW_CLUSTER}"));
 }

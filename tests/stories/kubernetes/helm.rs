@@ -18,6 +18,8 @@ pub(super) const TWO_REGIONS: &str = concat!(
     env!("CARGO_MANIFEST_DIR"),
     "/stories/kubernetes/regions.yaml"
 );
+/// The values that a restored or recovered cluster changes.
+pub(super) const NEW_CLUSTER: &str = "clusterId=0e7a1c52-3b9d-4c6e-8f10-2a4b6c8d0e1f,dataDirectory=data-2";
 pub(super) const NAMESPACE: &str = "accounts";
 /// What the tools show to the API server.
 pub(super) const TOKEN: &str = "made-up";
@@ -94,17 +96,16 @@ impl Helm {
         succeeded(self.run(program, args))
     }
 
-    /// Runs `helm VERB` with the values, changed by `set`.
+    /// Runs `helm VERB` with the values, changed by `set`. Options may follow the verb.
     pub(super) fn release(&self, verb: &str, set: &str) -> CommandOutput {
-        self.run(
-            "helm",
-            &[verb, "holdfast", CHART, "--values", self.values, "--set", set],
-        )
+        let mut args: Vec<&str> = verb.split(' ').collect();
+        args.extend(["holdfast", CHART, "--values", self.values, "--set", set]);
+        self.run("helm", &args)
     }
 
     /// The objects that the chart renders. kubectl turns them into JSON, without a server.
-    pub(super) fn render(&self, set: &str) -> Vec<Value> {
-        let file = self.write("rendered.yaml", &succeeded(self.release("template", set)).stdout);
+    pub(super) fn render(&self, verb: &str, set: &str) -> Vec<Value> {
+        let file = self.write("rendered.yaml", &succeeded(self.release(verb, set)).stdout);
         let args = [
             "annotate",
             "--local",

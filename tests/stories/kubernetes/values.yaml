@@ -11,7 +11,7 @@ leaderZones: [eu-b, eu-a]
 tls:
   issuerRef: { kind: Issuer, name: holdfast-ca }
 rootKey: { secret: keys }
-backup: { bucket: s3://backups/holdfast, keySecret: keys, environmentSecret: bucket }
+backup: { bucket: s3://backups/holdfast, keySecret: keys, environmentSecret: bucket, verify: { schedule: "0 3 * * 0" } }
 config:
   limits: { memory_budget_mib: 512, worker_threads: 2 }
   disk: { reserve_mib: 16, ballast_mib: 0 }
@@ -22,3 +22,12 @@ networkPolicy:
   metrics:
     - namespaceSelector: { matchLabels: { kubernetes.io/metadata.name: monitoring } }
 monitoring: { enabled: true, labels: { release: prometheus } }
+podLabels: { team: identity }
+extraEnv: [{ name: TZ, value: UTC }]
+extraVolumes: [{ name: agent, emptyDir: {} }]
+extraVolumeMounts: [{ name: agent, mountPath: /run/agent }]
+sidecars:
+  - name: agent
+    image: registry.example/agent
+    securityContext: &restricted { allowPrivilegeEscalation: false, capabilities: { drop: [ALL] } }
+initContainers: [{ name: prepare, image: registry.example/agent, securityContext: *restricted }]

@@ -1,29 +1,28 @@
 {{/*
-Takes the root context, the layout and a group. Gives the group's node.toml. A pod adds its id and
-its host through the environment.
+Takes the root context, the layout and a group or one of its nodes. Gives the group's node.toml. A pod
+adds its id and its host through the environment.
 */}}
 {{- define "holdfast.config" -}}
 {{- $values := (index . 0).Values -}}
 {{- $layout := index . 1 -}}
 {{- $group := index . 2 -}}
-{{- /* Spares are asked, too, because they may have become voters. */ -}}
+{{- /* All nodes are asked: a spare may have become a voter, and a replica may have the last copy. */ -}}
 {{- $join := list -}}
 {{- $defaults := dict -}}
 {{- range $layout.nodes -}}
-  {{- if ne .role "replica" }}{{ $join = append $join (printf "%s:7300" .host) }}{{ end -}}
+  {{- $join = append $join (printf "%s:7300" .host) -}}
   {{- if eq .role "spare" }}{{ $defaults = dict "replace_after_s" 1800 }}{{ end -}}
 {{- end -}}
-{{- /* The data is below the mount point, because the node may not change the mode of that. */ -}}
 {{- $own := dict
-  "node" (dict "data_dir" "/var/lib/holdfast/data" "zone" $group.zone "region" $layout.region "read_replica" (eq $group.role "replica"))
+  "node" (dict "data_dir" $layout.dataDir "zone" $group.zone "region" $layout.region "read_replica" (eq $group.role "replica"))
   "cluster" (dict "id" $values.clusterId "join" $join)
   "listen" (dict "client" "0.0.0.0:7100" "admin" "0.0.0.0:7200" "peer" "0.0.0.0:7300" "metrics" "0.0.0.0:7400")
   "tls" (dict "cert" "/etc/holdfast/tls.crt" "key" "/etc/holdfast/tls.key" "ca" "/etc/holdfast/ca.crt")
   "automation" (dict "voters" (len $layout.voters) "leader_zones" $values.leaderZones "rebuild_empty" $values.rebuildEmpty)
 -}}
 {{- if $values.rootKey.secret }}{{ $_ := set $own "root_key" (dict "file" "/etc/holdfast/root.key") }}{{ end -}}
-{{- if or $values.backup.bucket $values.backup.claim -}}
-  {{- $_ := set $own "backup" (dict "place" ($values.backup.bucket | default "/mnt/backups")) -}}
+{{- if $layout.backupPlace -}}
+  {{- $_ := set $own "backup" (dict "place" $layout.backupPlace) -}}
   {{- if $values.backup.keySecret }}{{ $_ := set $own.backup "key_file" "/etc/holdfast/backup.key" }}{{ end -}}
 {{- end -}}
 {{- $sections := dict "automation" $defaults -}}
@@ -36,7 +35,7 @@ its host through the environment.
 {{- range $section, $settings := $values.config -}}
   {{- range $name, $_ := $settings -}}
     {{- $setting := printf "%s.%s" $section $name -}}
-    {{- if or (hasKey (get $own $section | default dict) $name) (has $setting (list "node.id" "node.host" "cluster.initial_members")) -}}
+    {{- if or (hasKey (get $own $section | default dict) $name) (has $setting (list "node.id" "node.host" "cluster.initial_members" "cluster.found")) -}}
       {{- fail (printf "remove config.%s: the chart sets it from its other values" $setting) -}}
     {{- end -}}
   {{- end -}}

@@ -1,10 +1,11 @@
 {{- /* Spares share the budget of the voters, because they may have become voters. */ -}}
 {{- $layout := include "holdfast.layout" . | fromJson }}
-{{- $components := list }}
-{{- range dig $layout.region "groups" dict .Values.regions }}
-  {{- $components = append $components (ternary "replica" "quorum" (eq .role "replica")) }}
+{{- $counts := dict }}
+{{- range $layout.local }}
+  {{- $component := ternary "replica" "quorum" (eq .role "replica") }}
+  {{- $_ := set $counts $component (add1 (get $counts $component | default 0)) }}
 {{- end }}
-{{- range uniq $components }}
+{{- range keys $counts | sortAlpha }}
 ---
 apiVersion: policy/v1
 kind: PodDisruptionBudget
@@ -12,7 +13,8 @@ metadata:
   name: {{ $.Release.Name }}-{{ . }}
   labels: {{- include "holdfast.labels" $ | nindent 4 }}
 spec:
-  maxUnavailable: 1
+  # maxUnavailable would overlook a group without any pod, as while its volume is replaced.
+  minAvailable: {{ sub (get $counts .) 1 }}
   selector:
     matchLabels: {{- include "holdfast.selector" $ | nindent 6 }}
       app.kubernetes.io/component: {{ . }}

@@ -20,6 +20,9 @@ kind: Service
 metadata:
   name: {{ .Release.Name }}
   labels: {{- include "holdfast.labels" . | nindent 4 }}
+  {{- with .Values.serviceAnnotations }}
+  annotations: {{- toYaml . | nindent 4 }}
+  {{- end }}
 spec:
   selector: {{- include "holdfast.selector" . | nindent 4 }}
   ports:
@@ -45,6 +48,10 @@ spec:
         - ipBlock: { cidr: {{ quote . }} }
         {{- end }}
         {{- end }}
+    - ports: [{ port: 7200 }]
+      from:
+        - podSelector:
+            matchLabels: {{- include "holdfast.jobSelector" . | nindent 14 }}
     {{- /* A rule with an empty `from` would admit everyone. */}}
     {{- range $who, $port := dict "clients" 7100 "operators" 7200 "metrics" 7400 }}
     {{- with get $.Values.networkPolicy $who }}

@@ -1,6 +1,7 @@
 //! `holdfast cluster …`: one file per command.
 
 mod add_learner;
+mod check;
 mod drain;
 mod forget;
 mod init;
@@ -32,6 +33,7 @@ pub(crate) enum Cluster {
     Remove(remove::Remove),
     Replace(replace::Replace),
     SetAddresses(set_addresses::SetAddresses),
+    Check(check::Check),
     Transfer(transfer::Transfer),
     Drain(drain::Drain),
     Upgrade(upgrade::Upgrade),
@@ -50,6 +52,7 @@ pub(crate) async fn run(command: &Cluster, global: &Global) -> Result<(), Failur
         Cluster::Remove(remove) => remove::run(remove, global).await,
         Cluster::Replace(replace) => replace::run(replace, global).await,
         Cluster::SetAddresses(set) => set_addresses::run(set, global).await,
+        Cluster::Check(check) => check::run(check, global).await,
         Cluster::Transfer(transfer) => transfer::run(transfer, global).await,
         Cluster::Drain(drain) => drain::run(drain, global).await,
         Cluster::Upgrade(upgrade) => upgrade::run(upgrade, global).await,

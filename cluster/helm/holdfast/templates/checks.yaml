@@ -1,0 +1,39 @@
+{{- /* What only the program can check. If one of these hooks fails, Helm changes nothing. */ -}}
+{{- $layout := include "holdfast.layout" . | fromJson }}
+{{- $changes := include "holdfast.changes" (list . $layout) | fromJson }}
+{{- $members := list "cluster" "check" "--id" .Values.clusterId }}
+{{- range $layout.nodes }}{{ $members = append $members .host }}{{ end }}
+{{- /* A rollback renders nothing. It runs the stored hooks of the revision that it goes back to. */}}
+{{- $jobs := dict "members" (dict "args" $members "hook" (ternary "pre-upgrade,pre-rollback" "pre-rollback" $changes.removesPods)) }}
+{{- if .Release.IsUpgrade }}
+{{- $node := first $layout.local }}
+{{- /* No group has a dot in its name. */}}
+{{- $configMap := printf "%s.settings" .Release.Name }}
+{{- $args := list "serve" "--check-config" "--config" "/etc/holdfast/node.toml" }}
+{{- $_ := set $jobs "settings" (dict "args" $args "hook" "pre-upgrade" "node" $node "configMap" $configMap) }}
+---
+apiVersion: v1
+kind: ConfigMap
+metadata:
+  name: {{ $configMap }}
+  labels: {{- include "holdfast.labels" . | nindent 4 }}
+  annotations:
+    helm.sh/hook: pre-upgrade
+    helm.sh/hook-weight: "-1"
+    helm.sh/hook-delete-policy: before-hook-creation,hook-succeeded
+data:
+  node.toml: | {{- include "holdfast.config" (list . $layout $node) | trim | nindent 4 }}
+{{- end }}
+{{- range $name, $job := $jobs }}
+---
+apiVersion: batch/v1
+kind: Job
+metadata:
+  name: {{ $.Release.Name }}-{{ $name }}
+  labels: {{- include "holdfast.labels" $ | nindent 4 }}
+  annotations:
+    helm.sh/hook: {{ $job.hook }}
+    helm.sh/hook-delete-policy: before-hook-creation,hook-succeeded
+    helm.sh/hook-output-log-policy: hook-failed
+spec: {{- include "holdfast.job" (list $ $layout $job) | nindent 2 }}
+{{- end }}
