@@ -1,10 +1,17 @@
 package dev.holdfast.kafka;
 
+import dev.holdfast.Holdfast;
+import dev.holdfast.HoldfastException;
+import dev.holdfast.v1.WatchAccountsRequest;
+import java.time.Duration;
 import java.util.List;
 import java.util.Map;
+import org.apache.kafka.common.config.Config;
 import org.apache.kafka.common.config.ConfigDef;
+import org.apache.kafka.common.config.ConfigException;
 import org.apache.kafka.connect.connector.Task;
 import org.apache.kafka.connect.errors.ConnectException;
+import org.apache.kafka.connect.source.ConnectorTransactionBoundaries;
 import org.apache.kafka.connect.source.ExactlyOnceSupport;
 import org.apache.kafka.connect.source.SourceConnector;
 
@@ -25,10 +32,45 @@ public final class HoldfastSourceConnector extends SourceConnector {
     return Options.DEFINITION;
   }
 
+  /** Opens the feed once, which needs the right addresses, realm and role. */
+  @Override
+  public Config validate(Map<String, String> given) {
+    Config config = super.validate(given);
+    if (config.configValues().stream().anyMatch(one -> !one.errorMessages().isEmpty())) {
+      return config;
+    }
+    try (Holdfast holdfast = new Options(given).connect(Destination.FIRST_CONSUMER)) {
+      holdfast
+          .withTimeout(Duration.ofSeconds(10))
+          .watch(WatchAccountsRequest.getDefaultInstance())
+          .close();
+    } catch (HoldfastException | ConfigException error) {
+      String setting = settingOf(error);
+      config.configValues().stream()
+          .filter(one -> one.name().equals(setting))
+          .forEach(one -> one.addErrorMessage(setting + ": " + error.getMessage()));
+    }
+    return config;
+  }
+
+  private static String settingOf(RuntimeException error) {
+    if (error instanceof HoldfastException.Denied) {
+      return "holdfast.tls.cert";
+    }
+    return error instanceof HoldfastException refusal && refusal.reason().startsWith("REALM_")
+        ? Options.REALM
+        : Options.ENDPOINTS;
+  }
+
+  @Override
+  public ConnectorTransactionBoundaries canDefineTransactionBoundaries(Map<String, String> given) {
+    return ConnectorTransactionBoundaries.SUPPORTED;
+  }
+
   @Override
   public void start(Map<String, String> given) {
     // This checks the addresses and the TLS files, and calls no node.
-    new Options(given).connect().close();
+    new Options(given).connect(Destination.FIRST_CONSUMER).close();
     properties = given;
   }
 

@@ -29,9 +29,10 @@ import org.slf4j.LoggerFactory;
 /**
  * Follows the feed from the cursor that Connect has stored, or else from a snapshot.
  *
- * <p>Each poll returns whole messages. Connect ends a transaction only after a poll, so the cursor
- * that it commits matches the records. The task acknowledges only cursors that it has read back
- * from Connect's store, so a receipt never counts a record that Kafka may still lose.
+ * <p>Each poll returns whole messages. The task ends a transaction with the last record of a poll,
+ * so the cursor that Connect commits matches the records. The task acknowledges only cursors that
+ * it has read back from Connect's store, so a receipt never counts a record that Kafka may still
+ * lose.
  */
 public final class HoldfastSourceTask extends SourceTask {
   private static final Logger LOG = LoggerFactory.getLogger(HoldfastSourceTask.class);
@@ -45,7 +46,12 @@ public final class HoldfastSourceTask extends SourceTask {
   private Options options;
   private Holdfast holdfast;
   private ScheduledExecutorService acknowledger;
+  private Destination destination;
   private Records records;
+
+  /** What ends the task, once the messages before it are in Kafka. */
+  private ConnectException failure;
+
   private WatchAccountsRequest request;
   private volatile Responses<WatchAccountsResponse> changes;
   private CompletableFuture<Optional<WatchAccountsResponse>> next;
@@ -61,17 +67,25 @@ public final class HoldfastSourceTask extends SourceTask {
   @Override
   public void start(Map<String, String> properties) {
     options = new Options(properties);
-    holdfast = options.connect();
+
     Map<String, Object> offset = storedOffset();
+    destination = Destination.of(options, offset);
+    holdfast = options.connect(destination.consumer());
     records = new Records(options, offset);
+    ByteString cursor = destination.cursorIn(offset);
+    LOG.info(
+        "the consumer {} stands for the topics {}.*", destination.consumer(), destination.prefix());
+    if (context.transactionContext() == null) {
+      LOG.warn("without transaction.boundary=connector, changes may come twice after a stop");
+    }
     var start =
         WatchAccountsRequest.newBuilder()
             .setIncludeAccounts(true)
-            .setConsumer(options.getString(Options.CONSUMER));
+            .setConsumer(destination.consumer());
     request =
-        (offset == null
+        (cursor.isEmpty()
                 ? start.setSnapshot(SnapshotStart.getDefaultInstance())
-                : start.setCursor(Records.cursorOf(offset)))
+                : start.setCursor(cursor))
             .build();
     acknowledger =
         Executors.newSingleThreadScheduledExecutor(
@@ -83,6 +97,9 @@ public final class HoldfastSourceTask extends SourceTask {
 
   @Override
   public List<SourceRecord> poll() throws InterruptedException {
+    if (failure != null) {
+      throw failure;
+    }
     List<WatchAccountsResponse> messages = new ArrayList<>();
     try {
       if (changes == null) {
@@ -94,24 +111,36 @@ public final class HoldfastSourceTask extends SourceTask {
       if (stopped) {
         return null;
       }
-      if (!error.isRetryable()) {
-        throw new ConnectException(
-            error.getMessage()
-                + (error.reason().equals("CURSOR_EXPIRED")
-                    ? "; stop the connector, delete its offsets and resume it, to begin with a"
-                        + " snapshot"
-                    : ""),
-            error);
+      if (error.isRetryable()) {
+        LOG.warn("waiting for Holdfast: {}", error.getMessage());
+        TimeUnit.NANOSECONDS.sleep(POLL_NS);
+      } else {
+        failure = new ConnectException(error.getMessage() + advice(error), error);
       }
-      LOG.warn("waiting for Holdfast: {}", error.getMessage());
-      TimeUnit.NANOSECONDS.sleep(POLL_NS);
     }
     boolean idle = messages.stream().allMatch(message -> message.getChangesCount() == 0);
     if (messages.isEmpty() || idle && System.nanoTime() - positionDueNs < 0) {
       return null;
     }
     positionDueNs = System.nanoTime() + IDLE_POSITION_NS;
-    return records.of(messages);
+    List<SourceRecord> polled = records.of(messages);
+    if (context.transactionContext() != null) {
+      // A task that is stopped would commit a part of a batch, but never gets to this record.
+      context.transactionContext().commitTransaction(polled.get(polled.size() - 1));
+    }
+    return polled;
+  }
+
+  private String advice(HoldfastException error) {
+    return switch (error.reason()) {
+      case "CURSOR_EXPIRED" ->
+          "; stop the connector, delete its offsets and resume it, to begin with a snapshot";
+      case "REALM_DELETED", "REALM_NOT_FOUND" ->
+          "; restart the task if the realm comes back. If it was erased on purpose, check that "
+              + destination.prefix()
+              + ".accounts has only tombstones, and delete the connector";
+      default -> "";
+    };
   }
 
   @Override
@@ -170,7 +199,7 @@ public final class HoldfastSourceTask extends SourceTask {
 
   private void acknowledgeStored() {
     try {
-      acknowledge(Records.cursorOf(storedOffset()));
+      acknowledge(destination.cursorIn(storedOffset()));
     } catch (RuntimeException error) {
       // An exception would cancel all later runs.
       if (!stopped) {
@@ -181,13 +210,19 @@ public final class HoldfastSourceTask extends SourceTask {
 
   private void acknowledge(ByteString cursor) {
     if (!cursor.equals(acknowledged)) {
-      holdfast.call(
-          PrivacyServiceGrpc.getAcknowledgeChangesMethod(),
-          AcknowledgeChangesRequest.newBuilder()
-              .setParent(holdfast.realmName())
-              .setConsumer(request.getConsumer())
-              .setCursor(cursor)
-              .build());
+      String gap =
+          holdfast
+              .call(
+                  PrivacyServiceGrpc.getAcknowledgeChangesMethod(),
+                  AcknowledgeChangesRequest.newBuilder()
+                      .setParent(holdfast.realmName())
+                      .setConsumer(request.getConsumer())
+                      .setCursor(cursor)
+                      .build())
+              .getGap();
+      if (!gap.isEmpty()) {
+        LOG.warn("erasure receipts wait: {}", gap);
+      }
       acknowledged = cursor;
     }
   }

@@ -5,6 +5,7 @@ import dev.holdfast.Settings;
 import java.util.HashMap;
 import java.util.Locale;
 import java.util.Map;
+import java.util.Objects;
 import org.apache.kafka.common.config.AbstractConfig;
 import org.apache.kafka.common.config.ConfigDef;
 import org.apache.kafka.common.config.ConfigDef.Importance;
@@ -17,6 +18,7 @@ final class Options extends AbstractConfig {
   static final String REALM = "holdfast.realm";
   static final String CONSUMER = "holdfast.consumer";
   static final String PREFIX = "topic.prefix";
+  static final String RECORD_BYTES_MAX = "record.bytes.max";
   static final String ACKNOWLEDGE_MS = "acknowledge.interval.ms";
 
   static final ConfigDef DEFINITION =
@@ -31,10 +33,15 @@ final class Options extends AbstractConfig {
           .define(
               CONSUMER,
               Type.STRING,
-              "kafka",
-              matching("[a-z0-9_-]{1,63}"),
+              null,
+              (name, value) -> {
+                if (value != null) {
+                  matching("[a-z0-9_-]{1,63}").ensureValid(name, value);
+                }
+              },
               Importance.MEDIUM,
-              "The connector's name in Holdfast's status, metrics and erasure receipts.")
+              "The connector's name in Holdfast's status, metrics and erasure receipts."
+                  + " The default follows from the connector's name and the prefix.")
           .define(
               "holdfast.zone",
               Type.STRING,
@@ -80,6 +87,18 @@ final class Options extends AbstractConfig {
               Importance.HIGH,
               "The topics are PREFIX.accounts, PREFIX.changes and PREFIX.position.")
           .define(
+              RECORD_BYTES_MAX,
+              Type.INT,
+              null,
+              (name, value) -> {
+                if (value != null) {
+                  ConfigDef.Range.atLeast(64 << 10).ensureValid(name, value);
+                }
+              },
+              Importance.LOW,
+              "A larger account comes without its attributes."
+                  + " Default: producer.override.max.request.size, or 1 MiB.")
+          .define(
               ACKNOWLEDGE_MS,
               Type.LONG,
               10_000L,
@@ -91,14 +110,21 @@ final class Options extends AbstractConfig {
     super(DEFINITION, properties, false);
   }
 
-  Holdfast connect() {
+  int recordBytesMax() {
+    Object producer = originals().getOrDefault("producer.override.max.request.size", 1 << 20);
+    return Objects.requireNonNullElse(
+        getInt(RECORD_BYTES_MAX), Integer.valueOf(producer.toString().strip()));
+  }
+
+  Holdfast connect(String caller) {
     Map<String, String> variables = new HashMap<>();
     values()
         .forEach(
             (name, value) ->
-                variables.put(name.toUpperCase(Locale.ROOT).replace('.', '_'), value.toString()));
+                variables.put(
+                    name.toUpperCase(Locale.ROOT).replace('.', '_'), Objects.toString(value, "")));
     try {
-      return Settings.from(variables).caller(getString(CONSUMER)).connect();
+      return Settings.from(variables).caller(caller).connect();
     } catch (IllegalArgumentException invalid) {
       throw new ConfigException(invalid.getMessage());
     }

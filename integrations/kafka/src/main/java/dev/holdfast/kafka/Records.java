@@ -13,8 +13,11 @@ import java.util.List;
 import java.util.Map;
 import java.util.Set;
 import org.apache.kafka.connect.data.Schema;
+import org.apache.kafka.connect.data.Struct;
 import org.apache.kafka.connect.errors.ConnectException;
 import org.apache.kafka.connect.source.SourceRecord;
+import org.slf4j.Logger;
+import org.slf4j.LoggerFactory;
 
 /**
  * Turns messages of the feed into the records of one poll.
@@ -24,6 +27,13 @@ import org.apache.kafka.connect.source.SourceRecord;
  * topic of its own. It also stores the cursor of an idle stream, which would otherwise expire.
  */
 final class Records {
+  static final String OMITTED = "holdfast.attributes_omitted";
+
+  private static final Logger LOG = LoggerFactory.getLogger(Records.class);
+
+  /** Room for the key, and for the schema that a converter may add. */
+  private static final int ENVELOPE_BYTES = 16 << 10;
+
   private static final Schema ACCOUNT = Structs.schemaOf(Account.getDescriptor(), Set.of());
 
   /** Changes outlive a purge, so they have no values of the account. */
@@ -34,6 +44,8 @@ final class Records {
       Structs.schemaOf(WatchAccountsResponse.getDescriptor(), Set.of("changes", "from_leader"));
 
   private final Map<String, String> partition;
+  private final Destination destination;
+  private final int accountBytesMax;
   private final String realm;
   private final String accountsTopic;
   private final String changesTopic;
@@ -46,6 +58,8 @@ final class Records {
     accountsTopic = options.getString(Options.PREFIX) + ".accounts";
     changesTopic = options.getString(Options.PREFIX) + ".changes";
     positionTopic = options.getString(Options.PREFIX) + ".position";
+    destination = Destination.of(options, stored);
+    accountBytesMax = options.recordBytesMax() - ENVELOPE_BYTES;
     offset = stored;
   }
 
@@ -79,11 +93,26 @@ final class Records {
             records.add(
                 account.getState() == AccountState.ACCOUNT_STATE_DELETED
                     ? record(accountsTopic, id, null, null)
-                    : record(accountsTopic, id, ACCOUNT, Structs.of(ACCOUNT, account))));
+                    : account(id, account)));
     WatchAccountsResponse last = messages.get(messages.size() - 1);
-    offset = Map.of("cursor", Base64.getEncoder().encodeToString(last.getCursor().toByteArray()));
+    offset = destination.offset(last.getCursor());
     records.add(record(positionTopic, realm, POSITION, Structs.of(POSITION, last)));
     return records;
+  }
+
+  /** A record that Kafka refuses would hold up all later changes and tombstones. */
+  private SourceRecord account(String id, Account account) {
+    Struct value = Structs.of(ACCOUNT, account);
+    SourceRecord record = record(accountsTopic, id, ACCOUNT, value);
+    if (Structs.jsonBytesMax(value) > accountBytesMax) {
+      LOG.warn(
+          "{} exceeds {}, so its attributes are left out",
+          account.getName(),
+          Options.RECORD_BYTES_MAX);
+      value.put("attributes", null);
+      record.headers().addBoolean(OMITTED, true);
+    }
+    return record;
   }
 
   private SourceRecord record(String topic, String key, Schema schema, Object value) {

@@ -8,6 +8,7 @@ import com.google.protobuf.MapEntry;
 import com.google.protobuf.Message;
 import com.google.protobuf.Timestamp;
 import dev.holdfast.Values;
+import java.util.Collection;
 import java.util.Date;
 import java.util.LinkedHashMap;
 import java.util.List;
@@ -90,5 +91,40 @@ final class Structs {
       return constant.getName();
     }
     return value instanceof ByteString bytes ? bytes.toByteArray() : value;
+  }
+
+  /** An upper bound of a value's size in JSON, which is the longest of the usual formats. */
+  static long jsonBytesMax(Object value) {
+    long bytes = 3;
+    if (value instanceof String text) {
+      for (int at = 0; at < text.length(); at++) {
+        bytes += jsonBytesMax(text.charAt(at));
+      }
+    } else if (value instanceof Struct struct) {
+      for (Field field : struct.schema().fields()) {
+        bytes += field.name().length() + 3 + jsonBytesMax(struct.get(field));
+      }
+    } else if (value instanceof Map<?, ?> map) {
+      bytes += jsonBytesMax(map.keySet()) + jsonBytesMax(map.values());
+    } else if (value instanceof Collection<?> all) {
+      for (Object one : all) {
+        bytes += jsonBytesMax(one);
+      }
+    } else if (value instanceof byte[] raw) {
+      bytes += (raw.length + 2L) / 3 * 4;
+    } else {
+      bytes += value == null ? 2 : 24;
+    }
+    return bytes;
+  }
+
+  private static int jsonBytesMax(char unit) {
+    if (unit < ' ' || Character.isSurrogate(unit)) {
+      return 6;
+    }
+    if (unit >= 0x800) {
+      return 3;
+    }
+    return unit >= 0x80 || unit == '"' || unit == '\\' ? 2 : 1;
   }
 }

@@ -2,6 +2,7 @@ package dev.holdfast.kafka;
 
 import com.fasterxml.jackson.databind.JsonNode;
 import com.fasterxml.jackson.databind.ObjectMapper;
+import com.fasterxml.jackson.databind.node.ObjectNode;
 import dev.holdfast.testing.Cluster;
 import dev.holdfast.testing.Processes;
 import java.io.File;
@@ -119,6 +120,31 @@ final class Kafka {
 
   void shell(String script) throws Exception {
     processes.run(Map.of(), List.of("bash", "-ec", script.replace("127.0.0.1:8083", rest)));
+  }
+
+  /** Saves the page's configuration with these changes, and returns Connect's answer. */
+  String configure(String connector, Map<String, String> changes) throws Exception {
+    ObjectNode config =
+        (ObjectNode) JSON.readTree(processes.directory().resolve("holdfast.json").toFile());
+    changes.forEach(config::put);
+    return processes.run(
+        Map.of(),
+        List.of(
+            "curl",
+            "-sS",
+            "-X",
+            "PUT",
+            "-H",
+            "Content-Type: application/json",
+            "-d",
+            config.toString(),
+            "http://" + rest + "/connectors/" + connector + "/config"));
+  }
+
+  /** Connect refuses a configuration while it rebalances. */
+  void save(String connector, Map<String, String> changes) throws InterruptedException {
+    Processes.await(
+        "the configuration", () -> JSON.readTree(configure(connector, changes)).has("config"));
   }
 
   JsonNode get(String path) throws Exception {

@@ -1,6 +1,7 @@
 package dev.holdfast.kafka;
 
 import static org.junit.jupiter.api.Assertions.assertEquals;
+import static org.junit.jupiter.api.Assertions.assertLinesMatch;
 import static org.junit.jupiter.api.Assertions.assertNull;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
@@ -24,6 +25,8 @@ import java.util.concurrent.atomic.AtomicBoolean;
 import java.util.stream.IntStream;
 import java.util.stream.LongStream;
 import org.apache.kafka.clients.consumer.KafkaConsumer;
+import org.junit.jupiter.api.AfterAll;
+import org.junit.jupiter.api.BeforeAll;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.io.CleanupMode;
 import org.junit.jupiter.api.io.TempDir;
@@ -37,87 +40,159 @@ class KafkaIT {
   /** The revision in the last record of each account. Null after a tombstone. */
   private final Map<String, Long> current = new HashMap<>();
 
+  @TempDir(cleanup = CleanupMode.ON_SUCCESS)
+  static Path directory;
+
+  private static Processes processes;
+  private static Cluster cluster;
+  private static Kafka kafka;
+  private static Holdfast holdfast;
+
+  @BeforeAll
+  static void start() throws Exception {
+    processes = new Processes(directory);
+    cluster = new Cluster(processes, 3, Cluster.With.ROOT_KEY);
+    kafka = new Kafka(processes, cluster);
+    holdfast = cluster.settings().connect();
+  }
+
+  @AfterAll
+  static void stop() {
+    processes.close();
+    if (holdfast != null) {
+      holdfast.close();
+    }
+  }
+
   @Test
-  void eachChangeArrivesOnceWhileWorkerAndLeaderAreKilled(
-      @TempDir(cleanup = CleanupMode.ON_SUCCESS) Path directory) throws Exception {
-    try (Processes processes = new Processes(directory)) {
-      Cluster cluster = new Cluster(processes, 3, Cluster.With.ROOT_KEY);
-      Kafka kafka = new Kafka(processes, cluster);
-      try (Holdfast holdfast = cluster.settings().connect()) {
-        Accounts accounts = holdfast.accounts();
-        IntStream.range(0, ACCOUNTS)
-            .mapToObj(
-                at -> accounts.createAsync("a" + at, draft -> draft.email(at + "@example.com")))
-            .toList()
-            .forEach(CompletableFuture::join);
-        kafka.runPage("holdfast.json");
-        try (var copies = kafka.consumer("holdfast.accounts")) {
-          Processes.await("the snapshot", () -> read(copies) && current.size() == ACCOUNTS);
+  void eachChangeArrivesOnceWhileWorkerAndLeaderAreKilled() throws Exception {
+    Accounts accounts = holdfast.accounts();
+    IntStream.range(0, ACCOUNTS)
+        .mapToObj(at -> accounts.createAsync("a" + at, draft -> draft.email(at + "@example.com")))
+        .toList()
+        .forEach(CompletableFuture::join);
+    kafka.runPage("holdfast.json");
+    try (var copies = kafka.consumer("holdfast.accounts")) {
+      Processes.await("the snapshot", () -> read(copies) && current.size() == ACCOUNTS);
 
-          AtomicBoolean enough = new AtomicBoolean();
-          var writer =
-              CompletableFuture.runAsync(
-                  () -> {
-                    for (long count = 0; !enough.get(); count++) {
-                      long value = count;
-                      accounts.update("a" + count % ACCOUNTS, draft -> draft.set("count", value));
-                    }
-                  },
-                  work -> new Thread(work).start());
-          try (var changes = kafka.consumer("holdfast.changes")) {
-            awaitMore(changes);
-            cluster.start(cluster.killLeader());
-            awaitMore(changes);
-            Processes.kill(kafka.worker);
-            cluster.start(cluster.killLeader());
+      AtomicBoolean enough = new AtomicBoolean();
+      var writer =
+          CompletableFuture.runAsync(
+              () -> {
+                for (long count = 0; !enough.get(); count++) {
+                  long value = count;
+                  accounts.update("a" + count % ACCOUNTS, draft -> draft.set("count", value));
+                }
+              },
+              work -> new Thread(work).start());
+      try (var changes = kafka.consumer("holdfast.changes")) {
+        awaitMore(changes);
+        cluster.start(cluster.killLeader());
+        awaitMore(changes);
+        Processes.kill(kafka.worker);
+        cluster.start(cluster.killLeader());
 
-            // While the worker is away, a receipt has to wait for it.
-            accounts.create("erased", draft -> draft.email("erased@example.com"));
-            cluster.command("account", "purge", "erased", "--actor", "test", "--reason", "asked");
-            assertEquals(List.of("kafka"), receipt(holdfast).getPendingConsumersList());
-            kafka.startWorker();
-            Processes.await("the purge", () -> read(changes) && revisions.containsKey("erased"));
-            awaitMore(changes);
-            enough.set(true);
-            writer.join();
+        // While the worker is away, a receipt has to wait for it.
+        accounts.create("erased", draft -> draft.email("erased@example.com"));
+        cluster.command("account", "purge", "erased", "--actor", "test", "--reason", "asked");
+        assertEquals(List.of("kafka"), receipt(holdfast).getPendingConsumersList());
+        kafka.startWorker();
+        Processes.await("the purge", () -> read(changes) && revisions.containsKey("erased"));
+        awaitMore(changes);
+        enough.set(true);
+        writer.join();
 
-            Map<String, Long> exported = export(cluster, directory);
-            Processes.await(
-                "the last change",
-                () ->
-                    read(changes)
-                        && exported.keySet().stream()
-                            .allMatch(
-                                id ->
-                                    exported.get(id) == 1
-                                        || revisions.get(id).contains(exported.get(id))));
-            exported.forEach(
-                (id, last) ->
-                    assertEquals(
-                        LongStream.rangeClosed(2, last).boxed().toList(),
-                        revisions.getOrDefault(id, List.of()),
-                        id));
-            assertEquals(List.of(1L, 2L), revisions.get("erased"));
-            System.out.println(
-                "changes that arrived exactly once: "
-                    + revisions.values().stream().mapToInt(List::size).sum());
+        Map<String, Long> exported = export(cluster, directory);
+        Processes.await(
+            "the last change",
+            () ->
+                read(changes)
+                    && exported.keySet().stream()
+                        .allMatch(
+                            id ->
+                                exported.get(id) == 1
+                                    || revisions.get(id).contains(exported.get(id))));
+        exported.forEach(
+            (id, last) ->
+                assertEquals(
+                    LongStream.rangeClosed(2, last).boxed().toList(),
+                    revisions.getOrDefault(id, List.of()),
+                    id));
+        assertEquals(List.of(1L, 2L), revisions.get("erased"));
+        System.out.println(
+            "changes that arrived exactly once: "
+                + revisions.values().stream().mapToInt(List::size).sum());
 
-            exported.put("erased", null);
-            Processes.await("the last account", () -> read(copies) && current.equals(exported));
-            Processes.await(
-                "the acknowledgement",
-                () -> receipt(holdfast).getAcknowledgedConsumersList().contains("kafka"));
+        exported.put("erased", null);
+        Processes.await("the last account", () -> read(copies) && current.equals(exported));
+        Processes.await(
+            "the acknowledgement",
+            () -> receipt(holdfast).getAcknowledgedConsumersList().contains("kafka"));
 
-            current.clear();
-            kafka.runPage("offsets");
-            Processes.await("a new snapshot", () -> read(copies) && current.equals(exported));
-            assertTrue(current.containsKey("erased"));
-            assertNull(current.get("erased"));
-          } finally {
-            enough.set(true);
-          }
-        }
+        current.clear();
+        kafka.runPage("offsets");
+        Processes.await("a new snapshot", () -> read(copies) && current.equals(exported));
+        assertTrue(current.containsKey("erased"));
+        assertNull(current.get("erased"));
+      } finally {
+        enough.set(true);
       }
+    }
+  }
+
+  @Test
+  void aNewPrefixGetsASnapshotAndTheReceiptWaitsForTheOldTopics() throws Exception {
+    Holdfast shop = realm("shop");
+    shop.accounts()
+        .create(
+            "large",
+            draft ->
+                IntStream.range(0, 13).forEach(at -> draft.set("note" + at, "\1".repeat(15_000))));
+    for (String prefix : List.of("before", "after")) {
+      copy("shop", prefix, Map.of("erased", 1L, "large", 1L));
+    }
+    cluster.command("account", "purge", "erased", "--reason", "asked", "--realm", "shop");
+    Processes.await("the acknowledgement", () -> receipt(shop).getAcknowledgedConsumersCount() > 0);
+    assertLinesMatch(List.of("kafka-after-.*"), receipt(shop).getAcknowledgedConsumersList());
+    assertLinesMatch(List.of("kafka-before-.*"), receipt(shop).getPendingConsumersList());
+  }
+
+  @Test
+  void aDeletedRealmEndsTheTaskWithAdvice() throws Exception {
+    realm("closed");
+    copy("closed", "closed", Map.of("erased", 1L));
+    cluster.command("realm", "delete", "closed", "--confirm", "closed", "--grace", "0s");
+    Processes.await(
+        "the end", () -> kafka.get("/connectors/closed/status").at("/tasks/0").has("trace"));
+    String status = kafka.get("/connectors/closed/status").toString();
+    assertTrue(status.contains("closed.accounts has only tombstones"), status);
+  }
+
+  @Test
+  void wrongSettingsAreRefusedOnSaving() throws Exception {
+    for (var wrong :
+        Map.of(Options.REALM, "dflt", Options.ENDPOINTS, "127.0.0.1:" + Processes.freePort())
+            .entrySet()) {
+      String answer = kafka.configure("wrong", Map.ofEntries(wrong));
+      assertTrue(answer.contains(":400") && answer.contains(wrong.getKey() + ": "), answer);
+    }
+  }
+
+  /** A new realm with the account "erased". */
+  private static Holdfast realm(String name) throws Exception {
+    cluster.command("realm", "create", name);
+    holdfast.inRealm(name).accounts().create("erased", draft -> draft.email("erased@example.com"));
+    return holdfast.inRealm(name);
+  }
+
+  /** Points the realm's connector at a prefix, and waits for these revisions there. */
+  private void copy(String realm, String prefix, Map<String, Long> expected) throws Exception {
+    kafka.save(
+        realm,
+        Map.of(Options.REALM, realm, Options.PREFIX, prefix, Options.ACKNOWLEDGE_MS, "1000"));
+    current.clear();
+    try (var copies = kafka.consumer(prefix + ".accounts")) {
+      Processes.await("the snapshot", () -> read(copies) && current.equals(expected));
     }
   }
 

@@ -1,6 +1,7 @@
 package dev.holdfast.kafka;
 
 import static org.junit.jupiter.api.Assertions.assertEquals;
+import static org.junit.jupiter.api.Assertions.assertNotEquals;
 import static org.junit.jupiter.api.Assertions.assertNull;
 import static org.junit.jupiter.api.Assertions.assertThrows;
 import static org.junit.jupiter.api.Assertions.assertTrue;
@@ -12,6 +13,7 @@ import dev.holdfast.v1.ChangeKind;
 import dev.holdfast.v1.WatchAccountsResponse;
 import java.time.Instant;
 import java.util.Date;
+import java.util.HashMap;
 import java.util.List;
 import java.util.Map;
 import org.apache.kafka.common.config.ConfigException;
@@ -87,5 +89,51 @@ class RecordsTest {
         () ->
             connector.alterOffsets(
                 CONFIG, Map.of(Map.of("realm", "default"), Map.of("cursor", "not Base64"))));
+  }
+
+  @Test
+  void aConsumerStandsForOneSetOfTopics() {
+    ByteString cursor = ByteString.copyFromUtf8("one");
+    Map<String, String> offset = Map.of("cursor", "b25l", "prefix", "old", "consumer", "lake");
+    assertEquals(offset, destination("a", "old", null, offset).offset(cursor));
+    assertEquals(cursor, destination("a", "old", "lake", offset).cursorIn(offset));
+    assertThrows(ConnectException.class, () -> destination("a", "new", "lake", offset));
+    Destination moved = destination("a", "new", null, offset);
+    assertEquals(ByteString.EMPTY, moved.cursorIn(offset));
+    assertEquals(destination("a", "new", null, null), moved);
+    assertNotEquals(destination("b", "new", null, null), moved);
+    assertTrue(destination("a", "A.".repeat(120), null, null).consumer().matches("[a-z0-9-]{63}"));
+  }
+
+  @Test
+  void anOffsetOfTheFirstReleaseKeepsItsCursorAndItsName() {
+    Map<String, String> offset = Map.of("cursor", "b25l");
+    assertEquals(new Destination("any", "kafka"), destination("a", "any", null, offset));
+    assertEquals("one", destination("a", "any", null, offset).cursorIn(offset).toStringUtf8());
+  }
+
+  @Test
+  void onlyAnAccountThatIsTooLargeLosesItsAttributes() {
+    for (String unit : List.of("a", "\1", "😀")) {
+      var message =
+          message("one", ChangeKind.CHANGE_KIND_SNAPSHOT, AccountState.ACCOUNT_STATE_ACTIVE)
+              .get(0)
+              .toBuilder();
+      message
+          .getChangesBuilder(0)
+          .getAccountBuilder()
+          .putAttributes("notes", Values.attribute(List.of(unit.repeat(195_000))));
+      SourceRecord account = records.of(List.of(message.build())).get(0);
+      assertEquals(unit.equals("a"), ((Struct) account.value()).get("attributes") != null);
+      assertEquals(unit.equals("a"), account.headers().isEmpty());
+    }
+  }
+
+  private static Destination destination(
+      String name, String prefix, String consumer, Map<String, ?> offset) {
+    Map<String, String> config = new HashMap<>(CONFIG);
+    config.putAll(Map.of("name", name, Options.PREFIX, prefix));
+    config.put(Options.CONSUMER, consumer);
+    return Destination.of(new Options(config), offset);
   }
 }
