@@ -13,6 +13,7 @@
   <properties>
     <keycloak.version>26.7.3</keycloak.version>
     <keycloak.home>${project.build.directory}/dependency/keycloak-${keycloak.version}</keycloak.home>
+    <keycloak.jars>${keycloak.home}/lib/lib/main/org.keycloak.keycloak</keycloak.jars>
   </properties>
 
   <dependencies>
@@ -40,6 +41,18 @@
       <scope>provided</scope>
     </dependency>
     <dependency>
+      <groupId>jakarta.ws.rs</groupId>
+      <artifactId>jakarta.ws.rs-api</artifactId>
+      <version>3.1.0</version>
+      <scope>provided</scope>
+    </dependency>
+    <dependency>
+      <groupId>commons-codec</groupId>
+      <artifactId>commons-codec</artifactId>
+      <version>1.21.0</version>
+      <scope>provided</scope>
+    </dependency>
+    <dependency>
       <groupId>org.bouncycastle</groupId>
       <artifactId>bcprov-jdk18on</artifactId>
       <version>1.84</version>
@@ -54,6 +67,12 @@
     <dependency>
       <groupId>org.junit.jupiter</groupId>
       <artifactId>junit-jupiter</artifactId>
+      <scope>test</scope>
+    </dependency>
+    <dependency>
+      <groupId>org.jsoup</groupId>
+      <artifactId>jsoup</artifactId>
+      <version>1.21.2</version>
       <scope>test</scope>
     </dependency>
     <dependency>
@@ -103,10 +122,10 @@
           <execution>
             <id>default-compile</id>
             <configuration>
-              <!-- The storage classes come from the same server that the tests run. -->
+              <!-- The internal classes come from the same server that the tests run. -->
               <compilerArgs combine.children="append">
                 <arg>-classpath</arg>
-                <arg>${compile.classpath}${path.separator}${keycloak.home}/lib/lib/main/org.keycloak.keycloak-model-storage-${keycloak.version}.jar</arg>
+                <arg>${compile.classpath}${path.separator}${keycloak.jars}-model-storage-${keycloak.version}.jar${path.separator}${keycloak.jars}-model-storage-private-${keycloak.version}.jar${path.separator}${keycloak.jars}-services-${keycloak.version}.jar</arg>
               </compilerArgs>
             </configuration>
           </execution>

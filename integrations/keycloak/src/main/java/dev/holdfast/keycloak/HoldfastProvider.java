@@ -3,39 +3,28 @@ package dev.holdfast.keycloak;
 import dev.holdfast.Accounts;
 import dev.holdfast.Holdfast;
 import dev.holdfast.HoldfastException;
-import dev.holdfast.Values;
 import dev.holdfast.v1.Account;
 import dev.holdfast.v1.AccountServiceGrpc;
 import dev.holdfast.v1.AccountState;
-import dev.holdfast.v1.Credential;
+import dev.holdfast.v1.GetAccountRequest;
 import dev.holdfast.v1.IdentifierKind;
 import dev.holdfast.v1.LookupAccountRequest;
 import dev.holdfast.v1.LookupAccountResponse;
-import dev.holdfast.v1.SearchAccountsRequest;
-import dev.holdfast.v1.SearchAccountsResponse;
+import java.time.Instant;
 import java.util.HashMap;
+import java.util.HashSet;
 import java.util.List;
 import java.util.Map;
-import java.util.Objects;
 import java.util.Optional;
+import java.util.Set;
 import java.util.UUID;
 import java.util.function.Supplier;
 import java.util.stream.Stream;
 import org.keycloak.component.ComponentModel;
-import org.keycloak.credential.CredentialInput;
-import org.keycloak.credential.CredentialInputUpdater;
-import org.keycloak.credential.CredentialInputValidator;
-import org.keycloak.credential.CredentialModel;
-import org.keycloak.credential.CredentialProvider;
 import org.keycloak.models.GroupModel;
 import org.keycloak.models.KeycloakSession;
-import org.keycloak.models.ModelException;
 import org.keycloak.models.RealmModel;
 import org.keycloak.models.UserModel;
-import org.keycloak.models.credential.OTPCredentialModel;
-import org.keycloak.models.credential.PasswordCredentialModel;
-import org.keycloak.policy.PasswordPolicyManagerProvider;
-import org.keycloak.policy.PolicyError;
 import org.keycloak.storage.StorageId;
 import org.keycloak.storage.UserStorageProvider;
 import org.keycloak.storage.user.UserLookupProvider;
@@ -50,38 +39,43 @@ public final class HoldfastProvider
     implements UserStorageProvider,
         UserLookupProvider,
         UserQueryMethodsProvider,
-        UserRegistrationProvider,
-        CredentialInputValidator,
-        CredentialInputUpdater {
-  private static final System.Logger LOG = System.getLogger(HoldfastProvider.class.getName());
-  private static final String PASSWORD = PasswordCredentialModel.TYPE;
-  private static final int PAGE_SIZE = 100;
+        UserRegistrationProvider {
+  final KeycloakSession session;
+  final ComponentModel model;
+  final Holdfast holdfast;
 
-  private final KeycloakSession session;
-  private final ComponentModel model;
-  private final Holdfast holdfast;
+  /** Keycloak's tables have a note of each merge before this time. */
+  final Instant followedUntil;
 
   /** The users of this request by account ID, with their changes that are not stored yet. */
   private final Map<String, HoldfastUser> users = new HashMap<>();
 
-  HoldfastProvider(KeycloakSession session, ComponentModel model, Holdfast holdfast) {
+  HoldfastProvider(
+      KeycloakSession session, ComponentModel model, Holdfast holdfast, Instant followedUntil) {
+    this.followedUntil = followedUntil;
     this.session = session;
     this.model = model;
     this.holdfast = holdfast;
   }
 
   @Override
-  public UserModel getUserById(RealmModel realm, String id) {
+  public HoldfastUser getUserById(RealmModel realm, String id) {
     String accountId = StorageId.externalId(id);
     if (users.containsKey(accountId)) {
       return users.get(accountId);
     }
-    return user(realm, valid(() -> holdfast.accounts().get(accountId)));
+    return user(realm, read(accountId));
   }
 
   @Override
   public UserModel getUserByUsername(RealmModel realm, String name) {
-    return lookup(realm, Accounts.kindOf(name), name);
+    IdentifierKind kind = Accounts.kindOf(name);
+    HoldfastUser user = lookup(realm, kind, name);
+    boolean needsUsername =
+        kind == IdentifierKind.IDENTIFIER_KIND_EMAIL && !realm.isLoginWithEmailAllowed();
+    return user != null && needsUsername && !name.equalsIgnoreCase(user.getUsername())
+        ? null
+        : user;
   }
 
   @Override
@@ -92,21 +86,27 @@ public final class HoldfastProvider
   @Override
   public UserModel addUser(RealmModel realm, String name) {
     Account account = Account.newBuilder().setAccountId(UUID.randomUUID().toString()).build();
-    HoldfastUser user = new HoldfastUser(session, realm, model, holdfast, account);
+    HoldfastUser user = new HoldfastUser(this, realm, account);
     user.setUsername(name);
+    // Keycloak does both only for the users that it stores itself.
+    user.setEnabled(false);
+    realm
+        .getRequiredActionProvidersStream()
+        .filter(action -> action.isEnabled() && action.isDefaultAction())
+        .forEach(action -> user.addRequiredAction(action.getAlias()));
     users.put(user.accountId(), user);
     return user;
   }
 
   @Override
   public boolean removeUser(RealmModel realm, UserModel user) {
-    String accountId = StorageId.externalId(user.getId());
-    HoldfastUser known = users.remove(accountId);
+    HoldfastUser known = user instanceof HoldfastUser own ? own : getUserById(realm, user.getId());
     if (known != null) {
+      users.remove(known.accountId());
       known.discard();
-    }
-    if (known == null || known.exists()) {
-      holdfast.accounts().delete(accountId);
+      if (known.exists()) {
+        holdfast.accounts().delete(known.accountId());
+      }
     }
     return true;
   }
@@ -114,49 +114,8 @@ public final class HoldfastProvider
   @Override
   public Stream<UserModel> searchForUserStream(
       RealmModel realm, Map<String, String> query, Integer first, Integer max) {
-    Map<String, String> filters = new HashMap<>(query);
-    boolean exact = Boolean.parseBoolean(filters.remove(UserModel.EXACT));
-    String enabled = filters.remove(UserModel.ENABLED);
-    String verified = filters.remove(UserModel.EMAIL_VERIFIED);
-    String search = Objects.toString(filters.remove(UserModel.SEARCH), "").replace("*", "").strip();
-    filters.remove(UserModel.INCLUDE_SERVICE_ACCOUNT);
-    Stream<UserModel> found;
-    if (!search.isEmpty()) {
-      boolean quoted = search.startsWith("\"");
-      found = search(realm, search.replace("\"", ""), quoted, "email", "username", "display_name");
-    } else if (filters.isEmpty()) {
-      found = holdfast.accounts().list(PAGE_SIZE).map(one -> user(realm, Optional.of(one)));
-    } else {
-      // One filter finds the candidates, and the others narrow them down.
-      String name =
-          Stream.of(UserModel.EMAIL, UserModel.USERNAME)
-              .filter(filters::containsKey)
-              .findFirst()
-              .orElse(filters.keySet().iterator().next());
-      String attribute = HoldfastUser.attributeNames(model).get(name);
-      if (attribute == null && !name.equals(UserModel.EMAIL) && !name.equals(UserModel.USERNAME)) {
-        return Stream.empty();
-      }
-      found =
-          search(
-              realm,
-              filters.remove(name),
-              exact,
-              attribute == null ? name : "attributes." + attribute);
-    }
-    return found
-        .filter(Objects::nonNull)
-        .distinct()
-        .filter(user -> enabled == null || user.isEnabled() == Boolean.parseBoolean(enabled))
-        .filter(
-            user -> verified == null || user.isEmailVerified() == Boolean.parseBoolean(verified))
-        .filter(
-            user ->
-                filters.entrySet().stream()
-                    .allMatch(
-                        filter ->
-                            user.getAttributeStream(filter.getKey())
-                                .anyMatch(filter.getValue()::equalsIgnoreCase)))
+    return new Search(this, realm)
+        .find(query)
         .skip(first == null ? 0 : Math.max(0, first))
         .limit(max == null || max < 0 ? Long.MAX_VALUE : max);
   }
@@ -176,90 +135,71 @@ public final class HoldfastProvider
   }
 
   @Override
-  public boolean supportsCredentialType(String type) {
-    return PASSWORD.equals(type) || OTPCredentialModel.TYPE.equals(type);
-  }
-
-  /** An imported authenticator app counts, or else the password alone would let a person in. */
-  @Override
-  public boolean isConfiguredFor(RealmModel realm, UserModel user, String type) {
-    return supportsCredentialType(type)
-        && logins(user).list().stream()
-            .anyMatch(PASSWORD.equals(type) ? Credential::hasPasswordHash : Credential::hasTotp);
-  }
-
-  @Override
-  public boolean isValid(RealmModel realm, UserModel user, CredentialInput input) {
-    String answer = input.getChallengeResponse();
-    if (answer == null || !supportsCredentialType(input.getType())) {
-      return false;
-    }
-    return PASSWORD.equals(input.getType())
-        ? logins(user).checkPassword(answer)
-        : logins(user).checkCode(answer, () -> isValidInKeycloak(realm, user, input));
-  }
-
-  @Override
-  public boolean updateCredential(RealmModel realm, UserModel user, CredentialInput input) {
-    if (!PASSWORD.equals(input.getType())) {
-      return false;
-    }
-    // Keycloak applies its policy only to the passwords that it stores itself.
-    PolicyError error =
-        session
-            .getProvider(PasswordPolicyManagerProvider.class)
-            .validate(realm, user, input.getChallengeResponse());
-    if (error != null) {
-      throw new ModelException(error.getMessage(), error.getParameters());
-    }
-    HoldfastUser known = users.get(StorageId.externalId(user.getId()));
-    if (known != null) {
-      known.save();
-    }
-    logins(user).setPassword(input.getChallengeResponse());
-    return true;
-  }
-
-  @Override
-  public Stream<CredentialModel> getCredentials(RealmModel realm, UserModel user) {
-    return logins(user).list().stream()
-        .filter(Credential::hasPasswordHash)
-        .map(
-            stored -> {
-              CredentialModel password = new CredentialModel();
-              password.setType(PASSWORD);
-              password.setFederationLink(model.getId());
-              password.setCreatedDate(Values.instant(stored.getUpdateTime()).toEpochMilli());
-              return password;
-            });
-  }
-
-  @Override
-  public Stream<String> getDisableableCredentialTypesStream(RealmModel realm, UserModel user) {
-    return Stream.empty();
-  }
-
-  @Override
-  public void disableCredentialType(RealmModel realm, UserModel user, String type) {
-    // No type is offered for this. `holdfast credential revoke` removes a credential.
-  }
-
-  @Override
   public void close() {
     // The client belongs to the factory.
   }
 
-  /** Checks a code against an app in Keycloak's own database, which uses the code up there. */
-  private boolean isValidInKeycloak(RealmModel realm, UserModel user, CredentialInput input) {
-    Object apps = session.getProvider(CredentialProvider.class, "keycloak-otp");
-    return apps instanceof CredentialInputValidator own && own.isValid(realm, user, input);
+  /** The ID of an account's user. It takes the account's ID or its whole name. */
+  String userId(String account) {
+    return StorageId.keycloakId(model, idOf(account));
   }
 
-  private Logins logins(UserModel user) {
-    return new Logins(holdfast, holdfast.accountName(StorageId.externalId(user.getId())));
+  static String idOf(String name) {
+    return name.substring(name.lastIndexOf('/') + 1);
   }
 
-  private UserModel lookup(RealmModel realm, IdentifierKind kind, String value) {
+  /** The account in any state. A purged one is DELETED, and one that never existed is absent. */
+  Optional<Account> read(String accountId) {
+    try {
+      return valid(
+          () ->
+              Optional.of(
+                  holdfast
+                      .call(
+                          AccountServiceGrpc.getGetAccountMethod(),
+                          GetAccountRequest.newBuilder()
+                              .setName(holdfast.accountName(accountId))
+                              .build())
+                      .getAccount()));
+    } catch (HoldfastException error) {
+      return switch (error.reason()) {
+        case "ACCOUNT_NOT_FOUND" -> Optional.empty();
+        case "ACCOUNT_PURGED" ->
+            Optional.of(
+                Account.newBuilder()
+                    .setAccountId(accountId)
+                    .setState(AccountState.ACCOUNT_STATE_DELETED)
+                    .build());
+        default -> throw error;
+      };
+    }
+  }
+
+  /** The user with this ID, or the one that has taken it over in a merge. */
+  HoldfastUser survivor(RealmModel realm, String userId) {
+    HoldfastUser known = users.get(StorageId.externalId(userId));
+    if (known != null) {
+      return known;
+    }
+    return user(
+        realm,
+        read(StorageId.externalId(userId))
+            .map(this::chain)
+            .map(chain -> chain.get(chain.size() - 1)));
+  }
+
+  /** The account, the one that it was merged into, and so on. */
+  List<Account> chain(Account first) {
+    Set<String> seen = new HashSet<>();
+    return Stream.iterate(
+            first,
+            one -> one != null && seen.add(one.getAccountId()),
+            one ->
+                one.getMergedInto().isEmpty() ? null : read(idOf(one.getMergedInto())).orElse(null))
+        .toList();
+  }
+
+  HoldfastUser lookup(RealmModel realm, IdentifierKind kind, String value) {
     for (HoldfastUser user : users.values()) {
       if (!user.exists()
           && (value.equalsIgnoreCase(user.getUsername())
@@ -267,60 +207,44 @@ public final class HoldfastProvider
         return user;
       }
     }
+    HoldfastUser user = user(realm, owner(kind, "", value));
+    // A running session finds its user by the ID.
+    if (user != null && session.getContext().getAuthenticationSession() != null) {
+      user.beginLogin();
+    }
+    return user;
+  }
+
+  /** The account that logs in with this identifier. */
+  Optional<Account> owner(IdentifierKind kind, String issuer, String value) {
     var request = LookupAccountRequest.newBuilder().setParent(holdfast.realmName());
-    request.getIdentifierBuilder().setKind(kind).setValue(value).setLoginOnly(true);
-    return user(
-        realm,
-        valid(
-            () ->
-                holdfast
-                    .find(AccountServiceGrpc.getLookupAccountMethod(), request.build())
-                    .map(LookupAccountResponse::getAccount)));
+    request
+        .getIdentifierBuilder()
+        .setKind(kind)
+        .setIssuer(issuer)
+        .setValue(value)
+        .setLoginOnly(true);
+    return valid(
+        () ->
+            holdfast
+                .find(AccountServiceGrpc.getLookupAccountMethod(), request.build())
+                .map(LookupAccountResponse::getAccount));
   }
 
-  /** A whole identifier is found without an index. */
-  private Stream<UserModel> search(RealmModel realm, String text, boolean exact, String... fields) {
-    boolean isIdentifier = !fields[0].startsWith("attributes.");
-    Stream<UserModel> whole =
-        Stream.ofNullable(isIdentifier ? getUserByUsername(realm, text) : null);
-    if (text.isEmpty() || exact && isIdentifier) {
-      return whole;
-    }
-    for (String field : List.of(fields)) {
-      var request =
-          SearchAccountsRequest.newBuilder()
-              .setParent(holdfast.realmName())
-              .setField(field)
-              .setPageSize(PAGE_SIZE);
-      try {
-        whole =
-            Stream.concat(
-                whole,
-                holdfast
-                    .list(
-                        AccountServiceGrpc.getSearchAccountsMethod(),
-                        (exact ? request.setValue(text) : request.setPrefix(text)).build(),
-                        SearchAccountsResponse::getAccountsList)
-                    .map(one -> user(realm, Optional.of(one))));
-      } catch (HoldfastException.Conflict | HoldfastException.Invalid noIndex) {
-        LOG.log(System.Logger.Level.INFO, "not searching " + field + ": " + noIndex.getMessage());
-      }
-    }
-    return whole;
-  }
-
-  private UserModel user(RealmModel realm, Optional<Account> found) {
+  /** Null unless the account is active or suspended. */
+  HoldfastUser user(RealmModel realm, Optional<Account> found) {
     return found
-        .filter(
-            account ->
-                account.getState() == AccountState.ACCOUNT_STATE_ACTIVE
-                    || account.getState() == AccountState.ACCOUNT_STATE_SUSPENDED)
+        .filter(HoldfastProvider::isUser)
         .map(
             account ->
                 users.computeIfAbsent(
-                    account.getAccountId(),
-                    id -> new HoldfastUser(session, realm, model, holdfast, account)))
+                    account.getAccountId(), id -> new HoldfastUser(this, realm, account)))
         .orElse(null);
+  }
+
+  static boolean isUser(Account account) {
+    return account.getState() == AccountState.ACCOUNT_STATE_ACTIVE
+        || account.getState() == AccountState.ACCOUNT_STATE_SUSPENDED;
   }
 
   /** People type anything into a login form. No account has a malformed identifier. */

@@ -1,161 +1,213 @@
 package dev.holdfast.keycloak;
 
-import dev.holdfast.Holdfast;
-import dev.holdfast.HoldfastException;
-import dev.holdfast.v1.AccountState;
-import dev.holdfast.v1.AddCredentialRequest;
-import dev.holdfast.v1.Credential;
-import dev.holdfast.v1.CredentialKind;
-import dev.holdfast.v1.CredentialServiceGrpc;
-import dev.holdfast.v1.GetLoginRecordRequest;
-import dev.holdfast.v1.GetLoginRecordResponse;
-import dev.holdfast.v1.ListCredentialsRequest;
-import dev.holdfast.v1.ListCredentialsResponse;
-import dev.holdfast.v1.LoginResult;
-import dev.holdfast.v1.PasswordHash;
-import dev.holdfast.v1.RecordLoginRequest;
-import dev.holdfast.v1.ReplaceCredentialRequest;
-import java.time.Instant;
-import java.util.List;
-import java.util.OptionalLong;
-import java.util.function.BooleanSupplier;
-import org.bouncycastle.crypto.DataLengthException;
+import static dev.holdfast.keycloak.CredentialForms.APP;
+import static dev.holdfast.keycloak.CredentialForms.KEY;
+import static dev.holdfast.keycloak.CredentialForms.PASSKEY;
+import static dev.holdfast.keycloak.CredentialForms.PASSWORD;
+import static dev.holdfast.keycloak.CredentialForms.RECOVERY;
 
-/** The credentials of one account, used in the steps that docs/logins.md describes. */
-record Logins(Holdfast holdfast, String name) {
+import dev.holdfast.HoldfastException;
+import dev.holdfast.v1.Credential;
+import dev.holdfast.v1.RecordLoginRequest;
+import dev.holdfast.v1.RecoveryCode;
+import java.lang.System.Logger.Level;
+import java.time.Instant;
+import java.util.Objects;
+import java.util.Optional;
+import java.util.OptionalLong;
+import java.util.Set;
+import java.util.function.BooleanSupplier;
+import java.util.stream.Collectors;
+import java.util.stream.Stream;
+import org.keycloak.credential.CredentialInput;
+import org.keycloak.credential.CredentialModel;
+import org.keycloak.credential.OTPCredentialProvider;
+import org.keycloak.credential.hash.PasswordHashProvider;
+import org.keycloak.models.KeycloakSession;
+import org.keycloak.models.OTPPolicy;
+import org.keycloak.models.RealmModel;
+import org.keycloak.models.UserCredentialModel;
+import org.keycloak.models.credential.PasswordCredentialModel;
+
+/** Checks what a person presents, in the steps that docs/logins.md describes. */
+final class Logins {
   private static final System.Logger LOG = System.getLogger(Logins.class.getName());
 
-  /** The credentials without their secrets. */
-  List<Credential> list() {
-    return holdfast
-        .find(
-            CredentialServiceGrpc.getListCredentialsMethod(),
-            ListCredentialsRequest.newBuilder().setName(name).build())
-        .map(ListCredentialsResponse::getCredentialsList)
-        .orElse(List.of());
+  private final KeycloakSession session;
+  private final RealmModel realm;
+  private final HoldfastUser user;
+  private final Vault vault;
+
+  /** The record of the current check, with what it uses up. */
+  private final RecordLoginRequest.Builder login = RecordLoginRequest.newBuilder();
+
+  Logins(KeycloakSession session, RealmModel realm, HoldfastUser user, Vault vault) {
+    this.session = session;
+    this.realm = realm;
+    this.user = user;
+    this.vault = vault;
   }
 
-  boolean checkPassword(String password) {
-    List<Credential> stored = secrets(CredentialKind.CREDENTIAL_KIND_PASSWORD_HASH);
-    if (stored.isEmpty()) {
+  /** Checks and records an attempt. {@code byKeycloak} is the check that Keycloak would make. */
+  boolean check(CredentialInput input, BooleanSupplier byKeycloak) {
+    login.clear();
+    if (PASSWORD.equals(input.getType())) {
+      return input.getChallengeResponse() != null && checkPassword(input.getChallengeResponse());
+    }
+    if (!vault.isActive()) {
+      return false;
+    }
+    return switch (input.getType()) {
+      case APP -> record("totp", matchesApp(Objects.toString(input.getChallengeResponse(), "")));
+      case RECOVERY ->
+          record("recovery_code", matchesRecoveryCode(input.getChallengeResponse(), byKeycloak));
+      case KEY, PASSKEY -> record("passkey", byKeycloak.getAsBoolean());
+      default -> byKeycloak.getAsBoolean();
+    };
+  }
+
+  /** Keycloak has verified a signature with this counter. */
+  void useKey(String id, int count) {
+    login
+        .getPasskeyBuilder()
+        .setCredentialId(id)
+        .setEtag(vault.find(id).orElseThrow().getEtag())
+        .setSignCount(count);
+  }
+
+  private boolean checkPassword(String password) {
+    Optional<CredentialModel> model =
+        vault.isActive() ? stored(PASSWORD).findFirst() : Optional.empty();
+    if (model.isEmpty()) {
       // The answer takes as long as that to a wrong password.
       Secrets.hash(password);
       return false;
     }
-    Credential credential = stored.get(0);
-    String hash = credential.getPasswordHash().getHash();
-    var login = RecordLoginRequest.newBuilder().setMethod("password");
-    try {
-      if (!Secrets.matches(password, hash)) {
-        return record(login, LoginResult.LOGIN_RESULT_FAILURE);
-      }
-    } catch (IllegalArgumentException | IndexOutOfBoundsException | DataLengthException unknown) {
-      // The exception's message may quote the hash.
-      LOG.log(System.Logger.Level.WARNING, "cannot check the form of hash that " + name + " has");
+    Optional<Credential> own = vault.find(model.get().getId());
+    Optional<String> hash = own.map(one -> one.getPasswordHash().getHash());
+    if (!hash.map(text -> matches(password, text))
+        .orElseGet(() -> matchesRow(password, model.get()))) {
+      return record("password", false);
+    }
+    Set<String> factors =
+        user.credentials()
+            .types()
+            .filter(type -> !type.startsWith(PASSWORD))
+            .collect(Collectors.toSet());
+    if (vault.secrets().stream().anyMatch(CredentialForms::isForeignKey)
+        && !new Flows(session, realm).asksFor(factors)) {
+      LOG.log(
+          Level.WARNING,
+          user.account().getName()
+              + " cannot log in: it has a security key, and this flow asks for none of its second"
+              + " factors");
       return false;
     }
-    // A success would reset the count of failures, and so allow endless guesses of the code.
-    boolean needsCode = list().stream().anyMatch(Credential::hasTotp);
-    login
-        .getPasswordBuilder()
-        .setCredentialId(credential.getCredentialId())
-        .setEtag(credential.getEtag());
-    if (!needsCode && !record(login, LoginResult.LOGIN_RESULT_SUCCESS)) {
+    own.ifPresent(
+        one ->
+            login
+                .getPasswordBuilder()
+                .setCredentialId(one.getCredentialId())
+                .setEtag(one.getEtag()));
+    // A success would reset the count of failures, and so allow endless guesses of a code.
+    if (factors.isEmpty() && !record("password", true)) {
       return false;
     }
-    if (Secrets.isOutdated(hash)) {
-      try {
-        replace(credential, credential.getEtag(), password);
-      } catch (HoldfastException later) {
-        LOG.log(System.Logger.Level.INFO, name + " keeps its old hash: " + later.getMessage());
-      }
+    // A new hash would make an expired password look new.
+    if (hash.map(Secrets::isOutdated).orElse(false)
+        && realm.getPasswordPolicy().getDaysToExpirePassword() < 0) {
+      rehash(password, own.get());
     }
     return true;
   }
 
-  /**
-   * Checks a code against the apps in Holdfast and in Keycloak. Keycloak tries its own apps after
-   * each refusal, so a code is always used up there, too. Otherwise it would work twice for an app
-   * that both know.
-   */
-  boolean checkCode(String code, BooleanSupplier useInKeycloak) {
-    List<Credential> apps = secrets(CredentialKind.CREDENTIAL_KIND_TOTP);
-    if (apps.isEmpty()) {
-      return false;
+  private void rehash(String password, Credential old) {
+    var fresh = Credential.newBuilder().setDisplayName(old.getDisplayName());
+    fresh.getPasswordHashBuilder().setHash(Secrets.hash(password));
+    try {
+      vault.replace(old.getCredentialId(), old.getEtag(), fresh.build());
+    } catch (HoldfastException later) {
+      LOG.log(Level.INFO, user.account().getName() + " keeps its old hash: " + later.getMessage());
     }
-    boolean validInKeycloak = useInKeycloak.getAsBoolean();
-    var login = RecordLoginRequest.newBuilder().setMethod("totp");
-    for (Credential app : apps) {
-      OptionalLong step = Secrets.stepOf(code, app.getTotp(), Instant.now());
+  }
+
+  private boolean matchesRow(String password, CredentialModel row) {
+    PasswordCredentialModel model = PasswordCredentialModel.createFromCredentialModel(row);
+    PasswordHashProvider algorithm =
+        session.getProvider(
+            PasswordHashProvider.class, model.getPasswordCredentialData().getAlgorithm());
+    return algorithm != null && algorithm.verify(password, model);
+  }
+
+  /**
+   * Holdfast has the last word on a code of an app that both stores know, so it works only once.
+   */
+  private boolean matchesApp(String code) {
+    OTPPolicy policy = realm.getOTPPolicy();
+    for (Credential app : vault.secrets().stream().filter(Credential::hasTotp).toList()) {
+      OptionalLong step =
+          Secrets.stepOf(code, app.getTotp(), Instant.now(), policy.getLookAheadWindow());
       if (step.isPresent()) {
-        login
-            .getTotpBuilder()
-            .setCredentialId(app.getCredentialId())
-            .setEtag(app.getEtag())
-            .setTimeStep(step.getAsLong());
-        return record(login, LoginResult.LOGIN_RESULT_SUCCESS);
+        if (!policy.isCodeReusable()) {
+          login
+              .getTotpBuilder()
+              .setCredentialId(app.getCredentialId())
+              .setEtag(app.getEtag())
+              .setTimeStep(step.getAsLong());
+        }
+        return true;
       }
     }
-    return record(
-        login,
-        validInKeycloak ? LoginResult.LOGIN_RESULT_SUCCESS : LoginResult.LOGIN_RESULT_FAILURE);
+    return stored(APP)
+        .map(CredentialModel::getId)
+        .filter(user.credentials()::isRow)
+        .anyMatch(
+            id ->
+                new OTPCredentialProvider(session)
+                    .isValid(realm, user, new UserCredentialModel(id, APP, code)));
   }
 
-  void setPassword(String password) {
-    list().stream()
-        .filter(Credential::hasPasswordHash)
-        .findFirst()
-        .ifPresentOrElse(
-            old -> replace(old, "", password),
-            () ->
-                holdfast.call(
-                    CredentialServiceGrpc.getAddCredentialMethod(),
-                    AddCredentialRequest.newBuilder()
-                        .setName(name)
-                        .setCredential(hashed(password))
-                        .build()));
+  private boolean matchesRecoveryCode(String code, BooleanSupplier byKeycloak) {
+    Credential set =
+        vault.secrets().stream().filter(Credential::hasRecoveryCodes).findFirst().orElse(null);
+    if (set == null) {
+      return byKeycloak.getAsBoolean();
+    }
+    for (int at = 0; at < set.getRecoveryCodes().getCodesCount(); at++) {
+      RecoveryCode one = set.getRecoveryCodes().getCodes(at);
+      if (one.hasUseTime()) {
+        continue;
+      }
+      if (matches(code, one.getHash())) {
+        login
+            .getRecoveryCodeBuilder()
+            .setCredentialId(set.getCredentialId())
+            .setEtag(set.getEtag())
+            .setIndex(at);
+        return true;
+      }
+      // Keycloak accepts only the next of its own codes. Those of other services have no order.
+      if (one.getHash().startsWith(CredentialForms.CODE_PREFIX)) {
+        break;
+      }
+    }
+    return false;
   }
 
-  /** Returns whether the person may log in. */
-  private boolean record(RecordLoginRequest.Builder login, LoginResult result) {
+  private boolean matches(String secret, String hash) {
     try {
-      AccountState state =
-          holdfast
-              .call(
-                  CredentialServiceGrpc.getRecordLoginMethod(),
-                  login.setName(name).setResult(result).build())
-              .getState();
-      return result == LoginResult.LOGIN_RESULT_SUCCESS
-          && state == AccountState.ACCOUNT_STATE_ACTIVE;
-    } catch (HoldfastException.Conflict | HoldfastException.NotFound usedOrChanged) {
+      return Secrets.matches(secret, hash);
+    } catch (IllegalArgumentException unknown) {
+      LOG.log(Level.WARNING, user.account().getName() + " cannot log in: " + unknown.getMessage());
       return false;
     }
   }
 
-  /** None if the account may not be used. */
-  private List<Credential> secrets(CredentialKind kind) {
-    return holdfast
-        .find(
-            CredentialServiceGrpc.getGetLoginRecordMethod(),
-            GetLoginRecordRequest.newBuilder().setName(name).addCredentialKinds(kind).build())
-        .filter(login -> login.getState() == AccountState.ACCOUNT_STATE_ACTIVE)
-        .map(GetLoginRecordResponse::getCredentialsList)
-        .orElse(List.of());
+  private boolean record(String method, boolean isRight) {
+    return vault.record(login.setMethod(method), isRight);
   }
 
-  private void replace(Credential old, String etag, String password) {
-    holdfast.call(
-        CredentialServiceGrpc.getReplaceCredentialMethod(),
-        ReplaceCredentialRequest.newBuilder()
-            .setName(name)
-            .setCredentialId(old.getCredentialId())
-            .setEtag(etag)
-            .setCredential(hashed(password).setDisplayName(old.getDisplayName()))
-            .build());
-  }
-
-  private static Credential.Builder hashed(String password) {
-    return Credential.newBuilder()
-        .setPasswordHash(PasswordHash.newBuilder().setHash(Secrets.hash(password)));
+  private Stream<CredentialModel> stored(String type) {
+    return user.credentials().getStoredCredentialsByTypeStream(type);
   }
 }

@@ -19,24 +19,17 @@ import dev.holdfast.v1.GetLoginRecordResponse;
 import dev.holdfast.v1.Restriction;
 import dev.holdfast.v1.VerificationState;
 import java.io.File;
-import java.net.URI;
-import java.net.http.HttpClient;
-import java.net.http.HttpRequest;
 import java.net.http.HttpResponse;
 import java.nio.charset.StandardCharsets;
 import java.nio.file.Files;
 import java.nio.file.Path;
 import java.util.Arrays;
-import java.util.Calendar;
 import java.util.List;
 import java.util.Map;
 import org.junit.jupiter.api.AfterAll;
 import org.junit.jupiter.api.BeforeAll;
 import org.junit.jupiter.api.Test;
-import org.junit.jupiter.api.io.CleanupMode;
-import org.junit.jupiter.api.io.TempDir;
 import org.keycloak.models.utils.Base32;
-import org.keycloak.models.utils.TimeBasedOTP;
 import org.openqa.selenium.By;
 import org.openqa.selenium.chrome.ChromeDriver;
 import org.openqa.selenium.chrome.ChromeDriverService;
@@ -44,13 +37,10 @@ import org.openqa.selenium.chrome.ChromeOptions;
 
 /** The real Keycloak on three nodes, set up as docs/keycloak.md says, and used in a browser. */
 class KeycloakIT {
-  private static final HttpClient HTTP = HttpClient.newHttpClient();
   private static final String SECRET = "12345678901234567890";
 
-  @TempDir(cleanup = CleanupMode.ON_SUCCESS)
-  static Path directory;
-
-  private static Processes processes;
+  private static Keycloak keycloak;
+  private static Path directory;
   private static Cluster cluster;
   private static Holdfast holdfast;
   private static ChromeDriver browser;
@@ -61,63 +51,22 @@ class KeycloakIT {
     File chromium = program("chromium");
     File chromedriver = program("chromedriver");
     assumeTrue(chromium != null && chromedriver != null, "chromium or chromedriver is missing");
-    processes = new Processes(directory);
-    cluster = new Cluster(processes, 3);
-    holdfast = cluster.settings().connect();
-
-    processes.run(Map.of(), List.of("cp", "-R", System.getProperty("keycloak.home") + "/.", "."));
-    Files.copy(Path.of(System.getProperty("provider.jar")), directory.resolve("providers/hf.jar"));
-    int port = Processes.freePort();
-    server = "http://127.0.0.1:" + port;
-    // Keycloak and Chromium would otherwise look for the machine's message bus.
-    String noBus = "unix:path=" + directory.resolve("no-bus");
-    Process keycloak =
-        processes.start(
-            "keycloak",
-            Map.of(
-                "DBUS_SYSTEM_BUS_ADDRESS",
-                noBus,
-                "JAVA_OPTS",
-                String.join(" ", Processes.SMALL_JVM),
-                "KC_BOOTSTRAP_ADMIN_USERNAME",
-                "admin",
-                "KC_BOOTSTRAP_ADMIN_PASSWORD",
-                "admin"),
-            List.of(
-                directory.resolve("bin/kc.sh").toString(),
-                "start-dev",
-                "--cache=local",
-                "--http-host=127.0.0.1",
-                "--http-port=" + port));
-    Processes.await(
-        "Keycloak",
-        () ->
-            !keycloak.isAlive()
-                || send("GET", "/realms/master", "", "text/plain", null).statusCode() == 200);
-    assertTrue(keycloak.isAlive(), Files.readString(directory.resolve("keycloak.log")));
-
+    keycloak = Keycloak.shared();
+    directory = keycloak.directory;
+    cluster = keycloak.cluster;
+    holdfast = keycloak.holdfast;
+    server = keycloak.address;
+    String noBus = keycloak.noBus;
     admin(
         "POST",
         "",
         """
         {"realm": "shop", "enabled": true, "registrationAllowed": true,
-         "passwordPolicy": "length(8)",
+         "passwordPolicy": "length(8)", "roles": {"realm": [{"name": "editor"}]},
          "clients": [{"clientId": "web", "publicClient": true, "redirectUris": ["%s/*"]}]}
         """
             .formatted(server));
-    String kcadm =
-        "kcadm.sh() { bin/kcadm.sh \"$@\" --config kcadm.json; }\n"
-            + "kcadm.sh config credentials --realm master --user admin --password admin --server ";
-    processes.run(
-        Map.of("KC_OPTS", String.join(" ", Processes.SMALL_JVM)),
-        List.of(
-            "bash",
-            "-ec",
-            kcadm
-                + server
-                + "\n"
-                + Processes.block(Path.of("../../docs/keycloak.md"), "bash", "")
-                    .replace("127.0.0.1:7101,127.0.0.1:7102,127.0.0.1:7103", cluster.endpoints())));
+    keycloak.runPage("create components");
 
     ChromeOptions options =
         new ChromeOptions()
@@ -153,15 +102,9 @@ class KeycloakIT {
 
   @AfterAll
   static void stop() throws Exception {
-    try (Processes running = processes;
-        Holdfast client = holdfast) {
-      if (browser != null) {
-        browser.quit();
-      }
-      if (running != null && client != null) {
-        String log = Files.readString(directory.resolve("keycloak.log"));
-        assertFalse(log.contains("correct horse") || log.contains("$argon2"), "a secret is logged");
-      }
+    if (browser != null) {
+      browser.quit();
+      keycloak.assertNoSecretIsLogged();
     }
   }
 
@@ -225,7 +168,10 @@ class KeycloakIT {
     assertTrue(token("shop", refresh).body().contains("User disabled"));
     logIn("grace@example.com", "pässword", "");
     assertFalse(browser.getCurrentUrl().contains("&code="));
-    admin("PUT", "/shop/users/f:holdfast:grace", "{\"enabled\": true}");
+    assertTrue(
+        keycloak
+            .refusal("PUT", "/shop/users/f:holdfast:grace", Map.of("enabled", true))
+            .contains("lifts [fraud]"));
     assertEquals(AccountState.ACCOUNT_STATE_SUSPENDED, record("grace").getState());
     cluster.command("account", "unrestrict", "grace", "fraud", "--actor", "kim");
     logIn("grace@example.com", "pässword", "");
@@ -251,7 +197,7 @@ class KeycloakIT {
     imported("linus");
     addAppInHoldfast("linus", SECRET);
     logIn("linus@example.com", "pässword", "");
-    String code = code(SECRET, 0);
+    String code = People.code(SECRET, 0);
     submit(Map.of("otp", code));
     assertLoggedIn();
     logIn("linus@example.com", "pässword", "");
@@ -260,28 +206,28 @@ class KeycloakIT {
   }
 
   @Test
-  void withAnAppInEachStoreEitherCodeIsASuccess() throws Exception {
+  void withTwoAppsEitherCodeIsASuccess() throws Exception {
     imported("edsger");
     String own = addAppInKeycloak("edsger");
     addAppInHoldfast("edsger", SECRET);
     for (String secret : List.of(own, SECRET)) {
       logIn("edsger@example.com", "pässword", "");
-      submit(Map.of("otp", code(secret, 100)));
+      submit(Map.of("otp", People.code(secret, 100)));
       assertPageSays("Invalid authenticator code");
       assertEquals(1, record("edsger").getActivity().getFailuresSinceSuccess());
-      submit(Map.of("otp", code(secret, 1)));
+      submit(Map.of("otp", People.code(secret, 1)));
       assertLoggedIn();
       assertEquals(0, record("edsger").getActivity().getFailuresSinceSuccess());
     }
   }
 
   @Test
-  void aCodeOfAnAppThatBothStoresKnowWorksOnce() throws Exception {
+  void aCodeOfAnAppThatWasAddedTwiceWorksOnce() throws Exception {
     imported("barbara");
     String secret = addAppInKeycloak("barbara");
     addAppInHoldfast("barbara", secret);
     logIn("barbara@example.com", "pässword", "");
-    String code = code(secret, 1);
+    String code = People.code(secret, 1);
     submit(Map.of("otp", code));
     assertLoggedIn();
     logIn("barbara@example.com", "pässword", "");
@@ -346,6 +292,43 @@ class KeycloakIT {
     assertTrue(invalid.contains("HOST:PORT"), invalid);
   }
 
+  @Test
+  void theUsersOfARealmMoveAsThePageSays() throws Exception {
+    Realm shop = new Realm(keycloak, "shop", "default");
+    var users =
+        Map.of(
+            "ifResourceExists",
+            "FAIL",
+            "users",
+            List.of(People.user("otto", "realmRoles", List.of("default-roles-shop", "editor"))));
+    shop.admin("POST", "/partialImport", users);
+    assertEquals("in", shop.form("otto").page());
+    Files.writeString(
+        Files.createDirectory(directory.resolve("export")).resolve("shop-users-0.json"),
+        Keycloak.json(Map.of("realm", "shop", "users", users.get("users"))));
+    keycloak.runPage("holdfast import");
+    assertEquals("login", shop.form("otto").page());
+    assertTrue(keycloak.log().contains("while Keycloak has a double"));
+    keycloak.runPage("kcadm.sh delete");
+    assertEquals("in", shop.form("otto").page());
+    assertTrue(
+        shop.admin("GET", shop.path("otto") + "/role-mappings", "").toString().contains("editor"));
+    shop.command("account", "restrict", "otto", "fraud");
+    assertEquals("login", shop.form("otto").page());
+  }
+
+  @Test
+  void aKeyThatTheFlowDoesNotAskForStopsTheLogin() throws Exception {
+    Realm shop = new Realm(keycloak, "shop", "default");
+    shop.load(
+        People.user(
+            "kurt",
+            "credentials",
+            List.of(People.hash(People.PASSWORD), new SecurityKey().credential("webauthn"))));
+    assertEquals("login", shop.form("kurt").page());
+    assertTrue(keycloak.log().contains("kurt cannot log in: it has a security key"));
+  }
+
   private static void imported(String id) throws Exception {
     Files.writeString(
         directory.resolve(id + ".jsonl"),
@@ -361,7 +344,7 @@ class KeycloakIT {
   private static String addAppInKeycloak(String id) throws Exception {
     logIn(id + "@example.com", "pässword", "&kc_action=CONFIGURE_TOTP");
     String secret = browser.findElement(By.id("totpSecret")).getDomProperty("value");
-    submit(Map.of("totp", code(secret, 0), "userLabel", "phone"));
+    submit(Map.of("totp", People.code(secret, 0), "userLabel", "phone"));
     assertLoggedIn();
     return secret;
   }
@@ -370,15 +353,6 @@ class KeycloakIT {
     Files.writeString(
         directory.resolve("totp.txt"), Base32.encode(secret.getBytes(StandardCharsets.UTF_8)));
     cluster.command("credential", "add", id, "--kind", "totp", "--from", "totp.txt");
-  }
-
-  /** The code that an app shows this many steps from now. Both stores accept the next one. */
-  private static String code(String secret, int steps) {
-    Calendar then = Calendar.getInstance();
-    then.add(Calendar.SECOND, 30 * steps);
-    TimeBasedOTP app = new TimeBasedOTP();
-    app.setCalendar(then);
-    return app.generateTOTP(secret.getBytes(StandardCharsets.UTF_8));
   }
 
   private static GetLoginRecordResponse record(String id) {
@@ -410,8 +384,10 @@ class KeycloakIT {
 
   private static void submit(Map<String, String> fields) throws Exception {
     fields.forEach((id, text) -> browser.findElement(By.id(id)).sendKeys(text));
-    browser.executeScript("window.submitted = true");
-    browser.findElement(By.cssSelector("form [type=submit]")).click();
+    // A click can miss: leaving a field may show a message that moves the button.
+    browser.executeScript(
+        "window.submitted = true; setTimeout(() => arguments[0].click())",
+        browser.findElement(By.cssSelector("form [type=submit]")));
     Processes.await(
         "the next page",
         () ->
@@ -435,40 +411,11 @@ class KeycloakIT {
   }
 
   private static String admin(String method, String path, String json) throws Exception {
-    String login = "grant_type=password&client_id=admin-cli&username=admin&password=admin";
-    var response =
-        send(
-            method,
-            "/admin/realms" + path,
-            json,
-            "application/json",
-            field(token("master", login).body(), "access_token"));
-    if (response.statusCode() >= 300) {
-      throw new IllegalStateException(response.statusCode() + " " + response.body());
-    }
-    return response.body();
+    return keycloak.admin(method, path, json).toString();
   }
 
   private static HttpResponse<String> token(String realm, String form) throws Exception {
-    return send(
-        "POST",
-        "/realms/" + realm + "/protocol/openid-connect/token",
-        form,
-        "application/x-www-form-urlencoded",
-        null);
-  }
-
-  private static HttpResponse<String> send(
-      String method, String path, String body, String type, String token) throws Exception {
-    var request =
-        HttpRequest.newBuilder(URI.create(server + path))
-            .header("Content-Type", type)
-            .version(HttpClient.Version.HTTP_1_1)
-            .method(method, HttpRequest.BodyPublishers.ofString(body));
-    if (token != null) {
-      request.header("Authorization", "Bearer " + token);
-    }
-    return HTTP.send(request.build(), HttpResponse.BodyHandlers.ofString());
+    return keycloak.token(realm, form);
   }
 
   private static String field(String json, String name) {

@@ -1,5 +1,6 @@
 package dev.holdfast.keycloak;
 
+import static java.nio.charset.StandardCharsets.UTF_8;
 import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertFalse;
 import static org.junit.jupiter.api.Assertions.assertThrows;
@@ -7,8 +8,12 @@ import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import com.google.protobuf.ByteString;
 import dev.holdfast.v1.Totp;
+import java.io.IOException;
+import java.nio.file.Files;
+import java.nio.file.Path;
 import java.time.Instant;
 import java.util.List;
+import java.util.Map;
 import java.util.OptionalLong;
 import org.junit.jupiter.api.Test;
 
@@ -60,8 +65,45 @@ class SecretsTest {
             .setSecret(ByteString.copyFromUtf8("12345678901234567890"))
             .setDigits(8)
             .build();
-    assertEquals(OptionalLong.of(1), Secrets.stepOf("94287082", app, Instant.ofEpochSecond(89)));
-    assertEquals(OptionalLong.empty(), Secrets.stepOf("94287082", app, Instant.ofEpochSecond(90)));
-    assertEquals(OptionalLong.empty(), Secrets.stepOf("", app, Instant.ofEpochSecond(59)));
+    assertEquals(OptionalLong.of(1), Secrets.stepOf("94287082", app, Instant.ofEpochSecond(89), 1));
+    assertEquals(
+        OptionalLong.empty(), Secrets.stepOf("94287082", app, Instant.ofEpochSecond(90), 1));
+    assertEquals(OptionalLong.empty(), Secrets.stepOf("", app, Instant.ofEpochSecond(59), 1));
+  }
+
+  @Test
+  void theHashesOfOtherProgramsAreChecked() throws IOException {
+    List<String> lines = Files.readAllLines(Path.of("src/test/resources/hashes.txt"));
+    for (String line : lines.subList(1, lines.size())) {
+      assertTrue(Secrets.matches("correct hörse", line.split(" ")[1]), line);
+      assertFalse(Secrets.matches("correct horse", line.split(" ")[1]), line);
+    }
+  }
+
+  /** The example in the documentation of Firebase's scrypt. */
+  @Test
+  void aHashOfFirebaseNeedsTheParametersOfItsProject() {
+    String salt = "42xEC+ixf3L2lw==";
+    String key =
+        "lSrfV15cpx95/sZS2W9c9Kp6i/LVgQNDNC/qzrCnh1SAyZvqmZqA"
+            + "jTdn3aoItz+VHjoZilo78198JAdRuid5lQ==";
+    String signer =
+        "jxspr8Ki0RYycVU8zykbdLGjFQ3McFUH0uiiTvC8pVMXAn210wjL"
+            + "NmdZJzxUECKbm0QsEmYUSDzZvpjeJ9WmXA==";
+    var project =
+        Map.of(
+            "FIREBASE_SIGNER_KEY",
+            signer,
+            "FIREBASE_SALT_SEPARATOR",
+            "Bw==",
+            "FIREBASE_ROUNDS",
+            "8",
+            "FIREBASE_MEM_COST",
+            "14");
+    byte[] password = "user1password".getBytes(UTF_8);
+    assertTrue(HashForms.firebase(password, salt, key, project));
+    assertFalse(HashForms.firebase(new byte[1], salt, key, project));
+    assertThrows(
+        IllegalArgumentException.class, () -> HashForms.firebase(password, salt, key, Map.of()));
   }
 }

@@ -1,0 +1,37 @@
+package dev.holdfast.keycloak;
+
+import org.keycloak.models.KeycloakSession;
+import org.keycloak.models.ModelException;
+import org.keycloak.models.UserProvider;
+import org.keycloak.storage.DatastoreProvider;
+import org.keycloak.storage.datastore.DefaultDatastoreProvider;
+import org.keycloak.storage.datastore.DefaultDatastoreProviderFactory;
+
+/** Keycloak's own datastore, with {@link Users} in place of its manager of users. */
+public final class Datastore extends DefaultDatastoreProviderFactory {
+  @Override
+  public DatastoreProvider create(KeycloakSession session) {
+    return new DefaultDatastoreProvider(this, session) {
+      private final Users users = new Users(session);
+
+      @Override
+      public UserProvider userStorageManager() {
+        return users;
+      }
+    };
+  }
+
+  @Override
+  public int order() {
+    return super.order() + 1;
+  }
+
+  /** Without this datastore, a deletion would remove second factors, and doubles would log in. */
+  static void require(KeycloakSession session) {
+    if (!(session.getKeycloakSessionFactory().getProviderFactory(DatastoreProvider.class)
+        instanceof Datastore)) {
+      throw new ModelException(
+          "Holdfast cannot work with an extension that replaces the datastore");
+    }
+  }
+}

@@ -1,0 +1,160 @@
+package dev.holdfast.keycloak;
+
+import dev.holdfast.HoldfastException;
+import dev.holdfast.Values;
+import dev.holdfast.v1.Account;
+import dev.holdfast.v1.AccountChange;
+import dev.holdfast.v1.AccountOrBuilder;
+import dev.holdfast.v1.AccountState;
+import dev.holdfast.v1.ChangeServiceGrpc;
+import dev.holdfast.v1.ListAccountChangesRequest;
+import dev.holdfast.v1.ListAccountChangesResponse;
+import java.time.Instant;
+import java.util.ArrayList;
+import java.util.List;
+import java.util.Optional;
+import java.util.stream.Stream;
+import org.keycloak.models.GroupModel;
+import org.keycloak.models.RealmModel;
+import org.keycloak.models.RoleModel;
+import org.keycloak.models.UserManager;
+import org.keycloak.models.UserModel;
+import org.keycloak.storage.StorageId;
+import org.keycloak.storage.UserStorageManager;
+import org.keycloak.storage.UserStorageUtil;
+import org.keycloak.storage.federated.UserFederatedStorageProvider;
+
+/**
+ * What Keycloak's tables have about accounts: roles, groups, links and the provider's own notes.
+ *
+ * <p>Only a purge deletes rows, and a merge moves none. A survivor also uses the rows of the
+ * accounts that were merged into it, so an undone merge or deletion needs no repair.
+ */
+record Rows(HoldfastProvider provider, RealmModel realm) {
+  /** Notes are attributes that Keycloak's forms and API neither show nor change. */
+  private static final String NOTE = "holdfast:";
+
+  /** The users that were ever merged into this one. The account's history expires. */
+  private static final String MERGED = "merged";
+
+  /** Present if the realm's default roles and groups do not apply by themselves. */
+  private static final String NO_DEFAULTS = "no-defaults";
+
+  static boolean isNote(String attribute) {
+    return attribute.regionMatches(true, 0, NOTE, 0, NOTE.length());
+  }
+
+  UserFederatedStorageProvider tables() {
+    return UserStorageUtil.userFederatedStorage(provider.session);
+  }
+
+  List<String> note(String userId, String name) {
+    return tables().getAttributes(realm, userId).getOrDefault(NOTE + name, List.of());
+  }
+
+  void setNote(String userId, String name, List<String> values) {
+    tables().setAttribute(realm, userId, NOTE + name, values);
+  }
+
+  void addNote(String userId, String name, String value) {
+    List<String> values = note(userId, name);
+    if (!values.contains(value)) {
+      setNote(userId, name, Stream.concat(values.stream(), Stream.of(value)).toList());
+    }
+  }
+
+  boolean hasDefaults(String userId) {
+    return note(userId, NO_DEFAULTS).isEmpty();
+  }
+
+  void endDefaults(String userId) {
+    addNote(userId, NO_DEFAULTS, "true");
+  }
+
+  /** Adds a role or a group, unless the user has its row. */
+  void grant(String userId, Object right) {
+    if (has(userId, right)) {
+      return;
+    }
+    if (right instanceof RoleModel role) {
+      tables().grantRole(realm, userId, role);
+    } else {
+      tables().joinGroup(realm, userId, (GroupModel) right);
+    }
+  }
+
+  boolean has(String userId, Object right) {
+    return right instanceof RoleModel
+        ? tables().getRoleMappingsStream(realm, userId).anyMatch(right::equals)
+        : tables().getGroupsStream(realm, userId).anyMatch(right::equals);
+  }
+
+  /** The user IDs of an account and of all that are merged into it now, its own first. */
+  List<String> userIds(AccountOrBuilder account) {
+    String own = provider.userId(account.getAccountId());
+    List<String> ids = new ArrayList<>(List.of(own));
+    Stream.concat(note(own, MERGED).stream(), recentMerges(account))
+        .distinct()
+        .flatMap(id -> provider.read(StorageId.externalId(id)).stream())
+        .filter(other -> other.getMergedInto().equals(account.getName()))
+        .forEach(other -> ids.addAll(userIds(other)));
+    return ids;
+  }
+
+  /** Brings the rows in line with the account. It can be repeated. */
+  void reconcile(Account account) {
+    List<Account> chain = provider.chain(account);
+    if (chain.get(chain.size() - 1).getState() == AccountState.ACCOUNT_STATE_DELETED) {
+      erase(account.getAccountId());
+    } else if (HoldfastProvider.isUser(account)) {
+      provider.user(realm, Optional.of(account)).credentials().moveToHoldfast();
+    } else {
+      for (int at = 1; at < chain.size(); at++) {
+        addNote(
+            provider.userId(chain.get(at).getAccountId()),
+            MERGED,
+            provider.userId(chain.get(at - 1).getAccountId()));
+      }
+    }
+  }
+
+  private void erase(String accountId) {
+    List<String> merged = note(provider.userId(accountId), MERGED);
+    UserModel gone =
+        new HoldfastUser(provider, realm, Account.newBuilder().setAccountId(accountId).build());
+    // Keycloak's own way deletes the rows, and tells those who keep sessions and permissions.
+    new UserManager(provider.session)
+        .removeUser(realm, gone, new UserStorageManager(provider.session));
+    try {
+      merged.forEach(
+          id ->
+              provider
+                  .read(StorageId.externalId(id))
+                  .filter(other -> !HoldfastProvider.isUser(other))
+                  .ifPresent(this::reconcile));
+    } catch (HoldfastException error) {
+      // A deleted realm answers no reads. Its purge has a change for each merged account, too.
+      if (!error.reason().startsWith("REALM_")) {
+        throw error;
+      }
+    }
+  }
+
+  /** A login must not depend on how far the follower has come. */
+  private Stream<String> recentMerges(AccountOrBuilder account) {
+    Instant known = provider.followedUntil;
+    if (account.getRevision() <= 1 || Values.instant(account.getUpdateTime()).isBefore(known)) {
+      return Stream.empty();
+    }
+    return provider
+        .holdfast
+        .list(
+            ChangeServiceGrpc.getListAccountChangesMethod(),
+            ListAccountChangesRequest.newBuilder().setName(account.getName()).build(),
+            ListAccountChangesResponse::getChangesList)
+        .takeWhile(change -> !Values.instant(change.getChangeTime()).isBefore(known))
+        .map(AccountChange::getOtherAccount)
+        .filter(name -> !name.isEmpty())
+        .map(provider::userId);
+  }
+}

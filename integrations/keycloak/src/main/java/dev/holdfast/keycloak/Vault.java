@@ -1,0 +1,128 @@
+package dev.holdfast.keycloak;
+
+import dev.holdfast.Holdfast;
+import dev.holdfast.HoldfastException;
+import dev.holdfast.v1.AccountState;
+import dev.holdfast.v1.AddCredentialRequest;
+import dev.holdfast.v1.Credential;
+import dev.holdfast.v1.CredentialKind;
+import dev.holdfast.v1.CredentialServiceGrpc;
+import dev.holdfast.v1.GetLoginRecordRequest;
+import dev.holdfast.v1.GetLoginRecordResponse;
+import dev.holdfast.v1.ListCredentialsRequest;
+import dev.holdfast.v1.ListCredentialsResponse;
+import dev.holdfast.v1.LoginResult;
+import dev.holdfast.v1.RecordLoginRequest;
+import dev.holdfast.v1.ReplaceCredentialRequest;
+import dev.holdfast.v1.RevokeCredentialRequest;
+import java.util.List;
+import java.util.Optional;
+
+/** The credentials that one account has in Holdfast. A request reads them once, until it writes. */
+final class Vault {
+  private final Holdfast holdfast;
+  private final String name;
+  private ListCredentialsResponse listed;
+  private GetLoginRecordResponse record;
+
+  Vault(Holdfast holdfast, String accountId) {
+    this.holdfast = holdfast;
+    name = holdfast.accountName(accountId);
+  }
+
+  /** The credentials without their secrets, and the last logins. This is not in the audit log. */
+  ListCredentialsResponse list() {
+    if (listed == null) {
+      listed =
+          holdfast.call(
+              CredentialServiceGrpc.getListCredentialsMethod(),
+              ListCredentialsRequest.newBuilder().setName(name).build());
+    }
+    return listed;
+  }
+
+  /** The credentials, with their secrets only if those were read anyway. */
+  List<Credential> known() {
+    return record == null ? list().getCredentialsList() : secrets();
+  }
+
+  List<Credential> secrets() {
+    return read().getCredentialsList();
+  }
+
+  Optional<Credential> find(String id) {
+    return secrets().stream().filter(one -> one.getCredentialId().equals(id)).findFirst();
+  }
+
+  boolean isActive() {
+    return read().getState() == AccountState.ACCOUNT_STATE_ACTIVE;
+  }
+
+  /** Returns the ID of the new credential. */
+  String add(Credential credential) {
+    forget();
+    return holdfast
+        .call(
+            CredentialServiceGrpc.getAddCredentialMethod(),
+            AddCredentialRequest.newBuilder().setName(name).setCredential(credential).build())
+        .getCredential()
+        .getCredentialId();
+  }
+
+  void replace(String id, String etag, Credential credential) {
+    forget();
+    holdfast.call(
+        CredentialServiceGrpc.getReplaceCredentialMethod(),
+        ReplaceCredentialRequest.newBuilder()
+            .setName(name)
+            .setCredentialId(id)
+            .setEtag(etag)
+            .setCredential(credential)
+            .build());
+  }
+
+  void revoke(String id) {
+    forget();
+    holdfast.find(
+        CredentialServiceGrpc.getRevokeCredentialMethod(),
+        RevokeCredentialRequest.newBuilder().setName(name).setCredentialId(id).build());
+  }
+
+  /** Records a login. Returns whether the person may come in. */
+  boolean record(RecordLoginRequest.Builder login, boolean isSuccess) {
+    login
+        .setName(name)
+        .setResult(isSuccess ? LoginResult.LOGIN_RESULT_SUCCESS : LoginResult.LOGIN_RESULT_FAILURE);
+    if (login.hasRecoveryCode()) {
+      forget();
+    }
+    try {
+      return holdfast.call(CredentialServiceGrpc.getRecordLoginMethod(), login.build()).getState()
+              == AccountState.ACCOUNT_STATE_ACTIVE
+          && isSuccess;
+    } catch (HoldfastException.Conflict | HoldfastException.NotFound usedOrChanged) {
+      return false;
+    }
+  }
+
+  private GetLoginRecordResponse read() {
+    if (record == null) {
+      record =
+          holdfast.call(
+              CredentialServiceGrpc.getGetLoginRecordMethod(),
+              GetLoginRecordRequest.newBuilder()
+                  .setName(name)
+                  .addCredentialKinds(CredentialKind.CREDENTIAL_KIND_PASSWORD_HASH)
+                  .addCredentialKinds(CredentialKind.CREDENTIAL_KIND_TOTP)
+                  .addCredentialKinds(CredentialKind.CREDENTIAL_KIND_PASSKEY)
+                  .addCredentialKinds(CredentialKind.CREDENTIAL_KIND_RECOVERY_CODES)
+                  .build());
+    }
+    return record;
+  }
+
+  private void forget() {
+    listed = null;
+    record = null;
+  }
+}

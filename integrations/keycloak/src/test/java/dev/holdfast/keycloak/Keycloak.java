@@ -1,0 +1,272 @@
+package dev.holdfast.keycloak;
+
+import static org.junit.jupiter.api.Assertions.assertEquals;
+import static org.junit.jupiter.api.Assertions.assertFalse;
+import static org.junit.jupiter.api.Assertions.assertNotNull;
+import static org.junit.jupiter.api.Assertions.assertThrows;
+import static org.junit.jupiter.api.Assertions.assertTrue;
+
+import com.fasterxml.jackson.databind.JsonNode;
+import com.fasterxml.jackson.databind.ObjectMapper;
+import com.fasterxml.jackson.databind.node.ObjectNode;
+import dev.holdfast.Holdfast;
+import dev.holdfast.junit.TestNode;
+import dev.holdfast.testing.Cluster;
+import dev.holdfast.testing.Processes;
+import java.io.IOException;
+import java.net.URI;
+import java.net.http.HttpClient;
+import java.net.http.HttpRequest;
+import java.net.http.HttpResponse;
+import java.nio.file.Files;
+import java.nio.file.Path;
+import java.time.Duration;
+import java.util.HashMap;
+import java.util.List;
+import java.util.Map;
+
+/**
+ * The real Keycloak on three nodes with TLS and roles. All tests share it, and it ends with the
+ * JVM.
+ */
+final class Keycloak {
+  static final ObjectMapper JSON = new ObjectMapper();
+  static final String FORM = "application/x-www-form-urlencoded";
+  private static final HttpClient HTTP =
+      HttpClient.newBuilder().version(HttpClient.Version.HTTP_1_1).build();
+  private static Keycloak shared;
+  private static boolean wasStarted;
+
+  final Path directory = Path.of("target/servers").toAbsolutePath();
+
+  /** Keycloak and Chromium would otherwise look for the machine's message bus. */
+  final String noBus = "unix:path=" + directory.resolve("no-bus");
+
+  final Mailbox mailbox = new Mailbox();
+  final Cluster cluster;
+  final Holdfast holdfast;
+  final String address;
+  private final Processes processes;
+  private String adminToken;
+
+  /** Keycloak's embedded database. */
+  private final String database = "jdbc:h2:file:" + directory + "/database";
+
+  private Keycloak() throws Exception {
+    assertEquals(0, new ProcessBuilder("rm", "-rf", directory.toString()).start().waitFor());
+    processes = new Processes(Files.createDirectory(directory));
+    processes.run(Map.of(), List.of("cp", "-R", System.getProperty("keycloak.home") + "/.", "."));
+    Files.copy(Path.of(System.getProperty("provider.jar")), directory.resolve("providers/hf.jar"));
+    int port = Processes.freePort();
+    address = "http://127.0.0.1:" + port;
+    Process server =
+        processes.start(
+            "keycloak",
+            Map.of(
+                "DBUS_SYSTEM_BUS_ADDRESS",
+                noBus,
+                "JAVA_OPTS",
+                String.join(" ", Processes.SMALL_JVM),
+                "KC_BOOTSTRAP_ADMIN_USERNAME",
+                "admin",
+                "KC_BOOTSTRAP_ADMIN_PASSWORD",
+                "admin"),
+            List.of(
+                directory.resolve("bin/kc.sh").toString(),
+                "start-dev",
+                "--cache=local",
+                "--db-url=" + database + ";NON_KEYWORDS=VALUE;WRITE_DELAY=0",
+                "--db-username=sa",
+                "--db-password=test",
+                "--spi-theme--cache-themes=true",
+                "--spi-theme--cache-templates=true",
+                "--spi-theme--static-max-age=3600",
+                "--http-host=127.0.0.1",
+                "--http-port=" + port));
+    cluster = new Cluster(processes, 3, Cluster.With.TLS, Cluster.With.ROOT_KEY);
+    holdfast = cluster.settings().connect();
+    for (String name : List.of("keycloak", "login.internal", "reader.internal")) {
+      cluster.command("cert", "create-client", name);
+    }
+    cluster.command(
+        "access",
+        "set",
+        "ops.internal=operator",
+        "keycloak=login,pipeline",
+        "login.internal=login",
+        "reader.internal=reader",
+        "*=");
+    Processes.await("Keycloak", () -> !server.isAlive() || logIn());
+    assertTrue(server.isAlive(), log());
+    admin("PUT", "/master", Map.of("accessTokenLifespan", 3_600));
+    logIn();
+  }
+
+  static synchronized Keycloak shared() throws Exception {
+    if (!wasStarted) {
+      wasStarted = true;
+      shared = new Keycloak();
+    }
+    assertNotNull(shared, "Keycloak did not start for an earlier test");
+    return shared;
+  }
+
+  static String json(Object value) {
+    return value instanceof String text ? text : JSON.valueToTree(value).toString();
+  }
+
+  static HttpResponse<String> send(String method, String url, String body, String... headers)
+      throws Exception {
+    return HTTP.send(
+        HttpRequest.newBuilder(URI.create(url))
+            .headers(headers)
+            .timeout(Duration.ofMinutes(3))
+            .method(method, HttpRequest.BodyPublishers.ofString(body))
+            .build(),
+        HttpResponse.BodyHandlers.ofString());
+  }
+
+  /** Calls the admin API. A refusal is an IllegalStateException with the status and the answer. */
+  JsonNode admin(String method, String path, Object body) throws Exception {
+    var response =
+        send(
+            method,
+            address + "/admin/realms" + path,
+            json(body),
+            "Content-Type",
+            "application/json",
+            "Authorization",
+            "Bearer " + adminToken);
+    if (response.statusCode() >= 300) {
+      throw new IllegalStateException(response.statusCode() + " " + response.body());
+    }
+    return JSON.readTree(response.body());
+  }
+
+  /** The answer to a call that must fail as a bad request. */
+  String refusal(String method, String path, Object body) {
+    String answer =
+        assertThrows(IllegalStateException.class, () -> admin(method, path, body)).getMessage();
+    assertTrue(answer.startsWith("400"), answer);
+    return answer;
+  }
+
+  HttpResponse<String> token(String realm, String form) throws Exception {
+    return send(
+        "POST",
+        address + "/realms/" + realm + "/protocol/openid-connect/token",
+        form,
+        "Content-Type",
+        FORM);
+  }
+
+  /** The provider's component for a realm of Holdfast, with the certificate of this caller. */
+  ObjectNode component(String realm, String caller) {
+    ObjectNode component =
+        JSON.createObjectNode()
+            .put("id", realm)
+            .put("name", realm)
+            .put("providerId", "holdfast")
+            .put("providerType", "org.keycloak.storage.UserStorageProvider");
+    ObjectNode config = component.putObject("config");
+    Map.of(
+            "endpoints",
+            cluster.endpoints(),
+            "realm",
+            realm,
+            "timeout",
+            "60s",
+            "attributes",
+            "seats,news,tags",
+            "tls_ca",
+            directory + "/ca.pem",
+            "tls_cert",
+            directory + "/" + caller + ".pem",
+            "tls_key",
+            directory + "/" + caller + ".key")
+        .forEach((name, value) -> config.putArray(name).add(value));
+    return component;
+  }
+
+  /** Runs the commands of docs/keycloak.md that contain this text. */
+  void runPage(String text) throws Exception {
+    Map<String, String> variables = new HashMap<>(cluster.variables());
+    variables.putAll(
+        Map.of(
+            "KC_OPTS",
+            String.join(" ", Processes.SMALL_JVM),
+            "SERVER",
+            address,
+            "PROGRAM",
+            TestNode.program()));
+    String tools =
+        """
+        kcadm.sh() { bin/kcadm.sh "$@" --config kcadm.json; }
+        holdfast() { command "$PROGRAM" "$@"; }
+        [ -e kcadm.json ] ||
+          kcadm.sh config credentials --realm master --user admin --password admin --server $SERVER
+        """;
+    processes.run(
+        variables,
+        List.of(
+            "bash",
+            "-eo",
+            "pipefail",
+            "-c",
+            tools
+                + Processes.block(Path.of("../../docs/keycloak.md"), "bash", text)
+                    .replace("127.0.0.1:7101,127.0.0.1:7102,127.0.0.1:7103", cluster.endpoints())
+                    .replace("/etc/holdfast", directory.toString())));
+  }
+
+  /** Counts a user's attributes and links in a copy of the database. No API shows orphaned rows. */
+  int rowsOf(String userId) throws Exception {
+    processes.run(Map.of(), List.of("cp", "database.mv.db", "database-copy.mv.db"));
+    String query =
+        "select count(*) from (select user_id from fed_user_attribute"
+            + " union all select user_id from broker_link) where user_id = '"
+            + userId
+            + "'";
+    return Integer.parseInt(
+        processes
+            .run(
+                Map.of(),
+                Processes.java(
+                    "lib/lib/main/*",
+                    "org.h2.tools.Shell",
+                    "-url",
+                    database + "-copy",
+                    "-user",
+                    "sa",
+                    "-password",
+                    "test",
+                    "-sql",
+                    query))
+            .lines()
+            .toList()
+            .get(1));
+  }
+
+  String log() throws IOException {
+    return Files.readString(directory.resolve("keycloak.log"));
+  }
+
+  void assertNoSecretIsLogged() throws IOException {
+    for (String secret :
+        List.of("correct horse", People.PASSWORD, People.SECRET, "$argon2", "$pbkdf2")) {
+      assertFalse(log().contains(secret), secret);
+    }
+  }
+
+  private boolean logIn() throws Exception {
+    adminToken =
+        JSON.readTree(
+                token(
+                        "master",
+                        "grant_type=password&client_id=admin-cli&username=admin&password=admin")
+                    .body())
+            .path("access_token")
+            .asText();
+    return !adminToken.isEmpty();
+  }
+}

@@ -1,0 +1,354 @@
+package dev.holdfast.keycloak;
+
+import static dev.holdfast.keycloak.People.PASSWORD;
+import static dev.holdfast.keycloak.People.SECRET;
+import static dev.holdfast.keycloak.People.app;
+import static dev.holdfast.keycloak.People.code;
+import static dev.holdfast.keycloak.People.hash;
+import static dev.holdfast.keycloak.People.user;
+import static org.junit.jupiter.api.Assertions.assertEquals;
+import static org.junit.jupiter.api.Assertions.assertFalse;
+import static org.junit.jupiter.api.Assertions.assertTrue;
+
+import com.fasterxml.jackson.databind.JsonNode;
+import dev.holdfast.Accounts;
+import dev.holdfast.Values;
+import dev.holdfast.testing.Processes;
+import dev.holdfast.v1.Credential;
+import dev.holdfast.v1.GetErasureReceiptRequest;
+import dev.holdfast.v1.IdentifierKind;
+import dev.holdfast.v1.LoginActivity;
+import dev.holdfast.v1.PrivacyServiceGrpc;
+import java.util.List;
+import java.util.Map;
+import java.util.Optional;
+import java.util.Set;
+import java.util.stream.Stream;
+import org.junit.jupiter.api.AfterAll;
+import org.junit.jupiter.api.BeforeAll;
+import org.junit.jupiter.api.Test;
+
+/** What a plain realm does not have: merges, undone deletions, purges, and Holdfast's own rules. */
+class LifecycleIT {
+  private static Keycloak keycloak;
+  private static Realm realm;
+  private static Accounts accounts;
+
+  @BeforeAll
+  static void start() throws Exception {
+    keycloak = Keycloak.shared();
+    realm = Realm.of("held", true);
+    accounts = realm.holdfast().accounts();
+  }
+
+  @AfterAll
+  static void checkLog() throws Exception {
+    keycloak.assertNoSecretIsLogged();
+  }
+
+  @Test
+  void factorsRolesAndLinksFollowAMergeAndADeletion() throws Exception {
+    realm.load(user("merged"), user("survivor", "credentials", List.of()));
+    realm.admin(
+        "POST",
+        realm.path("merged") + "/role-mappings/realm",
+        List.of(realm.admin("GET", "/roles/editor", "")));
+    realm.admin(
+        "POST", realm.path("merged") + "/federated-identity/google", Realm.link("merged").get(0));
+    Visit setUp = realm.form("merged", PASSWORD, "&kc_action=CONFIGURE_TOTP");
+    String secret = setUp.document().select("#totpSecret").val();
+    assertEquals("in", setUp.submit("totp", code(secret, 0), "userLabel", "phone").page());
+
+    realm.command("account", "merge", "survivor", "merged");
+    assertEquals("otp", realm.form("survivor").page());
+    assertTrue(
+        Realm.roles(realm.tokens("survivor", PASSWORD + "&otp=" + code(secret, 1)))
+            .contains("editor"));
+    assertTrue(realm.names("/roles/editor/users").contains("survivor"));
+    assertEquals("in", realm.social("merged").page());
+    // The follower's note takes over from the history once it has passed the merge.
+    realm.load(user("later"));
+    purge("later");
+    assertTrue(isEditor("survivor"));
+    realm.command("account", "unmerge", "merged");
+    assertFalse(isEditor("survivor"));
+
+    realm.command("account", "hold", "merged", "--case", "1");
+    realm.admin("DELETE", realm.path("merged"), "");
+    assertEquals("login", realm.form("merged").page());
+    assertEquals("idp-review-user-profile", realm.social("merged").page());
+    assertFalse(realm.names("/roles/editor/users").contains("merged"));
+    realm.command("account", "undelete", "merged");
+    assertEquals("otp", realm.form("merged").page());
+    assertTrue(isEditor("merged"));
+    assertEquals("in", realm.social("merged").page());
+    realm.admin("PUT", realm.path("merged") + "/disable-credential-types", List.of("otp"));
+    assertEquals("in", realm.form("merged").page());
+  }
+
+  /**
+   * The rows are those of release 0.3.0, and so is the certificate, which cannot follow changes.
+   */
+  @Test
+  void credentialsInKeycloaksTablesCountAndMove() throws Exception {
+    Realm old = new Realm(keycloak, "old", "old");
+    keycloak.cluster.command("realm", "create", "old");
+    old.load(
+        user("both"),
+        user("hashed", "credentials", List.of()),
+        user("counted"),
+        user("gone"),
+        user("heir", "credentials", List.of()),
+        user("heir2", "credentials", List.of()));
+    old.command("account", "merge", "heir", "gone");
+    old.create(
+        List.of(
+            row("both", hash("stale"), app("totp")),
+            row("hashed", hash(PASSWORD)),
+            row("counted", app("hotp")),
+            row("gone", hash("stale"), app("totp"))));
+    old.admin("POST", "/components", keycloak.component("old", "login.internal"));
+    for (String name : List.of("both", "heir", "counted")) {
+      assertEquals("login", old.form(name, "stale", "").page(), name);
+      assertEquals("refused", old.grant(name, PASSWORD), name);
+    }
+    Processes.await("the move", () -> keycloak.log().contains("users of realms/old"));
+    assertTrue(new Vault(old.holdfast(), "both").known().stream().anyMatch(Credential::hasTotp));
+    assertEquals(
+        List.of("password", "otp"),
+        old.admin("GET", old.path("both") + "/credentials", "").findValuesAsText("type"));
+    assertEquals(1, new Vault(old.holdfast(), "hashed").known().size());
+    assertEquals("in", old.grant("hashed", PASSWORD));
+    old.command("account", "merge", "heir2", "counted");
+    // The last code is the first of RFC 4226.
+    for (var login :
+        Map.of("both", code(SECRET, 1), "heir", code(SECRET, 1), "heir2", "755224").entrySet()) {
+      assertEquals(
+          "in", old.grant(login.getKey(), PASSWORD + "&otp=" + login.getValue()), login.getKey());
+      assertEquals(
+          "refused",
+          old.grant(login.getKey(), PASSWORD + "&otp=" + login.getValue()),
+          login.getKey());
+    }
+  }
+
+  @Test
+  void aPurgeReachesKeycloakAndThePersonCanReturn() throws Exception {
+    Realm.link("erased");
+    assertEquals("in", realm.social("erased").page());
+    String id = accounts.lookup("erased").orElseThrow().getAccountId();
+    assertEquals("identity_provider", activity(id).getLastSuccess().getMethod());
+    realm.admin(
+        "PUT",
+        realm.path("erased"),
+        user("erased", "attributes", Map.of("street", List.of("Oak"))));
+    assertEquals(2, keycloak.rowsOf("f:held:" + id));
+    purge(id);
+    assertEquals(0, keycloak.rowsOf("f:held:" + id));
+    assertEquals(
+        "in",
+        realm.social("erased").submit("username", "back", "email", "back@example.com").page());
+    assertEquals("in", realm.social("erased").page());
+  }
+
+  @Test
+  void refreshingIsActivityButForgivesNoFailures() throws Exception {
+    realm.load(user("offline"));
+    JsonNode tokens = realm.tokens("offline", PASSWORD + "&scope=offline_access");
+    assertEquals("in", realm.refresh(tokens));
+    assertEquals("refresh_token", activity("offline").getLastSuccess().getMethod());
+    realm.grant("offline", "wrong");
+    assertEquals("in", realm.refresh(tokens));
+    assertEquals(1, activity("offline").getFailuresSinceSuccess());
+  }
+
+  @Test
+  void aLoginWithoutTheSecondFactorsStepResetsTheFailures() throws Exception {
+    realm.load(user("clumsy", "credentials", List.of(hash(PASSWORD), People.recoveryCodes("ONE"))));
+    // The first login replaces the hash, which also resets the count.
+    assertEquals("in", realm.grant("clumsy", PASSWORD));
+    realm.grant("clumsy", "wrong");
+    assertEquals("recovery-authn-code-input", realm.form("clumsy").page());
+    assertEquals(1, activity("clumsy").getFailuresSinceSuccess());
+    assertEquals("in", realm.grant("clumsy", PASSWORD));
+    assertEquals(0, activity("clumsy").getFailuresSinceSuccess());
+  }
+
+  @Test
+  void aServiceCannotGrantRolesByWritingAnAttribute() throws Exception {
+    realm.load(user("climber"));
+    accounts.update("climber", draft -> draft.set("realm_roles", List.of("editor")));
+    assertFalse(isEditor("climber"));
+    assertEquals("refused", realm.grant("climber", PASSWORD));
+    assertTrue(
+        realm
+            .refusal("PUT", realm.path("climber"), Map.of("enabled", true))
+            .contains("imported_until"));
+  }
+
+  @Test
+  void aRestrictionAlsoStopsANamesakeInKeycloak() throws Exception {
+    new Realm(keycloak, realm.name(), null).load(user("twin", "id", "local-twin"));
+    JsonNode tokens = realm.tokens("twin", PASSWORD);
+    realm.load(user("twin"));
+    assertEquals("in", realm.refresh(tokens));
+    realm.command("account", "restrict", "twin", "fraud");
+    assertEquals("refused", realm.refresh(tokens));
+    assertEquals("refused", realm.grant("twin", PASSWORD));
+  }
+
+  @Test
+  void aLinkEndsWithItsExternalIdentifier() throws Exception {
+    realm.load(user("parted", "federatedIdentities", Realm.link("parted")));
+    assertEquals("in", realm.social("parted").page());
+    accounts.update(
+        "parted",
+        draft -> draft.account().removeIdentifiers(draft.account().getIdentifiersCount() - 1));
+    assertEquals("idp-link-confirm", realm.social("parted").page());
+  }
+
+  @Test
+  void aResetLinkGoesOnlyWhereHoldfastWouldSendACode() throws Exception {
+    realm.load(
+        user("typo"),
+        user(
+            "phoned",
+            "emailVerified",
+            false,
+            "attributes",
+            Map.of(
+                "phoneNumber", List.of("+442079460020"), "phoneNumberVerified", List.of("true"))));
+    accounts.update(
+        "typo",
+        draft ->
+            draft
+                .account()
+                .addIdentifiersBuilder()
+                .setKind(IdentifierKind.IDENTIFIER_KIND_EMAIL)
+                .setValue("tpyo@example.com")
+                .setPrimary(true));
+    for (String typed : List.of("typo", "typo@example.com", "tpyo@example.com")) {
+      assertEquals("update-password", realm.reset(typed).page());
+      assertEquals(Set.of("typo@example.com"), keycloak.mailbox.links.keySet());
+    }
+    realm.reset("phoned");
+    assertEquals(Map.of(), keycloak.mailbox.links);
+    realm.admin(
+        "PUT", realm.path("typo"), Map.of("email", "new@example.com", "emailVerified", false));
+    assertEquals(
+        "new@example.com", realm.admin("GET", realm.path("typo"), "").get("email").asText());
+  }
+
+  @Test
+  void whatHoldfastRefusesGetsAMessageBesideItsField() throws Exception {
+    realm.load(user("left"));
+    accounts.delete("left");
+    for (String line :
+        List.of(
+            "uma|left@example.com|email|already exists",
+            "left|uma@example.com|username|already exists",
+            "12345|uma@example.com|username|Invalid username",
+            "uma@work.example|uma@home.example|username|same as the email")) {
+      String[] parts = line.split("\\|");
+      Visit visit =
+          realm
+              .open("registrations", "")
+              .submit(
+                  "username",
+                  parts[0],
+                  "email",
+                  parts[1],
+                  "firstName",
+                  "U",
+                  "lastName",
+                  "V",
+                  "password",
+                  PASSWORD,
+                  "password-confirm",
+                  PASSWORD);
+      assertTrue(
+          visit.document().select("#input-error-" + parts[2]).text().contains(parts[3]),
+          line + visit.document().text());
+    }
+    assertTrue(
+        realm
+            .refusal("POST", "/users", user("uma", "username", "uma@work.example"))
+            .contains("same as the email"));
+    var unknown =
+        People.credential(
+            "password", Map.of("value", "AA", "salt", "AA"), Map.of("algorithm", "own"));
+    realm.refusal("POST", "/users", user("uma", "credentials", List.of(unknown)));
+    assertEquals(Optional.empty(), accounts.lookup("uma@example.com"));
+    realm.admin("POST", "/users", user("uma", "username", "uma@example.com"));
+    assertEquals("in", realm.grant("uma@example.com", PASSWORD));
+  }
+
+  @Test
+  void attributesKeepTheirTypes() throws Exception {
+    realm.load(user("typed"));
+    accounts.update(
+        "typed", draft -> draft.set("seats", 3).set("news", true).set("tags", List.of("a", "b")));
+    realm.admin(
+        "PUT",
+        realm.path("typed"),
+        user(
+            "typed",
+            "attributes",
+            Map.of("seats", List.of("4"), "news", List.of("false"), "tags", List.of("a"))));
+    assertTrue(
+        realm
+            .refusal(
+                "PUT",
+                realm.path("typed"),
+                user("typed", "attributes", Map.of("seats", List.of("four"))))
+            .contains("seats"));
+    assertEquals(
+        List.of(4L, false, List.of("a")),
+        Stream.of("seats", "news", "tags")
+            .map(Values.of(accounts.get("typed").orElseThrow())::get)
+            .toList());
+  }
+
+  @Test
+  void wrongSettingsAreRefusedOnSaving() {
+    assertTrue(
+        realm
+            .refusal("POST", "/components", keycloak.component("hled", "keycloak"))
+            .contains("REALM_NOT_FOUND"));
+    assertTrue(
+        realm
+            .refusal("PUT", "/components/held", keycloak.component("held", "reader.internal"))
+            .contains("ROLE_MISSING"));
+  }
+
+  /** Purges an account, and waits until its receipt lists Keycloak. */
+  private static void purge(String id) throws Exception {
+    Processes.await("the consumer", () -> realm.command("consumer", "list").contains("keycloak-"));
+    realm.command("account", "purge", id, "--reason", "asked");
+    var request =
+        GetErasureReceiptRequest.newBuilder().setName(realm.holdfast().accountName(id)).build();
+    Processes.await(
+        "the acknowledgement",
+        () ->
+            realm
+                    .holdfast()
+                    .call(PrivacyServiceGrpc.getGetErasureReceiptMethod(), request)
+                    .getAcknowledgedConsumersCount()
+                == 1);
+  }
+
+  private static Map<String, Object> row(String account, Map<?, ?>... credentials) {
+    return Map.of("id", "f:old:" + account, "credentials", credentials);
+  }
+
+  private static boolean isEditor(String name) throws Exception {
+    return realm
+        .admin("GET", realm.path(name) + "/role-mappings/realm", "")
+        .findValuesAsText("name")
+        .contains("editor");
+  }
+
+  private static LoginActivity activity(String id) {
+    return new Vault(realm.holdfast(), id).list().getActivity();
+  }
+}

@@ -1,0 +1,92 @@
+package dev.holdfast.keycloak;
+
+import static java.nio.charset.StandardCharsets.UTF_8;
+import static org.junit.jupiter.api.Assertions.assertNotNull;
+import static org.junit.jupiter.api.Assertions.assertTrue;
+
+import java.net.URI;
+import java.net.URLEncoder;
+import java.util.HashMap;
+import java.util.Map;
+import java.util.Optional;
+import java.util.stream.Collectors;
+import org.jsoup.Jsoup;
+import org.jsoup.nodes.Document;
+import org.jsoup.nodes.Element;
+
+/**
+ * A person on Keycloak's pages, with cookies but without scripts. It is much faster than a browser.
+ */
+final class Visit {
+  private record Cookie(String path, String name) {}
+
+  private final Map<Cookie, String> cookies = new HashMap<>();
+  private Document document;
+
+  Visit open(String url) throws Exception {
+    return load("GET", url, "");
+  }
+
+  /** Sends the page's first form with its values, and with these pairs of name and value. */
+  Visit submit(String... pairs) throws Exception {
+    Element form = document.selectFirst("form[action]");
+    assertNotNull(form, document.text());
+    Map<String, String> fields = new HashMap<>();
+    form.select("input[name]:not([type=checkbox])")
+        .forEach(input -> fields.put(input.attr("name"), input.val()));
+    for (int at = 0; at < pairs.length; at += 2) {
+      fields.put(pairs[at], pairs[at + 1]);
+    }
+    return load(
+        "POST",
+        form.absUrl("action"),
+        fields.entrySet().stream()
+            .map(one -> one.getKey() + "=" + URLEncoder.encode(one.getValue(), UTF_8))
+            .collect(Collectors.joining("&")));
+  }
+
+  Visit newPassword(String password) throws Exception {
+    return submit("password-new", password, "password-confirm", password);
+  }
+
+  /** "in" after a login, and otherwise the name of the page, such as "otp". */
+  String page() {
+    return document.location().matches("[^?]*/realms/\\w+\\?.*&code=.*")
+        ? "in"
+        : document.body().attr("data-page-id").replace("login-", "");
+  }
+
+  Document document() {
+    return document;
+  }
+
+  private Visit load(String method, String url, String body) throws Exception {
+    String sent =
+        cookies.entrySet().stream()
+            .filter(
+                one ->
+                    URI.create(url).getPath().startsWith(one.getKey().path())
+                        && !one.getValue().isEmpty())
+            .map(one -> one.getKey().name() + "=" + one.getValue())
+            .collect(Collectors.joining("; "));
+    var response =
+        Keycloak.send(
+            method,
+            url,
+            body,
+            "Content-Type",
+            Keycloak.FORM,
+            "Cookie",
+            sent,
+            "Accept",
+            "text/html,*/*");
+    assertTrue(response.statusCode() < 500, () -> url + ": " + Jsoup.parse(response.body()).text());
+    for (String header : response.headers().allValues("Set-Cookie")) {
+      String[] pair = header.split(";")[0].split("=", 2);
+      cookies.put(new Cookie(header.replaceAll(".*Path=([^;]*).*", "$1"), pair[0]), pair[1]);
+    }
+    document = Jsoup.parse(response.body(), url);
+    Optional<String> next = response.headers().firstValue("Location");
+    return next.isPresent() ? open(next.get()) : this;
+  }
+}
