@@ -11,6 +11,12 @@ use crate::common::json::Api;
 
 const ALARM: &str = "ROOT_KEY_UNAVAILABLE";
 
+/// The request that gives this account a passkey, which is always the same one.
+fn passkey(account: &str) -> Value {
+    let passkey = json!({ "rawId": "AAAAAAAAAAAAAAAAAAAAAA==", "publicKey": "pQ==" });
+    json!({ "name": account, "credential": { "passkey": passkey } })
+}
+
 impl World {
     /// Puts another key into the file. Returns the request that gives up the secrets.
     async fn lose_root_key(&self) -> Value {
@@ -111,7 +117,6 @@ async fn secrets_are_given_up_only_if_no_member_can_save_them() {
 async fn nobody_is_active_with_fewer_factors() {
     let mut world = World::new(1, true).await;
     let api = &world.api;
-    let passkey = |account: &str| json!({ "name": account, "credential": { "passkey": { "rawId": "AAAAAAAAAAAAAAAAAAAAAA==", "publicKey": "pQ==" } } });
     api.ok("AddCredential", passkey(ANN)).await;
     api.put(BOB, "notes/phone", 1).await;
     let external =
@@ -168,12 +173,8 @@ async fn nobody_is_active_with_fewer_factors() {
         api.ok("GetLoginRecord", login).await["state"],
         "ACCOUNT_STATE_ACTIVE"
     );
-    assert!(
-        !api.ok("ListConsents", json!({ "name": cem }))
-            .await
-            .to_string()
-            .contains("GRANTED")
-    );
+    let consents = api.ok("ListConsents", json!({ "name": cem })).await;
+    assert!(!consents.to_string().contains("GRANTED"), "{consents}");
     api.ok("AddCredential", passkey(&cem)).await;
     api.ok(
         "RemoveRestriction",
