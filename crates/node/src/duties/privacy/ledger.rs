@@ -90,7 +90,9 @@ fn report(privacy: &Privacy, error: Option<&BackupError>) {
     let is_behind = |view: &dyn View| Ok(ledger::last(view)? > ledger::stages(view)?.value.recorded);
     let why = match error {
         None => None,
-        Some(BackupError::Erasures(why)) => Some(why.clone()),
+        Some(error @ (BackupError::Erasures(_) | BackupError::OtherFounding { .. })) => {
+            Some(error.to_string())
+        }
         Some(error) if privacy.shard.look(is_behind).unwrap_or(true) => Some(format!(
             "the ledger of erasures cannot be written, so a restore would undo the newest ones: {error}"
         )),
