@@ -5,7 +5,7 @@ use holdfast_wire::v1;
 use holdfast_wire::v1::privacy_admin_service_client::PrivacyAdminServiceClient;
 use serde_json::{Value, json};
 
-use super::{ANN, BOB, REALM, World};
+use super::{ANN, BOB, REALM, World, from_file};
 use crate::common::eventually;
 use crate::common::json::Api;
 
@@ -185,4 +185,19 @@ async fn nobody_is_active_with_fewer_factors() {
     assert!(!api.is_barred(BOB).await && api.usage(REALM).await[1] == 1);
     api.erase(ANN).await;
     api.forget().await;
+}
+
+#[tokio::test]
+async fn a_source_that_fails_is_not_taken_for_a_lost_key() {
+    let mut world = World::new(1, true).await;
+    let request = world.lose_root_key().await;
+    let api = world.restart_with(1, Some("mistyped.key")).await;
+    eventually("it refuses", async || {
+        api.fails("GiveUpSecrets", request.clone()).await == "ROOT_KEY_MISSING"
+    })
+    .await;
+    let mistyped = from_file(&world.folder.path().join("mistyped.key"));
+    world.cluster.configs.get_mut(&1).unwrap().previous_root_key = Some(mistyped);
+    let api = world.restart_without_keys(1).await;
+    api.refuses_to_give_up(&request, "[previous_root_key]").await;
 }

@@ -108,6 +108,11 @@ impl Secrets {
             Err(error) if error.may_pass() => {
                 return Err(refusal("--give-up-secrets: this may only be an outage", &error));
             }
+            // Wrapping proves that the current source works. Nothing does so for the previous one.
+            Err(error) if config.previous_root_key.is_some() => {
+                let what = "--give-up-secrets: [previous_root_key] may only need a new token or path";
+                return Err(refusal(what, &error).hint("mend that section, or remove it if its key is lost"));
+            }
             Err(_) => {}
         }
         for (merged, survivor) in merges_that_stay(view, later).map_err(unreadable)? {

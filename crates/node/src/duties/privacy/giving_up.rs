@@ -52,6 +52,13 @@ async fn lost_here(shard: &Shard, stored: &Keys, lost_root_key: &str) -> Result<
     if !shard.keys.is_locked(stored) {
         return Err(format!("the leader has the keys; {SAVE_THEM}"));
     }
+    // Wrapping the new keys proves that the current source works. Nothing does so for this one.
+    if shard.node.config.previous_root_key.is_some() {
+        return Err(
+            "the leader's [previous_root_key] may only need a new token or path; mend it, or remove it"
+                .into(),
+        );
+    }
     let Ok(root) = shard.keys.root() else {
         return Ok(());
     };
