@@ -35,6 +35,17 @@ impl World {
 }
 
 impl Api {
+    /// Members open the new keys only after the end, each in its own time.
+    async fn has_new_keys(&self) {
+        self.sealed(2).await;
+        eventually("all members have the keys", async || {
+            let status = self.privacy().await;
+            let mut members = status["members"].as_array().unwrap().iter();
+            members.all(|member| member["privacy"]["keysInMemory"] == true)
+        })
+        .await;
+    }
+
     async fn is_barred(&self, account: &str) -> bool {
         let found = self.ok("GetAccount", json!({ "name": account })).await;
         found["account"]["restrictions"]
@@ -107,8 +118,7 @@ async fn secrets_are_given_up_only_if_no_member_can_save_them() {
     })
     .await;
     assert!(api.is_barred(ANN).await && !api.is_barred(BOB).await);
-    api.sealed(2).await;
-    world.cluster.wait_ready().await;
+    api.has_new_keys().await;
     api.add_secret(BOB, "zq9bob").await;
     api.refuses_to_give_up(&request, "is not the one").await;
 }
@@ -151,8 +161,7 @@ async fn nobody_is_active_with_fewer_factors() {
     let request = world.lose_root_key().await;
     let api = world.restart_without_keys(1).await;
     api.ok("GiveUpSecrets", request).await;
-    api.sealed(2).await;
-    world.cluster.wait_ready().await;
+    api.has_new_keys().await;
     api.ok("UndeleteAccount", deleted).await;
     api.ok(
         "UpdateAccount",
