@@ -10,7 +10,9 @@ use std::num::NonZeroU64;
 use std::time::Duration;
 
 use madsim::task::NodeId as Place;
-use tokio::time::{Instant, sleep_until};
+use tokio::time::{Instant, sleep, sleep_until};
+
+use crate::network;
 
 /// HTTP/2's default size of a frame.
 const FRAME_BYTES: usize = 16 << 10;
@@ -55,6 +57,10 @@ impl Links {
 /// Waits until the link has carried this many bytes. The latency comes on top.
 pub(crate) async fn carry(from: Place, to: Place, bytes: usize) {
     for sent in (0..bytes).step_by(FRAME_BYTES) {
+        // A sender gets no further without acknowledgements.
+        while sent > 0 && !network::is_open(from, to) {
+            sleep(network::RETRANSMISSION).await;
+        }
         let frame = FRAME_BYTES.min(bytes - sent);
         match LINKS.with_borrow_mut(|links| links.queue((from, to), frame)) {
             None => return,

@@ -89,7 +89,7 @@ impl Default for Weather {
 }
 
 /// Time until a lost message is sent again. It doubles with each attempt.
-const RETRANSMISSION: Duration = Duration::from_millis(200);
+pub(crate) const RETRANSMISSION: Duration = Duration::from_millis(200);
 /// Longest time between two attempts to send a message.
 const RETRANSMISSION_MAX: Duration = Duration::from_secs(2);
 /// Longest delay between a request and its duplicate.
@@ -273,6 +273,11 @@ pub(crate) async fn travel(from: Place, to: Place) {
         tokio::time::sleep(again).await;
         again = (again * 2).min(RETRANSMISSION_MAX);
     }
+}
+
+/// Whether data gets from one machine to another now.
+pub(crate) fn is_open(from: Place, to: Place) -> bool {
+    with(|network| network.open(from, to))
 }
 
 /// Whether the process at `to` would answer a ping from `from`.

@@ -89,6 +89,8 @@ pub struct Person {
     due_ms: [u64; 2],
     has_withdrawn: bool,
     destroyed_keys: BTreeSet<Thing>,
+    /// Keys that a merge may have destroyed, so that a restore need not bring them back.
+    doubted_keys: BTreeSet<Thing>,
     /// A restore has left open whether a merge or a hold is in effect. The next read decides.
     is_merge_open: bool,
     is_hold_open: [bool; 2],
@@ -170,6 +172,8 @@ impl Person {
     /// In a merge, a withdrawal of one account may also end the key of the other.
     fn doubt_keys(&mut self) {
         if self.has_withdrawn {
+            let all = self.accounts.iter().flat_map(|account| &account.things);
+            self.doubted_keys.extend(all.filter(|one| one.is_key()).cloned());
             self.remove(Thing::is_key);
         }
     }
@@ -192,10 +196,10 @@ impl Person {
                     later.stage
                 },
                 is_held: later.is_held,
-                things: &then.accounts[side].things - &end.destroyed_keys,
+                things: &then.accounts[side].things - &(&end.destroyed_keys | &end.doubted_keys),
             };
             self.due_ms[side] = end.due_ms[end.holder(side)];
-            self.is_hold_open[side] = self.is_merge_open;
+            self.is_hold_open[side] = self.is_second_open || (self.is_merge_open && !later.is_held);
         }
         if then.is_merged {
             self.doubt_keys();

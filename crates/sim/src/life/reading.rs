@@ -57,30 +57,33 @@ impl World<'_> {
             account
                 .things
                 .extend(credentials.map(|one| Thing::Credential(one.credential_id)));
-            let listed = call!(
+            account.things.extend(self.items(id).await?);
+        }
+        Ok((account, found.state() == v1::AccountState::Merged))
+    }
+
+    async fn items(&self, id: &str) -> Judged<Vec<Thing>> {
+        let (mut items, mut token) = (Vec::new(), String::new());
+        loop {
+            let page = call!(
                 self,
                 list_items,
                 ListItemsRequest {
-                    parent: collection(id)
+                    parent: collection(id),
+                    page_token: token
                 }
             );
+            let page = page.unwrap_or_default();
             // An item's value repeats its key. Values are sealed, so they prove more.
-            account
-                .things
-                .extend(
-                    listed
-                        .unwrap_or_default()
-                        .items
-                        .into_iter()
-                        .map(|item| match item.value {
-                            Some(v1::item::Value::Data(value)) => {
-                                Thing::Item(String::from_utf8_lossy(&value).into())
-                            }
-                            other => Thing::Item(format!("{other:?}")),
-                        }),
-                );
+            items.extend(page.items.into_iter().map(|item| match item.value {
+                Some(v1::item::Value::Data(value)) => Thing::Item(String::from_utf8_lossy(&value).into()),
+                other => Thing::Item(format!("{other:?}")),
+            }));
+            token = page.next_page_token;
+            if token.is_empty() {
+                return Ok(items);
+            }
         }
-        Ok((account, found.state() == v1::AccountState::Merged))
     }
 
     pub(super) async fn keys(&self, id: &str) -> Judged<Vec<v1::PurposeKey>> {
