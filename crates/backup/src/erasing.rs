@@ -29,7 +29,7 @@ use holdfast_types::{
     Millis, Realm, RealmNumber,
 };
 
-use self::fates::{Fates, subjects};
+use self::fates::{Fates, name_of, subjects};
 use self::in_realm::{InRealm, Step};
 pub use self::losses::{Loss, losses};
 use crate::{BackupError, Later};
@@ -76,6 +76,9 @@ pub struct Repeated {
     pub due: u64,
     /// Those whose purge was put off to the end of the pause.
     pub postponed: u64,
+    /// The names of the accounts that have a deletion or a hold because they were merged later,
+    /// each with that of its survivor. They are separate here, so an undoing must name both.
+    pub unmerged: BTreeMap<String, String>,
 }
 
 impl Repeated {
@@ -95,10 +98,14 @@ enum Failed {
     #[error("account {0} cannot be changed: {1}")]
     Rules(AccountId, String),
     #[error(
-        "a related cluster has erased account {merged}, which this state has merged into {survivor} for good; spare \
-         {merged}, and decide about {survivor} in the new cluster"
+        "account {merged} cannot be separated from {survivor} in this state, but only {erased} was erased; spare \
+         {erased}, and remove that person's data from {survivor} in the new cluster"
     )]
-    Merged { merged: AccountId, survivor: AccountId },
+    Merged {
+        merged: AccountId,
+        survivor: AccountId,
+        erased: AccountId,
+    },
 }
 
 impl Erasing<'_> {
@@ -126,6 +133,9 @@ impl Erasing<'_> {
                 .into_iter()
                 .for_each(|subject| fates.spare(subject, self.now));
             InRealm::new(self, state, realm).sort_out(&mut fates).await?;
+            repeated
+                .unmerged
+                .extend(unmerged(&RowView::new(state.view(), realm.clone()), &fates)?);
             steps.extend(
                 self.steps(&realm.value, &fates)
                     .into_iter()
@@ -339,6 +349,23 @@ impl Erasing<'_> {
         }
         Ok(())
     }
+}
+
+/// See [`Repeated::unmerged`].
+fn unmerged(rows: &RowView, fates: &Fates) -> Result<Vec<(String, String)>, EngineError> {
+    let name = |account: &AccountId| name_of(rows.realm(), &Some(account.clone()));
+    let mut found = Vec::new();
+    for (account, (_, change)) in fates.changes() {
+        if let Some(survivor) = fates.survivors.get(&account)
+            && (change.deletion.flatten().is_some() || change.holds.values().any(Option::is_some))
+            && rows
+                .standing(&account)?
+                .is_some_and(|row| row.value.merge.is_none())
+        {
+            found.push((name(&account), name(survivor)));
+        }
+    }
+    Ok(found)
 }
 
 /// The realms whose purge has not begun.

@@ -9,7 +9,7 @@ use holdfast_accounts::Reinstatement;
 use holdfast_markers::planted;
 use holdfast_storage::engine::{EngineError, View};
 use holdfast_storage::schema::ledger::{self, Entry};
-use holdfast_types::{AccountId, Erasure, Millis, Realm};
+use holdfast_types::{AccountId, CaseId, Erasure, Millis, Realm};
 
 use crate::Later;
 
@@ -43,6 +43,13 @@ pub(super) struct Fate {
     /// Whether a rule for retention has requested its deletion.
     pub(super) is_by_rule: bool,
     pub(super) is_spared: bool,
+    /// The cluster whose restore has spared it since the last request for its deletion.
+    spared_in: Option<String>,
+    /// Whether only clusters that did not know of that have purged it. They may merely have carried
+    /// out the deletion that the operator has overruled.
+    pub(super) is_contested: bool,
+    /// The holds that it has in the state, if other accounts were merged into it.
+    pub(super) stored_holds: Vec<(CaseId, Option<Millis>)>,
     /// The time of the last entry.
     pub(super) time: Millis,
 }
@@ -50,6 +57,18 @@ pub(super) struct Fate {
 impl Fate {
     pub(super) fn is_erased(&self) -> bool {
         self.purged.is_some() || self.change.deletion.flatten().is_some()
+    }
+
+    fn follow_sparing(&mut self, erasure: &Erasure, line: &[String]) {
+        match erasure {
+            Erasure::Spared(_) => (self.spared_in, self.is_contested) = (line.last().cloned(), false),
+            Erasure::Deleted { .. } => self.spared_in = None,
+            Erasure::Purged { .. } | Erasure::RealmPurged => {
+                self.spared_in.take_if(|cluster| line.contains(cluster));
+                self.is_contested = self.spared_in.is_some();
+            }
+            _ => {}
+        }
     }
 
     fn spare(&mut self) {
@@ -93,9 +112,8 @@ fn subject_of(erasure: &Erasure) -> Option<Subject> {
             Some(account.clone())
         }
         Erasure::RealmPurged => Some(None),
-        Erasure::Merged { .. } | Erasure::MergeUndone(_) | Erasure::Withdrawn { .. } | Erasure::Replaced => {
-            None
-        }
+        Erasure::Merged { survivor, .. } => Some(Some(survivor.clone())),
+        Erasure::MergeUndone(_) | Erasure::Withdrawn { .. } | Erasure::Replaced => None,
     }
 }
 
@@ -133,14 +151,14 @@ impl Fates {
         for stored in ledger::stored_after(view, 0) {
             let known = Entry::decode(&stored?)?;
             while let Some(entry) = waiting.next_if(|entry| entry.stamp < known.stamp) {
-                fates.follow(entry, true);
+                fates.follow(entry, true, later);
             }
             if known.realm == realm.number {
-                fates.follow(&known, false);
+                fates.follow(&known, false, later);
                 fates.follow_merges(&known.erasure);
             }
         }
-        waiting.for_each(|entry| fates.follow(entry, true));
+        waiting.for_each(|entry| fates.follow(entry, true, later));
         new.iter().for_each(|entry| fates.follow_merges(&entry.erasure));
         let survivors = &fates.survivors;
         for merged in survivors.keys().filter(|_| !planted!("merge-not-followed")) {
@@ -154,9 +172,10 @@ impl Fates {
         Ok(fates)
     }
 
-    fn follow(&mut self, entry: &Entry, is_new: bool) {
+    fn follow(&mut self, entry: &Entry, is_new: bool, later: &Later) {
         if let Some(fate) = subject_of(&entry.erasure).and_then(|subject| self.all.get_mut(&subject)) {
             fate.follow(entry, is_new);
+            fate.follow_sparing(&entry.erasure, later.line_of(entry));
         }
     }
 
@@ -223,6 +242,10 @@ impl Fates {
             for part in self.parts.get(account).into_iter().flatten() {
                 let (time, change) = changes.entry(part.clone()).or_default();
                 *time = fate.time.max(*time);
+                let is_unchanged = |(case, _): &(CaseId, _)| !fate.change.holds.contains_key(case);
+                change
+                    .holds
+                    .extend(fate.stored_holds.iter().copied().filter(is_unchanged));
                 if fate.is_erased() || fate.is_spared {
                     change.deletion = fate.change.deletion;
                 }

@@ -11,8 +11,8 @@ use holdfast_consensus::Amending;
 use holdfast_machine::Body;
 use holdfast_storage::schema::{self, RowView, ledger, realm_purge, usage};
 use holdfast_types::{
-    AccountId, AccountState, Actor, Caller, Deletion, Erasure, MergeObstacle, Millis, PurposeKeyId, Realm,
-    Refusal,
+    AccountId, AccountState, Actor, Caller, CaseId, Deletion, Erasure, MergeObstacle, Millis, PurposeKeyId,
+    Realm, Refusal,
 };
 
 use super::fates::Fates;
@@ -59,11 +59,13 @@ impl<'r> InRealm<'r> {
                 concerned.extend(fates.person(account));
             }
         }
-        // A survivor's deletion may be older than the state.
+        // A survivor's deletion may be older than the state. And one whose secrets were given up no
+        // longer lists the accounts that were merged into it.
         for entry in &self.erasing.later.entries {
             if let Erasure::MergeUndone(account) = &entry.erasure
                 && entry.is_of(&self.realm.value)
-                && accounts::find_person(&self.rows(), account)?.is_some_and(|one| one.deletion.is_some())
+                && let Some(survivor) = accounts::find_person(&self.rows(), account)?
+                && (survivor.deletion.is_some() || concerned.contains(&survivor.id))
             {
                 concerned.insert(account.clone());
             }
@@ -95,13 +97,51 @@ impl<'r> InRealm<'r> {
                 {
                     self.finish_move(&merged).await?;
                     fates.separate(&merged, &survivor);
-                } else if fates
-                    .all
-                    .get(&Some(merged.clone()))
-                    .is_some_and(|fate| fate.is_erased())
-                    && accounts::find_person(&self.rows(), &merged)?.is_some_and(|one| one.deletion.is_none())
-                {
-                    return Err(Failed::Merged { merged, survivor });
+                } else {
+                    self.require_same_fate(fates, merged, survivor)?;
+                }
+            }
+        }
+        self.read_holds(fates)
+    }
+
+    /// Fails if only one of two people is erased whose merge cannot be undone here.
+    fn require_same_fate(&self, fates: &Fates, merged: AccountId, survivor: AccountId) -> Result<(), Failed> {
+        let stored = accounts::find_person(&self.rows(), &merged)?.and_then(|one| one.deletion);
+        let is_erased =
+            |account: &AccountId, stored: Option<Deletion>| match fates.all.get(&Some(account.clone())) {
+                Some(fate) => fate.purged.is_some() || fate.change.deletion.unwrap_or(stored).is_some(),
+                None => stored.is_some(),
+            };
+        let (undoing, mut later) = (
+            Erasure::MergeUndone(merged.clone()),
+            self.erasing.later.entries.iter(),
+        );
+        let was_undone = later.any(|entry| entry.erasure == undoing && entry.is_of(&self.realm.value));
+        let erased = match (is_erased(&merged, None), is_erased(&survivor, stored)) {
+            (true, false) => merged.clone(),
+            (false, true) if was_undone && stored.is_none_or(|one| !one.purged) => survivor.clone(),
+            _ => return Ok(()),
+        };
+        Err(Failed::Merged {
+            merged,
+            survivor,
+            erased,
+        })
+    }
+
+    /// A survivor's holds cover what was merged into it, even if they are older than the state.
+    fn read_holds(&self, fates: &mut Fates) -> Result<(), Failed> {
+        let survivors: BTreeSet<&AccountId> = fates.survivors.values().collect();
+        for (subject, fate) in &mut fates.all {
+            if let Some(account) = subject.as_ref().filter(|account| survivors.contains(account))
+                && let Some(stored) = self.rows().account(account)?
+            {
+                for hold in stored.value.legal_holds {
+                    fate.stored_holds.push((
+                        CaseId::of(&self.realm.value, &hold.case_reference),
+                        Some(hold.create_time),
+                    ));
                 }
             }
         }

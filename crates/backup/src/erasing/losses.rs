@@ -76,7 +76,8 @@ fn has_data(rows: &RowView, fates: &Fates, subject: &Subject) -> Result<bool, En
 }
 
 impl Erasing<'_> {
-    /// The spared names for which sparing would do nothing, each with the reason.
+    /// The spared names for which sparing would do nothing, and those that must be spared again,
+    /// each with the reason.
     ///
     /// # Errors
     /// If the state cannot be read.
@@ -89,15 +90,22 @@ impl Erasing<'_> {
         const KEPT: &str = "is not deleted, and the ledger has no purge of it after the restored moment";
         const MERGED: &str = "was merged; name the survivor of the merge";
         const IN_REALM: &str = "is in a realm that was deleted; spare the realm, too";
+        const CONTESTED: &str = "was spared by an earlier restore, and then purged by a cluster that did not know that; \
+                                 spare it again, and purge it in the new cluster if that was asked for";
         let mut wrong: BTreeMap<_, _> = self.spared.iter().map(|name| (name.clone(), ABSENT)).collect();
         for realm in realms(&**view)? {
             let spared = subjects(&realm.value, self.spared);
-            if spared.is_empty() {
+            if spared.is_empty() && !self.later.entries.iter().any(|entry| entry.is_of(&realm.value)) {
                 continue;
             }
             let fates = Fates::read(&**view, &realm.value, self.later, [&spared[..], &[None]].concat())?;
             let rows = RowView::new(view.clone(), realm.clone());
             let loses_realm = !spared.contains(&None) && loss(&rows, &fates, &None)?.is_some();
+            for (subject, _) in fates.all.iter().filter(|(_, fate)| fate.is_contested) {
+                if (!loses_realm || subject.is_none()) && has_data(&rows, &fates, subject)? {
+                    wrong.insert(name_of(&realm.value, subject), CONTESTED);
+                }
+            }
             for subject in &spared {
                 let name = name_of(&realm.value, subject);
                 // An earlier restore may have spared it, or someone has undone the deletion.

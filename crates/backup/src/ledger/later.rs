@@ -5,6 +5,7 @@
 //! only the operator knows. So it needs a decision if it has entries that the state has not seen.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use holdfast_markers::planted;
 use holdfast_storage::engine::View;
@@ -43,6 +44,9 @@ pub struct Later {
     has_unencrypted: bool,
     /// By cluster, the last entry that the state or `entries` has.
     pub(crate) repeated: BTreeMap<String, u64>,
+    cluster_id: String,
+    /// For each entry of a relative: the ancestors of its cluster, and then that.
+    lines: BTreeMap<(Stamp, u64), Arc<[String]>>,
 }
 
 /// Why a restore must not go on.
@@ -78,6 +82,7 @@ impl Later {
         let (stages, origin) = (ledger::stages(view).map_err(unreadable)?.value, origin(view)?);
         let mut later = Later {
             repeated: stages.repeated.clone(),
+            cluster_id: lineage.cluster_id.clone(),
             ..Later::default()
         };
         let reading = Reading {
@@ -111,10 +116,19 @@ impl Later {
                     .extend((has_news || !read.gaps.is_empty()).then(|| cluster.clone()));
                 continue;
             }
+            let ancestors = copies.ends.first().map_or(&[][..], |end| &end.ancestors);
+            let line: Arc<[String]> = ancestors.iter().chain([cluster]).cloned().collect();
+            later.lines.extend(
+                read.entries
+                    .iter()
+                    .map(|entry| ((entry.stamp, entry.number), line.clone())),
+            );
             later.add(cluster, read);
             // A ledger does not have what its cluster has inherited.
-            let ancestors = copies.ends.iter().take(1).flat_map(|end| &end.ancestors);
-            for between in ancestors.filter(|one| !reading.is_of_line(one) && !found.contains_key(*one)) {
+            for between in ancestors
+                .iter()
+                .filter(|one| !reading.is_of_line(one) && !found.contains_key(*one))
+            {
                 unused.remove(between);
                 if lineage.relatives.get(between) != Some(&false) {
                     later.gaps.push(format!(
@@ -138,6 +152,14 @@ impl Later {
             Some(Doubt::Gaps(self.gaps.join("; ")))
         } else {
             self.undecided.first().cloned().map(Doubt::Undecided)
+        }
+    }
+
+    /// The cluster of an entry, after its ancestors if it is a relative.
+    pub(crate) fn line_of(&self, entry: &Entry) -> &[String] {
+        match self.lines.get(&(entry.stamp, entry.number)) {
+            Some(line) => line,
+            None => std::slice::from_ref(&self.cluster_id),
         }
     }
 

@@ -272,3 +272,73 @@ async fn requests_from_before_the_upgrade_enter_the_ledger_once() {
     let erasure = |number| ledger::entry(&*state.view(), number).unwrap().unwrap().erasure;
     assert!((1..=3).all(|original| (4..=6).any(|added| erasure(added) == erasure(original))));
 }
+
+#[tokio::test]
+async fn an_earlier_hold_covers_an_account_that_was_merged_in_later() {
+    let mut old = Site::with(&["ann", "bob"]).await;
+    old.act("hold ann").await;
+    let before = old.copy().await;
+    old.act("merge ann bob, delete ann").await;
+    old.record().await;
+    let (new, repeated) = before
+        .restore(Choices {
+            hours: MONTH,
+            ..Choices::default()
+        })
+        .await;
+    assert_eq!((repeated.due, repeated.unmerged[BOB].as_str()), (0, ANN));
+    assert_eq!(new.states(&["ann", "bob"]).await, ["held", "held"]);
+}
+
+#[tokio::test]
+async fn the_old_clusters_purge_of_a_spared_account_needs_a_decision() {
+    let mut old = Site::with(&["ann", "bob"]).await;
+    old.act("delete ann, delete bob").await;
+    let (mut new, _) = old
+        .copy()
+        .await
+        .restore(Choices {
+            spared: &["ann", "bob"],
+            ..Choices::default()
+        })
+        .await;
+    let state = new.copy().await;
+    new.act("purge bob").await;
+    new.record().await;
+    old.restart_after(MONTH).await;
+    old.becomes("ann", "gone").await;
+    old.record().await;
+    let relatives = &[(old.id, true)];
+    let sparing = |spared| Choices {
+        relatives,
+        spared,
+        hours: MONTH,
+        pause_hours: 0,
+    };
+    let refusal = state.try_restore(sparing(&[])).await.err().unwrap();
+    assert!(refusal.contains("spare it again"), "{refusal}");
+    let (next, _) = state.restore(sparing(&["ann"])).await;
+    assert_eq!(next.states(&["ann", "bob"]).await, ["active", "gone"]);
+}
+
+#[tokio::test]
+async fn nobody_is_purged_with_another_person_from_whom_they_cannot_be_separated() {
+    let mut old = Site::with(&["ann", "bob"]).await;
+    old.act("merge ann bob").await;
+    let (other, _) = old.copy().await.restore(Choices::default()).await;
+    other.act("unmerge bob, purge ann").await;
+    other.record().await;
+    old.restart_after(MONTH).await;
+    old.act("hold ann, lift ann").await;
+    let (state, relatives) = (old.copy().await, &[(other.id, true)]);
+    let sparing = |spared| Choices {
+        relatives,
+        spared,
+        hours: MONTH,
+        pause_hours: 0,
+    };
+    let refusal = state.try_restore(sparing(&[])).await.err().unwrap();
+    assert!(refusal.contains("spare ann"), "{refusal}");
+    let (next, _) = state.restore(sparing(&["ann"])).await;
+    assert_eq!(next.states(&["ann"]).await, ["active"]);
+}

@@ -223,8 +223,8 @@ impl Saved {
         self.try_restore(choices).await.unwrap()
     }
 
-    /// Fails with the reason why a name cannot be spared.
-    pub(super) async fn try_restore(&self, choices: Choices<'_>) -> Result<(Site, Repeated), &'static str> {
+    /// Fails with the reason why the restore is refused.
+    pub(super) async fn try_restore(&self, choices: Choices<'_>) -> Result<(Site, Repeated), String> {
         let later = self.later(choices.relatives, &Keys::default()).await;
         assert_eq!(later.doubt(false), None);
         let mut site = Site::lay_out(&self.place, self.disk(), choices.hours);
@@ -240,9 +240,12 @@ impl Saved {
             now: Ahead(choices.hours).now(),
         };
         if let Some((_, why)) = erasing.wrongly_spared(&state.view()).unwrap().pop_first() {
-            return Err(why);
+            return Err(why.into());
         }
-        let repeated = erasing.apply(&mut state).await.unwrap();
+        let repeated = erasing
+            .apply(&mut state)
+            .await
+            .map_err(|error| error.to_string())?;
         let at = site.cluster.addresses(1);
         let new = NewCluster {
             cluster_id: ClusterId(site.id),

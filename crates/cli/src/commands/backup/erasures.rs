@@ -220,6 +220,7 @@ impl Planned {
             "repeated_deletions": repeated.deletions,
             "undone_deletions": repeated.undeletions,
             "accounts_with_changed_holds": repeated.holds,
+            "unmerged": repeated.unmerged,
             "due_purges": repeated.due,
             "postponed_purges": repeated.postponed,
             "paused_until": paused_until,
@@ -263,5 +264,8 @@ fn details(repeated: &Repeated, paused_until: Option<String>) -> String {
     let lines = counts.iter().filter(|(_, count)| *count > 0);
     let lines = lines.map(|(what, count)| format!("\n{what}: {count}"));
     let pause = paused_until.map(|until| format!("\npurges and retention are paused until {until}"));
-    lines.chain(pause).collect()
+    let unmerged = repeated.unmerged.iter().map(|(account, survivor)| {
+        format!("\n{account} has the deletion or the holds of {survivor}, into which it was merged later")
+    });
+    lines.chain(unmerged).chain(pause).collect()
 }
