@@ -46,6 +46,8 @@ fn visit(command: &mut Vec<String>, found: &mut BTreeSet<String>) {
         } else if section == "Arguments:" && text.starts_with(['<', '[']) && !text.contains(": ") {
             of = format!("{} {first}", command.join(" "));
             found.insert(of.clone());
+            // An argument that has become optional still takes what the required one took.
+            found.insert(of.replace('[', "<").replace(']', ">"));
         } else if let Some(variable) = text.strip_prefix("[env: ") {
             let name = variable.split('=').next().unwrap_or_default();
             found.insert(format!("{of} ${name}"));
