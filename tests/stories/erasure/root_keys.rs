@@ -182,3 +182,32 @@ async fn a_token_is_renewed_and_its_end_stops_restarts() {
     })
     .await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_merge_that_cannot_be_undone_without_secrets_erases_no_other_person() {
+    let folder = tempfile::tempdir().unwrap();
+    let place = folder.path().display();
+    let old = Cluster::start_with(options(1, folder.path(), true)).await;
+    Planted::into(&old, "ann").await;
+    ok(&old, &format!("backup create {place}")).await;
+    ok(&old, "account unmerge ann-2019").await;
+    ok(&old, "account purge ann --reason asked").await;
+    forget(&old).await;
+    let new = Cluster::lay_out(Options {
+        has_root_key: true,
+        ..Options::one_node()
+    });
+    fs::write(new.root_key_path(), "ab".repeat(32)).unwrap();
+    let restore = format!(
+        "backup restore {place} --config {} --give-up-secrets --reason lost",
+        new.config_path(1).display()
+    );
+    let refused = holdfast(&new, &restore).await;
+    assert!(
+        refused.code != Some(0) && refused.stderr.contains("spare ann,"),
+        "{}",
+        refused.stderr
+    );
+    let output = holdfast(&new, &format!("{restore} --spare ann")).await;
+    shows(&started((new, output)).await, "account get ann", "secrets_lost").await;
+}
