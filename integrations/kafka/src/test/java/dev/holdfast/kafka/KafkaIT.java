@@ -158,7 +158,7 @@ class KafkaIT {
   }
 
   @Test
-  void aDeletedRealmEndsTheTaskWithAdvice() throws Exception {
+  void aDeletedRealmLeavesTombstonesAndEndsTheTask() throws Exception {
     realm("closed");
     copy("closed", "closed", Map.of("erased", 1L));
     cluster.command("realm", "delete", "closed", "--confirm", "closed", "--grace", "0s");
@@ -166,6 +166,9 @@ class KafkaIT {
         "the end", () -> kafka.get("/connectors/closed/status").at("/tasks/0").has("trace"));
     String status = kafka.get("/connectors/closed/status").toString();
     assertTrue(status.contains("closed.accounts has only tombstones"), status);
+    try (var copies = kafka.consumer("closed.accounts")) {
+      Processes.await("the tombstone", () -> read(copies) && current.get("erased") == null);
+    }
   }
 
   @Test

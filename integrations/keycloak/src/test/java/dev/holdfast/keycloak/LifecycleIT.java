@@ -68,7 +68,7 @@ class LifecycleIT {
     assertEquals("in", realm.social("merged").page());
     // The follower's note takes over from the history once it has passed the merge.
     realm.load(user("later"));
-    purge("later");
+    purge(realm, "later");
     assertTrue(isEditor("survivor"));
     realm.command("account", "unmerge", "merged");
     assertFalse(isEditor("survivor"));
@@ -143,12 +143,24 @@ class LifecycleIT {
         realm.path("erased"),
         user("erased", "attributes", Map.of("street", List.of("Oak"))));
     assertEquals(2, keycloak.rowsOf("f:held:" + id));
-    purge(id);
+    purge(realm, id);
     assertEquals(0, keycloak.rowsOf("f:held:" + id));
     assertEquals(
         "in",
         realm.social("erased").submit("username", "back", "email", "back@example.com").page());
     assertEquals("in", realm.social("erased").page());
+  }
+
+  @Test
+  void thePurgeOfARealmReachesKeycloak() throws Exception {
+    Realm closed = Realm.of("closed", true);
+    closed.load(user("first"), user("second"), user("last"));
+    closed.command("account", "merge", "last", "second");
+    purge(closed, "first");
+    assertEquals(1, keycloak.rowsOf("f:closed:last"), "the note of the merge");
+    keycloak.cluster.command("realm", "delete", "closed", "--confirm", "closed", "--grace", "0s");
+    awaitReceipt(closed, "last");
+    assertEquals(0, keycloak.rowsOf("f:closed:last"));
   }
 
   @Test
@@ -322,9 +334,13 @@ class LifecycleIT {
   }
 
   /** Purges an account, and waits until its receipt lists Keycloak. */
-  private static void purge(String id) throws Exception {
+  private static void purge(Realm realm, String id) throws Exception {
     Processes.await("the consumer", () -> realm.command("consumer", "list").contains("keycloak-"));
     realm.command("account", "purge", id, "--reason", "asked");
+    awaitReceipt(realm, id);
+  }
+
+  private static void awaitReceipt(Realm realm, String id) throws InterruptedException {
     var request =
         GetErasureReceiptRequest.newBuilder().setName(realm.holdfast().accountName(id)).build();
     Processes.await(
