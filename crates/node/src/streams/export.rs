@@ -67,7 +67,7 @@ pub(crate) async fn start(
         let (streams, call) = (streams.clone(), call.clone());
         async move {
             // `send_all` takes the view, so the view is closed before the last batches are read.
-            let export = send_all(&streams, fresh, realm, export, &call, &outbox);
+            let export = Box::pin(send_all(&streams, fresh, realm, export, &call, &outbox));
             let export =
                 access::while_allowed(&streams.shard, methods::EXPORT_ACCOUNTS.callers, &call, export);
             let ended = outbox.filled(&streams.shard, export).await;

@@ -173,6 +173,12 @@ async fn a_purged_realm_empties_its_copies_and_has_receipts() {
     assert_eq!(ended, "REALM_DELETED");
 
     api.ok("CreateRealm", shop).await;
+    receipts_and_cursors_outlast_the_name(api, &away).await;
+}
+
+/// `away` is the cursor of a consumer that has had nothing of the purged realm's end.
+async fn receipts_and_cursors_outlast_the_name(api: &Api, away: &str) {
+    let [early, zoe] = ["early", "zoe"].map(|id| format!("{SHOP}/accounts/{id}"));
     for (name, line) in [
         (SHOP, "a later realm has this name: yes".to_owned()),
         (&zoe, format!("purged as: {SHOP}")),
