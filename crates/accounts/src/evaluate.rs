@@ -253,7 +253,7 @@ fn write_account<V: View>(
     };
     settle::account(draft, before, after)?;
     if let Some(before) = before {
-        retention::note_change(draft, kind, before)?;
+        retention::note_change(draft, kind, before, after)?;
     }
     draft.put(key, Row::Account(after.clone()));
     Ok(event)

@@ -8,6 +8,7 @@
 use holdfast_types::{Account, AccountState, Idle, LoginActivity, Millis, Retention, Stamp};
 
 use crate::draft::{Draft, Stop};
+use crate::operation::LOCKED_OUT;
 use crate::{ChangeKind, Row, RowKey, Versioned, View, kind};
 
 /// What is due for an account.
@@ -102,9 +103,19 @@ pub(crate) fn note_change<V: View>(
     draft: &mut Draft<'_, V>,
     change: ChangeKind,
     before: &Account,
+    after: &Account,
 ) -> Result<(), Stop<V::Error>> {
     let is_upkeep = draft.request.operation.is_upkeep() || change == ChangeKind::IdentifierDisplaced;
-    if is_upkeep && draft.has_history() {
+    // A banned person could not log in, so the time starts anew when a ban ends. Anyone can cause a
+    // lock after failed logins, so its end does not count.
+    let bans = |account: &Account| {
+        account
+            .restrictions
+            .iter()
+            .filter(|one| one.code != LOCKED_OUT)
+            .count()
+    };
+    if is_upkeep && bans(before) == bans(after) && draft.has_history() {
         let mut activity = draft.as_planned::<kind::Activity>(&before.id)?;
         let stamp = draft.stamp_as_read(&RowKey::Account(before.id.clone()));
         activity.idle = stamp.map(|stamp| Idle {

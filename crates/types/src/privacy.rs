@@ -38,7 +38,7 @@ impl Retention {
 pub struct Consents {
     /// Oldest first.
     pub decisions: Vec<Decision>,
-    /// At most one for each purpose and origin.
+    /// At most one for each purpose is the account's own.
     pub keys: Vec<PurposeKey>,
 }
 

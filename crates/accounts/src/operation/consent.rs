@@ -180,7 +180,7 @@ pub(super) fn merge<V: View>(
     all.keys.extend(moved.keys);
     all.decisions.extend(moved.decisions);
     all.decisions.sort_by_key(|one| one.time);
-    super::at_most(DECISIONS_MAX, "consents", all.decisions.len())?;
+    super::at_most(DECISIONS_MAX, "consents", all.decisions.len().max(all.keys.len()))?;
     destroy_withdrawn(draft, survivor, &mut all);
     for purpose in granted(&all) {
         if let Some(seed) = key_seed.filter(|_| !has_own_key(&all, &purpose)) {
@@ -212,6 +212,15 @@ pub(super) fn undo_merge<V: View>(
         return Ok(());
     }
     origins(&mut back).for_each(|origin| drop(origin.pop()));
+    // If only the merged account consents, the survivor's key was made for its consent. Services
+    // have encrypted its data with that key since. No later undo moves a key with this origin away.
+    let only_merged = &granted(&back) - &granted(&rest);
+    for key in rest.keys.extract_if(.., |key| {
+        key.origin.is_empty() && only_merged.contains(&key.purpose)
+    }) {
+        let origin = vec![survivor.clone(), merged.clone()];
+        back.keys.push(PurposeKey { origin, ..key });
+    }
     for (account, mut consents) in [(merged, back), (survivor, rest)] {
         // A withdrawal of either account has destroyed the keys of both.
         for withdrawal in joint.iter().rev().filter(|one| !one.is_granted) {

@@ -86,7 +86,7 @@ impl Mutation for v1::AcknowledgeChangesRequest {
             .change("the consumer", Basis::Acknowledged(call.deadline), decide)
             .await?;
         let (number, consumer, missed) = changed.value;
-        let gap = missed.map(|purge| gap_text(&self.consumer, purge));
+        let gap = missed.map(|missed| gap_text(&self.consumer, &missed));
         // Programs from before 0.4.0 do not show the response's text.
         if let Some(why) = gap.as_ref().filter(|_| changed.is_written) {
             tracing::warn!(realm = %name, why, "a consumer has missed a purge");
@@ -99,7 +99,13 @@ impl Mutation for v1::AcknowledgeChangesRequest {
     }
 }
 
-fn gap_text(consumer: &str, purge: Stamp) -> String {
+fn gap_text(consumer: &str, missed: &proof::Missed) -> String {
+    let proof::Missed::Purge(purge) = missed else {
+        return format!(
+            "the realm was purged before this cluster was restored, so the consumer {consumer} may have accounts that \
+             the cluster does not know. Empty its copy, and run `holdfast consumer remove {consumer}`"
+        );
+    };
     format!(
         "the consumer {consumer} was not sent the purge of {}, so receipts name it as pending from then on. Follow all \
          purges from that time, or begin with a snapshot that includes the accounts in every state. If its copy was \

@@ -91,11 +91,15 @@ async fn a_merge_creates_and_destroys_keys_as_the_latest_decision_would() {
     assert_eq!(mail[1..], [(of_bob[0].0.clone(), true)]);
 
     api.ok("UndoMerge", json!({ "name": BOB })).await;
-    assert_eq!(api.keys(BOB, "mail").await, of_bob);
+    // What services have encrypted during the merge stays readable for the one who consents.
+    assert_eq!(
+        api.keys(BOB, "mail").await,
+        [of_bob[0].clone(), (mail[0].0.clone(), true)]
+    );
     assert!(api.ok("ListConsents", json!({ "name": ANN })).await["grantedPurposes"].is_null());
-    for (purpose, destroyed) in [("ads", &ads[0]), ("mail", &mail[0])] {
+    for (purpose, lost) in [("ads", &ads[0]), ("mail", &mail[0])] {
         api.decide(ANN, purpose, "GRANTED").await;
-        assert_ne!(&api.keys(ANN, purpose).await[0], destroyed, "{purpose}");
+        assert_ne!(&api.keys(ANN, purpose).await[0], lost, "{purpose}");
     }
 
     // The survivor's later withdrawal destroys the key that arrives.

@@ -2,6 +2,10 @@
 
 use std::collections::BTreeSet;
 
+use holdfast_machine::envelope;
+use holdfast_storage::engine::{Batch, Engine};
+use holdfast_storage::schema::ledger;
+use holdfast_types::{RowKind, ShardId, Stamp};
 use holdfast_wire::v1::AccountState;
 use holdfast_wire::v1::ChangeKind::{Created, Purged};
 use serde_json::json;
@@ -203,4 +207,43 @@ async fn receipts_and_cursors_outlast_the_name(api: &Api, away: &str) {
         api.receipt(SHOP).await["acknowledgedConsumers"],
         json!(["away", "lake"])
     );
+}
+
+#[tokio::test]
+async fn a_restored_cluster_takes_no_acknowledgement_for_a_realm_that_was_purged_before() {
+    let mut world = World::new(1, true).await;
+    let api = &world.api;
+    api.ok("CreateRealm", json!({ "realm": { "name": SHOP } })).await;
+    let ann = api.account(SHOP, "ann").await;
+    let mut lake = api.consume(SHOP, "lake", json!({})).await;
+    api.ok(
+        "DeleteRealm",
+        json!({ "name": SHOP, "confirm": "shop", "grace": "0s" }),
+    )
+    .await;
+    lake.reach(&ann, Purged).await;
+    drop(lake);
+
+    // A restore marks all entries of the ledger as inherited.
+    world.cluster.stop(1).await;
+    let engine = world.cluster.disks[&1].open().unwrap();
+    let mut stages = ledger::stages(&*engine.view()).unwrap().value;
+    stages.inherited = ledger::last(&*engine.view()).unwrap();
+    let (mut batch, kind) = (Batch::default(), RowKind::Stages);
+    let row = envelope::encode(0, Stamp(1), &prost::Message::encode_to_vec(&stages));
+    batch.put(
+        kind.family(),
+        bytes::Bytes::copy_from_slice(&kind.prefix(ShardId(0))),
+        row,
+    );
+    engine.write(batch).unwrap();
+    drop(engine);
+    world.cluster.start(1).await;
+    world.cluster.wait_ready().await;
+
+    let api = Api::of(&world.cluster, 1);
+    let mut lake = api.consume(SHOP, "lake", json!({})).await;
+    lake.reach(&ann, Purged).await;
+    assert!(lake.acknowledge().await);
+    assert_eq!(api.receipt(SHOP).await["pendingConsumers"], json!(["lake"]));
 }

@@ -141,6 +141,12 @@ async fn changes_that_the_cluster_makes_by_itself_are_no_activity() {
     );
     set_address(api, ANN).await;
     set_address(api, &used).await;
+    let banned = api.account(REALM, "banned").await;
+    api.ok(
+        "AddRestriction",
+        json!({ "name": banned, "code": "spam", "duration": "3600s" }),
+    )
+    .await;
     let item = crate::items::item(BOB, "notes/a");
     api.ok("PutItem", json!({ "name": item, "json": "1", "ttl": "3600s" }))
         .await;
@@ -175,6 +181,7 @@ async fn changes_that_the_cluster_makes_by_itself_are_no_activity() {
         eventually(name, async || is_in(&api, name, "PENDING_DELETION").await).await;
     }
     assert!(is_in(&api, &used, "ACTIVE").await);
+    assert!(is_in(&api, &banned, "ACTIVE").await);
 }
 
 #[tokio::test]

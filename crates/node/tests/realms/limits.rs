@@ -31,7 +31,7 @@ async fn a_share_warns_before_it_is_full_and_lets_bans_and_verifications_pass() 
     api.ok("UpdateAccount", update("restrictions")).await;
     let old = json!({ "kind": "IDENTIFIER_KIND_EMAIL", "value": "ann@example.com" });
     let mut new = old.clone();
-    new["verification"] = json!({ "method": "link" });
+    new["verification"] = json!({ "state": "VERIFICATION_STATE_VERIFIED", "method": "link" });
     let replace = json!({ "replace": { "oldIdentifier": old, "newIdentifier": new } });
     api.ok("ChangeIdentifiers", json!({ "name": ann, "changes": [replace] }))
         .await;

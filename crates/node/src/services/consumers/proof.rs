@@ -21,8 +21,16 @@ const ENTRIES_MAX: usize = 10_000;
 pub(super) struct Proven {
     /// It was sent every purge from its registration up to this stamp.
     pub(super) through: Stamp,
-    /// The purge that keeps it from coming further.
-    pub(super) missed: Option<Stamp>,
+    /// What keeps it from coming further.
+    pub(super) missed: Option<Missed>,
+}
+
+/// What a consumer was not sent.
+pub(super) enum Missed {
+    /// The purge with this stamp.
+    Purge(Stamp),
+    /// The purges of accounts that a restore has lost, if its realm had any.
+    LostAccounts,
 }
 
 pub(super) fn of(
@@ -34,6 +42,13 @@ pub(super) fn of(
     let through = match realm {
         Known::Present(_) => reached(view, &cursor.position)?,
         Known::Purged(purged) if cursor.position.is_ending() && cursor.position.accounts.is_complete() => {
+            let is_inherited = purged.entry <= ledger::stages(view)?.value.inherited;
+            if is_inherited && consumer.acknowledged_stamp < purged.stamp.0 {
+                return Ok(Proven {
+                    through: before(purged.stamp),
+                    missed: Some(Missed::LostAccounts),
+                });
+            }
             purged.stamp
         }
         // The change log has no event for the purge of a realm.
@@ -53,7 +68,7 @@ pub(super) fn of(
             if is_missed || count > ENTRIES_MAX {
                 return Ok(Proven {
                     through: before(entry.stamp),
-                    missed: is_missed.then_some(entry.stamp),
+                    missed: is_missed.then_some(Missed::Purge(entry.stamp)),
                 });
             }
         }
