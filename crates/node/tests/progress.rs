@@ -209,18 +209,20 @@ async fn a_leader_that_no_voter_can_call_hands_over() {
     let (old, follower) = (world.leader(), world.cluster.follower());
     world.links[&old].block();
     sleep(Duration::from_secs(12)).await;
-    assert_ne!(world.leader(), old);
+    // The old leader may not know of its successor.
+    let new = world.cluster.nodes[&follower].group().confirmed_leader().unwrap();
+    assert_ne!(new, old);
     Api::of(&world.cluster, follower).account(REALM, "bob").await;
-    let address = world.links[&old].address.to_string();
-    for (id, kind) in [
-        (old, v1::AlarmKind::NoLeader),
-        (world.leader(), v1::AlarmKind::MemberLags),
-    ] {
-        eventually("the alarm names the address", || async {
-            world.alarms(id, kind).await.contains(&address)
-        })
-        .await;
-    }
+    let (address, lags) = (world.links[&old].address.to_string(), v1::AlarmKind::MemberLags);
+    eventually("the alarm names the address", || async {
+        world.alarms(new, lags).await.contains(&address)
+    })
+    .await;
+    eventually("clients leave the old leader", || async {
+        world.readiness(old).await != "ready"
+    })
+    .await;
+    assert_eq!(world.alarms(old, lags).await, "");
     world.links[&old].release();
     world.wait_until_ready(old).await;
 }

@@ -35,6 +35,7 @@ struct Contact {
     silent: Vec<NodeId>,
     /// The number of reports in a row in which it lacked a leader and could not call this node.
     complaints: u32,
+    term: u64,
     draining: bool,
     voters_wanted: u64,
 }
@@ -49,6 +50,7 @@ impl Contacts {
         *known = Some(Contact {
             silent: report.silent_members.clone(),
             complaints: if complains { before.saturating_add(1) } else { 0 },
+            term: report.term,
             draining: report.draining,
             voters_wanted: report.voters_wanted,
         });
@@ -71,6 +73,15 @@ impl Contacts {
             .filter(|(_, contact)| contact.is_none())
             .map(|(id, _)| *id)
             .collect()
+    }
+
+    /// Whether a member reports a later term. Raft may not tell a leader that no node can call.
+    pub(crate) fn has_ended(&self, term: u64) -> bool {
+        self.0
+            .lock()
+            .values()
+            .flatten()
+            .any(|contact| contact.term > term)
     }
 
     /// A member's setting `automation.voters`, if it answers.
@@ -124,7 +135,8 @@ impl Contacts {
 /// Hands leadership over if the voters cannot call this node. A duty of the leader.
 pub(crate) async fn hand_over_if_unreachable(members: &Members) {
     let shard = &members.shard;
-    let Some(to) = members.contacts.successor(&shard.group.status()) else {
+    let status = shard.group.status();
+    let Some(to) = members.contacts.successor(&status) else {
         return;
     };
     reached!("leadership.unreachable-leader-hands-over");
@@ -138,7 +150,7 @@ pub(crate) async fn hand_over_if_unreachable(members: &Members) {
         .await;
     // The successor cannot call this node either, so a success may look like a timeout.
     if let Err(error) = handed
-        && shard.leadership().is_me
+        && !members.contacts.has_ended(status.term)
     {
         tracing::warn!(to, %error, "leadership could not be handed over");
         tokio::time::sleep(FAILED).await;

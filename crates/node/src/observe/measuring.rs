@@ -83,7 +83,11 @@ fn conditions(observer: &Observer, stragglers: &mut Stragglers) -> Vec<Condition
         raise(v1::AlarmKind::WriteStall, None, what.to_owned());
     }
     found.extend(replicas::conditions(&observer.members));
-    found.extend(stragglers.conditions(&observer.node, &status));
+    let lagging = stragglers.conditions(&observer.node, &status);
+    // A leader that has missed the end of its term would blame the healthy members.
+    if !observer.members.contacts.has_ended(status.term) {
+        found.extend(lagging);
+    }
     found.extend(certificates::conditions(&observer.node));
     found.extend(backups::condition(&observer.backups));
     found.extend(observer.privacy.conditions());
