@@ -45,6 +45,9 @@ const (
 	// May do everything. Only operators place and lift legal holds, and erase accounts at once. Rules
 	// cannot keep an operator from anything, because it can read backups and give itself every role.
 	Role_ROLE_OPERATOR Role = 6
+	// May do nothing. As the only role in an `AccessRule`, it keeps the rules of `*` from applying. A
+	// caller gets such a rule if it loses its last `RealmRule` while `*` has roles.
+	Role_ROLE_NONE Role = 7
 )
 
 // Enum value maps for Role.
@@ -57,6 +60,7 @@ var (
 		4: "ROLE_APPLICATION",
 		5: "ROLE_LOGIN",
 		6: "ROLE_OPERATOR",
+		7: "ROLE_NONE",
 	}
 	Role_value = map[string]int32{
 		"ROLE_UNSPECIFIED": 0,
@@ -66,6 +70,7 @@ var (
 		"ROLE_APPLICATION": 4,
 		"ROLE_LOGIN":       5,
 		"ROLE_OPERATOR":    6,
+		"ROLE_NONE":        7,
 	}
 )
 
@@ -1373,7 +1378,7 @@ const file_holdfast_v1_access_service_proto_rawDesc = "" +
 	" \x01(\tR\aaccount\x12\x14\n" +
 	"\x05count\x18\v \x01(\rR\x05count\x12:\n" +
 	"\x19certificate_serial_number\x18\f \x01(\tR\x17certificateSerialNumber\x12#\n" +
-	"\raccounts_read\x18\r \x01(\x04R\faccountsRead*\x8b\x01\n" +
+	"\raccounts_read\x18\r \x01(\x04R\faccountsRead*\x9a\x01\n" +
 	"\x04Role\x12\x14\n" +
 	"\x10ROLE_UNSPECIFIED\x10\x00\x12\x0f\n" +
 	"\vROLE_READER\x10\x01\x12\x10\n" +
@@ -1382,7 +1387,8 @@ const file_holdfast_v1_access_service_proto_rawDesc = "" +
 	"\x10ROLE_APPLICATION\x10\x04\x12\x0e\n" +
 	"\n" +
 	"ROLE_LOGIN\x10\x05\x12\x11\n" +
-	"\rROLE_OPERATOR\x10\x06*\xb5\x01\n" +
+	"\rROLE_OPERATOR\x10\x06\x12\r\n" +
+	"\tROLE_NONE\x10\a*\xb5\x01\n" +
 	"\tAuditKind\x12\x1a\n" +
 	"\x16AUDIT_KIND_UNSPECIFIED\x10\x00\x12\x12\n" +
 	"\x0eAUDIT_KIND_ACT\x10\x01\x12\x15\n" +

@@ -1032,7 +1032,8 @@ func (x *Restriction) GetActor() string {
 // A case for which an account must be kept.
 type LegalHold struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// The case in another system, unique within the account.
+	// The case in another system, unique within the account. Callers that are not operators get one
+	// hold in place of all, with the case `(withheld)` and without an actor.
 	CaseReference string `protobuf:"bytes,1,opt,name=case_reference,json=caseReference,proto3" json:"case_reference,omitempty"`
 	// Who placed the hold.
 	Actor string `protobuf:"bytes,2,opt,name=actor,proto3" json:"actor,omitempty"`

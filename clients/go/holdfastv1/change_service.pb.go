@@ -376,7 +376,7 @@ type WatchAccountsResponse struct {
 	// The position after these changes. Store it once they are processed.
 	Cursor []byte `protobuf:"bytes,2,opt,name=cursor,proto3" json:"cursor,omitempty"`
 	// Every matching change before this time has been delivered. Unset while the accounts of a
-	// snapshot are being delivered.
+	// snapshot or of a purged realm are being delivered.
 	CompleteTime *timestamppb.Timestamp `protobuf:"bytes,3,opt,name=complete_time,json=completeTime,proto3" json:"complete_time,omitempty"`
 	// Whether this node leads the cluster. The leader has more time for writes if other nodes serve
 	// the streams.
@@ -471,7 +471,7 @@ type AccountChange struct {
 	// verify.
 	IdentifierKinds []IdentifierKind `protobuf:"varint,6,rep,packed,name=identifier_kinds,json=identifierKinds,proto3,enum=holdfast.v1.IdentifierKind" json:"identifier_kinds,omitempty"`
 	// Actor and reason, as given with the request. The reason is empty if the account was purged or
-	// merged later.
+	// merged later. Only operators get them for a change of `legal_holds`.
 	Context *RequestContext `protobuf:"bytes,7,opt,name=context,proto3" json:"context,omitempty"`
 	// The request id. Empty for changes that Holdfast makes by itself, such as a purge after the
 	// grace period, or the end of a restriction.

@@ -42,6 +42,11 @@ type ChangeServiceClient interface {
 	// one with the last processed cursor continues on any node: no change is missing, and none comes
 	// again. The node ends a stream if the client reads nothing from it for two minutes. Errors:
 	// CURSOR_EXPIRED.
+	//
+	// A stream goes on while its realm is deleted. Once the realm is purged, the stream has a change
+	// of the kind PURGED for every account that the realm had, even if it was purged before. `fields`
+	// and `states` do not apply to these. The stream then ends with REALM_DELETED. That of a
+	// registered consumer first waits until its last cursor is acknowledged.
 	WatchAccounts(ctx context.Context, in *WatchAccountsRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[WatchAccountsResponse], error)
 	// Lists the changes of one account, newest first. Errors: ACCOUNT_NOT_FOUND.
 	ListAccountChanges(ctx context.Context, in *ListAccountChangesRequest, opts ...grpc.CallOption) (*ListAccountChangesResponse, error)
@@ -101,6 +106,11 @@ type ChangeServiceServer interface {
 	// one with the last processed cursor continues on any node: no change is missing, and none comes
 	// again. The node ends a stream if the client reads nothing from it for two minutes. Errors:
 	// CURSOR_EXPIRED.
+	//
+	// A stream goes on while its realm is deleted. Once the realm is purged, the stream has a change
+	// of the kind PURGED for every account that the realm had, even if it was purged before. `fields`
+	// and `states` do not apply to these. The stream then ends with REALM_DELETED. That of a
+	// registered consumer first waits until its last cursor is acknowledged.
 	WatchAccounts(*WatchAccountsRequest, grpc.ServerStreamingServer[WatchAccountsResponse]) error
 	// Lists the changes of one account, newest first. Errors: ACCOUNT_NOT_FOUND.
 	ListAccountChanges(context.Context, *ListAccountChangesRequest) (*ListAccountChangesResponse, error)

@@ -183,11 +183,25 @@ const (
 	AlarmKind_ALARM_KIND_ERASURE_LATE AlarmKind = 14
 	// The node stores secrets that no key protects.
 	AlarmKind_ALARM_KIND_SECRETS_NOT_SEALED AlarmKind = 15
-	// The node cannot open the keys of the cluster. Calls that need a secret fail on it.
+	// The node cannot use its root key, or its token ends soon. Calls that need a secret fail on it,
+	// unless it has opened the keys before.
 	AlarmKind_ALARM_KIND_ROOT_KEY_UNAVAILABLE AlarmKind = 16
 	// The loss of one zone would leave no majority, a zone that should have the leader has no voter,
 	// or a voter is configured as a read replica.
 	AlarmKind_ALARM_KIND_ZONES_AT_RISK AlarmKind = 17
+	// A node of `cluster.initial_members` has no data, and does not create the cluster. The message
+	// says what it waits for.
+	AlarmKind_ALARM_KIND_NOT_FOUNDED AlarmKind = 18
+	// Another node has this cluster's id, but belongs to a cluster that was founded separately. The
+	// later of the two refuses clients.
+	AlarmKind_ALARM_KIND_TWO_CLUSTERS AlarmKind = 19
+	// With an empty disk, the node would found a second cluster, or would not find its own. The
+	// message names the setting to change.
+	AlarmKind_ALARM_KIND_MAY_FOUND_AGAIN AlarmKind = 20
+	// A realm or a caller has used 80 % of its share of storage.
+	AlarmKind_ALARM_KIND_SHARE_NEARLY_USED AlarmKind = 21
+	// A daily limit keeps a realm's rules for retention from deleting all that is due.
+	AlarmKind_ALARM_KIND_RETENTION_BEHIND AlarmKind = 22
 )
 
 // Enum value maps for AlarmKind.
@@ -211,6 +225,11 @@ var (
 		15: "ALARM_KIND_SECRETS_NOT_SEALED",
 		16: "ALARM_KIND_ROOT_KEY_UNAVAILABLE",
 		17: "ALARM_KIND_ZONES_AT_RISK",
+		18: "ALARM_KIND_NOT_FOUNDED",
+		19: "ALARM_KIND_TWO_CLUSTERS",
+		20: "ALARM_KIND_MAY_FOUND_AGAIN",
+		21: "ALARM_KIND_SHARE_NEARLY_USED",
+		22: "ALARM_KIND_RETENTION_BEHIND",
 	}
 	AlarmKind_value = map[string]int32{
 		"ALARM_KIND_UNSPECIFIED":                0,
@@ -231,6 +250,11 @@ var (
 		"ALARM_KIND_SECRETS_NOT_SEALED":         15,
 		"ALARM_KIND_ROOT_KEY_UNAVAILABLE":       16,
 		"ALARM_KIND_ZONES_AT_RISK":              17,
+		"ALARM_KIND_NOT_FOUNDED":                18,
+		"ALARM_KIND_TWO_CLUSTERS":               19,
+		"ALARM_KIND_MAY_FOUND_AGAIN":            20,
+		"ALARM_KIND_SHARE_NEARLY_USED":          21,
+		"ALARM_KIND_RETENTION_BEHIND":           22,
 	}
 )
 
@@ -843,8 +867,10 @@ type NodePrivacy struct {
 	OldestUncleanTime *timestamppb.Timestamp `protobuf:"bytes,5,opt,name=oldest_unclean_time,json=oldestUncleanTime,proto3" json:"oldest_unclean_time,omitempty"`
 	// It has opened all keys of this generation. 0: none.
 	KeyGeneration uint64 `protobuf:"varint,6,opt,name=key_generation,json=keyGeneration,proto3" json:"key_generation,omitempty"`
-	// Why it cannot open the newest keys. Empty: it can.
-	KeyProblem    string `protobuf:"bytes,7,opt,name=key_problem,json=keyProblem,proto3" json:"key_problem,omitempty"`
+	// Why it cannot open the newest keys, or could not after a restart. Empty: it can.
+	KeyProblem string `protobuf:"bytes,7,opt,name=key_problem,json=keyProblem,proto3" json:"key_problem,omitempty"`
+	// Whether it has the keys of all stored secrets in its memory.
+	KeysInMemory  bool `protobuf:"varint,8,opt,name=keys_in_memory,json=keysInMemory,proto3" json:"keys_in_memory,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -926,6 +952,13 @@ func (x *NodePrivacy) GetKeyProblem() string {
 		return x.KeyProblem
 	}
 	return ""
+}
+
+func (x *NodePrivacy) GetKeysInMemory() bool {
+	if x != nil {
+		return x.KeysInMemory
+	}
+	return false
 }
 
 // A stream of WatchAccounts.
@@ -1590,6 +1623,117 @@ func (x *SnapshotProgress) GetTimeLeft() *durationpb.Duration {
 	return nil
 }
 
+// Request of InitCluster.
+type InitClusterRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Go on if the backup place cannot be reached. A place that answers and knows the cluster's id
+	// still prevents the founding.
+	WithoutAskingBackups bool `protobuf:"varint,1,opt,name=without_asking_backups,json=withoutAskingBackups,proto3" json:"without_asking_backups,omitempty"`
+	// Actor and reason.
+	Context       *RequestContext `protobuf:"bytes,2,opt,name=context,proto3" json:"context,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *InitClusterRequest) Reset() {
+	*x = InitClusterRequest{}
+	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[14]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *InitClusterRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*InitClusterRequest) ProtoMessage() {}
+
+func (x *InitClusterRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[14]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use InitClusterRequest.ProtoReflect.Descriptor instead.
+func (*InitClusterRequest) Descriptor() ([]byte, []int) {
+	return file_holdfast_v1_cluster_service_proto_rawDescGZIP(), []int{14}
+}
+
+func (x *InitClusterRequest) GetWithoutAskingBackups() bool {
+	if x != nil {
+		return x.WithoutAskingBackups
+	}
+	return false
+}
+
+func (x *InitClusterRequest) GetContext() *RequestContext {
+	if x != nil {
+		return x.Context
+	}
+	return nil
+}
+
+// Response of InitCluster.
+type InitClusterResponse struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The cluster's id, a UUID.
+	ClusterId string `protobuf:"bytes,1,opt,name=cluster_id,json=clusterId,proto3" json:"cluster_id,omitempty"`
+	// Whether this call has created the cluster. Its first election may not have ended yet.
+	Created       bool `protobuf:"varint,2,opt,name=created,proto3" json:"created,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *InitClusterResponse) Reset() {
+	*x = InitClusterResponse{}
+	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[15]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *InitClusterResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*InitClusterResponse) ProtoMessage() {}
+
+func (x *InitClusterResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[15]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use InitClusterResponse.ProtoReflect.Descriptor instead.
+func (*InitClusterResponse) Descriptor() ([]byte, []int) {
+	return file_holdfast_v1_cluster_service_proto_rawDescGZIP(), []int{15}
+}
+
+func (x *InitClusterResponse) GetClusterId() string {
+	if x != nil {
+		return x.ClusterId
+	}
+	return ""
+}
+
+func (x *InitClusterResponse) GetCreated() bool {
+	if x != nil {
+		return x.Created
+	}
+	return false
+}
+
 // Request of AddLearner.
 type AddLearnerRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -1609,7 +1753,7 @@ type AddLearnerRequest struct {
 
 func (x *AddLearnerRequest) Reset() {
 	*x = AddLearnerRequest{}
-	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[14]
+	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1621,7 +1765,7 @@ func (x *AddLearnerRequest) String() string {
 func (*AddLearnerRequest) ProtoMessage() {}
 
 func (x *AddLearnerRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[14]
+	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1634,7 +1778,7 @@ func (x *AddLearnerRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AddLearnerRequest.ProtoReflect.Descriptor instead.
 func (*AddLearnerRequest) Descriptor() ([]byte, []int) {
-	return file_holdfast_v1_cluster_service_proto_rawDescGZIP(), []int{14}
+	return file_holdfast_v1_cluster_service_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *AddLearnerRequest) GetNodeId() uint64 {
@@ -1684,7 +1828,7 @@ type AddLearnerResponse struct {
 
 func (x *AddLearnerResponse) Reset() {
 	*x = AddLearnerResponse{}
-	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[15]
+	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1696,7 +1840,7 @@ func (x *AddLearnerResponse) String() string {
 func (*AddLearnerResponse) ProtoMessage() {}
 
 func (x *AddLearnerResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[15]
+	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1709,7 +1853,7 @@ func (x *AddLearnerResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AddLearnerResponse.ProtoReflect.Descriptor instead.
 func (*AddLearnerResponse) Descriptor() ([]byte, []int) {
-	return file_holdfast_v1_cluster_service_proto_rawDescGZIP(), []int{15}
+	return file_holdfast_v1_cluster_service_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *AddLearnerResponse) GetMembership() *Membership {
@@ -1736,7 +1880,7 @@ type PromoteMemberRequest struct {
 
 func (x *PromoteMemberRequest) Reset() {
 	*x = PromoteMemberRequest{}
-	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[16]
+	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1748,7 +1892,7 @@ func (x *PromoteMemberRequest) String() string {
 func (*PromoteMemberRequest) ProtoMessage() {}
 
 func (x *PromoteMemberRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[16]
+	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1761,7 +1905,7 @@ func (x *PromoteMemberRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PromoteMemberRequest.ProtoReflect.Descriptor instead.
 func (*PromoteMemberRequest) Descriptor() ([]byte, []int) {
-	return file_holdfast_v1_cluster_service_proto_rawDescGZIP(), []int{16}
+	return file_holdfast_v1_cluster_service_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *PromoteMemberRequest) GetNodeId() uint64 {
@@ -1804,7 +1948,7 @@ type PromoteMemberResponse struct {
 
 func (x *PromoteMemberResponse) Reset() {
 	*x = PromoteMemberResponse{}
-	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[17]
+	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1816,7 +1960,7 @@ func (x *PromoteMemberResponse) String() string {
 func (*PromoteMemberResponse) ProtoMessage() {}
 
 func (x *PromoteMemberResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[17]
+	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1829,7 +1973,7 @@ func (x *PromoteMemberResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PromoteMemberResponse.ProtoReflect.Descriptor instead.
 func (*PromoteMemberResponse) Descriptor() ([]byte, []int) {
-	return file_holdfast_v1_cluster_service_proto_rawDescGZIP(), []int{17}
+	return file_holdfast_v1_cluster_service_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *PromoteMemberResponse) GetMembership() *Membership {
@@ -1856,7 +2000,7 @@ type RemoveMemberRequest struct {
 
 func (x *RemoveMemberRequest) Reset() {
 	*x = RemoveMemberRequest{}
-	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[18]
+	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1868,7 +2012,7 @@ func (x *RemoveMemberRequest) String() string {
 func (*RemoveMemberRequest) ProtoMessage() {}
 
 func (x *RemoveMemberRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[18]
+	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1881,7 +2025,7 @@ func (x *RemoveMemberRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveMemberRequest.ProtoReflect.Descriptor instead.
 func (*RemoveMemberRequest) Descriptor() ([]byte, []int) {
-	return file_holdfast_v1_cluster_service_proto_rawDescGZIP(), []int{18}
+	return file_holdfast_v1_cluster_service_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *RemoveMemberRequest) GetNodeId() uint64 {
@@ -1924,7 +2068,7 @@ type RemoveMemberResponse struct {
 
 func (x *RemoveMemberResponse) Reset() {
 	*x = RemoveMemberResponse{}
-	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[19]
+	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1936,7 +2080,7 @@ func (x *RemoveMemberResponse) String() string {
 func (*RemoveMemberResponse) ProtoMessage() {}
 
 func (x *RemoveMemberResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[19]
+	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1949,7 +2093,7 @@ func (x *RemoveMemberResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveMemberResponse.ProtoReflect.Descriptor instead.
 func (*RemoveMemberResponse) Descriptor() ([]byte, []int) {
-	return file_holdfast_v1_cluster_service_proto_rawDescGZIP(), []int{19}
+	return file_holdfast_v1_cluster_service_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *RemoveMemberResponse) GetMembership() *Membership {
@@ -1981,7 +2125,7 @@ type ReplaceMemberRequest struct {
 
 func (x *ReplaceMemberRequest) Reset() {
 	*x = ReplaceMemberRequest{}
-	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[20]
+	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1993,7 +2137,7 @@ func (x *ReplaceMemberRequest) String() string {
 func (*ReplaceMemberRequest) ProtoMessage() {}
 
 func (x *ReplaceMemberRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[20]
+	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2006,7 +2150,7 @@ func (x *ReplaceMemberRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReplaceMemberRequest.ProtoReflect.Descriptor instead.
 func (*ReplaceMemberRequest) Descriptor() ([]byte, []int) {
-	return file_holdfast_v1_cluster_service_proto_rawDescGZIP(), []int{20}
+	return file_holdfast_v1_cluster_service_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *ReplaceMemberRequest) GetOldNodeId() uint64 {
@@ -2063,7 +2207,7 @@ type ReplaceMemberResponse struct {
 
 func (x *ReplaceMemberResponse) Reset() {
 	*x = ReplaceMemberResponse{}
-	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[21]
+	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2075,7 +2219,7 @@ func (x *ReplaceMemberResponse) String() string {
 func (*ReplaceMemberResponse) ProtoMessage() {}
 
 func (x *ReplaceMemberResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[21]
+	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2088,7 +2232,7 @@ func (x *ReplaceMemberResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReplaceMemberResponse.ProtoReflect.Descriptor instead.
 func (*ReplaceMemberResponse) Descriptor() ([]byte, []int) {
-	return file_holdfast_v1_cluster_service_proto_rawDescGZIP(), []int{21}
+	return file_holdfast_v1_cluster_service_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *ReplaceMemberResponse) GetMembership() *Membership {
@@ -2117,7 +2261,7 @@ type SetMemberAddressesRequest struct {
 
 func (x *SetMemberAddressesRequest) Reset() {
 	*x = SetMemberAddressesRequest{}
-	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[22]
+	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2129,7 +2273,7 @@ func (x *SetMemberAddressesRequest) String() string {
 func (*SetMemberAddressesRequest) ProtoMessage() {}
 
 func (x *SetMemberAddressesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[22]
+	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2142,7 +2286,7 @@ func (x *SetMemberAddressesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetMemberAddressesRequest.ProtoReflect.Descriptor instead.
 func (*SetMemberAddressesRequest) Descriptor() ([]byte, []int) {
-	return file_holdfast_v1_cluster_service_proto_rawDescGZIP(), []int{22}
+	return file_holdfast_v1_cluster_service_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *SetMemberAddressesRequest) GetNodeId() uint64 {
@@ -2192,7 +2336,7 @@ type SetMemberAddressesResponse struct {
 
 func (x *SetMemberAddressesResponse) Reset() {
 	*x = SetMemberAddressesResponse{}
-	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[23]
+	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2204,7 +2348,7 @@ func (x *SetMemberAddressesResponse) String() string {
 func (*SetMemberAddressesResponse) ProtoMessage() {}
 
 func (x *SetMemberAddressesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[23]
+	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2217,7 +2361,7 @@ func (x *SetMemberAddressesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetMemberAddressesResponse.ProtoReflect.Descriptor instead.
 func (*SetMemberAddressesResponse) Descriptor() ([]byte, []int) {
-	return file_holdfast_v1_cluster_service_proto_rawDescGZIP(), []int{23}
+	return file_holdfast_v1_cluster_service_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *SetMemberAddressesResponse) GetMembership() *Membership {
@@ -2241,7 +2385,7 @@ type TransferLeadershipRequest struct {
 
 func (x *TransferLeadershipRequest) Reset() {
 	*x = TransferLeadershipRequest{}
-	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[24]
+	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2253,7 +2397,7 @@ func (x *TransferLeadershipRequest) String() string {
 func (*TransferLeadershipRequest) ProtoMessage() {}
 
 func (x *TransferLeadershipRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[24]
+	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2266,7 +2410,7 @@ func (x *TransferLeadershipRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TransferLeadershipRequest.ProtoReflect.Descriptor instead.
 func (*TransferLeadershipRequest) Descriptor() ([]byte, []int) {
-	return file_holdfast_v1_cluster_service_proto_rawDescGZIP(), []int{24}
+	return file_holdfast_v1_cluster_service_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *TransferLeadershipRequest) GetNodeId() uint64 {
@@ -2296,7 +2440,7 @@ type TransferLeadershipResponse struct {
 
 func (x *TransferLeadershipResponse) Reset() {
 	*x = TransferLeadershipResponse{}
-	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[25]
+	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2308,7 +2452,7 @@ func (x *TransferLeadershipResponse) String() string {
 func (*TransferLeadershipResponse) ProtoMessage() {}
 
 func (x *TransferLeadershipResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[25]
+	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2321,7 +2465,7 @@ func (x *TransferLeadershipResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TransferLeadershipResponse.ProtoReflect.Descriptor instead.
 func (*TransferLeadershipResponse) Descriptor() ([]byte, []int) {
-	return file_holdfast_v1_cluster_service_proto_rawDescGZIP(), []int{25}
+	return file_holdfast_v1_cluster_service_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *TransferLeadershipResponse) GetLeaderNodeId() uint64 {
@@ -2351,7 +2495,7 @@ type DrainRequest struct {
 
 func (x *DrainRequest) Reset() {
 	*x = DrainRequest{}
-	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[26]
+	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2363,7 +2507,7 @@ func (x *DrainRequest) String() string {
 func (*DrainRequest) ProtoMessage() {}
 
 func (x *DrainRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[26]
+	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2376,7 +2520,7 @@ func (x *DrainRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DrainRequest.ProtoReflect.Descriptor instead.
 func (*DrainRequest) Descriptor() ([]byte, []int) {
-	return file_holdfast_v1_cluster_service_proto_rawDescGZIP(), []int{26}
+	return file_holdfast_v1_cluster_service_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *DrainRequest) GetUndo() bool {
@@ -2404,7 +2548,7 @@ type DrainResponse struct {
 
 func (x *DrainResponse) Reset() {
 	*x = DrainResponse{}
-	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[27]
+	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2416,7 +2560,7 @@ func (x *DrainResponse) String() string {
 func (*DrainResponse) ProtoMessage() {}
 
 func (x *DrainResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[27]
+	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2429,7 +2573,7 @@ func (x *DrainResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DrainResponse.ProtoReflect.Descriptor instead.
 func (*DrainResponse) Descriptor() ([]byte, []int) {
-	return file_holdfast_v1_cluster_service_proto_rawDescGZIP(), []int{27}
+	return file_holdfast_v1_cluster_service_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *DrainResponse) GetNode() *NodeStatus {
@@ -2450,7 +2594,7 @@ type FinalizeUpgradeRequest struct {
 
 func (x *FinalizeUpgradeRequest) Reset() {
 	*x = FinalizeUpgradeRequest{}
-	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[28]
+	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2462,7 +2606,7 @@ func (x *FinalizeUpgradeRequest) String() string {
 func (*FinalizeUpgradeRequest) ProtoMessage() {}
 
 func (x *FinalizeUpgradeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[28]
+	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2475,7 +2619,7 @@ func (x *FinalizeUpgradeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FinalizeUpgradeRequest.ProtoReflect.Descriptor instead.
 func (*FinalizeUpgradeRequest) Descriptor() ([]byte, []int) {
-	return file_holdfast_v1_cluster_service_proto_rawDescGZIP(), []int{28}
+	return file_holdfast_v1_cluster_service_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *FinalizeUpgradeRequest) GetContext() *RequestContext {
@@ -2496,7 +2640,7 @@ type FinalizeUpgradeResponse struct {
 
 func (x *FinalizeUpgradeResponse) Reset() {
 	*x = FinalizeUpgradeResponse{}
-	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[29]
+	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2508,7 +2652,7 @@ func (x *FinalizeUpgradeResponse) String() string {
 func (*FinalizeUpgradeResponse) ProtoMessage() {}
 
 func (x *FinalizeUpgradeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[29]
+	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2521,7 +2665,7 @@ func (x *FinalizeUpgradeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FinalizeUpgradeResponse.ProtoReflect.Descriptor instead.
 func (*FinalizeUpgradeResponse) Descriptor() ([]byte, []int) {
-	return file_holdfast_v1_cluster_service_proto_rawDescGZIP(), []int{29}
+	return file_holdfast_v1_cluster_service_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *FinalizeUpgradeResponse) GetFeatureLevel() uint32 {
@@ -2542,7 +2686,7 @@ type TriggerSnapshotRequest struct {
 
 func (x *TriggerSnapshotRequest) Reset() {
 	*x = TriggerSnapshotRequest{}
-	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[30]
+	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2554,7 +2698,7 @@ func (x *TriggerSnapshotRequest) String() string {
 func (*TriggerSnapshotRequest) ProtoMessage() {}
 
 func (x *TriggerSnapshotRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[30]
+	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2567,7 +2711,7 @@ func (x *TriggerSnapshotRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TriggerSnapshotRequest.ProtoReflect.Descriptor instead.
 func (*TriggerSnapshotRequest) Descriptor() ([]byte, []int) {
-	return file_holdfast_v1_cluster_service_proto_rawDescGZIP(), []int{30}
+	return file_holdfast_v1_cluster_service_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *TriggerSnapshotRequest) GetContext() *RequestContext {
@@ -2591,7 +2735,7 @@ type TriggerSnapshotResponse struct {
 
 func (x *TriggerSnapshotResponse) Reset() {
 	*x = TriggerSnapshotResponse{}
-	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[31]
+	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2603,7 +2747,7 @@ func (x *TriggerSnapshotResponse) String() string {
 func (*TriggerSnapshotResponse) ProtoMessage() {}
 
 func (x *TriggerSnapshotResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[31]
+	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2616,7 +2760,7 @@ func (x *TriggerSnapshotResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TriggerSnapshotResponse.ProtoReflect.Descriptor instead.
 func (*TriggerSnapshotResponse) Descriptor() ([]byte, []int) {
-	return file_holdfast_v1_cluster_service_proto_rawDescGZIP(), []int{31}
+	return file_holdfast_v1_cluster_service_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *TriggerSnapshotResponse) GetSnapshotIndex() uint64 {
@@ -2656,7 +2800,7 @@ type ExportStateRequest struct {
 
 func (x *ExportStateRequest) Reset() {
 	*x = ExportStateRequest{}
-	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[32]
+	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2668,7 +2812,7 @@ func (x *ExportStateRequest) String() string {
 func (*ExportStateRequest) ProtoMessage() {}
 
 func (x *ExportStateRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[32]
+	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2681,7 +2825,7 @@ func (x *ExportStateRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExportStateRequest.ProtoReflect.Descriptor instead.
 func (*ExportStateRequest) Descriptor() ([]byte, []int) {
-	return file_holdfast_v1_cluster_service_proto_rawDescGZIP(), []int{32}
+	return file_holdfast_v1_cluster_service_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *ExportStateRequest) GetConsistency() *Consistency {
@@ -2732,7 +2876,7 @@ type ReleaseStateRequest struct {
 
 func (x *ReleaseStateRequest) Reset() {
 	*x = ReleaseStateRequest{}
-	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[33]
+	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2744,7 +2888,7 @@ func (x *ReleaseStateRequest) String() string {
 func (*ReleaseStateRequest) ProtoMessage() {}
 
 func (x *ReleaseStateRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[33]
+	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2757,7 +2901,7 @@ func (x *ReleaseStateRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReleaseStateRequest.ProtoReflect.Descriptor instead.
 func (*ReleaseStateRequest) Descriptor() ([]byte, []int) {
-	return file_holdfast_v1_cluster_service_proto_rawDescGZIP(), []int{33}
+	return file_holdfast_v1_cluster_service_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *ReleaseStateRequest) GetKeptState() string {
@@ -2783,7 +2927,7 @@ type ReleaseStateResponse struct {
 
 func (x *ReleaseStateResponse) Reset() {
 	*x = ReleaseStateResponse{}
-	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[34]
+	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2795,7 +2939,7 @@ func (x *ReleaseStateResponse) String() string {
 func (*ReleaseStateResponse) ProtoMessage() {}
 
 func (x *ReleaseStateResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[34]
+	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2808,7 +2952,7 @@ func (x *ReleaseStateResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReleaseStateResponse.ProtoReflect.Descriptor instead.
 func (*ReleaseStateResponse) Descriptor() ([]byte, []int) {
-	return file_holdfast_v1_cluster_service_proto_rawDescGZIP(), []int{34}
+	return file_holdfast_v1_cluster_service_proto_rawDescGZIP(), []int{36}
 }
 
 // One response message of ExportState.
@@ -2827,7 +2971,7 @@ type ExportStateResponse struct {
 
 func (x *ExportStateResponse) Reset() {
 	*x = ExportStateResponse{}
-	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[35]
+	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2839,7 +2983,7 @@ func (x *ExportStateResponse) String() string {
 func (*ExportStateResponse) ProtoMessage() {}
 
 func (x *ExportStateResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[35]
+	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2852,7 +2996,7 @@ func (x *ExportStateResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExportStateResponse.ProtoReflect.Descriptor instead.
 func (*ExportStateResponse) Descriptor() ([]byte, []int) {
-	return file_holdfast_v1_cluster_service_proto_rawDescGZIP(), []int{35}
+	return file_holdfast_v1_cluster_service_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *ExportStateResponse) GetPayload() isExportStateResponse_Payload {
@@ -2924,14 +3068,17 @@ type StateHeader struct {
 	// The approximate size of the state on this node's disk.
 	StateBytes uint64 `protobuf:"varint,10,opt,name=state_bytes,json=stateBytes,proto3" json:"state_bytes,omitempty"`
 	// The name under which the node keeps this state, a UUID. Empty: it does not keep it.
-	KeptState     string `protobuf:"bytes,11,opt,name=kept_state,json=keptState,proto3" json:"kept_state,omitempty"`
+	KeptState string `protobuf:"bytes,11,opt,name=kept_state,json=keptState,proto3" json:"kept_state,omitempty"`
+	// The root key that the secrets of this state need, for people. Empty: they are not sealed.
+	// Unset: the node has a release before 0.4.0.
+	RootKey       *string `protobuf:"bytes,12,opt,name=root_key,json=rootKey,proto3,oneof" json:"root_key,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *StateHeader) Reset() {
 	*x = StateHeader{}
-	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[36]
+	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2943,7 +3090,7 @@ func (x *StateHeader) String() string {
 func (*StateHeader) ProtoMessage() {}
 
 func (x *StateHeader) ProtoReflect() protoreflect.Message {
-	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[36]
+	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2956,7 +3103,7 @@ func (x *StateHeader) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StateHeader.ProtoReflect.Descriptor instead.
 func (*StateHeader) Descriptor() ([]byte, []int) {
-	return file_holdfast_v1_cluster_service_proto_rawDescGZIP(), []int{36}
+	return file_holdfast_v1_cluster_service_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *StateHeader) GetClusterId() string {
@@ -3036,6 +3183,13 @@ func (x *StateHeader) GetKeptState() string {
 	return ""
 }
 
+func (x *StateHeader) GetRootKey() string {
+	if x != nil && x.RootKey != nil {
+		return *x.RootKey
+	}
+	return ""
+}
+
 // Request of GetOverview.
 type GetOverviewRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -3045,7 +3199,7 @@ type GetOverviewRequest struct {
 
 func (x *GetOverviewRequest) Reset() {
 	*x = GetOverviewRequest{}
-	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[37]
+	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3057,7 +3211,7 @@ func (x *GetOverviewRequest) String() string {
 func (*GetOverviewRequest) ProtoMessage() {}
 
 func (x *GetOverviewRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[37]
+	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3070,7 +3224,7 @@ func (x *GetOverviewRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetOverviewRequest.ProtoReflect.Descriptor instead.
 func (*GetOverviewRequest) Descriptor() ([]byte, []int) {
-	return file_holdfast_v1_cluster_service_proto_rawDescGZIP(), []int{37}
+	return file_holdfast_v1_cluster_service_proto_rawDescGZIP(), []int{39}
 }
 
 // Response of GetOverview.
@@ -3092,7 +3246,7 @@ type GetOverviewResponse struct {
 
 func (x *GetOverviewResponse) Reset() {
 	*x = GetOverviewResponse{}
-	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[38]
+	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3104,7 +3258,7 @@ func (x *GetOverviewResponse) String() string {
 func (*GetOverviewResponse) ProtoMessage() {}
 
 func (x *GetOverviewResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[38]
+	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3117,7 +3271,7 @@ func (x *GetOverviewResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetOverviewResponse.ProtoReflect.Descriptor instead.
 func (*GetOverviewResponse) Descriptor() ([]byte, []int) {
-	return file_holdfast_v1_cluster_service_proto_rawDescGZIP(), []int{38}
+	return file_holdfast_v1_cluster_service_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *GetOverviewResponse) GetClusterId() string {
@@ -3180,7 +3334,7 @@ type NodeOverview struct {
 
 func (x *NodeOverview) Reset() {
 	*x = NodeOverview{}
-	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[39]
+	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3192,7 +3346,7 @@ func (x *NodeOverview) String() string {
 func (*NodeOverview) ProtoMessage() {}
 
 func (x *NodeOverview) ProtoReflect() protoreflect.Message {
-	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[39]
+	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3205,7 +3359,7 @@ func (x *NodeOverview) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeOverview.ProtoReflect.Descriptor instead.
 func (*NodeOverview) Descriptor() ([]byte, []int) {
-	return file_holdfast_v1_cluster_service_proto_rawDescGZIP(), []int{39}
+	return file_holdfast_v1_cluster_service_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *NodeOverview) GetNodeId() uint64 {
@@ -3280,7 +3434,7 @@ type LoadSample struct {
 
 func (x *LoadSample) Reset() {
 	*x = LoadSample{}
-	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[40]
+	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3292,7 +3446,7 @@ func (x *LoadSample) String() string {
 func (*LoadSample) ProtoMessage() {}
 
 func (x *LoadSample) ProtoReflect() protoreflect.Message {
-	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[40]
+	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3305,7 +3459,7 @@ func (x *LoadSample) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LoadSample.ProtoReflect.Descriptor instead.
 func (*LoadSample) Descriptor() ([]byte, []int) {
-	return file_holdfast_v1_cluster_service_proto_rawDescGZIP(), []int{40}
+	return file_holdfast_v1_cluster_service_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *LoadSample) GetEndTime() *timestamppb.Timestamp {
@@ -3372,7 +3526,7 @@ type NodeLoad struct {
 
 func (x *NodeLoad) Reset() {
 	*x = NodeLoad{}
-	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[41]
+	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3384,7 +3538,7 @@ func (x *NodeLoad) String() string {
 func (*NodeLoad) ProtoMessage() {}
 
 func (x *NodeLoad) ProtoReflect() protoreflect.Message {
-	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[41]
+	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3397,7 +3551,7 @@ func (x *NodeLoad) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeLoad.ProtoReflect.Descriptor instead.
 func (*NodeLoad) Descriptor() ([]byte, []int) {
-	return file_holdfast_v1_cluster_service_proto_rawDescGZIP(), []int{41}
+	return file_holdfast_v1_cluster_service_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *NodeLoad) GetWindow() *durationpb.Duration {
@@ -3441,7 +3595,7 @@ type MethodLoad struct {
 
 func (x *MethodLoad) Reset() {
 	*x = MethodLoad{}
-	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[42]
+	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3453,7 +3607,7 @@ func (x *MethodLoad) String() string {
 func (*MethodLoad) ProtoMessage() {}
 
 func (x *MethodLoad) ProtoReflect() protoreflect.Message {
-	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[42]
+	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3466,7 +3620,7 @@ func (x *MethodLoad) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MethodLoad.ProtoReflect.Descriptor instead.
 func (*MethodLoad) Descriptor() ([]byte, []int) {
-	return file_holdfast_v1_cluster_service_proto_rawDescGZIP(), []int{42}
+	return file_holdfast_v1_cluster_service_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *MethodLoad) GetMethod() string {
@@ -3522,7 +3676,7 @@ type QueueStatus struct {
 
 func (x *QueueStatus) Reset() {
 	*x = QueueStatus{}
-	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[43]
+	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3534,7 +3688,7 @@ func (x *QueueStatus) String() string {
 func (*QueueStatus) ProtoMessage() {}
 
 func (x *QueueStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[43]
+	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3547,7 +3701,7 @@ func (x *QueueStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QueueStatus.ProtoReflect.Descriptor instead.
 func (*QueueStatus) Descriptor() ([]byte, []int) {
-	return file_holdfast_v1_cluster_service_proto_rawDescGZIP(), []int{43}
+	return file_holdfast_v1_cluster_service_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *QueueStatus) GetQueue() string {
@@ -3602,7 +3756,7 @@ type RequestTiming struct {
 
 func (x *RequestTiming) Reset() {
 	*x = RequestTiming{}
-	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[44]
+	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3614,7 +3768,7 @@ func (x *RequestTiming) String() string {
 func (*RequestTiming) ProtoMessage() {}
 
 func (x *RequestTiming) ProtoReflect() protoreflect.Message {
-	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[44]
+	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3627,7 +3781,7 @@ func (x *RequestTiming) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RequestTiming.ProtoReflect.Descriptor instead.
 func (*RequestTiming) Descriptor() ([]byte, []int) {
-	return file_holdfast_v1_cluster_service_proto_rawDescGZIP(), []int{44}
+	return file_holdfast_v1_cluster_service_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *RequestTiming) GetEndTime() *timestamppb.Timestamp {
@@ -3693,7 +3847,7 @@ type RequestStage struct {
 
 func (x *RequestStage) Reset() {
 	*x = RequestStage{}
-	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[45]
+	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3705,7 +3859,7 @@ func (x *RequestStage) String() string {
 func (*RequestStage) ProtoMessage() {}
 
 func (x *RequestStage) ProtoReflect() protoreflect.Message {
-	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[45]
+	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3718,7 +3872,7 @@ func (x *RequestStage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RequestStage.ProtoReflect.Descriptor instead.
 func (*RequestStage) Descriptor() ([]byte, []int) {
-	return file_holdfast_v1_cluster_service_proto_rawDescGZIP(), []int{45}
+	return file_holdfast_v1_cluster_service_proto_rawDescGZIP(), []int{47}
 }
 
 func (x *RequestStage) GetStage() string {
@@ -3750,7 +3904,7 @@ type Backup struct {
 
 func (x *Backup) Reset() {
 	*x = Backup{}
-	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[46]
+	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3762,7 +3916,7 @@ func (x *Backup) String() string {
 func (*Backup) ProtoMessage() {}
 
 func (x *Backup) ProtoReflect() protoreflect.Message {
-	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[46]
+	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3775,7 +3929,7 @@ func (x *Backup) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Backup.ProtoReflect.Descriptor instead.
 func (*Backup) Descriptor() ([]byte, []int) {
-	return file_holdfast_v1_cluster_service_proto_rawDescGZIP(), []int{46}
+	return file_holdfast_v1_cluster_service_proto_rawDescGZIP(), []int{48}
 }
 
 func (x *Backup) GetName() string {
@@ -3813,7 +3967,7 @@ type SetLogLevelRequest struct {
 
 func (x *SetLogLevelRequest) Reset() {
 	*x = SetLogLevelRequest{}
-	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[47]
+	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3825,7 +3979,7 @@ func (x *SetLogLevelRequest) String() string {
 func (*SetLogLevelRequest) ProtoMessage() {}
 
 func (x *SetLogLevelRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[47]
+	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3838,7 +3992,7 @@ func (x *SetLogLevelRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetLogLevelRequest.ProtoReflect.Descriptor instead.
 func (*SetLogLevelRequest) Descriptor() ([]byte, []int) {
-	return file_holdfast_v1_cluster_service_proto_rawDescGZIP(), []int{47}
+	return file_holdfast_v1_cluster_service_proto_rawDescGZIP(), []int{49}
 }
 
 func (x *SetLogLevelRequest) GetLevel() string {
@@ -3866,7 +4020,7 @@ type SetLogLevelResponse struct {
 
 func (x *SetLogLevelResponse) Reset() {
 	*x = SetLogLevelResponse{}
-	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[48]
+	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3878,7 +4032,7 @@ func (x *SetLogLevelResponse) String() string {
 func (*SetLogLevelResponse) ProtoMessage() {}
 
 func (x *SetLogLevelResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[48]
+	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3891,7 +4045,7 @@ func (x *SetLogLevelResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetLogLevelResponse.ProtoReflect.Descriptor instead.
 func (*SetLogLevelResponse) Descriptor() ([]byte, []int) {
-	return file_holdfast_v1_cluster_service_proto_rawDescGZIP(), []int{48}
+	return file_holdfast_v1_cluster_service_proto_rawDescGZIP(), []int{50}
 }
 
 func (x *SetLogLevelResponse) GetLevel() string {
@@ -3914,7 +4068,7 @@ type RecordBackupRequest struct {
 
 func (x *RecordBackupRequest) Reset() {
 	*x = RecordBackupRequest{}
-	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[49]
+	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3926,7 +4080,7 @@ func (x *RecordBackupRequest) String() string {
 func (*RecordBackupRequest) ProtoMessage() {}
 
 func (x *RecordBackupRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[49]
+	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3939,7 +4093,7 @@ func (x *RecordBackupRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RecordBackupRequest.ProtoReflect.Descriptor instead.
 func (*RecordBackupRequest) Descriptor() ([]byte, []int) {
-	return file_holdfast_v1_cluster_service_proto_rawDescGZIP(), []int{49}
+	return file_holdfast_v1_cluster_service_proto_rawDescGZIP(), []int{51}
 }
 
 func (x *RecordBackupRequest) GetBackup() *Backup {
@@ -3967,7 +4121,7 @@ type RecordBackupResponse struct {
 
 func (x *RecordBackupResponse) Reset() {
 	*x = RecordBackupResponse{}
-	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[50]
+	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3979,7 +4133,7 @@ func (x *RecordBackupResponse) String() string {
 func (*RecordBackupResponse) ProtoMessage() {}
 
 func (x *RecordBackupResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[50]
+	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3992,7 +4146,7 @@ func (x *RecordBackupResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RecordBackupResponse.ProtoReflect.Descriptor instead.
 func (*RecordBackupResponse) Descriptor() ([]byte, []int) {
-	return file_holdfast_v1_cluster_service_proto_rawDescGZIP(), []int{50}
+	return file_holdfast_v1_cluster_service_proto_rawDescGZIP(), []int{52}
 }
 
 func (x *RecordBackupResponse) GetLastBackup() *Backup {
@@ -4042,7 +4196,7 @@ const file_holdfast_v1_cluster_service_proto_rawDesc = "" +
 	" \x01(\tR\blogLevel\x12:\n" +
 	"\x19certificate_serial_number\x18\v \x01(\tR\x17certificateSerialNumber\x12D\n" +
 	"\x10log_archive_time\x18\f \x01(\v2\x1a.google.protobuf.TimestampR\x0elogArchiveTime\x122\n" +
-	"\aprivacy\x18\r \x01(\v2\x18.holdfast.v1.NodePrivacyR\aprivacy\"\xc7\x02\n" +
+	"\aprivacy\x18\r \x01(\v2\x18.holdfast.v1.NodePrivacyR\aprivacy\"\xed\x02\n" +
 	"\vNodePrivacy\x12!\n" +
 	"\fclean_number\x18\x01 \x01(\x04R\vcleanNumber\x12\"\n" +
 	"\n" +
@@ -4052,7 +4206,8 @@ const file_holdfast_v1_cluster_service_proto_rawDesc = "" +
 	"\x13oldest_unclean_time\x18\x05 \x01(\v2\x1a.google.protobuf.TimestampR\x11oldestUncleanTime\x12%\n" +
 	"\x0ekey_generation\x18\x06 \x01(\x04R\rkeyGeneration\x12\x1f\n" +
 	"\vkey_problem\x18\a \x01(\tR\n" +
-	"keyProblemB\r\n" +
+	"keyProblem\x12$\n" +
+	"\x0ekeys_in_memory\x18\b \x01(\bR\fkeysInMemoryB\r\n" +
 	"\v_pass_ratio\"V\n" +
 	"\vWatchStatus\x12\x1a\n" +
 	"\bconsumer\x18\x01 \x01(\tR\bconsumer\x12+\n" +
@@ -4117,7 +4272,14 @@ const file_holdfast_v1_cluster_service_proto_rawDesc = "" +
 	"\n" +
 	"sent_bytes\x18\x02 \x01(\x04R\tsentBytes\x12\x14\n" +
 	"\x05ratio\x18\x03 \x01(\x01R\x05ratio\x126\n" +
-	"\ttime_left\x18\x04 \x01(\v2\x19.google.protobuf.DurationR\btimeLeft\"\x98\x02\n" +
+	"\ttime_left\x18\x04 \x01(\v2\x19.google.protobuf.DurationR\btimeLeft\"\x8d\x01\n" +
+	"\x12InitClusterRequest\x12:\n" +
+	"\x16without_asking_backups\x18\x01 \x01(\bB\x04\xe2A\x01\x01R\x14withoutAskingBackups\x12;\n" +
+	"\acontext\x18\x02 \x01(\v2\x1b.holdfast.v1.RequestContextB\x04\xe2A\x01\x01R\acontext\"N\n" +
+	"\x13InitClusterResponse\x12\x1d\n" +
+	"\n" +
+	"cluster_id\x18\x01 \x01(\tR\tclusterId\x12\x18\n" +
+	"\acreated\x18\x02 \x01(\bR\acreated\"\x98\x02\n" +
 	"\x11AddLearnerRequest\x12\x1d\n" +
 	"\anode_id\x18\x01 \x01(\x04B\x04\xe2A\x01\x02R\x06nodeId\x12@\n" +
 	"\taddresses\x18\x02 \x01(\v2\x1c.holdfast.v1.MemberAddressesB\x04\xe2A\x01\x02R\taddresses\x12:\n" +
@@ -4202,7 +4364,7 @@ const file_holdfast_v1_cluster_service_proto_rawDesc = "" +
 	"\x13ExportStateResponse\x122\n" +
 	"\x06header\x18\x01 \x01(\v2\x18.holdfast.v1.StateHeaderH\x00R\x06header\x12\x16\n" +
 	"\x05chunk\x18\x02 \x01(\fH\x00R\x05chunkB\t\n" +
-	"\apayload\"\xec\x02\n" +
+	"\apayload\"\x99\x03\n" +
 	"\vStateHeader\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x01 \x01(\tR\tclusterId\x12\x17\n" +
@@ -4218,7 +4380,9 @@ const file_holdfast_v1_cluster_service_proto_rawDesc = "" +
 	" \x01(\x04R\n" +
 	"stateBytes\x12\x1d\n" +
 	"\n" +
-	"kept_state\x18\v \x01(\tR\tkeptState\"\x14\n" +
+	"kept_state\x18\v \x01(\tR\tkeptState\x12\x1e\n" +
+	"\broot_key\x18\f \x01(\tH\x00R\arootKey\x88\x01\x01B\v\n" +
+	"\t_root_key\"\x14\n" +
 	"\x12GetOverviewRequest\"\xf1\x01\n" +
 	"\x13GetOverviewResponse\x12\x1d\n" +
 	"\n" +
@@ -4300,7 +4464,7 @@ const file_holdfast_v1_cluster_service_proto_rawDesc = "" +
 	"\x16SERVING_STATE_STARTING\x10\x01\x12\x19\n" +
 	"\x15SERVING_STATE_SERVING\x10\x02\x12\x1a\n" +
 	"\x16SERVING_STATE_DRAINING\x10\x03\x12\x1b\n" +
-	"\x17SERVING_STATE_NO_QUORUM\x10\x04*\xbb\x04\n" +
+	"\x17SERVING_STATE_NO_QUORUM\x10\x04*\xd7\x05\n" +
 	"\tAlarmKind\x12\x1a\n" +
 	"\x16ALARM_KIND_UNSPECIFIED\x10\x00\x12\x18\n" +
 	"\x14ALARM_KIND_DISK_FULL\x10\x01\x12\x18\n" +
@@ -4320,7 +4484,12 @@ const file_holdfast_v1_cluster_service_proto_rawDesc = "" +
 	"\x17ALARM_KIND_ERASURE_LATE\x10\x0e\x12!\n" +
 	"\x1dALARM_KIND_SECRETS_NOT_SEALED\x10\x0f\x12#\n" +
 	"\x1fALARM_KIND_ROOT_KEY_UNAVAILABLE\x10\x10\x12\x1c\n" +
-	"\x18ALARM_KIND_ZONES_AT_RISK\x10\x11*\xb1\x01\n" +
+	"\x18ALARM_KIND_ZONES_AT_RISK\x10\x11\x12\x1a\n" +
+	"\x16ALARM_KIND_NOT_FOUNDED\x10\x12\x12\x1b\n" +
+	"\x17ALARM_KIND_TWO_CLUSTERS\x10\x13\x12\x1e\n" +
+	"\x1aALARM_KIND_MAY_FOUND_AGAIN\x10\x14\x12 \n" +
+	"\x1cALARM_KIND_SHARE_NEARLY_USED\x10\x15\x12\x1f\n" +
+	"\x1bALARM_KIND_RETENTION_BEHIND\x10\x16*\xb1\x01\n" +
 	"\vReplicaRole\x12\x1c\n" +
 	"\x18REPLICA_ROLE_UNSPECIFIED\x10\x00\x12\x17\n" +
 	"\x13REPLICA_ROLE_LEADER\x10\x01\x12\x19\n" +
@@ -4331,9 +4500,10 @@ const file_holdfast_v1_cluster_service_proto_rawDesc = "" +
 	"\fSnapshotStep\x12\x1d\n" +
 	"\x19SNAPSHOT_STEP_UNSPECIFIED\x10\x00\x12\x19\n" +
 	"\x15SNAPSHOT_STEP_SENDING\x10\x01\x12\x1c\n" +
-	"\x18SNAPSHOT_STEP_INSTALLING\x10\x022\xa3\x0e\n" +
+	"\x18SNAPSHOT_STEP_INSTALLING\x10\x022\x92\x0f\n" +
 	"\x0eClusterService\x12\x8b\x01\n" +
-	"\tGetStatus\x12\x1d.holdfast.v1.GetStatusRequest\x1a\x1e.holdfast.v1.GetStatusResponse\"?\x92\x8a#;\b\x01\x10\x03\x18\x01 \x05(<2\x06reader2\asupport2\bpipeline2\vapplication2\x05login8\x01\x12j\n" +
+	"\tGetStatus\x12\x1d.holdfast.v1.GetStatusRequest\x1a\x1e.holdfast.v1.GetStatusResponse\"?\x92\x8a#;\b\x01\x10\x03\x18\x01 \x05(<2\x06reader2\asupport2\bpipeline2\vapplication2\x05login8\x01\x12m\n" +
+	"\vInitCluster\x12\x1f.holdfast.v1.InitClusterRequest\x1a .holdfast.v1.InitClusterResponse\"\x1b\x92\x8a#\x17\b\x03\x10\x04\x18\x01 <(\xd8\x042\boperator8\x02\x12j\n" +
 	"\n" +
 	"AddLearner\x12\x1e.holdfast.v1.AddLearnerRequest\x1a\x1f.holdfast.v1.AddLearnerResponse\"\x1b\x92\x8a#\x17\b\x04\x10\x01\x18\x01 \x1e(\xd8\x042\boperator8\x02\x12s\n" +
 	"\rPromoteMember\x12!.holdfast.v1.PromoteMemberRequest\x1a\".holdfast.v1.PromoteMemberResponse\"\x1b\x92\x8a#\x17\b\x04\x10\x01\x18\x01 \x1e(\xd8\x042\boperator8\x02\x12p\n" +
@@ -4366,7 +4536,7 @@ func file_holdfast_v1_cluster_service_proto_rawDescGZIP() []byte {
 }
 
 var file_holdfast_v1_cluster_service_proto_enumTypes = make([]protoimpl.EnumInfo, 5)
-var file_holdfast_v1_cluster_service_proto_msgTypes = make([]protoimpl.MessageInfo, 51)
+var file_holdfast_v1_cluster_service_proto_msgTypes = make([]protoimpl.MessageInfo, 53)
 var file_holdfast_v1_cluster_service_proto_goTypes = []any{
 	(MemberRole)(0),                    // 0: holdfast.v1.MemberRole
 	(ServingState)(0),                  // 1: holdfast.v1.ServingState
@@ -4387,163 +4557,168 @@ var file_holdfast_v1_cluster_service_proto_goTypes = []any{
 	(*MembershipChange)(nil),           // 16: holdfast.v1.MembershipChange
 	(*MemberProgress)(nil),             // 17: holdfast.v1.MemberProgress
 	(*SnapshotProgress)(nil),           // 18: holdfast.v1.SnapshotProgress
-	(*AddLearnerRequest)(nil),          // 19: holdfast.v1.AddLearnerRequest
-	(*AddLearnerResponse)(nil),         // 20: holdfast.v1.AddLearnerResponse
-	(*PromoteMemberRequest)(nil),       // 21: holdfast.v1.PromoteMemberRequest
-	(*PromoteMemberResponse)(nil),      // 22: holdfast.v1.PromoteMemberResponse
-	(*RemoveMemberRequest)(nil),        // 23: holdfast.v1.RemoveMemberRequest
-	(*RemoveMemberResponse)(nil),       // 24: holdfast.v1.RemoveMemberResponse
-	(*ReplaceMemberRequest)(nil),       // 25: holdfast.v1.ReplaceMemberRequest
-	(*ReplaceMemberResponse)(nil),      // 26: holdfast.v1.ReplaceMemberResponse
-	(*SetMemberAddressesRequest)(nil),  // 27: holdfast.v1.SetMemberAddressesRequest
-	(*SetMemberAddressesResponse)(nil), // 28: holdfast.v1.SetMemberAddressesResponse
-	(*TransferLeadershipRequest)(nil),  // 29: holdfast.v1.TransferLeadershipRequest
-	(*TransferLeadershipResponse)(nil), // 30: holdfast.v1.TransferLeadershipResponse
-	(*DrainRequest)(nil),               // 31: holdfast.v1.DrainRequest
-	(*DrainResponse)(nil),              // 32: holdfast.v1.DrainResponse
-	(*FinalizeUpgradeRequest)(nil),     // 33: holdfast.v1.FinalizeUpgradeRequest
-	(*FinalizeUpgradeResponse)(nil),    // 34: holdfast.v1.FinalizeUpgradeResponse
-	(*TriggerSnapshotRequest)(nil),     // 35: holdfast.v1.TriggerSnapshotRequest
-	(*TriggerSnapshotResponse)(nil),    // 36: holdfast.v1.TriggerSnapshotResponse
-	(*ExportStateRequest)(nil),         // 37: holdfast.v1.ExportStateRequest
-	(*ReleaseStateRequest)(nil),        // 38: holdfast.v1.ReleaseStateRequest
-	(*ReleaseStateResponse)(nil),       // 39: holdfast.v1.ReleaseStateResponse
-	(*ExportStateResponse)(nil),        // 40: holdfast.v1.ExportStateResponse
-	(*StateHeader)(nil),                // 41: holdfast.v1.StateHeader
-	(*GetOverviewRequest)(nil),         // 42: holdfast.v1.GetOverviewRequest
-	(*GetOverviewResponse)(nil),        // 43: holdfast.v1.GetOverviewResponse
-	(*NodeOverview)(nil),               // 44: holdfast.v1.NodeOverview
-	(*LoadSample)(nil),                 // 45: holdfast.v1.LoadSample
-	(*NodeLoad)(nil),                   // 46: holdfast.v1.NodeLoad
-	(*MethodLoad)(nil),                 // 47: holdfast.v1.MethodLoad
-	(*QueueStatus)(nil),                // 48: holdfast.v1.QueueStatus
-	(*RequestTiming)(nil),              // 49: holdfast.v1.RequestTiming
-	(*RequestStage)(nil),               // 50: holdfast.v1.RequestStage
-	(*Backup)(nil),                     // 51: holdfast.v1.Backup
-	(*SetLogLevelRequest)(nil),         // 52: holdfast.v1.SetLogLevelRequest
-	(*SetLogLevelResponse)(nil),        // 53: holdfast.v1.SetLogLevelResponse
-	(*RecordBackupRequest)(nil),        // 54: holdfast.v1.RecordBackupRequest
-	(*RecordBackupResponse)(nil),       // 55: holdfast.v1.RecordBackupResponse
-	(*Location)(nil),                   // 56: holdfast.v1.Location
-	(*timestamppb.Timestamp)(nil),      // 57: google.protobuf.Timestamp
-	(*durationpb.Duration)(nil),        // 58: google.protobuf.Duration
-	(*RequestContext)(nil),             // 59: holdfast.v1.RequestContext
-	(*Consistency)(nil),                // 60: holdfast.v1.Consistency
+	(*InitClusterRequest)(nil),         // 19: holdfast.v1.InitClusterRequest
+	(*InitClusterResponse)(nil),        // 20: holdfast.v1.InitClusterResponse
+	(*AddLearnerRequest)(nil),          // 21: holdfast.v1.AddLearnerRequest
+	(*AddLearnerResponse)(nil),         // 22: holdfast.v1.AddLearnerResponse
+	(*PromoteMemberRequest)(nil),       // 23: holdfast.v1.PromoteMemberRequest
+	(*PromoteMemberResponse)(nil),      // 24: holdfast.v1.PromoteMemberResponse
+	(*RemoveMemberRequest)(nil),        // 25: holdfast.v1.RemoveMemberRequest
+	(*RemoveMemberResponse)(nil),       // 26: holdfast.v1.RemoveMemberResponse
+	(*ReplaceMemberRequest)(nil),       // 27: holdfast.v1.ReplaceMemberRequest
+	(*ReplaceMemberResponse)(nil),      // 28: holdfast.v1.ReplaceMemberResponse
+	(*SetMemberAddressesRequest)(nil),  // 29: holdfast.v1.SetMemberAddressesRequest
+	(*SetMemberAddressesResponse)(nil), // 30: holdfast.v1.SetMemberAddressesResponse
+	(*TransferLeadershipRequest)(nil),  // 31: holdfast.v1.TransferLeadershipRequest
+	(*TransferLeadershipResponse)(nil), // 32: holdfast.v1.TransferLeadershipResponse
+	(*DrainRequest)(nil),               // 33: holdfast.v1.DrainRequest
+	(*DrainResponse)(nil),              // 34: holdfast.v1.DrainResponse
+	(*FinalizeUpgradeRequest)(nil),     // 35: holdfast.v1.FinalizeUpgradeRequest
+	(*FinalizeUpgradeResponse)(nil),    // 36: holdfast.v1.FinalizeUpgradeResponse
+	(*TriggerSnapshotRequest)(nil),     // 37: holdfast.v1.TriggerSnapshotRequest
+	(*TriggerSnapshotResponse)(nil),    // 38: holdfast.v1.TriggerSnapshotResponse
+	(*ExportStateRequest)(nil),         // 39: holdfast.v1.ExportStateRequest
+	(*ReleaseStateRequest)(nil),        // 40: holdfast.v1.ReleaseStateRequest
+	(*ReleaseStateResponse)(nil),       // 41: holdfast.v1.ReleaseStateResponse
+	(*ExportStateResponse)(nil),        // 42: holdfast.v1.ExportStateResponse
+	(*StateHeader)(nil),                // 43: holdfast.v1.StateHeader
+	(*GetOverviewRequest)(nil),         // 44: holdfast.v1.GetOverviewRequest
+	(*GetOverviewResponse)(nil),        // 45: holdfast.v1.GetOverviewResponse
+	(*NodeOverview)(nil),               // 46: holdfast.v1.NodeOverview
+	(*LoadSample)(nil),                 // 47: holdfast.v1.LoadSample
+	(*NodeLoad)(nil),                   // 48: holdfast.v1.NodeLoad
+	(*MethodLoad)(nil),                 // 49: holdfast.v1.MethodLoad
+	(*QueueStatus)(nil),                // 50: holdfast.v1.QueueStatus
+	(*RequestTiming)(nil),              // 51: holdfast.v1.RequestTiming
+	(*RequestStage)(nil),               // 52: holdfast.v1.RequestStage
+	(*Backup)(nil),                     // 53: holdfast.v1.Backup
+	(*SetLogLevelRequest)(nil),         // 54: holdfast.v1.SetLogLevelRequest
+	(*SetLogLevelResponse)(nil),        // 55: holdfast.v1.SetLogLevelResponse
+	(*RecordBackupRequest)(nil),        // 56: holdfast.v1.RecordBackupRequest
+	(*RecordBackupResponse)(nil),       // 57: holdfast.v1.RecordBackupResponse
+	(*Location)(nil),                   // 58: holdfast.v1.Location
+	(*timestamppb.Timestamp)(nil),      // 59: google.protobuf.Timestamp
+	(*durationpb.Duration)(nil),        // 60: google.protobuf.Duration
+	(*RequestContext)(nil),             // 61: holdfast.v1.RequestContext
+	(*Consistency)(nil),                // 62: holdfast.v1.Consistency
 }
 var file_holdfast_v1_cluster_service_proto_depIdxs = []int32{
 	0,  // 0: holdfast.v1.Member.role:type_name -> holdfast.v1.MemberRole
 	5,  // 1: holdfast.v1.Member.addresses:type_name -> holdfast.v1.MemberAddresses
-	56, // 2: holdfast.v1.Member.location:type_name -> holdfast.v1.Location
+	58, // 2: holdfast.v1.Member.location:type_name -> holdfast.v1.Location
 	6,  // 3: holdfast.v1.Membership.members:type_name -> holdfast.v1.Member
 	10, // 4: holdfast.v1.GetStatusResponse.node:type_name -> holdfast.v1.NodeStatus
 	15, // 5: holdfast.v1.GetStatusResponse.shards:type_name -> holdfast.v1.ShardStatus
 	1,  // 6: holdfast.v1.NodeStatus.serving:type_name -> holdfast.v1.ServingState
-	57, // 7: holdfast.v1.NodeStatus.start_time:type_name -> google.protobuf.Timestamp
+	59, // 7: holdfast.v1.NodeStatus.start_time:type_name -> google.protobuf.Timestamp
 	5,  // 8: holdfast.v1.NodeStatus.addresses:type_name -> holdfast.v1.MemberAddresses
 	13, // 9: holdfast.v1.NodeStatus.disk:type_name -> holdfast.v1.DiskStatus
 	14, // 10: holdfast.v1.NodeStatus.alarms:type_name -> holdfast.v1.Alarm
 	12, // 11: holdfast.v1.NodeStatus.watches:type_name -> holdfast.v1.WatchStatus
-	57, // 12: holdfast.v1.NodeStatus.log_archive_time:type_name -> google.protobuf.Timestamp
+	59, // 12: holdfast.v1.NodeStatus.log_archive_time:type_name -> google.protobuf.Timestamp
 	11, // 13: holdfast.v1.NodeStatus.privacy:type_name -> holdfast.v1.NodePrivacy
-	57, // 14: holdfast.v1.NodePrivacy.oldest_unclean_time:type_name -> google.protobuf.Timestamp
-	58, // 15: holdfast.v1.WatchStatus.lag:type_name -> google.protobuf.Duration
+	59, // 14: holdfast.v1.NodePrivacy.oldest_unclean_time:type_name -> google.protobuf.Timestamp
+	60, // 15: holdfast.v1.WatchStatus.lag:type_name -> google.protobuf.Duration
 	2,  // 16: holdfast.v1.Alarm.kind:type_name -> holdfast.v1.AlarmKind
-	57, // 17: holdfast.v1.Alarm.raise_time:type_name -> google.protobuf.Timestamp
+	59, // 17: holdfast.v1.Alarm.raise_time:type_name -> google.protobuf.Timestamp
 	3,  // 18: holdfast.v1.ShardStatus.role:type_name -> holdfast.v1.ReplicaRole
-	57, // 19: holdfast.v1.ShardStatus.log_time:type_name -> google.protobuf.Timestamp
-	58, // 20: holdfast.v1.ShardStatus.staleness:type_name -> google.protobuf.Duration
+	59, // 19: holdfast.v1.ShardStatus.log_time:type_name -> google.protobuf.Timestamp
+	60, // 20: holdfast.v1.ShardStatus.staleness:type_name -> google.protobuf.Duration
 	7,  // 21: holdfast.v1.ShardStatus.membership:type_name -> holdfast.v1.Membership
 	17, // 22: holdfast.v1.ShardStatus.progress:type_name -> holdfast.v1.MemberProgress
 	16, // 23: holdfast.v1.ShardStatus.membership_change:type_name -> holdfast.v1.MembershipChange
-	57, // 24: holdfast.v1.ShardStatus.finalize_time:type_name -> google.protobuf.Timestamp
-	58, // 25: holdfast.v1.MemberProgress.last_heard:type_name -> google.protobuf.Duration
+	59, // 24: holdfast.v1.ShardStatus.finalize_time:type_name -> google.protobuf.Timestamp
+	60, // 25: holdfast.v1.MemberProgress.last_heard:type_name -> google.protobuf.Duration
 	18, // 26: holdfast.v1.MemberProgress.snapshot:type_name -> holdfast.v1.SnapshotProgress
 	4,  // 27: holdfast.v1.SnapshotProgress.step:type_name -> holdfast.v1.SnapshotStep
-	58, // 28: holdfast.v1.SnapshotProgress.time_left:type_name -> google.protobuf.Duration
-	5,  // 29: holdfast.v1.AddLearnerRequest.addresses:type_name -> holdfast.v1.MemberAddresses
-	59, // 30: holdfast.v1.AddLearnerRequest.context:type_name -> holdfast.v1.RequestContext
-	7,  // 31: holdfast.v1.AddLearnerResponse.membership:type_name -> holdfast.v1.Membership
-	59, // 32: holdfast.v1.PromoteMemberRequest.context:type_name -> holdfast.v1.RequestContext
-	7,  // 33: holdfast.v1.PromoteMemberResponse.membership:type_name -> holdfast.v1.Membership
-	59, // 34: holdfast.v1.RemoveMemberRequest.context:type_name -> holdfast.v1.RequestContext
-	7,  // 35: holdfast.v1.RemoveMemberResponse.membership:type_name -> holdfast.v1.Membership
-	5,  // 36: holdfast.v1.ReplaceMemberRequest.addresses:type_name -> holdfast.v1.MemberAddresses
-	59, // 37: holdfast.v1.ReplaceMemberRequest.context:type_name -> holdfast.v1.RequestContext
-	7,  // 38: holdfast.v1.ReplaceMemberResponse.membership:type_name -> holdfast.v1.Membership
-	5,  // 39: holdfast.v1.SetMemberAddressesRequest.addresses:type_name -> holdfast.v1.MemberAddresses
-	59, // 40: holdfast.v1.SetMemberAddressesRequest.context:type_name -> holdfast.v1.RequestContext
-	7,  // 41: holdfast.v1.SetMemberAddressesResponse.membership:type_name -> holdfast.v1.Membership
-	59, // 42: holdfast.v1.TransferLeadershipRequest.context:type_name -> holdfast.v1.RequestContext
-	59, // 43: holdfast.v1.DrainRequest.context:type_name -> holdfast.v1.RequestContext
-	10, // 44: holdfast.v1.DrainResponse.node:type_name -> holdfast.v1.NodeStatus
-	59, // 45: holdfast.v1.FinalizeUpgradeRequest.context:type_name -> holdfast.v1.RequestContext
-	59, // 46: holdfast.v1.TriggerSnapshotRequest.context:type_name -> holdfast.v1.RequestContext
-	60, // 47: holdfast.v1.ExportStateRequest.consistency:type_name -> holdfast.v1.Consistency
-	59, // 48: holdfast.v1.ExportStateRequest.context:type_name -> holdfast.v1.RequestContext
-	59, // 49: holdfast.v1.ReleaseStateRequest.context:type_name -> holdfast.v1.RequestContext
-	41, // 50: holdfast.v1.ExportStateResponse.header:type_name -> holdfast.v1.StateHeader
-	57, // 51: holdfast.v1.StateHeader.log_time:type_name -> google.protobuf.Timestamp
-	57, // 52: holdfast.v1.GetOverviewResponse.create_time:type_name -> google.protobuf.Timestamp
-	44, // 53: holdfast.v1.GetOverviewResponse.nodes:type_name -> holdfast.v1.NodeOverview
-	51, // 54: holdfast.v1.GetOverviewResponse.last_backup:type_name -> holdfast.v1.Backup
-	10, // 55: holdfast.v1.NodeOverview.status:type_name -> holdfast.v1.NodeStatus
-	15, // 56: holdfast.v1.NodeOverview.shards:type_name -> holdfast.v1.ShardStatus
-	46, // 57: holdfast.v1.NodeOverview.load:type_name -> holdfast.v1.NodeLoad
-	49, // 58: holdfast.v1.NodeOverview.slow_requests:type_name -> holdfast.v1.RequestTiming
-	45, // 59: holdfast.v1.NodeOverview.history:type_name -> holdfast.v1.LoadSample
-	57, // 60: holdfast.v1.LoadSample.end_time:type_name -> google.protobuf.Timestamp
-	58, // 61: holdfast.v1.LoadSample.read_p99_duration:type_name -> google.protobuf.Duration
-	58, // 62: holdfast.v1.LoadSample.write_p99_duration:type_name -> google.protobuf.Duration
-	58, // 63: holdfast.v1.LoadSample.staleness:type_name -> google.protobuf.Duration
-	58, // 64: holdfast.v1.NodeLoad.window:type_name -> google.protobuf.Duration
-	47, // 65: holdfast.v1.NodeLoad.methods:type_name -> holdfast.v1.MethodLoad
-	48, // 66: holdfast.v1.NodeLoad.queues:type_name -> holdfast.v1.QueueStatus
-	58, // 67: holdfast.v1.MethodLoad.median_duration:type_name -> google.protobuf.Duration
-	58, // 68: holdfast.v1.MethodLoad.p99_duration:type_name -> google.protobuf.Duration
-	57, // 69: holdfast.v1.RequestTiming.end_time:type_name -> google.protobuf.Timestamp
-	58, // 70: holdfast.v1.RequestTiming.duration:type_name -> google.protobuf.Duration
-	50, // 71: holdfast.v1.RequestTiming.stages:type_name -> holdfast.v1.RequestStage
-	58, // 72: holdfast.v1.RequestStage.duration:type_name -> google.protobuf.Duration
-	57, // 73: holdfast.v1.Backup.state_time:type_name -> google.protobuf.Timestamp
-	59, // 74: holdfast.v1.SetLogLevelRequest.context:type_name -> holdfast.v1.RequestContext
-	51, // 75: holdfast.v1.RecordBackupRequest.backup:type_name -> holdfast.v1.Backup
-	59, // 76: holdfast.v1.RecordBackupRequest.context:type_name -> holdfast.v1.RequestContext
-	51, // 77: holdfast.v1.RecordBackupResponse.last_backup:type_name -> holdfast.v1.Backup
-	8,  // 78: holdfast.v1.ClusterService.GetStatus:input_type -> holdfast.v1.GetStatusRequest
-	19, // 79: holdfast.v1.ClusterService.AddLearner:input_type -> holdfast.v1.AddLearnerRequest
-	21, // 80: holdfast.v1.ClusterService.PromoteMember:input_type -> holdfast.v1.PromoteMemberRequest
-	23, // 81: holdfast.v1.ClusterService.RemoveMember:input_type -> holdfast.v1.RemoveMemberRequest
-	25, // 82: holdfast.v1.ClusterService.ReplaceMember:input_type -> holdfast.v1.ReplaceMemberRequest
-	27, // 83: holdfast.v1.ClusterService.SetMemberAddresses:input_type -> holdfast.v1.SetMemberAddressesRequest
-	29, // 84: holdfast.v1.ClusterService.TransferLeadership:input_type -> holdfast.v1.TransferLeadershipRequest
-	31, // 85: holdfast.v1.ClusterService.Drain:input_type -> holdfast.v1.DrainRequest
-	33, // 86: holdfast.v1.ClusterService.FinalizeUpgrade:input_type -> holdfast.v1.FinalizeUpgradeRequest
-	35, // 87: holdfast.v1.ClusterService.TriggerSnapshot:input_type -> holdfast.v1.TriggerSnapshotRequest
-	37, // 88: holdfast.v1.ClusterService.ExportState:input_type -> holdfast.v1.ExportStateRequest
-	38, // 89: holdfast.v1.ClusterService.ReleaseState:input_type -> holdfast.v1.ReleaseStateRequest
-	42, // 90: holdfast.v1.ClusterService.GetOverview:input_type -> holdfast.v1.GetOverviewRequest
-	52, // 91: holdfast.v1.ClusterService.SetLogLevel:input_type -> holdfast.v1.SetLogLevelRequest
-	54, // 92: holdfast.v1.ClusterService.RecordBackup:input_type -> holdfast.v1.RecordBackupRequest
-	9,  // 93: holdfast.v1.ClusterService.GetStatus:output_type -> holdfast.v1.GetStatusResponse
-	20, // 94: holdfast.v1.ClusterService.AddLearner:output_type -> holdfast.v1.AddLearnerResponse
-	22, // 95: holdfast.v1.ClusterService.PromoteMember:output_type -> holdfast.v1.PromoteMemberResponse
-	24, // 96: holdfast.v1.ClusterService.RemoveMember:output_type -> holdfast.v1.RemoveMemberResponse
-	26, // 97: holdfast.v1.ClusterService.ReplaceMember:output_type -> holdfast.v1.ReplaceMemberResponse
-	28, // 98: holdfast.v1.ClusterService.SetMemberAddresses:output_type -> holdfast.v1.SetMemberAddressesResponse
-	30, // 99: holdfast.v1.ClusterService.TransferLeadership:output_type -> holdfast.v1.TransferLeadershipResponse
-	32, // 100: holdfast.v1.ClusterService.Drain:output_type -> holdfast.v1.DrainResponse
-	34, // 101: holdfast.v1.ClusterService.FinalizeUpgrade:output_type -> holdfast.v1.FinalizeUpgradeResponse
-	36, // 102: holdfast.v1.ClusterService.TriggerSnapshot:output_type -> holdfast.v1.TriggerSnapshotResponse
-	40, // 103: holdfast.v1.ClusterService.ExportState:output_type -> holdfast.v1.ExportStateResponse
-	39, // 104: holdfast.v1.ClusterService.ReleaseState:output_type -> holdfast.v1.ReleaseStateResponse
-	43, // 105: holdfast.v1.ClusterService.GetOverview:output_type -> holdfast.v1.GetOverviewResponse
-	53, // 106: holdfast.v1.ClusterService.SetLogLevel:output_type -> holdfast.v1.SetLogLevelResponse
-	55, // 107: holdfast.v1.ClusterService.RecordBackup:output_type -> holdfast.v1.RecordBackupResponse
-	93, // [93:108] is the sub-list for method output_type
-	78, // [78:93] is the sub-list for method input_type
-	78, // [78:78] is the sub-list for extension type_name
-	78, // [78:78] is the sub-list for extension extendee
-	0,  // [0:78] is the sub-list for field type_name
+	60, // 28: holdfast.v1.SnapshotProgress.time_left:type_name -> google.protobuf.Duration
+	61, // 29: holdfast.v1.InitClusterRequest.context:type_name -> holdfast.v1.RequestContext
+	5,  // 30: holdfast.v1.AddLearnerRequest.addresses:type_name -> holdfast.v1.MemberAddresses
+	61, // 31: holdfast.v1.AddLearnerRequest.context:type_name -> holdfast.v1.RequestContext
+	7,  // 32: holdfast.v1.AddLearnerResponse.membership:type_name -> holdfast.v1.Membership
+	61, // 33: holdfast.v1.PromoteMemberRequest.context:type_name -> holdfast.v1.RequestContext
+	7,  // 34: holdfast.v1.PromoteMemberResponse.membership:type_name -> holdfast.v1.Membership
+	61, // 35: holdfast.v1.RemoveMemberRequest.context:type_name -> holdfast.v1.RequestContext
+	7,  // 36: holdfast.v1.RemoveMemberResponse.membership:type_name -> holdfast.v1.Membership
+	5,  // 37: holdfast.v1.ReplaceMemberRequest.addresses:type_name -> holdfast.v1.MemberAddresses
+	61, // 38: holdfast.v1.ReplaceMemberRequest.context:type_name -> holdfast.v1.RequestContext
+	7,  // 39: holdfast.v1.ReplaceMemberResponse.membership:type_name -> holdfast.v1.Membership
+	5,  // 40: holdfast.v1.SetMemberAddressesRequest.addresses:type_name -> holdfast.v1.MemberAddresses
+	61, // 41: holdfast.v1.SetMemberAddressesRequest.context:type_name -> holdfast.v1.RequestContext
+	7,  // 42: holdfast.v1.SetMemberAddressesResponse.membership:type_name -> holdfast.v1.Membership
+	61, // 43: holdfast.v1.TransferLeadershipRequest.context:type_name -> holdfast.v1.RequestContext
+	61, // 44: holdfast.v1.DrainRequest.context:type_name -> holdfast.v1.RequestContext
+	10, // 45: holdfast.v1.DrainResponse.node:type_name -> holdfast.v1.NodeStatus
+	61, // 46: holdfast.v1.FinalizeUpgradeRequest.context:type_name -> holdfast.v1.RequestContext
+	61, // 47: holdfast.v1.TriggerSnapshotRequest.context:type_name -> holdfast.v1.RequestContext
+	62, // 48: holdfast.v1.ExportStateRequest.consistency:type_name -> holdfast.v1.Consistency
+	61, // 49: holdfast.v1.ExportStateRequest.context:type_name -> holdfast.v1.RequestContext
+	61, // 50: holdfast.v1.ReleaseStateRequest.context:type_name -> holdfast.v1.RequestContext
+	43, // 51: holdfast.v1.ExportStateResponse.header:type_name -> holdfast.v1.StateHeader
+	59, // 52: holdfast.v1.StateHeader.log_time:type_name -> google.protobuf.Timestamp
+	59, // 53: holdfast.v1.GetOverviewResponse.create_time:type_name -> google.protobuf.Timestamp
+	46, // 54: holdfast.v1.GetOverviewResponse.nodes:type_name -> holdfast.v1.NodeOverview
+	53, // 55: holdfast.v1.GetOverviewResponse.last_backup:type_name -> holdfast.v1.Backup
+	10, // 56: holdfast.v1.NodeOverview.status:type_name -> holdfast.v1.NodeStatus
+	15, // 57: holdfast.v1.NodeOverview.shards:type_name -> holdfast.v1.ShardStatus
+	48, // 58: holdfast.v1.NodeOverview.load:type_name -> holdfast.v1.NodeLoad
+	51, // 59: holdfast.v1.NodeOverview.slow_requests:type_name -> holdfast.v1.RequestTiming
+	47, // 60: holdfast.v1.NodeOverview.history:type_name -> holdfast.v1.LoadSample
+	59, // 61: holdfast.v1.LoadSample.end_time:type_name -> google.protobuf.Timestamp
+	60, // 62: holdfast.v1.LoadSample.read_p99_duration:type_name -> google.protobuf.Duration
+	60, // 63: holdfast.v1.LoadSample.write_p99_duration:type_name -> google.protobuf.Duration
+	60, // 64: holdfast.v1.LoadSample.staleness:type_name -> google.protobuf.Duration
+	60, // 65: holdfast.v1.NodeLoad.window:type_name -> google.protobuf.Duration
+	49, // 66: holdfast.v1.NodeLoad.methods:type_name -> holdfast.v1.MethodLoad
+	50, // 67: holdfast.v1.NodeLoad.queues:type_name -> holdfast.v1.QueueStatus
+	60, // 68: holdfast.v1.MethodLoad.median_duration:type_name -> google.protobuf.Duration
+	60, // 69: holdfast.v1.MethodLoad.p99_duration:type_name -> google.protobuf.Duration
+	59, // 70: holdfast.v1.RequestTiming.end_time:type_name -> google.protobuf.Timestamp
+	60, // 71: holdfast.v1.RequestTiming.duration:type_name -> google.protobuf.Duration
+	52, // 72: holdfast.v1.RequestTiming.stages:type_name -> holdfast.v1.RequestStage
+	60, // 73: holdfast.v1.RequestStage.duration:type_name -> google.protobuf.Duration
+	59, // 74: holdfast.v1.Backup.state_time:type_name -> google.protobuf.Timestamp
+	61, // 75: holdfast.v1.SetLogLevelRequest.context:type_name -> holdfast.v1.RequestContext
+	53, // 76: holdfast.v1.RecordBackupRequest.backup:type_name -> holdfast.v1.Backup
+	61, // 77: holdfast.v1.RecordBackupRequest.context:type_name -> holdfast.v1.RequestContext
+	53, // 78: holdfast.v1.RecordBackupResponse.last_backup:type_name -> holdfast.v1.Backup
+	8,  // 79: holdfast.v1.ClusterService.GetStatus:input_type -> holdfast.v1.GetStatusRequest
+	19, // 80: holdfast.v1.ClusterService.InitCluster:input_type -> holdfast.v1.InitClusterRequest
+	21, // 81: holdfast.v1.ClusterService.AddLearner:input_type -> holdfast.v1.AddLearnerRequest
+	23, // 82: holdfast.v1.ClusterService.PromoteMember:input_type -> holdfast.v1.PromoteMemberRequest
+	25, // 83: holdfast.v1.ClusterService.RemoveMember:input_type -> holdfast.v1.RemoveMemberRequest
+	27, // 84: holdfast.v1.ClusterService.ReplaceMember:input_type -> holdfast.v1.ReplaceMemberRequest
+	29, // 85: holdfast.v1.ClusterService.SetMemberAddresses:input_type -> holdfast.v1.SetMemberAddressesRequest
+	31, // 86: holdfast.v1.ClusterService.TransferLeadership:input_type -> holdfast.v1.TransferLeadershipRequest
+	33, // 87: holdfast.v1.ClusterService.Drain:input_type -> holdfast.v1.DrainRequest
+	35, // 88: holdfast.v1.ClusterService.FinalizeUpgrade:input_type -> holdfast.v1.FinalizeUpgradeRequest
+	37, // 89: holdfast.v1.ClusterService.TriggerSnapshot:input_type -> holdfast.v1.TriggerSnapshotRequest
+	39, // 90: holdfast.v1.ClusterService.ExportState:input_type -> holdfast.v1.ExportStateRequest
+	40, // 91: holdfast.v1.ClusterService.ReleaseState:input_type -> holdfast.v1.ReleaseStateRequest
+	44, // 92: holdfast.v1.ClusterService.GetOverview:input_type -> holdfast.v1.GetOverviewRequest
+	54, // 93: holdfast.v1.ClusterService.SetLogLevel:input_type -> holdfast.v1.SetLogLevelRequest
+	56, // 94: holdfast.v1.ClusterService.RecordBackup:input_type -> holdfast.v1.RecordBackupRequest
+	9,  // 95: holdfast.v1.ClusterService.GetStatus:output_type -> holdfast.v1.GetStatusResponse
+	20, // 96: holdfast.v1.ClusterService.InitCluster:output_type -> holdfast.v1.InitClusterResponse
+	22, // 97: holdfast.v1.ClusterService.AddLearner:output_type -> holdfast.v1.AddLearnerResponse
+	24, // 98: holdfast.v1.ClusterService.PromoteMember:output_type -> holdfast.v1.PromoteMemberResponse
+	26, // 99: holdfast.v1.ClusterService.RemoveMember:output_type -> holdfast.v1.RemoveMemberResponse
+	28, // 100: holdfast.v1.ClusterService.ReplaceMember:output_type -> holdfast.v1.ReplaceMemberResponse
+	30, // 101: holdfast.v1.ClusterService.SetMemberAddresses:output_type -> holdfast.v1.SetMemberAddressesResponse
+	32, // 102: holdfast.v1.ClusterService.TransferLeadership:output_type -> holdfast.v1.TransferLeadershipResponse
+	34, // 103: holdfast.v1.ClusterService.Drain:output_type -> holdfast.v1.DrainResponse
+	36, // 104: holdfast.v1.ClusterService.FinalizeUpgrade:output_type -> holdfast.v1.FinalizeUpgradeResponse
+	38, // 105: holdfast.v1.ClusterService.TriggerSnapshot:output_type -> holdfast.v1.TriggerSnapshotResponse
+	42, // 106: holdfast.v1.ClusterService.ExportState:output_type -> holdfast.v1.ExportStateResponse
+	41, // 107: holdfast.v1.ClusterService.ReleaseState:output_type -> holdfast.v1.ReleaseStateResponse
+	45, // 108: holdfast.v1.ClusterService.GetOverview:output_type -> holdfast.v1.GetOverviewResponse
+	55, // 109: holdfast.v1.ClusterService.SetLogLevel:output_type -> holdfast.v1.SetLogLevelResponse
+	57, // 110: holdfast.v1.ClusterService.RecordBackup:output_type -> holdfast.v1.RecordBackupResponse
+	95, // [95:111] is the sub-list for method output_type
+	79, // [79:95] is the sub-list for method input_type
+	79, // [79:79] is the sub-list for extension type_name
+	79, // [79:79] is the sub-list for extension extendee
+	0,  // [0:79] is the sub-list for field type_name
 }
 
 func init() { file_holdfast_v1_cluster_service_proto_init() }
@@ -4556,17 +4731,18 @@ func file_holdfast_v1_cluster_service_proto_init() {
 	file_holdfast_v1_node_service_proto_init()
 	file_holdfast_v1_cluster_service_proto_msgTypes[6].OneofWrappers = []any{}
 	file_holdfast_v1_cluster_service_proto_msgTypes[12].OneofWrappers = []any{}
-	file_holdfast_v1_cluster_service_proto_msgTypes[35].OneofWrappers = []any{
+	file_holdfast_v1_cluster_service_proto_msgTypes[37].OneofWrappers = []any{
 		(*ExportStateResponse_Header)(nil),
 		(*ExportStateResponse_Chunk)(nil),
 	}
+	file_holdfast_v1_cluster_service_proto_msgTypes[38].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_holdfast_v1_cluster_service_proto_rawDesc), len(file_holdfast_v1_cluster_service_proto_rawDesc)),
 			NumEnums:      5,
-			NumMessages:   51,
+			NumMessages:   53,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

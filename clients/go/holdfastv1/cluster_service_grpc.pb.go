@@ -22,6 +22,7 @@ const _ = grpc.SupportPackageIsVersion9
 
 const (
 	ClusterService_GetStatus_FullMethodName          = "/holdfast.v1.ClusterService/GetStatus"
+	ClusterService_InitCluster_FullMethodName        = "/holdfast.v1.ClusterService/InitCluster"
 	ClusterService_AddLearner_FullMethodName         = "/holdfast.v1.ClusterService/AddLearner"
 	ClusterService_PromoteMember_FullMethodName      = "/holdfast.v1.ClusterService/PromoteMember"
 	ClusterService_RemoveMember_FullMethodName       = "/holdfast.v1.ClusterService/RemoveMember"
@@ -61,6 +62,10 @@ type ClusterServiceClient interface {
 	// Returns what this node knows about itself, its shards and, for shards it leads, the other
 	// members. Responds even when the node serves nothing else, and never waits for a quorum.
 	GetStatus(ctx context.Context, in *GetStatusRequest, opts ...grpc.CallOption) (*GetStatusResponse, error)
+	// Creates a new, empty cluster from the nodes in this node's `cluster.initial_members`. Does
+	// nothing if this node, or one that it can ask, belongs to the cluster already. Errors:
+	// NODE_NOT_SERVING while a founder or the backup place does not answer, FOUNDING_REFUSED.
+	InitCluster(ctx context.Context, in *InitClusterRequest, opts ...grpc.CallOption) (*InitClusterResponse, error)
 	// Adds a node that receives the log but does not vote. The node must be running, with this
 	// cluster's id and an empty data directory. Errors: INVALID_FIELD if the client or admin address
 	// has the port of another service of the node, MEMBER_EXISTS, MEMBERSHIP_CHANGED,
@@ -138,6 +143,16 @@ func (c *clusterServiceClient) GetStatus(ctx context.Context, in *GetStatusReque
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	out := new(GetStatusResponse)
 	err := c.cc.Invoke(ctx, ClusterService_GetStatus_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *clusterServiceClient) InitCluster(ctx context.Context, in *InitClusterRequest, opts ...grpc.CallOption) (*InitClusterResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(InitClusterResponse)
+	err := c.cc.Invoke(ctx, ClusterService_InitCluster_FullMethodName, in, out, cOpts...)
 	if err != nil {
 		return nil, err
 	}
@@ -316,6 +331,10 @@ type ClusterServiceServer interface {
 	// Returns what this node knows about itself, its shards and, for shards it leads, the other
 	// members. Responds even when the node serves nothing else, and never waits for a quorum.
 	GetStatus(context.Context, *GetStatusRequest) (*GetStatusResponse, error)
+	// Creates a new, empty cluster from the nodes in this node's `cluster.initial_members`. Does
+	// nothing if this node, or one that it can ask, belongs to the cluster already. Errors:
+	// NODE_NOT_SERVING while a founder or the backup place does not answer, FOUNDING_REFUSED.
+	InitCluster(context.Context, *InitClusterRequest) (*InitClusterResponse, error)
 	// Adds a node that receives the log but does not vote. The node must be running, with this
 	// cluster's id and an empty data directory. Errors: INVALID_FIELD if the client or admin address
 	// has the port of another service of the node, MEMBER_EXISTS, MEMBERSHIP_CHANGED,
@@ -391,6 +410,9 @@ type UnimplementedClusterServiceServer struct{}
 
 func (UnimplementedClusterServiceServer) GetStatus(context.Context, *GetStatusRequest) (*GetStatusResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method GetStatus not implemented")
+}
+func (UnimplementedClusterServiceServer) InitCluster(context.Context, *InitClusterRequest) (*InitClusterResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method InitCluster not implemented")
 }
 func (UnimplementedClusterServiceServer) AddLearner(context.Context, *AddLearnerRequest) (*AddLearnerResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method AddLearner not implemented")
@@ -469,6 +491,24 @@ func _ClusterService_GetStatus_Handler(srv interface{}, ctx context.Context, dec
 	}
 	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
 		return srv.(ClusterServiceServer).GetStatus(ctx, req.(*GetStatusRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _ClusterService_InitCluster_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(InitClusterRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(ClusterServiceServer).InitCluster(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: ClusterService_InitCluster_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(ClusterServiceServer).InitCluster(ctx, req.(*InitClusterRequest))
 	}
 	return interceptor(ctx, in, info, handler)
 }
@@ -728,6 +768,10 @@ var ClusterService_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "GetStatus",
 			Handler:    _ClusterService_GetStatus_Handler,
+		},
+		{
+			MethodName: "InitCluster",
+			Handler:    _ClusterService_InitCluster_Handler,
 		},
 		{
 			MethodName: "AddLearner",

@@ -216,6 +216,12 @@ const (
 	// FAILED_PRECONDITION: the call needs a root key, but the cluster has none or the leader cannot
 	// use it. The message says why.
 	Reason_REASON_ROOT_KEY_MISSING Reason = 62
+	// FAILED_PRECONDITION: the backup place knows a cluster with this id, or this node cannot create
+	// a cluster. The message says what to do instead.
+	Reason_REASON_FOUNDING_REFUSED Reason = 63
+	// FAILED_PRECONDITION: GiveUpSecrets has changed nothing, because the secrets may still be saved.
+	// The message says how.
+	Reason_REASON_SECRETS_NOT_LOST Reason = 64
 )
 
 // Enum value maps for Reason.
@@ -284,6 +290,8 @@ var (
 		60: "REASON_RATE_SHARE_USED",
 		61: "REASON_STORAGE_SHARE_USED",
 		62: "REASON_ROOT_KEY_MISSING",
+		63: "REASON_FOUNDING_REFUSED",
+		64: "REASON_SECRETS_NOT_LOST",
 	}
 	Reason_value = map[string]int32{
 		"REASON_UNSPECIFIED":                   0,
@@ -349,6 +357,8 @@ var (
 		"REASON_RATE_SHARE_USED":               60,
 		"REASON_STORAGE_SHARE_USED":            61,
 		"REASON_ROOT_KEY_MISSING":              62,
+		"REASON_FOUNDING_REFUSED":              63,
+		"REASON_SECRETS_NOT_LOST":              64,
 	}
 )
 
@@ -514,7 +524,7 @@ const file_holdfast_v1_errors_proto_rawDesc = "" +
 	"\x18holdfast/v1/errors.proto\x12\vholdfast.v1\"H\n" +
 	"\x0eFieldViolation\x12\x14\n" +
 	"\x05field\x18\x01 \x01(\tR\x05field\x12 \n" +
-	"\vdescription\x18\x02 \x01(\tR\vdescription*\x89\x0e\n" +
+	"\vdescription\x18\x02 \x01(\tR\vdescription*\xc3\x0e\n" +
 	"\x06Reason\x12\x16\n" +
 	"\x12REASON_UNSPECIFIED\x10\x00\x12\x18\n" +
 	"\x14REASON_INVALID_FIELD\x10\x01\x12\x1c\n" +
@@ -579,7 +589,9 @@ const file_holdfast_v1_errors_proto_rawDesc = "" +
 	"\x14REASON_REALM_DELETED\x10;\x12\x1a\n" +
 	"\x16REASON_RATE_SHARE_USED\x10<\x12\x1d\n" +
 	"\x19REASON_STORAGE_SHARE_USED\x10=\x12\x1b\n" +
-	"\x17REASON_ROOT_KEY_MISSING\x10>*P\n" +
+	"\x17REASON_ROOT_KEY_MISSING\x10>\x12\x1b\n" +
+	"\x17REASON_FOUNDING_REFUSED\x10?\x12\x1b\n" +
+	"\x17REASON_SECRETS_NOT_LOST\x10@*P\n" +
 	"\aOutcome\x12\x17\n" +
 	"\x13OUTCOME_UNSPECIFIED\x10\x00\x12\x17\n" +
 	"\x13OUTCOME_NOT_APPLIED\x10\x01\x12\x13\n" +

@@ -568,7 +568,8 @@ type PutItemRequest struct {
 	// The item must not exist.
 	IfAbsent bool `protobuf:"varint,7,opt,name=if_absent,json=ifAbsent,proto3" json:"if_absent,omitempty"`
 	// Set to bring an item back from an export. It keeps this update time, gets no default expiry,
-	// and its account may be waiting for its purge.
+	// and its account may be waiting for its purge. For an operator, the collection's limits do not
+	// apply.
 	RestoredUpdateTime *timestamppb.Timestamp `protobuf:"bytes,8,opt,name=restored_update_time,json=restoredUpdateTime,proto3" json:"restored_update_time,omitempty"`
 	// A UUIDv7, as for changes of accounts. A retry must send the same one.
 	RequestId string `protobuf:"bytes,9,opt,name=request_id,json=requestId,proto3" json:"request_id,omitempty"`

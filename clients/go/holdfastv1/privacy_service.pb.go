@@ -92,6 +92,8 @@ const (
 	KeyState_KEY_STATE_RESEALING KeyState = 3
 	// All secrets are sealed with the newest data key. Files have earlier copies until the next pass.
 	KeyState_KEY_STATE_SEALED KeyState = 4
+	// The secrets are being deleted after GiveUpSecrets. No node is ready until that is done.
+	KeyState_KEY_STATE_GIVING_UP KeyState = 5
 )
 
 // Enum value maps for KeyState.
@@ -102,6 +104,7 @@ var (
 		2: "KEY_STATE_PROPOSED",
 		3: "KEY_STATE_RESEALING",
 		4: "KEY_STATE_SEALED",
+		5: "KEY_STATE_GIVING_UP",
 	}
 	KeyState_value = map[string]int32{
 		"KEY_STATE_UNSPECIFIED": 0,
@@ -109,6 +112,7 @@ var (
 		"KEY_STATE_PROPOSED":    2,
 		"KEY_STATE_RESEALING":   3,
 		"KEY_STATE_SEALED":      4,
+		"KEY_STATE_GIVING_UP":   5,
 	}
 )
 
@@ -782,8 +786,8 @@ type ExportPersonalDataResponse struct {
 	Changes []*AccountChange `protobuf:"bytes,2,rep,name=changes,proto3" json:"changes,omitempty"`
 	// The items. Those of `withheld_collections` have no value and no key in their name.
 	Items []*Item `protobuf:"bytes,3,rep,name=items,proto3" json:"items,omitempty"`
-	// The collections that only the role LOGIN may read, that name their callers, or that are no
-	// longer declared. They may hold what lets a person in, such as tokens. Set in the first message.
+	// The collections that are secret (`Collection.secret`) or no longer declared. They may hold what
+	// lets a person in, such as tokens. Set in the first message.
 	WithheldCollections []string `protobuf:"bytes,4,rep,name=withheld_collections,json=withheldCollections,proto3" json:"withheld_collections,omitempty"`
 	// The moment of the export. Set in the first message.
 	ExportTime *timestamppb.Timestamp `protobuf:"bytes,5,opt,name=export_time,json=exportTime,proto3" json:"export_time,omitempty"`
@@ -950,7 +954,8 @@ func (x *PersonalAccount) GetPendingIdentifiers() []string {
 // Request of GetErasureReceipt.
 type GetErasureReceiptRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// `realms/{realm}/accounts/{account}`.
+	// `realms/{realm}/accounts/{account}`. Or `realms/{realm}`, for the last purged realm of that
+	// name.
 	Name string `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
 	// How fresh the receipt must be. Unset: linearizable.
 	Consistency   *Consistency `protobuf:"bytes,2,opt,name=consistency,proto3" json:"consistency,omitempty"`
@@ -1175,8 +1180,11 @@ type AcknowledgeChangesResponse struct {
 	Consumer *Consumer `protobuf:"bytes,1,opt,name=consumer,proto3" json:"consumer,omitempty"`
 	// Pass it in the `Consistency.at_least_token` of a later read to see this change.
 	ConsistencyToken []byte `protobuf:"bytes,2,opt,name=consistency_token,json=consistencyToken,proto3" json:"consistency_token,omitempty"`
-	unknownFields    protoimpl.UnknownFields
-	sizeCache        protoimpl.SizeCache
+	// Set if the consumer has missed a purge: when that was, and what to do. Show it to an operator.
+	// Receipts name the consumer as pending from that purge on.
+	Gap           string `protobuf:"bytes,3,opt,name=gap,proto3" json:"gap,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *AcknowledgeChangesResponse) Reset() {
@@ -1223,6 +1231,13 @@ func (x *AcknowledgeChangesResponse) GetConsistencyToken() []byte {
 	return nil
 }
 
+func (x *AcknowledgeChangesResponse) GetGap() string {
+	if x != nil {
+		return x.Gap
+	}
+	return ""
+}
+
 // A registered consumer of a realm's changes.
 type Consumer struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -1230,7 +1245,7 @@ type Consumer struct {
 	Id string `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
 	// When it was registered.
 	CreateTime *timestamppb.Timestamp `protobuf:"bytes,2,opt,name=create_time,json=createTime,proto3" json:"create_time,omitempty"`
-	// It has stored all changes up to this time. Unset: it has acknowledged nothing.
+	// It has stored all purges up to this time. Unset: it has acknowledged nothing.
 	AcknowledgedTime *timestamppb.Timestamp `protobuf:"bytes,3,opt,name=acknowledged_time,json=acknowledgedTime,proto3" json:"acknowledged_time,omitempty"`
 	// The caller that acknowledges for it. Empty: none has yet.
 	Caller        string `protobuf:"bytes,4,opt,name=caller,proto3" json:"caller,omitempty"`
@@ -1502,10 +1517,13 @@ type KeyStatus struct {
 	ProposedRootKey string `protobuf:"bytes,4,opt,name=proposed_root_key,json=proposedRootKey,proto3" json:"proposed_root_key,omitempty"`
 	// The part of the rows that has been sealed again, from 0 to 1, in the state RESEALING.
 	ResealedRatio float64 `protobuf:"fixed64,5,opt,name=resealed_ratio,json=resealedRatio,proto3" json:"resealed_ratio,omitempty"`
-	// The public key with which receipts are checked. Empty: there is none yet.
-	VerifierKey   string `protobuf:"bytes,6,opt,name=verifier_key,json=verifierKey,proto3" json:"verifier_key,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	// The public key with which receipts are checked. Empty: there is none yet, or the cluster was
+	// restored and this node has not opened its keys.
+	VerifierKey string `protobuf:"bytes,6,opt,name=verifier_key,json=verifierKey,proto3" json:"verifier_key,omitempty"`
+	// The public keys of earlier receipts, oldest first. Each has the id of its cluster in its name.
+	EarlierVerifierKeys []string `protobuf:"bytes,7,rep,name=earlier_verifier_keys,json=earlierVerifierKeys,proto3" json:"earlier_verifier_keys,omitempty"`
+	unknownFields       protoimpl.UnknownFields
+	sizeCache           protoimpl.SizeCache
 }
 
 func (x *KeyStatus) Reset() {
@@ -1578,6 +1596,13 @@ func (x *KeyStatus) GetVerifierKey() string {
 		return x.VerifierKey
 	}
 	return ""
+}
+
+func (x *KeyStatus) GetEarlierVerifierKeys() []string {
+	if x != nil {
+		return x.EarlierVerifierKeys
+	}
+	return nil
 }
 
 // A key that seals rows.
@@ -1809,6 +1834,116 @@ func (x *ForgetResponse) GetConsistencyToken() []byte {
 	return nil
 }
 
+// Request of GiveUpSecrets.
+type GiveUpSecretsRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The root key that is lost, exactly as `DataKey.root_key` names it.
+	LostRootKey string `protobuf:"bytes,1,opt,name=lost_root_key,json=lostRootKey,proto3" json:"lost_root_key,omitempty"`
+	// Actor and reason. The reason is required.
+	Context       *RequestContext `protobuf:"bytes,2,opt,name=context,proto3" json:"context,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *GiveUpSecretsRequest) Reset() {
+	*x = GiveUpSecretsRequest{}
+	mi := &file_holdfast_v1_privacy_service_proto_msgTypes[24]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *GiveUpSecretsRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*GiveUpSecretsRequest) ProtoMessage() {}
+
+func (x *GiveUpSecretsRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_holdfast_v1_privacy_service_proto_msgTypes[24]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use GiveUpSecretsRequest.ProtoReflect.Descriptor instead.
+func (*GiveUpSecretsRequest) Descriptor() ([]byte, []int) {
+	return file_holdfast_v1_privacy_service_proto_rawDescGZIP(), []int{24}
+}
+
+func (x *GiveUpSecretsRequest) GetLostRootKey() string {
+	if x != nil {
+		return x.LostRootKey
+	}
+	return ""
+}
+
+func (x *GiveUpSecretsRequest) GetContext() *RequestContext {
+	if x != nil {
+		return x.Context
+	}
+	return nil
+}
+
+// Response of GiveUpSecrets.
+type GiveUpSecretsResponse struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The work is done once `KeyStatus` has this generation and the state SEALED.
+	Generation uint64 `protobuf:"varint,1,opt,name=generation,proto3" json:"generation,omitempty"`
+	// Pass it in the `Consistency.at_least_token` of a later read to see this change.
+	ConsistencyToken []byte `protobuf:"bytes,2,opt,name=consistency_token,json=consistencyToken,proto3" json:"consistency_token,omitempty"`
+	unknownFields    protoimpl.UnknownFields
+	sizeCache        protoimpl.SizeCache
+}
+
+func (x *GiveUpSecretsResponse) Reset() {
+	*x = GiveUpSecretsResponse{}
+	mi := &file_holdfast_v1_privacy_service_proto_msgTypes[25]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *GiveUpSecretsResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*GiveUpSecretsResponse) ProtoMessage() {}
+
+func (x *GiveUpSecretsResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_holdfast_v1_privacy_service_proto_msgTypes[25]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use GiveUpSecretsResponse.ProtoReflect.Descriptor instead.
+func (*GiveUpSecretsResponse) Descriptor() ([]byte, []int) {
+	return file_holdfast_v1_privacy_service_proto_rawDescGZIP(), []int{25}
+}
+
+func (x *GiveUpSecretsResponse) GetGeneration() uint64 {
+	if x != nil {
+		return x.Generation
+	}
+	return 0
+}
+
+func (x *GiveUpSecretsResponse) GetConsistencyToken() []byte {
+	if x != nil {
+		return x.ConsistencyToken
+	}
+	return nil
+}
+
 // Request of RotateKeys.
 type RotateKeysRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -1818,14 +1953,16 @@ type RotateKeysRequest struct {
 	Context *RequestContext `protobuf:"bytes,2,opt,name=context,proto3" json:"context,omitempty"`
 	// Go on although the leader's root key does not open the present keys. The leader must still have
 	// them in memory. Otherwise such a root key is taken for a mistake.
-	RootKeyLost   bool `protobuf:"varint,3,opt,name=root_key_lost,json=rootKeyLost,proto3" json:"root_key_lost,omitempty"`
+	RootKeyLost bool `protobuf:"varint,3,opt,name=root_key_lost,json=rootKeyLost,proto3" json:"root_key_lost,omitempty"`
+	// Also replace the key that signs receipts.
+	ReceiptKey    bool `protobuf:"varint,4,opt,name=receipt_key,json=receiptKey,proto3" json:"receipt_key,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *RotateKeysRequest) Reset() {
 	*x = RotateKeysRequest{}
-	mi := &file_holdfast_v1_privacy_service_proto_msgTypes[24]
+	mi := &file_holdfast_v1_privacy_service_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1837,7 +1974,7 @@ func (x *RotateKeysRequest) String() string {
 func (*RotateKeysRequest) ProtoMessage() {}
 
 func (x *RotateKeysRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_holdfast_v1_privacy_service_proto_msgTypes[24]
+	mi := &file_holdfast_v1_privacy_service_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1850,7 +1987,7 @@ func (x *RotateKeysRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RotateKeysRequest.ProtoReflect.Descriptor instead.
 func (*RotateKeysRequest) Descriptor() ([]byte, []int) {
-	return file_holdfast_v1_privacy_service_proto_rawDescGZIP(), []int{24}
+	return file_holdfast_v1_privacy_service_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *RotateKeysRequest) GetRootOnly() bool {
@@ -1874,6 +2011,13 @@ func (x *RotateKeysRequest) GetRootKeyLost() bool {
 	return false
 }
 
+func (x *RotateKeysRequest) GetReceiptKey() bool {
+	if x != nil {
+		return x.ReceiptKey
+	}
+	return false
+}
+
 // Response of RotateKeys.
 type RotateKeysResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -1887,7 +2031,7 @@ type RotateKeysResponse struct {
 
 func (x *RotateKeysResponse) Reset() {
 	*x = RotateKeysResponse{}
-	mi := &file_holdfast_v1_privacy_service_proto_msgTypes[25]
+	mi := &file_holdfast_v1_privacy_service_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1899,7 +2043,7 @@ func (x *RotateKeysResponse) String() string {
 func (*RotateKeysResponse) ProtoMessage() {}
 
 func (x *RotateKeysResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_holdfast_v1_privacy_service_proto_msgTypes[25]
+	mi := &file_holdfast_v1_privacy_service_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1912,7 +2056,7 @@ func (x *RotateKeysResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RotateKeysResponse.ProtoReflect.Descriptor instead.
 func (*RotateKeysResponse) Descriptor() ([]byte, []int) {
-	return file_holdfast_v1_privacy_service_proto_rawDescGZIP(), []int{25}
+	return file_holdfast_v1_privacy_service_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *RotateKeysResponse) GetGeneration() uint64 {
@@ -1942,7 +2086,7 @@ type ListConsumersRequest struct {
 
 func (x *ListConsumersRequest) Reset() {
 	*x = ListConsumersRequest{}
-	mi := &file_holdfast_v1_privacy_service_proto_msgTypes[26]
+	mi := &file_holdfast_v1_privacy_service_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1954,7 +2098,7 @@ func (x *ListConsumersRequest) String() string {
 func (*ListConsumersRequest) ProtoMessage() {}
 
 func (x *ListConsumersRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_holdfast_v1_privacy_service_proto_msgTypes[26]
+	mi := &file_holdfast_v1_privacy_service_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1967,7 +2111,7 @@ func (x *ListConsumersRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListConsumersRequest.ProtoReflect.Descriptor instead.
 func (*ListConsumersRequest) Descriptor() ([]byte, []int) {
-	return file_holdfast_v1_privacy_service_proto_rawDescGZIP(), []int{26}
+	return file_holdfast_v1_privacy_service_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *ListConsumersRequest) GetParent() string {
@@ -1997,7 +2141,7 @@ type ListConsumersResponse struct {
 
 func (x *ListConsumersResponse) Reset() {
 	*x = ListConsumersResponse{}
-	mi := &file_holdfast_v1_privacy_service_proto_msgTypes[27]
+	mi := &file_holdfast_v1_privacy_service_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2009,7 +2153,7 @@ func (x *ListConsumersResponse) String() string {
 func (*ListConsumersResponse) ProtoMessage() {}
 
 func (x *ListConsumersResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_holdfast_v1_privacy_service_proto_msgTypes[27]
+	mi := &file_holdfast_v1_privacy_service_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2022,7 +2166,7 @@ func (x *ListConsumersResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListConsumersResponse.ProtoReflect.Descriptor instead.
 func (*ListConsumersResponse) Descriptor() ([]byte, []int) {
-	return file_holdfast_v1_privacy_service_proto_rawDescGZIP(), []int{27}
+	return file_holdfast_v1_privacy_service_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *ListConsumersResponse) GetConsumers() []*Consumer {
@@ -2054,7 +2198,7 @@ type DeleteConsumerRequest struct {
 
 func (x *DeleteConsumerRequest) Reset() {
 	*x = DeleteConsumerRequest{}
-	mi := &file_holdfast_v1_privacy_service_proto_msgTypes[28]
+	mi := &file_holdfast_v1_privacy_service_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2066,7 +2210,7 @@ func (x *DeleteConsumerRequest) String() string {
 func (*DeleteConsumerRequest) ProtoMessage() {}
 
 func (x *DeleteConsumerRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_holdfast_v1_privacy_service_proto_msgTypes[28]
+	mi := &file_holdfast_v1_privacy_service_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2079,7 +2223,7 @@ func (x *DeleteConsumerRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteConsumerRequest.ProtoReflect.Descriptor instead.
 func (*DeleteConsumerRequest) Descriptor() ([]byte, []int) {
-	return file_holdfast_v1_privacy_service_proto_rawDescGZIP(), []int{28}
+	return file_holdfast_v1_privacy_service_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *DeleteConsumerRequest) GetParent() string {
@@ -2116,7 +2260,7 @@ type DeleteConsumerResponse struct {
 
 func (x *DeleteConsumerResponse) Reset() {
 	*x = DeleteConsumerResponse{}
-	mi := &file_holdfast_v1_privacy_service_proto_msgTypes[29]
+	mi := &file_holdfast_v1_privacy_service_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2128,7 +2272,7 @@ func (x *DeleteConsumerResponse) String() string {
 func (*DeleteConsumerResponse) ProtoMessage() {}
 
 func (x *DeleteConsumerResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_holdfast_v1_privacy_service_proto_msgTypes[29]
+	mi := &file_holdfast_v1_privacy_service_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2141,7 +2285,7 @@ func (x *DeleteConsumerResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteConsumerResponse.ProtoReflect.Descriptor instead.
 func (*DeleteConsumerResponse) Descriptor() ([]byte, []int) {
-	return file_holdfast_v1_privacy_service_proto_rawDescGZIP(), []int{29}
+	return file_holdfast_v1_privacy_service_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *DeleteConsumerResponse) GetExisted() bool {
@@ -2175,7 +2319,7 @@ type ListRetentionEffectsRequest struct {
 
 func (x *ListRetentionEffectsRequest) Reset() {
 	*x = ListRetentionEffectsRequest{}
-	mi := &file_holdfast_v1_privacy_service_proto_msgTypes[30]
+	mi := &file_holdfast_v1_privacy_service_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2187,7 +2331,7 @@ func (x *ListRetentionEffectsRequest) String() string {
 func (*ListRetentionEffectsRequest) ProtoMessage() {}
 
 func (x *ListRetentionEffectsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_holdfast_v1_privacy_service_proto_msgTypes[30]
+	mi := &file_holdfast_v1_privacy_service_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2200,7 +2344,7 @@ func (x *ListRetentionEffectsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListRetentionEffectsRequest.ProtoReflect.Descriptor instead.
 func (*ListRetentionEffectsRequest) Descriptor() ([]byte, []int) {
-	return file_holdfast_v1_privacy_service_proto_rawDescGZIP(), []int{30}
+	return file_holdfast_v1_privacy_service_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *ListRetentionEffectsRequest) GetParent() string {
@@ -2248,7 +2392,7 @@ type ListRetentionEffectsResponse struct {
 
 func (x *ListRetentionEffectsResponse) Reset() {
 	*x = ListRetentionEffectsResponse{}
-	mi := &file_holdfast_v1_privacy_service_proto_msgTypes[31]
+	mi := &file_holdfast_v1_privacy_service_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2260,7 +2404,7 @@ func (x *ListRetentionEffectsResponse) String() string {
 func (*ListRetentionEffectsResponse) ProtoMessage() {}
 
 func (x *ListRetentionEffectsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_holdfast_v1_privacy_service_proto_msgTypes[31]
+	mi := &file_holdfast_v1_privacy_service_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2273,7 +2417,7 @@ func (x *ListRetentionEffectsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListRetentionEffectsResponse.ProtoReflect.Descriptor instead.
 func (*ListRetentionEffectsResponse) Descriptor() ([]byte, []int) {
-	return file_holdfast_v1_privacy_service_proto_rawDescGZIP(), []int{31}
+	return file_holdfast_v1_privacy_service_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *ListRetentionEffectsResponse) GetEffects() []*RetentionEffect {
@@ -2319,7 +2463,7 @@ type RetentionEffect struct {
 
 func (x *RetentionEffect) Reset() {
 	*x = RetentionEffect{}
-	mi := &file_holdfast_v1_privacy_service_proto_msgTypes[32]
+	mi := &file_holdfast_v1_privacy_service_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2331,7 +2475,7 @@ func (x *RetentionEffect) String() string {
 func (*RetentionEffect) ProtoMessage() {}
 
 func (x *RetentionEffect) ProtoReflect() protoreflect.Message {
-	mi := &file_holdfast_v1_privacy_service_proto_msgTypes[32]
+	mi := &file_holdfast_v1_privacy_service_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2344,7 +2488,7 @@ func (x *RetentionEffect) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RetentionEffect.ProtoReflect.Descriptor instead.
 func (*RetentionEffect) Descriptor() ([]byte, []int) {
-	return file_holdfast_v1_privacy_service_proto_rawDescGZIP(), []int{32}
+	return file_holdfast_v1_privacy_service_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *RetentionEffect) GetName() string {
@@ -2445,10 +2589,11 @@ const file_holdfast_v1_privacy_service_proto_rawDesc = "" +
 	"\x19AcknowledgeChangesRequest\x12\x1c\n" +
 	"\x06parent\x18\x01 \x01(\tB\x04\xe2A\x01\x02R\x06parent\x12 \n" +
 	"\bconsumer\x18\x02 \x01(\tB\x04\xe2A\x01\x02R\bconsumer\x12\x1c\n" +
-	"\x06cursor\x18\x03 \x01(\fB\x04\xe2A\x01\x01R\x06cursor\"|\n" +
+	"\x06cursor\x18\x03 \x01(\fB\x04\xe2A\x01\x01R\x06cursor\"\x8e\x01\n" +
 	"\x1aAcknowledgeChangesResponse\x121\n" +
 	"\bconsumer\x18\x01 \x01(\v2\x15.holdfast.v1.ConsumerR\bconsumer\x12+\n" +
-	"\x11consistency_token\x18\x02 \x01(\fR\x10consistencyToken\"\xb8\x01\n" +
+	"\x11consistency_token\x18\x02 \x01(\fR\x10consistencyToken\x12\x10\n" +
+	"\x03gap\x18\x03 \x01(\tR\x03gap\"\xb8\x01\n" +
 	"\bConsumer\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12;\n" +
 	"\vcreate_time\x18\x02 \x01(\v2\x1a.google.protobuf.TimestampR\n" +
@@ -2467,7 +2612,7 @@ const file_holdfast_v1_privacy_service_proto_rawDesc = "" +
 	"\x0eordered_number\x18\x03 \x01(\x04R\rorderedNumber\x12!\n" +
 	"\fclean_number\x18\x04 \x01(\x04R\vcleanNumber\x12!\n" +
 	"\ffinal_number\x18\x05 \x01(\x04R\vfinalNumber\x12J\n" +
-	"\x13oldest_unclean_time\x18\x06 \x01(\v2\x1a.google.protobuf.TimestampR\x11oldestUncleanTime\"\x81\x02\n" +
+	"\x13oldest_unclean_time\x18\x06 \x01(\v2\x1a.google.protobuf.TimestampR\x11oldestUncleanTime\"\xb5\x02\n" +
 	"\tKeyStatus\x12+\n" +
 	"\x05state\x18\x01 \x01(\x0e2\x15.holdfast.v1.KeyStateR\x05state\x12\x1e\n" +
 	"\n" +
@@ -2476,7 +2621,8 @@ const file_holdfast_v1_privacy_service_proto_rawDesc = "" +
 	"\tdata_keys\x18\x03 \x03(\v2\x14.holdfast.v1.DataKeyR\bdataKeys\x12*\n" +
 	"\x11proposed_root_key\x18\x04 \x01(\tR\x0fproposedRootKey\x12%\n" +
 	"\x0eresealed_ratio\x18\x05 \x01(\x01R\rresealedRatio\x12!\n" +
-	"\fverifier_key\x18\x06 \x01(\tR\vverifierKey\"q\n" +
+	"\fverifier_key\x18\x06 \x01(\tR\vverifierKey\x122\n" +
+	"\x15earlier_verifier_keys\x18\a \x03(\tR\x13earlierVerifierKeys\"q\n" +
 	"\aDataKey\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\rR\x02id\x12\x19\n" +
 	"\broot_key\x18\x02 \x01(\tR\arootKey\x12;\n" +
@@ -2490,11 +2636,21 @@ const file_holdfast_v1_privacy_service_proto_rawDesc = "" +
 	"\acontext\x18\x01 \x01(\v2\x1b.holdfast.v1.RequestContextB\x04\xe2A\x01\x01R\acontext\"U\n" +
 	"\x0eForgetResponse\x12\x16\n" +
 	"\x06number\x18\x01 \x01(\x04R\x06number\x12+\n" +
-	"\x11consistency_token\x18\x02 \x01(\fR\x10consistencyToken\"\x9d\x01\n" +
+	"\x11consistency_token\x18\x02 \x01(\fR\x10consistencyToken\"}\n" +
+	"\x14GiveUpSecretsRequest\x12(\n" +
+	"\rlost_root_key\x18\x01 \x01(\tB\x04\xe2A\x01\x02R\vlostRootKey\x12;\n" +
+	"\acontext\x18\x02 \x01(\v2\x1b.holdfast.v1.RequestContextB\x04\xe2A\x01\x02R\acontext\"d\n" +
+	"\x15GiveUpSecretsResponse\x12\x1e\n" +
+	"\n" +
+	"generation\x18\x01 \x01(\x04R\n" +
+	"generation\x12+\n" +
+	"\x11consistency_token\x18\x02 \x01(\fR\x10consistencyToken\"\xc4\x01\n" +
 	"\x11RotateKeysRequest\x12!\n" +
 	"\troot_only\x18\x01 \x01(\bB\x04\xe2A\x01\x01R\brootOnly\x12;\n" +
 	"\acontext\x18\x02 \x01(\v2\x1b.holdfast.v1.RequestContextB\x04\xe2A\x01\x01R\acontext\x12(\n" +
-	"\rroot_key_lost\x18\x03 \x01(\bB\x04\xe2A\x01\x01R\vrootKeyLost\"a\n" +
+	"\rroot_key_lost\x18\x03 \x01(\bB\x04\xe2A\x01\x01R\vrootKeyLost\x12%\n" +
+	"\vreceipt_key\x18\x04 \x01(\bB\x04\xe2A\x01\x01R\n" +
+	"receiptKey\"a\n" +
 	"\x12RotateKeysResponse\x12\x1e\n" +
 	"\n" +
 	"generation\x18\x01 \x01(\x04R\n" +
@@ -2531,13 +2687,14 @@ const file_holdfast_v1_privacy_service_proto_rawDesc = "" +
 	"\x0fConsentDecision\x12 \n" +
 	"\x1cCONSENT_DECISION_UNSPECIFIED\x10\x00\x12\x1c\n" +
 	"\x18CONSENT_DECISION_GRANTED\x10\x01\x12\x1e\n" +
-	"\x1aCONSENT_DECISION_WITHDRAWN\x10\x02*\x80\x01\n" +
+	"\x1aCONSENT_DECISION_WITHDRAWN\x10\x02*\x99\x01\n" +
 	"\bKeyState\x12\x19\n" +
 	"\x15KEY_STATE_UNSPECIFIED\x10\x00\x12\x12\n" +
 	"\x0eKEY_STATE_NONE\x10\x01\x12\x16\n" +
 	"\x12KEY_STATE_PROPOSED\x10\x02\x12\x17\n" +
 	"\x13KEY_STATE_RESEALING\x10\x03\x12\x14\n" +
-	"\x10KEY_STATE_SEALED\x10\x042\xdc\x06\n" +
+	"\x10KEY_STATE_SEALED\x10\x04\x12\x17\n" +
+	"\x13KEY_STATE_GIVING_UP\x10\x052\xdc\x06\n" +
 	"\x0ePrivacyService\x12|\n" +
 	"\rRecordConsent\x12!.holdfast.v1.RecordConsentRequest\x1a\".holdfast.v1.RecordConsentResponse\"$\x92\x8a# \b\x02\x10\x01\x18\x03 \n" +
 	"(<2\vapplication2\x05login8\x01\x12\x94\x01\n" +
@@ -2546,13 +2703,14 @@ const file_holdfast_v1_privacy_service_proto_rawDesc = "" +
 	"\x12ExportPersonalData\x12&.holdfast.v1.ExportPersonalDataRequest\x1a'.holdfast.v1.ExportPersonalDataResponse\"\x1d\x92\x8a#\x19\b\x01\x10\x03\x18\x04 \x90\x1c(\x80\xa3\x052\boperator8\x030\x01\x12}\n" +
 	"\x11GetErasureReceipt\x12%.holdfast.v1.GetErasureReceiptRequest\x1a&.holdfast.v1.GetErasureReceiptResponse\"\x19\x92\x8a#\x15\b\x01\x10\x02\x18\x02 \x05(<2\asupport8\x01\x12\x81\x01\n" +
 	"\x12AcknowledgeChanges\x12&.holdfast.v1.AcknowledgeChangesRequest\x1a'.holdfast.v1.AcknowledgeChangesResponse\"\x1a\x92\x8a#\x16\b\x03\x10\x01\x18\x03 \n" +
-	"(<2\bpipeline8\x01\x1a\x06\x92\x8a#\x02\b\x012\x88\x06\n" +
+	"(<2\bpipeline8\x01\x1a\x06\x92\x8a#\x02\b\x012\xfc\x06\n" +
 	"\x13PrivacyAdminService\x12\xa0\x01\n" +
 	"\x10GetPrivacyStatus\x12$.holdfast.v1.GetPrivacyStatusRequest\x1a%.holdfast.v1.GetPrivacyStatusResponse\"?\x92\x8a#;\b\x01\x10\x03\x18\x01 \x05(<2\x06reader2\asupport2\bpipeline2\vapplication2\x05login8\x01\x12]\n" +
 	"\x06Forget\x12\x1a.holdfast.v1.ForgetRequest\x1a\x1b.holdfast.v1.ForgetResponse\"\x1a\x92\x8a#\x16\b\x03\x10\x01\x18\x03 \n" +
 	"(<2\boperator8\x02\x12i\n" +
 	"\n" +
-	"RotateKeys\x12\x1e.holdfast.v1.RotateKeysRequest\x1a\x1f.holdfast.v1.RotateKeysResponse\"\x1a\x92\x8a#\x16\b\x04\x10\x01\x18\x03 \x1e(<2\boperator8\x02\x12{\n" +
+	"RotateKeys\x12\x1e.holdfast.v1.RotateKeysRequest\x1a\x1f.holdfast.v1.RotateKeysResponse\"\x1a\x92\x8a#\x16\b\x04\x10\x01\x18\x03 \x1e(<2\boperator8\x02\x12r\n" +
+	"\rGiveUpSecrets\x12!.holdfast.v1.GiveUpSecretsRequest\x1a\".holdfast.v1.GiveUpSecretsResponse\"\x1a\x92\x8a#\x16\b\x04\x10\x01\x18\x03 \x1e(<2\boperator8\x02\x12{\n" +
 	"\rListConsumers\x12!.holdfast.v1.ListConsumersRequest\x1a\".holdfast.v1.ListConsumersResponse\"#\x92\x8a#\x1f\b\x01\x10\x02\x18\x02 \x05(<2\asupport2\bpipeline8\x01\x12u\n" +
 	"\x0eDeleteConsumer\x12\".holdfast.v1.DeleteConsumerRequest\x1a#.holdfast.v1.DeleteConsumerResponse\"\x1a\x92\x8a#\x16\b\x03\x10\x01\x18\x03 \n" +
 	"(<2\boperator8\x02\x12\x87\x01\n" +
@@ -2572,7 +2730,7 @@ func file_holdfast_v1_privacy_service_proto_rawDescGZIP() []byte {
 }
 
 var file_holdfast_v1_privacy_service_proto_enumTypes = make([]protoimpl.EnumInfo, 2)
-var file_holdfast_v1_privacy_service_proto_msgTypes = make([]protoimpl.MessageInfo, 33)
+var file_holdfast_v1_privacy_service_proto_msgTypes = make([]protoimpl.MessageInfo, 35)
 var file_holdfast_v1_privacy_service_proto_goTypes = []any{
 	(ConsentDecision)(0),                 // 0: holdfast.v1.ConsentDecision
 	(KeyState)(0),                        // 1: holdfast.v1.KeyState
@@ -2600,94 +2758,99 @@ var file_holdfast_v1_privacy_service_proto_goTypes = []any{
 	(*MemberPrivacy)(nil),                // 23: holdfast.v1.MemberPrivacy
 	(*ForgetRequest)(nil),                // 24: holdfast.v1.ForgetRequest
 	(*ForgetResponse)(nil),               // 25: holdfast.v1.ForgetResponse
-	(*RotateKeysRequest)(nil),            // 26: holdfast.v1.RotateKeysRequest
-	(*RotateKeysResponse)(nil),           // 27: holdfast.v1.RotateKeysResponse
-	(*ListConsumersRequest)(nil),         // 28: holdfast.v1.ListConsumersRequest
-	(*ListConsumersResponse)(nil),        // 29: holdfast.v1.ListConsumersResponse
-	(*DeleteConsumerRequest)(nil),        // 30: holdfast.v1.DeleteConsumerRequest
-	(*DeleteConsumerResponse)(nil),       // 31: holdfast.v1.DeleteConsumerResponse
-	(*ListRetentionEffectsRequest)(nil),  // 32: holdfast.v1.ListRetentionEffectsRequest
-	(*ListRetentionEffectsResponse)(nil), // 33: holdfast.v1.ListRetentionEffectsResponse
-	(*RetentionEffect)(nil),              // 34: holdfast.v1.RetentionEffect
-	(*timestamppb.Timestamp)(nil),        // 35: google.protobuf.Timestamp
-	(*RequestContext)(nil),               // 36: holdfast.v1.RequestContext
-	(*Consistency)(nil),                  // 37: holdfast.v1.Consistency
-	(*AccountChange)(nil),                // 38: holdfast.v1.AccountChange
-	(*Item)(nil),                         // 39: holdfast.v1.Item
-	(*Account)(nil),                      // 40: holdfast.v1.Account
-	(*Credential)(nil),                   // 41: holdfast.v1.Credential
-	(*LoginActivity)(nil),                // 42: holdfast.v1.LoginActivity
-	(*NodePrivacy)(nil),                  // 43: holdfast.v1.NodePrivacy
-	(*Retention)(nil),                    // 44: holdfast.v1.Retention
+	(*GiveUpSecretsRequest)(nil),         // 26: holdfast.v1.GiveUpSecretsRequest
+	(*GiveUpSecretsResponse)(nil),        // 27: holdfast.v1.GiveUpSecretsResponse
+	(*RotateKeysRequest)(nil),            // 28: holdfast.v1.RotateKeysRequest
+	(*RotateKeysResponse)(nil),           // 29: holdfast.v1.RotateKeysResponse
+	(*ListConsumersRequest)(nil),         // 30: holdfast.v1.ListConsumersRequest
+	(*ListConsumersResponse)(nil),        // 31: holdfast.v1.ListConsumersResponse
+	(*DeleteConsumerRequest)(nil),        // 32: holdfast.v1.DeleteConsumerRequest
+	(*DeleteConsumerResponse)(nil),       // 33: holdfast.v1.DeleteConsumerResponse
+	(*ListRetentionEffectsRequest)(nil),  // 34: holdfast.v1.ListRetentionEffectsRequest
+	(*ListRetentionEffectsResponse)(nil), // 35: holdfast.v1.ListRetentionEffectsResponse
+	(*RetentionEffect)(nil),              // 36: holdfast.v1.RetentionEffect
+	(*timestamppb.Timestamp)(nil),        // 37: google.protobuf.Timestamp
+	(*RequestContext)(nil),               // 38: holdfast.v1.RequestContext
+	(*Consistency)(nil),                  // 39: holdfast.v1.Consistency
+	(*AccountChange)(nil),                // 40: holdfast.v1.AccountChange
+	(*Item)(nil),                         // 41: holdfast.v1.Item
+	(*Account)(nil),                      // 42: holdfast.v1.Account
+	(*Credential)(nil),                   // 43: holdfast.v1.Credential
+	(*LoginActivity)(nil),                // 44: holdfast.v1.LoginActivity
+	(*NodePrivacy)(nil),                  // 45: holdfast.v1.NodePrivacy
+	(*Retention)(nil),                    // 46: holdfast.v1.Retention
 }
 var file_holdfast_v1_privacy_service_proto_depIdxs = []int32{
 	0,  // 0: holdfast.v1.ConsentRecord.decision:type_name -> holdfast.v1.ConsentDecision
-	35, // 1: holdfast.v1.ConsentRecord.time:type_name -> google.protobuf.Timestamp
+	37, // 1: holdfast.v1.ConsentRecord.time:type_name -> google.protobuf.Timestamp
 	0,  // 2: holdfast.v1.RecordConsentRequest.decision:type_name -> holdfast.v1.ConsentDecision
-	36, // 3: holdfast.v1.RecordConsentRequest.context:type_name -> holdfast.v1.RequestContext
-	37, // 4: holdfast.v1.ListConsentsRequest.consistency:type_name -> holdfast.v1.Consistency
+	38, // 3: holdfast.v1.RecordConsentRequest.context:type_name -> holdfast.v1.RequestContext
+	39, // 4: holdfast.v1.ListConsentsRequest.consistency:type_name -> holdfast.v1.Consistency
 	2,  // 5: holdfast.v1.ListConsentsResponse.records:type_name -> holdfast.v1.ConsentRecord
 	9,  // 6: holdfast.v1.BatchGetPurposeKeysResponse.keys:type_name -> holdfast.v1.PurposeKey
-	37, // 7: holdfast.v1.ExportPersonalDataRequest.consistency:type_name -> holdfast.v1.Consistency
-	36, // 8: holdfast.v1.ExportPersonalDataRequest.context:type_name -> holdfast.v1.RequestContext
+	39, // 7: holdfast.v1.ExportPersonalDataRequest.consistency:type_name -> holdfast.v1.Consistency
+	38, // 8: holdfast.v1.ExportPersonalDataRequest.context:type_name -> holdfast.v1.RequestContext
 	12, // 9: holdfast.v1.ExportPersonalDataResponse.accounts:type_name -> holdfast.v1.PersonalAccount
-	38, // 10: holdfast.v1.ExportPersonalDataResponse.changes:type_name -> holdfast.v1.AccountChange
-	39, // 11: holdfast.v1.ExportPersonalDataResponse.items:type_name -> holdfast.v1.Item
-	35, // 12: holdfast.v1.ExportPersonalDataResponse.export_time:type_name -> google.protobuf.Timestamp
-	40, // 13: holdfast.v1.PersonalAccount.account:type_name -> holdfast.v1.Account
-	41, // 14: holdfast.v1.PersonalAccount.credentials:type_name -> holdfast.v1.Credential
-	42, // 15: holdfast.v1.PersonalAccount.activity:type_name -> holdfast.v1.LoginActivity
+	40, // 10: holdfast.v1.ExportPersonalDataResponse.changes:type_name -> holdfast.v1.AccountChange
+	41, // 11: holdfast.v1.ExportPersonalDataResponse.items:type_name -> holdfast.v1.Item
+	37, // 12: holdfast.v1.ExportPersonalDataResponse.export_time:type_name -> google.protobuf.Timestamp
+	42, // 13: holdfast.v1.PersonalAccount.account:type_name -> holdfast.v1.Account
+	43, // 14: holdfast.v1.PersonalAccount.credentials:type_name -> holdfast.v1.Credential
+	44, // 15: holdfast.v1.PersonalAccount.activity:type_name -> holdfast.v1.LoginActivity
 	2,  // 16: holdfast.v1.PersonalAccount.consents:type_name -> holdfast.v1.ConsentRecord
-	37, // 17: holdfast.v1.GetErasureReceiptRequest.consistency:type_name -> holdfast.v1.Consistency
+	39, // 17: holdfast.v1.GetErasureReceiptRequest.consistency:type_name -> holdfast.v1.Consistency
 	17, // 18: holdfast.v1.AcknowledgeChangesResponse.consumer:type_name -> holdfast.v1.Consumer
-	35, // 19: holdfast.v1.Consumer.create_time:type_name -> google.protobuf.Timestamp
-	35, // 20: holdfast.v1.Consumer.acknowledged_time:type_name -> google.protobuf.Timestamp
+	37, // 19: holdfast.v1.Consumer.create_time:type_name -> google.protobuf.Timestamp
+	37, // 20: holdfast.v1.Consumer.acknowledged_time:type_name -> google.protobuf.Timestamp
 	20, // 21: holdfast.v1.GetPrivacyStatusResponse.erasures:type_name -> holdfast.v1.ErasureStatus
 	21, // 22: holdfast.v1.GetPrivacyStatusResponse.keys:type_name -> holdfast.v1.KeyStatus
 	23, // 23: holdfast.v1.GetPrivacyStatusResponse.members:type_name -> holdfast.v1.MemberPrivacy
-	35, // 24: holdfast.v1.ErasureStatus.oldest_unclean_time:type_name -> google.protobuf.Timestamp
+	37, // 24: holdfast.v1.ErasureStatus.oldest_unclean_time:type_name -> google.protobuf.Timestamp
 	1,  // 25: holdfast.v1.KeyStatus.state:type_name -> holdfast.v1.KeyState
 	22, // 26: holdfast.v1.KeyStatus.data_keys:type_name -> holdfast.v1.DataKey
-	35, // 27: holdfast.v1.DataKey.create_time:type_name -> google.protobuf.Timestamp
-	43, // 28: holdfast.v1.MemberPrivacy.privacy:type_name -> holdfast.v1.NodePrivacy
-	36, // 29: holdfast.v1.ForgetRequest.context:type_name -> holdfast.v1.RequestContext
-	36, // 30: holdfast.v1.RotateKeysRequest.context:type_name -> holdfast.v1.RequestContext
-	37, // 31: holdfast.v1.ListConsumersRequest.consistency:type_name -> holdfast.v1.Consistency
-	17, // 32: holdfast.v1.ListConsumersResponse.consumers:type_name -> holdfast.v1.Consumer
-	36, // 33: holdfast.v1.DeleteConsumerRequest.context:type_name -> holdfast.v1.RequestContext
-	44, // 34: holdfast.v1.ListRetentionEffectsRequest.retention:type_name -> holdfast.v1.Retention
-	37, // 35: holdfast.v1.ListRetentionEffectsRequest.consistency:type_name -> holdfast.v1.Consistency
-	34, // 36: holdfast.v1.ListRetentionEffectsResponse.effects:type_name -> holdfast.v1.RetentionEffect
-	35, // 37: holdfast.v1.RetentionEffect.inactive_since_time:type_name -> google.protobuf.Timestamp
-	3,  // 38: holdfast.v1.PrivacyService.RecordConsent:input_type -> holdfast.v1.RecordConsentRequest
-	5,  // 39: holdfast.v1.PrivacyService.ListConsents:input_type -> holdfast.v1.ListConsentsRequest
-	7,  // 40: holdfast.v1.PrivacyService.BatchGetPurposeKeys:input_type -> holdfast.v1.BatchGetPurposeKeysRequest
-	10, // 41: holdfast.v1.PrivacyService.ExportPersonalData:input_type -> holdfast.v1.ExportPersonalDataRequest
-	13, // 42: holdfast.v1.PrivacyService.GetErasureReceipt:input_type -> holdfast.v1.GetErasureReceiptRequest
-	15, // 43: holdfast.v1.PrivacyService.AcknowledgeChanges:input_type -> holdfast.v1.AcknowledgeChangesRequest
-	18, // 44: holdfast.v1.PrivacyAdminService.GetPrivacyStatus:input_type -> holdfast.v1.GetPrivacyStatusRequest
-	24, // 45: holdfast.v1.PrivacyAdminService.Forget:input_type -> holdfast.v1.ForgetRequest
-	26, // 46: holdfast.v1.PrivacyAdminService.RotateKeys:input_type -> holdfast.v1.RotateKeysRequest
-	28, // 47: holdfast.v1.PrivacyAdminService.ListConsumers:input_type -> holdfast.v1.ListConsumersRequest
-	30, // 48: holdfast.v1.PrivacyAdminService.DeleteConsumer:input_type -> holdfast.v1.DeleteConsumerRequest
-	32, // 49: holdfast.v1.PrivacyAdminService.ListRetentionEffects:input_type -> holdfast.v1.ListRetentionEffectsRequest
-	4,  // 50: holdfast.v1.PrivacyService.RecordConsent:output_type -> holdfast.v1.RecordConsentResponse
-	6,  // 51: holdfast.v1.PrivacyService.ListConsents:output_type -> holdfast.v1.ListConsentsResponse
-	8,  // 52: holdfast.v1.PrivacyService.BatchGetPurposeKeys:output_type -> holdfast.v1.BatchGetPurposeKeysResponse
-	11, // 53: holdfast.v1.PrivacyService.ExportPersonalData:output_type -> holdfast.v1.ExportPersonalDataResponse
-	14, // 54: holdfast.v1.PrivacyService.GetErasureReceipt:output_type -> holdfast.v1.GetErasureReceiptResponse
-	16, // 55: holdfast.v1.PrivacyService.AcknowledgeChanges:output_type -> holdfast.v1.AcknowledgeChangesResponse
-	19, // 56: holdfast.v1.PrivacyAdminService.GetPrivacyStatus:output_type -> holdfast.v1.GetPrivacyStatusResponse
-	25, // 57: holdfast.v1.PrivacyAdminService.Forget:output_type -> holdfast.v1.ForgetResponse
-	27, // 58: holdfast.v1.PrivacyAdminService.RotateKeys:output_type -> holdfast.v1.RotateKeysResponse
-	29, // 59: holdfast.v1.PrivacyAdminService.ListConsumers:output_type -> holdfast.v1.ListConsumersResponse
-	31, // 60: holdfast.v1.PrivacyAdminService.DeleteConsumer:output_type -> holdfast.v1.DeleteConsumerResponse
-	33, // 61: holdfast.v1.PrivacyAdminService.ListRetentionEffects:output_type -> holdfast.v1.ListRetentionEffectsResponse
-	50, // [50:62] is the sub-list for method output_type
-	38, // [38:50] is the sub-list for method input_type
-	38, // [38:38] is the sub-list for extension type_name
-	38, // [38:38] is the sub-list for extension extendee
-	0,  // [0:38] is the sub-list for field type_name
+	37, // 27: holdfast.v1.DataKey.create_time:type_name -> google.protobuf.Timestamp
+	45, // 28: holdfast.v1.MemberPrivacy.privacy:type_name -> holdfast.v1.NodePrivacy
+	38, // 29: holdfast.v1.ForgetRequest.context:type_name -> holdfast.v1.RequestContext
+	38, // 30: holdfast.v1.GiveUpSecretsRequest.context:type_name -> holdfast.v1.RequestContext
+	38, // 31: holdfast.v1.RotateKeysRequest.context:type_name -> holdfast.v1.RequestContext
+	39, // 32: holdfast.v1.ListConsumersRequest.consistency:type_name -> holdfast.v1.Consistency
+	17, // 33: holdfast.v1.ListConsumersResponse.consumers:type_name -> holdfast.v1.Consumer
+	38, // 34: holdfast.v1.DeleteConsumerRequest.context:type_name -> holdfast.v1.RequestContext
+	46, // 35: holdfast.v1.ListRetentionEffectsRequest.retention:type_name -> holdfast.v1.Retention
+	39, // 36: holdfast.v1.ListRetentionEffectsRequest.consistency:type_name -> holdfast.v1.Consistency
+	36, // 37: holdfast.v1.ListRetentionEffectsResponse.effects:type_name -> holdfast.v1.RetentionEffect
+	37, // 38: holdfast.v1.RetentionEffect.inactive_since_time:type_name -> google.protobuf.Timestamp
+	3,  // 39: holdfast.v1.PrivacyService.RecordConsent:input_type -> holdfast.v1.RecordConsentRequest
+	5,  // 40: holdfast.v1.PrivacyService.ListConsents:input_type -> holdfast.v1.ListConsentsRequest
+	7,  // 41: holdfast.v1.PrivacyService.BatchGetPurposeKeys:input_type -> holdfast.v1.BatchGetPurposeKeysRequest
+	10, // 42: holdfast.v1.PrivacyService.ExportPersonalData:input_type -> holdfast.v1.ExportPersonalDataRequest
+	13, // 43: holdfast.v1.PrivacyService.GetErasureReceipt:input_type -> holdfast.v1.GetErasureReceiptRequest
+	15, // 44: holdfast.v1.PrivacyService.AcknowledgeChanges:input_type -> holdfast.v1.AcknowledgeChangesRequest
+	18, // 45: holdfast.v1.PrivacyAdminService.GetPrivacyStatus:input_type -> holdfast.v1.GetPrivacyStatusRequest
+	24, // 46: holdfast.v1.PrivacyAdminService.Forget:input_type -> holdfast.v1.ForgetRequest
+	28, // 47: holdfast.v1.PrivacyAdminService.RotateKeys:input_type -> holdfast.v1.RotateKeysRequest
+	26, // 48: holdfast.v1.PrivacyAdminService.GiveUpSecrets:input_type -> holdfast.v1.GiveUpSecretsRequest
+	30, // 49: holdfast.v1.PrivacyAdminService.ListConsumers:input_type -> holdfast.v1.ListConsumersRequest
+	32, // 50: holdfast.v1.PrivacyAdminService.DeleteConsumer:input_type -> holdfast.v1.DeleteConsumerRequest
+	34, // 51: holdfast.v1.PrivacyAdminService.ListRetentionEffects:input_type -> holdfast.v1.ListRetentionEffectsRequest
+	4,  // 52: holdfast.v1.PrivacyService.RecordConsent:output_type -> holdfast.v1.RecordConsentResponse
+	6,  // 53: holdfast.v1.PrivacyService.ListConsents:output_type -> holdfast.v1.ListConsentsResponse
+	8,  // 54: holdfast.v1.PrivacyService.BatchGetPurposeKeys:output_type -> holdfast.v1.BatchGetPurposeKeysResponse
+	11, // 55: holdfast.v1.PrivacyService.ExportPersonalData:output_type -> holdfast.v1.ExportPersonalDataResponse
+	14, // 56: holdfast.v1.PrivacyService.GetErasureReceipt:output_type -> holdfast.v1.GetErasureReceiptResponse
+	16, // 57: holdfast.v1.PrivacyService.AcknowledgeChanges:output_type -> holdfast.v1.AcknowledgeChangesResponse
+	19, // 58: holdfast.v1.PrivacyAdminService.GetPrivacyStatus:output_type -> holdfast.v1.GetPrivacyStatusResponse
+	25, // 59: holdfast.v1.PrivacyAdminService.Forget:output_type -> holdfast.v1.ForgetResponse
+	29, // 60: holdfast.v1.PrivacyAdminService.RotateKeys:output_type -> holdfast.v1.RotateKeysResponse
+	27, // 61: holdfast.v1.PrivacyAdminService.GiveUpSecrets:output_type -> holdfast.v1.GiveUpSecretsResponse
+	31, // 62: holdfast.v1.PrivacyAdminService.ListConsumers:output_type -> holdfast.v1.ListConsumersResponse
+	33, // 63: holdfast.v1.PrivacyAdminService.DeleteConsumer:output_type -> holdfast.v1.DeleteConsumerResponse
+	35, // 64: holdfast.v1.PrivacyAdminService.ListRetentionEffects:output_type -> holdfast.v1.ListRetentionEffectsResponse
+	52, // [52:65] is the sub-list for method output_type
+	39, // [39:52] is the sub-list for method input_type
+	39, // [39:39] is the sub-list for extension type_name
+	39, // [39:39] is the sub-list for extension extendee
+	0,  // [0:39] is the sub-list for field type_name
 }
 
 func init() { file_holdfast_v1_privacy_service_proto_init() }
@@ -2709,7 +2872,7 @@ func file_holdfast_v1_privacy_service_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_holdfast_v1_privacy_service_proto_rawDesc), len(file_holdfast_v1_privacy_service_proto_rawDesc)),
 			NumEnums:      2,
-			NumMessages:   33,
+			NumMessages:   35,
 			NumExtensions: 0,
 			NumServices:   2,
 		},

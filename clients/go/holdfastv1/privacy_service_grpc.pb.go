@@ -53,14 +53,18 @@ type PrivacyServiceClient interface {
 	// ITEMS_MOVING.
 	ExportPersonalData(ctx context.Context, in *ExportPersonalDataRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[ExportPersonalDataResponse], error)
 	// Returns a signed statement of how far the erasure of a purged account has come. For a merged
-	// account, it is about the purge of its survivor. Errors: ACCOUNT_NOT_FOUND, STATE_FORBIDS if it
-	// is not purged, ROOT_KEY_MISSING.
+	// account, it is about the purge of its survivor. A purged realm has a receipt, and so has each
+	// account that it had. These need the role for the whole cluster. Errors: ACCOUNT_NOT_FOUND,
+	// STATE_FORBIDS if it is not purged, ROOT_KEY_MISSING.
 	GetErasureReceipt(ctx context.Context, in *GetErasureReceiptRequest, opts ...grpc.CallOption) (*GetErasureReceiptResponse, error)
 	// Registers a consumer of the realm's changes if it is new, and records how far its destination
 	// has stored them. Receipts list each registered consumer until an operator deletes it. The
 	// position never goes back. Each call is a write, so send one every few seconds at most. A realm
 	// has at most 100 consumers. Errors: LIMIT_EXCEEDED; ROLE_MISSING if another caller has
 	// acknowledged for this consumer.
+	//
+	// The position stops before the first purge that the cursor's stream has not delivered, because
+	// of its filter or its start. The call then succeeds, and its response has a `gap`.
 	AcknowledgeChanges(ctx context.Context, in *AcknowledgeChangesRequest, opts ...grpc.CallOption) (*AcknowledgeChangesResponse, error)
 }
 
@@ -165,14 +169,18 @@ type PrivacyServiceServer interface {
 	// ITEMS_MOVING.
 	ExportPersonalData(*ExportPersonalDataRequest, grpc.ServerStreamingServer[ExportPersonalDataResponse]) error
 	// Returns a signed statement of how far the erasure of a purged account has come. For a merged
-	// account, it is about the purge of its survivor. Errors: ACCOUNT_NOT_FOUND, STATE_FORBIDS if it
-	// is not purged, ROOT_KEY_MISSING.
+	// account, it is about the purge of its survivor. A purged realm has a receipt, and so has each
+	// account that it had. These need the role for the whole cluster. Errors: ACCOUNT_NOT_FOUND,
+	// STATE_FORBIDS if it is not purged, ROOT_KEY_MISSING.
 	GetErasureReceipt(context.Context, *GetErasureReceiptRequest) (*GetErasureReceiptResponse, error)
 	// Registers a consumer of the realm's changes if it is new, and records how far its destination
 	// has stored them. Receipts list each registered consumer until an operator deletes it. The
 	// position never goes back. Each call is a write, so send one every few seconds at most. A realm
 	// has at most 100 consumers. Errors: LIMIT_EXCEEDED; ROLE_MISSING if another caller has
 	// acknowledged for this consumer.
+	//
+	// The position stops before the first purge that the cursor's stream has not delivered, because
+	// of its filter or its start. The call then succeeds, and its response has a `gap`.
 	AcknowledgeChanges(context.Context, *AcknowledgeChangesRequest) (*AcknowledgeChangesResponse, error)
 	mustEmbedUnimplementedPrivacyServiceServer()
 }
@@ -366,6 +374,7 @@ const (
 	PrivacyAdminService_GetPrivacyStatus_FullMethodName     = "/holdfast.v1.PrivacyAdminService/GetPrivacyStatus"
 	PrivacyAdminService_Forget_FullMethodName               = "/holdfast.v1.PrivacyAdminService/Forget"
 	PrivacyAdminService_RotateKeys_FullMethodName           = "/holdfast.v1.PrivacyAdminService/RotateKeys"
+	PrivacyAdminService_GiveUpSecrets_FullMethodName        = "/holdfast.v1.PrivacyAdminService/GiveUpSecrets"
 	PrivacyAdminService_ListConsumers_FullMethodName        = "/holdfast.v1.PrivacyAdminService/ListConsumers"
 	PrivacyAdminService_DeleteConsumer_FullMethodName       = "/holdfast.v1.PrivacyAdminService/DeleteConsumer"
 	PrivacyAdminService_ListRetentionEffects_FullMethodName = "/holdfast.v1.PrivacyAdminService/ListRetentionEffects"
@@ -387,6 +396,11 @@ type PrivacyAdminServiceClient interface {
 	// does not wait for that. Until then, another call replaces this one. Errors: ROOT_KEY_MISSING,
 	// UPGRADE_UNFINISHED, LIMIT_EXCEEDED.
 	RotateKeys(ctx context.Context, in *RotateKeysRequest, opts ...grpc.CallOption) (*RotateKeysResponse, error)
+	// Deletes all credentials, codes, items and consents, because their root key is lost, and makes
+	// new keys. Each account that loses credentials or items gets the restriction `secrets_lost`. It
+	// is refused unless every member reports that it cannot open the keys. The call does not wait for
+	// the end. Errors: SECRETS_NOT_LOST, ROOT_KEY_MISSING, UPGRADE_UNFINISHED.
+	GiveUpSecrets(ctx context.Context, in *GiveUpSecretsRequest, opts ...grpc.CallOption) (*GiveUpSecretsResponse, error)
 	// Lists the registered consumers of a realm, sorted by name.
 	ListConsumers(ctx context.Context, in *ListConsumersRequest, opts ...grpc.CallOption) (*ListConsumersResponse, error)
 	// Deletes a consumer, so that receipts no longer list it. If it still runs, it registers again.
@@ -428,6 +442,16 @@ func (c *privacyAdminServiceClient) RotateKeys(ctx context.Context, in *RotateKe
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	out := new(RotateKeysResponse)
 	err := c.cc.Invoke(ctx, PrivacyAdminService_RotateKeys_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *privacyAdminServiceClient) GiveUpSecrets(ctx context.Context, in *GiveUpSecretsRequest, opts ...grpc.CallOption) (*GiveUpSecretsResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(GiveUpSecretsResponse)
+	err := c.cc.Invoke(ctx, PrivacyAdminService_GiveUpSecrets_FullMethodName, in, out, cOpts...)
 	if err != nil {
 		return nil, err
 	}
@@ -480,6 +504,11 @@ type PrivacyAdminServiceServer interface {
 	// does not wait for that. Until then, another call replaces this one. Errors: ROOT_KEY_MISSING,
 	// UPGRADE_UNFINISHED, LIMIT_EXCEEDED.
 	RotateKeys(context.Context, *RotateKeysRequest) (*RotateKeysResponse, error)
+	// Deletes all credentials, codes, items and consents, because their root key is lost, and makes
+	// new keys. Each account that loses credentials or items gets the restriction `secrets_lost`. It
+	// is refused unless every member reports that it cannot open the keys. The call does not wait for
+	// the end. Errors: SECRETS_NOT_LOST, ROOT_KEY_MISSING, UPGRADE_UNFINISHED.
+	GiveUpSecrets(context.Context, *GiveUpSecretsRequest) (*GiveUpSecretsResponse, error)
 	// Lists the registered consumers of a realm, sorted by name.
 	ListConsumers(context.Context, *ListConsumersRequest) (*ListConsumersResponse, error)
 	// Deletes a consumer, so that receipts no longer list it. If it still runs, it registers again.
@@ -505,6 +534,9 @@ func (UnimplementedPrivacyAdminServiceServer) Forget(context.Context, *ForgetReq
 }
 func (UnimplementedPrivacyAdminServiceServer) RotateKeys(context.Context, *RotateKeysRequest) (*RotateKeysResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method RotateKeys not implemented")
+}
+func (UnimplementedPrivacyAdminServiceServer) GiveUpSecrets(context.Context, *GiveUpSecretsRequest) (*GiveUpSecretsResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method GiveUpSecrets not implemented")
 }
 func (UnimplementedPrivacyAdminServiceServer) ListConsumers(context.Context, *ListConsumersRequest) (*ListConsumersResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method ListConsumers not implemented")
@@ -590,6 +622,24 @@ func _PrivacyAdminService_RotateKeys_Handler(srv interface{}, ctx context.Contex
 	return interceptor(ctx, in, info, handler)
 }
 
+func _PrivacyAdminService_GiveUpSecrets_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(GiveUpSecretsRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(PrivacyAdminServiceServer).GiveUpSecrets(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: PrivacyAdminService_GiveUpSecrets_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(PrivacyAdminServiceServer).GiveUpSecrets(ctx, req.(*GiveUpSecretsRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 func _PrivacyAdminService_ListConsumers_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
 	in := new(ListConsumersRequest)
 	if err := dec(in); err != nil {
@@ -662,6 +712,10 @@ var PrivacyAdminService_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "RotateKeys",
 			Handler:    _PrivacyAdminService_RotateKeys_Handler,
+		},
+		{
+			MethodName: "GiveUpSecrets",
+			Handler:    _PrivacyAdminService_GiveUpSecrets_Handler,
 		},
 		{
 			MethodName: "ListConsumers",

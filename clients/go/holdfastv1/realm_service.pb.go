@@ -632,15 +632,18 @@ type Retention struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// An account is deleted, with the usual grace period, if it has had no login and no change of
 	// itself or its items for this long. Suspended accounts are exempt, so that a ban lasts. 1 to
-	// 36,500 days. Unset: never.
+	// 36,500 days. Unset: never. Changes that Holdfast makes by itself do not count.
 	InactiveAccounts *durationpb.Duration `protobuf:"bytes,1,opt,name=inactive_accounts,json=inactiveAccounts,proto3" json:"inactive_accounts,omitempty"`
 	// An attribute is removed this long after it was set, by name. At most 100 entries, each 1 second
 	// to 36,500 days.
 	Attributes map[string]*durationpb.Duration `protobuf:"bytes,2,rep,name=attributes,proto3" json:"attributes,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
 	// The rules change at most this many accounts per day (UTC). At least 1 if there is a rule.
 	AccountsPerDayMax uint64 `protobuf:"varint,3,opt,name=accounts_per_day_max,json=accountsPerDayMax,proto3" json:"accounts_per_day_max,omitempty"`
-	unknownFields     protoimpl.UnknownFields
-	sizeCache         protoimpl.SizeCache
+	// At most this many accounts lose attributes per day. `accounts_per_day_max` then counts only
+	// deletions. 0: it counts both.
+	AttributeRemovalsPerDayMax uint64 `protobuf:"varint,4,opt,name=attribute_removals_per_day_max,json=attributeRemovalsPerDayMax,proto3" json:"attribute_removals_per_day_max,omitempty"`
+	unknownFields              protoimpl.UnknownFields
+	sizeCache                  protoimpl.SizeCache
 }
 
 func (x *Retention) Reset() {
@@ -694,6 +697,13 @@ func (x *Retention) GetAccountsPerDayMax() uint64 {
 	return 0
 }
 
+func (x *Retention) GetAttributeRemovalsPerDayMax() uint64 {
+	if x != nil {
+		return x.AttributeRemovalsPerDayMax
+	}
+	return 0
+}
+
 // The rules of a collection of items.
 type Collection struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -713,7 +723,11 @@ type Collection struct {
 	// Whether its changes enter the feed and the history, with their keys but without values.
 	Feed bool `protobuf:"varint,7,opt,name=feed,proto3" json:"feed,omitempty"`
 	// What a merge does with the items of the merged account. Unspecified: MOVE.
-	OnMerge       OnMerge `protobuf:"varint,8,opt,name=on_merge,json=onMerge,proto3,enum=holdfast.v1.OnMerge" json:"on_merge,omitempty"`
+	OnMerge OnMerge `protobuf:"varint,8,opt,name=on_merge,json=onMerge,proto3,enum=holdfast.v1.OnMerge" json:"on_merge,omitempty"`
+	// Whether its keys or values may let someone into the account. The export for a person leaves
+	// them out then. Unset: as it was. If it was never set, a collection is secret if it has
+	// `callers`, or if only LOGIN may read it.
+	Secret        *bool `protobuf:"varint,9,opt,name=secret,proto3,oneof" json:"secret,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -802,6 +816,13 @@ func (x *Collection) GetOnMerge() OnMerge {
 		return x.OnMerge
 	}
 	return OnMerge_ON_MERGE_UNSPECIFIED
+}
+
+func (x *Collection) GetSecret() bool {
+	if x != nil && x.Secret != nil {
+		return *x.Secret
+	}
+	return false
 }
 
 // The limits of a realm or a caller. 0: no limit.
@@ -1696,16 +1717,17 @@ const file_holdfast_v1_realm_service_proto_rawDesc = "" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12*\n" +
 	"\x05value\x18\x02 \x01(\v2\x14.holdfast.v1.PurposeR\x05value:\x028\x01\"#\n" +
 	"\aPurpose\x12\x18\n" +
-	"\acallers\x18\x01 \x03(\tR\acallers\"\xa6\x02\n" +
+	"\acallers\x18\x01 \x03(\tR\acallers\"\xea\x02\n" +
 	"\tRetention\x12F\n" +
 	"\x11inactive_accounts\x18\x01 \x01(\v2\x19.google.protobuf.DurationR\x10inactiveAccounts\x12F\n" +
 	"\n" +
 	"attributes\x18\x02 \x03(\v2&.holdfast.v1.Retention.AttributesEntryR\n" +
 	"attributes\x12/\n" +
-	"\x14accounts_per_day_max\x18\x03 \x01(\x04R\x11accountsPerDayMax\x1aX\n" +
+	"\x14accounts_per_day_max\x18\x03 \x01(\x04R\x11accountsPerDayMax\x12B\n" +
+	"\x1eattribute_removals_per_day_max\x18\x04 \x01(\x04R\x1aattributeRemovalsPerDayMax\x1aX\n" +
 	"\x0fAttributesEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12/\n" +
-	"\x05value\x18\x02 \x01(\v2\x19.google.protobuf.DurationR\x05value:\x028\x01\"\xd2\x02\n" +
+	"\x05value\x18\x02 \x01(\v2\x19.google.protobuf.DurationR\x05value:\x028\x01\"\xfa\x02\n" +
 	"\n" +
 	"Collection\x120\n" +
 	"\n" +
@@ -1718,7 +1740,9 @@ const file_holdfast_v1_realm_service_proto_rawDesc = "" +
 	"\vdefault_ttl\x18\x06 \x01(\v2\x19.google.protobuf.DurationR\n" +
 	"defaultTtl\x12\x12\n" +
 	"\x04feed\x18\a \x01(\bR\x04feed\x12/\n" +
-	"\bon_merge\x18\b \x01(\x0e2\x14.holdfast.v1.OnMergeR\aonMerge\"h\n" +
+	"\bon_merge\x18\b \x01(\x0e2\x14.holdfast.v1.OnMergeR\aonMerge\x12\x1b\n" +
+	"\x06secret\x18\t \x01(\bH\x00R\x06secret\x88\x01\x01B\t\n" +
+	"\a_secret\"h\n" +
 	"\x05Share\x125\n" +
 	"\x17requests_per_second_max\x18\x01 \x01(\rR\x14requestsPerSecondMax\x12(\n" +
 	"\x10stored_bytes_max\x18\x02 \x01(\x04R\x0estoredBytesMax\"m\n" +
@@ -1921,6 +1945,7 @@ func file_holdfast_v1_realm_service_proto_init() {
 	file_holdfast_v1_common_proto_init()
 	file_holdfast_v1_method_rules_proto_init()
 	file_holdfast_v1_search_proto_init()
+	file_holdfast_v1_realm_service_proto_msgTypes[5].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{

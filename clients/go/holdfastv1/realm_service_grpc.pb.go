@@ -50,6 +50,8 @@ type RealmServiceClient interface {
 	// Deletes a realm. From now on, its calls fail with REALM_DELETED. After the grace period, all
 	// its data is purged, and the name is free again. Errors: REALM_NOT_FOUND, REALM_DELETED,
 	// LEGAL_HOLD.
+	//
+	// Purges, withdrawals of consent, receipts and existing consumers of changes keep working.
 	DeleteRealm(ctx context.Context, in *DeleteRealmRequest, opts ...grpc.CallOption) (*DeleteRealmResponse, error)
 	// Undoes the deletion of a realm whose purge has not begun. Errors: REALM_NOT_FOUND,
 	// REALM_DELETED.
@@ -145,6 +147,8 @@ type RealmServiceServer interface {
 	// Deletes a realm. From now on, its calls fail with REALM_DELETED. After the grace period, all
 	// its data is purged, and the name is free again. Errors: REALM_NOT_FOUND, REALM_DELETED,
 	// LEGAL_HOLD.
+	//
+	// Purges, withdrawals of consent, receipts and existing consumers of changes keep working.
 	DeleteRealm(context.Context, *DeleteRealmRequest) (*DeleteRealmResponse, error)
 	// Undoes the deletion of a realm whose purge has not begun. Errors: REALM_NOT_FOUND,
 	// REALM_DELETED.
