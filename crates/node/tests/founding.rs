@@ -121,6 +121,8 @@ async fn volumes_come_back_one_by_one_beside_a_second_founding() {
     for id in 1..=3 {
         volumes.push((id, unmount(&mut cluster, id).await));
     }
+    // No process has ended, so the stopped leader still finishes its last round of calls.
+    sleep(Duration::from_secs(3)).await;
     for id in 1..=3 {
         cluster.start(id).await;
     }
