@@ -114,6 +114,7 @@ impl Cluster {
             regions: configuration.regions.clone(),
             succession: configuration.life.as_ref().map(|life| Succession {
                 founds_on_command: life.founds_on_command,
+                log_entries: life.log_entries,
                 voters: configuration.nodes,
             }),
             restored_nodes: Mutex::default(),

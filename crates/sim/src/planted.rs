@@ -598,7 +598,7 @@ pub const PLANTED: &[Planted] = &[
     Planted {
         name: "founds-again",
         what: "an empty founder asks neither the backup place nor the nodes in `cluster.join`",
-        caught_by: "ready (it lacks the realm), one history",
+        caught_by: "one history, ready",
         needs: "a restored node that lists only itself as a founder, and loses its disk while it is cut off",
         scenario: Some("life-restored-and-emptied"),
         within: 20,

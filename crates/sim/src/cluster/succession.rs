@@ -14,6 +14,7 @@ use super::{Cluster, lock};
 /// What the nodes of a long life need to know.
 pub(super) struct Succession {
     pub(super) founds_on_command: bool,
+    pub(super) log_entries: u64,
     pub(super) voters: u64,
 }
 
@@ -53,6 +54,7 @@ impl Cluster {
         };
         config.cluster.id = self.id();
         config.automation.rebuild_empty = true;
+        config.history.log_entries = succession.log_entries;
         if succession.founds_on_command {
             config.cluster.found = Found::OnCommand;
         }

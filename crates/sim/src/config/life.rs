@@ -15,6 +15,9 @@ pub struct Life {
     /// Whether nodes found a cluster only on a command. Otherwise they have the files of release
     /// 0.3.0, in which a restored node lists itself as the only founder.
     pub founds_on_command: bool,
+    /// The nodes' `history.log_entries`. It decides whether a member that is behind gets entries or
+    /// a snapshot.
+    pub log_entries: u64,
     /// What happens, one after the other.
     pub chapters: Vec<Chapter>,
 }

@@ -92,6 +92,8 @@ impl World<'_> {
             .await?;
             self.cut_off(replica);
             self.write_much().await?;
+            // The leader gives its stream up, and later sends the entries in large requests.
+            sleep(OUTAGE).await;
             self.cluster.links().mend_all();
         }
         let limit = |kbit_per_s| {

@@ -55,6 +55,7 @@ pub(crate) fn draw(mut run: Configuration) -> Configuration {
         ending: Ending::Healed,
         life: Some(Life {
             founds_on_command: dice.percent(50),
+            log_entries: if dice.percent(50) { 1_000 } else { 200_000 },
             chapters,
         }),
         ..run
