@@ -4,15 +4,15 @@
 //! each guess. After a broken stream, it also repeats what has arrived without an answer. So before
 //! a stream begins with a large request, requests without entries find out which part is needed.
 
-use holdfast_markers::{planted, reached};
+use holdfast_markers::{planted, reached, unlucky};
 use openraft::raft::{AppendEntriesRequest, StreamAppendError, StreamAppendResult};
 
 use super::{Network, RpcError};
 use crate::disk::entry;
 use crate::type_config::TypeConfig;
 
-/// A smaller request costs less than the round trips. Simulated entries are tiny.
-const LARGE_BYTES: usize = if cfg!(madsim) { 4 << 10 } else { 32 << 10 };
+/// A smaller request costs less than the round trips.
+const LARGE_BYTES: usize = 32 << 10;
 
 impl Network {
     /// Removes the entries from a large request that the member has. Returns the answer to the
@@ -23,7 +23,10 @@ impl Network {
     ) -> Result<Option<StreamAppendResult<TypeConfig>>, RpcError> {
         let bytes: usize = request.entries.iter().map(|one| entry::encode(one).len()).sum();
         let stands_in = self.peers.stand_ins.of(self.target).is_some();
-        if bytes < LARGE_BYTES || stands_in || planted!("append-times-out-on-slow-link") {
+        // Most simulated entries are tiny.
+        let is_large =
+            bytes >= LARGE_BYTES || (bytes >= LARGE_BYTES / 8 && unlucky!("network.small-request-probed"));
+        if !is_large || stands_in || planted!("append-times-out-on-slow-link") {
             return Ok(None);
         }
         // The end of the member's log if it has none of the entries, one of them, and so on.
