@@ -2,14 +2,16 @@
 
 use std::time::Duration;
 
+use holdfast_consensus::{NewCluster, PeerAddresses, found_from_survivor};
 use holdfast_node::StartError;
 use holdfast_node::config::Found;
 use holdfast_storage::faulty::FaultyDisk;
+use holdfast_types::{ClusterId, ShardId};
 use holdfast_wire::v1::{self, AlarmKind};
 use tokio::time::sleep;
 use tonic::Status;
 
-use crate::common::{Cluster, create, eventually, lookup, reason, within};
+use crate::common::{Cluster, create, eventually, lookup, new_uuid, reason, within};
 
 async fn init(cluster: &Cluster, id: u64) -> Result<bool, Status> {
     let answer = cluster
@@ -253,4 +255,40 @@ async fn an_emptied_founder_that_knows_no_other_node_says_what_it_needs() {
             .is_ok()
     })
     .await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_ids_of_lost_nodes_are_free_from_the_first_moment_of_a_recovered_cluster() {
+    let mut cluster = Cluster::started(3).await;
+    sleep(Duration::from_secs(5)).await;
+    for id in [1, 3] {
+        unmount(&mut cluster, id).await;
+    }
+    cluster.stop(2).await;
+    let (id, at) = (new_uuid(), cluster.addresses(2));
+    for config in cluster.configs.values_mut() {
+        (config.cluster.id, config.cluster.join) = (id, vec![at.peer.clone()]);
+    }
+    let new = NewCluster {
+        cluster_id: ClusterId(id),
+        node_id: 2,
+        addresses: PeerAddresses {
+            peer: at.peer,
+            client: at.client,
+            admin: at.admin,
+            directory: None,
+        },
+    };
+    let disk = cluster.disks[&2].clone();
+    found_from_survivor(&disk.open().unwrap(), ShardId(0), &new)
+        .await
+        .unwrap();
+
+    // The survivor answers before it has elected itself.
+    disk.configure(|faults| faults.sync_delay = Duration::from_secs(3));
+    cluster.start(2).await;
+    assert!(!cluster.nodes[&2].group().status().recovered);
+    cluster.start(1).await;
+    disk.configure(|faults| faults.sync_delay = Duration::ZERO);
+    eventually("node 1 has joined", || async { cluster.nodes[&1].has_data() }).await;
 }

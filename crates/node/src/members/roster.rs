@@ -32,7 +32,17 @@ pub(crate) fn is_retired(shard: &Shard, node: NodeId) -> bool {
     is_remembered(shard, node, |member| member.retired)
 }
 
+/// Whether the rows are certainly about this cluster. After `holdfast recover`, the only member has
+/// those of the old cluster until it has applied its log.
+fn is_of_this_cluster(shard: &Shard) -> bool {
+    let status = shard.group.status();
+    status.recovered || status.members.len() > 1
+}
+
 fn is_remembered(shard: &Shard, node: NodeId, so: fn(&Member) -> bool) -> bool {
+    if !is_of_this_cluster(shard) {
+        return false;
+    }
     match row::read(&*shard.group.view(), node) {
         Ok(found) => found.is_some_and(|found| so(&found.value)),
         Err(error) => {
