@@ -302,6 +302,11 @@ impl<'a, V: View> Draft<'a, V> {
         self.view.feature_level() >= HISTORY_LEVEL
     }
 
+    /// Whether earlier backups may have secrets that the state knows nothing of.
+    pub(crate) fn has_given_up_secrets(&self) -> Result<bool, Stop<V::Error>> {
+        self.view.has_given_up_secrets().map_err(Stop::View)
+    }
+
     /// Notes that the plan has an effect that needs this right.
     pub(crate) fn need(&mut self, right: Right) {
         self.rights.insert(right);

@@ -70,4 +70,9 @@ pub trait View {
     fn feature_level(&self) -> u32 {
         SAFEGUARDS_LEVEL
     }
+
+    /// Whether the cluster has ever given up its secrets. Once that is true, it stays true.
+    fn has_given_up_secrets(&self) -> Result<bool, Self::Error> {
+        Ok(false)
+    }
 }

@@ -12,6 +12,7 @@
 mod fates;
 mod in_realm;
 mod losses;
+mod withdrawals;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -20,7 +21,6 @@ use holdfast_accounts::{DueAction, HISTORY_LEVEL, Reinstatement, SAFEGUARDS_LEVE
 use holdfast_consensus::Amending;
 use holdfast_keys::Keyring;
 use holdfast_machine::{Body, Mutation};
-use holdfast_markers::planted;
 use holdfast_storage::engine::{EngineError, View};
 use holdfast_storage::schema::ledger::{self, Stages};
 use holdfast_storage::schema::{self, RowView, audit, due};
@@ -189,17 +189,10 @@ impl Erasing<'_> {
 
     /// The changes in a realm, with their times.
     fn steps(&self, realm: &Realm, fates: &Fates) -> Vec<(Millis, Step)> {
-        let mut steps = Vec::new();
-        for entry in self.later.entries.iter().filter(|entry| entry.is_of(realm)) {
-            if let Erasure::Withdrawn { accounts, key } = &entry.erasure
-                && !planted!("withdrawn-key-returns")
-            {
-                steps.extend(
-                    accounts
-                        .iter()
-                        .map(|one| (entry.stamp.millis(), Step::Withdraw(one.clone(), *key))),
-                );
-            }
+        let mut steps = withdrawals::steps(self.later.entries.iter().filter(|entry| entry.is_of(realm)));
+        // No later restore reads the relative's entry again, so the state must remember it.
+        for (subject, fate) in fates.all.iter().filter(|(_, fate)| fate.is_newly_spared()) {
+            steps.push((fate.time, Step::Note(Erasure::Spared(subject.clone()))));
         }
         for (account, fate) in fates.of_accounts() {
             if let Some(time) = fate.purged {

@@ -67,7 +67,7 @@ pub use placement::{Bucket, Placement, ShardEpoch, ShardId, Slot};
 pub use plural::{counted, one_or_many};
 pub use position::{Delivered, OlderChange, StreamPosition};
 pub use privacy::{
-    CaseId, Consents, Decision, Erasure, Origin, Purpose, PurposeKey, PurposeKeyId, Retention,
+    CaseId, Consents, Decision, Erasure, Origin, Purpose, PurposeKey, PurposeKeyId, Retention, every_key_of,
 };
 pub use realm::{ClaimKey, Realm, RealmConfig, UnverifiedPolicy};
 pub use refusal::{FieldViolation, ItemObstacle, MergeObstacle, Refusal, Rejection};

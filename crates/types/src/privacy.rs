@@ -66,6 +66,14 @@ pub struct Decision {
 /// Tells purpose keys apart. It is random, and not secret.
 pub type PurposeKeyId = [u8; 8];
 
+/// The id that stands for every key of a purpose. The ledger needs it for keys whose own ids were
+/// given up with the secrets. It is a keyed hash, because the name of a purpose may be revealing.
+pub fn every_key_of(realm: &Realm, purpose: &str) -> PurposeKeyId {
+    let material = [&realm.slot_key[..], purpose.as_bytes()].concat();
+    let hash = blake3::derive_key("holdfast 2026 every key of a purpose v1", &material);
+    std::array::from_fn(|at| hash[at])
+}
+
 /// A key with which other services encrypt what they hold for one purpose.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PurposeKey {
@@ -153,7 +161,7 @@ pub enum Erasure {
     Withdrawn {
         /// The accounts that have had it.
         accounts: Vec<AccountId>,
-        /// The key.
+        /// The key, or [`every_key_of`] its purpose.
         key: PurposeKeyId,
     },
     /// The purge of the realm has begun.

@@ -102,6 +102,49 @@ async fn accounts_outlive_their_root_key() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_root_key_that_is_found_again_brings_back_no_withdrawn_consent() {
+    let folder = tempfile::tempdir().unwrap();
+    let place = folder.path().display();
+    let mut old = Cluster::start_with(options(1, folder.path(), true)).await;
+    ok(&old, "purpose set ads").await;
+    for id in ["ann", "bob", "cem", "dan"] {
+        ok(&old, &format!("account create --id {id}")).await;
+        ok(&old, &format!("consent grant {id} ads --text-version 1")).await;
+    }
+    ok(&old, &format!("backup create {place}")).await;
+    let status = ok(&old, "key status").await;
+    let (lost, found) = (
+        status["data_keys"][0]["root_key"].as_str().unwrap(),
+        fs::read(old.root_key_path()).unwrap(),
+    );
+    ok(&old, "account merge bob cem --reason same").await;
+    fs::write(old.root_key_path(), "ab".repeat(32)).unwrap();
+    old.kill(1);
+    old.spawn(1);
+    old.leader().await;
+    let give_up = ["key", "give-up-secrets", "--reason", "lost", "--lost-root-key", lost];
+    expect(cli::run(&old, &give_up).await, 0, "all secrets are sealed");
+    ok(&old, "consent grant ann ads --text-version 2").await;
+    for id in ["ann", "bob"] {
+        ok(&old, &format!("consent withdraw {id} ads")).await;
+    }
+    forget(&old).await;
+
+    let new = Cluster::lay_out(Options {
+        has_root_key: true,
+        ..Options::one_node()
+    });
+    fs::write(new.root_key_path(), found).unwrap();
+    let restore = format!("backup restore {place} --config {}", new.config_path(1).display());
+    let output = holdfast(&new, &restore).await;
+    let new = started((new, output)).await;
+    for (id, code) in [("dan", 0), ("ann", 3), ("bob", 3), ("cem", 3)] {
+        let keys = holdfast(&new, &format!("consent key {id} ads")).await;
+        assert_eq!(keys.code, Some(code), "{id}: {}", keys.stderr);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_receipt_of_a_copy_is_not_valid_for_the_original() {
     let folder = tempfile::tempdir().unwrap();
     let place = folder.path().display();

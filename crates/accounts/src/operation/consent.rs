@@ -8,6 +8,7 @@ use std::collections::BTreeSet;
 
 use holdfast_types::{
     AccountId, AccountState, Consents, Decision, Erasure, Origin, PurposeKey, PurposeKeyId, Refusal, Secret,
+    every_key_of,
 };
 
 use crate::draft::{Draft, Effect, Stop};
@@ -48,9 +49,16 @@ pub(super) fn record<V: View>(draft: &mut Draft<'_, V>, new: &NewConsent) -> Res
                 });
             }
         }
-        None => drop(destroy(draft, id, &mut consents, |key| {
-            key.purpose == new.purpose
-        })),
+        None => {
+            destroy(draft, id, &mut consents, |key| key.purpose == new.purpose);
+            // The root key may be found again, and a restore would then bring back an older key.
+            if draft.has_given_up_secrets()? {
+                draft.note(Erasure::Withdrawn {
+                    accounts: vec![id.clone()],
+                    key: every_key_of(draft.ctx.realm, &new.purpose),
+                });
+            }
+        }
     }
     let decision = Decision {
         purpose: new.purpose.clone(),
@@ -75,7 +83,9 @@ pub(super) fn withdraw_again<V: View>(
 ) -> Result<Effect, Stop<V::Error>> {
     let before = draft.account()?.ok_or(Refusal::AccountNotFound)?;
     let mut consents = draft.as_stored::<kind::Consents>(&before.id)?;
-    let gone = destroy(draft, &before.id, &mut consents, |one| one.id == key).pop();
+    let realm = draft.ctx.realm;
+    let is_named = |one: &PurposeKey| one.id == key || every_key_of(realm, &one.purpose) == key;
+    let gone = destroy(draft, &before.id, &mut consents, is_named).pop();
     let Some(gone) = gone.filter(|_| before.state() != AccountState::Deleted) else {
         return Ok(Effect::none(before));
     };

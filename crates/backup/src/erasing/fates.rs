@@ -59,6 +59,11 @@ impl Fate {
         self.purged.is_some() || self.change.deletion.flatten().is_some()
     }
 
+    /// Whether a sparing that the state does not have is still in force.
+    pub(super) fn is_newly_spared(&self) -> bool {
+        self.is_spared && self.spared_in.is_some()
+    }
+
     fn follow_sparing(&mut self, erasure: &Erasure, line: &[String]) {
         match erasure {
             Erasure::Spared(_) => (self.spared_in, self.is_contested) = (line.last().cloned(), false),

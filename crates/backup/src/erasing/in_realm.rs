@@ -25,6 +25,8 @@ pub(super) enum Step {
     Reinstate(AccountId, Reinstatement),
     /// Gives the realm this deletion. If that says so, the purge begins.
     Realm(Option<Deletion>),
+    /// Only adds this entry to the ledger.
+    Note(Erasure),
 }
 
 pub(super) struct InRealm<'r> {
@@ -198,6 +200,10 @@ impl<'r> InRealm<'r> {
                 mutation.extend(ledger::append(&*self.state.view(), [(Some(&after), &entry)])?);
                 self.state.apply(Body::Mutate(mutation), time).await?;
                 repeated.count(self.realm.value.deletion, deletion);
+            }
+            Step::Note(entry) => {
+                let mutation = ledger::append(&*self.state.view(), [(Some(&self.realm.value), &entry)])?;
+                self.state.apply(Body::Mutate(mutation), time).await?;
             }
         }
         Ok(())

@@ -322,6 +322,37 @@ async fn the_old_clusters_purge_of_a_spared_account_needs_a_decision() {
 }
 
 #[tokio::test]
+async fn a_sparing_in_a_relative_outlasts_the_restore_that_has_read_it() {
+    let mut old = Site::with(&["ann"]).await;
+    old.act("delete ann").await;
+    let before = old.copy().await;
+    let (sparing, _) = before
+        .restore(Choices {
+            spared: &["ann"],
+            ..Choices::default()
+        })
+        .await;
+    sparing.record().await;
+    let (mut next, _) = before
+        .restore(Choices {
+            relatives: &[(sparing.id, true)],
+            ..Choices::default()
+        })
+        .await;
+    let state = next.copy().await;
+    old.restart_after(MONTH).await;
+    old.becomes("ann", "gone").await;
+    old.record().await;
+    let choices = Choices {
+        relatives: &[(old.id, true)],
+        hours: MONTH,
+        ..Choices::default()
+    };
+    let refusal = state.try_restore(choices).await.err().unwrap();
+    assert!(refusal.contains("spare it again"), "{refusal}");
+}
+
+#[tokio::test]
 async fn nobody_is_purged_with_another_person_from_whom_they_cannot_be_separated() {
     let mut old = Site::with(&["ann", "bob"]).await;
     old.act("merge ann bob").await;

@@ -66,7 +66,7 @@ impl Keys {
         self.replace_verifier_key(receipt_key.verifier_key());
         self.proposed.clear();
         self.proposed_verifier_key.clear();
-        (self.resealed, self.giving_up) = (false, true);
+        (self.resealed, self.giving_up, self.has_given_up) = (false, true, true);
     }
 }
 
@@ -131,11 +131,12 @@ mod tests {
             proposed_verifier_key: "c".into(),
             earlier_verifier_keys: vec!["a".into()],
             giving_up: true,
+            has_given_up: true,
             ..Keys::default()
         };
         assert_eq!(
             &crate::schema::bytes(&keys)[..],
-            b"\x2a\x01b\x32\x01c\x3a\x01a\x40\x01"
+            b"\x2a\x01b\x32\x01c\x3a\x01a\x40\x01\x48\x01"
         );
     }
 }
