@@ -1,4 +1,4 @@
-//! Gives up secrets that nobody can open any more.
+//! Gives up secrets that can no longer be opened.
 //!
 //! Nothing shows which factors the account had, and a service may keep one in an item. Without
 //! them, a mailed code or an external login alone would let someone in. So the same change

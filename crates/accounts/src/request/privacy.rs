@@ -33,7 +33,7 @@ pub struct Reinstatement {
     pub holds: BTreeMap<CaseId, Option<Millis>>,
 }
 
-/// What an account has, but nobody can open any more.
+/// What an account has that can no longer be opened.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Lost {
     /// Its credentials.

@@ -62,7 +62,7 @@ pub(crate) struct Rotate {
 /// Delete all credentials, codes, items and consents, because their root key is lost for good.
 ///
 /// This cannot be undone. The accounts stay. Each one that loses credentials or items gets the
-/// restriction `secrets_lost`, so that nobody logs in with fewer factors. First make a backup, in
+/// restriction `secrets_lost`, so that no login gets past a lost factor. First make a backup, in
 /// case the key is found, and give all nodes a new root key. The cluster refuses while any member
 /// may still have the keys.
 #[derive(Debug, Args)]

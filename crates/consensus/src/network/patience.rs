@@ -2,7 +2,7 @@
 //!
 //! A member answers once it has a whole request, and one entry can have megabytes. So a request
 //! gets time for its bytes. That time doubles whenever it was too short, so that the same bytes are
-//! not sent for ever.
+//! not sent again and again.
 
 use std::collections::VecDeque;
 use std::sync::Arc;

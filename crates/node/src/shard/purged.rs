@@ -1,6 +1,6 @@
 //! Finds a realm for the calls that outlast it: streams of changes, consumers and receipts.
 //!
-//! A later realm may have the name of a purged one, and belong to somebody else. So roles in one
+//! A later realm may have the name of a purged one, and belong to another team. So roles in one
 //! realm never apply to a purged one. Its own pipelines may still finish their work.
 
 use std::sync::Arc;

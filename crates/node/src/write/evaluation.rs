@@ -33,7 +33,7 @@ pub(crate) enum NoPlan {
 
 /// The stamp after which a request is evaluated, if `last` is the newest one. The log clock stands
 /// still in an outage. The first request afterwards moves it, so that it uses nothing that has
-/// expired meanwhile. Its entry has a later stamp, so the log agrees once it takes effect.
+/// expired in the outage. Its entry has a later stamp, so the log agrees once it takes effect.
 pub(crate) fn current_stamp(last: Stamp, wall: Millis) -> Stamp {
     let is_behind = last.millis().plus(EXPIRY_LATE_MS_MAX) < wall;
     if is_behind && !planted!("expiry-by-stale-clock") {

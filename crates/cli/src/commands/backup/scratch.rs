@@ -1,6 +1,6 @@
 //! The temporary copy of `backup verify`. It has readable data of people who may have been purged
 //! since, so it must not stay behind. A command that was killed cannot remove its copy. The next
-//! one does, and knows it by a lock that nobody holds.
+//! one does, if no process holds the lock of that copy.
 
 use std::fs::{self, File};
 use std::io::{self, Write};

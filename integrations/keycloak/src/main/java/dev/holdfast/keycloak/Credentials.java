@@ -261,7 +261,7 @@ final class Credentials extends UserCredentialManager {
     }
   }
 
-  /** Stores what a row has, unless Holdfast has it already or has got a new password meanwhile. */
+  /** Stores what a row has, unless Holdfast has it already or has a newer password. */
   private void move(Credential stored) {
     Optional<Credential> same =
         vault.secrets().stream()

@@ -14,7 +14,7 @@ import org.keycloak.models.RealmModel;
 record Links(HoldfastProvider provider, RealmModel realm) {
   private static final IdentifierKind EXTERNAL = IdentifierKind.IDENTIFIER_KIND_EXTERNAL;
 
-  /** The aliases whose row only holds the token of an external identifier, and admits nobody. */
+  /** The aliases whose row only holds the token of an external identifier, and allows no login. */
   private static final String TOKEN_ONLY = "token-only";
 
   /** The issuer that an import gives to the links of this identity provider. */
@@ -74,7 +74,7 @@ record Links(HoldfastProvider provider, RealmModel realm) {
         stored.stream(), external.stream().filter(link -> !contains(stored, link)));
   }
 
-  /** Removes the rows that admit nobody and are in the way of a new link. */
+  /** Removes the rows that allow no login and are in the way of a new link. */
   void makeRoom(String userId, FederatedIdentityModel link) {
     String id = holder(link);
     if (id != null && owner(link) == null) {

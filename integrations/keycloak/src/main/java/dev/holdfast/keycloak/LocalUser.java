@@ -50,7 +50,7 @@ final class LocalUser extends UserModelDelegate {
   }
 
   private boolean isBarredBy(HoldfastProvider provider) {
-    // An import keeps the ID. Nobody can tell which of the two has the current credentials.
+    // An import keeps the ID. It is unknown which of the two has the current credentials.
     if (provider.read(getId()).isPresent()) {
       LOG.log(
           Level.WARNING,

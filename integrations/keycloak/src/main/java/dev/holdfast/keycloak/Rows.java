@@ -122,7 +122,7 @@ record Rows(HoldfastProvider provider, RealmModel realm) {
     List<String> merged = note(provider.userId(accountId), MERGED);
     UserModel gone =
         new HoldfastUser(provider, realm, Account.newBuilder().setAccountId(accountId).build());
-    // Keycloak's own way deletes the rows, and tells those who keep sessions and permissions.
+    // Keycloak's own way deletes the rows, and notifies the stores of sessions and permissions.
     new UserManager(provider.session)
         .removeUser(realm, gone, new UserStorageManager(provider.session));
     try {
