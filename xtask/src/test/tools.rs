@@ -50,9 +50,9 @@ static TOOLS: &[Tool] = &[
     ("e2e", CondaForge("kubernetes-server", "kube-apiserver kube-controller-manager"), "type kube-apiserver"),
     ("e2e", CondaForge("etcd", "etcd"), "type etcd"),
     ("unit e2e", CondaForge("vault", "vault"), "type vault"),
-    // Emulators of Azure's and Google's storage.
+    // Emulators of Azure's and Google's storage. Go compiles much faster without optimization.
     ("e2e", Script(r#"npm install --silent --global --prefix "$TOOLS" --ignore-scripts azurite@3.37.0"#), "type azurite-blob"),
-    ("e2e", Script(r#"GOBIN="$TOOLS/bin" CGO_ENABLED=0 go install github.com/fsouza/fake-gcs-server@v1.56.1"#), "type fake-gcs-server"),
+    ("e2e", Script(r#"GOBIN="$TOOLS/bin" CGO_ENABLED=0 go install -gcflags='all=-N -l' github.com/fsouza/fake-gcs-server@v1.56.1"#), "type fake-gcs-server"),
 ];
 
 fn home() -> Result<PathBuf, Failure> {
