@@ -122,7 +122,14 @@ async fn a_root_key_that_is_found_again_brings_back_no_withdrawn_consent() {
     old.kill(1);
     old.spawn(1);
     old.leader().await;
-    let give_up = ["key", "give-up-secrets", "--reason", "lost", "--lost-root-key", lost];
+    let give_up = [
+        "key",
+        "give-up-secrets",
+        "--reason",
+        "lost",
+        "--lost-root-key",
+        lost,
+    ];
     expect(cli::run(&old, &give_up).await, 0, "all secrets are sealed");
     ok(&old, "consent grant ann ads --text-version 2").await;
     for id in ["ann", "bob"] {
