@@ -13,6 +13,7 @@
 
 mod bench;
 mod clients;
+mod commands;
 mod down;
 mod generate;
 mod local;

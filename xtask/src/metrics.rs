@@ -1,27 +1,28 @@
-//! Makes the list of metrics in `docs/monitoring.md` from the tables of the crates.
+//! Makes `docs/reference/metrics.md` from the tables of the crates.
 
 use std::fs;
 
 use crate::{Failure, workspace};
 
-const PAGE: &str = "docs/monitoring.md";
-
 /// The crates that have metrics.
 const CRATES: [&str; 3] = ["node", "consensus", "storage-rocksdb"];
 
-/// The last line that is written by hand. The list comes after it.
-const MARK: &str = "<!-- Made by `cargo xtask pages` from crates/*/src/metric_definitions.rs. -->";
+const HEAD: &str = "\
+<!-- Made by `cargo xtask pages` from crates/*/src/metric_definitions.rs. -->
+# Metrics
+
+Each node serves these at `/metrics`. [Monitoring](../monitoring.md#prometheus) shows how to collect them.
+
+| metric | meaning |
+|---|---|
+";
 
 /// The text of the page.
 pub(crate) fn page() -> Result<String, Failure> {
     let read = |path: &str| {
         fs::read_to_string(workspace::root().join(path)).map_err(|why| format!("cannot read {path}: {why}"))
     };
-    let found = read(PAGE)?;
-    let (by_hand, _) = found
-        .split_once(MARK)
-        .ok_or_else(|| format!("{PAGE} lacks the line {MARK}"))?;
-    let mut page = format!("{by_hand}{MARK}\n\n| metric | meaning |\n|---|---|\n");
+    let mut page = HEAD.to_owned();
     for name in CRATES {
         let path = format!("crates/{name}/src/metric_definitions.rs");
         let rows = rows(&read(&path)?);

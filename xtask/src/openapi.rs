@@ -1,14 +1,6 @@
 //! Makes the files that describe the API from the protocol files.
 
-use std::fs;
-
 use crate::{Failure, workspace};
-
-/// The page with the table of roles.
-pub(crate) const ROLES_PAGE: &str = "docs/access.md";
-
-/// The lines before that table. It ends at the next empty line.
-const MARK: &str = "<!-- Made by `cargo xtask pages` from the options in proto/holdfast/v1. -->\n\n";
 
 /// The text of the OpenAPI document.
 pub(crate) fn page() -> Result<String, Failure> {
@@ -20,14 +12,13 @@ pub(crate) fn service_config() -> Result<String, Failure> {
     printed("service-config")
 }
 
-/// The text of [`ROLES_PAGE`].
-pub(crate) fn roles_page() -> Result<String, Failure> {
-    let found = fs::read_to_string(workspace::root().join(ROLES_PAGE))
-        .map_err(|why| format!("cannot read {ROLES_PAGE}: {why}"))?;
-    let lacks = || format!("{ROLES_PAGE} lacks a table after {}", MARK.trim());
-    let (before, rest) = found.split_once(MARK).ok_or_else(lacks)?;
-    let (_, after) = rest.split_once("\n\n").ok_or_else(lacks)?;
-    Ok(format!("{before}{MARK}{}\n{after}", printed("roles")?))
+/// The pages of the API's reference, each with its file name.
+pub(crate) fn reference() -> Result<Vec<(String, String)>, Failure> {
+    let printed = printed("reference")?;
+    let pages = printed.split('\x0c').filter_map(|page| page.split_once('\n'));
+    Ok(pages
+        .map(|(name, text)| (name.to_owned(), text.to_owned()))
+        .collect())
 }
 
 fn printed(what: &str) -> Result<String, Failure> {

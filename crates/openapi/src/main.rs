@@ -4,12 +4,12 @@
 //! |---|---|---|
 //! | `openapi` | the OpenAPI description, for clients that send JSON | `proto/openapi.json` |
 //! | `service-config` | deadlines and retries, for gRPC libraries | `proto/holdfast/v1/service_config.json` |
-//! | `roles` | the roles that each method needs | the table in `docs/access.md` |
+//! | `reference` | pages of Markdown, each after a form feed and its name | `docs/reference` |
 //!
 //! Everything comes from the protocol files: names, types, comments and options.
 
 mod document;
-mod roles;
+mod reference;
 mod schema;
 mod service_config;
 
@@ -24,8 +24,12 @@ fn main() -> Result<(), Box<dyn Error>> {
     match std::env::args().nth(1).as_deref() {
         Some("openapi") => println!("{:#}", document::of(&compiled(&root)?)?),
         Some("service-config") => println!("{:#}", service_config::document()),
-        Some("roles") => print!("{}", roles::table()),
-        _ => return Err("say what to print: openapi, service-config or roles".into()),
+        Some("reference") => {
+            for (name, page) in reference::pages(&compiled(&root)?)? {
+                print!("\x0c{name}\n{page}");
+            }
+        }
+        _ => return Err("say what to print: openapi, service-config or reference".into()),
     }
     Ok(())
 }

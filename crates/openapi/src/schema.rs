@@ -3,19 +3,18 @@
 use std::collections::BTreeSet;
 
 use prost_reflect::{
-    DescriptorPool, EnumDescriptor, ExtensionDescriptor, FieldDescriptor, FileDescriptor, Kind,
-    MessageDescriptor,
+    DescriptorPool, EnumDescriptor, FieldDescriptor, FileDescriptor, Kind, MessageDescriptor,
 };
 use serde_json::{Map, Value, json};
 
+const BEHAVIOR: &str = "google.api.field_behavior";
+
 /// Values of `google.api.FieldBehavior`.
-const REQUIRED: i32 = 2;
-const OUTPUT_ONLY: i32 = 3;
+pub(crate) const REQUIRED: i32 = 2;
+pub(crate) const OUTPUT_ONLY: i32 = 3;
 
 /// Collects the schemas of all messages and enums that the document refers to.
 pub(crate) struct Schemas {
-    /// The option `google.api.field_behavior`.
-    behavior: ExtensionDescriptor,
     /// The messages that responses contain. They may lack a field that a request needs, such as a
     /// secret, and `required` holds wherever a schema is used.
     in_responses: BTreeSet<String>,
@@ -26,7 +25,8 @@ impl Schemas {
     /// # Errors
     /// If the API does not know `google.api.field_behavior`.
     pub(crate) fn new(api: &DescriptorPool) -> Result<Self, String> {
-        let behavior = api.get_extension_by_name("google.api.field_behavior");
+        api.get_extension_by_name(BEHAVIOR)
+            .ok_or("the API does not say which fields are required")?;
         let mut in_responses = BTreeSet::new();
         for service in api.services() {
             for method in service.methods() {
@@ -35,7 +35,6 @@ impl Schemas {
         }
         Ok(Schemas {
             in_responses,
-            behavior: behavior.ok_or("the API does not say which fields are required")?,
             made: Map::new(),
         })
     }
@@ -61,10 +60,10 @@ impl Schemas {
         let mut required = Vec::new();
         for field in message.fields() {
             let mut schema = self.field(&field);
-            if self.behaves(&field, REQUIRED) && self.in_responses.contains(message.full_name()) {
+            if behaves(&field, REQUIRED) && self.in_responses.contains(message.full_name()) {
                 let about = schema["description"].as_str().unwrap_or_default();
                 schema["description"] = format!("{about}\n\nRequired in requests.").into();
-            } else if self.behaves(&field, REQUIRED) {
+            } else if behaves(&field, REQUIRED) {
                 required.push(field.json_name().to_owned());
             }
             properties.insert(field.json_name().to_owned(), schema);
@@ -102,7 +101,7 @@ impl Schemas {
             kind => self.kind(&kind),
         };
         schema["description"] = comment(&field.parent_file(), field.path()).into();
-        if self.behaves(field, OUTPUT_ONLY) {
+        if behaves(field, OUTPUT_ONLY) {
             schema["readOnly"] = true.into();
         }
         schema
@@ -146,15 +145,19 @@ impl Schemas {
         self.made.insert(choices.name().to_owned(), schema);
         reference(choices.name())
     }
+}
 
-    fn behaves(&self, field: &FieldDescriptor, behavior: i32) -> bool {
-        let options = field.options();
-        let behaviors = options.get_extension(&self.behavior);
-        let behaviors = behaviors.as_list().unwrap_or_default();
-        behaviors
-            .iter()
-            .any(|known| known.as_enum_number() == Some(behavior))
-    }
+/// Whether a field has this value of the option `google.api.field_behavior`.
+pub(crate) fn behaves(field: &FieldDescriptor, behavior: i32) -> bool {
+    let Some(option) = field.parent_pool().get_extension_by_name(BEHAVIOR) else {
+        return false;
+    };
+    let options = field.options();
+    let behaviors = options.get_extension(&option);
+    let behaviors = behaviors.as_list().unwrap_or_default();
+    behaviors
+        .iter()
+        .any(|known| known.as_enum_number() == Some(behavior))
 }
 
 /// Adds the names of a message and of all messages in it.
@@ -172,14 +175,18 @@ fn reference(name: &str) -> Value {
     json!({ "$ref": format!("#/components/schemas/{name}") })
 }
 
-/// The comment above a definition, with one line per paragraph.
-pub(crate) fn comment(file: &FileDescriptor, path: &[i32]) -> String {
+/// The comment above a definition, with its line ends.
+pub(crate) fn raw_comment<'f>(file: &'f FileDescriptor, path: &[i32]) -> &'f str {
     let source = file.file_descriptor_proto().source_code_info.as_ref();
     let mut locations = source.into_iter().flat_map(|source| &source.location);
-    let comment = locations
+    locations
         .find(|location| location.path == path)
-        .map_or("", |location| location.leading_comments());
-    let paragraphs = comment.split("\n\n").map(|paragraph| {
+        .map_or("", |location| location.leading_comments())
+}
+
+/// The comment above a definition, with one line per paragraph.
+pub(crate) fn comment(file: &FileDescriptor, path: &[i32]) -> String {
+    let paragraphs = raw_comment(file, path).split("\n\n").map(|paragraph| {
         let words: Vec<&str> = paragraph.split_whitespace().collect();
         words.join(" ")
     });

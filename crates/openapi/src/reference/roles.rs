@@ -6,25 +6,33 @@ use std::collections::BTreeMap;
 use holdfast_api::methods;
 use holdfast_types::Role;
 
-/// The table in Markdown. The methods of a service that admit the same roles share a row. The
-/// services for applications come first, and in each service the methods for the most roles.
-pub(crate) fn table() -> String {
+use super::text;
+
+const HEAD: &str = "\
+# Roles of each method
+
+[Roles and audit log](../access.md) explains the roles, and lists the effects that need a further one.
+
+";
+
+/// The page. The methods of a service that admit the same roles share a row. The services for
+/// applications come first, and in each service the methods for the most roles.
+pub(super) fn page() -> String {
     let mut rows: BTreeMap<_, Vec<String>> = BTreeMap::new();
     for method in methods::ALL {
         let (service, verb) = method.service_and_verb();
+        let service = service.trim_start_matches("holdfast.v1.");
         let admitted = Role::ALL.map(|role| method.callers.include(role));
         let row = rows.entry((method.port, service, Reverse(admitted)));
-        row.or_default().push(format!("`{verb}`"));
+        row.or_default().push(text::link(verb, &text::file_of(service)));
     }
     let roles = Role::ALL.map(|role| format!(" `{}` |", role.name())).concat();
     let mut table = format!(
-        "| service | methods |{roles}\n|---|---|{}\n",
+        "{HEAD}| service | methods |{roles}\n|---|---|{}\n",
         ":-:|".repeat(Role::ALL.len())
     );
     for ((_, service, Reverse(admitted)), verbs) in rows {
-        let service = service
-            .trim_start_matches("holdfast.v1.")
-            .trim_end_matches("Service");
+        let service = service.trim_end_matches("Service");
         let marks = admitted.map(|may| if may { " ✓ |" } else { " |" }).concat();
         table += &format!("| {service} | {} |{marks}\n", verbs.join(", "));
     }

@@ -1,0 +1,66 @@
+//! Comments of the protocol files as Markdown, and links between the pages.
+
+use prost_reflect::FileDescriptor;
+
+use crate::schema::raw_comment;
+
+/// The comment above a definition. It keeps its paragraphs and lists.
+pub(super) fn paragraphs(file: &FileDescriptor, path: &[i32]) -> String {
+    markdown(raw_comment(file, path))
+}
+
+/// The same on one line, for a cell of a table.
+pub(super) fn cell(file: &FileDescriptor, path: &[i32]) -> String {
+    let text = paragraphs(file, path);
+    text.replace('|', "\\|").replace('\n', "<br>")
+}
+
+fn markdown(comment: &str) -> String {
+    let mut text = String::new();
+    for line in comment.trim().lines().map(str::trim) {
+        if line.is_empty() {
+            text.push_str("\n\n");
+        } else if !text.is_empty() && !text.ends_with('\n') {
+            text.push(if line.starts_with("- ") { '\n' } else { ' ' });
+        }
+        text.push_str(line);
+    }
+    text
+}
+
+/// The page of a service: `privacy-admin-service.md` for `PrivacyAdminService`.
+pub(super) fn file_of(service: &str) -> String {
+    let mut name = String::new();
+    for letter in service.chars() {
+        if letter.is_ascii_uppercase() && !name.is_empty() {
+            name.push('-');
+        }
+        name.push(letter.to_ascii_lowercase());
+    }
+    name + ".md"
+}
+
+/// A link to the heading `name` on a page.
+pub(super) fn link(name: &str, page: &str) -> String {
+    format!("[{name}]({page}#{})", name.replace('.', "").to_lowercase())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_comment_keeps_its_paragraphs_and_lists() {
+        let comment = " It gets\n all of\n - this,\n   and\n - that.\n\n The end.\n";
+        assert_eq!(
+            markdown(comment),
+            "It gets all of\n- this, and\n- that.\n\nThe end."
+        );
+    }
+
+    #[test]
+    fn names_become_files_and_anchors() {
+        assert_eq!(file_of("PrivacyAdminService"), "privacy-admin-service.md");
+        assert_eq!(link("Outer.Inner", "a.md"), "[Outer.Inner](a.md#outerinner)");
+    }
+}
