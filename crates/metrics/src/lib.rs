@@ -53,7 +53,7 @@ macro_rules! handle {
 /// with its first event.
 ///
 /// A crate's table is in `src/metric_definitions.rs`. `cargo xtask pages` copies it into
-/// `docs/monitoring.md`, line by line, so each metric is on a line of its own.
+/// `docs/reference/metrics.md`, line by line, so each metric is on a line of its own.
 #[macro_export]
 macro_rules! table {
     (@counter $($metric:tt)*) => { ::metrics::describe_counter!($($metric)*) };
