@@ -178,8 +178,8 @@ const (
 	AlarmKind_ALARM_KIND_NODE_REBUILT AlarmKind = 12
 	// A client has lately called with a certificate that expires soon, or has expired.
 	AlarmKind_ALARM_KIND_CLIENT_CERTIFICATE_EXPIRES AlarmKind = 13
-	// An erasure is older than three days and still in the files of a member, or the ledger cannot be
-	// written.
+	// An erasure is older than three days and still in the files of a member, the ledger cannot be
+	// written, or the cluster that this one was restored from has erased people since.
 	AlarmKind_ALARM_KIND_ERASURE_LATE AlarmKind = 14
 	// The node stores secrets that no key protects.
 	AlarmKind_ALARM_KIND_SECRETS_NOT_SEALED AlarmKind = 15
@@ -1630,9 +1630,12 @@ type InitClusterRequest struct {
 	// still prevents the founding.
 	WithoutAskingBackups bool `protobuf:"varint,1,opt,name=without_asking_backups,json=withoutAskingBackups,proto3" json:"without_asking_backups,omitempty"`
 	// Actor and reason.
-	Context       *RequestContext `protobuf:"bytes,2,opt,name=context,proto3" json:"context,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Context *RequestContext `protobuf:"bytes,2,opt,name=context,proto3" json:"context,omitempty"`
+	// Go on if no node answers at an address in `cluster.join`. A node that answers and belongs to
+	// the cluster still prevents the founding.
+	WithoutSilentNodes bool `protobuf:"varint,3,opt,name=without_silent_nodes,json=withoutSilentNodes,proto3" json:"without_silent_nodes,omitempty"`
+	unknownFields      protoimpl.UnknownFields
+	sizeCache          protoimpl.SizeCache
 }
 
 func (x *InitClusterRequest) Reset() {
@@ -1677,6 +1680,13 @@ func (x *InitClusterRequest) GetContext() *RequestContext {
 		return x.Context
 	}
 	return nil
+}
+
+func (x *InitClusterRequest) GetWithoutSilentNodes() bool {
+	if x != nil {
+		return x.WithoutSilentNodes
+	}
+	return false
 }
 
 // Response of InitCluster.
@@ -4272,10 +4282,11 @@ const file_holdfast_v1_cluster_service_proto_rawDesc = "" +
 	"\n" +
 	"sent_bytes\x18\x02 \x01(\x04R\tsentBytes\x12\x14\n" +
 	"\x05ratio\x18\x03 \x01(\x01R\x05ratio\x126\n" +
-	"\ttime_left\x18\x04 \x01(\v2\x19.google.protobuf.DurationR\btimeLeft\"\x8d\x01\n" +
+	"\ttime_left\x18\x04 \x01(\v2\x19.google.protobuf.DurationR\btimeLeft\"\xc5\x01\n" +
 	"\x12InitClusterRequest\x12:\n" +
 	"\x16without_asking_backups\x18\x01 \x01(\bB\x04\xe2A\x01\x01R\x14withoutAskingBackups\x12;\n" +
-	"\acontext\x18\x02 \x01(\v2\x1b.holdfast.v1.RequestContextB\x04\xe2A\x01\x01R\acontext\"N\n" +
+	"\acontext\x18\x02 \x01(\v2\x1b.holdfast.v1.RequestContextB\x04\xe2A\x01\x01R\acontext\x126\n" +
+	"\x14without_silent_nodes\x18\x03 \x01(\bB\x04\xe2A\x01\x01R\x12withoutSilentNodes\"N\n" +
 	"\x13InitClusterResponse\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x01 \x01(\tR\tclusterId\x12\x18\n" +

@@ -231,7 +231,19 @@ async fn an_emptied_founder_waits_for_the_nodes_that_it_would_join() {
     cluster.configs.get_mut(&1).unwrap().cluster.join = vec![cluster.addresses(2).peer];
     cluster.start(1).await;
     expect_alarm(&cluster, 1, AlarmKind::NotFounded, "in cluster.join").await;
+    let refused = init(&cluster, 1).await.unwrap_err();
+    assert!(
+        refused.message().contains(&cluster.addresses(2).peer),
+        "{refused}"
+    );
     assert!(!cluster.nodes[&1].has_data());
+
+    let insisting = v1::InitClusterRequest {
+        without_silent_nodes: true,
+        ..Default::default()
+    };
+    let answer = cluster.cluster(1).init_cluster(insisting).await.unwrap();
+    assert!(answer.into_inner().created);
 }
 
 #[tokio::test(start_paused = true)]

@@ -135,8 +135,8 @@ pub(super) async fn none_to_join(shard: &Shard) -> Result<(), Obstacle> {
     let silent = first(|answer| matches!(answer, Answer::Silent | Answer::Stranger { .. }));
     match silent.or(seeds.first().filter(|_| is_alone)) {
         Some(seed) => Err(Obstacle::Nodes(format!(
-            "No other node of this cluster answers at {seed} in cluster.join. If the cluster is new, `holdfast cluster \
-             init` creates it nevertheless"
+            "No other node of this cluster answers at {seed} in cluster.join, and that node may have the data. Start \
+             it. If the cluster is new, `holdfast cluster init --without-silent-nodes` creates it nevertheless"
         ))),
         None => Ok(()),
     }

@@ -12,6 +12,7 @@ use holdfast_backup::Place;
 use holdfast_consensus::{Directory, GroupStatus, InitializeError, MemberRole, PeerAddresses};
 use holdfast_markers::{crash_point, planted};
 use holdfast_types::NodeId;
+use holdfast_wire::convert::members::Excused;
 use holdfast_wire::status::Reason;
 use holdfast_wire::v1;
 use tokio::time::Instant;
@@ -42,8 +43,8 @@ const LISTEN: Duration = Duration::from_secs(5);
 enum Wish {
     /// The node's configuration.
     Configured,
-    /// An operator, who may accept a backup place that does not answer within `patience`.
-    Commanded { without_place: bool, patience: Duration },
+    /// An operator. The backup place has `patience` to answer.
+    Commanded { excused: Excused, patience: Duration },
 }
 
 /// Refuses to start a founder that can never join. Creates the cluster if that needs no wait.
@@ -115,26 +116,13 @@ pub(crate) async fn until_joined(members: Arc<Members>) {
 }
 
 /// Carries out InitCluster. Returns whether this call has created the cluster.
-pub(crate) async fn on_command(
-    shard: &Shard,
-    without_place: bool,
-    deadline: Deadline,
-) -> Result<bool, Failure> {
+pub(crate) async fn on_command(shard: &Shard, excused: Excused, deadline: Deadline) -> Result<bool, Failure> {
     if has_data(shard) {
         return Ok(false);
     }
     let patience = deadline.left() / 2;
     let result = match shard.node.config.is_founder() {
-        true => {
-            found(
-                shard,
-                Wish::Commanded {
-                    without_place,
-                    patience,
-                },
-            )
-            .await
-        }
+        true => found(shard, Wish::Commanded { excused, patience }).await,
         false => match founders::none_to_join(shard).await {
             exists @ Err(Obstacle::Exists(_)) => exists,
             _ => Err(Obstacle::NoFounder),
@@ -176,9 +164,14 @@ async fn is_unknown(shard: &Shard, wish: Wish) -> Result<(), Obstacle> {
     if wish == Wish::Configured && config.cluster.found == Found::OnCommand {
         return Err(Obstacle::NoCommand);
     }
+    let (excused, patience) = match wish {
+        Wish::Configured => (Excused::default(), PLACE),
+        Wish::Commanded { excused, patience } => (excused, patience),
+    };
     match founders::none_to_join(shard).await {
-        // The nodes of other regions may be installed later.
-        Err(Obstacle::Nodes(_)) if wish != Wish::Configured => {}
+        Err(Obstacle::Nodes(_)) if excused.nodes => {
+            tracing::warn!("an operator creates the cluster although an address in cluster.join is silent");
+        }
         result => result?,
     }
     let Some(place) = config.ledger_place() else {
@@ -186,13 +179,6 @@ async fn is_unknown(shard: &Shard, wish: Wish) -> Result<(), Obstacle> {
     };
     let cluster_id = config.cluster_id().to_string();
     let knows = async { Place::open(place)?.briefly().knows(&cluster_id).await };
-    let (without_place, patience) = match wish {
-        Wish::Configured => (false, PLACE),
-        Wish::Commanded {
-            without_place,
-            patience,
-        } => (without_place, patience),
-    };
     let knows = match tokio::time::timeout(patience, Box::pin(knows)).await {
         Ok(knows) => knows.map_err(|error| error.to_string()),
         Err(_) => Err(format!("{place} has not answered within {patience:.0?}")),
@@ -200,7 +186,7 @@ async fn is_unknown(shard: &Shard, wish: Wish) -> Result<(), Obstacle> {
     match knows {
         Ok(false) => Ok(()),
         Ok(true) => Err(Obstacle::PlaceKnows(place.to_owned())),
-        Err(error) if without_place => {
+        Err(error) if excused.place => {
             tracing::warn!(%error, "an operator creates the cluster although the backup place cannot be asked");
             Ok(())
         }

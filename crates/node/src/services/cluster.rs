@@ -45,13 +45,13 @@ impl ClusterService for Service {
         request: Request<v1::InitClusterRequest>,
     ) -> Result<Response<v1::InitClusterResponse>, Status> {
         self.call(request, async |message, call: Call, _permit| {
-            let (without_place, actor) = members::init_cluster(message)?;
+            let (excused, actor) = members::init_cluster(message)?;
             tracing::info!(
                 actor = actor.actor,
                 reason = actor.reason,
                 "the founding was requested"
             );
-            let founded = founding::on_command(&self.shard, without_place, call.deadline);
+            let founded = founding::on_command(&self.shard, excused, call.deadline);
             Ok(v1::InitClusterResponse {
                 created: Box::pin(founded).await?,
                 cluster_id: self.node.cluster_id().to_string(),

@@ -158,11 +158,24 @@ pub fn finalize_upgrade(message: v1::FinalizeUpgradeRequest) -> Result<Actor, Re
     check.finish(Some(actor))
 }
 
-/// Reads an InitCluster request: whether the backup place need not answer, and the actor.
-pub fn init_cluster(message: v1::InitClusterRequest) -> Result<(bool, Actor), Rejection> {
+/// What need not answer before a cluster is founded.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct Excused {
+    /// The backup place.
+    pub place: bool,
+    /// The addresses in `cluster.join`.
+    pub nodes: bool,
+}
+
+/// Reads an InitCluster request.
+pub fn init_cluster(message: v1::InitClusterRequest) -> Result<(Excused, Actor), Rejection> {
     let mut check = Check::new();
     let actor = check.actor(message.context);
-    check.finish(Some((message.without_asking_backups, actor)))
+    let excused = Excused {
+        place: message.without_asking_backups,
+        nodes: message.without_silent_nodes,
+    };
+    check.finish(Some((excused, actor)))
 }
 
 /// Reads a TriggerSnapshot request: the actor.

@@ -19,8 +19,8 @@ const ELECTION: Duration = Duration::from_secs(30);
 
 /// Create a new, empty cluster from the nodes in `cluster.initial_members`.
 ///
-/// All of them must be running. Does nothing if the cluster exists. Exits with code 4 if the backup
-/// place shows that it has existed.
+/// All of them must be running, and so must the nodes in `cluster.join`. Does nothing if the
+/// cluster exists. Exits with code 4 if the backup place shows that it has existed.
 #[derive(Debug, Args)]
 pub(crate) struct Init {
     /// How long to keep trying while nodes are starting.
@@ -29,6 +29,10 @@ pub(crate) struct Init {
     /// Go on if the backup place cannot be reached.
     #[arg(long)]
     without_asking_backups: bool,
+    /// Go on if a node in `cluster.join` does not answer. If that node has the data, this creates a
+    /// second cluster.
+    #[arg(long)]
+    without_silent_nodes: bool,
     #[command(flatten)]
     why: Why,
 }
@@ -38,6 +42,7 @@ pub(super) async fn run(init: &Init, global: &Global) -> Result<(), Failure> {
     let (client, began) = (global.client()?, Instant::now());
     let request = v1::InitClusterRequest {
         without_asking_backups: init.without_asking_backups,
+        without_silent_nodes: init.without_silent_nodes,
         context: init.why.context(),
     };
     let v1::InitClusterResponse { cluster_id, created } = 'asking: loop {
