@@ -233,6 +233,12 @@ impl Watch {
             let why = "--acknowledge needs all purges, so omit --field, and add `purged` to any --kind";
             return Err(Failure::usage(why));
         }
+        // A realm without merges needs none, so this is no reason to refuse.
+        if self.acknowledge && !self.kind.is_empty() && !self.kind.contains(&v1::ChangeKind::Merged) {
+            notify(
+                "warning: without `--kind merged`, receipts name this consumer as pending from the first merge on",
+            );
+        }
         if self.acknowledge && !is_table && self.cursor_file.is_none() {
             let why = "--acknowledge needs --cursor-file, because a restart would skip changes without it";
             return Err(Failure::usage(why));

@@ -87,6 +87,23 @@ async fn a_cursor_counts_only_up_to_the_first_purge_that_its_stream_lacks() {
 }
 
 #[tokio::test]
+async fn a_consumer_that_lacks_a_merge_has_not_erased_the_merged_account() {
+    let World { api, .. } = &World::new(1, true).await;
+    let mut kinds = vec!["CHANGE_KIND_CREATED", "CHANGE_KIND_PURGED"];
+    let mut without = api.consume(REALM, "without", json!({ "kinds": kinds })).await;
+    kinds.push("CHANGE_KIND_MERGED");
+    let mut with = api.consume(REALM, "with", json!({ "kinds": kinds })).await;
+    api.ok("MergeAccounts", json!({ "name": ANN, "mergedAccount": BOB }))
+        .await;
+    api.erase(ANN).await;
+    assert!(catch_up(api, &mut without).await);
+    assert!(!catch_up(api, &mut with).await);
+    let receipt = api.receipt(BOB).await;
+    assert_eq!(receipt["acknowledgedConsumers"], json!(["with"]));
+    assert_eq!(receipt["pendingConsumers"], json!(["without"]));
+}
+
+#[tokio::test]
 async fn a_purge_during_a_filtered_snapshot_leaves_no_gap() {
     let World { api, .. } = &World::new(1, true).await;
     create_many(api, REALM, 100).await;

@@ -1,7 +1,8 @@
 //! What a cursor proves about a consumer.
 //!
 //! A cursor says after which stamp its stream has delivered every purge. If that is later than the
-//! consumer's position, the ledger shows whether the realm had a purge in between.
+//! consumer's position, the ledger shows whether the realm had a purge in between. A merge
+//! counts as the purge of the account that it empties.
 
 use holdfast_markers::planted;
 use holdfast_storage::engine::{EngineError, View};
@@ -64,7 +65,8 @@ pub(super) fn of(
             if entry.stamp > doubtful {
                 break;
             }
-            let is_missed = entry.realm == cursor.realm && matches!(entry.erasure, Erasure::Purged { .. });
+            let empties = matches!(entry.erasure, Erasure::Purged { .. } | Erasure::Merged { .. });
+            let is_missed = entry.realm == cursor.realm && empties;
             if is_missed || count > ENTRIES_MAX {
                 return Ok(Proven {
                     through: before(entry.stamp),

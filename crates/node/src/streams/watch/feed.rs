@@ -49,7 +49,7 @@ pub(super) struct Feed {
     /// Whether receipts name its consumer.
     pub(super) is_registered: bool,
     pub(super) position: StreamPosition,
-    /// Every purge after this stamp was delivered, or will be by the snapshot.
+    /// Every purge and merge after this stamp was delivered, or will be by the snapshot.
     pub(super) purges_after: Stamp,
     /// The changes of the next message.
     pub(super) changes: Vec<v1::AccountChange>,
@@ -154,15 +154,17 @@ impl Feed {
         change.realm == realm.number && (delivered || comes_early)
     }
 
-    /// Whether a snapshot tells the consumer which accounts are purged.
+    /// Whether a snapshot tells the consumer which accounts are purged or merged.
     pub(super) fn shows_tombstones(&self) -> bool {
-        self.include_accounts && self.filter.has_state(AccountState::Deleted)
+        let emptied = [AccountState::Deleted, AccountState::Merged];
+        self.include_accounts && emptied.into_iter().all(|state| self.filter.has_state(state))
     }
 
-    /// Whether the change is a purge in this realm that the rest of the snapshot will not show.
+    /// Whether the change is a purge in this realm that the rest of the snapshot will not show. A
+    /// merge counts too: it empties an account, and the survivor's purge has no event for that one.
     fn is_needed_purge(&self, change: &ChangeRow) -> bool {
         let event = &change.event.value;
-        event.kind == ChangeKind::Purged
+        matches!(event.kind, ChangeKind::Purged | ChangeKind::Merged)
             && change.realm == self.realm.value.number
             && !(self.shows_tombstones() && self.is_still_to_come(&event.account))
     }
