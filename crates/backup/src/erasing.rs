@@ -70,6 +70,8 @@ pub struct Repeated {
     pub deletions: u64,
     /// Those whose deletion was undone.
     pub undeletions: u64,
+    /// The merges that were undone.
+    pub separated: u64,
     /// The accounts whose legal holds were brought up to date.
     pub holds: u64,
     /// The accounts and realms whose purge is due when the cluster starts.
@@ -132,7 +134,9 @@ impl Erasing<'_> {
             spared
                 .into_iter()
                 .for_each(|subject| fates.spare(subject, self.now));
-            InRealm::new(self, state, realm).sort_out(&mut fates).await?;
+            InRealm::new(self, state, realm)
+                .sort_out(&mut fates, &mut repeated)
+                .await?;
             repeated
                 .unmerged
                 .extend(unmerged(&RowView::new(state.view(), realm.clone()), &fates)?);

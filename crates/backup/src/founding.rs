@@ -34,6 +34,11 @@ impl Place {
         Ok(manifests.any(|manifest| manifest.cluster_id == cluster_id))
     }
 
+    /// The ids that are reserved here.
+    pub(crate) async fn founded(&self) -> Result<Vec<String>, BackupError> {
+        self.named(DIRECTORY).await
+    }
+
     /// The foundings for which this id is reserved. There are two only after a race.
     pub async fn foundings(&self, cluster_id: &str) -> Result<Vec<Founding>, BackupError> {
         let files = self.files(&format!("{DIRECTORY}{cluster_id}")).await?;

@@ -9,17 +9,21 @@
 //! continues after `end.json`. If a deposed one has set that back, files overlap, which does no
 //! harm. [`Keeper`] writes and repairs a ledger, and [`Later`] reads those that a restore needs.
 
+mod holdings;
 mod keeper;
 mod later;
+mod predecessor;
 
 use holdfast_storage::engine::{EngineError, View};
 use holdfast_storage::schema::ledger::{self, Entry, Stages};
 use holdfast_storage::schema::realm;
 use serde::{Deserialize, Serialize};
 
+pub use self::holdings::{Holdings, oldest_copy};
 pub use self::keeper::Keeper;
 pub use self::later::{Doubt, Later, Lineage};
-use crate::log_archive::{LOG, LogArchive, LogFile};
+pub use self::predecessor::Predecessor;
+use crate::log_archive::{LogArchive, LogFile};
 use crate::{BackupError, Keys, Place};
 
 pub(crate) const DIRECTORY: &str = "erasures-";
@@ -143,43 +147,4 @@ impl Ledger {
             what: "it does not have the entries that its name says".into(),
         })
     }
-}
-
-/// The place has no state and no log entry from before this log index. The inner error says why
-/// that is not known.
-///
-/// # Errors
-/// If the place cannot be examined.
-pub async fn oldest_copy(place: &Place, cluster_id: &str) -> Result<Result<u64, String>, BackupError> {
-    let foreign = |what: &str| {
-        Ok(Err(format!(
-            "{what} is of another cluster, and may have the same people"
-        )))
-    };
-    let mut oldest = u64::MAX;
-    for backup in place.list().await? {
-        match &backup.manifest {
-            None => {
-                return Ok(Err(format!(
-                    "the backup {} is not complete or cannot be read",
-                    backup.name
-                )));
-            }
-            Some(manifest) if manifest.cluster_id != cluster_id => {
-                return foreign(&format!("the backup {}", backup.name));
-            }
-            Some(manifest) => oldest = oldest.min(manifest.shard()?.log_index),
-        }
-    }
-    for cluster in place.named(LOG).await? {
-        match LogArchive::new(place, &cluster).files().await?.first() {
-            Some(_) if cluster != cluster_id => return foreign(&format!("{LOG}{cluster}")),
-            Some(first) => oldest = oldest.min(first.first.saturating_sub(1)),
-            None => {}
-        }
-    }
-    if place.keeps_versions() {
-        return Ok(Err("the bucket keeps deleted files as old versions".into()));
-    }
-    Ok(Ok(oldest))
 }

@@ -53,21 +53,23 @@ impl<'r> InRealm<'r> {
         rows.opening(self.erasing.ring).for_a_plan(self.state.state())
     }
 
-    /// Separates the accounts of each erased or held person from those of other people.
-    pub(super) async fn sort_out(mut self, fates: &mut Fates) -> Result<(), Failed> {
+    /// Undoes the merges that were undone later, and separates the accounts of each erased or held
+    /// person from those of other people.
+    pub(super) async fn sort_out(mut self, fates: &mut Fates, repeated: &mut Repeated) -> Result<(), Failed> {
         let mut concerned = BTreeSet::new();
         for (account, fate) in fates.of_accounts() {
             if fate.is_erased() || fate.change.holds.values().any(Option::is_some) {
                 concerned.extend(fates.person(account));
             }
         }
-        // A survivor's deletion may be older than the state. And one whose secrets were given up no
-        // longer lists the accounts that were merged into it.
+        // Otherwise one person's password would open another's account again.
         for entry in &self.erasing.later.entries {
             if let Erasure::MergeUndone(account) = &entry.erasure
                 && entry.is_of(&self.realm.value)
                 && let Some(survivor) = accounts::find_person(&self.rows(), account)?
-                && (survivor.deletion.is_some() || concerned.contains(&survivor.id))
+                && (survivor.id != *account
+                    || survivor.deletion.is_some()
+                    || concerned.contains(&survivor.id))
             {
                 concerned.insert(account.clone());
             }
@@ -99,6 +101,7 @@ impl<'r> InRealm<'r> {
                 {
                     self.finish_move(&merged).await?;
                     fates.separate(&merged, &survivor);
+                    repeated.separated += 1;
                 } else {
                     self.require_same_fate(fates, merged, survivor)?;
                 }

@@ -4,7 +4,7 @@
 //! the state's cluster always counts. Any other may be that of its successor or of a test, which
 //! only the operator knows. So it needs a decision if it has entries that the state has not seen.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use holdfast_markers::planted;
@@ -92,11 +92,19 @@ impl Later {
             origin,
             keys,
         };
-        let mut found = reading.find(places).await?;
+        let (mut found, lost) = reading.find(places).await?;
         let own = found.remove(&lineage.cluster_id).unwrap_or_default();
         later.add(&lineage.cluster_id, reading.own(&own).await?);
         let mut unused = lineage.relatives.clone();
         unused.retain(|cluster, counts| !(*counts && *cluster == lineage.cluster_id));
+        for cluster in lost.iter().filter(|one| **one != lineage.cluster_id) {
+            found.remove(cluster);
+            if unused.remove(cluster) != Some(false) {
+                later.gaps.push(format!(
+                    "cluster {cluster} has used the place and may be a relative, but its ledger was not found"
+                ));
+            }
+        }
         for (cluster, copies) in &found {
             let counts = unused.remove(cluster);
             if counts == Some(false) {
@@ -238,22 +246,37 @@ impl Reading<'_> {
         shares_origin || (shares_ancestor && !end.has_other_origin(self.origin.as_ref()))
     }
 
-    /// The ledgers by cluster, without those that are known to be about other people.
-    async fn find(&self, places: &[Place]) -> Result<BTreeMap<String, Copies>, BackupError> {
+    /// The ledgers by cluster, without those that are known to be about other people. Also the
+    /// clusters that have reserved a place, but have no ledger in any.
+    async fn find(
+        &self,
+        places: &[Place],
+    ) -> Result<(BTreeMap<String, Copies>, BTreeSet<String>), BackupError> {
         let mut found: BTreeMap<String, Copies> = BTreeMap::new();
+        let mut lost = BTreeSet::new();
+        for place in places {
+            lost.extend(place.founded().await?);
+        }
         for place in places {
             for cluster in place.named(DIRECTORY).await? {
                 let ledger = Ledger::new(place, &cluster);
                 let end = match ledger.end().await {
                     Ok(Some(end)) if self.is_related(&cluster, &end) => Ok(end),
-                    Ok(Some(_)) => continue,
+                    Ok(Some(_)) => {
+                        lost.remove(&cluster);
+                        continue;
+                    }
                     Ok(None) => Err(format!(
                         "the ledger of cluster {cluster} lacks {END}, and may lack its newest entries"
                     )),
                     Err(BackupError::LedgerGap(why)) => Err(why),
                     Err(error) => return Err(error),
                 };
-                let (files, copies) = (ledger.archive().files().await?, found.entry(cluster).or_default());
+                let files = ledger.archive().files().await?;
+                if end.is_ok() || !files.is_empty() {
+                    lost.remove(&cluster);
+                }
+                let copies = found.entry(cluster).or_default();
                 copies
                     .files
                     .extend(files.into_iter().map(|file| (file, ledger.clone())));
@@ -264,7 +287,7 @@ impl Reading<'_> {
                 }
             }
         }
-        Ok(found)
+        Ok((found, lost))
     }
 
     /// Reads the ledger of the state's own cluster.

@@ -199,11 +199,24 @@ async fn an_erasure_is_final_once_the_place_has_nothing_from_before_it() {
         "{receipt}"
     );
 
+    let mut removed = Vec::new();
     for (_, expired) in files().filter(|(is_later, _)| !is_later) {
+        removed.push((std::fs::read(&expired).unwrap(), expired.clone()));
         std::fs::remove_file(expired).unwrap();
     }
     api.erase(BOB).await;
     api.forget().await;
     eventually("it is final", async || api.receipt(ANN).await["isFinal"] == true).await;
     assert!(api.receipt(BOB).await["isFinal"].is_null());
+
+    // The old files return, as with a folder that is mounted late.
+    for (content, file) in removed {
+        std::fs::write(file, content).unwrap();
+    }
+    api.erase(&api.account(REALM, "cem").await).await;
+    api.forget().await;
+    eventually("it is no longer final", async || {
+        api.receipt(ANN).await["isFinal"].is_null()
+    })
+    .await;
 }

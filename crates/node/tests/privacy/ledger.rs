@@ -153,3 +153,53 @@ async fn entries_that_the_place_has_lost_do_not_count_as_recorded() {
     site.warns("another cluster with the same id").await;
     assert_eq!(site.recorded().await, 0);
 }
+
+#[tokio::test]
+async fn erasures_of_the_old_cluster_after_a_restore_raise_an_alarm() {
+    let mut old = Site::with(&["ann", "bob"]).await;
+    let before = old.copy().await;
+    old.act("purge bob").await;
+    old.record().await;
+    let (mut new, _) = before.restore(Choices::default()).await;
+    new.record().await;
+    assert!(!new.api().has_alarm("ERASURE_LATE").await);
+
+    old.act("purge ann").await;
+    old.record().await;
+    let saved = new.copy().await;
+    new.warns(&format!("--erasures-of {}", old.id)).await;
+    let choices = Choices {
+        relatives: &[(old.id, true)],
+        ..Choices::default()
+    };
+    let (mended, _) = saved.restore(choices).await;
+    mended.record().await;
+    assert_eq!(mended.states(&["ann"]).await, ["gone"]);
+    assert!(!mended.api().has_alarm("ERASURE_LATE").await);
+}
+
+#[tokio::test]
+async fn the_lost_ledger_of_a_successor_is_a_gap() {
+    let before = Site::with(&["ann"]).await.copy().await;
+    let (mut new, _) = before.restore(Choices::default()).await;
+    new.act("purge ann").await;
+    new.record().await;
+    let reserved = new.place.path().join(format!("founding-{}", new.id));
+    eventually("the place is reserved", async || reserved.exists()).await;
+    new.cluster.stop(1).await;
+    let harms: [fn(&Path); 2] = [
+        |ledger| {
+            contents(ledger)
+                .keys()
+                .for_each(|file| fs::remove_file(file).unwrap())
+        },
+        |ledger| fs::remove_dir_all(ledger).unwrap(),
+    ];
+    for harm in harms {
+        harm(&new.ledger());
+        for relatives in [&[][..], &[(new.id, true)]] {
+            assert!(matches!(before.doubt(relatives).await, Some(Doubt::Gaps(_))));
+        }
+        assert_eq!(before.doubt(&[(new.id, false)]).await, None);
+    }
+}

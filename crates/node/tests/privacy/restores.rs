@@ -97,6 +97,19 @@ async fn deletions_and_holds_follow_the_person_through_merges() {
 }
 
 #[tokio::test]
+async fn a_merge_that_was_undone_does_not_come_back() {
+    let all = ["ann", "eve", "bob", "rob"];
+    let mut old = Site::with(&all).await;
+    old.act("merge ann eve, merge bob rob").await;
+    let before = old.copy().await;
+    old.act("unmerge eve, unmerge rob, merge bob rob").await;
+    old.record().await;
+    let (new, repeated) = before.restore(Choices::default()).await;
+    assert_eq!(new.states(&all).await, ["active", "active", "active", "merged"]);
+    assert_eq!(repeated.separated, 1);
+}
+
+#[tokio::test]
 async fn what_is_spared_stays() {
     let mut old = Site::with(&["ann", "bob", "cem", "dan"]).await;
     let in_shop = old.realm("shop").await;

@@ -88,7 +88,7 @@ pub(super) const ALARMS: &[(&str, &str)] = &[
     ("ROLES_NOT_ENFORCED", "Set [`tls.ca`](../deploying.md#certificates) on the node, and restart it."),
     ("NODE_REBUILT", "Check the machine's disk and memory. Then [delete the damaged data](../operating.md#let-a-damaged-node-rebuild-itself)."),
     ("CLIENT_CERTIFICATE_EXPIRES", "[Renew the certificate](../operating.md#renew-certificates) that the alarm names. The alarm covers the calls of the last day. Once the node has seen a newer certificate, it ends a minute after the last call with the old one."),
-    ("ERASURE_LATE", "The alarm names what the [pass](../privacy.md#passes) waits for, or what is wrong with the [ledger](../backups.md#damage-to-the-ledger). Remove a member that will not come back, and wipe its disk."),
+    ("ERASURE_LATE", "The alarm names what the [pass](../privacy.md#passes) waits for, or what is wrong with the [ledger](../backups.md#damage-to-the-ledger). After a restore, it may name [erasures of the old cluster](../backups.md#erasures). Remove a member that will not come back, and wipe its disk."),
     ("SECRETS_NOT_SEALED", "Give all nodes a [root key](../privacy.md#sealed-secrets)."),
     ("ROOT_KEY_UNAVAILABLE", "**Restart no node**, because its memory may have the last copy of the keys. Repair the key's source or its token, or [replace the key](../privacy.md#change-the-root-key)."),
     ("ZONES_AT_RISK", "Spread the voters over [three zones](../regions.md#voters-in-zones), or correct `leader_zones` or `read_replica`."),

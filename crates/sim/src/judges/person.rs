@@ -99,6 +99,10 @@ pub struct Person {
     /// Two clusters disagree on whether the second account shares the fate of the first, and the
     /// ledgers of both count.
     is_second_open: bool,
+    /// The last merge was undone.
+    was_separated: bool,
+    /// A restore has gone back to before that, and must have repeated it.
+    must_be_separate: bool,
 }
 
 impl Person {
@@ -155,7 +159,7 @@ impl Person {
             Deed::Purged => *account = Account::default(),
             Deed::Held(is_held) => account.is_held = is_held,
             Deed::Merged(is_merged) => {
-                self.is_merged = is_merged;
+                (self.is_merged, self.was_separated) = (is_merged, !is_merged);
                 self.accounts[SECOND].stage = Stage::Active;
                 self.accounts[SECOND].is_held = self.accounts[FIRST].is_held;
                 self.doubt_keys();
@@ -179,7 +183,7 @@ impl Person {
     }
 
     /// Goes back to a moment at which the person was `then`. Things are as they were. Erasures,
-    /// requests for deletion, their undoing and withdrawals stay.
+    /// requests for deletion, their undoing, withdrawals and undone merges stay.
     pub fn restore(&mut self, then: &Person) {
         let end = self.clone();
         self.is_merged = then.is_merged;
@@ -187,6 +191,7 @@ impl Person {
         self.is_second_open = then.forks != end.forks;
         self.forks += u32::from(self.is_merge_open);
         self.is_merge_open |= self.is_second_open;
+        self.must_be_separate = then.is_merged && end.was_separated && !self.is_second_open;
         for side in [FIRST, SECOND] {
             let (earlier, later) = (&then.accounts[then.holder(side)], &end.accounts[end.holder(side)]);
             self.accounts[side] = Account {
@@ -218,6 +223,10 @@ impl Person {
                 self.ids[SECOND]
             );
             return Err(Violation::new("nothing lost", message));
+        }
+        if std::mem::take(&mut self.must_be_separate) && is_merged {
+            let message = format!("{} is merged again, although that was undone", self.ids[SECOND]);
+            return Err(Violation::new("nothing forgotten", message));
         }
         // After a restore, each account must have its own fate, whether it is merged or not.
         let expected = [FIRST, SECOND].map(|side| if is_open { side } else { self.holder(side) });
@@ -346,6 +355,18 @@ mod tests {
         let mut person = after(&[Deed::Merged(true), Deed::Purged]);
         person.restore(&after(&[]));
         assert_eq!(objector(&person, Stage::Gone, &[]), "nothing forgotten");
+    }
+
+    #[test]
+    fn a_restore_brings_back_no_merge_that_was_undone() {
+        let mut person = after(&[Deed::Merged(true), Deed::Merged(false)]);
+        person.restore(&after(&[Deed::Merged(true)]));
+        let read = after(&[]).accounts;
+        assert!(person.clone().judge(&read, false, 10).is_ok());
+        assert_eq!(
+            person.judge(&read, true, 10).unwrap_err().judge,
+            "nothing forgotten"
+        );
     }
 
     #[test]

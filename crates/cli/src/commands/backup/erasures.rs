@@ -219,6 +219,7 @@ impl Planned {
             "destroyed_keys": keys,
             "repeated_deletions": repeated.deletions,
             "undone_deletions": repeated.undeletions,
+            "undone_merges": repeated.separated,
             "accounts_with_changed_holds": repeated.holds,
             "unmerged": repeated.unmerged,
             "due_purges": repeated.due,
@@ -254,6 +255,7 @@ fn details(repeated: &Repeated, paused_until: Option<String>) -> String {
     let counts = [
         ("requests for deletion repeated", repeated.deletions),
         ("deletions undone", repeated.undeletions),
+        ("merges undone", repeated.separated),
         ("accounts whose legal holds have changed", repeated.holds),
         (
             "purges that are due when the node starts (see --pause-purges)",

@@ -72,7 +72,8 @@ pub(super) fn advice(doubt: &Doubt) -> String {
                                once it has erasure.ledger_key_file"
             .into(),
         Doubt::Gaps(_) => "add --ledger PLACE or --key-file FILE if the entries are elsewhere or have another key; a \
-                           cluster that still runs writes lost ones again; if they are lost for good, restore with \
+                           cluster that still runs writes lost ones again; --not-erasures-of CLUSTER leaves out a test \
+                           or a cluster with other people; if they are lost for good, restore with \
                            --accept-missing-erasures --reason TEXT"
             .into(),
         Doubt::Undecided(other) => {

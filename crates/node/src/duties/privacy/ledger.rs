@@ -1,16 +1,17 @@
 //! The leader copies the ledger of erasures out of the cluster, and keeps that copy whole. It also
-//! looks whether the backups still have what was erased.
+//! looks whether the backups still have what was erased, and whether a restore has missed erasures.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use holdfast_accounts::HISTORY_LEVEL;
-use holdfast_backup::{BackupError, Keeper, Ledger, Place, oldest_copy};
+use holdfast_backup::{BackupError, Holdings, Keeper, Keys, Ledger, Place, Predecessor};
 use holdfast_markers::{crash_point, reached};
 use holdfast_storage::engine::View;
-use holdfast_storage::schema::ledger::{self, Stages};
+use holdfast_storage::schema::ledger::{self, Order, Stages};
 use holdfast_storage::schema::realm;
 use tokio::time::Instant;
+use tonic::Status;
 
 use super::{Privacy, Stage, advance};
 use crate::duties::TICK;
@@ -22,7 +23,8 @@ use crate::write::proposal;
 const INTERVAL_S: u64 = 60;
 /// The longest pause after a copy that has failed.
 const RETRY: Duration = Duration::from_secs(10);
-/// The backups are examined once in this many intervals, and whenever more has become clean.
+/// The backups are examined once in this many intervals, and whenever more has become clean or
+/// the ledger was repaired.
 const INTERVALS_PER_LOOK: u32 = 20;
 
 /// Runs while the node does, if there is a place for the ledger.
@@ -36,6 +38,7 @@ pub(crate) async fn keep(privacy: Arc<Privacy>) {
             .map_or(INTERVAL_S, |backup| backup.log_interval_seconds),
     );
     let (mut place, mut keeper, mut pause) = (None, Keeper::default(), interval);
+    let mut predecessor = Predecessor::default();
     // When the ledger was copied last, and the number that was asked for then.
     let mut copied: Option<(Instant, u64)> = None;
     // The same for the backups and the number that was clean.
@@ -51,7 +54,7 @@ pub(crate) async fn keep(privacy: Arc<Privacy>) {
             Ok(Some(_))
         );
         if proposal::leading(&privacy.shard).is_err() || !privacy.has_level() || !is_founded {
-            (copied, keeper) = (None, Keeper::default());
+            (copied, examined, keeper) = (None, None, Keeper::default());
             continue;
         }
         if !is_due(copied, stages.asked, pause) {
@@ -71,8 +74,18 @@ pub(crate) async fn keep(privacy: Arc<Privacy>) {
             interval.min(RETRY)
         };
         report(&privacy, result.as_ref().err());
-        if let (Some(place), Ok(()), Some(_)) = (&place, result, &config.backup)
-            && stages.clean > stages.settled
+        if report_repairs(&mut keeper) {
+            // The place may be another one than at the last look, as after a late mount.
+            examined = None;
+        }
+        let (Some(place), Ok(())) = (&place, result) else {
+            continue;
+        };
+        if let Err(error) = look_back(&privacy, place, &stages, &mut predecessor).await {
+            tracing::warn!(%error, "the ledger of the cluster that this one was restored from cannot be checked");
+        }
+        if config.backup.is_some()
+            && stages.clean > 0
             && is_due(examined, stages.clean, interval * INTERVALS_PER_LOOK)
         {
             examined = Some((Instant::now(), stages.clean));
@@ -114,13 +127,6 @@ async fn copy(privacy: &Privacy, place: &Place, keeper: &mut Keeper) -> Result<(
     let ledger = Ledger::new(place, &shard.node.cluster_id().to_string());
     let copied = keeper.copy(&ledger, &*view, log_clock, key.as_ref()).await;
     drop(view);
-    for (first, last) in keeper.take_repaired() {
-        tracing::warn!(
-            first,
-            last,
-            "entries of the ledger of erasures were lost or damaged, and were written again"
-        );
-    }
     if copied.is_ok() {
         crash_point!("erasure.ledger-stored").await;
     }
@@ -144,24 +150,73 @@ async fn copy(privacy: &Privacy, place: &Place, keeper: &mut Keeper) -> Result<(
     Ok(())
 }
 
-/// Makes the clean erasures final whose orders are older than all that the place has.
-async fn settle(privacy: &Privacy, place: &Place, stages: &Stages) -> Result<(), String> {
-    let cluster_id = privacy.shard.node.cluster_id().to_string();
-    let oldest = oldest_copy(place, &cluster_id)
-        .await
-        .map_err(|error| error.to_string())??;
-    let settled = stages
-        .orders
-        .iter()
-        .rfind(|order| order.number <= stages.clean && order.log_index <= oldest);
-    if let Some(order) = settled {
-        reached!("erasure.final");
-        drop(
-            advance(&privacy.writer, |stages| {
-                stages.settled = stages.settled.max(order.number)
-            })
-            .await,
+/// Logs what the last copy has written again. Returns whether there was any.
+fn report_repairs(keeper: &mut Keeper) -> bool {
+    let repaired = keeper.take_repaired();
+    for (first, last) in &repaired {
+        tracing::warn!(
+            first,
+            last,
+            "entries of the ledger of erasures were lost or damaged, and were written again"
         );
     }
+    !repaired.is_empty()
+}
+
+/// Raises an alarm if the old cluster has gone on erasing after this one was restored from it.
+async fn look_back(
+    privacy: &Privacy,
+    place: &Place,
+    stages: &Stages,
+    predecessor: &mut Predecessor,
+) -> Result<(), BackupError> {
+    let key = privacy
+        .shard
+        .node
+        .config
+        .ledger_key_file()
+        .map(read_key)
+        .transpose()?;
+    let keys = Keys {
+        keys: Vec::from_iter(key),
+        allow_unencrypted: true,
+    };
+    let why = predecessor.with_news(place, stages, &keys).await?.map(|old| {
+        format!(
+            "cluster {old} has erased people, or changed deletions, holds or merges, after this cluster was restored \
+             from it. This cluster lacks those changes. Stop both, and restore a backup of this one with \
+             `--erasures-of {old}`. A copy for tests needs a place of its own instead"
+        )
+    });
+    privacy.note(Stage::Repeated, why);
     Ok(())
+}
+
+/// Makes the clean erasures final whose orders are older than all that the place has. Takes that
+/// back if older data has appeared there.
+async fn settle(privacy: &Privacy, place: &Place, stages: &Stages) -> Result<(), String> {
+    let cluster_id = privacy.shard.node.cluster_id().to_string();
+    let found = Holdings::read(place, &cluster_id)
+        .await
+        .map_err(|error| error.to_string())?;
+    let has_ancestor = found.others.iter().any(|other| stages.ancestors.contains(other));
+    let oldest = if has_ancestor { 0 } else { found.oldest };
+    let clean = stages.orders.iter().filter(|order| order.number <= stages.clean);
+    let (past, open): (Vec<&Order>, Vec<&Order>) = clean.partition(|order| order.log_index <= oldest);
+    let settled = past.last().map_or(0, |order| order.number);
+    let is_contradicted = open.first().is_some_and(|order| order.number <= stages.settled);
+    if is_contradicted {
+        tracing::warn!(
+            "the backup place has data from before erasures that receipts have called final; they no longer do"
+        );
+    } else if settled > stages.settled && found.doubt.is_none() {
+        reached!("erasure.final");
+    } else {
+        let is_waiting = stages.clean > stages.settled;
+        return found.doubt.filter(|_| is_waiting).map_or(Ok(()), Err);
+    }
+    let stored = advance(&privacy.writer, |stages| stages.settled = settled).await;
+    stored
+        .map(drop)
+        .map_err(|failure| Status::from(failure).message().to_owned())
 }

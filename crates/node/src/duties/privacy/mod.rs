@@ -61,6 +61,8 @@ struct Passing {
 /// What the leader works towards.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Stage {
+    /// The erasures of the cluster that this one was restored from.
+    Repeated,
     Recorded,
     Ordered,
     Clean,
@@ -196,8 +198,14 @@ impl Privacy {
                 .chain(self.pass.lock().obstacle.clone())
                 .chain(obstacles.into_values());
             raise(v1::AlarmKind::ErasureLate, all.collect::<Vec<_>>().join("; "));
-        } else if let Some(why) = obstacles.remove(&Stage::Recorded) {
-            raise(v1::AlarmKind::ErasureLate, why);
+        } else {
+            obstacles.retain(|stage, _| *stage <= Stage::Recorded);
+            if !obstacles.is_empty() {
+                raise(
+                    v1::AlarmKind::ErasureLate,
+                    Vec::from_iter(obstacles.into_values()).join("; "),
+                );
+            }
         }
         let stored = self
             .shard

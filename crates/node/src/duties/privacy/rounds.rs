@@ -74,7 +74,8 @@ pub(crate) async fn order(privacy: &Privacy) -> Result<(), Failure> {
     };
     let ordered = advance(&privacy.writer, |stages| {
         if stages.order().number < number {
-            stages.orders.retain(|earlier| earlier.number > stages.settled);
+            // The last final order shows if older backups appear again.
+            stages.orders.retain(|earlier| earlier.number >= stages.settled);
             // Its erasures then become final with those of the next order.
             if stages.orders.len() >= ORDERS_MAX {
                 stages.orders.pop();

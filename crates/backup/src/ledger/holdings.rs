@@ -1,0 +1,71 @@
+//! What a place has that may still contain erased people.
+
+use crate::log_archive::{LOG, LogArchive};
+use crate::{BackupError, Place};
+
+/// The backups and logs in a place, as seen by one cluster.
+#[derive(Debug)]
+pub struct Holdings {
+    /// No readable backup and no log entry of the cluster is from before this log index.
+    pub oldest: u64,
+    /// The other clusters that have backups or logs there.
+    pub others: Vec<String>,
+    /// Why the place may have older data nevertheless.
+    pub doubt: Option<String>,
+}
+
+impl Holdings {
+    /// Examines a place.
+    ///
+    /// # Errors
+    /// If that fails.
+    pub async fn read(place: &Place, cluster_id: &str) -> Result<Self, BackupError> {
+        let mut found = Holdings {
+            oldest: u64::MAX,
+            others: Vec::new(),
+            doubt: None,
+        };
+        for backup in place.list().await? {
+            let what = format!("the backup {}", backup.name);
+            match &backup.manifest {
+                None => found.doubt(format!("{what} is not complete or cannot be read")),
+                Some(manifest) if manifest.cluster_id != cluster_id => {
+                    found.other(&manifest.cluster_id, &what)
+                }
+                Some(manifest) => found.oldest = found.oldest.min(manifest.shard()?.log_index),
+            }
+        }
+        for cluster in place.named(LOG).await? {
+            match LogArchive::new(place, &cluster).files().await?.first() {
+                Some(_) if cluster != cluster_id => found.other(&cluster, &format!("{LOG}{cluster}")),
+                Some(first) => found.oldest = found.oldest.min(first.first.saturating_sub(1)),
+                None => {}
+            }
+        }
+        if place.keeps_versions() {
+            found.doubt("the bucket keeps deleted files as old versions".into());
+        }
+        Ok(found)
+    }
+
+    fn doubt(&mut self, why: String) {
+        self.doubt.get_or_insert(why);
+    }
+
+    fn other(&mut self, cluster: &str, what: &str) {
+        self.others.push(cluster.to_owned());
+        self.doubt(format!(
+            "{what} is of another cluster, and may have the same people"
+        ));
+    }
+}
+
+/// The place has no state and no log entry from before this log index. The inner error says why
+/// that is not known.
+///
+/// # Errors
+/// If the place cannot be examined.
+pub async fn oldest_copy(place: &Place, cluster_id: &str) -> Result<Result<u64, String>, BackupError> {
+    let found = Holdings::read(place, cluster_id).await?;
+    Ok(found.doubt.map_or(Ok(found.oldest), Err))
+}

@@ -1,0 +1,66 @@
+//! Notices erasures that a restore has missed because the old cluster went on.
+
+use holdfast_storage::schema::ledger::Stages;
+use holdfast_types::Erasure;
+
+use super::Ledger;
+use crate::{BackupError, Keys, Place};
+
+/// How far a leader has read the ledger of the cluster that its own was restored from.
+#[derive(Debug, Default)]
+pub struct Predecessor {
+    /// The entries up to this one need no repeating.
+    harmless: u64,
+    has_news: bool,
+}
+
+impl Predecessor {
+    /// The id of that cluster, if its ledger has entries that the restore did not know.
+    ///
+    /// # Errors
+    /// If the place cannot be reached.
+    pub async fn with_news<'s>(
+        &mut self,
+        place: &Place,
+        stages: &'s Stages,
+        keys: &Keys,
+    ) -> Result<Option<&'s str>, BackupError> {
+        let cluster = stages.ancestors.last();
+        // Release 0.3.0 did not note how far its restores had read.
+        let Some((cluster, repeated)) = cluster.and_then(|one| stages.repeated.get_key_value(one)) else {
+            return Ok(None);
+        };
+        self.harmless = self.harmless.max(*repeated);
+        if !self.has_news {
+            self.has_news = self.read(&Ledger::new(place, cluster), keys).await?;
+        }
+        Ok(self.has_news.then_some(cluster))
+    }
+
+    /// Whether there is a new entry that a restore would repeat, or one that cannot be read.
+    async fn read(&mut self, ledger: &Ledger, keys: &Keys) -> Result<bool, BackupError> {
+        let last = match ledger.end().await {
+            Ok(Some(end)) if end.last > self.harmless => end.last,
+            Ok(_) => return Ok(false),
+            // Only the files can tell.
+            Err(BackupError::LedgerGap(_)) => 0,
+            Err(error) => return Err(error),
+        };
+        for file in ledger.archive().files().await? {
+            if file.last <= self.harmless {
+                continue;
+            }
+            let entries = match ledger.read(&file, keys).await {
+                Err(error) if error.trouble().is_some() && !error.is_of_one_backup() => return Err(error),
+                Ok(entries) if file.first <= self.harmless + 1 => entries,
+                _ => return Ok(true),
+            };
+            let mut new = entries.iter().filter(|entry| entry.number > self.harmless);
+            if new.any(|entry| entry.erasure != Erasure::Replaced) {
+                return Ok(true);
+            }
+            self.harmless = file.last;
+        }
+        Ok(self.harmless < last)
+    }
+}
