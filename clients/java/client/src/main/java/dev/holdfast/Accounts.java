@@ -145,7 +145,7 @@ public final class Accounts {
         CreateAccountRequest.newBuilder()
             .setParent(holdfast.realmName())
             .setAccountId(id)
-            .setAccount(draft.account())
+            .setAccount(Differences.creatable(draft.account().build()))
             .build();
     return holdfast
         .start(AccountServiceGrpc.getCreateAccountMethod(), request, false)

@@ -66,7 +66,10 @@ final class Call {
   }
 
   Call start() {
-    Failure refusal = connection.admit(this);
+    Failure refusal = Texts.refusal(request);
+    if (refusal == null) {
+      refusal = connection.admit(this);
+    }
     if (refusal != null) {
       fail(refusal);
       return this;

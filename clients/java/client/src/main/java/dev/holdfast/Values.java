@@ -5,6 +5,7 @@ import com.google.protobuf.Timestamp;
 import dev.holdfast.v1.Account;
 import dev.holdfast.v1.Attribute;
 import dev.holdfast.v1.StringList;
+import java.math.BigDecimal;
 import java.time.Duration;
 import java.time.Instant;
 import java.util.Collection;
@@ -71,6 +72,25 @@ public final class Values {
   /** A time of the protocol. */
   public static Instant instant(Timestamp time) {
     return Instant.ofEpochSecond(time.getSeconds(), time.getNanos());
+  }
+
+  /** Other languages may store a counter as a double, so an equal number of any type will do. */
+  static <T> T as(Class<T> type, Object value) {
+    if (!type.isInstance(value) && value instanceof Number number) {
+      List<Number> others = List.of(number.longValue(), number.intValue(), number.doubleValue());
+      for (Number other : others) {
+        if (type.isInstance(other) && exact(other).compareTo(exact(number)) == 0) {
+          return type.cast(other);
+        }
+      }
+    }
+    return type.cast(value);
+  }
+
+  private static BigDecimal exact(Number number) {
+    return number instanceof Double real
+        ? new BigDecimal(real)
+        : new BigDecimal(number.longValue());
   }
 
   static Duration duration(com.google.protobuf.Duration length) {

@@ -1,0 +1,53 @@
+package dev.holdfast;
+
+import com.google.protobuf.Descriptors.FieldDescriptor;
+import com.google.protobuf.Message;
+import io.grpc.Status.Code;
+import java.util.List;
+import java.util.Map;
+
+/**
+ * Finds text that UTF-8 cannot hold. Protobuf would send half a surrogate pair as a question mark,
+ * and so store another value or name another item.
+ */
+final class Texts {
+  private Texts() {}
+
+  /** Why this request must not be sent, or null. */
+  static Failure refusal(Message request) {
+    String field = brokenField(request);
+    if (field == null) {
+      return null;
+    }
+    String why = "has half a surrogate pair, which is no Unicode text";
+    return new Failure(
+        Code.INVALID_ARGUMENT, "", field + " " + why, Map.of(), Map.of(field, why), null, true);
+  }
+
+  private static String brokenField(Message message) {
+    for (Map.Entry<FieldDescriptor, Object> field : message.getAllFields().entrySet()) {
+      Object all = field.getValue();
+      for (Object value : all instanceof List<?> values ? values : List.of(all)) {
+        if (value instanceof String text && isBroken(text)) {
+          return field.getKey().getName();
+        }
+        String inner = value instanceof Message part ? brokenField(part) : null;
+        if (inner != null) {
+          return field.getKey().getName() + "." + inner;
+        }
+      }
+    }
+    return null;
+  }
+
+  private static boolean isBroken(String text) {
+    for (int at = 0; at < text.length(); ) {
+      int point = text.codePointAt(at);
+      if (point >= Character.MIN_SURROGATE && point <= Character.MAX_SURROGATE) {
+        return true;
+      }
+      at += Character.charCount(point);
+    }
+    return false;
+  }
+}
