@@ -77,8 +77,8 @@ final class Connection {
               all().forEach(Nodes::reconnect);
             }
           },
-          5,
-          5,
+          1,
+          1,
           TimeUnit.SECONDS);
     }
   }

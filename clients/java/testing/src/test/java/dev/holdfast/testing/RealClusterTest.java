@@ -1,5 +1,6 @@
 package dev.holdfast.testing;
 
+import static org.junit.jupiter.api.Assertions.assertDoesNotThrow;
 import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertFalse;
 import static org.junit.jupiter.api.Assertions.assertThrows;
@@ -69,8 +70,17 @@ class RealClusterTest {
                   .connect();
           Holdfast holdfast = settings.tlsCert(cert).tlsKey(key).connect()) {
         assertTrue(caller(holdfast).contains("old.internal"));
-        Files.copy(
-            directory.resolve("new.internal.pem"), cert, StandardCopyOption.REPLACE_EXISTING);
+        try (Warnings warnings = new Warnings()) {
+          Files.copy(
+              directory.resolve("new.internal.pem"), cert, StandardCopyOption.REPLACE_EXISTING);
+          Processes.await(
+              "a warning about the key",
+              () -> {
+                assertCallsAs("old.internal", holdfast);
+                return warnings.contain("is not the key of the certificate");
+              });
+        }
+        assertCallsAs("old.internal", holdfast);
         Files.copy(directory.resolve("new.internal.key"), key, StandardCopyOption.REPLACE_EXISTING);
         Processes.await("the new certificate", () -> caller(holdfast).contains("new.internal"));
 
@@ -96,6 +106,10 @@ class RealClusterTest {
             return error.getMessage().contains(cause);
           }
         });
+  }
+
+  private static void assertCallsAs(String name, Holdfast holdfast) {
+    assertTrue(assertDoesNotThrow(() -> caller(holdfast)).contains(name));
   }
 
   private static String caller(Holdfast holdfast) {
