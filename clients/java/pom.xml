@@ -29,6 +29,10 @@
     <maven.compiler.release>17</maven.compiler.release>
     <grpc.version>1.85.1</grpc.version>
     <protobuf.version>4.36.2</protobuf.version>
+    <!-- Generated and compiled code works only with the same protobuf or a later one. -->
+    <protobuf.oldest>3.25.0</protobuf.oldest>
+    <!-- The first releases of protobuf 4 cannot run the generated code of protobuf 3. -->
+    <protobuf.oldest4>4.28.0</protobuf.oldest4>
     <!-- Tests are short, so they end sooner without the optimizing compiler. -->
     <argLine>-XX:TieredStopAtLevel=1 -XX:+UseSerialGC -Xmx1g</argLine>
   </properties>

@@ -29,4 +29,40 @@
       <scope>runtime</scope>
     </dependency>
   </dependencies>
+
+  <build>
+    <plugins>
+      <plugin>
+        <artifactId>maven-dependency-plugin</artifactId>
+        <executions>
+          <execution>
+            <phase>generate-sources</phase>
+            <goals>
+              <goal>copy</goal>
+              <goal>build-classpath</goal>
+            </goals>
+            <configuration>
+              <artifact>com.google.protobuf:protobuf-java:${protobuf.oldest}</artifact>
+              <outputDirectory>${project.build.directory}/oldest</outputDirectory>
+              <stripVersion>true</stripVersion>
+              <overWriteReleases>true</overWriteReleases>
+              <includeScope>compile</includeScope>
+              <excludeArtifactIds>protobuf-java</excludeArtifactIds>
+              <outputProperty>compile.classpath</outputProperty>
+            </configuration>
+          </execution>
+        </executions>
+      </plugin>
+      <plugin>
+        <artifactId>maven-compiler-plugin</artifactId>
+        <configuration>
+          <!-- Applications get the newest protobuf by default, but may choose the oldest. -->
+          <compilerArgs combine.children="append">
+            <arg>-classpath</arg>
+            <arg>${project.build.directory}/oldest/protobuf-java.jar${path.separator}${compile.classpath}</arg>
+          </compilerArgs>
+        </configuration>
+      </plugin>
+    </plugins>
+  </build>
 </project>

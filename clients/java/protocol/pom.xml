@@ -9,6 +9,11 @@
   <artifactId>holdfast-protocol</artifactId>
   <description>The messages and gRPC stubs of Holdfast, generated from the protocol files</description>
 
+  <properties>
+    <!-- The classes must link against release 3.25. This one has its security fixes. -->
+    <protobuf.version>3.25.9</protobuf.version>
+  </properties>
+
   <dependencies>
     <dependency>
       <groupId>com.google.protobuf</groupId>
@@ -38,7 +43,7 @@
           </execution>
         </executions>
         <configuration>
-          <protocVersion>${protobuf.version}</protocVersion>
+          <protocVersion>${protobuf.oldest}</protocVersion>
           <sourceDirectories>
             <sourceDirectory>${project.basedir}/../../../proto</sourceDirectory>
           </sourceDirectories>

@@ -1,6 +1,9 @@
 package dev.holdfast;
 
+import com.google.protobuf.DescriptorProtos.MethodOptions;
+import com.google.protobuf.DescriptorProtos.ServiceOptions;
 import com.google.protobuf.Descriptors;
+import com.google.protobuf.ExtensionLite;
 import com.google.protobuf.Message;
 import dev.holdfast.v1.MethodRules;
 import dev.holdfast.v1.MethodRules.Effect;
@@ -27,6 +30,12 @@ record Rules(
     Duration timeout,
     Duration attemptTimeout) {
 
+  // Some releases of protobuf, such as 4.31, lack the overloads that take the generated type.
+  private static final ExtensionLite<MethodOptions, MethodRules> METHOD_RULES =
+      MethodRulesOuterClass.methodRules;
+  private static final ExtensionLite<ServiceOptions, ServiceRules> SERVICE_RULES =
+      MethodRulesOuterClass.serviceRules;
+
   private static final Map<String, Rules> KNOWN = new ConcurrentHashMap<>();
 
   static Rules of(MethodDescriptor<? extends Message, ? extends Message> method) {
@@ -40,18 +49,14 @@ record Rules(
   @SuppressWarnings("unchecked") // The public methods tie requests and responses to their method.
   private static Rules read(MethodDescriptor<?, ?> method) {
     if (!(method.getSchemaDescriptor() instanceof ProtoMethodDescriptorSupplier schema)
-        || !schema
-            .getMethodDescriptor()
-            .getOptions()
-            .hasExtension(MethodRulesOuterClass.methodRules)
+        || !schema.getMethodDescriptor().getOptions().hasExtension(METHOD_RULES)
         || !method.getType().clientSendsOneMessage()) {
       throw new IllegalArgumentException(
           method.getFullMethodName() + " is no method of Holdfast with a single request");
     }
     Descriptors.MethodDescriptor described = schema.getMethodDescriptor();
-    MethodRules rules = described.getOptions().getExtension(MethodRulesOuterClass.methodRules);
-    ServiceRules service =
-        described.getService().getOptions().getExtension(MethodRulesOuterClass.serviceRules);
+    MethodRules rules = described.getOptions().getExtension(METHOD_RULES);
+    ServiceRules service = described.getService().getOptions().getExtension(SERVICE_RULES);
     // The deadline of a stream is that of its whole life. The client limits only its opening.
     long seconds = described.isServerStreaming() ? 0 : rules.getDeadlineS();
     boolean repeats =
