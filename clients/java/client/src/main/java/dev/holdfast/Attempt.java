@@ -21,6 +21,8 @@ final class Attempt extends ClientCall.Listener<Message> {
       Metadata.Key.of("holdfast-leader", Metadata.ASCII_STRING_MARSHALLER);
   private static final Metadata.Key<String> CALLER =
       Metadata.Key.of("holdfast-caller", Metadata.ASCII_STRING_MARSHALLER);
+  private static final Metadata.Key<String> TRACEPARENT =
+      Metadata.Key.of("traceparent", Metadata.ASCII_STRING_MARSHALLER);
 
   /** A message, a failure, or neither at the end of a stream. */
   record Event(Message message, Failure failure) {}
@@ -44,7 +46,7 @@ final class Attempt extends ClientCall.Listener<Message> {
   final CompletableFuture<Event> first = awaited;
 
   /** Sends the request. The limit applies until the first event. */
-  Attempt(Connection connection, Rules rules, Message request, long limitNs) {
+  Attempt(Connection connection, Rules rules, Message request, String trace, long limitNs) {
     this.connection = connection;
     nodes = connection.nodesFor(rules);
     visit = connection.visit(rules);
@@ -57,6 +59,9 @@ final class Attempt extends ClientCall.Listener<Message> {
     Metadata headers = new Metadata();
     if (!connection.caller.isEmpty()) {
       headers.put(CALLER, connection.caller);
+    }
+    if (!trace.isEmpty()) {
+      headers.put(TRACEPARENT, trace);
     }
     // A batch serves many callers, so it must not end with the gRPC context of one of them.
     Context outer = Context.ROOT.attach();
@@ -74,6 +79,10 @@ final class Attempt extends ClientCall.Listener<Message> {
     }
   }
 
+  String address() {
+    return target.address();
+  }
+
   /** The next event of a stream. The one before it must have arrived. */
   CompletableFuture<Event> next(long limitNs) {
     CompletableFuture<Event> next = new CompletableFuture<>();
@@ -88,10 +97,10 @@ final class Attempt extends ClientCall.Listener<Message> {
     return next;
   }
 
-  /** Ends a stream that is no longer needed. That is not the node's fault. */
+  /** Ends an attempt that is no longer needed. That is not the node's fault. */
   void abandon() {
     abandoned = true;
-    call.cancel("the stream was closed", null);
+    call.cancel("the caller has given up", null);
   }
 
   /** Notes that this node is the leader. */

@@ -25,6 +25,9 @@ final class Call {
           "ITEM_NOT_FOUND",
           "CREDENTIAL_NOT_FOUND");
 
+  private static final Failure CANCELLED =
+      Failure.local(Code.CANCELLED, "the read was interrupted or cancelled");
+
   /** An attempt with less time would only make the outcome less certain. */
   private static final long ATTEMPT_NS_MIN = TimeUnit.MILLISECONDS.toNanos(20);
 
@@ -36,27 +39,36 @@ final class Call {
 
   final CompletableFuture<Message> result = new CompletableFuture<>();
 
-  /** For a stream: the attempt that has delivered the first message. */
+  /** The latest attempt without a batch. For a stream, it has delivered the first message. */
   volatile Attempt opened;
 
   private final Connection connection;
   private final RequestIds ids = new RequestIds();
   private final Duration timeout;
+  private final String trace;
   private final long deadlineNs;
   private volatile boolean alone;
-  private int attempts;
+
+  /** The address of the latest attempt, or empty. */
+  private volatile String node = "";
+
+  private volatile long boardedNs;
+  private volatile int attempts;
   private boolean inFlight;
   private boolean mayHaveEffect;
   private boolean ended;
   private Failure lastFailure;
 
-  Call(Connection connection, Rules rules, Message request, Duration timeout, boolean mayBeAbsent) {
+  Call(Connection connection, Rules rules, Message request, Options options, boolean mayBeAbsent) {
     this.connection = connection;
     this.rules = rules;
     this.request = rules.effect() == Effect.EFFECT_ONCE ? ids.complete(request) : request;
-    this.timeout = timeout == null ? rules.timeout() : timeout;
+    timeout = options.timeout() == null ? rules.timeout() : options.timeout();
+    trace = options.trace() == null ? connection.hooks.trace() : options.trace();
+    // A batch has one header for all its calls, so it would break a trace that is recorded.
+    alone = Hooks.isSampled(trace);
     this.mayBeAbsent = mayBeAbsent;
-    deadlineNs = System.nanoTime() + this.timeout.toNanos();
+    deadlineNs = System.nanoTime() + timeout.toNanos();
   }
 
   /** Exponential backoff with full jitter, from 25 ms to a second. */
@@ -88,18 +100,52 @@ final class Call {
   /** Begins an attempt. Returns false if the call has ended, and must no longer be sent. */
   synchronized boolean board() {
     inFlight = !ended;
+    boardedNs = System.nanoTime();
     return inFlight;
   }
 
   /** Sends a boarded call without a batch. */
   CompletableFuture<Attempt.Event> send() {
-    return connection.attempt(rules, request, limitNs(), attempt -> opened = attempt);
+    return connection.attempt(
+        rules,
+        request,
+        trace,
+        limitNs(),
+        attempt -> {
+          opened = attempt;
+          sentWith(attempt);
+        });
+  }
+
+  void sentWith(Attempt attempt) {
+    node = attempt.address();
+  }
+
+  /** Ends a read whose result is no longer needed. A batch goes on for its other calls. */
+  void cancel() {
+    if (!result.isDone()) {
+      fail(CANCELLED);
+      Attempt attempt = opened;
+      if (attempt != null) {
+        attempt.abandon();
+      }
+    }
   }
 
   /** Takes the result of an attempt. */
   void land(Attempt.Event event) {
-    if (event.failure() != null) {
-      failed(event.failure());
+    Failure failure = event.failure();
+    connection.hooks.report(
+        () ->
+            new AttemptReport(
+                rules.method().getFullMethodName(),
+                node,
+                attempts + 1,
+                Duration.ofNanos(System.nanoTime() - boardedNs),
+                failure == null ? Code.OK : failure.code(),
+                failure == null ? "" : failure.reason()));
+    if (failure != null) {
+      failed(failure);
     } else if (end()) {
       result.complete(event.message());
     } else if (rules.isStream()) {
@@ -179,7 +225,7 @@ final class Call {
             : Failure.local(
                 Code.DEADLINE_EXCEEDED,
                 "no response from "
-                    + connection.nodesFor(rules)
+                    + (node.isEmpty() ? connection.nodesFor(rules) : node)
                     + " within "
                     + timeout.toMillis()
                     + " ms"));

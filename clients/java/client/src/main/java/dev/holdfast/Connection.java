@@ -21,11 +21,10 @@ import java.util.function.Consumer;
 
 /** What all views of a client share: the nodes, the batches, the timer and the limit of calls. */
 final class Connection {
-  static final Failure CLOSED = Failure.local(Code.FAILED_PRECONDITION, "the client is closed");
-
-  private static final Duration LIST_TIMEOUT = Duration.ofSeconds(5);
+  private static final Options LISTING = new Options(Duration.ofSeconds(5), "");
 
   final String caller;
+  final Hooks hooks;
   final Gatherer gatherer;
 
   private final Nodes clients;
@@ -43,6 +42,7 @@ final class Connection {
   private final CompletableFuture<Void> listed = new CompletableFuture<>();
 
   private final int callsMax;
+  private final Duration closeTimeout;
   private final Set<Call> calls = new HashSet<>();
   private final ScheduledThreadPoolExecutor timer;
   private boolean closed;
@@ -59,6 +59,8 @@ final class Connection {
     boolean located = !settings.zone.isEmpty() || !settings.region.isEmpty();
     nearby = located ? new Nearby(settings.zone, settings.region) : null;
     caller = settings.caller;
+    hooks = new Hooks(settings);
+    closeTimeout = settings.closeTimeout;
     callsMax = settings.callsMax;
     gatherer = new Gatherer(this, settings.gather);
     timer =
@@ -120,7 +122,7 @@ final class Connection {
               + (nodes == chosen ? " needs exactly one admin endpoint" : " needs admin endpoints"));
     }
     if (closed) {
-      return CLOSED;
+      return Failure.CLOSED;
     }
     if (calls.size() >= callsMax) {
       return Failure.local(
@@ -132,17 +134,23 @@ final class Connection {
 
   synchronized void release(Call call) {
     calls.remove(call);
+    if (closed) {
+      notifyAll();
+    }
   }
 
   /** Sends a request once. The future has the first event, and never fails. */
   CompletableFuture<Attempt.Event> attempt(
-      Rules rules, Message request, long limitNs, Consumer<Attempt> begun) {
+      Rules rules, Message request, String trace, long limitNs, Consumer<Attempt> begun) {
     try {
-      Attempt attempt = new Attempt(this, rules, request, limitNs);
+      Attempt attempt = new Attempt(this, rules, request, trace, limitNs);
       begun.accept(attempt);
       return attempt.first;
     } catch (IllegalStateException | IllegalArgumentException noChannel) {
-      Failure failure = Failure.local(Code.FAILED_PRECONDITION, noChannel.getMessage());
+      Failure failure =
+          isClosed()
+              ? Failure.CLOSED
+              : Failure.local(Code.FAILED_PRECONDITION, noChannel.getMessage());
       return CompletableFuture.completedFuture(new Attempt.Event(null, failure));
     }
   }
@@ -156,15 +164,33 @@ final class Connection {
     }
   }
 
+  /** Refuses new calls, lets those in progress finish for a while, and ends the others. */
   void close() {
     List<Call> unfinished;
     synchronized (this) {
       closed = true;
+      long endNs = System.nanoTime() + closeTimeout.toNanos();
+      try {
+        while (calls.stream().anyMatch(Connection::delaysClose) && endNs - System.nanoTime() > 0) {
+          TimeUnit.NANOSECONDS.timedWait(this, endNs - System.nanoTime());
+        }
+      } catch (InterruptedException interrupted) {
+        Thread.currentThread().interrupt();
+      }
       unfinished = List.copyOf(calls);
     }
-    unfinished.forEach(call -> call.fail(CLOSED));
+    unfinished.forEach(call -> call.fail(Failure.CLOSED));
     all().forEach(Nodes::close);
     timer.shutdownNow();
+  }
+
+  private synchronized boolean isClosed() {
+    return closed;
+  }
+
+  /** A closed client has no use for a new stream, or for the list of nodes. */
+  private static boolean delaysClose(Call call) {
+    return !call.rules.isStream() && !(call.request instanceof ListNodesRequest);
   }
 
   private boolean staysNear(Rules rules) {
@@ -174,7 +200,7 @@ final class Connection {
   /** After a failure, such as that of an older node without the method, the earlier list stays. */
   private void listNodes() {
     Rules rules = Rules.of(NodeServiceGrpc.getListNodesMethod());
-    new Call(this, rules, ListNodesRequest.getDefaultInstance(), LIST_TIMEOUT, false)
+    new Call(this, rules, ListNodesRequest.getDefaultInstance(), LISTING, false)
         .start()
         .result
         .whenComplete(

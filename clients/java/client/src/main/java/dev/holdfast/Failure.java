@@ -42,6 +42,16 @@ record Failure(
   private static final Set<Code> BEFORE_HANDLER =
       EnumSet.of(Code.UNIMPLEMENTED, Code.UNAUTHENTICATED, Code.PERMISSION_DENIED);
 
+  static final Failure CLOSED =
+      new Failure(
+          Code.UNAVAILABLE,
+          "CLIENT_CLOSED",
+          "the client is closed",
+          Map.of(),
+          Map.of(),
+          null,
+          true);
+
   /** A failure that the client itself has detected. */
   static Failure local(Code code, String message) {
     return new Failure(code, "", message, Map.of(), Map.of(), null, true);
@@ -100,6 +110,7 @@ record Failure(
       return concernsOneNode() || code == Code.RESOURCE_EXHAUSTED;
     }
     return !reason.equals("REQUEST_ID_EXPIRED")
+        && !reason.equals(CLOSED.reason)
         && (code == Code.UNAVAILABLE
             || code == Code.DEADLINE_EXCEEDED
             || !noEffect

@@ -98,8 +98,9 @@ final class Gatherer {
                   key.batch().rules(),
                   key.batch()
                       .combine(key.parent(), calls.stream().map(call -> call.request).toList()),
+                  "",
                   calls.stream().mapToLong(Call::limitNs).max().orElseThrow(),
-                  attempt -> {});
+                  attempt -> calls.forEach(call -> call.sentWith(attempt)));
       if (!flight.isDone()) {
         flight.thenAccept(
             event -> {

@@ -12,9 +12,7 @@ import java.util.List;
 import java.util.Objects;
 import java.util.Optional;
 import java.util.concurrent.CompletableFuture;
-import java.util.concurrent.CompletionException;
 import java.util.concurrent.Executor;
-import java.util.concurrent.ForkJoinPool;
 import java.util.function.Function;
 import java.util.stream.Stream;
 
@@ -25,26 +23,18 @@ import java.util.stream.Stream;
  * method of the API. All calls get request IDs, follow the leader, and are retried until their
  * timeout. They fail with a {@link HoldfastException}.
  *
- * <p>Neither an interrupt nor cancelling a future ends a call, because its outcome would then be
- * unknown. Use {@link #withTimeout} to limit a wait.
+ * <p>An interrupt, or cancelling the future, ends a read. Neither ends a change, because its
+ * outcome would then be unknown. Use {@link #withTimeout} to limit that wait.
  */
 public final class Holdfast implements AutoCloseable {
-  /** Runs the application's callbacks, which would stop all calls if they blocked the network. */
-  static final Executor CALLBACKS =
-      new ForkJoinPool(
-          Math.max(2, Runtime.getRuntime().availableProcessors()),
-          ForkJoinPool.defaultForkJoinWorkerThreadFactory,
-          null,
-          true);
-
   private final Connection connection;
   private final String realm;
-  private final Duration timeout;
+  private final Options options;
 
-  Holdfast(Connection connection, String realm, Duration timeout) {
+  Holdfast(Connection connection, String realm, Options options) {
     this.connection = connection;
     this.realm = realm;
-    this.timeout = timeout;
+    this.options = options;
   }
 
   /** A client with the settings of the environment. See {@link Settings} for other ways. */
@@ -54,12 +44,12 @@ public final class Holdfast implements AutoCloseable {
 
   /** The same client with another timeout. Closing either closes both. */
   public Holdfast withTimeout(Duration limit) {
-    return new Holdfast(connection, realm, Settings.positive(limit));
+    return new Holdfast(connection, realm, new Options(Settings.positive(limit), options.trace()));
   }
 
   /** The same client in another realm. Closing either closes both. */
   public Holdfast inRealm(String id) {
-    return new Holdfast(connection, Settings.segment("realm", id), timeout);
+    return new Holdfast(connection, Settings.segment("realm", id), options);
   }
 
   /** The realm as requests name it, such as {@code realms/default}. */
@@ -87,19 +77,19 @@ public final class Holdfast implements AutoCloseable {
    * An empty {@code request_id} is filled in.
    */
   public <Q extends Message, R extends Message> R call(MethodDescriptor<Q, R> method, Q request) {
-    return await(start(method, request, false));
+    return start(method, request, false).await();
   }
 
   /** As {@link #call}, without blocking. */
   public <Q extends Message, R extends Message> CompletableFuture<R> callAsync(
       MethodDescriptor<Q, R> method, Q request) {
-    return handOver(start(method, request, false));
+    return start(method, request, false).handOver();
   }
 
   /** As {@link #call}, but empty if the account, identifier, credential or item does not exist. */
   public <Q extends Message, R extends Message> Optional<R> find(
       MethodDescriptor<Q, R> method, Q request) {
-    return Optional.ofNullable(await(start(method, request, true)));
+    return Optional.ofNullable(start(method, request, true).await());
   }
 
   /**
@@ -132,7 +122,7 @@ public final class Holdfast implements AutoCloseable {
     if (!rules.isStream() || rules.effect() != Effect.EFFECT_READ) {
       throw new IllegalArgumentException(method.getBareMethodName() + " reads no stream");
     }
-    return new Responses<R>(connection, rules, request, timeout).open();
+    return new Responses<R>(connection, rules, request, inThisTrace().options).open();
   }
 
   /**
@@ -148,57 +138,46 @@ public final class Holdfast implements AutoCloseable {
     return stream(ChangeServiceGrpc.getWatchAccountsMethod(), whole);
   }
 
-  /** Closes the connections. Calls in progress fail, and changes may have an unknown outcome. */
+  /**
+   * Refuses new calls, waits {@linkplain Settings#closeTimeout a while} for those in progress, and
+   * closes the connections. A change that is still in progress then may have an unknown outcome.
+   */
   @Override
   public void close() {
     connection.close();
   }
 
-  /** Begins a call. The future completes on a thread that must not be blocked. */
+  /** Begins a call. If {@code mayBeAbsent}, the result is null for a thing that does not exist. */
   @SuppressWarnings("unchecked") // The method's marshaller makes responses of this type.
-  <Q extends Message, R extends Message> CompletableFuture<R> start(
+  <Q extends Message, R extends Message> Pending<R> start(
       MethodDescriptor<Q, R> method, Q request, boolean mayBeAbsent) {
     Rules rules = Rules.of(method);
     if (rules.isStream()) {
       throw new IllegalArgumentException(method.getBareMethodName() + " needs Holdfast.stream");
     }
-    Call call = new Call(connection, rules, request, timeout, mayBeAbsent);
-    return (CompletableFuture<R>) call.start().result;
+    Call call = new Call(connection, rules, request, options, mayBeAbsent).start();
+    Call read = rules.effect() == Effect.EFFECT_READ ? call : null;
+    return new Pending<>((CompletableFuture<R>) call.result, read, connection.hooks);
+  }
+
+  /** A result that no single call produces. */
+  <T> Pending<T> pending(CompletableFuture<T> result) {
+    return new Pending<>(result, null, connection.hooks);
+  }
+
+  Executor callbacks() {
+    return connection.hooks.callbacks();
   }
 
   /** When work that consists of several calls has to end. */
   long deadlineNs() {
-    return System.nanoTime() + (timeout == null ? Duration.ofSeconds(10) : timeout).toNanos();
+    return System.nanoTime()
+        + Objects.requireNonNullElse(options.timeout(), Duration.ofSeconds(10)).toNanos();
   }
 
-  static <T> T await(CompletableFuture<T> future) {
-    try {
-      return future.join();
-    } catch (CompletionException wrapped) {
-      if (wrapped.getCause() instanceof HoldfastException error) {
-        // The stack of the network thread would not show which call has failed.
-        error.fillInStackTrace();
-        throw error;
-      }
-      throw wrapped;
-    }
-  }
-
-  static <T> CompletableFuture<T> handOver(CompletableFuture<T> future) {
-    CompletableFuture<T> handed = new CompletableFuture<>();
-    future.whenCompleteAsync(
-        (value, error) -> {
-          if (error == null) {
-            handed.complete(value);
-          } else {
-            handed.completeExceptionally(unwrap(error));
-          }
-        },
-        CALLBACKS);
-    return handed;
-  }
-
-  static Throwable unwrap(Throwable error) {
-    return error instanceof CompletionException ? error.getCause() : error;
+  /** The view for work whose later calls begin on other threads. */
+  Holdfast inThisTrace() {
+    Options traced = new Options(options.timeout(), connection.hooks.trace());
+    return new Holdfast(connection, realm, traced);
   }
 }

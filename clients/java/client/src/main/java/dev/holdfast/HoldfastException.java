@@ -52,7 +52,10 @@ public sealed class HoldfastException extends RuntimeException {
     return code;
   }
 
-  /** A reason of errors.proto, such as {@code ETAG_MISMATCH}. Empty if no node has answered. */
+  /**
+   * A reason of errors.proto, such as {@code ETAG_MISMATCH}, or {@code CLIENT_CLOSED}. Otherwise it
+   * is empty if no node has answered.
+   */
   public String reason() {
     return reason;
   }
@@ -137,7 +140,7 @@ public sealed class HoldfastException extends RuntimeException {
     }
   }
 
-  /** The cluster could not be reached or had no room, or the client has too many calls. */
+  /** The cluster could not be reached or had no room, or the client is full or closed. */
   public static final class Unavailable extends HoldfastException {
     private static final long serialVersionUID = 1;
 

@@ -1,11 +1,7 @@
 package dev.holdfast;
 
-import static dev.holdfast.Holdfast.await;
-import static dev.holdfast.Holdfast.handOver;
-
 import com.google.protobuf.ByteString;
 import dev.holdfast.v1.GetItemRequest;
-import dev.holdfast.v1.GetItemResponse;
 import dev.holdfast.v1.IncrementItemRequest;
 import dev.holdfast.v1.IncrementItemResponse;
 import dev.holdfast.v1.ItemServiceGrpc;
@@ -13,7 +9,6 @@ import dev.holdfast.v1.ItemWrite;
 import dev.holdfast.v1.ListItemsRequest;
 import dev.holdfast.v1.ListItemsResponse;
 import dev.holdfast.v1.TakeItemRequest;
-import dev.holdfast.v1.TakeItemResponse;
 import dev.holdfast.v1.TransactRequest;
 import dev.holdfast.v1.TransactResponse;
 import java.time.Duration;
@@ -47,62 +42,62 @@ public final class Items {
 
   /** The item. Empty if it or its account does not exist. */
   public Optional<Item> get(String accountId, String key) {
-    return await(getting(accountId, key));
+    return getting(accountId, key).await();
   }
 
   /** As {@link #get}, without blocking. */
   public CompletableFuture<Optional<Item>> getAsync(String accountId, String key) {
-    return handOver(getting(accountId, key));
+    return getting(accountId, key).handOver();
   }
 
   /** Stores a JSON text, and returns the item's etag. */
   public String put(String accountId, String key, String json) {
-    return await(writing(accountId, value(key).setJson(json)));
+    return writing(accountId, value(key).setJson(json)).await();
   }
 
   /** Stores bytes, and returns the item's etag. */
   public String put(String accountId, String key, byte[] data) {
-    return await(writing(accountId, value(key).setData(ByteString.copyFrom(data))));
+    return writing(accountId, value(key).setData(ByteString.copyFrom(data))).await();
   }
 
   /** As {@link #put(String, String, String)}, without blocking. */
   public CompletableFuture<String> putAsync(String accountId, String key, String json) {
-    return handOver(writing(accountId, value(key).setJson(json)));
+    return writing(accountId, value(key).setJson(json)).handOver();
   }
 
   /** As {@link #put(String, String, byte[])}, without blocking. */
   public CompletableFuture<String> putAsync(String accountId, String key, byte[] data) {
-    return handOver(writing(accountId, value(key).setData(ByteString.copyFrom(data))));
+    return writing(accountId, value(key).setData(ByteString.copyFrom(data))).handOver();
   }
 
   /** Deletes the item, if it exists. */
   public void delete(String accountId, String key) {
-    await(deleting(accountId, key));
+    deleting(accountId, key).await();
   }
 
   /** As {@link #delete}, without blocking. */
   public CompletableFuture<Void> deleteAsync(String accountId, String key) {
-    return handOver(deleting(accountId, key));
+    return deleting(accountId, key).handOver();
   }
 
   /** Returns the item and deletes it, so that only one caller gets it. */
   public Optional<Item> take(String accountId, String key) {
-    return await(taking(accountId, key));
+    return taking(accountId, key).await();
   }
 
   /** As {@link #take}, without blocking. */
   public CompletableFuture<Optional<Item>> takeAsync(String accountId, String key) {
-    return handOver(taking(accountId, key));
+    return taking(accountId, key).handOver();
   }
 
   /** Adds to a counter, and returns its new value. An absent item counts as 0. */
   public long increment(String accountId, String key, long delta) {
-    return await(incrementing(accountId, key, delta));
+    return incrementing(accountId, key, delta).await();
   }
 
   /** As {@link #increment}, without blocking. */
   public CompletableFuture<Long> incrementAsync(String accountId, String key, long delta) {
-    return handOver(incrementing(accountId, key, delta));
+    return incrementing(accountId, key, delta).handOver();
   }
 
   /** The items of an account whose keys have this prefix, sorted by key. */
@@ -118,46 +113,44 @@ public final class Items {
         .map(Item::new);
   }
 
-  private CompletableFuture<Optional<Item>> getting(String accountId, String key) {
+  private Pending<Optional<Item>> getting(String accountId, String key) {
     var request = GetItemRequest.newBuilder().setName(name(accountId, key)).build();
     return holdfast
         .start(ItemServiceGrpc.getGetItemMethod(), request, true)
-        .thenApply(
-            found -> Optional.ofNullable(found).map(GetItemResponse::getItem).map(Item::new));
+        .mapFound(found -> new Item(found.getItem()));
   }
 
-  private CompletableFuture<Optional<Item>> taking(String accountId, String key) {
+  private Pending<Optional<Item>> taking(String accountId, String key) {
     var request = TakeItemRequest.newBuilder().setName(name(accountId, key)).build();
     return holdfast
         .start(ItemServiceGrpc.getTakeItemMethod(), request, true)
-        .thenApply(
-            found -> Optional.ofNullable(found).map(TakeItemResponse::getItem).map(Item::new));
+        .mapFound(found -> new Item(found.getItem()));
   }
 
-  private CompletableFuture<Long> incrementing(String accountId, String key, long delta) {
+  private Pending<Long> incrementing(String accountId, String key, long delta) {
     var request = IncrementItemRequest.newBuilder().setName(name(accountId, key)).setDelta(delta);
     if (ttl != null) {
       request.setTtl(Values.duration(ttl));
     }
     return holdfast
         .start(ItemServiceGrpc.getIncrementItemMethod(), request.build(), false)
-        .thenApply(IncrementItemResponse::getValue);
+        .map(IncrementItemResponse::getValue);
   }
 
-  private CompletableFuture<Void> deleting(String accountId, String key) {
+  private Pending<Void> deleting(String accountId, String key) {
     return writing(accountId, ItemWrite.newBuilder().setKey(key).setDelete(true))
-        .thenAccept(etag -> {});
+        .map(etag -> null);
   }
 
   /** Writes are transactions, because only those can be gathered into batches. */
-  private CompletableFuture<String> writing(String accountId, ItemWrite.Builder write) {
+  private Pending<String> writing(String accountId, ItemWrite.Builder write) {
     var request =
         TransactRequest.newBuilder()
             .setName(holdfast.accountName(accountId))
             .addWrites(write.setCollection(collection));
     return holdfast
         .start(ItemServiceGrpc.getTransactMethod(), request.build(), false)
-        .thenApply(TransactResponse::getItemEtag);
+        .map(TransactResponse::getItemEtag);
   }
 
   private ItemWrite.Builder value(String key) {

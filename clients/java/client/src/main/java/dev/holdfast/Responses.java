@@ -3,7 +3,6 @@ package dev.holdfast;
 import com.google.protobuf.Message;
 import dev.holdfast.v1.WatchAccountsRequest;
 import dev.holdfast.v1.WatchAccountsResponse;
-import java.time.Duration;
 import java.util.Optional;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.ExecutionException;
@@ -29,7 +28,7 @@ public final class Responses<R extends Message> implements AutoCloseable {
 
   private final Connection connection;
   private final Rules rules;
-  private final Duration timeout;
+  private final Options options;
   private final boolean resumes;
   private volatile Message request;
   private volatile Attempt attempt;
@@ -41,11 +40,11 @@ public final class Responses<R extends Message> implements AutoCloseable {
 
   private CompletableFuture<Optional<R>> requested;
 
-  Responses(Connection connection, Rules rules, Message request, Duration timeout) {
+  Responses(Connection connection, Rules rules, Message request, Options options) {
     this.connection = connection;
     this.rules = rules;
     this.request = request;
-    this.timeout = timeout;
+    this.options = options;
     resumes = request instanceof WatchAccountsRequest;
   }
 
@@ -55,7 +54,7 @@ public final class Responses<R extends Message> implements AutoCloseable {
     try {
       return next.get();
     } catch (ExecutionException failed) {
-      return Holdfast.await(next);
+      return new Pending<>(next, null, connection.hooks).await();
     } catch (InterruptedException interrupted) {
       synchronized (this) {
         pending = next;
@@ -66,7 +65,7 @@ public final class Responses<R extends Message> implements AutoCloseable {
 
   /** As {@link #next}, without blocking. Ask again only after the future has completed. */
   public CompletableFuture<Optional<R>> nextAsync() {
-    return Holdfast.handOver(take());
+    return new Pending<>(take(), null, connection.hooks).handOver();
   }
 
   @Override
@@ -81,7 +80,7 @@ public final class Responses<R extends Message> implements AutoCloseable {
   /** Reads the first message. It has a cursor, so no later change is missed. */
   Responses<R> open() {
     CompletableFuture<Optional<R>> first = read();
-    Holdfast.await(first);
+    new Pending<>(first, null, connection.hooks).await();
     synchronized (this) {
       pending = first;
     }
@@ -103,7 +102,7 @@ public final class Responses<R extends Message> implements AutoCloseable {
       return CompletableFuture.completedFuture(Optional.empty());
     }
     if (current == null) {
-      Call call = new Call(connection, rules, request, timeout, false).start();
+      Call call = new Call(connection, rules, request, options, false).start();
       return call.result.thenApply(
           first -> {
             attempt = call.opened;

@@ -5,7 +5,9 @@ import java.time.Duration;
 import java.util.Arrays;
 import java.util.List;
 import java.util.Map;
+import java.util.concurrent.Executor;
 import java.util.function.Consumer;
+import java.util.function.Supplier;
 import java.util.regex.Matcher;
 import java.util.regex.Pattern;
 
@@ -28,6 +30,10 @@ public final class Settings {
   String tlsServerName;
   int callsMax = 10_000;
   boolean gather = true;
+  Duration closeTimeout = Duration.ofSeconds(5);
+  Executor executor;
+  Supplier<String> traceparent;
+  Consumer<AttemptReport> onAttempt;
 
   /** Settings without endpoints, for the realm {@code default}. */
   public Settings() {}
@@ -139,6 +145,36 @@ public final class Settings {
     return this;
   }
 
+  /** How long {@link Holdfast#close} waits for calls in progress. Default: 5 seconds. */
+  public Settings closeTimeout(Duration limit) {
+    closeTimeout = limit.isZero() ? limit : positive(limit);
+    return this;
+  }
+
+  /**
+   * Completes futures, and runs the edits of asynchronous updates. It must use threads of its own,
+   * because network threads submit the work. By default, threads are added while all are busy.
+   */
+  public Settings executor(Executor callbacks) {
+    executor = callbacks;
+    return this;
+  }
+
+  /**
+   * Returns the W3C {@code traceparent} of the current span, or null. It runs on the thread that
+   * makes a call. A call whose trace is sampled does not join a batch.
+   */
+  public Settings traceparent(Supplier<String> current) {
+    traceparent = current;
+    return this;
+  }
+
+  /** Gets a report of each attempt. It runs on a network thread, and must not block. */
+  public Settings onAttempt(Consumer<AttemptReport> listener) {
+    onAttempt = listener;
+    return this;
+  }
+
   /**
    * Makes a client, which connects at its first call.
    *
@@ -149,7 +185,7 @@ public final class Settings {
       throw new IllegalArgumentException(
           "there are no endpoints: set HOLDFAST_ENDPOINTS, or call Settings.endpoints");
     }
-    return new Holdfast(new Connection(this), realm, timeout);
+    return new Holdfast(new Connection(this), realm, new Options(timeout, null));
   }
 
   static Duration positive(Duration limit) {

@@ -2,6 +2,7 @@ package dev.holdfast.kafka;
 
 import dev.holdfast.Holdfast;
 import dev.holdfast.Settings;
+import java.time.Duration;
 import java.util.HashMap;
 import java.util.Locale;
 import java.util.Map;
@@ -124,7 +125,8 @@ final class Options extends AbstractConfig {
                 variables.put(
                     name.toUpperCase(Locale.ROOT).replace('.', '_'), Objects.toString(value, "")));
     try {
-      return Settings.from(variables).caller(caller).connect();
+      // Connect gives a task only a few seconds to stop, and the next one acknowledges again.
+      return Settings.from(variables).caller(caller).closeTimeout(Duration.ZERO).connect();
     } catch (IllegalArgumentException invalid) {
       throw new ConfigException(invalid.getMessage());
     }

@@ -8,15 +8,11 @@ import static org.junit.jupiter.api.Assertions.assertInstanceOf;
 import static org.junit.jupiter.api.Assertions.assertThrows;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
-import com.google.protobuf.Any;
 import com.google.protobuf.ByteString;
-import com.google.protobuf.Message;
-import com.google.rpc.ErrorInfo;
 import dev.holdfast.Holdfast;
 import dev.holdfast.HoldfastException;
 import dev.holdfast.HoldfastException.OutcomeUnknown;
 import dev.holdfast.Settings;
-import dev.holdfast.v1.Account;
 import dev.holdfast.v1.AccountServiceGrpc;
 import dev.holdfast.v1.BatchGetAccountsRequest;
 import dev.holdfast.v1.BatchGetAccountsResponse;
@@ -25,20 +21,10 @@ import dev.holdfast.v1.CreateAccountRequest;
 import dev.holdfast.v1.CreateAccountResponse;
 import dev.holdfast.v1.CreateRealmRequest;
 import dev.holdfast.v1.GetAccountRequest;
-import dev.holdfast.v1.GetAccountResponse;
 import dev.holdfast.v1.RealmServiceGrpc;
 import dev.holdfast.v1.WatchAccountsRequest;
 import dev.holdfast.v1.WatchAccountsResponse;
-import io.grpc.MethodDescriptor;
-import io.grpc.Server;
-import io.grpc.ServerServiceDefinition;
 import io.grpc.Status;
-import io.grpc.netty.shaded.io.grpc.netty.NettyServerBuilder;
-import io.grpc.protobuf.StatusProto;
-import io.grpc.stub.ServerCalls;
-import io.grpc.stub.StreamObserver;
-import io.grpc.util.MutableHandlerRegistry;
-import java.net.InetSocketAddress;
 import java.time.Duration;
 import java.util.ArrayList;
 import java.util.HashMap;
@@ -47,87 +33,15 @@ import java.util.Map;
 import java.util.Set;
 import java.util.UUID;
 import java.util.concurrent.CompletableFuture;
-import java.util.concurrent.CopyOnWriteArrayList;
-import java.util.function.BiConsumer;
-import org.junit.jupiter.api.AfterEach;
-import org.junit.jupiter.api.BeforeEach;
 import org.junit.jupiter.api.Test;
 
 /** Failures that a real node shows only by chance. */
-class ScriptedNodeTest {
-  private final MutableHandlerRegistry registry = new MutableHandlerRegistry();
-  private final Map<String, ServerServiceDefinition.Builder> services = new HashMap<>();
-  private final List<Message> received = new CopyOnWriteArrayList<>();
-  private Server server;
-  private Settings settings;
-  private Holdfast holdfast;
-
-  @BeforeEach
-  void start() throws Exception {
-    server =
-        NettyServerBuilder.forAddress(new InetSocketAddress("127.0.0.1", 0))
-            .fallbackHandlerRegistry(registry)
-            .build()
-            .start();
-    String address = "127.0.0.1:" + server.getPort();
-    settings =
-        new Settings().endpoints(address).adminEndpoints(address).timeout(Duration.ofMinutes(1));
-    holdfast = settings.connect();
-  }
-
-  @AfterEach
-  void stop() {
-    holdfast.close();
-    server.shutdownNow();
-  }
-
-  <Q extends Message, R> void on(
-      MethodDescriptor<Q, R> method, BiConsumer<Q, StreamObserver<R>> handler) {
-    var service =
-        services.computeIfAbsent(method.getServiceName(), ServerServiceDefinition::builder);
-    service.addMethod(
-        method,
-        ServerCalls.asyncServerStreamingCall(
-            (request, out) -> {
-              received.add(request);
-              handler.accept(request, out);
-            }));
-    registry.addService(service.build());
-  }
-
-  static <R> void answer(StreamObserver<R> out, R response) {
-    out.onNext(response);
-    out.onCompleted();
-  }
-
-  static Exception error(Status.Code code, String reason, Map<String, String> metadata) {
-    var info =
-        ErrorInfo.newBuilder().setDomain("holdfast.v1").setReason(reason).putAllMetadata(metadata);
-    return StatusProto.toStatusException(
-        com.google.rpc.Status.newBuilder()
-            .setCode(code.value())
-            .addDetails(Any.pack(info.build()))
-            .build());
-  }
-
+class ScriptedNodeTest extends Scripted {
   static Exception missingRole() {
     return error(
         Status.Code.PERMISSION_DENIED,
         "ROLE_MISSING",
         Map.of("outcome", "UNKNOWN", "this_call", "NOT_APPLIED"));
-  }
-
-  void answerGetsAfter(CompletableFuture<Void> gate) {
-    on(
-        AccountServiceGrpc.getGetAccountMethod(),
-        (request, out) ->
-            gate.thenRun(
-                () ->
-                    answer(
-                        out,
-                        GetAccountResponse.newBuilder()
-                            .setAccount(Account.newBuilder().setName(request.getName()))
-                            .build())));
   }
 
   @Test
@@ -246,15 +160,18 @@ class ScriptedNodeTest {
   @Test
   void callsBeyondTheLimitFailAndClosingEndsTheOthers() throws Exception {
     on(AccountServiceGrpc.getCreateAccountMethod(), (request, out) -> {});
-    Holdfast small = settings.callsMax(3).connect();
+    Holdfast small = settings.callsMax(3).closeTimeout(Duration.ofMillis(50)).connect();
     var creates = atOnce(4, at -> small.accounts().createAsync(draft -> {}));
     var full = assertInstanceOf(HoldfastException.Unavailable.class, errorOf(creates.get(3)));
     assertTrue(full.getMessage().contains("callsMax"));
     Processes.await("the first call", () -> !received.isEmpty());
     small.close();
     assertInstanceOf(OutcomeUnknown.class, errorOf(creates.get(0)));
-    assertInstanceOf(HoldfastException.class, errorOf(creates.get(2)));
-    assertThrows(HoldfastException.class, () -> small.accounts().get("ada"));
+    var waiting = assertInstanceOf(HoldfastException.class, errorOf(creates.get(2)));
+    assertEquals("CLIENT_CLOSED", waiting.reason());
+    var late = assertThrows(HoldfastException.Unavailable.class, () -> small.accounts().get("ada"));
+    assertEquals("CLIENT_CLOSED", late.reason());
+    assertFalse(late.isRetryable());
   }
 
   @Test
