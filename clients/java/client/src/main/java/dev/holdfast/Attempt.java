@@ -29,7 +29,7 @@ final class Attempt extends ClientCall.Listener<Message> {
 
   private final Connection connection;
   private final Nodes nodes;
-  private final Nodes.Target target;
+  private final Link link;
 
   /** Null unless the node was chosen because it is near. */
   private final Nearby.Visit visit;
@@ -50,7 +50,7 @@ final class Attempt extends ClientCall.Listener<Message> {
     this.connection = connection;
     nodes = connection.nodesFor(rules);
     visit = connection.visit(rules);
-    target = visit == null ? nodes.pick() : nodes.to(visit.address());
+    link = visit == null ? nodes.pick() : nodes.to(visit.address());
     isStream = rules.isStream();
     CallOptions options = CallOptions.DEFAULT.withStreamTracerFactory(new Sending());
     if (!isStream) {
@@ -66,7 +66,7 @@ final class Attempt extends ClientCall.Listener<Message> {
     // A batch serves many callers, so it must not end with the gRPC context of one of them.
     Context outer = Context.ROOT.attach();
     try {
-      call = target.channel().newCall(rules.method(), options);
+      call = link.channel.newCall(rules.method(), options);
       call.start(this, headers);
       call.request(1);
       call.sendMessage(request);
@@ -80,7 +80,7 @@ final class Attempt extends ClientCall.Listener<Message> {
   }
 
   String address() {
-    return target.address();
+    return link.address;
   }
 
   /** The next event of a stream. The one before it must have arrived. */
@@ -105,7 +105,7 @@ final class Attempt extends ClientCall.Listener<Message> {
 
   /** Notes that this node is the leader. */
   void cameFromLeader() {
-    nodes.leaderIs(target.address());
+    nodes.leaderIs(link.address);
   }
 
   @Override
@@ -135,16 +135,16 @@ final class Attempt extends ClientCall.Listener<Message> {
       return;
     }
     Status error = status.isOk() ? Status.INTERNAL.withDescription("no response") : status;
-    Failure failure = Failure.of(error, trailers, target.address(), sent);
+    Failure failure = Failure.of(error, trailers, link.address, sent);
     boolean failed =
         !abandoned && (failure.concernsOneNode() || isStream && failure.retryCanHelp());
     endVisit(failed);
     if (failed) {
-      nodes.failed(target);
+      nodes.failed(link, sent);
     }
     if (!sent) {
       // gRPC would wait up to two minutes before it connects again. Calls have their own backoff.
-      target.channel().resetConnectBackoff();
+      link.channel.resetConnectBackoff();
     }
     nodes.leaderIs(trailers.get(LEADER));
     end(new Event(null, failure));
@@ -174,8 +174,8 @@ final class Attempt extends ClientCall.Listener<Message> {
             limitNs,
             () -> {
               endVisit(true);
-              nodes.failed(target);
-              String silent = target.address() + " sent nothing for " + limitNs / 1_000_000 + " ms";
+              nodes.failed(link, sent);
+              String silent = link.address + " sent nothing for " + limitNs / 1_000_000 + " ms";
               end(new Event(null, Failure.local(Status.Code.UNAVAILABLE, silent)));
               abandon();
             });

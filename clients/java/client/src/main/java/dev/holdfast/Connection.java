@@ -23,7 +23,11 @@ import java.util.function.Consumer;
 final class Connection {
   private static final Options LISTING = new Options(Duration.ofSeconds(5), "");
 
+  /** How long a new stream waits for near nodes that have not answered yet. */
+  private static final long PROBES_WAIT_NS = TimeUnit.SECONDS.toNanos(1);
+
   final String caller;
+  final boolean endpointsOnly;
   final Hooks hooks;
   final Gatherer gatherer;
 
@@ -52,13 +56,14 @@ final class Connection {
       throw new IllegalArgumentException("the caller's name must be printable ASCII");
     }
     Certificates certificates = new Certificates(settings);
-    clients = new Nodes(settings.endpoints, certificates, Preference.LEADER);
-    streams = new Nodes(settings.endpoints, certificates, Preference.FOLLOWER);
-    admins = new Nodes(settings.adminEndpoints, certificates, Preference.LEADER);
-    chosen = new Nodes(settings.adminEndpoints, certificates, Preference.CONFIGURED);
+    clients = new Nodes(this, settings.endpoints, certificates, Preference.LEADER);
+    streams = new Nodes(this, settings.endpoints, certificates, Preference.FOLLOWER);
+    admins = new Nodes(this, settings.adminEndpoints, certificates, Preference.LEADER);
+    chosen = new Nodes(this, settings.adminEndpoints, certificates, Preference.CONFIGURED);
     boolean located = !settings.zone.isEmpty() || !settings.region.isEmpty();
     nearby = located ? new Nearby(settings.zone, settings.region) : null;
     caller = settings.caller;
+    endpointsOnly = settings.endpointsOnly;
     hooks = new Hooks(settings);
     closeTimeout = settings.closeTimeout;
     callsMax = settings.callsMax;
@@ -94,19 +99,23 @@ final class Connection {
 
   /** Begins an attempt on a near node. Null: the call goes where it would go without a zone. */
   Nearby.Visit visit(Rules rules) {
-    return staysNear(rules) ? nearby.pick(nodesFor(rules).shunned()) : null;
+    Nodes nodes = nodesFor(rules);
+    return staysNear(rules) ? nearby.pick(nodes.shunned(), nodes::hasAnswered) : null;
   }
 
   /**
    * Asks for the list of nodes if that is due, and submits a call. Only a stream waits for the
-   * first list, because it stays on its node.
+   * first list and for probes, because it stays on its node.
    */
   void prepare(Rules rules, long waitNsMax, Runnable submit) {
     if (staysNear(rules) && nearby.wantsList()) {
       after(0, this::listNodes);
     }
     if (staysNear(rules) && rules.isStream()) {
-      listed.copy().completeOnTimeout(null, waitNsMax, TimeUnit.NANOSECONDS).thenRun(submit);
+      listed
+          .thenCompose(list -> probeForStreams())
+          .completeOnTimeout(null, waitNsMax, TimeUnit.NANOSECONDS)
+          .thenRun(submit);
     } else {
       submit.run();
     }
@@ -191,6 +200,12 @@ final class Connection {
   /** A closed client has no use for a new stream, or for the list of nodes. */
   private static boolean delaysClose(Call call) {
     return !call.rules.isStream() && !(call.request instanceof ListNodesRequest);
+  }
+
+  private CompletableFuture<Void> probeForStreams() {
+    return CompletableFuture.allOf(
+            nearby.addresses().stream().map(streams::probe).toArray(CompletableFuture<?>[]::new))
+        .completeOnTimeout(null, PROBES_WAIT_NS, TimeUnit.NANOSECONDS);
   }
 
   private boolean staysNear(Rules rules) {

@@ -11,6 +11,7 @@ import java.util.List;
 import java.util.Map;
 import java.util.concurrent.ThreadLocalRandom;
 import java.util.concurrent.TimeUnit;
+import java.util.function.Predicate;
 
 /**
  * Chooses a near node for a read: one of the caller's zone, or else of its region.
@@ -80,15 +81,19 @@ final class Nearby {
     nodes = near;
   }
 
+  synchronized List<String> addresses() {
+    return List.copyOf(nodes.keySet());
+  }
+
   /** Begins an attempt, or returns null. {@code shunned} is used only if no other node is well. */
-  synchronized Visit pick(String shunned) {
+  synchronized Visit pick(String shunned, Predicate<String> hasAnswered) {
     long nowNs = System.nanoTime();
     restSlowNodes(nowNs);
     List<Node> best = new ArrayList<>();
     int bestRank = 0;
     for (Node node : nodes.values()) {
       int rank = (node.address.equals(shunned) ? 0 : 2) + (node.inZone ? 1 : 0);
-      if (!node.rests(nowNs) && rank >= bestRank) {
+      if (!node.rests(nowNs) && rank >= bestRank && hasAnswered.test(node.address)) {
         if (rank > bestRank) {
           best.clear();
         }

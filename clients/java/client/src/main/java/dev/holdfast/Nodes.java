@@ -7,6 +7,7 @@ import java.util.ArrayList;
 import java.util.HashMap;
 import java.util.List;
 import java.util.Map;
+import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.ThreadLocalRandom;
 import java.util.concurrent.TimeUnit;
 
@@ -15,9 +16,16 @@ import java.util.concurrent.TimeUnit;
  * turn. Any node can handle any request, but calling the leader saves a hop. An address that has
  * just failed is not accepted as leader for a while, because followers keep naming a dead leader
  * until they have elected another one.
+ *
+ * <p>An address is not a node. A firewall may hide an address that a node names, so such an address
+ * gets calls only after it has answered a probe. A balancer may have a better node behind an
+ * address, so a failed attempt replaces the connection.
  */
 final class Nodes {
   private static final long DISTRUST_NS = TimeUnit.MILLISECONDS.toNanos(1_500);
+
+  /** Another thread may have picked a connection just before it was replaced. */
+  private static final long RETIRE_NS = TimeUnit.MILLISECONDS.toNanos(250);
 
   /** Which node a set of nodes prefers. */
   enum Preference {
@@ -26,13 +34,11 @@ final class Nodes {
     CONFIGURED
   }
 
-  /** The node of one attempt. */
-  record Target(String address, ManagedChannel channel) {}
-
+  private final Connection connection;
   private final Certificates certificates;
   private final Preference preference;
   private final List<String> seeds;
-  private final Map<String, Target> targets = new HashMap<>();
+  private final Map<String, Link> links = new HashMap<>();
   private final Map<String, Long> distrustedUntilNs = new HashMap<>();
 
   /** Channels that take no new attempts, but may still have streams. */
@@ -42,7 +48,12 @@ final class Nodes {
   private String leader;
   private boolean closed;
 
-  Nodes(List<String> endpoints, Certificates certificates, Preference preference) {
+  Nodes(
+      Connection connection,
+      List<String> endpoints,
+      Certificates certificates,
+      Preference preference) {
+    this.connection = connection;
     this.certificates = certificates;
     this.preference = preference;
     seeds = endpoints.stream().map(this::canonical).toList();
@@ -53,10 +64,12 @@ final class Nodes {
     return seeds.size();
   }
 
-  synchronized Target pick() {
+  synchronized Link pick() {
     String address = seeds.get(cursor);
-    if (preference == Preference.LEADER && leader != null) {
-      address = leader;
+    if (preference == Preference.LEADER) {
+      if (leader != null && !leader.equals(address) && hasAnswered(leader)) {
+        address = leader;
+      }
     } else if (preference == Preference.FOLLOWER) {
       for (int offset = seeds.size() - 1; offset >= 0; offset--) {
         String seed = seeds.get((cursor + offset) % seeds.size());
@@ -66,6 +79,22 @@ final class Nodes {
       }
     }
     return to(address);
+  }
+
+  /** Whether an address that a node has named may get calls now. It never waits. */
+  boolean hasAnswered(String address) {
+    return probe(address).getNow(false);
+  }
+
+  /** Finds out in the background whether an address that a node has named may get calls. */
+  synchronized CompletableFuture<Boolean> probe(String address) {
+    if (closed || connection.endpointsOnly && !seeds.contains(address)) {
+      return CompletableFuture.completedFuture(false);
+    }
+    if (to(address).isGivenUp()) {
+      retire(links.remove(address));
+    }
+    return to(address).probe(work -> connection.after(0, work));
   }
 
   /** The leader, if it is known and should be avoided. */
@@ -82,16 +111,16 @@ final class Nodes {
     }
   }
 
-  synchronized Target to(String address) {
+  synchronized Link to(String address) {
     if (closed) {
       throw new IllegalStateException("the client is closed");
     }
-    return targets.computeIfAbsent(
+    return links.computeIfAbsent(
         address,
         missing -> {
           URI parts = URI.create("//" + missing);
           String host = parts.getHost().replace("[", "").replace("]", "");
-          return new Target(missing, certificates.open(host, parts.getPort()));
+          return new Link(missing, certificates.open(host, parts.getPort()));
         });
   }
 
@@ -108,29 +137,41 @@ final class Nodes {
     }
   }
 
-  /** Notes that an attempt has failed, and that another node may work. */
-  synchronized void failed(Target target) {
+  /** Notes that an attempt has failed, and that another node or connection may work. */
+  synchronized void failed(Link link, boolean sent) {
+    if (links.get(link.address) != link) {
+      // The connection was replaced already, and this says nothing about the new one.
+      return;
+    }
+    if (link.isOldEnoughToReplace(sent)) {
+      retire(links.remove(link.address));
+    }
     long nowNs = System.nanoTime();
     distrustedUntilNs.values().removeIf(untilNs -> untilNs - nowNs < 0);
-    distrustedUntilNs.put(target.address(), nowNs + DISTRUST_NS);
-    if (target.address().equals(leader)) {
+    distrustedUntilNs.put(link.address, nowNs + DISTRUST_NS);
+    if (link.address.equals(leader)) {
       setLeader(null);
     }
-    if (target.address().equals(seeds.get(cursor))) {
+    if (link.address.equals(seeds.get(cursor))) {
       cursor = (cursor + 1) % seeds.size();
     }
   }
 
   /** Makes later attempts use new connections. Attempts in progress finish on the old ones. */
   synchronized void reconnect() {
-    targets.values().forEach(this::retire);
-    targets.clear();
+    links.values().forEach(this::retire);
+    links.clear();
   }
 
-  synchronized void close() {
-    closed = true;
-    retired.forEach(ManagedChannel::shutdownNow);
-    targets.values().forEach(target -> target.channel().shutdownNow());
+  void close() {
+    List<ManagedChannel> channels;
+    synchronized (this) {
+      closed = true;
+      channels = new ArrayList<>(retired);
+      links.values().forEach(link -> channels.add(link.channel));
+    }
+    // This runs the callbacks of attempts, which take other locks.
+    channels.forEach(ManagedChannel::shutdownNow);
   }
 
   @Override
@@ -138,14 +179,15 @@ final class Nodes {
     return String.join(",", seeds);
   }
 
-  private void retire(Target target) {
+  private void retire(Link link) {
     retired.removeIf(ManagedChannel::isTerminated);
-    retired.add(target.channel().shutdown());
+    retired.add(link.channel);
+    connection.after(RETIRE_NS, link.channel::shutdown);
   }
 
   private void setLeader(String address) {
-    if (leader != null && !seeds.contains(leader) && targets.containsKey(leader)) {
-      retire(targets.remove(leader));
+    if (leader != null && !seeds.contains(leader) && links.containsKey(leader)) {
+      retire(links.remove(leader));
     }
     leader = address;
   }

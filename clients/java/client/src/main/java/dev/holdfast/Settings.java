@@ -30,6 +30,7 @@ public final class Settings {
   String tlsServerName;
   int callsMax = 10_000;
   boolean gather = true;
+  boolean endpointsOnly;
   Duration closeTimeout = Duration.ofSeconds(5);
   Executor executor;
   Supplier<String> traceparent;
@@ -45,6 +46,7 @@ public final class Settings {
         Map.ofEntries(
             Map.entry("HOLDFAST_ENDPOINTS", settings::endpoints),
             Map.entry("HOLDFAST_ADMIN_ENDPOINTS", settings::adminEndpoints),
+            Map.entry("HOLDFAST_ENDPOINTS_ONLY", text -> settings.endpointsOnly(flag(text))),
             Map.entry("HOLDFAST_REALM", settings::realm),
             Map.entry("HOLDFAST_CALLER", settings::caller),
             Map.entry("HOLDFAST_ZONE", settings::zone),
@@ -73,6 +75,12 @@ public final class Settings {
   /** The admin ports. Only the services for realms, access and the cluster need them. */
   public Settings adminEndpoints(String addresses) {
     adminEndpoints = addresses(addresses);
+    return this;
+  }
+
+  /** Whether the client ignores the addresses that nodes name, as it must behind a tunnel. */
+  public Settings endpointsOnly(boolean only) {
+    endpointsOnly = only;
     return this;
   }
 
@@ -205,6 +213,13 @@ public final class Settings {
 
   private static List<String> addresses(String text) {
     return Arrays.stream(text.split(",")).map(String::strip).filter(one -> !one.isEmpty()).toList();
+  }
+
+  private static boolean flag(String text) {
+    if (!text.equals("true") && !text.equals("false")) {
+      throw new IllegalArgumentException("HOLDFAST_ENDPOINTS_ONLY must be true or false");
+    }
+    return text.equals("true");
   }
 
   private static Duration duration(String text) {

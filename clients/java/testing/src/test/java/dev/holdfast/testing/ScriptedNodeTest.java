@@ -217,6 +217,8 @@ class ScriptedNodeTest extends Scripted {
     Map.of(
             "HOLDFAST_ENDPOINTS",
             "127.0.0.1",
+            "HOLDFAST_ENDPOINTS_ONLY",
+            "yes",
             "HOLDFAST_TIMEOUT",
             "soon",
             "HOLDFAST_TLS_CA",
