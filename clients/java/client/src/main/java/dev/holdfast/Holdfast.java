@@ -127,8 +127,8 @@ public final class Holdfast implements AutoCloseable {
 
   /**
    * Follows the changes of accounts, and resumes on another node if the stream breaks or falls
-   * silent. An empty {@code parent} means this client's realm. A request without a start gets the
-   * changes after this method has returned.
+   * silent. Only the first opening has a timeout. An empty {@code parent} means this client's
+   * realm. A request without a start gets the changes after this method has returned.
    */
   public Responses<WatchAccountsResponse> watch(WatchAccountsRequest request) {
     WatchAccountsRequest whole =

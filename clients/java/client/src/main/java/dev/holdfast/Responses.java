@@ -6,18 +6,21 @@ import dev.holdfast.v1.WatchAccountsResponse;
 import java.util.Optional;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.ExecutionException;
+import java.util.concurrent.Executor;
 import java.util.concurrent.TimeUnit;
 
 /**
  * The messages of a stream, for one reader. Close it when you are done.
  *
  * <p>A stream of changes never ends. If it breaks, it resumes after the last message that it has
- * returned. If that fails within the timeout and the error {@linkplain
- * HoldfastException#isRetryable is retryable}, ask for the next message again.
+ * returned. It keeps trying through an outage of any length, and logs a warning after each timeout.
+ * It fails only with an error that is not {@linkplain HoldfastException#isRetryable retryable}.
  *
  * @param <R> the type of the messages
  */
 public final class Responses<R extends Message> implements AutoCloseable {
+  private static final System.Logger LOG = System.getLogger(Responses.class.getName());
+
   /** An idle stream of changes has a message every five seconds. */
   private static final long WATCH_SILENCE_NS_MAX = TimeUnit.SECONDS.toNanos(20);
 
@@ -25,6 +28,10 @@ public final class Responses<R extends Message> implements AutoCloseable {
 
   /** Without followers that work, a stream would otherwise move after each message. */
   private static final long LEAVE_AGAIN_NS = TimeUnit.MINUTES.toNanos(1);
+
+  /** Waits between two calls that resume a stream. A call may fail at once, as with callsMax. */
+  private static final Executor AFTER_A_PAUSE =
+      CompletableFuture.delayedExecutor(250, TimeUnit.MILLISECONDS, Runnable::run);
 
   private final Connection connection;
   private final Rules rules;
@@ -34,6 +41,10 @@ public final class Responses<R extends Message> implements AutoCloseable {
   private volatile Attempt attempt;
   private volatile long mayLeaveNs = System.nanoTime();
   private volatile boolean closed;
+  private volatile boolean keepsTrying;
+
+  /** The latest call that opens the stream. */
+  private volatile Call opening;
 
   /** The next message, if it has been requested but not yet been given to the reader. */
   private CompletableFuture<Optional<R>> pending;
@@ -46,6 +57,15 @@ public final class Responses<R extends Message> implements AutoCloseable {
     this.request = request;
     this.options = options;
     resumes = request instanceof WatchAccountsRequest;
+  }
+
+  /**
+   * Makes {@link #next} fail if the stream cannot be resumed within the timeout. After an error
+   * that is retryable, you can ask for the next message again. Returns this stream.
+   */
+  public Responses<R> failAfterTimeout() {
+    keepsTrying = false;
+    return this;
   }
 
   /** Waits for the next message. Empty: the stream has ended or was closed. */
@@ -71,6 +91,7 @@ public final class Responses<R extends Message> implements AutoCloseable {
   @Override
   public void close() {
     closed = true;
+    opening.cancel();
     Attempt current = attempt;
     if (current != null) {
       current.abandon();
@@ -80,7 +101,8 @@ public final class Responses<R extends Message> implements AutoCloseable {
   /** Reads the first message. It has a cursor, so no later change is missed. */
   Responses<R> open() {
     CompletableFuture<Optional<R>> first = read();
-    new Pending<>(first, null, connection.hooks).await();
+    new Pending<>(first, opening, connection.hooks).await();
+    keepsTrying = resumes;
     synchronized (this) {
       pending = first;
     }
@@ -102,12 +124,9 @@ public final class Responses<R extends Message> implements AutoCloseable {
       return CompletableFuture.completedFuture(Optional.empty());
     }
     if (current == null) {
-      Call call = new Call(connection, rules, request, options, false).start();
-      return call.result.thenApply(
-          first -> {
-            attempt = call.opened;
-            return deliver(first);
-          });
+      CompletableFuture<Optional<R>> first = new CompletableFuture<>();
+      connect(first);
+      return first;
     }
     return current
         .next(resumes ? WATCH_SILENCE_NS_MAX : SILENCE_NS_MAX)
@@ -123,6 +142,28 @@ public final class Responses<R extends Message> implements AutoCloseable {
               }
               return CompletableFuture.failedFuture(HoldfastException.of(failure));
             });
+  }
+
+  private void connect(CompletableFuture<Optional<R>> first) {
+    Call call = new Call(connection, rules, request, options, false).start();
+    opening = call;
+    if (closed) {
+      call.cancel();
+    }
+    call.result.whenComplete(
+        (message, error) -> {
+          if (error == null) {
+            attempt = call.opened;
+            first.complete(deliver(message));
+          } else if (closed) {
+            first.complete(Optional.empty());
+          } else if (keepsTrying && error instanceof HoldfastException away && away.isRetryable()) {
+            LOG.log(System.Logger.Level.WARNING, "a watch keeps trying: " + away.getMessage());
+            AFTER_A_PAUSE.execute(() -> connect(first));
+          } else {
+            first.completeExceptionally(error);
+          }
+        });
   }
 
   @SuppressWarnings("unchecked") // The method's marshaller makes messages of this type.

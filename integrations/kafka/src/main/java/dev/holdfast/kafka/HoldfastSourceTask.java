@@ -104,7 +104,8 @@ public final class HoldfastSourceTask extends SourceTask {
     try {
       if (changes == null) {
         register();
-        changes = holdfast.watch(request);
+        // An outage has to show in the log of Connect.
+        changes = holdfast.watch(request).failAfterTimeout();
       }
       collect(messages);
     } catch (HoldfastException error) {

@@ -158,7 +158,9 @@ final class Follower {
     if (!request.hasCursor()) {
       visitIfDue();
     }
-    try (Responses<WatchAccountsResponse> feed = holdfast.watch(request.build())) {
+    // After an outage, the follower has to check its component and its registration again.
+    try (Responses<WatchAccountsResponse> feed =
+        holdfast.watch(request.build()).failAfterTimeout()) {
       Instant saveDue = Instant.EPOCH;
       for (var next = feed.next(); next.isPresent(); next = feed.next()) {
         WatchAccountsResponse message = next.get();

@@ -1,21 +1,31 @@
 package dev.holdfast.testing;
 
+import static dev.holdfast.testing.OneNodeTest.errorOf;
 import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertFalse;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import dev.holdfast.Holdfast;
+import dev.holdfast.HoldfastException;
+import dev.holdfast.Responses;
 import dev.holdfast.junit.HoldfastExtension;
 import dev.holdfast.junit.TestNode;
 import dev.holdfast.v1.AccountServiceGrpc;
+import dev.holdfast.v1.ChangeServiceGrpc;
 import dev.holdfast.v1.ListNodesResponse;
 import dev.holdfast.v1.NodeServiceGrpc;
+import dev.holdfast.v1.WatchAccountsRequest;
+import dev.holdfast.v1.WatchAccountsResponse;
 import io.grpc.Status;
+import io.grpc.stub.StreamObserver;
+import java.time.Duration;
 import java.util.Map;
 import java.util.Optional;
 import java.util.Set;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.ConcurrentHashMap;
+import java.util.concurrent.TimeUnit;
+import java.util.concurrent.atomic.AtomicBoolean;
 import java.util.concurrent.atomic.AtomicReference;
 import java.util.function.Supplier;
 import org.junit.jupiter.api.Test;
@@ -109,5 +119,55 @@ class NetworkTest extends Scripted {
       }
       assertEquals(0, other.connections());
     }
+  }
+
+  @Test
+  void aWatchOutlastsItsTimeoutUntilItIsClosed() throws Exception {
+    AtomicReference<StreamObserver<WatchAccountsResponse>> stream = new AtomicReference<>();
+    AtomicBoolean away = new AtomicBoolean();
+    on(
+        ChangeServiceGrpc.getWatchAccountsMethod(),
+        (request, out) -> {
+          if (away.get()) {
+            out.onError(noLeader());
+          } else {
+            stream.set(out);
+            out.onNext(WatchAccountsResponse.getDefaultInstance());
+          }
+        });
+    Runnable outage =
+        () -> {
+          away.set(true);
+          stream.get().onError(noLeader());
+        };
+    Holdfast hasty = holdfast.withTimeout(Duration.ofMillis(300));
+    AtomicReference<Responses<WatchAccountsResponse>> opened = new AtomicReference<>();
+    Processes.await(
+        "a watch",
+        () -> opened.compareAndSet(null, hasty.watch(WatchAccountsRequest.getDefaultInstance())));
+    Responses<WatchAccountsResponse> changes = opened.get();
+    changes.next().orElseThrow();
+
+    try (Warnings warnings = new Warnings()) {
+      outage.run();
+      var next = changes.nextAsync();
+      Processes.await("a timeout", () -> warnings.contain("keeps trying") || next.isDone());
+      away.set(false);
+      assertTrue(next.join().isPresent());
+    }
+
+    outage.run();
+    assertTrue(((HoldfastException) errorOf(changes.failAfterTimeout().nextAsync())).isRetryable());
+    changes.close();
+
+    away.set(false);
+    var patient = holdfast.watch(WatchAccountsRequest.getDefaultInstance());
+    patient.next().orElseThrow();
+    outage.run();
+    int before = received.size();
+    var last = patient.nextAsync();
+    Processes.await("an attempt", () -> received.size() > before);
+    patient.close();
+    assertEquals(Optional.empty(), last.get(30, TimeUnit.SECONDS));
   }
 }
