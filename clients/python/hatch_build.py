@@ -1,4 +1,7 @@
-"""Generates `holdfast_client.v1` from the protocol files whenever the package is built."""
+"""Generates `holdfast_client.v1` from the protocol files whenever a wheel is built.
+
+A source package gets its own copy of the files that this needs from the repository.
+"""
 
 import re
 import shutil
@@ -10,10 +13,19 @@ from typing import Any
 from grpc_tools import protoc
 from hatchling.builders.hooks.plugin.interface import BuildHookInterface
 
+SECRETS = "crates/api/build/main.rs"
+NEEDED = ["LICENSE", "proto/holdfast/v1", "proto/google", SECRETS]
+
 
 class Generate(BuildHookInterface):
     def initialize(self, version: str, build_data: dict[str, Any]) -> None:
-        proto = Path(self.root).parents[1] / "proto"
+        copy = Path(self.root) / "repository"
+        repository = copy if copy.is_dir() else Path(self.root).parents[1]
+        if self.target_name == "sdist":
+            build_data["force_include"] |= {str(repository / n): f"repository/{n}" for n in NEEDED}
+            return
+        build_data["force_include"][str(repository / "LICENSE")] = "holdfast_client/LICENSE"
+        proto = repository / "proto"
         files = sorted(proto.glob("holdfast/v1/*.proto"))
         package = Path(self.root) / "src/holdfast_client/v1"
         shutil.rmtree(package, ignore_errors=True)
@@ -26,13 +38,13 @@ class Generate(BuildHookInterface):
             for file in Path(out, "holdfast/v1").iterdir():
                 (package / file.name).write_text(adapted(file.read_text()))
         imports = "".join(f"from .{file.stem}_pb2 import *\n" for file in files)
-        hide = f"from .._secrets import hide\n\nhide(globals(), {with_secrets(proto.parent)})\n"
+        hide = f"from .._secrets import hide\n\nhide(globals(), {with_secrets(repository)})\n"
         (package / "__init__.py").write_text(f'"""The messages of the API."""\n\n{imports}{hide}')
 
 
 def with_secrets(repository: Path) -> list[str]:
     """The messages that the Rust code keeps out of its logs."""
-    rust = (repository / "crates/api/build/main.rs").read_text()
+    rust = (repository / SECRETS).read_text()
     listed = rust.split("const WITH_SECRETS")[1].split("];")[0]
     return re.findall(r'"\.(holdfast\.v1\.\w+)"', listed)
 
