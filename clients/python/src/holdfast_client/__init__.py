@@ -20,6 +20,7 @@ from ._errors import (
     PermissionDeniedError,
     UnavailableError,
 )
+from ._json import JsonText
 from ._values import Account, Item, Value
 
 __all__ = [
@@ -33,6 +34,7 @@ __all__ = [
     "HoldfastError",
     "InvalidArgumentError",
     "Item",
+    "JsonText",
     "NotFoundError",
     "OutcomeUnknownError",
     "PermissionDeniedError",

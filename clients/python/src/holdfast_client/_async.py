@@ -2,7 +2,6 @@
 
 import asyncio
 import inspect
-import json
 import time
 from collections.abc import AsyncGenerator, Callable, Mapping, Sequence
 from contextlib import aclosing
@@ -12,9 +11,10 @@ from typing import Any, Self, TypeVar, Unpack
 from . import _gather, v1
 from ._calls import TIMEOUT_S, Call, Caller, Options, Request, backoff
 from ._config import Config
+from ._edit import Edit
 from ._errors import ConflictError, HoldfastError, NotFoundError, invalid
 from ._gather import Gather, Kind
-from ._values import Account, Item, Value, attributes_of, difference
+from ._values import Account, Item, Value, attributes_of, item_write
 
 R = TypeVar("R")
 
@@ -184,29 +184,11 @@ class AsyncAccounts:
         If another caller was first, this begins again, until the client's timeout. So `change` may
         run several times. It may be a coroutine function.
         """
-        deadline = time.monotonic() + (self._client.config.timeout or TIMEOUT_S)
-        conflicts = 0
+        update = Update(self, id, context)
         while True:
-            # The second call raises the error that says why there is no account.
-            account = await self.get(id) or Account.of(
-                (await self._client.call(v1.GetAccountRequest(name=self._client.name(id)))).account
-            )
-            result = change(account)
-            # The blocking client's thread may return a coroutine, too.
-            while inspect.isawaitable(result):
-                result = await result
-            is_other = isinstance(result, Account) and result is not account
-            if is_other and getattr(result, "message", None) is account.message:
-                raise TypeError("update needs a change in place, not a changed copy")
-            if (request := difference(account)) is None:
-                return account
-            try:
-                return await self._change(request, {} if context is None else {"context": context})
-            except ConflictError as error:
-                if error.reason != "ETAG_MISMATCH" or time.monotonic() >= deadline:
-                    raise
-            conflicts += 1
-            await asyncio.sleep(backoff(conflicts))
+            edit = await update.read()
+            if stored := await update.store(edit, change(edit.draft)):
+                return stored
 
     async def delete(self, id: str, *, etag: str = "", **options: Unpack[Options]) -> Account:
         """Deletes an account. It can be restored until it is purged."""
@@ -229,6 +211,39 @@ class AsyncAccounts:
 
     async def _change(self, request: Any, options: Options) -> Account:
         return Account.of((await self._client._gathered(_gather.CHANGES, request, options)).account)
+
+
+class Update:
+    """The steps of `accounts.update`. Each client runs the caller's function between them."""
+
+    def __init__(self, accounts: AsyncAccounts, id: str, context: v1.RequestContext | None) -> None:
+        self._accounts, self._id = accounts, id
+        self._options: Options = {} if context is None else {"context": context}
+        self._deadline = time.monotonic() + (accounts._client.config.timeout or TIMEOUT_S)
+        self._conflicts = 0
+
+    async def read(self) -> Edit:
+        if found := await self._accounts.get(self._id):
+            return Edit(found)
+        # This call raises the error that says why there is no account.
+        client = self._accounts._client
+        response = await client.call(v1.GetAccountRequest(name=client.name(self._id)))
+        return Edit(Account.of(response.account))
+
+    async def store(self, edit: Edit, returned: object) -> Account | None:
+        """None if another caller was first, and the update must begin again."""
+        while inspect.isawaitable(returned):
+            returned = await returned
+        if (request := edit.request(returned)) is None:
+            return edit.read
+        try:
+            return await self._accounts._change(request, self._options)
+        except ConflictError as error:
+            if error.reason != "ETAG_MISMATCH" or time.monotonic() >= self._deadline:
+                raise
+        self._conflicts += 1
+        await asyncio.sleep(backoff(self._conflicts))
+        return None
 
 
 class AsyncItems:
@@ -256,12 +271,12 @@ class AsyncItems:
         if_absent: bool = False,
         **options: Unpack[Options],
     ) -> str:
-        """Stores bytes as they are, and any other value as JSON. Returns the new etag."""
-        write = v1.ItemWrite(collection=collection, key=key, ttl=ttl)
-        if isinstance(value, bytes):
-            write.data = value
-        else:
-            write.json = json.dumps(value, allow_nan=False, separators=(",", ":"))
+        """Stores bytes as they are, and any other value as JSON. Returns the new etag.
+
+        A value that JSON cannot keep is refused. The item expires as `ttl` or the collection says,
+        whatever expiry it had before.
+        """
+        write = item_write(collection, key, value, ttl)
         return await self._write(account_id, write, etag, if_absent, options)
 
     async def delete(

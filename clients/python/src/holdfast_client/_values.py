@@ -1,12 +1,11 @@
 """Accounts and items with plain Python values."""
 
-import json
 from collections.abc import Mapping
 from dataclasses import dataclass, field
-from datetime import UTC, datetime
+from datetime import UTC, datetime, timedelta
 from typing import Any, Self
 
-from . import v1
+from . import _json, v1
 
 Value = str | int | float | bool | bytes | datetime | list[str]
 """The value of an attribute. A datetime needs a time zone."""
@@ -19,7 +18,6 @@ _FIELDS = (
     (str, "string_value"),
     (bytes, "bytes_value"),
 )
-_CHANGEABLE = ("display_name", "locale", "time_zone", "labels")
 
 
 # With slots, `account.email = …` raises an error. `accounts.update` would not store it.
@@ -30,7 +28,7 @@ class Account:
     id: str
     etag: str
     message: v1.Account = field(repr=False)
-    """All that the node has sent, such as the identifiers and the restrictions."""
+    """All that the node has sent, such as the identifiers and the restrictions. Read-only."""
     display_name: str
     locale: str
     time_zone: str
@@ -65,15 +63,28 @@ class Item:
     """Bytes, or what its JSON text means."""
     etag: str
     expire_time: datetime | None
+    json: str | None = field(default=None, repr=False, compare=False)
+    """The JSON text as it was stored. None if the value is bytes."""
 
     @classmethod
     def of(cls, message: v1.Item) -> Self:
+        text = message.json if message.HasField("json") else None
         return cls(
             message.name.split("/", 7)[7],
-            json.loads(message.json) if message.HasField("json") else message.data,
+            message.data if text is None else _json.parse(text),
             message.etag,
             message.expire_time.ToDatetime(UTC) if message.HasField("expire_time") else None,
+            text,
         )
+
+
+def item_write(collection: str, key: str, value: Any, ttl: timedelta | None) -> v1.ItemWrite:
+    write = v1.ItemWrite(collection=collection, key=key, ttl=ttl)
+    if isinstance(value, bytes | bytearray | memoryview):
+        write.data = bytes(value)
+    else:
+        write.json = _json.text_of(value)
+    return write
 
 
 def _plain(attribute: v1.Attribute) -> Value:
@@ -102,20 +113,3 @@ def _attribute(name: str, value: Any) -> v1.Attribute:
 
 def attributes_of(values: Mapping[str, Value]) -> dict[str, v1.Attribute]:
     return {name: _attribute(name, value) for name, value in values.items()}
-
-
-def difference(changed: Account) -> v1.UpdateAccountRequest | None:
-    """The request that stores what was changed since the account was read, if anything was."""
-    read = Account.of(changed.message)
-    fields = {
-        f: getattr(changed, f) for f in _CHANGEABLE if getattr(changed, f) != getattr(read, f)
-    }
-    before, after = attributes_of(read.attributes), attributes_of(changed.attributes)
-    request = v1.UpdateAccountRequest(
-        account=v1.Account(name=changed.message.name, **fields),
-        update_mask={"paths": list(fields)},
-        set_attributes={name: one for name, one in after.items() if one != before.get(name)},
-        remove_attributes=sorted(before.keys() - after.keys()),
-        etag=read.etag,
-    )
-    return request if fields or request.set_attributes or request.remove_attributes else None
