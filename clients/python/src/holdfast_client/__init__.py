@@ -1,8 +1,8 @@
 """The client of Holdfast: `Client` blocks, and `AsyncClient` is for asyncio.
 
-Both are one implementation. `_calls` repeats any method of the API as its options in the protocol
+Both are one implementation. `_caller` repeats any method of the API as its options in the protocol
 allow, `_nodes` chooses the node, and `_gather` combines concurrent calls into batches. `_async` puts
-accounts, items, pages and the watch on top, and `_blocking` runs that in a background thread.
+the short forms, pages and the watch on top, and `_blocking` runs that in a background thread.
 """
 
 from . import v1
@@ -21,12 +21,14 @@ from ._errors import (
     UnavailableError,
 )
 from ._json import JsonText
+from ._observe import Attempt
 from ._values import Account, Item, Value
 
 __all__ = [
     "Account",
     "AlreadyExistsError",
     "AsyncClient",
+    "Attempt",
     "Client",
     "Config",
     "ConflictError",

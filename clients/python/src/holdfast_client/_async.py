@@ -2,18 +2,21 @@
 
 import asyncio
 import inspect
+import os
 import time
 from collections.abc import AsyncGenerator, Callable, Mapping, Sequence
 from contextlib import aclosing
 from datetime import timedelta
 from typing import Any, Self, TypeVar, Unpack
 
-from . import _gather, v1
-from ._calls import TIMEOUT_S, Call, Caller, Options, Request, backoff
+from . import _forks, _gather, v1
+from ._caller import Caller
+from ._calls import TIMEOUT_S, Call, Options, Request, backoff
 from ._config import Config
 from ._edit import Edit
 from ._errors import ConflictError, HoldfastError, NotFoundError, invalid
 from ._gather import Gather, Kind
+from ._observe import is_sampled, log
 from ._values import Account, Item, Value, attributes_of, item_write
 
 R = TypeVar("R")
@@ -33,7 +36,7 @@ class AsyncClient:
         """The realm's name, for the `parent` of requests."""
         self.accounts = AsyncAccounts(self)
         self.items = AsyncItems(self)
-        self._caller = Caller(self.config)
+        self._pid, self._own_caller = os.getpid(), Caller(self.config)
         self._gathers: dict[Kind, Gather] = {}
 
     async def call(self, request: Request[R], **options: Unpack[Options]) -> R:
@@ -64,21 +67,27 @@ class AsyncClient:
         """Follows the changes of the realm, by default from now. No change is missed or repeated.
 
         Store each message's `cursor` once its changes are processed. A stream that breaks or falls
-        silent is resumed on another node. An error means that this has failed within the timeout.
+        silent is resumed on another node, however long that takes. The option `timeout` limits that
+        time. A watch from now must open within the client's timeout, or it would begin later.
         """
         position = v1.WatchAccountsRequest(parent=self.realm)
         position.MergeFrom(request or v1.WatchAccountsRequest())
+        failures = 0
         while True:
             opened = False
             try:
                 async with aclosing(self.stream(position, **options)) as messages:
                     async for message in messages:
-                        opened, position.cursor = True, message.cursor
+                        opened, failures, position.cursor = True, 0, message.cursor
                         yield message
             except HoldfastError as error:
-                if not (opened and error.retryable):
+                is_patient = position.WhichOneof("start") and "timeout" not in options
+                if not (error.retryable and (opened or is_patient)):
                     raise
-            await asyncio.sleep(backoff(1))
+                if not opened:
+                    log.warning("the watch of %s keeps trying: %s", position.parent, error)
+            failures += 1
+            await asyncio.sleep(backoff(failures))
 
     def name(self, account_id: str, collection: str | None = None, key: str | None = None) -> str:
         """The name of an account, a collection or an item, for requests."""
@@ -99,13 +108,21 @@ class AsyncClient:
     async def __aexit__(self, *_: object) -> None:
         await self.close()
 
+    @property
+    def _caller(self) -> Caller:
+        """A forked child has neither the threads nor the connections of its parent's calls."""
+        if self._pid != os.getpid() and not self._own_caller.channels.closed:
+            _forks.inherited.append((self._own_caller, self._gathers))
+            self._own_caller, self._gathers, self._pid = Caller(self.config), {}, os.getpid()
+        return self._own_caller
+
     async def _gathered(self, kind: Kind, request: Any, options: Options) -> Any:
-        call = Call(request, options, self.config)
-        # A batch has one deadline, consistency and node for all of its calls.
-        if options.keys() - {"context"}:
-            return await self._caller.unary(call)
+        caller, call = self._caller, Call(request, options, self.config)
+        # A batch has one deadline, consistency, node and trace for all of its calls.
+        if options.keys() - {"context"} or is_sampled(call.trace):
+            return await caller.unary(call)
         if kind not in self._gathers:
-            self._gathers[kind] = Gather(kind, self._caller, self.realm)
+            self._gathers[kind] = Gather(kind, caller, self.realm)
         return await self._gathers[kind].send(call)
 
 

@@ -3,60 +3,51 @@
 The calls of all threads meet on that loop, and so share batches.
 """
 
-import asyncio
 import functools
 import os
-import threading
 from collections.abc import AsyncGenerator, Awaitable, Callable, Generator
 from typing import Any, Concatenate, ParamSpec, Self, TypeVar, Unpack
 
-from . import v1
-from ._async import AsyncAccounts, AsyncClient, AsyncItems
+from . import _process, v1
+from ._async import AsyncAccounts, AsyncClient, AsyncItems, Update
 from ._calls import Options, Request
 from ._config import Config
+from ._observe import current_trace, given_trace
 from ._values import Account
 
 P = ParamSpec("P")
 R = TypeVar("R")
 
-_loops: dict[int, asyncio.AbstractEventLoop] = {}
-_loops_lock = threading.Lock()
-
-
-def _loop() -> asyncio.AbstractEventLoop:
-    """The loop of this process. A forked worker has not inherited its parent's thread."""
-    with _loops_lock:
-        if (pid := os.getpid()) not in _loops:
-            _loops[pid] = asyncio.new_event_loop()
-            threading.Thread(target=_loops[pid].run_forever, name="holdfast", daemon=True).start()
-        return _loops[pid]
-
-
-def _wait(work: Awaitable[R]) -> R:
-    async def run() -> R:
-        return await work
-
-    future = asyncio.run_coroutine_threadsafe(run(), _loop())
-    try:
-        return future.result()
-    finally:
-        future.cancel()
-
-
-def _iterate(source: AsyncGenerator[R, None]) -> Generator[R, None, None]:
-    # If the caller leaves early, asyncio closes `source` on its loop once it is unreferenced.
-    async def step() -> list[R]:
-        async for one in source:
-            return [one]
-        return []
-
-    while found := _wait(step()):
-        yield found[0]
-
 
 class _Blocking:
-    def __init__(self, inner: Any) -> None:
-        self._inner = inner
+    def __init__(self, inner: Any, config: Config) -> None:
+        self._inner, self._config = inner, config
+
+    def _wait(self, work: Callable[[], Awaitable[R]]) -> R:
+        trace = current_trace(self._config.traceparent)
+
+        async def run() -> R:
+            given_trace.set(trace)
+            return await work()
+
+        return _process.wait(run())
+
+    def _iterate(self, start: Callable[[], AsyncGenerator[R, None]]) -> Generator[R, None, None]:
+        # If the caller leaves early, asyncio closes `source` on its loop once it is unreferenced.
+        source: AsyncGenerator[R, None] | None = None
+        pid = os.getpid()
+
+        async def step() -> list[R]:
+            nonlocal source
+            source = source or start()
+            async for one in source:
+                return [one]
+            return []
+
+        while found := self._wait(step):
+            yield found[0]
+            if pid != os.getpid():
+                raise RuntimeError("this iteration began before a fork: begin one in this process")
 
 
 def _blocking(
@@ -64,7 +55,7 @@ def _blocking(
 ) -> Callable[Concatenate[Any, P], R]:
     @functools.wraps(method)
     def call(self: _Blocking, /, *args: P.args, **kwargs: P.kwargs) -> R:
-        return _wait(method(self._inner, *args, **kwargs))
+        return self._wait(lambda: method(self._inner, *args, **kwargs))
 
     return call
 
@@ -74,7 +65,7 @@ def _iterating(
 ) -> Callable[Concatenate[Any, P], Generator[R, None, None]]:
     @functools.wraps(method)
     def call(self: _Blocking, /, *args: P.args, **kwargs: P.kwargs) -> Generator[R, None, None]:
-        return _iterate(method(self._inner, *args, **kwargs))
+        return self._iterate(lambda: method(self._inner, *args, **kwargs))
 
     return call
 
@@ -98,10 +89,13 @@ class Accounts(_Blocking):
         """Reads the account, lets `change` alter it in place, and stores the difference.
 
         If another caller was first, this begins again, until the client's timeout. So `change` may
-        run several times. It runs in another thread, and may use the client.
+        run several times. It runs on the caller's thread, and may use the client.
         """
-        inner: AsyncAccounts = self._inner
-        return _wait(inner.update(id, lambda one: asyncio.to_thread(change, one), context=context))
+        update = Update(self._inner, id, context)
+        while True:
+            edit = self._wait(update.read)
+            if stored := self._wait(functools.partial(update.store, edit, change(edit.draft))):
+                return stored
 
 
 class Items(_Blocking):
@@ -118,29 +112,30 @@ class Items(_Blocking):
 class Client(_Blocking):
     """A connection to a cluster. Keep one for all threads of a process.
 
-    Without a `config`, it reads the HOLDFAST_ variables. It connects with its first call, so a
-    server may create it before it forks its workers.
+    Without a `config`, it reads the HOLDFAST_ variables. It connects with its first call.
+    A forked child opens its own connections, unless a call or a watch was in progress at the fork.
     """
 
     _inner: AsyncClient
 
     def __init__(self, config: Config | None = None) -> None:
-        super().__init__(AsyncClient(config))
-        self.config, self.realm, self.name = self._inner.config, self._inner.realm, self._inner.name
-        self.accounts = Accounts(self._inner.accounts)
-        self.items = Items(self._inner.items)
+        inner = AsyncClient(config)
+        super().__init__(inner, inner.config)
+        self.config, self.realm, self.name = inner.config, inner.realm, inner.name
+        self.accounts = Accounts(inner.accounts, self.config)
+        self.items = Items(inner.items, self.config)
 
     def call(self, request: Request[R], **options: Unpack[Options]) -> R:
         """Calls the method that takes this request. A change gets a request ID if it has none."""
-        return _wait(self._inner.call(request, **options))
+        return self._wait(lambda: self._inner.call(request, **options))
 
     def pages(self, request: Request[R], **options: Unpack[Options]) -> Generator[R, None, None]:
         """All responses of a method that lists or searches. The timeout is for each page."""
-        return _iterate(self._inner.pages(request, **options))
+        return self._iterate(lambda: self._inner.pages(request, **options))
 
     def stream(self, request: Request[R], **options: Unpack[Options]) -> Generator[R, None, None]:
         """The messages of a stream, such as an export. It raises an error if it breaks."""
-        return _iterate(self._inner.stream(request, **options))
+        return self._iterate(lambda: self._inner.stream(request, **options))
 
     watch = _iterating(AsyncClient.watch)
     close = _blocking(AsyncClient.close)

@@ -2,9 +2,11 @@
 
 import os
 import re
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Self
+
+from ._observe import Attempt
 
 _SECONDS = {"ms": 0.001, "": 1, "s": 1, "m": 60, "h": 3600, "d": 86400}
 
@@ -32,6 +34,13 @@ class Config:
     """The caller's zone, as `node.zone` names it. Reads go to its nodes while they work."""
     region: str = ""
     """The region for reads if no node of the zone works. By default that of the zone's nodes."""
+    endpoints_only: bool = False
+    """Never connects to the addresses that nodes advertise. Set it behind a tunnel."""
+    traceparent: Callable[[], str | None] | None = None
+    """Returns the W3C `traceparent` of the caller's current span. It runs in the caller's thread or
+    task. A call of a sampled trace is sent alone, because a batch can belong to only one trace."""
+    on_attempt: Callable[[Attempt], object] | None = None
+    """Is told of each attempt that has ended. It runs on the client's loop, and must not block."""
 
     def __post_init__(self) -> None:
         if not self.endpoints or isinstance(self.endpoints, str):
@@ -43,6 +52,10 @@ class Config:
             raise ValueError("caller must be printable ASCII")
         if self.timeout is not None and not self.timeout > 0:
             raise ValueError("timeout must be more than 0 seconds")
+        if self.endpoints_only not in (True, False):
+            raise ValueError("endpoints_only must be True or False")
+        if not all(hook is None or callable(hook) for hook in (self.traceparent, self.on_attempt)):
+            raise ValueError("traceparent and on_attempt must be functions")
         if bool(self.tls_cert) != bool(self.tls_key):
             raise ValueError("tls_cert and tls_key need each other")
         if (self.tls_cert or self.tls_server_name) and not self.tls_ca:
@@ -65,6 +78,8 @@ class Config:
             if not (found := re.fullmatch(r"(\d+(?:\.\d+)?)(ms|[smhd]?)", text)):
                 raise ValueError(f"HOLDFAST_TIMEOUT: {text!r} is not like 500ms, 10s or 2m")
             timeout = float(found[1]) * _SECONDS[found[2]]
+        if (only := get("ENDPOINTS_ONLY") or "false") not in ("true", "false"):
+            raise ValueError(f"HOLDFAST_ENDPOINTS_ONLY: {only!r} is neither true nor false")
         return cls(
             endpoints=addresses("ENDPOINTS"),
             admin_endpoints=addresses("ADMIN_ENDPOINTS"),
@@ -77,6 +92,7 @@ class Config:
             tls_server_name=get("TLS_SERVER_NAME"),
             zone=get("ZONE") or "",
             region=get("REGION") or "",
+            endpoints_only=only == "true",
         )
 
 

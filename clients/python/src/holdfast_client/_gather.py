@@ -18,7 +18,8 @@ from typing import Any
 from grpc import StatusCode as Code
 
 from . import v1
-from ._calls import Call, Caller
+from ._caller import Caller
+from ._calls import Call
 from ._errors import Failure, HoldfastError, refusal
 
 # The cluster can work on one batch while the other is in transit.
@@ -139,7 +140,7 @@ class Gather:
 
     async def _together(self, batch: list[_Waiting]) -> None:
         requests = [call.request for call, _ in batch]
-        whole = Call(self._kind.pack(self._realm, requests), {}, self._caller.config)
+        whole = Call(self._kind.pack(self._realm, requests), {}, self._caller.config, traced=False)
         whole.deadline, whole.may_have_applied = batch[0][0].deadline, False
         try:
             results = list(self._kind.unpack(requests, await self._caller.unary(whole)))

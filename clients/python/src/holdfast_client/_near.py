@@ -9,7 +9,7 @@ import math
 import random
 import time
 from collections import deque
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass, field
 
@@ -43,8 +43,8 @@ class _Node:
 class Nearby:
     """The nodes near the caller."""
 
-    def __init__(self, zone: str, region: str) -> None:
-        self._zone, self._region = zone, region
+    def __init__(self, zone: str, region: str, answers: Callable[[str], bool]) -> None:
+        self._zone, self._region, self._answers = zone, region, answers
         self._nodes: dict[str, _Node] = {}
         self._turn = random.randrange(1 << 16)
         self._asked_at = -math.inf
@@ -52,7 +52,7 @@ class Nearby:
     def wants_list(self) -> bool:
         """Whether the list should be asked for now. If so, notes that it is."""
         now = time.monotonic()
-        is_in_need = all(node.rests_until > now for node in self._nodes.values())
+        is_in_need = not any(self._is_well(address, now) for address in self._nodes)
         if now - self._asked_at < (_LIST_AGE_IN_NEED_S if is_in_need else _LIST_AGE_S_MAX):
             return False
         self._asked_at = now
@@ -71,6 +71,8 @@ class Nearby:
             if is_near and is_address(one.address):
                 self._nodes[one.address] = known.get(one.address) or _Node()
                 self._nodes[one.address].is_in_zone = is_in_zone
+                # This starts its probe, so that it is ready for the next read.
+                self._answers(one.address)
 
     def pick(self, shunned: str | None) -> str | None:
         """A near node that is well. It is `shunned` only if there is no other."""
@@ -79,7 +81,7 @@ class Nearby:
         ranks = {
             address: (address != shunned, node.is_in_zone)
             for address, node in self._nodes.items()
-            if node.rests_until <= now
+            if self._is_well(address, now)
         }
         best = [address for address, rank in ranks.items() if rank == max(ranks.values())]
         self._turn += 1
@@ -104,6 +106,9 @@ class Nearby:
     def failed(self, address: str) -> None:
         if node := self._nodes.get(address):
             node.rest()
+
+    def _is_well(self, address: str, now: float) -> bool:
+        return self._nodes[address].rests_until <= now and self._answers(address)
 
     def _is_in_zone(self, at: v1.Location) -> bool:
         return bool(self._zone) and at.zone == self._zone and self._region in ("", at.region)
