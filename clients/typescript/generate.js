@@ -15,5 +15,7 @@ const exports = modules.map((file) => `export * from "./holdfast/v1/${file}";\n`
 writeFileSync("src/gen/v1.ts", exports.join(""));
 
 rmSync("dist", { recursive: true, force: true });
-mkdirSync("dist");
+mkdirSync("dist/cjs", { recursive: true });
+// Jest and Node.js 20 cannot `require` ES modules, so there is a second build.
+writeFileSync("dist/cjs/package.json", '{ "type": "commonjs" }\n');
 copyFileSync("../../LICENSE", "dist/LICENSE");
