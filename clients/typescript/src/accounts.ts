@@ -5,10 +5,11 @@ import type { MessageInitShape } from "@bufbuild/protobuf";
 import { backoffMs, type Options, TIMEOUT_MS } from "./calls.js";
 import type { Client } from "./client.js";
 import { check } from "./config.js";
+import { Edit } from "./edit.js";
 import { absent, ConflictError } from "./errors.js";
 import type { Gather } from "./gather.js";
 import * as v1 from "./gen/v1.js";
-import { type Account, accountOf, attributesOf, difference, type Value } from "./values.js";
+import { type Account, accountOf, attributesOf, type Value } from "./values.js";
 
 const { method } = v1.AccountService;
 const { EMAIL, PHONE, USERNAME } = v1.IdentifierKind;
@@ -34,14 +35,18 @@ export class Accounts {
   }
 
   async create(fields: NewAccount, options: Options = {}): Promise<Account> {
+    const { id, email, phone, username, displayName, attributes } = fields;
+    // The compiler allows further fields. These would be taken for stored.
+    for (const name of ["locale", "timeZone", "labels"]) {
+      check(Reflect.get(fields, name) === undefined, `create cannot store \`${name}\`: use update`);
+    }
     const identifiers = [
-      { kind: EMAIL, value: fields.email },
-      { kind: PHONE, value: fields.phone },
-      { kind: USERNAME, value: fields.username },
+      { kind: EMAIL, value: email },
+      { kind: PHONE, value: phone },
+      { kind: USERNAME, value: username },
     ].filter(({ value }) => value !== undefined);
-    const attributes = attributesOf(Object.entries(fields.attributes ?? {}));
-    const account = { identifiers, attributes, displayName: fields.displayName };
-    const request = { parent: this.#client.realm, accountId: fields.id, account };
+    const account = { identifiers, attributes: attributesOf(attributes ?? {}), displayName };
+    const request = { parent: this.#client.realm, accountId: id, account };
     return accountOf((await this.#gather.send(method.createAccount, request, options)).account);
   }
 
@@ -78,15 +83,12 @@ export class Accounts {
     const name = this.#client.name(id);
     for (let conflicts = 1; ; conflicts++) {
       // The second call throws the error that says why there is no account.
-      const account =
+      const edit = new Edit(
         (await this.get(id)) ??
-        accountOf((await this.#client.call(method.getAccount, { name })).account);
-      const result = await change(account);
-      // Only a copy lacks the message, which is not enumerable.
-      const isCopy = result instanceof Object && "isActive" in result && !("message" in result);
-      check(!isCopy, "update needs a change in place, not a changed copy");
-      const request = difference(account);
-      if (!request) return account;
+          accountOf((await this.#client.call(method.getAccount, { name })).account),
+      );
+      const request = edit.request(await change(edit.draft));
+      if (!request) return edit.read;
       try {
         return accountOf(
           (await this.#gather.send(method.updateAccount, request, { context })).account,

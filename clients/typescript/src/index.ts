@@ -21,4 +21,5 @@ export {
 } from "./errors.js";
 export * as v1 from "./gen/v1.js";
 export type { Items } from "./items.js";
+export { JsonText } from "./json.js";
 export type { Account, Item, Value } from "./values.js";

@@ -1,22 +1,16 @@
 // The short forms for items.
 
 import type { MessageInitShape } from "@bufbuild/protobuf";
-import { type Duration, durationFromMs } from "@bufbuild/protobuf/wkt";
 import type { Options } from "./calls.js";
 import type { Client } from "./client.js";
-import { check } from "./config.js";
 import { absent } from "./errors.js";
 import type { Gather } from "./gather.js";
 import * as v1 from "./gen/v1.js";
-import { type Item, itemOf } from "./values.js";
+import { contentOf, type Item, itemOf, ttlOf } from "./values.js";
 
 const { method } = v1.ItemService;
 
 type Conditional = Options & { etag?: string; ifAbsent?: boolean };
-
-function ttlOf(ms: number | undefined): Duration | undefined {
-  return ms === undefined ? undefined : durationFromMs(ms);
-}
 
 /** The items under accounts. Concurrent gets, puts and deletes share batches. */
 export class Items {
@@ -39,7 +33,11 @@ export class Items {
     return found?.item && itemOf(found.item);
   }
 
-  /** Stores a Uint8Array as it is, and any other value as JSON. Returns the new etag. */
+  /**
+   * Stores a Uint8Array or an ArrayBuffer as it is, and any other value as JSON. Returns the new
+   * etag. A value that JSON cannot keep is refused. The item expires as `ttlMs` or the collection
+   * says, whatever expiry it had before.
+   */
   async put(
     accountId: string,
     collection: string,
@@ -47,11 +45,7 @@ export class Items {
     value: unknown,
     { ttlMs, ...options }: Conditional & { ttlMs?: number } = {},
   ): Promise<string> {
-    const change =
-      value instanceof Uint8Array
-        ? ({ case: "data", value } as const)
-        : ({ case: "json", value: JSON.stringify(value) } as const);
-    check(change.value !== undefined, "the value of an item must be bytes, or have a JSON form");
+    const change = contentOf(value);
     return this.#write(accountId, { collection, key, change, ttl: ttlOf(ttlMs) }, options);
   }
 

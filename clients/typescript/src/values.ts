@@ -1,10 +1,11 @@
 // Accounts and items with plain JavaScript values.
 
-import { inspect, isDeepStrictEqual } from "node:util";
+import { inspect, types } from "node:util";
 import type { MessageInitShape } from "@bufbuild/protobuf";
-import { timestampDate, timestampFromDate } from "@bufbuild/protobuf/wkt";
+import { durationFromMs, timestampDate, timestampFromDate } from "@bufbuild/protobuf/wkt";
 import { check } from "./config.js";
 import * as v1 from "./gen/v1.js";
+import { isPlain, parse, stringify } from "./json.js";
 
 /** The value of an attribute. A `bigint` is a 64-bit integer, and a `number` is a double. */
 export type Value = string | bigint | number | boolean | Uint8Array | Date | string[];
@@ -26,18 +27,13 @@ export interface Account {
 
 export interface Item {
   readonly key: string;
-  /** Bytes, or what its JSON text means. */
+  /** Bytes, or what its JSON text means. An integer that no `number` can hold is a `bigint`. */
   readonly value: unknown;
+  /** The JSON text as it was stored, unless the value is bytes. */
+  readonly json?: string;
   readonly etag: string;
   readonly expireTime: Date | undefined;
 }
-
-const CHANGEABLE = {
-  displayName: "display_name",
-  locale: "locale",
-  timeZone: "time_zone",
-  labels: "labels",
-} as const;
 
 type Attribute = MessageInitShape<typeof v1.AttributeSchema>;
 
@@ -52,21 +48,29 @@ function attribute(name: string, value: Value): Attribute["value"] {
   if (typeof value === "bigint") return { case: "int64Value", value };
   if (typeof value === "number") return { case: "doubleValue", value };
   if (typeof value === "boolean") return { case: "boolValue", value };
-  if (value instanceof Uint8Array) return { case: "bytesValue", value };
-  if (value instanceof Date) return { case: "timestampValue", value: timestampFromDate(value) };
+  if (types.isUint8Array(value)) return { case: "bytesValue", value };
+  if (types.isDate(value)) return { case: "timestampValue", value: timestampFromDate(value) };
   check(
-    Array.isArray(value) && value.every((one) => typeof one === "string"),
+    Array.isArray(value) && [...value].every((one) => typeof one === "string"),
     `the attribute "${name}" must be a string, bigint, number, boolean, Uint8Array, Date or string[]`,
   );
   return { case: "stringListValue", value: { values: value } };
 }
 
-export function attributesOf(values: [string, Value][]): Record<string, Attribute> {
-  return Object.fromEntries(values.map(([name, one]) => [name, { value: attribute(name, one) }]));
+export function attributesOf(values: Record<string, Value>): Record<string, Attribute> {
+  check(isPlain(values), "the attributes must be a plain object");
+  return Object.fromEntries(
+    Object.entries(values).map(([name, one]) => [name, { value: attribute(name, one) }]),
+  );
 }
 
 export function accountOf(message: v1.Account | undefined): Account {
   check(message, "the response has no account");
+  // So that `account.email = …` throws, because nothing would store it.
+  return Object.preventExtensions(draftOf(message));
+}
+
+export function draftOf(message: v1.Account): Account {
   const { accountId: id, etag, displayName, locale, timeZone } = message;
   // A newer node may have kinds of values that this library does not know.
   const attributes = Object.entries(message.attributes)
@@ -84,43 +88,31 @@ export function accountOf(message: v1.Account | undefined): Account {
     message,
   };
   // The message would only repeat the rest in `console.log`, and its bigints break JSON.
-  Object.defineProperty(account, "message", { enumerable: false });
-  // So that `account.email = …` throws, because `accounts.update` would not store it.
-  return Object.preventExtensions(account);
+  return Object.defineProperty(account, "message", { enumerable: false });
 }
 
 export function itemOf({ name, value, etag, expireTime }: v1.Item): Item {
   const item = {
     key: name.split("/").slice(7).join("/"),
-    value:
-      value.case === "json" ? JSON.parse(value.value) : value.value && Uint8Array.from(value.value),
+    value: value.case === "json" ? parse(value.value) : value.value && Uint8Array.from(value.value),
     etag,
     expireTime: expireTime && timestampDate(expireTime),
   };
+  if (value.case === "json") Object.defineProperty(item, "json", { value: value.value });
   // Keys and values may be tokens, and so must stay out of `console.log`.
   return Object.defineProperty(item, inspect.custom, { value: () => `Item { etag: '${etag}' }` });
 }
 
-/** The request that stores what was changed since the account was read, if anything was. */
-export function difference(
-  changed: Account,
-): MessageInitShape<typeof v1.UpdateAccountRequestSchema> | undefined {
-  const read = accountOf(changed.message);
-  const fields = (Object.keys(CHANGEABLE) as (keyof typeof CHANGEABLE)[]).filter(
-    (field) => !isDeepStrictEqual(changed[field], read[field]),
-  );
-  const set = Object.entries(changed.attributes).filter(
-    ([name, value]) => !isDeepStrictEqual(value, read.attributes[name]),
-  );
-  const removed = Object.keys(read.attributes).filter(
-    (name) => changed.attributes[name] === undefined,
-  );
-  if (fields.length + set.length + removed.length === 0) return undefined;
-  return {
-    account: { name: read.message.name, ...Object.fromEntries(fields.map((f) => [f, changed[f]])) },
-    updateMask: { paths: fields.map((field) => CHANGEABLE[field]) },
-    setAttributes: attributesOf(set.filter(([name]) => !removed.includes(name))),
-    removeAttributes: removed,
-    etag: read.etag,
-  };
+export function ttlOf(ms: number | undefined) {
+  return ms === undefined ? undefined : durationFromMs(ms);
+}
+
+/** How an item holds this value. */
+export function contentOf(value: unknown) {
+  if (types.isAnyArrayBuffer(value)) return { case: "data", value: new Uint8Array(value) } as const;
+  if (types.isUint8Array(value) || types.isDataView(value)) {
+    const bytes = new Uint8Array(value.buffer, value.byteOffset, value.byteLength);
+    return { case: "data", value: bytes } as const;
+  }
+  return { case: "json", value: stringify(value) } as const;
 }
