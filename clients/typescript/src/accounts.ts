@@ -1,8 +1,7 @@
 // The short forms for accounts.
 
-import { setTimeout as sleep } from "node:timers/promises";
 import type { MessageInitShape } from "@bufbuild/protobuf";
-import { backoffMs, type Options, TIMEOUT_MS } from "./calls.js";
+import { backoffMs, type Options, pause, TIMEOUT_MS } from "./calls.js";
 import type { Client } from "./client.js";
 import { check } from "./config.js";
 import { Edit } from "./edit.js";
@@ -77,27 +76,27 @@ export class Accounts {
   async update(
     id: string,
     change: (account: Account) => unknown,
-    { context }: Pick<Options, "context"> = {},
+    { context, signal }: Pick<Options, "context" | "signal"> = {},
   ): Promise<Account> {
     const deadline = performance.now() + (this.#client.config.timeoutMs ?? TIMEOUT_MS);
     const name = this.#client.name(id);
     for (let conflicts = 1; ; conflicts++) {
       // The second call throws the error that says why there is no account.
       const edit = new Edit(
-        (await this.get(id)) ??
-          accountOf((await this.#client.call(method.getAccount, { name })).account),
+        (await this.get(id, { signal })) ??
+          accountOf((await this.#client.call(method.getAccount, { name }, { signal })).account),
       );
       const request = edit.request(await change(edit.draft));
       if (!request) return edit.read;
       try {
         return accountOf(
-          (await this.#gather.send(method.updateAccount, request, { context })).account,
+          (await this.#gather.send(method.updateAccount, request, { context, signal })).account,
         );
       } catch (error) {
         const isConflict = error instanceof ConflictError && error.reason === "ETAG_MISMATCH";
         if (!isConflict || performance.now() >= deadline) throw error;
       }
-      await sleep(backoffMs(conflicts));
+      await pause(backoffMs(conflicts), signal);
     }
   }
 

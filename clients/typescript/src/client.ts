@@ -1,6 +1,5 @@
 // The client: any method of the API, its pages and streams, and the watch.
 
-import { setTimeout as sleep } from "node:timers/promises";
 import type {
   DescMethod,
   DescMethodServerStreaming,
@@ -10,17 +9,17 @@ import type {
   MessageShape,
 } from "@bufbuild/protobuf";
 import { Accounts } from "./accounts.js";
-import { backoffMs, Call, Caller, type Options } from "./calls.js";
+import { Caller } from "./caller.js";
+import { backoffMs, Call, type Options, pause } from "./calls.js";
 import { type Config, check, configFromEnv, validate } from "./config.js";
 import { HoldfastError, invalid, type OutcomeUnknownError } from "./errors.js";
 import { Gather } from "./gather.js";
 import * as v1 from "./gen/v1.js";
 import { Items } from "./items.js";
+import { warn } from "./observe.js";
 
 type Request<M extends DescMethod> = MessageInitShape<M["input"]>;
 type Response<M extends DescMethod> = MessageShape<M["output"]>;
-/** `signal` ends a stream from outside its loop. */
-type StreamOptions = Options & { signal?: AbortSignal };
 
 /** A connection to a cluster. Keep one for the whole process. It connects with its first call. */
 export class Client {
@@ -76,36 +75,41 @@ export class Client {
   stream<M extends DescMethodServerStreaming>(
     method: M,
     request: Request<M>,
-    { signal, ...options }: StreamOptions = {},
+    options: Options = {},
   ): AsyncGenerator<Response<M>> {
     const call = new Call(method, request, options, this.config);
-    return this.#caller.stream(call, signal) as AsyncGenerator<Response<M>>;
+    return this.#caller.stream(call) as AsyncGenerator<Response<M>>;
   }
 
   /**
    * Follows the changes of the realm, by default from now. No change is missed or repeated.
    *
    * Store each message's `cursor` once its changes are processed. A stream that breaks or falls
-   * silent is resumed on another node. An error means that this has failed within the timeout.
+   * silent is resumed on another node, however long that takes. The option `timeoutMs` limits that
+   * time. A watch from now must open within the client's timeout, or it would begin later.
    */
   async *watch(
     request: MessageInitShape<typeof v1.WatchAccountsRequestSchema> = {},
-    options: StreamOptions = {},
+    options: Options = {},
   ): AsyncGenerator<v1.WatchAccountsResponse> {
     const method = v1.ChangeService.method.watchAccounts;
     const position = { ...request, parent: request.parent || this.realm };
-    for (;;) {
+    for (let failures = 1; ; failures++) {
       let opened = false;
       try {
         for await (const message of this.stream(method, position, options)) {
           opened = true;
+          failures = 1;
           position.start = { case: "cursor", value: message.cursor };
           yield message;
         }
       } catch (error) {
-        if (!(opened && error instanceof HoldfastError && error.retryable)) throw error;
+        const isPatient = position.start?.case && options.timeoutMs === undefined;
+        if (!(error instanceof HoldfastError && error.retryable && (opened || isPatient)))
+          throw error;
+        if (!opened) warn(`the watch of ${position.parent} keeps trying: ${error.message}`);
       }
-      await sleep(backoffMs(1));
+      await pause(backoffMs(failures), options.signal);
     }
   }
 
@@ -121,6 +125,6 @@ export class Client {
 
   /** Closes the connections. Idle ones do not keep the process alive. */
   close(): void {
-    this.#caller.channels.close();
+    this.#caller.close();
   }
 }

@@ -1,5 +1,7 @@
 // The settings of a client, and the environment variables that it shares with the command.
 
+import type { Attempt } from "./observe.js";
+
 /** Where the cluster is, and who calls it. */
 export interface Config {
   /** The client ports of the nodes, as `host:port`. One that works is enough. */
@@ -22,6 +24,15 @@ export interface Config {
   zone?: string;
   /** The region for reads if no node of the zone works. By default that of the zone's nodes. */
   region?: string;
+  /** Never connects to the addresses that nodes advertise. Set it behind a tunnel. */
+  endpointsOnly?: boolean;
+  /**
+   * Returns the W3C `traceparent` of the caller's current span. A call of a sampled trace is sent
+   * alone, because a batch can belong to only one trace.
+   */
+  traceparent?: () => string | undefined;
+  /** Is told of each attempt that has ended. */
+  onAttempt?: (attempt: Attempt) => unknown;
 }
 
 const UNIT_MS: Record<string, number> = { ms: 1, "": 1e3, s: 1e3, m: 6e4, h: 36e5, d: 864e5 };
@@ -36,6 +47,11 @@ export function configFromEnv(env: Record<string, string | undefined> = process.
     check(number, `HOLDFAST_TIMEOUT: "${get("TIMEOUT")}" is not like 500ms, 10s or 2m`);
     timeoutMs = Number(number) * Number(UNIT_MS[unit ?? ""]);
   }
+  const only = get("ENDPOINTS_ONLY") ?? "false";
+  check(
+    /^(true|false)$/.test(only),
+    `HOLDFAST_ENDPOINTS_ONLY: "${only}" is neither true nor false`,
+  );
   return {
     endpoints: addresses("ENDPOINTS"),
     adminEndpoints: addresses("ADMIN_ENDPOINTS"),
@@ -48,6 +64,7 @@ export function configFromEnv(env: Record<string, string | undefined> = process.
     tlsServerName: get("TLS_SERVER_NAME"),
     zone: get("ZONE"),
     region: get("REGION"),
+    endpointsOnly: only === "true",
   };
 }
 
@@ -60,6 +77,10 @@ export function validate(config: Config): void {
   }
   check(/^[ -~]*$/.test(config.caller ?? ""), "caller must be printable ASCII");
   check((config.timeoutMs ?? 1) > 0, "timeoutMs must be more than 0");
+  check(typeof (config.endpointsOnly ?? false) === "boolean", "endpointsOnly must be a boolean");
+  for (const hook of [config.traceparent, config.onAttempt]) {
+    check(!hook || typeof hook === "function", "traceparent and onAttempt must be functions");
+  }
   check(!tlsCert === !tlsKey, "tlsCert and tlsKey need each other");
   check(tlsCa || !(tlsCert || config.tlsServerName), "TLS needs tlsCa (HOLDFAST_TLS_CA)");
   const hasPem = [tlsCa, tlsCert, tlsKey].some((file) => file?.includes("-----BEGIN"));

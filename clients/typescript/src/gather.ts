@@ -15,9 +15,11 @@ import {
   type MessageInitShape,
   type MessageShape,
 } from "@bufbuild/protobuf";
-import { Call, type Caller, type Options } from "./calls.js";
+import type { Caller } from "./caller.js";
+import { Call, type Options } from "./calls.js";
 import { Failure, refusal } from "./errors.js";
 import * as v1 from "./gen/v1.js";
+import { isSampled } from "./observe.js";
 
 /** The cluster can work on one batch while the other is in transit. */
 const FLIGHTS_MAX = 2;
@@ -123,9 +125,10 @@ export class Gather {
   ): Promise<Partial<MessageShape<M["output"]>>> {
     const call = new Call(method, request, options, this.caller.config);
     const kind = KINDS[method.name];
-    // A batch has one deadline, consistency and node for all of its calls.
+    // A batch has one deadline, consistency, node, signal and trace for all of its calls.
     const isOwn = ([name, value]: [string, unknown]) => name !== "context" && value !== undefined;
-    if (!kind || Object.entries(options).some(isOwn)) return this.caller.unary(call) as never;
+    const isAlone = Object.entries(options).some(isOwn) || isSampled(call.trace);
+    if (!kind || isAlone) return this.caller.unary(call) as never;
     const queue = this.#queues.get(kind) ?? { waiting: [], flights: 0, calls: 0 };
     this.#queues.set(kind, queue);
     if (queue.calls >= CALLS_MAX) {
@@ -167,7 +170,7 @@ export class Gather {
   async #together(kind: Kind, batch: Waiting[], deadline: number): Promise<void> {
     const requests = batch.map(({ call }) => call.request);
     const packed = { parent: this.realm, ...kind.pack(requests) };
-    const whole = new Call(kind.method, packed, {}, this.caller.config);
+    const whole = new Call(kind.method, packed, {}, this.caller.config, false);
     whole.deadline = deadline;
     whole.mayHaveApplied = false;
     const results = await this.caller.unary(whole).then(

@@ -1,6 +1,6 @@
 // The client of Holdfast.
 //
-// `calls` repeats any method of the API as its options in the protocol allow, `nodes` chooses the
+// `caller` repeats any method of the API as its options in the protocol allow, `nodes` chooses the
 // node, and `gather` combines concurrent calls into batches. `client`, `accounts` and `items` put
 // the short forms on top.
 
@@ -22,4 +22,5 @@ export {
 export * as v1 from "./gen/v1.js";
 export type { Items } from "./items.js";
 export { JsonText } from "./json.js";
+export type { Attempt } from "./observe.js";
 export type { Account, Item, Value } from "./values.js";

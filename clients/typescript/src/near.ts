@@ -39,12 +39,13 @@ export class Nearby {
   constructor(
     readonly zone: string,
     readonly region: string,
+    private readonly answers: (address: string) => boolean,
   ) {}
 
   /** Whether the list should be asked for now. If so, notes that it is. */
   wantsList(): boolean {
     const now = performance.now();
-    const isInNeed = [...this.#nodes.values()].every((node) => node.restsUntil > now);
+    const isInNeed = ![...this.#nodes].some((one) => this.#isWell(one, now));
     if (now - this.#askedAt < (isInNeed ? LIST_AGE_IN_NEED_MS : LIST_AGE_MS_MAX)) return false;
     this.#askedAt = now;
     return true;
@@ -64,6 +65,8 @@ export class Nearby {
       const node = known.get(one.address) ?? new Node();
       node.isInZone = isInZone(one);
       this.#nodes.set(one.address, node);
+      // This starts its probe, so that it is ready for the next read.
+      this.answers(one.address);
     }
   }
 
@@ -73,7 +76,7 @@ export class Nearby {
     this.#restSlowNodes(now);
     const rank = ([address, node]: [string, Node]) =>
       (address === shunned ? 0 : 2) + (node.isInZone ? 1 : 0);
-    const well = [...this.#nodes].filter(([, node]) => node.restsUntil <= now);
+    const well = [...this.#nodes].filter((one) => this.#isWell(one, now));
     const bestRank = Math.max(...well.map(rank));
     const best = well.filter((one) => rank(one) === bestRank);
     return best[this.#turn++ % best.length]?.[0];
@@ -99,6 +102,10 @@ export class Nearby {
 
   failed(address: string): void {
     this.#nodes.get(address)?.rest();
+  }
+
+  #isWell([address, node]: [string, Node], now: number): boolean {
+    return node.restsUntil <= now && this.answers(address);
   }
 
   #restSlowNodes(now: number): void {
