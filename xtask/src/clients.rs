@@ -56,7 +56,7 @@ pub(crate) const LANGUAGES: [Language; 4] = [
             npx tsc --ignoreConfig --noEmit --allowJs --checkJs --strict --target es2022 --types '' \
                 $(find "${console[@]}" -name '*.js')
             node --test --test-reporter spec --test-reporter-destination stdout \
-                --test-reporter junit --test-reporter-destination "$OUT/node.xml" test/client.test.js
+                --test-reporter junit --test-reporter-destination "$OUT/node.xml" test/*.test.js
         "#,
         package: Some(r#"npm ci --silent && npm pack --silent --pack-destination "$OUT" >/dev/null"#),
     },
