@@ -169,6 +169,8 @@ async fn an_erasure_is_final_once_the_place_has_nothing_from_before_it() {
     cluster.configs.get_mut(&1).unwrap().backup = Some(BackupSection {
         place: world.folder.path().display().to_string(),
         log_interval_seconds: 1,
+        // Only the test deletes files.
+        keep_days: 0,
         ..BackupSection::default()
     });
     cluster.start(1).await;
