@@ -12,7 +12,7 @@
 mod holdings;
 mod keeper;
 mod later;
-mod predecessor;
+mod predecessors;
 
 use holdfast_storage::engine::{EngineError, View};
 use holdfast_storage::schema::ledger::{self, Entry, Stages};
@@ -22,7 +22,7 @@ use serde::{Deserialize, Serialize};
 pub use self::holdings::{Holdings, oldest_copy};
 pub use self::keeper::Keeper;
 pub use self::later::{Doubt, Later, Lineage};
-pub use self::predecessor::Predecessor;
+pub use self::predecessors::Predecessors;
 use crate::log_archive::{LogArchive, LogFile};
 use crate::{BackupError, Keys, Place};
 

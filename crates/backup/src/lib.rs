@@ -53,7 +53,7 @@ pub use error::{BackupError, StoreError, Trouble};
 pub use format::Format;
 pub use giving_up::{NewKeys, give_up_secrets, merges_that_stay};
 pub use key::{Key, Keys};
-pub use ledger::{Doubt, Holdings, Keeper, Later, Ledger, Lineage, Predecessor, oldest_copy};
+pub use ledger::{Doubt, Holdings, Keeper, Later, Ledger, Lineage, Predecessors, oldest_copy};
 pub use log_archive::{Continuation, Examined, LogArchive, LogContent, LogFile};
 pub use manifest::{Encryption, Kind, Manifest, ShardCopy, StoredFile, digest_text};
 pub use pace::Pace;

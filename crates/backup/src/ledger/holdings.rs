@@ -8,8 +8,8 @@ use crate::{BackupError, Place};
 pub struct Holdings {
     /// No readable backup and no log entry of the cluster is from before this log index.
     pub oldest: u64,
-    /// The other clusters that have backups or logs there.
-    pub others: Vec<String>,
+    /// Whether other clusters have backups or logs there.
+    pub has_others: bool,
     /// Why the place may have older data nevertheless.
     pub doubt: Option<String>,
 }
@@ -22,22 +22,20 @@ impl Holdings {
     pub async fn read(place: &Place, cluster_id: &str) -> Result<Self, BackupError> {
         let mut found = Holdings {
             oldest: u64::MAX,
-            others: Vec::new(),
+            has_others: false,
             doubt: None,
         };
         for backup in place.list().await? {
             let what = format!("the backup {}", backup.name);
             match &backup.manifest {
                 None => found.doubt(format!("{what} is not complete or cannot be read")),
-                Some(manifest) if manifest.cluster_id != cluster_id => {
-                    found.other(&manifest.cluster_id, &what)
-                }
+                Some(manifest) if manifest.cluster_id != cluster_id => found.other(&what),
                 Some(manifest) => found.oldest = found.oldest.min(manifest.shard()?.log_index),
             }
         }
         for cluster in place.named(LOG).await? {
             match LogArchive::new(place, &cluster).files().await?.first() {
-                Some(_) if cluster != cluster_id => found.other(&cluster, &format!("{LOG}{cluster}")),
+                Some(_) if cluster != cluster_id => found.other(&format!("{LOG}{cluster}")),
                 Some(first) => found.oldest = found.oldest.min(first.first.saturating_sub(1)),
                 None => {}
             }
@@ -52,8 +50,8 @@ impl Holdings {
         self.doubt.get_or_insert(why);
     }
 
-    fn other(&mut self, cluster: &str, what: &str) {
-        self.others.push(cluster.to_owned());
+    fn other(&mut self, what: &str) {
+        self.has_others = true;
         self.doubt(format!(
             "{what} is of another cluster, and may have the same people"
         ));

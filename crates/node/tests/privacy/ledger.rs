@@ -156,7 +156,7 @@ async fn entries_that_the_place_has_lost_do_not_count_as_recorded() {
 
 #[tokio::test]
 async fn erasures_of_the_old_cluster_after_a_restore_raise_an_alarm() {
-    let mut old = Site::with(&["ann", "bob"]).await;
+    let mut old = Site::with(&["ann", "bob", "cem"]).await;
     let before = old.copy().await;
     old.act("purge bob").await;
     old.record().await;
@@ -172,10 +172,16 @@ async fn erasures_of_the_old_cluster_after_a_restore_raise_an_alarm() {
         relatives: &[(old.id, true)],
         ..Choices::default()
     };
-    let (mended, _) = saved.restore(choices).await;
+    let (mut mended, _) = saved.restore(choices).await;
     mended.record().await;
     assert_eq!(mended.states(&["ann"]).await, ["gone"]);
     assert!(!mended.api().has_alarm("ERASURE_LATE").await);
+
+    // Every earlier cluster counts, not only the last.
+    old.act("purge cem").await;
+    old.record().await;
+    mended.restart_after(0).await;
+    mended.warns(&format!("--erasures-of {}", old.id)).await;
 }
 
 #[tokio::test]

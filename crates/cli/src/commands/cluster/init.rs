@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use clap::Args;
-use holdfast_client::{Client, ClientError, v1};
+use holdfast_client::{CallOptions, Client, ClientError, v1};
 use serde_json::json;
 use tonic::Code;
 
@@ -45,12 +45,17 @@ pub(super) async fn run(init: &Init, global: &Global) -> Result<(), Failure> {
         without_silent_nodes: init.without_silent_nodes,
         context: init.why.context(),
     };
+    // The deadline would cut a repeated attempt short, and hide the node's reason.
+    let options = CallOptions {
+        attempts_max: Some(1),
+        ..global.call()
+    };
     let v1::InitClusterResponse { cluster_id, created } = 'asking: loop {
         let mut errors = Vec::new();
         for address in &global.admin_endpoints {
             match client
                 .node(address)?
-                .init_cluster(request.clone(), &global.call())
+                .init_cluster(request.clone(), &options)
                 .await
             {
                 Ok(answer) => break 'asking answer,

@@ -6,11 +6,13 @@ use std::time::Duration;
 use holdfast_backup::{BackupError, Format, Keys, LogArchive, LogContent, LogFile, Pace, Place};
 use holdfast_consensus::{AppliedLog, GroupStatus, LogPart, MemberRole};
 use holdfast_markers::{crash_point, unlucky};
+use holdfast_storage::schema::ledger;
 use holdfast_types::NodeId;
 use tokio::time::Instant;
 
 use super::{Problem, open_place, present_key};
 use crate::config::BackupSection;
+use crate::duties::TICK;
 use crate::duties::backups::Backups;
 use crate::streams::bulk_reads::Priority;
 
@@ -21,6 +23,8 @@ const FILE_BYTES: usize = 32 << 20;
 const LOOKS_BEFORE_A_GAP: u32 = 10;
 /// How long this node waits to catch up, if the archive is ahead of it.
 const CATCH_UP: Duration = Duration::from_secs(2);
+/// How long the archive of a new cluster waits for its ledger.
+const FIRST_LEDGER: Duration = Duration::from_secs(5);
 
 /// Archives the log when it is this node's turn.
 pub(crate) async fn archive_log(backups: Arc<Backups>) {
@@ -68,6 +72,20 @@ struct Archiver<'c> {
 }
 
 impl Archiver<'_> {
+    /// Lets the leader begin the ledger first, because a restore takes a reservation without a
+    /// ledger for a lost one.
+    async fn await_ledger(&self) {
+        let (shard, began) = (&self.backups.shard, Instant::now());
+        let is_awaited = || {
+            shard
+                .look(ledger::stages)
+                .is_ok_and(|stages| !stages.value.is_kept)
+        };
+        while is_awaited() && began.elapsed() < FIRST_LEDGER {
+            tokio::time::sleep(TICK / 10).await;
+        }
+    }
+
     /// Looks how far the log is archived, and continues the archive if it is this node's turn.
     async fn look(&mut self) -> Result<(), Problem> {
         if unlucky!("backup.place-out-of-reach") {
@@ -90,6 +108,7 @@ impl Archiver<'_> {
         }
         self.is_same_history = true;
         if !is_reserved {
+            self.await_ledger().await;
             self.backups.shard.reserve_place(&self.place).await?;
         }
         if end == self.end {

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use holdfast_accounts::HISTORY_LEVEL;
-use holdfast_backup::{BackupError, Holdings, Keeper, Keys, Ledger, Place, Predecessor};
+use holdfast_backup::{BackupError, Holdings, Keeper, Keys, Ledger, Place, Predecessors};
 use holdfast_markers::{crash_point, reached};
 use holdfast_storage::engine::View;
 use holdfast_storage::schema::ledger::{self, Order, Stages};
@@ -38,7 +38,7 @@ pub(crate) async fn keep(privacy: Arc<Privacy>) {
             .map_or(INTERVAL_S, |backup| backup.log_interval_seconds),
     );
     let (mut place, mut keeper, mut pause) = (None, Keeper::default(), interval);
-    let mut predecessor = Predecessor::default();
+    let mut predecessors = Predecessors::default();
     // When the ledger was copied last, and the number that was asked for then.
     let mut copied: Option<(Instant, u64)> = None;
     // The same for the backups and the number that was clean.
@@ -81,8 +81,8 @@ pub(crate) async fn keep(privacy: Arc<Privacy>) {
         let (Some(place), Ok(())) = (&place, result) else {
             continue;
         };
-        if let Err(error) = look_back(&privacy, place, &stages, &mut predecessor).await {
-            tracing::warn!(%error, "the ledger of the cluster that this one was restored from cannot be checked");
+        if let Err(error) = look_back(&privacy, place, &stages, &mut predecessors).await {
+            tracing::warn!(%error, "the ledgers of the clusters before this one cannot be checked");
         }
         if config.backup.is_some()
             && stages.clean > 0
@@ -163,12 +163,12 @@ fn report_repairs(keeper: &mut Keeper) -> bool {
     !repaired.is_empty()
 }
 
-/// Raises an alarm if the old cluster has gone on erasing after this one was restored from it.
+/// Raises an alarm if an old cluster has gone on erasing after the restore of this one.
 async fn look_back(
     privacy: &Privacy,
     place: &Place,
     stages: &Stages,
-    predecessor: &mut Predecessor,
+    predecessors: &mut Predecessors,
 ) -> Result<(), BackupError> {
     let key = privacy
         .shard
@@ -181,11 +181,11 @@ async fn look_back(
         keys: Vec::from_iter(key),
         allow_unencrypted: true,
     };
-    let why = predecessor.with_news(place, stages, &keys).await?.map(|old| {
+    let why = predecessors.with_news(place, stages, &keys).await?.map(|old| {
         format!(
-            "cluster {old} has erased people, or changed deletions, holds or merges, after this cluster was restored \
-             from it. This cluster lacks those changes. Stop both, and restore a backup of this one with \
-             `--erasures-of {old}`. A copy for tests needs a place of its own instead"
+            "cluster {old} has erased people, or changed deletions, holds or merges, after this cluster was restored. \
+             This cluster lacks those changes. Stop both, and run `holdfast recover --erasures-of {old}` on the \
+             directory of this cluster's leader. A copy for tests needs a place of its own instead"
         )
     });
     privacy.note(Stage::Repeated, why);
@@ -199,15 +199,14 @@ async fn settle(privacy: &Privacy, place: &Place, stages: &Stages) -> Result<(),
     let found = Holdings::read(place, &cluster_id)
         .await
         .map_err(|error| error.to_string())?;
-    let has_ancestor = found.others.iter().any(|other| stages.ancestors.contains(other));
-    let oldest = if has_ancestor { 0 } else { found.oldest };
+    let oldest = if found.has_others { 0 } else { found.oldest };
     let clean = stages.orders.iter().filter(|order| order.number <= stages.clean);
     let (past, open): (Vec<&Order>, Vec<&Order>) = clean.partition(|order| order.log_index <= oldest);
     let settled = past.last().map_or(0, |order| order.number);
     let is_contradicted = open.first().is_some_and(|order| order.number <= stages.settled);
     if is_contradicted {
         tracing::warn!(
-            "the backup place has data from before erasures that receipts have called final; they no longer do"
+            "the backup place may have data from before erasures that receipts have called final; they no longer do"
         );
     } else if settled > stages.settled && found.doubt.is_none() {
         reached!("erasure.final");

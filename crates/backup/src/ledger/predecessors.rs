@@ -1,4 +1,6 @@
-//! Notices erasures that a restore has missed because the old cluster went on.
+//! Notices erasures that a restore has missed because an old cluster went on.
+
+use std::collections::BTreeMap;
 
 use holdfast_storage::schema::ledger::Stages;
 use holdfast_types::Erasure;
@@ -6,16 +8,12 @@ use holdfast_types::Erasure;
 use super::Ledger;
 use crate::{BackupError, Keys, Place};
 
-/// How far a leader has read the ledger of the cluster that its own was restored from.
+/// How far a leader has read the ledgers that the restores of its cluster have dealt with.
 #[derive(Debug, Default)]
-pub struct Predecessor {
-    /// The entries up to this one need no repeating.
-    harmless: u64,
-    has_news: bool,
-}
+pub struct Predecessors(BTreeMap<String, Watched>);
 
-impl Predecessor {
-    /// The id of that cluster, if its ledger has entries that the restore did not know.
+impl Predecessors {
+    /// The id of a cluster whose ledger has entries that the restore did not know.
     ///
     /// # Errors
     /// If the place cannot be reached.
@@ -25,18 +23,26 @@ impl Predecessor {
         stages: &'s Stages,
         keys: &Keys,
     ) -> Result<Option<&'s str>, BackupError> {
-        let cluster = stages.ancestors.last();
-        // Release 0.3.0 did not note how far its restores had read.
-        let Some((cluster, repeated)) = cluster.and_then(|one| stages.repeated.get_key_value(one)) else {
-            return Ok(None);
-        };
-        self.harmless = self.harmless.max(*repeated);
-        if !self.has_news {
-            self.has_news = self.read(&Ledger::new(place, cluster), keys).await?;
+        for (cluster, repeated) in &stages.repeated {
+            let watched = self.0.entry(cluster.clone()).or_default();
+            watched.harmless = watched.harmless.max(*repeated);
+            if watched.has_news || watched.read(&Ledger::new(place, cluster), keys).await? {
+                watched.has_news = true;
+                return Ok(Some(cluster));
+            }
         }
-        Ok(self.has_news.then_some(cluster))
+        Ok(None)
     }
+}
 
+#[derive(Debug, Default)]
+struct Watched {
+    /// The entries up to this one need no repeating.
+    harmless: u64,
+    has_news: bool,
+}
+
+impl Watched {
     /// Whether there is a new entry that a restore would repeat, or one that cannot be read.
     async fn read(&mut self, ledger: &Ledger, keys: &Keys) -> Result<bool, BackupError> {
         let last = match ledger.end().await {
