@@ -12,7 +12,9 @@ use std::path::{Path, PathBuf};
 use protox::prost::Message;
 
 /// Messages that contain secrets, or stored records with secrets.
-const WITH_SECRETS: [&str; 16] = [
+const WITH_SECRETS: &[&str] = &[
+    ".holdfast.v1.BatchedCall",
+    ".holdfast.v1.BatchedAnswer",
     ".holdfast.v1.PurposeKey",
     ".holdfast.v1.Item",
     ".holdfast.v1.ItemWrite",

@@ -13,6 +13,7 @@ pub(crate) fn generate(api: &DescriptorPool) -> Result<String, String> {
     let services: Vec<_> = api.services().collect();
     let methods = services.iter().flat_map(|service| service.methods());
     let (mut code, mut all, mut unary) = (String::new(), String::new(), String::new());
+    let mut batchable = String::new();
     for (number, method) in methods.enumerate() {
         let wrong = |why| format!("{}: {why}; see method_rules.proto", method.full_name());
         let rules = Rules::of(method.options(), "method_rules", api).map_err(wrong)?;
@@ -22,6 +23,15 @@ pub(crate) fn generate(api: &DescriptorPool) -> Result<String, String> {
         if !is_stream(&method) {
             unary += &row(&method, &rules.variant("route").map_err(wrong)?);
         }
+        if rules.is_batchable() {
+            let (service, name) = (method.parent_service(), method.name().to_snake_case());
+            let (module, service) = (service.name().to_snake_case(), service.name());
+            let _ = writeln!(
+                batchable,
+                "$each! {{ {module}_server::{service}::{name}({}) }}",
+                method.input().name()
+            );
+        }
     }
     Ok(format!(
         "{code}
@@ -30,7 +40,12 @@ pub(crate) fn generate(api: &DescriptorPool) -> Result<String, String> {
 
         /// Calls a macro once for each method without streams. See [`methods`](crate::methods).
         #[macro_export]
-        macro_rules! for_each_unary_method {{ ($each:ident) => {{ {unary} }}; }}\n"
+        macro_rules! for_each_unary_method {{ ($each:ident) => {{ {unary} }}; }}
+
+        /// Calls a macro once for each method that a batch can carry, with the path of its handler:
+        /// `account_service_server::AccountService::get_account(GetAccountRequest)`.
+        #[macro_export]
+        macro_rules! for_each_batchable_method {{ ($each:ident) => {{ {batchable} }}; }}\n"
     ))
 }
 
@@ -45,13 +60,18 @@ fn constant(method: &MethodDescriptor, rules: &Rules, number: usize) -> Result<S
     let (effect, route) = (rules.variant("effect")?, rules.variant("route")?);
     let (permit, audit) = (rules.variant("permit")?, rules.variant("audit")?);
     let callers = callers(rules, method.parent_pool())?;
+    let is_batchable = rules.is_batchable();
+    let is_single = !is_stream(method) && !method.name().starts_with("Batch");
+    if is_batchable && !(is_single && port == "Client" && ["Read", "Once"].contains(&&*effect)) {
+        return Err("this method cannot be `batchable`".to_owned());
+    }
     Ok(format!(
         "/// `{path}`
         pub static {constant}: Method = Method {{
             name: \"{path}\", number: {number}, is_stream: {is_stream}, port: Port::{port},
             effect: Effect::{effect}, route: Route::{route}, permit: Permit::{permit},
             deadline: Duration::from_secs({deadline}), deadline_max: Duration::from_secs({deadline_max}),
-            callers: Callers::{callers}, audit: Audit::{audit},
+            callers: Callers::{callers}, audit: Audit::{audit}, is_batchable: {is_batchable},
         }};\n",
         path = format_args!("{}/{}", service.full_name(), method.name()),
         constant = method.name().to_shouty_snake_case(),
@@ -164,7 +184,7 @@ fn is_stream(method: &MethodDescriptor) -> bool {
     method.is_client_streaming() || method.is_server_streaming()
 }
 
-/// The value of one of our options. All its fields are required.
+/// The value of one of our options.
 struct Rules(DynamicMessage);
 
 impl Rules {
@@ -181,6 +201,10 @@ impl Rules {
         let value = self.0.get_field_by_name(name);
         let value = value.filter(|_| self.0.has_field_by_name(name));
         Ok(value.ok_or(format!("`{name}` is missing"))?.into_owned())
+    }
+
+    fn is_batchable(&self) -> bool {
+        self.0.has_field_by_name("batchable")
     }
 
     fn number(&self, name: &str) -> Result<u32, String> {

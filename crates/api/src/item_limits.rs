@@ -50,13 +50,18 @@ impl<D: Decoder<Item: Name, Error = Status>> Decoder for Limited<D> {
 
     fn decode(&mut self, message: &mut DecodeBuf<'_>) -> Result<Option<D::Item>, Status> {
         // tonic keeps a message in one piece.
-        check::<D::Item>(message.chunk()).map_err(|why| Status::invalid_argument(why.to_string()))?;
+        admit::<D::Item>(message.chunk())?;
         self.0.decode(message)
     }
 
     fn buffer_settings(&self) -> BufferSettings {
         self.0.buffer_settings()
     }
+}
+
+/// Refuses an encoded request with too many items.
+pub(crate) fn admit<M: Name>(bytes: &[u8]) -> Result<(), Status> {
+    check::<M>(bytes).map_err(|why| Status::invalid_argument(why.to_string()))
 }
 
 fn check<M: Name>(bytes: &[u8]) -> Result<(), Unreadable> {

@@ -25,3 +25,10 @@ pub use generated::holdfast::{internal::v1 as internal, v1};
 
 /// The maximum number of items in one batch.
 pub const BATCH_ITEMS_MAX: usize = 100;
+
+/// Decodes the request of a call in a batch, with the limits and the errors of a single call.
+pub fn decode_request<M: prost::Name + Default>(bytes: bytes::Bytes) -> Result<M, tonic::Status> {
+    #[cfg(not(madsim))]
+    item_limits::admit::<M>(&bytes)?;
+    M::decode(bytes).map_err(|error| tonic::Status::invalid_argument(error.to_string()))
+}

@@ -47,6 +47,8 @@ pub struct Method {
     pub callers: Callers,
     /// Which calls are in the audit log.
     pub audit: Audit,
+    /// Whether [`BATCH`] can carry its calls.
+    pub is_batchable: bool,
 }
 
 impl Method {

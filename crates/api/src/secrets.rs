@@ -18,6 +18,8 @@ macro_rules! without_secrets {
 }
 
 without_secrets!(
+    v1::BatchedCall,
+    v1::BatchedAnswer,
     v1::Item,
     v1::item::Value,
     v1::ItemWrite,

@@ -16,12 +16,16 @@ use crate::backoff;
 use crate::config::{CallOptions, ClientConfig};
 use crate::endpoints::{Endpoints, Target, canonical_address};
 use crate::error::{ClientError, Outcome};
+use crate::gathering::Batched;
 use crate::near::{Attempt, Nearby};
 use crate::retry::{Progress, RetryPolicy, Step};
 
 /// The key in a response's metadata for the leader's address. The address is that of the leader's
 /// client port or admin port, whichever was called.
 pub(crate) const LEADER_HINT: &str = "holdfast-leader";
+
+/// The `tracestate` of [`leave_sampling_to_node`].
+pub(crate) const UNDECIDED: &str = "holdfast=undecided";
 
 /// What a call may change. This decides when it may be retried.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -60,7 +64,22 @@ const ATTEMPT_MIN: Duration = Duration::from_millis(2);
 
 impl Call<'_> {
     /// Repeats `send` until it succeeds, retrying cannot help, or the deadline is too close.
-    pub(crate) async fn run<M, R, F, S>(&self, message: M, send: S) -> Result<R, ClientError>
+    pub(crate) fn run<M, R, F, S>(&self, message: M, send: S) -> impl Future<Output = Result<R, ClientError>>
+    where
+        M: Clone,
+        S: Fn(Channel, Request<M>) -> F,
+        F: Future<Output = Result<Response<R>, Status>>,
+    {
+        self.run_with(None, message, send)
+    }
+
+    /// Like [`run`](Self::run). The first attempt may be a part of a batch.
+    pub(crate) async fn run_with<M, R, F, S>(
+        &self,
+        mut batched: Option<Batched<'_, R>>,
+        message: M,
+        send: S,
+    ) -> Result<R, ClientError>
     where
         M: Clone,
         S: Fn(Channel, Request<M>) -> F,
@@ -81,8 +100,20 @@ impl Call<'_> {
             let limit = self.attempt_timeout.map_or(left, |timeout| timeout.min(left));
             attempts += 1;
             let (target, near) = self.pick();
-            let request = self.request(message.clone(), limit, &traceparent);
-            let answer = tokio::time::timeout(limit, send(target.channel, request)).await;
+            let until = Instant::now() + limit;
+            let mut answer = None;
+            if let Some(batched) = batched.take() {
+                let sent = batched.send(&target, until, &traceparent, self.options);
+                answer = tokio::time::timeout(limit, sent).await.transpose();
+            }
+            let answer = match answer {
+                Some(answer) => answer,
+                None => {
+                    let left = until.saturating_duration_since(Instant::now());
+                    let request = self.request(message.clone(), left, &traceparent);
+                    tokio::time::timeout(left, send(target.channel, request)).await
+                }
+            };
             let status = match answer.unwrap_or_else(|_| Err(no_response(&target.address, limit))) {
                 Ok(response) => {
                     near.into_iter().for_each(|near| near.end(false));
@@ -109,30 +140,15 @@ impl Call<'_> {
                 Effect::Plain if unknown => Step::GiveUp,
                 _ => policy.step(&error, progress, backoff::draw()),
             };
-            match step {
-                Step::Retry { mut wait, elsewhere } => {
-                    if elsewhere {
-                        free_moves = free_moves.saturating_sub(1);
-                        // A newly named leader has not been tried yet, so do not wait. From the
-                        // third attempt on, wait anyway, because nodes may name each other.
-                        if news && attempts <= 2 {
-                            wait = Duration::ZERO;
-                        }
-                    }
-                    tracing::debug!(
-                        code = ?error.code, reason = %error.reason, node = %target.address,
-                        attempt = attempts, wait_ms = wait.as_millis() as u64, "retrying"
-                    );
-                    if !wait.is_zero() {
-                        tokio::time::sleep(wait).await;
-                    }
-                    // The sleep may have taken longer than planned. An attempt without enough time
-                    // would only make the outcome less certain.
-                    if deadline.saturating_duration_since(Instant::now()) >= ATTEMPT_MIN {
-                        continue;
-                    }
+            if let Step::Retry { wait, elsewhere } = step {
+                free_moves = free_moves.saturating_sub(elsewhere.into());
+                // A newly named leader has not been tried yet, so do not wait. From the third
+                // attempt on, wait anyway, because nodes may name each other.
+                let is_untried = elsewhere && news && attempts <= 2;
+                let wait = if is_untried { Duration::ZERO } else { wait };
+                if pause(wait, deadline, &error, &target.address, attempts).await {
+                    continue;
                 }
-                Step::GiveUp => {}
             }
             self.finish(&mut error, attempts, unknown);
             return Err(error);
@@ -201,6 +217,18 @@ impl Call<'_> {
         }
         request
     }
+}
+
+/// Waits before a retry. Returns whether there is still time for it.
+async fn pause(wait: Duration, deadline: Instant, error: &ClientError, node: &str, attempt: u32) -> bool {
+    let wait_ms = wait.as_millis() as u64;
+    tracing::debug!(code = ?error.code, reason = %error.reason, %node, attempt, wait_ms, "retrying");
+    if !wait.is_zero() {
+        tokio::time::sleep(wait).await;
+    }
+    // The sleep may have taken longer than planned. An attempt without enough time would only make
+    // the outcome less certain.
+    deadline.saturating_duration_since(Instant::now()) >= ATTEMPT_MIN
 }
 
 /// The error of a node. It names the address if the method is not supported there, because the port
@@ -278,7 +306,7 @@ pub(crate) fn annotate(metadata: &mut MetadataMap, caller: Option<&MetadataValue
 /// Says that this client exports no spans. The node then decides whether it exports the trace,
 /// instead of following the "sampled" flag of [`fresh_traceparent`].
 pub(crate) fn leave_sampling_to_node(metadata: &mut MetadataMap) {
-    metadata.insert("tracestate", MetadataValue::from_static("holdfast=undecided"));
+    metadata.insert("tracestate", MetadataValue::from_static(UNDECIDED));
 }
 
 /// A new W3C trace context with its first span, sampled.

@@ -11,6 +11,7 @@ use crate::call::{Call, Effect};
 use crate::config::{CallOptions, ClientConfig};
 use crate::endpoints::Endpoints;
 use crate::error::ClientError;
+use crate::gathering::Gatherer;
 use crate::near::{Near, Nearby};
 use crate::transport::{Connector, InvalidEndpoint};
 
@@ -32,6 +33,8 @@ const LIST_DEADLINE: Duration = Duration::from_secs(5);
 #[derive(Clone)]
 pub struct Client {
     pub(crate) shared: Arc<Shared>,
+    /// `None`: each call is sent alone.
+    pub(crate) gatherer: Option<Arc<Gatherer>>,
 }
 
 pub(crate) struct Shared {
@@ -77,6 +80,7 @@ impl Client {
         let nearby = (near != Near::default())
             .then(|| Nearby::new(near, connector.clone(), crate::backoff::draw_index(1 << 16)));
         let client = Client {
+            gatherer: None,
             shared: Arc::new(Shared {
                 config,
                 connector,

@@ -39,8 +39,8 @@
 //! With [`Client::connect_near`], reads stay in the caller's zone or region instead.
 //!
 //! An [`Import`] gives the same guarantee for each item. An [`Export`] that breaks must be started
-//! again. A [`Watch`] follows all changes and resumes by itself. A [`Gather`] combines concurrent
-//! reads and changes of many tasks into batches.
+//! again. A [`Watch`] follows all changes and resumes by itself. [`Client::gathering`] sends
+//! concurrent calls together. A [`Gather`] does that more cheaply for some methods of one realm.
 //!
 //! The same code runs in production and in the simulation, except for opening connections.
 #![forbid(unsafe_code)]
@@ -59,6 +59,7 @@ mod endpoints;
 mod error;
 mod export;
 mod gather;
+mod gathering;
 mod import;
 mod methods;
 mod near;

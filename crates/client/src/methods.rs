@@ -11,6 +11,7 @@ use crate::client::{ANSWER_BYTES_MAX, Client};
 use crate::cluster::NodeClient;
 use crate::config::CallOptions;
 use crate::error::ClientError;
+use crate::gathering::Gatherer;
 use crate::request_id::new_request_id;
 
 macro_rules! method {
@@ -35,8 +36,9 @@ macro_rules! function {
                 mut request: v1::$request,
                 options: &CallOptions,
             ) -> Result<v1::$response, ClientError> {
-                let call = self.prepare(&mut request, options)?;
-                call.run(request, |channel, request| async move {
+                let (call, gatherer) = self.prepare(&mut request, options)?;
+                let batched = gatherer.and_then(|gatherer| gatherer.batched(&request));
+                call.run_with(batched, request, |channel, request| async move {
                     let stub = v1::$module::$stub::new(channel);
                     stub.max_decoding_message_size(ANSWER_BYTES_MAX)
                         .$name(request)
@@ -61,12 +63,12 @@ impl Client {
         &'a self,
         request: &mut R,
         options: &'a CallOptions,
-    ) -> Result<Call<'a>, ClientError> {
+    ) -> Result<(Call<'a>, Option<&'a Gatherer>), ClientError> {
         let effect = complete(request, options);
         if R::METHOD.is_on_client_port() {
-            Ok(self.call(options, effect))
+            Ok((self.call(options, effect), self.gatherer.as_deref()))
         } else {
-            self.admin_call(options, effect)
+            Ok((self.admin_call(options, effect)?, None))
         }
     }
 }
@@ -77,8 +79,8 @@ impl NodeClient {
         &'a self,
         request: &mut R,
         options: &'a CallOptions,
-    ) -> Result<Call<'a>, ClientError> {
-        Ok(self.call(options, complete(request, options)))
+    ) -> Result<(Call<'a>, Option<&'a Gatherer>), ClientError> {
+        Ok((self.call(options, complete(request, options)), None))
     }
 }
 

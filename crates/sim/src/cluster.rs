@@ -369,12 +369,15 @@ impl Cluster {
     }
 
     /// A client for operators. It knows all nodes except those that are switched off permanently.
-    /// The founders alone would not do, because all of them may have been replaced.
+    /// The founders alone would not do, because all of them may have been replaced. Its calls about
+    /// accounts are sent in batches.
     pub(crate) fn operators_client(&self) -> Client {
         let ids = self.ids();
         let there = self.present();
         let config = client_config(if there.is_empty() { &ids } else { &there });
-        Client::connect(config).expect("the simulated addresses are well formed")
+        Client::connect(config)
+            .expect("the simulated addresses are well formed")
+            .gathering()
     }
 
     /// Waits until the node tries to write while its engine accepts no writes.

@@ -173,6 +173,8 @@ fn mutations_carry_their_id_and_context_and_reads_their_consistency() {
             match (service.name(), method.name()) {
                 // Returns what this node knows, regardless of other nodes.
                 (_, "GetStatus" | "GetOverview" | "GetPrivacyStatus" | "ListNodes") => continue,
+                // It carries the requests of other methods.
+                ("BatchService", "Batch") => continue,
                 // The request's start and the cursors say which changes the stream has.
                 ("ChangeService", "WatchAccounts") => {
                     assert!(field(response, "cursor").is_some(), "{what}");
@@ -302,6 +304,7 @@ fn request_fields_say_how_they_behave() {
         "access_service",
         "account",
         "batch",
+        "batch_service",
         "common",
     ] {
         let source = std::fs::read_to_string(format!("{root}{name}.proto")).unwrap();

@@ -6,7 +6,7 @@ use holdfast_types::Role::{self, Application, Login, Pipeline, Reader, Support};
 
 use super::generator;
 use crate::TYPES;
-use crate::methods::{ALL, Audit, Callers, Effect, Method, Permit, Route};
+use crate::methods::{ALL, Audit, BATCH, Callers, Effect, Method, Permit, Route};
 
 fn method(verb: &str) -> &'static Method {
     let found = ALL.iter().find(|method| method.service_and_verb().1 == verb);
@@ -66,7 +66,8 @@ fn operators_may_call_everything_and_others_what_names_them() {
 
 #[test]
 fn readers_and_pipelines_change_no_data() {
-    for method in ALL {
+    // Each call in a batch needs the roles of its own method.
+    for method in ALL.iter().filter(|method| method.name != BATCH.name) {
         let may = |role| method.callers.include(role);
         for role in [Reader, Pipeline] {
             let is_own_position = role == Pipeline && method.name.ends_with("/AcknowledgeChanges");
@@ -113,11 +114,12 @@ fn every_write_and_every_read_is_forwarded() {
             }
             Permit::Read => method.route == Route::CurrentNode && method.effect == Effect::Read,
             Permit::Stream | Permit::Watch => matches!(method.route, Route::AnyNode | Route::ChosenNode),
+            Permit::Memory => method.name == BATCH.name,
             // Otherwise applications could fill a queue without limit.
             Permit::None | Permit::Unspecified => !method.is_on_client_port(),
         };
         assert!(fits, "{method:?}");
-        let runs_long = matches!(method.permit, Permit::Stream | Permit::Watch);
+        let runs_long = matches!(method.permit, Permit::Stream | Permit::Watch | Permit::Memory);
         assert_eq!(method.is_stream, runs_long, "{method:?}");
     }
 }
@@ -150,8 +152,9 @@ fn every_request_about_accounts_names_its_realm() {
             .get_message_by_name(&format!("holdfast.v1.{verb}Request"))
             .unwrap();
         let names = ["parent", "name", "account"].map(|field| request.get_field_by_name(field).is_some());
-        // An import names it in its first message. The list of nodes has no accounts.
-        let needs_none = matches!(verb, "ImportAccounts" | "ListNodes");
+        // An import names it in its first message, and a batch in each call. The list of nodes has
+        // no accounts.
+        let needs_none = matches!(verb, "ImportAccounts" | "Batch" | "ListNodes");
         assert!(names.contains(&true) || needs_none, "{verb}");
     }
     let realm = |parent: &str, name: &str| {
@@ -193,6 +196,11 @@ fn a_method_with_missing_or_wrong_options_fails_the_build() {
         (RULES, "", "the option `(method_rules)` is missing"),
         (PORT, "", "the option `(service_rules)` is missing"),
         ("effect: EFFECT_READ", "", "`effect` is missing"),
+        (
+            "EFFECT_READ",
+            "EFFECT_IDEMPOTENT batchable: true",
+            "cannot be `batchable`",
+        ),
         ("route: ROUTE_ANY_NODE", "", "`route` is missing"),
         ("PERMIT_READ", "PERMIT_UNSPECIFIED", "`permit` is missing"),
         ("deadline_s: 5", "", "`deadline_s` is missing"),

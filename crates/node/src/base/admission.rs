@@ -27,8 +27,9 @@ pub(crate) enum Work {
     /// A stream of changes, for as long as it runs. There may be more of them than of other
     /// streams, because each uses little.
     Watch,
-    /// An item of an import that another node has admitted. It needs memory, but does not count as
-    /// a mutation: otherwise the imports of other nodes would take the permits of all mutations.
+    /// Work that needs only memory: a batch, whose calls have their own permits, or an item of an
+    /// import that another node has admitted. If items counted as mutations, the imports of other
+    /// nodes would take the permits of all mutations.
     Item,
 }
 
@@ -40,6 +41,7 @@ impl Work {
             methods::Permit::Write => Some(Work::Write),
             methods::Permit::Stream => Some(Work::Stream),
             methods::Permit::Watch => Some(Work::Watch),
+            methods::Permit::Memory => Some(Work::Item),
             methods::Permit::None | methods::Permit::Unspecified => None,
         }
     }

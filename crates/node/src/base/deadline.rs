@@ -77,10 +77,6 @@ fn way_back(budget: Duration) -> Duration {
 
 /// The time after which a call with this `grpc-timeout` is answered in any case: later than the
 /// deadline of its handler, but before the caller stops waiting.
-#[cfg_attr(
-    madsim,
-    allow(dead_code, reason = "the simulator's transport makes no errors of its own")
-)]
 pub(crate) fn last_word(given: Duration) -> Duration {
     given.saturating_sub(way_back(given) / 2)
 }

@@ -15,7 +15,7 @@ use uuid::Uuid;
 pub(crate) const TRACEPARENT: &str = "traceparent";
 
 /// The metadata key for what `traceparent` has no place for.
-const TRACESTATE: &str = "tracestate";
+pub(crate) const TRACESTATE: &str = "tracestate";
 /// With this `tracestate`, the Rust client says that it only created the trace id, and exports
 /// nothing. Its "sampled" flag then means nothing, and its span does not exist.
 const UNDECIDED: &str = "holdfast=undecided";

@@ -17,7 +17,7 @@ use crate::base::trace::TraceContext;
 use crate::transport::{self, Presented, Shown, Tls};
 
 /// The metadata key with which a caller without a certificate gives its name.
-const CALLER: &str = "holdfast-caller";
+pub(crate) const CALLER: &str = "holdfast-caller";
 /// Maximum length of the name that a caller gives, bytes.
 const CALLER_BYTES_MAX: usize = 128;
 /// The name under which the cluster itself makes changes.

@@ -158,9 +158,9 @@ impl Drop for Observed<'_> {
 }
 
 /// The response metadata with the leader's address. Clients can use it to save a hop.
-const LEADER: &str = "holdfast-leader";
+pub(crate) const LEADER: &str = "holdfast-leader";
 /// The response metadata with the maximum age of a stale read, milliseconds.
-const STALENESS: &str = "holdfast-staleness-ms";
+pub(crate) const STALENESS: &str = "holdfast-staleness-ms";
 
 /// The metadata that the caller gets with the answer or the error.
 pub(crate) struct ResponseMetadata<L> {
@@ -225,7 +225,7 @@ pub(crate) async fn observe<T>(
 /// Account reads and writes get a span only at `debug`, because formatting thousands per second is
 /// expensive. All other calls get one at `info`.
 fn span(method: &Method, trace: &TraceContext) -> tracing::Span {
-    if method.is_quick() && method.is_on_client_port() {
+    if (method.is_quick() && method.is_on_client_port()) || method.number == methods::BATCH.number {
         tracing::debug_span!("rpc", method = method.name, trace_id = %trace.trace_id)
     } else {
         tracing::info_span!("rpc", method = method.name, trace_id = %trace.trace_id)

@@ -229,8 +229,8 @@ impl InitialMember {
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, Default)]
 #[serde(default, deny_unknown_fields)]
 pub struct ListenSection {
-    /// AccountService, ChangeService, CredentialService, IdentifierService, ItemService,
-    /// LifecycleService, NodeService, PrivacyService, health and reflection.
+    /// AccountService, BatchService, ChangeService, CredentialService, IdentifierService,
+    /// ItemService, LifecycleService, NodeService, PrivacyService, health and reflection.
     pub client: Option<SocketAddr>,
     /// ClusterService, RealmService, AccessService, PrivacyAdminService, health and reflection.
     pub admin: Option<SocketAddr>,

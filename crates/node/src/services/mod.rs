@@ -5,6 +5,7 @@
 mod account;
 mod audit_log;
 mod batch;
+mod batched_calls;
 mod changes;
 mod cluster;
 mod consent;

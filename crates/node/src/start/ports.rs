@@ -6,6 +6,7 @@ use std::sync::Arc;
 use holdfast_api::encoded::account_service_server::AccountServiceServer;
 use holdfast_wire::internal::forward_service_server::ForwardServiceServer;
 use holdfast_wire::v1::access_service_server::AccessServiceServer;
+use holdfast_wire::v1::batch_service_server::BatchServiceServer;
 use holdfast_wire::v1::change_service_server::ChangeServiceServer;
 use holdfast_wire::v1::cluster_service_server::ClusterServiceServer;
 use holdfast_wire::v1::credential_service_server::CredentialServiceServer;
@@ -85,6 +86,7 @@ pub(super) fn serve(observer: &Arc<Observer>, listeners: Listeners, health: &Hea
 
     let client = transport::spreading(transport::public_server(bytes))
         .add_service(public!(AccountServiceServer))
+        .add_service(public!(BatchServiceServer))
         .add_service(public!(ChangeServiceServer))
         .add_service(public!(CredentialServiceServer))
         .add_service(public!(IdentifierServiceServer))

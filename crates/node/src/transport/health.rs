@@ -15,10 +15,11 @@ use tonic_health::pb::health_server::{Health as Service, HealthServer};
 use tonic_health::pb::{HealthCheckRequest, HealthCheckResponse};
 
 /// The names of services that can be checked. The first is the node as a whole.
-const SERVICES: [&str; 13] = [
+const SERVICES: [&str; 14] = [
     "",
     "holdfast.v1.AccessService",
     "holdfast.v1.AccountService",
+    "holdfast.v1.BatchService",
     "holdfast.v1.ChangeService",
     "holdfast.v1.ClusterService",
     "holdfast.v1.CredentialService",

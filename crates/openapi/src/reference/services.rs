@@ -96,6 +96,7 @@ fn rules(method: &Method) -> String {
     };
     let retry = match method.effect {
         Effect::Read => "safe, because it changes nothing",
+        _ if method.name == methods::BATCH.name => "as for each call in it",
         Effect::Once if method.is_stream => "resume the stream",
         Effect::Once => "safe with the same request ID",
         Effect::Idempotent => "changes nothing more, but can undo a later change by another caller",
@@ -112,9 +113,16 @@ fn rules(method: &Method) -> String {
         Audit::Exports => "- **Audit log:** each call, as an export\n",
         _ => "",
     };
+    let batch = match method.is_batchable {
+        true => format!(
+            "- **Can be sent in:** {}\n",
+            text::link("Batch", &text::file_of("BatchService"))
+        ),
+        false => String::new(),
+    };
     format!(
         "- **Roles:** {roles}\n- **Retry:** {retry}\n- **Answered by:** {node}\n\
-         - **Deadline:** {} s by default, {} s at most\n{audit}",
+         - **Deadline:** {} s by default, {} s at most\n{audit}{batch}",
         method.deadline.as_secs(),
         method.deadline_max.as_secs()
     )

@@ -138,7 +138,8 @@ mod reads;
 pub(super) use self::reads::Order;
 
 impl Caller {
-    /// Creates the client with this number. Its name is the scope of its request ids.
+    /// Creates the client with this number. Its name is the scope of its request ids. Every third
+    /// client sends its calls in batches.
     pub(super) fn new(
         number: u32,
         endpoints: Vec<String>,
@@ -154,9 +155,14 @@ impl Caller {
             deadline,
             ..ClientConfig::default()
         };
+        let client = Client::connect_near(config, near).map_err(|error| error.to_string())?;
         Ok(Caller {
             number,
-            client: Client::connect_near(config, near).map_err(|error| error.to_string())?,
+            client: if number % 3 == 1 {
+                client.gathering()
+            } else {
+                client
+            },
             recorder,
             world,
             deadline,
