@@ -132,6 +132,10 @@ impl Engine for FailStop {
     fn stall(&self) -> Stall {
         self.engine.stall()
     }
+
+    fn backlog(&self) -> f64 {
+        self.engine.backlog()
+    }
 }
 
 #[async_trait]

@@ -110,6 +110,9 @@ holdfast_metrics::table! {
     counter AUDIT_RECORDS_LOST_TOTAL = "holdfast_audit_records_lost_total";
     /// Age of the oldest stored record of the audit log, by kind; 0: there is none
     gauge AUDIT_OLDEST_RECORD_AGE_SECONDS: Seconds = "holdfast_audit_oldest_record_age_seconds";
+    /// Steps of each kind of background work that may be in progress on average; +Inf: the node is
+    /// idle
+    gauge BULK_WIDTH = "holdfast_bulk_width";
     /// Always 1; the labels name the release and the node
     gauge UP_INFO = "holdfast_up_info";
 }

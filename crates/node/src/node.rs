@@ -10,6 +10,7 @@ use tokio::sync::Notify;
 use tokio::time::Instant;
 
 use crate::base::admission::Admission;
+use crate::base::budget::Budget;
 use crate::base::clock::ClockGuard;
 use crate::base::disk::DiskGuard;
 use crate::base::failure::Failure;
@@ -25,6 +26,7 @@ pub(crate) struct Node {
     pub(crate) clock_guard: ClockGuard,
     pub(crate) disk: DiskGuard,
     pub(crate) admission: Admission,
+    pub(crate) budget: Budget,
     pub(crate) fatal: FatalSink,
     pub(crate) lifecycle: Lifecycle,
     pub(crate) tasks: Tasks,
@@ -39,13 +41,15 @@ pub(crate) struct Node {
 impl Node {
     pub(crate) fn new(config: Config, clock: Arc<dyn Clock>, tls: Option<Tls>, fatal: FatalSink) -> Self {
         let message_bytes_max = config.limits.max_message_bytes + 64 * 1024;
+        let tasks = Tasks::new();
         Node {
+            budget: Budget::start(config.limits.worker_threads, tasks.clone()),
             clock_guard: ClockGuard::new(config.limits.clock_offset_ms_max),
             disk: DiskGuard::new(&config.disk),
             admission: Admission::new(&config.limits),
             fatal,
             lifecycle: Lifecycle::new(),
-            tasks: Tasks::new(),
+            tasks,
             peers: Peers::new(
                 config.cluster_id(),
                 config.node.id,

@@ -310,6 +310,10 @@ impl Engine for RocksEngine {
     fn stall(&self) -> Stall {
         usage::stall(&self.core)
     }
+
+    fn backlog(&self) -> f64 {
+        usage::backlog(&self.core)
+    }
 }
 
 impl fmt::Debug for RocksEngine {

@@ -43,6 +43,7 @@
 //! process's limit ([`crate::open_files`]). A store gets more levels as it grows, and each further
 //! level has tables of twice the size. So a terabyte is a few thousand files.
 
+use std::ffi::CStr;
 use std::path::Path;
 use std::thread::available_parallelism;
 
@@ -76,6 +77,26 @@ const LEVEL_0_TABLES: i32 = 12;
 /// then stop within seconds, although they need no read. The other tables exist only while flushes
 /// are late, and take their memory from the cache.
 const MEMORY_TABLES_MAX: i32 = 7;
+
+/// With this many tables in level 0, RocksDB slows down all writes. Its default of 20 leaves no
+/// room in which only bulk work gives way.
+const LEVEL_0_TABLES_SLOW: i32 = 3 * LEVEL_0_TABLES;
+
+/// The three things for which RocksDB slows down writes. Each has a value that is still usual, and
+/// one shortly before the limit. That of pending compaction is 64 GiB.
+pub(crate) const BACKLOGS: [(&CStr, u64, u64); 3] = [
+    (
+        c"rocksdb.num-files-at-level0",
+        LEVEL_0_TABLES as u64 + 8,
+        LEVEL_0_TABLES_SLOW as u64 - 4,
+    ),
+    (
+        c"rocksdb.num-immutable-mem-table",
+        2,
+        MEMORY_TABLES_MAX as u64 - 3,
+    ),
+    (c"rocksdb.estimate-pending-compaction-bytes", 24 << 30, 56 << 30),
+];
 
 /// A filter with this many bits for each key is wrong for one absent key of 600. A read asks up to
 /// twenty filters, and a new account is several absent keys. With the usual 10 bits, every second
@@ -237,6 +258,8 @@ impl Tuning {
         // Each family takes memory in pieces of this size. Half-empty pieces must not cause a
         // flush.
         options.set_arena_block_size((self.buffer_bytes / 128).min(MIB));
+        options.set_level_zero_slowdown_writes_trigger(LEVEL_0_TABLES_SLOW);
+        options.set_level_zero_stop_writes_trigger(LEVEL_0_TABLES_SLOW + LEVEL_0_TABLES);
         options.set_ttl(erasure::MERGE_AFTER.as_secs());
         if matches!(kind, Kind::Record | Kind::Index | Kind::Series) {
             options.set_level_zero_file_num_compaction_trigger(LEVEL_0_TABLES);

@@ -17,6 +17,7 @@ use crate::metric_definitions::{
     ROCKSDB_FAMILY_BYTES, ROCKSDB_MEMORY_BYTES, ROCKSDB_PENDING_COMPACTION_BYTES,
     ROCKSDB_RUNNING_COMPACTIONS, ROCKSDB_RUNNING_FLUSHES, ROCKSDB_STALL, ROCKSDB_VIEWS, ROCKSDB_WAL_BYTES,
 };
+use crate::tuning::BACKLOGS;
 
 /// The size of the blob files in use.
 const LIVE_BLOB_FILE_SIZE: &CStr = c"rocksdb.live-blob-file-size";
@@ -54,6 +55,19 @@ pub(crate) fn stall(core: &Core) -> Stall {
     } else {
         Stall::None
     }
+}
+
+/// How near the family that is furthest behind is to a stall. See `Engine::backlog`.
+pub(crate) fn backlog(core: &Core) -> f64 {
+    let mut most = f64::from(stall(core) != Stall::None);
+    for family in Family::ALL {
+        for (property, usual, near_stall) in BACKLOGS {
+            // `record` reports properties that cannot be read.
+            let now = family_property(core, family, property).unwrap_or(0);
+            most = most.max(now.saturating_sub(usual) as f64 / (near_stall - usual) as f64);
+        }
+    }
+    most
 }
 
 /// How many flushes and compactions have failed since the engine was opened.

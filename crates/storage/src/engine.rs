@@ -288,6 +288,12 @@ pub trait Engine: Send + Sync + fmt::Debug + 'static {
 
     /// Whether writes are being limited.
     fn stall(&self) -> Stall;
+
+    /// How near the engine is to limiting writes: 0 while it keeps up with them, and 1 or more from
+    /// shortly before a [`Stall`] on.
+    fn backlog(&self) -> f64 {
+        f64::from(self.stall() != Stall::None)
+    }
 }
 
 /// The result of a read that does not wait.

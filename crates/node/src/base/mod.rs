@@ -3,10 +3,11 @@
 //! A call has a `deadline`, a `trace` with `stages` and `spans`, and may end in a `failure`.
 //! `admission` limits how many calls run at once. `disk` and `clock` guard against a full disk and
 //! a wrong clock. `lifecycle` has the phase of the node, and `alarms` what an operator should look
-//! at.
+//! at. `budget` makes all other work give way to requests.
 
 pub(crate) mod admission;
 pub(crate) mod alarms;
+pub(crate) mod budget;
 pub(crate) mod clock;
 pub(crate) mod deadline;
 pub(crate) mod disk;

@@ -154,6 +154,10 @@ impl Drop for Observed<'_> {
         if self.method.is_quick() {
             self.calls.load.ended(self.method, code, took);
         }
+        if self.method.permit == methods::Permit::Read && self.method.is_on_client_port() && code == Code::Ok
+        {
+            self.calls.node.budget.read_took(self.method.number, took);
+        }
     }
 }
 

@@ -30,13 +30,13 @@ pub(crate) use self::archiver::archive_log;
 pub(crate) use self::full::make_full_backups;
 pub(crate) use self::record::backup_message;
 use crate::base::alarms::Condition;
+use crate::base::budget::Priority;
 use crate::calls::Calls;
 use crate::config::{BackupSection, Config};
 use crate::metric_definitions::{BACKUP_INTERVAL_SECONDS, BACKUP_RUNNING_SECONDS, LOG_ARCHIVE_AGE_SECONDS};
 use crate::node::Node;
 use crate::shard::Shard;
 use crate::streams::Streams;
-use crate::streams::bulk_reads::Priority;
 
 /// Maximum number of remembered digests. There is one per second.
 const DIGESTS_MAX: usize = 100_000;
@@ -159,7 +159,7 @@ async fn open_place(backups: &Backups, section: &BackupSection, priority: Priori
     let streams = backups.streams.clone();
     let workers = Workers::new(move |work| {
         let streams = streams.clone();
-        async move { streams.bulk_reads.run(priority, (), |()| work()).await.1 }
+        async move { streams.node.budget.run(priority, (), |()| work()).await.1 }
     });
     loop {
         match Place::open(&section.place) {

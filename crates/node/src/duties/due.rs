@@ -18,11 +18,11 @@ use holdfast_wire::status::Reason;
 use tokio::time::Instant;
 
 use super::{PROPOSAL_TIMEOUT, tidying};
+use crate::base::budget::{Budget, Priority};
 use crate::base::failure::Failure;
 use crate::calls::call::Call;
 use crate::calls::{Calls, audit};
 use crate::metric_definitions::{PURGED_ACCOUNTS_TOTAL, PURGES_FAILED_TOTAL};
-use crate::streams::bulk_reads::{BulkReads, Priority};
 use crate::write::{self, Answer, proposal};
 
 /// Maximum number of due changes that are read at once. A simulation must need several reads too.
@@ -41,12 +41,12 @@ const RETRY: Duration = Duration::from_millis(100);
 
 /// Makes all due changes. Each round visits all buckets, so new deadlines in the first buckets do
 /// not delay the last ones. A pass over many items takes turns with the other changes.
-pub(crate) async fn make_due(calls: &Calls, threads: &BulkReads) {
+pub(crate) async fn make_due(calls: &Calls, threads: &Budget) {
     while let Ok(true) = round(calls, threads).await {}
 }
 
 /// Returns whether some passes are unfinished, or some changes were put off.
-async fn round(calls: &Calls, threads: &BulkReads) -> Result<bool, Failure> {
+async fn round(calls: &Calls, threads: &Budget) -> Result<bool, Failure> {
     let shard = &calls.shard;
     let (mut next, mut unfinished) = (Some(0), false);
     while let Some(first) = next {
@@ -71,7 +71,7 @@ async fn round(calls: &Calls, threads: &BulkReads) -> Result<bool, Failure> {
 }
 
 /// Returns whether some passes are unfinished.
-async fn sweep(calls: &Calls, threads: &BulkReads, mut due: Vec<DueRow>) -> Result<bool, Failure> {
+async fn sweep(calls: &Calls, threads: &Budget, mut due: Vec<DueRow>) -> Result<bool, Failure> {
     let began = Instant::now();
     while !due.is_empty() && began.elapsed() < TURN {
         let (mut unfinished, turn) = (Vec::new(), Instant::now());
@@ -87,7 +87,7 @@ async fn sweep(calls: &Calls, threads: &BulkReads, mut due: Vec<DueRow>) -> Resu
 }
 
 /// Returns the rows of the passes that have more steps.
-async fn carry_out(calls: &Calls, threads: &BulkReads, rows: &[DueRow]) -> Result<Vec<DueRow>, Failure> {
+async fn carry_out(calls: &Calls, threads: &Budget, rows: &[DueRow]) -> Result<Vec<DueRow>, Failure> {
     let shard = &calls.shard;
     let view = shard.group.view();
     let now = shard.state_in(&*view)?.stamp.millis();

@@ -17,8 +17,8 @@ use holdfast_types::{AccountId, Realm, RealmNumber};
 use holdfast_wire::status::Reason;
 use tokio::sync::Semaphore;
 
+use crate::base::budget::{Budget, Priority};
 use crate::base::failure::Failure;
-use crate::streams::bulk_reads::{BulkReads, Priority};
 use crate::write::{Writer, proposal};
 
 /// Number of steps in progress.
@@ -29,7 +29,7 @@ const PROPOSED: usize = 2;
 const READS: usize = 4;
 
 /// Carries out the sweeps that are due. Returns early if a step fails; the next call continues.
-pub(crate) async fn sweep(writer: &Writer, threads: &BulkReads) {
+pub(crate) async fn sweep(writer: &Writer, threads: &Budget) {
     let Ok(term) = proposal::leading(&writer.shard) else {
         return;
     };
@@ -57,7 +57,7 @@ pub(crate) async fn sweep(writer: &Writer, threads: &BulkReads) {
 /// The sweeps of one term.
 struct Sweeper<'w> {
     writer: &'w Writer,
-    threads: &'w BulkReads,
+    threads: &'w Budget,
     term: u64,
     proposals: Semaphore,
 }

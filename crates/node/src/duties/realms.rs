@@ -9,16 +9,16 @@ use holdfast_storage::engine::{EngineError, View};
 use holdfast_storage::schema::{self, realm_purge, usage};
 use holdfast_types::{AccountId, Deletion, Payer, Realm, Usage};
 
+use crate::base::budget::{Budget, Priority};
 use crate::base::failure::Failure;
 use crate::shard::realms::{DEFAULT, by_number};
-use crate::streams::bulk_reads::{BulkReads, Priority};
 use crate::write::{Writer, proposal};
 
 /// The accounts that are counted in one turn on a thread for bulk reads.
 const ACCOUNTS_PER_TURN: usize = 256;
 
 /// Purges the realms that are due. After a failure, the next call continues.
-pub(crate) async fn purge_due(writer: &Writer, threads: &BulkReads) {
+pub(crate) async fn purge_due(writer: &Writer, threads: &Budget) {
     let now = writer.shard.group.state().stamp.millis();
     for realm in all(writer) {
         if let Some(deletion) = realm.value.deletion.filter(|deletion| deletion.purge_time <= now) {
@@ -28,7 +28,7 @@ pub(crate) async fn purge_due(writer: &Writer, threads: &BulkReads) {
 }
 
 /// Counts the realms whose usage is not known yet.
-pub(crate) async fn count_older(writer: &Writer, threads: &BulkReads) {
+pub(crate) async fn count_older(writer: &Writer, threads: &Budget) {
     if writer.shard.group.state().feature_level < SAFEGUARDS_LEVEL {
         return;
     }
@@ -47,7 +47,7 @@ fn all(writer: &Writer) -> Vec<Versioned<Realm>> {
 
 async fn purge(
     writer: &Writer,
-    threads: &BulkReads,
+    threads: &Budget,
     realm: &Versioned<Realm>,
     deletion: Deletion,
 ) -> Result<(), Failure> {
@@ -87,7 +87,7 @@ async fn purge(
 
 /// Counts all accounts in one view. The sequencer has counted every change after that view, and
 /// some before it. So the base is the difference between the two sums.
-async fn count(writer: &Writer, threads: &BulkReads, realm: Arc<Versioned<Realm>>) -> Result<(), Failure> {
+async fn count(writer: &Writer, threads: &Budget, realm: Arc<Versioned<Realm>>) -> Result<(), Failure> {
     let (shard, number) = (&writer.shard, realm.value.number);
     let unreadable = |error: EngineError| shard.stop_on_unreadable_row(&error);
     let view = shard.group.view();

@@ -7,12 +7,14 @@ use futures::FutureExt;
 use futures::future::BoxFuture;
 use tokio::task::JoinHandle;
 
+use crate::base::budget::{self, Conditions, Steering};
 use crate::base::lifecycle::Phase;
 use crate::calls::audit;
 use crate::duties::{
     self, TICK, backups, certificates, due, expiry, founding, indexing, privacy, realms, retention, scrubbing,
 };
 use crate::members::{applying, comparison, contacts, numbering, rebuilding, removal, roster, spares, zones};
+use crate::metric_definitions::BULK_WIDTH;
 use crate::observe::{Observer, health, measuring};
 use crate::shard::Shard;
 use crate::transport::Health;
@@ -35,19 +37,19 @@ const LEADER_ROUNDS: [(&str, Duration, Round); 18] = [
         duties::tick(&parts.writer).boxed()
     }),
     ("due changes of accounts", SWEEP, |parts| {
-        due::make_due(&parts.calls, &parts.streams.bulk_reads).boxed()
+        due::make_due(&parts.calls, &parts.streams.node.budget).boxed()
     }),
     ("purging realms", SWEEP, |parts| {
-        realms::purge_due(&parts.writer, &parts.streams.bulk_reads).boxed()
+        realms::purge_due(&parts.writer, &parts.streams.node.budget).boxed()
     }),
     ("counting older accounts", SWEEP, |parts| {
-        realms::count_older(&parts.writer, &parts.streams.bulk_reads).boxed()
+        realms::count_older(&parts.writer, &parts.streams.node.budget).boxed()
     }),
     ("trimming history", TRIM, |parts| {
         retention::trim(&parts.writer).boxed()
     }),
     ("building search indexes", TICK, |parts| {
-        indexing::sweep(&parts.writer, &parts.streams.bulk_reads).boxed()
+        indexing::sweep(&parts.writer, &parts.streams.node.budget).boxed()
     }),
     ("the roster", TICK, |parts| roster::keep(&parts.members).boxed()),
     ("the leader's zone", TICK, |parts| {
@@ -103,6 +105,7 @@ pub(super) fn start(parts: &Arc<Observer>, health: &Health) -> Vec<JoinHandle<()
     spawn("the number of voters", spares::keep(calls.clone()).boxed());
     spawn("expiring requests", expiry::expire(shard.clone()).boxed());
     spawn("the sequencer", sequencer::run(writer.clone()).boxed());
+    spawn("the budget", steer(shard.clone()).boxed());
     spawn("recovering", recover(shard.clone()).boxed());
     spawn("measuring", measuring::measure(parts.clone()).boxed());
     spawn(
@@ -162,5 +165,21 @@ async fn lead(parts: Arc<Observer>, pause: Duration, round: Round) {
 async fn recover(shard: Arc<Shard>) {
     if shard.group.recovered().await {
         shard.node.lifecycle.advance(Phase::Serving);
+    }
+}
+
+/// Keeps the budget for bulk work up to date.
+async fn steer(shard: Arc<Shard>) {
+    let mut steering = Steering::new();
+    loop {
+        let applied = shard.group.applied_index();
+        tokio::time::sleep(budget::PERIOD).await;
+        let conditions = Conditions {
+            backlog: shard.engine.backlog(),
+            // An idle cluster has entries for its clock and its audit log.
+            follows_changes: !shard.leadership().is_me && shard.group.applied_index() > applied + 2,
+        };
+        steering.steer(&shard.node.budget, conditions);
+        metrics::gauge!(BULK_WIDTH).set(shard.node.budget.width());
     }
 }

@@ -162,7 +162,7 @@ fn assemble(shard: Shard, exporter: Option<SpanExporter>) -> Arc<Observer> {
     let shard = Arc::new(shard);
     let writer = Arc::new(Writer::new(&shard));
     let calls = Arc::new(Calls::new(&writer, exporter));
-    let streams = Arc::new(Streams::start(&calls));
+    let streams = Arc::new(Streams::new(&calls));
     Arc::new(Observer {
         node: shard.node.clone(),
         members: Arc::new(Members::new(&calls)),

@@ -29,6 +29,7 @@ use tracing::Instrument;
 
 use super::outbox::Outbox;
 use crate::base::admission::Permit;
+use crate::base::budget::Priority;
 use crate::base::failure::Failure;
 use crate::calls::access;
 use crate::calls::call::Call;
@@ -36,7 +37,6 @@ use crate::shard::holds::Sight;
 use crate::shard::reads::{FreshView, ROWS_PER_TURN, fresh_view};
 use crate::shard::{SHARD, realms};
 use crate::streams::Streams;
-use crate::streams::bulk_reads::Priority;
 
 /// The stream of answers.
 pub(crate) type Answers = Pin<Box<dyn Stream<Item = Result<v1::ExportAccountsResponse, Status>> + Send>>;
@@ -106,7 +106,7 @@ async fn send_all(
             let (view, realm, export) = (fresh.view.clone(), realm.clone(), export.clone());
             move |filling: &mut Filling| filling.read(&*view, &realm.value, &export)
         };
-        let (returned, has_more) = streams.bulk_reads.run(Priority::Lowest, filling, read).await;
+        let (returned, has_more) = streams.node.budget.run(Priority::Lowest, filling, read).await;
         filling = returned;
         let has_more = has_more.map_err(|error| streams.shard.stop_on_unreadable_row(&error))?;
         let now = Instant::now();

@@ -7,10 +7,11 @@
 //! outcome), the node repeats it with the same request id ([`attempts`]). After a
 //! minute without a result the stream ends, and the caller resumes the import with another stream.
 //!
-//! Items take effect in the order of the stream. The node sends what waits as one *job*, which
-//! becomes a part of one log entry. A job has its turn once the one before it has all its results.
-//! If this node leads, the jobs that wait are converted and evaluated in advance, each in a task of
-//! its own. So an import uses several cores, and waits for many disk reads at once.
+//! Items take effect in the order of the stream. The node sends what waits as one *job*. A job has
+//! its turn once the one before it has all its results. If this node leads and its budget is wide,
+//! the jobs that wait are converted and evaluated in advance, each in a task of its own. So an
+//! import uses several cores, and waits for many disk reads at once. Otherwise the leader divides a
+//! job into small steps, with room for requests between them.
 //!
 //! Until an upgrade from release 0.1.0 is final, the node sends each item separately, and many are
 //! in progress at the same time. [`level1`] does that.

@@ -1,10 +1,9 @@
 //! Calls that last as long as their callers want: `import`, `export`, `watch`, `state_export` and
 //! `personal_data`.
 //!
-//! Each is a task that fills an `outbox` as fast as its caller reads. They read through
-//! `bulk_reads`, which lets requests go first. `watchers` knows who follows the changes.
+//! Each is a task that fills an `outbox` as fast as its caller reads. They read within the
+//! budget, which lets requests go first. `watchers` knows who follows the changes.
 
-pub(crate) mod bulk_reads;
 pub(crate) mod changes;
 pub(crate) mod export;
 pub(crate) mod import;
@@ -17,7 +16,6 @@ mod watchers;
 
 use std::sync::Arc;
 
-use self::bulk_reads::BulkReads;
 use self::state_export::RunningBackups;
 use self::watchers::Watchers;
 use crate::calls::Calls;
@@ -29,21 +27,16 @@ pub(crate) struct Streams {
     pub(crate) node: Arc<Node>,
     pub(crate) shard: Arc<Shard>,
     pub(crate) calls: Arc<Calls>,
-    pub(crate) bulk_reads: BulkReads,
     pub(crate) watchers: Watchers,
     pub(crate) running_backups: RunningBackups,
 }
 
 impl Streams {
-    /// Starts the threads that read for streams.
-    pub(crate) fn start(calls: &Arc<Calls>) -> Self {
-        let (node, group) = (&calls.node, calls.shard.group.clone());
-        let applied = move || group.applied_index();
+    pub(crate) fn new(calls: &Arc<Calls>) -> Self {
         Streams {
-            node: node.clone(),
+            node: calls.node.clone(),
             shard: calls.shard.clone(),
             calls: calls.clone(),
-            bulk_reads: BulkReads::start(node.config.limits.worker_threads, node.tasks.clone(), applied),
             watchers: Watchers::default(),
             running_backups: RunningBackups::default(),
         }

@@ -1,12 +1,12 @@
 //! Whether a stream of changes keeps up.
 //!
-//! Streams are read with the CPU time that requests leave (see [`crate::streams::bulk_reads`]). On
+//! Streams are read with the CPU time that requests leave (see [`crate::base::budget`]). On
 //! a busy machine, this may be too little even for the new changes. So a stream may fall behind
 //! only by a limited number of changes. Then it is read with the priority of requests, until it has
 //! made up for that. Thus a consumer keeps pace with new changes. It catches up on old ones when
-//! there is time, and only slowly while the node writes.
+//! there is time, within the budget for bulk work.
 
-use crate::streams::bulk_reads::Priority;
+use crate::base::budget::Priority;
 
 /// How many changes a stream may fall behind for lack of CPU time. Under full load, a node applies
 /// them in a fraction of a second.

@@ -31,13 +31,13 @@ use tracing::Instrument;
 
 use super::outbox::Outbox;
 use crate::base::admission::Permit;
+use crate::base::budget::Priority;
 use crate::base::failure::Failure;
 use crate::calls::access;
 use crate::calls::call::Call;
 use crate::shard::SHARD;
 use crate::shard::reads::ROWS_PER_TURN;
 use crate::shard::rows::fresh_rows;
-use crate::streams::bulk_reads::Priority;
 use crate::streams::{Streams, changes};
 
 type Answer = v1::ExportPersonalDataResponse;
@@ -99,7 +99,7 @@ pub(crate) async fn start(
                 if answer != Answer::default() {
                     outbox.send(answer).await?;
                 }
-                let (returned, read) = streams.bulk_reads.run(Priority::Low, export, Export::next).await;
+                let (returned, read) = streams.node.budget.run(Priority::Low, export, Export::next).await;
                 (export, next) = (
                     returned,
                     read.map_err(|error| shard.stop_on_unreadable_row(&error))?,

@@ -30,13 +30,13 @@ use uuid::Uuid;
 
 use super::outbox::Outbox;
 use crate::base::admission::Permit;
+use crate::base::budget::Priority;
 use crate::base::failure::Failure;
 use crate::calls::access;
 use crate::calls::call::Call;
 use crate::shard::reads::fresh_view;
 use crate::shard::{SHARD, Shard, size_of};
 use crate::streams::Streams;
-use crate::streams::bulk_reads::Priority;
 
 /// The stream of answers.
 pub(crate) type Answers = Pin<Box<dyn Stream<Item = Result<v1::ExportStateResponse, Status>> + Send>>;
@@ -155,7 +155,8 @@ async fn send_all(
     outbox.send(answer(Payload::Header(header))).await?;
     loop {
         let reading = streams
-            .bulk_reads
+            .node
+            .budget
             .run(Priority::Lowest, export, |export| export.next_chunk());
         let (returned, chunk) = reading.await;
         export = returned;

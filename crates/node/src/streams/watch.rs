@@ -44,6 +44,7 @@ use self::opening::{First, Followed, expired};
 use super::outbox::Outbox;
 use super::pace::Pace;
 use crate::base::admission::Permit;
+use crate::base::budget::Priority;
 use crate::base::deadline::Deadline;
 use crate::base::failure::Failure;
 use crate::calls::access;
@@ -51,7 +52,6 @@ use crate::calls::call::Call;
 use crate::shard::reads::fresh_view;
 use crate::shard::{SHARD, Shard, realms};
 use crate::streams::Streams;
-use crate::streams::bulk_reads::Priority;
 
 /// The stream of messages.
 pub(crate) type Answers = Pin<Box<dyn Stream<Item = Result<v1::WatchAccountsResponse, Status>> + Send>>;
@@ -183,7 +183,7 @@ async fn read_more(streams: &Streams, feed: Feed, pace: &mut Pace) -> Result<Opt
         let view = view.clone();
         move |feed: &mut Feed| feed.step(&view, applied)
     };
-    let (feed, step) = streams.bulk_reads.run(priority, feed, step).await;
+    let (feed, step) = streams.node.budget.run(priority, feed, step).await;
     match step.map_err(unreadable)? {
         Step::Behind => Ok(Some((feed, false))),
         Step::CaughtUp => Ok(Some((feed, true))),

@@ -33,8 +33,8 @@ pub(super) const IS_CHECKED: bool = cfg!(any(madsim, debug_assertions));
 const AGE_MS_MAX: u64 = 1_000;
 
 /// A state on which requests are evaluated.
-pub(super) struct Evaluator<'s> {
-    shard: &'s Shard,
+pub(super) struct Evaluator {
+    shard: Arc<Shard>,
     pub(super) term: u64,
     pub(super) wall: Millis,
     applied: Arc<dyn View>,
@@ -117,10 +117,10 @@ pub(super) fn reading_for(request: &Request) -> Reading<Verdict> {
 /// A realm, and whether it is known to have had an account.
 type Rules = (Arc<Versioned<Realm>>, Option<Arc<AtomicBool>>);
 
-impl<'s> Evaluator<'s> {
+impl Evaluator {
     /// The applied state, under the rows of the entries in progress. `tip` is the state after them.
     pub(super) fn new(
-        shard: &'s Shard,
+        shard: &Arc<Shard>,
         term: u64,
         in_progress: Vec<Arc<Written>>,
         tip: Option<State>,
@@ -128,7 +128,7 @@ impl<'s> Evaluator<'s> {
         // Taken now, so it includes every entry that is no longer in progress.
         let applied = shard.group.view();
         let mut evaluator = Evaluator {
-            shard,
+            shard: shard.clone(),
             term,
             wall: Millis(0),
             has_moved_clock: false,
@@ -148,18 +148,21 @@ impl<'s> Evaluator<'s> {
         self.state.stamp = stamp;
     }
 
-    /// Evaluates requests, and waits for the files that they need.
-    pub(super) async fn complete(
-        &self,
-        requests: &[Request],
-        readings: &mut [Reading<Verdict>],
-    ) -> Result<(), Failure> {
-        let evaluate = |at: usize, rows| {
-            let request: &Request = &requests[at];
-            self.evaluate(request, self.rules(request.realm), rows)
-        };
-        let completed = reading::complete(&self.applied, readings, evaluate).await;
-        completed.map_err(|error| self.shard.stop_on_unreadable_row(&error))
+    /// Evaluates the requests that have no verdict, on the rows that are in memory.
+    pub(super) fn compute(&self, requests: &[Request], readings: &mut [Reading<Verdict>]) {
+        for (request, reading) in requests.iter().zip(readings) {
+            reading.compute(&self.applied, |rows| {
+                self.evaluate(request, self.rules(request.realm), rows)
+            });
+        }
+    }
+
+    /// Waits for the rows that need files. Returns whether there were any.
+    pub(super) async fn fetch(&self, readings: &mut [Reading<Verdict>]) -> Result<bool, Failure> {
+        let has_guesses = readings.iter().any(Reading::has_guesses);
+        let fetched = reading::fetch(&*self.applied, readings).await;
+        fetched.map_err(|error| self.shard.stop_on_unreadable_row(&error))?;
+        Ok(has_guesses)
     }
 
     /// Makes the reading of a request hold for this state. It then has a verdict, unless some of
@@ -247,7 +250,7 @@ impl<'s> Evaluator<'s> {
 
     /// A realm, as it will be.
     fn rules(&self, number: RealmNumber) -> Result<Rules, Failure> {
-        let shard = self.shard;
+        let shard = &*self.shard;
         let unreadable = |error: EngineError| shard.stop_on_unreadable_row(&error);
         let is_changed = self
             .view

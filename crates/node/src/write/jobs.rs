@@ -63,14 +63,24 @@ pub(crate) struct Job {
     pub(crate) _running: TaskGuard,
 }
 
+fn is_import(request: &Request) -> bool {
+    matches!(
+        request.operation,
+        Operation::Import { .. } | Operation::Restore { .. }
+    )
+}
+
+/// Whether these are the requests of an import, or the cluster's own.
+pub(super) fn is_bulk(requests: &[Request]) -> bool {
+    requests
+        .first()
+        .is_some_and(|first| is_import(first) || first.request_id.is_none())
+}
+
 impl Job {
     /// Whether the requests are items of an import.
     pub(crate) fn is_import(&self) -> bool {
-        let operation = self.requests.first().map(|request| &request.operation);
-        matches!(
-            operation,
-            Some(Operation::Import { .. } | Operation::Restore { .. })
-        )
+        self.requests.first().is_some_and(is_import)
     }
 
     pub(crate) fn finish(self, answers: Vec<Answer>) {

@@ -36,6 +36,7 @@ use holdfast_accounts::Request;
 use holdfast_markers::planted;
 use holdfast_wire::status::{OutcomeView, Problem, Reason};
 use tokio::sync::oneshot;
+use tokio::time::Instant;
 
 use self::feature_level::Reported;
 
@@ -127,8 +128,9 @@ async fn sequence(
     permit: Option<Arc<Permit>>,
     turn: impl Future<Output = ()>,
 ) -> Result<Vec<Answer>, Failure> {
-    let early = tokio::time::timeout(deadline.left(), preparation::evaluate(writer, &requests)).await;
-    let early = early.map_err(|_| Problem::deadline(OutcomeView::NotApplied))??;
+    let began = (!jobs::is_bulk(&requests)).then(Instant::now);
+    let early = tokio::time::timeout(deadline.left(), preparation::evaluate(writer, requests)).await;
+    let (requests, early) = early.map_err(|_| Problem::deadline(OutcomeView::NotApplied))??;
     let progress = Arc::new(Progress::default());
     let (sender, answers) = oneshot::channel();
     stages::enter(Stage::Latch);
@@ -144,7 +146,11 @@ async fn sequence(
         _permit: permit,
         _running: writer.node.tasks.enter(),
     })));
-    answered(answers, &progress, deadline).await
+    let answers = answered(answers, &progress, deadline).await;
+    if let Some(began) = began {
+        writer.node.budget.write_took(began.elapsed());
+    }
+    answers
 }
 
 /// Waits until the work is done, but not beyond the deadline. In that case, the failure says

@@ -12,7 +12,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use super::Writer;
 use super::evaluator::{Evaluator, Verdict, reading_for};
-use super::jobs::Rows;
+use super::jobs::{Rows, is_bulk};
 use super::proposal::leading;
 use super::queue::Waiting;
 use crate::base::failure::Failure;
@@ -50,16 +50,37 @@ pub(crate) struct Early {
 }
 
 /// Evaluates requests on the applied state. If there is no memory for their rows, the rest is left
-/// to the sequencer.
-pub(super) async fn evaluate(writer: &Writer, requests: &[Request]) -> Result<Early, Failure> {
+/// to the sequencer. Bulk work is evaluated on its own threads.
+pub(super) async fn evaluate(
+    writer: &Writer,
+    mut requests: Vec<Request>,
+) -> Result<(Vec<Request>, Early), Failure> {
     stages::enter(Stage::Evaluate);
     let mut early = Early {
         readings: requests.iter().map(reading_for).collect(),
         ..Early::default()
     };
-    for (requests, readings) in requests.chunks(TOGETHER).zip(early.readings.chunks_mut(TOGETHER)) {
-        let evaluator = Evaluator::new(&writer.shard, leading(&writer.shard)?, Vec::new(), None)?;
-        evaluator.complete(requests, readings).await?;
+    let (budget, is_bulk) = (&writer.node.budget, is_bulk(&requests));
+    for from in (0..requests.len()).step_by(TOGETHER) {
+        let to = requests.len().min(from + TOGETHER);
+        let mut evaluator = Evaluator::new(&writer.shard, leading(&writer.shard)?, Vec::new(), None)?;
+        loop {
+            let mut state = (evaluator, requests, early);
+            let compute = move |(evaluator, requests, early): &mut (Evaluator, Vec<Request>, Early)| {
+                evaluator.compute(&requests[from..to], &mut early.readings[from..to]);
+            };
+            if is_bulk {
+                // Boxed. Otherwise every change would reserve memory for it.
+                (state, ()) = Box::pin(budget.run(budget.priority(), state, compute)).await;
+            } else {
+                compute(&mut state);
+            }
+            (evaluator, requests, early) = state;
+            if !evaluator.fetch(&mut early.readings[from..to]).await? {
+                break;
+            }
+        }
+        let readings = &mut early.readings[from..to];
         let bytes = u32::try_from(readings.iter().map(Reading::bytes).sum::<usize>()).unwrap_or(u32::MAX);
         let memory = writer.row_memory.bytes.clone().try_acquire_many_owned(bytes);
         let Some(memory) = memory.ok().filter(|_| !unlucky!("write.no-memory-for-rows")) else {
@@ -68,11 +89,11 @@ pub(super) async fn evaluate(writer: &Writer, requests: &[Request]) -> Result<Ea
             break;
         };
         early.memory.push(memory);
-        if requests.len() == TOGETHER {
+        if to - from == TOGETHER && !is_bulk {
             tokio::task::yield_now().await;
         }
     }
-    Ok(early)
+    Ok((requests, early))
 }
 
 /// Reads the rows that a mutation guards, and puts it into the queue.

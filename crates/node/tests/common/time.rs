@@ -5,7 +5,7 @@
 //! answer late, and waiting costs next to nothing.
 //!
 //! A test needs real time if it waits for another thread, because simulated time would race ahead.
-//! Exports and streams of changes are read on such threads. Certificates expire in real time, too.
+//! Backups write their files on such threads. Certificates expire in real time, too.
 //! A test of a race needs several threads, and so also has real time.
 
 use std::sync::LazyLock;

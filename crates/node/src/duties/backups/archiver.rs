@@ -11,10 +11,10 @@ use holdfast_types::NodeId;
 use tokio::time::Instant;
 
 use super::{Problem, open_place, present_key};
+use crate::base::budget::Priority;
 use crate::config::BackupSection;
 use crate::duties::TICK;
 use crate::duties::backups::Backups;
-use crate::streams::bulk_reads::Priority;
 
 /// A file ends once it has this many bytes, before compression.
 const FILE_BYTES: usize = 32 << 20;

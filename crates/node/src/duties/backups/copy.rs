@@ -19,10 +19,10 @@ use tokio::time::Instant;
 
 use super::Problem;
 use super::due::Schedule;
+use crate::base::budget::Priority;
 use crate::config::BackupSection;
 use crate::duties::backups::Backups;
 use crate::shard::{SHARD, size_of};
-use crate::streams::bulk_reads::Priority;
 
 /// The name of the kept view.
 const VIEW: &str = "scheduled";
@@ -154,7 +154,7 @@ impl<'c> Copier<'c> {
                 return Err(Problem::Interrupted);
             }
             let read = |export: &mut Box<StateExport>| export.next_chunk();
-            let (export, chunk) = streams.bulk_reads.run(Priority::Lowest, export, read).await;
+            let (export, chunk) = streams.node.budget.run(Priority::Scheduled, export, read).await;
             let chunk = chunk.map_err(|error| match error {
                 EngineError::NotKept { .. } => Problem::ViewLost(error),
                 other => io::Error::other(other).into(),

@@ -13,11 +13,11 @@ use tokio::time::Instant;
 use super::copy::Copier;
 use super::due::{Next, Schedule, Why};
 use super::{Problem, full_interval, open_place, present_key};
+use crate::base::budget::Priority;
 use crate::calls::call::Call;
 use crate::calls::{Calls, router};
 use crate::config::BackupSection;
 use crate::duties::backups::Backups;
-use crate::streams::bulk_reads::Priority;
 
 /// Pause after the start, and the longest tick. At each tick, this node checks whether it archives
 /// the log and whether the key has changed, or gives a sign of life while it makes a backup.
@@ -42,7 +42,7 @@ pub(crate) async fn make_full_backups(backups: Arc<Backups>) {
     let tick = TICK_MAX.min(Duration::from_secs(section.log_interval_seconds));
     let patience = Patience::default()
         .reporting(|error| tracing::warn!(%error, "a request for a backup failed, and is repeated"));
-    let place = open_place(&backups, section, Priority::Lowest)
+    let place = open_place(&backups, section, Priority::Scheduled)
         .await
         .with_patience(patience);
     // A look is repeated anyway, and its failure raises the alarm.

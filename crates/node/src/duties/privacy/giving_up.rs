@@ -10,11 +10,11 @@ use holdfast_wire::status::Reason;
 
 use super::Privacy;
 use super::keys::{store, unusable};
+use crate::base::budget::Priority;
 use crate::base::deadline::Deadline;
 use crate::base::failure::Failure;
 use crate::members::overviews;
 use crate::shard::Shard;
-use crate::streams::bulk_reads::Priority;
 use crate::write::{Writer, proposal};
 
 const SAVE_THEM: &str = "`holdfast key rotate --root-key-lost` saves them under a new root key";

@@ -29,13 +29,13 @@ use holdfast_wire::v1;
 use parking_lot::Mutex;
 
 use crate::base::alarms::Condition;
+use crate::base::budget::Priority;
 use crate::base::deadline::Deadline;
 use crate::base::failure::Failure;
 use crate::members::overviews;
 use crate::metric_definitions::{ERASURE_UNCLEAN_SECONDS, SECRETS_SEALED};
 use crate::shard::Shard;
 use crate::streams::Streams;
-use crate::streams::bulk_reads::Priority;
 use crate::write::Writer;
 use crate::write::change::{Basis, Decision};
 
@@ -114,7 +114,8 @@ impl Privacy {
         let view = self.shard.group.view();
         let (_, read) = self
             .streams
-            .bulk_reads
+            .node
+            .budget
             .run(priority, view, |view| read(view))
             .await;
         read.map_err(|error| self.shard.stop_on_unreadable_row(&error))

@@ -15,11 +15,11 @@ use holdfast_storage::schema::{self, RowView};
 use holdfast_types::{AccountId, Millis, Realm, Retention};
 
 use super::Privacy;
+use crate::base::budget::Priority;
 use crate::base::deadline::Deadline;
 use crate::base::failure::Failure;
 use crate::duties::{PROPOSAL_TIMEOUT, tidying};
 use crate::metric_definitions::RETENTION_CHANGES_TOTAL;
-use crate::streams::bulk_reads::Priority;
 use crate::write::{self, proposal};
 
 const DAY_MS: u64 = 86_400_000;

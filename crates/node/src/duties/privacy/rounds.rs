@@ -10,9 +10,9 @@ use holdfast_storage::schema::redaction::{self, Progress};
 use holdfast_wire::v1;
 
 use super::{Privacy, Stage, advance};
+use crate::base::budget::Priority;
 use crate::base::failure::Failure;
 use crate::duties::TICK;
-use crate::streams::bulk_reads::Priority;
 use crate::write::proposal;
 
 /// The most orders that are remembered until they are final.

@@ -4,9 +4,9 @@ use holdfast_markers::reached;
 use holdfast_storage::schema::{self, realm};
 
 use super::Privacy;
+use crate::base::budget::Priority;
 use crate::base::failure::Failure;
 use crate::shard::realms;
-use crate::streams::bulk_reads::Priority;
 use crate::write::proposal;
 
 /// Takes steps until there is nothing to do.

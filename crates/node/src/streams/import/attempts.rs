@@ -92,11 +92,14 @@ impl Attempts {
     }
 
     /// An attempt that begins before the job's turn. Returns the results of the first items.
-    /// `None`: this node does not lead, or the attempt has failed, and the next one will tell why.
+    /// `None`: this node does not lead, or has no budget to spare. Or the attempt has failed, and
+    /// the next one will tell why.
     async fn in_advance(&self, steps: &ImportSteps, turn: &Turn) -> Option<Vec<v1::ImportItemResult>> {
         let calls = &*self.calls;
         let call = self.call_until(Deadline::after(ITEM));
-        proposal::leading(&calls.shard).ok()?;
+        proposal::leading(&calls.shard)
+            .ok()
+            .filter(|_| calls.node.budget.is_wide())?;
         access::admit(&calls.shard, ImportSteps::CALLERS, &call)
             .await
             .ok()?;
@@ -109,7 +112,7 @@ impl Attempts {
         reached!("import.job-in-advance");
         tokio::select! {
             biased;
-            batch = items::carry_out(steps.clone(), calls, &call, permit, turn.comes()) => Some(batch.ok()?.results),
+            batch = items::carry_out_in_advance(steps.clone(), calls, &call, permit, turn.comes()) => Some(batch.ok()?.results),
             () = too_late => None,
         }
     }

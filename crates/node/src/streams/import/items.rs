@@ -1,7 +1,9 @@
 //! The leader's part of an import: carries out items. [`super::progress`] stores the
 //! position.
 
+use std::future::ready;
 use std::sync::Arc;
+use std::time::Duration;
 
 use holdfast_accounts::{ImportAction, ImportMode};
 use holdfast_types::Millis;
@@ -10,6 +12,7 @@ use holdfast_wire::convert::import::{self, ImportOptions};
 use holdfast_wire::internal::ImportSteps;
 use holdfast_wire::status::{Problem, Reason};
 use holdfast_wire::v1;
+use tokio::time::Instant;
 use tonic::Code;
 
 use super::level1;
@@ -21,7 +24,12 @@ use crate::calls::mutations::{Prepared, carry_out_all, requests_of};
 use crate::calls::router::Mutation;
 use crate::write::{Answer, Done};
 
-/// The results are those of the first items. The others have to be sent again.
+/// A job returns its results so far after this long, so that a small budget does not use up its
+/// deadline.
+const STEPPING_MAX: Duration = Duration::from_secs(1);
+
+/// The job goes in steps of the budget's size. The results are those of the first items. The others
+/// have to be sent again.
 impl Mutation for ImportSteps {
     async fn run(
         self,
@@ -29,33 +37,55 @@ impl Mutation for ImportSteps {
         call: &Call,
         permit: Option<Arc<Permit>>,
     ) -> Result<v1::ImportResultBatch, Failure> {
-        carry_out(self, calls, call, permit, std::future::ready(())).await
+        let options = Arc::new(import::options(self.options.unwrap_or_default())?);
+        let (budget, birth) = (&calls.node.budget, Millis(self.birth_ms));
+        if !calls.shard.uses_sequencer() {
+            return first_of(level1::carry_out_first(&options, birth, self.items, calls, call, permit).await);
+        }
+        let (mut items, mut results, began) = (self.items.into_iter(), Vec::new(), Instant::now());
+        // No item may overtake one that has no final result.
+        while items.len() > 0
+            && (results.is_empty() || began.elapsed() < STEPPING_MAX)
+            && results.iter().all(Result::is_ok)
+        {
+            let _turn = budget.turn(&budget.imports).await;
+            let step = items.by_ref().take(budget.step_accounts()).collect();
+            match carry_out_together(&options, birth, step, calls, call, permit.clone(), ready(())).await {
+                Ok(more) => results.extend(more),
+                Err(failure) => results.push(Err(failure)),
+            }
+        }
+        first_of(results)
     }
 }
 
-/// Carries out a job on this node, which must lead. It has no effect before its `turn` has come.
-pub(super) async fn carry_out(
+/// Evaluates a whole job at once on this node, which must lead. It has no effect before its `turn`
+/// has come.
+pub(super) async fn carry_out_in_advance(
     steps: ImportSteps,
     calls: &Calls,
     call: &Call,
     permit: Option<Arc<Permit>>,
     turn: impl Future<Output = ()>,
 ) -> Result<v1::ImportResultBatch, Failure> {
-    let options = import::options(steps.options.unwrap_or_default())?;
-    let birth = Millis(steps.birth_ms);
-    let results = if calls.shard.uses_sequencer() {
-        carry_out_together(&options, birth, steps.items, calls, call, permit, turn).await?
-    } else {
-        turn.await;
-        level1::carry_out_first(&options, birth, steps.items, calls, call, permit).await
-    };
-    first_of(results).map(|results| v1::ImportResultBatch { results })
+    let options = Arc::new(import::options(steps.options.unwrap_or_default())?);
+    let _counted = calls.node.budget.early_turn();
+    first_of(
+        carry_out_together(
+            &options,
+            Millis(steps.birth_ms),
+            steps.items,
+            calls,
+            call,
+            permit,
+            turn,
+        )
+        .await?,
+    )
 }
 
 /// The results before the first failure, or the failure if there are none.
-fn first_of(
-    results: Vec<Result<v1::ImportItemResult, Failure>>,
-) -> Result<Vec<v1::ImportItemResult>, Failure> {
+fn first_of(results: Vec<Result<v1::ImportItemResult, Failure>>) -> Result<v1::ImportResultBatch, Failure> {
     let mut first = Vec::with_capacity(results.len());
     for result in results {
         match result {
@@ -64,13 +94,13 @@ fn first_of(
             Err(_) => break,
         }
     }
-    Ok(first)
+    Ok(v1::ImportResultBatch { results: first })
 }
 
 /// Carries out items in one log entry. Returns their results up to the first item without a final
 /// one.
 async fn carry_out_together(
-    options: &ImportOptions,
+    options: &Arc<ImportOptions>,
     birth: Millis,
     items: Vec<v1::ImportItem>,
     calls: &Calls,
@@ -79,8 +109,14 @@ async fn carry_out_together(
     turn: impl Future<Output = ()>,
 ) -> Result<Vec<Result<v1::ImportItemResult, Failure>>, Failure> {
     let indexes: Vec<_> = items.iter().map(|item| item.index).collect();
-    let mutations = items.into_iter().map(|item| import::item(options, birth, item));
-    let mut requests = requests_of(&calls.writer, mutations.collect(), call).await?;
+    let budget = &calls.node.budget;
+    let converted = budget.run(budget.priority(), options.clone(), move |options| {
+        items
+            .into_iter()
+            .map(|item| import::item(options, birth, item))
+            .collect()
+    });
+    let mut requests = requests_of(&calls.writer, converted.await.1, call).await?;
     // An item without a final result is sent again. So the ones after it must not take effect
     // before.
     let has_result = |failure: &Failure| matches!(failure, Failure::Here(problem) if is_final(problem));

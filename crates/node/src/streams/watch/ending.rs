@@ -18,12 +18,12 @@ use holdfast_wire::status::{OutcomeView, Problem, Reason};
 use holdfast_wire::v1;
 
 use super::opening::Followed;
+use crate::base::budget::Priority;
 use crate::base::failure::Failure;
 use crate::calls::call::Call;
 use crate::shard::purged::Known;
 use crate::shard::{SHARD, Shard, reads};
 use crate::streams::Streams;
-use crate::streams::bulk_reads::Priority;
 use crate::streams::outbox::Outbox;
 
 /// The most purges in one message.
@@ -58,7 +58,7 @@ pub(super) async fn send(
     while !call.deadline.passed() {
         let (view, purged) = (shard.group.view(), realm.clone());
         let read = move |position: &mut StreamPosition| next(&*view, &purged, &mut position.accounts);
-        let (reached, found) = streams.bulk_reads.run(Priority::Low, position, read).await;
+        let (reached, found) = streams.node.budget.run(Priority::Low, position, read).await;
         position = reached;
         let found = found.map_err(|error| shard.stop_on_unreadable_row(&error))?;
         let is_idle = found.is_empty();

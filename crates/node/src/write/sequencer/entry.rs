@@ -42,7 +42,7 @@ pub(super) struct Entry<'c> {
     writer: &'c Arc<Writer>,
     /// The applied rows, those of the chain and those of this entry. Its state is the one on which
     /// the entry is evaluated, with the stamp of the last change so far.
-    on: Evaluator<'c>,
+    on: Evaluator,
     /// The data key that seals the secrets of this entry.
     key_id: Option<u8>,
     /// Change events, in order.

@@ -1,56 +1,53 @@
-//! The threads that read for streams.
+//! The threads on which bulk work computes, so that it holds up no thread that serves calls.
+//!
+//! Most have a lower priority than those. If requests need all CPUs, the kernel gives these threads
+//! only a small share. This also holds between several nodes on one machine, unless the kernel
+//! divides the CPUs among services or sessions first.
+//!
+//! A thread with a low priority must not delay requests by holding a lock for long. So there are
+//! two rules:
+//!
+//! - Callers open the views, and close them after the last piece. Both take locks that the writer
+//!   needs.
+//! - A thread lets others run after each piece, when it holds no lock. So it is rarely interrupted
+//!   while it has one of RocksDB's short locks.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::{Arc, mpsc};
 use std::thread;
-use std::time::Instant;
 
 use parking_lot::Mutex;
+use tokio::runtime::{Handle, RuntimeFlavor};
 use tokio::sync::oneshot;
 
 use super::Priority;
-use super::allowance::Allowance;
 use crate::base::lifecycle::Tasks;
 
 /// By how much the nice value of threads with a low priority is higher. With 10, such a thread gets
 /// a tenth of the CPU time of any other one if both always have work.
 const NICE: i32 = 10;
 
-/// A piece of a read.
+/// A piece of a step.
 type Piece = Box<dyn FnOnce() + Send>;
 
-/// The threads that read for streams. They end when this is dropped.
-pub(crate) struct BulkReads {
+/// They end when this is dropped.
+pub(super) struct Threads {
     low: mpsc::Sender<Piece>,
     normal: mpsc::Sender<Piece>,
-    allowance: Allowance,
     tasks: Tasks,
 }
 
-impl BulkReads {
-    /// Starts the threads. `worker_threads` is the setting with this name. Pieces in progress count
-    /// as `tasks`, so that a stop of the node waits for them. `applied` returns the log index of
-    /// the last applied entry.
-    pub(crate) fn start(
-        worker_threads: usize,
-        tasks: Tasks,
-        applied: impl Fn() -> u64 + Send + Sync + 'static,
-    ) -> Self {
-        let cores = match worker_threads {
-            0 => thread::available_parallelism().map_or(1, usize::from),
-            threads => threads,
-        };
-        let threads = cores.div_ceil(2);
-        BulkReads {
-            low: start_threads("holdfast-low", threads, NICE),
-            normal: start_threads("holdfast-bulk", threads, 0),
-            allowance: Allowance::new(cores, applied),
+impl Threads {
+    pub(super) fn start(cores: usize, tasks: Tasks) -> Self {
+        Threads {
+            low: start_threads("holdfast-low", cores, NICE),
+            normal: start_threads("holdfast-bulk", cores, 0),
             tasks,
         }
     }
 
     /// Lends `state` to a thread that reads a piece. Returns the state and the result.
-    pub(crate) async fn run<S, T>(
+    pub(super) async fn run<S, T>(
         &self,
         priority: Priority,
         mut state: S,
@@ -60,31 +57,29 @@ impl BulkReads {
         S: Send + 'static,
         T: Send + 'static,
     {
+        // Such a runtime may have simulated time, which would race ahead of another thread.
+        if Handle::current().runtime_flavor() == RuntimeFlavor::CurrentThread {
+            let read = read(&mut state);
+            tokio::task::yield_now().await;
+            return (state, read);
+        }
         let (sender, result) = oneshot::channel();
         let running = self.tasks.enter();
         let piece: Piece = Box::new(move || {
-            let begun = Instant::now();
             let read = read(&mut state);
             // This fails if the caller no longer waits.
-            let _ = sender.send((state, read, begun.elapsed()));
+            let _ = sender.send((state, read));
             drop(running);
         });
         let threads = match priority {
-            Priority::Lowest | Priority::Low => &self.low,
+            Priority::Lowest | Priority::Scheduled | Priority::Low => &self.low,
             Priority::Normal => &self.normal,
         };
         if let Err(mpsc::SendError(piece)) = threads.send(piece) {
             // No thread could be started.
             piece();
         }
-        let (state, read, took) = result.await.expect("a read for a stream has panicked");
-        if priority == Priority::Lowest {
-            let rest = self.allowance.rest(Instant::now(), took);
-            if !rest.is_zero() {
-                tokio::time::sleep(rest).await;
-            }
-        }
-        (state, read)
+        result.await.expect("a step of bulk work has panicked")
     }
 }
 
@@ -99,12 +94,12 @@ fn start_threads(name: &str, threads: usize, nice: i32) -> mpsc::Sender<Piece> {
             if nice > 0
                 && let Err(error) = rustix::process::nice(nice)
             {
-                tracing::warn!(%error, "reads for streams cannot get a lower priority than requests");
+                tracing::warn!(%error, "bulk work cannot get a lower priority than requests");
             }
             carry_out(&pieces);
         });
         if let Err(error) = started {
-            tracing::warn!(%error, "cannot start a thread for streams");
+            tracing::warn!(%error, "cannot start a thread for bulk work");
         }
     }
     sender
@@ -131,9 +126,9 @@ mod tests {
         rustix::process::getpriority_process(None).unwrap()
     }
 
-    #[tokio::test]
+    #[tokio::test(flavor = "multi_thread")]
     async fn only_reads_that_can_wait_have_a_low_priority() {
-        let reads = BulkReads::start(1, Tasks::new(), || 0);
+        let reads = Threads::start(1, Tasks::new());
         let own = nice();
         let (state, low) = reads.run(Priority::Low, 1, add_one).await;
         assert_eq!((state, low), (2, (own + NICE).min(19)));
@@ -148,9 +143,9 @@ mod tests {
         nice()
     }
 
-    #[tokio::test]
+    #[tokio::test(flavor = "multi_thread")]
     async fn a_panic_ends_only_its_own_stream() {
-        let reads = Arc::new(BulkReads::start(1, Tasks::new(), || 0));
+        let reads = Arc::new(Threads::start(1, Tasks::new()));
         let stream = {
             let reads = reads.clone();
             tokio::spawn(async move {
@@ -162,10 +157,10 @@ mod tests {
         assert_eq!(reads.run(Priority::Low, 1, add_one).await.0, 2);
     }
 
-    #[tokio::test]
+    #[tokio::test(flavor = "multi_thread")]
     async fn a_stop_waits_for_a_piece_whose_caller_has_left() {
         let tasks = Tasks::new();
-        let reads = BulkReads::start(1, tasks.clone(), || 0);
+        let reads = Threads::start(1, tasks.clone());
         let (finish, finished) = mpsc::channel::<()>();
         let read = reads.run(Priority::Low, finished, |finished| finished.recv().is_ok());
         let pause = Duration::from_millis(20);

@@ -1,0 +1,155 @@
+//! One budget for all work that is not a request: duties, imports, passes, backups and exports.
+//!
+//! Such *bulk work* goes in steps, and each step takes a [`Turn`]. The budget is a *width*: how
+//! many steps of one kind may be in progress on average. At 0.25, a step is followed by a rest of
+//! three times its length. Steps that write also get smaller, because requests wait behind them.
+//!
+//! The width is unlimited on an idle node. `steering` lowers it when requests take longer than
+//! usual, or when compaction falls behind. Each kind of work has a [`Lane`] with a minimum width,
+//! so none starves. Steps compute on `threads` of their own.
+
+mod lane;
+mod steering;
+#[cfg(not(madsim))]
+mod threads;
+
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+use parking_lot::Mutex;
+
+use self::lane::Meter;
+pub(crate) use self::lane::{Lane, Turn};
+use self::steering::Latencies;
+pub(crate) use self::steering::{Conditions, PERIOD, Steering};
+#[cfg(not(madsim))]
+use self::threads::Threads;
+use crate::base::lifecycle::Tasks;
+
+/// The accounts that a step writes at a width of 1, and the range of that number. A simulation has
+/// few accounts, and must need several steps nevertheless.
+const STEP_ACCOUNTS: (f64, [usize; 2]) = if cfg!(madsim) {
+    (6.0, [2, 256])
+} else {
+    (96.0, [16, 256])
+};
+/// From this width on, work may be prepared before it is due.
+const WIDE: f64 = 4.0;
+
+/// How soon a computation is needed.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Priority {
+    /// It takes a turn in the lane of exports.
+    Lowest,
+    /// It takes a turn in the lane of scheduled backups.
+    Scheduled,
+    /// Requests get the cores first. It needs no turn, or its caller has one.
+    Low,
+    /// As soon as a request.
+    Normal,
+}
+
+/// The budget of a node.
+pub(crate) struct Budget {
+    /// The bits of an `f64`.
+    width: AtomicU64,
+    /// The time in the steps of all lanes.
+    used: Mutex<Meter>,
+    latencies: Latencies,
+    cores: usize,
+    exports: Lane,
+    backups: Lane,
+    pub(crate) imports: Lane,
+    threads: Threads,
+}
+
+impl Budget {
+    /// Starts the threads. `worker_threads` is the setting with this name. Computations in progress
+    /// count as `tasks`, so that a stop of the node waits for them.
+    pub(crate) fn start(worker_threads: usize, tasks: Tasks) -> Self {
+        let cores = match worker_threads {
+            // A simulated run must be the same on each machine.
+            _ if cfg!(madsim) => 4,
+            0 => std::thread::available_parallelism().map_or(1, usize::from),
+            threads => threads,
+        };
+        Budget {
+            width: f64::INFINITY.to_bits().into(),
+            used: Mutex::new(Meter::new()),
+            latencies: Latencies::new(),
+            cores,
+            exports: Lane::deferrable(),
+            backups: Lane::with_deadline(),
+            imports: Lane::deferrable(),
+            threads: Threads::start(cores, tasks),
+        }
+    }
+
+    /// Infinite on an idle node.
+    pub(crate) fn width(&self) -> f64 {
+        f64::from_bits(self.width.load(Ordering::Relaxed))
+    }
+
+    /// Whether steps may be prepared before it is their turn.
+    pub(crate) fn is_wide(&self) -> bool {
+        self.width() >= WIDE
+    }
+
+    /// How many accounts the next step should write.
+    pub(crate) fn step_accounts(&self) -> usize {
+        let (at_one, [least, most]) = STEP_ACCOUNTS;
+        ((self.width() * at_one) as usize).clamp(least, most)
+    }
+
+    /// The priority for the computations of a step that has its turn. On an idle node, it need not
+    /// give way to other processes.
+    pub(crate) fn priority(&self) -> Priority {
+        if self.width().is_finite() {
+            Priority::Low
+        } else {
+            Priority::Normal
+        }
+    }
+
+    /// Counts a client's read, by the number of its method.
+    pub(crate) fn read_took(&self, method: usize, time: Duration) {
+        self.latencies.add(method + 1, time);
+    }
+
+    /// Counts a client's change on the leader, whichever node has received it.
+    pub(crate) fn write_took(&self, time: Duration) {
+        self.latencies.add(0, time);
+    }
+
+    /// Lends `state` to a thread that computes for about a millisecond. Returns the state and the
+    /// result.
+    pub(crate) async fn run<S: Send + 'static, T: Send + 'static>(
+        &self,
+        priority: Priority,
+        state: S,
+        compute: impl FnOnce(&mut S) -> T + Send + 'static,
+    ) -> (S, T) {
+        let _turn = match priority {
+            Priority::Lowest => Some(self.turn(&self.exports).await),
+            Priority::Scheduled => Some(self.turn(&self.backups).await),
+            Priority::Low | Priority::Normal => None,
+        };
+        self.threads.run(priority, state, compute).await
+    }
+}
+
+/// A simulation has only one thread, so callers compute in place.
+#[cfg(madsim)]
+struct Threads;
+
+#[cfg(madsim)]
+impl Threads {
+    fn start(_cores: usize, _tasks: Tasks) -> Self {
+        Threads
+    }
+
+    async fn run<S, T>(&self, _: Priority, mut state: S, compute: impl FnOnce(&mut S) -> T) -> (S, T) {
+        let result = compute(&mut state);
+        (state, result)
+    }
+}
