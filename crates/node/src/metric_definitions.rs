@@ -113,6 +113,14 @@ holdfast_metrics::table! {
     /// Steps of each kind of background work that may be in progress on average; +Inf: the node is
     /// idle
     gauge BULK_WIDTH = "holdfast_bulk_width";
+    /// Steps of background work, by duty
+    counter DUTY_STEPS_TOTAL = "holdfast_duty_steps_total";
+    /// Errors of background work, by duty
+    counter DUTY_ERRORS_TOTAL = "holdfast_duty_errors_total";
+    /// How much of a duty's round is done, from 0 to 1; NaN: not known, or there is no round
+    gauge DUTY_PROGRESS_RATIO = "holdfast_duty_progress_ratio";
+    /// How long a duty has been failing; 0: it works
+    gauge DUTY_FAILING_SECONDS: Seconds = "holdfast_duty_failing_seconds";
     /// Always 1; the labels name the release and the node
     gauge UP_INFO = "holdfast_up_info";
 }

@@ -17,8 +17,8 @@ use holdfast_types::{Bucket, Millis};
 use holdfast_wire::status::Reason;
 use tokio::time::Instant;
 
+use super::runner::{Duty, is_temporary};
 use super::{PROPOSAL_TIMEOUT, tidying};
-use crate::base::budget::{Budget, Priority};
 use crate::base::failure::Failure;
 use crate::calls::call::Call;
 use crate::calls::{Calls, audit};
@@ -33,53 +33,51 @@ const TOGETHER: usize = 32;
 const ITEMS_MAX: usize = 128;
 /// How long unfinished passes go on before the deadlines are read again.
 const TURN: Duration = Duration::from_secs(1);
-/// A pass over many items rests this many times as long as it has worked. Without that it takes all
-/// idle CPU time, so compaction falls behind and RocksDB slows down all writes.
-const REST: u32 = 2;
 /// The pause after changes that were put off.
 const RETRY: Duration = Duration::from_millis(100);
 
 /// Makes all due changes. Each round visits all buckets, so new deadlines in the first buckets do
 /// not delay the last ones. A pass over many items takes turns with the other changes.
-pub(crate) async fn make_due(calls: &Calls, threads: &Budget) {
-    while let Ok(true) = round(calls, threads).await {}
+pub(crate) async fn make_due(calls: &Calls, duty: &Duty) -> Result<(), Failure> {
+    while round(calls, duty).await? {}
+    Ok(())
 }
 
 /// Returns whether some passes are unfinished, or some changes were put off.
-async fn round(calls: &Calls, threads: &Budget) -> Result<bool, Failure> {
+async fn round(calls: &Calls, duty: &Duty) -> Result<bool, Failure> {
     let shard = &calls.shard;
     let (mut next, mut unfinished) = (Some(0), false);
     while let Some(first) = next {
-        let now = shard.group.state().stamp.millis();
-        let due: Result<Vec<_>, _> = dues_until(&*shard.group.view(), now, Bucket(first))
-            .take(DUE_MAX)
-            .collect();
-        let due = due.map_err(|error| shard.stop_on_unreadable_row(&error))?;
+        let due = duty.read(move |input| {
+            dues_until(&*input.view, input.state.stamp.millis(), Bucket(first))
+                .take(DUE_MAX)
+                .collect()
+        });
+        let due: Vec<DueRow> = due.await?;
         // A bucket whose changes keep failing must not hold up the round.
         let cut = due.get(DUE_MAX - 1);
         next = cut.and_then(|last| Some(last.bucket.0.max(first.checked_add(1)?)));
-        if let Ok(has_more) = sweep(calls, threads, due).await {
-            unfinished |= has_more;
-        } else {
+        match sweep(calls, duty, due).await {
+            Ok(has_more) => unfinished |= has_more,
             // If a failure ended the round, the last buckets might never be reached.
-            proposal::leading(shard)?;
-            tokio::time::sleep(RETRY).await;
-            unfinished = true;
+            Err(failure) => {
+                duty.note(Err(failure));
+                proposal::leading(shard)?;
+                tokio::time::sleep(RETRY).await;
+                unfinished = true;
+            }
         }
     }
     Ok(unfinished)
 }
 
 /// Returns whether some passes are unfinished.
-async fn sweep(calls: &Calls, threads: &Budget, mut due: Vec<DueRow>) -> Result<bool, Failure> {
+async fn sweep(calls: &Calls, duty: &Duty, mut due: Vec<DueRow>) -> Result<bool, Failure> {
     let began = Instant::now();
     while !due.is_empty() && began.elapsed() < TURN {
-        let (mut unfinished, turn) = (Vec::new(), Instant::now());
+        let mut unfinished = Vec::new();
         for rows in due.chunks(TOGETHER) {
-            unfinished.extend(carry_out(calls, threads, rows).await?);
-        }
-        if !unfinished.is_empty() {
-            tokio::time::sleep((turn.elapsed() * REST).min(TURN)).await;
+            unfinished.extend(carry_out(calls, duty, rows).await?);
         }
         due = unfinished;
     }
@@ -87,20 +85,23 @@ async fn sweep(calls: &Calls, threads: &Budget, mut due: Vec<DueRow>) -> Result<
 }
 
 /// Returns the rows of the passes that have more steps.
-async fn carry_out(calls: &Calls, threads: &Budget, rows: &[DueRow]) -> Result<Vec<DueRow>, Failure> {
+async fn carry_out(calls: &Calls, duty: &Duty, rows: &[DueRow]) -> Result<Vec<DueRow>, Failure> {
     let shard = &calls.shard;
-    let view = shard.group.view();
-    let now = shard.state_in(&*view)?.stamp.millis();
-    let read = rows.iter().map(|row| {
-        let (state, ring) = ((view.clone(), row.clone()), shard.keys.ring.clone());
-        threads.run(Priority::Low, state, move |(view, row)| {
-            due_request(view, &ring, row, now)
+    let turn = duty.turn().await;
+    let read = rows.iter().cloned().map(|row| {
+        duty.read(move |input| {
+            due_request(
+                &input.view,
+                &input.shard.keys.ring,
+                &row,
+                input.state.stamp.millis(),
+            )
         })
     });
     let (mut entries, mut entry, mut items) = (Vec::new(), Vec::new(), 0);
     let mut orphans = Mutation::default();
-    for ((_, row), request) in join_all(read).await {
-        let Some(request) = request.map_err(|error| shard.stop_on_unreadable_row(&error))? else {
+    for (request, row) in join_all(read).await.into_iter().zip(rows.iter().cloned()) {
+        let Some(request) = request? else {
             orphans.writes.push(row.removal());
             continue;
         };
@@ -113,7 +114,7 @@ async fn carry_out(calls: &Calls, threads: &Budget, rows: &[DueRow]) -> Result<V
         }
         entry.push((row, request));
     }
-    drop(view);
+    drop(turn);
     if !orphans.writes.is_empty() {
         calls.writer.mutate(orphans, proposal::leading(shard)?).await?;
     }
@@ -127,21 +128,23 @@ async fn carry_out(calls: &Calls, threads: &Budget, rows: &[DueRow]) -> Result<V
         let has_more =
             |request: &Request| matches!(&request.operation, Operation::Tidy(step) if step.through.is_some());
         let has_more: Vec<bool> = requests.iter().map(has_more).collect();
+        let _turn = duty.turn().await;
         let call = Call::of_the_cluster(PROPOSAL_TIMEOUT);
         let answers = write::run_all(&calls.writer, requests, call.deadline, None, ready(())).await?;
         let mut put_off = Ok(());
         for ((row, has_more), answer) in rows.into_iter().zip(has_more).zip(answers) {
             let goes_on = has_more && answer.is_ok();
-            put_off = put_off.and(note(calls, &call, &row, answer));
+            put_off = put_off.and(note(calls, duty, &call, &row, answer));
             unfinished.extend(goes_on.then_some(row));
         }
         put_off?;
+        duty.stepped(None);
     }
     Ok(unfinished)
 }
 
-/// Counts and logs what became of a due change. Fails if the sweep cannot go on.
-fn note(calls: &Calls, call: &Call, row: &DueRow, answer: Answer) -> Result<(), Failure> {
+/// Counts and reports what became of a due change. Fails if the sweep cannot go on.
+fn note(calls: &Calls, duty: &Duty, call: &Call, row: &DueRow, answer: Answer) -> Result<(), Failure> {
     let action = row.action.value;
     match answer {
         Ok(_) if action == DueAction::PurgeAccount => {
@@ -153,9 +156,8 @@ fn note(calls: &Calls, call: &Call, row: &DueRow, answer: Answer) -> Result<(), 
         // The move ends soon. A realm whose purge has just begun loses its deadlines later.
         Err(failure) if matches!(failure.reason(), Reason::ItemsMoving | Reason::RealmDeleted) => {}
         // The next leader makes the change, or this node does later.
-        Err(failure) if failure.may_have_applied() || not_now(failure.reason()) => {
+        Err(failure) if is_temporary(&failure) => {
             reached!("background.purge-put-off");
-            tracing::debug!(reason = ?failure.reason(), ?action, "a due change did not complete; the next sweep retries it");
             return Err(failure);
         }
         // One account that cannot be changed must not block the others.
@@ -163,7 +165,7 @@ fn note(calls: &Calls, call: &Call, row: &DueRow, answer: Answer) -> Result<(), 
             if action == DueAction::PurgeAccount {
                 metrics::counter!(PURGES_FAILED_TOTAL).increment(1);
             }
-            tracing::warn!(reason = ?failure.reason(), ?action, "a due change of an account failed; the next sweep retries it");
+            duty.note(Err(failure));
         }
     }
     Ok(())
@@ -197,17 +199,4 @@ fn due_request(
         },
     };
     Ok(Some(tidying::request(row.realm, account, operation, reason)))
-}
-
-/// Whether a failure concerns only the current state of this node, not the request.
-fn not_now(reason: Reason) -> bool {
-    matches!(
-        reason,
-        Reason::NotLeader
-            | Reason::NoLeader
-            | Reason::NodeNotServing
-            | Reason::ClockSkew
-            | Reason::Overloaded
-            | Reason::DeadlineExceeded
-    )
 }

@@ -1,43 +1,37 @@
 //! Deletes the records of requests whose ids are older than the request window.
 
 use std::ops::Bound;
-use std::sync::Arc;
 use std::time::Duration;
 
 use holdfast_machine::{Body, layout};
 use holdfast_storage::engine::{Direction, EngineError, View};
-use holdfast_storage::schema;
 use holdfast_types::{Bucket, Family, Millis};
 
-use super::propose;
+use super::runner::Duty;
+use super::{all_realms, propose};
+use crate::base::failure::Failure;
 use crate::shard::Shard;
 
 /// Pause between two steps of expiry. All buckets are visited once in `EXPIRE * EXPIRE_STEPS`.
-const EXPIRE: Duration = Duration::from_secs(4);
+pub(crate) const EXPIRE: Duration = Duration::from_secs(4);
 
 /// Number of steps in which all buckets are visited.
 const EXPIRE_STEPS: u16 = 16;
 
 /// Expires request records, a range of buckets at a time.
-pub(crate) async fn expire(shard: Arc<Shard>) {
-    let mut step = 0;
+pub(crate) async fn expire(duty: &Duty) -> Result<(), Failure> {
     let width = Bucket::COUNT / EXPIRE_STEPS;
-    let mut leadership = shard.group.leadership();
-    loop {
-        if leadership.wait_for(|now| now.is_me && now.ready).await.is_err() {
-            return;
-        }
-        if let Some(before) = request_horizon(&shard) {
-            let (first, last) = (Bucket(step * width), Bucket(step * width + width - 1));
-            match any_request_before(&*shard.group.view(), before, first, last) {
-                Ok(true) => propose(&shard, Body::ExpireRequests { before, first, last }).await,
-                Ok(false) => {}
-                Err(error) => drop(shard.stop_on_unreadable_row(&error)),
-            }
-            step = (step + 1) % EXPIRE_STEPS;
-        }
-        tokio::time::sleep(EXPIRE).await;
+    let step = (duty.rounds() % u64::from(EXPIRE_STEPS)) as u16;
+    let (first, last) = (Bucket(step * width), Bucket(step * width + width - 1));
+    if let Some(before) = request_horizon(&duty.shard)?
+        && duty
+            .read(move |input| any_request_before(&*input.view, before, first, last))
+            .await?
+    {
+        propose(&duty.shard, Body::ExpireRequests { before, first, last }).await?;
+        duty.stepped(None);
     }
+    Ok(())
 }
 
 /// Whether these buckets have the record of a request whose id was created before `before`. Without
@@ -65,26 +59,15 @@ fn any_request_before(
 /// their records can be deleted. Records are kept a little longer than promised, so that a retry at
 /// the very end of the window still finds its record. `None`: there is no realm yet, or the log
 /// clock has not passed the first request window.
-fn request_horizon(shard: &Shard) -> Option<Millis> {
-    let view = shard.group.view();
-    let mut window_ms = None;
-    for realm in schema::realm::all(&*view) {
-        match realm {
-            Ok(realm) => window_ms = window_ms.max(Some(realm.value.config.request_window_ms)),
-            Err(error) => {
-                drop(shard.stop_on_unreadable_row(&error));
-                return None;
-            }
-        }
-    }
-    let window_ms = window_ms?;
-    let horizon = shard
-        .group
-        .state()
-        .stamp
-        .millis()
-        .minus(window_ms + window_ms / 10);
-    (horizon > Millis(0)).then_some(horizon)
+fn request_horizon(shard: &Shard) -> Result<Option<Millis>, Failure> {
+    let windows = all_realms(shard)?
+        .into_iter()
+        .map(|realm| realm.value.config.request_window_ms);
+    let log_clock = shard.group.state().stamp.millis();
+    let horizon = windows
+        .max()
+        .map(|window_ms| log_clock.minus(window_ms + window_ms / 10));
+    Ok(horizon.filter(|horizon| *horizon > Millis(0)))
 }
 
 #[cfg(test)]

@@ -15,9 +15,9 @@ use crate::write::change::{Basis, Decision};
 use crate::write::{Writer, feature_level};
 
 /// Creates the realm if there is none. A duty of the leader.
-pub(crate) async fn found_realm(writer: &Writer) {
-    if !matches!(exists(&writer.shard, &*writer.shard.group.view()), Ok(false)) {
-        return;
+pub(crate) async fn found_realm(writer: &Writer) -> Result<(), Failure> {
+    if exists(&writer.shard, &*writer.shard.group.view())? {
+        return Ok(());
     }
     let mut has_level = false;
     let founding = if unlucky!("founding.at-level-1") {
@@ -32,7 +32,7 @@ pub(crate) async fn found_realm(writer: &Writer) {
             // A founder runs release 0.1.0, or has not been started yet.
             Err(failure) if failure.reason() == Reason::UpgradeUnfinished => 1,
             // This duty, or that of the next leader, tries again.
-            Err(_) => return,
+            Err(failure) => return Err(failure),
         };
         has_level = oldest_normalizer == NORMALIZER_VERSION;
         realms::found_default(oldest_normalizer, FEATURE_LEVEL)
@@ -42,10 +42,7 @@ pub(crate) async fn found_realm(writer: &Writer) {
             if has_level {
                 // So that no secret is ever stored unsealed. If the root key cannot be used, the
                 // alarm says why, and this duty tries again.
-                let Ok(keys) = privacy::keys::first(&writer.shard).await else {
-                    return;
-                };
-                mutation.extend(keys);
+                mutation.extend(privacy::keys::first(&writer.shard).await?);
             }
             let founded = writer.change("the realm", Basis::Applied, |view| {
                 Ok(match exists(&writer.shard, &**view)? {
@@ -53,7 +50,7 @@ pub(crate) async fn found_realm(writer: &Writer) {
                     false => Decision::write(mutation.clone(), ()),
                 })
             });
-            if founded.await.is_ok_and(|founded| founded.is_written) {
+            if founded.await?.is_written {
                 tracing::info!("the default realm was created");
             }
         }
@@ -61,6 +58,7 @@ pub(crate) async fn found_realm(writer: &Writer) {
             "the operating system provides no random numbers: {error}"
         )),
     }
+    Ok(())
 }
 
 fn exists(shard: &Shard, view: &dyn View) -> Result<bool, Failure> {

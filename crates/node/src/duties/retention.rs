@@ -7,9 +7,9 @@ use holdfast_storage::schema::change::ChangeLog;
 use holdfast_types::Stamp;
 
 use super::propose;
+use super::runner::{Duty, Step};
+use crate::base::failure::Failure;
 use crate::shard::SHARD;
-use crate::write::Writer;
-use crate::write::change::{Basis, Decision};
 
 /// The progress of an import is deleted if it has not changed for this long.
 const IMPORT_REST_MS: u64 = 30 * 86_400_000;
@@ -18,30 +18,27 @@ const IMPORT_REST_MS: u64 = 30 * 86_400_000;
 const IMPORTS_MAX: usize = 200;
 
 /// Deletes changes that are no longer kept, and the progress of imports that have stopped.
-pub(crate) async fn trim(writer: &Writer) {
-    let by_entries = match writer.node.config.history.change_entries {
+pub(crate) async fn trim(duty: &Duty) -> Result<(), Failure> {
+    let shard = &duty.shard;
+    let by_entries = match shard.node.config.history.change_entries {
         0 => 0,
-        limit => writer.shard.group.index_before_newest(limit),
+        limit => shard.group.index_before_newest(limit),
     };
-    let view = writer.shard.group.view_at();
-    let kept = view.and_then(|(view, applied)| first_kept(&*view, applied, by_entries));
-    match kept {
-        Ok(Some(index)) => propose(&writer.shard, Body::TrimChanges { index }).await,
-        Ok(None) => {}
-        Err(error) => drop(writer.shard.stop_on_unreadable_row(&error)),
+    let (view, applied) = shard
+        .group
+        .view_at()
+        .map_err(|error| shard.stop_on_unreadable_row(&error))?;
+    if let Some(index) = duty
+        .read(move |_| first_kept(&*view, applied, by_entries))
+        .await?
+    {
+        propose(shard, Body::TrimChanges { index }).await?;
     }
-    let before = writer.shard.group.state().stamp.millis().minus(IMPORT_REST_MS);
-    let forgotten = writer.change("the progress of imports", Basis::Applied, |view| {
-        let mutation = schema::import::forget(&**view, before, IMPORTS_MAX);
-        Ok(
-            match mutation.map_err(|error| writer.shard.stop_on_unreadable_row(&error))? {
-                Some(mutation) => Decision::write(mutation, ()),
-                None => Decision::keep(()),
-            },
-        )
-    });
-    // What is not deleted now will be deleted the next time.
-    drop(forgotten.await);
+    duty.scan((), |input, ()| {
+        let before = input.state.stamp.millis().minus(IMPORT_REST_MS);
+        Ok(schema::import::forget(&*input.view, before, IMPORTS_MAX)?.map(Step::write))
+    })
+    .await
 }
 
 /// The first log index whose changes are kept from now on, by the rules of the realms and by this

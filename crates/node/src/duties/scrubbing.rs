@@ -5,16 +5,17 @@
 //! the node, as in any other read.
 
 use std::ops::Bound::Unbounded;
-use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use holdfast_markers::reached;
-use holdfast_storage::engine::{Direction, EngineError, Stall, View};
+use holdfast_storage::engine::{Direction, EngineError, View};
 use holdfast_types::Family;
+use holdfast_wire::status::Reason;
 
+use super::runner::Duty;
+use crate::base::failure::Failure;
 use crate::metric_definitions::SCRUBBED_BYTES_TOTAL;
-use crate::shard::Shard;
 
 /// The size of the rows that are read at once, bytes.
 const STEP_BYTES: u64 = 1 << 20;
@@ -23,31 +24,40 @@ const COMPRESSION: u64 = 2;
 /// The shortest pause between two steps. It limits the rate to 50 MiB per second.
 const PAUSE_MIN: Duration = Duration::from_millis(20);
 
-/// Reads step after step, until a read fails.
-pub(crate) async fn repeat(shard: Arc<Shard>) {
+/// Reads step after step, until it is back where it began.
+pub(crate) async fn round(duty: &Duty) -> Result<(), Failure> {
+    let shard = &duty.shard;
     let interval = Duration::from_secs(shard.node.config.automation.scrub_interval_s);
-    let mut random = [0; 5];
-    if interval.is_zero() || getrandom::fill(&mut random).is_err() {
-        return;
+    if interval.is_zero() {
+        return Ok(());
     }
-    let Ok(mut place) = Place::random(&*shard.engine.view(), random) else {
-        // The engine has reported the failure, and the node stops.
-        return;
-    };
-    loop {
-        let stored_bytes = shard.engine.usage().map_or(0, |usage| usage.disk_bytes);
-        tokio::time::sleep(pause(interval, stored_bytes * COMPRESSION)).await;
-        if shard.engine.stall() != Stall::None {
-            continue;
-        }
-        let from = place.key.clone();
-        let Ok(checked) = shard.engine.check_rows(place.family(), from, STEP_BYTES).await else {
-            return;
-        };
+    // The engine has reported the failure, and the node stops.
+    let failed = |error: EngineError| Failure::new(Reason::NodeNotServing, error.to_string());
+    // All rounds of a process begin at the same place, so that each row is read once per interval.
+    let [random @ .., _, _, _] = shard
+        .node
+        .started_wall
+        .0
+        .wrapping_mul(0x9e37_79b9_7f4a_7c15)
+        .to_be_bytes();
+    let first = Place::random(&*shard.engine.view(), random).map_err(failed)?;
+    let (mut place, mut families) = (first.clone(), 0);
+    while (families, &place.key) < (Family::ALL.len(), &first.key) {
+        let stored_bytes = shard.engine.usage().map_err(failed)?.disk_bytes;
+        duty.rest(pause(interval, stored_bytes * COMPRESSION)).await;
+        let _turn = duty.turn().await;
+        let checked = shard
+            .engine
+            .check_rows(place.family(), place.key.clone(), STEP_BYTES)
+            .await
+            .map_err(failed)?;
         reached!("scrubbing.rows-read");
         metrics::counter!(SCRUBBED_BYTES_TOTAL).increment(checked.bytes);
+        duty.stepped(None);
+        families += usize::from(checked.next.is_none());
         place.advance(checked.next);
     }
+    Ok(())
 }
 
 /// The pause after which all steps together take one interval. Each family needs at least one step.

@@ -11,6 +11,7 @@ use holdfast_consensus::{GroupStatus, MemberStatus};
 use holdfast_markers::reached;
 use holdfast_types::NodeId;
 use holdfast_wire::internal::ReportReply;
+use holdfast_wire::status::Reason;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
@@ -133,11 +134,11 @@ impl Contacts {
 }
 
 /// Hands leadership over if the voters cannot call this node. A duty of the leader.
-pub(crate) async fn hand_over_if_unreachable(members: &Members) {
+pub(crate) async fn hand_over_if_unreachable(members: &Members) -> Result<(), Failure> {
     let shard = &members.shard;
     let status = shard.group.status();
     let Some(to) = members.contacts.successor(&status) else {
-        return;
+        return Ok(());
     };
     reached!("leadership.unreachable-leader-hands-over");
     tracing::warn!(
@@ -154,7 +155,12 @@ pub(crate) async fn hand_over_if_unreachable(members: &Members) {
     {
         tracing::warn!(to, %error, "leadership could not be handed over");
         tokio::time::sleep(FAILED).await;
+        return Err(Failure::new(
+            Reason::NoLeader,
+            format!("node {to} did not take over: {error}"),
+        ));
     }
+    Ok(())
 }
 
 #[cfg(test)]
@@ -162,6 +168,7 @@ mod tests {
     use holdfast_consensus::MemberRole;
 
     use super::*;
+    use crate::base::failure::Failure;
     use crate::members::spares::testing::{member, status};
 
     /// The successor of node 1, if nodes 2 and 3 cannot call these nodes.

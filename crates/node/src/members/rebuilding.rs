@@ -121,18 +121,20 @@ enum Step {
 }
 
 /// Makes the next change that brings a rebuilt node back. A duty of the leader.
-pub(crate) async fn bring_back(members: &Members) {
+pub(crate) async fn bring_back(members: &Members) -> Result<(), Failure> {
     let status = members.shard.group.status();
     let rebuilt = lock(&members.rebuilding.rebuilt).clone();
     let Some(step) = next(&status, &rebuilt) else {
-        return;
+        return Ok(());
     };
     if let Err(failure) = take(&members.calls, &status, step).await {
-        let refusal = failure.for_node();
+        let refusal = failure.clone().for_node();
         let why = refusal.message();
         tracing::warn!(?step, why, "a node that was rebuilt cannot be brought back yet");
         tokio::time::sleep(REFUSED).await;
+        return Err(failure);
     }
+    Ok(())
 }
 
 /// The change that is due. `rebuilt`: the members that were rebuilt, and their present ids.

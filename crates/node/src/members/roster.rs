@@ -94,7 +94,7 @@ pub(crate) async fn remember(
 
 /// Records every member that is known to hold a part of the log, and where it runs. A duty of the
 /// leader.
-pub(crate) async fn keep(members: &Members) {
+pub(crate) async fn keep(members: &Members) -> Result<(), Failure> {
     let (writer, me) = (&members.writer, members.node.id());
     let mut locations = members.reported_locations.lock().clone();
     locations.insert(me, members.node.config.location());
@@ -107,11 +107,10 @@ pub(crate) async fn keep(members: &Members) {
             record.joined |= holds;
             record.location = location.unwrap_or(&record.location).clone();
         };
-        if remember(writer, member.id, change).await.is_err() {
-            return;
-        }
+        remember(writer, member.id, change).await?;
     }
     load_locations(&writer.shard, None);
+    Ok(())
 }
 
 /// Where a node runs, as far as this node has applied the log.

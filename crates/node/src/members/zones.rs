@@ -10,12 +10,14 @@ use holdfast_consensus::{GroupStatus, MemberRole, MemberStatus};
 use holdfast_markers::{planted, reached};
 use holdfast_storage::engine::Stall;
 use holdfast_types::NodeId;
+use holdfast_wire::status::Reason;
 use holdfast_wire::v1;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use super::{Members, leadership, spares};
 use crate::base::alarms::Condition;
+use crate::base::failure::Failure;
 use crate::base::lifecycle::Phase;
 
 /// How long a node leads before it hands over for its zone. That doubles with each time that it has
@@ -79,13 +81,13 @@ pub(crate) fn is_fit_to_lead(members: &Members) -> bool {
 }
 
 /// Hands leadership to a voter in a better zone, if one is fit. A duty of the leader.
-pub(crate) async fn prefer(members: &Members) {
+pub(crate) async fn prefer(members: &Members) -> Result<(), Failure> {
     let (shard, preferred) = (&members.shard, &members.node.config.automation.leader_zones);
     if planted!("preferred-zone-ignored") {
-        return;
+        return Ok(());
     }
     if preferred.is_empty() || members.tenure.leads(shard.leadership().term) < members.tenure.patience() {
-        return;
+        return Ok(());
     }
     let status = shard.group.status();
     let own_zone = members.node.config.location().zone;
@@ -104,10 +106,15 @@ pub(crate) async fn prefer(members: &Members) {
             Err(error) => {
                 tracing::warn!(to, %error, "leadership could not be handed over to a preferred zone");
                 tokio::time::sleep(FAILED).await;
+                return Err(Failure::new(
+                    Reason::NoLeader,
+                    format!("node {to} did not take over: {error}"),
+                ));
             }
         }
-        return;
+        return Ok(());
     }
+    Ok(())
 }
 
 /// The voters that have caught up and are in a better zone than `own_zone`, best first.

@@ -91,6 +91,7 @@ fn conditions(observer: &Observer, stragglers: &mut Stragglers) -> Vec<Condition
     found.extend(certificates::conditions(&observer.node));
     found.extend(backups::condition(&observer.backups));
     found.extend(observer.privacy.conditions());
+    found.extend(observer.duties.condition());
     found.extend(access::conditions(&observer.shard));
     found.extend(founding::conditions(&observer.members, &status));
     found.extend(rebuilding::condition(&observer.members));

@@ -22,6 +22,7 @@ use crate::base::alarms::Alarms;
 use crate::calls::Calls;
 use crate::duties::backups::Backups;
 use crate::duties::privacy::Privacy;
+use crate::duties::runner::Duties;
 use crate::members::Members;
 use crate::node::Node;
 use crate::shard::Shard;
@@ -38,6 +39,7 @@ pub(crate) struct Observer {
     pub(crate) streams: Arc<Streams>,
     pub(crate) backups: Arc<Backups>,
     pub(crate) privacy: Arc<Privacy>,
+    pub(crate) duties: Duties,
     pub(crate) alarms: Alarms,
     pub(crate) log_level: LogLevel,
     /// Whether the state has been current at some time since the start.

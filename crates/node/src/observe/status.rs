@@ -57,6 +57,8 @@ pub(crate) fn node_status(observer: &Observer) -> v1::NodeStatus {
         certificate_serial_number: own.map(|serial| serial.to_string()).unwrap_or_default(),
         log_archive_time: observer.backups.archived_until().map(time::timestamp),
         privacy: Some(observer.privacy.of_this_node()),
+        duties: observer.duties.status(),
+        logs: Vec::new(),
     }
 }
 

@@ -7,11 +7,15 @@ use futures::FutureExt;
 use futures::future::BoxFuture;
 use tokio::task::JoinHandle;
 
-use crate::base::budget::{self, Conditions, Steering};
+use crate::base::budget::{self, Conditions, Lane, Steering};
+use crate::base::failure::Failure;
 use crate::base::lifecycle::Phase;
 use crate::calls::audit;
+use crate::duties::runner::Place::{EveryNode, Leader};
+use crate::duties::runner::{Duty, Place};
 use crate::duties::{
-    self, TICK, backups, certificates, due, expiry, founding, indexing, privacy, realms, retention, scrubbing,
+    self, TICK, backups, certificates, due, expiry, founding, indexing, privacy, realms, retention,
+    scrubbing, upgrades,
 };
 use crate::members::{applying, comparison, contacts, numbering, rebuilding, removal, roster, spares, zones};
 use crate::metric_definitions::BULK_WIDTH;
@@ -24,65 +28,61 @@ use crate::write::{feature_level, sequencer};
 const SWEEP: Duration = Duration::from_secs(5);
 /// Pause between two trims of history.
 const TRIM: Duration = Duration::from_secs(30);
+/// Pause of the duties that requests wait for.
+const SOON: Duration = Duration::from_millis(100);
 
 /// One round of a duty.
-type Round = fn(&Observer) -> BoxFuture<'_, ()>;
+type Round = for<'a> fn(&'a Observer, &'a Duty) -> BoxFuture<'a, Result<(), Failure>>;
+/// A duty: its name in status and metrics, its nodes, the pause after a round, the lane of its
+/// steps, and the round.
+type Row = (&'static str, Place, Duration, fn() -> Lane, Round);
 
-/// The rounds that the leader repeats, each with its name and the pause after it.
-const LEADER_ROUNDS: [(&str, Duration, Round); 18] = [
-    ("founding the realm", Duration::from_millis(100), |parts| {
-        founding::found_realm(&parts.writer).boxed()
-    }),
-    ("the log clock", Duration::from_millis(100), |parts| {
-        duties::tick(&parts.writer).boxed()
-    }),
-    ("due changes of accounts", SWEEP, |parts| {
-        due::make_due(&parts.calls, &parts.streams.node.budget).boxed()
-    }),
-    ("purging realms", SWEEP, |parts| {
-        realms::purge_due(&parts.writer, &parts.streams.node.budget).boxed()
-    }),
-    ("counting older accounts", SWEEP, |parts| {
-        realms::count_older(&parts.writer, &parts.streams.node.budget).boxed()
-    }),
-    ("trimming history", TRIM, |parts| {
-        retention::trim(&parts.writer).boxed()
-    }),
-    ("building search indexes", TICK, |parts| {
-        indexing::sweep(&parts.writer, &parts.streams.node.budget).boxed()
-    }),
-    ("the roster", TICK, |parts| roster::keep(&parts.members).boxed()),
-    ("the leader's zone", TICK, |parts| {
-        zones::prefer(&parts.members).boxed()
-    }),
-    ("the way to the leader", TICK, |parts| {
-        contacts::hand_over_if_unreachable(&parts.members).boxed()
-    }),
-    ("finishing upgrades", SWEEP, |parts| {
-        feature_level::finalize_in_time(&parts.writer).boxed()
-    }),
-    ("bringing rebuilt nodes back", TICK, |parts| {
-        rebuilding::bring_back(&parts.members).boxed()
-    }),
-    ("trimming the audit log", TRIM, |parts| {
-        audit::trim(&parts.writer).boxed()
-    }),
-    // After a failure, the next round of each of these continues.
-    ("the keys", TICK, |parts| {
-        privacy::keys::lead(&parts.privacy).map(drop).boxed()
-    }),
-    ("visiting all rows", TICK, |parts| {
-        privacy::visit::lead(&parts.privacy).map(drop).boxed()
-    }),
-    ("ordering passes", TICK, |parts| {
-        privacy::rounds::order(&parts.privacy).map(drop).boxed()
-    }),
-    ("confirming passes", TICK, |parts| {
-        privacy::rounds::confirm(&parts.privacy).map(drop).boxed()
-    }),
-    ("retention", SWEEP, |parts| {
-        privacy::retaining::lead(&parts.privacy).map(drop).boxed()
-    }),
+#[rustfmt::skip]
+const DUTIES: &[Row] = &[
+    ("default_realm", Leader, SOON, Lane::deferrable,
+        |_, duty| founding::found_realm(&duty.writer).boxed()),
+    ("log_clock", Leader, SOON, Lane::deferrable,
+        |_, duty| duties::tick(&duty.writer).boxed()),
+    ("due_changes", Leader, SWEEP, Lane::with_deadline,
+        |parts, duty| due::make_due(&parts.calls, duty).boxed()),
+    ("realm_purges", Leader, SWEEP, Lane::with_deadline,
+        |_, duty| realms::purge_due(duty).boxed()),
+    ("retention", Leader, SWEEP, Lane::with_deadline,
+        |_, duty| privacy::retaining::lead(duty).boxed()),
+    ("search_indexes", Leader, TICK, Lane::deferrable,
+        |_, duty| indexing::sweep(duty).boxed()),
+    ("request_expiry", Leader, expiry::EXPIRE, Lane::with_deadline,
+        |_, duty| expiry::expire(duty).boxed()),
+    ("change_log_trim", Leader, TRIM, Lane::with_deadline,
+        |_, duty| retention::trim(duty).boxed()),
+    ("audit_log_trim", Leader, TRIM, Lane::with_deadline,
+        |_, duty| audit::trim(&duty.writer).boxed()),
+    ("roster", Leader, TICK, Lane::deferrable,
+        |parts, _| roster::keep(&parts.members).boxed()),
+    ("leader_zone", Leader, TICK, Lane::deferrable,
+        |parts, _| zones::prefer(&parts.members).boxed()),
+    ("leader_handover", Leader, TICK, Lane::deferrable,
+        |parts, _| contacts::hand_over_if_unreachable(&parts.members).boxed()),
+    ("rebuilt_nodes", Leader, TICK, Lane::deferrable,
+        |parts, _| rebuilding::bring_back(&parts.members).boxed()),
+    ("upgrade", Leader, SWEEP, Lane::deferrable,
+        |_, duty| feature_level::finalize_in_time(&duty.writer).boxed()),
+    ("upgrade_counts", Leader, SWEEP, Lane::deferrable,
+        |_, duty| upgrades::count_accounts(duty).boxed()),
+    ("upgrade_passkeys", Leader, TICK, Lane::deferrable,
+        |_, duty| upgrades::claim_passkeys(duty).boxed()),
+    ("keys", Leader, TICK, Lane::with_deadline,
+        |parts, duty| privacy::keys::lead(&parts.privacy, duty).boxed()),
+    ("sealing", Leader, TICK, Lane::with_deadline,
+        |parts, duty| privacy::visit::lead(&parts.privacy, duty).boxed()),
+    ("log_redaction", Leader, TICK, Lane::with_deadline,
+        |parts, duty| privacy::rounds::order(&parts.privacy, duty).boxed()),
+    ("pass_confirmation", Leader, TICK, Lane::deferrable,
+        |parts, _| privacy::rounds::confirm(&parts.privacy).boxed()),
+    ("pass", EveryNode, TICK, Lane::with_long_steps,
+        |parts, duty| privacy::pass::round(&parts.privacy, duty).boxed()),
+    ("scrubbing", EveryNode, TICK, Lane::deferrable,
+        |_, duty| scrubbing::round(duty).boxed()),
 ];
 
 /// Starts all duties. A panic in one is fatal, because the node would slowly degrade without it.
@@ -99,11 +99,14 @@ pub(super) fn start(parts: &Arc<Observer>, health: &Health) -> Vec<JoinHandle<()
     let mut tasks = Vec::new();
     let mut spawn =
         |what, task: BoxFuture<'static, ()>| tasks.push(tokio::spawn(node.fatal.clone().guard(what, task)));
-    for (what, pause, round) in LEADER_ROUNDS {
-        spawn(what, lead(parts.clone(), pause, round).boxed());
+    for &(name, place, pause, lane, round) in DUTIES {
+        let (parts, duty) = (parts.clone(), parts.duties.add(name, place, lane(), writer));
+        spawn(
+            name,
+            async move { duty.repeat(pause, || round(&parts, &duty)).await }.boxed(),
+        );
     }
     spawn("the number of voters", spares::keep(calls.clone()).boxed());
-    spawn("expiring requests", expiry::expire(shard.clone()).boxed());
     spawn("the sequencer", sequencer::run(writer.clone()).boxed());
     spawn("the budget", steer(shard.clone()).boxed());
     spawn("recovering", recover(shard.clone()).boxed());
@@ -113,7 +116,6 @@ pub(super) fn start(parts: &Arc<Observer>, health: &Health) -> Vec<JoinHandle<()
         health::keep_up_to_date(parts.clone(), health.clone()).boxed(),
     );
     spawn("comparing members", comparison::repeat(members.clone()).boxed());
-    spawn("looking for damage", scrubbing::repeat(shard.clone()).boxed());
     spawn(
         "checking its id",
         numbering::ask_until_added(shard.clone()).boxed(),
@@ -129,7 +131,6 @@ pub(super) fn start(parts: &Arc<Observer>, health: &Health) -> Vec<JoinHandle<()
         privacy::root_key::keep_open(shard.clone()).boxed(),
     );
     spawn("tokens", privacy::root_key::keep_tokens(shard.clone()).boxed());
-    spawn("passes", privacy::pass::repeat(parts.privacy.clone()).boxed());
     if node.config.ledger_place().is_some() {
         spawn("the ledger", privacy::ledger::keep(parts.privacy.clone()).boxed());
     }
@@ -147,17 +148,6 @@ pub(super) fn start(parts: &Arc<Observer>, health: &Health) -> Vec<JoinHandle<()
         );
     }
     tasks
-}
-
-/// Repeats a round while this node leads and its clock can be trusted.
-async fn lead(parts: Arc<Observer>, pause: Duration, round: Round) {
-    let mut leadership = parts.shard.group.leadership();
-    while leadership.wait_for(|now| now.is_me && now.ready).await.is_ok() {
-        if parts.node.clock_guard.trusted() {
-            round(&parts).await;
-        }
-        tokio::time::sleep(pause).await;
-    }
 }
 
 /// Waits until this node has reapplied everything that was acknowledged before it started. It needs

@@ -42,6 +42,7 @@ use crate::config::Config;
 use crate::duties::backups::Backups;
 use crate::duties::certificates;
 use crate::duties::privacy::Privacy;
+use crate::duties::runner::Duties;
 use crate::members::leadership::hand_over;
 use crate::members::rebuilding::DamagedData;
 use crate::members::{Members, founding, joining, numbering};
@@ -167,7 +168,8 @@ fn assemble(shard: Shard, exporter: Option<SpanExporter>) -> Arc<Observer> {
         node: shard.node.clone(),
         members: Arc::new(Members::new(&calls)),
         backups: Arc::new(Backups::new(&streams)),
-        privacy: Arc::new(Privacy::new(&streams)),
+        privacy: Arc::new(Privacy::new(&writer)),
+        duties: Duties::default(),
         alarms: Alarms::default(),
         has_caught_up: false.into(),
         log_level: LogLevel::new(&shard.node.config.log.level),
@@ -182,6 +184,12 @@ impl NodeHandle {
     /// The node's Raft group, for comparing replicas.
     pub fn group(&self) -> &Group {
         &self.observer.shard.group
+    }
+
+    /// For tests: makes the next rounds of all duties fail, or ends that.
+    #[doc(hidden)]
+    pub fn plant_failure_of_duties(&self, is_planted: bool) {
+        self.observer.duties.plant_failure(is_planted);
     }
 
     /// Waits until the node fails, and returns the reason. The caller should then end the process.

@@ -225,7 +225,7 @@ pub(crate) async fn finalize(writer: &Writer, deadline: Deadline) -> Result<u32,
 
 /// Raises the cluster's level to the one of this release if an upgrade has lasted long enough, or
 /// if there was none and a founder was missing until now. A duty of the leader.
-pub(crate) async fn finalize_in_time(writer: &Writer) {
+pub(crate) async fn finalize_in_time(writer: &Writer) -> Result<(), Failure> {
     let is_due = match pending(writer) {
         Some(pending) => pending.left == Some(Duration::ZERO),
         None => {
@@ -233,9 +233,10 @@ pub(crate) async fn finalize_in_time(writer: &Writer) {
             !is_final && lacking(writer, FEATURE_LEVEL, REPORT_AGE_MAX).is_empty()
         }
     };
-    if is_due && let Err(failure) = raise(&writer.shard, FEATURE_LEVEL, Deadline::after(RAISE)).await {
-        tracing::debug!(reason = ?failure.reason(), "the upgrade did not become final yet; the leader tries again");
+    if is_due {
+        raise(&writer.shard, FEATURE_LEVEL, Deadline::after(RAISE)).await?;
     }
+    Ok(())
 }
 
 /// An upgrade that can still be undone.

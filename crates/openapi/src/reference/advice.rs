@@ -95,6 +95,7 @@ pub(super) const ALARMS: &[(&str, &str)] = &[
     ("NOT_FOUNDED", "For a new cluster, run [`holdfast cluster init`](../deploying.md#first-start). For one that has existed, check the volumes instead."),
     ("TWO_CLUSTERS", "Delete no data directory, and [stop the wrong cluster](../operating.md#two-clusters-have-the-same-id)."),
     ("MAY_FOUND_AGAIN", "Change the setting that the alarm names. [First start](../deploying.md#first-start) explains founding."),
+    ("DUTY_STUCK", "Remove the cause that the message names. The [duty](../monitoring.md#background-work) then goes on by itself."),
     ("SHARE_NEARLY_USED", "Raise the [share](../items.md#shares), or delete data."),
     ("RETENTION_BEHIND", "Check that the [rules](../privacy.md#retention) are right, and then raise their daily limit."),
 ];

@@ -96,6 +96,23 @@ pub struct Progress {
     after: Option<Bytes>,
 }
 
+impl Progress {
+    /// The part of the slots that is purged, from 0 to 1. The other regions are small.
+    pub fn ratio(&self) -> f64 {
+        let slotted = |regions: &[Region]| {
+            regions
+                .iter()
+                .filter(|region| matches!(region, Region::Slotted(_)))
+                .count() as f64
+        };
+        let slot = match (REGIONS.get(self.region), self.after.as_deref()) {
+            (Some(Region::Slotted(_)), Some(&[_, _, high, low, ..])) => u16::from_be_bytes([high, low]),
+            _ => 0,
+        };
+        (slotted(&REGIONS[..self.region]) + f64::from(slot) / 65_536.0) / slotted(&REGIONS)
+    }
+}
+
 /// The next step, which may have no writes. `None`: the realm is gone.
 pub fn step(
     view: &dyn View,

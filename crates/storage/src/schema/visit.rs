@@ -61,7 +61,13 @@ impl Visit {
 
     /// The part of the secrets that it has visited, from 0 to 1.
     pub fn ratio(&self) -> f64 {
-        ((f64::from(self.family) + f64::from(self.slot) / 65_536.0) / 2.0).min(1.0)
+        // They are in the first half of the families.
+        (self.ratio_of_all() * 2.0).min(1.0)
+    }
+
+    /// The same for all rows.
+    pub fn ratio_of_all(&self) -> f64 {
+        (f64::from(self.family) + f64::from(self.slot) / 65_536.0) / FAMILIES.len() as f64
     }
 }
 

@@ -77,7 +77,7 @@ fn rows(
 }
 
 /// Deletes records that are no longer kept. A duty of the leader.
-pub(crate) async fn trim(writer: &Writer) {
+pub(crate) async fn trim(writer: &Writer) -> Result<(), Failure> {
     let trimmed = writer.change("the audit log", Basis::Applied, |view| {
         let now = writer.shard.group.state().stamp.millis();
         let mut mutation = holdfast_machine::Mutation::default();
@@ -94,8 +94,7 @@ pub(crate) async fn trim(writer: &Writer) {
             false => Decision::write(mutation, ()),
         })
     });
-    // What is not deleted now will be deleted the next time.
-    drop(trimmed.await);
+    trimmed.await.map(drop)
 }
 
 /// Sets the gauges that show how far back the log reaches.

@@ -8,11 +8,10 @@ use holdfast_storage::schema::give_up::{self, Progress};
 use holdfast_storage::schema::keys::{self, Keys, WrappedKey};
 use holdfast_wire::status::Reason;
 
-use super::Privacy;
 use super::keys::{store, unusable};
-use crate::base::budget::Priority;
 use crate::base::deadline::Deadline;
 use crate::base::failure::Failure;
+use crate::duties::runner::{Duty, Step};
 use crate::members::overviews;
 use crate::shard::Shard;
 use crate::write::{Writer, proposal};
@@ -99,21 +98,16 @@ async fn lost_elsewhere(shard: &Shard) -> Result<(), String> {
 }
 
 /// Takes steps until all secrets are gone.
-pub(super) async fn lead(privacy: &Privacy, term: u64) -> Result<(), Failure> {
-    let mut progress = Progress::default();
-    loop {
-        let (state, from) = (
-            privacy.shard.state_in(&*privacy.shard.group.view())?,
-            progress.clone(),
-        );
-        let step = privacy.scan(Priority::Low, move |view| give_up::step(view, &state, &from));
-        let Some((mutation, next)) = step.await? else {
-            tracing::warn!("the secrets of the lost root key were deleted");
-            return Ok(());
-        };
-        // Otherwise a row has changed, and the step is made again.
-        if mutation.writes.is_empty() || privacy.writer.mutate(mutation, term).await? {
-            progress = next;
-        }
-    }
+pub(super) async fn lead(duty: &Duty) -> Result<(), Failure> {
+    duty.scan(Progress::default(), |input, progress| {
+        Ok(
+            give_up::step(&input.view, &input.state, progress)?.map(|(mutation, next)| {
+                *progress = next;
+                Step::write(mutation)
+            }),
+        )
+    })
+    .await?;
+    tracing::warn!("the secrets of the lost root key were deleted");
+    Ok(())
 }

@@ -18,6 +18,7 @@ use tokio::time::Instant;
 
 use super::Privacy;
 use crate::base::failure::Failure;
+use crate::duties::runner::Duty;
 use crate::shard::{Shard, realms};
 use crate::write::{Writer, proposal};
 
@@ -140,11 +141,11 @@ pub(super) async fn store(writer: &Writer, stored: &Record<Keys>, term: u64) -> 
 
 /// The leader's duty: gives a cluster its first keys, lets proposed ones take effect, and makes way
 /// for another leader if it lacks them.
-pub(crate) async fn lead(privacy: &Privacy) -> Result<(), Failure> {
+pub(crate) async fn lead(privacy: &Privacy, duty: &Duty) -> Result<(), Failure> {
     let shard = &privacy.shard;
     let (term, mut stored) = (proposal::leading(shard)?, shard.look(keys::read)?);
     if stored.value.giving_up {
-        return super::giving_up::lead(privacy, term).await;
+        return super::giving_up::lead(duty).await;
     }
     let is_founded = shard.look(|view| realm::read(view, realms::DEFAULT))?.is_some();
     if stored.stamp.is_none() && is_founded && privacy.has_level() && shard.keys.root().is_ok() {

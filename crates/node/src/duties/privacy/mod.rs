@@ -21,7 +21,7 @@ use std::time::Duration;
 
 use holdfast_accounts::SAFEGUARDS_LEVEL;
 use holdfast_backup::time_text;
-use holdfast_storage::engine::{EngineError, View};
+use holdfast_storage::engine::View;
 use holdfast_storage::schema::{self, ledger::Stages};
 use holdfast_types::Millis;
 use holdfast_wire::convert::time;
@@ -29,13 +29,11 @@ use holdfast_wire::v1;
 use parking_lot::Mutex;
 
 use crate::base::alarms::Condition;
-use crate::base::budget::Priority;
 use crate::base::deadline::Deadline;
 use crate::base::failure::Failure;
 use crate::members::overviews;
 use crate::metric_definitions::{ERASURE_UNCLEAN_SECONDS, SECRETS_SEALED};
 use crate::shard::Shard;
-use crate::streams::Streams;
 use crate::write::Writer;
 use crate::write::change::{Basis, Decision};
 
@@ -46,7 +44,6 @@ const LATE_MS: u64 = 3 * 86_400_000;
 pub(crate) struct Privacy {
     shard: Arc<Shard>,
     writer: Arc<Writer>,
-    streams: Arc<Streams>,
     pass: Mutex<Passing>,
     obstacles: Mutex<BTreeMap<Stage, String>>,
 }
@@ -70,11 +67,10 @@ enum Stage {
 }
 
 impl Privacy {
-    pub(crate) fn new(streams: &Arc<Streams>) -> Self {
+    pub(crate) fn new(writer: &Arc<Writer>) -> Self {
         Privacy {
-            shard: streams.shard.clone(),
-            writer: streams.calls.writer.clone(),
-            streams: streams.clone(),
+            shard: writer.shard.clone(),
+            writer: writer.clone(),
             pass: Mutex::default(),
             obstacles: Mutex::default(),
         }
@@ -103,22 +99,6 @@ impl Privacy {
             all.clear();
         }
         all.clone()
-    }
-
-    /// Computes something from the applied rows on the threads for bulk reads.
-    async fn scan<T: Send + 'static>(
-        &self,
-        priority: Priority,
-        read: impl FnOnce(&Arc<dyn View>) -> Result<T, EngineError> + Send + 'static,
-    ) -> Result<T, Failure> {
-        let view = self.shard.group.view();
-        let (_, read) = self
-            .streams
-            .node
-            .budget
-            .run(priority, view, |view| read(view))
-            .await;
-        read.map_err(|error| self.shard.stop_on_unreadable_row(&error))
     }
 
     /// What this node reports.

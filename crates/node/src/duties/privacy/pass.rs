@@ -1,7 +1,6 @@
 //! A member's pass: deletes its Raft log up to the leader's order, and rewrites its files
 //! ([`holdfast_storage::rewriting`]). After a restart, an unfinished pass begins again.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use holdfast_markers::{crash_point, planted};
@@ -12,6 +11,7 @@ use tokio::time::Instant;
 use super::{Passing, Privacy};
 use crate::base::failure::Failure;
 use crate::duties::TICK;
+use crate::duties::runner::Duty;
 
 /// The pause between two looks at an obstacle.
 const PAUSE: Duration = Duration::from_millis(250);
@@ -19,20 +19,18 @@ const PAUSE: Duration = Duration::from_millis(250);
 const SPREAD: Duration = Duration::from_secs(12 * 3_600);
 const BYTES_PER_SECOND_MIN: f64 = 20e6;
 
-/// Makes a pass whenever the applied state has a new order.
-pub(crate) async fn repeat(privacy: Arc<Privacy>) {
-    while let Ok(stages) = privacy.stages() {
-        let order = stages.order();
-        if order.number > privacy.shard.group.cleaned() {
-            // A failure of the disk stops the node.
-            drop(make(&privacy, order).await);
-            *privacy.pass.lock() = Passing::default();
-        }
-        tokio::time::sleep(TICK).await;
+/// Makes a pass if the applied state has a new order.
+pub(crate) async fn round(privacy: &Privacy, duty: &Duty) -> Result<(), Failure> {
+    let order = privacy.stages()?.order();
+    if order.number <= privacy.shard.group.cleaned() {
+        return Ok(());
     }
+    let made = make(privacy, duty, order).await;
+    *privacy.pass.lock() = Passing::default();
+    made
 }
 
-async fn make(privacy: &Privacy, order: Order) -> Result<(), Failure> {
+async fn make(privacy: &Privacy, duty: &Duty, order: Order) -> Result<(), Failure> {
     let shard = &privacy.shard;
     let failed = |error| shard.stop_on_unreadable_row(&error);
     let note = |ratio: f64, obstacle: Option<String>| {
@@ -45,7 +43,7 @@ async fn make(privacy: &Privacy, order: Order) -> Result<(), Failure> {
         && !planted!("pass-skips-the-log")
     {
         note(0.0, Some(kept.to_string()));
-        tokio::time::sleep(PAUSE).await;
+        duty.rest(PAUSE).await;
     }
     let (mut pass, began, mut ratio) = (
         Pass::begin(shard.engine.clone()).map_err(failed)?,
@@ -53,11 +51,16 @@ async fn make(privacy: &Privacy, order: Order) -> Result<(), Failure> {
         0.0,
     );
     note(ratio, None);
-    while let Some(progress) = pass.step().await.map_err(failed)? {
+    loop {
+        let turn = duty.turn().await;
+        let Some(progress) = pass.step().await.map_err(failed)? else {
+            break;
+        };
+        drop(turn);
         match progress {
             Progress::Waiting(obstacle) => {
                 note(ratio, Some(obstacle.to_string()));
-                tokio::time::sleep(PAUSE).await;
+                duty.rest(PAUSE).await;
             }
             Progress::Rewriting {
                 done_bytes,
@@ -65,12 +68,14 @@ async fn make(privacy: &Privacy, order: Order) -> Result<(), Failure> {
             } => {
                 ratio = (done_bytes as f64 / total_bytes.max(1) as f64).min(1.0);
                 note(ratio, None);
+                duty.stepped(Some(ratio));
                 let due = began
                     + SPREAD
                         .mul_f64(ratio)
                         .min(Duration::from_secs_f64(done_bytes as f64 / BYTES_PER_SECOND_MIN));
                 while Instant::now() < due && privacy.stages()?.asked <= shard.group.cleaned() {
-                    tokio::time::sleep_until(due.min(Instant::now() + TICK)).await;
+                    duty.rest(due.saturating_duration_since(Instant::now()).min(TICK))
+                        .await;
                 }
             }
         }

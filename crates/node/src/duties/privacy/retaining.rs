@@ -4,28 +4,26 @@
 //! lets the rules exceed them. Once all limits are reached, the visit stops before the next account
 //! that is due, and the next day goes on there.
 
-use std::future::ready;
 use std::sync::Arc;
 
-use holdfast_accounts::{self as accounts, Expired, HISTORY_LEVEL, Operation, Versioned};
+use holdfast_accounts::{self as accounts, Expired, HISTORY_LEVEL, Operation};
 use holdfast_markers::reached;
 use holdfast_storage::engine::EngineError;
 use holdfast_storage::schema::retaining::{self, Retaining};
 use holdfast_storage::schema::{self, RowView};
-use holdfast_types::{AccountId, Millis, Realm, Retention};
+use holdfast_types::{AccountId, Millis, Realm, RealmNumber, Retention};
 
-use super::Privacy;
-use crate::base::budget::Priority;
-use crate::base::deadline::Deadline;
 use crate::base::failure::Failure;
-use crate::duties::{PROPOSAL_TIMEOUT, tidying};
+use crate::duties::runner::{Duty, Input, Step};
+use crate::duties::{all_realms, ratio_before, tidying};
 use crate::metric_definitions::RETENTION_CHANGES_TOTAL;
-use crate::write::{self, proposal};
 
 const DAY_MS: u64 = 86_400_000;
 /// The most accounts that a step examines, and the most that it changes.
 const EXAMINED_MAX: usize = 4_096;
 const CHANGED_MAX: usize = 32;
+/// The position is stored after this many steps that change nothing.
+const UNSTORED_STEPS_MAX: u32 = 100;
 
 /// What rules would do to some accounts.
 #[derive(Default)]
@@ -61,33 +59,48 @@ pub(crate) fn find(
 }
 
 /// Applies what is due in all realms.
-pub(crate) async fn lead(privacy: &Privacy) -> Result<(), Failure> {
-    if privacy.shard.group.state().stamp.millis().0 < privacy.stages()?.paused_until_ms {
-        return Ok(());
-    }
-    let realms: Vec<_> = privacy.shard.look(|view| schema::realm::all(view).collect())?;
-    for realm in realms.into_iter().map(Arc::new) {
-        while realm.value.deletion.is_none()
-            && realm.value.config.retention.has_rules()
-            && step(privacy, &realm).await?
-        {}
+pub(crate) async fn lead(duty: &Duty) -> Result<(), Failure> {
+    for realm in all_realms(&duty.shard)?
+        .into_iter()
+        .filter(|realm| is_ruled(&realm.value))
+    {
+        let number = realm.value.number;
+        let scanned = duty
+            .scan(None, move |input, unstored| step(input, number, unstored))
+            .await;
+        duty.note(scanned.map(drop));
     }
     Ok(())
 }
 
-/// Returns whether there may be more to do.
-async fn step(privacy: &Privacy, realm: &Arc<Versioned<Realm>>) -> Result<bool, Failure> {
-    let (shard, number) = (&privacy.shard, realm.value.number);
-    let (term, log_clock) = (proposal::leading(shard)?, shard.group.state().stamp.millis());
-    let mut row = shard.look(|view| retaining::read(view, number))?;
-    let (mut progress, day) = (row.value.clone(), log_clock.0 / DAY_MS);
-    let rules = &realm.value.config.retention;
+fn is_ruled(realm: &Realm) -> bool {
+    realm.deletion.is_none() && realm.config.retention.has_rules()
+}
+
+/// `unstored` has the progress of the last steps and their number, if these have only read.
+fn step(
+    input: &Input,
+    number: RealmNumber,
+    unstored: &mut Option<(Retaining, u32)>,
+) -> Result<Option<Step>, EngineError> {
+    let (view, log_clock) = (&*input.view, input.state.stamp.millis());
+    let is_paused = log_clock.0 < schema::ledger::stages(view)?.value.paused_until_ms;
+    let realm = schema::realm::read(view, number)?;
+    let Some(realm) = realm
+        .filter(|realm| is_ruled(&realm.value) && !is_paused)
+        .map(Arc::new)
+    else {
+        return Ok(None);
+    };
+    let mut row = retaining::read(view, number)?;
+    let (mut progress, steps) = unstored.take().unwrap_or_else(|| (row.value.clone(), 0));
+    let (rules, day) = (&realm.value.config.retention, log_clock.0 / DAY_MS);
     // Release 0.3.0 does not know of backlogs.
-    let has_backlog = shard.group.state().feature_level >= HISTORY_LEVEL;
+    let has_backlog = input.state.feature_level >= HISTORY_LEVEL;
     if (progress.day, progress.revision) == (day, realm.value.revision) {
         let is_stopped = is_spent(rules, &progress) && (progress.is_behind || !has_backlog);
         if is_stopped || progress.last_account.is_empty() {
-            return Ok(false);
+            return Ok(None);
         }
     } else {
         if progress.day != day {
@@ -98,34 +111,33 @@ async fn step(privacy: &Privacy, realm: &Arc<Versioned<Realm>>) -> Result<bool, 
         }
         (progress.day, progress.revision, progress.is_behind) = (day, realm.value.revision, false);
     }
-    let scanned = realm.clone();
-    let chosen = privacy.scan(Priority::Lowest, move |view| {
-        let chosen = choose(&RowView::new(view.clone(), scanned), log_clock, &mut progress)?;
-        progress.is_behind &= has_backlog;
-        Ok((chosen, progress))
-    });
-    let (chosen, progress) = chosen.await?;
+    let chosen = choose(
+        &RowView::new(input.view.clone(), realm.clone()),
+        log_clock,
+        &mut progress,
+    )?;
+    progress.is_behind &= has_backlog;
+    let last = AccountId::new(progress.last_account.clone()).ok();
+    let ratio = last.as_ref().map_or(1.0, |last| ratio_before(&realm.value, last));
+    // Apart from the position, the stored row must stay true.
+    row.value.last_account.clone_from(&progress.last_account);
+    if last.is_some() && chosen.is_empty() && row.value == progress && steps < UNSTORED_STEPS_MAX {
+        *unstored = Some((progress, steps + 1));
+        return Ok(Some(Step::default().reaching(ratio)));
+    }
     row.value = progress;
     let mut mutation = row.mutation();
-    mutation.guards.push(schema::realm::guard(realm));
-    if !privacy.writer.mutate(mutation, term).await? {
-        return Ok(false);
-    }
-    let request = |(account, change)| tidying::request(number, &account, Operation::Privacy(change), "");
-    let requests: Vec<_> = chosen.into_iter().map(request).collect();
-    if !requests.is_empty() {
+    mutation.guards.push(schema::realm::guard(&realm));
+    let request = |(account, change)| {
         reached!("retention.applied");
-        let answers = write::run_all(
-            &privacy.writer,
-            requests,
-            Deadline::after(PROPOSAL_TIMEOUT),
-            None,
-            ready(()),
-        )
-        .await?;
-        metrics::counter!(RETENTION_CHANGES_TOTAL).increment(answers.iter().flatten().count() as u64);
-    }
-    Ok(true)
+        tidying::request(number, &account, Operation::Privacy(change), "")
+    };
+    Ok(Some(Step {
+        mutation,
+        requests: chosen.into_iter().map(request).collect(),
+        counter: Some(RETENTION_CHANGES_TOTAL),
+        ratio: Some(ratio),
+    }))
 }
 
 /// Whether the limits allow no more changes on this day.

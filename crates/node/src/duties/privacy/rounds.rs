@@ -10,18 +10,18 @@ use holdfast_storage::schema::redaction::{self, Progress};
 use holdfast_wire::v1;
 
 use super::{Privacy, Stage, advance};
-use crate::base::budget::Priority;
 use crate::base::failure::Failure;
 use crate::duties::TICK;
+use crate::duties::runner::{Duty, Step};
 use crate::write::proposal;
 
 /// The most orders that are remembered until they are final.
 const ORDERS_MAX: usize = 400;
 
 /// Makes a round if one is due.
-pub(crate) async fn order(privacy: &Privacy) -> Result<(), Failure> {
+pub(crate) async fn order(privacy: &Privacy, duty: &Duty) -> Result<(), Failure> {
     let (shard, stages) = (&privacy.shard, privacy.stages()?);
-    let (term, number) = (proposal::leading(shard)?, shard.look(ledger::last)?);
+    let number = shard.look(ledger::last)?;
     let ordered = stages.order().number;
     if number <= ordered {
         return Ok(());
@@ -42,32 +42,22 @@ pub(crate) async fn order(privacy: &Privacy) -> Result<(), Failure> {
     }
     advance(&privacy.writer, |stages| stages.begun = stages.begun.max(number)).await?;
     loop {
-        let now = log_clock();
-        let rows_are_left = privacy
-            .scan(Priority::Low, move |view| {
-                redaction::rows_are_left(view, number, now)
-            })
+        let rows_are_left = duty
+            .read(move |input| redaction::rows_are_left(&input.view, number, input.state.stamp.millis()))
             .await?;
         let why = "the items of purged accounts, or the rows of a purged realm, are still being deleted";
         privacy.note(Stage::Ordered, rows_are_left.then(|| why.to_owned()));
         if !rows_are_left {
             break;
         }
-        tokio::time::sleep(TICK).await;
+        duty.rest(TICK).await;
         proposal::leading(shard)?;
     }
-    let mut progress = Progress::through(shard.group.applied_index());
-    loop {
-        let mut next = progress.clone();
-        let step = privacy.scan(Priority::Low, move |view| {
-            Ok(redaction::step(view, &mut next)?.map(|step| (step, next)))
-        });
-        let Some((step, next)) = step.await? else { break };
-        // Otherwise a row was trimmed, and the step is made again.
-        if step.writes.is_empty() || privacy.writer.mutate(step, term).await? {
-            progress = next;
-        }
-    }
+    duty.scan(
+        Progress::through(shard.group.applied_index()),
+        |input, progress| Ok(redaction::step(&input.view, progress)?.map(Step::write)),
+    )
+    .await?;
     let order = Order {
         number,
         log_index: shard.group.applied_index(),

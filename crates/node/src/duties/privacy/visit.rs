@@ -4,35 +4,35 @@ use holdfast_markers::reached;
 use holdfast_storage::schema::{self, realm};
 
 use super::Privacy;
-use crate::base::budget::Priority;
 use crate::base::failure::Failure;
+use crate::duties::runner::{Duty, Step};
 use crate::shard::realms;
-use crate::write::proposal;
 
 /// Takes steps until there is nothing to do.
-pub(crate) async fn lead(privacy: &Privacy) -> Result<(), Failure> {
-    let shard = &privacy.shard;
-    let (term, mut after) = (proposal::leading(shard)?, None);
-    if !privacy.has_level() || shard.look(|view| realm::read(view, realms::DEFAULT))?.is_none() {
+pub(crate) async fn lead(privacy: &Privacy, duty: &Duty) -> Result<(), Failure> {
+    if !privacy.has_level()
+        || duty
+            .shard
+            .look(|view| realm::read(view, realms::DEFAULT))?
+            .is_none()
+    {
         return Ok(());
     }
-    loop {
-        let (ring, log_clock, from) = (
-            shard.keys.ring.clone(),
-            shard.group.state().stamp.millis(),
-            after.clone(),
-        );
-        let level = shard.group.state().feature_level;
-        let step = privacy.scan(Priority::Lowest, move |view| {
-            schema::visit::step(&**view, &ring, log_clock, level, from)
-        });
-        let Some((mutation, last)) = step.await? else {
-            return Ok(());
-        };
-        // Otherwise a row has changed, and the step is made again.
-        if privacy.writer.mutate(mutation, term).await? {
+    let visited = duty.scan(None, |input, after| {
+        let (view, state) = (&*input.view, &input.state);
+        let ratio = schema::visit::read(view)?.value.ratio_of_all();
+        let step = schema::visit::step(
+            view,
+            &input.shard.keys.ring,
+            state.stamp.millis(),
+            state.feature_level,
+            after.take(),
+        )?;
+        Ok(step.map(|(mutation, last)| {
             reached!("visit.step-taken");
-            after = last;
-        }
-    }
+            *after = last;
+            Step::write(mutation).reaching(ratio)
+        }))
+    });
+    visited.await.map(drop)
 }
