@@ -121,6 +121,8 @@ holdfast_metrics::table! {
     gauge DUTY_PROGRESS_RATIO = "holdfast_duty_progress_ratio";
     /// How long a duty has been failing; 0: it works
     gauge DUTY_FAILING_SECONDS: Seconds = "holdfast_duty_failing_seconds";
+    /// Age of the oldest change in the change log; 0: there is none
+    gauge CHANGE_LOG_REACH_SECONDS: Seconds = "holdfast_change_log_reach_seconds";
     /// Always 1; the labels name the release and the node
     gauge UP_INFO = "holdfast_up_info";
 }

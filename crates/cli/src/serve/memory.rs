@@ -6,10 +6,29 @@
 use std::fs;
 use std::path::Path;
 
+/// The least budget that covers the program, its threads and the smallest cache.
+const KEPT_MIB_MIN: u64 = 256;
+
 /// The budget on this machine, MiB. 0 if its memory is unknown.
 pub(super) fn budget_mib() -> u64 {
     let bytes = memory_bytes(|path| fs::read_to_string(path).ok());
     (bytes.unwrap_or(0) / 4) >> 20
+}
+
+/// A warning if the node cannot keep this budget.
+pub(super) fn warning(budget_mib: u64) -> Option<String> {
+    warning_with(budget_mib, memory_bytes(|path| fs::read_to_string(path).ok()))
+}
+
+fn warning_with(budget_mib: u64, memory_bytes: Option<u64>) -> Option<String> {
+    let why = match memory_bytes.map(|bytes| bytes >> 20) {
+        Some(memory_mib) if budget_mib > memory_mib => {
+            format!("this process may use only {memory_mib} MiB, and would be killed as its cache fills")
+        }
+        _ if budget_mib < KEPT_MIB_MIN => format!("a busy node needs {KEPT_MIB_MIN} MiB, and will exceed it"),
+        _ => return None,
+    };
+    Some(format!("limits.memory_budget_mib is {budget_mib}, but {why}"))
 }
 
 /// The machine's memory, or the lowest limit of a control group that contains this process.
@@ -46,6 +65,17 @@ mod tests {
                 .map(|(_, text)| (*text).to_owned())
         };
         memory_bytes(read).map(|bytes| bytes >> 30)
+    }
+
+    #[test]
+    fn a_budget_that_cannot_be_kept_is_named() {
+        assert_eq!(warning_with(256, Some(1 << 30)), None);
+        assert!(warning_with(128, None).unwrap().contains("needs 256 MiB"));
+        assert!(
+            warning_with(2_048, Some(1 << 30))
+                .unwrap()
+                .contains("only 1024 MiB")
+        );
     }
 
     #[test]

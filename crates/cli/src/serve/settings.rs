@@ -62,6 +62,7 @@ fn checked(sources: &Sources, settings: config::Config) -> Result<(Config, Vec<S
     if !has_budget {
         config.limits.memory_budget_mib = memory::budget_mib().max(config.limits.memory_budget_mib);
     }
+    warnings.extend(memory::warning(config.limits.memory_budget_mib));
     warnings.extend(log_level::warning(&config.log.level));
     let mut problems = config.validate().err().unwrap_or_default();
     problems.extend(mistakes::unexpanded(&config.node.data_dir));

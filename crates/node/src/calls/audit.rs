@@ -44,8 +44,6 @@ pub(crate) use storage::trim;
 
 /// How often a node makes a step of its new records.
 const COLLECT: Duration = Duration::from_secs(1);
-/// The gauges are set after this many steps.
-const MEASURE_STEPS: u32 = 10;
 /// How long storing one step may take, before it is tried again.
 const STORE: Duration = Duration::from_secs(5);
 /// How long the answer to an operator waits until its record is stored.
@@ -276,11 +274,8 @@ fn shortened(text: String, bytes_max: usize) -> String {
 /// Stores the records of this node, as long as it runs.
 pub(crate) async fn keep(calls: Arc<Calls>) {
     loop {
-        storage::measure(&calls.shard);
-        for _ in 0..MEASURE_STEPS {
-            tokio::time::sleep(COLLECT).await;
-            flush(&calls).await;
-        }
+        tokio::time::sleep(COLLECT).await;
+        flush(&calls).await;
     }
 }
 

@@ -8,6 +8,7 @@
 mod gauges;
 pub(crate) mod health;
 pub(crate) mod log_level;
+pub(crate) mod logs;
 pub(crate) mod measuring;
 pub(crate) mod overview;
 mod realms;
@@ -16,6 +17,9 @@ mod stragglers;
 
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
+
+use holdfast_wire::v1;
+use parking_lot::Mutex;
 
 use self::log_level::LogLevel;
 use crate::base::alarms::Alarms;
@@ -40,6 +44,8 @@ pub(crate) struct Observer {
     pub(crate) backups: Arc<Backups>,
     pub(crate) privacy: Arc<Privacy>,
     pub(crate) duties: Duties,
+    /// How far back the logs reach, as [`logs`] has last measured it.
+    pub(crate) logs: Mutex<Vec<v1::LogReach>>,
     pub(crate) alarms: Alarms,
     pub(crate) log_level: LogLevel,
     /// Whether the state has been current at some time since the start.

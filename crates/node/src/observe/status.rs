@@ -58,7 +58,7 @@ pub(crate) fn node_status(observer: &Observer) -> v1::NodeStatus {
         log_archive_time: observer.backups.archived_until().map(time::timestamp),
         privacy: Some(observer.privacy.of_this_node()),
         duties: observer.duties.status(),
-        logs: Vec::new(),
+        logs: observer.logs.lock().clone(),
     }
 }
 

@@ -19,7 +19,7 @@ use crate::duties::{
 };
 use crate::members::{applying, comparison, contacts, numbering, rebuilding, removal, roster, spares, zones};
 use crate::metric_definitions::BULK_WIDTH;
-use crate::observe::{Observer, health, measuring};
+use crate::observe::{Observer, health, logs, measuring};
 use crate::shard::Shard;
 use crate::transport::Health;
 use crate::write::{feature_level, sequencer};
@@ -81,6 +81,8 @@ const DUTIES: &[Row] = &[
         |parts, _| privacy::rounds::confirm(&parts.privacy).boxed()),
     ("pass", EveryNode, TICK, Lane::with_long_steps,
         |parts, duty| privacy::pass::round(&parts.privacy, duty).boxed()),
+    ("log_reach", EveryNode, SWEEP, Lane::deferrable,
+        |parts, duty| logs::measure(parts, duty).boxed()),
     ("scrubbing", EveryNode, TICK, Lane::deferrable,
         |_, duty| scrubbing::round(duty).boxed()),
 ];

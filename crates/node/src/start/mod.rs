@@ -170,6 +170,7 @@ fn assemble(shard: Shard, exporter: Option<SpanExporter>) -> Arc<Observer> {
         backups: Arc::new(Backups::new(&streams)),
         privacy: Arc::new(Privacy::new(&writer)),
         duties: Duties::default(),
+        logs: Default::default(),
         alarms: Alarms::default(),
         has_caught_up: false.into(),
         log_level: LogLevel::new(&shard.node.config.log.level),

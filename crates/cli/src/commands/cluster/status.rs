@@ -1,5 +1,6 @@
 //! `holdfast cluster status`
 
+mod background;
 mod document;
 mod table;
 
@@ -15,7 +16,7 @@ use crate::terminal::args::Global;
 use crate::terminal::exit::{Exit, Failure};
 use crate::terminal::output;
 
-/// Show the nodes with their roles, progress, disk space and alarms.
+/// Show the nodes with their roles, progress, disk space, background work and alarms.
 ///
 /// Exits with code 5 if there is no known leader, and with 4 if two clusters have the same id.
 #[derive(Debug, Args)]

@@ -13,7 +13,6 @@ use crate::base::failure::Failure;
 use crate::calls::Calls;
 use crate::calls::call::Call;
 use crate::calls::router::Mutation;
-use crate::metric_definitions::AUDIT_OLDEST_RECORD_AGE_SECONDS;
 use crate::shard::Shard;
 use crate::write::change::{Basis, Decision};
 use crate::write::{Writer, feature_level};
@@ -95,17 +94,4 @@ pub(crate) async fn trim(writer: &Writer) -> Result<(), Failure> {
         })
     });
     trimmed.await.map(drop)
-}
-
-/// Sets the gauges that show how far back the log reaches.
-pub(super) fn measure(shard: &Shard) {
-    let (view, now) = (shard.group.view(), shard.node.clock.now());
-    for kind in AuditKind::ALL {
-        let age_ms = match schema::audit::oldest(&*view, kind) {
-            Ok(oldest) => oldest.map_or(0, |oldest| now.0.saturating_sub(oldest.0)),
-            Err(error) => return drop(shard.stop_on_unreadable_row(&error)),
-        };
-        let kind = kind.name().to_ascii_lowercase();
-        metrics::gauge!(AUDIT_OLDEST_RECORD_AGE_SECONDS, "kind" => kind).set(age_ms as f64 / 1_000.0);
-    }
 }

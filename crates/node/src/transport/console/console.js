@@ -21,6 +21,7 @@ const TABLES = [
   ["slow", view.slow, "None since the nodes started."],
   ["backup", view.backup, "The cluster knows of no backup. `holdfast backup create` makes one."],
   ["archive", view.archive, "The log is not archived, so only the moments of backups can be restored."],
+  ["duties", view.duties, "Nothing is in progress, and nothing has failed."],
   ["consumers", view.consumers, "None."],
 ];
 

@@ -213,6 +213,22 @@ export function queues(overview) {
   return { head: ["Kind", ...responding.map((node) => `Node ${node.nodeId}`)], rows };
 }
 
+/** The duties that are at work or have had an error. @param {Message} overview @returns {Table} */
+export function duties(overview) {
+  /** @type {Message[]} */
+  const all = nodesOf(overview).flatMap((node) =>
+    (node.status?.duties ?? []).map((/** @type {Message} */ duty) => ({ ...duty, node: node.nodeId })),
+  );
+  const rows = all.filter((duty) => duty.steps || duty.lastError).map((duty) => [
+    cell(duty.name),
+    cell(duty.node),
+    number(duty.ratio === undefined ? (duty.steps ? `step ${duty.steps}` : "") : `${Math.round(duty.ratio * 100)} %`),
+    cell(moment(duty.successTime)),
+    cell(duty.lastError && `${moment(duty.errorTime)}: ${duty.lastError}`, duty.failing ? "bad wrapped broken" : "wrapped broken"),
+  ]);
+  return { head: ["Duty", "Node", "Progress", "Last success", "Last error"], rows };
+}
+
 /** @param {Message} overview @returns {Table} */
 export function consumers(overview) {
   const rows = nodesOf(overview).flatMap((node) =>

@@ -4,7 +4,7 @@ use holdfast_client::v1;
 use holdfast_formats::json::time_text;
 use serde_json::{Value, json};
 
-use super::millis;
+use super::{background, millis};
 use crate::commands::cluster::nodes::Found;
 use crate::commands::cluster::{membership, privacy};
 
@@ -40,6 +40,8 @@ pub(super) fn document(found: &Found) -> Value {
             "lag_ms": watch.lag.map(millis),
         })).collect::<Vec<_>>(),
         "privacy": node.privacy.as_ref().map(privacy::node_json),
+        "duties": node.duties.iter().map(background::duty).collect::<Vec<_>>(),
+        "logs": node.logs.iter().map(background::log).collect::<Vec<_>>(),
         "alarms": node.alarms.iter().map(alarm).collect::<Vec<_>>(),
         "shards": status.shards.iter().map(shard).collect::<Vec<_>>(),
     })

@@ -3,7 +3,7 @@
 use holdfast_client::v1;
 use holdfast_formats::json::time_text;
 
-use super::millis;
+use super::{background, millis};
 use crate::commands::cluster::membership::by_zone;
 use crate::commands::cluster::nodes::Found;
 use crate::terminal::output::{self, bytes};
@@ -49,6 +49,10 @@ pub(super) fn text(all: &[Found]) -> String {
     }
     text.push_str(&unfinished_upgrade(leader));
     text.push_str(&unclean_erasure(any));
+    text.extend(
+        any.and_then(|status| status.node.as_ref())
+            .map(background::log_lines),
+    );
     for progress in progress.unwrap_or_default() {
         if let Some(snapshot) = &progress.snapshot {
             text.push_str(&format!("\nnode {} {}", progress.node_id, catching_up(snapshot)));
@@ -65,6 +69,7 @@ pub(super) fn text(all: &[Found]) -> String {
                         node.node_id, alarm.message
                     ));
                 }
+                text.push_str(&background::duty_lines(&node));
                 for watch in &node.watches {
                     text.push_str(&watched(node.node_id, watch));
                 }

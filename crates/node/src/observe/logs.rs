@@ -1,0 +1,69 @@
+//! How far back the change log and the audit log really reach. Each has a limit on its size, which
+//! may delete records long before their time.
+
+use std::time::Duration;
+
+use holdfast_storage::engine::EngineError;
+use holdfast_storage::schema::change::ChangeLog;
+use holdfast_storage::schema::{audit, realm};
+use holdfast_types::{AuditKind, Millis};
+use holdfast_wire::convert::time;
+use holdfast_wire::v1;
+
+use super::Observer;
+use crate::base::failure::Failure;
+use crate::duties::runner::{Duty, Input};
+use crate::metric_definitions::{AUDIT_OLDEST_RECORD_AGE_SECONDS, CHANGE_LOG_REACH_SECONDS};
+use crate::shard::SHARD;
+
+/// Sets the gauges, and keeps the result for the status, which must not wait for the disk.
+pub(crate) async fn measure(observer: &Observer, duty: &Duty) -> Result<(), Failure> {
+    let logs = duty.read(|input| {
+        let mut logs = Vec::from_iter(of_changes(input)?);
+        for kind in AuditKind::ALL {
+            logs.extend(of_audit(input, kind)?);
+        }
+        Ok(logs)
+    });
+    *observer.logs.lock() = logs.await?;
+    Ok(())
+}
+
+fn of_changes(input: &Input) -> Result<Option<v1::LogReach>, EngineError> {
+    let log = ChangeLog::open(&*input.view, SHARD, 0)?;
+    let floor = log.state.change_floor;
+    let oldest = log
+        .first_from(floor)?
+        .map(|place| age(input, place.stamp.millis()));
+    metrics::gauge!(CHANGE_LOG_REACH_SECONDS).set(oldest.unwrap_or_default());
+    let mut retention_ms = 0;
+    for realm in realm::all(&*input.view) {
+        retention_ms = realm?.value.config.change_retention_ms.max(retention_ms);
+    }
+    // Trimming by time always leaves one older change.
+    Ok(oldest.map(|oldest| message("changes".to_owned(), oldest, retention_ms, floor > 0)))
+}
+
+fn of_audit(input: &Input, kind: AuditKind) -> Result<Option<v1::LogReach>, EngineError> {
+    let name = kind.name().to_ascii_lowercase();
+    let oldest = audit::oldest(&*input.view, kind)?.map(|oldest| age(input, oldest));
+    metrics::gauge!(AUDIT_OLDEST_RECORD_AGE_SECONDS, "kind" => name.clone()).set(oldest.unwrap_or_default());
+    let (days, mib) = input.shard.node.config.audit.limits(kind);
+    // Trimming leaves the log a little below its limit.
+    let is_full = !audit::expired(&*input.view, kind, Millis(0), (mib << 20) / 10 * 9, 1)?.is_empty();
+    Ok(oldest.map(|oldest| message(format!("audit.{name}"), oldest, days * 86_400_000, is_full)))
+}
+
+fn age(input: &Input, time: Millis) -> Duration {
+    Duration::from_millis(input.shard.node.clock.now().0.saturating_sub(time.0))
+}
+
+fn message(log: String, reach: Duration, retention_ms: u64, is_full: bool) -> v1::LogReach {
+    let retention = Duration::from_millis(retention_ms);
+    v1::LogReach {
+        log,
+        reach: Some(time::duration(reach)),
+        retention: Some(time::duration(retention)),
+        limited_by_size: is_full && reach < retention,
+    }
+}
