@@ -53,6 +53,23 @@ fn problem(reason: Reason) -> Act {
 }
 
 #[tokio::test]
+async fn a_node_without_batches_gets_single_calls() {
+    let server = Scripted::start([]).await;
+    let client = client(&[&server.address]).gathering();
+    let options = CallOptions {
+        attempts_max: Some(1),
+        ..CallOptions::default()
+    };
+    for _ in 0..2 {
+        client
+            .create_account(v1::CreateAccountRequest::default(), &options)
+            .await
+            .unwrap();
+    }
+    assert_eq!(server.seen.lock().unwrap().len(), 2);
+}
+
+#[tokio::test]
 async fn every_attempt_of_a_mutation_has_the_same_request_id() {
     let broken = Act::Fail(Status::unavailable("connection reset"));
     let server = Scripted::start([unknown(), broken, unknown()]).await;

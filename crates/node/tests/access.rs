@@ -1,5 +1,6 @@
 //! Who may do what, and the audit log, on nodes in one process whose callers have certificates.
 
+mod batches;
 mod certificates;
 mod evidence;
 

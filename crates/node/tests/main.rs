@@ -7,6 +7,8 @@
 #![allow(clippy::unwrap_used, reason = "tests and their helpers may panic")]
 
 mod access;
+mod background;
+mod batched_calls;
 mod batches;
 mod changes;
 mod cluster;

@@ -17,6 +17,7 @@ use tokio::time::Instant;
 
 use super::Members;
 use super::zones::voters;
+use crate::base::failure::Failure;
 
 /// A member must say in this many reports in a row that it cannot call this node. One such report
 /// is normal at the end of an outage.

@@ -1,0 +1,147 @@
+//! Background work: how it gives way, and what the status says about it.
+
+use std::time::Duration;
+
+use holdfast_storage::engine::Stall;
+use holdfast_wire::v1;
+use serde_json::{Value, json};
+use tokio::time::{Instant, sleep};
+
+use crate::common::imports::import_all;
+use crate::common::json::Api;
+use crate::common::{Cluster, create, eventually, lookup};
+
+const REALM: &str = "realms/default";
+
+async fn listed(api: &Api, list: &str) -> Vec<Value> {
+    let status = api.ok("GetStatus", json!({})).await;
+    status["node"][list].as_array().cloned().unwrap_or_default()
+}
+
+async fn started(change: fn(&mut holdfast_node::Config)) -> (Cluster, Api) {
+    let mut cluster = Cluster::new(1);
+    change(cluster.configs.get_mut(&1).unwrap());
+    cluster.start(1).await;
+    cluster.wait_ready().await;
+    let api = Api::of(&cluster, 1);
+    (cluster, api)
+}
+
+/// Imports 256 accounts. Returns the log entries and the time that this took.
+async fn import(cluster: &Cluster, prefix: &str) -> (u64, Duration) {
+    let item = |index| v1::ImportItem {
+        index,
+        account: create(&format!("{prefix}{index}@example.com")).account,
+        ..Default::default()
+    };
+    let options = v1::ImportOptions {
+        mode: v1::ImportMode::Create.into(),
+        ..Default::default()
+    };
+    let group = cluster.nodes[&1].group();
+    let (first, began) = (group.applied_index(), Instant::now());
+    import_all(cluster.accounts(1), options, (1..=256).map(item).collect())
+        .await
+        .unwrap();
+    (group.applied_index() - first, began.elapsed())
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_failure_of_each_duty_is_shown_and_raises_an_alarm_if_it_lasts() {
+    let (cluster, api) = started(|config| config.automation.scrub_interval_s = 1).await;
+    cluster.nodes[&1].plant_failure_of_duties(true);
+    sleep(Duration::from_secs(31)).await;
+    let duties = listed(&api, "duties").await;
+    assert!(duties.len() > 20);
+    for duty in duties {
+        assert!(
+            duty["failing"] == true && duty["lastError"].as_str().unwrap().contains("planted"),
+            "{duty}"
+        );
+    }
+    assert!(!api.has_alarm("DUTY_STUCK").await);
+    sleep(Duration::from_secs(275)).await;
+    assert!(api.has_alarm("DUTY_STUCK").await);
+
+    cluster.nodes[&1].plant_failure_of_duties(false);
+    sleep(Duration::from_secs(32)).await;
+    assert!(!api.has_alarm("DUTY_STUCK").await);
+    for duty in listed(&api, "duties").await {
+        assert!(
+            duty["failing"].is_null() && duty["lastError"].is_string(),
+            "{duty}"
+        );
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_import_gives_way_to_requests_and_to_the_engine() {
+    let (cluster, api) = started(|_| {}).await;
+    cluster.disks[&1].configure(|faults| faults.sync_delay = Duration::from_millis(5));
+    sleep(Duration::from_secs(2)).await;
+    let (entries, idle) = import(&cluster, "idle").await;
+    assert!(entries <= 4, "{entries}");
+
+    cluster
+        .accounts(1)
+        .lookup_account(lookup("idle1@example.com"))
+        .await
+        .unwrap();
+    sleep(Duration::from_millis(400)).await;
+    let (entries, _) = import(&cluster, "beside").await;
+    assert!(entries >= 7, "{entries}");
+
+    cluster.disks[&1].configure(|faults| faults.stall = Stall::Slow);
+    sleep(Duration::from_secs(2)).await;
+    let (_, stalled) = import(&cluster, "stalled").await;
+    assert!(stalled > 10 * idle, "{stalled:?} {idle:?}");
+    assert_eq!(api.usage(REALM).await[0], 3 * 256);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_duty_shows_its_progress_while_the_engine_slows_it_down() {
+    let (cluster, api) = started(|_| {}).await;
+    import(&cluster, "user").await;
+    cluster.disks[&1]
+        .configure(|faults| (faults.stall, faults.sync_delay) = (Stall::Slow, Duration::from_millis(20)));
+    sleep(Duration::from_secs(1)).await;
+    api.set_rule(REALM, "searchIndexes", json!(["email"])).await;
+    sleep(Duration::from_secs(3)).await;
+    let ratio = async || {
+        let duties = listed(&api, "duties").await;
+        duties
+            .iter()
+            .find(|duty| duty["name"] == "search_indexes")
+            .unwrap()["ratio"]
+            .as_f64()
+    };
+    let part = ratio().await.unwrap();
+    assert!((0.1..0.9).contains(&part), "{part}");
+    eventually("the index is built nevertheless", async || {
+        ratio().await.is_none()
+    })
+    .await;
+    let realm = api.ok("GetRealm", json!({ "name": REALM })).await;
+    assert_eq!(realm["realm"]["searchIndexes"][0]["ready"], true);
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_status_says_when_a_log_is_shorter_than_its_retention() {
+    let (_cluster, api) = started(|config| config.history.change_entries = 5).await;
+    api.set_rule(REALM, "collections", json!({ "notes": {} })).await;
+    for number in 0..20 {
+        api.account(REALM, &format!("user{number}")).await;
+    }
+    let limited = async || {
+        let logs = listed(&api, "logs").await;
+        json!(
+            logs.iter()
+                .map(|log| [&log["log"], &log["limitedBySize"]])
+                .collect::<Vec<_>>()
+        )
+    };
+    sleep(Duration::from_secs(6)).await;
+    assert_eq!(limited().await, json!([["changes", null], ["audit.act", null]]));
+    sleep(Duration::from_secs(36)).await;
+    assert_eq!(limited().await, json!([["changes", true], ["audit.act", null]]));
+}
