@@ -89,7 +89,7 @@ async fn login_records_searches_and_overwrites_are_measured() {
         "json",
     ];
     cli::run(&cluster, &declare).await.json();
-    for workload in ["login-record", "search", "overwrite"] {
+    for workload in ["login-record", "search", "overwrite", "login", "gathered-login"] {
         let args = format!("--workload {workload} --prepare 200 --seconds 1");
         let seen = bench(&cluster, &args).await;
         assert_eq!(

@@ -9,13 +9,16 @@ use rand::{RngExt, SeedableRng};
 
 use crate::plan::Plan;
 use crate::tally::Tally;
-use crate::target::{Change, Class, Existing, Failure, Found, Session, Updated};
+use crate::target::{Change, Class, Existing, Failure, Found, Login, Session, Updated};
 use crate::workload::{FIRST_VERSION, Keys, Operation};
 
 /// Maximum number of attempts at one update. Many conflicts in a row are normal if all clients
 /// update the most popular account, because each success is a conflict for all the others. But so
 /// many mean that something is wrong.
 const UPDATE_ATTEMPTS_MAX: u32 = 10_000;
+
+/// Size of the session that a login stores.
+const SESSION_BYTES: usize = 200;
 
 /// State shared by all clients of a run.
 pub(crate) struct World {
@@ -103,7 +106,10 @@ impl<S: Session> Actor<S> {
             }
             Operation::SignUp => self.sign_up(tally).await.map(|()| 1),
             Operation::Import => self.import().await,
-            Operation::LoginRecord => self.login_record().await.map(|()| 1),
+            Operation::LoginRecord => self.login_record(false).await.map(|()| 1),
+            Operation::GatheredLoginRecord => self.login_record(true).await.map(|()| 1),
+            Operation::Login => self.login(false).await.map(|()| 1),
+            Operation::GatheredLogin => self.login(true).await.map(|()| 1),
             Operation::Search => self.search().await.map(|()| 1),
         }
     }
@@ -195,14 +201,42 @@ impl<S: Session> Actor<S> {
         }
     }
 
-    async fn login_record(&mut self) -> Result<(), Failure> {
+    async fn login_record(&mut self, gathered: bool) -> Result<(), Failure> {
         let population = self.world.plan.population;
         let number = self.world.keys.next(&mut self.random);
         let id = population.id(number);
-        match self.session.login_record(&population.email(number)).await? {
+        let email = population.email(number);
+        let found = if gathered {
+            self.session.gathered_login_record(&email).await?
+        } else {
+            self.session.login_record(&email).await?
+        };
+        match found {
             Some(found) if found == id => Ok(()),
             Some(found) => Err(mixed_up(&found, &id)),
             None => Err(missing(&id)),
+        }
+    }
+
+    async fn login(&mut self, is_gathered: bool) -> Result<(), Failure> {
+        let population = self.world.plan.population;
+        let number = self.world.keys.next(&mut self.random);
+        let id = population.id(number);
+        let mut session_value = vec![0; SESSION_BYTES];
+        self.random.fill(session_value.as_mut_slice());
+        let login = Login {
+            email: population.email(number),
+            session_key: format!("{:032x}", self.random.random::<u128>()),
+            session_value,
+            is_gathered,
+        };
+        match self.session.login(login).await? {
+            Some(found) if found == id => Ok(()),
+            Some(found) => Err(mixed_up(&found, &id)),
+            None => {
+                let what = format!("{id} has never logged in; use --prepare with this workload");
+                Err(Failure::new(Class::Missing, what))
+            }
         }
     }
 

@@ -4,13 +4,15 @@
 //! and sends small messages together. But then many calls travel as one group, and either the node
 //! or the load waits for the other. With a second connection, both have work most of the time.
 
+mod logins;
+
 use std::collections::BTreeMap;
 
 use holdfast_client::{CallOptions, Client, Gather, ImportEvent, ImportOptions, new_request_id, v1};
 
 use crate::messages::{self, failure, found};
 use crate::record::Record;
-use crate::target::{Change, Class, Existing, Failure, Found, Matches, Session, Store, Updated};
+use crate::target::{Change, Class, Existing, Failure, Found, Login, Matches, Session, Store, Updated};
 
 /// A cluster under load.
 pub struct Holdfast {
@@ -18,6 +20,8 @@ pub struct Holdfast {
     /// One per entry of `clients`. Each combines the gathered calls of several sessions into
     /// batches.
     gathers: Vec<Gather>,
+    /// The same for the calls of logins.
+    gathering: Vec<Client>,
     parent: String,
     options: CallOptions,
 }
@@ -33,6 +37,7 @@ impl Holdfast {
         let gather = |client: &Client| client.gather(parent.clone(), options.clone());
         Holdfast {
             gathers: clients.iter().map(gather).collect(),
+            gathering: clients.iter().map(Client::gathering).collect(),
             clients,
             parent,
             options,
@@ -59,6 +64,7 @@ impl Store for Holdfast {
         let mut session = HoldfastSession {
             client: self.clients[which].clone(),
             gather: self.gathers[which].clone(),
+            gathering: self.gathering[which].clone(),
             parent: self.parent.clone(),
             options: self.options.clone(),
         };
@@ -66,12 +72,19 @@ impl Store for Holdfast {
         session.get("bench-nobody").await?;
         Ok(session)
     }
+
+    async fn declare_sessions(&self) -> Result<(), Failure> {
+        logins::declare_sessions(&self.clients[0], &self.parent, &self.options)
+            .await
+            .map_err(failure)
+    }
 }
 
 /// One client's session with the cluster.
 pub struct HoldfastSession {
     client: Client,
     gather: Gather,
+    gathering: Client,
     parent: String,
     options: CallOptions,
 }
@@ -119,6 +132,28 @@ impl Session for HoldfastSession {
     async fn login_record(&mut self, email: &str) -> Result<Option<String>, Failure> {
         let request = messages::login_record(&self.parent, email);
         messages::login_found(self.client.get_login_record(request, &self.options).await)
+    }
+
+    async fn gathered_login_record(&mut self, email: &str) -> Result<Option<String>, Failure> {
+        let request = messages::login_record(&self.parent, email);
+        messages::login_found(self.gathering.get_login_record(request, &self.options).await)
+    }
+
+    async fn login(&mut self, login: Login) -> Result<Option<String>, Failure> {
+        let client = if login.is_gathered {
+            &self.gathering
+        } else {
+            &self.client
+        };
+        Box::pin(logins::whole(client, &self.parent, login, &self.options))
+            .await
+            .map_err(failure)
+    }
+
+    async fn first_logins(&mut self, ids: Vec<String>) -> Result<(), Failure> {
+        logins::first(&self.gathering, &self.parent, ids, &self.options)
+            .await
+            .map_err(failure)
     }
 
     async fn search(&mut self, prefix: &str) -> Result<Matches, Failure> {

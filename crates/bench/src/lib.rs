@@ -46,6 +46,6 @@ pub use measurement::{Errors, Generator, Latency, Measurement, Prepared, Window}
 pub use plan::{Load, Options, Plan};
 pub use profile::Profile;
 pub use record::{Population, Record, Shape};
-pub use run::{Progress, Stage, prepare, run};
-pub use target::{Change, Class, Existing, Failure, Found, Matches, Session, Store, Updated};
+pub use run::{Ended, Progress, Stage, prepare, prepare_logins, run, run_traced};
+pub use target::{Change, Class, Existing, Failure, Found, Login, Matches, Session, Store, Updated};
 pub use workload::{Distribution, Workload};

@@ -160,7 +160,7 @@ pub fn failure(error: ClientError) -> Failure {
 }
 
 /// The resource name of an account.
-fn name(parent: &str, id: &str) -> String {
+pub(crate) fn name(parent: &str, id: &str) -> String {
     format!("{parent}/accounts/{id}")
 }
 

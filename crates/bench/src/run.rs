@@ -3,6 +3,7 @@
 use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::mpsc::Sender;
 use std::time::{Duration, Instant};
 
 use rustix::time::{ClockId, clock_gettime};
@@ -16,6 +17,7 @@ use crate::record::Population;
 use crate::seconds::Seconds;
 use crate::tally::Tally;
 use crate::target::{Class, Existing, Failure, Session, Store};
+use crate::workload::Workload;
 
 /// How long operations may continue after the end of the run. Longer than the deadline of any
 /// driver.
@@ -43,6 +45,17 @@ pub struct Progress {
     pub errors: u64,
 }
 
+/// One operation, as [`run_traced`] reports it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Ended {
+    /// When it was due.
+    pub due: Instant,
+    /// The time from then to its end.
+    pub latency: Duration,
+    /// Whether it has failed.
+    pub failed: bool,
+}
+
 /// The stages of a command.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Stage {
@@ -64,7 +77,39 @@ struct Counters {
 }
 
 /// Creates the accounts with these numbers unless they exist, as fast as the store's import allows.
+/// If the workload needs that, they also get [a first login](prepare_logins).
 pub async fn prepare<S: Store>(
+    store: &S,
+    options: &Options,
+    numbers: Range<u64>,
+    mut watch: impl FnMut(Progress),
+) -> Result<Prepared, Failure> {
+    let mut prepared = in_batches(Preparation::Accounts, store, options, numbers.clone(), &mut watch).await?;
+    if options.workload.is_some_and(Workload::needs_logins) {
+        prepared.seconds += prepare_logins(store, options, numbers, watch).await?.seconds;
+    }
+    Ok(prepared)
+}
+
+/// Prepares the store for sessions, and records a first login of the accounts with these numbers.
+pub async fn prepare_logins<S: Store>(
+    store: &S,
+    options: &Options,
+    numbers: Range<u64>,
+    watch: impl FnMut(Progress),
+) -> Result<Prepared, Failure> {
+    store.declare_sessions().await?;
+    in_batches(Preparation::Logins, store, options, numbers, watch).await
+}
+
+#[derive(Clone, Copy)]
+enum Preparation {
+    Accounts,
+    Logins,
+}
+
+async fn in_batches<S: Store>(
+    preparation: Preparation,
     store: &S,
     options: &Options,
     numbers: Range<u64>,
@@ -87,8 +132,16 @@ pub async fn prepare<S: Store>(
                     return Ok::<_, Failure>(());
                 }
                 let end = (first + batch).min(accounts);
-                let records = (first..end).map(|number| population.record(number)).collect();
-                session.import(records, Existing::Keep).await?;
+                match preparation {
+                    Preparation::Accounts => {
+                        let records = (first..end).map(|number| population.record(number)).collect();
+                        session.import(records, Existing::Keep).await?;
+                    }
+                    Preparation::Logins => {
+                        let ids = (first..end).map(|number| population.id(number)).collect();
+                        session.first_logins(ids).await?;
+                    }
+                }
                 done.fetch_add(end - first, Ordering::Relaxed);
             }
         });
@@ -122,6 +175,17 @@ pub async fn run<S: Store>(
     plan: &Plan,
     watch: impl FnMut(Progress),
 ) -> Result<Measurement, Failure> {
+    run_traced(store, plan, watch, None).await
+}
+
+/// Like [`run`], but also sends each operation to `trace`. So the caller can judge a period that it
+/// does not know in advance. The clients stop if the receiver is dropped.
+pub async fn run_traced<S: Store>(
+    store: &S,
+    plan: &Plan,
+    watch: impl FnMut(Progress),
+    trace: Option<Sender<Ended>>,
+) -> Result<Measurement, Failure> {
     let mut sessions = Vec::with_capacity(plan.clients);
     for client in 0..plan.clients {
         sessions.push(store.session(client).await?);
@@ -152,8 +216,10 @@ pub async fn run<S: Store>(
             None => Pace::closed(span),
             Some(schedule) => Pace::open(schedule.clone()).map_err(timer_failed)?,
         };
-        let (counters, seconds) = (counters.clone(), seconds.clone());
-        clients.spawn(async move { work(actor, pace, (span, tally), (&counters[client], &seconds)).await });
+        let (counters, seconds, trace) = (counters.clone(), seconds.clone(), trace.clone());
+        clients.spawn(
+            async move { work(actor, pace, (span, tally), (&counters[client], &seconds), trace).await },
+        );
     }
 
     let cpu = report_progress(span, &counters, watch).await;
@@ -185,6 +251,7 @@ async fn work<S: Session>(
     mut pace: Pace,
     (span, mut tally): (Span, Tally),
     (counters, seconds): (&Counters, &Seconds),
+    trace: Option<Sender<Ended>>,
 ) -> Result<Tally, Failure> {
     let give_up = tokio::time::sleep_until((span.end + GRACE).into());
     tokio::pin!(give_up);
@@ -210,6 +277,14 @@ async fn work<S: Session>(
         let failed = result.is_err();
         tally.whole(operation, beginning.due, now, &result);
         seconds.note(beginning.due, now);
+        let ended = Ended {
+            due: beginning.due,
+            latency: now - beginning.due,
+            failed,
+        };
+        if trace.as_ref().is_some_and(|trace| trace.send(ended).is_err()) {
+            break;
+        }
         if failed {
             // If the store refuses at once, the client must not spin, because that would take CPU
             // time from the store.

@@ -26,6 +26,11 @@ pub trait Store: Send + Sync + 'static {
     /// has nothing left to set up. Clients may share connections if that is best practice for the
     /// store's client library.
     fn session(&self, client: usize) -> impl Future<Output = Result<Self::Session, Failure>> + Send;
+
+    /// Creates the place for the sessions of [`Session::login`], unless it exists.
+    fn declare_sessions(&self) -> impl Future<Output = Result<(), Failure>> + Send {
+        std::future::ready(Ok(()))
+    }
 }
 
 /// One client of a store. It makes one call at a time.
@@ -72,6 +77,30 @@ pub trait Session: Send + 'static {
         std::future::ready(Err(Failure::new(Class::Unsupported, what)))
     }
 
+    /// Like [`Session::login_record`], but the driver may combine concurrent reads of all clients
+    /// in this process into one batch. By default, it is a normal read.
+    fn gathered_login_record(
+        &mut self,
+        email: &str,
+    ) -> impl Future<Output = Result<Option<String>, Failure>> + Send {
+        self.login_record(email)
+    }
+
+    /// Reads the login record, records a success, and stores a session. Each call waits for the one
+    /// before it. Returns the account's id, or `None` if no account with this email has logged in
+    /// before. By default, the store cannot do this.
+    fn login(&mut self, login: Login) -> impl Future<Output = Result<Option<String>, Failure>> + Send {
+        let what = format!("this store cannot record a login of {}", login.email);
+        std::future::ready(Err(Failure::new(Class::Unsupported, what)))
+    }
+
+    /// Records a login long ago for each of these accounts, in the fastest way. By default, the
+    /// store cannot do this.
+    fn first_logins(&mut self, ids: Vec<String>) -> impl Future<Output = Result<(), Failure>> + Send {
+        let what = format!("this store cannot record logins of {} accounts", ids.len());
+        std::future::ready(Err(Failure::new(Class::Unsupported, what)))
+    }
+
     /// Returns the first accounts whose email begins like this. By default, the store cannot do
     /// this.
     fn search(&mut self, prefix: &str) -> impl Future<Output = Result<Matches, Failure>> + Send {
@@ -86,6 +115,19 @@ pub trait Session: Send + 'static {
         records: Vec<Record>,
         existing: Existing,
     ) -> impl Future<Output = Result<(), Failure>> + Send;
+}
+
+/// A login with the right password.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Login {
+    /// The email of the account.
+    pub email: String,
+    /// The key of the new session.
+    pub session_key: String,
+    /// The value of the new session.
+    pub session_value: Vec<u8>,
+    /// Whether the driver may combine its calls with those of other clients.
+    pub is_gathered: bool,
 }
 
 /// A new payload for an account.

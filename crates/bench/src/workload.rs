@@ -36,6 +36,13 @@ pub enum Workload {
     LoginRecord,
     /// Find accounts by the beginning of their email. Needs a search index of `email`.
     Search,
+    /// Whole logins: read the login record, record the login, store a session. With it, --prepare
+    /// also records a first login of each account, and declares the collection `bench_sessions`.
+    Login,
+    /// Whole logins whose calls the client library may combine into batches.
+    GatheredLogin,
+    /// Reads of login records that the client library may combine into batches.
+    GatheredLoginRecord,
 }
 
 /// The version of an account that has never been updated.
@@ -59,10 +66,13 @@ pub(crate) enum Operation {
     GatheredCreate,
     LoginRecord,
     Search,
+    Login,
+    GatheredLogin,
+    GatheredLoginRecord,
 }
 
 impl Operation {
-    pub(crate) const ALL: [Operation; 12] = [
+    pub(crate) const ALL: [Operation; 15] = [
         Operation::Create,
         Operation::Update,
         Operation::Overwrite,
@@ -75,6 +85,9 @@ impl Operation {
         Operation::GatheredCreate,
         Operation::LoginRecord,
         Operation::Search,
+        Operation::Login,
+        Operation::GatheredLogin,
+        Operation::GatheredLoginRecord,
     ];
 
     pub(crate) fn name(self) -> &'static str {
@@ -91,6 +104,9 @@ impl Operation {
             Operation::GatheredCreate => "gathered_create",
             Operation::LoginRecord => "login_record",
             Operation::Search => "search",
+            Operation::Login => "login",
+            Operation::GatheredLogin => "gathered_login",
+            Operation::GatheredLoginRecord => "gathered_login_record",
         }
     }
 
@@ -105,6 +121,8 @@ impl Operation {
                 | Operation::SignUp
                 | Operation::Import
                 | Operation::GatheredCreate
+                | Operation::Login
+                | Operation::GatheredLogin
         )
     }
 }
@@ -126,6 +144,9 @@ impl Workload {
             Workload::GatheredCreate => "gathered-create",
             Workload::LoginRecord => "login-record",
             Workload::Search => "search",
+            Workload::Login => "login",
+            Workload::GatheredLogin => "gathered-login",
+            Workload::GatheredLoginRecord => "gathered-login-record",
         }
     }
 
@@ -135,6 +156,11 @@ impl Workload {
             self,
             Workload::Create | Workload::SignUpStorm | Workload::Import | Workload::GatheredCreate
         )
+    }
+
+    /// Whether the workload needs accounts that have logged in before.
+    pub fn needs_logins(self) -> bool {
+        matches!(self, Workload::Login | Workload::GatheredLogin)
     }
 
     /// The operations of the workload's clients, including the parts of sign-ups.
@@ -158,6 +184,9 @@ impl Workload {
             Workload::GatheredCreate => &[Operation::GatheredCreate],
             Workload::LoginRecord => &[Operation::LoginRecord],
             Workload::Search => &[Operation::Search],
+            Workload::Login => &[Operation::Login],
+            Workload::GatheredLogin => &[Operation::GatheredLogin],
+            Workload::GatheredLoginRecord => &[Operation::GatheredLoginRecord],
         }
     }
 
@@ -179,6 +208,9 @@ impl Workload {
             Workload::GatheredCreate => Operation::GatheredCreate,
             Workload::LoginRecord => Operation::LoginRecord,
             Workload::Search => Operation::Search,
+            Workload::Login => Operation::Login,
+            Workload::GatheredLogin => Operation::GatheredLogin,
+            Workload::GatheredLoginRecord => Operation::GatheredLoginRecord,
         }
     }
 }

@@ -2,14 +2,14 @@
 
 #![allow(clippy::unwrap_used, reason = "tests may panic")]
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, HashMap, HashSet};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use clap::{Parser, ValueEnum};
 use holdfast_bench::{
-    Change, Class, Existing, Failure, Found, Matches, Measurement, Options, Record, Session, Store, Updated,
-    Workload, prepare, run,
+    Change, Class, Existing, Failure, Found, Login, Matches, Measurement, Options, Record, Session, Store,
+    Updated, Workload, prepare, run,
 };
 
 /// How the store misbehaves.
@@ -39,6 +39,7 @@ struct Memory {
 struct State {
     accounts: HashMap<String, Found>,
     owners: HashMap<String, String>,
+    logged_in: HashSet<String>,
 }
 
 impl Memory {
@@ -151,6 +152,16 @@ impl Session for Memory {
         Ok(self.lookup(email).await?.map(|found| found.id))
     }
 
+    async fn login(&mut self, login: Login) -> Result<Option<String>, Failure> {
+        let id = self.login_record(&login.email).await?;
+        Ok(id.filter(|id| self.state.lock().unwrap().logged_in.contains(id)))
+    }
+
+    async fn first_logins(&mut self, ids: Vec<String>) -> Result<(), Failure> {
+        self.state.lock().unwrap().logged_in.extend(ids);
+        Ok(())
+    }
+
     async fn search(&mut self, prefix: &str) -> Result<Matches, Failure> {
         self.pause().await;
         let state = self.state.lock().unwrap();
@@ -222,6 +233,9 @@ async fn every_workload_runs_without_errors_against_a_correct_store() {
                 Workload::GatheredCreate => &["gathered_create"],
                 Workload::LoginRecord => &["login_record"],
                 Workload::Search => &["search"],
+                Workload::Login => &["login"],
+                Workload::GatheredLogin => &["gathered_login"],
+                Workload::GatheredLoginRecord => &["gathered_login_record"],
             };
             assert_eq!(parts, expected, "{args}");
 

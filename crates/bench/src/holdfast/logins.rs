@@ -1,0 +1,115 @@
+//! Whole logins, with the calls that a login service makes.
+//!
+//! Holdfast does not rewrite an account's rows for a login within a minute of the last one. That
+//! is rare in production, but would be the rule in a benchmark. So an account's first login is
+//! dated long ago, and each further one a minute after the one before.
+
+use std::time::{Duration, UNIX_EPOCH};
+
+use futures::{StreamExt, TryStreamExt};
+use holdfast_client::v1::record_login_request::Used;
+use holdfast_client::{CallOptions, Client, ClientError, v1};
+
+use crate::messages;
+use crate::target::Login;
+
+const SESSIONS: &str = "bench_sessions";
+const SESSION_TTL_S: i64 = 86_400;
+/// A day in 2001, which leaves room for 13 million logins of one account.
+const FIRST_LOGIN: Duration = Duration::from_secs(1_000_000_000);
+const LOGIN_DISTANCE_S: i64 = 60;
+/// Concurrent first logins of one client.
+const CONCURRENT: usize = 32;
+
+/// Adds the collection of sessions to those that the realm has.
+pub(super) async fn declare_sessions(
+    client: &Client,
+    parent: &str,
+    options: &CallOptions,
+) -> Result<(), ClientError> {
+    let request = v1::GetRealmRequest {
+        name: parent.to_owned(),
+        consistency: None,
+    };
+    let mut realm = client
+        .get_realm(request, options)
+        .await?
+        .realm
+        .unwrap_or_default();
+    let collections = &mut realm.config.get_or_insert_default().collections;
+    if collections.contains_key(SESSIONS) {
+        return Ok(());
+    }
+    let sessions = collections.entry(SESSIONS.to_owned()).or_default();
+    sessions.items_max = 100_000_000;
+    sessions.default_ttl.get_or_insert_default().seconds = SESSION_TTL_S;
+    let mut request = v1::UpdateRealmRequest {
+        etag: realm.etag.clone(),
+        realm: Some(realm),
+        ..Default::default()
+    };
+    request.update_mask.get_or_insert_default().paths = vec!["config.collections".to_owned()];
+    client.update_realm(request, options).await.map(drop)
+}
+
+/// An account that has a later login keeps it.
+pub(super) async fn first(
+    client: &Client,
+    parent: &str,
+    ids: Vec<String>,
+    options: &CallOptions,
+) -> Result<(), ClientError> {
+    let calls = futures::stream::iter(ids).map(|id| async move {
+        let request = v1::RecordLoginRequest {
+            time: Some((UNIX_EPOCH + FIRST_LOGIN).into()),
+            ..success(messages::name(parent, &id))
+        };
+        client.record_login(request, options).await.map(drop)
+    });
+    calls.buffer_unordered(CONCURRENT).try_collect().await
+}
+
+/// Returns the account's id, or `None` if it has never logged in.
+pub(super) async fn whole(
+    client: &Client,
+    parent: &str,
+    login: Login,
+    options: &CallOptions,
+) -> Result<Option<String>, ClientError> {
+    let request = messages::login_record(parent, &login.email);
+    let mut record = client.get_login_record(request, options).await?;
+    let Some(mut time) = record.activity.and_then(|activity| activity.last_success?.time) else {
+        return Ok(None);
+    };
+    time.seconds += LOGIN_DISTANCE_S;
+    // Only realistic accounts have a password.
+    let password = record.credentials.pop().map(|password| v1::PasswordUse {
+        credential_id: password.credential_id,
+        etag: password.etag,
+    });
+    let request = v1::RecordLoginRequest {
+        time: Some(time),
+        used: password.map(Used::Password),
+        ..success(record.name.clone())
+    };
+    client.record_login(request, options).await?;
+    let request = v1::PutItemRequest {
+        name: format!(
+            "{}/collections/{SESSIONS}/items/{}",
+            record.name, login.session_key
+        ),
+        value: Some(v1::put_item_request::Value::Data(login.session_value.into())),
+        ..Default::default()
+    };
+    client.put_item(request, options).await?;
+    Ok(record.name.rsplit('/').next().map(str::to_owned))
+}
+
+fn success(name: String) -> v1::RecordLoginRequest {
+    v1::RecordLoginRequest {
+        name,
+        result: v1::LoginResult::Success.into(),
+        method: "password".to_owned(),
+        ..Default::default()
+    }
+}
