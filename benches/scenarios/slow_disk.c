@@ -6,6 +6,7 @@
 #include <dlfcn.h>
 #include <errno.h>
 #include <fcntl.h>
+#include <stdatomic.h>
 #include <stdint.h>
 #include <stdlib.h>
 #include <sys/mman.h>
@@ -14,7 +15,7 @@
 #include <unistd.h>
 
 struct disk {
-    _Atomic uint64_t sync_delay_us, read_delay_us, is_uncached, reads;
+    _Atomic uint64_t sync_delay_us, read_delay_us, is_uncached, reads, reads_per_second, next_turn_ns;
 };
 
 /* Other libraries may read files before this one is set up. */
@@ -37,6 +38,23 @@ static void delay(_Atomic uint64_t *us) {
         while (nanosleep(&left, &left) != 0 && errno == EINTR) {}
         slept += slice;
     }
+}
+
+/* A cloud's disk counts a larger read as several. */
+#define READ_BYTES_MAX (256 * 1024)
+
+/* Reads take turns in the order of their arrival. An idle disk saves no turns for later. */
+static void wait_for_turn(ssize_t bytes) {
+    uint64_t rate = disk->reads_per_second, second = 1000000000;
+    if (!rate || bytes <= 0) return;
+    struct timespec time;
+    clock_gettime(CLOCK_MONOTONIC, &time);
+    uint64_t now = time.tv_sec * second + time.tv_nsec, next = disk->next_turn_ns, turn;
+    uint64_t length = (bytes + READ_BYTES_MAX - 1) / READ_BYTES_MAX * second / rate;
+    do turn = next > now ? next : now;
+    while (!atomic_compare_exchange_weak(&disk->next_turn_ns, &next, turn + length));
+    time = (struct timespec){turn / second, turn % second};
+    while (turn > now && clock_nanosleep(CLOCK_MONOTONIC, TIMER_ABSTIME, &time, NULL) == EINTR) {}
 }
 
 /* Drops a part of a file from the page cache. The kernel drops only whole pages. */
@@ -83,7 +101,9 @@ static int is_read_ahead(int file, off_t offset) {
         if (is_read_ahead(file, offset)) return real(file, buffer, count, offset); \
         disk->reads++; \
         delay(&disk->read_delay_us); \
-        return forget(file, offset, real(file, buffer, count, offset)); \
+        ssize_t bytes = real(file, buffer, count, offset); \
+        wait_for_turn(bytes); \
+        return forget(file, offset, bytes); \
     }
 
 ssize_t readahead(int file, off64_t offset, size_t bytes) {
@@ -93,6 +113,7 @@ ssize_t readahead(int file, off64_t offset, size_t bytes) {
     *last = (struct ahead){file, offset, offset + bytes};
     disk->reads++;
     delay(&disk->read_delay_us);
+    wait_for_turn(bytes);
     return real(file, offset, bytes);
 }
 

@@ -22,8 +22,18 @@ CREATE TABLE identifiers (
 
 CREATE TABLE passwords (
     account_id text PRIMARY KEY,
-    hash       text NOT NULL
-);
+    hash       text NOT NULL,
+    version    integer NOT NULL DEFAULT 1,
+    used       timestamptz
+) WITH (fillfactor = 95); -- room in each page, so that a login need not change the index
+
+CREATE TABLE logins (
+    account_id text PRIMARY KEY,
+    method     text NOT NULL,
+    succeeded  timestamptz,
+    failed     timestamptz,
+    failures   integer NOT NULL DEFAULT 0
+) WITH (fillfactor = 95);
 
 CREATE TABLE requests (
     request_id uuid PRIMARY KEY,

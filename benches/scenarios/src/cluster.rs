@@ -98,6 +98,8 @@ pub(crate) struct Cluster {
     pub(crate) last_seed: u32,
     /// Number of accounts that the step `fill` has created.
     pub(crate) filled: u64,
+    /// Number of accounts that have had their first login.
+    pub(crate) logged_in: u64,
 }
 
 impl Cluster {
@@ -133,6 +135,7 @@ impl Cluster {
             nodes: 0,
             last_seed: 1,
             filled: 0,
+            logged_in: 0,
         };
         cluster.found()?;
         Ok(cluster)
@@ -153,6 +156,7 @@ impl Cluster {
     pub(crate) fn renew(&mut self) -> Result<()> {
         self.end();
         self.filled = 0;
+        self.logged_in = 0;
         self.site.replicas.clear();
         for id in 1..=std::mem::take(&mut self.nodes) {
             fs::remove_dir_all(self.site.node(id).data_dir())?;

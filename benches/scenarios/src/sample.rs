@@ -47,7 +47,14 @@ pub(crate) enum Figure {
     BytesRead,
     /// Positioned reads, cached or not. A store that maps its files into memory makes none.
     FileReads,
+    Switches,
     Seconds,
+    /// How many operations the percentiles rest on.
+    Operations,
+    /// The share of the time in which a node has had the alarm WRITE_STALL.
+    Stalled,
+    /// The most that one node has had at any moment.
+    MemoryPeak,
     /// The mean of the nodes, or the peak of a command, or of any node during a purge.
     Memory,
     /// The mean of the nodes, or what a command has written.
@@ -55,6 +62,11 @@ pub(crate) enum Figure {
     /// The most that one node has had at any moment.
     DiskPeak,
     DiskPerAccount,
+    /// The disk without the next figure.
+    Tables,
+    /// Logs for recovery and replication.
+    Logs,
+    TablesPerAccount,
     IdleCpu,
     LeaderBusy,
     /// This includes what the leader uses at rest.
@@ -90,6 +102,13 @@ impl Figure {
             Figure::BytesRead => "bytes read from the disk per operation",
             Figure::FileReads => "reads of files per operation",
             Figure::Seconds => "seconds",
+            Figure::Switches => "context switches per operation",
+            Figure::Operations => "operations",
+            Figure::Stalled => "WRITE_STALL, % of the time",
+            Figure::MemoryPeak => "most memory, MiB",
+            Figure::Tables => "tables, MiB",
+            Figure::Logs => "logs, MiB",
+            Figure::TablesPerAccount => "tables per account, bytes",
             Figure::Memory => "memory, MiB",
             Figure::Disk => "disk, MiB",
             Figure::DiskPeak => "most disk, MiB",

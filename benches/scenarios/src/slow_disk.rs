@@ -3,8 +3,8 @@
 //! from the page cache, as if the data were far larger than the machine's memory.
 //!
 //! A read is delayed even if the page cache has its bytes. Any number of reads can wait at the same
-//! time. The library cannot delay writes or reads of mapped files. It also misses programs that
-//! call the kernel without the C library, such as etcd.
+//! time, unless their rate is limited. The library cannot delay writes or reads of mapped files. It
+//! also misses programs that call the kernel without the C library, such as etcd.
 
 use std::fs::{self, File, Permissions};
 use std::os::unix::fs::{FileExt, PermissionsExt};
@@ -21,7 +21,8 @@ const SYNC_DELAY_US: u64 = 0;
 const READ_DELAY_US: u64 = 8;
 const IS_UNCACHED: u64 = 16;
 const READS: u64 = 24;
-const SIZE: usize = 32;
+const READS_PER_SECOND: u64 = 32;
+const SIZE: usize = 48;
 
 /// The disks of a cluster's nodes. They start without delays.
 #[derive(Debug, Clone)]
@@ -62,6 +63,12 @@ impl SlowDisk {
         let file = File::options().write(true).open(self.file(node))?;
         file.write_all_at(&sync_us.to_ne_bytes(), SYNC_DELAY_US)?;
         Ok(file.write_all_at(&read_us.to_ne_bytes(), READ_DELAY_US)?)
+    }
+
+    /// Limits the reads of all processes of a node together. 0 ends the limit.
+    pub(crate) fn limit(&self, node: u64, reads_per_second: u64) -> Result<()> {
+        let file = File::options().write(true).open(self.file(node))?;
+        Ok(file.write_all_at(&reads_per_second.to_ne_bytes(), READS_PER_SECOND)?)
     }
 
     /// Keeps the files of a node out of the page cache from now on.
@@ -118,5 +125,16 @@ mod tests {
         output_of(node.stdin(File::open(source_file).unwrap())).unwrap();
         assert!(began.elapsed() >= Duration::from_millis(250));
         assert_eq!(disk.reads(1).unwrap(), 1);
+
+        disk.delay(1, 0, 0).unwrap();
+        disk.limit(1, 10).unwrap();
+        let began = Instant::now();
+        for _ in 0..3 {
+            output_of(&mut node).unwrap();
+        }
+        assert!(
+            began.elapsed() >= Duration::from_millis(200),
+            "processes share the limit"
+        );
     }
 }

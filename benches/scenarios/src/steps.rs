@@ -7,6 +7,7 @@
 pub(crate) mod job;
 
 mod batches;
+mod bulk;
 mod command;
 mod each;
 mod feed;
@@ -16,6 +17,7 @@ mod purge;
 mod replicas;
 mod rest;
 mod short_timeout;
+mod strain;
 mod timed;
 
 use std::fs;
@@ -27,6 +29,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, ensure};
 use serde::Deserialize;
 
+use self::bulk::Bulk;
 use self::command::Call;
 use self::feed::Consumers;
 use self::load::Load;
@@ -48,6 +51,12 @@ pub(crate) enum Step {
     Fill { row: Option<String>, share: Option<f64> },
     /// Puts items into accounts that `fill` has created.
     FillItems { row: Option<String>, items: Items },
+    /// Records a first login of all accounts, or of this share. Whole logins then use only these.
+    FirstLogins { row: Option<String>, share: Option<f64> },
+    /// Measures bulk work of Holdfast and a load, each alone and beside the other.
+    Bulk(Box<Bulk>),
+    /// Enlarges the cache of another store by the memory that Holdfast has taken more in this row.
+    MatchMemory { of: String },
     /// Puts the store under load.
     Load(Box<Load>),
     /// Lets the store flush and finish its background work. Measures its idle CPU time.
@@ -83,6 +92,9 @@ pub(crate) enum Step {
         sync_us: u64,
         #[serde(default)]
         read_us: u64,
+        /// 0 means no limit.
+        #[serde(default)]
+        reads_per_second: u64,
     },
     /// Keeps the files of all nodes out of the page cache from now on.
     Uncache {},
@@ -163,7 +175,9 @@ impl Step {
     /// The rows that this step reports, without those of the steps in it.
     pub(crate) fn rows(&self) -> Vec<String> {
         match self {
+            Step::Bulk(bulk) => bulk.rows().into(),
             Step::Fill { row, .. }
+            | Step::FirstLogins { row, .. }
             | Step::FillItems { row, .. }
             | Step::Settle { row }
             | Step::Replica { row, .. }
@@ -190,7 +204,16 @@ impl Step {
                 ensure!(earlier_rows.contains(row), "no earlier step has the row `{row}`");
             }
         }
+        if let Step::MatchMemory { of } = self {
+            ensure!(earlier_rows.contains(of), "no earlier step has the row `{of}`");
+        }
+        if let Step::Bulk(bulk) = self {
+            bulk.check()?;
+        }
         if let Step::Fill {
+            share: Some(share), ..
+        }
+        | Step::FirstLogins {
             share: Some(share), ..
         } = self
         {
@@ -230,6 +253,7 @@ impl Step {
             let needs_holdfast = matches!(
                 step,
                 Step::Copy { .. }
+                    | Step::Bulk(_)
                     | Step::Join {}
                     | Step::ShortenLog {}
                     | Step::LeaderSize { .. }
@@ -294,6 +318,9 @@ impl<'a> Turn<'a> {
         match step {
             Step::Fill { row, share } => self.fill(row.as_deref(), share.unwrap_or(1.0))?,
             Step::FillItems { row, items } => self.fill_items(row.as_deref(), *items)?,
+            Step::FirstLogins { row, share } => self.first_logins(row.as_deref(), share.unwrap_or(1.0))?,
+            Step::Bulk(bulk) => self.bulk(bulk)?,
+            Step::MatchMemory { of } => self.match_memory(of)?,
             Step::Purge { row } => self.purge(row)?,
             Step::Load(load) => self.load(load)?,
             Step::Settle { row } => self.settle(row.as_deref())?,
@@ -303,12 +330,7 @@ impl<'a> Turn<'a> {
             Step::Copy { row } => self.copy(row)?,
             Step::Repeat { times, steps } => (0..*times).try_for_each(|_| self.take_all(steps))?,
             Step::Pause { ms } => sleep(Duration::from_millis(*ms)),
-            Step::Wait { until } => {
-                let began = self
-                    .load_began
-                    .context("`wait` belongs in the `during` of a load")?;
-                sleep(self.part.length().mul_f64(*until).saturating_sub(began.elapsed()));
-            }
+            Step::Wait { until } => self.wait(*until)?,
             Step::Kill { nodes } => {
                 for id in self.cluster.ids(*nodes)? {
                     self.cluster.kill(id)?;
@@ -325,9 +347,11 @@ impl<'a> Turn<'a> {
                 nodes,
                 sync_us,
                 read_us,
+                reads_per_second,
             } => {
                 for id in self.cluster.ids(*nodes)? {
                     self.slow_disk()?.delay(id, *sync_us, *read_us)?;
+                    self.slow_disk()?.limit(id, *reads_per_second)?;
                 }
             }
             Step::Uncache {} => {
@@ -351,6 +375,14 @@ impl<'a> Turn<'a> {
             Step::Forget { row } => self.forget(row)?,
             Step::Consume { row, consumers } => self.consume(row, *consumers)?,
         }
+        Ok(())
+    }
+
+    fn wait(&self, until: f64) -> Result<()> {
+        let began = self
+            .load_began
+            .context("`wait` belongs in the `during` of a load")?;
+        sleep(self.part.length().mul_f64(until).saturating_sub(began.elapsed()));
         Ok(())
     }
 

@@ -87,6 +87,17 @@ pub(crate) trait System: Debug + Sync {
         Ok(())
     }
 
+    /// How much of a node's directory is logs for recovery and replication, which do not grow with
+    /// the data. `None` if that is not known.
+    fn log_files_bytes(&self, _node: &LocalNode) -> Result<Option<u64>> {
+        Ok(None)
+    }
+
+    /// Sets the size of a node's cache for its next start.
+    fn resize_cache(&self, _node: &LocalNode, _mib: u64) -> Result<()> {
+        bail!("its cache cannot be resized")
+    }
+
     /// The signal that ends a node at once, if SIGKILL would leave some of its processes running.
     fn crash_signal(&self) -> Option<&'static str> {
         None

@@ -123,9 +123,12 @@ fn values(samples: &[&Sample]) -> Vec<f64> {
 }
 
 fn cell(samples: &[&Sample]) -> String {
-    let are_counts = samples
-        .iter()
-        .all(|sample| matches!(sample.figure, Figure::Errors | Figure::Elections));
+    let are_counts = samples.iter().all(|sample| {
+        matches!(
+            sample.figure,
+            Figure::Errors | Figure::Elections | Figure::Operations
+        )
+    });
     summary(values(samples), if are_counts { whole } else { number })
 }
 

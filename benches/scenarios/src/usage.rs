@@ -30,6 +30,10 @@ pub(crate) struct Used {
     pub(crate) read_bytes: u64,
     /// Positioned reads of files. Only a [`SlowDisk`] counts them.
     pub(crate) file_reads: Option<u64>,
+    /// Context switches. Only loads count them.
+    pub(crate) switches: Option<u64>,
+    /// The mean memory of the nodes at the end of a load, while its connections are open.
+    pub(crate) memory_bytes: Option<u64>,
 }
 
 /// Reads what some nodes have used.
@@ -50,6 +54,39 @@ impl Meter {
             })
         };
         self.pids.iter().map(of_node).collect()
+    }
+
+    /// The mean memory of the nodes.
+    pub(crate) fn memory_bytes(&self) -> io::Result<u64> {
+        let each = self.pids.iter().map(|(_, pid)| memory_bytes(*pid));
+        Ok(each.sum::<io::Result<u64>>()? / self.pids.len().max(1) as u64)
+    }
+
+    pub(crate) fn switches(&self) -> io::Result<Switches> {
+        let roots: Vec<u32> = self.pids.iter().map(|(_, pid)| *pid).collect();
+        // Processes and threads may end at any time.
+        let threads_of = |pid| fs::read_dir(format!("/proc/{pid}/task")).ok();
+        let threads = families(&roots)?.into_iter().filter_map(threads_of).flatten();
+        let counts = threads.filter_map(|thread| {
+            let status = fs::read_to_string(thread.ok()?.path().join("status")).ok()?;
+            let value = |name| value_of(&status, name);
+            let count = value("voluntary_ctxt_switches:")? + value("nonvoluntary_ctxt_switches:")?;
+            Some((value("Pid:")?, count))
+        });
+        Ok(Switches(counts.collect()))
+    }
+}
+
+/// The context switches of each thread. The count of a thread ends with it, so a sum could fall.
+pub(crate) struct Switches(BTreeMap<u64, u64>);
+
+impl Switches {
+    pub(crate) fn since(&self, first: &Switches) -> u64 {
+        let before = |thread| first.0.get(thread).copied().unwrap_or(0);
+        self.0
+            .iter()
+            .map(|(thread, count)| count.saturating_sub(before(thread)))
+            .sum()
     }
 }
 
@@ -112,6 +149,11 @@ pub(crate) fn peak_memory_bytes(pid: u32) -> Option<u64> {
     Some(1024 * value_of(&fs::read_to_string(format!("/proc/{pid}/status")).ok()?, "VmHWM:")?)
 }
 
+/// Lets [`peak_memory_bytes`] begin again at what the process has now.
+pub(crate) fn reset_peak_memory(pid: u32) -> io::Result<()> {
+    fs::write(format!("/proc/{pid}/clear_refs"), "5")
+}
+
 /// These processes and all their descendants.
 fn families(roots: &[u32]) -> io::Result<Vec<u32>> {
     let mut children: BTreeMap<u32, Vec<u32>> = BTreeMap::new();
@@ -169,6 +211,11 @@ fn value_of(text: &str, name: &str) -> Option<u64> {
 
 /// The bytes that a file, or a folder with all its files, takes on the disk.
 pub(crate) fn allocated(path: &Path) -> io::Result<u64> {
+    allocated_where(path, |_| true)
+}
+
+/// Like [`allocated`], but only for the files that `counts` accepts.
+pub(crate) fn allocated_where(path: &Path, counts: fn(&Path) -> bool) -> io::Result<u64> {
     use std::os::unix::fs::MetadataExt;
     let meta = match fs::symlink_metadata(path) {
         Ok(meta) => meta,
@@ -176,10 +223,10 @@ pub(crate) fn allocated(path: &Path) -> io::Result<u64> {
         Err(why) if why.kind() == io::ErrorKind::NotFound => return Ok(0),
         Err(why) => return Err(why),
     };
-    let mut bytes = meta.blocks() * 512;
+    let mut bytes = if counts(path) { meta.blocks() * 512 } else { 0 };
     if meta.is_dir() {
         for entry in fs::read_dir(path)? {
-            bytes += allocated(&entry?.path())?;
+            bytes += allocated_where(&entry?.path(), counts)?;
         }
     }
     Ok(bytes)

@@ -87,6 +87,16 @@ pub(super) fn again_and_again(site: Site, words: String) -> Task<u64> {
     })
 }
 
+/// Runs a command that in practice runs on another machine.
+pub(super) fn remotely(site: Site, words: &'static str) -> Result<()> {
+    let task = Task::start(move |signals| {
+        as_if_remote()?;
+        signals.begin();
+        run(&site, words, &|| false).map(drop)
+    });
+    task.finish()
+}
+
 /// Runs a command to its end. It is killed as soon as `must_stop` returns `true`.
 fn run(site: &Site, words: &str, must_stop: &dyn Fn() -> bool) -> Result<Ended> {
     // A pipe would block the command once it is full.

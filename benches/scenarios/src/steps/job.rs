@@ -2,10 +2,11 @@
 //! used at the start and at the end of the measurement.
 
 use std::cell::Cell;
+use std::sync::mpsc::Sender;
 use std::time::Duration;
 
 use anyhow::{Result, ensure};
-use holdfast_bench::{Measurement, Options, Progress, Stage, Store};
+use holdfast_bench::{Ended, Measurement, Options, Progress, Stage, Store};
 
 use super::opened::Opened;
 use super::short_timeout::ShortTimeout;
@@ -14,7 +15,8 @@ use crate::regions::Region;
 use crate::task::{Signals, block_on};
 use crate::usage::{Meter, Used};
 
-/// A load, or the creation of accounts if the options have no workload.
+/// A load, or the creation of accounts if the options have no workload. With `prepare`, the job
+/// records the first logins of that many accounts instead.
 pub(crate) struct Job<'a> {
     pub(super) options: Options,
     /// Number of accounts that need not be created.
@@ -31,6 +33,8 @@ pub(crate) struct Job<'a> {
     pub(crate) region: Option<Region>,
     /// How old the state may be that reads see.
     pub(crate) staleness: Option<Duration>,
+    /// Where each operation is reported.
+    pub(super) trace: Option<Sender<Ended>>,
     pub(super) meter: Meter,
     pub(super) signals: &'a Signals,
 }
@@ -81,11 +85,14 @@ impl Job<'_> {
         // Reading takes milliseconds, so it runs on another thread and does not delay the clients.
         let read = || {
             let meter = self.meter.clone();
-            tokio::task::spawn_blocking(move || meter.read())
+            tokio::task::spawn_blocking(move || anyhow::Ok((meter.read()?, meter.switches()?)))
         };
         let Some(plan) = self.options.plan() else {
             let numbers = self.existing..self.options.accounts.unwrap_or(0);
-            let prepared = holdfast_bench::prepare(store, &self.options, numbers, |_| {}).await?;
+            let prepared = match self.options.prepare {
+                Some(count) => holdfast_bench::prepare_logins(store, &self.options, 0..count, |_| {}).await?,
+                None => holdfast_bench::prepare(store, &self.options, numbers, |_| {}).await?,
+            };
             let took = Duration::from_secs_f64(prepared.seconds);
             return Ok(Done::Filled { took });
         };
@@ -102,14 +109,20 @@ impl Job<'_> {
                 last = Some(read());
             }
         };
+        let run = holdfast_bench::run_traced(store, &plan, watch, self.trace.clone());
         let measurement = tokio::select! {
-            measurement = holdfast_bench::run(store, &plan, watch) => Box::new(measurement?),
+            measurement = run => Box::new(measurement?),
             () = self.signals.stopped() => return Ok(Done::Stopped { errors: errors.get() }),
         };
         let (Some(first), Some(last)) = (first, last) else {
             anyhow::bail!("the load generator has not reported its start and its end");
         };
-        let used = Used::between(&first.await??, &last.await??);
+        let ((first, first_switches), (last, switches)) = (first.await??, last.await??);
+        let used = Used {
+            switches: Some(switches.since(&first_switches)),
+            memory_bytes: Some(self.meter.memory_bytes()?),
+            ..Used::between(&first, &last)
+        };
         Ok(Done::Measured { measurement, used })
     }
 }

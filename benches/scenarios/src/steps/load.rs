@@ -1,9 +1,10 @@
-//! The steps `fill`, `fill-items` and `load`, and the figures that they report.
+//! The steps `fill`, `fill-items`, `first-logins` and `load`, and the figures that they report.
 
+use std::sync::mpsc::Sender;
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, bail, ensure};
-use holdfast_bench::{Distribution, Measurement, Options, Workload};
+use holdfast_bench::{Distribution, Ended, Measurement, Options, Workload};
 use serde::Deserialize;
 
 use super::job::{Done, Job};
@@ -12,7 +13,7 @@ use crate::cluster::Nodes;
 use crate::items::{Items, VALUE_BYTES};
 use crate::regions::Region;
 use crate::run::in_order;
-use crate::sample::Figure;
+use crate::sample::{Figure, mib};
 use crate::stores::System;
 use crate::task::{Signals, Task};
 use crate::usage::Used;
@@ -24,7 +25,7 @@ const ITEM_BATCH: u32 = 100;
 /// Clients of a closed loop, unless the load has another number.
 const CLIENTS: u32 = 64;
 /// Clients of an open loop, enough for all concurrent operations.
-const OPEN_CLIENTS: u32 = 512;
+pub(super) const OPEN_CLIENTS: u32 = 512;
 /// Maximum length of the closed loop that finds the rate of an open loop.
 const SATURATION_MAX: Duration = Duration::from_secs(5);
 /// Length of one run of an endless load. Its memory grows with this.
@@ -40,6 +41,8 @@ pub(crate) struct Load {
     clients: Option<u32>,
     #[serde(default)]
     distribution: Distribution,
+    /// The load lasts only this share of the part's `seconds`.
+    length: Option<f64>,
     /// Use at most this many of the part's accounts.
     accounts: Option<u64>,
     /// Create new accounts for this load. Clients assume that an account has its first version, so
@@ -79,6 +82,11 @@ impl Load {
         ensure!(
             self.share.is_none_or(is_share),
             "`share` must be between 0.01 and 100"
+        );
+        let is_length = |length| (0.01..=1.0).contains(&length) && self.during.is_empty();
+        ensure!(
+            self.length.is_none_or(is_length),
+            "`length` must be between 0.01 and 1, in a load without `during`"
         );
         let has_third = self
             .against
@@ -148,6 +156,16 @@ impl Turn<'_> {
         )
     }
 
+    pub(super) fn first_logins(&mut self, row: Option<&str>, share: f64) -> Result<()> {
+        let accounts = (self.accounts() as f64 * share).ceil() as u64;
+        let options = Options {
+            prepare: Some(accounts),
+            ..self.options(accounts, 1)
+        };
+        self.cluster.logged_in = accounts;
+        self.measure_fill(row, accounts, options, None)
+    }
+
     fn measure_fill(
         &mut self,
         row: Option<&str>,
@@ -157,18 +175,19 @@ impl Turn<'_> {
     ) -> Result<()> {
         let meter = self.cluster.meter()?;
         let first = meter.read()?;
-        let (new, seconds) = (new as f64, self.create(options, items)?.as_secs_f64());
-        let mut figures = vec![(Figure::Seconds, seconds), (Figure::PerSecond, new / seconds)];
+        let (took, mut figures) = self.with_strain(|| self.create(options, items))?;
+        self.wait_until_idle()?;
+        let (new, seconds) = (new as f64, took.as_secs_f64());
+        figures.extend([(Figure::Seconds, seconds), (Figure::PerSecond, new / seconds)]);
         figures.extend(per_operation(Used::between(&first, &meter.read()?), new));
         row.map_or(Ok(()), |row| self.report(row, &figures))
     }
 
-    /// Returns how long that took, without the following wait for the nodes' background work.
-    fn create(&mut self, options: Options, items: Option<Items>) -> Result<Duration> {
+    /// Returns how long that took.
+    pub(super) fn create(&self, options: Options, items: Option<Items>) -> Result<Duration> {
         let Done::Filled { took } = self.start(options, items, None)?.finish()? else {
             bail!("the accounts were not created");
         };
-        self.wait_until_idle()?;
         Ok(took)
     }
 
@@ -259,7 +278,7 @@ impl Turn<'_> {
             seconds: ENDLESS_RUN,
             ..self.prepare(load)?
         };
-        let drive = self.driver(options, load.items, Some(load))?;
+        let drive = self.driver(options, load.items, Some(load), None)?;
         Ok(Task::start(move |signals| {
             let mut all_errors = 0;
             loop {
@@ -274,18 +293,23 @@ impl Turn<'_> {
 
     /// Creates the load's accounts and finds its rate, if it needs that. Returns its options.
     fn prepare(&mut self, load: &Load) -> Result<Options> {
-        let existing = load.items.map_or(self.accounts(), |items| items.count.get());
+        let existing = match load.items {
+            Some(items) => items.count.get(),
+            None => self.accounts_for(load.workload)?,
+        };
         let accounts = existing.min(load.accounts.unwrap_or(u64::MAX));
         let mut options = Options {
             workload: Some(load.workload),
             clients: load.clients.unwrap_or(CLIENTS),
             distribution: load.distribution,
+            seconds: self.part.length().mul_f64(load.length.unwrap_or(1.0)),
             ..self.options(accounts, 1)
         };
         if load.fresh {
             self.cluster.last_seed += 1;
             options.seed = self.cluster.last_seed;
             self.create(self.options(accounts, options.seed), load.items)?;
+            self.wait_until_idle()?;
         }
         if let Some(share) = load.share {
             let closed = Options {
@@ -302,8 +326,20 @@ impl Turn<'_> {
         Ok(options)
     }
 
+    /// Number of accounts that a workload can use.
+    pub(super) fn accounts_for(&self, workload: Workload) -> Result<u64> {
+        if !workload.needs_logins() {
+            return Ok(self.accounts());
+        }
+        ensure!(
+            self.cluster.logged_in > 0,
+            "whole logins need the step `first-logins`"
+        );
+        Ok(self.cluster.logged_in)
+    }
+
     /// The options that all loads share. Without a workload, they create the accounts.
-    fn options(&self, accounts: u64, seed: u32) -> Options {
+    pub(super) fn options(&self, accounts: u64, seed: u32) -> Options {
         Options {
             workload: None,
             clients: CLIENTS,
@@ -322,16 +358,22 @@ impl Turn<'_> {
     }
 
     /// Starts the load generator, and waits until its measurement begins.
-    fn start(&self, options: Options, items: Option<Items>, load: Option<&Load>) -> Result<Task<Done>> {
-        Ok(Task::start(self.driver(options, items, load)?))
+    pub(super) fn start(
+        &self,
+        options: Options,
+        items: Option<Items>,
+        load: Option<&Load>,
+    ) -> Result<Task<Done>> {
+        Ok(Task::start(self.driver(options, items, load, None)?))
     }
 
     /// A function that runs the load generator against this cluster, on any thread.
-    fn driver(
+    pub(super) fn driver(
         &self,
         mut options: Options,
         items: Option<Items>,
         load: Option<&Load>,
+        trace: Option<Sender<Ended>>,
     ) -> Result<impl Fn(&Signals) -> Result<Done> + use<>> {
         let (site, meter) = (self.cluster.site.clone(), self.cluster.meter()?);
         let timeout = load.and_then(|load| load.timeout_ms).map(Duration::from_millis);
@@ -358,6 +400,7 @@ impl Turn<'_> {
                 limit,
                 region,
                 staleness,
+                trace: trace.clone(),
                 meter: meter.clone(),
                 signals,
             };
@@ -367,7 +410,7 @@ impl Turn<'_> {
 }
 
 /// Waits for the end of a load.
-fn measured(task: Task<Done>) -> Result<(Box<Measurement>, Used)> {
+pub(super) fn measured(task: Task<Done>) -> Result<(Box<Measurement>, Used)> {
     match task.finish()? {
         Done::Measured { measurement, used } => Ok((measurement, used)),
         Done::Filled { .. } | Done::Stopped { .. } => bail!("the load was not measured"),
@@ -409,5 +452,10 @@ pub(super) fn per_operation(used: Used, operations: f64) -> Vec<(Figure, f64)> {
         used.file_reads
             .map(|reads| (Figure::FileReads, reads as f64 / operations)),
     );
+    figures.extend(
+        used.switches
+            .map(|count| (Figure::Switches, count as f64 / operations)),
+    );
+    figures.extend(used.memory_bytes.map(|bytes| (Figure::Memory, mib(bytes))));
     figures
 }

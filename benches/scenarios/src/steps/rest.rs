@@ -6,10 +6,11 @@ use std::time::{Duration, Instant};
 use anyhow::Result;
 
 use super::Turn;
-use crate::cluster::Nodes;
+use crate::cluster::{Nodes, START_LIMIT};
 use crate::sample::{Figure, mib};
+use crate::stores::{System, holdfast};
 use crate::task::{POLL, Task};
-use crate::usage::{Used, allocated, memory_bytes};
+use crate::usage::{Used, allocated};
 
 /// Time between two readings. The kernel counts CPU time in steps of 10 ms.
 const WINDOW: Duration = Duration::from_millis(400);
@@ -57,16 +58,52 @@ impl Turn<'_> {
     }
 
     pub(super) fn size(&mut self, row: &str) -> Result<()> {
-        let pids = self.cluster.meter()?.pids;
-        let (mut memory, mut disk) = (0, 0);
-        for (id, pid) in &pids {
-            memory += memory_bytes(*pid)?;
-            disk += allocated(&self.cluster.site.node(*id).data_dir())?;
+        let (meter, site) = (self.cluster.meter()?, &self.cluster.site);
+        let (mut disk, mut logs) = (0, None);
+        for (id, _) in &meter.pids {
+            disk += allocated(&site.node(*id).data_dir())?;
+            if let Some(bytes) = site.system.log_files_bytes(&site.node(*id))? {
+                *logs.get_or_insert(0) += bytes;
+            }
         }
-        let nodes = pids.len().max(1) as u64;
-        let mut figures = vec![(Figure::Memory, mib(memory / nodes))];
+        let nodes = meter.pids.len().max(1) as u64;
+        let mut figures = vec![(Figure::Memory, mib(meter.memory_bytes()?))];
         figures.extend(self.disk_figures(disk / nodes));
+        if let Some(logs) = logs {
+            let tables = disk.saturating_sub(logs) / nodes;
+            figures.extend([
+                (Figure::Tables, mib(tables)),
+                (Figure::Logs, mib(logs / nodes)),
+                (Figure::TablesPerAccount, tables as f64 / self.accounts() as f64),
+            ]);
+        }
         self.report(row, &figures)
+    }
+
+    /// A store's cache never shrinks, even if it has taken more memory than Holdfast.
+    pub(super) fn match_memory(&mut self, row: &str) -> Result<()> {
+        let site = self.cluster.site.clone();
+        let memory_of = |store: &str| {
+            let wanted = (&self.part.name, self.round, store, row, Figure::Memory);
+            let mut samples = self.samples.all().iter();
+            let found =
+                samples.rfind(|one| (&one.part, one.round, one.store, &*one.row, one.figure) == wanted);
+            found.map(|sample| sample.value as u64)
+        };
+        let both = memory_of(holdfast::Holdfast.name()).zip(memory_of(site.system.name()));
+        let Some((wanted, taken)) = both.filter(|(wanted, taken)| wanted > taken) else {
+            return Ok(());
+        };
+        let cache_mib = site.tuning.memory_mib + wanted - taken;
+        eprintln!(
+            "{:>20}  restarts with a cache of {cache_mib} MiB",
+            site.system.name()
+        );
+        for id in self.cluster.ids(Nodes::All)? {
+            site.system.resize_cache(&site.node(id), cache_mib)?;
+            self.cluster.processes.stop(id, "TERM", START_LIMIT)?;
+        }
+        self.cluster.restart()
     }
 
     pub(super) fn disk_figures(&self, bytes: u64) -> [(Figure, f64); 2] {

@@ -16,6 +16,7 @@ use crate::cluster::Site;
 use crate::regions::Region;
 use crate::steps::job::{Done, Job};
 use crate::task::{POLL, as_if_remote, block_on};
+use crate::usage::allocated_where;
 
 /// Time limit for one call, the same as for the other stores.
 pub(crate) const CALL_LIMIT: Duration = Duration::from_secs(10);
@@ -94,6 +95,13 @@ impl System for Holdfast {
 
     fn leader(&self, site: &Site) -> Result<u64> {
         Ok(status_of_leader(site)?.0)
+    }
+
+    /// RocksDB's write-ahead logs, and the blob files, which have the large entries of the Raft
+    /// log. Its small entries count as tables.
+    fn log_files_bytes(&self, node: &LocalNode) -> Result<Option<u64>> {
+        let is_log = |path: &Path| path.extension().is_some_and(|end| end == "log" || end == "blob");
+        Ok(Some(allocated_where(&node.data_dir(), is_log)?))
     }
 
     fn term(&self, site: &Site) -> Result<Option<u64>> {

@@ -21,6 +21,7 @@ use super::{System, output_of};
 use crate::cluster::{START_LIMIT, Site};
 use crate::steps::job::{Done, Job};
 use crate::task::block_on;
+use crate::usage::allocated;
 
 const SERVER: Server = Server {
     program: "postgres",
@@ -138,6 +139,16 @@ impl System for Schema {
         sql(site, PRIMARY, "VACUUM (FREEZE, ANALYZE)")?;
         let mut nodes = site.layout.founder_ids();
         nodes.try_for_each(|node| sql(site, node, "CHECKPOINT").map(drop))
+    }
+
+    fn log_files_bytes(&self, node: &LocalNode) -> Result<Option<u64>> {
+        Ok(Some(allocated(&node.data_dir().join("pg_wal"))?))
+    }
+
+    fn resize_cache(&self, node: &LocalNode, mib: u64) -> Result<()> {
+        let path = node.data_dir().join("postgresql.conf");
+        let text = format!("{}shared_buffers = {mib}MB\n", fs::read_to_string(&path)?);
+        Ok(fs::write(path, text)?)
     }
 
     /// An immediate shutdown. After SIGKILL, the server's other processes would run on for a while.

@@ -24,13 +24,14 @@
 //! without its knowledge.
 
 mod items;
+mod logins;
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use holdfast_bench::{Change, Class, Existing, Failure, Found, Record, Session, Store, Updated};
+use holdfast_bench::{Change, Class, Existing, Failure, Found, Login, Record, Session, Store, Updated};
 use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::{AcquireError, OnceCell, Semaphore, SemaphorePermit};
 use tokio_postgres::error::SqlState;
@@ -116,7 +117,8 @@ const EQUIVALENT: Sql = Sql {
     get: "SELECT id, version, payload, profile FROM accounts WHERE id = $1",
     lookup: "SELECT a.id, a.version, a.payload, a.profile FROM identifiers i JOIN accounts a ON a.id = i.account_id \
              WHERE i.kind = 1 AND i.value = $1",
-    login_record: "SELECT a.id, a.version, p.hash FROM identifiers i JOIN accounts a ON a.id = i.account_id \
+    login_record: "SELECT a.id, a.version, p.hash, p.version, p.used, l.method, l.succeeded, l.failed, l.failures \
+             FROM identifiers i JOIN accounts a ON a.id = i.account_id LEFT JOIN logins l ON l.account_id = a.id \
              LEFT JOIN passwords p ON p.account_id = a.id WHERE i.kind = 1 AND i.value = $1",
     import: import_where!("true"),
     import_absent: import_where!("NOT EXISTS (SELECT FROM accounts a WHERE a.id = item.id)"),
@@ -160,6 +162,8 @@ struct Pool {
     /// One permit per concurrent reader.
     read_permits: Semaphore,
     idle: Mutex<Vec<Arc<Connection>>>,
+    /// All connections, idle or not.
+    open: Mutex<Vec<Arc<Connection>>>,
     /// Number of connections that may still be opened.
     unopened: AtomicUsize,
 }
@@ -224,6 +228,7 @@ struct Connection {
     get: Statement,
     lookup: Statement,
     login_record: Statement,
+    record_login: OnceCell<Statement>,
     imports: OnceCell<(Statement, Statement)>,
     items: OnceCell<(Statement, Statement)>,
 }
@@ -236,6 +241,7 @@ impl Postgres {
                 permits: Semaphore::new(0),
                 read_permits: Semaphore::new(readers.max(1)),
                 idle: Mutex::new(Vec::new()),
+                open: Mutex::new(Vec::new()),
                 unopened: AtomicUsize::new(connections),
             }),
             shared: (0..readers.max(1)).map(|_| OnceCell::new()).collect(),
@@ -280,6 +286,7 @@ impl Postgres {
                 get: client.prepare(sql.get).await?,
                 lookup: client.prepare(sql.lookup).await?,
                 login_record: client.prepare(sql.login_record).await?,
+                record_login: OnceCell::new(),
                 imports: OnceCell::new(),
                 items: OnceCell::new(),
                 client,
@@ -300,6 +307,18 @@ impl Store for Postgres {
         BTreeMap::from([("primary".to_owned(), self.primary.clone())])
     }
 
+    async fn declare_sessions(&self) -> Result<(), Failure> {
+        if self.schema == Schema::Bare {
+            return Err(Failure::new(Class::Unsupported, "this schema has no sessions"));
+        }
+        let tables = include_str!("../../../settings/schema_items.sql");
+        self.open()
+            .await?
+            .batch_execute(tables)
+            .await
+            .map_err(|error| failure(&error))
+    }
+
     async fn session(&self, client: usize) -> Result<PostgresSession, Failure> {
         let take_one = |left: usize| left.checked_sub(1);
         let unopened = &self.pool.unopened;
@@ -308,10 +327,12 @@ impl Store for Postgres {
             .is_ok()
         {
             let connection = self.connection().await?;
+            self.pool.open.lock().push(connection.clone());
             self.pool.lock().push(connection);
             self.pool.permits.add_permits(1);
         }
         Ok(PostgresSession {
+            client,
             schema: self.schema,
             pool: self.pool.clone(),
             shared: self.shared_by(client).await?.clone(),
@@ -320,6 +341,7 @@ impl Store for Postgres {
 }
 
 pub(crate) struct PostgresSession {
+    client: usize,
     schema: Schema,
     pool: Arc<Pool>,
     shared: Arc<Connection>,
@@ -405,13 +427,19 @@ impl Session for PostgresSession {
     }
 
     async fn login_record(&mut self, email: &str) -> Result<Option<String>, Failure> {
-        let borrowed = self.pool.borrow_to_read().await?;
-        let connection = borrowed.get()?;
-        let row = connection
-            .client
-            .query_opt(&connection.login_record, &[&email])
-            .await;
-        Ok(row.map_err(|error| failure(&error))?.map(|row| row.get(0)))
+        Ok(self.read_login(email, false).await?.map(|row| row.get(0)))
+    }
+
+    async fn gathered_login_record(&mut self, email: &str) -> Result<Option<String>, Failure> {
+        Ok(self.read_login(email, true).await?.map(|row| row.get(0)))
+    }
+
+    async fn login(&mut self, login: Login) -> Result<Option<String>, Failure> {
+        self.whole_login(login).await
+    }
+
+    async fn first_logins(&mut self, ids: Vec<String>) -> Result<(), Failure> {
+        self.insert_logins(&ids).await
     }
 
     async fn gathered_get(&mut self, id: &str) -> Result<Option<Found>, Failure> {

@@ -38,7 +38,7 @@ impl Connection {
         }))
     }
 
-    async fn put_items(&self, account: &str, items: Vec<(String, Vec<u8>)>) -> Result<(), Error> {
+    pub(super) async fn put_items(&self, account: &str, items: Vec<(String, Vec<u8>)>) -> Result<(), Error> {
         let (_, put) = self.item_statements().await?;
         for (key, value) in items {
             let values: [&(dyn ToSql + Sync); _] = [&account, &COLLECTION, &key, &value, &Uuid::now_v7()];
