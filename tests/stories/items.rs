@@ -3,6 +3,7 @@
 use std::fs;
 
 use holdfast_client::{CallOptions, v1};
+use holdfast_tests::api::http_call;
 use holdfast_tests::cli::{self, CommandOutput};
 use holdfast_tests::cluster::Cluster;
 use serde_json::{Value, json};
@@ -169,5 +170,122 @@ async fn gathered_items_survive_their_leader_and_only_streams_that_ask_get_their
             changes.iter().map(|change| change.items.len()).sum::<usize>(),
             expected
         );
+    }
+}
+
+/// The commands under a heading of the page about items.
+fn recipe(heading: &str) -> &'static str {
+    let page = include_str!("../../docs/items.md");
+    let (_, section) = page.split_once(&format!("# {heading}\n")).unwrap();
+    section.split("```").nth(1).unwrap().strip_prefix("sh").unwrap()
+}
+
+/// Runs commands in a shell, up to the first that fails. Returns all that they print.
+async fn shell(cluster: &Cluster, script: &str, succeeds: bool) -> String {
+    let holdfast = cli::command(cluster, &[]);
+    let mut shell = std::process::Command::new("bash");
+    shell.args(["-ec", &format!("holdfast() {{ \"$0\" \"$@\"; }}\n{script}")]);
+    shell.arg(holdfast.get_program());
+    shell.envs(
+        holdfast
+            .get_envs()
+            .filter_map(|(name, value)| Some((name, value?))),
+    );
+    let output = cli::finish(shell).await;
+    let printed = output.stdout + &output.stderr;
+    assert_eq!(output.code == Some(0), succeeds, "{script}: {printed}");
+    printed
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_recipes_do_what_their_page_says() {
+    let cluster = Cluster::single().await;
+    let prints = async |script: &str, succeeds, expected: &str| {
+        let printed = shell(&cluster, script, succeeds).await;
+        assert!(printed.contains(expected), "{script}: {printed}");
+    };
+    let transaction = |heading| &recipe(heading)[recipe(heading).find("echo").unwrap()..];
+    shell(&cluster, recipe("Recipes"), true).await;
+
+    prints(recipe("Sessions"), true, "ACTIVE").await;
+    for line in [
+        "item lookup sessions 5e88",
+        "item lookup sessions 9b71",
+        "item update mia sessions 9b71 --json 1",
+    ] {
+        assert_eq!(run(&cluster, line).await.code, Some(3), "{line}");
+    }
+
+    let family = "A family of at most six";
+    prints(recipe(family), true, "mia").await;
+    for (member, expected) in (3..=7).zip(["mia", "mia", "mia", "mia", "at most 6"]) {
+        let join = format!("holdfast account create --id noah\n{}", transaction(family));
+        prints(&join.replace("noah", &format!("m{member}")), member < 7, expected).await;
+    }
+    assert!(
+        !run(&cluster, "account get m7")
+            .await
+            .json()
+            .to_string()
+            .contains("family")
+    );
+    prints(
+        &transaction(family).replace("mia", "m7"),
+        false,
+        "parts[0].writes[0].key",
+    )
+    .await;
+
+    prints(recipe("A transfer"), true, "70, 30").await;
+    prints(transaction("A transfer"), true, "40, 60").await;
+    prints(transaction("A transfer"), true, "10, 90").await;
+    prints(
+        transaction("A transfer"),
+        false,
+        "parts[0].writes[0].increment.minimum",
+    )
+    .await;
+    assert_eq!(
+        run(&cluster, "item get noah credit balance --raw").await.stdout,
+        "90"
+    );
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_import_brings_unique_keys_back_and_reports_those_of_other_accounts() {
+    let cluster = Cluster::single().await;
+    let copying = [
+        "collection set keys --unique-keys true",
+        "account create --id ann",
+        "account create --id bob",
+        "item put ann keys a --json 1",
+        "item put ann keys b --json 2",
+        "export $/accounts.jsonl --restorable",
+        "item export $/items.jsonl",
+        "realm create copy",
+        "import --restore $/accounts.jsonl --realm copy",
+        "item put bob keys b --json 3 --realm copy",
+    ];
+    succeeds(&cluster, &copying).await;
+    let counts = run(&cluster, "item import $/items.jsonl --realm copy")
+        .await
+        .json_with_code(7);
+    assert_eq!(
+        counts,
+        json!({ "imported": 1, "existing": 0, "expired": 0, "rejected": 1 })
+    );
+    assert_eq!(
+        run(&cluster, "item take - keys a --realm copy").await.json()["account_id"],
+        "ann"
+    );
+    for (realm, owner) in [("default", "ann"), ("copy", "bob")] {
+        let request = json!({ "parent": format!("realms/{realm}"), "collection": "keys", "key": "b" });
+        let (_, found) = http_call(
+            &cluster.client_address(1),
+            "ItemService/LookupItem",
+            &request.to_string(),
+        )
+        .await;
+        assert_eq!(found["accountId"], owner);
     }
 }

@@ -326,7 +326,7 @@ impl<'a, V: View> Draft<'a, V> {
     }
 
     /// What the plan writes to this row. `Some(None)`: it deletes the row.
-    fn written(&self, key: &RowKey) -> Option<Option<&Row>> {
+    pub(crate) fn written(&self, key: &RowKey) -> Option<Option<&Row>> {
         let write = self.writes.iter().find(|(written, _)| written == key);
         write.map(|(_, row)| row.as_ref())
     }

@@ -170,6 +170,8 @@ fn complete<V: View>(draft: &mut Draft<'_, V>, effect: Effect) -> Result<Complet
     let mut events = Vec::new();
     if let Some(kind) = kind {
         events = write_accounts(draft, kind, before.as_ref(), &mut after, about)?;
+    } else if items.is_some() {
+        events = write_others(draft)?;
     }
     if let Some((reason, event)) = reason.zip(events.last_mut()) {
         reason.clone_into(&mut event.actor.reason);
@@ -178,7 +180,7 @@ fn complete<V: View>(draft: &mut Draft<'_, V>, effect: Effect) -> Result<Complet
     let revision = after.revision;
     let outcome = match items {
         Some(items) => Outcome::Transacted {
-            account,
+            account: after.id.clone(),
             revision,
             items,
         },
@@ -199,9 +201,20 @@ fn write_accounts<V: View>(
     after: &mut Account,
     about: Option<IdentifierKind>,
 ) -> Result<Vec<ChangeEvent>, Stop<V::Error>> {
-    let account = &draft.request.account;
     // Accounts that lose an identifier come first. So a copy that follows the change log never has
     // two accounts with the same identifier.
+    let mut events = write_others(draft)?;
+    let mut event = write_account(draft, kind, before, after, about)?;
+    if kind.is_of_two() {
+        event.other_account = events.first().map(|other| other.account.clone());
+    }
+    events.push(event);
+    Ok(events)
+}
+
+/// Writes the accounts that change besides the request's, and returns their events.
+fn write_others<V: View>(draft: &mut Draft<'_, V>) -> Result<Vec<ChangeEvent>, Stop<V::Error>> {
+    let account = &draft.request.account;
     let mut events = Vec::new();
     for loser in draft.losers() {
         let Loser {
@@ -213,11 +226,6 @@ fn write_accounts<V: View>(
         event.other_account = kind.is_of_two().then(|| account.clone());
         events.push(event);
     }
-    let mut event = write_account(draft, kind, before, after, about)?;
-    if kind.is_of_two() {
-        event.other_account = events.first().map(|other| other.account.clone());
-    }
-    events.push(event);
     Ok(events)
 }
 
@@ -261,7 +269,11 @@ fn write_account<V: View>(
 
 /// Refuses an account with too many attributes, and a record that has grown beyond its limit. A
 /// record that is too large because the limit was lowered may still shrink.
-fn check_limits(before: Option<&Account>, after: &Account, record_bytes_max: u64) -> Result<(), Refusal> {
+pub(crate) fn check_limits(
+    before: Option<&Account>,
+    after: &Account,
+    record_bytes_max: u64,
+) -> Result<(), Refusal> {
     let exceeded = |what: &str, limit, actual| {
         Err(Refusal::LimitExceeded {
             what: what.into(),

@@ -26,8 +26,8 @@
 //! - At any instant a canonical identifier belongs to at most one account of the realm. The
 //!   [`Claim`] row names that account, and is written in the same plan as the account. The claim of
 //!   a removed identifier is quarantined: for some time only the previous owner can take it back.
-//! - A request changes its own account only, unless it takes an identifier from another one, or
-//!   merges the two. Then both change in the same plan.
+//! - A request changes its own account only, unless it takes an identifier from another one, merges
+//!   the two, or is a transaction with parts. Then all change in the same plan.
 //! - Exactly one identifier of each kind that an account has is primary.
 //! - Every accepted mutation increases the revision by one, except for recorded logins. The
 //!   revision is the etag.
@@ -80,7 +80,10 @@ pub use check::{credential_faults, hash};
 pub use digest::digest;
 pub use evaluate::evaluate;
 pub use event::{ChangeEvent, ChangeKind, ItemChange};
-pub use items::{Found, as_it_was_taken, find_inventory, find_item, is_listed, item_bytes, needs_tidying};
+pub use items::{
+    Found, Keyed, as_it_was_taken, find_inventory, find_item, is_listed, item_bytes, key_claim, key_home,
+    look_up_item, needs_tidying,
+};
 pub use latch::latch_keys;
 pub use lifecycle::{Lifecycle, NewRestriction, RestrictionEnd, RestrictionTerms};
 pub use lookup::{
@@ -91,12 +94,12 @@ pub use merge::{Moved, Remains};
 pub use normalize::canonicalize;
 pub use plan::{Context, EvaluateError, Evaluation, Plan, Right};
 pub use realm::{check_config, is_attribute_name, is_collection_name, renames_claims};
-pub use record::{Claim, ClaimState, DueAction, ImportAction, ItemsDone, Outcome, RequestRecord};
+pub use record::{Claim, ClaimState, DueAction, ImportAction, ItemsDone, Outcome, PartDone, RequestRecord};
 pub use request::{
     ChangeIdentifiers, Expiry, ExportedForm, IdentifierChange, IdentifierOperation, IdentifierRef,
     ImportMode, ImportedCredential, ItemAction, ItemCondition, ItemStep, Login, Lost, NewAccount,
     NewAttribute, NewConsent, NewCredential, NewIdentifier, NewVerification, NewVerificationCode, Operation,
-    Past, Privacy, Redemption, Reinstatement, ReplaceCredential, Request, StepPath, Tidy, Transaction,
+    Part, Past, Privacy, Redemption, Reinstatement, ReplaceCredential, Request, StepPath, Tidy, Transaction,
     Update, Use, UsedCredential,
 };
 pub use retention::{Expired, expired, expired_attributes};

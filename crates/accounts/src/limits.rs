@@ -101,6 +101,8 @@ pub const ITEM_KEY_BYTES_MAX: usize = 512;
 pub const ITEM_VALUE_BYTES_MAX: u32 = 262_144;
 /// The longest lifetime of an item that expires: 3,650 days, in milliseconds.
 pub const ITEM_TTL_MS_MAX: u64 = 3_650 * 86_400_000;
+/// Accounts of a transaction.
+pub const TRANSACTION_PARTS_MAX: usize = 25;
 /// Conditions of a transaction, and its writes.
 pub const TRANSACTION_STEPS_MAX: usize = 100;
 /// The values that a transaction writes, together.

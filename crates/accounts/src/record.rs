@@ -82,7 +82,7 @@ pub enum Outcome {
 }
 
 /// What a transaction did with items.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct ItemsDone {
     /// The revision of the inventory after it, which is the etag of the items that it wrote.
     pub revision: u64,
@@ -91,6 +91,19 @@ pub struct ItemsDone {
     /// The value of the counter that it has added to, or the revision of the item that it has
     /// taken.
     pub number: i64,
+    /// The sums of the increments among its `writes`, in the order of the request.
+    pub counters: Vec<i64>,
+    /// The results of its parts, if it has any.
+    pub parts: Vec<PartDone>,
+}
+
+/// What a transaction did in one of its accounts.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct PartDone {
+    /// The account's revision after the request.
+    pub revision: u64,
+    /// The etag of the items that the part wrote.
+    pub item_revision: u64,
 }
 
 /// What an import did with one of its items.

@@ -15,7 +15,7 @@ use holdfast_types::{
 use crate::{Lifecycle, RestrictionTerms};
 
 pub use identifiers::{IdentifierOperation, NewVerificationCode, Redemption};
-pub use items::{Expiry, ItemAction, ItemCondition, ItemStep, StepPath, Tidy, Transaction};
+pub use items::{Expiry, ItemAction, ItemCondition, ItemStep, Part, StepPath, Tidy, Transaction};
 pub use privacy::{Lost, NewConsent, Privacy, Reinstatement};
 
 /// One mutation of one account.
@@ -30,6 +30,7 @@ pub struct Request {
     /// The caller's idempotency key. `None` only for operations that Holdfast starts by itself.
     pub request_id: Option<RequestId>,
     /// The account: chosen by the caller, or derived from the request ([`AccountId::derive`]).
+    /// A transaction with parts or by key has an id that only places the request's record.
     pub account: AccountId,
     /// What to do with the account.
     pub operation: Operation,

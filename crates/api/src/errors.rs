@@ -160,5 +160,7 @@ pub fn settles(reason: Reason) -> bool {
             | Reason::ItemNotFound
             | Reason::ItemExists
             | Reason::ItemNotACounter
+            | Reason::ItemKeyUnavailable
+            | Reason::CounterOutOfBounds
     )
 }

@@ -1,6 +1,8 @@
 //! Items under an account. Calls go to a follower, which forwards the changes.
 
+mod keys;
 mod lifecycle;
+mod parts;
 
 use std::ops::Bound::Unbounded;
 use std::time::Duration;
@@ -53,6 +55,16 @@ impl Api {
             .await
         {
             Ok(found) => found["item"]["json"].as_str().unwrap().to_owned(),
+            Err(error) => error.reason,
+        }
+    }
+
+    /// `ACCOUNT=VALUE` for a unique key in `COLLECTION/KEY`, or the reason why there is none.
+    pub(crate) async fn look_up(&self, realm: &str, place: &str) -> String {
+        let (collection, key) = place.split_once('/').unwrap();
+        let request = json!({ "parent": realm, "collection": collection, "key": key });
+        match self.call("LookupItem", request).await {
+            Ok(found) => format!("{}={}", found["accountId"], found["item"]["json"]).replace('"', ""),
             Err(error) => error.reason,
         }
     }

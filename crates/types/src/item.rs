@@ -37,6 +37,8 @@ pub struct Collection {
     pub on_merge: OnMerge,
     /// What an operator has said about [`Self::is_secret`].
     pub secret: Option<bool>,
+    /// Whether a key belongs to at most one account of the realm.
+    pub unique_keys: bool,
 }
 
 impl Collection {
@@ -64,6 +66,7 @@ impl Default for Collection {
             feed: false,
             on_merge: OnMerge::Move,
             secret: None,
+            unique_keys: false,
         }
     }
 }
@@ -154,6 +157,8 @@ pub struct Item {
     pub origin: Option<AccountId>,
     /// The caller whose share it counts against.
     pub payer: Option<String>,
+    /// Whether it was written with a claim on its key, as in a collection with unique keys.
+    pub is_claimed: bool,
 }
 
 impl Item {
@@ -221,6 +226,8 @@ impl Inventory {
 pub struct Tally {
     /// Those above the floor. Some may have expired.
     pub items: u64,
+    /// Those of [`Self::items`] that were written with a claim.
+    pub claimed: u64,
     /// Those up to the floor, which wait to be removed.
     pub deleted: u64,
     /// The revision of the inventory at which the collection was last deleted.

@@ -60,7 +60,8 @@ pub enum Refusal {
     /// Two accounts cannot be merged, or their merge cannot be undone.
     MergeForbidden(MergeObstacle),
     /// The request has an etag that the account or the credential does not have yet. Unlike a stale
-    /// one, it could match later, so this result must be recorded.
+    /// one, it could match later, so this result must be recorded. A part of a transaction has it
+    /// for a stale etag, too.
     EtagAhead {
         /// The revision that the account or the credential had.
         current: u64,
@@ -75,12 +76,19 @@ pub enum Refusal {
     /// The change would exceed a limit of the record.
     LimitExceeded {
         /// The limit: `identifiers`, `attributes`, `labels`, `record_bytes`, `restrictions`,
-        /// `legal_holds`, `credentials`, `merges` or `items`.
+        /// `legal_holds`, `credentials`, `merges`, `items`, `held_bytes` or `rewritten_bytes`.
         what: String,
         /// The maximum.
         limit: u64,
         /// The value after the change.
         actual: u64,
+    },
+    /// One part of a transaction across accounts is refused, and so all of it.
+    InPart {
+        /// The position of the part in the request, from 0.
+        part: u32,
+        /// The reason, which is not of this kind.
+        refusal: Box<Refusal>,
     },
 }
 
@@ -95,6 +103,12 @@ pub enum ItemObstacle {
     Revision(u64),
     /// It is no whole number, or the sum is too large.
     NoCounter,
+    /// Another account has its key, in a collection with unique keys.
+    KeyUnavailable,
+    /// The sum is less than the request allows.
+    BelowMinimum,
+    /// The sum is greater than the request allows.
+    AboveMaximum,
 }
 
 /// Why a merge, or the undoing of one, is refused. *Source* is the account that is merged into the

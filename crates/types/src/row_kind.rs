@@ -117,7 +117,8 @@ row_kinds! {
     Inventory: Activity, Suffix(b'c'), Account, Plain, Personal;
     /// An item. The account's key, suffix, collection, `/`, the item's key.
     Item: Activity, Suffix(b'i'), Account, Personal, Secret;
-    /// The owner of an identifier or a passkey. Placement, slot, realm, namespace, key id, HMAC.
+    /// The owner of an identifier, a passkey or a unique key. Placement, slot, realm, namespace,
+    /// key id, HMAC.
     Claim: Claim, Any, Account, Plain, Personal;
     /// The outcome of a request. Bucket, request id, realm, the caller's hash.
     Request: Request, Any, Account, Plain, Plain;

@@ -187,6 +187,7 @@ impl Problem {
                 lifecycle::refused(refusal)
             }
             Refusal::Item { index, obstacle } => items::refused(*obstacle, *index, operation),
+            Refusal::InPart { part, refusal } => items::in_part(*part, refusal, operation),
             Refusal::MergeForbidden(obstacle) => lifecycle::merge_forbidden(*obstacle),
             Refusal::LimitExceeded { what, limit, actual } => {
                 let description =
@@ -386,6 +387,7 @@ fn code_of(reason: Reason) -> Code {
         | Reason::MemberExists
         | Reason::CredentialExists
         | Reason::ItemExists
+        | Reason::ItemKeyUnavailable
         | Reason::RealmExists => Code::AlreadyExists,
         Reason::StateForbids
         | Reason::MembershipChangeInProgress
@@ -403,6 +405,7 @@ fn code_of(reason: Reason) -> Code {
         | Reason::IndexNotReady
         | Reason::CertificateInUse
         | Reason::ItemNotACounter
+        | Reason::CounterOutOfBounds
         | Reason::RootKeyMissing
         | Reason::SecretsNotLost
         | Reason::OperatorNeeded => Code::FailedPrecondition,
@@ -524,7 +527,9 @@ fn missing_in_changes(operation: &Operation, index: u32) -> (Option<IdentifierKi
 fn limited_field(what: &str, operation: &Operation) -> String {
     match (operation, what) {
         (Operation::ChangeIdentifiers(_), _) => "changes".to_owned(),
-        (Operation::Transact(transaction), "items" | "held_bytes") => items::limited_field(transaction),
+        (Operation::Transact(transaction), "items" | "held_bytes" | "rewritten_bytes") => {
+            items::limited_field(transaction)
+        }
         (Operation::Transact(_), "identifiers") => "identifier_changes".to_owned(),
         (Operation::Update(_) | Operation::Transact(_), "attributes") => "set_attributes".to_owned(),
         (Operation::AddCredential { .. }, _) => "credential".to_owned(),

@@ -24,11 +24,24 @@ impl<'a> Check<'a> {
         for step in &transaction.steps {
             let name = &step.place.collection;
             match self.ctx.realm.config.collections.get(name) {
+                Some(collection) if transaction.by_key && !collection.unique_keys => {
+                    let why = format_args!(
+                        "must name the account, because the collection \"{name}\" has no unique keys"
+                    );
+                    self.require(false, "name", why);
+                }
                 Some(collection) => self.step(step, collection),
                 None => {
                     let why = format_args!("the realm has not declared the collection \"{name}\"");
                     self.require(false, step.path.field("collection"), why);
                 }
+            }
+        }
+        for (at, part) in transaction.parts.iter().enumerate() {
+            let first = self.violations.len();
+            self.transaction(&part.transaction);
+            for violation in &mut self.violations[first..] {
+                violation.field.insert_str(0, &format!("parts[{at}]."));
             }
         }
         changes
@@ -42,21 +55,26 @@ impl<'a> Check<'a> {
                 restored,
             } => {
                 let limit = restored.map_or(collection.value_bytes_max, |_| ITEM_VALUE_BYTES_MAX);
-                let (bytes, limit) = (value.as_bytes().len(), limit as usize);
-                if bytes > limit {
-                    let field = if matches!(value, ItemValue::Json(_)) {
-                        "json"
-                    } else {
-                        "data"
-                    };
-                    self.at_most(step.path.field(field), bytes, limit, "bytes in this collection");
-                }
+                self.item_value(step, value, limit);
                 self.expiry(step.path, *expiry);
                 let is_past = restored.is_none_or(|time| time <= self.ctx.now.plus(CLOCK_SKEW_MS_MAX));
                 self.require(is_past, "restored_update_time", "is in the future");
             }
+            ItemAction::Update { value, expiry } => {
+                if let Some(value) = value {
+                    self.item_value(step, value, collection.value_bytes_max);
+                }
+                self.expiry(step.path, *expiry);
+            }
             ItemAction::Add { expiry, .. } => self.expiry(step.path, *expiry),
             ItemAction::Keep | ItemAction::Delete | ItemAction::Take | ItemAction::Clear => {}
+        }
+    }
+
+    fn item_value(&mut self, step: &ItemStep, value: &ItemValue, limit: u32) {
+        let (bytes, limit) = (value.as_bytes().len(), limit as usize);
+        if bytes > limit {
+            self.at_most(step.value_field(), bytes, limit, "bytes in this collection");
         }
     }
 

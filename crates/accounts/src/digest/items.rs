@@ -14,6 +14,14 @@ impl Hash {
             hash.list(&change.changes, Self::change);
         });
         self.list(&transaction.steps, Self::step);
+        // Only if they are used, so that the digests of release 0.3.0 stay the same.
+        if transaction.by_key || !transaction.parts.is_empty() {
+            self.flag(transaction.by_key);
+            self.list(&transaction.parts, |hash, part| {
+                hash.text(part.account.as_str());
+                hash.transaction(&part.transaction);
+            });
+        }
     }
 
     fn step(&mut self, step: &ItemStep) {
@@ -36,20 +44,38 @@ impl Hash {
                 restored,
             } => {
                 self.tag(2);
-                self.flag(matches!(value, ItemValue::Json(_)));
-                self.bytes(value.as_bytes());
+                self.item_value(value);
                 self.expiry(*expiry);
                 self.option(*restored, |hash, time| hash.number(time.0));
             }
             ItemAction::Delete => self.tag(3),
             ItemAction::Take => self.tag(4),
-            ItemAction::Add { delta, expiry } => {
+            ItemAction::Add {
+                delta,
+                bounds,
+                expiry,
+            } => {
+                if let Some(bounds) = bounds {
+                    self.tag(7);
+                    self.number(bounds.start().cast_unsigned());
+                    self.number(bounds.end().cast_unsigned());
+                }
                 self.tag(5);
                 self.number(delta.cast_unsigned());
                 self.expiry(*expiry);
             }
+            ItemAction::Update { value, expiry } => {
+                self.tag(8);
+                self.option(value.as_ref(), Self::item_value);
+                self.expiry(*expiry);
+            }
             ItemAction::Clear => self.tag(6),
         }
+    }
+
+    fn item_value(&mut self, value: &ItemValue) {
+        self.flag(matches!(value, ItemValue::Json(_)));
+        self.bytes(value.as_bytes());
     }
 
     fn expiry(&mut self, expiry: Expiry) {

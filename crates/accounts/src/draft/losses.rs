@@ -5,6 +5,8 @@
 //! Such an account changes in the same plan as the request's account. It gets its own revision and
 //! its own entry in the change log. It may be waiting for its purge: if the deletion is undone, the
 //! account comes back without these identifiers.
+//!
+//! The parts of a transaction change their accounts in the same way, and take nothing.
 
 use std::collections::BTreeSet;
 

@@ -159,6 +159,10 @@ impl<V: View> Draft<'_, V> {
 
     /// Adds an item of Holdfast's own, whose key was never used before.
     pub(crate) fn add_internal_item(&mut self, account: &AccountId, place: &ItemPlace, item: Item) {
+        let item = Item {
+            is_claimed: false,
+            ..item
+        };
         self.write_item(&ItemKey::new(account, place), None, Some(item));
     }
 
@@ -170,6 +174,7 @@ impl<V: View> Draft<'_, V> {
     ) -> Result<Option<Item>, Stop<V::Error>> {
         let old = self.item_row(key)?;
         if old.is_some() || new.is_some() {
+            self.settle_claim(key, old.as_ref(), new.as_ref())?;
             self.write_item(key, old.as_ref(), new);
         }
         Ok(old)
@@ -181,12 +186,16 @@ impl<V: View> Draft<'_, V> {
         let tally = inventory.collections.entry(place.collection.clone()).or_default();
         match old {
             Some(old) if old.revision <= tally.floor => tally.deleted = tally.deleted.saturating_sub(1),
-            Some(_) => tally.items = tally.items.saturating_sub(1),
+            Some(old) => {
+                tally.items = tally.items.saturating_sub(1);
+                tally.claimed = tally.claimed.saturating_sub(old.is_claimed.into());
+            }
             None => {}
         }
         if let Some(new) = &mut new {
             new.revision = inventory.revision;
             tally.items += 1;
+            tally.claimed += u64::from(new.is_claimed);
         }
         if let Some(time) = new.as_ref().and_then(|new| new.expire_time) {
             self.want_pass(account, time);
@@ -219,6 +228,7 @@ impl<V: View> Draft<'_, V> {
         for (name, tally) in &mut inventory.collections {
             if has_items(name, tally) {
                 tally.deleted += std::mem::take(&mut tally.items);
+                tally.claimed = 0;
                 tally.floor = inventory.revision;
             }
         }
@@ -329,7 +339,7 @@ impl<V: View> Draft<'_, V> {
         (!changes.is_empty()).then(|| ChangeEvent {
             kind: ChangeKind::ItemsChanged,
             account: id,
-            revision: account.map_or(0, |account| account.revision),
+            revision: self.revision_after(account),
             fields,
             identifier_kinds: Vec::new(),
             actor: self.request.actor.clone(),
@@ -338,6 +348,16 @@ impl<V: View> Draft<'_, V> {
             previous,
             other_account: None,
             items: changes,
+        })
+    }
+
+    /// The revision of an account once the plan has changed it.
+    fn revision_after(&self, account: Option<&Account>) -> u64 {
+        account.map_or(0, |account| {
+            match self.written(&RowKey::Account(account.id.clone())) {
+                Some(Some(Row::Account(after))) => after.revision,
+                _ => account.revision,
+            }
         })
     }
 }

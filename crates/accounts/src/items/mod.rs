@@ -9,9 +9,10 @@
 //! The same pass moves items after a merge, and back after its undoing. Requests about the items of
 //! both accounts wait until it has ended, so no reader sees half of a move.
 //!
-//! Every write of an item goes through `ledger`. It keeps the counts, the copies for legal holds
-//! and the events, so no operation can forget them.
+//! Every write of an item goes through `ledger`. It keeps the counts, the copies for legal holds,
+//! the claims on unique keys and the events, so no operation can forget them.
 
+mod keys;
 mod ledger;
 mod lifecycle;
 
@@ -21,6 +22,7 @@ use holdfast_types::{
     Refusal,
 };
 
+pub use self::keys::{Keyed, key_claim, key_home, look_up_item};
 pub(crate) use self::ledger::{Ledger, earliest};
 pub(crate) use self::lifecycle::{after_change, end_merge, merge, undo_merge};
 use crate::lookup::stored_id;
@@ -129,7 +131,7 @@ fn on_merge(config: &RealmConfig, collection: &str) -> OnMerge {
 }
 
 /// The item that a request has taken, from the copy that is kept for its retries.
-pub fn as_it_was_taken(copy: Item, done: ItemsDone) -> Item {
+pub fn as_it_was_taken(copy: Item, done: &ItemsDone) -> Item {
     Item {
         revision: done.number.cast_unsigned(),
         expire_time: done.expire_time,

@@ -1,20 +1,32 @@
-//! Transact: checks conditions, then changes items and the account, all or nothing.
+//! Transact: checks conditions, then changes items and accounts, all or nothing.
 //!
 //! A condition that fails is a refusal, and so is recorded. Unlike the etag of an account, it could
 //! hold later: an absent item can be created, and an existing one can expire.
+//!
+//! Each account is a [`Party`], whether the request has one or many. All of them pass a stage
+//! before any enters the next, and their rows are those of one plan.
+
+mod steps;
 
 use holdfast_markers::{planted, reached};
-use holdfast_types::{Account, AccountState, Item, ItemObstacle, ItemPlace, ItemValue, Millis, Refusal};
+use holdfast_types::{
+    Account, AccountId, AccountState, FieldViolation, ItemObstacle, ItemPlace, Refusal, Rejection,
+};
 
+use self::steps::Progress;
 use crate::draft::{Draft, Effect, Stop};
+use crate::evaluate::check_limits;
 use crate::items::require_usable;
 use crate::{
-    ChangeKind, Expiry, ItemAction, ItemCondition, ItemKey, ItemStep, ItemsDone, Right, Transaction, View,
+    ChangeKind, ItemAction, ItemCondition, ItemKey, ItemStep, PartDone, Transaction, View, record_bytes,
 };
 
 /// The most that one transaction may replace or delete under a legal hold. The copies are part of
 /// its log entry, for which all other writes wait.
-const HELD_BYTES_MAX: u64 = 2 * 1024 * 1024;
+const HELD_BYTES_MAX: usize = 2 * 1024 * 1024;
+/// The most that it may write again, for the same reason: values whose expiry changes, and the
+/// records of the accounts that its parts update.
+const REWRITTEN_BYTES_MAX: usize = 1024 * 1024;
 
 pub(crate) fn transact<'a, V: View>(
     draft: &mut Draft<'a, V>,
@@ -22,50 +34,31 @@ pub(crate) fn transact<'a, V: View>(
 ) -> Result<Effect, Stop<V::Error>> {
     let identifiers = draft.check.transaction(transaction);
     draft.check.finish()?;
-    let (id, steps) = (&draft.request.account, &transaction.steps);
-    let keys: Vec<ItemKey> = steps.iter().map(|step| ItemKey::new(id, &step.place)).collect();
+    let (parties, mut progress) = (parties(draft, transaction)?, Progress::default());
     // Before anything can be refused, so that the rows that need files are fetched together.
-    for key in keys.iter().filter(|key| !key.place.key.is_empty()) {
-        draft.item_row(key)?;
+    each(&parties, |party| party.read(draft))?;
+    each(&parties, |party| party.check(draft))?;
+    // Deletes come first, so that a unique key can go from one account to another.
+    for deletes in [true, false] {
+        each(&parties, |party| party.act(draft, deletes, &mut progress))?;
     }
-    let standing = draft.open_items(id)?.cloned();
-    require_usable(standing.as_ref().map(Account::state))?;
-    let standing = standing.ok_or(Refusal::AccountNotFound)?;
-    let is_restored = |step: &ItemStep| {
-        matches!(
-            step.action,
-            ItemAction::Put {
-                restored: Some(_),
-                ..
-            }
-        )
-    };
-    if standing.state() == AccountState::PendingDeletion
-        && !steps.iter().any(is_restored)
-        && transaction.adds_data()
-    {
-        super::require_changeable(&standing)?;
-    }
-    draft.require_items_at_rest(id)?;
-    super::check_etag(draft, standing.revision, transaction.etag.as_deref())?;
-    for (index, (step, key)) in (0..).zip(steps.iter().zip(&keys)) {
-        if step.condition != ItemCondition::Any {
-            let item = draft.item(key)?;
-            require(&step.condition, item.as_ref()).map_err(|obstacle| Refusal::Item { index, obstacle })?;
-        }
-    }
-    let mut done = ItemsDone {
-        revision: draft.inventory(id).revision,
-        ..ItemsDone::default()
-    };
-    for (index, (step, key)) in (0..).zip(steps.iter().zip(&keys)) {
-        act(draft, (index, &step.action), key, &mut done)?;
-    }
-    check_held(draft.held_item_bytes())?;
+    super::at_most(HELD_BYTES_MAX, "held_bytes", draft.held_item_bytes() as usize)?;
     // After all steps, so that a transaction may add one item and delete another.
-    for (step, key) in steps.iter().zip(&keys) {
-        check_limits(draft, step, key)?;
+    each(&parties, |party| {
+        Ok(party
+            .steps()
+            .try_for_each(|(_, step, key)| steps::check_limits(draft, step, key))?)
+    })?;
+    if !transaction.parts.is_empty() {
+        reached!("items.transaction-with-parts");
+        each(&parties, |party| party.update(draft, &mut progress))?;
     }
+    super::at_most(
+        REWRITTEN_BYTES_MAX,
+        "rewritten_bytes",
+        progress.rewritten_bytes as usize,
+    )?;
+    progress.done.revision = draft.inventory(&parties[0].id).revision;
     let effect = if transaction.changes_account() {
         let before = super::changeable(draft, None)?;
         let mut after = before.clone();
@@ -79,193 +72,192 @@ pub(crate) fn transact<'a, V: View>(
         }
         Effect::new(kind, Some(before), after)
     } else {
-        Effect::none(standing)
+        Effect::none(parties[0].standing(draft)?.clone())
     };
     Ok(Effect {
-        items: Some(done),
+        items: Some(progress.done),
         ..effect
     })
 }
 
-fn require(condition: &ItemCondition, item: Option<&Item>) -> Result<(), ItemObstacle> {
-    match (condition, item) {
-        (ItemCondition::Absent, Some(_)) => Err(ItemObstacle::Exists),
-        (ItemCondition::Present | ItemCondition::Etag(_), None) => Err(ItemObstacle::Absent),
-        (ItemCondition::Etag(etag), Some(item)) if *etag != item.revision.to_string() => {
-            Err(ItemObstacle::Revision(item.revision))
-        }
-        _ => Ok(()),
+/// The accounts of a transaction, at least one.
+fn parties<'t, V: View>(
+    draft: &mut Draft<'_, V>,
+    transaction: &'t Transaction,
+) -> Result<Vec<Party<'t>>, Stop<V::Error>> {
+    if transaction.parts.is_empty() {
+        let id = match transaction.steps.first().filter(|_| transaction.by_key) {
+            Some(step) => owner(draft, &step.place)?,
+            None => draft.request.account.clone(),
+        };
+        return Ok(vec![Party::new(None, id, transaction)]);
     }
+    let mut parties: Vec<Party<'_>> = Vec::with_capacity(transaction.parts.len());
+    for (at, part) in (0..).zip(&transaction.parts) {
+        // Only the stored ids show that two spellings of a UUID are one account.
+        let id = draft.stored(&part.account)?;
+        if let Some(first) = parties.iter().position(|party| party.id == id) {
+            let why = format!("is the account of parts[{first}]; give each account one part");
+            let violation = FieldViolation::new(format!("parts[{at}].name"), why);
+            return Err(Rejection::Invalid(vec![violation]).into());
+        }
+        parties.push(Party::new(Some(at), id, &part.transaction));
+    }
+    Ok(parties)
 }
 
-fn act<V: View>(
-    draft: &mut Draft<'_, V>,
-    (index, action): (u32, &ItemAction),
-    key: &ItemKey,
-    done: &mut ItemsDone,
-) -> Result<(), Stop<V::Error>> {
-    let refused = |obstacle| Refusal::Item { index, obstacle };
-    match action {
-        ItemAction::Keep => {}
-        ItemAction::Put {
-            value,
-            expiry,
-            restored,
-        } => {
-            done.expire_time = match expiry {
-                Expiry::Default if restored.is_some() => None,
-                _ => expire_time(draft, &key.place, *expiry),
-            };
-            put(draft, key, value.clone(), done.expire_time, *restored)?;
+/// The account in which a lookup finds this unique key.
+fn owner<V: View>(draft: &mut Draft<'_, V>, place: &ItemPlace) -> Result<AccountId, Stop<V::Error>> {
+    if let Some(owner) = draft.key_owner(place)? {
+        draft.require_items_at_rest(&owner)?;
+        if !draft.inventory(&owner).is_set_aside {
+            return Ok(owner);
         }
-        ItemAction::Add { delta, expiry } => {
-            let old = draft.item(key)?;
-            let number = match old.as_ref().map(|old| &old.value) {
-                None => Some(0),
-                Some(ItemValue::Json(text)) => text.trim().parse::<i64>().ok(),
-                Some(ItemValue::Data(_)) => None,
-            };
-            let sum = number.and_then(|number| number.checked_add(*delta));
-            done.number = sum.ok_or(refused(ItemObstacle::NoCounter))?;
-            done.expire_time =
-                old.map_or_else(|| expire_time(draft, &key.place, *expiry), |old| old.expire_time);
-            put(
-                draft,
-                key,
-                ItemValue::Json(done.number.to_string()),
-                done.expire_time,
-                None,
-            )?;
+    }
+    let (index, obstacle) = (0, ItemObstacle::Absent);
+    Err(Refusal::Item { index, obstacle }.into())
+}
+
+/// Takes all parties through a stage. A refusal names its part.
+fn each<E>(
+    parties: &[Party<'_>],
+    mut stage: impl FnMut(&Party<'_>) -> Result<(), Stop<E>>,
+) -> Result<(), Stop<E>> {
+    parties
+        .iter()
+        .try_for_each(|party| match (stage(party), party.part) {
+            (Err(Stop::Refused(refusal)), Some(part)) => {
+                let refusal = Box::new(refusal);
+                Err(Refusal::InPart { part, refusal }.into())
+            }
+            (ended, _) => ended,
+        })
+}
+
+/// One account, and what a transaction does in it.
+struct Party<'t> {
+    /// Its position, if the transaction has parts.
+    part: Option<u32>,
+    /// As it is stored.
+    id: AccountId,
+    transaction: &'t Transaction,
+    /// The item of each step.
+    keys: Vec<ItemKey>,
+}
+
+impl<'t> Party<'t> {
+    fn new(part: Option<u32>, id: AccountId, transaction: &'t Transaction) -> Self {
+        let keys = transaction
+            .steps
+            .iter()
+            .map(|step| ItemKey::new(&id, &step.place))
+            .collect();
+        Party {
+            part,
+            id,
+            transaction,
+            keys,
         }
-        ItemAction::Delete => {
-            if draft.item(key)?.is_some() {
-                draft.set_item(key, None)?;
-                draft.announce(key, true);
+    }
+
+    fn steps(&self) -> impl Iterator<Item = (u32, &ItemStep, &ItemKey)> {
+        let steps = (0..).zip(&self.transaction.steps).zip(&self.keys);
+        steps.map(|((index, step), key)| (index, step, key))
+    }
+
+    fn read<V: View>(&self, draft: &mut Draft<'_, V>) -> Result<(), Stop<V::Error>> {
+        for key in self.keys.iter().filter(|key| !key.place.key.is_empty()) {
+            draft.item_row(key)?;
+        }
+        draft.open_items(&self.id).map(drop)
+    }
+
+    /// The account before the transaction, perhaps without its personal data.
+    fn standing<'d, V: View>(&self, draft: &'d mut Draft<'_, V>) -> Result<&'d Account, Stop<V::Error>> {
+        Ok(draft.open_items(&self.id)?.ok_or(Refusal::AccountNotFound)?)
+    }
+
+    /// Checks the account's state, its etag and the conditions.
+    fn check<V: View>(&self, draft: &mut Draft<'_, V>) -> Result<(), Stop<V::Error>> {
+        let (standing, transaction) = (self.standing(draft)?, self.transaction);
+        require_usable(Some(standing.state()))?;
+        let is_restored = |step: &ItemStep| {
+            matches!(
+                step.action,
+                ItemAction::Put {
+                    restored: Some(_),
+                    ..
+                }
+            )
+        };
+        if standing.state() == AccountState::PendingDeletion
+            && !transaction.steps.iter().any(is_restored)
+            && transaction.adds_data()
+        {
+            super::require_changeable(standing)?;
+        }
+        let current = standing.revision;
+        draft.require_items_at_rest(&self.id)?;
+        match super::check_etag(draft, current, transaction.etag.as_deref()) {
+            // Only a refusal can name its part. Callers get the same error for both.
+            Err(_) if self.part.is_some() => return Err(Refusal::EtagAhead { current }.into()),
+            checked => checked?,
+        }
+        for (index, step, key) in self.steps() {
+            if step.condition != ItemCondition::Any {
+                let item = draft.item(key)?;
+                steps::require(&step.condition, item.as_ref())
+                    .map_err(|obstacle| Refusal::Item { index, obstacle })?;
             }
         }
-        ItemAction::Take => {
-            let item = draft.item(key)?.ok_or(refused(ItemObstacle::Absent))?;
-            (done.expire_time, done.number) = (item.expire_time, item.revision.cast_signed());
-            take(draft, key, item)?;
-        }
-        ItemAction::Clear => {
-            if draft.clear_items(&key.account, |collection| collection == key.place.collection) {
-                reached!("items.collection-deleted");
-                draft.announce(key, true);
+        Ok(())
+    }
+
+    /// Carries out the deletes, or all other steps.
+    fn act<V: View>(
+        &self,
+        draft: &mut Draft<'_, V>,
+        deletes: bool,
+        progress: &mut Progress,
+    ) -> Result<(), Stop<V::Error>> {
+        for step @ (_, ItemStep { action, .. }, key) in self.steps() {
+            if (*action == ItemAction::Delete) != deletes {
+                continue;
+            }
+            if planted!("half-a-transfer") && self.part == Some(1) && matches!(action, ItemAction::Add { .. })
+            {
+                let before = draft.item(key)?;
+                steps::act(draft, step, progress)?;
+                draft.replace_item(key, before)?;
+            } else {
+                steps::act(draft, step, progress)?;
             }
         }
+        Ok(())
     }
-    Ok(())
-}
 
-fn expire_time<V: View>(draft: &Draft<'_, V>, place: &ItemPlace, expiry: Expiry) -> Option<Millis> {
-    let ttl_ms = match expiry {
-        Expiry::At(time) => return Some(time),
-        Expiry::After(ms) => ms,
-        Expiry::Default => {
-            draft
-                .ctx
-                .realm
-                .config
-                .collections
-                .get(&place.collection)?
-                .default_ttl_ms?
+    /// Changes the fields of a part's account, and notes the part's result.
+    fn update<V: View>(
+        &self,
+        draft: &mut Draft<'_, V>,
+        progress: &mut Progress,
+    ) -> Result<(), Stop<V::Error>> {
+        let mut revision = self.standing(draft)?.revision;
+        if let Some(update) = &self.transaction.update {
+            let before = draft.account_named(&self.id)?.ok_or(Refusal::AccountNotFound)?;
+            let mut after = before.clone();
+            super::update::apply(draft, update, &mut after);
+            check_limits(Some(&before), &after, draft.record_bytes_max())?;
+            // A legal hold may keep the record as it was.
+            progress.rewritten_bytes += record_bytes(&before).max(record_bytes(&after));
+            draft.change_other(ChangeKind::Updated, before, after);
+            revision += 1;
         }
-    };
-    Some(draft.ctx.now.plus(ttl_ms))
-}
-
-fn put<V: View>(
-    draft: &mut Draft<'_, V>,
-    key: &ItemKey,
-    value: ItemValue,
-    expire_time: Option<Millis>,
-    restored: Option<Millis>,
-) -> Result<(), Stop<V::Error>> {
-    let caller = draft.request.caller.as_str();
-    let has_limit = draft.ctx.realm.config.share_of(caller).stored_bytes_max > 0;
-    let item = Item {
-        value,
-        revision: 0,
-        update_time: restored.unwrap_or(draft.ctx.now),
-        expire_time,
-        origin: draft.item(key)?.and_then(|old| old.origin),
-        payer: has_limit.then(|| caller.to_owned()),
-    };
-    draft.set_item(key, Some(item))?;
-    draft.announce(key, false);
-    Ok(())
-}
-
-/// Deletes an item, and keeps its value for as long as the request may be sent again. The request's
-/// record cannot have it, because a purge would not find it there.
-fn take<V: View>(draft: &mut Draft<'_, V>, key: &ItemKey, item: Item) -> Result<(), Stop<V::Error>> {
-    reached!("items.taken");
-    if !planted!("take-succeeds-twice") {
-        draft.set_item(key, None)?;
-    }
-    draft.announce(key, true);
-    let window_ms = draft.ctx.realm.config.request_window_ms;
-    let birth = draft.request.request_id.map_or(draft.ctx.now, |id| id.birth());
-    let copy = Item {
-        expire_time: Some(birth.plus(window_ms + window_ms / 10)),
-        origin: None,
-        ..item.clone()
-    };
-    let place = ItemPlace::of_taken(draft.inventory(&key.account).revision);
-    draft.add_internal_item(&key.account, &place, copy);
-    draft.taken = Some(item);
-    Ok(())
-}
-
-fn check_held(actual: u64) -> Result<(), Refusal> {
-    if actual <= HELD_BYTES_MAX {
-        return Ok(());
-    }
-    Err(Refusal::LimitExceeded {
-        what: "held_bytes".into(),
-        limit: HELD_BYTES_MAX,
-        actual,
-    })
-}
-
-/// Refuses a new item in a full collection. One that is too full, because its limit was lowered or
-/// because of a merge, may still change and shrink. What was exported from it can be restored.
-fn check_limits<V: View>(draft: &mut Draft<'_, V>, step: &ItemStep, key: &ItemKey) -> Result<(), Refusal> {
-    let name = &key.place.collection;
-    let Some(rules) = draft.ctx.realm.config.collections.get(name) else {
-        return Ok(());
-    };
-    let (before, after) = draft.item_counts(&key.account, name);
-    if let ItemAction::Put {
-        value,
-        restored: Some(_),
-        ..
-    } = &step.action
-    {
-        let (limit, actual) = (u64::from(rules.value_bytes_max), value.as_bytes().len() as u64);
-        if actual > limit {
-            draft.need(Right::Exceed {
-                what: "value_bytes",
-                limit,
-                actual,
-            });
-        }
-        if after > before.max(rules.items_max) {
-            draft.need(Right::Exceed {
-                what: "items",
-                limit: rules.items_max,
-                actual: after,
-            });
-        }
-    } else if matches!(step.action, ItemAction::Put { .. } | ItemAction::Add { .. })
-        && after > before.max(rules.items_max)
-    {
-        return Err(Refusal::LimitExceeded {
-            what: "items".into(),
-            limit: rules.items_max,
-            actual: after,
+        let item_revision = draft.inventory(&self.id).revision;
+        progress.done.parts.push(PartDone {
+            revision,
+            item_revision,
         });
+        Ok(())
     }
-    Ok(())
 }

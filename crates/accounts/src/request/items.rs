@@ -1,10 +1,12 @@
 //! Requests about the items of an account.
 
-use holdfast_types::{ItemPlace, ItemValue, Millis};
+use std::ops::RangeInclusive;
+
+use holdfast_types::{AccountId, ItemPlace, ItemValue, Millis};
 
 use super::{ChangeIdentifiers, Update};
 
-/// Changes of one account and its items that take effect together. A call about a single item is a
+/// Changes of accounts and their items that take effect together. A call about a single item is a
 /// transaction with one step.
 #[derive(Debug, Clone, PartialEq, Default)]
 pub struct Transaction {
@@ -16,6 +18,19 @@ pub struct Transaction {
     pub identifiers: Option<ChangeIdentifiers>,
     /// The steps. All their conditions are checked before the first action.
     pub steps: Vec<ItemStep>,
+    /// Whether the account is the one that has the unique key of the only step.
+    pub by_key: bool,
+    /// The accounts of a transaction that names several. Its other fields are empty then.
+    pub parts: Vec<Part>,
+}
+
+/// What a transaction does in one of its accounts.
+#[derive(Debug, Clone, PartialEq)]
+pub struct Part {
+    /// The account.
+    pub account: AccountId,
+    /// Its etag, update and steps. The other fields are empty.
+    pub transaction: Transaction,
 }
 
 impl Transaction {
@@ -26,8 +41,22 @@ impl Transaction {
 
     /// Whether it may store new data.
     pub fn adds_data(&self) -> bool {
-        let writes = |step: &ItemStep| matches!(step.action, ItemAction::Put { .. } | ItemAction::Add { .. });
-        self.changes_account() || self.steps.iter().any(writes)
+        let writes = |step: &ItemStep| {
+            matches!(
+                step.action,
+                ItemAction::Put { .. } | ItemAction::Update { .. } | ItemAction::Add { .. }
+            )
+        };
+        self.changes_account()
+            || self.steps.iter().any(writes)
+            || self.parts.iter().any(|part| part.transaction.adds_data())
+    }
+
+    /// Its own steps and those of its parts.
+    pub fn all_steps(&self) -> impl Iterator<Item = &ItemStep> {
+        self.steps
+            .iter()
+            .chain(self.parts.iter().flat_map(|part| &part.transaction.steps))
     }
 }
 
@@ -42,6 +71,30 @@ pub struct ItemStep {
     pub condition: ItemCondition,
     /// What happens to it.
     pub action: ItemAction,
+}
+
+impl ItemStep {
+    /// The value that the request gives the item.
+    pub fn value(&self) -> Option<&ItemValue> {
+        match &self.action {
+            ItemAction::Put { value, .. } => Some(value),
+            ItemAction::Update { value, .. } => value.as_ref(),
+            _ => None,
+        }
+    }
+
+    /// The path of the field that has this value.
+    pub fn value_field(&self) -> String {
+        let field = if matches!(self.value(), Some(ItemValue::Json(_))) {
+            "json"
+        } else {
+            "data"
+        };
+        match (&self.action, self.path) {
+            (ItemAction::Update { .. }, StepPath::Write(_)) => self.path.field(&format!("update.{field}")),
+            _ => self.path.field(field),
+        }
+    }
 }
 
 /// Where a step is in the request's message.
@@ -94,6 +147,13 @@ pub enum ItemAction {
         /// Its update time, if it comes back from an export.
         restored: Option<Millis>,
     },
+    /// It must exist, and keeps what is not given.
+    Update {
+        /// The new value.
+        value: Option<ItemValue>,
+        /// The new expiry. [`Expiry::Default`] keeps the one that it has.
+        expiry: Expiry,
+    },
     /// It is deleted, if it exists.
     Delete,
     /// It is returned and deleted.
@@ -102,6 +162,8 @@ pub enum ItemAction {
     Add {
         /// What is added.
         delta: i64,
+        /// The sums that are allowed. `None`: all.
+        bounds: Option<RangeInclusive<i64>>,
         /// When it expires, if it is new.
         expiry: Expiry,
     },

@@ -55,6 +55,10 @@ pub(crate) struct Set {
     /// leaves it out [at first: true with --callers, or if only login may read it].
     #[arg(long, value_name = "BOOL")]
     secret: Option<bool>,
+    /// Whether a key belongs to at most one account, so that `item lookup` finds it. This can be
+    /// chosen only when the collection is declared [at first: false].
+    #[arg(long, value_name = "BOOL")]
+    unique_keys: Option<bool>,
     #[command(flatten)]
     why: Why,
 }
@@ -117,6 +121,7 @@ pub(crate) async fn run(command: &Collection, global: &Global) -> Result<(), Fai
             "FEED",
             "ON MERGE",
             "SECRET",
+            "UNIQUE KEYS",
         ];
         output::table(&head, config.collections.iter().map(row).collect())
     })
@@ -141,6 +146,7 @@ impl Set {
         collection.items_max = self.items_max.unwrap_or(collection.items_max);
         collection.feed = self.feed.unwrap_or(collection.feed);
         collection.secret = self.secret.or(collection.secret);
+        collection.unique_keys = self.unique_keys.or(collection.unique_keys);
         if let Some(ttl) = self.default_ttl {
             collection.default_ttl = (!ttl.is_zero()).then(|| time::duration(ttl));
         }
@@ -176,5 +182,6 @@ fn row((name, collection): (&String, &v1::Collection)) -> Vec<String> {
         collection.feed.to_string(),
         fate.to_lowercase().replace('_', "-"),
         collection.secret.map_or("-".to_owned(), |is| is.to_string()),
+        collection.unique_keys().to_string(),
     ]
 }

@@ -1,4 +1,4 @@
-//! GetItem, BatchGetItems and ListItems.
+//! GetItem, LookupItem, BatchGetItems and ListItems.
 //!
 //! A get reads two neighbouring rows, the item and its account's inventory, however many items the
 //! account has. A page of a list is a range of keys in one view. It ends after a limited number of
@@ -7,16 +7,16 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use holdfast_accounts::{self as accounts, Found, ItemKey, View as _, kind};
+use holdfast_accounts::{self as accounts, Found, ItemKey, Keyed, View as _, kind};
 use holdfast_api::methods;
 use holdfast_markers::planted;
-use holdfast_storage::reading::TOGETHER;
+use holdfast_storage::reading::{Likely, TOGETHER};
 use holdfast_storage::schema::item::{self, Scanned, Scope};
 use holdfast_types::{
     AccountId, AuditKind, FieldViolation, HELD_ITEMS, Inventory, Item, ItemObstacle, ItemPlace, Millis,
     RealmId, Rejection,
 };
-use holdfast_wire::convert::accounts::account_name;
+use holdfast_wire::convert::accounts::{account_name, state};
 use holdfast_wire::convert::items::{self as messages, GetItems, ListItems};
 use holdfast_wire::status::Problem;
 use holdfast_wire::v1;
@@ -103,6 +103,39 @@ impl Read for v1::GetItemRequest {
             )),
             consistency_token: fresh.token(),
         })
+    }
+}
+
+impl Read for v1::LookupItemRequest {
+    async fn answer(self, calls: &Calls, call: &Call) -> Result<Self::Response, Failure> {
+        let lookup = messages::lookup_item(self)?;
+        let (place, name) = (&lookup.place, &lookup.place.collection);
+        loop {
+            let fresh = fresh_rows(&calls.shard, &lookup.realm, &lookup.freshness, call.deadline).await?;
+            require_declared(&fresh, name, || "collection".to_owned())?;
+            collections::require(&calls.shard, &call.caller, fresh.realm(), name, Use::Read)?;
+            if !fresh.realm().config.collections[name].unique_keys {
+                let why = format!("\"{name}\" has no unique keys, so only their accounts lead to its items");
+                return Err(Rejection::Invalid(vec![FieldViolation::new("collection", why)]).into());
+            }
+            let clock = fresh.expiry_clock()?;
+            let found =
+                fresh.read_expecting(Likely::Absent, |rows| accounts::look_up_item(rows, place, clock));
+            let (account, account_state, item) = match found.await? {
+                Keyed::Item(account, account_state, item) => (account, account_state, item),
+                Keyed::Nothing => return Err(Problem::of_item(ItemObstacle::Absent).into()),
+                Keyed::Moving => return Err(Rejection::ItemsMoving.into()),
+            };
+            if fresh.may_serve(item.expire_time).await? {
+                let name = messages::item_name(&lookup.realm, &account, place);
+                return Ok(v1::LookupItemResponse {
+                    item: Some(messages::to_message(name, item)),
+                    account_id: account.to_string(),
+                    account_state: state(account_state).into(),
+                    consistency_token: fresh.token(),
+                });
+            }
+        }
     }
 }
 

@@ -1,4 +1,4 @@
-//! ItemService, and its changes. Each is a transaction on one account. `item_reads` has the reads.
+//! ItemService, and its changes. Each is a transaction. `item_reads` has the reads.
 
 use std::future::ready;
 use std::sync::Arc;
@@ -33,6 +33,13 @@ impl ItemService for Service {
         self.read(request).await
     }
 
+    async fn lookup_item(
+        &self,
+        request: Request<v1::LookupItemRequest>,
+    ) -> Result<Response<v1::LookupItemResponse>, Status> {
+        self.read(request).await
+    }
+
     async fn batch_get_items(
         &self,
         request: Request<v1::BatchGetItemsRequest>,
@@ -52,6 +59,13 @@ impl ItemService for Service {
         request: Request<v1::PutItemRequest>,
     ) -> Result<Response<v1::PutItemResponse>, Status> {
         self.mutate(request, transactions::put_item).await
+    }
+
+    async fn update_item(
+        &self,
+        request: Request<v1::UpdateItemRequest>,
+    ) -> Result<Response<v1::UpdateItemResponse>, Status> {
+        self.mutate(request, transactions::update_item).await
     }
 
     async fn delete_item(
@@ -148,6 +162,7 @@ macro_rules! item_mutations {
 
 item_mutations! {
     PutItemRequest => put_item, put;
+    UpdateItemRequest => update_item, updated;
     DeleteItemRequest => delete_item, |_, _, _, consistency_token| v1::DeleteItemResponse { consistency_token };
     TakeItemRequest => take_item, taken;
     IncrementItemRequest => increment_item, incremented;
@@ -164,6 +179,14 @@ fn put(_: &RealmId, _: Asked, done: Done, consistency_token: Bytes) -> v1::PutIt
     }
 }
 
+fn updated(_: &RealmId, _: Asked, done: Done, consistency_token: Bytes) -> v1::UpdateItemResponse {
+    v1::UpdateItemResponse {
+        etag: done.items.revision.to_string(),
+        expire_time: done.items.expire_time.map(time::timestamp),
+        consistency_token,
+    }
+}
+
 fn taken(realm: &RealmId, asked: Asked, done: Done, consistency_token: Bytes) -> v1::TakeItemResponse {
     let name = asked
         .taken
@@ -172,6 +195,8 @@ fn taken(realm: &RealmId, asked: Asked, done: Done, consistency_token: Bytes) ->
         item: name
             .zip(done.taken)
             .map(|(name, item)| items::to_message(name, *item)),
+        account_id: done.account.id.to_string(),
+        account_state: accounts::state(done.account.state()).into(),
         consistency_token,
     }
 }
@@ -186,14 +211,24 @@ fn incremented(_: &RealmId, _: Asked, done: Done, consistency_token: Bytes) -> v
 }
 
 fn transacted(realm: &RealmId, asked: Asked, done: Done, consistency_token: Bytes) -> v1::TransactResponse {
-    v1::TransactResponse {
-        item_etag: done.items.revision.to_string(),
-        account: asked
-            .mask
-            .map(|mask| mask.apply(accounts::to_message(realm, done.account))),
-        revision: done.revision,
+    let parts = done.items.parts.iter().map(|part| v1::TransactionPartResult {
+        item_etag: part.item_revision.to_string(),
+        revision: part.revision,
+    });
+    let mut response = v1::TransactResponse {
+        parts: parts.collect(),
+        counters: done.items.counters,
         consistency_token,
+        ..Default::default()
+    };
+    if response.parts.is_empty() {
+        response.item_etag = done.items.revision.to_string();
+        response.account = asked
+            .mask
+            .map(|mask| mask.apply(accounts::to_message(realm, done.account)));
+        response.revision = done.revision;
     }
+    response
 }
 
 impl Mutation for v1::BatchTransactRequest {

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use holdfast_accounts::{check_config, renames_claims};
+use holdfast_accounts::{Versioned, check_config, renames_claims};
 use holdfast_storage::engine::{EngineError, View};
 use holdfast_storage::schema;
 use holdfast_types::{FieldViolation, Realm, RealmConfig, Rejection};
@@ -20,10 +20,10 @@ use crate::calls::Calls;
 use crate::calls::call::Call;
 use crate::calls::leader_reads::Read;
 use crate::calls::router::Mutation;
-use crate::shard::reads::fresh_view;
+use crate::shard::reads::{fresh_view, read_barrier};
 use crate::shard::{Shard, realms, rules};
 use crate::write::change::{Basis, Decision};
-use crate::write::feature_level;
+use crate::write::{feature_level, unique_keys};
 
 #[tonic::async_trait]
 impl RealmService for Service {
@@ -36,8 +36,11 @@ impl RealmService for Service {
 
     async fn update_realm(
         &self,
-        request: Request<v1::UpdateRealmRequest>,
+        mut request: Request<v1::UpdateRealmRequest>,
     ) -> Result<Response<v1::UpdateRealmResponse>, Status> {
+        // The leader may run an earlier release.
+        let message = request.get_mut();
+        messages::insist_on_unique_keys(message.realm.as_ref(), message.update_mask.as_mut());
         self.mutate(request, messages::update_realm).await
     }
 
@@ -50,8 +53,10 @@ impl RealmService for Service {
 
     async fn create_realm(
         &self,
-        request: Request<v1::CreateRealmRequest>,
+        mut request: Request<v1::CreateRealmRequest>,
     ) -> Result<Response<v1::CreateRealmResponse>, Status> {
+        let message = request.get_mut();
+        messages::insist_on_unique_keys(message.realm.as_ref(), message.update_mask.as_mut());
         self.mutate(request, realm_life::create_realm).await
     }
 
@@ -103,6 +108,7 @@ impl Mutation for v1::UpdateRealmRequest {
     ) -> Result<v1::UpdateRealmResponse, Failure> {
         let mut update = messages::update_realm(self)?;
         call.complete(&mut update.actor);
+        Box::pin(check_unique_keys(calls, &update, call)).await?;
         let basis = Basis::Acknowledged(call.deadline);
         let decide = |view: &Arc<dyn View>| decide(&calls.shard, view, &update, call);
         let changed = calls.writer.change("the realm's rules", basis, decide).await?;
@@ -123,13 +129,12 @@ impl Mutation for v1::UpdateRealmRequest {
     }
 }
 
-/// The realm after an update.
-fn decide(
+/// The realm, if it has the etag of the update.
+fn as_expected(
     shard: &Shard,
     view: &Arc<dyn View>,
     update: &messages::UpdateRealm,
-    call: &Call,
-) -> Result<Decision<Realm>, Failure> {
+) -> Result<Arc<Versioned<Realm>>, Failure> {
     let found = realms::by_name(shard, view, &update.realm)?;
     let current = messages::etag(&found.value);
     if current != update.etag {
@@ -138,6 +143,33 @@ fn decide(
             .fact("current_etag", current)
             .into());
     }
+    Ok(found)
+}
+
+/// This may wait for a scan, so it comes before the decision. The etag ties both to the same rules.
+async fn check_unique_keys(
+    calls: &Calls,
+    update: &messages::UpdateRealm,
+    call: &Call,
+) -> Result<(), Failure> {
+    if !update.rules.has_collections() {
+        return Ok(());
+    }
+    read_barrier(&calls.shard, call.deadline).await?;
+    let view = calls.shard.group.view();
+    let realm = &as_expected(&calls.shard, &view, update)?.value;
+    let after = update.rules.apply(&realm.config);
+    unique_keys::check(&calls.writer, view, realm, &after, call.deadline).await
+}
+
+/// The realm after an update.
+fn decide(
+    shard: &Shard,
+    view: &Arc<dyn View>,
+    update: &messages::UpdateRealm,
+    call: &Call,
+) -> Result<Decision<Realm>, Failure> {
+    let found = as_expected(shard, view, update)?;
     let mut config = update.rules.apply(&found.value.config);
     // A program from before 0.4.0 sends all collections back without this field.
     for (name, collection) in &mut config.collections {

@@ -60,10 +60,12 @@ pub(crate) fn require_for(
     transaction: &Transaction,
 ) -> Result<(), Failure> {
     let mut needed = BTreeSet::new();
-    for step in &transaction.steps {
+    for step in transaction.all_steps() {
         let uses: &[Use] = match step.action {
+            // Finding the account of a key is a read.
+            _ if transaction.by_key => &[Use::Read, Use::Write],
             ItemAction::Keep => &[Use::Read],
-            ItemAction::Take | ItemAction::Add { .. } => &[Use::Read, Use::Write],
+            ItemAction::Take | ItemAction::Update { .. } | ItemAction::Add { .. } => &[Use::Read, Use::Write],
             ItemAction::Put { .. } | ItemAction::Delete | ItemAction::Clear => &[Use::Write],
         };
         needed.extend(uses.iter().map(|how| (step.place.collection.as_str(), *how)));

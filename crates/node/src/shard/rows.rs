@@ -76,7 +76,16 @@ impl FreshRows<'_> {
         &self,
         read: impl Fn(&RowView) -> Result<T, EngineError>,
     ) -> Result<T, Failure> {
-        let mut readings = [Reading::new(Likely::Present)];
+        self.read_expecting(Likely::Present, read).await
+    }
+
+    /// Like [`Self::read`]. With [`Likely::Absent`], rows of one family are fetched together.
+    pub(crate) async fn read_expecting<T>(
+        &self,
+        likely: Likely,
+        read: impl Fn(&RowView) -> Result<T, EngineError>,
+    ) -> Result<T, Failure> {
+        let mut readings = [Reading::new(likely)];
         self.complete(&mut readings, |_, rows| read(rows)).await?;
         self.result(&mut readings[0])
     }

@@ -175,7 +175,7 @@ fn replayed(
             .unwrap_or_default();
         let kept = rows.get::<kind::Item>(&key)?.map(|row| row.value);
         taken = match kept.filter(|kept| !inventory.has_deleted(&key.place.collection, kept)) {
-            Some(kept) => Some(Box::new(accounts::as_it_was_taken(kept, items))),
+            Some(kept) => Some(Box::new(accounts::as_it_was_taken(kept, &items))),
             None if account.state() == AccountState::Deleted => {
                 return failed(Problem::refused(&Refusal::AccountPurged, &request.operation));
             }

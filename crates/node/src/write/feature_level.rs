@@ -18,8 +18,8 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use holdfast_accounts::{
-    HISTORY_LEVEL, IdentifierChange, IdentifierOperation, ImportMode, NewAccount, Operation, Past,
-    SAFEGUARDS_LEVEL, Use,
+    HISTORY_LEVEL, IdentifierChange, IdentifierOperation, ImportMode, ItemAction, ItemStep, NewAccount,
+    Operation, Past, SAFEGUARDS_LEVEL, StepPath, Transaction, Use,
 };
 use holdfast_machine::{Body, FEATURE_LEVEL};
 use holdfast_storage::schema;
@@ -88,6 +88,7 @@ pub(crate) const AUDIT: u32 = 2;
 fn needed(operation: &Operation) -> u32 {
     match operation {
         _ if has_safeguards(operation) => SAFEGUARDS_LEVEL,
+        Operation::Transact(transaction) if is_beyond_level_3(transaction) => HISTORY_LEVEL,
         Operation::Transact(_) | Operation::Tidy(_) | Operation::Privacy(_) => SAFEGUARDS_LEVEL,
         Operation::Import {
             mode: ImportMode::Patch,
@@ -115,6 +116,16 @@ fn needed(operation: &Operation) -> u32 {
         | Operation::Identifier(_)
         | Operation::Lifecycle(_) => 2,
     }
+}
+
+/// Whether release 0.3.0 could not read the record of this transaction, or recognise its retry.
+fn is_beyond_level_3(transaction: &Transaction) -> bool {
+    let is_new = |step: &ItemStep| match step.action {
+        ItemAction::Update { .. } => true,
+        ItemAction::Add { .. } => step.path != StepPath::Alone,
+        _ => false,
+    };
+    transaction.by_key || !transaction.parts.is_empty() || transaction.steps.iter().any(is_new)
 }
 
 /// Whether the operation has a part that release 0.2.0 would drop or misread.
@@ -155,7 +166,10 @@ fn has_new_facts(past: &Past) -> bool {
 /// releases would drop the newer ones.
 pub(crate) fn needed_for_rules(config: &RealmConfig) -> u32 {
     if config.retention.attribute_removals_per_day_max > 0
-        || config.collections.values().any(|one| one.secret.is_some())
+        || config
+            .collections
+            .values()
+            .any(|one| one.secret.is_some() || one.unique_keys)
     {
         return HISTORY_LEVEL;
     }

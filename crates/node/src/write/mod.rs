@@ -26,6 +26,7 @@ mod preparation;
 pub(crate) mod proposal;
 mod queue;
 pub(crate) mod sequencer;
+pub(crate) mod unique_keys;
 mod usage;
 
 use std::future::ready;
@@ -61,6 +62,7 @@ pub(crate) struct Writer {
     queue: Queue,
     row_memory: RowMemory,
     latches: Latches,
+    scans: unique_keys::Scans,
 }
 
 impl Writer {
@@ -72,6 +74,7 @@ impl Writer {
             queue: Queue::new(),
             row_memory: RowMemory::new(),
             latches: Latches::new(),
+            scans: unique_keys::Scans::default(),
         }
     }
 

@@ -8,7 +8,7 @@ use crate::common::eventually;
 use crate::common::json::Api;
 
 impl Api {
-    async fn purge(&self, account: &str) {
+    pub(super) async fn purge(&self, account: &str) {
         self.ok(
             "PurgeAccount",
             json!({ "name": account, "context": { "reason": "asked" } }),
@@ -16,7 +16,7 @@ impl Api {
         .await;
     }
 
-    async fn merge_bob_into_ann(&self) {
+    pub(super) async fn merge_bob_into_ann(&self) {
         self.ok("MergeAccounts", json!({ "name": ANN, "mergedAccount": BOB }))
             .await;
     }

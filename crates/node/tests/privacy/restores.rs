@@ -386,3 +386,25 @@ async fn nobody_is_purged_with_another_person_from_whom_they_cannot_be_separated
     let (next, _) = state.restore(sparing(&["ann"])).await;
     assert_eq!(next.states(&["ann"]).await, ["active"]);
 }
+
+#[tokio::test]
+async fn unique_keys_follow_the_purges_and_separations_that_a_restore_repeats() {
+    let mut old = Site::with(&["ann", "bob"]).await;
+    old.api()
+        .set_rule(REALM, "collections", json!({ "keys": { "uniqueKeys": true } }))
+        .await;
+    old.api().put(ANN, "keys/a", 1).await;
+    old.api().put(BOB, "keys/b", 2).await;
+    old.api()
+        .ok("MergeAccounts", json!({ "name": ANN, "mergedAccount": BOB }))
+        .await;
+    let before = old.copy().await;
+    old.api().ok("UndoMerge", json!({ "name": BOB })).await;
+    old.act("purge ann").await;
+    old.record().await;
+
+    let (new, _) = before.restore(Choices::default()).await;
+    assert_eq!(new.api().look_up(REALM, "keys/b").await, "bob=2");
+    assert_eq!(new.api().look_up(REALM, "keys/a").await, "ITEM_NOT_FOUND");
+    new.api().put(BOB, "keys/a", 3).await;
+}

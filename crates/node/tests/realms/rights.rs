@@ -7,6 +7,7 @@ use serde_json::{Value, json};
 use super::{DEFAULT, SHOP, deletion, with_roles, with_shop};
 use crate::common::json::Api;
 use crate::common::{eventually, request_id};
+use crate::items::item;
 
 async fn set_access(ops: &Api, mut change: Value) {
     change["etag"] = ops.ok("GetAccess", json!({})).await["access"]["etag"].clone();
@@ -121,4 +122,31 @@ async fn only_operators_see_the_case_and_the_reason_of_a_hold() {
             .contains("ListItems")
     })
     .await;
+}
+
+#[tokio::test]
+async fn neither_a_key_nor_a_part_shows_what_its_caller_may_not_read() {
+    let (_secured, [ops, shop, ..]) = with_roles().await;
+    let keys = json!({ "uniqueKeys": true, "readRoles": ["ROLE_SUPPORT"] });
+    ops.set_rule(SHOP, "collections", json!({ "keys": keys })).await;
+    let (ann, bob) = (ops.account(SHOP, "ann").await, ops.account(SHOP, "bob").await);
+    shop.put(&ann, "keys/k", 1).await;
+    let name = item(&format!("{SHOP}/accounts/-"), "keys/k");
+    let add = json!({ "collection": "keys", "key": "k", "increment": { "delta": -5, "minimum": 0 } });
+    for (verb, request) in [
+        (
+            "LookupItem",
+            json!({ "parent": SHOP, "collection": "keys", "key": "k" }),
+        ),
+        ("TakeItem", json!({ "name": name })),
+        ("DeleteItem", json!({ "name": name })),
+        ("UpdateItem", json!({ "name": item(&ann, "keys/k"), "json": "2" })),
+        (
+            "Transact",
+            json!({ "parent": SHOP, "parts": [{ "name": bob }, { "name": ann, "writes": [add] }] }),
+        ),
+    ] {
+        assert_eq!(shop.fails(verb, request).await, "ROLE_MISSING", "{verb}");
+    }
+    assert_eq!(ops.look_up(SHOP, "keys/k").await, "ann=1");
 }

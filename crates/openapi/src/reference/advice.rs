@@ -61,6 +61,8 @@ pub(super) const REASONS: &[(&str, &str)] = &[
     ("CERTIFICATE_IN_USE", "Call with another certificate. For a member's certificate, first renew it or remove the member."),
     ("ITEM_NOT_FOUND", "Treat the item as absent. After a take, another request may have got it."),
     ("ITEM_EXISTS", "Read the item and decide again, or choose another key."),
+    ("ITEM_KEY_UNAVAILABLE", "Choose another key. This one is free once its item is deleted or has expired."),
+    ("COUNTER_OUT_OF_BOUNDS", "Nothing has changed. Once the counter allows it, try again with a new request ID."),
     ("ITEM_NOT_A_COUNTER", "Put a whole number there, or choose another key."),
     ("ITEMS_MOVING", "Retry with the same ID."),
     ("REALM_EXISTS", "Choose another name, or wait for the purge of the deleted realm."),

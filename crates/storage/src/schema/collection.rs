@@ -21,6 +21,7 @@ pub(super) fn to_proto(collection: &Collection) -> proto::Collection {
         default_ttl_ms: collection.default_ttl_ms,
         feed: collection.feed,
         secret: collection.secret,
+        unique_keys: collection.unique_keys,
         on_merge: on_merge.into(),
     }
 }
@@ -46,6 +47,7 @@ pub(super) fn from_proto(stored: proto::Collection) -> Result<Collection, Damage
         default_ttl_ms: stored.default_ttl_ms,
         feed: stored.feed,
         secret: stored.secret,
+        unique_keys: stored.unique_keys,
     })
 }
 

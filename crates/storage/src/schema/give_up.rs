@@ -126,7 +126,7 @@ impl Step<'_> {
                     self.change(kind, key, Lost::Items)?;
                 }
             }
-            RowKind::Claim => self.free_passkey(key, value)?,
+            RowKind::Claim => self.free_claim(key, value)?,
             RowKind::Usage => self.mutation.extend(usage::without_items(&**self.view, key)?),
             _ => self.mutation.writes.push(row::delete(kind, key.clone())),
         }
@@ -185,9 +185,9 @@ impl Step<'_> {
         Ok(())
     }
 
-    /// Deletes a claim if it is that of a passkey. Those look like the claims of external
-    /// identifiers, but their owners do not list them.
-    fn free_passkey(&mut self, key: &Bytes, value: &Bytes) -> Result<(), EngineError> {
+    /// Deletes a claim if it is that of a passkey or a unique key. Those look like the claims of
+    /// external identifiers, but their owners do not list them.
+    fn free_claim(&mut self, key: &Bytes, value: &Bytes) -> Result<(), EngineError> {
         const KIND: RowKind = RowKind::Claim;
         let Some(&[_, _, _, _, a, b, c, d, namespace]) = key.first_chunk::<9>() else {
             return Err(Damaged::new(Family::Claim, "its key has the wrong format").into());

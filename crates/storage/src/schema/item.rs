@@ -10,7 +10,7 @@ use holdfast_types::{
     AccountId, Family, Inventory, Item, ItemPlace, ItemValue, Millis, Moving, Realm, RowKind, Stamp, Tally,
 };
 
-pub use self::scan::{Scanned, Scope, next_move, scan, tidy_step};
+pub use self::scan::{Scanned, Scope, next_move, scan, tidy_step, unclaimed_step};
 use super::{Damaged, account, bytes, credential, message};
 use crate::proto;
 
@@ -59,6 +59,7 @@ pub fn encode(item: &Item) -> Bytes {
         expire_time_ms: item.expire_time.map(|time| time.0),
         origin: item.origin.as_ref().map(ToString::to_string).unwrap_or_default(),
         payer: item.payer.clone().unwrap_or_default(),
+        is_claimed: item.is_claimed,
     })
 }
 
@@ -81,6 +82,7 @@ pub fn decode(record: Bytes) -> Result<Item, Damaged> {
             .map(account_id)
             .transpose()?,
         payer: Some(item.payer).filter(|name| !name.is_empty()),
+        is_claimed: item.is_claimed,
     })
 }
 
@@ -93,6 +95,7 @@ pub fn encode_inventory(inventory: &Inventory) -> Bytes {
             items,
             deleted,
             floor,
+            claimed,
         },
     ): (&String, &Tally)| {
         (
@@ -101,6 +104,7 @@ pub fn encode_inventory(inventory: &Inventory) -> Bytes {
                 items,
                 deleted,
                 floor,
+                claimed,
             },
         )
     };
@@ -133,6 +137,7 @@ pub fn decode_inventory(record: Bytes) -> Result<Inventory, Damaged> {
             items,
             deleted,
             floor,
+            claimed,
         },
     )| {
         (
@@ -141,6 +146,7 @@ pub fn decode_inventory(record: Bytes) -> Result<Inventory, Damaged> {
                 items,
                 deleted,
                 floor,
+                claimed,
             },
         )
     };
@@ -189,9 +195,43 @@ mod tests {
             expire_time: Some(Millis(4)),
             origin: Some(ann),
             payer: Some("x".into()),
+            is_claimed: false,
         };
         assert_eq!(hex(&encode(&item)), "08021201311801200328043203616e6e3a0178");
         assert_eq!(decode(encode(&item)), Ok(item));
+    }
+
+    #[test]
+    fn golden_bytes_of_unique_keys() {
+        use crate::schema::{claim, collection};
+        use holdfast_accounts::{key_claim, key_home};
+        let (realm, place) = (arbitrary::realm(7), ItemPlace::new("a", "b/é"));
+        let claim = claim::key(&realm, claim::newest(&realm), &key_claim(&place));
+        assert_eq!(
+            (hex(&claim).as_str(), key_home(&realm, &place).as_str()),
+            (
+                "00008d9e000000070201d2dc4bd0078249eee439b2b7339d52f42a6a942d041ab81258557ef9821c1f1c",
+                "8d9e3ac6919670aa"
+            )
+        );
+
+        let stored = Bytes::from_static(b"\x08\x02\x40\x01");
+        let item = decode(stored.clone()).unwrap();
+        assert_eq!((item.is_claimed, encode(&item)), (true, stored));
+
+        let stored = Bytes::from_static(b"\x12\x09\x0a\x01a\x12\x04\x08\x03\x20\x02");
+        let inventory = decode_inventory(stored.clone()).unwrap();
+        assert_eq!(
+            (inventory.collections["a"].claimed, encode_inventory(&inventory)),
+            (2, stored)
+        );
+
+        let stored = Bytes::from_static(b"\x40\x01\x50\x01");
+        let rules = collection::from_proto(message(FAMILY, stored.clone()).unwrap()).unwrap();
+        assert_eq!(
+            (rules.unique_keys, bytes(&collection::to_proto(&rules))),
+            (true, stored)
+        );
     }
 
     #[test]
@@ -200,6 +240,7 @@ mod tests {
             items: 2,
             deleted: 3,
             floor: 4,
+            claimed: 0,
         };
         let inventory = Inventory {
             revision: 1,

@@ -7,7 +7,7 @@
 //! not limited.
 
 use bytes::{BufMut, Bytes, BytesMut};
-use holdfast_accounts::{ImportAction, ItemsDone, Outcome, RequestKey, RequestRecord};
+use holdfast_accounts::{ImportAction, ItemsDone, Outcome, PartDone, RequestKey, RequestRecord};
 use holdfast_types::{
     AccountId, AccountState, Caller, Family, ItemObstacle, Millis, Realm, Refusal, RowKind,
 };
@@ -65,10 +65,23 @@ pub fn encode(record: &RequestRecord) -> Bytes {
                 item_revision: items.revision,
                 expire_time_ms: items.expire_time.map(|time| time.0),
                 number: items.number,
+                counters: items.counters.clone(),
+                parts: items
+                    .parts
+                    .iter()
+                    .map(|part| proto::TransactedPart {
+                        revision: part.revision,
+                        item_revision: part.item_revision,
+                    })
+                    .collect(),
             }),
             Outcome::Refused { account, refusal } => Kind::Refused(proto::Refused {
                 account: account.as_str().to_owned(),
                 refusal: Some(refusal_to_proto(refusal)),
+                part: match refusal {
+                    Refusal::InPart { part, .. } => Some(*part),
+                    _ => None,
+                },
             }),
         }),
     })
@@ -96,11 +109,26 @@ pub fn decode(record: Bytes) -> Result<RequestRecord, Damaged> {
                     revision: done.item_revision,
                     expire_time: done.expire_time_ms.map(Millis),
                     number: done.number,
+                    counters: done.counters,
+                    parts: done
+                        .parts
+                        .iter()
+                        .map(|part| PartDone {
+                            revision: part.revision,
+                            item_revision: part.item_revision,
+                        })
+                        .collect(),
                 },
             },
             Kind::Refused(refused) => Outcome::Refused {
                 account: account_id(refused.account)?,
-                refusal: refusal_from_proto(refused.refusal)?,
+                refusal: match (refused.part, refusal_from_proto(refused.refusal)?) {
+                    (Some(part), refusal) => Refusal::InPart {
+                        part,
+                        refusal: Box::new(refusal),
+                    },
+                    (None, refusal) => refusal,
+                },
             },
         },
     })
@@ -131,6 +159,7 @@ pub(super) fn action_from_proto(action: proto::ImportAction) -> Option<ImportAct
 fn refusal_to_proto(refusal: &Refusal) -> proto::refused::Refusal {
     use proto::refused::Refusal as Kind;
     match refusal {
+        Refusal::InPart { refusal, .. } => refusal_to_proto(refusal),
         Refusal::AccountExists => Kind::AccountExists(proto::AccountExists {}),
         Refusal::AccountNotFound => Kind::AccountNotFound(proto::AccountNotFound {}),
         Refusal::AccountPurged => Kind::AccountPurged(proto::AccountPurged {}),
@@ -169,6 +198,9 @@ fn refusal_to_proto(refusal: &Refusal) -> proto::refused::Refusal {
                 ItemObstacle::Exists => Obstacle::Exists(true),
                 ItemObstacle::Revision(revision) => Obstacle::Revision(revision),
                 ItemObstacle::NoCounter => Obstacle::IsNoCounter(true),
+                ItemObstacle::KeyUnavailable => Obstacle::KeyIsUnavailable(true),
+                ItemObstacle::BelowMinimum => Obstacle::IsBelowMinimum(true),
+                ItemObstacle::AboveMaximum => Obstacle::IsAboveMaximum(true),
             }),
         }),
         Refusal::EtagAhead { current } => Kind::EtagAhead(proto::EtagAhead { current: *current }),
@@ -214,6 +246,9 @@ fn refusal_from_proto(refusal: Option<proto::refused::Refusal>) -> Result<Refusa
                 Obstacle::Exists(_) => ItemObstacle::Exists,
                 Obstacle::Revision(revision) => ItemObstacle::Revision(revision),
                 Obstacle::IsNoCounter(_) => ItemObstacle::NoCounter,
+                Obstacle::KeyIsUnavailable(_) => ItemObstacle::KeyUnavailable,
+                Obstacle::IsBelowMinimum(_) => ItemObstacle::BelowMinimum,
+                Obstacle::IsAboveMaximum(_) => ItemObstacle::AboveMaximum,
             },
         },
         Kind::EtagAhead(proto::EtagAhead { current }) => Refusal::EtagAhead { current },
@@ -398,6 +433,55 @@ mod tests {
             let length = 5 + expected.len() / 2;
             let end = format!("1a{length:02x}0a03616e6e{expected}");
             assert!(record.ends_with(&end), "{record}");
+        }
+    }
+
+    #[test]
+    fn golden_bytes_of_transactions_with_parts() {
+        let account = AccountId::new("a").unwrap();
+        let items = ItemsDone {
+            counters: vec![-1, 2],
+            parts: vec![PartDone {
+                revision: 3,
+                item_revision: 4,
+            }],
+            ..ItemsDone::default()
+        };
+        let refused = |obstacle| Outcome::Refused {
+            account: account.clone(),
+            refusal: Refusal::InPart {
+                part: 0,
+                refusal: Box::new(Refusal::Item { index: 1, obstacle }),
+            },
+        };
+        for (outcome, expected) in [
+            (
+                refused(ItemObstacle::KeyUnavailable),
+                "1a0d0a0161a2010408013001a80100",
+            ),
+            (
+                refused(ItemObstacle::BelowMinimum),
+                "1a0d0a0161a2010408013801a80100",
+            ),
+            (
+                refused(ItemObstacle::AboveMaximum),
+                "1a0d0a0161a2010408014001a80100",
+            ),
+            (
+                Outcome::Transacted {
+                    account: account.clone(),
+                    revision: 3,
+                    items,
+                },
+                "220f0a01611003320201043a0408031004",
+            ),
+        ] {
+            let record = RequestRecord {
+                digest: [0; 32],
+                outcome,
+            };
+            assert_eq!(hex(&encode(&record)[34..]), expected);
+            assert_eq!(decode(encode(&record)), Ok(record));
         }
     }
 }

@@ -21,6 +21,16 @@ impl Check {
         self.violations.push(FieldViolation::new(field, description));
     }
 
+    /// Reads the message at this position of a list. Its violations get the path to it.
+    pub(super) fn within<T>(&mut self, list: &str, at: usize, read: impl FnOnce(&mut Self) -> T) -> T {
+        let first = self.violations.len();
+        let value = read(self);
+        for violation in &mut self.violations[first..] {
+            violation.field.insert_str(0, &format!("{list}[{at}]."));
+        }
+        value
+    }
+
     /// Returns the value if there are no violations. `value` may be `None` only if there are some.
     pub fn finish<T>(self, value: Option<T>) -> Result<T, Rejection> {
         match value {

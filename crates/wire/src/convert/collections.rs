@@ -58,6 +58,7 @@ fn collection(check: &mut Check, field: &str, message: &v1::Collection) -> Colle
             .and_then(|ttl| ttl_ms(check, &format!("{field}.default_ttl"), ttl)),
         feed: message.feed,
         secret: message.secret,
+        unique_keys: message.unique_keys(),
         on_merge: match v1::OnMerge::try_from(message.on_merge) {
             Ok(v1::OnMerge::Unspecified | v1::OnMerge::Move) => OnMerge::Move,
             Ok(v1::OnMerge::SetAside) => OnMerge::SetAside,
@@ -103,6 +104,7 @@ pub(super) fn to_message(collection: &Collection) -> v1::Collection {
         default_ttl: collection.default_ttl_ms.map(time::duration_ms),
         feed: collection.feed,
         secret: collection.secret,
+        unique_keys: collection.unique_keys.then_some(true),
         on_merge: on_merge.into(),
     }
 }

@@ -14,7 +14,7 @@ use super::reads::{Freshness, freshness, page_size};
 use super::{sealed, time};
 use crate::v1;
 
-/// Stands for all accounts or all collections in a list.
+/// Stands for all accounts or all collections in a list, and for the account of a unique key.
 const ALL: &str = "-";
 
 /// The parts of `realms/R/accounts/A/collections/C`, and the rest after the next `/`.
@@ -43,6 +43,27 @@ impl Check {
         };
         self.item_key(field, key);
         self.place(field, named, key)
+    }
+
+    /// Reads the name of an item that may have `-` for its account. The account is `None` then.
+    pub(super) fn keyed_name(
+        &mut self,
+        field: &str,
+        name: &str,
+    ) -> Option<(RealmId, Option<AccountId>, ItemPlace)> {
+        if let Some(([realm, ALL, collection], Some(rest))) = split(name)
+            && let Some(key) = rest.strip_prefix("items/")
+        {
+            self.item_key(field, key);
+            self.collection(field, collection);
+            return Some((
+                self.realm_id(field, realm)?,
+                None,
+                ItemPlace::new(collection, key),
+            ));
+        }
+        let (realm, key) = self.item_name(field, name)?;
+        Some((realm, Some(key.account), key.place))
     }
 
     /// Reads the name of an account's collection. The key of the result is empty.
@@ -152,6 +173,32 @@ pub fn get_item(message: v1::GetItemRequest) -> Result<GetItems, Rejection> {
     check.finish(named.map(|(realm, key)| GetItems {
         realm,
         keys: vec![key],
+        freshness,
+    }))
+}
+
+/// A LookupItem request.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct LookupItem {
+    /// The realm.
+    pub realm: RealmId,
+    /// The collection and the key.
+    pub place: ItemPlace,
+    /// How fresh the response must be.
+    pub freshness: Freshness,
+}
+
+/// Reads a LookupItem request.
+pub fn lookup_item(message: v1::LookupItemRequest) -> Result<LookupItem, Rejection> {
+    let mut check = Check::new();
+    let realm = check.realm_name("parent", &message.parent);
+    check.collection("collection", &message.collection);
+    check.item_key("key", &message.key);
+    let place = ItemPlace::new(message.collection, message.key);
+    let freshness = freshness(&mut check, message.consistency);
+    check.finish(realm.map(|realm| LookupItem {
+        realm,
+        place,
         freshness,
     }))
 }

@@ -5,8 +5,8 @@
 
 use std::collections::BTreeMap;
 
-use holdfast_accounts::{ChangeIdentifiers, IdentifierChange, Operation, Request, Update};
-use holdfast_types::{AccountId, Actor, Caller, Realm, RealmId, Rejection, RequestId};
+use holdfast_accounts::{ChangeIdentifiers, IdentifierChange, Operation, Request, Update, key_home};
+use holdfast_types::{AccountId, Actor, Caller, ItemPlace, Realm, RealmId, Rejection, RequestId};
 use prost_types::FieldMask;
 
 use super::accounts::{identifier_ref, new_account, new_attributes, new_identifier, restriction_codes};
@@ -42,7 +42,10 @@ pub enum AccountChoice {
     /// The caller chose the id.
     Named(AccountId),
     /// A new account. Its id is derived from this request id, so every retry gets the same one.
+    /// A transaction with parts has such an id, too, which only places its record.
     Derived(RequestId),
+    /// The one that has this unique key. The rules find it.
+    OfKey(Box<ItemPlace>),
 }
 
 impl AccountChoice {
@@ -56,6 +59,7 @@ impl Mutation {
     pub fn account_in(&self, realm: &Realm, caller: &Caller) -> AccountId {
         match &self.account {
             AccountChoice::Named(account) => account.clone(),
+            AccountChoice::OfKey(place) => key_home(realm, place),
             AccountChoice::Derived(request_id) => {
                 AccountId::derive(&realm.slot_key, realm.number, caller, *request_id)
             }

@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use holdfast_accounts::search_field;
 use holdfast_types::{
-    Actor, Collection, IdentifierKind, Purpose, Realm, RealmConfig, RealmId, Rejection, Retention,
-    SearchField, Share, UnverifiedPolicy,
+    Actor, Collection, FieldViolation, IdentifierKind, Purpose, Realm, RealmConfig, RealmId, Rejection,
+    Retention, SearchField, Share, UnverifiedPolicy,
 };
 
 use super::accounts::realm_name;
@@ -26,6 +26,31 @@ const UPDATE_PATHS: &str = "config.quarantine, config.deletion_grace, config.req
      config.displace_unverified, config.search_indexes, config.login_failures_max, config.login_lockout, \
      config.quarantine_by_kind, config.passkey_counter_may_reset, config.collections, config.share, \
      config.caller_shares, config.purposes, config.retention";
+
+const COLLECTIONS: &str = "config.collections";
+/// A path that adds nothing to [`COLLECTIONS`], but that earlier releases refuse.
+const UNIQUE_KEYS: &str = "config.collections.unique_keys";
+
+/// Makes releases before 0.4.0 refuse a request that asks for unique keys. They would ignore the
+/// field, and declare the collection without them.
+pub fn insist_on_unique_keys(realm: Option<&v1::Realm>, mask: Option<&mut prost_types::FieldMask>) {
+    if let Some(config) = realm.and_then(|realm| realm.config.as_ref())
+        && config.collections.values().any(v1::Collection::unique_keys)
+        && let Some(mask) = mask
+        && mask.paths.iter().any(|path| path == COLLECTIONS)
+        && mask.paths.iter().all(|path| path != UNIQUE_KEYS)
+    {
+        mask.paths.push(UNIQUE_KEYS.to_owned());
+    }
+}
+
+/// Why a collection cannot have the `unique_keys` that a request asks for.
+pub fn unique_keys_violation(collection: &str, why: &str) -> FieldViolation {
+    FieldViolation::new(
+        entry("realm.config.collections", collection) + ".unique_keys",
+        why,
+    )
+}
 
 /// Converts a realm for a response, without its keys.
 pub fn to_message(realm: &Realm) -> v1::Realm {
@@ -136,7 +161,8 @@ enum NewRule {
     LoginLockoutMs(u64),
     QuarantineByKindMs(BTreeMap<IdentifierKind, u64>),
     PasskeyCounterMayReset(bool),
-    Collections(BTreeMap<String, Collection>),
+    /// With the names of those that keep their `unique_keys`, because the request does not say.
+    Collections(BTreeMap<String, Collection>, BTreeSet<String>),
     Share(Share),
     CallerShares(BTreeMap<String, Share>),
     Purposes(BTreeMap<String, Purpose>),
@@ -148,7 +174,16 @@ impl NewRules {
     pub(super) fn read(check: &mut Check, paths: &[(usize, String)], config: &v1::RealmConfig) -> Self {
         let read =
             |(at, path): &(usize, String)| change(check, &format!("update_mask.paths[{at}]"), path, config);
-        NewRules(paths.iter().filter_map(read).collect())
+        let has_collections = paths.iter().any(|(_, path)| path == COLLECTIONS);
+        let rules = paths
+            .iter()
+            .filter(|(_, path)| !has_collections || path != UNIQUE_KEYS);
+        NewRules(rules.filter_map(read).collect())
+    }
+
+    /// Whether the collections are among them.
+    pub fn has_collections(&self) -> bool {
+        self.0.iter().any(|rule| matches!(rule, NewRule::Collections(..)))
     }
 
     /// The rules after the change.
@@ -171,7 +206,12 @@ impl NewRules {
                 NewRule::LoginLockoutMs(ms) => config.login_lockout_ms = ms,
                 NewRule::QuarantineByKindMs(lengths) => config.quarantine_by_kind_ms = lengths,
                 NewRule::PasskeyCounterMayReset(yes) => config.passkey_counter_may_reset = yes,
-                NewRule::Collections(all) => config.collections = all,
+                NewRule::Collections(mut all, unsaid) => {
+                    for (name, one) in all.iter_mut().filter(|(name, _)| unsaid.contains(*name)) {
+                        one.unique_keys = config.collections.get(name).is_some_and(|old| old.unique_keys);
+                    }
+                    config.collections = all;
+                }
                 NewRule::Share(share) => config.share = share,
                 NewRule::CallerShares(all) => config.caller_shares = all,
                 NewRule::Purposes(all) => config.purposes = all,
@@ -283,8 +323,16 @@ fn change_of_lists(
 ) -> Option<NewRule> {
     let field = format!("realm.{path}");
     Some(match path {
-        "config.collections" => {
-            NewRule::Collections(collections::collections(check, &field, &config.collections))
+        COLLECTIONS => {
+            let unsaid = config
+                .collections
+                .iter()
+                .filter(|(_, one)| one.unique_keys.is_none());
+            let unsaid = unsaid.map(|(name, _)| name.clone()).collect();
+            NewRule::Collections(
+                collections::collections(check, &field, &config.collections),
+                unsaid,
+            )
         }
         "config.share" => NewRule::Share(collections::share(config.share.unwrap_or_default())),
         "config.caller_shares" => {

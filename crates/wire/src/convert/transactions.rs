@@ -1,29 +1,33 @@
 //! Converts the requests that change items. Each becomes a transaction, most with one step.
 
-use std::collections::BTreeSet;
+mod transact;
 
-use holdfast_accounts::limits::{
-    ITEM_TTL_MS_MAX, ITEM_VALUE_BYTES_MAX, TRANSACTION_BYTES_MAX, TRANSACTION_STEPS_MAX,
-};
+use holdfast_accounts::limits::{ITEM_TTL_MS_MAX, ITEM_VALUE_BYTES_MAX};
 use holdfast_accounts::{
-    ChangeIdentifiers, Expiry, ItemAction, ItemCondition, ItemKey, ItemStep, Operation, StepPath,
-    Transaction, Update,
+    Expiry, ItemAction, ItemCondition, ItemKey, ItemStep, Operation, StepPath, Transaction,
 };
-use holdfast_types::{FieldViolation, ItemPlace, ItemValue, RealmId, Rejection};
+use holdfast_types::{AccountId, ItemPlace, ItemValue, RealmId, Rejection};
 use prost_types::{Duration, Timestamp};
 
-use super::batch::check_count;
+pub use self::transact::{batch_transact, transact};
 use super::check::{Check, etag};
-use super::mutations::{self, Mutation, finish, finish_masked};
+use super::mutations::{AccountChoice, Mutation};
+use super::read_mask::read_mask;
 use super::time;
-use crate::status::MESSAGE;
 use crate::v1;
+
+/// The item of a request. Without an account, it is found by its unique key.
+type Named = (RealmId, Option<AccountId>, ItemPlace);
+
+fn in_account((realm, key): (RealmId, ItemKey)) -> Named {
+    (realm, Some(key.account), key.place)
+}
 
 /// Reads a PutItem request.
 pub fn put_item(message: v1::PutItemRequest) -> Result<Mutation, Rejection> {
     use v1::put_item_request::Value;
     let mut check = Check::new();
-    let named = check.item_name("name", &message.name);
+    let named = check.item_name("name", &message.name).map(in_account);
     let value = match message.value {
         Some(Value::Data(data)) => ItemValue::Data(data),
         Some(Value::Json(text)) => ItemValue::Json(text),
@@ -32,7 +36,6 @@ pub fn put_item(message: v1::PutItemRequest) -> Result<Mutation, Rejection> {
             ItemValue::Data(Default::default())
         }
     };
-    check_value(&mut check, StepPath::Alone, &value);
     let condition = match (etag(message.etag), message.if_absent) {
         (None, false) => ItemCondition::Any,
         (None, true) => ItemCondition::Absent,
@@ -59,10 +62,38 @@ pub fn put_item(message: v1::PutItemRequest) -> Result<Mutation, Rejection> {
     )
 }
 
+/// Reads an UpdateItem request.
+pub fn update_item(message: v1::UpdateItemRequest) -> Result<Mutation, Rejection> {
+    use v1::update_item_request::Value;
+    let mut check = Check::new();
+    let named = check.keyed_name("name", &message.name);
+    let value = message.value.map(|value| match value {
+        Value::Data(data) => ItemValue::Data(data),
+        Value::Json(text) => ItemValue::Json(text),
+    });
+    let expiry = expiry(&mut check, StepPath::Alone, message.ttl, message.expire_time);
+    let action = update(&mut check, StepPath::Alone, value, expiry);
+    let condition = etag(message.etag).map_or(ItemCondition::Any, ItemCondition::Etag);
+    alone(
+        check,
+        named,
+        condition,
+        action,
+        &message.request_id,
+        message.context,
+    )
+}
+
 /// Reads a DeleteItem request.
 pub fn delete_item(message: v1::DeleteItemRequest) -> Result<Mutation, Rejection> {
     let mut check = Check::new();
-    let named = check.item_name("name", &message.name);
+    let named = check.keyed_name("name", &message.name);
+    if message.allow_missing && matches!(named, Some((_, None, _))) {
+        check.wrong(
+            "allow_missing",
+            "needs the account in `name`; with `-`, accept ITEM_NOT_FOUND instead",
+        );
+    }
     let condition = match etag(message.etag) {
         Some(etag) => ItemCondition::Etag(etag),
         None if message.allow_missing => ItemCondition::Any,
@@ -81,7 +112,7 @@ pub fn delete_item(message: v1::DeleteItemRequest) -> Result<Mutation, Rejection
 /// Reads a TakeItem request.
 pub fn take_item(message: v1::TakeItemRequest) -> Result<Mutation, Rejection> {
     let mut check = Check::new();
-    let named = check.item_name("name", &message.name);
+    let named = check.keyed_name("name", &message.name);
     alone(
         check,
         named,
@@ -95,12 +126,13 @@ pub fn take_item(message: v1::TakeItemRequest) -> Result<Mutation, Rejection> {
 /// Reads an IncrementItem request.
 pub fn increment_item(message: v1::IncrementItemRequest) -> Result<Mutation, Rejection> {
     let mut check = Check::new();
-    let named = check.item_name("name", &message.name);
+    let named = check.item_name("name", &message.name).map(in_account);
     if message.delta == 0 {
         check.wrong("delta", "is required, and must not be 0");
     }
     let action = ItemAction::Add {
         delta: message.delta,
+        bounds: None,
         expiry: expiry(&mut check, StepPath::Alone, message.ttl, message.expire_time),
     };
     alone(
@@ -116,7 +148,7 @@ pub fn increment_item(message: v1::IncrementItemRequest) -> Result<Mutation, Rej
 /// Reads a DeleteCollection request.
 pub fn delete_collection(message: v1::DeleteCollectionRequest) -> Result<Mutation, Rejection> {
     let mut check = Check::new();
-    let named = check.collection_name("name", &message.name);
+    let named = check.collection_name("name", &message.name).map(in_account);
     alone(
         check,
         named,
@@ -129,7 +161,7 @@ pub fn delete_collection(message: v1::DeleteCollectionRequest) -> Result<Mutatio
 
 fn alone(
     mut check: Check,
-    named: Option<(RealmId, ItemKey)>,
+    named: Option<Named>,
     condition: ItemCondition,
     action: ItemAction,
     request_id: &str,
@@ -137,195 +169,46 @@ fn alone(
 ) -> Result<Mutation, Rejection> {
     let request_id = check.request_id("request_id", request_id);
     let actor = check.actor(context);
-    let (name, place) = named
-        .map(|(realm, key)| ((realm, key.account), key.place))
-        .unzip();
-    let operation = place.map(|place| {
-        let path = StepPath::Alone;
-        Operation::Transact(Transaction {
-            steps: vec![ItemStep {
-                path,
-                place,
-                condition,
-                action,
-            }],
-            ..Transaction::default()
+    let mutation = named.and_then(|(realm, account, place)| {
+        let by_key = account.is_none();
+        let account = account.map_or_else(
+            || AccountChoice::OfKey(Box::new(place.clone())),
+            AccountChoice::Named,
+        );
+        let step = ItemStep {
+            path: StepPath::Alone,
+            place,
+            condition,
+            action,
+        };
+        check_value(&mut check, &step);
+        Some(Mutation {
+            realm,
+            account,
+            request_id: request_id?,
+            actor,
+            operation: Operation::Transact(Transaction {
+                steps: vec![step],
+                by_key,
+                ..Transaction::default()
+            }),
+            mask: read_mask(&mut check, None),
         })
     });
-    finish(check, name, request_id, actor, operation)
+    check.finish(mutation)
 }
 
-/// Reads a Transact request.
-pub fn transact(message: v1::TransactRequest) -> Result<Mutation, Rejection> {
-    let mut check = Check::new();
-    let name = check.account_name("name", &message.name);
-    let account = message.account.unwrap_or_default();
-    let update = mutations::update(
-        &mut check,
-        &account,
-        message.update_mask,
-        message.set_attributes,
-        message.remove_attributes,
-    );
-    let realm = name.as_ref().map(|(realm, _)| realm);
-    let changes = mutations::identifier_changes(
-        &mut check,
-        "identifier_changes",
-        realm,
-        message.identifier_changes,
-    );
-    let changes = changes.filter(|changes| !changes.is_empty());
-    let has_writes = !message.writes.is_empty();
-    let transaction = Transaction {
-        etag: etag(message.account_etag),
-        update: (update != Update::default()).then(|| Box::new(update)),
-        identifiers: changes.map(|changes| ChangeIdentifiers { etag: None, changes }),
-        steps: steps(&mut check, message.conditions, message.writes),
-    };
-    if !has_writes && !transaction.changes_account() {
-        check.wrong(
-            "writes",
-            "is empty, and the account does not change either, so there is nothing to do",
-        );
+fn update(check: &mut Check, path: StepPath, value: Option<ItemValue>, expiry: Expiry) -> ItemAction {
+    if value.is_none() && expiry == Expiry::Default {
+        check.wrong(path.field("ttl"), "is required, or `expire_time`, or a new value");
     }
-    let request_id = check.request_id("request_id", &message.request_id);
-    let actor = check.actor(message.context);
-    finish_masked(
-        check,
-        name,
-        request_id,
-        actor,
-        Some(Operation::Transact(transaction)),
-        message.read_mask,
-    )
-}
-
-/// Reads a BatchTransact request. An invalid transaction does not affect the others.
-pub fn batch_transact(
-    message: v1::BatchTransactRequest,
-) -> Result<Vec<Result<Mutation, Rejection>>, Rejection> {
-    let mut check = Check::new();
-    let realm = check.realm_name("parent", &message.parent);
-    check_count(&mut check, "transactions", message.transactions.len());
-    let realm = check.finish(realm)?;
-    let read = |message| match transact(message)? {
-        mutation if mutation.realm == realm => Ok(mutation),
-        _ => {
-            let why = "is not about the realm in the `parent` of the batch";
-            Err(Rejection::Invalid(vec![FieldViolation::new(MESSAGE, why)]))
-        }
-    };
-    Ok(message.transactions.into_iter().map(read).collect())
-}
-
-/// The conditions come first, so that the index in a refusal is a position among them.
-fn steps(check: &mut Check, conditions: Vec<v1::ItemCondition>, writes: Vec<v1::ItemWrite>) -> Vec<ItemStep> {
-    for (field, count) in [("conditions", conditions.len()), ("writes", writes.len())] {
-        if count > TRANSACTION_STEPS_MAX {
-            check.wrong(
-                field,
-                format!("must have at most {TRANSACTION_STEPS_MAX} entries, but has {count}"),
-            );
-            return Vec::new();
-        }
-    }
-    let mut steps: Vec<ItemStep> = (0..)
-        .zip(conditions)
-        .map(|(at, one)| condition(check, at, one))
-        .collect();
-    let first_write = steps.len();
-    steps.extend((0..).zip(writes).map(|(at, one)| write(check, at, one)));
-    let (mut written, mut bytes) = (BTreeSet::new(), 0);
-    for step in &steps[first_write..] {
-        if !written.insert(&step.place) {
-            check.wrong(step.path.field("key"), "is written twice in this transaction");
-        }
-        if let ItemAction::Put { value, .. } = &step.action {
-            bytes += value.as_bytes().len();
-        }
-    }
-    if bytes > TRANSACTION_BYTES_MAX {
-        check.wrong(
-            "writes",
-            format!("must have values of at most {TRANSACTION_BYTES_MAX} bytes together, but has {bytes}"),
-        );
-    }
-    steps
-}
-
-fn condition(check: &mut Check, at: usize, message: v1::ItemCondition) -> ItemStep {
-    use v1::item_condition::Expected;
-    let path = StepPath::Condition(at);
-    let condition = match message.expected {
-        Some(Expected::Exists(true)) => ItemCondition::Present,
-        Some(Expected::Exists(false)) => ItemCondition::Absent,
-        Some(Expected::Etag(etag)) if !etag.is_empty() => ItemCondition::Etag(etag),
-        _ => {
-            check.wrong(path.field("exists"), "is required, or `etag`");
-            ItemCondition::Any
-        }
-    };
-    let place = place(check, path, message.collection, message.key);
-    ItemStep {
-        path,
-        place,
-        condition,
-        action: ItemAction::Keep,
-    }
-}
-
-fn write(check: &mut Check, at: usize, message: v1::ItemWrite) -> ItemStep {
-    use v1::item_write::Change;
-    let path = StepPath::Write(at);
-    let expiry = expiry(check, path, message.ttl, message.expire_time);
-    let value = match message.change {
-        Some(Change::Data(data)) => Some(ItemValue::Data(data)),
-        Some(Change::Json(text)) => Some(ItemValue::Json(text)),
-        Some(Change::Delete(true)) if expiry == Expiry::Default => None,
-        Some(Change::Delete(true)) => {
-            check.wrong(path.field("delete"), "cannot be set together with an expiry");
-            None
-        }
-        Some(Change::Delete(false)) | None => {
-            check.wrong(
-                path.field("data"),
-                "is required, or `json`, or `delete` must be true",
-            );
-            None
-        }
-    };
-    let action = value.map_or(ItemAction::Delete, |value| {
-        check_value(check, path, &value);
-        ItemAction::Put {
-            value,
-            expiry,
-            restored: None,
-        }
-    });
-    let place = place(check, path, message.collection, message.key);
-    ItemStep {
-        path,
-        place,
-        condition: ItemCondition::Any,
-        action,
-    }
-}
-
-fn place(check: &mut Check, path: StepPath, collection: String, key: String) -> ItemPlace {
-    check.collection(&path.field("collection"), &collection);
-    check.item_key(&path.field("key"), &key);
-    ItemPlace { collection, key }
+    ItemAction::Update { value, expiry }
 }
 
 /// Checks what holds in every collection.
-fn check_value(check: &mut Check, path: StepPath, value: &ItemValue) {
-    let field = || {
-        path.field(if matches!(value, ItemValue::Json(_)) {
-            "json"
-        } else {
-            "data"
-        })
-    };
+fn check_value(check: &mut Check, step: &ItemStep) {
+    let Some(value) = step.value() else { return };
+    let field = || step.value_field();
     let bytes = value.as_bytes().len();
     if bytes > ITEM_VALUE_BYTES_MAX as usize {
         check.wrong(

@@ -5,6 +5,9 @@ use holdfast_types::{ItemObstacle, Refusal};
 
 use super::{Problem, Reason};
 
+/// The fact with the path of a field.
+const FIELD: &str = "field";
+
 impl Problem {
     /// A read of items whose account is absent, purged or merged.
     pub fn without_items(refusal: &Refusal) -> Self {
@@ -23,6 +26,18 @@ impl Problem {
                 "the item has changed since this etag was read",
             )
             .fact("current_etag", current),
+            ItemObstacle::KeyUnavailable => Problem::new(
+                Reason::ItemKeyUnavailable,
+                "another account has this key, and the collection has unique keys",
+            ),
+            ItemObstacle::BelowMinimum => Problem::new(
+                Reason::CounterOutOfBounds,
+                "the counter would be below this minimum",
+            ),
+            ItemObstacle::AboveMaximum => Problem::new(
+                Reason::CounterOutOfBounds,
+                "the counter would be above this maximum",
+            ),
             ItemObstacle::NoCounter => Problem::new(
                 Reason::ItemNotACounter,
                 "the item is no whole number in JSON, or the sum does not fit into 64 bits",
@@ -33,17 +48,65 @@ impl Problem {
 
 /// The refusal of the step at `index`.
 pub(super) fn refused(obstacle: ItemObstacle, index: u32, operation: &Operation) -> Problem {
-    let mut problem = Problem::of_item(obstacle);
-    if !matches!(operation, Operation::Transact(transaction) if is_alone(transaction)) {
-        problem.message = format!("conditions[{index}]: {}", problem.message);
-        problem = problem.fact("index", index);
+    let problem = Problem::of_item(obstacle);
+    let step = match operation {
+        Operation::Transact(transaction) => transaction.steps.get(index as usize),
+        _ => None,
+    };
+    let (list, at) = match step.map(|step| step.path) {
+        Some(StepPath::Condition(at)) => ("conditions", at),
+        Some(StepPath::Write(at)) => ("writes", at),
+        _ if obstacle == ItemObstacle::KeyUnavailable => return about("name", problem),
+        _ => return problem,
+    };
+    let field = match obstacle {
+        ItemObstacle::KeyUnavailable => ".key",
+        ItemObstacle::BelowMinimum => ".increment.minimum",
+        ItemObstacle::AboveMaximum => ".increment.maximum",
+        _ => "",
+    };
+    about(&format!("{list}[{at}]{field}"), problem).fact("index", at)
+}
+
+/// The refusal of a part, as it would be of a transaction on that account, with the path to it.
+pub(super) fn in_part(part: u32, refusal: &Refusal, operation: &Operation) -> Problem {
+    let own = match operation {
+        Operation::Transact(transaction) => transaction.parts.get(part as usize),
+        _ => None,
+    };
+    let own = own.map(|own| own.transaction.clone()).unwrap_or_default();
+    let problem = Problem::refused(refusal, &Operation::Transact(own));
+    let mut problem = match (refusal, problem.violations.first().map(|one| one.field.clone())) {
+        (Refusal::Item { .. }, _) => problem,
+        (Refusal::EtagAhead { .. }, _) => about("account_etag", problem),
+        (_, limited) => about(limited.as_deref().unwrap_or("name"), problem),
+    };
+    let fields = problem.violations.iter_mut().map(|one| &mut one.field);
+    for text in fields
+        .chain(problem.metadata.get_mut(FIELD))
+        .chain([&mut problem.message])
+    {
+        text.insert_str(0, &format!("parts[{part}]."));
     }
-    problem
+    problem.fact("part", part)
+}
+
+/// Names the field of the request that a refusal is about.
+fn about(field: &str, mut problem: Problem) -> Problem {
+    problem.message = format!("{field}: {}", problem.message);
+    problem.fact(FIELD, field)
 }
 
 /// The field of a request that would add too many items.
 pub(super) fn limited_field(transaction: &Transaction) -> String {
-    if is_alone(transaction) { "name" } else { "writes" }.to_owned()
+    if is_alone(transaction) {
+        "name"
+    } else if transaction.parts.is_empty() {
+        "writes"
+    } else {
+        "parts"
+    }
+    .to_owned()
 }
 
 fn is_alone(transaction: &Transaction) -> bool {

@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use holdfast_client::{CallOptions, Client, v1};
 use holdfast_wire::convert::reads::AT_LEAST_FIELD;
+use holdfast_wire::convert::realms::insist_on_unique_keys;
 use serde_json::Value;
 
 use crate::commands::export::position_file;
@@ -106,7 +107,7 @@ async fn apply(
     paths: Vec<String>,
     etag: String,
 ) -> Result<(), Failure> {
-    let request = v1::UpdateRealmRequest {
+    let mut request = v1::UpdateRealmRequest {
         realm: Some(v1::Realm {
             name: global.realm_name(),
             config: Some(config),
@@ -116,6 +117,7 @@ async fn apply(
         etag,
         ..v1::UpdateRealmRequest::default()
     };
+    insist_on_unique_keys(request.realm.as_ref(), request.update_mask.as_mut());
     client.update_realm(request, &global.call()).await?;
     Ok(())
 }

@@ -1,4 +1,4 @@
-//! `holdfast item put`, `delete`, `take` and `add`
+//! `holdfast item put`, `update`, `delete`, `take` and `add`
 
 use std::io::Read;
 use std::path::{Path, PathBuf};
@@ -18,7 +18,7 @@ use crate::terminal::args::{Change, Global, duration_with_unit, not_empty, token
 use crate::terminal::exit::Failure;
 use crate::terminal::output;
 
-/// When an item expires. Without either option, its collection decides.
+/// When an item expires.
 #[derive(Debug, Args)]
 struct Expiry {
     /// The item expires after this time, such as 10m or 30d.
@@ -29,12 +29,9 @@ struct Expiry {
     expire_time: Option<Timestamp>,
 }
 
-/// Store an item. It replaces the one with the same key.
+/// Where the value of an item comes from.
 #[derive(Debug, Args)]
-#[command(group(ArgGroup::new("value").required(true)))]
-pub(crate) struct Put {
-    #[command(flatten)]
-    item: Named,
+struct Source {
     /// The value, as JSON.
     #[arg(long, value_name = "TEXT", group = "value", allow_hyphen_values = true)]
     json: Option<String>,
@@ -44,6 +41,26 @@ pub(crate) struct Put {
     /// A file whose bytes are the value (`-`: standard input).
     #[arg(long, value_name = "FILE", group = "value")]
     data_from: Option<PathBuf>,
+}
+
+impl Source {
+    fn read(&self) -> Result<Option<Value>, Failure> {
+        Ok(match (&self.json_from, &self.data_from) {
+            (Some(path), _) => Some(Value::Json(json_text(path)?)),
+            (_, Some(path)) => Some(Value::Data(bytes_of(path)?.into())),
+            _ => self.json.clone().map(Value::Json),
+        })
+    }
+}
+
+/// Store an item. It replaces the one with the same key.
+#[derive(Debug, Args)]
+#[command(group(ArgGroup::new("value").required(true)))]
+pub(crate) struct Put {
+    #[command(flatten)]
+    item: Named,
+    #[command(flatten)]
+    source: Source,
     #[command(flatten)]
     expiry: Expiry,
     /// Store only if the item has this etag.
@@ -58,14 +75,9 @@ pub(crate) struct Put {
 
 impl Put {
     pub(super) async fn run(&self, global: &Global) -> Result<(), Failure> {
-        let value = match (&self.json_from, &self.data_from) {
-            (Some(path), _) => Value::Json(json_text(path)?),
-            (_, Some(path)) => Value::Data(bytes_of(path)?.into()),
-            _ => Value::Json(self.json.clone().unwrap_or_default()),
-        };
         let request = v1::PutItemRequest {
             name: self.item.name(global),
-            value: Some(value),
+            value: self.source.read()?,
             ttl: self.expiry.ttl.map(time::duration),
             expire_time: self.expiry.expire_time,
             etag: self.etag.clone().unwrap_or_default(),
@@ -75,18 +87,75 @@ impl Put {
             context: self.change.why.context(),
         };
         let response = global.client()?.put_item(request, &global.call()).await?;
-        let expires = response.expire_time.map(time_text);
-        let document = json!({
-            "etag": response.etag,
-            "expire_time": expires,
-            "consistency_token": token_text(&response.consistency_token),
-        });
-        let until = expires.map(|time| format!(", until {time}")).unwrap_or_default();
-        let shown = output::result(global.output, &document, || {
-            format!("stored with etag {}{until}", response.etag)
-        });
-        shown.map_err(|failure| failure.after("the item was stored"))
+        show_stored(
+            global,
+            &response.etag,
+            response.expire_time,
+            &response.consistency_token,
+        )
     }
+}
+
+/// Change the value or the expiry of an item, and keep the other. The item must exist.
+///
+/// In a collection with unique keys, the account may be `-`.
+#[derive(Debug, Args)]
+#[command(group(ArgGroup::new("value")))]
+#[command(group(ArgGroup::new("new").required(true).multiple(true).args(NEW)))]
+pub(crate) struct Update {
+    #[command(flatten)]
+    item: Named,
+    #[command(flatten)]
+    source: Source,
+    #[command(flatten)]
+    expiry: Expiry,
+    /// Change only if the item has this etag.
+    #[arg(long, value_name = "ETAG", value_parser = not_empty)]
+    etag: Option<String>,
+    #[command(flatten)]
+    change: Change,
+}
+
+/// An update needs one of these options.
+const NEW: [&str; 5] = ["json", "json_from", "data_from", "ttl", "expire_time"];
+
+impl Update {
+    pub(super) async fn run(&self, global: &Global) -> Result<(), Failure> {
+        let request = v1::UpdateItemRequest {
+            name: self.item.name(global),
+            value: self.source.read()?.map(|value| match value {
+                Value::Data(data) => v1::update_item_request::Value::Data(data),
+                Value::Json(text) => v1::update_item_request::Value::Json(text),
+            }),
+            ttl: self.expiry.ttl.map(time::duration),
+            expire_time: self.expiry.expire_time,
+            etag: self.etag.clone().unwrap_or_default(),
+            request_id: self.change.request_id(),
+            context: self.change.why.context(),
+        };
+        let response = global.client()?.update_item(request, &global.call()).await?;
+        show_stored(
+            global,
+            &response.etag,
+            response.expire_time,
+            &response.consistency_token,
+        )
+    }
+}
+
+fn show_stored(
+    global: &Global,
+    etag: &str,
+    expire_time: Option<Timestamp>,
+    token: &[u8],
+) -> Result<(), Failure> {
+    let expires = expire_time.map(time_text);
+    let document = json!({ "etag": etag, "expire_time": expires, "consistency_token": token_text(token) });
+    let until = expires.map(|time| format!(", until {time}")).unwrap_or_default();
+    let shown = output::result(global.output, &document, || {
+        format!("stored with etag {etag}{until}")
+    });
+    shown.map_err(|failure| failure.after("the item was stored"))
 }
 
 /// Reads a value. A file that is too large is not read to its end.
@@ -119,7 +188,7 @@ fn json_text(path: &Path) -> Result<String, Failure> {
 /// Delete an item, or all items of an account in a collection.
 #[derive(Debug, Args)]
 pub(crate) struct Delete {
-    /// Id of the account.
+    /// Id of the account. `-`: the one that has the key, in a collection with unique keys.
     account: String,
     /// The collection.
     collection: String,
@@ -171,6 +240,8 @@ impl Delete {
 }
 
 /// Show an item and delete it. Only one request gets it.
+///
+/// In a collection with unique keys, the account may be `-`.
 #[derive(Debug, Args)]
 pub(crate) struct Take {
     #[command(flatten)]
@@ -191,7 +262,9 @@ impl Take {
             request.request_id
         );
         let response = global.client()?.take_item(request, &global.call()).await?;
-        show(global, response.item, &response.consistency_token).map_err(|failure| failure.after(again))
+        let state = (self.item.account == "-").then(|| response.account_state());
+        show(global, response.item, state, &response.consistency_token)
+            .map_err(|failure| failure.after(again))
     }
 }
 

@@ -2,6 +2,7 @@
 
 mod change;
 mod read;
+mod transact;
 mod transfer;
 
 use std::io::Read;
@@ -21,11 +22,14 @@ use crate::terminal::output;
 #[derive(Debug, Subcommand)]
 pub(crate) enum Item {
     Get(read::Get),
+    Lookup(read::Lookup),
     List(read::List),
     Put(change::Put),
+    Update(change::Update),
     Delete(change::Delete),
     Take(change::Take),
     Add(change::Add),
+    Transact(transact::Transact),
     Export(transfer::Export),
     Import(transfer::Import),
 }
@@ -34,11 +38,14 @@ pub(crate) enum Item {
 pub(crate) async fn run(command: &Item, global: &Global) -> Result<(), Failure> {
     match command {
         Item::Get(get) => get.run(global).await,
+        Item::Lookup(lookup) => lookup.run(global).await,
         Item::List(list) => list.run(global).await,
         Item::Put(put) => put.run(global).await,
+        Item::Update(update) => update.run(global).await,
         Item::Delete(delete) => delete.run(global).await,
         Item::Take(take) => take.run(global).await,
         Item::Add(add) => add.run(global).await,
+        Item::Transact(transact) => transact.run(global).await,
         Item::Export(export) => export.run(global).await,
         Item::Import(import) => import.run(global).await,
     }
@@ -95,17 +102,28 @@ fn value_text(item: &ItemJson) -> String {
     item.json.as_deref().map(printable).or(data).unwrap_or_default()
 }
 
-/// Prints the item of a response.
-fn show(global: &Global, item: Option<v1::Item>, token: &[u8]) -> Result<(), Failure> {
+/// Prints the item of a response. `state` is that of its account, if the key has led to it.
+fn show(
+    global: &Global,
+    item: Option<v1::Item>,
+    state: Option<v1::AccountState>,
+    token: &[u8],
+) -> Result<(), Failure> {
     let item = ItemJson::from(item.unwrap_or_default());
-    let document = json!({ "item": item, "consistency_token": token_text(token) });
-    output::result(global.output, &document, || {
-        output::fields(&[
-            ("key", printable(&item.key)),
-            ("value", value_text(&item)),
-            ("etag", item.etag.clone()),
-            ("updated", item.update_time.clone().unwrap_or_default()),
-            ("expires", item.expire_time.clone().unwrap_or_default()),
-        ])
-    })
+    let mut document = json!({ "item": item, "consistency_token": token_text(token) });
+    let mut fields = Vec::new();
+    if let Some(state) = state {
+        let state = state.as_str_name().trim_start_matches("ACCOUNT_STATE_");
+        document["account_id"] = item.account_id.clone().into();
+        document["account_state"] = state.into();
+        fields = vec![("account", item.account_id.clone()), ("state", state.to_owned())];
+    }
+    fields.extend([
+        ("key", printable(&item.key)),
+        ("value", value_text(&item)),
+        ("etag", item.etag.clone()),
+        ("updated", item.update_time.clone().unwrap_or_default()),
+        ("expires", item.expire_time.clone().unwrap_or_default()),
+    ]);
+    output::result(global.output, &document, || output::fields(&fields))
 }

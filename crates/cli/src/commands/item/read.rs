@@ -1,4 +1,4 @@
-//! `holdfast item get` and `holdfast item list`
+//! `holdfast item get`, `lookup` and `list`
 
 use std::io::Write;
 
@@ -35,7 +35,7 @@ impl Get {
         };
         let response = global.client()?.get_item(request, &global.call()).await?;
         if !self.raw {
-            return show(global, response.item, &response.consistency_token);
+            return show(global, response.item, None, &response.consistency_token);
         }
         let bytes = match response.item.and_then(|item| item.value) {
             Some(v1::item::Value::Json(text)) => text.into(),
@@ -45,6 +45,31 @@ impl Get {
         let mut out = std::io::stdout().lock();
         let written = out.write_all(&bytes).and_then(|()| out.flush());
         written.map_err(|error| Failure::io("standard output", &error))
+    }
+}
+
+/// Find an item by its key alone, and show it with the id and the state of its account.
+#[derive(Debug, Args)]
+pub(crate) struct Lookup {
+    /// A collection with unique keys.
+    collection: String,
+    /// The item's key.
+    key: String,
+    #[command(flatten)]
+    freshness: Freshness,
+}
+
+impl Lookup {
+    pub(super) async fn run(&self, global: &Global) -> Result<(), Failure> {
+        let request = v1::LookupItemRequest {
+            parent: global.realm_name(),
+            collection: self.collection.clone(),
+            key: self.key.clone(),
+            consistency: self.freshness.consistency()?,
+        };
+        let response = global.client()?.lookup_item(request, &global.call()).await?;
+        let state = Some(response.account_state());
+        show(global, response.item, state, &response.consistency_token)
     }
 }
 

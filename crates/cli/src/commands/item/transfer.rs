@@ -184,7 +184,7 @@ impl Import {
             wrong.field == "expire_time" && wrong.description.contains("past")
         };
         Ok(match error.code {
-            Code::AlreadyExists => Fate::Existing,
+            Code::AlreadyExists if error.reason == "ITEM_EXISTS" => Fate::Existing,
             Code::InvalidArgument if error.violations.iter().any(is_past) => Fate::Expired,
             _ if error.reason.starts_with("REALM_")
                 || error.reason.starts_with("REQUEST_ID_")
@@ -192,7 +192,7 @@ impl Import {
             {
                 return Err(error.into());
             }
-            Code::InvalidArgument | Code::NotFound | Code::FailedPrecondition => {
+            Code::InvalidArgument | Code::NotFound | Code::FailedPrecondition | Code::AlreadyExists => {
                 Fate::Rejected(error.to_string())
             }
             _ => return Err(error.into()),

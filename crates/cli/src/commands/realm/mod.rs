@@ -9,6 +9,7 @@ mod update;
 
 use clap::Subcommand;
 use holdfast_client::v1;
+use holdfast_wire::convert::realms::insist_on_unique_keys;
 
 use crate::terminal::args::{Global, Why};
 use crate::terminal::exit::Failure;
@@ -62,7 +63,7 @@ pub(crate) async fn change_rules(
     loop {
         let mut realm = current(global).await?;
         change(realm.config.get_or_insert_default())?;
-        let request = v1::UpdateRealmRequest {
+        let mut request = v1::UpdateRealmRequest {
             etag: realm.etag.clone(),
             realm: Some(realm),
             update_mask: Some(prost_types::FieldMask {
@@ -71,6 +72,7 @@ pub(crate) async fn change_rules(
             context: why.context(),
             validate_only: false,
         };
+        insist_on_unique_keys(request.realm.as_ref(), request.update_mask.as_mut());
         match global.client()?.update_realm(request, &global.call()).await {
             Err(error) if error.reason == "ETAG_MISMATCH" && attempt < ATTEMPTS => attempt += 1,
             response => return Ok(response?.realm.unwrap_or_default()),

@@ -73,6 +73,9 @@ fn collection_to_json(collection: &v1::Collection) -> Value {
     if let Some(secret) = collection.secret {
         rules["secret"] = secret.into();
     }
+    if collection.unique_keys() {
+        rules["unique_keys"] = true.into();
+    }
     rules
 }
 

@@ -1,11 +1,12 @@
 //! Scans of items: for lists, and for the passes that remove and move them.
 
+use std::collections::BTreeSet;
 use std::ops::Bound;
 
 use bytes::Bytes;
 use holdfast_accounts::{ItemKey, Tidy, View as _, item_bytes, kind, needs_tidying};
 use holdfast_keys::Keyring;
-use holdfast_types::{AccountId, Item, Millis, Moving, Realm, RowKind};
+use holdfast_types::{AccountId, Item, Millis, Moving, Realm, RealmNumber, RowKind};
 
 use super::{FAMILY, KIND, SUFFIX, decode, decode_inventory, decode_key, inventory_key, key};
 use crate::engine::{EngineError, View};
@@ -74,6 +75,37 @@ fn read(keys: &Keyring, met: Result<Met, EngineError>) -> Result<Scanned, Engine
         }
         Met::Own((position, _)) | Met::Foreign(position) => Scanned { position, item: None },
     })
+}
+
+/// Reads some inventories of a realm. Returns the collections in which they count items without a
+/// claim, and the position after which the next step begins, unless this was the last.
+pub fn unclaimed_step(
+    view: &dyn View,
+    realm: RealmNumber,
+    after: Option<Bytes>,
+) -> Result<(BTreeSet<String>, Option<Bytes>), EngineError> {
+    const ROWS_MAX: usize = 256;
+    let (mut found, mut read_bytes) = (BTreeSet::new(), 0);
+    for (count, met) in (1..).zip(slotted::scan(view, FAMILY, realm, after)) {
+        let position = match met? {
+            Met::Own((position, value)) => {
+                if RowKind::Inventory.has_key(&position) {
+                    let mut all = row::open(RowKind::Inventory, &position, &value, decode_inventory)?
+                        .value
+                        .collections;
+                    all.retain(|_, tally| tally.items > tally.claimed);
+                    found.extend(all.into_keys());
+                }
+                read_bytes += value.len() as u64;
+                position
+            }
+            Met::Foreign(position) => position,
+        };
+        if count >= ROWS_MAX || read_bytes >= SCAN_BYTES_MAX {
+            return Ok((found, Some(position)));
+        }
+    }
+    Ok((found, None))
 }
 
 /// The next step of the pass over an account's items. `None`: it has no inventory.

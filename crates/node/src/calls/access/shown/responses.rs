@@ -60,6 +60,15 @@ fn owners(items: &[v1::Item]) -> Vec<&str> {
     accounts
 }
 
+/// The accounts of a transaction.
+fn parties(request: &v1::TransactRequest) -> Vec<&str> {
+    let names = request.parts.iter().map(|part| &part.name).chain([&request.name]);
+    names
+        .map(String::as_str)
+        .filter(|name| !name.is_empty())
+        .collect()
+}
+
 /// A search without a condition is a list.
 fn reach_of_search(search: &v1::SearchAccountsRequest) -> Reach {
     match &search.query {
@@ -160,12 +169,17 @@ shows! {
 shows! {
     |_| Reach::Named, |request, _| vec![account_of(&request.name)];
     GetItemRequest,
-    TakeItemRequest,
     IncrementItemRequest,
 }
 
 shows! {
-    |_| Reach::Named, |request, _| vec![account_of(&request.name)],
+    |_| Reach::Named, |_, response| owners(response.item.as_slice());
+    LookupItemRequest,
+    TakeItemRequest,
+}
+
+shows! {
+    |_| Reach::Named, |request, _| parties(request),
     |response, sight| sight.limit(&mut response.account);
     TransactRequest,
 }
@@ -174,7 +188,7 @@ shows! {
     |_| Reach::Named, |request, response| {
         // The name of a transaction that has failed may be any text.
         let done = request.transactions.iter().zip(&response.results).filter(|(_, result)| result.error.is_none());
-        done.map(|(one, _)| account_of(&one.name)).collect()
+        done.flat_map(|(one, _)| parties(one)).collect()
     },
     |response, sight| {
         let done = response.results.iter_mut().flat_map(|result| &mut result.response);
@@ -198,6 +212,7 @@ shows! {
     DeleteRealmRequest,
     UndeleteRealmRequest,
     PutItemRequest,
+    UpdateItemRequest,
     DeleteItemRequest,
     DeleteCollectionRequest,
     RecordBackupRequest,

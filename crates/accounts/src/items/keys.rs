@@ -1,0 +1,121 @@
+//! Unique keys. A claim leads from a collection and a key to the account that has the item.
+//!
+//! The claim only points, and the item decides. So a key is free as soon as its item has expired,
+//! or was deleted with its collection or its account. The next account then overwrites the claim.
+//! Otherwise the claim is removed with the item's row, by the same pass.
+//!
+//! Each item says whether it was written with a claim. So claims also move and end with the items
+//! of a collection that is no longer declared.
+
+use holdfast_markers::{planted, reached};
+use holdfast_types::{
+    AccountId, AccountState, CanonicalIdentifier, IdentifierKind, Item, ItemPlace, Millis, Realm,
+};
+
+use crate::draft::{Draft, Stop};
+use crate::normalize::NORMALIZER_VERSION;
+use crate::{Claim, ClaimState, ItemKey, Row, RowKey, View, kind};
+
+/// The name of the claim on a unique key. Like that of a passkey, it is an external identifier
+/// without an issuer. Unlike that, it has a slash.
+pub fn key_claim(place: &ItemPlace) -> CanonicalIdentifier {
+    CanonicalIdentifier {
+        kind: IdentifierKind::External,
+        issuer: String::new(),
+        text: [&place.collection, "/", &place.key].concat(),
+        normalizer: NORMALIZER_VERSION,
+    }
+}
+
+/// The id that stands for the account in a request by key. It places the request's record, so a
+/// retry finds that whoever has the key by then. Records store it, so it must not change.
+pub fn key_home(realm: &Realm, place: &ItemPlace) -> AccountId {
+    let hash = blake3::keyed_hash(&realm.slot_key, &key_claim(place).claim_bytes());
+    AccountId::new(&hash.to_hex()[..16]).expect("hexadecimal digits are a valid id")
+}
+
+/// What a unique key leads to.
+#[derive(Debug, Clone, PartialEq)]
+pub enum Keyed {
+    /// An account with its state, and its item.
+    Item(AccountId, AccountState, Item),
+    /// No account has the key, or a merge has set its item aside.
+    Nothing,
+    /// The items of its account are moving.
+    Moving,
+}
+
+/// Finds an item by its unique key. It reads the claim, and then three rows that do not depend on
+/// each other, so that files are read in two rounds.
+///
+/// # Errors
+/// If a row cannot be read.
+pub fn look_up_item<V: View>(view: &V, place: &ItemPlace, log_clock: Millis) -> Result<Keyed, V::Error> {
+    let Some(claim) = view.claim(&key_claim(place))? else {
+        return Ok(Keyed::Nothing);
+    };
+    let key = ItemKey::new(&claim.value.owner, place);
+    let inventory = view.get::<kind::Inventory>(&key.account)?.map(|row| row.value);
+    let item = view.get::<kind::Item>(&key)?.map(|row| row.value);
+    let state = view.standing(&key.account)?.map(|row| row.value.state());
+    let (Some(inventory), Some(item), Some(state)) = (inventory, item, state) else {
+        return Ok(Keyed::Nothing);
+    };
+    Ok(if super::is_listed(&inventory, place, &item, log_clock) {
+        Keyed::Item(key.account, state, item)
+    } else if inventory.moving.is_some() && inventory.has(&place.collection, &item, log_clock) {
+        Keyed::Moving
+    } else {
+        Keyed::Nothing
+    })
+}
+
+impl<V: View> Draft<'_, V> {
+    /// The account that has a unique key as the plan leaves it so far. Its item may be set aside.
+    pub(crate) fn key_owner(&mut self, place: &ItemPlace) -> Result<Option<AccountId>, Stop<V::Error>> {
+        let Some(owner) = self.claimant(place)? else {
+            return Ok(None);
+        };
+        self.open_items(&owner)?;
+        let has_item = self.item(&ItemKey::new(&owner, place))?.is_some();
+        if !has_item {
+            reached!("items.claim-of-a-dead-item");
+        }
+        Ok(has_item.then_some(owner))
+    }
+
+    /// The account that the claim names, whether its item exists or not.
+    fn claimant(&mut self, place: &ItemPlace) -> Result<Option<AccountId>, Stop<V::Error>> {
+        let name = key_claim(place);
+        Ok(match self.written(&RowKey::Claim(name.clone())) {
+            Some(Some(Row::Claim(claim))) => Some(claim.owner.clone()),
+            Some(_) => None,
+            None => self.claim(&name)?.map(|claim| claim.owner),
+        })
+    }
+
+    /// Makes the claim follow a row that is about to change. A new item's key must be free.
+    pub(super) fn settle_claim(
+        &mut self,
+        key: &ItemKey,
+        old: Option<&Item>,
+        new: Option<&Item>,
+    ) -> Result<(), Stop<V::Error>> {
+        let [had, has] = [old, new].map(|item| item.is_some_and(|item| item.is_claimed));
+        let name = || RowKey::Claim(key_claim(&key.place));
+        // Once an item is dead, another account may have taken its claim.
+        if has && !(had && self.item(key)?.is_some()) {
+            let (owner, state) = (key.account.clone(), ClaimState::Held { verified: false });
+            self.put(name(), Row::Claim(Claim { owner, state }));
+        } else if had && !has && self.claimant(&key.place)?.as_ref() == Some(&key.account) {
+            let is_forgotten = planted!("key-outlives-its-purge")
+                && self
+                    .open_items(&key.account)?
+                    .is_some_and(|one| one.state() == AccountState::Deleted);
+            if !is_forgotten {
+                self.delete(name());
+            }
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,248 @@
+//! The condition and the action of one step of a transaction.
+
+use std::ops::RangeInclusive;
+
+use holdfast_markers::{planted, reached};
+use holdfast_types::{Item, ItemObstacle, ItemPlace, ItemValue, Millis, Refusal};
+
+use crate::draft::{Draft, Stop};
+use crate::{Expiry, ItemAction, ItemCondition, ItemKey, ItemStep, ItemsDone, Right, StepPath, View};
+
+/// What the steps have done so far.
+#[derive(Default)]
+pub(super) struct Progress {
+    pub(super) done: ItemsDone,
+    /// The size of what is written again although the request does not contain it.
+    pub(super) rewritten_bytes: u64,
+}
+
+pub(super) fn require(condition: &ItemCondition, item: Option<&Item>) -> Result<(), ItemObstacle> {
+    match (condition, item) {
+        (ItemCondition::Absent, Some(_)) => Err(ItemObstacle::Exists),
+        (ItemCondition::Present | ItemCondition::Etag(_), None) => Err(ItemObstacle::Absent),
+        (ItemCondition::Etag(etag), Some(item)) if *etag != item.revision.to_string() => {
+            Err(ItemObstacle::Revision(item.revision))
+        }
+        _ => Ok(()),
+    }
+}
+
+/// Carries out the step at this position.
+pub(super) fn act<V: View>(
+    draft: &mut Draft<'_, V>,
+    (index, step, key): (u32, &ItemStep, &ItemKey),
+    progress: &mut Progress,
+) -> Result<(), Stop<V::Error>> {
+    let (refused, done) = (|obstacle| Refusal::Item { index, obstacle }, &mut progress.done);
+    if needs_claim(draft, step) && draft.item(key)?.is_none() && draft.key_owner(&key.place)?.is_some() {
+        reached!("items.key-unavailable");
+        return Err(refused(ItemObstacle::KeyUnavailable).into());
+    }
+    match &step.action {
+        ItemAction::Keep => {}
+        ItemAction::Put {
+            value,
+            expiry,
+            restored,
+        } => {
+            done.expire_time = match expiry {
+                Expiry::Default if restored.is_some() => None,
+                _ => expire_time(draft, &key.place, *expiry),
+            };
+            put(draft, key, value.clone(), done.expire_time, *restored)?;
+        }
+        ItemAction::Update { value, expiry } => {
+            let old = draft.item(key)?.ok_or(refused(ItemObstacle::Absent))?;
+            done.expire_time = match expiry {
+                Expiry::Default => old.expire_time,
+                _ => expire_time(draft, &key.place, *expiry),
+            };
+            if let Some(value) = value {
+                put(draft, key, value.clone(), done.expire_time, None)?;
+            } else {
+                progress.rewritten_bytes += old.value.as_bytes().len() as u64;
+                touch(draft, key, old, done.expire_time)?;
+            }
+        }
+        ItemAction::Add {
+            delta,
+            bounds,
+            expiry,
+        } => {
+            let old = draft.item(key)?;
+            done.number = sum(old.as_ref(), *delta, bounds.as_ref()).map_err(refused)?;
+            if step.path != StepPath::Alone {
+                done.counters.push(done.number);
+            }
+            done.expire_time =
+                old.map_or_else(|| expire_time(draft, &key.place, *expiry), |old| old.expire_time);
+            let value = ItemValue::Json(done.number.to_string());
+            put(draft, key, value, done.expire_time, None)?;
+        }
+        ItemAction::Delete => {
+            if draft.item(key)?.is_some() {
+                draft.set_item(key, None)?;
+                draft.announce(key, true);
+            }
+        }
+        ItemAction::Take => {
+            let item = draft.item(key)?.ok_or(refused(ItemObstacle::Absent))?;
+            (done.expire_time, done.number) = (item.expire_time, item.revision.cast_signed());
+            take(draft, key, item)?;
+        }
+        ItemAction::Clear => {
+            if draft.clear_items(&key.account, |collection| collection == key.place.collection) {
+                reached!("items.collection-deleted");
+                draft.announce(key, true);
+            }
+        }
+    }
+    Ok(())
+}
+
+/// Whether a step may create an item with a unique key.
+fn needs_claim<V: View>(draft: &Draft<'_, V>, step: &ItemStep) -> bool {
+    matches!(step.action, ItemAction::Put { .. } | ItemAction::Add { .. }) && is_unique(draft, &step.place)
+}
+
+fn is_unique<V: View>(draft: &Draft<'_, V>, place: &ItemPlace) -> bool {
+    let rules = draft.ctx.realm.config.collections.get(&place.collection);
+    rules.is_some_and(|rules| rules.unique_keys)
+}
+
+fn sum(
+    counter: Option<&Item>,
+    delta: i64,
+    bounds: Option<&RangeInclusive<i64>>,
+) -> Result<i64, ItemObstacle> {
+    let number = match counter.map(|counter| &counter.value) {
+        None => Some(0),
+        Some(ItemValue::Json(text)) => text.trim().parse::<i64>().ok(),
+        Some(ItemValue::Data(_)) => None,
+    };
+    match (number.and_then(|number| number.checked_add(delta)), bounds) {
+        (None, _) => Err(ItemObstacle::NoCounter),
+        (Some(sum), Some(bounds)) if sum < *bounds.start() => Err(ItemObstacle::BelowMinimum),
+        (Some(sum), Some(bounds)) if sum > *bounds.end() => Err(ItemObstacle::AboveMaximum),
+        (Some(sum), _) => Ok(sum),
+    }
+}
+
+/// Gives an item another expiry. No value is lost, so a legal hold needs no copy.
+fn touch<V: View>(
+    draft: &mut Draft<'_, V>,
+    key: &ItemKey,
+    mut item: Item,
+    expire_time: Option<Millis>,
+) -> Result<(), Stop<V::Error>> {
+    (item.update_time, item.expire_time) = (draft.ctx.now, expire_time);
+    draft.replace_item(key, Some(item))?;
+    draft.announce(key, false);
+    Ok(())
+}
+
+fn expire_time<V: View>(draft: &Draft<'_, V>, place: &ItemPlace, expiry: Expiry) -> Option<Millis> {
+    let ttl_ms = match expiry {
+        Expiry::At(time) => return Some(time),
+        Expiry::After(ms) => ms,
+        Expiry::Default => {
+            draft
+                .ctx
+                .realm
+                .config
+                .collections
+                .get(&place.collection)?
+                .default_ttl_ms?
+        }
+    };
+    Some(draft.ctx.now.plus(ttl_ms))
+}
+
+fn put<V: View>(
+    draft: &mut Draft<'_, V>,
+    key: &ItemKey,
+    value: ItemValue,
+    expire_time: Option<Millis>,
+    restored: Option<Millis>,
+) -> Result<(), Stop<V::Error>> {
+    let caller = draft.request.caller.as_str();
+    let has_limit = draft.ctx.realm.config.share_of(caller).stored_bytes_max > 0;
+    let item = Item {
+        value,
+        revision: 0,
+        update_time: restored.unwrap_or(draft.ctx.now),
+        expire_time,
+        origin: draft.item(key)?.and_then(|old| old.origin),
+        payer: has_limit.then(|| caller.to_owned()),
+        is_claimed: is_unique(draft, &key.place),
+    };
+    draft.set_item(key, Some(item))?;
+    draft.announce(key, false);
+    Ok(())
+}
+
+/// Deletes an item, and keeps its value for as long as the request may be sent again. The request's
+/// record cannot have it, because a purge would not find it there.
+fn take<V: View>(draft: &mut Draft<'_, V>, key: &ItemKey, item: Item) -> Result<(), Stop<V::Error>> {
+    reached!("items.taken");
+    if !planted!("take-succeeds-twice") {
+        draft.set_item(key, None)?;
+    }
+    draft.announce(key, true);
+    let window_ms = draft.ctx.realm.config.request_window_ms;
+    let birth = draft.request.request_id.map_or(draft.ctx.now, |id| id.birth());
+    let copy = Item {
+        expire_time: Some(birth.plus(window_ms + window_ms / 10)),
+        origin: None,
+        ..item.clone()
+    };
+    let place = ItemPlace::of_taken(draft.inventory(&key.account).revision);
+    draft.add_internal_item(&key.account, &place, copy);
+    draft.taken = Some(item);
+    Ok(())
+}
+
+/// Refuses a new item in a full collection. One that is too full, because its limit was lowered or
+/// because of a merge, may still change and shrink. What was exported from it can be restored.
+pub(super) fn check_limits<V: View>(
+    draft: &mut Draft<'_, V>,
+    step: &ItemStep,
+    key: &ItemKey,
+) -> Result<(), Refusal> {
+    let name = &key.place.collection;
+    let Some(rules) = draft.ctx.realm.config.collections.get(name) else {
+        return Ok(());
+    };
+    let (before, after) = draft.item_counts(&key.account, name);
+    if let ItemAction::Put {
+        value,
+        restored: Some(_),
+        ..
+    } = &step.action
+    {
+        let (limit, actual) = (u64::from(rules.value_bytes_max), value.as_bytes().len() as u64);
+        if actual > limit {
+            draft.need(Right::Exceed {
+                what: "value_bytes",
+                limit,
+                actual,
+            });
+        }
+        if after > before.max(rules.items_max) {
+            draft.need(Right::Exceed {
+                what: "items",
+                limit: rules.items_max,
+                actual: after,
+            });
+        }
+    } else if matches!(step.action, ItemAction::Put { .. } | ItemAction::Add { .. })
+        && after > before.max(rules.items_max)
+    {
+        return Err(Refusal::LimitExceeded {
+            what: "items".into(),
+            limit: rules.items_max,
+            actual: after,
+        });
+    }
+    Ok(())
+}

@@ -1,0 +1,87 @@
+//! `holdfast item transact`
+
+use std::io::Read;
+
+use clap::{ArgGroup, Args};
+use holdfast_client::v1;
+use holdfast_wire::json::Method;
+use prost::Message;
+use serde_json::json;
+
+use super::open;
+use crate::terminal::args::{Change, Global, token_text};
+use crate::terminal::exit::Failure;
+use crate::terminal::output;
+
+/// The longest request: all its values, with every byte escaped.
+const BYTES_MAX: u64 = 8 * 1024 * 1024;
+
+/// Check conditions, then change items and fields of up to 25 accounts: all or nothing.
+///
+/// The transaction is a request of ItemService/Transact as JSON. It may have ids in place of the
+/// names of accounts, and needs no `parent`. Its request id and context come from the options.
+#[derive(Debug, Args)]
+#[command(group(ArgGroup::new("transaction").required(true)))]
+pub(crate) struct Transact {
+    /// The transaction.
+    #[arg(long, value_name = "TEXT", group = "transaction")]
+    json: Option<String>,
+    /// A file with the transaction (`-`: standard input).
+    #[arg(long, value_name = "FILE", group = "transaction")]
+    json_from: Option<std::path::PathBuf>,
+    #[command(flatten)]
+    change: Change,
+}
+
+impl Transact {
+    pub(super) async fn run(&self, global: &Global) -> Result<(), Failure> {
+        let mut request = self.read()?;
+        if !request.request_id.is_empty() || request.context.is_some() {
+            let why = "the transaction cannot have `requestId` or `context`; use --request-id, --actor and --reason";
+            return Err(Failure::usage(why));
+        }
+        (request.request_id, request.context) = (self.change.request_id(), self.change.why.context());
+        if !request.parts.is_empty() && request.parent.is_empty() {
+            request.parent = global.realm_name();
+        }
+        let names = request.parts.iter_mut().map(|part| &mut part.name);
+        for name in names.chain([&mut request.name]).filter(|name| !name.is_empty()) {
+            *name = global.account_name(name);
+        }
+        let mut response = Box::pin(global.client()?.transact(request, &global.call())).await?;
+        if response.parts.is_empty() {
+            let (item_etag, revision) = (response.item_etag, response.revision);
+            response
+                .parts
+                .push(v1::TransactionPartResult { item_etag, revision });
+        }
+        let parts = response.parts.iter();
+        let parts = parts.map(|part| json!({ "item_etag": part.item_etag, "revision": part.revision }));
+        let document = json!({
+            "parts": parts.collect::<Vec<_>>(),
+            "counters": response.counters,
+            "consistency_token": token_text(&response.consistency_token),
+        });
+        let counters: Vec<String> = response.counters.iter().map(i64::to_string).collect();
+        let shown = output::result(global.output, &document, || match counters.is_empty() {
+            true => "done".to_owned(),
+            false => format!("done; counters: {}", counters.join(", ")),
+        });
+        shown.map_err(|failure| failure.after("the transaction took effect"))
+    }
+
+    fn read(&self) -> Result<v1::TransactRequest, Failure> {
+        let mut text = self.json.clone().unwrap_or_default().into_bytes();
+        if let Some(path) = &self.json_from {
+            let read = open(path).and_then(|file| file.take(BYTES_MAX + 1).read_to_end(&mut text));
+            if read.map_err(|error| Failure::io(path.display(), &error))? as u64 > BYTES_MAX {
+                return Err(Failure::usage(format!("{}: has more than 8 MiB", path.display())));
+            }
+        }
+        let method = Method::at("/holdfast.v1.ItemService/Transact").expect("the API has this method");
+        let encoded = method
+            .request_from_json(&text)
+            .map_err(|problem| Failure::usage(problem.message))?;
+        v1::TransactRequest::decode(&encoded[..]).map_err(|error| Failure::usage(error.to_string()))
+    }
+}

@@ -1,0 +1,271 @@
+//! Unique keys, and updates that keep a value or an expiry.
+
+use std::ops::Bound::Unbounded;
+use std::time::Duration;
+
+use holdfast_storage::engine::Direction;
+use holdfast_types::{Family, LoginNamespace, RowKind};
+use serde_json::{Value, json};
+use tokio::time::{Instant, sleep};
+
+use super::{ANN, BOB, REALM, item, rows};
+use crate::common::json::Api;
+use crate::common::{Cluster, eventually, request_id, stored};
+
+const ANY: &str = "realms/default/accounts/-";
+const NONE: &str = "ITEM_NOT_FOUND";
+
+fn collections() -> Value {
+    json!({
+        "notes": { "feed": true },
+        "keys": { "uniqueKeys": true },
+        "aside": { "uniqueKeys": true, "onMerge": "ON_MERGE_SET_ASIDE" },
+        "gone": { "uniqueKeys": true, "onMerge": "ON_MERGE_DELETE" },
+    })
+}
+
+pub(super) async fn world(nodes: u64) -> (Cluster, Api) {
+    let (cluster, api) = super::world(nodes).await;
+    api.set_rule(REALM, "collections", collections()).await;
+    (cluster, api)
+}
+
+fn claims(cluster: &Cluster) -> usize {
+    let view = cluster.nodes[&1].group().view();
+    let all = view.scan(Family::Claim, Unbounded, Unbounded, Direction::Forward);
+    all.filter(|row| row.as_ref().unwrap().0[8] == LoginNamespace::External as u8)
+        .count()
+}
+
+async fn assert_taken(api: &Api, account: &str, place: &str) {
+    let name = item(account, place);
+    for (verb, request) in [
+        ("PutItem", json!({ "name": name, "json": "0" })),
+        ("IncrementItem", json!({ "name": name, "delta": 1 })),
+    ] {
+        let error = api.call(verb, request).await.unwrap_err();
+        assert_eq!(
+            (&*error.reason, &*error.metadata["field"]),
+            ("ITEM_KEY_UNAVAILABLE", "name")
+        );
+        assert!(!["ann", "bob"].iter().any(|id| format!("{error:?}").contains(id)));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_key_is_free_once_its_item_is_dead_and_the_pass_spares_the_next_owner() {
+    for (verb, request) in [
+        ("DeleteItem", json!({ "name": item(ANY, "keys/k") })),
+        (
+            "UpdateItem",
+            json!({ "name": item(ANY, "keys/k"), "ttl": "0.001s" }),
+        ),
+        (
+            "DeleteCollection",
+            json!({ "name": format!("{ANN}/collections/keys") }),
+        ),
+        (
+            "PurgeAccount",
+            json!({ "name": ANN, "context": { "reason": "asked" } }),
+        ),
+    ] {
+        let (cluster, api) = world(1).await;
+        // These put the pass off.
+        api.fill(ANN, "notes", 300).await;
+        api.put(ANN, "keys/k", 1).await;
+        assert_taken(&api, BOB, "keys/k").await;
+        assert_eq!(api.look_up(REALM, "keys/k").await, "ann=1");
+        api.ok(verb, request).await;
+        if verb == "UpdateItem" {
+            sleep(Duration::from_millis(1_100)).await;
+        }
+        assert_eq!(api.look_up(REALM, "keys/k").await, NONE, "{verb}");
+        assert_eq!(claims(&cluster), usize::from(verb != "DeleteItem"), "{verb}");
+        api.put(BOB, "keys/k", 2).await;
+        eventually("the old row is gone", async || {
+            [1, 301].contains(&rows(&cluster, RowKind::Item))
+        })
+        .await;
+        assert_eq!(api.look_up(REALM, "keys/k").await, "bob=2", "{verb}");
+        api.purge(BOB).await;
+        eventually("no claim is left", async || claims(&cluster) == 0).await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_retry_of_a_take_by_key_leaves_the_next_owner_alone() {
+    let (_cluster, api) = world(3).await;
+    let [early, take] = [(); 2].map(|()| json!({ "name": item(ANY, "keys/k"), "requestId": request_id() }));
+    assert_eq!(api.fails("TakeItem", early.clone()).await, NONE);
+    api.put(ANN, "keys/k", 1).await;
+    assert_eq!(api.fails("TakeItem", early).await, NONE);
+    api.ok("DeleteAccount", json!({ "name": ANN })).await;
+    let found = api
+        .ok(
+            "LookupItem",
+            json!({ "parent": REALM, "collection": "keys", "key": "k" }),
+        )
+        .await;
+    assert_eq!(found["accountState"], "ACCOUNT_STATE_PENDING_DELETION");
+    for value in [2, 3] {
+        let taken = api.ok("TakeItem", take.clone()).await;
+        for field in ["item", "accountId", "accountState"] {
+            assert_eq!(taken[field], found[field]);
+        }
+        api.put(BOB, "keys/k", value).await;
+    }
+    api.purge(ANN).await;
+    assert_eq!(api.fails("TakeItem", take).await, "ACCOUNT_PURGED");
+    assert_eq!(api.look_up(REALM, "keys/k").await, "bob=3");
+    assert_eq!(api.look_up(REALM, "notes/k").await, "INVALID_FIELD");
+    assert_eq!(
+        api.fails("TakeItem", json!({ "name": item(ANY, "notes/k") }))
+            .await,
+        "INVALID_FIELD name"
+    );
+}
+
+#[tokio::test(start_paused = true)]
+async fn keys_follow_a_merge_and_its_undoing_even_while_their_collection_is_dropped() {
+    let (cluster, api) = world(1).await;
+    let places = ["keys/k", "aside/k", "gone/k"];
+    let found = async || futures::future::join_all(places.map(|place| api.look_up(REALM, place))).await;
+    for place in places {
+        api.put(BOB, place, 1).await;
+    }
+    api.merge_bob_into_ann().await;
+    assert_eq!(found().await, ["ann=1", NONE, NONE]);
+    assert_taken(&api, ANN, "aside/k").await;
+    assert_eq!(
+        api.fails("TakeItem", json!({ "name": item(ANY, "aside/k") }))
+            .await,
+        NONE
+    );
+    api.put(ANN, "gone/k", 2).await;
+    api.set_rule(REALM, "collections", json!({})).await;
+    api.ok("UndoMerge", json!({ "name": BOB })).await;
+    api.set_rule(REALM, "collections", collections()).await;
+    assert_eq!(found().await, ["bob=1", "bob=1", "ann=2"]);
+
+    api.set_rule(REALM, "deletionGrace", json!("2s")).await;
+    api.merge_bob_into_ann().await;
+    eventually("the merge is final", async || claims(&cluster) == 2).await;
+    api.put(ANN, "aside/k", 3).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn only_a_new_collection_without_items_gets_unique_keys() {
+    let (_cluster, api) = world(3).await;
+    let refuses = async |name: &str, is_unique: bool, why: &str| {
+        let rules = json!({ name: { "uniqueKeys": is_unique } });
+        let error = api.try_rule(REALM, "collections", rules).await.unwrap_err();
+        let wrong = &error.violations[0];
+        assert!(
+            wrong.field.contains(name) && wrong.field.ends_with(".unique_keys"),
+            "{wrong:?}"
+        );
+        assert!(wrong.description.contains(why), "{wrong:?}");
+    };
+    api.fill(ANN, "keys", 300).await;
+    api.put(BOB, "notes/k", 1).await;
+    refuses("notes", true, "cannot change").await;
+    refuses("keys", false, "cannot change").await;
+    // An earlier program sends a collection back without the field.
+    api.set_rule(REALM, "collections", json!({ "keys": {} })).await;
+    assert_eq!(api.look_up(REALM, "keys/7").await, "ann=0");
+    refuses("notes", true, "still has some").await;
+    api.purge(BOB).await;
+    api.set_rule(REALM, "collections", json!({ "notes": { "uniqueKeys": true } }))
+        .await;
+
+    // One item loses its claim while the name stands for a collection without unique keys.
+    api.set_rule(REALM, "collections", json!({ "keys": {} })).await;
+    api.put(ANN, "keys/7", 1).await;
+    api.set_rule(REALM, "collections", json!({})).await;
+    refuses("keys", true, "still has some").await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_update_keeps_what_it_does_not_name_and_a_hold_keeps_no_key() {
+    let (_cluster, api) = world(1).await;
+    let name = item(ANN, "keys/k");
+    let put = api
+        .ok("PutItem", json!({ "name": name, "json": "1", "ttl": "5s" }))
+        .await;
+    api.ok(
+        "PlaceLegalHold",
+        json!({ "name": ANN, "caseReference": "case 1" }),
+    )
+    .await;
+    let edit = json!({ "name": name, "json": "2", "etag": put["etag"] });
+    assert_eq!(
+        api.ok("UpdateItem", edit.clone()).await["expireTime"],
+        put["expireTime"]
+    );
+    assert_eq!(api.fails("UpdateItem", edit).await, "ETAG_MISMATCH");
+    assert_eq!(
+        api.fails("UpdateItem", json!({ "name": name })).await,
+        "INVALID_FIELD ttl"
+    );
+    let extend = json!({ "name": name, "ttl": "15s" });
+    api.ok("UpdateItem", extend.clone()).await;
+    sleep(Duration::from_secs(10)).await;
+    assert_eq!(api.look_up(REALM, "keys/k").await, "ann=2");
+    sleep(Duration::from_secs(7)).await;
+    assert_eq!(api.fails("UpdateItem", extend).await, NONE);
+    eventually("each value is kept once", async || {
+        api.list(ANN, "_held", "").await == ["keys/k/1=1", "keys/k/3=2"]
+    })
+    .await;
+    api.put(BOB, "keys/k", 3).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_lookup_waits_for_the_disk_twice() {
+    let (mut cluster, api) = world(1).await;
+    api.put(ANN, "keys/k", 1).await;
+    cluster.stop(1).await;
+    cluster.start(1).await;
+    cluster.wait_ready().await;
+    cluster.disks[&1]
+        .configure(|faults| (faults.cold_percent, faults.read_delay) = (100, Duration::from_secs(1)));
+    let began = Instant::now();
+    assert_eq!(Api::of(&cluster, 1).look_up(REALM, "keys/k").await, "ann=1");
+    assert_eq!(began.elapsed().as_secs(), 2);
+}
+
+#[tokio::test(start_paused = true)]
+async fn nothing_new_is_stored_while_the_upgrade_can_be_undone() {
+    let mut cluster = stored::of_level(3).await;
+    for id in 1..=3 {
+        cluster.start(id).await;
+    }
+    cluster.wait_ready().await;
+    let api = Api::of(&cluster, cluster.follower());
+    api.set_rule(REALM, "collections", json!({ "notes": { "uniqueKeys": false } }))
+        .await;
+    api.account(REALM, "ann").await;
+    api.ok(
+        "IncrementItem",
+        json!({ "name": item(ANN, "notes/k"), "delta": 1 }),
+    )
+    .await;
+    let refused = api
+        .try_rule(REALM, "collections", collections())
+        .await
+        .unwrap_err();
+    assert_eq!(refused.reason, "UPGRADE_UNFINISHED");
+    let add = json!([{ "collection": "notes", "key": "k", "increment": { "delta": 1 } }]);
+    let put = json!([{ "collection": "notes", "key": "k", "json": "2" }]);
+    for (verb, request) in [
+        ("UpdateItem", json!({ "name": item(ANN, "notes/k"), "json": "2" })),
+        ("TakeItem", json!({ "name": item(ANY, "notes/k") })),
+        ("Transact", json!({ "name": ANN, "writes": add })),
+        (
+            "Transact",
+            json!({ "parent": REALM, "parts": [{ "name": ANN, "writes": put }] }),
+        ),
+    ] {
+        assert_eq!(api.fails(verb, request).await, "UPGRADE_UNFINISHED", "{verb}");
+    }
+}

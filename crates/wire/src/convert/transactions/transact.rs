@@ -1,0 +1,317 @@
+//! Converts Transact and BatchTransact, with their parts, conditions and writes.
+
+use std::collections::BTreeSet;
+use std::mem::take;
+
+use holdfast_accounts::limits::{TRANSACTION_BYTES_MAX, TRANSACTION_PARTS_MAX, TRANSACTION_STEPS_MAX};
+use holdfast_accounts::{
+    ChangeIdentifiers, Expiry, ItemAction, ItemCondition, ItemStep, Operation, Part, StepPath, Transaction,
+    Update,
+};
+use holdfast_types::{FieldViolation, ItemPlace, ItemValue, RealmId, Rejection};
+
+use super::{check_value, expiry, update};
+use crate::convert::batch::check_count;
+use crate::convert::check::{Check, etag};
+use crate::convert::mutations::{self, AccountChoice, Mutation};
+use crate::convert::read_mask::read_mask;
+use crate::status::MESSAGE;
+use crate::v1;
+
+/// Reads a Transact request.
+pub fn transact(mut message: v1::TransactRequest) -> Result<Mutation, Rejection> {
+    let mut check = Check::new();
+    let (realm, account, transaction, field) = if message.parts.is_empty() && message.parent.is_empty() {
+        let (realm, account) = check.account_name("name", &message.name).unzip();
+        let transaction = of_one_account(&mut check, realm.as_ref(), &mut message);
+        (realm, account, transaction, "writes")
+    } else {
+        let realm = check.realm_name("parent", &message.parent);
+        let transaction = with_parts(&mut check, realm.as_ref(), &mut message);
+        (realm, None, transaction, "parts")
+    };
+    if let Some(transaction) = &transaction {
+        check_whole(&mut check, field, transaction);
+    }
+    let request_id = check.request_id("request_id", &message.request_id);
+    let actor = check.actor(message.context);
+    let mask = read_mask(&mut check, message.read_mask);
+    let mutation = realm
+        .zip(request_id)
+        .zip(transaction)
+        .map(|((realm, request_id), transaction)| Mutation {
+            realm,
+            account: AccountChoice::new(account, request_id),
+            request_id,
+            actor,
+            operation: Operation::Transact(transaction),
+            mask,
+        });
+    check.finish(mutation)
+}
+
+/// Reads a BatchTransact request. An invalid transaction does not affect the others.
+pub fn batch_transact(
+    message: v1::BatchTransactRequest,
+) -> Result<Vec<Result<Mutation, Rejection>>, Rejection> {
+    let mut check = Check::new();
+    let realm = check.realm_name("parent", &message.parent);
+    check_count(&mut check, "transactions", message.transactions.len());
+    let realm = check.finish(realm)?;
+    let read = |message| match transact(message)? {
+        mutation if mutation.realm == realm => Ok(mutation),
+        _ => {
+            let why = "is not about the realm in the `parent` of the batch";
+            Err(Rejection::Invalid(vec![FieldViolation::new(MESSAGE, why)]))
+        }
+    };
+    Ok(message.transactions.into_iter().map(read).collect())
+}
+
+fn of_one_account(
+    check: &mut Check,
+    realm: Option<&RealmId>,
+    message: &mut v1::TransactRequest,
+) -> Option<Transaction> {
+    at_most(
+        check,
+        "conditions",
+        message.conditions.len(),
+        TRANSACTION_STEPS_MAX,
+        "entries",
+    )?;
+    at_most(
+        check,
+        "writes",
+        message.writes.len(),
+        TRANSACTION_STEPS_MAX,
+        "entries",
+    )?;
+    let only = v1::TransactionPart {
+        name: String::new(),
+        conditions: take(&mut message.conditions),
+        writes: take(&mut message.writes),
+        account_etag: take(&mut message.account_etag),
+        account: take(&mut message.account),
+        update_mask: take(&mut message.update_mask),
+        set_attributes: take(&mut message.set_attributes),
+        remove_attributes: take(&mut message.remove_attributes),
+    };
+    let transaction = part(check, only);
+    let changes = take(&mut message.identifier_changes);
+    let changes = mutations::identifier_changes(check, "identifier_changes", realm, changes)?;
+    Some(Transaction {
+        identifiers: (!changes.is_empty()).then_some(ChangeIdentifiers { etag: None, changes }),
+        ..transaction
+    })
+}
+
+/// Such a request has no `name`. So a release that does not know parts refuses it, and never
+/// carries out only some of it.
+fn with_parts(
+    check: &mut Check,
+    realm: Option<&RealmId>,
+    message: &mut v1::TransactRequest,
+) -> Option<Transaction> {
+    for (field, is_unset) in [
+        ("name", message.name.is_empty()),
+        ("conditions", message.conditions.is_empty()),
+        ("writes", message.writes.is_empty()),
+        ("account_etag", message.account_etag.is_empty()),
+        ("account", message.account.is_none()),
+        ("update_mask", message.update_mask.is_none()),
+        ("set_attributes", message.set_attributes.is_empty()),
+        ("remove_attributes", message.remove_attributes.is_empty()),
+        ("identifier_changes", message.identifier_changes.is_empty()),
+        ("read_mask", message.read_mask.is_none()),
+    ] {
+        if !is_unset {
+            check.wrong(field, "cannot be set together with `parent` or `parts`");
+        }
+    }
+    let parts = take(&mut message.parts);
+    let conditions = parts.iter().map(|part| part.conditions.len()).sum();
+    let writes = parts.iter().map(|part| part.writes.len()).sum();
+    at_most(check, "parts", parts.len(), TRANSACTION_PARTS_MAX, "accounts")?;
+    at_most(
+        check,
+        "parts",
+        conditions,
+        TRANSACTION_STEPS_MAX,
+        "conditions together",
+    )?;
+    at_most(check, "parts", writes, TRANSACTION_STEPS_MAX, "writes together")?;
+    let read = |check: &mut Check, message: v1::TransactionPart| {
+        let (its_realm, account) = check.account_name("name", &message.name)?;
+        if realm.is_some_and(|realm| *realm != its_realm) {
+            check.wrong(
+                "name",
+                "is not in the realm named by `parent`; a transaction covers one realm",
+            );
+        }
+        let transaction = part(check, message);
+        Some(Part { account, transaction })
+    };
+    let parts = (0..)
+        .zip(parts)
+        .map(|(at, message)| check.within("parts", at, |check| read(check, message)));
+    Some(Transaction {
+        parts: parts.collect::<Option<_>>()?,
+        ..Transaction::default()
+    })
+}
+
+fn at_most(check: &mut Check, field: &str, count: usize, max: usize, what: &str) -> Option<()> {
+    if count > max {
+        check.wrong(field, format!("must have at most {max} {what}, but has {count}"));
+    }
+    (count <= max).then_some(())
+}
+
+/// Checks what is limited or required of all accounts together.
+fn check_whole(check: &mut Check, field: &str, transaction: &Transaction) {
+    let values = transaction.all_steps().filter_map(ItemStep::value);
+    let bytes: usize = values.map(|value| value.as_bytes().len()).sum();
+    if bytes > TRANSACTION_BYTES_MAX {
+        check.wrong(
+            field,
+            format!("must have values of at most {TRANSACTION_BYTES_MAX} bytes together, but has {bytes}"),
+        );
+    }
+    if !transaction.adds_data()
+        && transaction
+            .all_steps()
+            .all(|step| step.action == ItemAction::Keep)
+    {
+        check.wrong(
+            field,
+            "changes no item, and no account changes either, so there is nothing to do",
+        );
+    }
+}
+
+/// Reads all of a part but its name.
+fn part(check: &mut Check, message: v1::TransactionPart) -> Transaction {
+    let account = message.account.unwrap_or_default();
+    let update = mutations::update(
+        check,
+        &account,
+        message.update_mask,
+        message.set_attributes,
+        message.remove_attributes,
+    );
+    Transaction {
+        etag: etag(message.account_etag),
+        update: (update != Update::default()).then(|| Box::new(update)),
+        steps: steps(check, message.conditions, message.writes),
+        ..Transaction::default()
+    }
+}
+
+/// The conditions come first. A recorded refusal has a position in this order.
+fn steps(check: &mut Check, conditions: Vec<v1::ItemCondition>, writes: Vec<v1::ItemWrite>) -> Vec<ItemStep> {
+    let mut steps: Vec<ItemStep> = (0..)
+        .zip(conditions)
+        .map(|(at, one)| condition(check, at, one))
+        .collect();
+    let first_write = steps.len();
+    steps.extend((0..).zip(writes).map(|(at, one)| write(check, at, one)));
+    let mut written = BTreeSet::new();
+    for step in &steps[first_write..] {
+        check_value(check, step);
+        if !written.insert(&step.place) {
+            check.wrong(step.path.field("key"), "is written twice in this transaction");
+        }
+    }
+    steps
+}
+
+fn condition(check: &mut Check, at: usize, message: v1::ItemCondition) -> ItemStep {
+    use v1::item_condition::Expected;
+    let path = StepPath::Condition(at);
+    let condition = match message.expected {
+        Some(Expected::Exists(true)) => ItemCondition::Present,
+        Some(Expected::Exists(false)) => ItemCondition::Absent,
+        Some(Expected::Etag(etag)) if !etag.is_empty() => ItemCondition::Etag(etag),
+        _ => {
+            check.wrong(path.field("exists"), "is required, or `etag`");
+            ItemCondition::Any
+        }
+    };
+    let place = place(check, path, message.collection, message.key);
+    ItemStep {
+        path,
+        place,
+        condition,
+        action: ItemAction::Keep,
+    }
+}
+
+fn write(check: &mut Check, at: usize, message: v1::ItemWrite) -> ItemStep {
+    use v1::item_write::Change;
+    let path = StepPath::Write(at);
+    let expiry = expiry(check, path, message.ttl, message.expire_time);
+    let put = |value| ItemAction::Put {
+        value,
+        expiry,
+        restored: None,
+    };
+    let action = match message.change {
+        Some(Change::Data(data)) => put(ItemValue::Data(data)),
+        Some(Change::Json(text)) => put(ItemValue::Json(text)),
+        Some(Change::Increment(message)) => increment(check, path, message, expiry),
+        Some(Change::Update(message)) => {
+            let value = message.value.map(|value| match value {
+                v1::item_update::Value::Data(data) => ItemValue::Data(data),
+                v1::item_update::Value::Json(text) => ItemValue::Json(text),
+            });
+            update(check, path, value, expiry)
+        }
+        Some(Change::Delete(true)) => {
+            if expiry != Expiry::Default {
+                check.wrong(path.field("delete"), "cannot be set together with an expiry");
+            }
+            ItemAction::Delete
+        }
+        Some(Change::Delete(false)) | None => {
+            check.wrong(
+                path.field("data"),
+                "is required, or `json`, `increment` or `update`, or `delete` must be true",
+            );
+            ItemAction::Delete
+        }
+    };
+    let place = place(check, path, message.collection, message.key);
+    ItemStep {
+        path,
+        place,
+        condition: ItemCondition::Any,
+        action,
+    }
+}
+
+fn increment(check: &mut Check, path: StepPath, message: v1::ItemIncrement, expiry: Expiry) -> ItemAction {
+    let v1::ItemIncrement {
+        delta,
+        minimum,
+        maximum,
+    } = message;
+    if delta == 0 {
+        check.wrong(path.field("increment.delta"), "is required, and must not be 0");
+    }
+    let bounds = minimum.unwrap_or(i64::MIN)..=maximum.unwrap_or(i64::MAX);
+    if bounds.is_empty() {
+        check.wrong(path.field("increment.minimum"), "is greater than `maximum`");
+    }
+    ItemAction::Add {
+        delta,
+        bounds: Some(bounds),
+        expiry,
+    }
+}
+
+fn place(check: &mut Check, path: StepPath, collection: String, key: String) -> ItemPlace {
+    check.collection(&path.field("collection"), &collection);
+    check.item_key(&path.field("key"), &key);
+    ItemPlace { collection, key }
+}
