@@ -33,7 +33,8 @@ pub use self::end_state::{Change, ChangeKind, ClaimView, EndState, Rules};
 pub use self::feed::{FeedChange, FeedMessage, FeedStart};
 pub use self::input::{Consistency, ImportMode, Input};
 pub use self::items::{
-    Collection, Expected, ITEM_ACCOUNTS, ItemAnswer, ItemCall, ItemEvent, ItemView, Place, Side, Writes,
+    CREDIT_MIN, Collection, Expected, ITEM_ACCOUNTS, ItemAnswer, ItemCall, ItemEvent, ItemView, Place, Side,
+    Writes,
 };
 pub use self::lifecycle::{LifecycleChange, SUPPORT};
 pub use self::logins::{LOGIN_ACCOUNTS, LoginEvent, LoginFact, RestrictionEnds};

@@ -5,13 +5,15 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound::Unbounded;
 use std::sync::Arc;
 
-use holdfast_accounts::{View as _, item_bytes, kind, usage_of};
+use holdfast_accounts::{View as _, item_bytes, key_claim, kind, usage_of};
 use holdfast_keys::Keyring;
+use holdfast_machine::envelope;
 use holdfast_storage::engine::{Direction, EngineError, View};
 use holdfast_storage::schema::item::{self, Scope};
 use holdfast_storage::schema::{self, RowView, usage};
-use holdfast_types::{Account, AccountState, Family, Millis, Owner, RowKind, Usage};
+use holdfast_types::{Account, AccountState, Family, LoginNamespace, Millis, Owner, RowKind, Usage};
 
+use crate::history::ITEM_ACCOUNTS;
 use crate::privacy::keys::ring_of;
 
 /// What is wrong with the items and the realms in this view. The cluster must have been at rest for
@@ -38,6 +40,7 @@ pub(crate) fn check(view: &Arc<dyn View>, log_clock: Millis) -> Result<Vec<Strin
             scanned = scanned + usage_of(&account);
             problems.extend(check_inventory(&**view, &ring, &rows, &account)?);
         }
+        problems.extend(check_claims(&ring, &rows, log_clock)?);
         let mut callers: BTreeMap<String, Usage> = BTreeMap::new();
         for row in item::scan(&**view, &ring, realm, Scope::Realm, None) {
             let Some((key, item)) = row?.item else { continue };
@@ -77,21 +80,23 @@ fn check_inventory(
     let stored = rows.get::<kind::Inventory>(&account.id)?.map(|row| row.value);
     let is_left = stored.is_some();
     let inventory = stored.unwrap_or_default();
-    let mut scanned: BTreeMap<String, [u64; 2]> = BTreeMap::new();
+    let mut scanned: BTreeMap<String, [u64; 3]> = BTreeMap::new();
     for row in item::scan(view, ring, rows.realm(), Scope::Account(&account.id), None) {
         let Some((key, item)) = row?.item else { continue };
         let is_deleted = inventory.has_deleted(&key.place.collection, &item);
-        scanned.entry(key.place.collection).or_default()[usize::from(is_deleted)] += 1;
+        let counts = scanned.entry(key.place.collection).or_default();
+        counts[usize::from(is_deleted)] += 1;
+        counts[2] += u64::from(item.is_claimed && !is_deleted);
     }
     let tallies = inventory.collections.iter();
     let counted: BTreeMap<_, _> = tallies
-        .map(|(name, tally)| (name.clone(), [tally.items, tally.deleted]))
+        .map(|(name, tally)| (name.clone(), [tally.items, tally.deleted, tally.claimed]))
         .collect();
     let wrong = if account.state() == AccountState::Deleted && (is_left || !scanned.is_empty()) {
         "is purged, but has rows of items"
     } else if counted != scanned {
         "has other items than it has counted"
-    } else if inventory.moving.is_some() || scanned.values().any(|[_, deleted]| *deleted > 0) {
+    } else if inventory.moving.is_some() || scanned.values().any(|[_, deleted, _]| *deleted > 0) {
         "has items that no pass has moved or removed"
     } else {
         return Ok(None);
@@ -100,6 +105,53 @@ fn check_inventory(
     Ok(Some(format!(
         "account {id} of the realm {realm} {wrong}: {scanned:?}, {inventory:?}"
     )))
+}
+
+/// Each item with a unique key has the claim on it, and each such claim has the row of an item.
+fn check_claims(ring: &Keyring, rows: &RowView, log_clock: Millis) -> Result<Vec<String>, EngineError> {
+    let (view, realm) = (rows.stored(), rows.realm());
+    let (mut problems, mut explained) = (Vec::new(), BTreeSet::new());
+    for row in item::scan(view, ring, realm, Scope::Realm, None) {
+        let Some((key, item)) = row?.item else { continue };
+        let (name, rules) = (
+            key_claim(&key.place),
+            realm.config.collections.get(&key.place.collection),
+        );
+        if rows
+            .claim(&name)?
+            .is_some_and(|claim| claim.value.owner == key.account)
+        {
+            explained.extend(schema::claim::keys(realm, &name));
+        } else if rules.is_some_and(|rules| rules.unique_keys) && !item.has_expired(log_clock) {
+            problems.push(format!(
+                "{key:?} of the realm {} lacks the claim on its key",
+                realm.id
+            ));
+        }
+    }
+    // These accounts have neither passkeys nor external identifiers, whose claims look the same.
+    let prefix = [
+        &realm.number.0.to_be_bytes()[..],
+        &[LoginNamespace::External as u8],
+    ]
+    .concat();
+    for row in view.scan(Family::Claim, Unbounded, Unbounded, Direction::Forward) {
+        let (key, value) = row?;
+        let stored = envelope::decode(&value).map_err(|error| EngineError::Damaged {
+            message: error.to_string(),
+        })?;
+        let owner = schema::claim::decode(stored.body)?.owner;
+        if key[4..].starts_with(&prefix)
+            && owner.as_str().starts_with(ITEM_ACCOUNTS)
+            && !explained.contains(&key)
+        {
+            problems.push(format!(
+                "a key of {owner} in the realm {} has outlived its item",
+                realm.id
+            ));
+        }
+    }
+    Ok(problems)
 }
 
 /// The kinds of which a realm that no longer exists has rows.

@@ -388,6 +388,22 @@ pub const PLANTED: &[Planted] = &[
         within: 20,
     },
     Planted {
+        name: "key-outlives-its-purge",
+        what: "the pass after a purge removes the items, but not the claims on their unique keys",
+        caught_by: "item rows",
+        needs: "the purge of an account with a unique key; no fault",
+        scenario: None,
+        within: 20,
+    },
+    Planted {
+        name: "half-a-transfer",
+        what: "a transaction reports the increment of its second part, but does not store it",
+        caught_by: "items (the sum changes)",
+        needs: "a transfer, and a read or another transfer; no fault",
+        scenario: None,
+        within: 20,
+    },
+    Planted {
         name: "take-succeeds-twice",
         what: "a take returns the item, but does not delete it",
         caught_by: "items",

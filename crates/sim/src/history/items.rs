@@ -9,6 +9,9 @@ use serde::{Deserialize, Serialize};
 /// The ids of these accounts begin with this.
 pub const ITEM_ACCOUNTS: &str = "items-";
 
+/// No transfer may leave its sender with less. Both accounts begin with 0.
+pub const CREDIT_MIN: i64 = -100;
+
 /// One of the accounts of a pair: 0 for the survivor of merges, 1 for the other.
 pub type Side = usize;
 
@@ -19,15 +22,35 @@ pub enum Collection {
     Aside,
     /// It has a default expiry, and a merge deletes its items.
     Brief,
+    /// One counter, which only transfers change. A merge sets it aside.
+    Credit,
     /// A merge moves its items.
     Moved,
+    /// It has unique keys, and a merge sets its items aside.
+    Reserved,
+    /// It has unique keys, and a merge moves its items.
+    Unique,
     /// No collection, but the account's display name. A transaction can change that, too.
     DisplayName,
+}
+
+impl Collection {
+    /// Whether it has unique keys.
+    pub fn is_unique(self) -> bool {
+        matches!(self, Collection::Reserved | Collection::Unique)
+    }
 }
 
 /// An item of a pair: its account, its collection, and the number of its key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Place(pub Side, pub Collection, pub usize);
+
+impl Place {
+    /// The item with the same key in the other account.
+    pub fn twin(self) -> Place {
+        Place(1 - self.0, self.1, self.2)
+    }
+}
 
 /// An item as an answer shows it.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -60,7 +83,8 @@ pub struct ItemEvent {
 /// A request.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ItemCall {
-    /// A get or a page of a list of one account, or a batch of any. It covers these items.
+    /// A get or a page of a list of one account, a batch of any, or a lookup by key. It covers
+    /// these items.
     Read(Option<Side>, Vec<Place>),
     /// PutItem.
     Put(Writes),
@@ -74,6 +98,13 @@ pub enum ItemCall {
     Take(Place),
     /// IncrementItem, with its delta and the lifetime of a new counter in milliseconds.
     Increment(Place, i64, Option<u64>),
+    /// UpdateItem, with the new value and the new lifetime in milliseconds.
+    Update(Place, Option<String>, Option<u64>),
+    /// A take or an update that names no account. The side of its place has no meaning.
+    ByKey(Box<ItemCall>),
+    /// Transact with two parts. This side sends this much credit to the other. The writes are of
+    /// both accounts, and the answer has the sender's counter first.
+    Transfer(Side, i64, Vec<(Place, Option<String>)>),
     /// Places a legal hold, or lifts it.
     Hold(Side, bool),
     /// PurgeAccount.
@@ -82,6 +113,21 @@ pub enum ItemCall {
     Merge,
     /// UndoMerge.
     Undo,
+}
+
+impl ItemCall {
+    /// The items of which it takes one.
+    pub fn takes(&self) -> Vec<Place> {
+        match self {
+            ItemCall::Take(place) => vec![*place],
+            ItemCall::ByKey(call) => call
+                .takes()
+                .into_iter()
+                .flat_map(|place| [place, place.twin()])
+                .collect(),
+            _ => Vec::new(),
+        }
+    }
 }
 
 /// Conditions and writes of one account.

@@ -3,6 +3,9 @@
 //! The model has only the pair's own items in its own realm. So it also rejects an item that is
 //! taken twice, one that is read after its purge, and one from another realm.
 //!
+//! Each answer is also judged alone, which needs no search: the credit of a pair adds up to 0, and
+//! no unique key is in both accounts.
+//!
 //! Items expire by the log clock, which clients cannot see. So each expiry is a call of its own. It
 //! cannot happen before its time, and it has happened once a later write is acknowledged, because
 //! that write's entry has advanced the clock.
@@ -11,7 +14,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::Verdict;
 use super::search::{Answer, Model, Timed, search};
-use crate::history::{Collection, Expected, ItemAnswer, ItemCall, ItemEvent, ItemView, Place, Side, Writes};
+use crate::history::{
+    CREDIT_MIN, Collection, Expected, ItemAnswer, ItemCall, ItemEvent, ItemView, Place, Side, Writes,
+};
 
 const JUDGE: &str = "items";
 /// The most steps of the search for one pair.
@@ -29,6 +34,9 @@ pub fn judge(events: &[ItemEvent], clock_error_ms: u64) -> Verdict {
             .entry((&event.realm, event.pair))
             .or_default()
             .push((id, event));
+        if let Some(wrong) = broken_invariant(event) {
+            verdict.violation(JUDGE, format!("{wrong}: {event:?}"), []);
+        }
         if !lives_as_asked(event, clock_error_ms) {
             verdict.violation(JUDGE, format!("an item has a wrong expiry: {event:?}"), []);
         }
@@ -47,13 +55,34 @@ pub fn judge(events: &[ItemEvent], clock_error_ms: u64) -> Verdict {
     verdict
 }
 
+fn broken_invariant(event: &ItemEvent) -> Option<&'static str> {
+    let Some(ItemAnswer::Items(found)) = &event.answer else {
+        return None;
+    };
+    found.iter().find_map(|(place, one)| {
+        let (_, other) = found.iter().find(|(at, _)| *at == place.twin())?;
+        let sum = || Some(one.value.parse::<i64>().ok()? + other.value.parse::<i64>().ok()?);
+        match place.1 {
+            Collection::Credit if sum() != Some(0) => Some("transfers have changed the sum"),
+            collection => collection.is_unique().then_some("a unique key has two owners"),
+        }
+    })
+}
+
 fn lives_as_asked(event: &ItemEvent, error_ms: u64) -> bool {
-    let (ItemCall::Put(writes), Some(ItemAnswer::Written(_, expire_ms))) = (&event.call, &event.answer)
+    let call = match &event.call {
+        ItemCall::ByKey(call) => call,
+        call => call,
+    };
+    let (
+        ItemCall::Put(Writes { ttl_ms, .. }) | ItemCall::Update(_, _, ttl_ms @ Some(_)),
+        Some(ItemAnswer::Written(_, expire_ms)),
+    ) = (call, &event.answer)
     else {
         return true;
     };
     let during = (event.invoked / NS_PER_MS).saturating_sub(error_ms)..=event.returned / NS_PER_MS + error_ms;
-    match (writes.ttl_ms, expire_ms) {
+    match (*ttl_ms, expire_ms) {
         (Some(ttl_ms), Some(expire_ms)) => during.contains(&expire_ms.saturating_sub(ttl_ms)),
         (ttl_ms, expire_ms) => ttl_ms.is_none() && expire_ms.is_none(),
     }
@@ -84,8 +113,9 @@ fn calls<'e>(own: &[(u64, &'e ItemEvent)], all: &[ItemEvent], error_ms: u64) -> 
         match (&event.call, answer) {
             (_, ItemAnswer::Written(_, expire_ms)) => expiries.extend(*expire_ms),
             (_, ItemAnswer::Items(items)) => expiries.extend(items.iter().filter_map(|one| one.1.expire_ms)),
-            (ItemCall::Take(place), ItemAnswer::Refused(reason)) if reason == PURGED => {
-                calls.push(timed(*id, event.invoked, None, Step::LostTake(*place)));
+            (call, ItemAnswer::Refused(reason)) if reason == PURGED => {
+                let lost = |place| timed(*id, event.invoked, None, Step::LostTake(place));
+                calls.extend(call.takes().into_iter().map(lost));
             }
             _ => {}
         }
@@ -128,6 +158,8 @@ struct Pair {
     closed: [Option<&'static str>; 2],
     /// The last etag that each account has given. Etags only grow.
     etags: [u64; 2],
+    /// The survivor got a key that was set aside, which only the end of the merge allows.
+    is_merge_final: bool,
     clock_ms: u64,
 }
 
@@ -177,6 +209,10 @@ fn require(holds: bool) -> Option<()> {
 
 impl Pair {
     fn may_refuse(&self, call: &ItemCall, reason: &str) -> bool {
+        // The retry of a take by key, whose value a purge has deleted.
+        if matches!(call, ItemCall::ByKey(_)) && !call.takes().is_empty() && reason == PURGED {
+            return self.closed.contains(&Some(PURGED));
+        }
         // Holds, and the time to undo a merge, are not in the model.
         matches!(
             call,
@@ -186,7 +222,8 @@ impl Pair {
             .any(|guess| self.refusal(call, *guess) == Some(reason))
     }
 
-    /// Why a call must be refused. `guess`: whether a moved item has the expected etag.
+    /// Why a call must be refused. `guess`: whether a moved item has the expected etag, and
+    /// whether a merge is final.
     fn refusal(&self, call: &ItemCall, guess: bool) -> Option<&'static str> {
         let unmet = |(place, expected): &(Place, Expected)| match (*expected, self.items.get(place)) {
             (Expected::Exists(false), Some(_)) => Some("ITEM_EXISTS"),
@@ -196,21 +233,66 @@ impl Pair {
             }
             _ => None,
         };
+        let taken = |place: Place| {
+            let keeps_it = self.closed[place.twin().0].is_none_or(|why| why == MERGED && !guess);
+            (place.1.is_unique() && keeps_it && self.items.contains_key(&place.twin()))
+                .then_some("ITEM_KEY_UNAVAILABLE")
+        };
         match call {
             ItemCall::Read(side, _) => self.closed[(*side)?],
             ItemCall::Put(writes) | ItemCall::Delete(writes) | ItemCall::Transact(writes) => {
-                self.closed[writes.values[0].0.0].or_else(|| writes.conditions.iter().find_map(unmet))
+                let mut puts = writes.values.iter().filter(|(_, value)| value.is_some());
+                self.closed[writes.values[0].0.0]
+                    .or_else(|| writes.conditions.iter().find_map(unmet))
+                    .or_else(|| puts.find_map(|(place, _)| taken(*place)))
             }
-            ItemCall::Take(place) => {
+            ItemCall::ByKey(call) => self.with_owner(call).is_none().then_some("ITEM_NOT_FOUND"),
+            ItemCall::Transfer(from, amount, _) => {
+                let lacks = self.counter(Place(*from, Collection::Credit, 0)) < Some(CREDIT_MIN + amount);
+                self.closed[*from]
+                    .or(self.closed[1 - from])
+                    .or(lacks.then_some("COUNTER_OUT_OF_BOUNDS"))
+            }
+            ItemCall::Take(place) | ItemCall::Update(place, ..) => {
                 self.closed[place.0].or_else(|| unmet(&(*place, Expected::Exists(true))))
             }
-            ItemCall::Increment(place, ..) => {
-                self.closed[place.0].or(self.counter(*place).is_none().then_some("ITEM_NOT_A_COUNTER"))
-            }
+            ItemCall::Increment(place, ..) => self.closed[place.0]
+                .or(taken(*place))
+                .or(self.counter(*place).is_none().then_some("ITEM_NOT_A_COUNTER")),
             ItemCall::Clear(side, _) | ItemCall::Hold(side, _) | ItemCall::Purge(side) => self.closed[*side],
             ItemCall::Merge => self.closed[0].or(self.closed[1]),
-            ItemCall::Undo => (self.closed != [None, Some(MERGED)]).then_some("MERGE_FORBIDDEN"),
+            ItemCall::Undo => {
+                (self.closed != [None, Some(MERGED)] || self.is_merge_final).then_some("MERGE_FORBIDDEN")
+            }
         }
+    }
+
+    /// A call by key as one for the account that has the key.
+    fn with_owner(&self, call: &ItemCall) -> Option<ItemCall> {
+        let mut call = call.clone();
+        let (ItemCall::Take(place) | ItemCall::Update(place, ..)) = &mut call else {
+            return None;
+        };
+        let is_found = |place: &Place| self.closed[place.0].is_none() && self.items.contains_key(place);
+        *place = [*place, place.twin()].into_iter().find(is_found)?;
+        Some(call)
+    }
+
+    fn add(&mut self, place: Place, delta: i64, ttl_ms: Option<u64>, new: &ItemView) -> Option<()> {
+        require(new.value.parse() == Ok(self.counter(place)? + delta))?;
+        self.give_etag(place.0, new.etag?)?;
+        require(match self.insert(place, new.clone()) {
+            Some(old) => old.expire_ms == new.expire_ms,
+            None => ttl_ms.is_some() == new.expire_ms.is_some(),
+        })
+    }
+
+    fn insert(&mut self, place: Place, item: ItemView) -> Option<ItemView> {
+        if place.1.is_unique() && self.closed[1] == Some(MERGED) && self.items.contains_key(&place.twin()) {
+            self.is_merge_final = true;
+            self.items.retain(|place, _| place.0 == 0);
+        }
+        self.items.insert(place, item)
     }
 
     fn counter(&self, place: Place) -> Option<i64> {
@@ -225,9 +307,9 @@ impl Pair {
             (ItemCall::Read(_, places), ItemAnswer::Items(found)) => self.shows(places, found)?,
             (ItemCall::Put(writes) | ItemCall::Transact(writes), ItemAnswer::Written(etag, expire_ms)) => {
                 self.give_etag(writes.values[0].0.0, *etag)?;
-                self.write(writes, Some(*etag), *expire_ms);
+                self.write(&writes.values, Some(*etag), *expire_ms);
             }
-            (ItemCall::Delete(writes), _) => self.write(writes, None, None),
+            (ItemCall::Delete(writes), _) => self.write(&writes.values, None, None),
             (ItemCall::Clear(side, collection), _) => {
                 self.items
                     .retain(|place, _| (place.0, place.1) != (*side, *collection));
@@ -237,13 +319,24 @@ impl Pair {
                 self.items.remove(place);
             }
             (ItemCall::Increment(place, delta, ttl_ms), ItemAnswer::Items(found)) => {
-                let (_, new) = found.first()?;
-                require(new.value.parse() == Ok(self.counter(*place)? + delta))?;
-                self.give_etag(place.0, new.etag?)?;
-                require(match self.items.insert(*place, new.clone()) {
-                    Some(old) => old.expire_ms == new.expire_ms,
-                    None => ttl_ms.is_some() == new.expire_ms.is_some(),
-                })?;
+                self.add(*place, *delta, *ttl_ms, &found.first()?.1)?;
+            }
+            (ItemCall::Update(place, value, ttl_ms), ItemAnswer::Written(etag, expire_ms)) => {
+                self.give_etag(place.0, *etag)?;
+                let old = self.items.get(place)?;
+                require(ttl_ms.is_some() || old.expire_ms == *expire_ms)?;
+                let value = value.clone().unwrap_or_else(|| old.value.clone());
+                self.write(&[(*place, Some(value))], Some(*etag), *expire_ms);
+            }
+            (ItemCall::ByKey(call), _) => self.apply(&self.with_owner(call)?, answer)?,
+            (ItemCall::Transfer(_, amount, values), ItemAnswer::Items(found)) => {
+                let [(from, sent), (to, received)] = &found[..] else {
+                    return None;
+                };
+                self.add(*from, -amount, None, sent)?;
+                self.add(*to, *amount, None, received)?;
+                // Only the receiver gets values.
+                self.write(values, received.etag, None);
             }
             (ItemCall::Hold(..), _) => {}
             (ItemCall::Purge(side), _) => self.closed[*side] = Some(PURGED),
@@ -274,10 +367,10 @@ impl Pair {
         require(std::mem::replace(&mut self.etags[side], etag) < etag)
     }
 
-    fn write(&mut self, writes: &Writes, etag: Option<u64>, expire_ms: Option<u64>) {
-        for (place, value) in &writes.values {
+    fn write(&mut self, values: &[(Place, Option<String>)], etag: Option<u64>, expire_ms: Option<u64>) {
+        for (place, value) in values {
             match value.clone() {
-                Some(value) => self.items.insert(
+                Some(value) => self.insert(
                     *place,
                     ItemView {
                         value,
@@ -294,10 +387,8 @@ impl Pair {
         self.closed[1] = Some(MERGED);
         self.items
             .retain(|place, _| (place.0, place.1) != (1, Collection::Brief));
-        let moving = self
-            .items
-            .range(Place(1, Collection::Moved, 0)..Place(1, Collection::DisplayName, 0));
-        for place in moving.map(|(place, _)| *place).collect::<Vec<_>>() {
+        let moves = |place: &Place| matches!(place, Place(1, Collection::Moved | Collection::Unique, _));
+        for place in self.items.keys().copied().filter(moves).collect::<Vec<_>>() {
             let arrived = self.move_item(place);
             self.moved.extend(arrived);
         }
@@ -305,7 +396,7 @@ impl Pair {
 
     /// Moves an item to the other account, unless that has one with its key. Returns its new place.
     fn move_item(&mut self, from: Place) -> Option<Place> {
-        let to = Place(1 - from.0, from.1, from.2);
+        let to = from.twin();
         require(!self.items.contains_key(&to))?;
         let item = self.items.remove(&from)?;
         self.items.insert(to, ItemView { etag: None, ..item });

@@ -15,7 +15,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use holdfast_client::CallOptions;
 use tokio::time::{Instant, sleep};
 
-use self::calls::{BRIEF_MS, COLLECTIONS, KEYS, Pair, places};
+use self::calls::{BRIEF_MS, COLLECTIONS, KEYS, Pair, UNIQUE, keys, places};
 pub(super) use self::realms::declare;
 use super::Recorder;
 use super::dice::Dice;
@@ -173,7 +173,7 @@ impl Service {
             values: vec![(place, value)],
             ttl_ms,
         };
-        match self.dice.below(40) {
+        match self.dice.below(52) {
             _ if step >= STEPS_WITHOUT_PURGE && self.dice.percent(20) => ItemCall::Purge(side),
             0..=12 => {
                 let (value, ttl_ms) = (self.value(), self.ttl_ms(place));
@@ -192,8 +192,38 @@ impl Service {
             32 => ItemCall::Clear(side, place.1),
             33 | 34 => ItemCall::Hold(side, self.dice.percent(35)),
             35 => ItemCall::Merge,
+            36..=40 => self.transfer(side),
+            41..=43 => self.update(place),
+            44..=47 => {
+                let place = self.place(0, &UNIQUE);
+                let call = if self.dice.percent(50) {
+                    ItemCall::Take(place)
+                } else {
+                    self.update(place)
+                };
+                ItemCall::ByKey(Box::new(call))
+            }
             _ => ItemCall::Undo,
         }
+    }
+
+    fn update(&mut self, place: Place) -> ItemCall {
+        let ttl_ms = self.ttl_ms(place);
+        let value = (ttl_ms.is_none() || self.dice.percent(30)).then(|| self.value());
+        ItemCall::Update(place, value, ttl_ms)
+    }
+
+    /// With the credit, the receiver may get a unique key of the sender, and a display name.
+    fn transfer(&mut self, from: Side) -> ItemCall {
+        let mut values = Vec::new();
+        if self.dice.percent(50) {
+            let key = self.place(from, &UNIQUE);
+            values.extend([(key, None), (key.twin(), Some(self.value()))]);
+        }
+        if self.dice.percent(30) {
+            values.push((Place(1 - from, Collection::DisplayName, 0), Some(self.value())));
+        }
+        ItemCall::Transfer(from, self.dice.between(1, 100) as i64, values)
     }
 
     /// Its items do not expire, because its answer would not say when.
@@ -218,7 +248,11 @@ impl Service {
 
     fn place(&mut self, side: Side, collections: &[Collection]) -> Place {
         let collection = collections[self.dice.below(collections.len() as u64) as usize];
-        Place(side, collection, self.dice.below(KEYS.len() as u64) as usize)
+        Place(
+            side,
+            collection,
+            self.dice.below(keys(collection) as u64) as usize,
+        )
     }
 
     fn condition(&mut self, place: Place) -> Option<(Place, Expected)> {
@@ -271,10 +305,7 @@ impl Service {
             let purged = Some(ItemAnswer::Refused("ACCOUNT_PURGED".into()));
             for ((call, first), again) in calls.iter().zip(answers).zip(again) {
                 // A purge deletes the value that a take has returned.
-                if again.is_some()
-                    && again != first
-                    && !(matches!(call, ItemCall::Take(_)) && again == purged)
-                {
+                if again.is_some() && again != first && (call.takes().is_empty() || again != purged) {
                     self.recorder.violation(format!(
                         "{call:?} had the answer {first:?}, and its retry {again:?}"
                     ));
@@ -286,7 +317,7 @@ impl Service {
 
     async fn read(&mut self, side: Side) {
         let (invoked, place) = (now(), self.place(side, &COLLECTIONS));
-        let (call, result) = match self.dice.below(10) {
+        let (call, result) = match self.dice.below(13) {
             0..=3 => (
                 ItemCall::Read(Some(side), vec![place]),
                 self.pair.get(place).await,
@@ -301,6 +332,13 @@ impl Service {
                     return;
                 };
                 (ItemCall::Read(Some(side), vec![place]), Ok(answer))
+            }
+            8..=10 => {
+                let place = self.place(side, &UNIQUE);
+                (
+                    ItemCall::Read(None, vec![place, place.twin()]),
+                    self.pair.lookup(place).await,
+                )
             }
             _ => return self.list(place).await,
         };

@@ -3,12 +3,20 @@
 use holdfast_client::{CallOptions, Client, ClientError, v1};
 
 use crate::history::{
-    Collection, Expected, ITEM_ACCOUNTS, ItemAnswer, ItemCall, ItemView, Place, Side, Writes,
+    CREDIT_MIN, Collection, Expected, ITEM_ACCOUNTS, ItemAnswer, ItemCall, ItemView, Place, Side, Writes,
 };
 use crate::workload::convert::{duration, millis};
 
-/// The declared collections.
-pub(super) const COLLECTIONS: [Collection; 3] = [Collection::Aside, Collection::Brief, Collection::Moved];
+/// The collections in which any call may write.
+pub(super) const COLLECTIONS: [Collection; 5] = [
+    Collection::Aside,
+    Collection::Brief,
+    Collection::Moved,
+    Collection::Reserved,
+    Collection::Unique,
+];
+/// Those of them with unique keys.
+pub(super) const UNIQUE: [Collection; 2] = [Collection::Reserved, Collection::Unique];
 /// The keys in each of them, in order. The first is a prefix of the second.
 pub(super) const KEYS: [&str; 3] = ["a", "a/../%2F é", "b"];
 /// The default lifetime in [`Collection::Brief`], in milliseconds.
@@ -16,7 +24,9 @@ pub(super) const BRIEF_MS: u64 = 2_500;
 /// The case of every legal hold.
 const CASE: &str = "case 1";
 /// The refusals that no retry changes. The judge accepts none of the last four for items.
-const FINAL: [&str; 13] = [
+const FINAL: [&str; 15] = [
+    "ITEM_KEY_UNAVAILABLE",
+    "COUNTER_OUT_OF_BOUNDS",
     "ITEM_NOT_FOUND",
     "ITEM_EXISTS",
     "ITEM_NOT_A_COUNTER",
@@ -33,9 +43,20 @@ const FINAL: [&str; 13] = [
 ];
 
 /// All items that an account can have, in order.
-pub(super) fn places(side: Side) -> impl Iterator<Item = Place> {
-    let keys = move |collection| (0..KEYS.len()).map(move |key| Place(side, collection, key));
-    COLLECTIONS.into_iter().flat_map(keys)
+pub(super) fn places(side: Side) -> impl DoubleEndedIterator<Item = Place> {
+    let mut all = [&COLLECTIONS[..], &[Collection::Credit]].concat();
+    all.sort();
+    all.into_iter()
+        .flat_map(move |collection| (0..keys(collection)).map(move |key| Place(side, collection, key)))
+}
+
+/// How many of [`KEYS`] a collection uses.
+pub(super) fn keys(collection: Collection) -> usize {
+    match collection {
+        Collection::Credit => 1,
+        _ if collection.is_unique() => 2,
+        _ => KEYS.len(),
+    }
 }
 
 pub(super) fn collection_id(collection: Collection) -> String {
@@ -76,7 +97,29 @@ impl Pair {
     }
 
     pub(super) fn item(&self, Place(side, collection, key): Place) -> String {
-        format!("{}/items/{}", self.collection(side, Some(collection)), KEYS[key])
+        format!(
+            "{}/items/{}",
+            self.collection(side, Some(collection)),
+            self.key(KEYS[key])
+        )
+    }
+
+    /// Each pair has its own keys, because some are unique in the realm.
+    fn key(&self, text: &str) -> String {
+        format!("{}:{text}", self.number)
+    }
+
+    pub(super) async fn lookup(&self, Place(_, collection, key): Place) -> Result<ItemAnswer, ClientError> {
+        let request = v1::LookupItemRequest {
+            parent: self.realm.clone(),
+            collection: collection_id(collection),
+            key: self.key(KEYS[key]),
+            consistency: None,
+        };
+        match Box::pin(self.client.lookup_item(request, &self.options)).await {
+            Err(error) if error.reason == "ITEM_NOT_FOUND" => Ok(self.found(None)),
+            result => Ok(self.found(result?.item)),
+        }
     }
 
     pub(super) async fn create(&self, side: Side) -> Result<(), ClientError> {
@@ -132,7 +175,11 @@ impl Pair {
     ) -> Result<ItemAnswer, ClientError> {
         let request = v1::ListItemsRequest {
             parent: self.collection(side, collection),
-            prefix: prefix.into(),
+            prefix: if prefix.is_empty() {
+                String::new()
+            } else {
+                self.key(prefix)
+            },
             page_size: size as i32,
             page_token: std::mem::take(token),
             consistency: None,
@@ -256,13 +303,12 @@ impl Pair {
                     .await?;
                 self.found(None)
             }
-            ItemCall::Take(place) => {
-                let request = v1::TakeItemRequest {
-                    name: self.item(*place),
-                    request_id,
-                    context,
-                };
-                self.found(client.take_item(request, options).await?.item)
+            ItemCall::Take(_) | ItemCall::Update(..) => {
+                Box::pin(self.take_or_update(call, false, request_id)).await?
+            }
+            ItemCall::ByKey(call) => Box::pin(self.take_or_update(call, true, request_id)).await?,
+            ItemCall::Transfer(from, amount, values) => {
+                Box::pin(self.transfer(*from, *amount, values, request_id)).await?
             }
             ItemCall::Increment(place, delta, ttl_ms) => {
                 Box::pin(self.increment(*place, *delta, *ttl_ms, request_id)).await?
@@ -272,6 +318,81 @@ impl Pair {
                 self.found(None)
             }
         })
+    }
+
+    async fn take_or_update(
+        &self,
+        call: &ItemCall,
+        by_key: bool,
+        request_id: String,
+    ) -> Result<ItemAnswer, ClientError> {
+        let name = |place: Place| match by_key {
+            true => self.item(place).replacen(&self.id(place.0), "-", 1),
+            false => self.item(place),
+        };
+        let ItemCall::Update(place, value, ttl_ms) = call else {
+            let request = v1::TakeItemRequest {
+                name: name(call.takes()[0]),
+                request_id,
+                context: None,
+            };
+            return Ok(self.found(self.client.take_item(request, &self.options).await?.item));
+        };
+        let request = v1::UpdateItemRequest {
+            name: name(*place),
+            value: value.clone().map(v1::update_item_request::Value::Json),
+            ttl: ttl_ms.map(duration),
+            request_id,
+            ..Default::default()
+        };
+        let updated = self.client.update_item(request, &self.options).await?;
+        Ok(written(&updated.etag, updated.expire_time.as_ref().map(millis)))
+    }
+
+    async fn transfer(
+        &self,
+        from: Side,
+        amount: i64,
+        values: &[(Place, Option<String>)],
+        request_id: String,
+    ) -> Result<ItemAnswer, ClientError> {
+        let counters = [from, 1 - from].map(|side| Place(side, Collection::Credit, 0));
+        let part = |counter: Place, delta| {
+            // The first write becomes the increment.
+            let own = values.iter().filter(|(place, _)| place.0 == counter.0).cloned();
+            let writes = Writes {
+                conditions: Vec::new(),
+                values: [(counter, None)].into_iter().chain(own).collect(),
+                ttl_ms: None,
+            };
+            let mut alone = self.transaction(&writes, String::new());
+            let increment = v1::ItemIncrement {
+                delta,
+                minimum: Some(CREDIT_MIN),
+                maximum: None,
+            };
+            alone.writes[0].change = Some(v1::item_write::Change::Increment(increment));
+            v1::TransactionPart {
+                name: alone.name,
+                writes: alone.writes,
+                account: alone.account,
+                update_mask: alone.update_mask,
+                ..Default::default()
+            }
+        };
+        let request = v1::TransactRequest {
+            parent: self.realm.clone(),
+            parts: vec![part(counters[0], -amount), part(counters[1], amount)],
+            request_id,
+            ..Default::default()
+        };
+        let done = self.client.transact(request, &self.options).await?;
+        let views = done.counters.iter().zip(&done.parts).map(|(sum, part)| ItemView {
+            value: sum.to_string(),
+            etag: part.item_etag.parse().ok(),
+            expire_ms: None,
+        });
+        Ok(ItemAnswer::Items(counters.into_iter().zip(views).collect()))
     }
 
     async fn put(&self, writes: &Writes, request_id: String) -> Result<ItemAnswer, ClientError> {
@@ -352,7 +473,7 @@ impl Pair {
         for &(Place(_, collection, key), expected) in &writes.conditions {
             request.conditions.push(v1::ItemCondition {
                 collection: collection_id(collection),
-                key: KEYS[key].into(),
+                key: self.key(KEYS[key]),
                 expected: Some(match expected {
                     Expected::Exists(exists) => Condition::Exists(exists),
                     Expected::Etag(etag) => Condition::Etag(etag.to_string()),
@@ -372,7 +493,7 @@ impl Pair {
             }
             request.writes.push(v1::ItemWrite {
                 collection: collection_id(collection),
-                key: KEYS[key].into(),
+                key: self.key(KEYS[key]),
                 change: Some(value.map_or(Change::Delete(true), Change::Json)),
                 ..Default::default()
             });

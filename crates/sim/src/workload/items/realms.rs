@@ -29,12 +29,16 @@ pub(in crate::workload) async fn declare(client: &Client, seed: u64) -> Result<(
         (Collection::Aside, v1::OnMerge::SetAside, None),
         (Collection::Brief, v1::OnMerge::Delete, Some(BRIEF_MS)),
         (Collection::Moved, v1::OnMerge::Move, None),
+        (Collection::Credit, v1::OnMerge::SetAside, None),
+        (Collection::Reserved, v1::OnMerge::SetAside, None),
+        (Collection::Unique, v1::OnMerge::Move, None),
     ];
     let collections = collections.map(|(collection, on_merge, ttl_ms)| {
         let rules = v1::Collection {
             default_ttl: ttl_ms.map(duration),
             feed: collection != Collection::Aside,
             on_merge: on_merge.into(),
+            unique_keys: Some(collection.is_unique()),
             ..Default::default()
         };
         (collection_id(collection), rules)
@@ -144,6 +148,7 @@ impl Service {
         }
         self.pair.create(0).await?;
         for place in places(0)
+            .rev()
             .filter(|place| place.1 != Collection::Brief)
             .take(VALUES)
         {
