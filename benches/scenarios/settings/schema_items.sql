@@ -22,3 +22,20 @@ CREATE TABLE IF NOT EXISTS collections (
     items      bigint NOT NULL CHECK (items <= 100000000),
     PRIMARY KEY (account_id, collection)
 );
+
+-- Items with unique keys. The primary key finds those of an account, as "log out everywhere" and a purge need.
+CREATE TABLE IF NOT EXISTS keyed_items (
+    LIKE items INCLUDING ALL,
+    FOREIGN KEY (account_id) REFERENCES accounts ON DELETE CASCADE,
+    UNIQUE (collection, key)
+);
+
+CREATE TABLE IF NOT EXISTS counters (
+    account_id text NOT NULL REFERENCES accounts ON DELETE CASCADE,
+    collection text NOT NULL,
+    key        text NOT NULL,
+    value      bigint NOT NULL CHECK (value >= -1000000000),
+    etag       bigint NOT NULL DEFAULT nextval('etags'),
+    updated    timestamptz NOT NULL DEFAULT now(),
+    PRIMARY KEY (account_id, collection, key)
+);

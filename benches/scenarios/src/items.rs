@@ -3,7 +3,7 @@
 //! account that owns the item.
 //!
 //! So `get` reads an item, `overwrite` replaces one, `create` puts a new one, and the generator
-//! checks the results as it does for accounts.
+//! checks the results as it does for accounts. A [`Kind`] gives these calls another meaning.
 
 use std::collections::BTreeMap;
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
@@ -16,8 +16,12 @@ use holdfast_bench::{
 };
 use serde::Deserialize;
 
-/// The collection of all items. They expire after a day.
+/// The collection of plain items. They expire after a day.
 pub(crate) const COLLECTION: &str = "tokens";
+/// The same with unique keys.
+pub(crate) const KEYED: &str = "cookies";
+/// The collection of the counters that transfers change.
+pub(crate) const CREDIT: &str = "credit";
 /// Size of each value.
 pub(crate) const VALUE_BYTES: u32 = 200;
 /// Concurrent transactions of each client that fills a store.
@@ -34,12 +38,42 @@ pub(crate) struct Items {
     /// Number of the first of these accounts, among those of the step `fill`.
     #[serde(default)]
     first: u64,
+    #[serde(default)]
+    kind: Kind,
+}
+
+/// What reads and writes do.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub(crate) enum Kind {
+    /// They name the item's account.
+    #[default]
+    Plain,
+    /// Keys are unique. A read names only the key, and also gets the account's id and state.
+    Keyed,
+    /// Each write moves credit from the key's account to another.
+    Transfers,
+    /// Each write moves credit to the first account.
+    TransfersToOne,
 }
 
 impl Items {
     fn owner_of(self, key: &str) -> String {
         let hash = BuildHasherDefault::<DefaultHasher>::default().hash_one(key);
         account_id(self.first + hash % self.accounts)
+    }
+
+    /// The sender and the receiver, if a write of this key is a transfer. They always differ.
+    fn parties_of(self, key: &str) -> Option<[String; 2]> {
+        let hash = || BuildHasherDefault::<DefaultHasher>::default().hash_one(key);
+        let accounts = self.accounts.get().max(2);
+        let to = match self.kind {
+            Kind::Plain | Kind::Keyed => return None,
+            Kind::Transfers => (hash() >> 32) % accounts,
+            Kind::TransfersToOne => 0,
+        };
+        let from = (to + 1 + hash() % (accounts - 1)) % accounts;
+        Some([from, to].map(|number| account_id(self.first + number)))
     }
 }
 
@@ -60,6 +94,8 @@ pub(crate) struct Call<'a> {
     pub(crate) account: &'a str,
     /// Whether the driver may combine it with the calls of other clients.
     pub(crate) is_gathered: bool,
+    /// Whether it is about the collection with unique keys.
+    pub(crate) is_keyed: bool,
 }
 
 /// A store's driver for items. All clients share it.
@@ -69,6 +105,9 @@ pub(crate) trait Driver: Send + Sync + 'static {
 
     /// Reads an item. Its key is the id of the result.
     fn get(&self, call: Call<'_>, key: &str) -> impl Future<Output = Result<Option<Found>, Failure>> + Send;
+
+    /// Moves one credit from the call's account to another, unless that leaves too little.
+    fn transfer(&self, call: Call<'_>, to: &str) -> impl Future<Output = Result<(), Failure>> + Send;
 
     /// Stores keys with their values.
     fn put(
@@ -99,6 +138,7 @@ impl<D: Driver> AsAccounts<D> {
             client: self.client,
             account,
             is_gathered,
+            is_keyed: self.items.kind == Kind::Keyed,
         }
     }
 
@@ -108,6 +148,9 @@ impl<D: Driver> AsAccounts<D> {
     }
 
     async fn write(&self, key: String, value: Vec<u8>, is_gathered: bool) -> Result<(), Failure> {
+        if let Some([from, to]) = self.items.parties_of(&key) {
+            return self.driver.transfer(self.call(&from, is_gathered), &to).await;
+        }
         let account = self.items.owner_of(&key);
         self.driver
             .put(self.call(&account, is_gathered), vec![(key, value)])
@@ -166,6 +209,12 @@ impl<D: Driver> Session for AsAccounts<D> {
     }
 
     async fn import(&mut self, records: Vec<Record>, _existing: Existing) -> Result<(), Failure> {
+        let this = &*self;
+        if matches!(self.items.kind, Kind::Transfers | Kind::TransfersToOne) {
+            let transfers =
+                futures::stream::iter(records).map(|record| this.write(record.id, record.payload, false));
+            return transfers.buffer_unordered(FILLING).try_collect().await;
+        }
         let mut by_owner = BTreeMap::<String, Vec<_>>::new();
         for Record { id, payload, .. } in records {
             by_owner
@@ -173,7 +222,6 @@ impl<D: Driver> Session for AsAccounts<D> {
                 .or_default()
                 .push((id, payload));
         }
-        let this = &*self;
         let puts = futures::stream::iter(by_owner)
             .map(|(account, items)| async move { this.driver.put(this.call(&account, false), items).await });
         puts.buffer_unordered(FILLING).try_collect().await

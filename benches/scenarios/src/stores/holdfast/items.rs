@@ -9,17 +9,20 @@ use holdfast_client::{CallOptions, Client, Gather, v1};
 
 use super::{CALL_LIMIT, client};
 use crate::cluster::Site;
-use crate::items::{COLLECTION, Call, Driver};
+use crate::items::{COLLECTION, CREDIT, Call, Driver, KEYED};
 use crate::task::block_on;
 
 /// The realm of all loads.
 pub(crate) const REALM: &str = "realms/default";
+/// The least that a sender may be left with, as in `schema_items.sql`. No load reaches it.
+const CREDIT_MIN: i64 = -1_000_000_000;
 /// The name of the caller that has a share.
 pub(super) const LIMITED_CALLER: &str = "limited";
 
 /// The clients of a load, each with its own connections.
 pub(super) struct Clients {
     clients: Vec<(Client, Gather)>,
+    gathering: Vec<Client>,
     options: CallOptions,
 }
 
@@ -27,8 +30,16 @@ impl Clients {
     pub(super) fn new(clients: Vec<Client>, options: CallOptions) -> Self {
         let with_gather = |client: Client| (client.clone(), client.gather(REALM, options.clone()));
         Clients {
+            gathering: clients.iter().map(Client::gathering).collect(),
             clients: clients.into_iter().map(with_gather).collect(),
             options,
+        }
+    }
+
+    fn client_for(&self, call: Call<'_>) -> &Client {
+        match call.is_gathered {
+            true => &self.gathering[call.client % self.gathering.len()],
+            false => &self.of(call.client).0,
         }
     }
 
@@ -37,8 +48,16 @@ impl Clients {
     }
 }
 
-fn name_of(account: &str, key: &str) -> String {
-    format!("{REALM}/accounts/{account}/collections/{COLLECTION}/items/{key}")
+fn collection_of(call: Call<'_>) -> &'static str {
+    if call.is_keyed { KEYED } else { COLLECTION }
+}
+
+fn name_of(call: Call<'_>, key: &str) -> String {
+    format!(
+        "{REALM}/accounts/{}/collections/{}/items/{key}",
+        call.account,
+        collection_of(call)
+    )
 }
 
 impl Driver for Clients {
@@ -50,11 +69,20 @@ impl Driver for Clients {
 
     async fn get(&self, call: Call<'_>, key: &str) -> Result<Option<Found>, Failure> {
         let (client, gather) = self.of(call.client);
-        let item = if call.is_gathered {
+        let item = if call.is_keyed {
+            let request = v1::LookupItemRequest {
+                parent: REALM.to_owned(),
+                collection: KEYED.to_owned(),
+                key: key.to_owned(),
+                consistency: None,
+            };
+            let found = self.client_for(call).lookup_item(request, &self.options).await;
+            found.map(|found| found.item.filter(|_| found.account_id == call.account))
+        } else if call.is_gathered {
             gather.get_item(call.account, COLLECTION, key).await
         } else {
             let request = v1::GetItemRequest {
-                name: name_of(call.account, key),
+                name: name_of(call, key),
                 consistency: None,
             };
             client
@@ -72,11 +100,35 @@ impl Driver for Clients {
         }))
     }
 
+    async fn transfer(&self, call: Call<'_>, to: &str) -> Result<(), Failure> {
+        let part = |account: &str, delta| v1::TransactionPart {
+            name: format!("{REALM}/accounts/{account}"),
+            writes: vec![v1::ItemWrite {
+                collection: CREDIT.to_owned(),
+                key: "balance".to_owned(),
+                change: Some(v1::item_write::Change::Increment(v1::ItemIncrement {
+                    delta,
+                    minimum: Some(CREDIT_MIN),
+                    maximum: None,
+                })),
+                ..Default::default()
+            }],
+            ..Default::default()
+        };
+        let request = v1::TransactRequest {
+            parent: REALM.to_owned(),
+            parts: vec![part(call.account, -1), part(to, 1)],
+            ..Default::default()
+        };
+        let done = self.client_for(call).transact(request, &self.options).await;
+        done.map(drop).map_err(failure)
+    }
+
     async fn put(&self, call: Call<'_>, mut items: Vec<(String, Vec<u8>)>) -> Result<(), Failure> {
         let (client, gather) = self.of(call.client);
         if let ([(key, value)], false) = (items.as_mut_slice(), call.is_gathered) {
             let request = v1::PutItemRequest {
-                name: name_of(call.account, key),
+                name: name_of(call, key),
                 value: Some(v1::put_item_request::Value::Data(std::mem::take(value).into())),
                 ..Default::default()
             };
@@ -87,7 +139,7 @@ impl Driver for Clients {
                 .map_err(failure);
         }
         let write = |(key, value): (String, Vec<u8>)| v1::ItemWrite {
-            collection: COLLECTION.to_owned(),
+            collection: collection_of(call).to_owned(),
             key,
             change: Some(v1::item_write::Change::Data(value.into())),
             ..Default::default()
@@ -112,8 +164,17 @@ pub(super) fn declare_collection(site: &Site) -> Result<()> {
         default_ttl: Some(Duration::from_secs(86_400).try_into()?),
         ..Default::default()
     };
+    let keyed = v1::Collection {
+        unique_keys: Some(true),
+        ..collection.clone()
+    };
+    let all = [
+        (COLLECTION, collection),
+        (KEYED, keyed),
+        (CREDIT, v1::Collection::default()),
+    ];
     let config = v1::RealmConfig {
-        collections: [(COLLECTION.to_owned(), collection)].into(),
+        collections: all.map(|(name, rules)| (name.to_owned(), rules)).into(),
         ..Default::default()
     };
     set_rule(site, "config.collections", config)

@@ -230,7 +230,7 @@ struct Connection {
     login_record: Statement,
     record_login: OnceCell<Statement>,
     imports: OnceCell<(Statement, Statement)>,
-    items: OnceCell<(Statement, Statement)>,
+    items: OnceCell<items::Statements>,
 }
 
 impl Postgres {

@@ -76,7 +76,7 @@ impl PostgresSession {
         recorded.map_err(|error| failure(&error))?;
         let session = vec![(login.session_key, login.session_value)];
         connection
-            .put_items(&id, session)
+            .put_items(&id, false, session)
             .await
             .map_err(|error| failure(&error))?;
         Ok(Some(id))
