@@ -24,11 +24,11 @@ impl Workers {
     }
 
     /// Does the work on one of the threads.
-    pub async fn run<T: Send + 'static>(&self, work: impl FnOnce() -> T + Send + 'static) -> T {
+    pub(crate) async fn run<T: Send + 'static>(&self, work: impl FnOnce() -> T + Send + 'static) -> T {
         let (sender, result) = oneshot::channel();
         // Sending fails if the caller no longer waits.
         self.0(Box::new(move || drop(sender.send(work())))).await;
-        result.await.expect("the work has panicked")
+        result.await.expect("work for a backup has panicked")
     }
 }
 

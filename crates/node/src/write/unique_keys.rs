@@ -12,7 +12,6 @@ use std::sync::Arc;
 
 use futures::FutureExt;
 use futures::future::{BoxFuture, Shared};
-use holdfast_backup::Workers;
 use holdfast_storage::engine::{EngineError, View};
 use holdfast_storage::schema::{item, usage};
 use holdfast_types::{Realm, RealmConfig, RealmNumber, Rejection};
@@ -21,6 +20,7 @@ use holdfast_wire::status::Reason;
 use parking_lot::Mutex;
 
 use super::{Writer, proposal};
+use crate::base::budget::Priority;
 use crate::base::deadline::Deadline;
 use crate::base::failure::Failure;
 use crate::shard::Shard;
@@ -95,12 +95,10 @@ async fn scan(shard: Arc<Shard>, view: Arc<dyn View>, realm: RealmNumber) -> Unc
     {
         return Ok(found);
     }
-    let workers = Workers::default();
     loop {
-        // A step waits for files, which the threads for requests must not.
-        let view = view.clone();
-        let step = workers.run(move || item::unclaimed_step(&*view, realm, after));
-        let (names, next) = step.await.map_err(unreadable)?;
+        let step = move |view: &mut Arc<dyn View>| item::unclaimed_step(&**view, realm, after);
+        let (_, stepped) = shard.node.budget.run(Priority::Lowest, view.clone(), step).await;
+        let (names, next) = stepped.map_err(unreadable)?;
         found.extend(names);
         after = next;
         if after.is_none() {

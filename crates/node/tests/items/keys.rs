@@ -166,7 +166,7 @@ async fn only_a_new_collection_without_items_gets_unique_keys() {
         );
         assert!(wrong.description.contains(why), "{wrong:?}");
     };
-    api.fill(ANN, "keys", 300).await;
+    api.fill(ANN, "keys", 2_100).await;
     api.put(BOB, "notes/k", 1).await;
     refuses("notes", true, "cannot change").await;
     refuses("keys", false, "cannot change").await;

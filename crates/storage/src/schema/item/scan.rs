@@ -84,7 +84,7 @@ pub fn unclaimed_step(
     realm: RealmNumber,
     after: Option<Bytes>,
 ) -> Result<(BTreeSet<String>, Option<Bytes>), EngineError> {
-    const ROWS_MAX: usize = 256;
+    const ROWS_MAX: usize = 2_048;
     let (mut found, mut read_bytes) = (BTreeSet::new(), 0);
     for (count, met) in (1..).zip(slotted::scan(view, FAMILY, realm, after)) {
         let position = match met? {
