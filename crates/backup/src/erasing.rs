@@ -9,6 +9,7 @@
 //! The rows of items and the text in the logs are left to the new cluster. It is asked for a pass,
 //! which begins when it starts.
 
+mod contests;
 mod fates;
 mod in_realm;
 mod losses;
@@ -169,6 +170,7 @@ impl Erasing<'_> {
             // replayed.
             asked: ledger::last(&*state.view())?,
             repeated: self.later.repeated.clone(),
+            left_out: self.later.left_out.clone(),
             paused_until_ms: stages.value.paused_until_ms.max(paused_until),
             ..Stages::default()
         };
@@ -195,9 +197,7 @@ impl Erasing<'_> {
     fn steps(&self, realm: &Realm, fates: &Fates) -> Vec<(Millis, Step)> {
         let mut steps = withdrawals::steps(self.later.entries.iter().filter(|entry| entry.is_of(realm)));
         // No later restore reads the relative's entry again, so the state must remember it.
-        for (subject, fate) in fates.all.iter().filter(|(_, fate)| fate.is_newly_spared()) {
-            steps.push((fate.time, Step::Note(Erasure::Spared(subject.clone()))));
-        }
+        steps.extend(fates.reprieves().map(|(time, entry)| (time, Step::Note(entry))));
         for (account, fate) in fates.of_accounts() {
             if let Some(time) = fate.purged {
                 steps.extend(

@@ -14,6 +14,8 @@ mod keeper;
 mod later;
 mod predecessors;
 
+use std::collections::BTreeMap;
+
 use holdfast_storage::engine::{EngineError, View};
 use holdfast_storage::schema::ledger::{self, Entry, Stages};
 use holdfast_storage::schema::realm;
@@ -21,6 +23,7 @@ use serde::{Deserialize, Serialize};
 
 pub use self::holdings::{Holdings, oldest_copy};
 pub use self::keeper::Keeper;
+pub(crate) use self::later::History;
 pub use self::later::{Doubt, Later, Lineage};
 pub use self::predecessors::Predecessors;
 use crate::log_archive::{LogArchive, LogFile};
@@ -44,6 +47,9 @@ struct End {
     /// See [`origin`]. Release 0.3.0 did not write it.
     #[serde(default)]
     origin: Option<String>,
+    /// By cluster, the last entry that this one has inherited. Release 0.3.0 did not write it.
+    #[serde(default)]
+    repeated: BTreeMap<String, u64>,
 }
 
 impl End {
@@ -146,5 +152,19 @@ impl Ledger {
             file: format!("{}/{}", self.directory, file.name()),
             what: "it does not have the entries that its name says".into(),
         })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_end_keeps_its_form() {
+        let released = r#"{"ancestors":["a"],"inherited":1,"last":2,"last_stamp":3,"time_ms":4}"#;
+        assert!(serde_json::from_str::<End>(released).unwrap().repeated.is_empty());
+        let stored = released.replace('}', r#","origin":"0f","repeated":{"a":1}}"#);
+        let end: End = serde_json::from_str(&stored).unwrap();
+        assert_eq!(serde_json::to_string(&end).unwrap(), stored);
     }
 }

@@ -72,6 +72,11 @@ impl Place {
         Self::open(place)
     }
 
+    /// Whether this names a bucket, not a folder.
+    pub fn is_bucket(place: &str) -> bool {
+        place.contains("://")
+    }
+
     /// The place as the user wrote it.
     pub fn shown(&self) -> &str {
         &self.store.shown

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use holdfast_consensus::{NewCluster, PeerAddresses, found_from_survivor};
 use holdfast_node::StartError;
-use holdfast_node::config::Found;
+use holdfast_node::config::{BackupSection, Found};
 use holdfast_storage::faulty::FaultyDisk;
 use holdfast_types::{ClusterId, ShardId};
 use holdfast_wire::v1::{self, AlarmKind};
@@ -303,4 +303,53 @@ async fn the_ids_of_lost_nodes_are_free_from_the_first_moment_of_a_recovered_clu
     cluster.start(1).await;
     disk.configure(|faults| faults.sync_delay = Duration::ZERO);
     eventually("node 1 has joined", || async { cluster.nodes[&1].has_data() }).await;
+}
+
+#[tokio::test]
+async fn a_folder_is_no_guard_against_a_second_founding() {
+    let (mut cluster, folder) = (grown().await, tempfile::tempdir().unwrap());
+    cluster.stop(1).await;
+    cluster.configs.get_mut(&1).unwrap().erasure.ledger_place = Some(folder.path().display().to_string());
+    cluster.start(1).await;
+    expect_alarm(&cluster, 1, AlarmKind::MayFoundAgain, "only 1 of 3 voters").await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_empty_node_that_nobody_adds_asks_for_its_volume() {
+    let mut cluster = Cluster::new(1);
+    cluster
+        .configs
+        .get_mut(&1)
+        .unwrap()
+        .cluster
+        .initial_members
+        .clear();
+    cluster.start(1).await;
+    sleep(Duration::from_secs(300)).await;
+    assert_eq!(alarm(&cluster, 1, AlarmKind::NotFounded).await, None);
+    sleep(Duration::from_secs(310)).await;
+    expect_alarm(&cluster, 1, AlarmKind::NotFounded, "check its volume").await;
+}
+
+#[tokio::test]
+async fn a_place_that_was_reserved_during_the_wait_for_the_ledger_is_left_alone() {
+    let (mut cluster, folder) = (Cluster::started(1).await, tempfile::tempdir().unwrap());
+    cluster.stop(1).await;
+    let config = cluster.configs.get_mut(&1).unwrap();
+    config.backup = Some(BackupSection {
+        place: folder.path().display().to_string(),
+        log_interval_seconds: 1,
+        ..BackupSection::default()
+    });
+    let [ledger, reserved] =
+        ["erasures", "founding"].map(|kind| folder.path().join(format!("{kind}-{}", config.cluster.id)));
+    // No ledger can be written, so the archiver waits for five seconds.
+    std::fs::write(ledger, "").unwrap();
+    cluster.start(1).await;
+    sleep(Duration::from_secs(2)).await;
+    std::fs::create_dir(&reserved).unwrap();
+    std::fs::write(reserved.join("1-0000000000000001"), "").unwrap();
+    expect_alarm(&cluster, 1, AlarmKind::TwoClusters, "same id").await;
+    sleep(Duration::from_secs(5)).await;
+    assert_eq!(std::fs::read_dir(reserved).unwrap().count(), 1);
 }

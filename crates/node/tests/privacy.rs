@@ -7,6 +7,7 @@ mod erasure;
 mod keys;
 mod ledger;
 mod lost_key;
+mod relatives;
 mod restores;
 mod retention;
 mod site;

@@ -51,8 +51,8 @@ pub(super) fn record<V: View>(draft: &mut Draft<'_, V>, new: &NewConsent) -> Res
         }
         None => {
             destroy(draft, id, &mut consents, |key| key.purpose == new.purpose);
-            // The root key may be found again, and a restore would then bring back an older key.
-            if draft.has_given_up_secrets()? {
+            // A backup may have a key that this state has lost, in a restore or with its secrets.
+            if draft.has_history() || draft.has_given_up_secrets()? {
                 draft.note(Erasure::Withdrawn {
                     accounts: vec![id.clone()],
                     key: every_key_of(draft.ctx.realm, &new.purpose),

@@ -11,6 +11,7 @@ use holdfast_storage::engine::{EngineError, View};
 use holdfast_storage::schema::ledger::{self, Entry};
 use holdfast_types::{AccountId, CaseId, Erasure, Millis, Realm};
 
+use super::contests::Contests;
 use crate::Later;
 
 /// An account. `None`: the realm itself.
@@ -43,11 +44,8 @@ pub(super) struct Fate {
     /// Whether a rule for retention has requested its deletion.
     pub(super) is_by_rule: bool,
     pub(super) is_spared: bool,
-    /// The cluster whose restore has spared it since the last request for its deletion.
-    spared_in: Option<String>,
-    /// Whether only clusters that did not know of that have purged it. They may merely have carried
-    /// out the deletion that the operator has overruled.
-    pub(super) is_contested: bool,
+    /// Whether a new entry has spared it or undone its deletion, and is still in force.
+    is_reprieved: bool,
     /// The holds that it has in the state, if other accounts were merged into it.
     pub(super) stored_holds: Vec<(CaseId, Option<Millis>)>,
     /// The time of the last entry.
@@ -59,23 +57,6 @@ impl Fate {
         self.purged.is_some() || self.change.deletion.flatten().is_some()
     }
 
-    /// Whether a sparing that the state does not have is still in force.
-    pub(super) fn is_newly_spared(&self) -> bool {
-        self.is_spared && self.spared_in.is_some()
-    }
-
-    fn follow_sparing(&mut self, erasure: &Erasure, line: &[String]) {
-        match erasure {
-            Erasure::Spared(_) => (self.spared_in, self.is_contested) = (line.last().cloned(), false),
-            Erasure::Deleted { .. } => self.spared_in = None,
-            Erasure::Purged { .. } | Erasure::RealmPurged => {
-                self.spared_in.take_if(|cluster| line.contains(cluster));
-                self.is_contested = self.spared_in.is_some();
-            }
-            _ => {}
-        }
-    }
-
     fn spare(&mut self) {
         (self.purged, self.is_by_rule, self.is_spared) = (None, false, true);
         self.change.deletion = (!planted!("spared-stays-pending")).then_some(None);
@@ -84,6 +65,11 @@ impl Fate {
     /// An entry that is not new is in the state, so it only overrules earlier ones.
     fn follow(&mut self, entry: &Entry, is_new: bool) {
         self.time = entry.stamp.millis();
+        self.is_reprieved = match entry.erasure {
+            Erasure::Spared(_) | Erasure::Undeleted(_) => is_new,
+            Erasure::Deleted { .. } | Erasure::Purged { .. } | Erasure::RealmPurged => false,
+            _ => self.is_reprieved,
+        };
         match &entry.erasure {
             Erasure::Deleted { .. } if planted!("restore-forgets-deletion") => {}
             Erasure::Deleted {
@@ -130,6 +116,7 @@ pub(super) struct Fates {
     pub(super) survivors: BTreeMap<AccountId, AccountId>,
     /// The accounts that were merged into each last survivor.
     parts: BTreeMap<AccountId, Vec<AccountId>>,
+    pub(super) contests: Contests,
 }
 
 impl Fates {
@@ -178,10 +165,26 @@ impl Fates {
     }
 
     fn follow(&mut self, entry: &Entry, is_new: bool, later: &Later) {
-        if let Some(fate) = subject_of(&entry.erasure).and_then(|subject| self.all.get_mut(&subject)) {
+        let Some(subject) = subject_of(&entry.erasure) else {
+            return;
+        };
+        if let Some(fate) = self.all.get_mut(&subject) {
             fate.follow(entry, is_new);
-            fate.follow_sparing(&entry.erasure, later.line_of(entry));
         }
+        self.contests
+            .follow(subject, entry, is_new, later.history_of(entry));
+    }
+
+    /// The new entries that have overruled a deletion, with their times. They may contest a purge
+    /// in the next restore, even if this state has never had that deletion.
+    pub(super) fn reprieves(&self) -> impl Iterator<Item = (Millis, Erasure)> {
+        let reprieved = self.all.iter().filter(|(_, fate)| fate.is_reprieved);
+        reprieved.filter_map(|(subject, fate)| match subject {
+            _ if fate.is_spared => Some((fate.time, Erasure::Spared(subject.clone()))),
+            // The entry would say that it is not merged.
+            Some(account) if self.survivors.contains_key(account) => None,
+            _ => Some((fate.time, Erasure::Undeleted(subject.clone()))),
+        })
     }
 
     fn follow_merges(&mut self, erasure: &Erasure) {

@@ -12,7 +12,7 @@ use holdfast_machine::Body;
 use holdfast_storage::schema::{self, RowView, ledger, realm_purge, usage};
 use holdfast_types::{
     AccountId, AccountState, Actor, Caller, CaseId, Deletion, Erasure, MergeObstacle, Millis, PurposeKeyId,
-    Realm, Refusal,
+    Realm, Refusal, every_key_of,
 };
 
 use super::fates::Fates;
@@ -169,7 +169,9 @@ impl<'r> InRealm<'r> {
                 repeated.accounts += u64::from(existed && changed);
             }
             Step::Withdraw(account, key) => {
-                if let Some(holder) = accounts::find_person(&self.rows(), &account)? {
+                if let Some(holder) = accounts::find_person(&self.rows(), &account)?
+                    && !self.has_granted_since(&holder.id, key, time)?
+                {
                     let operation = Operation::Privacy(Privacy::WithdrawAgain(key));
                     repeated.keys += u64::from(self.change(&holder.id, operation, time).await?);
                 }
@@ -210,6 +212,20 @@ impl<'r> InRealm<'r> {
             }
         }
         Ok(())
+    }
+
+    /// Whether `key` stands for a whole purpose, and the account has a newer consent to that than
+    /// the withdrawal at this time.
+    fn has_granted_since(
+        &self,
+        account: &AccountId,
+        key: PurposeKeyId,
+        time: Millis,
+    ) -> Result<bool, Failed> {
+        let consents = self.rows().get::<kind::Consents>(account)?;
+        let mut decisions = consents.into_iter().flat_map(|row| row.value.decisions);
+        let latest = decisions.rfind(|one| every_key_of(&self.realm.value, &one.purpose) == key);
+        Ok(latest.is_some_and(|one| one.is_granted && one.time > time))
     }
 
     /// Neither a purge nor an undo is possible while items move.
@@ -257,7 +273,7 @@ impl<'r> InRealm<'r> {
             other => return Err(refused(format!("{:?}", other.err()))),
         };
         match &plan.outcome {
-            // Such a merge was final before the restored moment, so it was never undone.
+            // If another cluster has undone such a merge, the operator has had to spare it.
             Outcome::Refused {
                 refusal: Refusal::MergeForbidden(MergeObstacle::Final),
                 ..

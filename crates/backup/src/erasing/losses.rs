@@ -5,8 +5,9 @@ use std::sync::Arc;
 
 use holdfast_accounts::View as _;
 use holdfast_storage::engine::{EngineError, View};
-use holdfast_storage::schema::RowView;
-use holdfast_types::{AccountState, Millis};
+use holdfast_storage::schema::change::ChangeLog;
+use holdfast_storage::schema::{RowView, merge};
+use holdfast_types::{AccountId, AccountState, Erasure, Millis, RowKind, ShardId};
 
 use super::fates::{Fates, Subject, name_of, subjects};
 use super::{Erasing, due_purges, realms};
@@ -75,9 +76,70 @@ fn has_data(rows: &RowView, fates: &Fates, subject: &Subject) -> Result<bool, En
     Ok(subject.is_none())
 }
 
+/// Whether the state still has this account merged, although it is separate in the end, and can no
+/// longer undo that.
+fn stays_merged(rows: &RowView, fates: &Fates, account: &AccountId) -> Result<bool, EngineError> {
+    let Some(stored) = rows.standing(account)?.and_then(|row| row.value.merge) else {
+        return Ok(false);
+    };
+    let is_purged = |one: &AccountId| {
+        fates
+            .all
+            .get(&Some(one.clone()))
+            .is_some_and(|fate| fate.purged.is_some())
+    };
+    if fates.survivors.get(account) == Some(&stored.survivor)
+        || (is_purged(account) && is_purged(&stored.survivor))
+    {
+        return Ok(false);
+    }
+    let log_clock = ChangeLog::open(rows.stored(), ShardId(0), 0)?
+        .state
+        .stamp
+        .millis();
+    // This row is given up with the secrets.
+    let remains = merge::key(rows.realm(), &stored.survivor);
+    Ok(stored.undo_time.is_none_or(|time| time <= log_clock)
+        || rows.stored().get(RowKind::Remains.family(), &remains)?.is_none())
+}
+
+/// What a restore must not decide by itself, each with the reason. The operator has to spare it.
+fn conflicts(
+    rows: &RowView,
+    fates: &Fates,
+    later: &Later,
+) -> Result<BTreeMap<Subject, &'static str>, EngineError> {
+    const CONTESTED: &str = "was spared, undeleted or held in one cluster, and purged by another that may not have \
+                             known that; spare it, and purge it in the new cluster if that was asked for";
+    const FINAL: &str = "was separated from its survivor in another cluster, but that merge is final in this state; \
+                         restore an earlier moment, or spare it, and remove that person's credentials and data from \
+                         the survivor before clients connect";
+    let mut found = BTreeMap::new();
+    for (subject, _) in fates.all.iter().filter(|(_, fate)| fate.purged.is_some()) {
+        let mut covered = vec![subject.clone()];
+        for account in subject.iter().flat_map(|account| fates.person(account)) {
+            let holder = holdfast_accounts::find_person(rows, &account)?;
+            covered.extend(holder.map(|one| Some(one.id)));
+            covered.push(Some(account));
+        }
+        if fates.contests.is_contested(subject, &covered) {
+            found.insert(subject.clone(), CONTESTED);
+        }
+    }
+    for entry in &later.entries {
+        if let Erasure::MergeUndone(account) = &entry.erasure
+            && entry.is_of(rows.realm())
+            && stays_merged(rows, fates, account)?
+        {
+            found.insert(Some(account.clone()), FINAL);
+        }
+    }
+    Ok(found)
+}
+
 impl Erasing<'_> {
-    /// The spared names for which sparing would do nothing, and those that must be spared again,
-    /// each with the reason.
+    /// The spared names for which sparing would do nothing, and those that must be spared because
+    /// two clusters disagree, each with the reason.
     ///
     /// # Errors
     /// If the state cannot be read.
@@ -90,8 +152,6 @@ impl Erasing<'_> {
         const KEPT: &str = "is not deleted, and the ledger has no purge of it after the restored moment";
         const MERGED: &str = "was merged; name the survivor of the merge";
         const IN_REALM: &str = "is in a realm that was deleted; spare the realm, too";
-        const CONTESTED: &str = "was spared by an earlier restore, and then purged by a cluster that did not know that; \
-                                 spare it again, and purge it in the new cluster if that was asked for";
         let mut wrong: BTreeMap<_, _> = self.spared.iter().map(|name| (name.clone(), ABSENT)).collect();
         for realm in realms(&**view)? {
             let spared = subjects(&realm.value, self.spared);
@@ -101,9 +161,10 @@ impl Erasing<'_> {
             let fates = Fates::read(&**view, &realm.value, self.later, [&spared[..], &[None]].concat())?;
             let rows = RowView::new(view.clone(), realm.clone());
             let loses_realm = !spared.contains(&None) && loss(&rows, &fates, &None)?.is_some();
-            for (subject, _) in fates.all.iter().filter(|(_, fate)| fate.is_contested) {
+            let conflicts = conflicts(&rows, &fates, self.later)?;
+            for (subject, why) in &conflicts {
                 if (!loses_realm || subject.is_none()) && has_data(&rows, &fates, subject)? {
-                    wrong.insert(name_of(&realm.value, subject), CONTESTED);
+                    wrong.insert(name_of(&realm.value, subject), *why);
                 }
             }
             for subject in &spared {
@@ -116,6 +177,7 @@ impl Erasing<'_> {
                 match subject {
                     _ if !has_data(&rows, &fates, subject)? => None,
                     _ if loses_realm => wrong.insert(name, IN_REALM),
+                    _ if conflicts.contains_key(subject) => wrong.remove(&name),
                     Some(account) if fates.survivors.contains_key(account) => wrong.insert(name, MERGED),
                     _ if was_deleted || loss(&rows, &fates, subject)?.is_some() => wrong.remove(&name),
                     _ => wrong.insert(name, KEPT),

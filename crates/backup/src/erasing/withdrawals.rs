@@ -1,7 +1,7 @@
 //! Which accounts of a restored state a later withdrawal of consent is about.
 //!
-//! An entry names the accounts that have had its key. But a key that was given up has left no such
-//! list. So a withdrawal also covers the accounts that were merged into these at its time.
+//! An entry names the accounts that have had its key. But a key that its cluster had lost has left
+//! no such list. So a withdrawal also covers the accounts that were merged into these at its time.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,15 +1,15 @@
 //! What a place has that may still contain erased people.
 
 use crate::log_archive::{LOG, LogArchive};
+use crate::time::scheduled_time;
 use crate::{BackupError, Place};
 
 /// The backups and logs in a place, as seen by one cluster.
 #[derive(Debug)]
 pub struct Holdings {
-    /// No readable backup and no log entry of the cluster is from before this log index.
+    /// No backup and no log entry is from before this log index. 0: some are of another cluster, or
+    /// of unknown age.
     pub oldest: u64,
-    /// Whether other clusters have backups or logs there.
-    pub has_others: bool,
     /// Why the place may have older data nevertheless.
     pub doubt: Option<String>,
 }
@@ -22,13 +22,25 @@ impl Holdings {
     pub async fn read(place: &Place, cluster_id: &str) -> Result<Self, BackupError> {
         let mut found = Holdings {
             oldest: u64::MAX,
-            has_others: false,
             doubt: None,
         };
-        for backup in place.list().await? {
+        let backups = place.list().await?;
+        let own = backups.iter().filter(|one| {
+            one.manifest
+                .as_ref()
+                .is_some_and(|of| of.cluster_id == cluster_id)
+        });
+        let first_scheduled = own.filter_map(|one| scheduled_time(&one.name)).min();
+        for backup in &backups {
             let what = format!("the backup {}", backup.name);
             match &backup.manifest {
-                None => found.doubt(format!("{what} is not complete or cannot be read")),
+                None => {
+                    // The daily backup is not complete while it runs, but its name shows its age.
+                    if first_scheduled.is_none() || scheduled_time(&backup.name) < first_scheduled {
+                        found.oldest = 0;
+                    }
+                    found.doubt(format!("{what} is not complete or cannot be read"));
+                }
                 Some(manifest) if manifest.cluster_id != cluster_id => found.other(&what),
                 Some(manifest) => found.oldest = found.oldest.min(manifest.shard()?.log_index),
             }
@@ -51,7 +63,7 @@ impl Holdings {
     }
 
     fn other(&mut self, what: &str) {
-        self.has_others = true;
+        self.oldest = 0;
         self.doubt(format!(
             "{what} is of another cluster, and may have the same people"
         ));

@@ -180,6 +180,7 @@ impl Copying<'_> {
             last_stamp: stamp_of(self.view, last)?,
             time_ms: self.log_clock.0,
             origin: origin(self.view)?,
+            repeated: self.stages.repeated.clone(),
         })
     }
 

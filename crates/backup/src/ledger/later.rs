@@ -44,9 +44,33 @@ pub struct Later {
     has_unencrypted: bool,
     /// By cluster, the last entry that the state or `entries` has.
     pub(crate) repeated: BTreeMap<String, u64>,
-    cluster_id: String,
-    /// For each entry of a relative: the ancestors of its cluster, and then that.
-    lines: BTreeMap<(Stamp, u64), Arc<[String]>>,
+    /// The relatives whose erasures do not count.
+    pub(crate) left_out: Vec<String>,
+    /// The history of the state.
+    own: Arc<History>,
+    /// That of each entry from another one.
+    histories: BTreeMap<(Stamp, u64), Arc<History>>,
+}
+
+/// What a cluster knew when it wrote its entries.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub(crate) struct History {
+    cluster: String,
+    /// By cluster, the last entry that it has inherited.
+    seen: BTreeMap<String, u64>,
+}
+
+impl History {
+    fn new(cluster: &str, seen: BTreeMap<String, u64>) -> Arc<Self> {
+        let cluster = cluster.to_owned();
+        Arc::new(History { cluster, seen })
+    }
+
+    /// Whether it certainly has the entry with this number in the history `of`. An inherited entry
+    /// has a new number, so the answer may be no even for the cluster that first wrote it.
+    pub(crate) fn knows(&self, of: &History, number: u64) -> bool {
+        self == of || self.seen.get(&of.cluster).is_some_and(|last| number <= *last)
+    }
 }
 
 /// Why a restore must not go on.
@@ -80,9 +104,11 @@ impl Later {
         keys: &Keys,
     ) -> Result<Self, BackupError> {
         let (stages, origin) = (ledger::stages(view).map_err(unreadable)?.value, origin(view)?);
+        let left_out = lineage.relatives.iter().filter(|(_, counts)| !**counts);
         let mut later = Later {
             repeated: stages.repeated.clone(),
-            cluster_id: lineage.cluster_id.clone(),
+            left_out: left_out.map(|(cluster, _)| cluster.clone()).collect(),
+            own: History::new(&lineage.cluster_id, BTreeMap::new()),
             ..Later::default()
         };
         let reading = Reading {
@@ -106,43 +132,34 @@ impl Later {
             }
         }
         for (cluster, copies) in &found {
-            let counts = unused.remove(cluster);
+            unused.remove(cluster);
+            let counts = lineage.relatives.get(cluster).copied();
             if counts == Some(false) {
                 continue;
             }
-            let Some(read) = reading.relative(cluster, copies).await? else {
+            let Some(mut read) = reading.relative(cluster, copies).await? else {
                 later.unrelated.extend(counts.map(|_| cluster.clone()));
                 continue;
             };
-            if counts.is_none() {
-                let has_news = read
-                    .entries
-                    .iter()
-                    .any(|entry| entry.erasure != Erasure::Replaced);
-                later
-                    .undecided
-                    .extend((has_news || !read.gaps.is_empty()).then(|| cluster.clone()));
-                continue;
-            }
-            let ancestors = copies.ends.first().map_or(&[][..], |end| &end.ancestors);
-            let line: Arc<[String]> = ancestors.iter().chain([cluster]).cloned().collect();
-            later.lines.extend(
-                read.entries
-                    .iter()
-                    .map(|entry| ((entry.stamp, entry.number), line.clone())),
-            );
-            later.add(cluster, read);
-            // A ledger does not have what its cluster has inherited.
-            for between in ancestors
-                .iter()
-                .filter(|one| !reading.is_of_line(one) && !found.contains_key(*one))
-            {
-                unused.remove(between);
-                if lineage.relatives.get(between) != Some(&false) {
-                    later.gaps.push(format!(
-                        "cluster {cluster} comes from cluster {between}, whose ledger was not found"
+            let end = copies.ends.first().cloned().unwrap_or_default();
+            for source in reading.missing_sources(&end, &found) {
+                unused.remove(source);
+                if !later.left_out.contains(source) {
+                    read.gaps.push(format!(
+                        "cluster {cluster} has taken over the erasures of cluster {source}, whose ledger was not found \
+                         or is outdated"
                     ));
                 }
+            }
+            if counts.is_some() {
+                read.history = Some(History::new(cluster, end.repeated));
+                later.add(cluster, read);
+            } else if read.gaps.is_empty() && read.entries.iter().all(|one| one.erasure == Erasure::Replaced)
+            {
+                // It may still run, so the new cluster watches its ledger.
+                later.repeated.insert(cluster.clone(), read.last);
+            } else {
+                later.undecided.push(cluster.clone());
             }
         }
         later.unrelated.extend(unused.into_keys());
@@ -163,15 +180,18 @@ impl Later {
         }
     }
 
-    /// The cluster of an entry, after its ancestors if it is a relative.
-    pub(crate) fn line_of(&self, entry: &Entry) -> &[String] {
-        match self.lines.get(&(entry.stamp, entry.number)) {
-            Some(line) => line,
-            None => std::slice::from_ref(&self.cluster_id),
-        }
+    /// The history in which an entry was written.
+    pub(crate) fn history_of(&self, entry: &Entry) -> &Arc<History> {
+        self.histories
+            .get(&(entry.stamp, entry.number))
+            .unwrap_or(&self.own)
     }
 
     fn add(&mut self, cluster: &str, read: Read) {
+        if let Some(history) = &read.history {
+            let keys = read.entries.iter().map(|entry| (entry.stamp, entry.number));
+            self.histories.extend(keys.map(|key| (key, history.clone())));
+        }
         self.entries.extend(read.entries);
         self.gaps.extend(read.gaps);
         self.has_unencrypted |= read.has_unencrypted;
@@ -203,6 +223,8 @@ impl Copies {
 #[derive(Default)]
 struct Read {
     entries: Vec<Entry>,
+    /// `None`: the entries continue the history of the state.
+    history: Option<Arc<History>>,
     /// The number up to which the ledger goes.
     last: u64,
     known_until: Option<Millis>,
@@ -244,6 +266,25 @@ impl Reading<'_> {
             .chain([cluster])
             .any(|one| self.is_of_line(one));
         shares_origin || (shares_ancestor && !end.has_other_origin(self.origin.as_ref()))
+    }
+
+    /// The clusters from which a relative has inherited entries that neither the state nor `found`
+    /// has. Its own ledger does not have them.
+    fn missing_sources<'e>(&self, end: &'e End, found: &BTreeMap<String, Copies>) -> BTreeSet<&'e String> {
+        let mut missing = BTreeSet::from_iter(&end.ancestors);
+        missing.retain(|one| !self.is_of_line(one) && !found.contains_key(*one));
+        for (source, last) in &end.repeated {
+            // The state of an ancestor may have been ahead of its ledger.
+            let is_enough = |copies: &Copies| copies.last() >= *last || end.ancestors.contains(source);
+            let known = self.stages.repeated.get(source).copied().unwrap_or(0);
+            if *source != self.lineage.cluster_id
+                && known < *last
+                && !found.get(source).is_some_and(is_enough)
+            {
+                missing.insert(source);
+            }
+        }
+        missing
     }
 
     /// The ledgers by cluster, without those that are known to be about other people. Also the
@@ -309,7 +350,9 @@ impl Reading<'_> {
                 read.entries.push(entry);
             }
         }
-        if !has_forked {
+        if has_forked {
+            read.history = Some(History::new(cluster, [(cluster.clone(), certain)].into()));
+        } else {
             // The ledger need not have what the state has.
             if !read.gaps.is_empty() {
                 read = self.after(cluster, copies, last).await?;

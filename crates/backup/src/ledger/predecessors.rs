@@ -1,4 +1,4 @@
-//! Notices erasures that a restore has missed because an old cluster went on.
+//! Notices erasures that a restore has missed because a related cluster went on.
 
 use std::collections::BTreeMap;
 
@@ -24,6 +24,9 @@ impl Predecessors {
         keys: &Keys,
     ) -> Result<Option<&'s str>, BackupError> {
         for (cluster, repeated) in &stages.repeated {
+            if stages.left_out.contains(cluster) {
+                continue;
+            }
             let watched = self.0.entry(cluster.clone()).or_default();
             watched.harmless = watched.harmless.max(*repeated);
             if watched.has_news || watched.read(&Ledger::new(place, cluster), keys).await? {

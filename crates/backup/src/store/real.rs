@@ -18,7 +18,7 @@ pub(super) enum Medium {
 
 /// Opens a bucket, or a folder that exists.
 pub(super) fn open(place: &str, variables: &Variables) -> Result<Opened, BackupError> {
-    let opened = if place.contains("://") {
+    let opened = if crate::Place::is_bucket(place) {
         bucket::open(place, variables).map_err(|why| format!("cannot open {place}: {why}"))
     } else {
         folder::open(place)
@@ -28,7 +28,7 @@ pub(super) fn open(place: &str, variables: &Variables) -> Result<Opened, BackupE
 
 /// Creates a folder if it does not exist. Buckets must exist.
 pub(crate) fn create_folder(place: &str) -> Result<(), BackupError> {
-    if place.contains("://") {
+    if crate::Place::is_bucket(place) {
         return Ok(());
     }
     std::fs::create_dir_all(place)

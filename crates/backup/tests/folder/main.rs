@@ -15,8 +15,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::{Stream, StreamExt, stream};
 use holdfast_backup::{
-    BackupError, Format, Key, Keys, LogArchive, LogContent, LogFile, Manifest, Place, Progress, Reserved,
-    Source, Step, Writer, delete_expired, restore, scheduled_name, time_text,
+    BackupError, Format, Holdings, Key, Keys, LogArchive, LogContent, LogFile, Manifest, Place, Progress,
+    Reserved, Source, Step, Writer, delete_expired, restore, scheduled_name, time_text,
 };
 use holdfast_consensus::{
     ConsensusConfig, EncodedCommand, FatalSink, Group, LogWriter, Moment, PeerAddresses, Replayed,
@@ -548,5 +548,20 @@ fn a_place_is_a_folder_or_a_bucket() {
             matches!(Place::open(wrong), Err(BackupError::Invalid(_))),
             "{wrong}"
         );
+    }
+}
+
+#[tokio::test]
+async fn an_incomplete_backup_may_be_of_any_age_unless_its_name_tells() {
+    let (group, folder) = (empty_group().await, tempfile::tempdir().unwrap());
+    let index = put(&group, 0, 1, 10).await;
+    let place = Place::open(folder.path().to_str().unwrap()).unwrap();
+    let of_day = |day: u64| scheduled_name(Millis(day * 86_400_000));
+    back_up(&group, &place, &of_day(2), None, usize::MAX).await;
+    for (name, oldest) in [(of_day(3), index), (of_day(1), 0), ("manual".into(), 0)] {
+        let reserved = place.reserve(&name).await.unwrap();
+        let found = Holdings::read(&place, "1").await.unwrap();
+        assert_eq!((found.oldest, found.doubt.is_some()), (oldest, true), "{name}");
+        reserved.discard().await;
     }
 }

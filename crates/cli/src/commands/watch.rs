@@ -234,9 +234,11 @@ impl Watch {
             return Err(Failure::usage(why));
         }
         // A realm without merges needs none, so this is no reason to refuse.
-        if self.acknowledge && !self.kind.is_empty() && !self.kind.contains(&v1::ChangeKind::Merged) {
+        let merges = [v1::ChangeKind::Merged, v1::ChangeKind::MergeUndone];
+        if self.acknowledge && !self.kind.is_empty() && !merges.iter().all(|kind| self.kind.contains(kind)) {
             notify(
-                "warning: without `--kind merged`, receipts name this consumer as pending from the first merge on",
+                "warning: without `--kind merged --kind merge-undone`, receipts name this consumer as pending once it \
+                 misses such a change",
             );
         }
         if self.acknowledge && !is_table && self.cursor_file.is_none() {

@@ -35,6 +35,8 @@ const ASK_PLACE_AGAIN: Duration = Duration::from_secs(5);
 const PLACE: Duration = Duration::from_secs(60);
 /// How long a node waits for other nodes before it raises an alarm.
 const PATIENCE: Duration = Duration::from_secs(10);
+/// The same for a node that is no founder. An operator may be about to add it.
+const PATIENCE_UNTIL_ADDED: Duration = Duration::from_secs(600);
 /// Members that run have called a node within this time after its start.
 const LISTEN: Duration = Duration::from_secs(5);
 
@@ -90,11 +92,34 @@ async fn listen_for_members(shard: &Shard) -> Result<(), StartError> {
     }
 }
 
-/// Runs until this founder has joined. It creates the cluster once it may, and stops the node if
-/// that can never join.
+/// Says why an empty node that is no founder waits, unless a member answers in `cluster.join`. A
+/// new node looks like one without its volume, so it only warns at first.
+async fn until_added(members: &Members) {
+    let (shard, began, mut has_warned) = (&members.shard, Instant::now(), false);
+    let why = "no member has added it. If it has run before or was restored, check its volume and node.data_dir. If \
+               it is new, add it with `holdfast cluster add-learner`, or check cluster.join";
+    loop {
+        tokio::time::sleep(PATIENCE).await;
+        if has_data(shard) {
+            return;
+        }
+        let is_alone = !matches!(founders::none_to_join(shard).await, Err(Obstacle::Exists(_)));
+        if is_alone && !std::mem::replace(&mut has_warned, true) {
+            tracing::warn!(why, "this node has no data and is waiting");
+        }
+        let is_late = is_alone && began.elapsed() >= PATIENCE_UNTIL_ADDED;
+        *members.founding_obstacle.lock() = is_late.then(|| why.to_owned());
+    }
+}
+
+/// Runs until this node has joined. A founder creates the cluster once it may, and stops if it can
+/// never join.
 pub(crate) async fn until_joined(members: Arc<Members>) {
     let (shard, began) = (&members.shard, Instant::now());
-    while shard.node.config.is_founder() && !joined(shard) {
+    if !shard.node.config.is_founder() {
+        return until_added(&members).await;
+    }
+    while !joined(shard) {
         let result = match has_data(shard) {
             false => found(shard, Wish::Configured).await,
             true => founders::may_still_join(shard).await,
@@ -254,8 +279,9 @@ pub(crate) fn conditions(members: &Members, status: &GroupStatus) -> impl Iterat
 /// What this configuration would do wrong with an empty disk, in a cluster with so many voters.
 fn risk(config: &Config, voters: usize) -> Option<String> {
     let founders = config.cluster.initial_members.len();
-    let is_guarded =
-        config.cluster.found == Found::OnCommand || config.ledger_place().is_some() || config.joins_others();
+    // A folder may be unmounted together with the disk, and then looks like a new one.
+    let has_bucket = config.ledger_place().is_some_and(Place::is_bucket);
+    let is_guarded = config.cluster.found == Found::OnCommand || has_bucket || config.joins_others();
     if cannot_return(config) && voters > 1 {
         let what = "with an empty disk, this node would not find its cluster. Under [cluster], replace initial_members \
                     by `join` with the peer addresses of the other voters, and restart the node";

@@ -107,9 +107,9 @@ fn gap_text(consumer: &str, missed: &proof::Missed) -> String {
         );
     };
     format!(
-        "the consumer {consumer} was not sent the purge or merge of {}, so receipts name it as pending from then on. \
-         Follow all purges and merges from that time, or begin with a snapshot that includes the accounts in every \
-         state. If its copy was emptied since, run `holdfast consumer remove {consumer}`",
+        "the consumer {consumer} was not sent the purge, merge or undoing of a merge of {}, so receipts name it as \
+         pending from then on. Follow all of these from that time, or begin with a snapshot that includes the accounts \
+         in every state. If its copy was emptied since, run `holdfast consumer remove {consumer}`",
         time_text(purge.millis())
     )
 }

@@ -53,11 +53,14 @@ impl Read for v1::GetErasureReceiptRequest {
             let why = "the leader is still adding the purges from before the upgrade to the ledger";
             Problem::new(Reason::IndexNotReady, why).retry_after(Duration::from_secs(5))
         })?;
-        // A consumer that came after the purge may be past it without having had it.
+        // A consumer that came after the purge, or after a merge of the person, may be past it
+        // without having had it.
+        let purged = entry.stamp.millis();
+        let emptied = subject.merge_time.map_or(purged, |merged| merged.min(purged));
         let names = |is_past: bool| {
             let chosen = consumers.iter().filter(|(_, one)| {
                 (one.acknowledged_stamp >= entry.stamp.0) == is_past
-                    && (!is_past || one.create_time_ms < entry.stamp.millis().0)
+                    && (!is_past || one.create_time_ms < emptied.0)
             });
             chosen.map(|(name, _)| name.clone()).collect()
         };

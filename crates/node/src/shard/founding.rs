@@ -72,6 +72,10 @@ impl Shard {
 
     /// Reserves the place for this node's founding, if it has joined one.
     pub(crate) async fn reserve_place(&self, place: &Place) -> Result<(), BackupError> {
+        // The caller has waited for the ledger since it looked.
+        if self.check_place(place).await? {
+            return Ok(());
+        }
         if let Some(own) = self.group.founding() {
             place
                 .add_founding(&self.node.cluster_id().to_string(), own)

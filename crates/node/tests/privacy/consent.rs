@@ -10,7 +10,7 @@ use crate::common::request_id;
 
 impl Api {
     /// The keys of an account, each with whether it only decrypts.
-    async fn keys(&self, account: &str, purpose: &str) -> Vec<(Value, bool)> {
+    pub(super) async fn keys(&self, account: &str, purpose: &str) -> Vec<(Value, bool)> {
         let request = json!({ "parent": REALM, "names": [account], "purpose": purpose });
         let found = self.ok("BatchGetPurposeKeys", request).await;
         let keys = found["keys"].as_array().cloned().unwrap_or_default();

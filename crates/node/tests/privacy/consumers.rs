@@ -104,6 +104,45 @@ async fn a_consumer_that_lacks_a_merge_has_not_erased_the_merged_account() {
 }
 
 #[tokio::test]
+async fn a_consumer_that_lacks_the_undoing_of_a_merge_has_the_person_in_the_survivor() {
+    let World { api, .. } = &World::new(1, true).await;
+    let mut kinds = vec!["CHANGE_KIND_CREATED", "CHANGE_KIND_PURGED", "CHANGE_KIND_MERGED"];
+    let mut without = api.consume(REALM, "without", json!({ "kinds": kinds })).await;
+    kinds.push("CHANGE_KIND_MERGE_UNDONE");
+    let mut with = api.consume(REALM, "with", json!({ "kinds": kinds })).await;
+    api.ok("MergeAccounts", json!({ "name": ANN, "mergedAccount": BOB }))
+        .await;
+    api.ok("UndoMerge", json!({ "name": BOB })).await;
+    api.erase(BOB).await;
+    assert!(catch_up(api, &mut without).await);
+    assert!(!catch_up(api, &mut with).await);
+    let states = ["ACCOUNT_STATE_DELETED", "ACCOUNT_STATE_MERGED"];
+    let tombstones = json!({ "snapshot": {}, "includeAccounts": true, "states": states });
+    let mut again = api.consume(REALM, "without", tombstones).await;
+    assert!(catch_up(api, &mut again).await);
+    assert_eq!(api.receipt(BOB).await["acknowledgedConsumers"], json!(["with"]));
+}
+
+#[tokio::test]
+async fn a_consumer_that_was_registered_after_a_merge_is_no_witness_for_that_person() {
+    let World { api, .. } = &World::new(1, true).await;
+    api.ok("MergeAccounts", json!({ "name": ANN, "mergedAccount": BOB }))
+        .await;
+    let mut late = api.consume(REALM, "late", json!({})).await;
+    let cem = api.account(REALM, "cem").await;
+    api.erase(ANN).await;
+    api.erase(&cem).await;
+    assert!(!catch_up(api, &mut late).await);
+    for (account, named) in [(ANN, json!(null)), (BOB, json!(null)), (&cem, json!(["late"]))] {
+        assert_eq!(
+            api.receipt(account).await["acknowledgedConsumers"],
+            named,
+            "{account}"
+        );
+    }
+}
+
+#[tokio::test]
 async fn a_purge_during_a_filtered_snapshot_leaves_no_gap() {
     let World { api, .. } = &World::new(1, true).await;
     create_many(api, REALM, 100).await;

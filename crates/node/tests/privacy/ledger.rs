@@ -21,7 +21,7 @@ fn contents(directory: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
 }
 
 impl Site {
-    async fn warns(&self, text: &str) {
+    pub(super) async fn warns(&self, text: &str) {
         eventually(text, async || self.api().has_alarm(text).await).await;
     }
 

@@ -13,11 +13,11 @@ use super::{ANN, BOB, REALM};
 use crate::common::new_uuid;
 
 /// Hours after which a grace period is over.
-const MONTH: u64 = 31 * 24;
+pub(super) const MONTH: u64 = 31 * 24;
 
 impl Site {
     /// Creates a realm, and returns the name of its only account.
-    async fn realm(&self, id: &str) -> String {
+    pub(super) async fn realm(&self, id: &str) -> String {
         let name = format!("realms/{id}");
         self.api()
             .ok("CreateRealm", json!({ "realm": { "name": name } }))
@@ -25,7 +25,7 @@ impl Site {
         self.api().account(&name, "ann").await
     }
 
-    async fn delete_realm(&self, id: &str) {
+    pub(super) async fn delete_realm(&self, id: &str) {
         let request = json!({ "name": format!("realms/{id}"), "confirm": id, "grace": "86400s" });
         self.api().ok("DeleteRealm", request).await;
     }
@@ -329,7 +329,7 @@ async fn the_old_clusters_purge_of_a_spared_account_needs_a_decision() {
         pause_hours: 0,
     };
     let refusal = state.try_restore(sparing(&[])).await.err().unwrap();
-    assert!(refusal.contains("spare it again"), "{refusal}");
+    assert!(refusal.contains("purged by another"), "{refusal}");
     let (next, _) = state.restore(sparing(&["ann"])).await;
     assert_eq!(next.states(&["ann", "bob"]).await, ["active", "gone"]);
 }
@@ -362,7 +362,7 @@ async fn a_sparing_in_a_relative_outlasts_the_restore_that_has_read_it() {
         ..Choices::default()
     };
     let refusal = state.try_restore(choices).await.err().unwrap();
-    assert!(refusal.contains("spare it again"), "{refusal}");
+    assert!(refusal.contains("purged by another"), "{refusal}");
 }
 
 #[tokio::test]
@@ -381,9 +381,9 @@ async fn nobody_is_purged_with_another_person_from_whom_they_cannot_be_separated
         hours: MONTH,
         pause_hours: 0,
     };
-    let refusal = state.try_restore(sparing(&[])).await.err().unwrap();
+    let refusal = state.try_restore(sparing(&["bob"])).await.err().unwrap();
     assert!(refusal.contains("spare ann"), "{refusal}");
-    let (next, _) = state.restore(sparing(&["ann"])).await;
+    let (next, _) = state.restore(sparing(&["ann", "bob"])).await;
     assert_eq!(next.states(&["ann"]).await, ["active"]);
 }
 

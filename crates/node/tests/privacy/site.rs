@@ -239,8 +239,10 @@ impl Saved {
             ring: &Arc::default(),
             now: Ahead(choices.hours).now(),
         };
-        if let Some((_, why)) = erasing.wrongly_spared(&state.view()).unwrap().pop_first() {
-            return Err(why.into());
+        let wrong = erasing.wrongly_spared(&state.view()).unwrap();
+        if !wrong.is_empty() {
+            let lines: Vec<_> = wrong.iter().map(|(name, why)| format!("{name} {why}")).collect();
+            return Err(lines.join("\n"));
         }
         let repeated = erasing
             .apply(&mut state)

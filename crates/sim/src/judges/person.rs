@@ -206,7 +206,8 @@ impl Person {
             self.due_ms[side] = end.due_ms[end.holder(side)];
             self.is_hold_open[side] = self.is_second_open || (self.is_merge_open && !later.is_held);
         }
-        if then.is_merged {
+        // A withdrawal also covers an account that only another cluster has merged in.
+        if then.is_merged || self.is_second_open {
             self.doubt_keys();
         }
     }

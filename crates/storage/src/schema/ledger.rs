@@ -293,6 +293,16 @@ mod tests {
     }
 
     #[test]
+    fn the_relatives_in_the_stages_keep_their_bytes() {
+        let stages = Stages {
+            repeated: [("a".into(), 7)].into(),
+            left_out: vec!["b".into()],
+            ..Stages::default()
+        };
+        assert_eq!(&bytes(&stages)[..], b"\x4a\x05\x0a\x01a\x10\x07\x62\x01b");
+    }
+
+    #[test]
     fn entries_come_back_as_they_were_stored() {
         let [a, b] = ["a", "b"].map(|id| AccountId::new(id).unwrap());
         let withdrawn = Erasure::Withdrawn {

@@ -163,7 +163,7 @@ fn report_repairs(keeper: &mut Keeper) -> bool {
     !repaired.is_empty()
 }
 
-/// Raises an alarm if an old cluster has gone on erasing after the restore of this one.
+/// Raises an alarm if a related cluster has gone on erasing after the restore of this one.
 async fn look_back(
     privacy: &Privacy,
     place: &Place,
@@ -199,9 +199,8 @@ async fn settle(privacy: &Privacy, place: &Place, stages: &Stages) -> Result<(),
     let found = Holdings::read(place, &cluster_id)
         .await
         .map_err(|error| error.to_string())?;
-    let oldest = if found.has_others { 0 } else { found.oldest };
     let clean = stages.orders.iter().filter(|order| order.number <= stages.clean);
-    let (past, open): (Vec<&Order>, Vec<&Order>) = clean.partition(|order| order.log_index <= oldest);
+    let (past, open): (Vec<&Order>, Vec<&Order>) = clean.partition(|order| order.log_index <= found.oldest);
     let settled = past.last().map_or(0, |order| order.number);
     let is_contradicted = open.first().is_some_and(|order| order.number <= stages.settled);
     if is_contradicted {

@@ -1,8 +1,8 @@
 //! What a cursor proves about a consumer.
 //!
 //! A cursor says after which stamp its stream has delivered every purge. If that is later than the
-//! consumer's position, the ledger shows whether the realm had a purge in between. A merge
-//! counts as the purge of the account that it empties.
+//! consumer's position, the ledger shows whether the realm had a purge in between. A merge and its
+//! undoing count as purges, because they take a person's data out of an account.
 
 use holdfast_markers::planted;
 use holdfast_storage::engine::{EngineError, View};
@@ -65,7 +65,10 @@ pub(super) fn of(
             if entry.stamp > doubtful {
                 break;
             }
-            let empties = matches!(entry.erasure, Erasure::Purged { .. } | Erasure::Merged { .. });
+            let empties = matches!(
+                entry.erasure,
+                Erasure::Purged { .. } | Erasure::Merged { .. } | Erasure::MergeUndone(_)
+            );
             let is_missed = entry.realm == cursor.realm && empties;
             if is_missed || count > ENTRIES_MAX {
                 return Ok(Proven {

@@ -3,12 +3,14 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use holdfast_accounts::find_person;
+use holdfast_accounts::{Versioned, View as _, find_person};
 use holdfast_storage::engine::{EngineError, View};
 use holdfast_storage::reading::{self, Likely, Reading};
 use holdfast_storage::schema::ledger;
 use holdfast_storage::schema::purged_realm::{self, PurgedRealm};
-use holdfast_types::{Account, AccountId, AccountState, Caller, Millis, RealmId, RealmNumber, Role};
+use holdfast_types::{
+    Account, AccountId, AccountState, Caller, Erasure, Millis, Realm, RealmId, RealmNumber, Role,
+};
 use holdfast_wire::convert::accounts::{account_name, realm_name};
 use holdfast_wire::status::{OutcomeView, Problem, Reason};
 
@@ -27,6 +29,8 @@ pub(super) struct Subject {
     /// The number of the purge in the ledger. 0: it has none yet.
     pub(super) entry: u64,
     pub(super) purge_time: Millis,
+    /// When a merge first emptied the account, or one that the purge names.
+    pub(super) merge_time: Option<Millis>,
     /// The lines of the receipt that name it.
     pub(super) lines: [(&'static str, String); 2],
     pub(super) remains: &'static str,
@@ -86,6 +90,7 @@ impl Asked<'_> {
             realm: purged.number,
             entry: purged.entry,
             purge_time: purged.stamp.millis(),
+            merge_time: None,
             lines: [
                 ("realm", realm_name(self.realm)),
                 ("a later realm has this name", is_reused.into()),
@@ -99,7 +104,7 @@ impl Asked<'_> {
         if let Known::Present(realm) = self.newest()? {
             let person = self.read(|view| find_person(&self.shard.rows(view, realm.clone()), id));
             if let Some(person) = person.await? {
-                return self.person(realm.value.number, id, &person).await;
+                return self.person(&realm, id, &person).await;
             }
         }
         for purged in self.purged()?.iter().rev() {
@@ -116,6 +121,7 @@ impl Asked<'_> {
                     realm: purged.number,
                     entry: former.entry,
                     purge_time: Millis(former.purge_time_ms),
+                    merge_time: None,
                     lines: [("account", name), ("purged as", purged_as)],
                     remains: REMAINS,
                 });
@@ -129,14 +135,34 @@ impl Asked<'_> {
     }
 
     /// `person` is the account with this id, or the survivor of its merge.
-    async fn person(&self, realm: RealmNumber, id: &AccountId, person: &Account) -> Result<Subject, Failure> {
+    async fn person(
+        &self,
+        realm: &Arc<Versioned<Realm>>,
+        id: &AccountId,
+        person: &Account,
+    ) -> Result<Subject, Failure> {
         let deletion = person.deletion.filter(|deletion| deletion.purged);
         let deletion = deletion.ok_or_else(|| not_purged("account", person.state()))?;
         let entry = self
-            .read(|view| ledger::purge_of(&*view, realm, &person.id))
+            .read(|view| ledger::purge_of(&*view, realm.value.number, &person.id))
             .await?;
+        let mut parts = vec![id];
+        if let Some(Erasure::Purged { merged, .. }) = entry.as_ref().map(|entry| &entry.erasure) {
+            parts.extend(merged);
+        }
+        let merge_time = self.read(|view| {
+            let (rows, mut times) = (self.shard.rows(view, realm.clone()), Vec::new());
+            for part in &parts {
+                // Nothing changes an account while it is merged.
+                let merged = rows.account(part)?.filter(|row| row.value.merge.is_some());
+                times.extend(merged.map(|row| row.value.update_time));
+            }
+            Ok(times.into_iter().min())
+        });
+        let merge_time = merge_time.await?;
         Ok(Subject {
-            realm,
+            realm: realm.value.number,
+            merge_time,
             entry: entry.map_or(0, |entry| entry.number),
             purge_time: deletion.purge_time,
             lines: [

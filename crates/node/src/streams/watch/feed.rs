@@ -154,18 +154,23 @@ impl Feed {
         change.realm == realm.number && (delivered || comes_early)
     }
 
-    /// Whether a snapshot tells the consumer which accounts are purged or merged.
+    /// Whether a snapshot replaces every account in the consumer's copy: the purged and merged
+    /// ones, and the survivors of undone merges.
     pub(super) fn shows_tombstones(&self) -> bool {
-        let emptied = [AccountState::Deleted, AccountState::Merged];
-        self.include_accounts && emptied.into_iter().all(|state| self.filter.has_state(state))
+        use AccountState::{Active, Deleted, Merged, PendingDeletion, Suspended};
+        let states = [Active, Suspended, PendingDeletion, Deleted, Merged];
+        self.include_accounts && states.into_iter().all(|state| self.filter.has_state(state))
     }
 
     /// Whether the change is a purge in this realm that the rest of the snapshot will not show. A
-    /// merge counts too: it empties an account, and the survivor's purge has no event for that one.
+    /// merge and its undoing count too: they take a person's data out of an account for which that
+    /// person's purge has no event.
     fn is_needed_purge(&self, change: &ChangeRow) -> bool {
         let event = &change.event.value;
-        matches!(event.kind, ChangeKind::Purged | ChangeKind::Merged)
-            && change.realm == self.realm.value.number
+        matches!(
+            event.kind,
+            ChangeKind::Purged | ChangeKind::Merged | ChangeKind::MergeUndone
+        ) && change.realm == self.realm.value.number
             && !(self.shows_tombstones() && self.is_still_to_come(&event.account))
     }
 

@@ -41,7 +41,9 @@ pub(super) fn text(all: &[Found]) -> String {
                 text.push_str(&format!(", membership {}", membership.membership_id));
                 text.push_str(&by_zone(membership));
             }
-            _ => text.push_str("; this node is not a member yet"),
+            _ => text.push_str(
+                "; this node is not a member yet. If it has been one, check its volume and node.data_dir",
+            ),
         }
     }
     if let Some(change) = any.and_then(|status| status.shards.first()?.membership_change.as_ref()) {
