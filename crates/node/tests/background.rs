@@ -127,9 +127,9 @@ async fn a_duty_shows_its_progress_while_the_engine_slows_it_down() {
 
 #[tokio::test(start_paused = true)]
 async fn the_status_says_when_a_log_is_shorter_than_its_retention() {
-    let (_cluster, api) = started(|config| config.history.change_entries = 5).await;
+    let (_cluster, api) = started(|config| config.history.change_entries = 1_000).await;
     api.set_rule(REALM, "collections", json!({ "notes": {} })).await;
-    for number in 0..20 {
+    for number in 0..1_050 {
         api.account(REALM, &format!("user{number}")).await;
     }
     let limited = async || {

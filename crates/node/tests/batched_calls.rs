@@ -227,7 +227,7 @@ async fn each_gathered_call_gets_its_own_answer() {
                 created += 1;
             }
             Err(error) => assert!(
-                error.reason == "IDENTIFIER_TAKEN" && error.had_no_effect(),
+                error.reason == "IDENTIFIER_UNAVAILABLE" && error.had_no_effect(),
                 "{error:?}"
             ),
         }
