@@ -40,7 +40,7 @@ use crate::sample::{Figure, Sample, Samples, mib};
 use crate::scenario::Part;
 use crate::slow_disk::SlowDisk;
 use crate::stores::{System, holdfast, output_of};
-use crate::tables::number;
+use crate::tables::{distinct, number};
 use crate::task::Task;
 
 /// Something that is done with a cluster.
@@ -412,11 +412,14 @@ impl<'a> Turn<'a> {
         let here = (&self.part.name, self.round, self.cluster.site.system.name());
         let samples = self.samples.all().iter();
         let samples = samples.filter(|sample| (&sample.part, sample.round, sample.store) == here);
-        let quotient = |above: &Sample| {
-            let below = samples
-                .clone()
-                .rfind(|below| below.row == by && below.figure == above.figure)?;
-            Some((above.figure, above.value / below.value))
+        // In a repetition, the rows also have the samples of the earlier times.
+        let quotient = |figure: Figure| {
+            let last = |row: &str| {
+                samples
+                    .clone()
+                    .rfind(|one| one.row == row && one.figure == figure)
+            };
+            Some((figure, last(of)?.value / last(by)?.value))
         };
         // A quotient of warnings would look like a warning itself.
         let is_result = |sample: &&Sample| !matches!(sample.figure, Figure::Errors | Figure::GeneratorBusy);
@@ -424,7 +427,8 @@ impl<'a> Turn<'a> {
             .clone()
             .filter(|sample| sample.row == of)
             .filter(is_result);
-        let figures: Vec<_> = above.filter_map(quotient).collect();
+        let figures = distinct(above.map(|sample| sample.figure));
+        let figures: Vec<_> = figures.into_iter().filter_map(quotient).collect();
         if figures.is_empty() {
             return Ok(());
         }
