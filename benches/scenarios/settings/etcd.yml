@@ -18,7 +18,4 @@ quota-backend-bytes: 8589934592
 auto-compaction-mode: periodic
 auto-compaction-retention: "5m"
 
-# The default: entries kept in memory for followers that fall behind.
-snapshot-count: 100000
-
 log-level: warn

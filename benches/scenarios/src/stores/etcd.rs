@@ -13,7 +13,7 @@ use holdfast_bench::Store;
 use holdfast_local::{Endpoint, LocalNode};
 
 use super::System;
-use super::install::Server;
+use super::install::GoServer;
 use crate::cluster::Site;
 use crate::steps::job::{Done, Job};
 use crate::task::block_on;
@@ -21,10 +21,11 @@ use crate::task::block_on;
 /// Maximum number of HTTP/2 connections. Each carries many concurrent calls.
 const CONNECTIONS_MAX: usize = 4;
 
-const SERVER: Server = Server {
+/// Debian 12 and conda-forge have only release 3.4.
+const SERVER: GoServer = GoServer {
     program: "etcd",
-    package: "etcd",
-    major_min: 3,
+    module: "go.etcd.io/etcd/server/v3",
+    version: "3.7.4",
 };
 
 /// A cluster of etcd.
@@ -37,7 +38,7 @@ impl System for Etcd {
     }
 
     fn program(&self, _holdfast: &Path) -> Result<PathBuf> {
-        SERVER.find(None)
+        SERVER.find()
     }
 
     fn has_realistic_accounts(&self) -> bool {

@@ -1,4 +1,4 @@
-//! Finds the servers of other stores, or installs them from conda-forge.
+//! Finds the servers of other stores, installs them from conda-forge, or builds them with Go.
 //!
 //! A server on this machine is used if it is recent enough. Otherwise micromamba installs one,
 //! which stays for later runs. Without micromamba, an older server is better than none. The text
@@ -68,6 +68,57 @@ impl Server {
     }
 }
 
+/// A server whose Go module is its main package. No older release takes its place.
+pub(super) struct GoServer {
+    pub(super) program: &'static str,
+    pub(super) module: &'static str,
+    /// The release to build, unless the `PATH` has this one or a later one.
+    pub(super) version: &'static str,
+}
+
+impl GoServer {
+    /// The path of the program.
+    pub(super) fn find(&self) -> Result<PathBuf> {
+        let GoServer {
+            program,
+            module,
+            version,
+        } = self;
+        if let Some(path) = in_path(program)
+            && numbers_of(&output_of(Command::new(&path).arg("--version"))?).ge(numbers_of(version))
+        {
+            return Ok(path);
+        }
+        let home = own_directory()?;
+        let path = home.join(format!("{program}-{version}"));
+        if path.exists() {
+            return Ok(path);
+        }
+        ensure!(
+            in_path("go").is_some(),
+            "`{program}` {version} or later is not in the PATH. Install it, or install Go, which then builds it. \
+             Or choose other stores with --store"
+        );
+        eprintln!("==> building {} with Go", path.display());
+        // `go install` refuses a module with `replace` lines. As a dependency, it may have them.
+        let project = tempfile::tempdir_in(home)?;
+        for words in [
+            "mod init peer".to_owned(),
+            format!("get {module}@v{version}"),
+            format!("build -o server {module}"),
+        ] {
+            let mut go = Command::new("go");
+            output_of(
+                go.args(words.split(' '))
+                    .env("CGO_ENABLED", "0")
+                    .current_dir(&project),
+            )?;
+        }
+        fs::rename(project.path().join("server"), &path)?;
+        Ok(path)
+    }
+}
+
 /// The directory for installations. It is not in the home directory, because PostgreSQL may run as
 /// another user.
 fn own_directory() -> Result<PathBuf> {
@@ -89,9 +140,13 @@ fn in_path(name: &str) -> Option<PathBuf> {
 
 /// The first number in the output of `--version`.
 fn major_of(version: &str) -> Option<u32> {
+    numbers_of(version).next()
+}
+
+fn numbers_of(version: &str) -> impl Iterator<Item = u32> {
     version
         .split(|c: char| !c.is_ascii_digit())
-        .find_map(|digits| digits.parse().ok())
+        .filter_map(|digits| digits.parse().ok())
 }
 
 #[cfg(test)]
@@ -107,5 +162,12 @@ mod tests {
             "unknown",
         ];
         assert_eq!(versions.map(major_of), [Some(15), Some(3), Some(8), None]);
+    }
+
+    #[test]
+    fn releases_are_compared_by_their_numbers() {
+        let suffices =
+            |release| numbers_of(&format!("etcd Version: {release}\nGo: go1.26")).ge(numbers_of("3.7.4"));
+        assert_eq!(["3.4.23", "3.7.4", "3.10.0"].map(suffices), [false, true, true]);
     }
 }
