@@ -45,7 +45,8 @@ cargo xtask COMMAND
   up                 build Holdfast and start three nodes on this machine, except those already running
   down [--wipe]      stop the nodes; --wipe also deletes their data
   test [STEP ...]    run all checks of CI in order, or only these steps:
-                     fmt, pages, clippy, deny, unit, doc-tests, sim-build, sim, seeds, clients, e2e, tour, docs
+                     fmt, pages, clippy, deny, unit, doc-tests, sim-build, sim, seeds, clients, e2e,
+                     porcupine, tour, docs
   test upgrade       build each release, and test an upgrade from it and the way back
   test advisories    look the dependencies up in the RustSec database, which needs the internet
   test image         as root: build the container image with Debian's tools, and run it

@@ -21,7 +21,7 @@ mod tour;
 
 use std::fs;
 use std::io::{BufRead, BufReader, Read, Write};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::sync::mpsc;
 use std::time::{Duration, Instant};
@@ -31,7 +31,7 @@ use background::Background;
 use tally::Tally;
 
 /// The steps in order, each with its name on the command line and a description.
-const STEPS: [(&str, &str); 16] = [
+const STEPS: [(&str, &str); 17] = [
     (
         "fmt",
         "formatting, files that are never compiled, ignored tests, and circles of imports",
@@ -52,6 +52,10 @@ const STEPS: [(&str, &str); 16] = [
         "the client libraries and integrations: linters, type checkers and tests",
     ),
     ("e2e", "end-to-end tests with real processes"),
+    (
+        "porcupine",
+        "linearizability of real processes under kills and freezes",
+    ),
     ("upgrade", "an upgrade from each release, and the way back"),
     (
         "image",
@@ -285,6 +289,10 @@ fn step(name: &str, skips: &Path, tally: &mut Tally) -> Result<StepEnd, Failure>
         }
         "clients" => return check_clients(tally),
         "e2e" => end_to_end_tests()?,
+        "porcupine" if !workspace::installed("go") => {
+            return Ok(StepEnd::Skipped("tests/porcupine needs Go 1.26".to_owned()));
+        }
+        "porcupine" => porcupine_tests()?,
         "upgrade" => return test_upgrades(tally),
         "image" => image_test()?,
         "tour" => return take_tour(tally),
@@ -368,12 +376,27 @@ fn end_to_end_tests() -> Result<Command, Failure> {
     Ok(command)
 }
 
+fn given_or_built_holdfast() -> Result<PathBuf, Failure> {
+    match std::env::var_os("HOLDFAST_BIN") {
+        Some(given) => Ok(given.into()),
+        None => workspace::build_holdfast(),
+    }
+}
+
+/// Lints and runs the Go tests in `tests/porcupine`.
+fn porcupine_tests() -> Result<Command, Failure> {
+    let script = "gofmt -d . | (! grep .); go vet; go test -v";
+    let mut command = Command::new("bash");
+    command
+        .args(["-euo", "pipefail", "-c", script])
+        .current_dir(workspace::root().join("tests/porcupine"))
+        .env("HOLDFAST_BIN", given_or_built_holdfast()?);
+    Ok(command)
+}
+
 /// Runs the checks of each language in `clients/`.
 fn check_clients(tally: &mut Tally) -> Result<StepEnd, Failure> {
-    let holdfast = match std::env::var_os("HOLDFAST_BIN") {
-        Some(given) => given.into(),
-        None => workspace::build_holdfast()?,
-    };
+    let holdfast = given_or_built_holdfast()?;
     let home = workspace::target_dir()?.join("clients");
     for language in &clients::LANGUAGES {
         if let Some(why) = language.missing() {

@@ -62,7 +62,7 @@ impl Tally {
         }
     }
 
-    /// Adds `line` if it is a closing line of `cargo test` or nextest.
+    /// Adds `line` if it is a closing line of `cargo test` or nextest, or a result of `go test -v`.
     ///
     /// ```text
     /// test result: ok. 12 passed; 0 failed; 1 ignored; 0 measured; 0 filtered out; finished in 0.02s
@@ -74,6 +74,10 @@ impl Tally {
         // that can contain the closing line of another test run.
         let counts = if let Some(rest) = line.strip_prefix("test result: ") {
             rest
+        } else if line.starts_with("--- PASS: ") {
+            "1 passed"
+        } else if line.starts_with("--- FAIL: ") {
+            "1 failed"
         } else if line.trim_start().starts_with("Summary [") && line.contains(" run: ") {
             line.split_once(" run: ").map_or("", |(_, rest)| rest)
         } else {
@@ -146,6 +150,12 @@ mod tests {
             ]),
             (50, 3, 3)
         );
+    }
+
+    #[test]
+    fn each_test_of_go_counts_once() {
+        let lines = ["--- PASS: TestA (1.20s)", "--- FAIL: TestB (0.00s)", "FAIL"];
+        assert_eq!(tally(&lines), (1, 1, 0));
     }
 
     #[test]

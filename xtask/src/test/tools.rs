@@ -30,7 +30,7 @@ static TOOLS: &[Tool] = &[
     ("unit e2e", Debian("iproute2"), "type ip"),
     ("clients e2e tour", Debian("curl jq"), "type curl jq"),
     ("e2e image", Debian("dpkg-dev"), "type dpkg-shlibdeps"),
-    ("e2e", Debian("postgresql"), "type initdb || ls /usr/lib/postgresql/*/bin/initdb"),
+    ("clients e2e", Debian("postgresql"), "type initdb || ls /usr/lib/postgresql/*/bin/initdb"),
     ("e2e", Debian("nats-server"), "type nats-server || ls /usr/sbin/nats-server"),
     ("e2e", Debian("openssl"), "type openssl"),
     ("e2e", Debian("prometheus"), "type promtool"),
@@ -43,7 +43,7 @@ static TOOLS: &[Tool] = &[
     ("deny advisories", CondaForge("cargo-deny", "cargo-deny"), "type cargo-deny"),
     ("clients e2e", CondaForge("nodejs", "node npm npx"), "type npm && node --version | grep -E '^v[2-9][0-9]'"),
     // From 1.21 on, Go fetches the toolchain that a module asks for.
-    ("clients e2e", CondaForge("go-nocgo", "go gofmt"), "go env GOTOOLCHAIN | grep ."),
+    ("clients e2e porcupine", CondaForge("go-nocgo", "go gofmt"), "go env GOTOOLCHAIN | grep ."),
     ("e2e", CondaForge("seaweedfs", "weed"), "type weed"),
     ("e2e", CondaForge("kubernetes-helm", "helm"), "type helm"),
     ("e2e", CondaForge("kubernetes-client", "kubectl"), "type kubectl"),

@@ -1,0 +1,84 @@
+// Proofs that the judge rejects what it should, and nothing else.
+
+package histories
+
+import (
+	"testing"
+
+	"github.com/anishathalye/porcupine"
+)
+
+// A real node misses changes, and then answers reads that allow stale data.
+func TestAStaleReadIsRejected(t *testing.T) {
+	c := startCluster(t)
+	histories := newHistories(c, "stale")
+	leader, _ := c.leader()
+	behind, other := (leader+1)%nodeCount, (leader+2)%nodeCount
+	old := map[*history]string{}
+	for _, h := range histories {
+		old[h] = h.mustRead(behind, h.object.read())
+	}
+	c.kill(behind)
+	for _, h := range histories {
+		// No change is given up, since it could explain the old answer.
+		h.abandoned.Store(unknownMax)
+		w := writer{history: h, client: nodeCount, node: leader}
+		c.await("a change of "+h.id, func() bool {
+			w.change()
+			return h.mustRead(leader, h.object.read()) != old[h]
+		})
+		h.expect(porcupine.Ok)
+	}
+	c.kill(leader)
+	c.kill(other)
+	c.start(behind)
+	for _, h := range histories {
+		op := h.object.read()
+		op.request["consistency"] = fields{"stale": fields{}}
+		if answer := h.mustRead(behind, op); answer != old[h] {
+			t.Errorf("%s: the stale answer is %q instead of %q", h.id, answer, old[h])
+		}
+		h.expect(porcupine.Illegal)
+	}
+}
+
+// step is an operation that begins after the client of the one before has stopped waiting.
+type step struct {
+	op     operation
+	answer string
+}
+
+func expectOf(t *testing.T, wanted porcupine.CheckResult, what string, steps ...step) {
+	t.Helper()
+	var entries []porcupine.Operation
+	for i, s := range steps {
+		entries = append(entries, entry(i, s.op, int64(2*i), int64(2*i+1), s.answer))
+	}
+	if got := verdict(entries); got != wanted {
+		t.Errorf("%s: the verdict is %s instead of %s", what, got, wanted)
+	}
+}
+
+func TestAnUnknownChangeTakesEffectOnceOrNever(t *testing.T) {
+	var c counter
+	first, open := step{c.change(1), "1"}, step{c.change(10), unknown}
+	read := func(answer string) step { return step{c.read(), answer} }
+	expectOf(t, porcupine.Ok, "at once", first, open, read("11"))
+	expectOf(t, porcupine.Ok, "never", first, open, read("1"))
+	expectOf(t, porcupine.Ok, "late", first, open, read("1"), read("11"))
+	expectOf(t, porcupine.Illegal, "before its call", first, read("11"), open)
+	expectOf(t, porcupine.Illegal, "undone", first, open, read("11"), read("1"))
+	expectOf(t, porcupine.Illegal, "twice", first, open, read("21"))
+}
+
+func TestBrokenConditionsAreRejected(t *testing.T) {
+	var i item
+	put, seen := step{i.put(1), done}, version{value: 1}
+	replaced := step{i.replace(seen, 2), done}
+	expectOf(t, porcupine.Ok, "one winner", put, replaced, step{i.replace(seen, 3), "ETAG_MISMATCH"})
+	expectOf(t, porcupine.Illegal, "two winners", put, replaced, step{i.replace(seen, 3), done})
+	expectOf(t, porcupine.Illegal, "a wrong refusal", put, step{i.replace(seen, 2), "ETAG_MISMATCH"})
+	expectOf(t, porcupine.Illegal, "taken twice", put, step{i.take(), "1"}, step{i.take(), "1"})
+	expectOf(t, porcupine.Illegal, "an unknown change against its condition",
+		put, step{i.putIfAbsent(2), unknown}, step{i.read(), "2"})
+}
