@@ -21,6 +21,7 @@
     <module>testing</module>
     <module>../../integrations/kafka</module>
     <module>../../integrations/keycloak</module>
+    <module>../../benches/ycsb</module>
   </modules>
 
   <properties>

@@ -1,6 +1,7 @@
 //! `cargo xtask bench`: builds and starts the benchmarks. The program in `benches/scenarios`
 //! measures whole clusters, and criterion measures single parts.
 
+use std::path::PathBuf;
 use std::process::Command;
 
 use crate::{Failure, prerequisites, workspace};
@@ -16,6 +17,7 @@ cargo xtask bench SCENARIO [OPTION ...]   measure clusters; `cargo xtask bench S
   items             items beside PostgreSQL, an account with a million, and shares
   privacy           sealed secrets, purpose keys, and a pass over five million accounts
   regions           read replicas at 80 and 150 ms of round trip, in network namespaces
+  ycsb              YCSB's workloads A, B, C and F, beside PostgreSQL; needs a JDK 17 and Maven
   --debug-build     build like `cargo xtask up`, to try the command; the results are too slow
 cargo xtask bench parts [FILTER]          measure writes, the storage engine and Raft alone; this takes
                                           criterion's options, such as --save-baseline and --baseline
@@ -52,5 +54,21 @@ fn scenario(args: &[String]) -> Result<(), Failure> {
         let holdfast = workspace::build("holdfast-cli", "holdfast", release)?;
         command.arg("--holdfast").arg(holdfast);
     }
+    if has("ycsb") && !has("--help") && !has("-h") {
+        command.env("YCSB_JAR", build_ycsb()?);
+    }
     workspace::run(&mut command)
+}
+
+/// Builds YCSB's binding and the Java library, and returns the jar that starts YCSB.
+fn build_ycsb() -> Result<PathBuf, Failure> {
+    let options = "--batch-mode --quiet --projects :ycsb --also-make -Dmaven.test.skip package";
+    let mut maven = Command::new("mvn");
+    maven
+        .args(options.split(' '))
+        .current_dir(workspace::root().join("clients/java"));
+    // Standard output is for the tables.
+    workspace::run(maven.stdout(std::io::stderr()))
+        .map_err(|why| format!("cannot build benches/ycsb, which needs a JDK 17 and Maven: {why}"))?;
+    Ok(workspace::root().join("benches/ycsb/target/ycsb.jar"))
 }

@@ -77,8 +77,8 @@ pub(crate) const LANGUAGES: [Language; 4] = [
         "#,
         package: None,
     },
-    // Its build includes the modules in `integrations/`. The profile `servers` tests them in the
-    // real Keycloak and Kafka.
+    // Its build includes `benches/ycsb` and the modules in `integrations/`. The profile `servers`
+    // tests the latter in the real Keycloak and Kafka.
     Language {
         name: "java",
         toolchain: (
@@ -87,10 +87,10 @@ pub(crate) const LANGUAGES: [Language; 4] = [
         ),
         check: r#"
             shopt -s nullglob
-            rm -rf {.,../../integrations}/*/target/*-reports
+            rm -rf {.,../../integrations,../../benches}/*/target/*-reports
             status=0
             mvn --batch-mode --quiet --activate-profiles servers verify || status=$?
-            for report in {.,../../integrations}/*/target/*-reports/TEST-*.xml; do cp "$report" "$OUT"; done
+            for report in {.,../../integrations,../../benches}/*/target/*-reports/TEST-*.xml; do cp "$report" "$OUT"; done
             for module in ../../integrations/*/; do
                 compgen -G "${module}target/failsafe-reports/TEST-*.xml" >/dev/null ||
                     { echo "no test of $module has run with its server"; status=1; }
@@ -99,7 +99,7 @@ pub(crate) const LANGUAGES: [Language; 4] = [
         "#,
         package: Some(
             r#"
-            mvn --batch-mode --quiet -DskipTests package
+            mvn --batch-mode --quiet --projects '!:ycsb' -DskipTests package
             cp pom.xml "$OUT/holdfast-parent.pom"
             for jar in {.,../../integrations}/*/target/holdfast-*.jar; do
                 cp "$jar" "$OUT"

@@ -19,7 +19,7 @@ use crate::steps::Step;
 use crate::stores::{self, System};
 
 /// The scenarios that can be chosen by name.
-const BUILT_IN: [(&str, &str); 8] = [
+const BUILT_IN: [(&str, &str); 9] = [
     ("peers", include_str!("../scenarios/peers.toml")),
     ("days", include_str!("../scenarios/days.toml")),
     ("growth", include_str!("../scenarios/growth.toml")),
@@ -28,6 +28,7 @@ const BUILT_IN: [(&str, &str); 8] = [
     ("items", include_str!("../scenarios/items.toml")),
     ("privacy", include_str!("../scenarios/privacy.toml")),
     ("regions", include_str!("../scenarios/regions.toml")),
+    ("ycsb", include_str!("../scenarios/ycsb.toml")),
 ];
 
 /// The measurements of one command.

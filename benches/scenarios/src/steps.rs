@@ -19,6 +19,7 @@ mod rest;
 mod short_timeout;
 mod strain;
 mod timed;
+mod ycsb;
 
 use std::fs;
 use std::num::NonZeroU32;
@@ -130,6 +131,8 @@ pub(crate) enum Step {
     Purge { row: String },
     /// Measures consumers of Holdfast's changes.
     Consume { row: String, consumers: Consumers },
+    /// Runs YCSB.
+    Ycsb(ycsb::Ycsb),
 }
 
 /// Work that goes on for as long as a step takes.
@@ -193,6 +196,7 @@ impl Step {
             | Step::Batches { row, .. }
             | Step::Forget { row }
             | Step::Consume { row, .. } => vec![row.clone()],
+            Step::Ycsb(ycsb) => ycsb.row().into_iter().collect(),
             _ => self.loads().into_iter().map(Load::row).collect(),
         }
     }
@@ -374,6 +378,7 @@ impl<'a> Turn<'a> {
             Step::Batches { row, keys } => self.batches(row, *keys)?,
             Step::Forget { row } => self.forget(row)?,
             Step::Consume { row, consumers } => self.consume(row, *consumers)?,
+            Step::Ycsb(ycsb) => self.ycsb(ycsb)?,
         }
         Ok(())
     }
