@@ -39,8 +39,11 @@ type itemMessage struct {
 
 // response has those fields of all responses that the tests read.
 type response struct {
-	Item    itemMessage
-	Account struct {
+	Item      itemMessage
+	Items     []itemMessage
+	AccountID string
+	Counters  []json.Number
+	Account   struct {
 		Etag        string
 		DisplayName int64 `json:",string"`
 		Revision    int64 `json:",string"`

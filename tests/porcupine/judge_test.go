@@ -82,3 +82,19 @@ func TestBrokenConditionsAreRejected(t *testing.T) {
 	expectOf(t, porcupine.Illegal, "an unknown change against its condition",
 		put, step{i.putIfAbsent(2), unknown}, step{i.read(), "2"})
 }
+
+func TestHalfATransferIsRejected(t *testing.T) {
+	var b bank
+	open := step{b.transfer(0, 1, 5), unknown}
+	expectOf(t, porcupine.Ok, "all", open, step{b.read(), "[-5 5 0]"})
+	expectOf(t, porcupine.Ok, "nothing", open, step{b.read(), "[0 0 0]"})
+	expectOf(t, porcupine.Illegal, "half", open, step{b.read(), "[0 5 0]"})
+}
+
+func TestAKeyWithTwoOwnersIsRejected(t *testing.T) {
+	k := uniqueKey{accounts: [2]string{"ada", "bob"}}
+	first, second := step{k.put(0, 1), done}, step{k.put(1, 2), done}
+	expectOf(t, porcupine.Ok, "one after the other", first, step{k.take(), "1 of ada"}, second)
+	expectOf(t, porcupine.Illegal, "both", first, second)
+	expectOf(t, porcupine.Illegal, "the wrong one", first, step{k.read(), "1 of bob"})
+}

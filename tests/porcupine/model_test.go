@@ -47,6 +47,8 @@ var workloads = []workload{
 	{"item", newItem, []string{"ETAG_MISMATCH", "ITEM_EXISTS", "ITEM_NOT_FOUND"}},
 	{"counter", newCounter, nil},
 	{"account", newAccount, []string{"ETAG_MISMATCH"}},
+	{"key", newUniqueKey, []string{"ITEM_KEY_UNAVAILABLE", "ITEM_NOT_FOUND"}},
+	{"transfer", newBank, []string{"COUNTER_OUT_OF_BOUNDS"}},
 }
 
 const (
