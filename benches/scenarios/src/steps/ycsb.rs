@@ -110,8 +110,8 @@ impl Turn<'_> {
         let seconds = self.part.length().as_secs();
         let intervals = self.part.warm_up_seconds.div_ceil(seconds) + 1;
         command.args(["-s", "-p", &format!("status.interval={seconds}")]);
-        // All threads must still be working at the end of the last interval.
-        command.args(["-p", &format!("maxexecutiontime={}", intervals * seconds + 2)]);
+        // All threads must still be working at the last reading, which can be seconds late.
+        command.args(["-p", &format!("maxexecutiontime={}", intervals * seconds + 5)]);
         self.wait_until_idle()?;
         // The first status line comes at the start.
         let readings = self.run_ycsb(command, ycsb, usize::try_from(intervals)? + 1)?;
