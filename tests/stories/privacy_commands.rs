@@ -44,6 +44,8 @@ async fn a_person_consents_gets_her_data_and_is_erased_with_a_receipt() {
     fs::write(cluster.path().join("hash"), HASH).unwrap();
     for line in [
         "collection set notes --feed true",
+        // Her receipt names only a consumer that has had the merge, too.
+        "consumer register lake",
         "account create --id ada --email ada@example.com --display-name <Ada>",
         "account create --id old --email old@example.com",
         "account create --id bob --attribute ip=192.0.2.1",
@@ -216,8 +218,9 @@ async fn consumers_acknowledge_her_purge(cluster: &Cluster) {
         .await;
     }
     let _unregistered = watch("watch plain.jsonl --cursor-file plain.cursor --consumer plain");
-    let mut lake =
-        watch("watch lake.jsonl --cursor-file lake.cursor --consumer lake --acknowledge --kind purged");
+    let mut lake = watch(
+        "watch lake.jsonl --cursor-file lake.cursor --consumer lake --acknowledge --kind purged --kind merged",
+    );
     json(cluster, "consumer register crm").await;
     eventually("the idle consumer acknowledges", async || {
         json(cluster, "consumer list").await["consumers"][1]["acknowledged_time"].is_string()
