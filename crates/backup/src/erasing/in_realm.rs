@@ -170,7 +170,7 @@ impl<'r> InRealm<'r> {
             }
             Step::Withdraw(account, key) => {
                 if let Some(holder) = accounts::find_person(&self.rows(), &account)?
-                    && !self.has_granted_since(&holder.id, key, time)?
+                    && !self.is_overruled(&account, &holder.id, key, time)?
                 {
                     let operation = Operation::Privacy(Privacy::WithdrawAgain(key));
                     repeated.keys += u64::from(self.change(&holder.id, operation, time).await?);
@@ -207,6 +207,15 @@ impl<'r> InRealm<'r> {
                 repeated.count(self.realm.value.deletion, deletion);
             }
             Step::Note(entry) => {
+                // The entry would tell the next restore that the account is not merged.
+                if let Erasure::Undeleted(Some(account)) = &entry
+                    && self
+                        .rows()
+                        .standing(account)?
+                        .is_some_and(|row| row.value.merge.is_some())
+                {
+                    return Ok(());
+                }
                 let mutation = ledger::append(&*self.state.view(), [(Some(&self.realm.value), &entry)])?;
                 self.state.apply(Body::Mutate(mutation), time).await?;
             }
@@ -214,18 +223,31 @@ impl<'r> InRealm<'r> {
         Ok(())
     }
 
-    /// Whether `key` stands for a whole purpose, and the account has a newer consent to that than
-    /// the withdrawal at this time.
-    fn has_granted_since(
+    /// Whether `key` stands for a whole purpose, and something newer than the account's withdrawal
+    /// at this time has decided about it. That is a consent of `holder`, or a merge into `holder`,
+    /// which has its own entries for the keys that it has destroyed.
+    fn is_overruled(
         &self,
         account: &AccountId,
+        holder: &AccountId,
         key: PurposeKeyId,
         time: Millis,
     ) -> Result<bool, Failed> {
-        let consents = self.rows().get::<kind::Consents>(account)?;
+        let merge = Erasure::Merged {
+            account: account.clone(),
+            survivor: holder.clone(),
+        };
+        let is_merged_since = || {
+            let mut later = self.erasing.later.entries.iter();
+            account != holder
+                && later.any(|one| {
+                    one.erasure == merge && one.is_of(&self.realm.value) && one.stamp.millis() >= time
+                })
+        };
+        let consents = self.rows().get::<kind::Consents>(holder)?;
         let mut decisions = consents.into_iter().flat_map(|row| row.value.decisions);
         let latest = decisions.rfind(|one| every_key_of(&self.realm.value, &one.purpose) == key);
-        Ok(latest.is_some_and(|one| one.is_granted && one.time > time))
+        Ok(latest.is_some_and(|one| (one.is_granted && one.time > time) || is_merged_since()))
     }
 
     /// Neither a purge nor an undo is possible while items move.

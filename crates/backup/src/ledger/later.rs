@@ -146,7 +146,7 @@ impl Later {
                 unused.remove(source);
                 if !later.left_out.contains(source) {
                     read.gaps.push(format!(
-                        "cluster {cluster} has taken over the erasures of cluster {source}, whose ledger was not found \
+                        "cluster {cluster} may have taken over the erasures of cluster {source}, whose ledger was not found \
                          or is outdated"
                     ));
                 }

@@ -59,8 +59,9 @@ impl Read for v1::GetErasureReceiptRequest {
         let emptied = subject.merge_time.map_or(purged, |merged| merged.min(purged));
         let names = |is_past: bool| {
             let chosen = consumers.iter().filter(|(_, one)| {
-                (one.acknowledged_stamp >= entry.stamp.0) == is_past
-                    && (!is_past || one.create_time_ms < emptied.0)
+                let has_passed = one.acknowledged_stamp >= entry.stamp.0;
+                let is_proven = has_passed && one.create_time_ms < emptied.0;
+                is_proven == is_past && (!has_passed || one.create_time_ms < purged.0)
             });
             chosen.map(|(name, _)| name.clone()).collect()
         };

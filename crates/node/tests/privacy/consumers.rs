@@ -133,6 +133,7 @@ async fn a_consumer_that_was_registered_after_a_merge_is_no_witness_for_that_per
     api.erase(ANN).await;
     api.erase(&cem).await;
     assert!(!catch_up(api, &mut late).await);
+    assert_eq!(api.receipt(BOB).await["pendingConsumers"], json!(["late"]));
     for (account, named) in [(ANN, json!(null)), (BOB, json!(null)), (&cem, json!(["late"]))] {
         assert_eq!(
             api.receipt(account).await["acknowledgedConsumers"],

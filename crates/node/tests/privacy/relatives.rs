@@ -183,3 +183,44 @@ async fn the_first_erasure_of_a_sibling_raises_an_alarm_until_it_is_left_out() {
     // The next restore can still correct that decision.
     assert_eq!(of_d.restore(with(&[(b.id, true)])).await.1.accounts, 1);
 }
+
+#[tokio::test]
+async fn an_undeletion_in_a_relative_takes_no_merged_account_out_of_its_persons_deletion() {
+    let mut a = Site::with(&["ann", "bob"]).await;
+    let early = a.copy().await;
+    a.act("merge ann bob").await;
+    let late = a.copy().await;
+    let (b, _) = early.restore(Choices::default()).await;
+    b.act("delete bob, undelete bob").await;
+    b.record().await;
+    let (mut c, _) = late.restore(with(&[(b.id, true)])).await;
+    let before = c.copy().await;
+    c.act("delete ann").await;
+    c.record().await;
+    let (d, _) = before.restore(Choices::default()).await;
+    assert_eq!(d.states(&["bob"]).await, ["merged"]);
+}
+
+#[tokio::test]
+async fn a_withdrawal_between_two_merges_ends_what_the_second_merge_has_ended() {
+    for grants_again in [true, false] {
+        let mut a = Site::with(&["ann", "bob"]).await;
+        a.api().set_rule(REALM, "purposes", json!({ "ads": {} })).await;
+        a.api().decide(ANN, "ads", "GRANTED").await;
+        a.act("merge ann bob").await;
+        let before = a.copy().await;
+        a.act("unmerge bob").await;
+        a.api().decide(BOB, "ads", "WITHDRAWN").await;
+        if grants_again {
+            tokio::time::sleep(std::time::Duration::from_millis(2)).await;
+            let grant = json!({ "name": ANN, "purpose": "ads", "decision": "CONSENT_DECISION_GRANTED", "textVersion": "newer" });
+            a.api().ok("RecordConsent", grant).await;
+        }
+        a.act("merge ann bob").await;
+        a.record().await;
+        let keys = a.api().keys(ANN, "ads").await;
+        assert_eq!(keys.len(), usize::from(grants_again));
+        let (b, _) = before.restore(Choices::default()).await;
+        assert_eq!(b.api().keys(ANN, "ads").await, keys);
+    }
+}
