@@ -26,7 +26,7 @@ pub(crate) struct Node {
     pub(crate) clock_guard: ClockGuard,
     pub(crate) disk: DiskGuard,
     pub(crate) admission: Admission,
-    pub(crate) budget: Budget,
+    pub(crate) budget: Arc<Budget>,
     pub(crate) fatal: FatalSink,
     pub(crate) lifecycle: Lifecycle,
     pub(crate) tasks: Tasks,
@@ -43,7 +43,7 @@ impl Node {
         let message_bytes_max = config.limits.max_message_bytes + 64 * 1024;
         let tasks = Tasks::new();
         Node {
-            budget: Budget::start(config.limits.worker_threads, tasks.clone()),
+            budget: Arc::new(Budget::start(config.limits.worker_threads, tasks.clone())),
             clock_guard: ClockGuard::new(config.limits.clock_offset_ms_max),
             disk: DiskGuard::new(&config.disk),
             admission: Admission::new(&config.limits),

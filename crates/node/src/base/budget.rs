@@ -13,9 +13,11 @@ mod steering;
 #[cfg(not(madsim))]
 mod threads;
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
+use futures::FutureExt;
 use parking_lot::Mutex;
 
 use self::lane::Meter;
@@ -124,17 +126,29 @@ impl Budget {
     /// Lends `state` to a thread that computes for about a millisecond. Returns the state and the
     /// result.
     pub(crate) async fn run<S: Send + 'static, T: Send + 'static>(
-        &self,
+        self: &Arc<Self>,
         priority: Priority,
         state: S,
         compute: impl FnOnce(&mut S) -> T + Send + 'static,
     ) -> (S, T) {
-        let _turn = match priority {
-            Priority::Lowest => Some(self.turn(&self.exports).await),
-            Priority::Scheduled => Some(self.turn(&self.backups).await),
-            Priority::Low | Priority::Normal => None,
+        if matches!(priority, Priority::Low | Priority::Normal) {
+            return self.threads.run(priority, state, compute).await;
+        }
+        // A task takes the turn, because a caller that is not polled would hold up its whole lane.
+        // Dropping the result ends the task.
+        let budget = self.clone();
+        let step = async move {
+            let lane = if priority == Priority::Scheduled {
+                &budget.backups
+            } else {
+                &budget.exports
+            };
+            let _turn = budget.turn(lane).await;
+            budget.threads.run(priority, state, compute).await
         };
-        self.threads.run(priority, state, compute).await
+        let (task, result) = step.remote_handle();
+        tokio::spawn(task);
+        result.await
     }
 }
 

@@ -166,7 +166,7 @@ mod tests {
                 tokio::time::sleep(Duration::from_millis(step_ms)).await;
             }
         };
-        futures::future::join_all((0..4).map(|number| task(number))).await;
+        futures::future::join_all((0..4).map(&task)).await;
         let seconds = budget.used.lock().take();
         (seconds / began.elapsed().as_secs_f64() * 20.0).round() / 20.0
     }
@@ -179,6 +179,16 @@ mod tests {
         assert_eq!(busy(0.0, Lane::deferrable(), 10).await, 0.05);
         assert_eq!(busy(0.0, Lane::with_deadline(), 10).await, 0.2);
         assert_eq!(busy(0.0, Lane::with_long_steps(), 10_000).await, 0.2);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_computation_that_is_not_polled_holds_up_no_other() {
+        let budget = std::sync::Arc::new(Budget::start(1, Tasks::new()));
+        budget.width.store(0.5_f64.to_bits(), Ordering::Relaxed);
+        let run = || budget.run(super::super::Priority::Scheduled, (), |()| 7);
+        let mut paused = Box::pin(run());
+        assert!(futures::poll!(&mut paused).is_pending());
+        assert_eq!(tokio::time::timeout(10 * PERIOD, run()).await, Ok(((), 7)));
     }
 
     #[tokio::test(start_paused = true)]
