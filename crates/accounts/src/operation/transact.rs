@@ -9,9 +9,7 @@
 mod steps;
 
 use holdfast_markers::{planted, reached};
-use holdfast_types::{
-    Account, AccountId, AccountState, FieldViolation, ItemObstacle, ItemPlace, Refusal, Rejection,
-};
+use holdfast_types::{Account, AccountId, AccountState, FieldViolation, ItemObstacle, Refusal, Rejection};
 
 use self::steps::Progress;
 use crate::draft::{Draft, Effect, Stop};
@@ -87,7 +85,7 @@ fn parties<'t, V: View>(
 ) -> Result<Vec<Party<'t>>, Stop<V::Error>> {
     if transaction.parts.is_empty() {
         let id = match transaction.steps.first().filter(|_| transaction.by_key) {
-            Some(step) => owner(draft, &step.place)?,
+            Some(step) => owner(draft, step)?,
             None => draft.request.account.clone(),
         };
         return Ok(vec![Party::new(None, id, transaction)]);
@@ -107,10 +105,11 @@ fn parties<'t, V: View>(
 }
 
 /// The account in which a lookup finds this unique key.
-fn owner<V: View>(draft: &mut Draft<'_, V>, place: &ItemPlace) -> Result<AccountId, Stop<V::Error>> {
-    if let Some(owner) = draft.key_owner(place)? {
+fn owner<V: View>(draft: &mut Draft<'_, V>, step: &ItemStep) -> Result<AccountId, Stop<V::Error>> {
+    if let Some(owner) = draft.key_owner(&step.place)? {
         draft.require_items_at_rest(&owner)?;
-        if !draft.inventory(&owner).is_set_aside {
+        // An undone merge brings such a key back, so a delete must not report it as gone.
+        if !draft.inventory(&owner).is_set_aside || step.action == ItemAction::Delete {
             return Ok(owner);
         }
     }

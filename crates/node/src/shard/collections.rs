@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use holdfast_accounts::{ItemAction, Transaction};
-use holdfast_types::{Caller, Realm, Role};
+use holdfast_types::{Caller, OnMerge, Realm, Role};
 
 use crate::base::failure::Failure;
 use crate::shard::{Shard, rules};
@@ -86,6 +86,10 @@ pub(crate) fn require_to_merge(
     name: &str,
 ) -> Result<(), Failure> {
     match realm.config.collections.get(name) {
+        // Its keys would open the survivor's account.
+        Some(one) if one.unique_keys && one.is_secret() && one.on_merge == OnMerge::Move => {
+            require(shard, caller, realm, name, Use::Write)
+        }
         Some(one) if one.callers.is_empty() && one.write_roles.contains(&Role::Application) => Ok(()),
         _ => require(shard, caller, realm, name, Use::Write),
     }

@@ -136,6 +136,10 @@ async fn keys_follow_a_merge_and_its_undoing_even_while_their_collection_is_drop
     api.merge_bob_into_ann().await;
     assert_eq!(found().await, ["ann=1", NONE, NONE]);
     assert_taken(&api, ANN, "aside/k").await;
+    let refusal = api
+        .fails("DeleteItem", json!({ "name": item(ANY, "aside/k") }))
+        .await;
+    assert!(refusal.contains("STATE_FORBIDS"), "{refusal}");
     assert_eq!(
         api.fails("TakeItem", json!({ "name": item(ANY, "aside/k") }))
             .await,

@@ -150,3 +150,22 @@ async fn neither_a_key_nor_a_part_shows_what_its_caller_may_not_read() {
     }
     assert_eq!(ops.look_up(SHOP, "keys/k").await, "ann=1");
 }
+
+#[tokio::test]
+async fn support_cannot_make_a_secret_key_lead_to_another_account() {
+    let (_secured, [_, shop, boss, clerk]) = with_roles().await;
+    boss.set_rule(
+        SHOP,
+        "collections",
+        json!({ "keys": { "uniqueKeys": true, "secret": true } }),
+    )
+    .await;
+    let (rich, other) = (
+        shop.account(SHOP, "rich").await,
+        shop.account(SHOP, "other").await,
+    );
+    shop.put(&other, "keys/k", 1).await;
+    let merge = json!({ "name": rich, "mergedAccount": other });
+    assert_eq!(clerk.fails("MergeAccounts", merge.clone()).await, "ROLE_MISSING");
+    shop.ok("MergeAccounts", merge).await;
+}

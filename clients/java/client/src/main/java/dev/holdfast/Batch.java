@@ -192,7 +192,10 @@ enum Batch {
   TRANSACTIONS(ItemServiceGrpc.getBatchTransactMethod()) {
     @Override
     String nameIn(Message request) {
-      return request instanceof TransactRequest one ? one.getName() : null;
+      // A transaction with parts has no name, and is sent alone.
+      return request instanceof TransactRequest one && one.getPartsCount() == 0
+          ? one.getName()
+          : null;
     }
 
     @Override
