@@ -173,9 +173,9 @@ impl Service {
                 check(message.clone())?;
             }
             let oversight = Oversight::of(&self.calls, &call, message.reach())?;
-            if let Some(oversight) = oversight {
-                oversight.before_change(&self.calls, &call)?;
-            }
+            let _reserved = oversight
+                .map(|oversight| oversight.before_change(&self.calls, &call))
+                .transpose()?;
             let mut response = router::route(&self.calls, &message, &call, permit.map(Arc::new)).await?;
             M::limit(&mut response, self.sight(&call));
             if let Some(oversight) = oversight {

@@ -27,6 +27,7 @@ use holdfast_wire::status::{Problem, Reason};
 use tokio::time::Instant;
 
 pub(crate) use self::allowance::Allowances;
+use self::allowance::Reserved;
 pub(crate) use self::responses::Shows;
 use crate::base::failure::Failure;
 use crate::calls::Calls;
@@ -125,13 +126,13 @@ impl Oversight {
 
     /// Refuses a change if the allowance is used up. Afterwards it would be too late, because the
     /// caller must learn what it has changed.
-    pub(crate) fn before_change(self, calls: &Calls, call: &Call) -> Result<(), Failure> {
-        let Some(limit) = self.limit else { return Ok(()) };
+    pub(crate) fn before_change(self, calls: &Calls, call: &Call) -> Result<Option<Reserved>, Failure> {
+        let Some(limit) = self.limit else { return Ok(None) };
         let left = calls
             .audit
             .allowances
-            .has_room(holder(call), limit.0, Instant::now());
-        left.map_err(|left| used_up(call, limit, left).into())
+            .reserve(holder(call), limit.0, Instant::now());
+        left.map(Some).map_err(|left| used_up(call, limit, left).into())
     }
 
     /// Counts and records the accounts in the response to a change.

@@ -5,6 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{DefaultHasher, Hash, Hasher};
+use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
@@ -17,10 +18,15 @@ const DAY: Duration = Duration::from_secs(86_400);
 #[derive(Debug, Default)]
 pub(crate) struct Allowances(Mutex<BTreeMap<String, Seen>>);
 
+/// Counts as one account until it is dropped.
+pub(crate) type Reserved = Arc<()>;
+
 #[derive(Debug)]
 struct Seen {
     until: Instant,
     accounts: BTreeSet<u64>,
+    /// Each change in progress has a clone.
+    changing: Reserved,
 }
 
 impl Allowances {
@@ -44,11 +50,13 @@ impl Allowances {
         })
     }
 
-    /// Whether the caller may see another account. The error is as for [`Self::take`].
-    pub(super) fn has_room(&self, caller: &str, limit: usize, now: Instant) -> Result<(), Duration> {
-        self.with(caller, now, |seen| match seen.accounts.len() < limit {
-            true => Ok(()),
-            false => Err(seen.until - now),
+    /// Reserves room for the account of a change. The error is as for [`Self::take`].
+    pub(super) fn reserve(&self, caller: &str, limit: usize, now: Instant) -> Result<Reserved, Duration> {
+        self.with(caller, now, |seen| {
+            match seen.accounts.len() + Arc::strong_count(&seen.changing) <= limit {
+                true => Ok(seen.changing.clone()),
+                false => Err(seen.until - now),
+            }
         })
     }
 
@@ -63,6 +71,7 @@ impl Allowances {
         change(callers.entry(caller.to_owned()).or_insert_with(|| Seen {
             until: now + DAY,
             accounts: BTreeSet::new(),
+            changing: Reserved::default(),
         }))
     }
 }
@@ -87,13 +96,15 @@ mod tests {
         assert_eq!(take("crm", &["ann", "bob", "ann"], first), Ok(()));
         let later = first + DAY / 4;
         assert_eq!(take("crm", &["cleo", "dan"], later), Err(DAY / 4 * 3));
-        assert_eq!(
-            allowances.has_room("crm", 3, later),
-            Ok(()),
-            "a refused page does not count"
+        let last = allowances.reserve("crm", 3, later);
+        assert!(last.is_ok(), "a refused page does not count");
+        assert!(
+            allowances.reserve("crm", 3, later).is_err(),
+            "a change in progress does"
         );
+        drop(last);
         assert_eq!(take("crm", &["bob", "cleo"], later), Ok(()));
-        assert!(allowances.has_room("crm", 3, later).is_err() && take("crm", &["dan"], later).is_err());
+        assert!(allowances.reserve("crm", 3, later).is_err() && take("crm", &["dan"], later).is_err());
         assert_eq!(take("crm", &["ann"], later), Ok(()));
         assert_eq!(take("desk", &["dan"], later), Ok(()));
         assert_eq!(take("crm", &["dan", "eve", "fay"], first + DAY), Ok(()));
