@@ -179,13 +179,21 @@ async fn each_call_takes_its_own_permit_and_share() {
 
 #[tokio::test(start_paused = true)]
 async fn large_responses_are_limited_and_the_client_fetches_the_rest_alone() {
-    let cluster = Cluster::started(1).await;
+    let mut cluster = Cluster::new(1);
+    cluster.configs.get_mut(&1).unwrap().limits.memory_budget_mib = 64;
+    cluster.start(1).await;
+    cluster.wait_ready().await;
     let api = Api::of(&cluster, 1);
-    api.set_rule(REALM, "collections", json!({ "notes": {} })).await;
+    api.set_rule(
+        REALM,
+        "collections",
+        json!({ "notes": { "valueBytesMax": 262_144 } }),
+    )
+    .await;
     let name = item(&api.account(REALM, "ann").await, "notes/a");
     api.ok(
         "PutItem",
-        json!({ "name": name, "json": format!("\"{}\"", "x".repeat(60_000)) }),
+        json!({ "name": name, "json": format!("\"{}\"", "x".repeat(250_000)) }),
     )
     .await;
     let get = v1::GetItemRequest {
@@ -200,15 +208,14 @@ async fn large_responses_are_limited_and_the_client_fetches_the_rest_alone() {
         .iter()
         .map(outcome)
         .collect();
-    assert_eq!(
-        outcomes.iter().filter(|outcome| *outcome == "OVERLOADED").count(),
-        30
-    );
+    // The memory holds 16 of them, and more only once the first are read.
+    let refused = outcomes.iter().filter(|outcome| *outcome == "OVERLOADED").count();
+    assert!((1..=83).contains(&refused), "{refused}");
     assert_eq!(outcomes[99], "OK");
 
     let (client, options) = (gathering(&cluster, 1), CallOptions::default());
     for got in join_all((0..100).map(|_| client.get_item(get.clone(), &options))).await {
-        assert!(got.unwrap().encoded_len() > 60_000);
+        assert!(got.unwrap().encoded_len() > 250_000);
     }
 }
 

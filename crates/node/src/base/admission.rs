@@ -71,6 +71,9 @@ pub(crate) struct Admission {
     /// In KiB, because a semaphore counts to 2^29 only.
     kibibytes: Arc<Semaphore>,
     kibibytes_max: u32,
+    /// KiB for the answers in batches that their callers have not read. They are counted apart, so
+    /// that a slow reader takes no memory from requests.
+    unread: Arc<Semaphore>,
 }
 
 /// The permit for one piece of work. Dropping it releases it.
@@ -92,6 +95,7 @@ impl Admission {
             watches: Arc::new(Semaphore::new(limits.max_watches)),
             kibibytes: Arc::new(Semaphore::new(kibibytes_max as usize)),
             kibibytes_max,
+            unread: Arc::new(Semaphore::new(kibibytes_max as usize / 4)),
         }
     }
 
@@ -131,6 +135,15 @@ impl Admission {
         Some(Permit {
             _count: None,
             _bytes: bytes,
+        })
+    }
+
+    /// Memory for an answer until its caller has read it, if it is free now.
+    pub(crate) fn room_for_answer(&self, bytes: usize) -> Option<Permit> {
+        let kibibytes = u32::try_from(bytes.div_ceil(1024)).ok()?;
+        Some(Permit {
+            _count: None,
+            _bytes: self.unread.clone().try_acquire_many_owned(kibibytes).ok()?,
         })
     }
 

@@ -5,7 +5,7 @@
 //! files and a log entry.
 //!
 //! One task drives all calls to their end, however slowly the caller reads. A suspended call could
-//! hold a permit that others wait for. Instead, the size of the answers is limited.
+//! hold a permit that others wait for. Instead, large answers need memory until they are read.
 
 use std::collections::HashMap;
 use std::panic::AssertUnwindSafe;
@@ -29,15 +29,14 @@ use tonic::metadata::{Ascii, MetadataMap, MetadataValue};
 use tonic::{Extensions, Request, Response, Status};
 
 use super::Service;
+use crate::base::admission::{Admission, Permit};
 use crate::base::deadline::{self, Deadline};
 use crate::base::trace::{TRACEPARENT, TRACESTATE};
 use crate::calls::call::CALLER;
 use crate::calls::telemetry::{LEADER, STALENESS};
 
 /// A response of up to this size is always sent, so that large ones cannot harm the other calls.
-const SMALL_BYTES: usize = 32 << 10;
-/// The larger responses of one batch may have this size together.
-const LARGE_BYTES_MAX: usize = 4 << 20;
+const SMALL_BYTES: usize = 4 << 10;
 /// A message takes no more answers once it has this size. Most clients accept 4 MiB.
 const MESSAGE_BYTES: usize = 256 << 10;
 
@@ -109,7 +108,7 @@ impl BatchService for Service {
                 drop(permit);
             });
             Ok(stream::poll_fn(move |context| answers.poll_recv(context))
-                .map(Ok)
+                .map(|(response, _memory)| Ok(response))
                 .boxed())
         })
         .await
@@ -147,25 +146,28 @@ impl Batch {
     async fn run(
         &self,
         calls: Vec<(&'static Handler, v1::BatchedCall)>,
-        sender: &mpsc::UnboundedSender<v1::BatchResponse>,
+        sender: &mpsc::UnboundedSender<(v1::BatchResponse, Vec<Permit>)>,
     ) {
         reached!("batch.calls-carried");
         let mut running = FuturesUnordered::new();
         for (index, (handler, call)) in (0..).zip(calls) {
             running.push(self.answer(handler, call).map(move |answer| (index, answer)));
         }
-        let mut room = LARGE_BYTES_MAX;
         while let Some(first) = running.next().await {
             let (mut answers, mut bytes, mut next) = (Vec::new(), 0, Some(first));
+            let mut memory = Vec::new();
             while let Some((index, answer)) = next.take() {
-                let answer = to_message(index, answer.and_then(|response| within(&mut room, response)));
+                let answer = to_message(
+                    index,
+                    answer.and_then(|response| within(&self.service.node.admission, &mut memory, response)),
+                );
                 bytes += answer.encoded_len();
                 answers.push(answer);
                 if bytes < MESSAGE_BYTES {
                     next = running.next().now_or_never().flatten();
                 }
             }
-            if sender.send(v1::BatchResponse { answers }).is_err() {
+            if sender.send((v1::BatchResponse { answers }, memory)).is_err() {
                 return;
             }
         }
@@ -207,16 +209,16 @@ impl Batch {
 }
 
 /// The response, if it is small or there is room for it.
-fn within(room: &mut usize, response: Response<Bytes>) -> Answer {
+fn within(admission: &Admission, memory: &mut Vec<Permit>, response: Response<Bytes>) -> Answer {
     let bytes = response.get_ref().len();
     if bytes > SMALL_BYTES {
-        let why = "other responses fill this batch; repeat this call alone";
+        let why = "too many large responses in batches are unread; repeat this call alone";
         let full = || {
             Problem::new(Reason::Overloaded, why)
                 .outcome(OutcomeView::Unknown)
                 .to_status()
         };
-        *room = room.checked_sub(bytes).ok_or_else(full)?;
+        memory.push(admission.room_for_answer(bytes).ok_or_else(full)?);
     }
     Ok(response)
 }
