@@ -21,7 +21,7 @@ use holdfast_wire::v1;
 use parking_lot::Mutex;
 
 use self::report::Report;
-use super::PROPOSAL_TIMEOUT;
+use super::{PROPOSAL_TIMEOUT, TICK};
 use crate::base::alarms::Condition;
 use crate::base::budget::{Lane, Turn};
 use crate::base::deadline::Deadline;
@@ -163,12 +163,16 @@ impl Duty {
             .await
             .is_ok()
         {
+            let mut pause = pause;
             if is_anywhere || self.shard.node.clock_guard.trusted() {
                 self.report.lock().begin_round();
                 let ended = match self.has_planted_failure.load(Ordering::Relaxed) {
                     true => Err(Failure::new(Reason::Internal, "a test has planted this failure")),
                     false => round().await,
                 };
+                if ended.as_ref().is_err_and(is_temporary) {
+                    pause = pause.min(TICK);
+                }
                 self.note(ended);
                 self.report.lock().end_round(self.shard.node.clock.now());
             }

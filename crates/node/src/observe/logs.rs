@@ -30,18 +30,21 @@ pub(crate) async fn measure(observer: &Observer, duty: &Duty) -> Result<(), Fail
 }
 
 fn of_changes(input: &Input) -> Result<Option<v1::LogReach>, EngineError> {
-    let log = ChangeLog::open(&*input.view, SHARD, 0)?;
+    let log = ChangeLog::open(&*input.view, SHARD, input.shard.group.applied_index())?;
     let floor = log.state.change_floor;
     let oldest = log
         .first_from(floor)?
         .map(|place| age(input, place.stamp.millis()));
     metrics::gauge!(CHANGE_LOG_REACH_SECONDS).set(oldest.unwrap_or_default());
-    let mut retention_ms = 0;
+    let (mut retention_ms, mut bytes_max) = (0, 0);
     for realm in realm::all(&*input.view) {
-        retention_ms = realm?.value.config.change_retention_ms.max(retention_ms);
+        let config = realm?.value.config;
+        retention_ms = config.change_retention_ms.max(retention_ms);
+        bytes_max = config.change_log_bytes_max.max(bytes_max);
     }
-    // Trimming by time always leaves one older change.
-    Ok(oldest.map(|oldest| message("changes".to_owned(), oldest, retention_ms, floor > 0)))
+    let has_entry_limit = input.shard.node.config.history.change_entries > 0;
+    let is_full = floor > 0 && (has_entry_limit || log.newest_within(nearly(bytes_max))? > floor);
+    Ok(oldest.map(|oldest| message("changes".to_owned(), oldest, retention_ms, is_full)))
 }
 
 fn of_audit(input: &Input, kind: AuditKind) -> Result<Option<v1::LogReach>, EngineError> {
@@ -49,9 +52,13 @@ fn of_audit(input: &Input, kind: AuditKind) -> Result<Option<v1::LogReach>, Engi
     let oldest = audit::oldest(&*input.view, kind)?.map(|oldest| age(input, oldest));
     metrics::gauge!(AUDIT_OLDEST_RECORD_AGE_SECONDS, "kind" => name.clone()).set(oldest.unwrap_or_default());
     let (days, mib) = input.shard.node.config.audit.limits(kind);
-    // Trimming leaves the log a little below its limit.
-    let is_full = !audit::expired(&*input.view, kind, Millis(0), (mib << 20) / 10 * 9, 1)?.is_empty();
+    let is_full = !audit::expired(&*input.view, kind, Millis(0), nearly(mib << 20), 1)?.is_empty();
     Ok(oldest.map(|oldest| message(format!("audit.{name}"), oldest, days * 86_400_000, is_full)))
+}
+
+/// Trimming leaves a log a little below its limit.
+fn nearly(bytes_max: u64) -> u64 {
+    bytes_max / 10 * 9
 }
 
 fn age(input: &Input, time: Millis) -> Duration {

@@ -12,7 +12,8 @@ pub(super) fn duty_lines(node: &v1::NodeStatus) -> String {
         let state = match duty.ratio {
             _ if duty.failing => format!("fails: {}", duty.last_error),
             Some(ratio) => format!("is {:.0} % done", ratio * 100.0),
-            None if duty.steps > 0 => format!("is at step {}", duty.steps),
+            // Scrubbing is always at work.
+            None if duty.steps > 0 && duty.name != "scrubbing" => format!("is at step {}", duty.steps),
             None => return None,
         };
         Some(format!("\nnode {}: duty {} {state}", node.node_id, duty.name))
