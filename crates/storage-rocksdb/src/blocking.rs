@@ -4,19 +4,22 @@
 //! first hands the tasks of its thread to another one. Otherwise a slow disk would also delay Raft,
 //! and requests that need no file.
 
+use std::collections::VecDeque;
+use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
+use parking_lot::{Mutex, MutexGuard};
 use tokio::runtime::{Handle, RuntimeFlavor};
-use tokio::sync::Semaphore;
+use tokio::sync::{Semaphore, oneshot};
 
 /// Maximum number of reads in flight. With a millisecond each, that is more than a cloud's disk
 /// allows.
 const READS_MAX: usize = 256;
 /// A thread gets as many reads as take about this long. Waking one costs more than reading a file
 /// that the operating system has cached.
-const THREAD_WORTH: Duration = Duration::from_micros(200);
+const THREAD_WORTH: Duration = Duration::from_micros(500);
 
 /// Runs a function that may block, after handing this thread's other tasks to another thread.
 pub(crate) fn beside_other_tasks<T>(work: impl FnOnce() -> T) -> T {
@@ -28,11 +31,33 @@ pub(crate) fn beside_other_tasks<T>(work: impl FnOnce() -> T) -> T {
     }
 }
 
-/// The threads that read rows from files.
+/// The threads that read rows from files. All requests share them: a thread takes the next reads
+/// from a queue, and another one is woken only if there is enough work for it.
 pub(crate) struct Readers {
     places: Arc<Semaphore>,
     /// How long recent reads took on average, nanoseconds.
     read_nanos: Arc<AtomicU64>,
+    queue: Arc<Mutex<Queue>>,
+}
+
+#[derive(Default)]
+struct Queue {
+    /// Each part with its number of reads.
+    parts: VecDeque<(Box<dyn FnOnce() + Send>, usize)>,
+    /// The reads that wait or are in progress.
+    unfinished: usize,
+    threads: usize,
+}
+
+/// Reads until the queue is empty.
+fn read_parts(queue: &Mutex<Queue>) {
+    let mut queue = queue.lock();
+    while let Some((part, reads)) = queue.parts.pop_front() {
+        // After a panic, the caller gets no result.
+        MutexGuard::unlocked(&mut queue, || drop(catch_unwind(AssertUnwindSafe(part))));
+        queue.unfinished -= reads;
+    }
+    queue.threads -= 1;
 }
 
 impl Readers {
@@ -40,6 +65,19 @@ impl Readers {
         Readers {
             places: Arc::new(Semaphore::new(READS_MAX)),
             read_nanos: Arc::new(AtomicU64::new(nanos(THREAD_WORTH))),
+            queue: Arc::default(),
+        }
+    }
+
+    fn push(&self, reads: usize, part: Box<dyn FnOnce() + Send>) {
+        let mut queue = self.queue.lock();
+        queue.parts.push_back((part, reads));
+        queue.unfinished += reads;
+        if queue.threads < queue.unfinished.div_ceil(self.reads_per_thread()) {
+            queue.threads += 1;
+            drop(queue);
+            let queue = self.queue.clone();
+            tokio::task::spawn_blocking(move || read_parts(&queue));
         }
     }
 
@@ -58,16 +96,22 @@ impl Readers {
         for part in items.chunks(self.reads_per_thread()) {
             let place = self.places.clone().acquire_owned().await.ok()?;
             let (part, read, average) = (part.to_vec(), read.clone(), self.read_nanos.clone());
-            threads.push(tokio::task::spawn_blocking(move || {
-                let began = Instant::now();
-                let results: Vec<T> = part.iter().map(read).collect();
-                let each = nanos(began.elapsed()) / part.len() as u64;
-                average.update(Ordering::Relaxed, Ordering::Relaxed, |old| {
-                    old - old / 8 + each / 8
-                });
-                drop(place);
-                results
-            }));
+            let (sender, results) = oneshot::channel();
+            threads.push(results);
+            self.push(
+                part.len(),
+                Box::new(move || {
+                    let began = Instant::now();
+                    let results: Vec<T> = part.iter().map(read).collect();
+                    let each = nanos(began.elapsed()) / part.len() as u64;
+                    average.update(Ordering::Relaxed, Ordering::Relaxed, |old| {
+                        old - old / 8 + each / 8
+                    });
+                    drop(place);
+                    // The caller may have left.
+                    drop(sender.send(results));
+                }),
+            );
         }
         let mut results = Vec::with_capacity(items.len());
         for thread in threads {
@@ -114,6 +158,18 @@ mod tests {
             *item
         };
         assert_eq!(Readers::new().read_all(&items, read).await.unwrap(), items);
+    }
+
+    #[tokio::test]
+    async fn quick_reads_of_several_requests_share_a_thread() {
+        let readers = Readers::new();
+        readers.read_nanos.store(1_000, Ordering::Relaxed);
+        let gate = Arc::new(Barrier::new(2));
+        let held = gate.clone();
+        let first = readers.read_all(&[()], move |()| (held.wait(), std::thread::current().id()).1);
+        let second = readers.read_all(&[()], |()| std::thread::current().id());
+        let (first, second, _) = tokio::join!(first, second, async { gate.wait() });
+        assert_eq!(first.unwrap(), second.unwrap());
     }
 
     #[tokio::test]
