@@ -55,6 +55,11 @@ pub(crate) async fn answer<M: Read>(
     if calls.shard.leadership().is_me {
         return read.answer_encoded(calls, call).await;
     }
+    // Boxed. Otherwise the leader would copy this large future with every read.
+    Box::pin(answer_or_ask(calls, read, call)).await
+}
+
+async fn answer_or_ask<M: Read>(calls: &Calls, read: M, call: &Call) -> Result<Encoded<M::Response>, Failure> {
     let question = read.clone();
     let catch_up = CatchUp::default();
     let mut here = std::pin::pin!(catch_up.observe(read.answer_encoded(calls, call)));
@@ -66,7 +71,7 @@ pub(crate) async fn answer<M: Read>(
     tokio::select! {
         biased;
         answer = &mut here => answer,
-        Some(answer) = leaders_answer(&calls.shard, &question, call) => answer.map(Encoded::from),
+        Some(answer) = Box::pin(leaders_answer(&calls.shard, &question, call)) => answer.map(Encoded::from),
     }
 }
 

@@ -150,7 +150,8 @@ impl Service {
         if method.is_on_client_port() {
             self.calls.rates.admit(&self.shard, call, weight)?;
         }
-        let ended = work().await;
+        // Boxed, so that the futures around it need not copy it.
+        let ended = Box::pin(work()).await;
         if method.reads() {
             // Before the read, this node may not have known the newest rules.
             access::admit(&self.shard, method.callers, call).await?;

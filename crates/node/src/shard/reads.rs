@@ -49,7 +49,8 @@ pub(crate) async fn fresh_view(
     deadline: Deadline,
 ) -> Result<FreshView, Failure> {
     if let Some(token) = &freshness.at_least {
-        reach(shard, token, deadline).await?;
+        // Rare steps are boxed, because every read copies this future several times.
+        Box::pin(reach(shard, token, deadline)).await?;
     }
     match freshness.mode {
         ReadMode::Linearizable => read_barrier(shard, deadline).await?,
@@ -77,8 +78,11 @@ pub(crate) async fn fresh_view(
 
 /// Waits until another member has confirmed the state that this node has now. Usually one has.
 pub(crate) async fn confirmed(shard: &Shard, deadline: Deadline) -> Result<(), Failure> {
+    if shard.group.is_state_confirmed() {
+        return shard.serving();
+    }
     let give_up = deadline.at_most(CONFIRMATION);
-    let waited = shard.group.wait_state_confirmed(give_up.at()).await;
+    let waited = Box::pin(shard.group.wait_state_confirmed(give_up.at())).await;
     shard.serving()?;
     waited.map_err(|_| {
         let why = "no other node has confirmed the state of this node yet; use another node";
@@ -135,7 +139,7 @@ async fn within(shard: &Shard, bound: Duration, deadline: Deadline) -> Result<()
     let is_cut_off = shard.node.config.node.read_replica
         && shard.group.staleness().is_some()
         && shard.group.confirmed_leader().is_none();
-    if !is_cut_off && read_barrier(shard, deadline).await.is_ok() {
+    if !is_cut_off && Box::pin(read_barrier(shard, deadline)).await.is_ok() {
         reached!("reads.stale-needed-a-barrier");
         return Ok(());
     }
