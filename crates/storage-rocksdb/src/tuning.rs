@@ -66,6 +66,13 @@ const MEMORY_BUDGET_BYTES_MIN: usize = 32 * MIB;
 /// of 256 KiB, which could displace all filters from a small shard.
 const SHARD_BYTES_MIN: usize = 4 * MIB;
 
+/// The size of the tables in the first level after level 0. On a disk that is mounted with
+/// `discard`, syncs wait while a table is deleted, for a time that grows with its size.
+const TABLE_BYTES: u64 = 16 << 20;
+
+/// The most that one compaction reads.
+pub(crate) const COMPACTION_BYTES_MAX: u64 = 100 * TABLE_BYTES;
+
 /// How many tables collect in level 0 before they are merged into the next level. All families are
 /// flushed together, so a table in level 0 is much smaller than a full memory table. With RocksDB's
 /// default of 4, the next level would be rewritten for a few MiB; 12 reduces the cost of compaction
@@ -251,6 +258,8 @@ impl Tuning {
             .get_options_from_string("uncache_aggressiveness=300")
             .expect("RocksDB knows this option");
         options.set_level_compaction_dynamic_level_bytes(true);
+        options.set_target_file_size_base(TABLE_BYTES);
+        options.set_max_compaction_bytes(COMPACTION_BYTES_MAX);
         options.set_target_file_size_multiplier(2);
         options.set_compression_type(DBCompressionType::Lz4);
         options.set_write_buffer_size(self.write_buffer_bytes(kind));

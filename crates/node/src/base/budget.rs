@@ -35,8 +35,6 @@ const STEP_ACCOUNTS: (f64, [usize; 2]) = if cfg!(madsim) {
 } else {
     (96.0, [16, 256])
 };
-/// From this width on, work may be prepared before it is due.
-const WIDE: f64 = 4.0;
 
 /// How soon a computation is needed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -90,11 +88,6 @@ impl Budget {
     /// Infinite on an idle node.
     pub(crate) fn width(&self) -> f64 {
         f64::from_bits(self.width.load(Ordering::Relaxed))
-    }
-
-    /// Whether steps may be prepared before it is their turn.
-    pub(crate) fn is_wide(&self) -> bool {
-        self.width() >= WIDE
     }
 
     /// How many accounts the next step should write.

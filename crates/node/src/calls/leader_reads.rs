@@ -59,7 +59,11 @@ pub(crate) async fn answer<M: Read>(
     Box::pin(answer_or_ask(calls, read, call)).await
 }
 
-async fn answer_or_ask<M: Read>(calls: &Calls, read: M, call: &Call) -> Result<Encoded<M::Response>, Failure> {
+async fn answer_or_ask<M: Read>(
+    calls: &Calls,
+    read: M,
+    call: &Call,
+) -> Result<Encoded<M::Response>, Failure> {
     let question = read.clone();
     let catch_up = CatchUp::default();
     let mut here = std::pin::pin!(catch_up.observe(read.answer_encoded(calls, call)));

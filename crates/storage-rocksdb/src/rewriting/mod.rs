@@ -36,6 +36,7 @@ use self::files::CleanLogs;
 use self::tables::Table;
 use crate::database::Core;
 use crate::engine::{RocksEngine, blocking};
+use crate::tuning::COMPACTION_BYTES_MAX;
 use crate::write::write_through;
 use crate::{bulk_operations, usage};
 
@@ -47,8 +48,6 @@ static PADDING: [u8; 64 << 10] = [0xff; _];
 /// The logs and the manifest need a few rounds of padding. After this many, the caller is told to
 /// wait between them.
 const ROUNDS_MAX: u32 = 32;
-/// RocksDB limits the input of one compaction to 25 tables of the smallest size.
-const COMPACTION_BYTES_MAX: u64 = 25 * (64 << 20);
 /// The free space that every step leaves for other writers.
 const SPARE_BYTES: u64 = 16 << 20;
 

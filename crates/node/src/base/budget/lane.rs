@@ -13,6 +13,8 @@ use tokio::time::Instant;
 use super::steering::WIDTH_MIN;
 use super::{Budget, PERIOD};
 
+/// From this width on, steps may be prepared before it is their turn.
+const WIDE: f64 = 4.0;
 /// Timers are late by up to a millisecond. This much unused time makes up for it, seconds.
 const CREDIT_MAX: f64 = 0.002;
 
@@ -49,6 +51,8 @@ impl Meter {
 /// One kind of bulk work.
 pub(crate) struct Lane {
     width_min: f64,
+    /// It does not apply on an idle node.
+    width_max: f64,
     /// In seconds. A step that runs up more has waited, for example for an election.
     debt_max: f64,
     debt: Mutex<Meter>,
@@ -62,6 +66,7 @@ impl Lane {
     pub(crate) fn deferrable() -> Self {
         Lane {
             width_min: WIDTH_MIN,
+            width_max: f64::INFINITY,
             debt_max: 0.1,
             debt: Mutex::new(Meter::new()),
             queue: tokio::sync::Mutex::new(()),
@@ -77,9 +82,11 @@ impl Lane {
         }
     }
 
-    /// The same for steps that work for seconds.
+    /// The same for steps that work for seconds. They cannot give way once they have begun, so they
+    /// leave requests at least half of the time.
     pub(crate) fn with_long_steps() -> Self {
         Lane {
+            width_max: 0.5,
             debt_max: 60.0,
             ..Lane::with_deadline()
         }
@@ -87,11 +94,13 @@ impl Lane {
 
     /// Brings the debt up to date. `then` also gets this lane's width.
     fn settle<T>(&self, budget: &Budget, then: impl FnOnce(&mut Meter, f64) -> T) -> T {
-        let (width, mut debt) = (budget.width().max(self.width_min), self.debt.lock());
-        debt.seconds = match width.is_finite() {
-            true => debt.advance(width).seconds.clamp(-CREDIT_MAX, self.debt_max),
-            false => debt.take().min(0.0),
-        };
+        let (mut width, mut debt) = (budget.width(), self.debt.lock());
+        if width.is_finite() {
+            width = width.clamp(self.width_min, self.width_max);
+            debt.seconds = debt.advance(width).seconds.clamp(-CREDIT_MAX, self.debt_max);
+        } else {
+            debt.take();
+        }
         then(&mut debt, width)
     }
 }
@@ -108,7 +117,7 @@ impl Budget {
     pub(crate) async fn turn<'b>(&'b self, lane: &'b Lane) -> Turn<'b> {
         let _first = lane.queue.lock().await;
         let begin_or_rest = |debt: &mut Meter, width: f64| {
-            if debt.running as f64 >= width {
+            if debt.running as f64 >= width || debt.running >= self.steps_max() {
                 return Some(PERIOD);
             }
             if debt.seconds > 0.0 {
@@ -123,19 +132,24 @@ impl Budget {
             reached!("budget.step-waited");
             drop(tokio::time::timeout(rest, lane.ended.notified()).await);
         }
-        let mut turn = self.early_turn();
-        turn.lane = Some(lane);
-        turn
+        self.begin(Some(lane))
     }
 
-    /// A turn outside the lanes, for a step that waits for another one. Only for while the budget
-    /// [is wide](Self::is_wide).
-    pub(crate) fn early_turn(&self) -> Turn<'_> {
+    /// A turn outside the lanes, for a step that waits for another one. `None`: there is no budget
+    /// to spare for that.
+    pub(crate) fn early_turn(&self) -> Option<Turn<'_>> {
+        let has_room = self.width() >= WIDE && self.used.lock().running < self.steps_max();
+        has_room.then(|| self.begin(None))
+    }
+
+    /// More steps at once would only take memory.
+    fn steps_max(&self) -> usize {
+        self.cores + 3
+    }
+
+    fn begin<'b>(&'b self, lane: Option<&'b Lane>) -> Turn<'b> {
         self.used.lock().advance(0.0).running += 1;
-        Turn {
-            budget: self,
-            lane: None,
-        }
+        Turn { budget: self, lane }
     }
 }
 

@@ -25,7 +25,7 @@ const WIDTH_FIRST: f64 = 0.5;
 /// The least width.
 pub(super) const WIDTH_MIN: f64 = 0.05;
 /// Requests may take this many times as long as usual.
-const SLOWDOWN_MAX: f64 = 1.6;
+const SLOWDOWN_MAX: f64 = 1.8;
 /// What a client waits in any case, microseconds. Without it, differences that no client notices
 /// would count.
 const TRAVEL_US: u128 = 200;
@@ -178,7 +178,7 @@ mod tests {
         for alone_ms in [5.0, 50.0, 5.0] {
             let widths = widths(&mut steering, alone_ms, 2.0);
             let most = widths.iter().copied().fold(0.0, f64::max);
-            assert!((0.3..0.55).contains(&most), "{alone_ms}: {widths:?}");
+            assert!((0.4..0.7).contains(&most), "{alone_ms}: {widths:?}");
         }
         let harmless = widths(&mut steering, 5.0, 0.0);
         assert!(harmless.iter().sum::<f64>() >= 19.0 * 2.0, "{harmless:?}");

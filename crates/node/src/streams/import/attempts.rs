@@ -97,9 +97,8 @@ impl Attempts {
     async fn in_advance(&self, steps: &ImportSteps, turn: &Turn) -> Option<Vec<v1::ImportItemResult>> {
         let calls = &*self.calls;
         let call = self.call_until(Deadline::after(ITEM));
-        proposal::leading(&calls.shard)
-            .ok()
-            .filter(|_| calls.node.budget.is_wide())?;
+        proposal::leading(&calls.shard).ok()?;
+        let _turn = calls.node.budget.early_turn()?;
         access::admit(&calls.shard, ImportSteps::CALLERS, &call)
             .await
             .ok()?;

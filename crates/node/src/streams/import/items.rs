@@ -69,7 +69,6 @@ pub(super) async fn carry_out_in_advance(
     turn: impl Future<Output = ()>,
 ) -> Result<v1::ImportResultBatch, Failure> {
     let options = Arc::new(import::options(steps.options.unwrap_or_default())?);
-    let _counted = calls.node.budget.early_turn();
     first_of(
         carry_out_together(
             &options,
