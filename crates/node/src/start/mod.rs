@@ -298,6 +298,8 @@ async fn ended(servers: Vec<JoinHandle<()>>, within: Duration) -> Vec<JoinHandle
 
 fn consensus_config(config: &Config, tls: Option<&Tls>) -> ConsensusConfig {
     let budget_bytes = usize::try_from(config.limits.memory_budget_mib * 1024 * 1024).unwrap_or(usize::MAX);
+    // The program, its threads and its tables of phone numbers take about this much in any case.
+    let free_bytes = budget_bytes.saturating_sub(128 << 20).max(budget_bytes / 2);
     let usual = ConsensusConfig::new(config.cluster_id(), config.node.id);
     ConsensusConfig {
         location: config.location(),
@@ -317,8 +319,8 @@ fn consensus_config(config: &Config, tls: Option<&Tls>) -> ConsensusConfig {
         flush_bytes: budget_bytes as u64 / 8 * 3 / 4,
         log_disk_free_bytes_min: config.disk.reserve_mib * 1024 * 1024 * 2,
         is_log_archived: config.backup.is_some(),
-        log_cache_bytes: budget_bytes / 16,
-        hot_rows_bytes: budget_bytes / 8,
+        log_cache_bytes: free_bytes / 16,
+        hot_rows_bytes: free_bytes / 8,
         ..usual
     }
 }
