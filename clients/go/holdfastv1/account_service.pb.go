@@ -3277,23 +3277,23 @@ const file_holdfast_v1_account_service_proto_rawDesc = "" +
 	"\x15IMPORT_ACTION_CREATED\x10\x01\x12\x19\n" +
 	"\x15IMPORT_ACTION_UPDATED\x10\x02\x12\x19\n" +
 	"\x15IMPORT_ACTION_SKIPPED\x10\x03\x12\x1a\n" +
-	"\x16IMPORT_ACTION_REJECTED\x10\x042\x85\x10\n" +
-	"\x0eAccountService\x12|\n" +
-	"\rCreateAccount\x12!.holdfast.v1.CreateAccountRequest\x1a\".holdfast.v1.CreateAccountResponse\"$\x92\x8a# \b\x02\x10\x01\x18\x03 \n" +
-	"(<2\vapplication2\x05login8\x01\x12\x8e\x01\n" +
+	"\x16IMPORT_ACTION_REJECTED\x10\x042\x93\x10\n" +
+	"\x0eAccountService\x12~\n" +
+	"\rCreateAccount\x12!.holdfast.v1.CreateAccountRequest\x1a\".holdfast.v1.CreateAccountResponse\"&\x92\x8a#\"\b\x02\x10\x01\x18\x03 \n" +
+	"(<2\vapplication2\x05login8\x01@\x01\x12\x90\x01\n" +
 	"\n" +
-	"GetAccount\x12\x1e.holdfast.v1.GetAccountRequest\x1a\x1f.holdfast.v1.GetAccountResponse\"?\x92\x8a#;\b\x01\x10\x02\x18\x02 \x05(<2\x06reader2\asupport2\bpipeline2\vapplication2\x05login8\x01\x12\xa0\x01\n" +
-	"\x10BatchGetAccounts\x12$.holdfast.v1.BatchGetAccountsRequest\x1a%.holdfast.v1.BatchGetAccountsResponse\"?\x92\x8a#;\b\x01\x10\x02\x18\x02 \x05(<2\x06reader2\asupport2\bpipeline2\vapplication2\x05login8\x01\x12\x97\x01\n" +
-	"\rLookupAccount\x12!.holdfast.v1.LookupAccountRequest\x1a\".holdfast.v1.LookupAccountResponse\"?\x92\x8a#;\b\x01\x10\x02\x18\x02 \x05(<2\x06reader2\asupport2\bpipeline2\vapplication2\x05login8\x01\x12\xa9\x01\n" +
-	"\x13BatchLookupAccounts\x12'.holdfast.v1.BatchLookupAccountsRequest\x1a(.holdfast.v1.BatchLookupAccountsResponse\"?\x92\x8a#;\b\x01\x10\x02\x18\x02 \x05(<2\x06reader2\asupport2\bpipeline2\vapplication2\x05login8\x01\x12\x85\x01\n" +
-	"\rUpdateAccount\x12!.holdfast.v1.UpdateAccountRequest\x1a\".holdfast.v1.UpdateAccountResponse\"-\x92\x8a#)\b\x02\x10\x01\x18\x03 \n" +
-	"(<2\asupport2\vapplication2\x05login8\x01\x12\x91\x01\n" +
-	"\x11ChangeIdentifiers\x12%.holdfast.v1.ChangeIdentifiersRequest\x1a&.holdfast.v1.ChangeIdentifiersResponse\"-\x92\x8a#)\b\x02\x10\x01\x18\x03 \n" +
-	"(<2\asupport2\vapplication2\x05login8\x01\x12\x85\x01\n" +
-	"\rDeleteAccount\x12!.holdfast.v1.DeleteAccountRequest\x1a\".holdfast.v1.DeleteAccountResponse\"-\x92\x8a#)\b\x02\x10\x01\x18\x03 \n" +
-	"(<2\asupport2\vapplication2\x05login8\x01\x12\x8b\x01\n" +
-	"\x0fUndeleteAccount\x12#.holdfast.v1.UndeleteAccountRequest\x1a$.holdfast.v1.UndeleteAccountResponse\"-\x92\x8a#)\b\x02\x10\x01\x18\x03 \n" +
-	"(<2\asupport2\vapplication2\x05login8\x01\x12\x8e\x01\n" +
+	"GetAccount\x12\x1e.holdfast.v1.GetAccountRequest\x1a\x1f.holdfast.v1.GetAccountResponse\"A\x92\x8a#=\b\x01\x10\x02\x18\x02 \x05(<2\x06reader2\asupport2\bpipeline2\vapplication2\x05login8\x01@\x01\x12\xa0\x01\n" +
+	"\x10BatchGetAccounts\x12$.holdfast.v1.BatchGetAccountsRequest\x1a%.holdfast.v1.BatchGetAccountsResponse\"?\x92\x8a#;\b\x01\x10\x02\x18\x02 \x05(<2\x06reader2\asupport2\bpipeline2\vapplication2\x05login8\x01\x12\x99\x01\n" +
+	"\rLookupAccount\x12!.holdfast.v1.LookupAccountRequest\x1a\".holdfast.v1.LookupAccountResponse\"A\x92\x8a#=\b\x01\x10\x02\x18\x02 \x05(<2\x06reader2\asupport2\bpipeline2\vapplication2\x05login8\x01@\x01\x12\xa9\x01\n" +
+	"\x13BatchLookupAccounts\x12'.holdfast.v1.BatchLookupAccountsRequest\x1a(.holdfast.v1.BatchLookupAccountsResponse\"?\x92\x8a#;\b\x01\x10\x02\x18\x02 \x05(<2\x06reader2\asupport2\bpipeline2\vapplication2\x05login8\x01\x12\x87\x01\n" +
+	"\rUpdateAccount\x12!.holdfast.v1.UpdateAccountRequest\x1a\".holdfast.v1.UpdateAccountResponse\"/\x92\x8a#+\b\x02\x10\x01\x18\x03 \n" +
+	"(<2\asupport2\vapplication2\x05login8\x01@\x01\x12\x93\x01\n" +
+	"\x11ChangeIdentifiers\x12%.holdfast.v1.ChangeIdentifiersRequest\x1a&.holdfast.v1.ChangeIdentifiersResponse\"/\x92\x8a#+\b\x02\x10\x01\x18\x03 \n" +
+	"(<2\asupport2\vapplication2\x05login8\x01@\x01\x12\x87\x01\n" +
+	"\rDeleteAccount\x12!.holdfast.v1.DeleteAccountRequest\x1a\".holdfast.v1.DeleteAccountResponse\"/\x92\x8a#+\b\x02\x10\x01\x18\x03 \n" +
+	"(<2\asupport2\vapplication2\x05login8\x01@\x01\x12\x8d\x01\n" +
+	"\x0fUndeleteAccount\x12#.holdfast.v1.UndeleteAccountRequest\x1a$.holdfast.v1.UndeleteAccountResponse\"/\x92\x8a#+\b\x02\x10\x01\x18\x03 \n" +
+	"(<2\asupport2\vapplication2\x05login8\x01@\x01\x12\x8e\x01\n" +
 	"\x13BatchChangeAccounts\x12'.holdfast.v1.BatchChangeAccountsRequest\x1a(.holdfast.v1.BatchChangeAccountsResponse\"$\x92\x8a# \b\x02\x10\x01\x18\x03 \n" +
 	"(<2\vapplication2\x05login8\x01\x12\x8b\x01\n" +
 	"\fListAccounts\x12 .holdfast.v1.ListAccountsRequest\x1a!.holdfast.v1.ListAccountsResponse\"6\x92\x8a#2\b\x01\x10\x02\x18\x02 \x0f(<2\x06reader2\bpipeline2\vapplication2\x05login8\x01\x12\x9a\x01\n" +

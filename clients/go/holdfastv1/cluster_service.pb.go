@@ -189,8 +189,8 @@ const (
 	// The loss of one zone would leave no majority, a zone that should have the leader has no voter,
 	// or a voter is configured as a read replica.
 	AlarmKind_ALARM_KIND_ZONES_AT_RISK AlarmKind = 17
-	// A node of `cluster.initial_members` has no data, and does not create the cluster. The message
-	// says what it waits for.
+	// A node has no data, and neither creates nor joins a cluster. The message says what it waits
+	// for.
 	AlarmKind_ALARM_KIND_NOT_FOUNDED AlarmKind = 18
 	// Another node has this cluster's id, but belongs to a cluster that was founded separately. The
 	// later of the two refuses clients.
@@ -202,6 +202,9 @@ const (
 	AlarmKind_ALARM_KIND_SHARE_NEARLY_USED AlarmKind = 21
 	// A daily limit keeps a realm's rules for retention from deleting all that is due.
 	AlarmKind_ALARM_KIND_RETENTION_BEHIND AlarmKind = 22
+	// A duty has failed for five minutes, or has taken no step for half an hour. The message names
+	// the duty and its error.
+	AlarmKind_ALARM_KIND_DUTY_STUCK AlarmKind = 23
 )
 
 // Enum value maps for AlarmKind.
@@ -230,6 +233,7 @@ var (
 		20: "ALARM_KIND_MAY_FOUND_AGAIN",
 		21: "ALARM_KIND_SHARE_NEARLY_USED",
 		22: "ALARM_KIND_RETENTION_BEHIND",
+		23: "ALARM_KIND_DUTY_STUCK",
 	}
 	AlarmKind_value = map[string]int32{
 		"ALARM_KIND_UNSPECIFIED":                0,
@@ -255,6 +259,7 @@ var (
 		"ALARM_KIND_MAY_FOUND_AGAIN":            20,
 		"ALARM_KIND_SHARE_NEARLY_USED":          21,
 		"ALARM_KIND_RETENTION_BEHIND":           22,
+		"ALARM_KIND_DUTY_STUCK":                 23,
 	}
 )
 
@@ -726,7 +731,12 @@ type NodeStatus struct {
 	// it knows of no archived log.
 	LogArchiveTime *timestamppb.Timestamp `protobuf:"bytes,12,opt,name=log_archive_time,json=logArchiveTime,proto3" json:"log_archive_time,omitempty"`
 	// Its passes and its keys. Unset in releases before 0.3.0.
-	Privacy       *NodePrivacy `protobuf:"bytes,13,opt,name=privacy,proto3" json:"privacy,omitempty"`
+	Privacy *NodePrivacy `protobuf:"bytes,13,opt,name=privacy,proto3" json:"privacy,omitempty"`
+	// Its background work. Only the leader lists the duties of a leader.
+	Duties []*DutyStatus `protobuf:"bytes,14,rep,name=duties,proto3" json:"duties,omitempty"`
+	// How far back the change log and each kind of audit record reach. Logs without records are left
+	// out.
+	Logs          []*LogReach `protobuf:"bytes,15,rep,name=logs,proto3" json:"logs,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -852,6 +862,193 @@ func (x *NodeStatus) GetPrivacy() *NodePrivacy {
 	return nil
 }
 
+func (x *NodeStatus) GetDuties() []*DutyStatus {
+	if x != nil {
+		return x.Duties
+	}
+	return nil
+}
+
+func (x *NodeStatus) GetLogs() []*LogReach {
+	if x != nil {
+		return x.Logs
+	}
+	return nil
+}
+
+// Work that a node repeats by itself, in rounds.
+type DutyStatus struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Its name, such as `realm_purges`.
+	Name string `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	// The steps of the round in progress. 0: there is nothing to do.
+	Steps uint64 `protobuf:"varint,2,opt,name=steps,proto3" json:"steps,omitempty"`
+	// How much of that round is done, from 0 to 1. Unset: not known.
+	Ratio *float64 `protobuf:"fixed64,3,opt,name=ratio,proto3,oneof" json:"ratio,omitempty"`
+	// When a round last ended without an error.
+	SuccessTime *timestamppb.Timestamp `protobuf:"bytes,4,opt,name=success_time,json=successTime,proto3" json:"success_time,omitempty"`
+	// The last error, also if the duty has succeeded since.
+	LastError string `protobuf:"bytes,5,opt,name=last_error,json=lastError,proto3" json:"last_error,omitempty"`
+	// When that error happened.
+	ErrorTime *timestamppb.Timestamp `protobuf:"bytes,6,opt,name=error_time,json=errorTime,proto3" json:"error_time,omitempty"`
+	// Whether the duty has not got past that error yet.
+	Failing       bool `protobuf:"varint,7,opt,name=failing,proto3" json:"failing,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *DutyStatus) Reset() {
+	*x = DutyStatus{}
+	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[6]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *DutyStatus) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*DutyStatus) ProtoMessage() {}
+
+func (x *DutyStatus) ProtoReflect() protoreflect.Message {
+	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[6]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use DutyStatus.ProtoReflect.Descriptor instead.
+func (*DutyStatus) Descriptor() ([]byte, []int) {
+	return file_holdfast_v1_cluster_service_proto_rawDescGZIP(), []int{6}
+}
+
+func (x *DutyStatus) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *DutyStatus) GetSteps() uint64 {
+	if x != nil {
+		return x.Steps
+	}
+	return 0
+}
+
+func (x *DutyStatus) GetRatio() float64 {
+	if x != nil && x.Ratio != nil {
+		return *x.Ratio
+	}
+	return 0
+}
+
+func (x *DutyStatus) GetSuccessTime() *timestamppb.Timestamp {
+	if x != nil {
+		return x.SuccessTime
+	}
+	return nil
+}
+
+func (x *DutyStatus) GetLastError() string {
+	if x != nil {
+		return x.LastError
+	}
+	return ""
+}
+
+func (x *DutyStatus) GetErrorTime() *timestamppb.Timestamp {
+	if x != nil {
+		return x.ErrorTime
+	}
+	return nil
+}
+
+func (x *DutyStatus) GetFailing() bool {
+	if x != nil {
+		return x.Failing
+	}
+	return false
+}
+
+// How far back a log reaches.
+type LogReach struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// `changes`, or `audit.` and a kind of record, such as `audit.credential_read`.
+	Log string `protobuf:"bytes,1,opt,name=log,proto3" json:"log,omitempty"`
+	// The age of its oldest record.
+	Reach *durationpb.Duration `protobuf:"bytes,2,opt,name=reach,proto3" json:"reach,omitempty"`
+	// How long its records are kept if they fit.
+	Retention *durationpb.Duration `protobuf:"bytes,3,opt,name=retention,proto3" json:"retention,omitempty"`
+	// Whether records are deleted earlier than that, because of a limit on the log's size.
+	LimitedBySize bool `protobuf:"varint,4,opt,name=limited_by_size,json=limitedBySize,proto3" json:"limited_by_size,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *LogReach) Reset() {
+	*x = LogReach{}
+	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[7]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *LogReach) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*LogReach) ProtoMessage() {}
+
+func (x *LogReach) ProtoReflect() protoreflect.Message {
+	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[7]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use LogReach.ProtoReflect.Descriptor instead.
+func (*LogReach) Descriptor() ([]byte, []int) {
+	return file_holdfast_v1_cluster_service_proto_rawDescGZIP(), []int{7}
+}
+
+func (x *LogReach) GetLog() string {
+	if x != nil {
+		return x.Log
+	}
+	return ""
+}
+
+func (x *LogReach) GetReach() *durationpb.Duration {
+	if x != nil {
+		return x.Reach
+	}
+	return nil
+}
+
+func (x *LogReach) GetRetention() *durationpb.Duration {
+	if x != nil {
+		return x.Retention
+	}
+	return nil
+}
+
+func (x *LogReach) GetLimitedBySize() bool {
+	if x != nil {
+		return x.LimitedBySize
+	}
+	return false
+}
+
 // What one node does about erasures and keys.
 type NodePrivacy struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -877,7 +1074,7 @@ type NodePrivacy struct {
 
 func (x *NodePrivacy) Reset() {
 	*x = NodePrivacy{}
-	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[6]
+	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -889,7 +1086,7 @@ func (x *NodePrivacy) String() string {
 func (*NodePrivacy) ProtoMessage() {}
 
 func (x *NodePrivacy) ProtoReflect() protoreflect.Message {
-	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[6]
+	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -902,7 +1099,7 @@ func (x *NodePrivacy) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodePrivacy.ProtoReflect.Descriptor instead.
 func (*NodePrivacy) Descriptor() ([]byte, []int) {
-	return file_holdfast_v1_cluster_service_proto_rawDescGZIP(), []int{6}
+	return file_holdfast_v1_cluster_service_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *NodePrivacy) GetCleanNumber() uint64 {
@@ -975,7 +1172,7 @@ type WatchStatus struct {
 
 func (x *WatchStatus) Reset() {
 	*x = WatchStatus{}
-	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[7]
+	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -987,7 +1184,7 @@ func (x *WatchStatus) String() string {
 func (*WatchStatus) ProtoMessage() {}
 
 func (x *WatchStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[7]
+	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1000,7 +1197,7 @@ func (x *WatchStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WatchStatus.ProtoReflect.Descriptor instead.
 func (*WatchStatus) Descriptor() ([]byte, []int) {
-	return file_holdfast_v1_cluster_service_proto_rawDescGZIP(), []int{7}
+	return file_holdfast_v1_cluster_service_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *WatchStatus) GetConsumer() string {
@@ -1038,7 +1235,7 @@ type DiskStatus struct {
 
 func (x *DiskStatus) Reset() {
 	*x = DiskStatus{}
-	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[8]
+	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1050,7 +1247,7 @@ func (x *DiskStatus) String() string {
 func (*DiskStatus) ProtoMessage() {}
 
 func (x *DiskStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[8]
+	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1063,7 +1260,7 @@ func (x *DiskStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DiskStatus.ProtoReflect.Descriptor instead.
 func (*DiskStatus) Descriptor() ([]byte, []int) {
-	return file_holdfast_v1_cluster_service_proto_rawDescGZIP(), []int{8}
+	return file_holdfast_v1_cluster_service_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *DiskStatus) GetDataPath() string {
@@ -1123,7 +1320,7 @@ type Alarm struct {
 
 func (x *Alarm) Reset() {
 	*x = Alarm{}
-	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[9]
+	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1135,7 +1332,7 @@ func (x *Alarm) String() string {
 func (*Alarm) ProtoMessage() {}
 
 func (x *Alarm) ProtoReflect() protoreflect.Message {
-	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[9]
+	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1148,7 +1345,7 @@ func (x *Alarm) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Alarm.ProtoReflect.Descriptor instead.
 func (*Alarm) Descriptor() ([]byte, []int) {
-	return file_holdfast_v1_cluster_service_proto_rawDescGZIP(), []int{9}
+	return file_holdfast_v1_cluster_service_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *Alarm) GetKind() AlarmKind {
@@ -1228,7 +1425,7 @@ type ShardStatus struct {
 
 func (x *ShardStatus) Reset() {
 	*x = ShardStatus{}
-	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[10]
+	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1240,7 +1437,7 @@ func (x *ShardStatus) String() string {
 func (*ShardStatus) ProtoMessage() {}
 
 func (x *ShardStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[10]
+	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1253,7 +1450,7 @@ func (x *ShardStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShardStatus.ProtoReflect.Descriptor instead.
 func (*ShardStatus) Descriptor() ([]byte, []int) {
-	return file_holdfast_v1_cluster_service_proto_rawDescGZIP(), []int{10}
+	return file_holdfast_v1_cluster_service_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *ShardStatus) GetShard() uint32 {
@@ -1424,7 +1621,7 @@ type MembershipChange struct {
 
 func (x *MembershipChange) Reset() {
 	*x = MembershipChange{}
-	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[11]
+	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1436,7 +1633,7 @@ func (x *MembershipChange) String() string {
 func (*MembershipChange) ProtoMessage() {}
 
 func (x *MembershipChange) ProtoReflect() protoreflect.Message {
-	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[11]
+	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1449,7 +1646,7 @@ func (x *MembershipChange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MembershipChange.ProtoReflect.Descriptor instead.
 func (*MembershipChange) Descriptor() ([]byte, []int) {
-	return file_holdfast_v1_cluster_service_proto_rawDescGZIP(), []int{11}
+	return file_holdfast_v1_cluster_service_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *MembershipChange) GetBeforeNodeIds() []uint64 {
@@ -1487,7 +1684,7 @@ type MemberProgress struct {
 
 func (x *MemberProgress) Reset() {
 	*x = MemberProgress{}
-	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[12]
+	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1499,7 +1696,7 @@ func (x *MemberProgress) String() string {
 func (*MemberProgress) ProtoMessage() {}
 
 func (x *MemberProgress) ProtoReflect() protoreflect.Message {
-	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[12]
+	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1512,7 +1709,7 @@ func (x *MemberProgress) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MemberProgress.ProtoReflect.Descriptor instead.
 func (*MemberProgress) Descriptor() ([]byte, []int) {
-	return file_holdfast_v1_cluster_service_proto_rawDescGZIP(), []int{12}
+	return file_holdfast_v1_cluster_service_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *MemberProgress) GetNodeId() uint64 {
@@ -1567,7 +1764,7 @@ type SnapshotProgress struct {
 
 func (x *SnapshotProgress) Reset() {
 	*x = SnapshotProgress{}
-	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[13]
+	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1579,7 +1776,7 @@ func (x *SnapshotProgress) String() string {
 func (*SnapshotProgress) ProtoMessage() {}
 
 func (x *SnapshotProgress) ProtoReflect() protoreflect.Message {
-	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[13]
+	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1592,7 +1789,7 @@ func (x *SnapshotProgress) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotProgress.ProtoReflect.Descriptor instead.
 func (*SnapshotProgress) Descriptor() ([]byte, []int) {
-	return file_holdfast_v1_cluster_service_proto_rawDescGZIP(), []int{13}
+	return file_holdfast_v1_cluster_service_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *SnapshotProgress) GetStep() SnapshotStep {
@@ -1640,7 +1837,7 @@ type InitClusterRequest struct {
 
 func (x *InitClusterRequest) Reset() {
 	*x = InitClusterRequest{}
-	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[14]
+	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1652,7 +1849,7 @@ func (x *InitClusterRequest) String() string {
 func (*InitClusterRequest) ProtoMessage() {}
 
 func (x *InitClusterRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[14]
+	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1665,7 +1862,7 @@ func (x *InitClusterRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use InitClusterRequest.ProtoReflect.Descriptor instead.
 func (*InitClusterRequest) Descriptor() ([]byte, []int) {
-	return file_holdfast_v1_cluster_service_proto_rawDescGZIP(), []int{14}
+	return file_holdfast_v1_cluster_service_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *InitClusterRequest) GetWithoutAskingBackups() bool {
@@ -1702,7 +1899,7 @@ type InitClusterResponse struct {
 
 func (x *InitClusterResponse) Reset() {
 	*x = InitClusterResponse{}
-	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[15]
+	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1714,7 +1911,7 @@ func (x *InitClusterResponse) String() string {
 func (*InitClusterResponse) ProtoMessage() {}
 
 func (x *InitClusterResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[15]
+	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1727,7 +1924,7 @@ func (x *InitClusterResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use InitClusterResponse.ProtoReflect.Descriptor instead.
 func (*InitClusterResponse) Descriptor() ([]byte, []int) {
-	return file_holdfast_v1_cluster_service_proto_rawDescGZIP(), []int{15}
+	return file_holdfast_v1_cluster_service_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *InitClusterResponse) GetClusterId() string {
@@ -1763,7 +1960,7 @@ type AddLearnerRequest struct {
 
 func (x *AddLearnerRequest) Reset() {
 	*x = AddLearnerRequest{}
-	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[16]
+	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1775,7 +1972,7 @@ func (x *AddLearnerRequest) String() string {
 func (*AddLearnerRequest) ProtoMessage() {}
 
 func (x *AddLearnerRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[16]
+	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1788,7 +1985,7 @@ func (x *AddLearnerRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AddLearnerRequest.ProtoReflect.Descriptor instead.
 func (*AddLearnerRequest) Descriptor() ([]byte, []int) {
-	return file_holdfast_v1_cluster_service_proto_rawDescGZIP(), []int{16}
+	return file_holdfast_v1_cluster_service_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *AddLearnerRequest) GetNodeId() uint64 {
@@ -1838,7 +2035,7 @@ type AddLearnerResponse struct {
 
 func (x *AddLearnerResponse) Reset() {
 	*x = AddLearnerResponse{}
-	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[17]
+	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1850,7 +2047,7 @@ func (x *AddLearnerResponse) String() string {
 func (*AddLearnerResponse) ProtoMessage() {}
 
 func (x *AddLearnerResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[17]
+	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1863,7 +2060,7 @@ func (x *AddLearnerResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AddLearnerResponse.ProtoReflect.Descriptor instead.
 func (*AddLearnerResponse) Descriptor() ([]byte, []int) {
-	return file_holdfast_v1_cluster_service_proto_rawDescGZIP(), []int{17}
+	return file_holdfast_v1_cluster_service_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *AddLearnerResponse) GetMembership() *Membership {
@@ -1890,7 +2087,7 @@ type PromoteMemberRequest struct {
 
 func (x *PromoteMemberRequest) Reset() {
 	*x = PromoteMemberRequest{}
-	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[18]
+	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1902,7 +2099,7 @@ func (x *PromoteMemberRequest) String() string {
 func (*PromoteMemberRequest) ProtoMessage() {}
 
 func (x *PromoteMemberRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[18]
+	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1915,7 +2112,7 @@ func (x *PromoteMemberRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PromoteMemberRequest.ProtoReflect.Descriptor instead.
 func (*PromoteMemberRequest) Descriptor() ([]byte, []int) {
-	return file_holdfast_v1_cluster_service_proto_rawDescGZIP(), []int{18}
+	return file_holdfast_v1_cluster_service_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *PromoteMemberRequest) GetNodeId() uint64 {
@@ -1958,7 +2155,7 @@ type PromoteMemberResponse struct {
 
 func (x *PromoteMemberResponse) Reset() {
 	*x = PromoteMemberResponse{}
-	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[19]
+	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1970,7 +2167,7 @@ func (x *PromoteMemberResponse) String() string {
 func (*PromoteMemberResponse) ProtoMessage() {}
 
 func (x *PromoteMemberResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[19]
+	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1983,7 +2180,7 @@ func (x *PromoteMemberResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PromoteMemberResponse.ProtoReflect.Descriptor instead.
 func (*PromoteMemberResponse) Descriptor() ([]byte, []int) {
-	return file_holdfast_v1_cluster_service_proto_rawDescGZIP(), []int{19}
+	return file_holdfast_v1_cluster_service_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *PromoteMemberResponse) GetMembership() *Membership {
@@ -2010,7 +2207,7 @@ type RemoveMemberRequest struct {
 
 func (x *RemoveMemberRequest) Reset() {
 	*x = RemoveMemberRequest{}
-	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[20]
+	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2022,7 +2219,7 @@ func (x *RemoveMemberRequest) String() string {
 func (*RemoveMemberRequest) ProtoMessage() {}
 
 func (x *RemoveMemberRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[20]
+	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2035,7 +2232,7 @@ func (x *RemoveMemberRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveMemberRequest.ProtoReflect.Descriptor instead.
 func (*RemoveMemberRequest) Descriptor() ([]byte, []int) {
-	return file_holdfast_v1_cluster_service_proto_rawDescGZIP(), []int{20}
+	return file_holdfast_v1_cluster_service_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *RemoveMemberRequest) GetNodeId() uint64 {
@@ -2078,7 +2275,7 @@ type RemoveMemberResponse struct {
 
 func (x *RemoveMemberResponse) Reset() {
 	*x = RemoveMemberResponse{}
-	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[21]
+	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2090,7 +2287,7 @@ func (x *RemoveMemberResponse) String() string {
 func (*RemoveMemberResponse) ProtoMessage() {}
 
 func (x *RemoveMemberResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[21]
+	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2103,7 +2300,7 @@ func (x *RemoveMemberResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveMemberResponse.ProtoReflect.Descriptor instead.
 func (*RemoveMemberResponse) Descriptor() ([]byte, []int) {
-	return file_holdfast_v1_cluster_service_proto_rawDescGZIP(), []int{21}
+	return file_holdfast_v1_cluster_service_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *RemoveMemberResponse) GetMembership() *Membership {
@@ -2135,7 +2332,7 @@ type ReplaceMemberRequest struct {
 
 func (x *ReplaceMemberRequest) Reset() {
 	*x = ReplaceMemberRequest{}
-	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[22]
+	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2147,7 +2344,7 @@ func (x *ReplaceMemberRequest) String() string {
 func (*ReplaceMemberRequest) ProtoMessage() {}
 
 func (x *ReplaceMemberRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[22]
+	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2160,7 +2357,7 @@ func (x *ReplaceMemberRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReplaceMemberRequest.ProtoReflect.Descriptor instead.
 func (*ReplaceMemberRequest) Descriptor() ([]byte, []int) {
-	return file_holdfast_v1_cluster_service_proto_rawDescGZIP(), []int{22}
+	return file_holdfast_v1_cluster_service_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *ReplaceMemberRequest) GetOldNodeId() uint64 {
@@ -2217,7 +2414,7 @@ type ReplaceMemberResponse struct {
 
 func (x *ReplaceMemberResponse) Reset() {
 	*x = ReplaceMemberResponse{}
-	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[23]
+	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2229,7 +2426,7 @@ func (x *ReplaceMemberResponse) String() string {
 func (*ReplaceMemberResponse) ProtoMessage() {}
 
 func (x *ReplaceMemberResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[23]
+	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2242,7 +2439,7 @@ func (x *ReplaceMemberResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReplaceMemberResponse.ProtoReflect.Descriptor instead.
 func (*ReplaceMemberResponse) Descriptor() ([]byte, []int) {
-	return file_holdfast_v1_cluster_service_proto_rawDescGZIP(), []int{23}
+	return file_holdfast_v1_cluster_service_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *ReplaceMemberResponse) GetMembership() *Membership {
@@ -2271,7 +2468,7 @@ type SetMemberAddressesRequest struct {
 
 func (x *SetMemberAddressesRequest) Reset() {
 	*x = SetMemberAddressesRequest{}
-	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[24]
+	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2283,7 +2480,7 @@ func (x *SetMemberAddressesRequest) String() string {
 func (*SetMemberAddressesRequest) ProtoMessage() {}
 
 func (x *SetMemberAddressesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[24]
+	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2296,7 +2493,7 @@ func (x *SetMemberAddressesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetMemberAddressesRequest.ProtoReflect.Descriptor instead.
 func (*SetMemberAddressesRequest) Descriptor() ([]byte, []int) {
-	return file_holdfast_v1_cluster_service_proto_rawDescGZIP(), []int{24}
+	return file_holdfast_v1_cluster_service_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *SetMemberAddressesRequest) GetNodeId() uint64 {
@@ -2346,7 +2543,7 @@ type SetMemberAddressesResponse struct {
 
 func (x *SetMemberAddressesResponse) Reset() {
 	*x = SetMemberAddressesResponse{}
-	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[25]
+	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2358,7 +2555,7 @@ func (x *SetMemberAddressesResponse) String() string {
 func (*SetMemberAddressesResponse) ProtoMessage() {}
 
 func (x *SetMemberAddressesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[25]
+	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2371,7 +2568,7 @@ func (x *SetMemberAddressesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetMemberAddressesResponse.ProtoReflect.Descriptor instead.
 func (*SetMemberAddressesResponse) Descriptor() ([]byte, []int) {
-	return file_holdfast_v1_cluster_service_proto_rawDescGZIP(), []int{25}
+	return file_holdfast_v1_cluster_service_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *SetMemberAddressesResponse) GetMembership() *Membership {
@@ -2395,7 +2592,7 @@ type TransferLeadershipRequest struct {
 
 func (x *TransferLeadershipRequest) Reset() {
 	*x = TransferLeadershipRequest{}
-	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[26]
+	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2407,7 +2604,7 @@ func (x *TransferLeadershipRequest) String() string {
 func (*TransferLeadershipRequest) ProtoMessage() {}
 
 func (x *TransferLeadershipRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[26]
+	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2420,7 +2617,7 @@ func (x *TransferLeadershipRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TransferLeadershipRequest.ProtoReflect.Descriptor instead.
 func (*TransferLeadershipRequest) Descriptor() ([]byte, []int) {
-	return file_holdfast_v1_cluster_service_proto_rawDescGZIP(), []int{26}
+	return file_holdfast_v1_cluster_service_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *TransferLeadershipRequest) GetNodeId() uint64 {
@@ -2450,7 +2647,7 @@ type TransferLeadershipResponse struct {
 
 func (x *TransferLeadershipResponse) Reset() {
 	*x = TransferLeadershipResponse{}
-	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[27]
+	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2462,7 +2659,7 @@ func (x *TransferLeadershipResponse) String() string {
 func (*TransferLeadershipResponse) ProtoMessage() {}
 
 func (x *TransferLeadershipResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[27]
+	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2475,7 +2672,7 @@ func (x *TransferLeadershipResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TransferLeadershipResponse.ProtoReflect.Descriptor instead.
 func (*TransferLeadershipResponse) Descriptor() ([]byte, []int) {
-	return file_holdfast_v1_cluster_service_proto_rawDescGZIP(), []int{27}
+	return file_holdfast_v1_cluster_service_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *TransferLeadershipResponse) GetLeaderNodeId() uint64 {
@@ -2505,7 +2702,7 @@ type DrainRequest struct {
 
 func (x *DrainRequest) Reset() {
 	*x = DrainRequest{}
-	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[28]
+	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2517,7 +2714,7 @@ func (x *DrainRequest) String() string {
 func (*DrainRequest) ProtoMessage() {}
 
 func (x *DrainRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[28]
+	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2530,7 +2727,7 @@ func (x *DrainRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DrainRequest.ProtoReflect.Descriptor instead.
 func (*DrainRequest) Descriptor() ([]byte, []int) {
-	return file_holdfast_v1_cluster_service_proto_rawDescGZIP(), []int{28}
+	return file_holdfast_v1_cluster_service_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *DrainRequest) GetUndo() bool {
@@ -2558,7 +2755,7 @@ type DrainResponse struct {
 
 func (x *DrainResponse) Reset() {
 	*x = DrainResponse{}
-	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[29]
+	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2570,7 +2767,7 @@ func (x *DrainResponse) String() string {
 func (*DrainResponse) ProtoMessage() {}
 
 func (x *DrainResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[29]
+	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2583,7 +2780,7 @@ func (x *DrainResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DrainResponse.ProtoReflect.Descriptor instead.
 func (*DrainResponse) Descriptor() ([]byte, []int) {
-	return file_holdfast_v1_cluster_service_proto_rawDescGZIP(), []int{29}
+	return file_holdfast_v1_cluster_service_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *DrainResponse) GetNode() *NodeStatus {
@@ -2604,7 +2801,7 @@ type FinalizeUpgradeRequest struct {
 
 func (x *FinalizeUpgradeRequest) Reset() {
 	*x = FinalizeUpgradeRequest{}
-	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[30]
+	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2616,7 +2813,7 @@ func (x *FinalizeUpgradeRequest) String() string {
 func (*FinalizeUpgradeRequest) ProtoMessage() {}
 
 func (x *FinalizeUpgradeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[30]
+	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2629,7 +2826,7 @@ func (x *FinalizeUpgradeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FinalizeUpgradeRequest.ProtoReflect.Descriptor instead.
 func (*FinalizeUpgradeRequest) Descriptor() ([]byte, []int) {
-	return file_holdfast_v1_cluster_service_proto_rawDescGZIP(), []int{30}
+	return file_holdfast_v1_cluster_service_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *FinalizeUpgradeRequest) GetContext() *RequestContext {
@@ -2650,7 +2847,7 @@ type FinalizeUpgradeResponse struct {
 
 func (x *FinalizeUpgradeResponse) Reset() {
 	*x = FinalizeUpgradeResponse{}
-	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[31]
+	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2662,7 +2859,7 @@ func (x *FinalizeUpgradeResponse) String() string {
 func (*FinalizeUpgradeResponse) ProtoMessage() {}
 
 func (x *FinalizeUpgradeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[31]
+	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2675,7 +2872,7 @@ func (x *FinalizeUpgradeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FinalizeUpgradeResponse.ProtoReflect.Descriptor instead.
 func (*FinalizeUpgradeResponse) Descriptor() ([]byte, []int) {
-	return file_holdfast_v1_cluster_service_proto_rawDescGZIP(), []int{31}
+	return file_holdfast_v1_cluster_service_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *FinalizeUpgradeResponse) GetFeatureLevel() uint32 {
@@ -2696,7 +2893,7 @@ type TriggerSnapshotRequest struct {
 
 func (x *TriggerSnapshotRequest) Reset() {
 	*x = TriggerSnapshotRequest{}
-	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[32]
+	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2708,7 +2905,7 @@ func (x *TriggerSnapshotRequest) String() string {
 func (*TriggerSnapshotRequest) ProtoMessage() {}
 
 func (x *TriggerSnapshotRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[32]
+	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2721,7 +2918,7 @@ func (x *TriggerSnapshotRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TriggerSnapshotRequest.ProtoReflect.Descriptor instead.
 func (*TriggerSnapshotRequest) Descriptor() ([]byte, []int) {
-	return file_holdfast_v1_cluster_service_proto_rawDescGZIP(), []int{32}
+	return file_holdfast_v1_cluster_service_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *TriggerSnapshotRequest) GetContext() *RequestContext {
@@ -2745,7 +2942,7 @@ type TriggerSnapshotResponse struct {
 
 func (x *TriggerSnapshotResponse) Reset() {
 	*x = TriggerSnapshotResponse{}
-	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[33]
+	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2757,7 +2954,7 @@ func (x *TriggerSnapshotResponse) String() string {
 func (*TriggerSnapshotResponse) ProtoMessage() {}
 
 func (x *TriggerSnapshotResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[33]
+	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2770,7 +2967,7 @@ func (x *TriggerSnapshotResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TriggerSnapshotResponse.ProtoReflect.Descriptor instead.
 func (*TriggerSnapshotResponse) Descriptor() ([]byte, []int) {
-	return file_holdfast_v1_cluster_service_proto_rawDescGZIP(), []int{33}
+	return file_holdfast_v1_cluster_service_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *TriggerSnapshotResponse) GetSnapshotIndex() uint64 {
@@ -2810,7 +3007,7 @@ type ExportStateRequest struct {
 
 func (x *ExportStateRequest) Reset() {
 	*x = ExportStateRequest{}
-	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[34]
+	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2822,7 +3019,7 @@ func (x *ExportStateRequest) String() string {
 func (*ExportStateRequest) ProtoMessage() {}
 
 func (x *ExportStateRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[34]
+	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2835,7 +3032,7 @@ func (x *ExportStateRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExportStateRequest.ProtoReflect.Descriptor instead.
 func (*ExportStateRequest) Descriptor() ([]byte, []int) {
-	return file_holdfast_v1_cluster_service_proto_rawDescGZIP(), []int{34}
+	return file_holdfast_v1_cluster_service_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *ExportStateRequest) GetConsistency() *Consistency {
@@ -2886,7 +3083,7 @@ type ReleaseStateRequest struct {
 
 func (x *ReleaseStateRequest) Reset() {
 	*x = ReleaseStateRequest{}
-	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[35]
+	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2898,7 +3095,7 @@ func (x *ReleaseStateRequest) String() string {
 func (*ReleaseStateRequest) ProtoMessage() {}
 
 func (x *ReleaseStateRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[35]
+	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2911,7 +3108,7 @@ func (x *ReleaseStateRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReleaseStateRequest.ProtoReflect.Descriptor instead.
 func (*ReleaseStateRequest) Descriptor() ([]byte, []int) {
-	return file_holdfast_v1_cluster_service_proto_rawDescGZIP(), []int{35}
+	return file_holdfast_v1_cluster_service_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *ReleaseStateRequest) GetKeptState() string {
@@ -2937,7 +3134,7 @@ type ReleaseStateResponse struct {
 
 func (x *ReleaseStateResponse) Reset() {
 	*x = ReleaseStateResponse{}
-	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[36]
+	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2949,7 +3146,7 @@ func (x *ReleaseStateResponse) String() string {
 func (*ReleaseStateResponse) ProtoMessage() {}
 
 func (x *ReleaseStateResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[36]
+	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2962,7 +3159,7 @@ func (x *ReleaseStateResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReleaseStateResponse.ProtoReflect.Descriptor instead.
 func (*ReleaseStateResponse) Descriptor() ([]byte, []int) {
-	return file_holdfast_v1_cluster_service_proto_rawDescGZIP(), []int{36}
+	return file_holdfast_v1_cluster_service_proto_rawDescGZIP(), []int{38}
 }
 
 // One response message of ExportState.
@@ -2981,7 +3178,7 @@ type ExportStateResponse struct {
 
 func (x *ExportStateResponse) Reset() {
 	*x = ExportStateResponse{}
-	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[37]
+	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2993,7 +3190,7 @@ func (x *ExportStateResponse) String() string {
 func (*ExportStateResponse) ProtoMessage() {}
 
 func (x *ExportStateResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[37]
+	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3006,7 +3203,7 @@ func (x *ExportStateResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExportStateResponse.ProtoReflect.Descriptor instead.
 func (*ExportStateResponse) Descriptor() ([]byte, []int) {
-	return file_holdfast_v1_cluster_service_proto_rawDescGZIP(), []int{37}
+	return file_holdfast_v1_cluster_service_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *ExportStateResponse) GetPayload() isExportStateResponse_Payload {
@@ -3088,7 +3285,7 @@ type StateHeader struct {
 
 func (x *StateHeader) Reset() {
 	*x = StateHeader{}
-	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[38]
+	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3100,7 +3297,7 @@ func (x *StateHeader) String() string {
 func (*StateHeader) ProtoMessage() {}
 
 func (x *StateHeader) ProtoReflect() protoreflect.Message {
-	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[38]
+	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3113,7 +3310,7 @@ func (x *StateHeader) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StateHeader.ProtoReflect.Descriptor instead.
 func (*StateHeader) Descriptor() ([]byte, []int) {
-	return file_holdfast_v1_cluster_service_proto_rawDescGZIP(), []int{38}
+	return file_holdfast_v1_cluster_service_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *StateHeader) GetClusterId() string {
@@ -3209,7 +3406,7 @@ type GetOverviewRequest struct {
 
 func (x *GetOverviewRequest) Reset() {
 	*x = GetOverviewRequest{}
-	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[39]
+	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3221,7 +3418,7 @@ func (x *GetOverviewRequest) String() string {
 func (*GetOverviewRequest) ProtoMessage() {}
 
 func (x *GetOverviewRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[39]
+	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3234,7 +3431,7 @@ func (x *GetOverviewRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetOverviewRequest.ProtoReflect.Descriptor instead.
 func (*GetOverviewRequest) Descriptor() ([]byte, []int) {
-	return file_holdfast_v1_cluster_service_proto_rawDescGZIP(), []int{39}
+	return file_holdfast_v1_cluster_service_proto_rawDescGZIP(), []int{41}
 }
 
 // Response of GetOverview.
@@ -3256,7 +3453,7 @@ type GetOverviewResponse struct {
 
 func (x *GetOverviewResponse) Reset() {
 	*x = GetOverviewResponse{}
-	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[40]
+	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3268,7 +3465,7 @@ func (x *GetOverviewResponse) String() string {
 func (*GetOverviewResponse) ProtoMessage() {}
 
 func (x *GetOverviewResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[40]
+	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3281,7 +3478,7 @@ func (x *GetOverviewResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetOverviewResponse.ProtoReflect.Descriptor instead.
 func (*GetOverviewResponse) Descriptor() ([]byte, []int) {
-	return file_holdfast_v1_cluster_service_proto_rawDescGZIP(), []int{40}
+	return file_holdfast_v1_cluster_service_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *GetOverviewResponse) GetClusterId() string {
@@ -3344,7 +3541,7 @@ type NodeOverview struct {
 
 func (x *NodeOverview) Reset() {
 	*x = NodeOverview{}
-	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[41]
+	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3356,7 +3553,7 @@ func (x *NodeOverview) String() string {
 func (*NodeOverview) ProtoMessage() {}
 
 func (x *NodeOverview) ProtoReflect() protoreflect.Message {
-	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[41]
+	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3369,7 +3566,7 @@ func (x *NodeOverview) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeOverview.ProtoReflect.Descriptor instead.
 func (*NodeOverview) Descriptor() ([]byte, []int) {
-	return file_holdfast_v1_cluster_service_proto_rawDescGZIP(), []int{41}
+	return file_holdfast_v1_cluster_service_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *NodeOverview) GetNodeId() uint64 {
@@ -3444,7 +3641,7 @@ type LoadSample struct {
 
 func (x *LoadSample) Reset() {
 	*x = LoadSample{}
-	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[42]
+	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3456,7 +3653,7 @@ func (x *LoadSample) String() string {
 func (*LoadSample) ProtoMessage() {}
 
 func (x *LoadSample) ProtoReflect() protoreflect.Message {
-	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[42]
+	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3469,7 +3666,7 @@ func (x *LoadSample) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LoadSample.ProtoReflect.Descriptor instead.
 func (*LoadSample) Descriptor() ([]byte, []int) {
-	return file_holdfast_v1_cluster_service_proto_rawDescGZIP(), []int{42}
+	return file_holdfast_v1_cluster_service_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *LoadSample) GetEndTime() *timestamppb.Timestamp {
@@ -3536,7 +3733,7 @@ type NodeLoad struct {
 
 func (x *NodeLoad) Reset() {
 	*x = NodeLoad{}
-	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[43]
+	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3548,7 +3745,7 @@ func (x *NodeLoad) String() string {
 func (*NodeLoad) ProtoMessage() {}
 
 func (x *NodeLoad) ProtoReflect() protoreflect.Message {
-	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[43]
+	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3561,7 +3758,7 @@ func (x *NodeLoad) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeLoad.ProtoReflect.Descriptor instead.
 func (*NodeLoad) Descriptor() ([]byte, []int) {
-	return file_holdfast_v1_cluster_service_proto_rawDescGZIP(), []int{43}
+	return file_holdfast_v1_cluster_service_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *NodeLoad) GetWindow() *durationpb.Duration {
@@ -3605,7 +3802,7 @@ type MethodLoad struct {
 
 func (x *MethodLoad) Reset() {
 	*x = MethodLoad{}
-	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[44]
+	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3617,7 +3814,7 @@ func (x *MethodLoad) String() string {
 func (*MethodLoad) ProtoMessage() {}
 
 func (x *MethodLoad) ProtoReflect() protoreflect.Message {
-	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[44]
+	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3630,7 +3827,7 @@ func (x *MethodLoad) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MethodLoad.ProtoReflect.Descriptor instead.
 func (*MethodLoad) Descriptor() ([]byte, []int) {
-	return file_holdfast_v1_cluster_service_proto_rawDescGZIP(), []int{44}
+	return file_holdfast_v1_cluster_service_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *MethodLoad) GetMethod() string {
@@ -3686,7 +3883,7 @@ type QueueStatus struct {
 
 func (x *QueueStatus) Reset() {
 	*x = QueueStatus{}
-	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[45]
+	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3698,7 +3895,7 @@ func (x *QueueStatus) String() string {
 func (*QueueStatus) ProtoMessage() {}
 
 func (x *QueueStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[45]
+	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3711,7 +3908,7 @@ func (x *QueueStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QueueStatus.ProtoReflect.Descriptor instead.
 func (*QueueStatus) Descriptor() ([]byte, []int) {
-	return file_holdfast_v1_cluster_service_proto_rawDescGZIP(), []int{45}
+	return file_holdfast_v1_cluster_service_proto_rawDescGZIP(), []int{47}
 }
 
 func (x *QueueStatus) GetQueue() string {
@@ -3766,7 +3963,7 @@ type RequestTiming struct {
 
 func (x *RequestTiming) Reset() {
 	*x = RequestTiming{}
-	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[46]
+	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3778,7 +3975,7 @@ func (x *RequestTiming) String() string {
 func (*RequestTiming) ProtoMessage() {}
 
 func (x *RequestTiming) ProtoReflect() protoreflect.Message {
-	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[46]
+	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3791,7 +3988,7 @@ func (x *RequestTiming) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RequestTiming.ProtoReflect.Descriptor instead.
 func (*RequestTiming) Descriptor() ([]byte, []int) {
-	return file_holdfast_v1_cluster_service_proto_rawDescGZIP(), []int{46}
+	return file_holdfast_v1_cluster_service_proto_rawDescGZIP(), []int{48}
 }
 
 func (x *RequestTiming) GetEndTime() *timestamppb.Timestamp {
@@ -3857,7 +4054,7 @@ type RequestStage struct {
 
 func (x *RequestStage) Reset() {
 	*x = RequestStage{}
-	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[47]
+	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3869,7 +4066,7 @@ func (x *RequestStage) String() string {
 func (*RequestStage) ProtoMessage() {}
 
 func (x *RequestStage) ProtoReflect() protoreflect.Message {
-	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[47]
+	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3882,7 +4079,7 @@ func (x *RequestStage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RequestStage.ProtoReflect.Descriptor instead.
 func (*RequestStage) Descriptor() ([]byte, []int) {
-	return file_holdfast_v1_cluster_service_proto_rawDescGZIP(), []int{47}
+	return file_holdfast_v1_cluster_service_proto_rawDescGZIP(), []int{49}
 }
 
 func (x *RequestStage) GetStage() string {
@@ -3914,7 +4111,7 @@ type Backup struct {
 
 func (x *Backup) Reset() {
 	*x = Backup{}
-	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[48]
+	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3926,7 +4123,7 @@ func (x *Backup) String() string {
 func (*Backup) ProtoMessage() {}
 
 func (x *Backup) ProtoReflect() protoreflect.Message {
-	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[48]
+	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3939,7 +4136,7 @@ func (x *Backup) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Backup.ProtoReflect.Descriptor instead.
 func (*Backup) Descriptor() ([]byte, []int) {
-	return file_holdfast_v1_cluster_service_proto_rawDescGZIP(), []int{48}
+	return file_holdfast_v1_cluster_service_proto_rawDescGZIP(), []int{50}
 }
 
 func (x *Backup) GetName() string {
@@ -3977,7 +4174,7 @@ type SetLogLevelRequest struct {
 
 func (x *SetLogLevelRequest) Reset() {
 	*x = SetLogLevelRequest{}
-	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[49]
+	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3989,7 +4186,7 @@ func (x *SetLogLevelRequest) String() string {
 func (*SetLogLevelRequest) ProtoMessage() {}
 
 func (x *SetLogLevelRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[49]
+	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4002,7 +4199,7 @@ func (x *SetLogLevelRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetLogLevelRequest.ProtoReflect.Descriptor instead.
 func (*SetLogLevelRequest) Descriptor() ([]byte, []int) {
-	return file_holdfast_v1_cluster_service_proto_rawDescGZIP(), []int{49}
+	return file_holdfast_v1_cluster_service_proto_rawDescGZIP(), []int{51}
 }
 
 func (x *SetLogLevelRequest) GetLevel() string {
@@ -4030,7 +4227,7 @@ type SetLogLevelResponse struct {
 
 func (x *SetLogLevelResponse) Reset() {
 	*x = SetLogLevelResponse{}
-	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[50]
+	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4042,7 +4239,7 @@ func (x *SetLogLevelResponse) String() string {
 func (*SetLogLevelResponse) ProtoMessage() {}
 
 func (x *SetLogLevelResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[50]
+	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4055,7 +4252,7 @@ func (x *SetLogLevelResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetLogLevelResponse.ProtoReflect.Descriptor instead.
 func (*SetLogLevelResponse) Descriptor() ([]byte, []int) {
-	return file_holdfast_v1_cluster_service_proto_rawDescGZIP(), []int{50}
+	return file_holdfast_v1_cluster_service_proto_rawDescGZIP(), []int{52}
 }
 
 func (x *SetLogLevelResponse) GetLevel() string {
@@ -4078,7 +4275,7 @@ type RecordBackupRequest struct {
 
 func (x *RecordBackupRequest) Reset() {
 	*x = RecordBackupRequest{}
-	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[51]
+	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4090,7 +4287,7 @@ func (x *RecordBackupRequest) String() string {
 func (*RecordBackupRequest) ProtoMessage() {}
 
 func (x *RecordBackupRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[51]
+	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4103,7 +4300,7 @@ func (x *RecordBackupRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RecordBackupRequest.ProtoReflect.Descriptor instead.
 func (*RecordBackupRequest) Descriptor() ([]byte, []int) {
-	return file_holdfast_v1_cluster_service_proto_rawDescGZIP(), []int{51}
+	return file_holdfast_v1_cluster_service_proto_rawDescGZIP(), []int{53}
 }
 
 func (x *RecordBackupRequest) GetBackup() *Backup {
@@ -4131,7 +4328,7 @@ type RecordBackupResponse struct {
 
 func (x *RecordBackupResponse) Reset() {
 	*x = RecordBackupResponse{}
-	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[52]
+	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[54]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4143,7 +4340,7 @@ func (x *RecordBackupResponse) String() string {
 func (*RecordBackupResponse) ProtoMessage() {}
 
 func (x *RecordBackupResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[52]
+	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[54]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4156,7 +4353,7 @@ func (x *RecordBackupResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RecordBackupResponse.ProtoReflect.Descriptor instead.
 func (*RecordBackupResponse) Descriptor() ([]byte, []int) {
-	return file_holdfast_v1_cluster_service_proto_rawDescGZIP(), []int{52}
+	return file_holdfast_v1_cluster_service_proto_rawDescGZIP(), []int{54}
 }
 
 func (x *RecordBackupResponse) GetLastBackup() *Backup {
@@ -4189,7 +4386,7 @@ const file_holdfast_v1_cluster_service_proto_rawDesc = "" +
 	"\n" +
 	"cluster_id\x18\x01 \x01(\tR\tclusterId\x12+\n" +
 	"\x04node\x18\x02 \x01(\v2\x17.holdfast.v1.NodeStatusR\x04node\x120\n" +
-	"\x06shards\x18\x03 \x03(\v2\x18.holdfast.v1.ShardStatusR\x06shards\"\x83\x05\n" +
+	"\x06shards\x18\x03 \x03(\v2\x18.holdfast.v1.ShardStatusR\x06shards\"\xdf\x05\n" +
 	"\n" +
 	"NodeStatus\x12\x17\n" +
 	"\anode_id\x18\x01 \x01(\x04R\x06nodeId\x12\x18\n" +
@@ -4206,7 +4403,26 @@ const file_holdfast_v1_cluster_service_proto_rawDesc = "" +
 	" \x01(\tR\blogLevel\x12:\n" +
 	"\x19certificate_serial_number\x18\v \x01(\tR\x17certificateSerialNumber\x12D\n" +
 	"\x10log_archive_time\x18\f \x01(\v2\x1a.google.protobuf.TimestampR\x0elogArchiveTime\x122\n" +
-	"\aprivacy\x18\r \x01(\v2\x18.holdfast.v1.NodePrivacyR\aprivacy\"\xed\x02\n" +
+	"\aprivacy\x18\r \x01(\v2\x18.holdfast.v1.NodePrivacyR\aprivacy\x12/\n" +
+	"\x06duties\x18\x0e \x03(\v2\x17.holdfast.v1.DutyStatusR\x06duties\x12)\n" +
+	"\x04logs\x18\x0f \x03(\v2\x15.holdfast.v1.LogReachR\x04logs\"\x8e\x02\n" +
+	"\n" +
+	"DutyStatus\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\x12\x14\n" +
+	"\x05steps\x18\x02 \x01(\x04R\x05steps\x12\x19\n" +
+	"\x05ratio\x18\x03 \x01(\x01H\x00R\x05ratio\x88\x01\x01\x12=\n" +
+	"\fsuccess_time\x18\x04 \x01(\v2\x1a.google.protobuf.TimestampR\vsuccessTime\x12\x1d\n" +
+	"\n" +
+	"last_error\x18\x05 \x01(\tR\tlastError\x129\n" +
+	"\n" +
+	"error_time\x18\x06 \x01(\v2\x1a.google.protobuf.TimestampR\terrorTime\x12\x18\n" +
+	"\afailing\x18\a \x01(\bR\afailingB\b\n" +
+	"\x06_ratio\"\xae\x01\n" +
+	"\bLogReach\x12\x10\n" +
+	"\x03log\x18\x01 \x01(\tR\x03log\x12/\n" +
+	"\x05reach\x18\x02 \x01(\v2\x19.google.protobuf.DurationR\x05reach\x127\n" +
+	"\tretention\x18\x03 \x01(\v2\x19.google.protobuf.DurationR\tretention\x12&\n" +
+	"\x0flimited_by_size\x18\x04 \x01(\bR\rlimitedBySize\"\xed\x02\n" +
 	"\vNodePrivacy\x12!\n" +
 	"\fclean_number\x18\x01 \x01(\x04R\vcleanNumber\x12\"\n" +
 	"\n" +
@@ -4475,7 +4691,7 @@ const file_holdfast_v1_cluster_service_proto_rawDesc = "" +
 	"\x16SERVING_STATE_STARTING\x10\x01\x12\x19\n" +
 	"\x15SERVING_STATE_SERVING\x10\x02\x12\x1a\n" +
 	"\x16SERVING_STATE_DRAINING\x10\x03\x12\x1b\n" +
-	"\x17SERVING_STATE_NO_QUORUM\x10\x04*\xd7\x05\n" +
+	"\x17SERVING_STATE_NO_QUORUM\x10\x04*\xf2\x05\n" +
 	"\tAlarmKind\x12\x1a\n" +
 	"\x16ALARM_KIND_UNSPECIFIED\x10\x00\x12\x18\n" +
 	"\x14ALARM_KIND_DISK_FULL\x10\x01\x12\x18\n" +
@@ -4500,7 +4716,8 @@ const file_holdfast_v1_cluster_service_proto_rawDesc = "" +
 	"\x17ALARM_KIND_TWO_CLUSTERS\x10\x13\x12\x1e\n" +
 	"\x1aALARM_KIND_MAY_FOUND_AGAIN\x10\x14\x12 \n" +
 	"\x1cALARM_KIND_SHARE_NEARLY_USED\x10\x15\x12\x1f\n" +
-	"\x1bALARM_KIND_RETENTION_BEHIND\x10\x16*\xb1\x01\n" +
+	"\x1bALARM_KIND_RETENTION_BEHIND\x10\x16\x12\x19\n" +
+	"\x15ALARM_KIND_DUTY_STUCK\x10\x17*\xb1\x01\n" +
 	"\vReplicaRole\x12\x1c\n" +
 	"\x18REPLICA_ROLE_UNSPECIFIED\x10\x00\x12\x17\n" +
 	"\x13REPLICA_ROLE_LEADER\x10\x01\x12\x19\n" +
@@ -4547,7 +4764,7 @@ func file_holdfast_v1_cluster_service_proto_rawDescGZIP() []byte {
 }
 
 var file_holdfast_v1_cluster_service_proto_enumTypes = make([]protoimpl.EnumInfo, 5)
-var file_holdfast_v1_cluster_service_proto_msgTypes = make([]protoimpl.MessageInfo, 53)
+var file_holdfast_v1_cluster_service_proto_msgTypes = make([]protoimpl.MessageInfo, 55)
 var file_holdfast_v1_cluster_service_proto_goTypes = []any{
 	(MemberRole)(0),                    // 0: holdfast.v1.MemberRole
 	(ServingState)(0),                  // 1: holdfast.v1.ServingState
@@ -4560,176 +4777,184 @@ var file_holdfast_v1_cluster_service_proto_goTypes = []any{
 	(*GetStatusRequest)(nil),           // 8: holdfast.v1.GetStatusRequest
 	(*GetStatusResponse)(nil),          // 9: holdfast.v1.GetStatusResponse
 	(*NodeStatus)(nil),                 // 10: holdfast.v1.NodeStatus
-	(*NodePrivacy)(nil),                // 11: holdfast.v1.NodePrivacy
-	(*WatchStatus)(nil),                // 12: holdfast.v1.WatchStatus
-	(*DiskStatus)(nil),                 // 13: holdfast.v1.DiskStatus
-	(*Alarm)(nil),                      // 14: holdfast.v1.Alarm
-	(*ShardStatus)(nil),                // 15: holdfast.v1.ShardStatus
-	(*MembershipChange)(nil),           // 16: holdfast.v1.MembershipChange
-	(*MemberProgress)(nil),             // 17: holdfast.v1.MemberProgress
-	(*SnapshotProgress)(nil),           // 18: holdfast.v1.SnapshotProgress
-	(*InitClusterRequest)(nil),         // 19: holdfast.v1.InitClusterRequest
-	(*InitClusterResponse)(nil),        // 20: holdfast.v1.InitClusterResponse
-	(*AddLearnerRequest)(nil),          // 21: holdfast.v1.AddLearnerRequest
-	(*AddLearnerResponse)(nil),         // 22: holdfast.v1.AddLearnerResponse
-	(*PromoteMemberRequest)(nil),       // 23: holdfast.v1.PromoteMemberRequest
-	(*PromoteMemberResponse)(nil),      // 24: holdfast.v1.PromoteMemberResponse
-	(*RemoveMemberRequest)(nil),        // 25: holdfast.v1.RemoveMemberRequest
-	(*RemoveMemberResponse)(nil),       // 26: holdfast.v1.RemoveMemberResponse
-	(*ReplaceMemberRequest)(nil),       // 27: holdfast.v1.ReplaceMemberRequest
-	(*ReplaceMemberResponse)(nil),      // 28: holdfast.v1.ReplaceMemberResponse
-	(*SetMemberAddressesRequest)(nil),  // 29: holdfast.v1.SetMemberAddressesRequest
-	(*SetMemberAddressesResponse)(nil), // 30: holdfast.v1.SetMemberAddressesResponse
-	(*TransferLeadershipRequest)(nil),  // 31: holdfast.v1.TransferLeadershipRequest
-	(*TransferLeadershipResponse)(nil), // 32: holdfast.v1.TransferLeadershipResponse
-	(*DrainRequest)(nil),               // 33: holdfast.v1.DrainRequest
-	(*DrainResponse)(nil),              // 34: holdfast.v1.DrainResponse
-	(*FinalizeUpgradeRequest)(nil),     // 35: holdfast.v1.FinalizeUpgradeRequest
-	(*FinalizeUpgradeResponse)(nil),    // 36: holdfast.v1.FinalizeUpgradeResponse
-	(*TriggerSnapshotRequest)(nil),     // 37: holdfast.v1.TriggerSnapshotRequest
-	(*TriggerSnapshotResponse)(nil),    // 38: holdfast.v1.TriggerSnapshotResponse
-	(*ExportStateRequest)(nil),         // 39: holdfast.v1.ExportStateRequest
-	(*ReleaseStateRequest)(nil),        // 40: holdfast.v1.ReleaseStateRequest
-	(*ReleaseStateResponse)(nil),       // 41: holdfast.v1.ReleaseStateResponse
-	(*ExportStateResponse)(nil),        // 42: holdfast.v1.ExportStateResponse
-	(*StateHeader)(nil),                // 43: holdfast.v1.StateHeader
-	(*GetOverviewRequest)(nil),         // 44: holdfast.v1.GetOverviewRequest
-	(*GetOverviewResponse)(nil),        // 45: holdfast.v1.GetOverviewResponse
-	(*NodeOverview)(nil),               // 46: holdfast.v1.NodeOverview
-	(*LoadSample)(nil),                 // 47: holdfast.v1.LoadSample
-	(*NodeLoad)(nil),                   // 48: holdfast.v1.NodeLoad
-	(*MethodLoad)(nil),                 // 49: holdfast.v1.MethodLoad
-	(*QueueStatus)(nil),                // 50: holdfast.v1.QueueStatus
-	(*RequestTiming)(nil),              // 51: holdfast.v1.RequestTiming
-	(*RequestStage)(nil),               // 52: holdfast.v1.RequestStage
-	(*Backup)(nil),                     // 53: holdfast.v1.Backup
-	(*SetLogLevelRequest)(nil),         // 54: holdfast.v1.SetLogLevelRequest
-	(*SetLogLevelResponse)(nil),        // 55: holdfast.v1.SetLogLevelResponse
-	(*RecordBackupRequest)(nil),        // 56: holdfast.v1.RecordBackupRequest
-	(*RecordBackupResponse)(nil),       // 57: holdfast.v1.RecordBackupResponse
-	(*Location)(nil),                   // 58: holdfast.v1.Location
-	(*timestamppb.Timestamp)(nil),      // 59: google.protobuf.Timestamp
-	(*durationpb.Duration)(nil),        // 60: google.protobuf.Duration
-	(*RequestContext)(nil),             // 61: holdfast.v1.RequestContext
-	(*Consistency)(nil),                // 62: holdfast.v1.Consistency
+	(*DutyStatus)(nil),                 // 11: holdfast.v1.DutyStatus
+	(*LogReach)(nil),                   // 12: holdfast.v1.LogReach
+	(*NodePrivacy)(nil),                // 13: holdfast.v1.NodePrivacy
+	(*WatchStatus)(nil),                // 14: holdfast.v1.WatchStatus
+	(*DiskStatus)(nil),                 // 15: holdfast.v1.DiskStatus
+	(*Alarm)(nil),                      // 16: holdfast.v1.Alarm
+	(*ShardStatus)(nil),                // 17: holdfast.v1.ShardStatus
+	(*MembershipChange)(nil),           // 18: holdfast.v1.MembershipChange
+	(*MemberProgress)(nil),             // 19: holdfast.v1.MemberProgress
+	(*SnapshotProgress)(nil),           // 20: holdfast.v1.SnapshotProgress
+	(*InitClusterRequest)(nil),         // 21: holdfast.v1.InitClusterRequest
+	(*InitClusterResponse)(nil),        // 22: holdfast.v1.InitClusterResponse
+	(*AddLearnerRequest)(nil),          // 23: holdfast.v1.AddLearnerRequest
+	(*AddLearnerResponse)(nil),         // 24: holdfast.v1.AddLearnerResponse
+	(*PromoteMemberRequest)(nil),       // 25: holdfast.v1.PromoteMemberRequest
+	(*PromoteMemberResponse)(nil),      // 26: holdfast.v1.PromoteMemberResponse
+	(*RemoveMemberRequest)(nil),        // 27: holdfast.v1.RemoveMemberRequest
+	(*RemoveMemberResponse)(nil),       // 28: holdfast.v1.RemoveMemberResponse
+	(*ReplaceMemberRequest)(nil),       // 29: holdfast.v1.ReplaceMemberRequest
+	(*ReplaceMemberResponse)(nil),      // 30: holdfast.v1.ReplaceMemberResponse
+	(*SetMemberAddressesRequest)(nil),  // 31: holdfast.v1.SetMemberAddressesRequest
+	(*SetMemberAddressesResponse)(nil), // 32: holdfast.v1.SetMemberAddressesResponse
+	(*TransferLeadershipRequest)(nil),  // 33: holdfast.v1.TransferLeadershipRequest
+	(*TransferLeadershipResponse)(nil), // 34: holdfast.v1.TransferLeadershipResponse
+	(*DrainRequest)(nil),               // 35: holdfast.v1.DrainRequest
+	(*DrainResponse)(nil),              // 36: holdfast.v1.DrainResponse
+	(*FinalizeUpgradeRequest)(nil),     // 37: holdfast.v1.FinalizeUpgradeRequest
+	(*FinalizeUpgradeResponse)(nil),    // 38: holdfast.v1.FinalizeUpgradeResponse
+	(*TriggerSnapshotRequest)(nil),     // 39: holdfast.v1.TriggerSnapshotRequest
+	(*TriggerSnapshotResponse)(nil),    // 40: holdfast.v1.TriggerSnapshotResponse
+	(*ExportStateRequest)(nil),         // 41: holdfast.v1.ExportStateRequest
+	(*ReleaseStateRequest)(nil),        // 42: holdfast.v1.ReleaseStateRequest
+	(*ReleaseStateResponse)(nil),       // 43: holdfast.v1.ReleaseStateResponse
+	(*ExportStateResponse)(nil),        // 44: holdfast.v1.ExportStateResponse
+	(*StateHeader)(nil),                // 45: holdfast.v1.StateHeader
+	(*GetOverviewRequest)(nil),         // 46: holdfast.v1.GetOverviewRequest
+	(*GetOverviewResponse)(nil),        // 47: holdfast.v1.GetOverviewResponse
+	(*NodeOverview)(nil),               // 48: holdfast.v1.NodeOverview
+	(*LoadSample)(nil),                 // 49: holdfast.v1.LoadSample
+	(*NodeLoad)(nil),                   // 50: holdfast.v1.NodeLoad
+	(*MethodLoad)(nil),                 // 51: holdfast.v1.MethodLoad
+	(*QueueStatus)(nil),                // 52: holdfast.v1.QueueStatus
+	(*RequestTiming)(nil),              // 53: holdfast.v1.RequestTiming
+	(*RequestStage)(nil),               // 54: holdfast.v1.RequestStage
+	(*Backup)(nil),                     // 55: holdfast.v1.Backup
+	(*SetLogLevelRequest)(nil),         // 56: holdfast.v1.SetLogLevelRequest
+	(*SetLogLevelResponse)(nil),        // 57: holdfast.v1.SetLogLevelResponse
+	(*RecordBackupRequest)(nil),        // 58: holdfast.v1.RecordBackupRequest
+	(*RecordBackupResponse)(nil),       // 59: holdfast.v1.RecordBackupResponse
+	(*Location)(nil),                   // 60: holdfast.v1.Location
+	(*timestamppb.Timestamp)(nil),      // 61: google.protobuf.Timestamp
+	(*durationpb.Duration)(nil),        // 62: google.protobuf.Duration
+	(*RequestContext)(nil),             // 63: holdfast.v1.RequestContext
+	(*Consistency)(nil),                // 64: holdfast.v1.Consistency
 }
 var file_holdfast_v1_cluster_service_proto_depIdxs = []int32{
-	0,  // 0: holdfast.v1.Member.role:type_name -> holdfast.v1.MemberRole
-	5,  // 1: holdfast.v1.Member.addresses:type_name -> holdfast.v1.MemberAddresses
-	58, // 2: holdfast.v1.Member.location:type_name -> holdfast.v1.Location
-	6,  // 3: holdfast.v1.Membership.members:type_name -> holdfast.v1.Member
-	10, // 4: holdfast.v1.GetStatusResponse.node:type_name -> holdfast.v1.NodeStatus
-	15, // 5: holdfast.v1.GetStatusResponse.shards:type_name -> holdfast.v1.ShardStatus
-	1,  // 6: holdfast.v1.NodeStatus.serving:type_name -> holdfast.v1.ServingState
-	59, // 7: holdfast.v1.NodeStatus.start_time:type_name -> google.protobuf.Timestamp
-	5,  // 8: holdfast.v1.NodeStatus.addresses:type_name -> holdfast.v1.MemberAddresses
-	13, // 9: holdfast.v1.NodeStatus.disk:type_name -> holdfast.v1.DiskStatus
-	14, // 10: holdfast.v1.NodeStatus.alarms:type_name -> holdfast.v1.Alarm
-	12, // 11: holdfast.v1.NodeStatus.watches:type_name -> holdfast.v1.WatchStatus
-	59, // 12: holdfast.v1.NodeStatus.log_archive_time:type_name -> google.protobuf.Timestamp
-	11, // 13: holdfast.v1.NodeStatus.privacy:type_name -> holdfast.v1.NodePrivacy
-	59, // 14: holdfast.v1.NodePrivacy.oldest_unclean_time:type_name -> google.protobuf.Timestamp
-	60, // 15: holdfast.v1.WatchStatus.lag:type_name -> google.protobuf.Duration
-	2,  // 16: holdfast.v1.Alarm.kind:type_name -> holdfast.v1.AlarmKind
-	59, // 17: holdfast.v1.Alarm.raise_time:type_name -> google.protobuf.Timestamp
-	3,  // 18: holdfast.v1.ShardStatus.role:type_name -> holdfast.v1.ReplicaRole
-	59, // 19: holdfast.v1.ShardStatus.log_time:type_name -> google.protobuf.Timestamp
-	60, // 20: holdfast.v1.ShardStatus.staleness:type_name -> google.protobuf.Duration
-	7,  // 21: holdfast.v1.ShardStatus.membership:type_name -> holdfast.v1.Membership
-	17, // 22: holdfast.v1.ShardStatus.progress:type_name -> holdfast.v1.MemberProgress
-	16, // 23: holdfast.v1.ShardStatus.membership_change:type_name -> holdfast.v1.MembershipChange
-	59, // 24: holdfast.v1.ShardStatus.finalize_time:type_name -> google.protobuf.Timestamp
-	60, // 25: holdfast.v1.MemberProgress.last_heard:type_name -> google.protobuf.Duration
-	18, // 26: holdfast.v1.MemberProgress.snapshot:type_name -> holdfast.v1.SnapshotProgress
-	4,  // 27: holdfast.v1.SnapshotProgress.step:type_name -> holdfast.v1.SnapshotStep
-	60, // 28: holdfast.v1.SnapshotProgress.time_left:type_name -> google.protobuf.Duration
-	61, // 29: holdfast.v1.InitClusterRequest.context:type_name -> holdfast.v1.RequestContext
-	5,  // 30: holdfast.v1.AddLearnerRequest.addresses:type_name -> holdfast.v1.MemberAddresses
-	61, // 31: holdfast.v1.AddLearnerRequest.context:type_name -> holdfast.v1.RequestContext
-	7,  // 32: holdfast.v1.AddLearnerResponse.membership:type_name -> holdfast.v1.Membership
-	61, // 33: holdfast.v1.PromoteMemberRequest.context:type_name -> holdfast.v1.RequestContext
-	7,  // 34: holdfast.v1.PromoteMemberResponse.membership:type_name -> holdfast.v1.Membership
-	61, // 35: holdfast.v1.RemoveMemberRequest.context:type_name -> holdfast.v1.RequestContext
-	7,  // 36: holdfast.v1.RemoveMemberResponse.membership:type_name -> holdfast.v1.Membership
-	5,  // 37: holdfast.v1.ReplaceMemberRequest.addresses:type_name -> holdfast.v1.MemberAddresses
-	61, // 38: holdfast.v1.ReplaceMemberRequest.context:type_name -> holdfast.v1.RequestContext
-	7,  // 39: holdfast.v1.ReplaceMemberResponse.membership:type_name -> holdfast.v1.Membership
-	5,  // 40: holdfast.v1.SetMemberAddressesRequest.addresses:type_name -> holdfast.v1.MemberAddresses
-	61, // 41: holdfast.v1.SetMemberAddressesRequest.context:type_name -> holdfast.v1.RequestContext
-	7,  // 42: holdfast.v1.SetMemberAddressesResponse.membership:type_name -> holdfast.v1.Membership
-	61, // 43: holdfast.v1.TransferLeadershipRequest.context:type_name -> holdfast.v1.RequestContext
-	61, // 44: holdfast.v1.DrainRequest.context:type_name -> holdfast.v1.RequestContext
-	10, // 45: holdfast.v1.DrainResponse.node:type_name -> holdfast.v1.NodeStatus
-	61, // 46: holdfast.v1.FinalizeUpgradeRequest.context:type_name -> holdfast.v1.RequestContext
-	61, // 47: holdfast.v1.TriggerSnapshotRequest.context:type_name -> holdfast.v1.RequestContext
-	62, // 48: holdfast.v1.ExportStateRequest.consistency:type_name -> holdfast.v1.Consistency
-	61, // 49: holdfast.v1.ExportStateRequest.context:type_name -> holdfast.v1.RequestContext
-	61, // 50: holdfast.v1.ReleaseStateRequest.context:type_name -> holdfast.v1.RequestContext
-	43, // 51: holdfast.v1.ExportStateResponse.header:type_name -> holdfast.v1.StateHeader
-	59, // 52: holdfast.v1.StateHeader.log_time:type_name -> google.protobuf.Timestamp
-	59, // 53: holdfast.v1.GetOverviewResponse.create_time:type_name -> google.protobuf.Timestamp
-	46, // 54: holdfast.v1.GetOverviewResponse.nodes:type_name -> holdfast.v1.NodeOverview
-	53, // 55: holdfast.v1.GetOverviewResponse.last_backup:type_name -> holdfast.v1.Backup
-	10, // 56: holdfast.v1.NodeOverview.status:type_name -> holdfast.v1.NodeStatus
-	15, // 57: holdfast.v1.NodeOverview.shards:type_name -> holdfast.v1.ShardStatus
-	48, // 58: holdfast.v1.NodeOverview.load:type_name -> holdfast.v1.NodeLoad
-	51, // 59: holdfast.v1.NodeOverview.slow_requests:type_name -> holdfast.v1.RequestTiming
-	47, // 60: holdfast.v1.NodeOverview.history:type_name -> holdfast.v1.LoadSample
-	59, // 61: holdfast.v1.LoadSample.end_time:type_name -> google.protobuf.Timestamp
-	60, // 62: holdfast.v1.LoadSample.read_p99_duration:type_name -> google.protobuf.Duration
-	60, // 63: holdfast.v1.LoadSample.write_p99_duration:type_name -> google.protobuf.Duration
-	60, // 64: holdfast.v1.LoadSample.staleness:type_name -> google.protobuf.Duration
-	60, // 65: holdfast.v1.NodeLoad.window:type_name -> google.protobuf.Duration
-	49, // 66: holdfast.v1.NodeLoad.methods:type_name -> holdfast.v1.MethodLoad
-	50, // 67: holdfast.v1.NodeLoad.queues:type_name -> holdfast.v1.QueueStatus
-	60, // 68: holdfast.v1.MethodLoad.median_duration:type_name -> google.protobuf.Duration
-	60, // 69: holdfast.v1.MethodLoad.p99_duration:type_name -> google.protobuf.Duration
-	59, // 70: holdfast.v1.RequestTiming.end_time:type_name -> google.protobuf.Timestamp
-	60, // 71: holdfast.v1.RequestTiming.duration:type_name -> google.protobuf.Duration
-	52, // 72: holdfast.v1.RequestTiming.stages:type_name -> holdfast.v1.RequestStage
-	60, // 73: holdfast.v1.RequestStage.duration:type_name -> google.protobuf.Duration
-	59, // 74: holdfast.v1.Backup.state_time:type_name -> google.protobuf.Timestamp
-	61, // 75: holdfast.v1.SetLogLevelRequest.context:type_name -> holdfast.v1.RequestContext
-	53, // 76: holdfast.v1.RecordBackupRequest.backup:type_name -> holdfast.v1.Backup
-	61, // 77: holdfast.v1.RecordBackupRequest.context:type_name -> holdfast.v1.RequestContext
-	53, // 78: holdfast.v1.RecordBackupResponse.last_backup:type_name -> holdfast.v1.Backup
-	8,  // 79: holdfast.v1.ClusterService.GetStatus:input_type -> holdfast.v1.GetStatusRequest
-	19, // 80: holdfast.v1.ClusterService.InitCluster:input_type -> holdfast.v1.InitClusterRequest
-	21, // 81: holdfast.v1.ClusterService.AddLearner:input_type -> holdfast.v1.AddLearnerRequest
-	23, // 82: holdfast.v1.ClusterService.PromoteMember:input_type -> holdfast.v1.PromoteMemberRequest
-	25, // 83: holdfast.v1.ClusterService.RemoveMember:input_type -> holdfast.v1.RemoveMemberRequest
-	27, // 84: holdfast.v1.ClusterService.ReplaceMember:input_type -> holdfast.v1.ReplaceMemberRequest
-	29, // 85: holdfast.v1.ClusterService.SetMemberAddresses:input_type -> holdfast.v1.SetMemberAddressesRequest
-	31, // 86: holdfast.v1.ClusterService.TransferLeadership:input_type -> holdfast.v1.TransferLeadershipRequest
-	33, // 87: holdfast.v1.ClusterService.Drain:input_type -> holdfast.v1.DrainRequest
-	35, // 88: holdfast.v1.ClusterService.FinalizeUpgrade:input_type -> holdfast.v1.FinalizeUpgradeRequest
-	37, // 89: holdfast.v1.ClusterService.TriggerSnapshot:input_type -> holdfast.v1.TriggerSnapshotRequest
-	39, // 90: holdfast.v1.ClusterService.ExportState:input_type -> holdfast.v1.ExportStateRequest
-	40, // 91: holdfast.v1.ClusterService.ReleaseState:input_type -> holdfast.v1.ReleaseStateRequest
-	44, // 92: holdfast.v1.ClusterService.GetOverview:input_type -> holdfast.v1.GetOverviewRequest
-	54, // 93: holdfast.v1.ClusterService.SetLogLevel:input_type -> holdfast.v1.SetLogLevelRequest
-	56, // 94: holdfast.v1.ClusterService.RecordBackup:input_type -> holdfast.v1.RecordBackupRequest
-	9,  // 95: holdfast.v1.ClusterService.GetStatus:output_type -> holdfast.v1.GetStatusResponse
-	20, // 96: holdfast.v1.ClusterService.InitCluster:output_type -> holdfast.v1.InitClusterResponse
-	22, // 97: holdfast.v1.ClusterService.AddLearner:output_type -> holdfast.v1.AddLearnerResponse
-	24, // 98: holdfast.v1.ClusterService.PromoteMember:output_type -> holdfast.v1.PromoteMemberResponse
-	26, // 99: holdfast.v1.ClusterService.RemoveMember:output_type -> holdfast.v1.RemoveMemberResponse
-	28, // 100: holdfast.v1.ClusterService.ReplaceMember:output_type -> holdfast.v1.ReplaceMemberResponse
-	30, // 101: holdfast.v1.ClusterService.SetMemberAddresses:output_type -> holdfast.v1.SetMemberAddressesResponse
-	32, // 102: holdfast.v1.ClusterService.TransferLeadership:output_type -> holdfast.v1.TransferLeadershipResponse
-	34, // 103: holdfast.v1.ClusterService.Drain:output_type -> holdfast.v1.DrainResponse
-	36, // 104: holdfast.v1.ClusterService.FinalizeUpgrade:output_type -> holdfast.v1.FinalizeUpgradeResponse
-	38, // 105: holdfast.v1.ClusterService.TriggerSnapshot:output_type -> holdfast.v1.TriggerSnapshotResponse
-	42, // 106: holdfast.v1.ClusterService.ExportState:output_type -> holdfast.v1.ExportStateResponse
-	41, // 107: holdfast.v1.ClusterService.ReleaseState:output_type -> holdfast.v1.ReleaseStateResponse
-	45, // 108: holdfast.v1.ClusterService.GetOverview:output_type -> holdfast.v1.GetOverviewResponse
-	55, // 109: holdfast.v1.ClusterService.SetLogLevel:output_type -> holdfast.v1.SetLogLevelResponse
-	57, // 110: holdfast.v1.ClusterService.RecordBackup:output_type -> holdfast.v1.RecordBackupResponse
-	95, // [95:111] is the sub-list for method output_type
-	79, // [79:95] is the sub-list for method input_type
-	79, // [79:79] is the sub-list for extension type_name
-	79, // [79:79] is the sub-list for extension extendee
-	0,  // [0:79] is the sub-list for field type_name
+	0,   // 0: holdfast.v1.Member.role:type_name -> holdfast.v1.MemberRole
+	5,   // 1: holdfast.v1.Member.addresses:type_name -> holdfast.v1.MemberAddresses
+	60,  // 2: holdfast.v1.Member.location:type_name -> holdfast.v1.Location
+	6,   // 3: holdfast.v1.Membership.members:type_name -> holdfast.v1.Member
+	10,  // 4: holdfast.v1.GetStatusResponse.node:type_name -> holdfast.v1.NodeStatus
+	17,  // 5: holdfast.v1.GetStatusResponse.shards:type_name -> holdfast.v1.ShardStatus
+	1,   // 6: holdfast.v1.NodeStatus.serving:type_name -> holdfast.v1.ServingState
+	61,  // 7: holdfast.v1.NodeStatus.start_time:type_name -> google.protobuf.Timestamp
+	5,   // 8: holdfast.v1.NodeStatus.addresses:type_name -> holdfast.v1.MemberAddresses
+	15,  // 9: holdfast.v1.NodeStatus.disk:type_name -> holdfast.v1.DiskStatus
+	16,  // 10: holdfast.v1.NodeStatus.alarms:type_name -> holdfast.v1.Alarm
+	14,  // 11: holdfast.v1.NodeStatus.watches:type_name -> holdfast.v1.WatchStatus
+	61,  // 12: holdfast.v1.NodeStatus.log_archive_time:type_name -> google.protobuf.Timestamp
+	13,  // 13: holdfast.v1.NodeStatus.privacy:type_name -> holdfast.v1.NodePrivacy
+	11,  // 14: holdfast.v1.NodeStatus.duties:type_name -> holdfast.v1.DutyStatus
+	12,  // 15: holdfast.v1.NodeStatus.logs:type_name -> holdfast.v1.LogReach
+	61,  // 16: holdfast.v1.DutyStatus.success_time:type_name -> google.protobuf.Timestamp
+	61,  // 17: holdfast.v1.DutyStatus.error_time:type_name -> google.protobuf.Timestamp
+	62,  // 18: holdfast.v1.LogReach.reach:type_name -> google.protobuf.Duration
+	62,  // 19: holdfast.v1.LogReach.retention:type_name -> google.protobuf.Duration
+	61,  // 20: holdfast.v1.NodePrivacy.oldest_unclean_time:type_name -> google.protobuf.Timestamp
+	62,  // 21: holdfast.v1.WatchStatus.lag:type_name -> google.protobuf.Duration
+	2,   // 22: holdfast.v1.Alarm.kind:type_name -> holdfast.v1.AlarmKind
+	61,  // 23: holdfast.v1.Alarm.raise_time:type_name -> google.protobuf.Timestamp
+	3,   // 24: holdfast.v1.ShardStatus.role:type_name -> holdfast.v1.ReplicaRole
+	61,  // 25: holdfast.v1.ShardStatus.log_time:type_name -> google.protobuf.Timestamp
+	62,  // 26: holdfast.v1.ShardStatus.staleness:type_name -> google.protobuf.Duration
+	7,   // 27: holdfast.v1.ShardStatus.membership:type_name -> holdfast.v1.Membership
+	19,  // 28: holdfast.v1.ShardStatus.progress:type_name -> holdfast.v1.MemberProgress
+	18,  // 29: holdfast.v1.ShardStatus.membership_change:type_name -> holdfast.v1.MembershipChange
+	61,  // 30: holdfast.v1.ShardStatus.finalize_time:type_name -> google.protobuf.Timestamp
+	62,  // 31: holdfast.v1.MemberProgress.last_heard:type_name -> google.protobuf.Duration
+	20,  // 32: holdfast.v1.MemberProgress.snapshot:type_name -> holdfast.v1.SnapshotProgress
+	4,   // 33: holdfast.v1.SnapshotProgress.step:type_name -> holdfast.v1.SnapshotStep
+	62,  // 34: holdfast.v1.SnapshotProgress.time_left:type_name -> google.protobuf.Duration
+	63,  // 35: holdfast.v1.InitClusterRequest.context:type_name -> holdfast.v1.RequestContext
+	5,   // 36: holdfast.v1.AddLearnerRequest.addresses:type_name -> holdfast.v1.MemberAddresses
+	63,  // 37: holdfast.v1.AddLearnerRequest.context:type_name -> holdfast.v1.RequestContext
+	7,   // 38: holdfast.v1.AddLearnerResponse.membership:type_name -> holdfast.v1.Membership
+	63,  // 39: holdfast.v1.PromoteMemberRequest.context:type_name -> holdfast.v1.RequestContext
+	7,   // 40: holdfast.v1.PromoteMemberResponse.membership:type_name -> holdfast.v1.Membership
+	63,  // 41: holdfast.v1.RemoveMemberRequest.context:type_name -> holdfast.v1.RequestContext
+	7,   // 42: holdfast.v1.RemoveMemberResponse.membership:type_name -> holdfast.v1.Membership
+	5,   // 43: holdfast.v1.ReplaceMemberRequest.addresses:type_name -> holdfast.v1.MemberAddresses
+	63,  // 44: holdfast.v1.ReplaceMemberRequest.context:type_name -> holdfast.v1.RequestContext
+	7,   // 45: holdfast.v1.ReplaceMemberResponse.membership:type_name -> holdfast.v1.Membership
+	5,   // 46: holdfast.v1.SetMemberAddressesRequest.addresses:type_name -> holdfast.v1.MemberAddresses
+	63,  // 47: holdfast.v1.SetMemberAddressesRequest.context:type_name -> holdfast.v1.RequestContext
+	7,   // 48: holdfast.v1.SetMemberAddressesResponse.membership:type_name -> holdfast.v1.Membership
+	63,  // 49: holdfast.v1.TransferLeadershipRequest.context:type_name -> holdfast.v1.RequestContext
+	63,  // 50: holdfast.v1.DrainRequest.context:type_name -> holdfast.v1.RequestContext
+	10,  // 51: holdfast.v1.DrainResponse.node:type_name -> holdfast.v1.NodeStatus
+	63,  // 52: holdfast.v1.FinalizeUpgradeRequest.context:type_name -> holdfast.v1.RequestContext
+	63,  // 53: holdfast.v1.TriggerSnapshotRequest.context:type_name -> holdfast.v1.RequestContext
+	64,  // 54: holdfast.v1.ExportStateRequest.consistency:type_name -> holdfast.v1.Consistency
+	63,  // 55: holdfast.v1.ExportStateRequest.context:type_name -> holdfast.v1.RequestContext
+	63,  // 56: holdfast.v1.ReleaseStateRequest.context:type_name -> holdfast.v1.RequestContext
+	45,  // 57: holdfast.v1.ExportStateResponse.header:type_name -> holdfast.v1.StateHeader
+	61,  // 58: holdfast.v1.StateHeader.log_time:type_name -> google.protobuf.Timestamp
+	61,  // 59: holdfast.v1.GetOverviewResponse.create_time:type_name -> google.protobuf.Timestamp
+	48,  // 60: holdfast.v1.GetOverviewResponse.nodes:type_name -> holdfast.v1.NodeOverview
+	55,  // 61: holdfast.v1.GetOverviewResponse.last_backup:type_name -> holdfast.v1.Backup
+	10,  // 62: holdfast.v1.NodeOverview.status:type_name -> holdfast.v1.NodeStatus
+	17,  // 63: holdfast.v1.NodeOverview.shards:type_name -> holdfast.v1.ShardStatus
+	50,  // 64: holdfast.v1.NodeOverview.load:type_name -> holdfast.v1.NodeLoad
+	53,  // 65: holdfast.v1.NodeOverview.slow_requests:type_name -> holdfast.v1.RequestTiming
+	49,  // 66: holdfast.v1.NodeOverview.history:type_name -> holdfast.v1.LoadSample
+	61,  // 67: holdfast.v1.LoadSample.end_time:type_name -> google.protobuf.Timestamp
+	62,  // 68: holdfast.v1.LoadSample.read_p99_duration:type_name -> google.protobuf.Duration
+	62,  // 69: holdfast.v1.LoadSample.write_p99_duration:type_name -> google.protobuf.Duration
+	62,  // 70: holdfast.v1.LoadSample.staleness:type_name -> google.protobuf.Duration
+	62,  // 71: holdfast.v1.NodeLoad.window:type_name -> google.protobuf.Duration
+	51,  // 72: holdfast.v1.NodeLoad.methods:type_name -> holdfast.v1.MethodLoad
+	52,  // 73: holdfast.v1.NodeLoad.queues:type_name -> holdfast.v1.QueueStatus
+	62,  // 74: holdfast.v1.MethodLoad.median_duration:type_name -> google.protobuf.Duration
+	62,  // 75: holdfast.v1.MethodLoad.p99_duration:type_name -> google.protobuf.Duration
+	61,  // 76: holdfast.v1.RequestTiming.end_time:type_name -> google.protobuf.Timestamp
+	62,  // 77: holdfast.v1.RequestTiming.duration:type_name -> google.protobuf.Duration
+	54,  // 78: holdfast.v1.RequestTiming.stages:type_name -> holdfast.v1.RequestStage
+	62,  // 79: holdfast.v1.RequestStage.duration:type_name -> google.protobuf.Duration
+	61,  // 80: holdfast.v1.Backup.state_time:type_name -> google.protobuf.Timestamp
+	63,  // 81: holdfast.v1.SetLogLevelRequest.context:type_name -> holdfast.v1.RequestContext
+	55,  // 82: holdfast.v1.RecordBackupRequest.backup:type_name -> holdfast.v1.Backup
+	63,  // 83: holdfast.v1.RecordBackupRequest.context:type_name -> holdfast.v1.RequestContext
+	55,  // 84: holdfast.v1.RecordBackupResponse.last_backup:type_name -> holdfast.v1.Backup
+	8,   // 85: holdfast.v1.ClusterService.GetStatus:input_type -> holdfast.v1.GetStatusRequest
+	21,  // 86: holdfast.v1.ClusterService.InitCluster:input_type -> holdfast.v1.InitClusterRequest
+	23,  // 87: holdfast.v1.ClusterService.AddLearner:input_type -> holdfast.v1.AddLearnerRequest
+	25,  // 88: holdfast.v1.ClusterService.PromoteMember:input_type -> holdfast.v1.PromoteMemberRequest
+	27,  // 89: holdfast.v1.ClusterService.RemoveMember:input_type -> holdfast.v1.RemoveMemberRequest
+	29,  // 90: holdfast.v1.ClusterService.ReplaceMember:input_type -> holdfast.v1.ReplaceMemberRequest
+	31,  // 91: holdfast.v1.ClusterService.SetMemberAddresses:input_type -> holdfast.v1.SetMemberAddressesRequest
+	33,  // 92: holdfast.v1.ClusterService.TransferLeadership:input_type -> holdfast.v1.TransferLeadershipRequest
+	35,  // 93: holdfast.v1.ClusterService.Drain:input_type -> holdfast.v1.DrainRequest
+	37,  // 94: holdfast.v1.ClusterService.FinalizeUpgrade:input_type -> holdfast.v1.FinalizeUpgradeRequest
+	39,  // 95: holdfast.v1.ClusterService.TriggerSnapshot:input_type -> holdfast.v1.TriggerSnapshotRequest
+	41,  // 96: holdfast.v1.ClusterService.ExportState:input_type -> holdfast.v1.ExportStateRequest
+	42,  // 97: holdfast.v1.ClusterService.ReleaseState:input_type -> holdfast.v1.ReleaseStateRequest
+	46,  // 98: holdfast.v1.ClusterService.GetOverview:input_type -> holdfast.v1.GetOverviewRequest
+	56,  // 99: holdfast.v1.ClusterService.SetLogLevel:input_type -> holdfast.v1.SetLogLevelRequest
+	58,  // 100: holdfast.v1.ClusterService.RecordBackup:input_type -> holdfast.v1.RecordBackupRequest
+	9,   // 101: holdfast.v1.ClusterService.GetStatus:output_type -> holdfast.v1.GetStatusResponse
+	22,  // 102: holdfast.v1.ClusterService.InitCluster:output_type -> holdfast.v1.InitClusterResponse
+	24,  // 103: holdfast.v1.ClusterService.AddLearner:output_type -> holdfast.v1.AddLearnerResponse
+	26,  // 104: holdfast.v1.ClusterService.PromoteMember:output_type -> holdfast.v1.PromoteMemberResponse
+	28,  // 105: holdfast.v1.ClusterService.RemoveMember:output_type -> holdfast.v1.RemoveMemberResponse
+	30,  // 106: holdfast.v1.ClusterService.ReplaceMember:output_type -> holdfast.v1.ReplaceMemberResponse
+	32,  // 107: holdfast.v1.ClusterService.SetMemberAddresses:output_type -> holdfast.v1.SetMemberAddressesResponse
+	34,  // 108: holdfast.v1.ClusterService.TransferLeadership:output_type -> holdfast.v1.TransferLeadershipResponse
+	36,  // 109: holdfast.v1.ClusterService.Drain:output_type -> holdfast.v1.DrainResponse
+	38,  // 110: holdfast.v1.ClusterService.FinalizeUpgrade:output_type -> holdfast.v1.FinalizeUpgradeResponse
+	40,  // 111: holdfast.v1.ClusterService.TriggerSnapshot:output_type -> holdfast.v1.TriggerSnapshotResponse
+	44,  // 112: holdfast.v1.ClusterService.ExportState:output_type -> holdfast.v1.ExportStateResponse
+	43,  // 113: holdfast.v1.ClusterService.ReleaseState:output_type -> holdfast.v1.ReleaseStateResponse
+	47,  // 114: holdfast.v1.ClusterService.GetOverview:output_type -> holdfast.v1.GetOverviewResponse
+	57,  // 115: holdfast.v1.ClusterService.SetLogLevel:output_type -> holdfast.v1.SetLogLevelResponse
+	59,  // 116: holdfast.v1.ClusterService.RecordBackup:output_type -> holdfast.v1.RecordBackupResponse
+	101, // [101:117] is the sub-list for method output_type
+	85,  // [85:101] is the sub-list for method input_type
+	85,  // [85:85] is the sub-list for extension type_name
+	85,  // [85:85] is the sub-list for extension extendee
+	0,   // [0:85] is the sub-list for field type_name
 }
 
 func init() { file_holdfast_v1_cluster_service_proto_init() }
@@ -4741,19 +4966,20 @@ func file_holdfast_v1_cluster_service_proto_init() {
 	file_holdfast_v1_method_rules_proto_init()
 	file_holdfast_v1_node_service_proto_init()
 	file_holdfast_v1_cluster_service_proto_msgTypes[6].OneofWrappers = []any{}
-	file_holdfast_v1_cluster_service_proto_msgTypes[12].OneofWrappers = []any{}
-	file_holdfast_v1_cluster_service_proto_msgTypes[37].OneofWrappers = []any{
+	file_holdfast_v1_cluster_service_proto_msgTypes[8].OneofWrappers = []any{}
+	file_holdfast_v1_cluster_service_proto_msgTypes[14].OneofWrappers = []any{}
+	file_holdfast_v1_cluster_service_proto_msgTypes[39].OneofWrappers = []any{
 		(*ExportStateResponse_Header)(nil),
 		(*ExportStateResponse_Chunk)(nil),
 	}
-	file_holdfast_v1_cluster_service_proto_msgTypes[38].OneofWrappers = []any{}
+	file_holdfast_v1_cluster_service_proto_msgTypes[40].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_holdfast_v1_cluster_service_proto_rawDesc), len(file_holdfast_v1_cluster_service_proto_rawDesc)),
 			NumEnums:      5,
-			NumMessages:   53,
+			NumMessages:   55,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

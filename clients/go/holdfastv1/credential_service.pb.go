@@ -2348,18 +2348,18 @@ const file_holdfast_v1_credential_service_proto_rawDesc = "" +
 	"\vLoginResult\x12\x1c\n" +
 	"\x18LOGIN_RESULT_UNSPECIFIED\x10\x00\x12\x18\n" +
 	"\x14LOGIN_RESULT_SUCCESS\x10\x01\x12\x18\n" +
-	"\x14LOGIN_RESULT_FAILURE\x10\x022\xec\x05\n" +
-	"\x11CredentialService\x12o\n" +
-	"\rAddCredential\x12!.holdfast.v1.AddCredentialRequest\x1a\".holdfast.v1.AddCredentialResponse\"\x17\x92\x8a#\x13\b\x02\x10\x01\x18\x03 \n" +
-	"(<2\x05login8\x01\x12{\n" +
-	"\x11ReplaceCredential\x12%.holdfast.v1.ReplaceCredentialRequest\x1a&.holdfast.v1.ReplaceCredentialResponse\"\x17\x92\x8a#\x13\b\x02\x10\x01\x18\x03 \n" +
-	"(<2\x05login8\x01\x12\x81\x01\n" +
-	"\x10RevokeCredential\x12$.holdfast.v1.RevokeCredentialRequest\x1a%.holdfast.v1.RevokeCredentialResponse\" \x92\x8a#\x1c\b\x02\x10\x01\x18\x03 \n" +
-	"(<2\asupport2\x05login8\x01\x12~\n" +
-	"\x0fListCredentials\x12#.holdfast.v1.ListCredentialsRequest\x1a$.holdfast.v1.ListCredentialsResponse\" \x92\x8a#\x1c\b\x01\x10\x02\x18\x02 \x05(<2\asupport2\x05login8\x01\x12r\n" +
-	"\x0eGetLoginRecord\x12\".holdfast.v1.GetLoginRecordRequest\x1a#.holdfast.v1.GetLoginRecordResponse\"\x17\x92\x8a#\x13\b\x01\x10\x02\x18\x02 \x05(<2\x05login8\x01\x12i\n" +
-	"\vRecordLogin\x12\x1f.holdfast.v1.RecordLoginRequest\x1a .holdfast.v1.RecordLoginResponse\"\x17\x92\x8a#\x13\b\x02\x10\x01\x18\x03 \n" +
-	"(<2\x05login8\x01\x1a\x06\x92\x8a#\x02\b\x01B7\n" +
+	"\x14LOGIN_RESULT_FAILURE\x10\x022\xf9\x05\n" +
+	"\x11CredentialService\x12q\n" +
+	"\rAddCredential\x12!.holdfast.v1.AddCredentialRequest\x1a\".holdfast.v1.AddCredentialResponse\"\x19\x92\x8a#\x15\b\x02\x10\x01\x18\x03 \n" +
+	"(<2\x05login8\x01@\x01\x12}\n" +
+	"\x11ReplaceCredential\x12%.holdfast.v1.ReplaceCredentialRequest\x1a&.holdfast.v1.ReplaceCredentialResponse\"\x19\x92\x8a#\x15\b\x02\x10\x01\x18\x03 \n" +
+	"(<2\x05login8\x01@\x01\x12\x83\x01\n" +
+	"\x10RevokeCredential\x12$.holdfast.v1.RevokeCredentialRequest\x1a%.holdfast.v1.RevokeCredentialResponse\"\"\x92\x8a#\x1e\b\x02\x10\x01\x18\x03 \n" +
+	"(<2\asupport2\x05login8\x01@\x01\x12\x80\x01\n" +
+	"\x0fListCredentials\x12#.holdfast.v1.ListCredentialsRequest\x1a$.holdfast.v1.ListCredentialsResponse\"\"\x92\x8a#\x1e\b\x01\x10\x02\x18\x02 \x05(<2\asupport2\x05login8\x01@\x01\x12t\n" +
+	"\x0eGetLoginRecord\x12\".holdfast.v1.GetLoginRecordRequest\x1a#.holdfast.v1.GetLoginRecordResponse\"\x19\x92\x8a#\x15\b\x01\x10\x02\x18\x02 \x05(<2\x05login8\x01@\x01\x12k\n" +
+	"\vRecordLogin\x12\x1f.holdfast.v1.RecordLoginRequest\x1a .holdfast.v1.RecordLoginResponse\"\x19\x92\x8a#\x15\b\x02\x10\x01\x18\x03 \n" +
+	"(<2\x05login8\x01@\x01\x1a\x06\x92\x8a#\x02\b\x01B7\n" +
 	"\x0fdev.holdfast.v1P\x01Z\"holdfast.example/client/holdfastv1b\x06proto3"
 
 var (

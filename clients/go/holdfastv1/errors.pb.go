@@ -194,7 +194,8 @@ const (
 	// of the cluster uses it. metadata `serial_number`; `node_ids`, if members use it.
 	Reason_REASON_CERTIFICATE_IN_USE Reason = 53
 	// NOT_FOUND: the account has no such item, or the item has expired. In a transaction, this and
-	// the next reason have metadata `index`, the position in `conditions`.
+	// the next reason have metadata `index`, the position in `conditions` or `writes`, and `field`,
+	// such as `parts[1].conditions[0]`.
 	Reason_REASON_ITEM_NOT_FOUND Reason = 54
 	// ALREADY_EXISTS: the item must be absent, but exists.
 	Reason_REASON_ITEM_EXISTS Reason = 55
@@ -222,6 +223,12 @@ const (
 	// FAILED_PRECONDITION: GiveUpSecrets has changed nothing, because the secrets may still be saved.
 	// The message says how.
 	Reason_REASON_SECRETS_NOT_LOST Reason = 64
+	// ALREADY_EXISTS: the collection has unique keys, and another account has this one. The error
+	// does not say which. metadata `field`, and in a transaction `index`.
+	Reason_REASON_ITEM_KEY_UNAVAILABLE Reason = 65
+	// FAILED_PRECONDITION: a counter would be below its `minimum` or above its `maximum`. metadata
+	// `field`, which names the bound, and `index`, the position in `writes`.
+	Reason_REASON_COUNTER_OUT_OF_BOUNDS Reason = 66
 )
 
 // Enum value maps for Reason.
@@ -292,6 +299,8 @@ var (
 		62: "REASON_ROOT_KEY_MISSING",
 		63: "REASON_FOUNDING_REFUSED",
 		64: "REASON_SECRETS_NOT_LOST",
+		65: "REASON_ITEM_KEY_UNAVAILABLE",
+		66: "REASON_COUNTER_OUT_OF_BOUNDS",
 	}
 	Reason_value = map[string]int32{
 		"REASON_UNSPECIFIED":                   0,
@@ -359,6 +368,8 @@ var (
 		"REASON_ROOT_KEY_MISSING":              62,
 		"REASON_FOUNDING_REFUSED":              63,
 		"REASON_SECRETS_NOT_LOST":              64,
+		"REASON_ITEM_KEY_UNAVAILABLE":          65,
+		"REASON_COUNTER_OUT_OF_BOUNDS":         66,
 	}
 )
 
@@ -400,8 +411,9 @@ func (Reason) EnumDescriptor() ([]byte, []int) {
 // ACCOUNT_EXISTS, IDENTIFIER_UNAVAILABLE, STATE_FORBIDS, ETAG_MISMATCH, CREDENTIAL_NOT_FOUND,
 // CREDENTIAL_EXISTS, CREDENTIAL_USED, VERIFICATION_CODE_NOT_FOUND, VERIFICATION_CODE_USED,
 // VERIFICATION_CODE_EXPIRED, RESTRICTION_NOT_FOUND, LEGAL_HOLD_NOT_FOUND, LEGAL_HOLD,
-// MERGE_FORBIDDEN, ITEM_NOT_FOUND, ITEM_EXISTS, ITEM_NOT_A_COUNTER. With any other reason the
-// outcome is UNKNOWN. Then `metadata["this_call"]` is `NOT_APPLIED` if this call had no effect and
+// MERGE_FORBIDDEN, ITEM_NOT_FOUND, ITEM_EXISTS, ITEM_NOT_A_COUNTER, ITEM_KEY_UNAVAILABLE,
+// COUNTER_OUT_OF_BOUNDS. With any other reason the outcome is UNKNOWN.
+// Then `metadata["this_call"]` is `NOT_APPLIED` if this call had no effect and
 // never will. A caller that has sent the request only once then knows that nothing happened.
 // INVALID_FIELD and REALM_NOT_FOUND are not recorded: a request that is invalid only because of the
 // time or the realm's rules may be valid later.
@@ -524,7 +536,7 @@ const file_holdfast_v1_errors_proto_rawDesc = "" +
 	"\x18holdfast/v1/errors.proto\x12\vholdfast.v1\"H\n" +
 	"\x0eFieldViolation\x12\x14\n" +
 	"\x05field\x18\x01 \x01(\tR\x05field\x12 \n" +
-	"\vdescription\x18\x02 \x01(\tR\vdescription*\xc3\x0e\n" +
+	"\vdescription\x18\x02 \x01(\tR\vdescription*\x86\x0f\n" +
 	"\x06Reason\x12\x16\n" +
 	"\x12REASON_UNSPECIFIED\x10\x00\x12\x18\n" +
 	"\x14REASON_INVALID_FIELD\x10\x01\x12\x1c\n" +
@@ -591,7 +603,9 @@ const file_holdfast_v1_errors_proto_rawDesc = "" +
 	"\x19REASON_STORAGE_SHARE_USED\x10=\x12\x1b\n" +
 	"\x17REASON_ROOT_KEY_MISSING\x10>\x12\x1b\n" +
 	"\x17REASON_FOUNDING_REFUSED\x10?\x12\x1b\n" +
-	"\x17REASON_SECRETS_NOT_LOST\x10@*P\n" +
+	"\x17REASON_SECRETS_NOT_LOST\x10@\x12\x1f\n" +
+	"\x1bREASON_ITEM_KEY_UNAVAILABLE\x10A\x12 \n" +
+	"\x1cREASON_COUNTER_OUT_OF_BOUNDS\x10B*P\n" +
 	"\aOutcome\x12\x17\n" +
 	"\x13OUTCOME_UNSPECIFIED\x10\x00\x12\x17\n" +
 	"\x13OUTCOME_NOT_APPLIED\x10\x01\x12\x13\n" +

@@ -852,15 +852,15 @@ const file_holdfast_v1_identifier_service_proto_rawDesc = "" +
 	"\x13CODE_PURPOSE_LOG_IN\x10\x02\x12\x1d\n" +
 	"\x19CODE_PURPOSE_SET_PASSWORD\x10\x03\x12\x1f\n" +
 	"\x1bCODE_PURPOSE_NEW_IDENTIFIER\x10\x04\x12\x17\n" +
-	"\x13CODE_PURPOSE_RETURN\x10\x052\x95\x05\n" +
-	"\x11IdentifierService\x12\x9d\x01\n" +
-	"\x0fCheckIdentifier\x12#.holdfast.v1.CheckIdentifierRequest\x1a$.holdfast.v1.CheckIdentifierResponse\"?\x92\x8a#;\b\x01\x10\x02\x18\x02 \x05(<2\x06reader2\asupport2\bpipeline2\vapplication2\x05login8\x01\x12\x91\x01\n" +
-	"\x11ReleaseIdentifier\x12%.holdfast.v1.ReleaseIdentifierRequest\x1a&.holdfast.v1.ReleaseIdentifierResponse\"-\x92\x8a#)\b\x02\x10\x01\x18\x03 \n" +
-	"(<2\asupport2\vapplication2\x05login8\x01\x12\xa0\x01\n" +
-	"\x16CreateVerificationCode\x12*.holdfast.v1.CreateVerificationCodeRequest\x1a+.holdfast.v1.CreateVerificationCodeResponse\"-\x92\x8a#)\b\x02\x10\x01\x18\x03 \n" +
-	"(<2\asupport2\vapplication2\x05login8\x01\x12\xa0\x01\n" +
-	"\x16RedeemVerificationCode\x12*.holdfast.v1.RedeemVerificationCodeRequest\x1a+.holdfast.v1.RedeemVerificationCodeResponse\"-\x92\x8a#)\b\x02\x10\x01\x18\x03 \n" +
-	"(<2\asupport2\vapplication2\x05login8\x01\x1a\x06\x92\x8a#\x02\b\x01B7\n" +
+	"\x13CODE_PURPOSE_RETURN\x10\x052\x9d\x05\n" +
+	"\x11IdentifierService\x12\x9f\x01\n" +
+	"\x0fCheckIdentifier\x12#.holdfast.v1.CheckIdentifierRequest\x1a$.holdfast.v1.CheckIdentifierResponse\"A\x92\x8a#=\b\x01\x10\x02\x18\x02 \x05(<2\x06reader2\asupport2\bpipeline2\vapplication2\x05login8\x01@\x01\x12\x93\x01\n" +
+	"\x11ReleaseIdentifier\x12%.holdfast.v1.ReleaseIdentifierRequest\x1a&.holdfast.v1.ReleaseIdentifierResponse\"/\x92\x8a#+\b\x02\x10\x01\x18\x03 \n" +
+	"(<2\asupport2\vapplication2\x05login8\x01@\x01\x12\xa2\x01\n" +
+	"\x16CreateVerificationCode\x12*.holdfast.v1.CreateVerificationCodeRequest\x1a+.holdfast.v1.CreateVerificationCodeResponse\"/\x92\x8a#+\b\x02\x10\x01\x18\x03 \n" +
+	"(<2\asupport2\vapplication2\x05login8\x01@\x01\x12\xa2\x01\n" +
+	"\x16RedeemVerificationCode\x12*.holdfast.v1.RedeemVerificationCodeRequest\x1a+.holdfast.v1.RedeemVerificationCodeResponse\"/\x92\x8a#+\b\x02\x10\x01\x18\x03 \n" +
+	"(<2\asupport2\vapplication2\x05login8\x01@\x01\x1a\x06\x92\x8a#\x02\b\x01B7\n" +
 	"\x0fdev.holdfast.v1P\x01Z\"holdfast.example/client/holdfastv1b\x06proto3"
 
 var (

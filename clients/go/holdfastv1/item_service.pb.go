@@ -260,6 +260,153 @@ func (x *GetItemResponse) GetConsistencyToken() []byte {
 	return nil
 }
 
+// Request of LookupItem.
+type LookupItemRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The realm, `realms/{realm}`.
+	Parent string `protobuf:"bytes,1,opt,name=parent,proto3" json:"parent,omitempty"`
+	// A collection with `unique_keys`.
+	Collection string `protobuf:"bytes,2,opt,name=collection,proto3" json:"collection,omitempty"`
+	// The item's key.
+	Key string `protobuf:"bytes,3,opt,name=key,proto3" json:"key,omitempty"`
+	// How fresh the response must be. Unset: linearizable.
+	Consistency   *Consistency `protobuf:"bytes,4,opt,name=consistency,proto3" json:"consistency,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *LookupItemRequest) Reset() {
+	*x = LookupItemRequest{}
+	mi := &file_holdfast_v1_item_service_proto_msgTypes[3]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *LookupItemRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*LookupItemRequest) ProtoMessage() {}
+
+func (x *LookupItemRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_holdfast_v1_item_service_proto_msgTypes[3]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use LookupItemRequest.ProtoReflect.Descriptor instead.
+func (*LookupItemRequest) Descriptor() ([]byte, []int) {
+	return file_holdfast_v1_item_service_proto_rawDescGZIP(), []int{3}
+}
+
+func (x *LookupItemRequest) GetParent() string {
+	if x != nil {
+		return x.Parent
+	}
+	return ""
+}
+
+func (x *LookupItemRequest) GetCollection() string {
+	if x != nil {
+		return x.Collection
+	}
+	return ""
+}
+
+func (x *LookupItemRequest) GetKey() string {
+	if x != nil {
+		return x.Key
+	}
+	return ""
+}
+
+func (x *LookupItemRequest) GetConsistency() *Consistency {
+	if x != nil {
+		return x.Consistency
+	}
+	return nil
+}
+
+// Response of LookupItem.
+type LookupItemResponse struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The item.
+	Item *Item `protobuf:"bytes,1,opt,name=item,proto3" json:"item,omitempty"`
+	// The id of its account.
+	AccountId string `protobuf:"bytes,2,opt,name=account_id,json=accountId,proto3" json:"account_id,omitempty"`
+	// The account's state at the same moment: ACTIVE, SUSPENDED or PENDING_DELETION. Accept a session
+	// only if it is ACTIVE.
+	AccountState AccountState `protobuf:"varint,3,opt,name=account_state,json=accountState,proto3,enum=holdfast.v1.AccountState" json:"account_state,omitempty"`
+	// The position that this response reflects, for `Consistency.at_least_token`.
+	ConsistencyToken []byte `protobuf:"bytes,4,opt,name=consistency_token,json=consistencyToken,proto3" json:"consistency_token,omitempty"`
+	unknownFields    protoimpl.UnknownFields
+	sizeCache        protoimpl.SizeCache
+}
+
+func (x *LookupItemResponse) Reset() {
+	*x = LookupItemResponse{}
+	mi := &file_holdfast_v1_item_service_proto_msgTypes[4]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *LookupItemResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*LookupItemResponse) ProtoMessage() {}
+
+func (x *LookupItemResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_holdfast_v1_item_service_proto_msgTypes[4]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use LookupItemResponse.ProtoReflect.Descriptor instead.
+func (*LookupItemResponse) Descriptor() ([]byte, []int) {
+	return file_holdfast_v1_item_service_proto_rawDescGZIP(), []int{4}
+}
+
+func (x *LookupItemResponse) GetItem() *Item {
+	if x != nil {
+		return x.Item
+	}
+	return nil
+}
+
+func (x *LookupItemResponse) GetAccountId() string {
+	if x != nil {
+		return x.AccountId
+	}
+	return ""
+}
+
+func (x *LookupItemResponse) GetAccountState() AccountState {
+	if x != nil {
+		return x.AccountState
+	}
+	return AccountState_ACCOUNT_STATE_UNSPECIFIED
+}
+
+func (x *LookupItemResponse) GetConsistencyToken() []byte {
+	if x != nil {
+		return x.ConsistencyToken
+	}
+	return nil
+}
+
 // Request of BatchGetItems.
 type BatchGetItemsRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -275,7 +422,7 @@ type BatchGetItemsRequest struct {
 
 func (x *BatchGetItemsRequest) Reset() {
 	*x = BatchGetItemsRequest{}
-	mi := &file_holdfast_v1_item_service_proto_msgTypes[3]
+	mi := &file_holdfast_v1_item_service_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -287,7 +434,7 @@ func (x *BatchGetItemsRequest) String() string {
 func (*BatchGetItemsRequest) ProtoMessage() {}
 
 func (x *BatchGetItemsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_holdfast_v1_item_service_proto_msgTypes[3]
+	mi := &file_holdfast_v1_item_service_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -300,7 +447,7 @@ func (x *BatchGetItemsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BatchGetItemsRequest.ProtoReflect.Descriptor instead.
 func (*BatchGetItemsRequest) Descriptor() ([]byte, []int) {
-	return file_holdfast_v1_item_service_proto_rawDescGZIP(), []int{3}
+	return file_holdfast_v1_item_service_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *BatchGetItemsRequest) GetParent() string {
@@ -341,7 +488,7 @@ type BatchGetItemsResponse struct {
 
 func (x *BatchGetItemsResponse) Reset() {
 	*x = BatchGetItemsResponse{}
-	mi := &file_holdfast_v1_item_service_proto_msgTypes[4]
+	mi := &file_holdfast_v1_item_service_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -353,7 +500,7 @@ func (x *BatchGetItemsResponse) String() string {
 func (*BatchGetItemsResponse) ProtoMessage() {}
 
 func (x *BatchGetItemsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_holdfast_v1_item_service_proto_msgTypes[4]
+	mi := &file_holdfast_v1_item_service_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -366,7 +513,7 @@ func (x *BatchGetItemsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BatchGetItemsResponse.ProtoReflect.Descriptor instead.
 func (*BatchGetItemsResponse) Descriptor() ([]byte, []int) {
-	return file_holdfast_v1_item_service_proto_rawDescGZIP(), []int{4}
+	return file_holdfast_v1_item_service_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *BatchGetItemsResponse) GetItems() []*Item {
@@ -419,7 +566,7 @@ type ListItemsRequest struct {
 
 func (x *ListItemsRequest) Reset() {
 	*x = ListItemsRequest{}
-	mi := &file_holdfast_v1_item_service_proto_msgTypes[5]
+	mi := &file_holdfast_v1_item_service_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -431,7 +578,7 @@ func (x *ListItemsRequest) String() string {
 func (*ListItemsRequest) ProtoMessage() {}
 
 func (x *ListItemsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_holdfast_v1_item_service_proto_msgTypes[5]
+	mi := &file_holdfast_v1_item_service_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -444,7 +591,7 @@ func (x *ListItemsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListItemsRequest.ProtoReflect.Descriptor instead.
 func (*ListItemsRequest) Descriptor() ([]byte, []int) {
-	return file_holdfast_v1_item_service_proto_rawDescGZIP(), []int{5}
+	return file_holdfast_v1_item_service_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *ListItemsRequest) GetParent() string {
@@ -497,7 +644,7 @@ type ListItemsResponse struct {
 
 func (x *ListItemsResponse) Reset() {
 	*x = ListItemsResponse{}
-	mi := &file_holdfast_v1_item_service_proto_msgTypes[6]
+	mi := &file_holdfast_v1_item_service_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -509,7 +656,7 @@ func (x *ListItemsResponse) String() string {
 func (*ListItemsResponse) ProtoMessage() {}
 
 func (x *ListItemsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_holdfast_v1_item_service_proto_msgTypes[6]
+	mi := &file_holdfast_v1_item_service_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -522,7 +669,7 @@ func (x *ListItemsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListItemsResponse.ProtoReflect.Descriptor instead.
 func (*ListItemsResponse) Descriptor() ([]byte, []int) {
-	return file_holdfast_v1_item_service_proto_rawDescGZIP(), []int{6}
+	return file_holdfast_v1_item_service_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *ListItemsResponse) GetItems() []*Item {
@@ -581,7 +728,7 @@ type PutItemRequest struct {
 
 func (x *PutItemRequest) Reset() {
 	*x = PutItemRequest{}
-	mi := &file_holdfast_v1_item_service_proto_msgTypes[7]
+	mi := &file_holdfast_v1_item_service_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -593,7 +740,7 @@ func (x *PutItemRequest) String() string {
 func (*PutItemRequest) ProtoMessage() {}
 
 func (x *PutItemRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_holdfast_v1_item_service_proto_msgTypes[7]
+	mi := &file_holdfast_v1_item_service_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -606,7 +753,7 @@ func (x *PutItemRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PutItemRequest.ProtoReflect.Descriptor instead.
 func (*PutItemRequest) Descriptor() ([]byte, []int) {
-	return file_holdfast_v1_item_service_proto_rawDescGZIP(), []int{7}
+	return file_holdfast_v1_item_service_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *PutItemRequest) GetName() string {
@@ -723,7 +870,7 @@ type PutItemResponse struct {
 
 func (x *PutItemResponse) Reset() {
 	*x = PutItemResponse{}
-	mi := &file_holdfast_v1_item_service_proto_msgTypes[8]
+	mi := &file_holdfast_v1_item_service_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -735,7 +882,7 @@ func (x *PutItemResponse) String() string {
 func (*PutItemResponse) ProtoMessage() {}
 
 func (x *PutItemResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_holdfast_v1_item_service_proto_msgTypes[8]
+	mi := &file_holdfast_v1_item_service_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -748,7 +895,7 @@ func (x *PutItemResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PutItemResponse.ProtoReflect.Descriptor instead.
 func (*PutItemResponse) Descriptor() ([]byte, []int) {
-	return file_holdfast_v1_item_service_proto_rawDescGZIP(), []int{8}
+	return file_holdfast_v1_item_service_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *PutItemResponse) GetEtag() string {
@@ -772,6 +919,212 @@ func (x *PutItemResponse) GetConsistencyToken() []byte {
 	return nil
 }
 
+// Request of UpdateItem. It needs a value, an expiry, or both.
+type UpdateItemRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The item.
+	Name string `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	// The new value. Unset: it stays.
+	//
+	// Types that are valid to be assigned to Value:
+	//
+	//	*UpdateItemRequest_Data
+	//	*UpdateItemRequest_Json
+	Value isUpdateItemRequest_Value `protobuf_oneof:"value"`
+	// The item expires after this time, counted from now. Without this and `expire_time`, it keeps
+	// its expiry.
+	Ttl *durationpb.Duration `protobuf:"bytes,4,opt,name=ttl,proto3" json:"ttl,omitempty"`
+	// The item expires at this time, which must be in the future.
+	ExpireTime *timestamppb.Timestamp `protobuf:"bytes,5,opt,name=expire_time,json=expireTime,proto3" json:"expire_time,omitempty"`
+	// If set, the etag that the item must have.
+	Etag string `protobuf:"bytes,6,opt,name=etag,proto3" json:"etag,omitempty"`
+	// A UUIDv7. A retry must send the same one.
+	RequestId string `protobuf:"bytes,7,opt,name=request_id,json=requestId,proto3" json:"request_id,omitempty"`
+	// Actor and reason.
+	Context       *RequestContext `protobuf:"bytes,8,opt,name=context,proto3" json:"context,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *UpdateItemRequest) Reset() {
+	*x = UpdateItemRequest{}
+	mi := &file_holdfast_v1_item_service_proto_msgTypes[11]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *UpdateItemRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*UpdateItemRequest) ProtoMessage() {}
+
+func (x *UpdateItemRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_holdfast_v1_item_service_proto_msgTypes[11]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use UpdateItemRequest.ProtoReflect.Descriptor instead.
+func (*UpdateItemRequest) Descriptor() ([]byte, []int) {
+	return file_holdfast_v1_item_service_proto_rawDescGZIP(), []int{11}
+}
+
+func (x *UpdateItemRequest) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *UpdateItemRequest) GetValue() isUpdateItemRequest_Value {
+	if x != nil {
+		return x.Value
+	}
+	return nil
+}
+
+func (x *UpdateItemRequest) GetData() []byte {
+	if x != nil {
+		if x, ok := x.Value.(*UpdateItemRequest_Data); ok {
+			return x.Data
+		}
+	}
+	return nil
+}
+
+func (x *UpdateItemRequest) GetJson() string {
+	if x != nil {
+		if x, ok := x.Value.(*UpdateItemRequest_Json); ok {
+			return x.Json
+		}
+	}
+	return ""
+}
+
+func (x *UpdateItemRequest) GetTtl() *durationpb.Duration {
+	if x != nil {
+		return x.Ttl
+	}
+	return nil
+}
+
+func (x *UpdateItemRequest) GetExpireTime() *timestamppb.Timestamp {
+	if x != nil {
+		return x.ExpireTime
+	}
+	return nil
+}
+
+func (x *UpdateItemRequest) GetEtag() string {
+	if x != nil {
+		return x.Etag
+	}
+	return ""
+}
+
+func (x *UpdateItemRequest) GetRequestId() string {
+	if x != nil {
+		return x.RequestId
+	}
+	return ""
+}
+
+func (x *UpdateItemRequest) GetContext() *RequestContext {
+	if x != nil {
+		return x.Context
+	}
+	return nil
+}
+
+type isUpdateItemRequest_Value interface {
+	isUpdateItemRequest_Value()
+}
+
+type UpdateItemRequest_Data struct {
+	// Any bytes.
+	Data []byte `protobuf:"bytes,2,opt,name=data,proto3,oneof"`
+}
+
+type UpdateItemRequest_Json struct {
+	// A JSON text.
+	Json string `protobuf:"bytes,3,opt,name=json,proto3,oneof"`
+}
+
+func (*UpdateItemRequest_Data) isUpdateItemRequest_Value() {}
+
+func (*UpdateItemRequest_Json) isUpdateItemRequest_Value() {}
+
+// Response of UpdateItem.
+type UpdateItemResponse struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The etag that this request gave the item.
+	Etag string `protobuf:"bytes,1,opt,name=etag,proto3" json:"etag,omitempty"`
+	// When the item expires. Unset: never.
+	ExpireTime *timestamppb.Timestamp `protobuf:"bytes,2,opt,name=expire_time,json=expireTime,proto3" json:"expire_time,omitempty"`
+	// Pass it in the `Consistency.at_least_token` of a later read to see this change.
+	ConsistencyToken []byte `protobuf:"bytes,3,opt,name=consistency_token,json=consistencyToken,proto3" json:"consistency_token,omitempty"`
+	unknownFields    protoimpl.UnknownFields
+	sizeCache        protoimpl.SizeCache
+}
+
+func (x *UpdateItemResponse) Reset() {
+	*x = UpdateItemResponse{}
+	mi := &file_holdfast_v1_item_service_proto_msgTypes[12]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *UpdateItemResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*UpdateItemResponse) ProtoMessage() {}
+
+func (x *UpdateItemResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_holdfast_v1_item_service_proto_msgTypes[12]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use UpdateItemResponse.ProtoReflect.Descriptor instead.
+func (*UpdateItemResponse) Descriptor() ([]byte, []int) {
+	return file_holdfast_v1_item_service_proto_rawDescGZIP(), []int{12}
+}
+
+func (x *UpdateItemResponse) GetEtag() string {
+	if x != nil {
+		return x.Etag
+	}
+	return ""
+}
+
+func (x *UpdateItemResponse) GetExpireTime() *timestamppb.Timestamp {
+	if x != nil {
+		return x.ExpireTime
+	}
+	return nil
+}
+
+func (x *UpdateItemResponse) GetConsistencyToken() []byte {
+	if x != nil {
+		return x.ConsistencyToken
+	}
+	return nil
+}
+
 // Request of DeleteItem.
 type DeleteItemRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -779,7 +1132,8 @@ type DeleteItemRequest struct {
 	Name string `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
 	// If set, the etag that the item must have.
 	Etag string `protobuf:"bytes,2,opt,name=etag,proto3" json:"etag,omitempty"`
-	// Succeed although the item does not exist. Ignored if there is an `etag`.
+	// Succeed although the item does not exist. Ignored if there is an `etag`. `name` must have the
+	// account then.
 	AllowMissing bool `protobuf:"varint,3,opt,name=allow_missing,json=allowMissing,proto3" json:"allow_missing,omitempty"`
 	// A UUIDv7. A retry must send the same one.
 	RequestId string `protobuf:"bytes,4,opt,name=request_id,json=requestId,proto3" json:"request_id,omitempty"`
@@ -791,7 +1145,7 @@ type DeleteItemRequest struct {
 
 func (x *DeleteItemRequest) Reset() {
 	*x = DeleteItemRequest{}
-	mi := &file_holdfast_v1_item_service_proto_msgTypes[9]
+	mi := &file_holdfast_v1_item_service_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -803,7 +1157,7 @@ func (x *DeleteItemRequest) String() string {
 func (*DeleteItemRequest) ProtoMessage() {}
 
 func (x *DeleteItemRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_holdfast_v1_item_service_proto_msgTypes[9]
+	mi := &file_holdfast_v1_item_service_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -816,7 +1170,7 @@ func (x *DeleteItemRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteItemRequest.ProtoReflect.Descriptor instead.
 func (*DeleteItemRequest) Descriptor() ([]byte, []int) {
-	return file_holdfast_v1_item_service_proto_rawDescGZIP(), []int{9}
+	return file_holdfast_v1_item_service_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *DeleteItemRequest) GetName() string {
@@ -865,7 +1219,7 @@ type DeleteItemResponse struct {
 
 func (x *DeleteItemResponse) Reset() {
 	*x = DeleteItemResponse{}
-	mi := &file_holdfast_v1_item_service_proto_msgTypes[10]
+	mi := &file_holdfast_v1_item_service_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -877,7 +1231,7 @@ func (x *DeleteItemResponse) String() string {
 func (*DeleteItemResponse) ProtoMessage() {}
 
 func (x *DeleteItemResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_holdfast_v1_item_service_proto_msgTypes[10]
+	mi := &file_holdfast_v1_item_service_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -890,7 +1244,7 @@ func (x *DeleteItemResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteItemResponse.ProtoReflect.Descriptor instead.
 func (*DeleteItemResponse) Descriptor() ([]byte, []int) {
-	return file_holdfast_v1_item_service_proto_rawDescGZIP(), []int{10}
+	return file_holdfast_v1_item_service_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *DeleteItemResponse) GetConsistencyToken() []byte {
@@ -915,7 +1269,7 @@ type TakeItemRequest struct {
 
 func (x *TakeItemRequest) Reset() {
 	*x = TakeItemRequest{}
-	mi := &file_holdfast_v1_item_service_proto_msgTypes[11]
+	mi := &file_holdfast_v1_item_service_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -927,7 +1281,7 @@ func (x *TakeItemRequest) String() string {
 func (*TakeItemRequest) ProtoMessage() {}
 
 func (x *TakeItemRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_holdfast_v1_item_service_proto_msgTypes[11]
+	mi := &file_holdfast_v1_item_service_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -940,7 +1294,7 @@ func (x *TakeItemRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TakeItemRequest.ProtoReflect.Descriptor instead.
 func (*TakeItemRequest) Descriptor() ([]byte, []int) {
-	return file_holdfast_v1_item_service_proto_rawDescGZIP(), []int{11}
+	return file_holdfast_v1_item_service_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *TakeItemRequest) GetName() string {
@@ -971,13 +1325,17 @@ type TakeItemResponse struct {
 	Item *Item `protobuf:"bytes,1,opt,name=item,proto3" json:"item,omitempty"`
 	// Pass it in the `Consistency.at_least_token` of a later read to see this change.
 	ConsistencyToken []byte `protobuf:"bytes,2,opt,name=consistency_token,json=consistencyToken,proto3" json:"consistency_token,omitempty"`
-	unknownFields    protoimpl.UnknownFields
-	sizeCache        protoimpl.SizeCache
+	// The id of the item's account.
+	AccountId string `protobuf:"bytes,3,opt,name=account_id,json=accountId,proto3" json:"account_id,omitempty"`
+	// The state that the account has now.
+	AccountState  AccountState `protobuf:"varint,4,opt,name=account_state,json=accountState,proto3,enum=holdfast.v1.AccountState" json:"account_state,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *TakeItemResponse) Reset() {
 	*x = TakeItemResponse{}
-	mi := &file_holdfast_v1_item_service_proto_msgTypes[12]
+	mi := &file_holdfast_v1_item_service_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -989,7 +1347,7 @@ func (x *TakeItemResponse) String() string {
 func (*TakeItemResponse) ProtoMessage() {}
 
 func (x *TakeItemResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_holdfast_v1_item_service_proto_msgTypes[12]
+	mi := &file_holdfast_v1_item_service_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1002,7 +1360,7 @@ func (x *TakeItemResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TakeItemResponse.ProtoReflect.Descriptor instead.
 func (*TakeItemResponse) Descriptor() ([]byte, []int) {
-	return file_holdfast_v1_item_service_proto_rawDescGZIP(), []int{12}
+	return file_holdfast_v1_item_service_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *TakeItemResponse) GetItem() *Item {
@@ -1017,6 +1375,20 @@ func (x *TakeItemResponse) GetConsistencyToken() []byte {
 		return x.ConsistencyToken
 	}
 	return nil
+}
+
+func (x *TakeItemResponse) GetAccountId() string {
+	if x != nil {
+		return x.AccountId
+	}
+	return ""
+}
+
+func (x *TakeItemResponse) GetAccountState() AccountState {
+	if x != nil {
+		return x.AccountState
+	}
+	return AccountState_ACCOUNT_STATE_UNSPECIFIED
 }
 
 // Request of IncrementItem.
@@ -1040,7 +1412,7 @@ type IncrementItemRequest struct {
 
 func (x *IncrementItemRequest) Reset() {
 	*x = IncrementItemRequest{}
-	mi := &file_holdfast_v1_item_service_proto_msgTypes[13]
+	mi := &file_holdfast_v1_item_service_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1052,7 +1424,7 @@ func (x *IncrementItemRequest) String() string {
 func (*IncrementItemRequest) ProtoMessage() {}
 
 func (x *IncrementItemRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_holdfast_v1_item_service_proto_msgTypes[13]
+	mi := &file_holdfast_v1_item_service_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1065,7 +1437,7 @@ func (x *IncrementItemRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use IncrementItemRequest.ProtoReflect.Descriptor instead.
 func (*IncrementItemRequest) Descriptor() ([]byte, []int) {
-	return file_holdfast_v1_item_service_proto_rawDescGZIP(), []int{13}
+	return file_holdfast_v1_item_service_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *IncrementItemRequest) GetName() string {
@@ -1127,7 +1499,7 @@ type IncrementItemResponse struct {
 
 func (x *IncrementItemResponse) Reset() {
 	*x = IncrementItemResponse{}
-	mi := &file_holdfast_v1_item_service_proto_msgTypes[14]
+	mi := &file_holdfast_v1_item_service_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1139,7 +1511,7 @@ func (x *IncrementItemResponse) String() string {
 func (*IncrementItemResponse) ProtoMessage() {}
 
 func (x *IncrementItemResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_holdfast_v1_item_service_proto_msgTypes[14]
+	mi := &file_holdfast_v1_item_service_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1152,7 +1524,7 @@ func (x *IncrementItemResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use IncrementItemResponse.ProtoReflect.Descriptor instead.
 func (*IncrementItemResponse) Descriptor() ([]byte, []int) {
-	return file_holdfast_v1_item_service_proto_rawDescGZIP(), []int{14}
+	return file_holdfast_v1_item_service_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *IncrementItemResponse) GetValue() int64 {
@@ -1198,7 +1570,7 @@ type DeleteCollectionRequest struct {
 
 func (x *DeleteCollectionRequest) Reset() {
 	*x = DeleteCollectionRequest{}
-	mi := &file_holdfast_v1_item_service_proto_msgTypes[15]
+	mi := &file_holdfast_v1_item_service_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1210,7 +1582,7 @@ func (x *DeleteCollectionRequest) String() string {
 func (*DeleteCollectionRequest) ProtoMessage() {}
 
 func (x *DeleteCollectionRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_holdfast_v1_item_service_proto_msgTypes[15]
+	mi := &file_holdfast_v1_item_service_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1223,7 +1595,7 @@ func (x *DeleteCollectionRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteCollectionRequest.ProtoReflect.Descriptor instead.
 func (*DeleteCollectionRequest) Descriptor() ([]byte, []int) {
-	return file_holdfast_v1_item_service_proto_rawDescGZIP(), []int{15}
+	return file_holdfast_v1_item_service_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *DeleteCollectionRequest) GetName() string {
@@ -1258,7 +1630,7 @@ type DeleteCollectionResponse struct {
 
 func (x *DeleteCollectionResponse) Reset() {
 	*x = DeleteCollectionResponse{}
-	mi := &file_holdfast_v1_item_service_proto_msgTypes[16]
+	mi := &file_holdfast_v1_item_service_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1270,7 +1642,7 @@ func (x *DeleteCollectionResponse) String() string {
 func (*DeleteCollectionResponse) ProtoMessage() {}
 
 func (x *DeleteCollectionResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_holdfast_v1_item_service_proto_msgTypes[16]
+	mi := &file_holdfast_v1_item_service_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1283,7 +1655,7 @@ func (x *DeleteCollectionResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteCollectionResponse.ProtoReflect.Descriptor instead.
 func (*DeleteCollectionResponse) Descriptor() ([]byte, []int) {
-	return file_holdfast_v1_item_service_proto_rawDescGZIP(), []int{16}
+	return file_holdfast_v1_item_service_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *DeleteCollectionResponse) GetConsistencyToken() []byte {
@@ -1313,7 +1685,7 @@ type ItemCondition struct {
 
 func (x *ItemCondition) Reset() {
 	*x = ItemCondition{}
-	mi := &file_holdfast_v1_item_service_proto_msgTypes[17]
+	mi := &file_holdfast_v1_item_service_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1325,7 +1697,7 @@ func (x *ItemCondition) String() string {
 func (*ItemCondition) ProtoMessage() {}
 
 func (x *ItemCondition) ProtoReflect() protoreflect.Message {
-	mi := &file_holdfast_v1_item_service_proto_msgTypes[17]
+	mi := &file_holdfast_v1_item_service_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1338,7 +1710,7 @@ func (x *ItemCondition) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ItemCondition.ProtoReflect.Descriptor instead.
 func (*ItemCondition) Descriptor() ([]byte, []int) {
-	return file_holdfast_v1_item_service_proto_rawDescGZIP(), []int{17}
+	return file_holdfast_v1_item_service_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *ItemCondition) GetCollection() string {
@@ -1398,7 +1770,158 @@ func (*ItemCondition_Exists) isItemCondition_Expected() {}
 
 func (*ItemCondition_Etag) isItemCondition_Expected() {}
 
-// A put or a delete in a transaction.
+// Adds to a counter in a transaction, as IncrementItem does.
+type ItemIncrement struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// What to add. May be negative, but not 0.
+	Delta int64 `protobuf:"varint,1,opt,name=delta,proto3" json:"delta,omitempty"`
+	// If set, the transaction fails if the sum is less.
+	Minimum *int64 `protobuf:"varint,2,opt,name=minimum,proto3,oneof" json:"minimum,omitempty"`
+	// If set, the transaction fails if the sum is greater.
+	Maximum       *int64 `protobuf:"varint,3,opt,name=maximum,proto3,oneof" json:"maximum,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ItemIncrement) Reset() {
+	*x = ItemIncrement{}
+	mi := &file_holdfast_v1_item_service_proto_msgTypes[22]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ItemIncrement) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ItemIncrement) ProtoMessage() {}
+
+func (x *ItemIncrement) ProtoReflect() protoreflect.Message {
+	mi := &file_holdfast_v1_item_service_proto_msgTypes[22]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ItemIncrement.ProtoReflect.Descriptor instead.
+func (*ItemIncrement) Descriptor() ([]byte, []int) {
+	return file_holdfast_v1_item_service_proto_rawDescGZIP(), []int{22}
+}
+
+func (x *ItemIncrement) GetDelta() int64 {
+	if x != nil {
+		return x.Delta
+	}
+	return 0
+}
+
+func (x *ItemIncrement) GetMinimum() int64 {
+	if x != nil && x.Minimum != nil {
+		return *x.Minimum
+	}
+	return 0
+}
+
+func (x *ItemIncrement) GetMaximum() int64 {
+	if x != nil && x.Maximum != nil {
+		return *x.Maximum
+	}
+	return 0
+}
+
+// Changes an existing item in a transaction, as UpdateItem does.
+type ItemUpdate struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The new value. Unset: it stays.
+	//
+	// Types that are valid to be assigned to Value:
+	//
+	//	*ItemUpdate_Data
+	//	*ItemUpdate_Json
+	Value         isItemUpdate_Value `protobuf_oneof:"value"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ItemUpdate) Reset() {
+	*x = ItemUpdate{}
+	mi := &file_holdfast_v1_item_service_proto_msgTypes[23]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ItemUpdate) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ItemUpdate) ProtoMessage() {}
+
+func (x *ItemUpdate) ProtoReflect() protoreflect.Message {
+	mi := &file_holdfast_v1_item_service_proto_msgTypes[23]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ItemUpdate.ProtoReflect.Descriptor instead.
+func (*ItemUpdate) Descriptor() ([]byte, []int) {
+	return file_holdfast_v1_item_service_proto_rawDescGZIP(), []int{23}
+}
+
+func (x *ItemUpdate) GetValue() isItemUpdate_Value {
+	if x != nil {
+		return x.Value
+	}
+	return nil
+}
+
+func (x *ItemUpdate) GetData() []byte {
+	if x != nil {
+		if x, ok := x.Value.(*ItemUpdate_Data); ok {
+			return x.Data
+		}
+	}
+	return nil
+}
+
+func (x *ItemUpdate) GetJson() string {
+	if x != nil {
+		if x, ok := x.Value.(*ItemUpdate_Json); ok {
+			return x.Json
+		}
+	}
+	return ""
+}
+
+type isItemUpdate_Value interface {
+	isItemUpdate_Value()
+}
+
+type ItemUpdate_Data struct {
+	// Any bytes.
+	Data []byte `protobuf:"bytes,1,opt,name=data,proto3,oneof"`
+}
+
+type ItemUpdate_Json struct {
+	// A JSON text.
+	Json string `protobuf:"bytes,2,opt,name=json,proto3,oneof"`
+}
+
+func (*ItemUpdate_Data) isItemUpdate_Value() {}
+
+func (*ItemUpdate_Json) isItemUpdate_Value() {}
+
+// The change of an item in a transaction.
 type ItemWrite struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The item's collection.
@@ -1412,10 +1935,12 @@ type ItemWrite struct {
 	//	*ItemWrite_Data
 	//	*ItemWrite_Json
 	//	*ItemWrite_Delete
+	//	*ItemWrite_Increment
+	//	*ItemWrite_Update
 	Change isItemWrite_Change `protobuf_oneof:"change"`
-	// As in PutItem.
+	// As in PutItem, IncrementItem or UpdateItem.
 	Ttl *durationpb.Duration `protobuf:"bytes,6,opt,name=ttl,proto3" json:"ttl,omitempty"`
-	// As in PutItem.
+	// As in PutItem, IncrementItem or UpdateItem.
 	ExpireTime    *timestamppb.Timestamp `protobuf:"bytes,7,opt,name=expire_time,json=expireTime,proto3" json:"expire_time,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1423,7 +1948,7 @@ type ItemWrite struct {
 
 func (x *ItemWrite) Reset() {
 	*x = ItemWrite{}
-	mi := &file_holdfast_v1_item_service_proto_msgTypes[18]
+	mi := &file_holdfast_v1_item_service_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1435,7 +1960,7 @@ func (x *ItemWrite) String() string {
 func (*ItemWrite) ProtoMessage() {}
 
 func (x *ItemWrite) ProtoReflect() protoreflect.Message {
-	mi := &file_holdfast_v1_item_service_proto_msgTypes[18]
+	mi := &file_holdfast_v1_item_service_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1448,7 +1973,7 @@ func (x *ItemWrite) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ItemWrite.ProtoReflect.Descriptor instead.
 func (*ItemWrite) Descriptor() ([]byte, []int) {
-	return file_holdfast_v1_item_service_proto_rawDescGZIP(), []int{18}
+	return file_holdfast_v1_item_service_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *ItemWrite) GetCollection() string {
@@ -1499,6 +2024,24 @@ func (x *ItemWrite) GetDelete() bool {
 	return false
 }
 
+func (x *ItemWrite) GetIncrement() *ItemIncrement {
+	if x != nil {
+		if x, ok := x.Change.(*ItemWrite_Increment); ok {
+			return x.Increment
+		}
+	}
+	return nil
+}
+
+func (x *ItemWrite) GetUpdate() *ItemUpdate {
+	if x != nil {
+		if x, ok := x.Change.(*ItemWrite_Update); ok {
+			return x.Update
+		}
+	}
+	return nil
+}
+
 func (x *ItemWrite) GetTtl() *durationpb.Duration {
 	if x != nil {
 		return x.Ttl
@@ -1532,16 +2075,195 @@ type ItemWrite_Delete struct {
 	Delete bool `protobuf:"varint,5,opt,name=delete,proto3,oneof"`
 }
 
+type ItemWrite_Increment struct {
+	// Adds to a counter.
+	Increment *ItemIncrement `protobuf:"bytes,8,opt,name=increment,proto3,oneof"`
+}
+
+type ItemWrite_Update struct {
+	// Changes the value or the expiry, and keeps the other.
+	Update *ItemUpdate `protobuf:"bytes,9,opt,name=update,proto3,oneof"`
+}
+
 func (*ItemWrite_Data) isItemWrite_Change() {}
 
 func (*ItemWrite_Json) isItemWrite_Change() {}
 
 func (*ItemWrite_Delete) isItemWrite_Change() {}
 
-// Request of Transact.
-type TransactRequest struct {
+func (*ItemWrite_Increment) isItemWrite_Change() {}
+
+func (*ItemWrite_Update) isItemWrite_Change() {}
+
+// What a transaction checks and changes in one of its accounts.
+type TransactionPart struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// `realms/{realm}/accounts/{account}`.
+	Name string `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	// Conditions on its items. Those of all parts are checked before the first write.
+	Conditions []*ItemCondition `protobuf:"bytes,2,rep,name=conditions,proto3" json:"conditions,omitempty"`
+	// Writes, each of another item.
+	Writes []*ItemWrite `protobuf:"bytes,3,rep,name=writes,proto3" json:"writes,omitempty"`
+	// If set, the etag that the account must have.
+	AccountEtag string `protobuf:"bytes,4,opt,name=account_etag,json=accountEtag,proto3" json:"account_etag,omitempty"`
+	// The new values of the fields in `update_mask`, as in UpdateAccount. Its name is ignored.
+	Account *Account `protobuf:"bytes,5,opt,name=account,proto3" json:"account,omitempty"`
+	// As in UpdateAccount.
+	UpdateMask *fieldmaskpb.FieldMask `protobuf:"bytes,6,opt,name=update_mask,json=updateMask,proto3" json:"update_mask,omitempty"`
+	// As in UpdateAccount.
+	SetAttributes map[string]*Attribute `protobuf:"bytes,7,rep,name=set_attributes,json=setAttributes,proto3" json:"set_attributes,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
+	// As in UpdateAccount.
+	RemoveAttributes []string `protobuf:"bytes,8,rep,name=remove_attributes,json=removeAttributes,proto3" json:"remove_attributes,omitempty"`
+	unknownFields    protoimpl.UnknownFields
+	sizeCache        protoimpl.SizeCache
+}
+
+func (x *TransactionPart) Reset() {
+	*x = TransactionPart{}
+	mi := &file_holdfast_v1_item_service_proto_msgTypes[25]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *TransactionPart) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*TransactionPart) ProtoMessage() {}
+
+func (x *TransactionPart) ProtoReflect() protoreflect.Message {
+	mi := &file_holdfast_v1_item_service_proto_msgTypes[25]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use TransactionPart.ProtoReflect.Descriptor instead.
+func (*TransactionPart) Descriptor() ([]byte, []int) {
+	return file_holdfast_v1_item_service_proto_rawDescGZIP(), []int{25}
+}
+
+func (x *TransactionPart) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *TransactionPart) GetConditions() []*ItemCondition {
+	if x != nil {
+		return x.Conditions
+	}
+	return nil
+}
+
+func (x *TransactionPart) GetWrites() []*ItemWrite {
+	if x != nil {
+		return x.Writes
+	}
+	return nil
+}
+
+func (x *TransactionPart) GetAccountEtag() string {
+	if x != nil {
+		return x.AccountEtag
+	}
+	return ""
+}
+
+func (x *TransactionPart) GetAccount() *Account {
+	if x != nil {
+		return x.Account
+	}
+	return nil
+}
+
+func (x *TransactionPart) GetUpdateMask() *fieldmaskpb.FieldMask {
+	if x != nil {
+		return x.UpdateMask
+	}
+	return nil
+}
+
+func (x *TransactionPart) GetSetAttributes() map[string]*Attribute {
+	if x != nil {
+		return x.SetAttributes
+	}
+	return nil
+}
+
+func (x *TransactionPart) GetRemoveAttributes() []string {
+	if x != nil {
+		return x.RemoveAttributes
+	}
+	return nil
+}
+
+// What a transaction has done in one of its accounts.
+type TransactionPartResult struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The etag of each item that the part has written.
+	ItemEtag string `protobuf:"bytes,1,opt,name=item_etag,json=itemEtag,proto3" json:"item_etag,omitempty"`
+	// The account's revision after this transaction.
+	Revision      uint64 `protobuf:"varint,2,opt,name=revision,proto3" json:"revision,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *TransactionPartResult) Reset() {
+	*x = TransactionPartResult{}
+	mi := &file_holdfast_v1_item_service_proto_msgTypes[26]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *TransactionPartResult) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*TransactionPartResult) ProtoMessage() {}
+
+func (x *TransactionPartResult) ProtoReflect() protoreflect.Message {
+	mi := &file_holdfast_v1_item_service_proto_msgTypes[26]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use TransactionPartResult.ProtoReflect.Descriptor instead.
+func (*TransactionPartResult) Descriptor() ([]byte, []int) {
+	return file_holdfast_v1_item_service_proto_rawDescGZIP(), []int{26}
+}
+
+func (x *TransactionPartResult) GetItemEtag() string {
+	if x != nil {
+		return x.ItemEtag
+	}
+	return ""
+}
+
+func (x *TransactionPartResult) GetRevision() uint64 {
+	if x != nil {
+		return x.Revision
+	}
+	return 0
+}
+
+// Request of Transact. For one account, set `name` and the fields that follow it. For several, set
+// only `parent`, `parts`, `request_id` and `context`.
+type TransactRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// `realms/{realm}/accounts/{account}`. Required, unless there are `parts`.
 	Name string `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
 	// Up to 100 conditions. The error of the first that fails has its position in metadata `index`.
 	Conditions []*ItemCondition `protobuf:"bytes,2,rep,name=conditions,proto3" json:"conditions,omitempty"`
@@ -1564,14 +2286,19 @@ type TransactRequest struct {
 	// Actor and reason.
 	Context *RequestContext `protobuf:"bytes,11,opt,name=context,proto3" json:"context,omitempty"`
 	// The fields of the account to return, as in GetAccountRequest. Unset: all fields.
-	ReadMask      *fieldmaskpb.FieldMask `protobuf:"bytes,12,opt,name=read_mask,json=readMask,proto3" json:"read_mask,omitempty"`
+	ReadMask *fieldmaskpb.FieldMask `protobuf:"bytes,12,opt,name=read_mask,json=readMask,proto3" json:"read_mask,omitempty"`
+	// The realm of the `parts`, `realms/{realm}`.
+	Parent string `protobuf:"bytes,13,opt,name=parent,proto3" json:"parent,omitempty"`
+	// Up to 25 parts, each about another account. The limits of `conditions` and `writes` apply to
+	// all parts together. The error of a part has its position in metadata `part`.
+	Parts         []*TransactionPart `protobuf:"bytes,14,rep,name=parts,proto3" json:"parts,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *TransactRequest) Reset() {
 	*x = TransactRequest{}
-	mi := &file_holdfast_v1_item_service_proto_msgTypes[19]
+	mi := &file_holdfast_v1_item_service_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1583,7 +2310,7 @@ func (x *TransactRequest) String() string {
 func (*TransactRequest) ProtoMessage() {}
 
 func (x *TransactRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_holdfast_v1_item_service_proto_msgTypes[19]
+	mi := &file_holdfast_v1_item_service_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1596,7 +2323,7 @@ func (x *TransactRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TransactRequest.ProtoReflect.Descriptor instead.
 func (*TransactRequest) Descriptor() ([]byte, []int) {
-	return file_holdfast_v1_item_service_proto_rawDescGZIP(), []int{19}
+	return file_holdfast_v1_item_service_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *TransactRequest) GetName() string {
@@ -1683,24 +2410,42 @@ func (x *TransactRequest) GetReadMask() *fieldmaskpb.FieldMask {
 	return nil
 }
 
+func (x *TransactRequest) GetParent() string {
+	if x != nil {
+		return x.Parent
+	}
+	return ""
+}
+
+func (x *TransactRequest) GetParts() []*TransactionPart {
+	if x != nil {
+		return x.Parts
+	}
+	return nil
+}
+
 // Response of Transact.
 type TransactResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// The etag of each item that this transaction has put.
+	// The etag of each item that this transaction has written. Empty if it has `parts`.
 	ItemEtag string `protobuf:"bytes,1,opt,name=item_etag,json=itemEtag,proto3" json:"item_etag,omitempty"`
-	// The account as it is now, if the transaction changes its fields or identifiers.
+	// The account in `name` as it is now, if the transaction changes its fields or identifiers.
 	Account *Account `protobuf:"bytes,2,opt,name=account,proto3" json:"account,omitempty"`
-	// The account's revision after this transaction.
+	// The account's revision after this transaction. 0 if it has `parts`.
 	Revision uint64 `protobuf:"varint,3,opt,name=revision,proto3" json:"revision,omitempty"`
 	// Pass it in the `Consistency.at_least_token` of a later read to see this change.
 	ConsistencyToken []byte `protobuf:"bytes,4,opt,name=consistency_token,json=consistencyToken,proto3" json:"consistency_token,omitempty"`
-	unknownFields    protoimpl.UnknownFields
-	sizeCache        protoimpl.SizeCache
+	// The sum of each `increment`, in the order of the request.
+	Counters []int64 `protobuf:"varint,5,rep,packed,name=counters,proto3" json:"counters,omitempty"`
+	// One result for each of the request's `parts`.
+	Parts         []*TransactionPartResult `protobuf:"bytes,6,rep,name=parts,proto3" json:"parts,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *TransactResponse) Reset() {
 	*x = TransactResponse{}
-	mi := &file_holdfast_v1_item_service_proto_msgTypes[20]
+	mi := &file_holdfast_v1_item_service_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1712,7 +2457,7 @@ func (x *TransactResponse) String() string {
 func (*TransactResponse) ProtoMessage() {}
 
 func (x *TransactResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_holdfast_v1_item_service_proto_msgTypes[20]
+	mi := &file_holdfast_v1_item_service_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1725,7 +2470,7 @@ func (x *TransactResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TransactResponse.ProtoReflect.Descriptor instead.
 func (*TransactResponse) Descriptor() ([]byte, []int) {
-	return file_holdfast_v1_item_service_proto_rawDescGZIP(), []int{20}
+	return file_holdfast_v1_item_service_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *TransactResponse) GetItemEtag() string {
@@ -1756,6 +2501,20 @@ func (x *TransactResponse) GetConsistencyToken() []byte {
 	return nil
 }
 
+func (x *TransactResponse) GetCounters() []int64 {
+	if x != nil {
+		return x.Counters
+	}
+	return nil
+}
+
+func (x *TransactResponse) GetParts() []*TransactionPartResult {
+	if x != nil {
+		return x.Parts
+	}
+	return nil
+}
+
 // Request of BatchTransact.
 type BatchTransactRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -1769,7 +2528,7 @@ type BatchTransactRequest struct {
 
 func (x *BatchTransactRequest) Reset() {
 	*x = BatchTransactRequest{}
-	mi := &file_holdfast_v1_item_service_proto_msgTypes[21]
+	mi := &file_holdfast_v1_item_service_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1781,7 +2540,7 @@ func (x *BatchTransactRequest) String() string {
 func (*BatchTransactRequest) ProtoMessage() {}
 
 func (x *BatchTransactRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_holdfast_v1_item_service_proto_msgTypes[21]
+	mi := &file_holdfast_v1_item_service_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1794,7 +2553,7 @@ func (x *BatchTransactRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BatchTransactRequest.ProtoReflect.Descriptor instead.
 func (*BatchTransactRequest) Descriptor() ([]byte, []int) {
-	return file_holdfast_v1_item_service_proto_rawDescGZIP(), []int{21}
+	return file_holdfast_v1_item_service_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *BatchTransactRequest) GetParent() string {
@@ -1824,7 +2583,7 @@ type BatchTransactResponse struct {
 
 func (x *BatchTransactResponse) Reset() {
 	*x = BatchTransactResponse{}
-	mi := &file_holdfast_v1_item_service_proto_msgTypes[22]
+	mi := &file_holdfast_v1_item_service_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1836,7 +2595,7 @@ func (x *BatchTransactResponse) String() string {
 func (*BatchTransactResponse) ProtoMessage() {}
 
 func (x *BatchTransactResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_holdfast_v1_item_service_proto_msgTypes[22]
+	mi := &file_holdfast_v1_item_service_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1849,7 +2608,7 @@ func (x *BatchTransactResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BatchTransactResponse.ProtoReflect.Descriptor instead.
 func (*BatchTransactResponse) Descriptor() ([]byte, []int) {
-	return file_holdfast_v1_item_service_proto_rawDescGZIP(), []int{22}
+	return file_holdfast_v1_item_service_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *BatchTransactResponse) GetResults() []*BatchTransactResult {
@@ -1880,7 +2639,7 @@ type BatchTransactResult struct {
 
 func (x *BatchTransactResult) Reset() {
 	*x = BatchTransactResult{}
-	mi := &file_holdfast_v1_item_service_proto_msgTypes[23]
+	mi := &file_holdfast_v1_item_service_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1892,7 +2651,7 @@ func (x *BatchTransactResult) String() string {
 func (*BatchTransactResult) ProtoMessage() {}
 
 func (x *BatchTransactResult) ProtoReflect() protoreflect.Message {
-	mi := &file_holdfast_v1_item_service_proto_msgTypes[23]
+	mi := &file_holdfast_v1_item_service_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1905,7 +2664,7 @@ func (x *BatchTransactResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BatchTransactResult.ProtoReflect.Descriptor instead.
 func (*BatchTransactResult) Descriptor() ([]byte, []int) {
-	return file_holdfast_v1_item_service_proto_rawDescGZIP(), []int{23}
+	return file_holdfast_v1_item_service_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *BatchTransactResult) GetResponse() *TransactResponse {
@@ -1942,7 +2701,20 @@ const file_holdfast_v1_item_service_proto_rawDesc = "" +
 	"\vconsistency\x18\x02 \x01(\v2\x18.holdfast.v1.ConsistencyB\x04\xe2A\x01\x01R\vconsistency\"e\n" +
 	"\x0fGetItemResponse\x12%\n" +
 	"\x04item\x18\x01 \x01(\v2\x11.holdfast.v1.ItemR\x04item\x12+\n" +
-	"\x11consistency_token\x18\x02 \x01(\fR\x10consistencyToken\"\x92\x01\n" +
+	"\x11consistency_token\x18\x02 \x01(\fR\x10consistencyToken\"\xb1\x01\n" +
+	"\x11LookupItemRequest\x12\x1c\n" +
+	"\x06parent\x18\x01 \x01(\tB\x04\xe2A\x01\x02R\x06parent\x12$\n" +
+	"\n" +
+	"collection\x18\x02 \x01(\tB\x04\xe2A\x01\x02R\n" +
+	"collection\x12\x16\n" +
+	"\x03key\x18\x03 \x01(\tB\x04\xe2A\x01\x02R\x03key\x12@\n" +
+	"\vconsistency\x18\x04 \x01(\v2\x18.holdfast.v1.ConsistencyB\x04\xe2A\x01\x01R\vconsistency\"\xc7\x01\n" +
+	"\x12LookupItemResponse\x12%\n" +
+	"\x04item\x18\x01 \x01(\v2\x11.holdfast.v1.ItemR\x04item\x12\x1d\n" +
+	"\n" +
+	"account_id\x18\x02 \x01(\tR\taccountId\x12>\n" +
+	"\raccount_state\x18\x03 \x01(\x0e2\x19.holdfast.v1.AccountStateR\faccountState\x12+\n" +
+	"\x11consistency_token\x18\x04 \x01(\fR\x10consistencyToken\"\x92\x01\n" +
 	"\x14BatchGetItemsRequest\x12\x1c\n" +
 	"\x06parent\x18\x01 \x01(\tB\x04\xe2A\x01\x02R\x06parent\x12\x1a\n" +
 	"\x05names\x18\x02 \x03(\tB\x04\xe2A\x01\x02R\x05names\x12@\n" +
@@ -1982,6 +2754,23 @@ const file_holdfast_v1_item_service_proto_rawDesc = "" +
 	"\x04etag\x18\x01 \x01(\tR\x04etag\x12;\n" +
 	"\vexpire_time\x18\x02 \x01(\v2\x1a.google.protobuf.TimestampR\n" +
 	"expireTime\x12+\n" +
+	"\x11consistency_token\x18\x03 \x01(\fR\x10consistencyToken\"\xd4\x02\n" +
+	"\x11UpdateItemRequest\x12\x18\n" +
+	"\x04name\x18\x01 \x01(\tB\x04\xe2A\x01\x02R\x04name\x12\x14\n" +
+	"\x04data\x18\x02 \x01(\fH\x00R\x04data\x12\x14\n" +
+	"\x04json\x18\x03 \x01(\tH\x00R\x04json\x121\n" +
+	"\x03ttl\x18\x04 \x01(\v2\x19.google.protobuf.DurationB\x04\xe2A\x01\x01R\x03ttl\x12A\n" +
+	"\vexpire_time\x18\x05 \x01(\v2\x1a.google.protobuf.TimestampB\x04\xe2A\x01\x01R\n" +
+	"expireTime\x12\x18\n" +
+	"\x04etag\x18\x06 \x01(\tB\x04\xe2A\x01\x01R\x04etag\x12#\n" +
+	"\n" +
+	"request_id\x18\a \x01(\tB\x04\xe2A\x01\x02R\trequestId\x12;\n" +
+	"\acontext\x18\b \x01(\v2\x1b.holdfast.v1.RequestContextB\x04\xe2A\x01\x01R\acontextB\a\n" +
+	"\x05value\"\x92\x01\n" +
+	"\x12UpdateItemResponse\x12\x12\n" +
+	"\x04etag\x18\x01 \x01(\tR\x04etag\x12;\n" +
+	"\vexpire_time\x18\x02 \x01(\v2\x1a.google.protobuf.TimestampR\n" +
+	"expireTime\x12+\n" +
 	"\x11consistency_token\x18\x03 \x01(\fR\x10consistencyToken\"\xd4\x01\n" +
 	"\x11DeleteItemRequest\x12\x18\n" +
 	"\x04name\x18\x01 \x01(\tB\x04\xe2A\x01\x02R\x04name\x12\x18\n" +
@@ -1996,10 +2785,13 @@ const file_holdfast_v1_item_service_proto_rawDesc = "" +
 	"\x04name\x18\x01 \x01(\tB\x04\xe2A\x01\x02R\x04name\x12#\n" +
 	"\n" +
 	"request_id\x18\x02 \x01(\tB\x04\xe2A\x01\x02R\trequestId\x12;\n" +
-	"\acontext\x18\x03 \x01(\v2\x1b.holdfast.v1.RequestContextB\x04\xe2A\x01\x01R\acontext\"f\n" +
+	"\acontext\x18\x03 \x01(\v2\x1b.holdfast.v1.RequestContextB\x04\xe2A\x01\x01R\acontext\"\xc5\x01\n" +
 	"\x10TakeItemResponse\x12%\n" +
 	"\x04item\x18\x01 \x01(\v2\x11.holdfast.v1.ItemR\x04item\x12+\n" +
-	"\x11consistency_token\x18\x02 \x01(\fR\x10consistencyToken\"\xa4\x02\n" +
+	"\x11consistency_token\x18\x02 \x01(\fR\x10consistencyToken\x12\x1d\n" +
+	"\n" +
+	"account_id\x18\x03 \x01(\tR\taccountId\x12>\n" +
+	"\raccount_state\x18\x04 \x01(\x0e2\x19.holdfast.v1.AccountStateR\faccountState\"\xa4\x02\n" +
 	"\x14IncrementItemRequest\x12\x18\n" +
 	"\x04name\x18\x01 \x01(\tB\x04\xe2A\x01\x02R\x04name\x12\x1a\n" +
 	"\x05delta\x18\x02 \x01(\x03B\x04\xe2A\x01\x02R\x05delta\x121\n" +
@@ -2030,7 +2822,20 @@ const file_holdfast_v1_item_service_proto_rawDesc = "" +
 	"\x06exists\x18\x03 \x01(\bH\x00R\x06exists\x12\x14\n" +
 	"\x04etag\x18\x04 \x01(\tH\x00R\x04etagB\n" +
 	"\n" +
-	"\bexpected\"\xf7\x01\n" +
+	"\bexpected\"{\n" +
+	"\rItemIncrement\x12\x14\n" +
+	"\x05delta\x18\x01 \x01(\x03R\x05delta\x12\x1d\n" +
+	"\aminimum\x18\x02 \x01(\x03H\x00R\aminimum\x88\x01\x01\x12\x1d\n" +
+	"\amaximum\x18\x03 \x01(\x03H\x01R\amaximum\x88\x01\x01B\n" +
+	"\n" +
+	"\b_minimumB\n" +
+	"\n" +
+	"\b_maximum\"A\n" +
+	"\n" +
+	"ItemUpdate\x12\x14\n" +
+	"\x04data\x18\x01 \x01(\fH\x00R\x04data\x12\x14\n" +
+	"\x04json\x18\x02 \x01(\tH\x00R\x04jsonB\a\n" +
+	"\x05value\"\xe6\x02\n" +
 	"\tItemWrite\x12\x1e\n" +
 	"\n" +
 	"collection\x18\x01 \x01(\tR\n" +
@@ -2038,13 +2843,33 @@ const file_holdfast_v1_item_service_proto_rawDesc = "" +
 	"\x03key\x18\x02 \x01(\tR\x03key\x12\x14\n" +
 	"\x04data\x18\x03 \x01(\fH\x00R\x04data\x12\x14\n" +
 	"\x04json\x18\x04 \x01(\tH\x00R\x04json\x12\x18\n" +
-	"\x06delete\x18\x05 \x01(\bH\x00R\x06delete\x12+\n" +
+	"\x06delete\x18\x05 \x01(\bH\x00R\x06delete\x12:\n" +
+	"\tincrement\x18\b \x01(\v2\x1a.holdfast.v1.ItemIncrementH\x00R\tincrement\x121\n" +
+	"\x06update\x18\t \x01(\v2\x17.holdfast.v1.ItemUpdateH\x00R\x06update\x12+\n" +
 	"\x03ttl\x18\x06 \x01(\v2\x19.google.protobuf.DurationR\x03ttl\x12;\n" +
 	"\vexpire_time\x18\a \x01(\v2\x1a.google.protobuf.TimestampR\n" +
 	"expireTimeB\b\n" +
-	"\x06change\"\xa5\x06\n" +
+	"\x06change\"\x80\x04\n" +
+	"\x0fTransactionPart\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\x12:\n" +
+	"\n" +
+	"conditions\x18\x02 \x03(\v2\x1a.holdfast.v1.ItemConditionR\n" +
+	"conditions\x12.\n" +
+	"\x06writes\x18\x03 \x03(\v2\x16.holdfast.v1.ItemWriteR\x06writes\x12!\n" +
+	"\faccount_etag\x18\x04 \x01(\tR\vaccountEtag\x12.\n" +
+	"\aaccount\x18\x05 \x01(\v2\x14.holdfast.v1.AccountR\aaccount\x12;\n" +
+	"\vupdate_mask\x18\x06 \x01(\v2\x1a.google.protobuf.FieldMaskR\n" +
+	"updateMask\x12V\n" +
+	"\x0eset_attributes\x18\a \x03(\v2/.holdfast.v1.TransactionPart.SetAttributesEntryR\rsetAttributes\x12+\n" +
+	"\x11remove_attributes\x18\b \x03(\tR\x10removeAttributes\x1aX\n" +
+	"\x12SetAttributesEntry\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\tR\x03key\x12,\n" +
+	"\x05value\x18\x02 \x01(\v2\x16.holdfast.v1.AttributeR\x05value:\x028\x01\"P\n" +
+	"\x15TransactionPartResult\x12\x1b\n" +
+	"\titem_etag\x18\x01 \x01(\tR\bitemEtag\x12\x1a\n" +
+	"\brevision\x18\x02 \x01(\x04R\brevision\"\xfd\x06\n" +
 	"\x0fTransactRequest\x12\x18\n" +
-	"\x04name\x18\x01 \x01(\tB\x04\xe2A\x01\x02R\x04name\x12@\n" +
+	"\x04name\x18\x01 \x01(\tB\x04\xe2A\x01\x01R\x04name\x12@\n" +
 	"\n" +
 	"conditions\x18\x02 \x03(\v2\x1a.holdfast.v1.ItemConditionB\x04\xe2A\x01\x01R\n" +
 	"conditions\x124\n" +
@@ -2060,15 +2885,19 @@ const file_holdfast_v1_item_service_proto_rawDesc = "" +
 	"request_id\x18\n" +
 	" \x01(\tB\x04\xe2A\x01\x02R\trequestId\x12;\n" +
 	"\acontext\x18\v \x01(\v2\x1b.holdfast.v1.RequestContextB\x04\xe2A\x01\x01R\acontext\x12=\n" +
-	"\tread_mask\x18\f \x01(\v2\x1a.google.protobuf.FieldMaskB\x04\xe2A\x01\x01R\breadMask\x1aX\n" +
+	"\tread_mask\x18\f \x01(\v2\x1a.google.protobuf.FieldMaskB\x04\xe2A\x01\x01R\breadMask\x12\x1c\n" +
+	"\x06parent\x18\r \x01(\tB\x04\xe2A\x01\x01R\x06parent\x128\n" +
+	"\x05parts\x18\x0e \x03(\v2\x1c.holdfast.v1.TransactionPartB\x04\xe2A\x01\x01R\x05parts\x1aX\n" +
 	"\x12SetAttributesEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12,\n" +
-	"\x05value\x18\x02 \x01(\v2\x16.holdfast.v1.AttributeR\x05value:\x028\x01\"\xa8\x01\n" +
+	"\x05value\x18\x02 \x01(\v2\x16.holdfast.v1.AttributeR\x05value:\x028\x01\"\xfe\x01\n" +
 	"\x10TransactResponse\x12\x1b\n" +
 	"\titem_etag\x18\x01 \x01(\tR\bitemEtag\x12.\n" +
 	"\aaccount\x18\x02 \x01(\v2\x14.holdfast.v1.AccountR\aaccount\x12\x1a\n" +
 	"\brevision\x18\x03 \x01(\x04R\brevision\x12+\n" +
-	"\x11consistency_token\x18\x04 \x01(\fR\x10consistencyToken\"|\n" +
+	"\x11consistency_token\x18\x04 \x01(\fR\x10consistencyToken\x12\x1a\n" +
+	"\bcounters\x18\x05 \x03(\x03R\bcounters\x128\n" +
+	"\x05parts\x18\x06 \x03(\v2\".holdfast.v1.TransactionPartResultR\x05parts\"|\n" +
 	"\x14BatchTransactRequest\x12\x1c\n" +
 	"\x06parent\x18\x01 \x01(\tB\x04\xe2A\x01\x02R\x06parent\x12F\n" +
 	"\ftransactions\x18\x02 \x03(\v2\x1c.holdfast.v1.TransactRequestB\x04\xe2A\x01\x02R\ftransactions\"\x80\x01\n" +
@@ -2077,25 +2906,29 @@ const file_holdfast_v1_item_service_proto_rawDesc = "" +
 	"\x11consistency_token\x18\x02 \x01(\fR\x10consistencyToken\"\x7f\n" +
 	"\x13BatchTransactResult\x129\n" +
 	"\bresponse\x18\x01 \x01(\v2\x1d.holdfast.v1.TransactResponseR\bresponse\x12-\n" +
-	"\x05error\x18\x02 \x01(\v2\x17.holdfast.v1.BatchErrorR\x05error2\xbf\n" +
+	"\x05error\x18\x02 \x01(\v2\x17.holdfast.v1.BatchErrorR\x05error2\xe0\f\n" +
+	"\vItemService\x12\x87\x01\n" +
+	"\aGetItem\x12\x1b.holdfast.v1.GetItemRequest\x1a\x1c.holdfast.v1.GetItemResponse\"A\x92\x8a#=\b\x01\x10\x02\x18\x02 \x05(<2\x06reader2\asupport2\bpipeline2\vapplication2\x05login8\x01@\x01\x12\x90\x01\n" +
 	"\n" +
-	"\vItemService\x12\x85\x01\n" +
-	"\aGetItem\x12\x1b.holdfast.v1.GetItemRequest\x1a\x1c.holdfast.v1.GetItemResponse\"?\x92\x8a#;\b\x01\x10\x02\x18\x02 \x05(<2\x06reader2\asupport2\bpipeline2\vapplication2\x05login8\x01\x12\x97\x01\n" +
+	"LookupItem\x12\x1e.holdfast.v1.LookupItemRequest\x1a\x1f.holdfast.v1.LookupItemResponse\"A\x92\x8a#=\b\x01\x10\x02\x18\x02 \x05(<2\x06reader2\asupport2\bpipeline2\vapplication2\x05login8\x01@\x01\x12\x97\x01\n" +
 	"\rBatchGetItems\x12!.holdfast.v1.BatchGetItemsRequest\x1a\".holdfast.v1.BatchGetItemsResponse\"?\x92\x8a#;\b\x01\x10\x02\x18\x02 \x05(<2\x06reader2\asupport2\bpipeline2\vapplication2\x05login8\x01\x12\x8b\x01\n" +
-	"\tListItems\x12\x1d.holdfast.v1.ListItemsRequest\x1a\x1e.holdfast.v1.ListItemsResponse\"?\x92\x8a#;\b\x01\x10\x02\x18\x02 \x0f(<2\x06reader2\asupport2\bpipeline2\vapplication2\x05login8\x01\x12s\n" +
-	"\aPutItem\x12\x1b.holdfast.v1.PutItemRequest\x1a\x1c.holdfast.v1.PutItemResponse\"-\x92\x8a#)\b\x02\x10\x01\x18\x03 \n" +
-	"(<2\asupport2\vapplication2\x05login8\x01\x12|\n" +
+	"\tListItems\x12\x1d.holdfast.v1.ListItemsRequest\x1a\x1e.holdfast.v1.ListItemsResponse\"?\x92\x8a#;\b\x01\x10\x02\x18\x02 \x0f(<2\x06reader2\asupport2\bpipeline2\vapplication2\x05login8\x01\x12u\n" +
+	"\aPutItem\x12\x1b.holdfast.v1.PutItemRequest\x1a\x1c.holdfast.v1.PutItemResponse\"/\x92\x8a#+\b\x02\x10\x01\x18\x03 \n" +
+	"(<2\asupport2\vapplication2\x05login8\x01@\x01\x12~\n" +
 	"\n" +
-	"DeleteItem\x12\x1e.holdfast.v1.DeleteItemRequest\x1a\x1f.holdfast.v1.DeleteItemResponse\"-\x92\x8a#)\b\x02\x10\x01\x18\x03 \n" +
-	"(<2\asupport2\vapplication2\x05login8\x01\x12v\n" +
-	"\bTakeItem\x12\x1c.holdfast.v1.TakeItemRequest\x1a\x1d.holdfast.v1.TakeItemResponse\"-\x92\x8a#)\b\x02\x10\x01\x18\x03 \n" +
-	"(<2\asupport2\vapplication2\x05login8\x01\x12\x85\x01\n" +
-	"\rIncrementItem\x12!.holdfast.v1.IncrementItemRequest\x1a\".holdfast.v1.IncrementItemResponse\"-\x92\x8a#)\b\x02\x10\x01\x18\x03 \n" +
-	"(<2\asupport2\vapplication2\x05login8\x01\x12\x8e\x01\n" +
-	"\x10DeleteCollection\x12$.holdfast.v1.DeleteCollectionRequest\x1a%.holdfast.v1.DeleteCollectionResponse\"-\x92\x8a#)\b\x02\x10\x01\x18\x03 \n" +
-	"(<2\asupport2\vapplication2\x05login8\x01\x12v\n" +
-	"\bTransact\x12\x1c.holdfast.v1.TransactRequest\x1a\x1d.holdfast.v1.TransactResponse\"-\x92\x8a#)\b\x02\x10\x01\x18\x03 \n" +
-	"(<2\asupport2\vapplication2\x05login8\x01\x12|\n" +
+	"UpdateItem\x12\x1e.holdfast.v1.UpdateItemRequest\x1a\x1f.holdfast.v1.UpdateItemResponse\"/\x92\x8a#+\b\x02\x10\x01\x18\x03 \n" +
+	"(<2\asupport2\vapplication2\x05login8\x01@\x01\x12~\n" +
+	"\n" +
+	"DeleteItem\x12\x1e.holdfast.v1.DeleteItemRequest\x1a\x1f.holdfast.v1.DeleteItemResponse\"/\x92\x8a#+\b\x02\x10\x01\x18\x03 \n" +
+	"(<2\asupport2\vapplication2\x05login8\x01@\x01\x12x\n" +
+	"\bTakeItem\x12\x1c.holdfast.v1.TakeItemRequest\x1a\x1d.holdfast.v1.TakeItemResponse\"/\x92\x8a#+\b\x02\x10\x01\x18\x03 \n" +
+	"(<2\asupport2\vapplication2\x05login8\x01@\x01\x12\x87\x01\n" +
+	"\rIncrementItem\x12!.holdfast.v1.IncrementItemRequest\x1a\".holdfast.v1.IncrementItemResponse\"/\x92\x8a#+\b\x02\x10\x01\x18\x03 \n" +
+	"(<2\asupport2\vapplication2\x05login8\x01@\x01\x12\x90\x01\n" +
+	"\x10DeleteCollection\x12$.holdfast.v1.DeleteCollectionRequest\x1a%.holdfast.v1.DeleteCollectionResponse\"/\x92\x8a#+\b\x02\x10\x01\x18\x03 \n" +
+	"(<2\asupport2\vapplication2\x05login8\x01@\x01\x12x\n" +
+	"\bTransact\x12\x1c.holdfast.v1.TransactRequest\x1a\x1d.holdfast.v1.TransactResponse\"/\x92\x8a#+\b\x02\x10\x01\x18\x03 \n" +
+	"(<2\asupport2\vapplication2\x05login8\x01@\x01\x12|\n" +
 	"\rBatchTransact\x12!.holdfast.v1.BatchTransactRequest\x1a\".holdfast.v1.BatchTransactResponse\"$\x92\x8a# \b\x02\x10\x01\x18\x03 \n" +
 	"(<2\vapplication2\x05login8\x01\x1a\x06\x92\x8a#\x02\b\x01B7\n" +
 	"\x0fdev.holdfast.v1P\x01Z\"holdfast.example/client/holdfastv1b\x06proto3"
@@ -2112,106 +2945,138 @@ func file_holdfast_v1_item_service_proto_rawDescGZIP() []byte {
 	return file_holdfast_v1_item_service_proto_rawDescData
 }
 
-var file_holdfast_v1_item_service_proto_msgTypes = make([]protoimpl.MessageInfo, 25)
+var file_holdfast_v1_item_service_proto_msgTypes = make([]protoimpl.MessageInfo, 34)
 var file_holdfast_v1_item_service_proto_goTypes = []any{
 	(*Item)(nil),                     // 0: holdfast.v1.Item
 	(*GetItemRequest)(nil),           // 1: holdfast.v1.GetItemRequest
 	(*GetItemResponse)(nil),          // 2: holdfast.v1.GetItemResponse
-	(*BatchGetItemsRequest)(nil),     // 3: holdfast.v1.BatchGetItemsRequest
-	(*BatchGetItemsResponse)(nil),    // 4: holdfast.v1.BatchGetItemsResponse
-	(*ListItemsRequest)(nil),         // 5: holdfast.v1.ListItemsRequest
-	(*ListItemsResponse)(nil),        // 6: holdfast.v1.ListItemsResponse
-	(*PutItemRequest)(nil),           // 7: holdfast.v1.PutItemRequest
-	(*PutItemResponse)(nil),          // 8: holdfast.v1.PutItemResponse
-	(*DeleteItemRequest)(nil),        // 9: holdfast.v1.DeleteItemRequest
-	(*DeleteItemResponse)(nil),       // 10: holdfast.v1.DeleteItemResponse
-	(*TakeItemRequest)(nil),          // 11: holdfast.v1.TakeItemRequest
-	(*TakeItemResponse)(nil),         // 12: holdfast.v1.TakeItemResponse
-	(*IncrementItemRequest)(nil),     // 13: holdfast.v1.IncrementItemRequest
-	(*IncrementItemResponse)(nil),    // 14: holdfast.v1.IncrementItemResponse
-	(*DeleteCollectionRequest)(nil),  // 15: holdfast.v1.DeleteCollectionRequest
-	(*DeleteCollectionResponse)(nil), // 16: holdfast.v1.DeleteCollectionResponse
-	(*ItemCondition)(nil),            // 17: holdfast.v1.ItemCondition
-	(*ItemWrite)(nil),                // 18: holdfast.v1.ItemWrite
-	(*TransactRequest)(nil),          // 19: holdfast.v1.TransactRequest
-	(*TransactResponse)(nil),         // 20: holdfast.v1.TransactResponse
-	(*BatchTransactRequest)(nil),     // 21: holdfast.v1.BatchTransactRequest
-	(*BatchTransactResponse)(nil),    // 22: holdfast.v1.BatchTransactResponse
-	(*BatchTransactResult)(nil),      // 23: holdfast.v1.BatchTransactResult
-	nil,                              // 24: holdfast.v1.TransactRequest.SetAttributesEntry
-	(*timestamppb.Timestamp)(nil),    // 25: google.protobuf.Timestamp
-	(*Consistency)(nil),              // 26: holdfast.v1.Consistency
-	(*durationpb.Duration)(nil),      // 27: google.protobuf.Duration
-	(*RequestContext)(nil),           // 28: holdfast.v1.RequestContext
-	(*Account)(nil),                  // 29: holdfast.v1.Account
-	(*fieldmaskpb.FieldMask)(nil),    // 30: google.protobuf.FieldMask
-	(*IdentifierChange)(nil),         // 31: holdfast.v1.IdentifierChange
-	(*BatchError)(nil),               // 32: holdfast.v1.BatchError
-	(*Attribute)(nil),                // 33: holdfast.v1.Attribute
+	(*LookupItemRequest)(nil),        // 3: holdfast.v1.LookupItemRequest
+	(*LookupItemResponse)(nil),       // 4: holdfast.v1.LookupItemResponse
+	(*BatchGetItemsRequest)(nil),     // 5: holdfast.v1.BatchGetItemsRequest
+	(*BatchGetItemsResponse)(nil),    // 6: holdfast.v1.BatchGetItemsResponse
+	(*ListItemsRequest)(nil),         // 7: holdfast.v1.ListItemsRequest
+	(*ListItemsResponse)(nil),        // 8: holdfast.v1.ListItemsResponse
+	(*PutItemRequest)(nil),           // 9: holdfast.v1.PutItemRequest
+	(*PutItemResponse)(nil),          // 10: holdfast.v1.PutItemResponse
+	(*UpdateItemRequest)(nil),        // 11: holdfast.v1.UpdateItemRequest
+	(*UpdateItemResponse)(nil),       // 12: holdfast.v1.UpdateItemResponse
+	(*DeleteItemRequest)(nil),        // 13: holdfast.v1.DeleteItemRequest
+	(*DeleteItemResponse)(nil),       // 14: holdfast.v1.DeleteItemResponse
+	(*TakeItemRequest)(nil),          // 15: holdfast.v1.TakeItemRequest
+	(*TakeItemResponse)(nil),         // 16: holdfast.v1.TakeItemResponse
+	(*IncrementItemRequest)(nil),     // 17: holdfast.v1.IncrementItemRequest
+	(*IncrementItemResponse)(nil),    // 18: holdfast.v1.IncrementItemResponse
+	(*DeleteCollectionRequest)(nil),  // 19: holdfast.v1.DeleteCollectionRequest
+	(*DeleteCollectionResponse)(nil), // 20: holdfast.v1.DeleteCollectionResponse
+	(*ItemCondition)(nil),            // 21: holdfast.v1.ItemCondition
+	(*ItemIncrement)(nil),            // 22: holdfast.v1.ItemIncrement
+	(*ItemUpdate)(nil),               // 23: holdfast.v1.ItemUpdate
+	(*ItemWrite)(nil),                // 24: holdfast.v1.ItemWrite
+	(*TransactionPart)(nil),          // 25: holdfast.v1.TransactionPart
+	(*TransactionPartResult)(nil),    // 26: holdfast.v1.TransactionPartResult
+	(*TransactRequest)(nil),          // 27: holdfast.v1.TransactRequest
+	(*TransactResponse)(nil),         // 28: holdfast.v1.TransactResponse
+	(*BatchTransactRequest)(nil),     // 29: holdfast.v1.BatchTransactRequest
+	(*BatchTransactResponse)(nil),    // 30: holdfast.v1.BatchTransactResponse
+	(*BatchTransactResult)(nil),      // 31: holdfast.v1.BatchTransactResult
+	nil,                              // 32: holdfast.v1.TransactionPart.SetAttributesEntry
+	nil,                              // 33: holdfast.v1.TransactRequest.SetAttributesEntry
+	(*timestamppb.Timestamp)(nil),    // 34: google.protobuf.Timestamp
+	(*Consistency)(nil),              // 35: holdfast.v1.Consistency
+	(AccountState)(0),                // 36: holdfast.v1.AccountState
+	(*durationpb.Duration)(nil),      // 37: google.protobuf.Duration
+	(*RequestContext)(nil),           // 38: holdfast.v1.RequestContext
+	(*Account)(nil),                  // 39: holdfast.v1.Account
+	(*fieldmaskpb.FieldMask)(nil),    // 40: google.protobuf.FieldMask
+	(*IdentifierChange)(nil),         // 41: holdfast.v1.IdentifierChange
+	(*BatchError)(nil),               // 42: holdfast.v1.BatchError
+	(*Attribute)(nil),                // 43: holdfast.v1.Attribute
 }
 var file_holdfast_v1_item_service_proto_depIdxs = []int32{
-	25, // 0: holdfast.v1.Item.update_time:type_name -> google.protobuf.Timestamp
-	25, // 1: holdfast.v1.Item.expire_time:type_name -> google.protobuf.Timestamp
-	26, // 2: holdfast.v1.GetItemRequest.consistency:type_name -> holdfast.v1.Consistency
+	34, // 0: holdfast.v1.Item.update_time:type_name -> google.protobuf.Timestamp
+	34, // 1: holdfast.v1.Item.expire_time:type_name -> google.protobuf.Timestamp
+	35, // 2: holdfast.v1.GetItemRequest.consistency:type_name -> holdfast.v1.Consistency
 	0,  // 3: holdfast.v1.GetItemResponse.item:type_name -> holdfast.v1.Item
-	26, // 4: holdfast.v1.BatchGetItemsRequest.consistency:type_name -> holdfast.v1.Consistency
-	0,  // 5: holdfast.v1.BatchGetItemsResponse.items:type_name -> holdfast.v1.Item
-	26, // 6: holdfast.v1.ListItemsRequest.consistency:type_name -> holdfast.v1.Consistency
-	0,  // 7: holdfast.v1.ListItemsResponse.items:type_name -> holdfast.v1.Item
-	27, // 8: holdfast.v1.PutItemRequest.ttl:type_name -> google.protobuf.Duration
-	25, // 9: holdfast.v1.PutItemRequest.expire_time:type_name -> google.protobuf.Timestamp
-	25, // 10: holdfast.v1.PutItemRequest.restored_update_time:type_name -> google.protobuf.Timestamp
-	28, // 11: holdfast.v1.PutItemRequest.context:type_name -> holdfast.v1.RequestContext
-	25, // 12: holdfast.v1.PutItemResponse.expire_time:type_name -> google.protobuf.Timestamp
-	28, // 13: holdfast.v1.DeleteItemRequest.context:type_name -> holdfast.v1.RequestContext
-	28, // 14: holdfast.v1.TakeItemRequest.context:type_name -> holdfast.v1.RequestContext
-	0,  // 15: holdfast.v1.TakeItemResponse.item:type_name -> holdfast.v1.Item
-	27, // 16: holdfast.v1.IncrementItemRequest.ttl:type_name -> google.protobuf.Duration
-	25, // 17: holdfast.v1.IncrementItemRequest.expire_time:type_name -> google.protobuf.Timestamp
-	28, // 18: holdfast.v1.IncrementItemRequest.context:type_name -> holdfast.v1.RequestContext
-	25, // 19: holdfast.v1.IncrementItemResponse.expire_time:type_name -> google.protobuf.Timestamp
-	28, // 20: holdfast.v1.DeleteCollectionRequest.context:type_name -> holdfast.v1.RequestContext
-	27, // 21: holdfast.v1.ItemWrite.ttl:type_name -> google.protobuf.Duration
-	25, // 22: holdfast.v1.ItemWrite.expire_time:type_name -> google.protobuf.Timestamp
-	17, // 23: holdfast.v1.TransactRequest.conditions:type_name -> holdfast.v1.ItemCondition
-	18, // 24: holdfast.v1.TransactRequest.writes:type_name -> holdfast.v1.ItemWrite
-	29, // 25: holdfast.v1.TransactRequest.account:type_name -> holdfast.v1.Account
-	30, // 26: holdfast.v1.TransactRequest.update_mask:type_name -> google.protobuf.FieldMask
-	24, // 27: holdfast.v1.TransactRequest.set_attributes:type_name -> holdfast.v1.TransactRequest.SetAttributesEntry
-	31, // 28: holdfast.v1.TransactRequest.identifier_changes:type_name -> holdfast.v1.IdentifierChange
-	28, // 29: holdfast.v1.TransactRequest.context:type_name -> holdfast.v1.RequestContext
-	30, // 30: holdfast.v1.TransactRequest.read_mask:type_name -> google.protobuf.FieldMask
-	29, // 31: holdfast.v1.TransactResponse.account:type_name -> holdfast.v1.Account
-	19, // 32: holdfast.v1.BatchTransactRequest.transactions:type_name -> holdfast.v1.TransactRequest
-	23, // 33: holdfast.v1.BatchTransactResponse.results:type_name -> holdfast.v1.BatchTransactResult
-	20, // 34: holdfast.v1.BatchTransactResult.response:type_name -> holdfast.v1.TransactResponse
-	32, // 35: holdfast.v1.BatchTransactResult.error:type_name -> holdfast.v1.BatchError
-	33, // 36: holdfast.v1.TransactRequest.SetAttributesEntry.value:type_name -> holdfast.v1.Attribute
-	1,  // 37: holdfast.v1.ItemService.GetItem:input_type -> holdfast.v1.GetItemRequest
-	3,  // 38: holdfast.v1.ItemService.BatchGetItems:input_type -> holdfast.v1.BatchGetItemsRequest
-	5,  // 39: holdfast.v1.ItemService.ListItems:input_type -> holdfast.v1.ListItemsRequest
-	7,  // 40: holdfast.v1.ItemService.PutItem:input_type -> holdfast.v1.PutItemRequest
-	9,  // 41: holdfast.v1.ItemService.DeleteItem:input_type -> holdfast.v1.DeleteItemRequest
-	11, // 42: holdfast.v1.ItemService.TakeItem:input_type -> holdfast.v1.TakeItemRequest
-	13, // 43: holdfast.v1.ItemService.IncrementItem:input_type -> holdfast.v1.IncrementItemRequest
-	15, // 44: holdfast.v1.ItemService.DeleteCollection:input_type -> holdfast.v1.DeleteCollectionRequest
-	19, // 45: holdfast.v1.ItemService.Transact:input_type -> holdfast.v1.TransactRequest
-	21, // 46: holdfast.v1.ItemService.BatchTransact:input_type -> holdfast.v1.BatchTransactRequest
-	2,  // 47: holdfast.v1.ItemService.GetItem:output_type -> holdfast.v1.GetItemResponse
-	4,  // 48: holdfast.v1.ItemService.BatchGetItems:output_type -> holdfast.v1.BatchGetItemsResponse
-	6,  // 49: holdfast.v1.ItemService.ListItems:output_type -> holdfast.v1.ListItemsResponse
-	8,  // 50: holdfast.v1.ItemService.PutItem:output_type -> holdfast.v1.PutItemResponse
-	10, // 51: holdfast.v1.ItemService.DeleteItem:output_type -> holdfast.v1.DeleteItemResponse
-	12, // 52: holdfast.v1.ItemService.TakeItem:output_type -> holdfast.v1.TakeItemResponse
-	14, // 53: holdfast.v1.ItemService.IncrementItem:output_type -> holdfast.v1.IncrementItemResponse
-	16, // 54: holdfast.v1.ItemService.DeleteCollection:output_type -> holdfast.v1.DeleteCollectionResponse
-	20, // 55: holdfast.v1.ItemService.Transact:output_type -> holdfast.v1.TransactResponse
-	22, // 56: holdfast.v1.ItemService.BatchTransact:output_type -> holdfast.v1.BatchTransactResponse
-	47, // [47:57] is the sub-list for method output_type
-	37, // [37:47] is the sub-list for method input_type
-	37, // [37:37] is the sub-list for extension type_name
-	37, // [37:37] is the sub-list for extension extendee
-	0,  // [0:37] is the sub-list for field type_name
+	35, // 4: holdfast.v1.LookupItemRequest.consistency:type_name -> holdfast.v1.Consistency
+	0,  // 5: holdfast.v1.LookupItemResponse.item:type_name -> holdfast.v1.Item
+	36, // 6: holdfast.v1.LookupItemResponse.account_state:type_name -> holdfast.v1.AccountState
+	35, // 7: holdfast.v1.BatchGetItemsRequest.consistency:type_name -> holdfast.v1.Consistency
+	0,  // 8: holdfast.v1.BatchGetItemsResponse.items:type_name -> holdfast.v1.Item
+	35, // 9: holdfast.v1.ListItemsRequest.consistency:type_name -> holdfast.v1.Consistency
+	0,  // 10: holdfast.v1.ListItemsResponse.items:type_name -> holdfast.v1.Item
+	37, // 11: holdfast.v1.PutItemRequest.ttl:type_name -> google.protobuf.Duration
+	34, // 12: holdfast.v1.PutItemRequest.expire_time:type_name -> google.protobuf.Timestamp
+	34, // 13: holdfast.v1.PutItemRequest.restored_update_time:type_name -> google.protobuf.Timestamp
+	38, // 14: holdfast.v1.PutItemRequest.context:type_name -> holdfast.v1.RequestContext
+	34, // 15: holdfast.v1.PutItemResponse.expire_time:type_name -> google.protobuf.Timestamp
+	37, // 16: holdfast.v1.UpdateItemRequest.ttl:type_name -> google.protobuf.Duration
+	34, // 17: holdfast.v1.UpdateItemRequest.expire_time:type_name -> google.protobuf.Timestamp
+	38, // 18: holdfast.v1.UpdateItemRequest.context:type_name -> holdfast.v1.RequestContext
+	34, // 19: holdfast.v1.UpdateItemResponse.expire_time:type_name -> google.protobuf.Timestamp
+	38, // 20: holdfast.v1.DeleteItemRequest.context:type_name -> holdfast.v1.RequestContext
+	38, // 21: holdfast.v1.TakeItemRequest.context:type_name -> holdfast.v1.RequestContext
+	0,  // 22: holdfast.v1.TakeItemResponse.item:type_name -> holdfast.v1.Item
+	36, // 23: holdfast.v1.TakeItemResponse.account_state:type_name -> holdfast.v1.AccountState
+	37, // 24: holdfast.v1.IncrementItemRequest.ttl:type_name -> google.protobuf.Duration
+	34, // 25: holdfast.v1.IncrementItemRequest.expire_time:type_name -> google.protobuf.Timestamp
+	38, // 26: holdfast.v1.IncrementItemRequest.context:type_name -> holdfast.v1.RequestContext
+	34, // 27: holdfast.v1.IncrementItemResponse.expire_time:type_name -> google.protobuf.Timestamp
+	38, // 28: holdfast.v1.DeleteCollectionRequest.context:type_name -> holdfast.v1.RequestContext
+	22, // 29: holdfast.v1.ItemWrite.increment:type_name -> holdfast.v1.ItemIncrement
+	23, // 30: holdfast.v1.ItemWrite.update:type_name -> holdfast.v1.ItemUpdate
+	37, // 31: holdfast.v1.ItemWrite.ttl:type_name -> google.protobuf.Duration
+	34, // 32: holdfast.v1.ItemWrite.expire_time:type_name -> google.protobuf.Timestamp
+	21, // 33: holdfast.v1.TransactionPart.conditions:type_name -> holdfast.v1.ItemCondition
+	24, // 34: holdfast.v1.TransactionPart.writes:type_name -> holdfast.v1.ItemWrite
+	39, // 35: holdfast.v1.TransactionPart.account:type_name -> holdfast.v1.Account
+	40, // 36: holdfast.v1.TransactionPart.update_mask:type_name -> google.protobuf.FieldMask
+	32, // 37: holdfast.v1.TransactionPart.set_attributes:type_name -> holdfast.v1.TransactionPart.SetAttributesEntry
+	21, // 38: holdfast.v1.TransactRequest.conditions:type_name -> holdfast.v1.ItemCondition
+	24, // 39: holdfast.v1.TransactRequest.writes:type_name -> holdfast.v1.ItemWrite
+	39, // 40: holdfast.v1.TransactRequest.account:type_name -> holdfast.v1.Account
+	40, // 41: holdfast.v1.TransactRequest.update_mask:type_name -> google.protobuf.FieldMask
+	33, // 42: holdfast.v1.TransactRequest.set_attributes:type_name -> holdfast.v1.TransactRequest.SetAttributesEntry
+	41, // 43: holdfast.v1.TransactRequest.identifier_changes:type_name -> holdfast.v1.IdentifierChange
+	38, // 44: holdfast.v1.TransactRequest.context:type_name -> holdfast.v1.RequestContext
+	40, // 45: holdfast.v1.TransactRequest.read_mask:type_name -> google.protobuf.FieldMask
+	25, // 46: holdfast.v1.TransactRequest.parts:type_name -> holdfast.v1.TransactionPart
+	39, // 47: holdfast.v1.TransactResponse.account:type_name -> holdfast.v1.Account
+	26, // 48: holdfast.v1.TransactResponse.parts:type_name -> holdfast.v1.TransactionPartResult
+	27, // 49: holdfast.v1.BatchTransactRequest.transactions:type_name -> holdfast.v1.TransactRequest
+	31, // 50: holdfast.v1.BatchTransactResponse.results:type_name -> holdfast.v1.BatchTransactResult
+	28, // 51: holdfast.v1.BatchTransactResult.response:type_name -> holdfast.v1.TransactResponse
+	42, // 52: holdfast.v1.BatchTransactResult.error:type_name -> holdfast.v1.BatchError
+	43, // 53: holdfast.v1.TransactionPart.SetAttributesEntry.value:type_name -> holdfast.v1.Attribute
+	43, // 54: holdfast.v1.TransactRequest.SetAttributesEntry.value:type_name -> holdfast.v1.Attribute
+	1,  // 55: holdfast.v1.ItemService.GetItem:input_type -> holdfast.v1.GetItemRequest
+	3,  // 56: holdfast.v1.ItemService.LookupItem:input_type -> holdfast.v1.LookupItemRequest
+	5,  // 57: holdfast.v1.ItemService.BatchGetItems:input_type -> holdfast.v1.BatchGetItemsRequest
+	7,  // 58: holdfast.v1.ItemService.ListItems:input_type -> holdfast.v1.ListItemsRequest
+	9,  // 59: holdfast.v1.ItemService.PutItem:input_type -> holdfast.v1.PutItemRequest
+	11, // 60: holdfast.v1.ItemService.UpdateItem:input_type -> holdfast.v1.UpdateItemRequest
+	13, // 61: holdfast.v1.ItemService.DeleteItem:input_type -> holdfast.v1.DeleteItemRequest
+	15, // 62: holdfast.v1.ItemService.TakeItem:input_type -> holdfast.v1.TakeItemRequest
+	17, // 63: holdfast.v1.ItemService.IncrementItem:input_type -> holdfast.v1.IncrementItemRequest
+	19, // 64: holdfast.v1.ItemService.DeleteCollection:input_type -> holdfast.v1.DeleteCollectionRequest
+	27, // 65: holdfast.v1.ItemService.Transact:input_type -> holdfast.v1.TransactRequest
+	29, // 66: holdfast.v1.ItemService.BatchTransact:input_type -> holdfast.v1.BatchTransactRequest
+	2,  // 67: holdfast.v1.ItemService.GetItem:output_type -> holdfast.v1.GetItemResponse
+	4,  // 68: holdfast.v1.ItemService.LookupItem:output_type -> holdfast.v1.LookupItemResponse
+	6,  // 69: holdfast.v1.ItemService.BatchGetItems:output_type -> holdfast.v1.BatchGetItemsResponse
+	8,  // 70: holdfast.v1.ItemService.ListItems:output_type -> holdfast.v1.ListItemsResponse
+	10, // 71: holdfast.v1.ItemService.PutItem:output_type -> holdfast.v1.PutItemResponse
+	12, // 72: holdfast.v1.ItemService.UpdateItem:output_type -> holdfast.v1.UpdateItemResponse
+	14, // 73: holdfast.v1.ItemService.DeleteItem:output_type -> holdfast.v1.DeleteItemResponse
+	16, // 74: holdfast.v1.ItemService.TakeItem:output_type -> holdfast.v1.TakeItemResponse
+	18, // 75: holdfast.v1.ItemService.IncrementItem:output_type -> holdfast.v1.IncrementItemResponse
+	20, // 76: holdfast.v1.ItemService.DeleteCollection:output_type -> holdfast.v1.DeleteCollectionResponse
+	28, // 77: holdfast.v1.ItemService.Transact:output_type -> holdfast.v1.TransactResponse
+	30, // 78: holdfast.v1.ItemService.BatchTransact:output_type -> holdfast.v1.BatchTransactResponse
+	67, // [67:79] is the sub-list for method output_type
+	55, // [55:67] is the sub-list for method input_type
+	55, // [55:55] is the sub-list for extension type_name
+	55, // [55:55] is the sub-list for extension extendee
+	0,  // [0:55] is the sub-list for field type_name
 }
 
 func init() { file_holdfast_v1_item_service_proto_init() }
@@ -2228,18 +3093,29 @@ func file_holdfast_v1_item_service_proto_init() {
 		(*Item_Data)(nil),
 		(*Item_Json)(nil),
 	}
-	file_holdfast_v1_item_service_proto_msgTypes[7].OneofWrappers = []any{
+	file_holdfast_v1_item_service_proto_msgTypes[9].OneofWrappers = []any{
 		(*PutItemRequest_Data)(nil),
 		(*PutItemRequest_Json)(nil),
 	}
-	file_holdfast_v1_item_service_proto_msgTypes[17].OneofWrappers = []any{
+	file_holdfast_v1_item_service_proto_msgTypes[11].OneofWrappers = []any{
+		(*UpdateItemRequest_Data)(nil),
+		(*UpdateItemRequest_Json)(nil),
+	}
+	file_holdfast_v1_item_service_proto_msgTypes[21].OneofWrappers = []any{
 		(*ItemCondition_Exists)(nil),
 		(*ItemCondition_Etag)(nil),
 	}
-	file_holdfast_v1_item_service_proto_msgTypes[18].OneofWrappers = []any{
+	file_holdfast_v1_item_service_proto_msgTypes[22].OneofWrappers = []any{}
+	file_holdfast_v1_item_service_proto_msgTypes[23].OneofWrappers = []any{
+		(*ItemUpdate_Data)(nil),
+		(*ItemUpdate_Json)(nil),
+	}
+	file_holdfast_v1_item_service_proto_msgTypes[24].OneofWrappers = []any{
 		(*ItemWrite_Data)(nil),
 		(*ItemWrite_Json)(nil),
 		(*ItemWrite_Delete)(nil),
+		(*ItemWrite_Increment)(nil),
+		(*ItemWrite_Update)(nil),
 	}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
@@ -2247,7 +3123,7 @@ func file_holdfast_v1_item_service_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_holdfast_v1_item_service_proto_rawDesc), len(file_holdfast_v1_item_service_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   25,
+			NumMessages:   34,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

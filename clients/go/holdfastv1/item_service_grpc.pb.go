@@ -22,9 +22,11 @@ const _ = grpc.SupportPackageIsVersion9
 
 const (
 	ItemService_GetItem_FullMethodName          = "/holdfast.v1.ItemService/GetItem"
+	ItemService_LookupItem_FullMethodName       = "/holdfast.v1.ItemService/LookupItem"
 	ItemService_BatchGetItems_FullMethodName    = "/holdfast.v1.ItemService/BatchGetItems"
 	ItemService_ListItems_FullMethodName        = "/holdfast.v1.ItemService/ListItems"
 	ItemService_PutItem_FullMethodName          = "/holdfast.v1.ItemService/PutItem"
+	ItemService_UpdateItem_FullMethodName       = "/holdfast.v1.ItemService/UpdateItem"
 	ItemService_DeleteItem_FullMethodName       = "/holdfast.v1.ItemService/DeleteItem"
 	ItemService_TakeItem_FullMethodName         = "/holdfast.v1.ItemService/TakeItem"
 	ItemService_IncrementItem_FullMethodName    = "/holdfast.v1.ItemService/IncrementItem"
@@ -43,6 +45,10 @@ const (
 // key is the rest of the name, without any escaping: 1 to 512 bytes of UTF-8. The realm must
 // declare the collection (`RealmConfig.collections`), which also says who may read and write it.
 //
+// In a collection with `unique_keys`, a key leads to its account. LookupItem reads by the key
+// alone. TakeItem, UpdateItem and DeleteItem accept `-` in place of the account, from callers that
+// may read and write the collection.
+//
 // A change of items leaves the account's etag as it is. An account that waits for its purge gets no
 // new values, but its items can be read, taken and deleted. A purge deletes all of them.
 //
@@ -50,13 +56,20 @@ const (
 type ItemServiceClient interface {
 	// Reads one item. Errors: ITEM_NOT_FOUND.
 	GetItem(ctx context.Context, in *GetItemRequest, opts ...grpc.CallOption) (*GetItemResponse, error)
+	// Finds an item by its key alone, in a collection with `unique_keys`. It also returns the state
+	// of the item's account, so that one call checks a session. Errors: ITEM_NOT_FOUND.
+	LookupItem(ctx context.Context, in *LookupItemRequest, opts ...grpc.CallOption) (*LookupItemResponse, error)
 	// Reads up to 100 items of any accounts of one realm, all at the same moment.
 	BatchGetItems(ctx context.Context, in *BatchGetItemsRequest, opts ...grpc.CallOption) (*BatchGetItemsResponse, error)
 	// Lists items in pages. Those of a collection are sorted by the bytes of their keys.
 	ListItems(ctx context.Context, in *ListItemsRequest, opts ...grpc.CallOption) (*ListItemsResponse, error)
 	// Stores an item. Errors: ITEM_EXISTS, ITEM_NOT_FOUND, ETAG_MISMATCH, LIMIT_EXCEEDED,
-	// STORAGE_SHARE_USED.
+	// STORAGE_SHARE_USED, ITEM_KEY_UNAVAILABLE.
 	PutItem(ctx context.Context, in *PutItemRequest, opts ...grpc.CallOption) (*PutItemResponse, error)
+	// Changes the value or the expiry of an item, and keeps the other. It never creates an item, so
+	// a late call does not bring back a session. The caller must be allowed to read and to write.
+	// Errors: ITEM_NOT_FOUND, ETAG_MISMATCH, STORAGE_SHARE_USED.
+	UpdateItem(ctx context.Context, in *UpdateItemRequest, opts ...grpc.CallOption) (*UpdateItemResponse, error)
 	// Deletes an item. Errors: ITEM_NOT_FOUND, ETAG_MISMATCH.
 	DeleteItem(ctx context.Context, in *DeleteItemRequest, opts ...grpc.CallOption) (*DeleteItemResponse, error)
 	// Returns an item and deletes it. Only one request gets it, and a retry with that request's id
@@ -64,12 +77,13 @@ type ItemServiceClient interface {
 	TakeItem(ctx context.Context, in *TakeItemRequest, opts ...grpc.CallOption) (*TakeItemResponse, error)
 	// Adds to a counter: an item whose JSON is a whole number. An absent item counts as 0. The caller
 	// must be allowed to read and to write. Errors: ITEM_NOT_A_COUNTER, LIMIT_EXCEEDED,
-	// STORAGE_SHARE_USED.
+	// STORAGE_SHARE_USED, ITEM_KEY_UNAVAILABLE.
 	IncrementItem(ctx context.Context, in *IncrementItemRequest, opts ...grpc.CallOption) (*IncrementItemResponse, error)
 	// Deletes all items that one account has in a collection, at once, however many there are.
 	DeleteCollection(ctx context.Context, in *DeleteCollectionRequest, opts ...grpc.CallOption) (*DeleteCollectionResponse, error)
-	// Checks conditions, then puts and deletes items of one account, and changes its fields and
-	// identifiers: all or nothing. Errors: those of PutItem, UpdateAccount and ChangeIdentifiers.
+	// Checks conditions, then changes the items and fields of up to 25 accounts: all or nothing.
+	// Errors: COUNTER_OUT_OF_BOUNDS, and those of PutItem, IncrementItem, UpdateAccount and
+	// ChangeIdentifiers.
 	Transact(ctx context.Context, in *TransactRequest, opts ...grpc.CallOption) (*TransactResponse, error)
 	// Carries out up to 100 independent transactions in one realm, each with its own result. If the
 	// call fails, send it again unchanged: each transaction has its own request id.
@@ -88,6 +102,16 @@ func (c *itemServiceClient) GetItem(ctx context.Context, in *GetItemRequest, opt
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	out := new(GetItemResponse)
 	err := c.cc.Invoke(ctx, ItemService_GetItem_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *itemServiceClient) LookupItem(ctx context.Context, in *LookupItemRequest, opts ...grpc.CallOption) (*LookupItemResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(LookupItemResponse)
+	err := c.cc.Invoke(ctx, ItemService_LookupItem_FullMethodName, in, out, cOpts...)
 	if err != nil {
 		return nil, err
 	}
@@ -118,6 +142,16 @@ func (c *itemServiceClient) PutItem(ctx context.Context, in *PutItemRequest, opt
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	out := new(PutItemResponse)
 	err := c.cc.Invoke(ctx, ItemService_PutItem_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *itemServiceClient) UpdateItem(ctx context.Context, in *UpdateItemRequest, opts ...grpc.CallOption) (*UpdateItemResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(UpdateItemResponse)
+	err := c.cc.Invoke(ctx, ItemService_UpdateItem_FullMethodName, in, out, cOpts...)
 	if err != nil {
 		return nil, err
 	}
@@ -194,6 +228,10 @@ func (c *itemServiceClient) BatchTransact(ctx context.Context, in *BatchTransact
 // key is the rest of the name, without any escaping: 1 to 512 bytes of UTF-8. The realm must
 // declare the collection (`RealmConfig.collections`), which also says who may read and write it.
 //
+// In a collection with `unique_keys`, a key leads to its account. LookupItem reads by the key
+// alone. TakeItem, UpdateItem and DeleteItem accept `-` in place of the account, from callers that
+// may read and write the collection.
+//
 // A change of items leaves the account's etag as it is. An account that waits for its purge gets no
 // new values, but its items can be read, taken and deleted. A purge deletes all of them.
 //
@@ -201,13 +239,20 @@ func (c *itemServiceClient) BatchTransact(ctx context.Context, in *BatchTransact
 type ItemServiceServer interface {
 	// Reads one item. Errors: ITEM_NOT_FOUND.
 	GetItem(context.Context, *GetItemRequest) (*GetItemResponse, error)
+	// Finds an item by its key alone, in a collection with `unique_keys`. It also returns the state
+	// of the item's account, so that one call checks a session. Errors: ITEM_NOT_FOUND.
+	LookupItem(context.Context, *LookupItemRequest) (*LookupItemResponse, error)
 	// Reads up to 100 items of any accounts of one realm, all at the same moment.
 	BatchGetItems(context.Context, *BatchGetItemsRequest) (*BatchGetItemsResponse, error)
 	// Lists items in pages. Those of a collection are sorted by the bytes of their keys.
 	ListItems(context.Context, *ListItemsRequest) (*ListItemsResponse, error)
 	// Stores an item. Errors: ITEM_EXISTS, ITEM_NOT_FOUND, ETAG_MISMATCH, LIMIT_EXCEEDED,
-	// STORAGE_SHARE_USED.
+	// STORAGE_SHARE_USED, ITEM_KEY_UNAVAILABLE.
 	PutItem(context.Context, *PutItemRequest) (*PutItemResponse, error)
+	// Changes the value or the expiry of an item, and keeps the other. It never creates an item, so
+	// a late call does not bring back a session. The caller must be allowed to read and to write.
+	// Errors: ITEM_NOT_FOUND, ETAG_MISMATCH, STORAGE_SHARE_USED.
+	UpdateItem(context.Context, *UpdateItemRequest) (*UpdateItemResponse, error)
 	// Deletes an item. Errors: ITEM_NOT_FOUND, ETAG_MISMATCH.
 	DeleteItem(context.Context, *DeleteItemRequest) (*DeleteItemResponse, error)
 	// Returns an item and deletes it. Only one request gets it, and a retry with that request's id
@@ -215,12 +260,13 @@ type ItemServiceServer interface {
 	TakeItem(context.Context, *TakeItemRequest) (*TakeItemResponse, error)
 	// Adds to a counter: an item whose JSON is a whole number. An absent item counts as 0. The caller
 	// must be allowed to read and to write. Errors: ITEM_NOT_A_COUNTER, LIMIT_EXCEEDED,
-	// STORAGE_SHARE_USED.
+	// STORAGE_SHARE_USED, ITEM_KEY_UNAVAILABLE.
 	IncrementItem(context.Context, *IncrementItemRequest) (*IncrementItemResponse, error)
 	// Deletes all items that one account has in a collection, at once, however many there are.
 	DeleteCollection(context.Context, *DeleteCollectionRequest) (*DeleteCollectionResponse, error)
-	// Checks conditions, then puts and deletes items of one account, and changes its fields and
-	// identifiers: all or nothing. Errors: those of PutItem, UpdateAccount and ChangeIdentifiers.
+	// Checks conditions, then changes the items and fields of up to 25 accounts: all or nothing.
+	// Errors: COUNTER_OUT_OF_BOUNDS, and those of PutItem, IncrementItem, UpdateAccount and
+	// ChangeIdentifiers.
 	Transact(context.Context, *TransactRequest) (*TransactResponse, error)
 	// Carries out up to 100 independent transactions in one realm, each with its own result. If the
 	// call fails, send it again unchanged: each transaction has its own request id.
@@ -238,6 +284,9 @@ type UnimplementedItemServiceServer struct{}
 func (UnimplementedItemServiceServer) GetItem(context.Context, *GetItemRequest) (*GetItemResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method GetItem not implemented")
 }
+func (UnimplementedItemServiceServer) LookupItem(context.Context, *LookupItemRequest) (*LookupItemResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method LookupItem not implemented")
+}
 func (UnimplementedItemServiceServer) BatchGetItems(context.Context, *BatchGetItemsRequest) (*BatchGetItemsResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method BatchGetItems not implemented")
 }
@@ -246,6 +295,9 @@ func (UnimplementedItemServiceServer) ListItems(context.Context, *ListItemsReque
 }
 func (UnimplementedItemServiceServer) PutItem(context.Context, *PutItemRequest) (*PutItemResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method PutItem not implemented")
+}
+func (UnimplementedItemServiceServer) UpdateItem(context.Context, *UpdateItemRequest) (*UpdateItemResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method UpdateItem not implemented")
 }
 func (UnimplementedItemServiceServer) DeleteItem(context.Context, *DeleteItemRequest) (*DeleteItemResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method DeleteItem not implemented")
@@ -304,6 +356,24 @@ func _ItemService_GetItem_Handler(srv interface{}, ctx context.Context, dec func
 	return interceptor(ctx, in, info, handler)
 }
 
+func _ItemService_LookupItem_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(LookupItemRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(ItemServiceServer).LookupItem(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: ItemService_LookupItem_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(ItemServiceServer).LookupItem(ctx, req.(*LookupItemRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 func _ItemService_BatchGetItems_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
 	in := new(BatchGetItemsRequest)
 	if err := dec(in); err != nil {
@@ -354,6 +424,24 @@ func _ItemService_PutItem_Handler(srv interface{}, ctx context.Context, dec func
 	}
 	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
 		return srv.(ItemServiceServer).PutItem(ctx, req.(*PutItemRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _ItemService_UpdateItem_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(UpdateItemRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(ItemServiceServer).UpdateItem(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: ItemService_UpdateItem_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(ItemServiceServer).UpdateItem(ctx, req.(*UpdateItemRequest))
 	}
 	return interceptor(ctx, in, info, handler)
 }
@@ -478,6 +566,10 @@ var ItemService_ServiceDesc = grpc.ServiceDesc{
 			Handler:    _ItemService_GetItem_Handler,
 		},
 		{
+			MethodName: "LookupItem",
+			Handler:    _ItemService_LookupItem_Handler,
+		},
+		{
 			MethodName: "BatchGetItems",
 			Handler:    _ItemService_BatchGetItems_Handler,
 		},
@@ -488,6 +580,10 @@ var ItemService_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "PutItem",
 			Handler:    _ItemService_PutItem_Handler,
+		},
+		{
+			MethodName: "UpdateItem",
+			Handler:    _ItemService_UpdateItem_Handler,
 		},
 		{
 			MethodName: "DeleteItem",

@@ -1331,23 +1331,23 @@ const file_holdfast_v1_lifecycle_service_proto_rawDesc = "" +
 	"\x11UndoMergeResponse\x12.\n" +
 	"\aaccount\x18\x01 \x01(\v2\x14.holdfast.v1.AccountR\aaccount\x12\x1a\n" +
 	"\brevision\x18\x02 \x01(\x04R\brevision\x12+\n" +
-	"\x11consistency_token\x18\x03 \x01(\fR\x10consistencyToken2\x8f\b\n" +
-	"\x10LifecycleService\x12\x88\x01\n" +
-	"\x0eAddRestriction\x12\".holdfast.v1.AddRestrictionRequest\x1a#.holdfast.v1.AddRestrictionResponse\"-\x92\x8a#)\b\x02\x10\x01\x18\x03 \n" +
-	"(<2\asupport2\vapplication2\x05login8\x01\x12\x91\x01\n" +
-	"\x11RemoveRestriction\x12%.holdfast.v1.RemoveRestrictionRequest\x1a&.holdfast.v1.RemoveRestrictionResponse\"-\x92\x8a#)\b\x02\x10\x01\x18\x03 \n" +
-	"(<2\asupport2\vapplication2\x05login8\x01\x12u\n" +
+	"\x11consistency_token\x18\x03 \x01(\fR\x10consistencyToken2\x97\b\n" +
+	"\x10LifecycleService\x12\x8a\x01\n" +
+	"\x0eAddRestriction\x12\".holdfast.v1.AddRestrictionRequest\x1a#.holdfast.v1.AddRestrictionResponse\"/\x92\x8a#+\b\x02\x10\x01\x18\x03 \n" +
+	"(<2\asupport2\vapplication2\x05login8\x01@\x01\x12\x93\x01\n" +
+	"\x11RemoveRestriction\x12%.holdfast.v1.RemoveRestrictionRequest\x1a&.holdfast.v1.RemoveRestrictionResponse\"/\x92\x8a#+\b\x02\x10\x01\x18\x03 \n" +
+	"(<2\asupport2\vapplication2\x05login8\x01@\x01\x12u\n" +
 	"\x0ePlaceLegalHold\x12\".holdfast.v1.PlaceLegalHoldRequest\x1a#.holdfast.v1.PlaceLegalHoldResponse\"\x1a\x92\x8a#\x16\b\x02\x10\x01\x18\x03 \n" +
 	"(<2\boperator8\x03\x12u\n" +
 	"\x0eGetHeldAccount\x12\".holdfast.v1.GetHeldAccountRequest\x1a#.holdfast.v1.GetHeldAccountResponse\"\x1a\x92\x8a#\x16\b\x01\x10\x02\x18\x02 \x05(<2\boperator8\x03\x12r\n" +
 	"\rLiftLegalHold\x12!.holdfast.v1.LiftLegalHoldRequest\x1a\".holdfast.v1.LiftLegalHoldResponse\"\x1a\x92\x8a#\x16\b\x02\x10\x01\x18\x03 \n" +
 	"(<2\boperator8\x03\x12o\n" +
 	"\fPurgeAccount\x12 .holdfast.v1.PurgeAccountRequest\x1a!.holdfast.v1.PurgeAccountResponse\"\x1a\x92\x8a#\x16\b\x02\x10\x01\x18\x03 \n" +
-	"(<2\boperator8\x03\x12\x85\x01\n" +
-	"\rMergeAccounts\x12!.holdfast.v1.MergeAccountsRequest\x1a\".holdfast.v1.MergeAccountsResponse\"-\x92\x8a#)\b\x02\x10\x01\x18\x03 \n" +
-	"(<2\asupport2\vapplication2\x05login8\x01\x12y\n" +
-	"\tUndoMerge\x12\x1d.holdfast.v1.UndoMergeRequest\x1a\x1e.holdfast.v1.UndoMergeResponse\"-\x92\x8a#)\b\x02\x10\x01\x18\x03 \n" +
-	"(<2\asupport2\vapplication2\x05login8\x01\x1a\x06\x92\x8a#\x02\b\x01B7\n" +
+	"(<2\boperator8\x03\x12\x87\x01\n" +
+	"\rMergeAccounts\x12!.holdfast.v1.MergeAccountsRequest\x1a\".holdfast.v1.MergeAccountsResponse\"/\x92\x8a#+\b\x02\x10\x01\x18\x03 \n" +
+	"(<2\asupport2\vapplication2\x05login8\x01@\x01\x12{\n" +
+	"\tUndoMerge\x12\x1d.holdfast.v1.UndoMergeRequest\x1a\x1e.holdfast.v1.UndoMergeResponse\"/\x92\x8a#+\b\x02\x10\x01\x18\x03 \n" +
+	"(<2\asupport2\vapplication2\x05login8\x01@\x01\x1a\x06\x92\x8a#\x02\b\x01B7\n" +
 	"\x0fdev.holdfast.v1P\x01Z\"holdfast.example/client/holdfastv1b\x06proto3"
 
 var (

@@ -220,6 +220,8 @@ const (
 	MethodRules_PERMIT_STREAM MethodRules_Permit = 4
 	// That of streams of changes.
 	MethodRules_PERMIT_WATCH MethodRules_Permit = 5
+	// Only that of memory. The calls that it carries have their own permits.
+	MethodRules_PERMIT_MEMORY MethodRules_Permit = 6
 )
 
 // Enum value maps for MethodRules_Permit.
@@ -231,6 +233,7 @@ var (
 		3: "PERMIT_WRITE",
 		4: "PERMIT_STREAM",
 		5: "PERMIT_WATCH",
+		6: "PERMIT_MEMORY",
 	}
 	MethodRules_Permit_value = map[string]int32{
 		"PERMIT_UNSPECIFIED": 0,
@@ -239,6 +242,7 @@ var (
 		"PERMIT_WRITE":       3,
 		"PERMIT_STREAM":      4,
 		"PERMIT_WATCH":       5,
+		"PERMIT_MEMORY":      6,
 	}
 )
 
@@ -377,7 +381,7 @@ func (x *ServiceRules) GetPort() ServiceRules_Port {
 	return ServiceRules_PORT_UNSPECIFIED
 }
 
-// How a method is called, and who may call it. No field has a default.
+// How a method is called, and who may call it. Only `batchable` has a default.
 type MethodRules struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// What a repeated request does.
@@ -398,7 +402,10 @@ type MethodRules struct {
 	// be used, because its file imports this one.
 	Roles []string `protobuf:"bytes,6,rep,name=roles,proto3" json:"roles,omitempty"`
 	// Which calls are in the audit log.
-	Audit         MethodRules_Audit `protobuf:"varint,7,opt,name=audit,proto3,enum=holdfast.v1.MethodRules_Audit" json:"audit,omitempty"`
+	Audit MethodRules_Audit `protobuf:"varint,7,opt,name=audit,proto3,enum=holdfast.v1.MethodRules_Audit" json:"audit,omitempty"`
+	// Whether BatchService can carry its calls. Such a method is on the client port, is safe to
+	// repeat, and is no stream or batch itself.
+	Batchable     bool `protobuf:"varint,8,opt,name=batchable,proto3" json:"batchable,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -482,6 +489,13 @@ func (x *MethodRules) GetAudit() MethodRules_Audit {
 	return MethodRules_AUDIT_UNSPECIFIED
 }
 
+func (x *MethodRules) GetBatchable() bool {
+	if x != nil {
+		return x.Batchable
+	}
+	return false
+}
+
 var file_holdfast_v1_method_rules_proto_extTypes = []protoimpl.ExtensionInfo{
 	{
 		ExtendedType:  (*descriptorpb.ServiceOptions)(nil),
@@ -528,7 +542,7 @@ const file_holdfast_v1_method_rules_proto_rawDesc = "" +
 	"\x10PORT_UNSPECIFIED\x10\x00\x12\x0f\n" +
 	"\vPORT_CLIENT\x10\x01\x12\x0e\n" +
 	"\n" +
-	"PORT_ADMIN\x10\x02\"\x9d\x06\n" +
+	"PORT_ADMIN\x10\x02\"\xcf\x06\n" +
 	"\vMethodRules\x127\n" +
 	"\x06effect\x18\x01 \x01(\x0e2\x1f.holdfast.v1.MethodRules.EffectR\x06effect\x124\n" +
 	"\x05route\x18\x02 \x01(\x0e2\x1e.holdfast.v1.MethodRules.RouteR\x05route\x127\n" +
@@ -537,7 +551,8 @@ const file_holdfast_v1_method_rules_proto_rawDesc = "" +
 	"deadline_s\x18\x04 \x01(\rR\tdeadlineS\x12$\n" +
 	"\x0edeadline_s_max\x18\x05 \x01(\rR\fdeadlineSMax\x12\x14\n" +
 	"\x05roles\x18\x06 \x03(\tR\x05roles\x124\n" +
-	"\x05audit\x18\a \x01(\x0e2\x1e.holdfast.v1.MethodRules.AuditR\x05audit\"r\n" +
+	"\x05audit\x18\a \x01(\x0e2\x1e.holdfast.v1.MethodRules.AuditR\x05audit\x12\x1c\n" +
+	"\tbatchable\x18\b \x01(\bR\tbatchable\"r\n" +
 	"\x06Effect\x12\x16\n" +
 	"\x12EFFECT_UNSPECIFIED\x10\x00\x12\x0f\n" +
 	"\vEFFECT_READ\x10\x01\x12\x0f\n" +
@@ -549,14 +564,15 @@ const file_holdfast_v1_method_rules_proto_rawDesc = "" +
 	"\fROUTE_LEADER\x10\x01\x12\x16\n" +
 	"\x12ROUTE_CURRENT_NODE\x10\x02\x12\x12\n" +
 	"\x0eROUTE_ANY_NODE\x10\x03\x12\x15\n" +
-	"\x11ROUTE_CHOSEN_NODE\x10\x04\"y\n" +
+	"\x11ROUTE_CHOSEN_NODE\x10\x04\"\x8c\x01\n" +
 	"\x06Permit\x12\x16\n" +
 	"\x12PERMIT_UNSPECIFIED\x10\x00\x12\x0f\n" +
 	"\vPERMIT_NONE\x10\x01\x12\x0f\n" +
 	"\vPERMIT_READ\x10\x02\x12\x10\n" +
 	"\fPERMIT_WRITE\x10\x03\x12\x11\n" +
 	"\rPERMIT_STREAM\x10\x04\x12\x10\n" +
-	"\fPERMIT_WATCH\x10\x05\"q\n" +
+	"\fPERMIT_WATCH\x10\x05\x12\x11\n" +
+	"\rPERMIT_MEMORY\x10\x06\"q\n" +
 	"\x05Audit\x12\x15\n" +
 	"\x11AUDIT_UNSPECIFIED\x10\x00\x12\x12\n" +
 	"\x0eAUDIT_REFUSALS\x10\x01\x12\x0e\n" +

@@ -2694,11 +2694,11 @@ const file_holdfast_v1_privacy_service_proto_rawDesc = "" +
 	"\x12KEY_STATE_PROPOSED\x10\x02\x12\x17\n" +
 	"\x13KEY_STATE_RESEALING\x10\x03\x12\x14\n" +
 	"\x10KEY_STATE_SEALED\x10\x04\x12\x17\n" +
-	"\x13KEY_STATE_GIVING_UP\x10\x052\xdc\x06\n" +
-	"\x0ePrivacyService\x12|\n" +
-	"\rRecordConsent\x12!.holdfast.v1.RecordConsentRequest\x1a\".holdfast.v1.RecordConsentResponse\"$\x92\x8a# \b\x02\x10\x01\x18\x03 \n" +
-	"(<2\vapplication2\x05login8\x01\x12\x94\x01\n" +
-	"\fListConsents\x12 .holdfast.v1.ListConsentsRequest\x1a!.holdfast.v1.ListConsentsResponse\"?\x92\x8a#;\b\x01\x10\x02\x18\x02 \x05(<2\x06reader2\asupport2\bpipeline2\vapplication2\x05login8\x01\x12\xa0\x01\n" +
+	"\x13KEY_STATE_GIVING_UP\x10\x052\xe0\x06\n" +
+	"\x0ePrivacyService\x12~\n" +
+	"\rRecordConsent\x12!.holdfast.v1.RecordConsentRequest\x1a\".holdfast.v1.RecordConsentResponse\"&\x92\x8a#\"\b\x02\x10\x01\x18\x03 \n" +
+	"(<2\vapplication2\x05login8\x01@\x01\x12\x96\x01\n" +
+	"\fListConsents\x12 .holdfast.v1.ListConsentsRequest\x1a!.holdfast.v1.ListConsentsResponse\"A\x92\x8a#=\b\x01\x10\x02\x18\x02 \x05(<2\x06reader2\asupport2\bpipeline2\vapplication2\x05login8\x01@\x01\x12\xa0\x01\n" +
 	"\x13BatchGetPurposeKeys\x12'.holdfast.v1.BatchGetPurposeKeysRequest\x1a(.holdfast.v1.BatchGetPurposeKeysResponse\"6\x92\x8a#2\b\x01\x10\x02\x18\x02 \x05(<2\x06reader2\bpipeline2\vapplication2\x05login8\x01\x12\x86\x01\n" +
 	"\x12ExportPersonalData\x12&.holdfast.v1.ExportPersonalDataRequest\x1a'.holdfast.v1.ExportPersonalDataResponse\"\x1d\x92\x8a#\x19\b\x01\x10\x03\x18\x04 \x90\x1c(\x80\xa3\x052\boperator8\x030\x01\x12}\n" +
 	"\x11GetErasureReceipt\x12%.holdfast.v1.GetErasureReceiptRequest\x1a&.holdfast.v1.GetErasureReceiptResponse\"\x19\x92\x8a#\x15\b\x01\x10\x02\x18\x02 \x05(<2\asupport8\x01\x12\x81\x01\n" +

@@ -727,7 +727,12 @@ type Collection struct {
 	// Whether its keys or values may let someone into the account. The export for a person leaves
 	// them out then. Unset: as it was. If it was never set, a collection is secret if it has
 	// `callers`, or if only LOGIN may read it.
-	Secret        *bool `protobuf:"varint,9,opt,name=secret,proto3,oneof" json:"secret,omitempty"`
+	Secret *bool `protobuf:"varint,9,opt,name=secret,proto3,oneof" json:"secret,omitempty"`
+	// Whether a key belongs to at most one account of the realm, and leads to its item (LookupItem).
+	// This is chosen when the collection is declared, and cannot change. Unset: as it was, or false.
+	// Releases before 0.4.0 ignore it. They refuse the request if its mask also has the path
+	// `config.collections.unique_keys`.
+	UniqueKeys    *bool `protobuf:"varint,10,opt,name=unique_keys,json=uniqueKeys,proto3,oneof" json:"unique_keys,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -821,6 +826,13 @@ func (x *Collection) GetOnMerge() OnMerge {
 func (x *Collection) GetSecret() bool {
 	if x != nil && x.Secret != nil {
 		return *x.Secret
+	}
+	return false
+}
+
+func (x *Collection) GetUniqueKeys() bool {
+	if x != nil && x.UniqueKeys != nil {
+		return *x.UniqueKeys
 	}
 	return false
 }
@@ -1727,7 +1739,7 @@ const file_holdfast_v1_realm_service_proto_rawDesc = "" +
 	"\x1eattribute_removals_per_day_max\x18\x04 \x01(\x04R\x1aattributeRemovalsPerDayMax\x1aX\n" +
 	"\x0fAttributesEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12/\n" +
-	"\x05value\x18\x02 \x01(\v2\x19.google.protobuf.DurationR\x05value:\x028\x01\"\xfa\x02\n" +
+	"\x05value\x18\x02 \x01(\v2\x19.google.protobuf.DurationR\x05value:\x028\x01\"\xb0\x03\n" +
 	"\n" +
 	"Collection\x120\n" +
 	"\n" +
@@ -1741,8 +1753,12 @@ const file_holdfast_v1_realm_service_proto_rawDesc = "" +
 	"defaultTtl\x12\x12\n" +
 	"\x04feed\x18\a \x01(\bR\x04feed\x12/\n" +
 	"\bon_merge\x18\b \x01(\x0e2\x14.holdfast.v1.OnMergeR\aonMerge\x12\x1b\n" +
-	"\x06secret\x18\t \x01(\bH\x00R\x06secret\x88\x01\x01B\t\n" +
-	"\a_secret\"h\n" +
+	"\x06secret\x18\t \x01(\bH\x00R\x06secret\x88\x01\x01\x12$\n" +
+	"\vunique_keys\x18\n" +
+	" \x01(\bH\x01R\n" +
+	"uniqueKeys\x88\x01\x01B\t\n" +
+	"\a_secretB\x0e\n" +
+	"\f_unique_keys\"h\n" +
 	"\x05Share\x125\n" +
 	"\x17requests_per_second_max\x18\x01 \x01(\rR\x14requestsPerSecondMax\x12(\n" +
 	"\x10stored_bytes_max\x18\x02 \x01(\x04R\x0estoredBytesMax\"m\n" +

@@ -1,9 +1,9 @@
 //! Runs all duties: owns leadership, threads, pauses, repetition and errors.
 //!
 //! A duty is a *round* that is repeated after a pause. A round that visits many rows gives
-//! [`Duty::scan`] one function, from a view and a position to the next [`Step`]. The runner computes
-//! it within the budget for bulk work, proposes it, and makes it again if a guard has failed. Each
-//! step and each error goes into the duty's `report`.
+//! [`Duty::scan`] one function, from a view and a position to the next [`Step`]. The runner
+//! computes it within the budget for bulk work, proposes it, and makes it again if a guard has
+//! failed. Each step and each error goes into the duty's `report`.
 
 mod report;
 
