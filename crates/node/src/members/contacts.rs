@@ -169,7 +169,6 @@ mod tests {
     use holdfast_consensus::MemberRole;
 
     use super::*;
-    use crate::base::failure::Failure;
     use crate::members::spares::testing::{member, status};
 
     /// The successor of node 1, if nodes 2 and 3 cannot call these nodes.

@@ -78,13 +78,11 @@ impl Read for v1::GetErasureReceiptRequest {
             ("receipt", "holdfast erasure 1".into()),
             ("cluster", shard.node.cluster_id().to_string()),
         ];
+        let now = shard.state_in(&*fresh.view)?.stamp.millis();
         let times = [
             ("purged at", time_text(subject.purge_time)),
             ("ledger entry", entry.number.to_string()),
-            (
-                "issued at",
-                time_text(shard.state_in(&*fresh.view)?.stamp.millis()),
-            ),
+            ("issued at", time_text(now)),
         ];
         let lines = lines
             .into_iter()

@@ -62,20 +62,7 @@ pub(super) fn text(all: &[Found]) -> String {
     }
     for found in all {
         match &found.status {
-            Ok(status) => {
-                let node = status.node.clone().unwrap_or_default();
-                for alarm in &node.alarms {
-                    let kind = alarm.kind().as_str_name().trim_start_matches("ALARM_KIND_");
-                    text.push_str(&format!(
-                        "\nALARM node {}: {kind}: {}",
-                        node.node_id, alarm.message
-                    ));
-                }
-                text.push_str(&background::duty_lines(&node));
-                for watch in &node.watches {
-                    text.push_str(&watched(node.node_id, watch));
-                }
-            }
+            Ok(status) => text.extend(status.node.as_ref().map(notes)),
             Err(error) if is_stale_endpoint(found, all) => text.push_str(&format!(
                 "\n{} does not respond and is not the admin address of a member: {error}; if its node was \
                  replaced or removed, remove it from --admin-endpoints",
@@ -85,6 +72,19 @@ pub(super) fn text(all: &[Found]) -> String {
         }
     }
     text
+}
+
+/// The lines about a node's alarms, duties and consumers.
+fn notes(node: &v1::NodeStatus) -> String {
+    let alarms = node.alarms.iter().map(|alarm| {
+        let kind = alarm.kind().as_str_name().trim_start_matches("ALARM_KIND_");
+        format!("\nALARM node {}: {kind}: {}", node.node_id, alarm.message)
+    });
+    let watches = node.watches.iter().map(|watch| watched(node.node_id, watch));
+    alarms
+        .chain([background::duty_lines(node)])
+        .chain(watches)
+        .collect()
 }
 
 /// The status of the leader of the first shard. If there is none, the status of a node that has
