@@ -90,7 +90,14 @@ pub async fn delete_expired(
     let shards = kept.iter().filter_map(|manifest| manifest.shard().ok());
     if let Some(oldest) = shards.map(|shard| shard.log_index).min() {
         let archive = LogArchive::new(place, cluster_id);
-        let deleted = archive.delete(|file| file.last <= oldest && file.time < needed_from);
+        // The newest file stays. Without it, a node that lacks the next entries would begin the
+        // archive again, and leave a gap.
+        let end = archive
+            .newest(None, oldest)
+            .await?
+            .map_or(0, |newest| newest.last);
+        let deleted =
+            archive.delete(|file| file.last <= oldest && file.last < end && file.time < needed_from);
         deletion.problems.extend(deleted.await.err());
     }
     Ok(deletion)

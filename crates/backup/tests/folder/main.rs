@@ -379,7 +379,11 @@ async fn the_log_after_a_backup_leads_to_later_moments() {
     assert!(deleted.deleted.is_empty() && deleted.problems.is_empty());
     let deleted = delete_expired(&place, "1", now, now).await.unwrap();
     assert_eq!(deleted.deleted, ["scheduled-1"]);
-    assert!(archive.files().await.unwrap().is_empty());
+    assert_eq!(
+        archive.files().await.unwrap(),
+        [ends[2].clone()],
+        "the archive keeps its end"
+    );
     assert_eq!(place.list().await.unwrap().len(), 1);
     group.shutdown().await;
 }
