@@ -3,10 +3,12 @@
 
 mod driver;
 mod login_service;
+mod networks;
 mod packages;
 mod secured;
 mod suite;
 mod toolkit;
+mod tunnel;
 mod zones;
 
 use std::io::{BufRead, BufReader, Read};

@@ -15,7 +15,7 @@ use holdfast_tests::{cli, eventually};
 use tokio::time::sleep;
 
 use super::driver::{Answers, COLLECTION, Driver, Library, Native, Settings, count};
-use super::zones;
+use super::{networks, zones};
 use crate::certificates::{Authority, Secured};
 
 /// The concurrent callers of each library.
@@ -24,14 +24,14 @@ const WORKERS: usize = 24;
 /// The timeout of calls that must succeed. On a busy machine, an election may take long.
 pub(super) const PATIENT: Duration = Duration::from_secs(90);
 /// The timeout of calls that cannot succeed.
-const IMPATIENT: Duration = Duration::from_secs(2);
+pub(super) const IMPATIENT: Duration = Duration::from_secs(2);
 
 /// The caller that may do everything.
 const OPERATOR: &str = "shop.example";
 
 pub(super) struct World {
     pub(super) cluster: Cluster,
-    authority: Authority,
+    pub(super) authority: Authority,
 }
 
 pub(super) async fn run(libraries: &[Library]) {
@@ -55,6 +55,7 @@ pub(super) async fn run(libraries: &[Library]) {
     for library in libraries {
         wrong_settings_are_named(library, &world).await;
     }
+    networks::calls_reach_only_their_cluster(libraries, &world).await;
     a_frozen_cluster_leaves_the_outcome_unknown(libraries, &world).await;
 }
 
