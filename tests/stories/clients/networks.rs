@@ -38,10 +38,7 @@ pub(super) async fn calls_reach_only_their_cluster(libraries: &[Library], world:
         network
             .a_known_address_changes_its_cluster(name, &driver, &tunnel)
             .await;
-        // The Rust client keeps a connection for as long as its node does.
-        if library.program.is_some() {
-            network.a_balancer_drops_a_node(name, &driver, &tunnel).await;
-        }
+        network.a_balancer_drops_a_node(name, &driver, &tunnel).await;
     }
     // The Rust client reports an outage, and leaves the next try to its caller.
     let programs = libraries.iter().filter(|library| library.program.is_some());

@@ -1,5 +1,7 @@
 //! Installs the packages of `cargo xtask package` outside the checkout, as a user does. Each must
 //! run the first example of its README against `holdfast test-node`.
+//!
+//! The projects in Python and TypeScript have the oldest dependencies that the packages allow.
 
 use std::fs;
 use std::io::{BufRead, BufReader};
@@ -66,9 +68,22 @@ fn python(packages: &Path, project: &Path) -> (Recipe, Vec<Library>) {
     run(Command::new("python3").args(["-m", "venv"]).arg(project)).unwrap();
     let python = Recipe::new(project.join("bin/python"));
     let pip = python.clone().args(["-m", "pip", "install", "--quiet"]);
-    pip.args(files(packages, "whl")).run().unwrap();
+    let sources = root().join("clients/python");
+    let manifest = fs::read_to_string(sources.join("pyproject.toml")).unwrap();
+    let needed = manifest
+        .lines()
+        .find_map(|line| line.strip_prefix("dependencies = "));
+    let oldest: Vec<String> = serde_json::from_str(&needed.unwrap().replace(">=", "==")).unwrap();
+    pip.args(files(packages, "whl"))
+        .args(oldest)
+        .arg("build")
+        .run()
+        .unwrap();
+    // This makes a source package, and then a wheel from nothing else.
+    let build = python.clone().args(["-m", "build", "--outdir"]);
+    build.arg(project.join("dist")).arg(&sources).run().unwrap();
     let example = first_example("python", "python", project.join("example.py"));
-    let driver = python.clone().arg(root().join("clients/python/tests/driver.py"));
+    let driver = python.clone().arg(sources.join("tests/driver.py"));
     let drivers = vec![
         library("python", driver.clone()),
         library("asyncio", driver.arg("asyncio")),
@@ -82,6 +97,11 @@ fn typescript(packages: &Path, project: &Path) -> (Recipe, Vec<Library>) {
     let mut npm = Command::new("npm");
     npm.args(["install", "--silent", "--no-audit"])
         .current_dir(project);
+    let manifest: Value = serde_json::from_slice(&fs::read(sources.join("package.json")).unwrap()).unwrap();
+    for (name, range) in manifest["dependencies"].as_object().unwrap() {
+        let oldest = range.as_str().unwrap().trim_start_matches('^');
+        npm.arg(format!("{name}@{oldest}"));
+    }
     run(npm.args(files(packages, "tgz"))).unwrap();
     // The compiler finds the types of the library in the installed package.
     let mut tsc = Command::new(sources.join("node_modules/.bin/tsc"));
