@@ -1,7 +1,7 @@
 // Generates src/gen from the protocol files. Every build does it, so the code cannot go stale.
 
 import { execFileSync } from "node:child_process";
-import { copyFileSync, mkdirSync, readdirSync, rmSync, writeFileSync } from "node:fs";
+import { copyFileSync, mkdirSync, readdirSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 
 const plugins = [{ local: "protoc-gen-es", out: "src/gen", opt: "target=ts,import_extension=js" }];
 const inputs = [
@@ -13,6 +13,15 @@ execFileSync("buf", ["generate", "--template", template], { stdio: "inherit" });
 const modules = readdirSync("src/gen/holdfast/v1").map((file) => file.replace(/ts$/, "js"));
 const exports = modules.map((file) => `export * from "./holdfast/v1/${file}";\n`);
 writeFileSync("src/gen/v1.ts", exports.join(""));
+
+// The messages that the Rust code keeps out of its logs.
+const rust = readFileSync("../../crates/api/build/main.rs", "utf8");
+const names = rust
+  .split("const WITH_SECRETS")[1]
+  .split("];")[0]
+  .match(/holdfast\.v1\.\w+/g);
+const secrets = `export const WITH_SECRETS = new Set(${JSON.stringify(names)});\n`;
+writeFileSync("src/gen/secrets.ts", secrets);
 
 rmSync("dist", { recursive: true, force: true });
 mkdirSync("dist/cjs", { recursive: true });

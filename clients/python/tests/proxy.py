@@ -8,13 +8,14 @@ import threading
 import time
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
-from typing import Any, Self
+from typing import Any, Literal, Self
 
 import grpc
 from google.rpc import error_details_pb2, status_pb2
 
 from holdfast_client import v1
 
+_BATCH = "/holdfast.v1.BatchService/Batch"
 _DETAILS = "grpc-status-details-bin"
 
 
@@ -93,8 +94,30 @@ class StandIn(grpc.GenericRpcHandler):
         self.address, self.has_quorum = "", True
         self.seen: list[tuple[str, object]] = []
         """The method and the traceparent of each call."""
+        self.batches: Literal["passed", "unknown", "broken", "cut short"] = "passed"
+        """Release 0.3.0 does not know them. The last two kinds take effect, and get no answers."""
+        self.batch_count = 0
+
+    def _batch(self, request: bytes, context: Any) -> Iterator[bytes]:
+        self.batch_count += 1
+        if self.batches == "unknown":
+            context.abort(grpc.StatusCode.UNIMPLEMENTED, "")
+        for call in v1.BatchRequest.FromString(request).calls:
+            self.seen.append((call.method.rpartition("/")[2], call.traceparent or None))
+        send: grpc.UnaryStreamMultiCallable[bytes, bytes] = self._node.unary_stream(_BATCH)
+        for response in map(v1.BatchResponse.FromString, send(request)):
+            if self.batches != "passed":
+                response.Clear()
+            for answer in response.answers:
+                answer.leader = self._advertised
+            yield response.SerializeToString()
+        if self.batches == "broken":
+            context.abort(grpc.StatusCode.PERMISSION_DENIED, "this would mean no effect")
 
     def service(self, details: grpc.HandlerCallDetails) -> Any:
+        if details.method == _BATCH:
+            return grpc.unary_stream_rpc_method_handler(self._batch)
+
         def handle(request: bytes, context: Any) -> Any:
             method = details.method.rpartition("/")[2]
             self.seen.append((method, dict(details.invocation_metadata).get("traceparent")))

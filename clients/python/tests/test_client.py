@@ -26,10 +26,10 @@ from holdfast_client import (
     InvalidArgumentError,
     NotFoundError,
     OutcomeUnknownError,
-    _gather,
+    _turns,
+    new_request_id,
     v1,
 )
-from holdfast_client._calls import _new_request_id
 
 pytestmark = pytest.mark.holdfast_collections("things")
 
@@ -119,8 +119,7 @@ def test_items_have_conditions_expiry_and_pages(holdfast):
 
 
 def test_concurrent_calls_share_batches_and_keep_their_own_results(holdfast_config, holdfast_node):
-    methods = ["CreateAccount", "GetAccount", "LookupAccount", "Transact", "GetItem"]
-    before = [calls(holdfast_node, method) for method in methods]
+    before = calls(holdfast_node, "Batch")
     ids = [f"p{n}" for n in range(150)]
 
     async def main():
@@ -139,18 +138,18 @@ def test_concurrent_calls_share_batches_and_keep_their_own_results(holdfast_conf
             assert isinstance(etags.pop(), NotFoundError)
             found = await together(lambda id: items.get(id, "things", "k"), ids)
             assert [(one.value, one.etag) for one in found] == list(zip(ids, etags, strict=True))
-            assert [calls(holdfast_node, method) for method in methods] == before
+            assert calls(holdfast_node, "Batch") == before + 5 * 2
 
             good, bad = await together(accounts.get, ["p0", "x" * 999])
             assert good.id == "p0" and isinstance(bad, InvalidArgumentError)
-            alone = calls(holdfast_node, "GetAccount")
+            batches = calls(holdfast_node, "Batch")
             await accounts.get("p0")
-            assert calls(holdfast_node, "GetAccount") == alone + 1
+            assert calls(holdfast_node, "Batch") == batches
 
     asyncio.run(main())
 
 
-def test_results_that_do_not_fit_into_a_batch_are_fetched_alone(holdfast_config):
+def test_large_requests_and_results_arrive_whole(holdfast_config):
     large = {f"a{n}": "x" * 4000 for n in range(14)}
     ids = [f"p{n}" for n in range(80)]
 
@@ -168,7 +167,7 @@ def test_results_that_do_not_fit_into_a_batch_are_fetched_alone(holdfast_config)
 
 
 def test_the_queue_is_bounded(holdfast_config, monkeypatch):
-    monkeypatch.setattr(_gather, "CALLS_MAX", 5)
+    monkeypatch.setattr(_turns, "CALLS_MAX", 5)
 
     async def main():
         async with AsyncClient(holdfast_config) as client:
@@ -197,7 +196,7 @@ def test_any_method_gets_request_ids_and_its_port(holdfast):
 
     add = v1.IncrementItemRequest(name=holdfast.name("ada", "things", "n"), delta=1)
     assert [holdfast.call(add).value for _ in range(2)] == [1, 2]
-    same = _new_request_id()
+    same = new_request_id()
     assert [holdfast.call(add, request_id=same).value for _ in range(2)] == [3, 3]
 
     assert holdfast.call(v1.GetRealmRequest(name=holdfast.realm)).realm.name == holdfast.realm

@@ -1,17 +1,20 @@
-// The short forms for accounts.
+// The typed calls for accounts.
 
 import type { MessageInitShape } from "@bufbuild/protobuf";
-import { backoffMs, type Options, pause, TIMEOUT_MS } from "./calls.js";
+import type { Options } from "./calls.js";
 import type { Client } from "./client.js";
 import { check } from "./config.js";
 import { Edit } from "./edit.js";
-import { absent, ConflictError } from "./errors.js";
-import type { Gather } from "./gather.js";
+import { absent, absentOrMalformed } from "./errors.js";
 import * as v1 from "./gen/v1.js";
-import { type Account, accountOf, attributesOf, type Value } from "./values.js";
+import { againAfter, type RoundOptions } from "./rounds.js";
+import { type Account, accountOf, attributesOf, referenceTo, ttlOf, type Value } from "./values.js";
 
 const { method } = v1.AccountService;
-const { EMAIL, PHONE, USERNAME } = v1.IdentifierKind;
+const { addRestriction, removeRestriction } = v1.LifecycleService.method;
+const { EMAIL, EXTERNAL, PHONE, USERNAME } = v1.IdentifierKind;
+
+type WithIssuer = Options & { issuer?: string };
 
 export interface NewAccount {
   /** Without one, the cluster chooses it. */
@@ -19,22 +22,22 @@ export interface NewAccount {
   email?: string;
   phone?: string;
   username?: string;
+  /** The identity of a social login. */
+  external?: { issuer: string; subject: string };
   displayName?: string;
   attributes?: Record<string, Value>;
 }
 
-/** The accounts of the client's realm. Concurrent calls share batches. */
+/** The accounts of the client's realm. */
 export class Accounts {
   readonly #client: Client;
-  readonly #gather: Gather;
 
-  constructor(client: Client, gather: Gather) {
+  constructor(client: Client) {
     this.#client = client;
-    this.#gather = gather;
   }
 
   async create(fields: NewAccount, options: Options = {}): Promise<Account> {
-    const { id, email, phone, username, displayName, attributes } = fields;
+    const { id, email, phone, username, external, displayName, attributes } = fields;
     // The compiler allows further fields. These would be taken for stored.
     for (const name of ["locale", "timeZone", "labels"]) {
       check(Reflect.get(fields, name) === undefined, `create cannot store \`${name}\`: use update`);
@@ -43,29 +46,41 @@ export class Accounts {
       { kind: EMAIL, value: email },
       { kind: PHONE, value: phone },
       { kind: USERNAME, value: username },
+      { kind: EXTERNAL, issuer: external?.issuer, value: external?.subject },
     ].filter(({ value }) => value !== undefined);
     const account = { identifiers, attributes: attributesOf(attributes ?? {}), displayName };
     const request = { parent: this.#client.realm, accountId: id, account };
-    return accountOf((await this.#gather.send(method.createAccount, request, options)).account);
+    return accountOf((await this.#client.call(method.createAccount, request, options)).account);
   }
 
   async get(id: string, options: Options = {}): Promise<Account | undefined> {
     const request = { name: this.#client.name(id) };
-    const found = await this.#gather.send(method.getAccount, request, options).catch(absent);
+    const found = await this.#client.call(method.getAccount, request, options).catch(absent);
     return found?.account && accountOf(found.account);
   }
 
-  /** Text is an email if it has an @, a user name if it has a letter, and otherwise a phone number. */
+  /**
+   * Text is an email if it has an @, a user name if it has a letter, and otherwise a phone number.
+   * A malformed one finds nobody.
+   */
   async lookup(
     value: string | MessageInitShape<typeof v1.IdentifierReferenceSchema>,
     options: Options = {},
   ): Promise<Account | undefined> {
-    const kindOf = (text: string) =>
-      /[@\uff20]/.test(text) ? EMAIL : /\p{L}/u.test(text) ? USERNAME : PHONE;
-    const identifier = typeof value === "string" ? { kind: kindOf(value), value } : value;
+    const identifier = typeof value === "string" ? referenceTo(value) : value;
     const request = { parent: this.#client.realm, identifier };
-    const found = await this.#gather.send(method.lookupAccount, request, options).catch(absent);
+    const found = await this.#client
+      .call(method.lookupAccount, request, options)
+      .catch(absentOrMalformed("identifier.value"));
     return found?.account && accountOf(found.account);
+  }
+
+  lookupExternal(
+    issuer: string,
+    subject: string,
+    options: Options = {},
+  ): Promise<Account | undefined> {
+    return this.lookup({ kind: EXTERNAL, issuer, value: subject }, options);
   }
 
   /**
@@ -76,27 +91,19 @@ export class Accounts {
   async update(
     id: string,
     change: (account: Account) => unknown,
-    { context, signal }: Pick<Options, "context" | "signal"> = {},
+    { context, signal }: RoundOptions = {},
   ): Promise<Account> {
-    const deadline = performance.now() + (this.#client.config.timeoutMs ?? TIMEOUT_MS);
+    const again = againAfter(["ETAG_MISMATCH"], this.#client.config, signal);
     const name = this.#client.name(id);
-    for (let conflicts = 1; ; conflicts++) {
-      // The second call throws the error that says why there is no account.
-      const edit = new Edit(
-        (await this.get(id, { signal })) ??
-          accountOf((await this.#client.call(method.getAccount, { name }, { signal })).account),
-      );
+    for (;;) {
+      const read = await this.#client.call(method.getAccount, { name }, { signal });
+      const edit = new Edit(accountOf(read.account));
       const request = edit.request(await change(edit.draft));
       if (!request) return edit.read;
-      try {
-        return accountOf(
-          (await this.#gather.send(method.updateAccount, request, { context, signal })).account,
-        );
-      } catch (error) {
-        const isConflict = error instanceof ConflictError && error.reason === "ETAG_MISMATCH";
-        if (!isConflict || performance.now() >= deadline) throw error;
-      }
-      await pause(backoffMs(conflicts), signal);
+      const stored = await this.#client
+        .call(method.updateAccount, request, { context, signal })
+        .catch(again);
+      if (stored) return accountOf(stored.account);
     }
   }
 
@@ -106,7 +113,49 @@ export class Accounts {
     { etag, ...options }: Options & { etag?: string } = {},
   ): Promise<Account> {
     const request = { name: this.#client.name(id), etag };
-    return accountOf((await this.#gather.send(method.deleteAccount, request, options)).account);
+    return accountOf((await this.#client.call(method.deleteAccount, request, options)).account);
+  }
+
+  async undelete(id: string, options: Options = {}): Promise<Account> {
+    const request = { name: this.#client.name(id) };
+    return accountOf((await this.#client.call(method.undeleteAccount, request, options)).account);
+  }
+
+  /** Suspends an account for `lengthMs`, or until `unrestrict`. */
+  async restrict(
+    id: string,
+    code: string,
+    { lengthMs, ...options }: Options & { lengthMs?: number } = {},
+  ): Promise<Account> {
+    const value = ttlOf(lengthMs);
+    const end = value && ({ case: "duration", value } as const);
+    const request = { name: this.#client.name(id), code, end };
+    return accountOf((await this.#client.call(addRestriction, request, options)).account);
+  }
+
+  async unrestrict(id: string, code: string, options: Options = {}): Promise<Account> {
+    const request = { name: this.#client.name(id), code };
+    return accountOf((await this.#client.call(removeRestriction, request, options)).account);
+  }
+
+  /** Adds an unverified identifier. With an `issuer`, it is the subject of a social login. */
+  addIdentifier(id: string, value: string, options: WithIssuer = {}): Promise<Account> {
+    return this.#changeIdentifier(id, "add", value, options);
+  }
+
+  removeIdentifier(id: string, value: string, options: WithIssuer = {}): Promise<Account> {
+    return this.#changeIdentifier(id, "remove", value, options);
+  }
+
+  async #changeIdentifier(
+    id: string,
+    how: "add" | "remove",
+    value: string,
+    { issuer, ...options }: WithIssuer,
+  ): Promise<Account> {
+    const change = { case: how, value: referenceTo(value, issuer) };
+    const request = { name: this.#client.name(id), changes: [{ change }] };
+    return accountOf((await this.#client.call(method.changeIdentifiers, request, options)).account);
   }
 
   async *list({

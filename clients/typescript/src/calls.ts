@@ -10,6 +10,7 @@ import {
   clone,
   create,
   type DescMethod,
+  fromBinary,
   getOption,
   isMessage,
   type Message,
@@ -17,11 +18,16 @@ import {
   toBinary,
 } from "@bufbuild/protobuf";
 import { type Config, check, isAddress } from "./config.js";
-import { Failure, type HoldfastError, OutcomeUnknownError, refusal } from "./errors.js";
+import { Failure, invalid, OutcomeUnknownError, refusal } from "./errors.js";
 import * as v1 from "./gen/v1.js";
-import { currentTrace } from "./observe.js";
+import { currentTrace, tell } from "./observe.js";
+import { hideIn } from "./secrets.js";
+import { ttlOf } from "./values.js";
 
 export const TIMEOUT_MS = 10_000;
+const TOKEN = /^[\w-]{2,}={0,2}$/;
+/** A longer timer would end at once. */
+const TIMER_MS_MAX = 2 ** 31 - 1;
 
 /** The options of one call. */
 export interface Options {
@@ -30,6 +36,12 @@ export interface Options {
   /** Repeats a change whose outcome is unknown. */
   requestId?: string;
   consistency?: MessageInitShape<typeof v1.ConsistencySchema>;
+  /** Lets a read return a state of up to this age. */
+  stalenessMs?: number;
+  /** A token. The read sees at least its state, and need not ask the leader. */
+  atLeast?: string;
+  /** Gets the token of the response. */
+  onToken?: (token: string) => unknown;
   /** Who asks for a change, and why. */
   context?: MessageInitShape<typeof v1.RequestContextSchema>;
   /** The only `host:port` to call. Methods about one node, such as Drain, need it. */
@@ -38,8 +50,8 @@ export interface Options {
   signal?: AbortSignal;
 }
 
-/** A UUIDv7 (RFC 9562). */
-function newRequestId(): string {
+/** A UUIDv7 (RFC 9562), for the option `requestId` of one change. */
+export function newRequestId(): string {
   const bytes = randomBytes(16);
   bytes.writeUIntBE(Date.now(), 0, 6);
   bytes.writeUInt8((bytes.readUInt8(6) & 0x0f) | 0x70, 6);
@@ -62,7 +74,7 @@ export function pause(ms: number, signal?: AbortSignal, sooner?: Promise<unknown
       signal?.removeEventListener("abort", end);
       resolve();
     };
-    const timer = setTimeout(end, signal?.aborted ? 0 : ms);
+    const timer = setTimeout(end, signal?.aborted ? 0 : Math.min(ms, TIMER_MS_MAX));
     signal?.addEventListener("abort", end);
     void sooner?.then(end);
   });
@@ -99,10 +111,11 @@ export class Call {
   readonly trace: string | undefined;
   readonly isRead: boolean;
   readonly isRepeatable: boolean;
-  deadline: number;
+  readonly deadline: number;
   failure = new Failure("DEADLINE_EXCEEDED", "no time was left to send the request");
   attempts = 0;
   mayHaveApplied = false;
+  readonly #onToken: Options["onToken"];
   #bytes: Buffer | undefined;
 
   constructor(
@@ -114,7 +127,17 @@ export class Call {
     isTraced = true,
   ) {
     const { path, rules } = rulesOf(method);
-    const { timeoutMs, node, signal, ...rest } = options;
+    const { timeoutMs, node, signal, stalenessMs, atLeast, onToken, ...rest } = options;
+    if (stalenessMs !== undefined || atLeast) {
+      check(!rest.consistency, "`consistency` cannot be combined with `stalenessMs` or `atLeast`");
+      if (atLeast && !TOKEN.test(atLeast))
+        throw invalid("consistency.at_least_token", "is not a token");
+      rest.consistency = {
+        mode: { case: "stale", value: { maxStaleness: ttlOf(stalenessMs) } },
+        atLeastToken: Buffer.from(atLeast ?? "", "base64url"),
+      };
+    }
+    this.#onToken = onToken;
     const isAboutNode = rules.route === v1.MethodRules_Route.CHOSEN_NODE;
     check(node || !isAboutNode, `${path} is about one node: give the option \`node\``);
     check(!node || isAddress(node), `the node "${node}" must be host:port`);
@@ -144,8 +167,20 @@ export class Call {
     return this.#bytes;
   }
 
+  decode(response: Uint8Array): Message {
+    return hideIn(this.method.output, fromBinary(this.method.output, response));
+  }
+
   get leftMs(): number {
     return this.deadline - performance.now();
+  }
+
+  answered<T>(response: T): T {
+    const token = (response as { consistencyToken?: Uint8Array }).consistencyToken;
+    if (this.#onToken && token?.length) {
+      void tell("onToken", this.#onToken, Buffer.from(token).toString("base64url"));
+    }
+    return response;
   }
 
   note(failure: Failure): void {
@@ -153,14 +188,12 @@ export class Call {
     this.mayHaveApplied ||= !failure.hadNoEffect;
   }
 
-  /** Whether the failed call is known to have changed nothing. */
-  get isCertain(): boolean {
-    return this.isRead || !this.mayHaveApplied || this.failure.settles;
-  }
-
-  /** The error of all attempts together. */
-  error(): HoldfastError {
-    if (this.isCertain) return refusal(this.failure);
-    return new OutcomeUnknownError(this.failure, this.method, this.request);
+  /** The error of all attempts together. An abort must not hide that a change may have happened. */
+  error(): unknown {
+    if (this.isRead || !this.mayHaveApplied || this.failure.settles) {
+      return this.signal?.aborted ? this.signal.reason : refusal(this.failure);
+    }
+    const request = hideIn(this.method.input, this.request);
+    return new OutcomeUnknownError(this.failure, this.method, request);
   }
 }

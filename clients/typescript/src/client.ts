@@ -11,12 +11,17 @@ import type {
 import { Accounts } from "./accounts.js";
 import { Caller } from "./caller.js";
 import { backoffMs, Call, type Options, pause } from "./calls.js";
+import { Codes } from "./codes.js";
 import { type Config, check, configFromEnv, validate } from "./config.js";
+import { Consents } from "./consents.js";
+import { Credentials } from "./credentials.js";
 import { HoldfastError, invalid, type OutcomeUnknownError } from "./errors.js";
-import { Gather } from "./gather.js";
 import * as v1 from "./gen/v1.js";
 import { Items } from "./items.js";
+import { Logins } from "./logins.js";
 import { warn } from "./observe.js";
+import { Secret } from "./secrets.js";
+import { Transaction } from "./transaction.js";
 
 type Request<M extends DescMethod> = MessageInitShape<M["input"]>;
 type Response<M extends DescMethod> = MessageShape<M["output"]>;
@@ -27,6 +32,10 @@ export class Client {
   readonly realm: string;
   readonly accounts: Accounts;
   readonly items: Items;
+  readonly logins: Logins;
+  readonly credentials: Credentials;
+  readonly codes: Codes;
+  readonly consents: Consents;
   readonly #caller: Caller;
 
   /** Without a `config`, it reads the HOLDFAST_ variables. Invalid settings are a TypeError. */
@@ -34,9 +43,17 @@ export class Client {
     validate(config);
     this.realm = `realms/${config.realm ?? "default"}`;
     this.#caller = new Caller(config);
-    const gather = new Gather(this.#caller, this.realm);
-    this.accounts = new Accounts(this, gather);
-    this.items = new Items(this, gather);
+    this.accounts = new Accounts(this);
+    this.items = new Items(this);
+    this.logins = new Logins(this);
+    this.credentials = new Credentials(this, this.#caller);
+    this.codes = new Codes(this);
+    this.consents = new Consents(this);
+  }
+
+  /** Collects conditions and changes in up to 25 accounts. `commit` makes all or none. */
+  transaction(): Transaction {
+    return new Transaction(this);
   }
 
   /** Calls a method, such as `v1.AccountService.method.undeleteAccount`, with a new request ID. */
@@ -115,6 +132,11 @@ export class Client {
 
   /** The name of an account, a collection or an item, for requests. */
   name(accountId: string, collection?: string, key?: string): string {
+    // A template would turn it into the same text for all callers.
+    check(
+      !((key as unknown) instanceof Secret),
+      "a key must be a string: use the text() of a Secret",
+    );
     // Such a part could turn the name into that of something else.
     if (accountId.includes("/")) throw invalid("account_id", "must not contain a slash");
     if (collection?.includes("/")) throw invalid("collection", "must not contain a slash");

@@ -26,10 +26,9 @@ export interface Config {
   region?: string;
   /** Never connects to the addresses that nodes advertise. Set it behind a tunnel. */
   endpointsOnly?: boolean;
-  /**
-   * Returns the W3C `traceparent` of the caller's current span. A call of a sampled trace is sent
-   * alone, because a batch can belong to only one trace.
-   */
+  /** The ID of the only cluster that may get calls. By default the first that answers. */
+  cluster?: string;
+  /** Returns the W3C `traceparent` of the caller's current span. */
   traceparent?: () => string | undefined;
   /** Is told of each attempt that has ended. */
   onAttempt?: (attempt: Attempt) => unknown;
@@ -65,6 +64,7 @@ export function configFromEnv(env: Record<string, string | undefined> = process.
     zone: get("ZONE"),
     region: get("REGION"),
     endpointsOnly: only === "true",
+    cluster: get("CLUSTER"),
   };
 }
 
@@ -75,7 +75,9 @@ export function validate(config: Config): void {
   for (const endpoint of [...endpoints, ...(config.adminEndpoints ?? [])]) {
     check(isAddress(endpoint), `the endpoint "${endpoint}" must be host:port, as in db1:7101`);
   }
-  check(/^[ -~]*$/.test(config.caller ?? ""), "caller must be printable ASCII");
+  for (const name of ["caller", "cluster"] as const) {
+    check(/^[ -~]*$/.test(config[name] ?? ""), `${name} must be printable ASCII`);
+  }
   check((config.timeoutMs ?? 1) > 0, "timeoutMs must be more than 0");
   check(typeof (config.endpointsOnly ?? false) === "boolean", "endpointsOnly must be a boolean");
   for (const hook of [config.traceparent, config.onAttempt]) {

@@ -22,7 +22,6 @@ export class Edit {
   readonly draft: Account;
 
   constructor(read: Account) {
-    // Concurrent reads of one account share its message.
     const copy = () => draftOf(clone(v1.AccountSchema, read.message));
     this.read = Object.preventExtensions(copy());
     this.draft = copy();
@@ -38,7 +37,7 @@ export class Edit {
       check(
         STORED.includes(name) || !differs(name),
         `update cannot store a change of \`${name}\`, only of ${STORED.join(", ")}. ` +
-          "Use changeIdentifiers for identifiers, and addRestriction for restrictions",
+          "Use addIdentifier, removeIdentifier, restrict or unrestrict",
       );
     }
     check(isPlain(draft.labels), "update needs the labels as a plain object");

@@ -2,14 +2,13 @@
 
 import { type DescMethod, fromBinary, type Message } from "@bufbuild/protobuf";
 import { anyUnpack, type Duration, durationMs } from "@bufbuild/protobuf/wkt";
-import { type ServiceError, status } from "@grpc/grpc-js";
+import { status } from "@grpc/grpc-js";
 import {
   BadRequestSchema,
   ErrorInfoSchema,
   RetryInfoSchema,
 } from "./gen/google/rpc/error_details_pb.js";
 import { StatusSchema } from "./gen/google/rpc/status_pb.js";
-import type { BatchError } from "./gen/v1.js";
 
 /** The name of a gRPC code, such as `ALREADY_EXISTS`. */
 export type Code = keyof typeof status;
@@ -36,16 +35,21 @@ export class Failure {
     readonly details: Details = {},
   ) {}
 
-  static ofCall(error: ServiceError, address: string): Failure {
-    const code = (status[error.code] ?? "UNKNOWN") as Code;
-    const [bytes] = error.metadata.get("grpc-status-details-bin");
-    const rich = bytes instanceof Uint8Array ? fromBinary(StatusSchema, bytes) : undefined;
+  /** `details` is an encoded `google.rpc.Status`. */
+  static of(
+    number: number,
+    text: string,
+    details: Uint8Array | undefined,
+    address: string,
+  ): Failure {
+    const code = (status[number] ?? "UNKNOWN") as Code;
+    const rich = details && fromBinary(StatusSchema, details);
     const all = rich?.details ?? [];
     const info = all.map((one) => anyUnpack(one, ErrorInfoSchema)).find(Boolean);
     const bad = all.map((one) => anyUnpack(one, BadRequestSchema)).find(Boolean);
     const retry = all.map((one) => anyUnpack(one, RetryInfoSchema)).find(Boolean);
     // grpc-js leaves some characters of its own copy percent-encoded.
-    let message = rich?.message ?? error.details;
+    let message = rich?.message || text;
     if (code === "UNIMPLEMENTED") {
       message = `${address} lacks this method (a wrong port, or an older release): ${message}`;
     }
@@ -58,19 +62,24 @@ export class Failure {
     return new Failure(code, message, { reason, metadata, violations, retryDelay });
   }
 
-  static ofItem(error: BatchError): Failure {
-    return new Failure((status[error.code] ?? "UNKNOWN") as Code, error.message, error);
+  /** Whether a node of another cluster has refused. It knows nothing of earlier attempts. */
+  get isForeign(): boolean {
+    return this.details.reason === "WRONG_CLUSTER";
   }
 
   /** Whether this attempt changed nothing. An earlier one may have. */
   get hadNoEffect(): boolean {
     const { metadata, neverSent } = this.details;
-    return neverSent || [metadata?.outcome, metadata?.this_call].includes("NOT_APPLIED");
+    return (
+      neverSent ||
+      this.isForeign ||
+      [metadata?.outcome, metadata?.this_call].includes("NOT_APPLIED")
+    );
   }
 
   /** Whether the cluster says that no attempt with this request ID had an effect. */
   get settles(): boolean {
-    return this.details.metadata?.outcome === "NOT_APPLIED" && !this.mayPass;
+    return this.details.metadata?.outcome === "NOT_APPLIED" && !this.mayPass && !this.isForeign;
   }
 
   /** Whether the same request can succeed later. */
@@ -84,7 +93,7 @@ export class Failure {
 
   /** Whether another node may succeed. An overloaded cluster refuses on all of them. */
   get isAboutNode(): boolean {
-    return OF_NODE.includes(this.code);
+    return this.isForeign || OF_NODE.includes(this.code);
   }
 
   get retryAfterMs(): number {
@@ -188,10 +197,25 @@ export function invalid(field: string, description: string): HoldfastError {
   return refusal(new Failure("INVALID_ARGUMENT", `${field}: ${description}`, details));
 }
 
-const ABSENT = ["ACCOUNT_NOT_FOUND", "ACCOUNT_PURGED", "IDENTIFIER_NOT_FOUND", "ITEM_NOT_FOUND"];
+const ABSENT = [
+  "ACCOUNT_NOT_FOUND",
+  "ACCOUNT_PURGED",
+  "CREDENTIAL_NOT_FOUND",
+  "IDENTIFIER_NOT_FOUND",
+  "ITEM_NOT_FOUND",
+];
 
 /** Catches the error that says that what was asked for does not exist. */
 export function absent(error: unknown): undefined {
   if (error instanceof NotFoundError && ABSENT.includes(error.reason)) return undefined;
   throw error;
+}
+
+/** Like `absent`, for a field that strangers fill in: a malformed value there finds nothing. */
+export function absentOrMalformed(field: string): (error: unknown) => undefined {
+  return (error) => {
+    const isMalformed =
+      error instanceof InvalidArgumentError && Object.keys(error.violations).join() === field;
+    return isMalformed ? undefined : absent(error);
+  };
 }

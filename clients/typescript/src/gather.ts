@@ -1,194 +1,153 @@
-// Combines concurrent calls into batches, without ever delaying a call to fill one.
+// Sends the concurrent calls of any batchable method in one request.
 //
-// If fewer than two batches of a kind are on their way, a call is sent at once. Otherwise it joins
-// the next batch, so batches grow with the load. Nothing is cached: a batch is sent after its reads
-// were asked for, so each is as fresh as a call of its own.
-//
-// A batch never makes a call fail that would have succeeded alone. A call without a final result is
-// sent again by itself, with the same request ID and the rest of its time.
+// Only the sending of a call's first attempt changes. So deadlines, request IDs, traces, signals,
+// the choice of a node and retries are those of a single call. A batch takes what one turn of the
+// event loop has brought for a connection, so batches grow with the load. No batch waits for another.
 
-import {
-  type DescMethod,
-  type DescMethodUnary,
-  isMessage,
-  type Message,
-  type MessageInitShape,
-  type MessageShape,
-} from "@bufbuild/protobuf";
-import type { Caller } from "./caller.js";
-import { Call, type Options } from "./calls.js";
-import { Failure, refusal } from "./errors.js";
+import { setImmediate } from "node:timers";
+import type { Message } from "@bufbuild/protobuf";
+import type { ServiceError } from "@grpc/grpc-js";
+import { Call, rulesOf } from "./calls.js";
+import type { Connection } from "./channels.js";
+import { Failure } from "./errors.js";
 import * as v1 from "./gen/v1.js";
-import { isSampled } from "./observe.js";
+import { failed, heard, type Reply, type Send, silent, type Wire } from "./wire.js";
 
-/** The cluster can work on one batch while the other is in transit. */
-const FLIGHTS_MAX = 2;
 const BATCH_CALLS_MAX = 100;
-/** A batch takes no more calls once it has this size. A node accepts four times as much. */
-const BATCH_BYTES = 1 << 20;
-const CALLS_MAX = 10_000;
+/** A larger request is sent alone. So a full batch is within the lowest limit that a node can have. */
+const REQUEST_BYTES_MAX = 4 << 10;
+/** How long a node that lacks the method gets single calls. It may be upgraded by then. */
+const UNSUPPORTED_MS = 60_000;
+/** By this time after the last deadline, each call of a batch has ended by itself. */
+const OVERDUE_MS = 1000;
+/** The tests of an application may put a fake in its place later. */
+const afterThisTurn = setImmediate;
 
-/** A response, a `BatchError`, or nothing if the batch has no result for the request. */
-type Result = object | undefined;
-
-/** Calls that one method can carry together. */
-interface Kind<R = Message, B extends DescMethod = DescMethod> {
-  method: B;
-  pack(requests: R[]): object;
-  unpack(response: MessageShape<B["output"]>, requests: R[]): Result[];
-}
-
-function kind<R, B extends DescMethod>(one: Kind<R, B>): Kind {
-  return one as unknown as Kind;
-}
-
-const names = (each: { name: string }[]) => ({ names: [...new Set(each.map((one) => one.name))] });
-
-function byName(field: string, present: { name: string }[], absent: string[]) {
-  const found = new Map<string, Result>(absent.map((name) => [name, {}]));
-  for (const one of present) found.set(one.name, { [field]: one });
-  return (request: { name: string }) => found.get(request.name);
-}
-
-function withAccount(one: { account?: v1.Account; error?: v1.BatchError }): Result {
-  if (one.error) return one.error.metadata.what === "response_bytes" ? undefined : one.error;
-  return one.account && one;
-}
-
-const { AccountService: accounts, ItemService: items } = v1;
-
-const CHANGES = kind({
-  method: accounts.method.batchChangeAccounts,
-  pack: (each: Message[]) => ({
-    changes: each.map((value) => {
-      const field = v1.BatchedChangeSchema.fields.find(
-        (f) => f.message?.typeName === value.$typeName,
-      );
-      return { change: { case: field?.localName, value } };
-    }),
-  }),
-  unpack: (response) => response.results.map(withAccount),
-});
-
-const KINDS: Record<string, Kind> = {
-  CreateAccount: CHANGES,
-  UpdateAccount: CHANGES,
-  DeleteAccount: CHANGES,
-  GetAccount: kind({
-    method: accounts.method.batchGetAccounts,
-    pack: names,
-    unpack: (all, each) => each.map(byName("account", all.accounts, all.notFoundNames)),
-  }),
-  LookupAccount: kind({
-    method: accounts.method.batchLookupAccounts,
-    pack: (each: v1.LookupAccountRequest[]) => ({ identifiers: each.map((one) => one.identifier) }),
-    unpack: (response) => response.results.map(withAccount),
-  }),
-  GetItem: kind({
-    method: items.method.batchGetItems,
-    pack: names,
-    unpack: (all, each) => each.map(byName("item", all.items, all.notFoundNames)),
-  }),
-  Transact: kind({
-    method: items.method.batchTransact,
-    pack: (transactions: Message[]) => ({ transactions }),
-    unpack: (response) => response.results.map((one) => one.error ?? one.response),
-  }),
-};
+/** Nothing: the call was not carried out, and must be sent alone. */
+type Outcome = Reply<Message> | undefined;
 
 interface Waiting {
   call: Call;
-  resolve(response: object): void;
-  reject(error: unknown): void;
+  deadline: number;
+  resolve(outcome: Outcome): void;
+  /** Tells its batch that the caller has given up. It is set once the batch is sent. */
+  leave?: () => void;
 }
 
-/** The calls of one kind. All have the same timeout, so the first is the most urgent. */
-interface Queue {
-  waiting: Waiting[];
-  flights: number;
-  calls: number;
-}
+const aborted = (neverSent: boolean) => ({
+  result: new Failure("CANCELLED", "the call was aborted", { neverSent }),
+});
 
 export class Gather {
-  readonly #queues = new Map<Kind, Queue>();
+  readonly #queues = new Map<Connection, Set<Waiting>>();
 
-  constructor(
-    private readonly caller: Caller,
-    private readonly realm: string,
-  ) {}
+  constructor(private readonly wire: Wire) {}
 
-  /** The response may have only the account, the item or the etag. What is absent has none. */
-  async send<M extends DescMethodUnary>(
-    method: M,
-    request: MessageInitShape<M["input"]>,
-    options: Options,
-  ): Promise<Partial<MessageShape<M["output"]>>> {
-    const call = new Call(method, request, options, this.caller.config);
-    const kind = KINDS[method.name];
-    // A batch has one deadline, consistency, node, signal and trace for all of its calls.
-    const isOwn = ([name, value]: [string, unknown]) => name !== "context" && value !== undefined;
-    const isAlone = Object.entries(options).some(isOwn) || isSampled(call.trace);
-    if (!kind || isAlone) return this.caller.unary(call) as never;
-    const queue = this.#queues.get(kind) ?? { waiting: [], flights: 0, calls: 0 };
-    this.#queues.set(kind, queue);
-    if (queue.calls >= CALLS_MAX) {
-      const why = `${CALLS_MAX} calls are already waiting in this client`;
-      throw refusal(new Failure("RESOURCE_EXHAUSTED", why));
+  readonly send: Send<Message> = async (call, connection, limitMs) => {
+    const [now, isLarge] = [performance.now(), call.bytes.length > REQUEST_BYTES_MAX];
+    if (call.attempts > 1 || isLarge || now < connection.lacksBatchesUntil) {
+      return this.wire.send(call, connection, limitMs);
     }
-    // A request that cannot be encoded fails here, and not in the midst of others.
-    void call.bytes;
-    queue.calls++;
-    return new Promise<object>((resolve, reject) => {
-      queue.waiting.push({ call, resolve, reject });
-      if (queue.flights < FLIGHTS_MAX) void this.#fly(kind, queue);
-    }).finally(() => queue.calls--);
+    const own: Waiting = { call, deadline: now + limitMs, resolve() {} };
+    const outcome = new Promise<Outcome>((resolve) => {
+      own.resolve = resolve;
+    });
+    const queue = this.#queue(connection).add(own);
+    const giveUp = (reply: Outcome) => {
+      queue.delete(own);
+      own.resolve(reply);
+      own.leave?.();
+    };
+    const timer = setTimeout(() => giveUp(silent(connection)), limitMs);
+    const forget = this.wire.follow(call, connection, {
+      cancel: () => giveUp(aborted(!own.leave)),
+    });
+    try {
+      const reply = await outcome;
+      if (reply || call.signal?.aborted) return reply ?? aborted(true);
+      return this.wire.send(call, connection, own.deadline - performance.now());
+    } finally {
+      clearTimeout(timer);
+      forget();
+    }
+  };
+
+  #queue(connection: Connection): Set<Waiting> {
+    const known = this.#queues.get(connection);
+    if (known) return known;
+    const queue = new Set<Waiting>();
+    this.#queues.set(connection, queue);
+    afterThisTurn(() => {
+      this.#queues.delete(connection);
+      for (const all = [...queue]; all.length > 0; ) {
+        const batch = all.splice(0, BATCH_CALLS_MAX);
+        if (batch.length > 1) this.#together(connection, batch);
+        else batch[0]?.resolve(undefined);
+      }
+    });
+    return queue;
   }
 
-  async #fly(kind: Kind, queue: Queue): Promise<void> {
-    queue.flights++;
-    // The calls that the same piece of code makes next join this batch.
-    await null;
-    for (let first = queue.waiting[0]; first; first = queue.waiting[0]) {
-      let bytes = 0;
-      const end = queue.waiting.findIndex(({ call }, index) => {
-        const isFull = index === BATCH_CALLS_MAX || bytes >= BATCH_BYTES;
-        bytes += call.bytes.length;
-        return isFull;
-      });
-      const batch = queue.waiting.splice(0, end < 0 ? Infinity : end);
-      await (batch.length > 1
-        ? this.#together(kind, batch, first.call.deadline)
-        : this.#alone(first));
+  #together(connection: Connection, batch: Waiting[]): void {
+    const whole = new Call(v1.BatchService.method.batch, {}, {}, this.wire.config, false);
+    (whole.request as v1.BatchRequest).calls = batch.map(({ call, deadline }) => ({
+      $typeName: "holdfast.v1.BatchedCall",
+      method: rulesOf(call.method).path.slice(1),
+      request: call.bytes,
+      timeoutMs: Math.max(1, Math.ceil(deadline - performance.now())),
+      traceparent: call.trace ?? "",
+      tracestate: "",
+    }));
+    const { rpc, close } = this.wire.beginStream(whole, connection);
+    const unanswered = new Map(batch.entries());
+    // A node may fall silent between its last answer and the end of the stream.
+    const latest = Math.max(...batch.map((one) => one.deadline));
+    const timer = setTimeout(close, latest - performance.now() + OVERDUE_MS).unref();
+    let headers: ReturnType<typeof heard> | undefined;
+    const end = (outcome: Outcome) => {
+      clearTimeout(timer);
+      for (const one of unanswered.values()) one.resolve(outcome);
+      close();
+    };
+    const broken = (why: string) => ({
+      result: new Failure("UNAVAILABLE", `${connection.address}: the batch broke off: ${why}`),
+    });
+    for (const [index, one] of unanswered) {
+      one.leave = () => unanswered.delete(index) && unanswered.size === 0 && close();
     }
-    queue.flights--;
+    rpc.on("metadata", (metadata) => {
+      headers = heard(metadata);
+    });
+    rpc.on("data", ({ answers }: v1.BatchResponse) => {
+      for (const answer of answers) {
+        const one = unanswered.get(answer.index);
+        unanswered.delete(answer.index);
+        one?.resolve({
+          ...headers,
+          leader: answer.leader,
+          result: resultOf(one.call, answer, connection),
+        });
+      }
+    });
+    rpc.on("end", () => end(broken("it has no answer to this call")));
+    rpc.on("error", (error: ServiceError) => {
+      // Calls that have begun have an unknown outcome, whatever the details say.
+      if (headers) return end(broken(error.details));
+      const reply = failed(error, connection);
+      if (reply.result.code === "UNIMPLEMENTED") {
+        connection.lacksBatchesUntil = performance.now() + UNSUPPORTED_MS;
+      }
+      end(reply.result.hadNoEffect ? undefined : reply);
+    });
   }
+}
 
-  #alone({ call, resolve, reject }: Waiting): Promise<void> {
-    return this.caller.unary(call).then(resolve, reject);
-  }
-
-  async #together(kind: Kind, batch: Waiting[], deadline: number): Promise<void> {
-    const requests = batch.map(({ call }) => call.request);
-    const packed = { parent: this.realm, ...kind.pack(requests) };
-    const whole = new Call(kind.method, packed, {}, this.caller.config, false);
-    whole.deadline = deadline;
-    whole.mayHaveApplied = false;
-    const results = await this.caller.unary(whole).then(
-      (response) => kind.unpack(response, requests),
-      () => undefined,
-    );
-    for (const [index, waiting] of batch.entries()) {
-      const { call, resolve, reject } = waiting;
-      const result = results?.length === batch.length ? results[index] : undefined;
-      call.failure = whole.failure;
-      // Without a result, it has taken effect, but did not fit into the response.
-      call.mayHaveApplied = whole.mayHaveApplied || (results !== undefined && !result);
-      if (isMessage(result, v1.BatchErrorSchema)) {
-        call.note(Failure.ofItem(result));
-        if (call.failure.mayPass) void this.#alone(waiting);
-        else reject(call.error());
-      } else if (result) resolve(result);
-      else void this.#alone(waiting);
-    }
+function resultOf(call: Call, answer: v1.BatchedAnswer, { address }: Connection) {
+  try {
+    if (answer.code) return Failure.of(answer.code, answer.message, answer.details, address);
+    // Without a copy, the bytes in one response would share a buffer with those of other calls.
+    return call.decode(Buffer.from(new Uint8Array(answer.response).buffer));
+  } catch (error) {
+    return new Failure("INTERNAL", `${address}: ${error}`);
   }
 }

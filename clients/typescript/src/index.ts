@@ -1,13 +1,15 @@
 // The client of Holdfast.
 //
 // `caller` repeats any method of the API as its options in the protocol allow, `nodes` chooses the
-// node, and `gather` combines concurrent calls into batches. `client`, `accounts` and `items` put
-// the short forms on top.
+// node, and `gather` combines concurrent calls into batches. `client` puts the typed calls on top.
 
 export type { Accounts, NewAccount } from "./accounts.js";
-export type { Options } from "./calls.js";
+export { newRequestId, type Options } from "./calls.js";
 export { Client } from "./client.js";
+export type { Code, CodeOptions, Codes } from "./codes.js";
 export { type Config, configFromEnv } from "./config.js";
+export type { ConsentDecision, ConsentKey, Consents } from "./consents.js";
+export type { Credentials } from "./credentials.js";
 export {
   AlreadyExistsError,
   ConflictError,
@@ -19,8 +21,26 @@ export {
   PermissionDeniedError,
   UnavailableError,
 } from "./errors.js";
+export {
+  Factor,
+  type Passkey,
+  type Password,
+  type RecoveryCodes,
+  type StoredCredential,
+  type Totp,
+} from "./factors.js";
 export * as v1 from "./gen/v1.js";
-export type { Items } from "./items.js";
+export { ANY_ACCOUNT, type Items } from "./items.js";
 export { JsonText } from "./json.js";
+export {
+  type LastLogins,
+  type LoginOptions,
+  type LoginOutcome,
+  type LoginRecord,
+  type Logins,
+  Proof,
+} from "./logins.js";
 export type { Attempt } from "./observe.js";
-export type { Account, Item, Value } from "./values.js";
+export { Secret } from "./secrets.js";
+export type { Transaction, TransactionResult } from "./transaction.js";
+export type { Account, Expiry, Item, OwnedItem, Value } from "./values.js";

@@ -1,25 +1,34 @@
-// The short forms for items.
+// The typed calls for items.
 
-import type { MessageInitShape } from "@bufbuild/protobuf";
 import type { Options } from "./calls.js";
 import type { Client } from "./client.js";
-import { absent } from "./errors.js";
-import type { Gather } from "./gather.js";
+import { check } from "./config.js";
+import { absent, absentOrMalformed, invalid } from "./errors.js";
 import * as v1 from "./gen/v1.js";
-import { contentOf, type Item, itemOf, ttlOf } from "./values.js";
+import { againAfter, type RoundOptions } from "./rounds.js";
+import {
+  contentOf,
+  type Expiry,
+  expiryOf,
+  type Item,
+  itemOf,
+  type OwnedItem,
+  ttlOf,
+} from "./values.js";
 
 const { method } = v1.ItemService;
 
-type Conditional = Options & { etag?: string; ifAbsent?: boolean };
+/** Stands for the owner of a unique key in `take`, `replace`, `touch` and `delete`. */
+export const ANY_ACCOUNT = "-";
 
-/** The items under accounts. Concurrent gets, puts and deletes share batches. */
+type Conditional = Options & { etag?: string };
+
+/** The items under accounts. With an `etag`, a change happens only if the item still has it. */
 export class Items {
   readonly #client: Client;
-  readonly #gather: Gather;
 
-  constructor(client: Client, gather: Gather) {
+  constructor(client: Client) {
     this.#client = client;
-    this.#gather = gather;
   }
 
   async get(
@@ -29,13 +38,13 @@ export class Items {
     options: Options = {},
   ): Promise<Item | undefined> {
     const request = { name: this.#client.name(accountId, collection, key) };
-    const found = await this.#gather.send(method.getItem, request, options).catch(absent);
+    const found = await this.#client.call(method.getItem, request, options).catch(absent);
     return found?.item && itemOf(found.item);
   }
 
   /**
    * Stores a Uint8Array or an ArrayBuffer as it is, and any other value as JSON. Returns the new
-   * etag. A value that JSON cannot keep is refused. The item expires as `ttlMs` or the collection
+   * etag. A value that JSON cannot keep is refused. The item expires as this call or the collection
    * says, whatever expiry it had before.
    */
   async put(
@@ -43,10 +52,78 @@ export class Items {
     collection: string,
     key: string,
     value: unknown,
-    { ttlMs, ...options }: Conditional & { ttlMs?: number } = {},
+    {
+      ttlMs,
+      expireTime,
+      etag,
+      ifAbsent,
+      ...options
+    }: Conditional & Expiry & { ifAbsent?: boolean } = {},
   ): Promise<string> {
-    const change = contentOf(value);
-    return this.#write(accountId, { collection, key, change, ttl: ttlOf(ttlMs) }, options);
+    const write = this.#client.transaction();
+    write.put(accountId, collection, key, value, { ttlMs, expireTime, etag, ifAbsent });
+    return (await write.commit(options)).itemEtags.get(accountId) ?? "";
+  }
+
+  /**
+   * Changes the value, and keeps the expiry unless one is given. Returns the new etag, or nothing if
+   * the item is gone. So a late save does not bring back a session.
+   */
+  async replace(
+    accountId: string,
+    collection: string,
+    key: string,
+    value: unknown,
+    { ttlMs, expireTime, etag, ...options }: Conditional & Expiry = {},
+  ): Promise<string | undefined> {
+    const name = this.#client.name(accountId, collection, key);
+    const expiry = expiryOf({ ttlMs, expireTime });
+    const request = { name, value: contentOf(value), etag: checked(etag), ...expiry };
+    return (await this.#client.call(method.updateItem, request, options).catch(absent))?.etag;
+  }
+
+  /** Lets the item expire `ttlMs` from now. Returns the new etag, or nothing if it is gone. */
+  async touch(
+    accountId: string,
+    collection: string,
+    key: string,
+    ttlMs: number,
+    { etag, ...options }: Conditional = {},
+  ): Promise<string | undefined> {
+    const name = this.#client.name(accountId, collection, key);
+    const request = { name, ttl: ttlOf(ttlMs), etag: checked(etag) };
+    return (await this.#client.call(method.updateItem, request, options).catch(absent))?.etag;
+  }
+
+  /**
+   * Stores what `edit` returns for the item's value, and keeps the expiry. Returns nothing if the
+   * item is gone. If another caller was first, this begins again, until the client's timeout. So
+   * `edit` may run several times.
+   */
+  async update<T = unknown>(
+    accountId: string,
+    collection: string,
+    key: string,
+    edit: (value: T) => T | Promise<T>,
+    { context, signal }: RoundOptions = {},
+  ): Promise<Item | undefined> {
+    const again = againAfter(["ETAG_MISMATCH", "ITEM_NOT_FOUND"], this.#client.config, signal);
+    const name = this.#client.name(accountId, collection, key);
+    for (;;) {
+      const read = await this.get(accountId, collection, key, { signal });
+      if (!read) return undefined;
+      const value = await edit(read.value as T);
+      // `(it) => (it.a = 1)` would put 1 in place of the whole object.
+      check(
+        typeof value === typeof read.value || (value !== undefined && !isContainer(read.value)),
+        "the function of items.update must return the new value",
+      );
+      const request = { name, value: contentOf(value), etag: read.etag };
+      const stored = await this.#client
+        .call(method.updateItem, request, { context, signal })
+        .catch(again);
+      if (stored) return itemOf({ ...request, ...stored });
+    }
   }
 
   /** Deletes an item if it exists. */
@@ -54,13 +131,21 @@ export class Items {
     accountId: string,
     collection: string,
     key: string,
-    options: Options & { etag?: string } = {},
+    { etag, ...options }: Conditional = {},
   ): Promise<void> {
-    await this.#write(
-      accountId,
-      { collection, key, change: { case: "delete", value: true } },
-      options,
-    );
+    if (accountId !== ANY_ACCOUNT) {
+      await this.#client.transaction().delete(accountId, collection, key, { etag }).commit(options);
+      return;
+    }
+    const request = { name: this.#client.name(accountId, collection, key), etag: checked(etag) };
+    const deletion = this.#client.call(method.deleteItem, request, options);
+    await (etag ? deletion : deletion.catch(absent));
+  }
+
+  /** Deletes all items that the account has in a collection, at once. */
+  async clear(accountId: string, collection: string, options: Options = {}): Promise<void> {
+    const request = { name: this.#client.name(accountId, collection) };
+    await this.#client.call(method.deleteCollection, request, options);
   }
 
   /** Reads and deletes an item, so that only one caller gets it. */
@@ -75,18 +160,18 @@ export class Items {
     return found?.item && itemOf(found.item);
   }
 
-  /** Adds to a counter, and returns its new value. */
+  /** Adds to a counter, and returns its new value. Only a new counter gets the expiry. */
   async increment(
     accountId: string,
     collection: string,
     key: string,
     delta = 1n,
-    { ttlMs, ...options }: Options & { ttlMs?: number } = {},
+    { ttlMs, expireTime, ...options }: Options & Expiry = {},
   ): Promise<bigint> {
     const request = {
       name: this.#client.name(accountId, collection, key),
       delta,
-      ttl: ttlOf(ttlMs),
+      ...expiryOf({ ttlMs, expireTime }),
     };
     return (await this.#client.call(method.incrementItem, request, options)).value;
   }
@@ -102,18 +187,38 @@ export class Items {
     }
   }
 
-  /** Only transactions have a method for batches. */
-  async #write(
-    accountId: string,
-    write: MessageInitShape<typeof v1.ItemWriteSchema>,
-    { etag, ifAbsent, ...options }: Conditional,
-  ): Promise<string> {
-    const { collection, key } = write;
-    const conditions = [
-      ...(etag === undefined ? [] : [{ case: "etag", value: etag } as const]),
-      ...(ifAbsent ? [{ case: "exists", value: false } as const] : []),
-    ].map((expected) => ({ collection, key, expected }));
-    const request = { name: this.#client.name(accountId), conditions, writes: [write] };
-    return (await this.#gather.send(method.transact, request, options)).itemEtag ?? "";
+  /** Finds an item in a collection with unique keys. A malformed key finds nothing. */
+  async lookup(
+    collection: string,
+    key: string,
+    options: Options = {},
+  ): Promise<OwnedItem | undefined> {
+    const request = { parent: this.#client.realm, collection, key };
+    return this.#client
+      .call(method.lookupItem, request, options)
+      .then(owned, absentOrMalformed("key"));
   }
+
+  /** Like `take`, in a collection with unique keys. */
+  async takeByKey(
+    collection: string,
+    key: string,
+    options: Options = {},
+  ): Promise<OwnedItem | undefined> {
+    const request = { name: this.#client.name(ANY_ACCOUNT, collection, key) };
+    return this.#client.call(method.takeItem, request, options).then(owned, absent);
+  }
+}
+
+const isContainer = (value: unknown) => typeof value === "object" && value !== null;
+
+function checked(etag: string | undefined): string | undefined {
+  // A node would take it for no condition.
+  if (etag !== undefined && !etag) throw invalid("etag", "must not be empty");
+  return etag;
+}
+
+function owned({ accountId, accountState, item }: v1.LookupItemResponse | v1.TakeItemResponse) {
+  const isActive = accountState === v1.AccountState.ACTIVE;
+  return item && { accountId, accountState, isActive, item: itemOf(item) };
 }

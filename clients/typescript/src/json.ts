@@ -3,6 +3,7 @@
 import { randomUUID } from "node:crypto";
 import { inspect } from "node:util";
 import { check } from "./config.js";
+import { Secret } from "./secrets.js";
 
 /** Any double can be written with this many digits, and some languages always use them all. */
 const DOUBLE_DIGITS = 17;
@@ -52,6 +53,7 @@ function fitsNumber(token: string): boolean {
 /** Like `JSON.stringify`, but it throws where that would store `{}` or `null` for something else. */
 export function stringify(given: unknown, around: readonly unknown[] = []): string {
   if (given instanceof JsonText) return given.text;
+  check(!(given instanceof Secret), "JSON cannot keep a Secret: store its text() or bytes()");
   if (typeof given === "bigint") return String(given);
   const convert = (given as { toJSON?: unknown } | undefined)?.toJSON;
   const value: unknown = typeof convert === "function" ? convert.call(given) : given;

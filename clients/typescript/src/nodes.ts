@@ -4,7 +4,6 @@
 // address may be behind a firewall, and followers keep naming a dead leader for a while. So calls go
 // to such an address only once it has answered, and a probe in the background finds that out.
 
-import type { Metadata } from "@grpc/grpc-js";
 import { isAddress } from "./config.js";
 
 const PROBE_PAUSE_MS = 1500;
@@ -47,10 +46,12 @@ export class Nodes {
     return false;
   }
 
-  heard(metadata: Metadata): void {
-    const [leader] = metadata.get("holdfast-leader");
-    if (typeof leader !== "string" || leader === this.#leader) return;
-    if (isAddress(leader)) this.#leader = leader;
+  areAllIn(addresses: string[]): boolean {
+    return this.#turn.every((one) => addresses.includes(one));
+  }
+
+  leaderIs(address: string | undefined): void {
+    if (address && address !== this.#leader && isAddress(address)) this.#leader = address;
   }
 
   answered(address: string): void {

@@ -10,7 +10,7 @@ const TRACEPARENT =
 
 /** One request to one node. That of a stream ends with its first message, or with its break. */
 export interface Attempt {
-  /** Such as `holdfast.v1.AccountService/GetAccount`. Calls that share a batch have its method. */
+  /** Such as `holdfast.v1.AccountService/GetAccount`, also if the call shares a batch. */
   readonly method: string;
   readonly node: string;
   /** 1 for the first attempt of a call. */
@@ -25,11 +25,11 @@ export function warn(text: string): void {
   process.emitWarning(text, "HoldfastWarning");
 }
 
-export async function tell(listener: (one: Attempt) => unknown, attempt: Attempt): Promise<void> {
+export async function tell<T>(name: string, listener: (one: T) => unknown, news: T): Promise<void> {
   try {
-    await listener(attempt);
+    await listener(news);
   } catch (error) {
-    warn(`onAttempt has failed: ${error}`);
+    warn(`${name} has failed: ${error}`);
   }
 }
 
@@ -42,8 +42,4 @@ export function currentTrace(supplier?: () => string | undefined): string | unde
     warn(`traceparent has failed, so the call has none: ${error}`);
   }
   return undefined;
-}
-
-export function isSampled(trace: string | undefined): boolean {
-  return trace !== undefined && (Number.parseInt(trace.slice(53, 55), 16) & 1) === 1;
 }

@@ -11,6 +11,13 @@ export interface TestNode {
   metricsEndpoint: string;
 }
 
+export interface TestRealm {
+  collections?: string[];
+  /** Collections whose keys lead to their accounts. */
+  uniqueKeys?: string[];
+  purposes?: string[];
+}
+
 let started: Promise<TestNode> | undefined;
 
 /**
@@ -51,16 +58,20 @@ export function testNode(): Promise<TestNode> {
  */
 export async function testClient(
   test: { after(cleanUp: () => Promise<void>): void },
-  { collections = [] }: { collections?: string[] } = {},
+  { collections = [], uniqueKeys = [], purposes = [] }: TestRealm = {},
 ): Promise<Client> {
   const realm = `test-${randomBytes(8).toString("hex")}`;
   const config = { ...(await testNode()).config, realm };
   const [client, admin] = [new Client(config), new Client(config)];
   const { createRealm, deleteRealm } = v1.RealmService.method;
-  const rules = { collections: Object.fromEntries(collections.map((name) => [name, {}])) };
+  const each = (names: string[], rule = {}) => Object.fromEntries(names.map((one) => [one, rule]));
+  const rules = {
+    collections: { ...each(collections), ...each(uniqueKeys, { uniqueKeys: true }) },
+    purposes: each(purposes),
+  };
   await admin.call(createRealm, {
     realm: { name: client.realm, config: rules },
-    updateMask: { paths: ["config.collections"] },
+    updateMask: { paths: ["config.collections", "config.purposes"] },
   });
   test.after(async () => {
     client.close();

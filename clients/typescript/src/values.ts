@@ -2,7 +2,12 @@
 
 import { inspect, types } from "node:util";
 import type { MessageInitShape } from "@bufbuild/protobuf";
-import { durationFromMs, timestampDate, timestampFromDate } from "@bufbuild/protobuf/wkt";
+import {
+  durationFromMs,
+  type Timestamp,
+  timestampDate,
+  timestampFromDate,
+} from "@bufbuild/protobuf/wkt";
 import { check } from "./config.js";
 import * as v1 from "./gen/v1.js";
 import { isPlain, parse, stringify } from "./json.js";
@@ -33,6 +38,21 @@ export interface Item {
   readonly json?: string;
   readonly etag: string;
   readonly expireTime: Date | undefined;
+}
+
+/** An item that was found by its unique key, and its account at the same moment. */
+export interface OwnedItem {
+  readonly accountId: string;
+  readonly accountState: v1.AccountState;
+  /** Accept a session only if this is true. */
+  readonly isActive: boolean;
+  readonly item: Item;
+}
+
+/** When an item expires: after a time from now, or at a time. */
+export interface Expiry {
+  ttlMs?: number;
+  expireTime?: Date;
 }
 
 type Attribute = MessageInitShape<typeof v1.AttributeSchema>;
@@ -91,12 +111,17 @@ export function draftOf(message: v1.Account): Account {
   return Object.defineProperty(account, "message", { enumerable: false });
 }
 
-export function itemOf({ name, value, etag, expireTime }: v1.Item): Item {
+export function itemOf({
+  name,
+  value,
+  etag,
+  expireTime,
+}: Pick<v1.Item, "name" | "value" | "etag" | "expireTime">): Item {
   const item = {
     key: name.split("/").slice(7).join("/"),
     value: value.case === "json" ? parse(value.value) : value.value && Uint8Array.from(value.value),
     etag,
-    expireTime: expireTime && timestampDate(expireTime),
+    expireTime: dateOf(expireTime),
   };
   if (value.case === "json") Object.defineProperty(item, "json", { value: value.value });
   // Keys and values may be tokens, and so must stay out of `console.log`.
@@ -115,4 +140,22 @@ export function contentOf(value: unknown) {
     return { case: "data", value: bytes } as const;
   }
   return { case: "json", value: stringify(value) } as const;
+}
+
+export function expiryOf({ ttlMs, expireTime }: Expiry) {
+  return { ttl: ttlOf(ttlMs), expireTime: expireTime && timestampFromDate(expireTime) };
+}
+
+export function dateOf(time: Timestamp | undefined): Date | undefined {
+  return time && timestampDate(time);
+}
+
+export function idOf(name: string): string {
+  return name.slice(name.lastIndexOf("/") + 1);
+}
+
+export function referenceTo(value: string, issuer?: string) {
+  const { EMAIL, EXTERNAL, PHONE, USERNAME } = v1.IdentifierKind;
+  const kind = /[@\uff20]/.test(value) ? EMAIL : /\p{L}/u.test(value) ? USERNAME : PHONE;
+  return { kind: issuer === undefined ? kind : EXTERNAL, issuer, value };
 }

@@ -102,8 +102,7 @@ test("items have conditions, expiry and pages", async (t) => {
 
 test("concurrent calls share batches, and keep their own results", async (t) => {
   const { accounts, items } = await testClient(t, things);
-  const singles = ["CreateAccount", "GetAccount", "LookupAccount", "Transact", "GetItem"];
-  const before = await calls(...singles);
+  const [before] = await calls("Batch");
   const ids = numbered(150);
   const made = await together((id) => accounts.create({ id, username: id }), [...ids, "p0"]);
   assert.equal(made.filter((one) => one === "AlreadyExistsError").length, 1);
@@ -118,16 +117,16 @@ test("concurrent calls share batches, and keep their own results", async (t) => 
   assert.equal(etags.pop(), "NotFoundError");
   const found = await together((id) => items.get(id, "things", "k"), ids);
   assert.deepEqual([found.map((one) => one.value), found.map((one) => one.etag)], [ids, etags]);
-  assert.deepEqual(await calls(...singles), before);
+  assert.deepEqual(await calls("Batch"), [before + 5 * 2]);
 
   const [good, bad] = await together((id) => accounts.get(id), ["p0", "x".repeat(999)]);
   assert.deepEqual([good.id, bad], ["p0", "InvalidArgumentError"]);
-  const [alone] = await calls("GetAccount");
+  const batches = await calls("Batch");
   await accounts.get("p0");
-  assert.deepEqual(await calls("GetAccount"), [alone + 1]);
+  assert.deepEqual(await calls("Batch"), batches);
 });
 
-test("results that do not fit into a batch are fetched alone", async (t) => {
+test("large requests and results arrive whole", async (t) => {
   const { accounts } = await testClient(t);
   const attributes = Object.fromEntries(numbered(14).map((name) => [name, "x".repeat(4000)]));
   const ids = numbered(80);
@@ -228,7 +227,11 @@ test("an expired request ID leaves the outcome unknown, and no secret is printed
   );
   await assert.rejects(client.repeat(error), { reason: "REQUEST_ID_EXPIRED", requestId });
   await items.put("ada", "things", "hush", "hush");
-  const shown = [error, await items.get("ada", "things", "hush")];
+  const response = await client.call(v1.ItemService.method.listItems, {
+    parent: client.name("ada", "things"),
+  });
+  assert.equal(response.items.length, 1);
+  const shown = [error, error.request, response, await items.get("ada", "things", "hush")];
   assert.doesNotMatch(inspect(shown, { depth: null }), /hush/);
 });
 

@@ -1,9 +1,13 @@
-// Balancers, firewalls, outages, signals and traces.
+// Balancers, firewalls, outages, other clusters, batches, signals and traces.
 
 import assert from "node:assert/strict";
 import { AsyncLocalStorage } from "node:async_hooks";
+import { execFile } from "node:child_process";
+import { copyFileSync, mkdtempSync, readFileSync, rmSync } from "node:fs";
+import { tmpdir } from "node:os";
 import { describe, test } from "node:test";
-import { Client, configFromEnv } from "holdfast-client";
+import { promisify } from "node:util";
+import { Client, configFromEnv, newRequestId } from "holdfast-client";
 import { testClient } from "holdfast-client/testing";
 import { eventually, proxy, standIn } from "./proxy.js";
 
@@ -26,6 +30,26 @@ async function start(t) {
     return client;
   };
   return { direct, node: direct.config.endpoints[0], through };
+}
+
+/** The address of a second cluster. Each copy of the module has its own node. */
+async function otherCluster() {
+  const { testNode } = await import("../dist/testing.js?other");
+  return (await testNode()).config.endpoints[0];
+}
+
+/** The ID of the cluster at an address, as its refusal names it. */
+async function clusterAt(address) {
+  const nobody = "00000000-0000-4000-8000-000000000000";
+  const client = new Client(
+    configFromEnv({ HOLDFAST_ENDPOINTS: address, HOLDFAST_CLUSTER: nobody }),
+  );
+  const error = await client.accounts
+    .create({ username: "ada" }, { timeoutMs: 60_000 })
+    .catch((it) => it);
+  client.close();
+  assert.equal(error.name, "PermissionDeniedError");
+  return error.message.match(/[-\da-f]{36}/g).find((one) => one !== nobody);
 }
 
 // These tests mostly wait.
@@ -105,6 +129,102 @@ describe("networks", { concurrency: true }, () => {
     assert.equal(await change, direct.name("grace"));
   });
 
+  test("the first cluster is kept", async (t) => {
+    const { node, through } = await start(t);
+    const tunnel = await proxy(t, node);
+    const client = through(tunnel, { endpointsOnly: true });
+    // Even an error has the ID.
+    assert.equal(await client.accounts.get("absent"), undefined);
+    tunnel.target = await otherCluster();
+    tunnel.cut();
+    const naming = async (address) => ({
+      name: "PermissionDeniedError",
+      message: new RegExp(await clusterAt(address)),
+    });
+    const create = (options) => client.accounts.create({ username: "grace" }, options);
+    await assert.rejects(() => client.watch().next(), await naming(node));
+    await assert.rejects(create, await naming(tunnel.target));
+    // The other cluster cannot know what an earlier attempt has done.
+    await assert.rejects(create({ requestId: newRequestId() }), { name: "OutcomeUnknownError" });
+  });
+
+  test("a call goes on with the endpoints of its own cluster", async (t) => {
+    const { node, through } = await start(t);
+    const [other, cluster, down] = [await otherCluster(), await clusterAt(node), await proxy(t)];
+    // Each client begins with a random endpoint.
+    for (let n = 0; n < 12; n++) {
+      const { accounts } = through({}, { endpoints: [other, node], cluster });
+      assert.ok((await accounts.create({ username: `ada${n}` })).isActive);
+    }
+    const { accounts } = through({}, { endpoints: [other, down.address], cluster, timeoutMs: 300 });
+    for (const id of "ab") await assert.rejects(accounts.get(id), { name: "UnavailableError" });
+  });
+
+  for (const [kind, batches, isRepeated] of [
+    ["passed", 2, false],
+    ["unknown", 1, false],
+    ["broken", 2, true],
+    ["cut short", 2, true],
+  ]) {
+    test(`each call takes effect once if batches are ${kind}`, async (t) => {
+      const { node, through } = await start(t);
+      const [own, codes] = [await standIn(t, node), new Set()];
+      own.batches = kind;
+      const { accounts } = through(own, { onAttempt: ({ code }) => codes.add(code) });
+      for (const round of ["abc", "def"]) {
+        const made = await Promise.all(
+          [...round].map((id) => accounts.create({ id, username: `user${id}` })),
+        );
+        assert.equal(made.map((one) => one.id).join(""), round);
+      }
+      assert.deepEqual([own.batchCount, codes.has("UNAVAILABLE")], [batches, isRepeated]);
+    });
+  }
+
+  test("each call of a batch has its own end, which a close does not hide", async (t) => {
+    const { node, through } = await start(t);
+    const between = await proxy(t, node);
+    const client = through(between, { endpointsOnly: true });
+    await client.accounts.get("ada");
+    between.target = undefined;
+    between.freeze();
+    const [patient, hasty] = [60_000, 1000].map((timeoutMs) =>
+      client.accounts.delete("ada", { timeoutMs }).catch((error) => error.name),
+    );
+    assert.equal(await hasty, "OutcomeUnknownError");
+    assert.equal(await Promise.race([patient, "waiting"]), "waiting");
+    client.close();
+    between.cut();
+    assert.equal(await patient, "OutcomeUnknownError");
+  });
+
+  test("the old certificate stays until its successor has its key", async (t) => {
+    const { node, through } = await start(t);
+    const home = mkdtempSync(`${tmpdir()}/holdfast-`);
+    t.after(() => rmSync(home, { recursive: true }));
+    for (const words of ["ca", "node 127.0.0.1 --file node", "client old", "client new"]) {
+      const command = ["cert", ...`create-${words}`.split(" "), "--dir", home];
+      await promisify(execFile)(process.env.HOLDFAST_BIN || "holdfast", command);
+    }
+    const files = (name) => ["ca.pem", `${name}.pem`, `${name}.key`].map((one) => `${home}/${one}`);
+    const [ca, cert, key] = files("node").map((file) => readFileSync(file));
+    const front = await proxy(t, node, { ca, cert, key, requestCert: true, ALPNProtocols: ["h2"] });
+    const [tlsCa, tlsCert, tlsKey] = files("old");
+    const tlsServerName = "node.holdfast.internal";
+    const { accounts } = through(front, {
+      tlsCa,
+      tlsCert,
+      tlsKey,
+      tlsServerName,
+      endpointsOnly: true,
+    });
+    copyFileSync(`${home}/new.pem`, tlsCert);
+    await eventually(async () => (await accounts.get("ada")) && warned("its old certificates"));
+    copyFileSync(`${home}/new.key`, tlsKey);
+    const isNew = (socket) => socket.getPeerCertificate()?.subject?.CN === "new";
+    await eventually(async () => (await accounts.get("ada")) && [...front.open].some(isNew));
+  });
+
   test("a signal ends any call, and does not hide an unknown outcome", async (t) => {
     const { direct, node, through } = await start(t);
     const between = await proxy(t, node);
@@ -119,12 +239,15 @@ describe("networks", { concurrency: true }, () => {
       accounts.list({ signal }).next(),
       accounts.create({ id: "grace", username: "grace" }, { signal }),
     ];
+    // A batch leaves after this turn of the event loop. The next call is still in the queue.
+    await new Promise(setImmediate);
+    calls.push(accounts.delete("ada", { signal }));
     abort.abort();
     calls.push(accounts.delete("ada", { signal }));
     const errors = await Promise.all(calls.map((call) => call.catch((error) => error)));
     assert.deepEqual(
       errors.map((error) => error.name),
-      ["AbortError", "AbortError", "AbortError", "OutcomeUnknownError", "AbortError"],
+      ["AbortError", "AbortError", "AbortError", "OutcomeUnknownError", "AbortError", "AbortError"],
     );
     assert.equal((await direct.repeat(errors[3])).account.accountId, "grace");
   });
@@ -151,8 +274,7 @@ describe("networks", { concurrency: true }, () => {
     );
     await read("no\ntrace");
     assert.deepEqual(own.seen.at(-1), ["GetAccount", undefined]);
-    await Promise.all(traces.map((one) => read(one.replace(/1$/, "0"))));
-    assert.deepEqual(own.seen.at(-1), ["BatchGetAccounts", undefined]);
+    assert.equal(own.batchCount, 1);
     await eventually(() => warned("no W3C") && warned("a fault of the listener"));
   });
 });

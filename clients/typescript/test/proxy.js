@@ -4,8 +4,9 @@ import assert from "node:assert/strict";
 import { once } from "node:events";
 import { connect, createServer } from "node:net";
 import { setTimeout as sleep } from "node:timers/promises";
+import { createServer as createTlsServer } from "node:tls";
 import { promisify } from "node:util";
-import { create, toBinary } from "@bufbuild/protobuf";
+import { create, fromBinary, toBinary } from "@bufbuild/protobuf";
 import { anyPack } from "@bufbuild/protobuf/wkt";
 import { Client, credentials, Metadata, Server, ServerCredentials, status } from "@grpc/grpc-js";
 import { v1 } from "holdfast-client";
@@ -23,10 +24,11 @@ export async function eventually(holds) {
  * Sends each new connection to `target`. Without a target, it accepts and stays silent.
  * @param {import("node:test").TestContext} t
  * @param {string} [target]
+ * @param {import("node:tls").TlsOptions} [tls]
  */
-export async function proxy(t, target) {
+export async function proxy(t, target, tls) {
   const open = new Set();
-  const server = createServer((socket) => {
+  const server = (tls ? createTlsServer : createServer)({ ...tls }, (socket) => {
     state.accepted++;
     open.add(socket);
     socket.on("error", () => {}).on("close", () => open.delete(socket));
@@ -66,7 +68,30 @@ export async function standIn(t, node, advertised = "") {
   const same = (bytes) => bytes;
   const far = new Client(node, credentials.createInsecure(), { "grpc.enable_http_proxy": 0 });
   const server = new Server();
-  const state = { address: "", hasQuorum: true, seen: [] };
+  const state = { address: "", hasQuorum: true, seen: [], batches: "passed", batchCount: 0 };
+  // Batches are "unknown" in release 0.3.0. Those that are "broken" or "cut short" take effect.
+  const batch = "/holdfast.v1.BatchService/Batch";
+  const carry = (call) => {
+    state.batchCount++;
+    if (state.batches === "unknown") return call.emit("error", { code: status.UNIMPLEMENTED });
+    for (const one of fromBinary(v1.BatchRequestSchema, call.request).calls) {
+      state.seen.push([one.method.split("/")[1], one.traceparent || undefined]);
+    }
+    call.sendMetadata(new Metadata());
+    const responses = far.makeServerStreamRequest(batch, same, same, call.request);
+    responses.on("data", (bytes) => {
+      const response = fromBinary(v1.BatchResponseSchema, bytes);
+      for (const answer of response.answers) answer.leader = advertised;
+      if (state.batches === "passed")
+        call.write(Buffer.from(toBinary(v1.BatchResponseSchema, response)));
+    });
+    responses.on("end", () =>
+      state.batches === "broken"
+        ? call.emit("error", { code: status.PERMISSION_DENIED })
+        : call.end(),
+    );
+  };
+  server.register(batch, carry, same, same, "serverStream");
   for (const method of [...v1.AccountService.methods, v1.NodeService.method.listNodes]) {
     const path = `/${method.parent.typeName}/${method.name}`;
     const handle = (call, done) => {

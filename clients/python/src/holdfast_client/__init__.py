@@ -2,13 +2,16 @@
 
 Both are one implementation. `_caller` repeats any method of the API as its options in the protocol
 allow, `_nodes` chooses the node, and `_gather` combines concurrent calls into batches. `_async` puts
-the short forms, pages and the watch on top, and `_blocking` runs that in a background thread.
+the typed calls, pages and the watch on top, and `_blocking` runs that in a background thread.
 """
 
 from . import v1
 from ._async import AsyncClient
-from ._blocking import Client
+from ._blocking import Client, Transaction
+from ._calls import new_request_id
+from ._codes import Code
 from ._config import Config
+from ._consents import ConsentDecision, ConsentKey
 from ._errors import (
     AlreadyExistsError,
     ConflictError,
@@ -20,27 +23,53 @@ from ._errors import (
     PermissionDeniedError,
     UnavailableError,
 )
+from ._factors import Factor, Passkey, Password, RecoveryCode, RecoveryCodes, StoredCredential, Totp
+from ._items import ANY_ACCOUNT
 from ._json import JsonText
+from ._logins import LastLogins, LoginOutcome, LoginRecord, Proof
 from ._observe import Attempt
-from ._values import Account, Item, Value
+from ._secrets import Secret
+from ._transaction import AsyncTransaction, TransactionResult
+from ._values import Account, Item, OwnedItem, Value
 
 __all__ = [
+    "ANY_ACCOUNT",
     "Account",
     "AlreadyExistsError",
     "AsyncClient",
+    "AsyncTransaction",
     "Attempt",
     "Client",
+    "Code",
     "Config",
     "ConflictError",
+    "ConsentDecision",
+    "ConsentKey",
+    "Factor",
     "FailedPreconditionError",
     "HoldfastError",
     "InvalidArgumentError",
     "Item",
     "JsonText",
+    "LastLogins",
+    "LoginOutcome",
+    "LoginRecord",
     "NotFoundError",
     "OutcomeUnknownError",
+    "OwnedItem",
+    "Passkey",
+    "Password",
     "PermissionDeniedError",
+    "Proof",
+    "RecoveryCode",
+    "RecoveryCodes",
+    "Secret",
+    "StoredCredential",
+    "Totp",
+    "Transaction",
+    "TransactionResult",
     "UnavailableError",
     "Value",
+    "new_request_id",
     "v1",
 ]

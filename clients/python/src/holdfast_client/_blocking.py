@@ -9,11 +9,18 @@ from collections.abc import AsyncGenerator, Awaitable, Callable, Generator
 from typing import Any, Concatenate, ParamSpec, Self, TypeVar, Unpack
 
 from . import _process, v1
-from ._async import AsyncAccounts, AsyncClient, AsyncItems, Update
+from ._accounts import AccountUpdate, AsyncAccounts
+from ._async import AsyncClient
 from ._calls import Options, Request
+from ._codes import AsyncCodes
 from ._config import Config
+from ._consents import AsyncConsents
+from ._credentials import AsyncCredentials
+from ._items import AsyncItems, ItemUpdate
+from ._logins import AsyncLogins
 from ._observe import current_trace, given_trace
-from ._values import Account
+from ._transaction import Steps, TransactionResult
+from ._values import Account, Item
 
 P = ParamSpec("P")
 R = TypeVar("R")
@@ -71,12 +78,18 @@ def _iterating(
 
 
 class Accounts(_Blocking):
-    """The accounts of the client's realm. The calls of concurrent threads share batches."""
+    """The accounts of the client's realm."""
 
     create = _blocking(AsyncAccounts.create)
     get = _blocking(AsyncAccounts.get)
     lookup = _blocking(AsyncAccounts.lookup)
     delete = _blocking(AsyncAccounts.delete)
+    lookup_external = _blocking(AsyncAccounts.lookup_external)
+    undelete = _blocking(AsyncAccounts.undelete)
+    restrict = _blocking(AsyncAccounts.restrict)
+    unrestrict = _blocking(AsyncAccounts.unrestrict)
+    add_identifier = _blocking(AsyncAccounts.add_identifier)
+    remove_identifier = _blocking(AsyncAccounts.remove_identifier)
     list = _iterating(AsyncAccounts.list)
 
     def update(
@@ -91,22 +104,86 @@ class Accounts(_Blocking):
         If another caller was first, this begins again, until the client's timeout. So `change` may
         run several times. It runs on the caller's thread, and may use the client.
         """
-        update = Update(self._inner, id, context)
+        update = AccountUpdate(self._inner._client, context)
         while True:
-            edit = self._wait(update.read)
+            edit = self._wait(lambda: update.read(id))
             if stored := self._wait(functools.partial(update.store, edit, change(edit.draft))):
                 return stored
 
 
 class Items(_Blocking):
-    """The items under accounts. The gets, puts and deletes of concurrent threads share batches."""
+    """The items under accounts. With an `etag`, a change happens only if the item still has it."""
 
     get = _blocking(AsyncItems.get)
     put = _blocking(AsyncItems.put)
     delete = _blocking(AsyncItems.delete)
     take = _blocking(AsyncItems.take)
     increment = _blocking(AsyncItems.increment)
+    lookup = _blocking(AsyncItems.lookup)
+    take_by_key = _blocking(AsyncItems.take_by_key)
+    replace = _blocking(AsyncItems.replace)
+    touch = _blocking(AsyncItems.touch)
+    clear = _blocking(AsyncItems.clear)
     list = _iterating(AsyncItems.list)
+
+    def update(
+        self,
+        account_id: str,
+        collection: str,
+        key: str,
+        edit: Callable[[Any], object],
+        *,
+        context: v1.RequestContext | None = None,
+    ) -> Item | None:
+        """Stores what `edit` returns for the item's value, and keeps the expiry. None: it is gone.
+
+        If another caller was first, this begins again, until the client's timeout. So `edit` may
+        run several times. It runs on the caller's thread, and may use the client.
+        """
+        client: AsyncClient = self._inner._client
+        update, name = ItemUpdate(client, context), client.name(account_id, collection, key)
+        while read := self.get(account_id, collection, key):
+            store = functools.partial(update.store, name, read.etag, edit(read.value))
+            if stored := self._wait(store):
+                return stored
+        return None
+
+
+class Logins(_Blocking):
+    find = _blocking(AsyncLogins.find)
+    find_by_id = _blocking(AsyncLogins.find_by_id)
+    find_by_passkey = _blocking(AsyncLogins.find_by_passkey)
+    find_external = _blocking(AsyncLogins.find_external)
+    succeeded = _blocking(AsyncLogins.succeeded)
+    failed = _blocking(AsyncLogins.failed)
+
+
+class Credentials(_Blocking):
+    add = _blocking(AsyncCredentials.add)
+    replace = _blocking(AsyncCredentials.replace)
+    rename = _blocking(AsyncCredentials.rename)
+    revoke = _blocking(AsyncCredentials.revoke)
+    list = _blocking(AsyncCredentials.list)
+    set_password = _blocking(AsyncCredentials.set_password)
+
+
+class Codes(_Blocking):
+    create = _blocking(AsyncCodes.create)
+    redeem = _blocking(AsyncCodes.redeem)
+
+
+class Consents(_Blocking):
+    grant = _blocking(AsyncConsents.grant)
+    withdraw = _blocking(AsyncConsents.withdraw)
+    granted = _blocking(AsyncConsents.granted)
+    history = _blocking(AsyncConsents.history)
+    keys = _blocking(AsyncConsents.keys)
+
+
+class Transaction(Steps):
+    def commit(self, **options: Unpack[Options]) -> TransactionResult:
+        """Sends the steps. An error's `metadata["part"]` counts accounts by their first step."""
+        return _Blocking(self, self._client.config)._wait(lambda: self._commit(options))
 
 
 class Client(_Blocking):
@@ -124,6 +201,14 @@ class Client(_Blocking):
         self.config, self.realm, self.name = inner.config, inner.realm, inner.name
         self.accounts = Accounts(inner.accounts, self.config)
         self.items = Items(inner.items, self.config)
+        self.logins = Logins(inner.logins, self.config)
+        self.credentials = Credentials(inner.credentials, self.config)
+        self.codes = Codes(inner.codes, self.config)
+        self.consents = Consents(inner.consents, self.config)
+
+    def transaction(self) -> Transaction:
+        """Collects conditions and changes in up to 25 accounts. `commit` makes all or none."""
+        return Transaction(self._inner)
 
     def call(self, request: Request[R], **options: Unpack[Options]) -> R:
         """Calls the method that takes this request. A change gets a request ID if it has none."""

@@ -6,12 +6,15 @@ safe to repeat. Reads are. So are changes with a request ID, because all attempt
 Other changes are repeated only while no attempt can have had an effect.
 """
 
+import base64
 import random
+import re
 import secrets
 import time
 import uuid
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from dataclasses import dataclass
+from datetime import timedelta
 from typing import Any, Protocol, TypedDict, TypeVar
 
 from google.protobuf import message_factory
@@ -21,12 +24,13 @@ from grpc import StatusCode as Code
 
 from . import v1
 from ._config import Config, is_address
-from ._errors import Failure, HoldfastError, OutcomeUnknownError, refusal
-from ._observe import current_trace, given_trace
+from ._errors import Failure, HoldfastError, OutcomeUnknownError, invalid, refusal
+from ._observe import current_trace, given_trace, tell
 
 R_co = TypeVar("R_co", covariant=True)
 
 TIMEOUT_S = 10
+_TOKEN = re.compile(r"([\w-]{4})*[\w-]{2,4}={0,2}", re.ASCII)
 
 
 class Request(Protocol[R_co]):
@@ -43,6 +47,12 @@ class Options(TypedDict, total=False):
     request_id: str
     """Repeats a change whose outcome is unknown."""
     consistency: v1.Consistency
+    staleness: timedelta
+    """Lets a read return a state of up to this age."""
+    at_least: str
+    """A token. The read sees at least its state, and need not ask the leader."""
+    on_token: Callable[[str], object]
+    """Gets the token of the response. It runs on the client's loop, and must not block."""
     context: v1.RequestContext
     """Who asks for a change, and why."""
     node: str
@@ -81,8 +91,8 @@ def _methods() -> Iterator[tuple[str, Method]]:
 _METHODS = dict(_methods())
 
 
-def _new_request_id() -> str:
-    """A UUIDv7 (RFC 9562)."""
+def new_request_id() -> str:
+    """A UUIDv7 (RFC 9562), for the option `request_id` of one change."""
     value = time.time_ns() // 1_000_000 << 80 | secrets.randbits(80)
     return str(uuid.UUID(int=value & ~(0xF << 76 | 0x3 << 62) | 0x7 << 76 | 0x2 << 62))
 
@@ -96,6 +106,22 @@ def _with_request_ids(message: Any) -> Iterator[Any]:
         if field.message_type and not field.message_type.GetOptions().map_entry:
             for part in [value] if isinstance(value, Message) else value:
                 yield from _with_request_ids(part)
+
+
+def _fields(options: Options) -> dict[str, object]:
+    """The fields of a request that these options stand for."""
+    fields = {k: v for k, v in options.items() if k in ("request_id", "consistency", "context")}
+    age, token = options.get("staleness"), options.get("at_least")
+    if age is not None or token:
+        if "consistency" in fields:
+            raise TypeError("`consistency` cannot be combined with `staleness` or `at_least`")
+        if token and not _TOKEN.fullmatch(token):
+            raise invalid("consistency.at_least_token", "is not a token")
+        fields["consistency"] = v1.Consistency(
+            stale=v1.StaleRead(max_staleness=age),
+            at_least_token=base64.urlsafe_b64decode(f"{token}==") if token else None,
+        )
+    return fields
 
 
 def backoff(attempts: int) -> float:
@@ -121,10 +147,10 @@ class Call:
         if self.node and not is_address(self.node):
             raise ValueError(f"the node {self.node!r} must be host:port")
         # The caller's message stays without an ID, so that it can be sent again as a new change.
-        fields = {key: value for key, value in options.items() if key not in ("timeout", "node")}
         self.request = type(request)()
         self.request.CopyFrom(request)
-        self.request.MergeFrom(type(request)(**fields))
+        self.request.MergeFrom(type(request)(**_fields(options)))
+        self._on_token = options.get("on_token")
         usual = (
             TIMEOUT_S if self.method.descriptor.server_streaming else self.method.rules.deadline_s
         )
@@ -147,10 +173,14 @@ class Call:
                 self.is_repeatable = True
                 # An earlier call may have used an ID that the caller has chosen.
                 self.may_have_applied |= bool(change.request_id)
-                change.request_id = change.request_id or _new_request_id()
+                change.request_id = change.request_id or new_request_id()
 
     def left(self) -> float:
         return self.deadline - time.monotonic()
+
+    def answered(self, response: Any) -> None:
+        if self._on_token and (token := getattr(response, "consistency_token", b"")):
+            tell("on_token", self._on_token, base64.urlsafe_b64encode(token).decode().rstrip("="))
 
     def note(self, failure: Failure) -> None:
         self.failure = failure

@@ -40,6 +40,7 @@ class Connection:
         self.address, self.channel = address, channel
         self.opened_at = time.monotonic()
         self.rpcs: set[Any] = set()
+        self.lacks_batches_until = 0.0
 
     def close(self) -> None:
         with _forks.lock:
@@ -59,9 +60,12 @@ class Channels:
         self._read_at = time.monotonic()
         self.closed = False
 
-    def to(self, address: str) -> Connection:
+    def check_open(self) -> None:
         if self.closed:
             raise RuntimeError("the client is closed")
+
+    def to(self, address: str) -> Connection:
+        self.check_open()
         _forks.check()
         if self._config.tls_ca and time.monotonic() - self._read_at > _CERTIFICATES_EVERY_S:
             self._renew()

@@ -38,9 +38,11 @@ class Config:
     """Never connects to the addresses that nodes advertise. Set it behind a tunnel."""
     traceparent: Callable[[], str | None] | None = None
     """Returns the W3C `traceparent` of the caller's current span. It runs in the caller's thread or
-    task. A call of a sampled trace is sent alone, because a batch can belong to only one trace."""
+    task."""
     on_attempt: Callable[[Attempt], object] | None = None
     """Is told of each attempt that has ended. It runs on the client's loop, and must not block."""
+    cluster: str = ""
+    """The ID of the only cluster that may get calls. By default the first that answers."""
 
     def __post_init__(self) -> None:
         if not self.endpoints or isinstance(self.endpoints, str):
@@ -48,8 +50,9 @@ class Config:
         for endpoint in [*self.endpoints, *self.admin_endpoints]:
             if not is_address(endpoint):
                 raise ValueError(f"the endpoint {endpoint!r} must be host:port, as in db1:7101")
-        if not (self.caller.isascii() and self.caller.isprintable()):
-            raise ValueError("caller must be printable ASCII")
+        for name, text in (("caller", self.caller), ("cluster", self.cluster)):
+            if not (text.isascii() and text.isprintable()):
+                raise ValueError(f"{name} must be printable ASCII")
         if self.timeout is not None and not self.timeout > 0:
             raise ValueError("timeout must be more than 0 seconds")
         if self.endpoints_only not in (True, False):
@@ -93,6 +96,7 @@ class Config:
             zone=get("ZONE") or "",
             region=get("REGION") or "",
             endpoints_only=only == "true",
+            cluster=get("CLUSTER") or "",
         )
 
 

@@ -27,7 +27,7 @@ class Edit:
             if getattr(draft, name) != getattr(read, name):
                 raise TypeError(
                     f"update cannot store a change of `{name}`, only of {', '.join(_STORED)}. "
-                    "Use ChangeIdentifiers for identifiers, and AddRestriction for restrictions"
+                    "Use add_identifier, remove_identifier, restrict or unrestrict"
                 )
         fields = {
             f: getattr(draft, f) for f in _CHANGEABLE if getattr(draft, f) != getattr(read, f)

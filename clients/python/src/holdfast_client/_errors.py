@@ -4,13 +4,9 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field
 from typing import Any, Self
 
-import grpc
 from google.rpc import error_details_pb2, status_pb2
 from grpc import StatusCode as Code
 
-from . import v1
-
-_CODES = {code.value[0]: code for code in Code}
 # A broken connection, a dead or frozen node, a reset stream, or a proxy.
 _PASSING = {
     Code.UNAVAILABLE,
@@ -38,13 +34,11 @@ class Failure:
     never_sent: bool = False
 
     @classmethod
-    def of_call(cls, call: grpc.Call, address: str) -> Self:
-        code, message = call.code(), call.details() or ""
-        trailers: dict[str, Any] = dict(call.trailing_metadata() or ())
+    def of(cls, code: Code, message: str, details: bytes, address: str) -> Self:
+        """`details` is an encoded `google.rpc.Status`."""
         info, bad = error_details_pb2.ErrorInfo(), error_details_pb2.BadRequest()
         retry, retry_after = error_details_pb2.RetryInfo(), None
-        status = status_pb2.Status.FromString(trailers.get("grpc-status-details-bin", b""))
-        for detail in status.details:
+        for detail in status_pb2.Status.FromString(details).details:
             if not (detail.Unpack(info) or detail.Unpack(bad)) and detail.Unpack(retry):
                 retry_after = retry.retry_delay.ToNanoseconds() / 1e9
         if code == Code.UNIMPLEMENTED:
@@ -55,27 +49,23 @@ class Failure:
         violations = {one.field: one.description for one in bad.field_violations}
         return cls(code, message, info.reason, dict(info.metadata), violations, retry_after)
 
-    @classmethod
-    def of_item(cls, error: v1.BatchError) -> Self:
-        return cls(
-            _CODES.get(error.code, Code.UNKNOWN),
-            error.message,
-            error.reason,
-            dict(error.metadata),
-            {one.field: one.description for one in error.violations},
-            error.retry_delay.ToNanoseconds() / 1e9 if error.HasField("retry_delay") else None,
-        )
+    @property
+    def is_foreign(self) -> bool:
+        """Whether a node of another cluster has refused. It knows nothing of earlier attempts."""
+        return self.reason == "WRONG_CLUSTER"
 
     @property
     def had_no_effect(self) -> bool:
         """Whether this attempt changed nothing. An earlier one may have."""
         said = (self.metadata.get("outcome"), self.metadata.get("this_call"))
-        return self.never_sent or "NOT_APPLIED" in said
+        return self.never_sent or self.is_foreign or "NOT_APPLIED" in said
 
     @property
     def settles(self) -> bool:
         """Whether the cluster says that no attempt with this request ID had an effect."""
-        return self.metadata.get("outcome") == "NOT_APPLIED" and not self.may_pass
+        return self.metadata.get("outcome") == "NOT_APPLIED" and not (
+            self.may_pass or self.is_foreign
+        )
 
     @property
     def may_pass(self) -> bool:
@@ -91,7 +81,7 @@ class Failure:
     @property
     def is_about_node(self) -> bool:
         """Whether another node may succeed. An overloaded cluster refuses on all of them."""
-        return self.code in _PASSING and self.code != Code.RESOURCE_EXHAUSTED
+        return self.is_foreign or (self.code in _PASSING and self.code != Code.RESOURCE_EXHAUSTED)
 
 
 class HoldfastError(Exception):

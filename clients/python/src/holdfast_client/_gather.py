@@ -1,172 +1,149 @@
-"""Combines concurrent calls into batches, without ever delaying a call to fill one.
+"""Sends the concurrent calls of any batchable method in one request.
 
-If fewer than two batches of a kind are on their way, a call is sent at once. Otherwise it joins the
-next batch, so batches grow with the load. Nothing is cached: a batch is sent after its reads were
-asked for, so each is as fresh as a call of its own.
-
-A batch never makes a call fail that would have succeeded alone. A call without a final result is
-sent again by itself, with the same request ID and the rest of its time.
+Only the sending of a call's first attempt changes. So deadlines, request IDs, traces, the choice of
+a node and retries are those of a single call. A batch takes what one turn of the event loop has
+brought for a connection, so batches grow with the load. No batch waits for another.
 """
 
 import asyncio
-from collections import deque
-from collections.abc import Callable, Coroutine, Iterator
-from dataclasses import dataclass
-from functools import partial
-from typing import Any
+import math
+import threading
+import time
+from collections.abc import Mapping
+from typing import Any, NamedTuple
 
+import grpc
+from google.protobuf.message import DecodeError
 from grpc import StatusCode as Code
 
 from . import v1
-from ._caller import Caller
 from ._calls import Call
-from ._errors import Failure, HoldfastError, refusal
+from ._channels import Connection
+from ._config import Config
+from ._errors import Failure
+from ._wire import LEADER, Reply, Wire, from_thread, resolve
 
-# The cluster can work on one batch while the other is in transit.
-_FLIGHTS_MAX = 2
 _BATCH_CALLS_MAX = 100
-# A batch takes no more calls once it has this size. A node accepts four times as much.
-_BATCH_BYTES = 1 << 20
-CALLS_MAX = 10_000
+# A larger request is sent alone. So a full batch is within the lowest limit that a node can have.
+_REQUEST_BYTES_MAX = 4 << 10
+# How long a node that lacks the method gets single calls. It may be upgraded by then.
+_UNSUPPORTED_S = 60
+_CODES = {code.value[0]: code for code in Code}
 
 
-@dataclass(frozen=True)
-class Kind:
-    """Calls that one method can carry together."""
-
-    pack: Callable[[str, list[Any]], Any]
-    """Makes the batch of these requests in a realm."""
-    unpack: Callable[[list[Any], Any], Iterator[Any]]
-    """For each request: its response, its BatchError, or None if the batch has no result."""
-
-
-def _by_name(batch: Any, single: Any, field: str) -> Kind:
-    def unpack(requests: list[Any], response: Any) -> Iterator[Any]:
-        found = {name: single() for name in response.not_found_names}
-        found |= {one.name: single(**{field: one}) for one in getattr(response, f"{field}s")}
-        return (found.get(request.name) for request in requests)
-
-    return Kind(lambda realm, each: batch(parent=realm, names={r.name for r in each}), unpack)
-
-
-def _in_order(field: str, whole: Callable[[Any], Any], _: list[Any], batch: Any) -> Iterator[Any]:
-    for one in batch.results:
-        if one.HasField("error"):
-            yield None if one.error.metadata.get("what") == "response_bytes" else one.error
-        else:
-            yield whole(one) if one.HasField(field) else None
-
-
-def _change(request: Any) -> v1.BatchedChange:
-    fields = v1.BatchedChange.DESCRIPTOR.fields
-    name = next(field.name for field in fields if field.message_type == request.DESCRIPTOR)
-    return v1.BatchedChange(**{name: request})
-
-
-ACCOUNTS = _by_name(v1.BatchGetAccountsRequest, v1.GetAccountResponse, "account")
-ITEMS = _by_name(v1.BatchGetItemsRequest, v1.GetItemResponse, "item")
-LOOKUPS = Kind(
-    lambda realm, each: v1.BatchLookupAccountsRequest(
-        parent=realm, identifiers=[request.identifier for request in each]
-    ),
-    partial(_in_order, "account", lambda one: one),
-)
-CHANGES = Kind(
-    lambda realm, each: v1.BatchChangeAccountsRequest(parent=realm, changes=map(_change, each)),
-    partial(_in_order, "account", lambda one: one),
-)
-TRANSACTIONS = Kind(
-    lambda realm, each: v1.BatchTransactRequest(parent=realm, transactions=each),
-    partial(_in_order, "response", lambda one: one.response),
-)
-
-_Waiting = tuple[Call, "asyncio.Future[Any]"]
+class _Waiting(NamedTuple):
+    call: Call
+    deadline: float
+    reply: "asyncio.Future[Reply | None]"
+    """None: the call was not carried out, and must be sent alone."""
 
 
 class Gather:
-    """The calls of one kind. All have the same timeout, so the first is the most urgent."""
+    def __init__(self, wire: Wire, config: Config) -> None:
+        self._wire, self._config = wire, config
+        self._waiting: dict[Connection, list[_Waiting]] = {}
 
-    def __init__(self, kind: Kind, caller: Caller, realm: str) -> None:
-        self._kind, self._caller, self._realm = kind, caller, realm
-        self._waiting: deque[_Waiting] = deque()
-        self._flights = 0
-        self._calls = 0
-        # The event loop keeps only weak references to tasks.
-        self._tasks: set[asyncio.Task[None]] = set()
-
-    async def send(self, call: Call) -> Any:
-        if max(self._calls, len(self._waiting)) >= CALLS_MAX:
-            why = f"{CALLS_MAX} calls are already waiting in this client"
-            raise refusal(Failure(Code.RESOURCE_EXHAUSTED, why))
-        answer = asyncio.get_running_loop().create_future()
-        self._waiting.append((call, answer))
-        if self._flights < _FLIGHTS_MAX:
-            self._flights += 1
-            self._start(self._fly())
-        self._calls += 1
+    async def send(self, call: Call, connection: Connection, limit: float) -> Reply:
+        now = time.monotonic()
+        is_large = call.request.ByteSize() > _REQUEST_BYTES_MAX
+        if call.attempts > 1 or is_large or now < connection.lacks_batches_until:
+            return await self._wire.send(call, connection, limit)
+        loop = asyncio.get_running_loop()
+        own = _Waiting(call, now + limit, loop.create_future())
+        if connection not in self._waiting:
+            self._waiting[connection] = []
+            loop.call_soon(self._flush, connection)
+        self._waiting[connection].append(own)
+        # This keeps the connection open, even if it is replaced meanwhile.
+        connection.rpcs.add(own.reply)
         try:
-            return await answer
+            async with asyncio.timeout(limit):
+                reply = await own.reply
+            return reply or await self._wire.send(call, connection, own.deadline - time.monotonic())
         finally:
-            self._calls -= 1
+            self._wire.channels.ended(connection, own.reply)
 
-    def _start(self, work: Coroutine[Any, Any, None]) -> None:
-        task = asyncio.create_task(work)
-        self._tasks.add(task)
-        task.add_done_callback(self._tasks.discard)
-
-    async def _fly(self) -> None:
-        try:
-            while batch := self._board():
-                await (self._alone(*batch[0]) if len(batch) == 1 else self._together(batch))
-        finally:
-            self._flights -= 1
-
-    def _board(self) -> list[_Waiting]:
-        batch: list[_Waiting] = []
-        size = 0
-        while self._waiting and len(batch) < _BATCH_CALLS_MAX and size < _BATCH_BYTES:
-            call, answer = self._waiting.popleft()
-            if not answer.cancelled():
-                size += call.request.ByteSize()
-                batch.append((call, answer))
-        return batch
-
-    async def _alone(self, call: Call, answer: "asyncio.Future[Any]") -> None:
-        try:
-            result = await self._caller.unary(call)
-        except Exception as error:  # noqa: BLE001 - the caller gets it
-            result = error
-        _resolve(answer, result)
-
-    async def _together(self, batch: list[_Waiting]) -> None:
-        requests = [call.request for call, _ in batch]
-        whole = Call(self._kind.pack(self._realm, requests), {}, self._caller.config, traced=False)
-        whole.deadline, whole.may_have_applied = batch[0][0].deadline, False
-        try:
-            results = list(self._kind.unpack(requests, await self._caller.unary(whole)))
-            if len(results) != len(batch):
-                results = [None] * len(batch)
-            answered = True
-        except (HoldfastError, RuntimeError):
-            results, answered = [None] * len(batch), False
-        for (call, answer), result in zip(batch, results, strict=True):
-            call.failure, call.may_have_applied = whole.failure, whole.may_have_applied
-            if isinstance(result, v1.BatchError):
-                call.note(Failure.of_item(result))
-                result = None if call.failure.may_pass else call.error()
-            elif result is None and answered:
-                # It has taken effect, but its result did not fit into the response.
-                call.may_have_applied = True
-            if result is None:
-                self._start(self._alone(call, answer))
+    def _flush(self, connection: Connection) -> None:
+        waiting = [one for one in self._waiting.pop(connection) if not one.reply.done()]
+        for start in range(0, len(waiting), _BATCH_CALLS_MAX):
+            calls = waiting[start : start + _BATCH_CALLS_MAX]
+            if len(calls) > 1 and not self._wire.channels.closed:
+                _Batch(self._wire, self._config, connection, calls).start()
             else:
-                _resolve(answer, result)
+                for one in calls:
+                    resolve(one.reply, None)
 
 
-def _resolve(answer: "asyncio.Future[Any]", result: Any) -> None:
-    if answer.cancelled():
-        return
-    if isinstance(result, Exception):
-        answer.set_exception(result)
-    else:
-        answer.set_result(result)
+class _Batch:
+    """A batch on its way. gRPC lets only a thread wait for its answers."""
+
+    def __init__(
+        self, wire: Wire, config: Config, connection: Connection, calls: list[_Waiting]
+    ) -> None:
+        self._channels, self._connection = wire.channels, connection
+        self._unanswered, self._awaited = dict(enumerate(calls)), len(calls)
+        self._loop, now = asyncio.get_running_loop(), time.monotonic()
+        whole = Call(v1.BatchRequest(), {}, config, traced=False)
+        for call, deadline, reply in calls:
+            whole.request.calls.add(
+                method=call.method.path[1:],
+                request=call.request.SerializeToString(),
+                timeout_ms=max(1, math.ceil((deadline - now) * 1000)),
+                traceparent=call.trace,
+            )
+            reply.add_done_callback(self._leave)
+        # It needs no deadline, because it ends when its last caller leaves.
+        self._rpc = wire.begin(whole, connection, None)
+
+    def start(self) -> None:
+        threading.Thread(target=self._read, name="holdfast-batch", daemon=True).start()
+
+    def _leave(self, _: object) -> None:
+        self._awaited -= 1
+        if not self._awaited:
+            self._channels.ended(self._connection, self._rpc)
+
+    def _read(self) -> None:
+        headers = dict(self._rpc.initial_metadata() or ())
+        replies: list[tuple[_Waiting, Reply | None]] = []
+        has_begun, rest = bool(headers), self._broken("it has no answer to this call")
+        try:
+            for response in self._rpc:
+                has_begun = True
+                for answer in response.answers:
+                    if one := self._unanswered.pop(answer.index, None):
+                        replies.append((one, self._reply(one.call, answer, headers)))
+                # The last answers wait for the end of the stream, which would else be cancelled.
+                if self._unanswered:
+                    from_thread(self._loop, _deliver, replies)
+                    replies = []
+        except grpc.RpcError as error:
+            # Calls that have begun have an unknown outcome, whatever the details say.
+            rest = self._broken(error.details()) if has_begun else self._refused(error)
+        replies += [(one, rest) for one in self._unanswered.values()]
+        from_thread(self._loop, _deliver, replies)
+
+    def _reply(self, call: Call, answer: v1.BatchedAnswer, headers: Mapping[str, Any]) -> Reply:
+        address, metadata = self._connection.address, {**headers, LEADER: answer.leader}
+        try:
+            if not answer.code:
+                return Reply(call.method.response.FromString(answer.response), metadata)
+            code = _CODES.get(answer.code, Code.UNKNOWN)
+            return Reply(Failure.of(code, answer.message, answer.details, address), metadata)
+        except DecodeError as error:
+            return Reply(Failure(Code.INTERNAL, f"{address}: {error}"), {})
+
+    def _broken(self, why: str | None) -> Reply | None:
+        text = f"{self._connection.address}: the batch broke off: {why}"
+        return Reply(Failure(Code.UNAVAILABLE, text), {})
+
+    def _refused(self, error: grpc.RpcError) -> Reply | None:
+        reply = Reply.of_error(error, self._connection.address)
+        if reply.result.code == Code.UNIMPLEMENTED:
+            self._connection.lacks_batches_until = time.monotonic() + _UNSUPPORTED_S
+        return None if reply.result.had_no_effect else reply
+
+
+def _deliver(replies: list[tuple[_Waiting, Reply | None]]) -> None:
+    for one, reply in replies:
+        resolve(one.reply, reply)

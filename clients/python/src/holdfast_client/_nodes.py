@@ -29,6 +29,9 @@ class Nodes:
     def __len__(self) -> int:
         return len(self._turn)
 
+    def are_all_in(self, addresses: set[str]) -> bool:
+        return addresses.issuperset(self._turn)
+
     def pick(self, *, follower: bool) -> str:
         """The leader, or with `follower` another node, if one is known to work."""
         if follower:

@@ -8,8 +8,11 @@ import re
 from collections.abc import Callable
 from contextvars import ContextVar
 from dataclasses import dataclass
+from typing import TypeVar
 
 from grpc import StatusCode
+
+T = TypeVar("T")
 
 log = logging.getLogger("holdfast_client")
 
@@ -27,7 +30,7 @@ class Attempt:
     """One request to one node. That of a stream ends with its first message, or with its break."""
 
     method: str
-    """Such as `holdfast.v1.AccountService/GetAccount`. Calls that share a batch have its method."""
+    """Such as `holdfast.v1.AccountService/GetAccount`, also if the call shares a batch."""
     node: str
     number: int
     """1 for the first attempt of a call."""
@@ -37,11 +40,11 @@ class Attempt:
     """A name of `v1.Reason` without `REASON_`. Empty after a success, and without an answer."""
 
 
-def tell(listener: Callable[[Attempt], object], attempt: Attempt) -> None:
+def tell(name: str, listener: Callable[[T], object], news: T) -> None:
     try:
-        listener(attempt)
+        listener(news)
     except Exception:
-        log.exception("on_attempt has failed")
+        log.exception("%s has failed", name)
 
 
 def current_trace(supplier: Callable[[], str | None] | None) -> str | None:
@@ -54,7 +57,3 @@ def current_trace(supplier: Callable[[], str | None] | None) -> str | None:
     except Exception:
         log.exception("traceparent has failed, so the call has none")
     return None
-
-
-def is_sampled(trace: str | None) -> bool:
-    return trace is not None and int(trace[53:55], 16) & 1 == 1

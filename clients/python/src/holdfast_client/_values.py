@@ -73,18 +73,55 @@ class Item:
             message.name.split("/", 7)[7],
             message.data if text is None else _json.parse(text),
             message.etag,
-            message.expire_time.ToDatetime(UTC) if message.HasField("expire_time") else None,
+            time_of(message, "expire_time"),
             text,
         )
 
 
-def item_write(collection: str, key: str, value: Any, ttl: timedelta | None) -> v1.ItemWrite:
-    write = v1.ItemWrite(collection=collection, key=key, ttl=ttl)
+@dataclass(frozen=True)
+class OwnedItem:
+    """An item that was found by its unique key, and its account at the same moment."""
+
+    account_id: str
+    account_state: v1.AccountState
+    item: Item
+
+    @property
+    def is_active(self) -> bool:
+        """Accept a session only if this is true."""
+        return self.account_state == v1.ACCOUNT_STATE_ACTIVE
+
+
+def content_of(value: Any) -> dict[str, Any]:
+    """The field in which a message holds this value of an item."""
     if isinstance(value, bytes | bytearray | memoryview):
-        write.data = bytes(value)
-    else:
-        write.json = _json.text_of(value)
-    return write
+        return {"data": bytes(value)}
+    return {"json": _json.text_of(value)}
+
+
+def expiry_of(ttl: timedelta | None, time: datetime | None) -> dict[str, Any]:
+    if time and not time.tzinfo:
+        raise TypeError("expire_time needs a time zone")
+    return {"ttl": ttl, "expire_time": time}
+
+
+def time_of(message: Any, name: str) -> datetime | None:
+    return getattr(message, name).ToDatetime(UTC) if message.HasField(name) else None
+
+
+def id_of(name: str) -> str:
+    return name.rpartition("/")[2]
+
+
+def reference_to(value: str, issuer: str | None = None) -> v1.IdentifierReference:
+    kind = v1.IDENTIFIER_KIND_PHONE
+    if issuer is not None:
+        kind = v1.IDENTIFIER_KIND_EXTERNAL
+    elif "@" in value or "\uff20" in value:
+        kind = v1.IDENTIFIER_KIND_EMAIL
+    elif any(character.isalpha() for character in value):
+        kind = v1.IDENTIFIER_KIND_USERNAME
+    return v1.IdentifierReference(kind=kind, issuer=issuer, value=value)
 
 
 def _plain(attribute: v1.Attribute) -> Value:

@@ -9,7 +9,12 @@ from .testing import Node
 
 
 def pytest_configure(config: pytest.Config) -> None:
-    config.addinivalue_line("markers", "holdfast_collections(*names): the collections of the realm")
+    for mark in (
+        "holdfast_collections(*names): the collections of the realm",
+        "holdfast_unique_keys(*names): its collections with unique keys",
+        "holdfast_purposes(*names): its purposes of consent",
+    ):
+        config.addinivalue_line("markers", mark)
 
 
 @pytest.fixture(scope="session")
@@ -22,8 +27,11 @@ def holdfast_node() -> Iterator[Node]:
 @pytest.fixture
 def holdfast_config(holdfast_node: Node, request: pytest.FixtureRequest) -> Iterator[Config]:
     """The settings for this test's realm, for an AsyncClient or for the code under test."""
-    marks = request.node.iter_markers("holdfast_collections")
-    with holdfast_node.realm(name for mark in marks for name in mark.args) as config:
+    names = {
+        kind: [name for mark in request.node.iter_markers(f"holdfast_{kind}") for name in mark.args]
+        for kind in ("collections", "unique_keys", "purposes")
+    }
+    with holdfast_node.realm(**names) as config:
         yield config
 
 

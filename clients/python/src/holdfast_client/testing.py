@@ -38,14 +38,26 @@ class Node:
         self._admin = Client(self.config)
 
     @contextmanager
-    def realm(self, collections: Iterable[str] = ()) -> Iterator[Config]:
-        """Creates an empty realm with these collections of items, and deletes it afterwards."""
+    def realm(
+        self,
+        collections: Iterable[str] = (),
+        *,
+        unique_keys: Iterable[str] = (),
+        purposes: Iterable[str] = (),
+    ) -> Iterator[Config]:
+        """Creates an empty realm with these collections of items, and deletes it afterwards.
+
+        `unique_keys` names collections whose keys lead to their accounts.
+        """
         realm = f"test-{secrets.token_hex(8)}"
-        rules = v1.RealmConfig(collections={name: v1.Collection() for name in collections})
-        new = v1.Realm(name=f"realms/{realm}", config=rules)
-        self._admin.call(
-            v1.CreateRealmRequest(realm=new, update_mask={"paths": ["config.collections"]})
+        rules = v1.RealmConfig(
+            collections={name: v1.Collection() for name in collections}
+            | {name: v1.Collection(unique_keys=True) for name in unique_keys},
+            purposes={name: v1.Purpose() for name in purposes},
         )
+        new = v1.Realm(name=f"realms/{realm}", config=rules)
+        mask = {"paths": ["config.collections", "config.purposes"]}
+        self._admin.call(v1.CreateRealmRequest(realm=new, update_mask=mask))
         try:
             yield replace(self.config, realm=realm)
         finally:

@@ -1,0 +1,77 @@
+"""The typed calls that manage credentials."""
+
+from typing import Unpack
+
+from . import v1
+from ._calls import Call, Options
+from ._errors import HoldfastError
+from ._factors import Factor, Password, StoredCredential, credential_of, message_of
+from ._secrets import Secret
+from ._typed import Rounds, Typed
+
+
+class AsyncCredentials(Typed):
+    """Holdfast stores credentials. The application hashes passwords and checks them."""
+
+    async def add(
+        self, id: str, factor: Factor, *, display_name: str = "", **options: Unpack[Options]
+    ) -> str:
+        """Returns the ID of the new credential."""
+        credential = message_of(factor, display_name)
+        request = v1.AddCredentialRequest(name=self._client.name(id), credential=credential)
+        # The ID is that of the request. A late retry has no credential if it was revoked since.
+        call = Call(request, options, self._client.config)
+        response = await self._client._caller.unary(call)
+        return str(response.credential.credential_id or call.request.request_id)
+
+    async def replace(
+        self, id: str, old: StoredCredential[Factor], factor: Factor, **options: Unpack[Options]
+    ) -> None:
+        """Replaces a credential unless it has changed, as for a rehash. Record the login first."""
+        await self._replace(id, old.id, old.etag, message_of(factor, old.display_name), options)
+
+    async def rename(
+        self, id: str, credential_id: str, display_name: str, **options: Unpack[Options]
+    ) -> None:
+        await self._replace(
+            id, credential_id, "", v1.Credential(display_name=display_name), options
+        )
+
+    async def revoke(self, id: str, credential_id: str, **options: Unpack[Options]) -> None:
+        request = v1.RevokeCredentialRequest(
+            name=self._client.name(id), credential_id=credential_id
+        )
+        await self._client.call(request, **options)
+
+    async def list(
+        self, id: str, **options: Unpack[Options]
+    ) -> list[StoredCredential[Factor | None]]:
+        """The credentials without their secrets, oldest first."""
+        request = v1.ListCredentialsRequest(name=self._client.name(id))
+        response = await self._client.call(request, **options)
+        return [credential_of(one) for one in response.credentials]
+
+    async def set_password(
+        self, id: str, hash: Secret | str, *, context: v1.RequestContext | None = None
+    ) -> None:
+        """Adds the hash of a password, or replaces the one that the account has."""
+        rounds, password = Rounds(self._client, context), Password(hash)
+        while True:
+            old = [one for one in await self.list(id) if isinstance(one.factor, Password)]
+            try:
+                if old:
+                    new = message_of(password, old[0].display_name)
+                    await self._replace(id, old[0].id, "", new, rounds.options)
+                else:
+                    await self.add(id, password, **rounds.options)
+                return
+            except HoldfastError as error:
+                await rounds.again_after(error, "CREDENTIAL_EXISTS", "CREDENTIAL_NOT_FOUND")
+
+    async def _replace(
+        self, id: str, credential_id: str, etag: str, new: v1.Credential, options: Options
+    ) -> None:
+        request = v1.ReplaceCredentialRequest(
+            name=self._client.name(id), credential_id=credential_id, etag=etag, credential=new
+        )
+        await self._client.call(request, **options)

@@ -1,0 +1,226 @@
+"""The typed calls for items."""
+
+from collections.abc import AsyncGenerator, Callable
+from datetime import datetime, timedelta
+from typing import Any, Unpack
+
+from . import v1
+from ._calls import Options
+from ._errors import ConflictError, NotFoundError, invalid
+from ._typed import Rounds, Typed, awaited, found
+from ._values import Item, OwnedItem, content_of, expiry_of
+
+ANY_ACCOUNT = "-"
+"""Stands for the owner of a unique key in `take`, `replace`, `touch` and `delete`."""
+
+
+class AsyncItems(Typed):
+    """The items under accounts. With an `etag`, a change happens only if the item still has it."""
+
+    async def get(
+        self, account_id: str, collection: str, key: str, **options: Unpack[Options]
+    ) -> Item | None:
+        request = v1.GetItemRequest(name=self._client.name(account_id, collection, key))
+        response = await found(self._client.call(request, **options))
+        return Item.of(response.item) if response else None
+
+    async def lookup(
+        self, collection: str, key: str, **options: Unpack[Options]
+    ) -> OwnedItem | None:
+        """Finds an item in a collection with unique keys. A malformed key finds nothing."""
+        request = v1.LookupItemRequest(parent=self._client.realm, collection=collection, key=key)
+        return _owned(await found(self._client.call(request, **options), "key"))
+
+    async def put(
+        self,
+        account_id: str,
+        collection: str,
+        key: str,
+        value: Any,
+        *,
+        ttl: timedelta | None = None,
+        expire_time: datetime | None = None,
+        etag: str | None = None,
+        if_absent: bool = False,
+        **options: Unpack[Options],
+    ) -> str:
+        """Stores bytes as they are, and any other value as JSON. Returns the new etag.
+
+        A value that JSON cannot keep is refused. The item expires as this call or the collection
+        says, whatever expiry it had before.
+        """
+        write = self._client.transaction()
+        write.put(
+            account_id,
+            collection,
+            key,
+            value,
+            ttl=ttl,
+            expire_time=expire_time,
+            etag=etag,
+            if_absent=if_absent,
+        )
+        return (await write.commit(**options)).item_etags[account_id]
+
+    async def replace(
+        self,
+        account_id: str,
+        collection: str,
+        key: str,
+        value: Any,
+        *,
+        ttl: timedelta | None = None,
+        expire_time: datetime | None = None,
+        etag: str | None = None,
+        **options: Unpack[Options],
+    ) -> str | None:
+        """Changes the value, and keeps the expiry unless one is given. Returns the new etag, or
+        None if the item is gone. So a late save does not bring back a session."""
+        name = self._client.name(account_id, collection, key)
+        return await self._change(
+            name, content_of(value) | expiry_of(ttl, expire_time), etag, options
+        )
+
+    async def touch(
+        self,
+        account_id: str,
+        collection: str,
+        key: str,
+        ttl: timedelta,
+        *,
+        etag: str | None = None,
+        **options: Unpack[Options],
+    ) -> str | None:
+        """Lets the item expire `ttl` from now. Returns the new etag, or None if it is gone."""
+        name = self._client.name(account_id, collection, key)
+        return await self._change(name, {"ttl": ttl}, etag, options)
+
+    async def update(
+        self,
+        account_id: str,
+        collection: str,
+        key: str,
+        edit: Callable[[Any], object],
+        *,
+        context: v1.RequestContext | None = None,
+    ) -> Item | None:
+        """Stores what `edit` returns for the item's value, and keeps the expiry. None: it is gone.
+
+        If another caller was first, this begins again, until the client's timeout. So `edit` may
+        run several times. It may be a coroutine function.
+        """
+        update = ItemUpdate(self._client, context)
+        name = self._client.name(account_id, collection, key)
+        while read := await self.get(account_id, collection, key):
+            if stored := await update.store(name, read.etag, edit(read.value)):
+                return stored
+        return None
+
+    async def delete(
+        self,
+        account_id: str,
+        collection: str,
+        key: str,
+        *,
+        etag: str | None = None,
+        **options: Unpack[Options],
+    ) -> None:
+        """Deletes an item if it exists."""
+        if account_id != ANY_ACCOUNT:
+            write = self._client.transaction().delete(account_id, collection, key, etag=etag)
+            await write.commit(**options)
+            return
+        name = self._client.name(account_id, collection, key)
+        deletion = self._client.call(
+            v1.DeleteItemRequest(name=name, etag=_checked(etag)), **options
+        )
+        await (deletion if etag else found(deletion))
+
+    async def clear(self, account_id: str, collection: str, **options: Unpack[Options]) -> None:
+        """Deletes all items that the account has in a collection, at once."""
+        request = v1.DeleteCollectionRequest(name=self._client.name(account_id, collection))
+        await self._client.call(request, **options)
+
+    async def take(
+        self, account_id: str, collection: str, key: str, **options: Unpack[Options]
+    ) -> Item | None:
+        """Reads and deletes an item, so that only one caller gets it."""
+        request = v1.TakeItemRequest(name=self._client.name(account_id, collection, key))
+        response = await found(self._client.call(request, **options))
+        return Item.of(response.item) if response and response.HasField("item") else None
+
+    async def take_by_key(
+        self, collection: str, key: str, **options: Unpack[Options]
+    ) -> OwnedItem | None:
+        """Like `take`, in a collection with unique keys."""
+        request = v1.TakeItemRequest(name=self._client.name(ANY_ACCOUNT, collection, key))
+        return _owned(await found(self._client.call(request, **options)))
+
+    async def increment(
+        self,
+        account_id: str,
+        collection: str,
+        key: str,
+        delta: int = 1,
+        *,
+        ttl: timedelta | None = None,
+        expire_time: datetime | None = None,
+        **options: Unpack[Options],
+    ) -> int:
+        """Adds to a counter, and returns its new value. Only a new counter gets the expiry."""
+        name = self._client.name(account_id, collection, key)
+        request = v1.IncrementItemRequest(name=name, delta=delta, **expiry_of(ttl, expire_time))
+        return (await self._client.call(request, **options)).value
+
+    async def list(
+        self,
+        account_id: str,
+        collection: str,
+        *,
+        prefix: str = "",
+        page_size: int = 0,
+        **options: Unpack[Options],
+    ) -> AsyncGenerator[Item, None]:
+        parent = self._client.name(account_id, collection)
+        request = v1.ListItemsRequest(parent=parent, prefix=prefix, page_size=page_size)
+        async for page in self._client.pages(request, **options):
+            for item in page.items:
+                yield Item.of(item)
+
+    async def _change(
+        self, name: str, fields: dict[str, Any], etag: str | None, options: Options
+    ) -> str | None:
+        request = v1.UpdateItemRequest(name=name, etag=_checked(etag), **fields)
+        response = await found(self._client.call(request, **options))
+        return response.etag if response else None
+
+
+class ItemUpdate(Rounds):
+    """The write of `items.update`. Each client runs the caller's function before it."""
+
+    async def store(self, name: str, etag: str, returned: object) -> Item | None:
+        """None if another caller was first, and the update must begin again."""
+        if (value := await awaited(returned)) is None:
+            raise TypeError("the function of items.update must return the new value")
+        content = content_of(value)
+        request = v1.UpdateItemRequest(name=name, etag=etag, **content)
+        try:
+            stored = await self._client.call(request, **self.options)
+        except (ConflictError, NotFoundError) as error:
+            await self.again_after(error, "ETAG_MISMATCH", "ITEM_NOT_FOUND")
+            return None
+        expiry = stored.expire_time if stored.HasField("expire_time") else None
+        return Item.of(v1.Item(name=name, etag=stored.etag, expire_time=expiry, **content))
+
+
+def _checked(etag: str | None) -> str | None:
+    # A node would take it for no condition.
+    if etag == "":
+        raise invalid("etag", "must not be empty")
+    return etag
+
+
+def _owned(response: v1.LookupItemResponse | v1.TakeItemResponse | None) -> OwnedItem | None:
+    if not response or not response.HasField("item"):
+        return None
+    return OwnedItem(response.account_id, response.account_state, Item.of(response.item))

@@ -1,0 +1,121 @@
+"""Sessions with unique keys, and transactions across accounts."""
+
+import asyncio
+from datetime import UTC, datetime, timedelta
+
+import pytest
+
+from holdfast_client import (
+    ANY_ACCOUNT,
+    Account,
+    AsyncClient,
+    Client,
+    ConflictError,
+    HoldfastError,
+    InvalidArgumentError,
+)
+
+pytestmark = [
+    pytest.mark.holdfast_collections("things"),
+    pytest.mark.holdfast_unique_keys("sessions"),
+]
+HOUR = timedelta(hours=1)
+
+
+@pytest.fixture(autouse=True)
+def ada(holdfast: Client) -> Account:
+    holdfast.accounts.create(id="bob", username="bob")
+    return holdfast.accounts.create(id="ada", username="ada", attributes={"old": 1})
+
+
+def test_a_session_keeps_its_expiry_and_never_comes_back(holdfast: Client) -> None:
+    items, at = holdfast.items, (ANY_ACCOUNT, "sessions", "hush")
+    end = datetime.now(UTC).replace(microsecond=0) + HOUR
+    first = items.put("ada", "sessions", "hush", 1, expire_time=end)
+    with pytest.raises(HoldfastError, match="ITEM_KEY_UNAVAILABLE"):
+        items.put("bob", "sessions", "hush", 1)
+    second = items.replace(*at, 2, etag=first)
+    found = items.lookup("sessions", "hush")
+    assert found and found.is_active and "hush" not in str(found)
+    assert (found.account_id, found.item.etag, found.item.expire_time) == ("ada", second, end)
+    with pytest.raises(ConflictError):
+        items.touch(*at, HOUR, etag=first)
+    with pytest.raises(ConflictError):
+        items.delete(*at, etag=first)
+    with pytest.raises(InvalidArgumentError, match="etag"):
+        items.replace(*at, 3, etag="")
+    items.touch(*at, 2 * HOUR)
+    holdfast.accounts.restrict("ada", "fraud")
+    taken = items.take_by_key("sessions", "hush")
+    assert taken and not taken.is_active and taken.item.value == 2
+    assert taken.item.expire_time and taken.item.expire_time > end
+    assert (items.replace(*at, 3), items.touch(*at, HOUR)) == (None, None)
+    assert [items.lookup("sessions", key) for key in ("hush", "", "x" * 999)] == [None] * 3
+    with pytest.raises(HoldfastError, match="unique"):
+        items.lookup("things", "hush")
+
+
+def test_one_session_ends_or_all(holdfast: Client) -> None:
+    for key in "abc":
+        holdfast.items.put("ada", "sessions", key, 1)
+    for _ in range(2):
+        holdfast.items.delete(ANY_ACCOUNT, "sessions", "a")
+    assert [one.key for one in holdfast.items.list("ada", "sessions")] == ["b", "c"]
+    holdfast.items.clear("ada", "sessions")
+    assert not list(holdfast.items.list("ada", "sessions"))
+
+
+def test_an_update_loses_no_edit(holdfast: Client) -> None:
+    items, at = holdfast.items, ("ada", "things", "k")
+
+    async def together() -> None:
+        async with AsyncClient(holdfast.config) as client:
+            await asyncio.gather(*(client.items.update(*at, lambda old: [*old, 1]) for _ in "abc"))
+
+    def log_out(old: object) -> object:
+        items.delete(*at)
+        return old
+
+    items.put(*at, [], ttl=HOUR)
+    asyncio.run(together())
+    stored = items.update(*at, lambda old: [*old, 2])
+    assert stored and stored.expire_time and stored.value == [1, 1, 1, 2]
+    with pytest.raises(TypeError, match="must return"):
+        items.update(*at, lambda old: old.append(3))
+    assert items.get(*at) == stored
+    assert (items.update(*at, log_out), items.get(*at)) == (None, None)
+
+
+def test_a_transaction_changes_all_accounts_or_none(holdfast: Client, ada: Account) -> None:
+    def change(account: Account) -> None:
+        account.locale, account.attributes = "de", {"new": 2}
+
+    begin, a, b = holdfast.transaction, ("ada", "things", "n"), ("bob", "things", "n")
+    steps = begin().increment(*a, 10).increment(*b, 20).increment("ada", "things", "m", 30)
+    done = steps.update(ada, change).commit()
+    changed = holdfast.accounts.get("ada")
+    assert changed and (changed.locale, changed.attributes) == ("de", {"new": 2})
+    assert done.counters == [10, 20, 30]
+    for reason, failing in (
+        ("COUNTER_OUT_OF_BOUNDS", begin().increment(*a, -11, minimum=0)),
+        ("COUNTER_OUT_OF_BOUNDS", begin().increment(*a, maximum=0)),
+        ("ETAG_MISMATCH", begin().require_unchanged(ada)),
+        ("ITEM_EXISTS", begin().require_absent(*a)),
+        ("ITEM_NOT_FOUND", begin().require_exists("ada", "things", "absent")),
+        ("ITEM_NOT_FOUND", begin().replace("ada", "things", "absent", 1)),
+    ):
+        with pytest.raises(HoldfastError, match=reason):
+            failing.increment(*b, 11).commit()
+    begin().replace(*b, b"", etag=done.item_etags["bob"]).touch(*a, HOUR).commit()
+    found = [holdfast.items.get(*one) for one in (a, b)]
+    assert [(one.value, bool(one.expire_time)) for one in found if one] == [
+        (10, True),
+        (b"", False),
+    ]
+    begin().update(changed, lambda one: one.attributes.update(new=3)).commit()
+    assert holdfast.accounts.update("ada", lambda _: None).attributes == {"new": 3}
+    with pytest.raises(ValueError, match="only once"):
+        steps.update(ada, change)
+    change(ada)
+    with pytest.raises(TypeError, match="as it was read"):
+        begin().update(ada, lambda _: None)

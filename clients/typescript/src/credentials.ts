@@ -1,0 +1,92 @@
+// The typed calls that manage credentials.
+
+import type { Caller } from "./caller.js";
+import { Call, type Options } from "./calls.js";
+import type { Client } from "./client.js";
+import { credentialOf, Factor, fieldOf, type StoredCredential } from "./factors.js";
+import * as v1 from "./gen/v1.js";
+import { againAfter, type RoundOptions } from "./rounds.js";
+import type { Secret } from "./secrets.js";
+
+const { method } = v1.CredentialService;
+
+/** Holdfast stores credentials. The application hashes passwords and checks them. */
+export class Credentials {
+  readonly #client: Client;
+  readonly #caller: Caller;
+
+  constructor(client: Client, caller: Caller) {
+    this.#client = client;
+    this.#caller = caller;
+  }
+
+  /** Returns the ID of the new credential. */
+  async add(
+    id: string,
+    factor: Factor,
+    { displayName, ...options }: Options & { displayName?: string } = {},
+  ): Promise<string> {
+    const credential = { displayName, value: fieldOf(factor) };
+    const request = { name: this.#client.name(id), credential };
+    // The ID is that of the request. A late retry has no credential if it was revoked since.
+    const call = new Call(method.addCredential, request, options, this.#client.config);
+    const added = (await this.#caller.unary(call)) as v1.AddCredentialResponse;
+    return added.credential?.credentialId ?? (call.request as v1.AddCredentialRequest).requestId;
+  }
+
+  /** Replaces a credential unless it has changed, as for a rehash. Record the login first. */
+  async replace(
+    id: string,
+    old: StoredCredential,
+    factor: Factor,
+    options: Options = {},
+  ): Promise<void> {
+    const { id: credentialId, etag, displayName } = old;
+    const credential = { displayName, value: fieldOf(factor) };
+    const request = { name: this.#client.name(id), credentialId, etag, credential };
+    await this.#client.call(method.replaceCredential, request, options);
+  }
+
+  async rename(
+    id: string,
+    credentialId: string,
+    displayName: string,
+    options: Options = {},
+  ): Promise<void> {
+    const request = { name: this.#client.name(id), credentialId, credential: { displayName } };
+    await this.#client.call(method.replaceCredential, request, options);
+  }
+
+  async revoke(id: string, credentialId: string, options: Options = {}): Promise<void> {
+    const request = { name: this.#client.name(id), credentialId };
+    await this.#client.call(method.revokeCredential, request, options);
+  }
+
+  /** The credentials without their secrets, oldest first. */
+  async list(id: string, options: Options = {}): Promise<StoredCredential[]> {
+    const request = { name: this.#client.name(id) };
+    const { credentials } = await this.#client.call(method.listCredentials, request, options);
+    return credentials.map(credentialOf);
+  }
+
+  /** Adds the hash of a password, or replaces the one that the account has. */
+  async setPassword(
+    id: string,
+    hash: Secret | string,
+    { context, signal }: RoundOptions = {},
+  ): Promise<void> {
+    const conflicts = ["CREDENTIAL_EXISTS", "CREDENTIAL_NOT_FOUND"];
+    const again = againAfter(conflicts, this.#client.config, signal);
+    const password = Factor.password(hash);
+    for (;;) {
+      const old = (await this.list(id, { signal })).find((one) => one.factor?.kind === "password");
+      try {
+        if (old) await this.replace(id, { ...old, etag: "" }, password, { context, signal });
+        else await this.add(id, password, { context, signal });
+        return;
+      } catch (error) {
+        await again(error);
+      }
+    }
+  }
+}

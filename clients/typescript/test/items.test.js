@@ -1,0 +1,114 @@
+// Sessions with unique keys, and transactions across accounts.
+
+import assert from "node:assert/strict";
+import { test } from "node:test";
+import { inspect } from "node:util";
+import { ANY_ACCOUNT } from "holdfast-client";
+import { testClient } from "holdfast-client/testing";
+
+const HOUR = 3_600_000;
+const a = /** @type {const} */ (["ada", "things", "n"]);
+const b = /** @type {const} */ (["bob", "things", "n"]);
+
+/** @param {import("node:test").TestContext} t */
+async function start(t) {
+  const client = await testClient(t, { collections: ["things"], uniqueKeys: ["sessions"] });
+  await client.accounts.create({ id: "bob", username: "bob" });
+  await client.accounts.create({ id: "ada", username: "ada", attributes: { old: 1n } });
+  return client;
+}
+
+test("a session keeps its expiry, and never comes back", async (t) => {
+  const { accounts, items } = await start(t);
+  const at = /** @type {const} */ ([ANY_ACCOUNT, "sessions", "hush"]);
+  const end = new Date(Date.now() + HOUR);
+  const etag = await items.put("ada", "sessions", "hush", 1, { expireTime: end });
+  await assert.rejects(items.put("bob", "sessions", "hush", 1), /ITEM_KEY_UNAVAILABLE/);
+  const second = await items.replace(...at, 2, { etag });
+  const found = await items.lookup("sessions", "hush");
+  assert.ok(found?.isActive && !inspect(found).includes("hush"));
+  assert.deepEqual([found.accountId, found.item.etag, found.item.expireTime], ["ada", second, end]);
+  await assert.rejects(items.touch(...at, HOUR, { etag }), /ConflictError/);
+  await assert.rejects(items.delete(...at, { etag }), /ConflictError/);
+  await assert.rejects(items.replace(...at, 3, { etag: "" }), /InvalidArgumentError/);
+  await items.touch(...at, 2 * HOUR);
+  await accounts.restrict("ada", "fraud");
+  const taken = await items.takeByKey("sessions", "hush");
+  assert.deepEqual([taken?.isActive, taken?.item.value], [false, 2]);
+  assert.ok(Number(taken?.item.expireTime) > Number(end));
+  assert.equal((await items.replace(...at, 3)) ?? (await items.touch(...at, HOUR)), undefined);
+  for (const key of ["hush", "", "x".repeat(999)]) {
+    assert.equal(await items.lookup("sessions", key), undefined);
+  }
+  await assert.rejects(items.lookup("things", "hush"), /unique/);
+});
+
+test("one session ends, or all", async (t) => {
+  const { items } = await start(t);
+  const first = async () => (await items.list("ada", "sessions").next()).value?.key;
+  for (const key of "abc") await items.put("ada", "sessions", key, 1);
+  for (const key of "aa") await items.delete(ANY_ACCOUNT, "sessions", key);
+  assert.equal(await first(), "b");
+  await items.clear("ada", "sessions");
+  assert.equal(await first(), undefined);
+});
+
+test("an update loses no edit", async (t) => {
+  const { items } = await start(t);
+  /** @param {number} n */
+  const append = (n) => items.update(...a, (/** @type {number[]} */ old) => [...old, n]);
+  await items.put(...a, [], { ttlMs: HOUR });
+  await Promise.all([1, 1, 1].map(append));
+  const stored = await append(2);
+  assert.ok(stored?.expireTime);
+  assert.deepEqual(stored.value, [1, 1, 1, 2]);
+  for (const byChance of [() => {}, () => 5]) {
+    await assert.rejects(items.update(...a, byChance), /must return/);
+  }
+  assert.deepEqual(await items.get(...a), stored);
+  assert.equal(await items.update(...a, (old) => items.delete(...a).then(() => old)), undefined);
+  assert.equal(await items.get(...a), undefined);
+});
+
+test("a transaction changes all accounts or none", async (t) => {
+  const client = await start(t);
+  const { accounts, items } = client;
+  const [begin, ada] = [() => client.transaction(), await accounts.get("ada")];
+  assert.ok(ada);
+  /** @param {import("holdfast-client").Account} account */
+  const change = (account) => Object.assign(account, { locale: "de", attributes: { new: 2n } });
+  const steps = begin()
+    .increment(...a, 10n)
+    .increment(...b, 20n)
+    .increment("ada", "things", "m", 30n);
+  const { counters, itemEtags } = await steps.update(ada, change).commit();
+  const changed = await accounts.get("ada");
+  assert.ok(changed);
+  assert.deepEqual([changed.locale, changed.attributes], ["de", { new: 2n }]);
+  assert.deepEqual(counters, [10n, 20n, 30n]);
+  for (const [reason, failing] of /** @type {const} */ ([
+    ["COUNTER_OUT_OF_BOUNDS", begin().increment(...a, -11n, { minimum: 0n })],
+    ["COUNTER_OUT_OF_BOUNDS", begin().increment(...a, 1n, { maximum: 0n })],
+    ["ETAG_MISMATCH", begin().requireUnchanged(ada)],
+    ["ITEM_EXISTS", begin().requireAbsent(...a)],
+    ["ITEM_NOT_FOUND", begin().requireExists("ada", "things", "absent")],
+    ["ITEM_NOT_FOUND", begin().replace("ada", "things", "absent", 1)],
+  ])) {
+    await assert.rejects(failing.increment(...b, 11n).commit(), { reason });
+  }
+  await begin()
+    .replace(...b, "new", { etag: itemEtags.get("bob") ?? "" })
+    .touch(...a, HOUR)
+    .commit();
+  const [touched, replaced] = [await items.get(...a), await items.get(...b)];
+  assert.ok(touched?.expireTime);
+  assert.deepEqual([touched.value, replaced?.value], [10, "new"]);
+  await begin()
+    .update(changed, (it) => (it.attributes.new = 3n))
+    .commit();
+  assert.deepEqual((await accounts.get("ada"))?.attributes, { new: 3n });
+  assert.throws(() => steps.update(ada, change), /only once/);
+  assert.throws(() => begin().update(change(ada), () => {}), /as it was read/);
+  // @ts-expect-error: the bound has another name
+  assert.throws(() => begin().increment(...a, -11n, { min: 0n }), /no option min/);
+});
