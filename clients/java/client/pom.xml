@@ -28,6 +28,13 @@
       <artifactId>grpc-netty-shaded</artifactId>
       <scope>runtime</scope>
     </dependency>
+    <dependency>
+      <!-- Only for an annotation that Jackson 2 and 3 read. Applications do not need it. -->
+      <groupId>com.fasterxml.jackson.core</groupId>
+      <artifactId>jackson-annotations</artifactId>
+      <version>2.21</version>
+      <scope>provided</scope>
+    </dependency>
   </dependencies>
 
   <build>

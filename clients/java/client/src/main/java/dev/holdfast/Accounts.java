@@ -2,6 +2,8 @@ package dev.holdfast;
 
 import dev.holdfast.v1.Account;
 import dev.holdfast.v1.AccountServiceGrpc;
+import dev.holdfast.v1.AddRestrictionRequest;
+import dev.holdfast.v1.AddRestrictionResponse;
 import dev.holdfast.v1.CreateAccountRequest;
 import dev.holdfast.v1.CreateAccountResponse;
 import dev.holdfast.v1.DeleteAccountRequest;
@@ -10,11 +12,24 @@ import dev.holdfast.v1.GetAccountRequest;
 import dev.holdfast.v1.GetAccountResponse;
 import dev.holdfast.v1.IdentifierKind;
 import dev.holdfast.v1.IdentifierReference;
+import dev.holdfast.v1.ItemServiceGrpc;
+import dev.holdfast.v1.LifecycleServiceGrpc;
 import dev.holdfast.v1.ListAccountsRequest;
 import dev.holdfast.v1.ListAccountsResponse;
 import dev.holdfast.v1.LookupAccountRequest;
 import dev.holdfast.v1.LookupAccountResponse;
+import dev.holdfast.v1.RemoveRestrictionRequest;
+import dev.holdfast.v1.RemoveRestrictionResponse;
+import dev.holdfast.v1.TransactRequest;
+import dev.holdfast.v1.TransactResponse;
+import dev.holdfast.v1.UndeleteAccountRequest;
+import dev.holdfast.v1.UndeleteAccountResponse;
+import dev.holdfast.v1.UpdateAccountRequest;
+import dev.holdfast.v1.UpdateAccountResponse;
+import java.time.Duration;
+import java.util.Objects;
 import java.util.Optional;
+import java.util.Set;
 import java.util.concurrent.CompletableFuture;
 import java.util.function.Consumer;
 import java.util.stream.Stream;
@@ -67,14 +82,27 @@ public final class Accounts {
     return getting(id).handOver();
   }
 
-  /** The account that has this email address, user name or phone number, in any spelling. */
+  /**
+   * The account that has this email address, user name or phone number, in any spelling. Malformed
+   * text finds nobody.
+   */
   public Optional<Account> lookup(String identifier) {
-    return lookingUp(identifier).await();
+    return lookingUp(reference(identifier)).await();
   }
 
   /** As {@link #lookup}, without blocking. */
   public CompletableFuture<Optional<Account>> lookupAsync(String identifier) {
-    return lookingUp(identifier).handOver();
+    return lookingUp(reference(identifier)).handOver();
+  }
+
+  /** The account that is linked to this subject of an identity provider. */
+  public Optional<Account> lookupExternal(String issuer, String subject) {
+    return lookingUp(external(issuer, subject)).await();
+  }
+
+  /** As {@link #lookupExternal}, without blocking. */
+  public CompletableFuture<Optional<Account>> lookupExternalAsync(String issuer, String subject) {
+    return lookingUp(external(issuer, subject)).handOver();
   }
 
   /**
@@ -82,12 +110,12 @@ public final class Accounts {
    * has changed the account in between, it begins again, so {@code edit} may run several times.
    */
   public Account update(String id, Consumer<Draft> edit) {
-    return new Update(holdfast, id, edit).await();
+    return updating(id, edit).await();
   }
 
   /** As {@link #update}, without blocking. {@code edit} runs on another thread. */
   public CompletableFuture<Account> updateAsync(String id, Consumer<Draft> edit) {
-    return new Update(holdfast, id, edit).handOver();
+    return updating(id, edit).handOver();
   }
 
   /** Deletes an account. It can be restored until it is purged. */
@@ -98,6 +126,46 @@ public final class Accounts {
   /** As {@link #delete}, without blocking. */
   public CompletableFuture<Account> deleteAsync(String id) {
     return deleting(id).handOver();
+  }
+
+  /** Restores a deleted account that has not been purged. */
+  public Account undelete(String id) {
+    return undeleting(id).await();
+  }
+
+  /** As {@link #undelete}, without blocking. */
+  public CompletableFuture<Account> undeleteAsync(String id) {
+    return undeleting(id).handOver();
+  }
+
+  /** Suspends an account for a reason such as {@code fraud}. */
+  public Account restrict(String id, String code) {
+    return restricting(id, code, null).await();
+  }
+
+  /** As {@link #restrict(String, String)}, without blocking. */
+  public CompletableFuture<Account> restrictAsync(String id, String code) {
+    return restricting(id, code, null).handOver();
+  }
+
+  /** Suspends an account for a while. */
+  public Account restrict(String id, String code, Duration length) {
+    return restricting(id, code, Objects.requireNonNull(length)).await();
+  }
+
+  /** As {@link #restrict(String, String, Duration)}, without blocking. */
+  public CompletableFuture<Account> restrictAsync(String id, String code, Duration length) {
+    return restricting(id, code, Objects.requireNonNull(length)).handOver();
+  }
+
+  /** Ends a restriction. The account is active again if it has no other. */
+  public Account unrestrict(String id, String code) {
+    return unrestricting(id, code).await();
+  }
+
+  /** As {@link #unrestrict}, without blocking. */
+  public CompletableFuture<Account> unrestrictAsync(String id, String code) {
+    return unrestricting(id, code).handOver();
   }
 
   /** All accounts that have not been purged. */
@@ -113,6 +181,23 @@ public final class Accounts {
         AccountServiceGrpc.getListAccountsMethod(),
         request.build(),
         ListAccountsResponse::getAccountsList);
+  }
+
+  static IdentifierReference reference(String typed) {
+    return IdentifierReference.newBuilder().setKind(kindOf(typed)).setValue(typed).build();
+  }
+
+  /** The ID in the name of an account. Null for an empty name. */
+  static String idIn(String name) {
+    return name.isEmpty() ? null : name.substring(name.lastIndexOf('/') + 1);
+  }
+
+  private static IdentifierReference external(String issuer, String subject) {
+    return IdentifierReference.newBuilder()
+        .setKind(IdentifierKind.IDENTIFIER_KIND_EXTERNAL)
+        .setIssuer(issuer)
+        .setValue(subject)
+        .build();
   }
 
   private Pending<Account> creating(String id, Consumer<Draft> fields) {
@@ -136,16 +221,81 @@ public final class Accounts {
         .mapFound(GetAccountResponse::getAccount);
   }
 
-  private Pending<Optional<Account>> lookingUp(String identifier) {
+  private Pending<Optional<Account>> lookingUp(IdentifierReference identifier) {
     var request =
         LookupAccountRequest.newBuilder()
             .setParent(holdfast.realmName())
-            .setIdentifier(
-                IdentifierReference.newBuilder().setKind(kindOf(identifier)).setValue(identifier))
+            .setIdentifier(identifier)
             .build();
     return holdfast
         .start(AccountServiceGrpc.getLookupAccountMethod(), request, true)
+        .absentIfInvalid("identifier.value")
         .mapFound(LookupAccountResponse::getAccount);
+  }
+
+  private Update<Account, Account> updating(String id, Consumer<Draft> edit) {
+    var get = GetAccountRequest.newBuilder().setName(holdfast.accountName(id)).build();
+    return new Update<>(
+        holdfast,
+        Set.of("ETAG_MISMATCH"),
+        client ->
+            client
+                .start(AccountServiceGrpc.getGetAccountMethod(), get, false)
+                .map(GetAccountResponse::getAccount),
+        (client, read) -> {
+          Draft draft = new Draft(read);
+          edit.accept(draft);
+          return storing(client.get(), read, draft.differences());
+        });
+  }
+
+  private static Pending<Account> storing(Holdfast client, Account read, TransactRequest change) {
+    if (change == null) {
+      return client.pending(CompletableFuture.completedFuture(read));
+    }
+    if (change.getIdentifierChangesCount() > 0) {
+      return client
+          .start(ItemServiceGrpc.getTransactMethod(), change, false)
+          .map(TransactResponse::getAccount);
+    }
+    // Releases without Transact have UpdateAccount.
+    var request =
+        UpdateAccountRequest.newBuilder()
+            .setEtag(read.getEtag())
+            .setAccount(change.getAccount().toBuilder().setName(read.getName()))
+            .setUpdateMask(change.getUpdateMask())
+            .putAllSetAttributes(change.getSetAttributesMap())
+            .addAllRemoveAttributes(change.getRemoveAttributesList())
+            .build();
+    return client
+        .start(AccountServiceGrpc.getUpdateAccountMethod(), request, false)
+        .map(UpdateAccountResponse::getAccount);
+  }
+
+  private Pending<Account> restricting(String id, String code, Duration length) {
+    var request =
+        AddRestrictionRequest.newBuilder().setName(holdfast.accountName(id)).setCode(code);
+    if (length != null) {
+      request.setDuration(Values.duration(length));
+    }
+    return holdfast
+        .start(LifecycleServiceGrpc.getAddRestrictionMethod(), request.build(), false)
+        .map(AddRestrictionResponse::getAccount);
+  }
+
+  private Pending<Account> unrestricting(String id, String code) {
+    var request =
+        RemoveRestrictionRequest.newBuilder().setName(holdfast.accountName(id)).setCode(code);
+    return holdfast
+        .start(LifecycleServiceGrpc.getRemoveRestrictionMethod(), request.build(), false)
+        .map(RemoveRestrictionResponse::getAccount);
+  }
+
+  private Pending<Account> undeleting(String id) {
+    var request = UndeleteAccountRequest.newBuilder().setName(holdfast.accountName(id)).build();
+    return holdfast
+        .start(AccountServiceGrpc.getUndeleteAccountMethod(), request, false)
+        .map(UndeleteAccountResponse::getAccount);
   }
 
   private Pending<Account> deleting(String id) {

@@ -1,14 +1,17 @@
 package dev.holdfast;
 
+import com.google.protobuf.ByteString;
 import com.google.protobuf.Message;
 import dev.holdfast.v1.MethodRules.Effect;
 import io.grpc.Status.Code;
 import java.time.Duration;
+import java.util.HashSet;
 import java.util.Set;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.Future;
 import java.util.concurrent.ThreadLocalRandom;
 import java.util.concurrent.TimeUnit;
+import java.util.function.Consumer;
 
 /**
  * One call: repeats the same request until there is a response, a permanent error, or the deadline.
@@ -33,9 +36,11 @@ final class Call {
 
   final Rules rules;
   final Message request;
+  final ByteString encoded;
+  final String trace;
 
   /** Whether the result is null instead of an error if the thing does not exist. */
-  final boolean mayBeAbsent;
+  private final boolean mayBeAbsent;
 
   final CompletableFuture<Message> result = new CompletableFuture<>();
 
@@ -45,7 +50,7 @@ final class Call {
   private final Connection connection;
   private final RequestIds ids = new RequestIds();
   private final Duration timeout;
-  private final String trace;
+  private final Consumer<String> onToken;
   private final long deadlineNs;
   private volatile boolean alone;
 
@@ -59,14 +64,18 @@ final class Call {
   private boolean ended;
   private Failure lastFailure;
 
+  /** The addresses at which another cluster has answered. */
+  private final Set<String> foreign = new HashSet<>();
+
   Call(Connection connection, Rules rules, Message request, Options options, boolean mayBeAbsent) {
     this.connection = connection;
     this.rules = rules;
-    this.request = rules.effect() == Effect.EFFECT_ONCE ? ids.complete(request) : request;
+    Message whole = options.fill(rules, request);
+    this.request = rules.effect() == Effect.EFFECT_ONCE ? ids.complete(whole) : whole;
+    encoded = this.request.toByteString();
+    onToken = options.onToken();
     timeout = options.timeout() == null ? rules.timeout() : options.timeout();
     trace = options.trace() == null ? connection.hooks.trace() : options.trace();
-    // A batch has one header for all its calls, so it would break a trace that is recorded.
-    alone = Hooks.isSampled(trace);
     this.mayBeAbsent = mayBeAbsent;
     deadlineNs = System.nanoTime() + timeout.toNanos();
   }
@@ -78,7 +87,7 @@ final class Call {
   }
 
   Call start() {
-    Failure refusal = Texts.refusal(request);
+    Failure refusal = Texts.refusal(request, encoded);
     if (refusal == null) {
       refusal = connection.admit(this);
     }
@@ -117,8 +126,8 @@ final class Call {
         });
   }
 
-  void sentWith(Attempt attempt) {
-    node = attempt.address();
+  void sentWith(Exchange exchange) {
+    node = exchange.address();
   }
 
   /** Ends a read whose result is no longer needed. A batch goes on for its other calls. */
@@ -147,17 +156,19 @@ final class Call {
     if (failure != null) {
       failed(failure);
     } else if (end()) {
+      if (onToken != null && event.message() != null) {
+        Hooks.tell(onToken, event.message());
+      }
       result.complete(event.message());
     } else if (rules.isStream()) {
       opened.abandon();
     }
   }
 
-  /** Sends the call again without a batch, because the batch had no result for it. */
-  void leaveBatch(boolean noEffect) {
+  /** Sends the call again without a batch, because the node has refused the batch. */
+  void leaveBatch() {
     synchronized (this) {
       inFlight = false;
-      mayHaveEffect |= !noEffect;
     }
     alone = true;
     submit();
@@ -194,10 +205,18 @@ final class Call {
   private void failed(Failure failure) {
     long waitNs = 0;
     boolean repeatable;
+    boolean othersRemain = false;
     synchronized (this) {
       inFlight = false;
       mayHaveEffect |= !failure.noEffect();
-      lastFailure = failure;
+      if (failure.isWrongCluster()) {
+        foreign.add(node);
+        othersRemain = !connection.nodesFor(rules).areAllAmong(foreign);
+      } else {
+        lastFailure = failure;
+      }
+      // A node has less room for large responses in batches than for single ones.
+      alone |= failure.reason().equals("OVERLOADED");
       attempts++;
       repeatable = rules.effect() == Effect.EFFECT_READ || ids.found || !mayHaveEffect;
       // Nodes that have not been tried yet are tried at once.
@@ -207,8 +226,13 @@ final class Call {
                 + (failure.retryAfter() == null ? 0 : failure.retryAfter().toNanos());
       }
     }
-    if (repeatable && failure.retryCanHelp() && waitNs + ATTEMPT_NS_MIN < leftNs()) {
+    if (repeatable
+        && (othersRemain || failure.retryCanHelp())
+        && waitNs + ATTEMPT_NS_MIN < leftNs()) {
       connection.after(waitNs, this::submit);
+    } else if (othersRemain) {
+      // The right cluster may only be away, so the error must not look permanent.
+      expire();
     } else {
       fail(failure);
     }

@@ -21,12 +21,14 @@ import java.util.function.Consumer;
 
 /** What all views of a client share: the nodes, the batches, the timer and the limit of calls. */
 final class Connection {
-  private static final Options LISTING = new Options(Duration.ofSeconds(5), "");
+  private static final Options LISTING =
+      Options.NONE.withTimeout(Duration.ofSeconds(5)).withTrace("");
 
   /** How long a new stream waits for near nodes that have not answered yet. */
   private static final long PROBES_WAIT_NS = TimeUnit.SECONDS.toNanos(1);
 
   final String caller;
+  final ClusterId cluster;
   final boolean endpointsOnly;
   final Hooks hooks;
   final Gatherer gatherer;
@@ -63,6 +65,7 @@ final class Connection {
     boolean located = !settings.zone.isEmpty() || !settings.region.isEmpty();
     nearby = located ? new Nearby(settings.zone, settings.region) : null;
     caller = settings.caller;
+    cluster = new ClusterId(settings.cluster);
     endpointsOnly = settings.endpointsOnly;
     hooks = new Hooks(settings);
     closeTimeout = settings.closeTimeout;
@@ -156,12 +159,15 @@ final class Connection {
       begun.accept(attempt);
       return attempt.first;
     } catch (IllegalStateException | IllegalArgumentException noChannel) {
-      Failure failure =
-          isClosed()
-              ? Failure.CLOSED
-              : Failure.local(Code.FAILED_PRECONDITION, noChannel.getMessage());
-      return CompletableFuture.completedFuture(new Attempt.Event(null, failure));
+      return CompletableFuture.completedFuture(unsent(noChannel));
     }
+  }
+
+  /** The end of an attempt for which no channel could be opened. */
+  Attempt.Event unsent(RuntimeException why) {
+    return new Attempt.Event(
+        null,
+        isClosed() ? Failure.CLOSED : Failure.local(Code.FAILED_PRECONDITION, why.getMessage()));
   }
 
   /** Runs short work later. Closing the client drops the work, and ends the calls that need it. */
@@ -208,7 +214,7 @@ final class Connection {
         .completeOnTimeout(null, PROBES_WAIT_NS, TimeUnit.NANOSECONDS);
   }
 
-  private boolean staysNear(Rules rules) {
+  boolean staysNear(Rules rules) {
     return nearby != null && rules.effect() == Effect.EFFECT_READ && !rules.onAdminPort();
   }
 

@@ -47,6 +47,21 @@ public final class Draft {
     return identifier(IdentifierKind.IDENTIFIER_KIND_USERNAME, name);
   }
 
+  /** Links the account to a subject of an identity provider, unless it is linked already. */
+  public Draft external(String issuer, String subject) {
+    IdentifierKind kind = IdentifierKind.IDENTIFIER_KIND_EXTERNAL;
+    if (after.getIdentifiersList().stream()
+        .noneMatch(
+            one ->
+                one.getKind() == kind
+                    && one.getIssuer().equals(issuer)
+                    && one.getValue().equals(subject))) {
+      after.addIdentifiers(
+          Identifier.newBuilder().setKind(kind).setIssuer(issuer).setValue(subject));
+    }
+    return this;
+  }
+
   /** The {@linkplain Values plain value} of an attribute, or null. */
   public Object get(String name) {
     return Values.of(after.getAttributesOrDefault(name, Attribute.getDefaultInstance()));

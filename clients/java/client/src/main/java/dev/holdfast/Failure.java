@@ -5,7 +5,6 @@ import com.google.protobuf.InvalidProtocolBufferException;
 import com.google.rpc.BadRequest;
 import com.google.rpc.ErrorInfo;
 import com.google.rpc.RetryInfo;
-import dev.holdfast.v1.BatchError;
 import io.grpc.Metadata;
 import io.grpc.Status;
 import io.grpc.Status.Code;
@@ -42,6 +41,8 @@ record Failure(
   private static final Set<Code> BEFORE_HANDLER =
       EnumSet.of(Code.UNIMPLEMENTED, Code.UNAUTHENTICATED, Code.PERMISSION_DENIED);
 
+  private static final String WRONG_CLUSTER = "WRONG_CLUSTER";
+
   static final Failure CLOSED =
       new Failure(
           Code.UNAVAILABLE,
@@ -57,26 +58,18 @@ record Failure(
     return new Failure(code, "", message, Map.of(), Map.of(), null, true);
   }
 
-  /** The failure of one part of a batch. */
-  static Failure of(BatchError error) {
-    Map<String, String> violations = new LinkedHashMap<>();
-    error.getViolationsList().forEach(one -> violations.put(one.getField(), one.getDescription()));
-    return ofNode(
-        Status.fromCodeValue(error.getCode()).getCode(),
-        error.getReason(),
-        error.getMessage(),
-        error.getMetadataMap(),
-        violations,
-        error.hasRetryDelay() ? Values.duration(error.getRetryDelay()) : null);
-  }
-
   /** The failure of a gRPC call. {@code sent} is false if it never had a connection. */
   static Failure of(Status status, Metadata trailers, String address, boolean sent) {
+    return of(
+        status, trailers.containsKey(DETAILS) ? trailers.get(DETAILS) : new byte[0], address, sent);
+  }
+
+  /** The same, with the details as an encoded {@code google.rpc.Status}. */
+  static Failure of(Status status, byte[] details, String address, boolean sent) {
     ErrorInfo info = null;
     Duration retryAfter = null;
     Map<String, String> violations = new LinkedHashMap<>();
     try {
-      byte[] details = trailers.containsKey(DETAILS) ? trailers.get(DETAILS) : new byte[0];
       for (Any detail : com.google.rpc.Status.parseFrom(details).getDetailsList()) {
         if (detail.is(ErrorInfo.class)) {
           info = detail.unpack(ErrorInfo.class);
@@ -119,7 +112,11 @@ record Failure(
 
   /** Whether another node may succeed at once. */
   boolean concernsOneNode() {
-    return OF_ONE_NODE.contains(code);
+    return OF_ONE_NODE.contains(code) || isWrongCluster();
+  }
+
+  boolean isWrongCluster() {
+    return reason.equals(WRONG_CLUSTER);
   }
 
   /** Whether the cluster has decided the outcome of the request ID, for all its attempts. */
@@ -142,7 +139,8 @@ record Failure(
       Duration retryAfter) {
     boolean noEffect =
         "NOT_APPLIED".equals(metadata.get("outcome"))
-            || "NOT_APPLIED".equals(metadata.get("this_call"));
+            || "NOT_APPLIED".equals(metadata.get("this_call"))
+            || reason.equals(WRONG_CLUSTER);
     return new Failure(code, reason, message, metadata, violations, retryAfter, noEffect);
   }
 

@@ -1,27 +1,33 @@
 package dev.holdfast;
 
+import com.google.protobuf.ByteString;
 import com.google.protobuf.Descriptors.FieldDescriptor;
 import com.google.protobuf.Message;
 import dev.holdfast.v1.ChangeServiceGrpc;
 import dev.holdfast.v1.MethodRules.Effect;
+import dev.holdfast.v1.RequestContext;
+import dev.holdfast.v1.StaleRead;
 import dev.holdfast.v1.WatchAccountsRequest;
 import dev.holdfast.v1.WatchAccountsResponse;
 import io.grpc.MethodDescriptor;
 import java.time.Duration;
+import java.util.Base64;
 import java.util.List;
 import java.util.Objects;
 import java.util.Optional;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.Executor;
+import java.util.function.Consumer;
 import java.util.function.Function;
 import java.util.stream.Stream;
 
 /**
  * A client of one cluster. It is thread-safe, and an application needs only one.
  *
- * <p>{@link #accounts} and {@link #items} cover the common cases. {@link #call} reaches every other
- * method of the API. All calls get request IDs, follow the leader, and are retried until their
- * timeout. They fail with a {@link HoldfastException}.
+ * <p>{@link #accounts}, {@link #logins}, {@link #items} and their neighbours cover what an
+ * application needs. {@link #call} reaches every other method of the API. All calls get request
+ * IDs, follow the leader, and are retried until their timeout. They fail with a {@link
+ * HoldfastException}.
  *
  * <p>An interrupt, or cancelling the future, ends a read. Neither ends a change, because its
  * outcome would then be unknown. Use {@link #withTimeout} to limit that wait.
@@ -44,7 +50,52 @@ public final class Holdfast implements AutoCloseable {
 
   /** The same client with another timeout. Closing either closes both. */
   public Holdfast withTimeout(Duration limit) {
-    return new Holdfast(connection, realm, new Options(Settings.positive(limit), options.trace()));
+    return with(options.withTimeout(Settings.positive(limit)));
+  }
+
+  /** The same client, whose calls record who acts and why. Neither may be personal data. */
+  public Holdfast withContext(String actor, String reason) {
+    return with(
+        options.withContext(RequestContext.newBuilder().setActor(actor).setReason(reason).build()));
+  }
+
+  /** The same client, whose reads may be this much out of date. Any node answers them alone. */
+  public Holdfast withStaleness(Duration max) {
+    var stale = StaleRead.newBuilder().setMaxStaleness(Values.duration(max));
+    return with(options.withConsistency(options.consistencyBuilder().setStale(stale).build()));
+  }
+
+  /**
+   * The same client, whose reads reflect at least the call that gave this {@link #onToken token}.
+   */
+  public Holdfast atLeast(String token) {
+    ByteString position = ByteString.copyFrom(Base64.getUrlDecoder().decode(token));
+    return with(
+        options.withConsistency(options.consistencyBuilder().setAtLeastToken(position).build()));
+  }
+
+  /**
+   * The same client, which reports the consistency token of each call before the call returns. The
+   * listener runs on a network thread, and must not block.
+   */
+  public Holdfast onToken(Consumer<String> listener) {
+    return with(options.withOnToken(listener));
+  }
+
+  /**
+   * The same client for one change, which takes effect at most once with this ID, even if another
+   * process repeats it. Methods that read before they write refuse it.
+   */
+  public Holdfast withRequestId(String id) {
+    if (id.isEmpty()) {
+      throw new IllegalArgumentException("a request ID must not be empty");
+    }
+    return with(options.withRequestId(id));
+  }
+
+  /** A new ID for {@link #withRequestId}. It is valid for the realm's request window. */
+  public static String newRequestId() {
+    return RequestIds.draw();
   }
 
   /** The same client in another realm. Closing either closes both. */
@@ -65,6 +116,31 @@ public final class Holdfast implements AutoCloseable {
   /** The accounts of the realm. */
   public Accounts accounts() {
     return new Accounts(this);
+  }
+
+  /** Reads what a login needs, and records its result. */
+  public Logins logins() {
+    return new Logins(this);
+  }
+
+  /** The passwords, passkeys and second factors of accounts. */
+  public Credentials credentials() {
+    return new Credentials(this);
+  }
+
+  /** Codes that verify an address, reset a password or let a person in. */
+  public Codes codes() {
+    return new Codes(this);
+  }
+
+  /** What people have agreed to. */
+  public Consents consents() {
+    return new Consents(this);
+  }
+
+  /** Begins a change of several items and accounts. Nothing is sent before its commit. */
+  public Transaction transaction() {
+    return new Transaction(this);
   }
 
   /** The items of a collection, which the realm must declare. */
@@ -176,8 +252,20 @@ public final class Holdfast implements AutoCloseable {
   }
 
   /** The view for work whose later calls begin on other threads. */
-  Holdfast inThisTrace() {
-    Options traced = new Options(options.timeout(), connection.hooks.trace());
-    return new Holdfast(connection, realm, traced);
+  private Holdfast inThisTrace() {
+    return with(options.withTrace(connection.hooks.trace()));
+  }
+
+  /** The view for an {@link Update}, which must not decide on stale data. */
+  Holdfast forRounds() {
+    if (options.requestId() != null) {
+      throw new IllegalStateException(
+          "this method may send several changes, so it takes no request ID; use a transaction");
+    }
+    return with(options.withConsistency(null)).inThisTrace();
+  }
+
+  private Holdfast with(Options other) {
+    return new Holdfast(connection, realm, other);
   }
 }

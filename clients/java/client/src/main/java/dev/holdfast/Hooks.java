@@ -1,5 +1,9 @@
 package dev.holdfast;
 
+import com.google.protobuf.ByteString;
+import com.google.protobuf.Descriptors.FieldDescriptor;
+import com.google.protobuf.Message;
+import java.util.Base64;
 import java.util.Objects;
 import java.util.concurrent.Executor;
 import java.util.concurrent.RejectedExecutionException;
@@ -15,9 +19,6 @@ final class Hooks {
   private static final Pattern TRACEPARENT =
       Pattern.compile("[0-9a-f]{2}-[0-9a-f]{32}-[0-9a-f]{16}-[0-9a-f]{2}(-[!-~]*)?");
 
-  /** The last digit of the flags, whose lowest bit says that the trace is recorded. */
-  private static final int FLAGS_DIGIT = 54;
-
   private static final Executor THREADS = new CallbackThreads();
 
   private final Executor executor;
@@ -28,10 +29,6 @@ final class Hooks {
     executor = settings.executor == null ? THREADS : settings.executor;
     traceparent = settings.traceparent;
     onAttempt = settings.onAttempt;
-  }
-
-  static boolean isSampled(String trace) {
-    return !trace.isEmpty() && Character.digit(trace.charAt(FLAGS_DIGIT), 16) % 2 == 1;
   }
 
   /** Runs callbacks away from the network, with the class loader of the thread that asks now. */
@@ -69,6 +66,21 @@ final class Hooks {
       }
     } catch (RuntimeException | LinkageError | AssertionError failed) {
       LOG.log(System.Logger.Level.WARNING, "onAttempt has failed", failed);
+    }
+  }
+
+  /** Tells a listener the consistency token of a response, if it has one. */
+  static void tell(Consumer<String> listener, Message response) {
+    FieldDescriptor field = response.getDescriptorForType().findFieldByName("consistency_token");
+    try {
+      if (field != null
+          && response.getField(field) instanceof ByteString token
+          && !token.isEmpty()) {
+        listener.accept(
+            Base64.getUrlEncoder().withoutPadding().encodeToString(token.toByteArray()));
+      }
+    } catch (RuntimeException | LinkageError | AssertionError failed) {
+      LOG.log(System.Logger.Level.WARNING, "onToken has failed", failed);
     }
   }
 

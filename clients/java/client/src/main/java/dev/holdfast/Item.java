@@ -1,6 +1,9 @@
 package dev.holdfast;
 
+import com.fasterxml.jackson.annotation.JsonValue;
 import java.time.Instant;
+import java.util.LinkedHashMap;
+import java.util.Map;
 import java.util.Optional;
 
 /**
@@ -55,6 +58,18 @@ public final class Item {
     return message.hasExpireTime()
         ? Optional.of(Values.instant(message.getExpireTime()))
         : Optional.empty();
+  }
+
+  /** All its fields, with the key and the value. Jackson writes an item in this form. */
+  @JsonValue
+  public Map<String, Object> toMap() {
+    Map<String, Object> fields = new LinkedHashMap<>();
+    fields.put("key", key());
+    fields.put(isJson() ? "json" : "data", isJson() ? json() : data());
+    fields.put("etag", etag());
+    fields.put("updateTime", updateTime().toString());
+    expireTime().ifPresent(time -> fields.put("expireTime", time.toString()));
+    return fields;
   }
 
   @Override

@@ -1,43 +1,93 @@
 package dev.holdfast;
 
 import com.google.protobuf.ByteString;
+import dev.holdfast.v1.DeleteCollectionRequest;
+import dev.holdfast.v1.DeleteItemRequest;
 import dev.holdfast.v1.GetItemRequest;
 import dev.holdfast.v1.IncrementItemRequest;
 import dev.holdfast.v1.IncrementItemResponse;
+import dev.holdfast.v1.ItemCondition;
 import dev.holdfast.v1.ItemServiceGrpc;
 import dev.holdfast.v1.ItemWrite;
 import dev.holdfast.v1.ListItemsRequest;
 import dev.holdfast.v1.ListItemsResponse;
+import dev.holdfast.v1.LookupItemRequest;
 import dev.holdfast.v1.TakeItemRequest;
+import dev.holdfast.v1.TakeItemResponse;
 import dev.holdfast.v1.TransactRequest;
 import dev.holdfast.v1.TransactResponse;
+import dev.holdfast.v1.UpdateItemRequest;
+import dev.holdfast.v1.UpdateItemResponse;
 import java.time.Duration;
+import java.time.Instant;
+import java.util.List;
 import java.util.Optional;
+import java.util.Set;
 import java.util.concurrent.CompletableFuture;
+import java.util.function.UnaryOperator;
 import java.util.stream.Stream;
 
 /**
  * The items of one collection. A value is a JSON text, as any JSON library writes it, or bytes.
- * Conditions and transactions need {@link Holdfast#call} with {@code Transact}.
+ * Views of the collection add an expiry or a condition to its writes. A write that cannot check the
+ * condition throws an {@link IllegalStateException}.
  */
 public final class Items {
-  private final Holdfast holdfast;
-  private final String collection;
-  private final Duration ttl;
+  /**
+   * Stands for the key's account in {@code replace}, {@code touch}, {@code take} and {@code
+   * delete}, if the collection has unique keys.
+   */
+  public static final String ANY_ACCOUNT = "-";
+
+  final Holdfast holdfast;
+  final String collection;
+
+  /** Has only the expiry of this view. */
+  private final ItemWrite expiry;
+
+  /** Has only what is expected. Null without a condition. */
+  private final ItemCondition condition;
 
   Items(Holdfast holdfast, String collection) {
-    this(holdfast, collection, null);
+    this(holdfast, collection, ItemWrite.getDefaultInstance(), null);
   }
 
-  private Items(Holdfast holdfast, String collection, Duration ttl) {
+  private Items(Holdfast holdfast, String collection, ItemWrite expiry, ItemCondition condition) {
     this.holdfast = holdfast;
     this.collection = collection;
-    this.ttl = ttl;
+    this.expiry = expiry;
+    this.condition = condition;
   }
 
-  /** The same collection, in which puts and new counters expire after this time. */
+  /** The same collection, in which written values and new counters expire after this time. */
   public Items expiringAfter(Duration time) {
-    return new Items(holdfast, collection, time);
+    ItemWrite.Builder after = ItemWrite.newBuilder();
+    if (time != null) {
+      after.setTtl(Values.duration(time));
+    }
+    return new Items(holdfast, collection, after.build(), condition);
+  }
+
+  /** The same collection, in which written values and new counters expire at this time. */
+  public Items expiringAt(Instant time) {
+    ItemWrite at = ItemWrite.newBuilder().setExpireTime(Values.timestamp(time)).build();
+    return new Items(holdfast, collection, at, condition);
+  }
+
+  /** The same collection, in which a put fails with ITEM_EXISTS instead of replacing an item. */
+  public Items ifAbsent() {
+    return new Items(
+        holdfast, collection, expiry, ItemCondition.newBuilder().setExists(false).build());
+  }
+
+  /** The same collection, in which a write needs an item with this etag. */
+  public Items ifMatch(String etag) {
+    // Some methods would take an empty etag for no condition.
+    if (etag.isEmpty()) {
+      throw new IllegalArgumentException("an etag must not be empty");
+    }
+    return new Items(
+        holdfast, collection, expiry, ItemCondition.newBuilder().setEtag(etag).build());
   }
 
   /** The item. Empty if it or its account does not exist. */
@@ -48,6 +98,16 @@ public final class Items {
   /** As {@link #get}, without blocking. */
   public CompletableFuture<Optional<Item>> getAsync(String accountId, String key) {
     return getting(accountId, key).handOver();
+  }
+
+  /** Finds an item by its unique key alone, with the state of its account. */
+  public Optional<OwnedItem> lookup(String key) {
+    return lookingUp(key).await();
+  }
+
+  /** As {@link #lookup}, without blocking. */
+  public CompletableFuture<Optional<OwnedItem>> lookupAsync(String key) {
+    return lookingUp(key).handOver();
   }
 
   /** Stores a JSON text, and returns the item's etag. */
@@ -70,6 +130,67 @@ public final class Items {
     return writing(accountId, value(key).setData(ByteString.copyFrom(data))).handOver();
   }
 
+  /**
+   * Changes the JSON text of an item, and keeps its expiry unless this view has one. Returns the
+   * new etag, or nothing if the item is gone. So a late save does not bring back a session.
+   */
+  public Optional<String> replace(String accountId, String key, String json) {
+    return replacing(change(accountId, key).setJson(json)).await();
+  }
+
+  /** As {@link #replace(String, String, String)}, without blocking. */
+  public CompletableFuture<Optional<String>> replaceAsync(
+      String accountId, String key, String json) {
+    return replacing(change(accountId, key).setJson(json)).handOver();
+  }
+
+  /** As {@link #replace(String, String, String)}, with bytes. */
+  public Optional<String> replace(String accountId, String key, byte[] data) {
+    return replacing(change(accountId, key).setData(ByteString.copyFrom(data))).await();
+  }
+
+  /** As {@link #replace(String, String, byte[])}, without blocking. */
+  public CompletableFuture<Optional<String>> replaceAsync(
+      String accountId, String key, byte[] data) {
+    return replacing(change(accountId, key).setData(ByteString.copyFrom(data))).handOver();
+  }
+
+  /** Lets an item expire this long from now. Returns its new etag, or nothing if it is gone. */
+  public Optional<String> touch(String accountId, String key, Duration ttl) {
+    return replacing(expiringAfter(ttl).change(accountId, key)).await();
+  }
+
+  /** As {@link #touch}, without blocking. */
+  public CompletableFuture<Optional<String>> touchAsync(
+      String accountId, String key, Duration ttl) {
+    return replacing(expiringAfter(ttl).change(accountId, key)).handOver();
+  }
+
+  /**
+   * Reads a JSON text, and replaces it with what {@code edit} returns. After a conflict it begins
+   * again, so {@code edit} may run several times. Returns the stored text, or nothing if the item
+   * is gone.
+   */
+  public Optional<String> update(String accountId, String key, UnaryOperator<String> edit) {
+    return updating(accountId, key, edit).await();
+  }
+
+  /** As {@link #update}, without blocking. */
+  public CompletableFuture<Optional<String>> updateAsync(
+      String accountId, String key, UnaryOperator<String> edit) {
+    return updating(accountId, key, edit).handOver();
+  }
+
+  /** Deletes all items of an account in this collection at once, as for "log out everywhere". */
+  public void clear(String accountId) {
+    clearing(accountId).await();
+  }
+
+  /** As {@link #clear}, without blocking. */
+  public CompletableFuture<Void> clearAsync(String accountId) {
+    return clearing(accountId).handOver();
+  }
+
   /** Deletes the item, if it exists. */
   public void delete(String accountId, String key) {
     deleting(accountId, key).await();
@@ -82,12 +203,22 @@ public final class Items {
 
   /** Returns the item and deletes it, so that only one caller gets it. */
   public Optional<Item> take(String accountId, String key) {
-    return taking(accountId, key).await();
+    return taking(accountId, key).mapFound(taken -> new Item(taken.getItem())).await();
   }
 
-  /** As {@link #take}, without blocking. */
+  /** As {@link #take(String, String)}, without blocking. */
   public CompletableFuture<Optional<Item>> takeAsync(String accountId, String key) {
-    return taking(accountId, key).handOver();
+    return taking(accountId, key).mapFound(taken -> new Item(taken.getItem())).handOver();
+  }
+
+  /** Takes an item by its unique key alone, such as a refresh token. */
+  public Optional<OwnedItem> take(String key) {
+    return taking(ANY_ACCOUNT, key).mapFound(Items::owned).await();
+  }
+
+  /** As {@link #take(String)}, without blocking. */
+  public CompletableFuture<Optional<OwnedItem>> takeAsync(String key) {
+    return taking(ANY_ACCOUNT, key).mapFound(Items::owned).handOver();
   }
 
   /** Adds to a counter, and returns its new value. An absent item counts as 0. */
@@ -113,6 +244,22 @@ public final class Items {
         .map(Item::new);
   }
 
+  /** A write with the expiry of this view. */
+  ItemWrite.Builder value(String key) {
+    return expiry.toBuilder().setCollection(collection).setKey(key);
+  }
+
+  ItemWrite.Builder deletion(String key) {
+    return ItemWrite.newBuilder().setCollection(collection).setKey(key).setDelete(true);
+  }
+
+  /** The condition of this view, or none. */
+  List<ItemCondition> conditions(String key) {
+    return condition == null
+        ? List.of()
+        : List.of(condition.toBuilder().setCollection(collection).setKey(key).build());
+  }
+
   private Pending<Optional<Item>> getting(String accountId, String key) {
     var request = GetItemRequest.newBuilder().setName(name(accountId, key)).build();
     return holdfast
@@ -120,42 +267,120 @@ public final class Items {
         .mapFound(found -> new Item(found.getItem()));
   }
 
-  private Pending<Optional<Item>> taking(String accountId, String key) {
-    var request = TakeItemRequest.newBuilder().setName(name(accountId, key)).build();
+  private Pending<Optional<OwnedItem>> lookingUp(String key) {
+    var request =
+        LookupItemRequest.newBuilder()
+            .setParent(holdfast.realmName())
+            .setCollection(collection)
+            .setKey(key);
     return holdfast
-        .start(ItemServiceGrpc.getTakeItemMethod(), request, true)
-        .mapFound(found -> new Item(found.getItem()));
+        .start(ItemServiceGrpc.getLookupItemMethod(), request.build(), true)
+        .absentIfInvalid("key")
+        .mapFound(
+            found ->
+                new OwnedItem(
+                    found.getAccountId(), found.getAccountState(), new Item(found.getItem())));
+  }
+
+  private Pending<TakeItemResponse> taking(String accountId, String key) {
+    refuseCondition("take");
+    var request = TakeItemRequest.newBuilder().setName(name(accountId, key)).build();
+    return holdfast.start(ItemServiceGrpc.getTakeItemMethod(), request, true);
+  }
+
+  private static OwnedItem owned(TakeItemResponse taken) {
+    return new OwnedItem(taken.getAccountId(), taken.getAccountState(), new Item(taken.getItem()));
   }
 
   private Pending<Long> incrementing(String accountId, String key, long delta) {
+    refuseCondition("increment");
     var request = IncrementItemRequest.newBuilder().setName(name(accountId, key)).setDelta(delta);
-    if (ttl != null) {
-      request.setTtl(Values.duration(ttl));
+    if (expiry.hasTtl()) {
+      request.setTtl(expiry.getTtl());
+    } else if (expiry.hasExpireTime()) {
+      request.setExpireTime(expiry.getExpireTime());
     }
     return holdfast
         .start(ItemServiceGrpc.getIncrementItemMethod(), request.build(), false)
         .map(IncrementItemResponse::getValue);
   }
 
-  private Pending<Void> deleting(String accountId, String key) {
-    return writing(accountId, ItemWrite.newBuilder().setKey(key).setDelete(true))
-        .map(etag -> null);
+  private UpdateItemRequest.Builder change(String accountId, String key) {
+    var request = UpdateItemRequest.newBuilder().setName(name(accountId, key)).setEtag(etag());
+    if (expiry.hasTtl()) {
+      request.setTtl(expiry.getTtl());
+    } else if (expiry.hasExpireTime()) {
+      request.setExpireTime(expiry.getExpireTime());
+    }
+    return request;
   }
 
-  /** Writes are transactions, because only those can be gathered into batches. */
+  private Pending<Optional<String>> replacing(UpdateItemRequest.Builder request) {
+    return holdfast
+        .start(ItemServiceGrpc.getUpdateItemMethod(), request.build(), true)
+        .mapFound(UpdateItemResponse::getEtag);
+  }
+
+  private Update<Optional<Item>, Optional<String>> updating(
+      String accountId, String key, UnaryOperator<String> edit) {
+    refuseCondition("update");
+    return new Update<>(
+        holdfast,
+        Set.of("ETAG_MISMATCH"),
+        client -> client.items(collection).getting(accountId, key),
+        (client, read) -> {
+          if (read.isEmpty()) {
+            return holdfast.pending(CompletableFuture.completedFuture(Optional.empty()));
+          }
+          String json = edit.apply(read.get().json());
+          var request = change(accountId, key).setEtag(read.get().etag()).setJson(json);
+          return client
+              .get()
+              .items(collection)
+              .replacing(request)
+              .map(etag -> etag.map(stored -> json));
+        });
+  }
+
+  private Pending<Void> clearing(String accountId) {
+    refuseCondition("clear");
+    var request = DeleteCollectionRequest.newBuilder().setName(parent(accountId)).build();
+    return holdfast.start(ItemServiceGrpc.getDeleteCollectionMethod(), request, false).done();
+  }
+
+  private Pending<Void> deleting(String accountId, String key) {
+    if (!accountId.equals(ANY_ACCOUNT)) {
+      return writing(accountId, deletion(key)).done();
+    }
+    var request = DeleteItemRequest.newBuilder().setName(name(accountId, key)).setEtag(etag());
+    return holdfast
+        .start(ItemServiceGrpc.getDeleteItemMethod(), request.build(), condition == null)
+        .done();
+  }
+
   private Pending<String> writing(String accountId, ItemWrite.Builder write) {
     var request =
         TransactRequest.newBuilder()
             .setName(holdfast.accountName(accountId))
-            .addWrites(write.setCollection(collection));
+            .addAllConditions(conditions(write.getKey()))
+            .addWrites(write);
     return holdfast
         .start(ItemServiceGrpc.getTransactMethod(), request.build(), false)
         .map(TransactResponse::getItemEtag);
   }
 
-  private ItemWrite.Builder value(String key) {
-    ItemWrite.Builder write = ItemWrite.newBuilder().setKey(key);
-    return ttl == null ? write : write.setTtl(Values.duration(ttl));
+  /** The etag that an existing item must have, or empty. */
+  private String etag() {
+    if (condition != null && !condition.hasEtag()) {
+      throw new IllegalStateException("ifAbsent does not go with a change of an existing item");
+    }
+    return condition == null ? "" : condition.getEtag();
+  }
+
+  private void refuseCondition(String method) {
+    if (condition != null) {
+      throw new IllegalStateException(method + " takes no condition; use a transaction");
+    }
   }
 
   private String parent(String accountId) {

@@ -28,13 +28,15 @@ final class Link {
   final String address;
   final ManagedChannel channel;
 
+  private final ClusterId cluster;
   private final long openedNs = System.nanoTime();
   private CompletableFuture<Boolean> answered;
   private volatile long probeEndedNs;
 
-  Link(String address, ManagedChannel channel) {
+  Link(String address, ManagedChannel channel, ClusterId cluster) {
     this.address = address;
     this.channel = channel;
+    this.cluster = cluster;
   }
 
   /** Whether a failed attempt is a reason to replace the connection. */
@@ -49,7 +51,10 @@ final class Link {
         && System.nanoTime() - probeEndedNs >= PROBE_PAUSE_NS;
   }
 
-  /** Asks once whether a node is there. An open socket is no proof, because a proxy may own it. */
+  /**
+   * Asks once whether a node of this cluster is there. An open socket is no proof, because a proxy
+   * may own it.
+   */
   synchronized CompletableFuture<Boolean> probe(Executor background) {
     if (answered == null) {
       CompletableFuture<Boolean> result = new CompletableFuture<>();
@@ -73,7 +78,7 @@ final class Link {
             result.complete(!Failure.of(status, trailers, address, true).concernsOneNode());
           }
         },
-        new Metadata());
+        cluster.headers());
     call.request(1);
     call.sendMessage(ListNodesRequest.getDefaultInstance());
     call.halfClose();

@@ -7,6 +7,7 @@ import java.util.ArrayList;
 import java.util.HashMap;
 import java.util.List;
 import java.util.Map;
+import java.util.Set;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.ThreadLocalRandom;
 import java.util.concurrent.TimeUnit;
@@ -62,6 +63,10 @@ final class Nodes {
 
   int size() {
     return seeds.size();
+  }
+
+  boolean areAllAmong(Set<String> addresses) {
+    return addresses.containsAll(seeds);
   }
 
   synchronized Link pick() {
@@ -120,7 +125,7 @@ final class Nodes {
         missing -> {
           URI parts = URI.create("//" + missing);
           String host = parts.getHost().replace("[", "").replace("]", "");
-          return new Link(missing, certificates.open(host, parts.getPort()));
+          return new Link(missing, certificates.open(host, parts.getPort()), connection.cluster);
         });
   }
 

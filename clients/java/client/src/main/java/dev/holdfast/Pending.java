@@ -1,6 +1,7 @@
 package dev.holdfast;
 
 import java.util.Optional;
+import java.util.Set;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.CompletionException;
 import java.util.concurrent.ExecutionException;
@@ -25,6 +26,23 @@ record Pending<T>(CompletableFuture<T> result, Call read, Hooks hooks) {
   /** Converts the result of a call whose thing may be absent. */
   <U> Pending<Optional<U>> mapFound(Function<T, U> convert) {
     return map(found -> Optional.ofNullable(found).map(convert));
+  }
+
+  Pending<Void> done() {
+    return map(response -> null);
+  }
+
+  /** Treats a malformed value of this field as absent, because people type anything into forms. */
+  Pending<T> absentIfInvalid(String field) {
+    return new Pending<>(
+        result.exceptionallyCompose(
+            error ->
+                unwrap(error) instanceof HoldfastException.Invalid invalid
+                        && invalid.violations().keySet().equals(Set.of(field))
+                    ? CompletableFuture.completedFuture(null)
+                    : CompletableFuture.failedFuture(error)),
+        read,
+        hooks);
   }
 
   T await() {

@@ -1,9 +1,11 @@
 package dev.holdfast;
 
+import com.google.protobuf.ByteString;
 import com.google.protobuf.DescriptorProtos.MethodOptions;
 import com.google.protobuf.DescriptorProtos.ServiceOptions;
 import com.google.protobuf.Descriptors;
 import com.google.protobuf.ExtensionLite;
+import com.google.protobuf.InvalidProtocolBufferException;
 import com.google.protobuf.Message;
 import dev.holdfast.v1.MethodRules;
 import dev.holdfast.v1.MethodRules.Effect;
@@ -11,6 +13,7 @@ import dev.holdfast.v1.MethodRules.Route;
 import dev.holdfast.v1.MethodRulesOuterClass;
 import dev.holdfast.v1.ServiceRules;
 import io.grpc.MethodDescriptor;
+import io.grpc.MethodDescriptor.PrototypeMarshaller;
 import io.grpc.protobuf.ProtoMethodDescriptorSupplier;
 import java.time.Duration;
 import java.util.Map;
@@ -27,6 +30,7 @@ record Rules(
     Effect effect,
     Route route,
     boolean onAdminPort,
+    boolean batchable,
     Duration timeout,
     Duration attemptTimeout) {
 
@@ -44,6 +48,11 @@ record Rules(
 
   boolean isStream() {
     return method.getType() == MethodDescriptor.MethodType.SERVER_STREAMING;
+  }
+
+  Message response(ByteString encoded) throws InvalidProtocolBufferException {
+    var marshaller = (PrototypeMarshaller<Message>) method.getResponseMarshaller();
+    return marshaller.getMessagePrototype().getParserForType().parseFrom(encoded);
   }
 
   @SuppressWarnings("unchecked") // The public methods tie requests and responses to their method.
@@ -66,6 +75,7 @@ record Rules(
         rules.getEffect(),
         rules.getRoute(),
         service.getPort() == ServiceRules.Port.PORT_ADMIN,
+        rules.getBatchable(),
         Duration.ofSeconds(Math.max(10, seconds)),
         Duration.ofSeconds(repeats ? Math.max(3, seconds / 3) : rules.getDeadlineSMax()));
   }

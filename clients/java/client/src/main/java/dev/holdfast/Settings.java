@@ -20,6 +20,7 @@ public final class Settings {
   List<String> endpoints = List.of();
   List<String> adminEndpoints = List.of();
   String realm = "default";
+  String cluster = "";
   String caller = "";
   String zone = "";
   String region = "";
@@ -47,6 +48,7 @@ public final class Settings {
             Map.entry("HOLDFAST_ENDPOINTS", settings::endpoints),
             Map.entry("HOLDFAST_ADMIN_ENDPOINTS", settings::adminEndpoints),
             Map.entry("HOLDFAST_ENDPOINTS_ONLY", text -> settings.endpointsOnly(flag(text))),
+            Map.entry("HOLDFAST_CLUSTER", settings::cluster),
             Map.entry("HOLDFAST_REALM", settings::realm),
             Map.entry("HOLDFAST_CALLER", settings::caller),
             Map.entry("HOLDFAST_ZONE", settings::zone),
@@ -78,9 +80,19 @@ public final class Settings {
     return this;
   }
 
-  /** Whether the client ignores the addresses that nodes name, as it must behind a tunnel. */
+  /** Whether the client ignores the addresses that nodes name. */
   public Settings endpointsOnly(boolean only) {
     endpointsOnly = only;
+    return this;
+  }
+
+  /** The ID of the cluster. Other clusters refuse all calls. Default: the first that answers. */
+  public Settings cluster(String id) {
+    if (!id.matches("[ -~]*")) {
+      throw new IllegalArgumentException(
+          "the cluster's ID (HOLDFAST_CLUSTER) must be printable ASCII");
+    }
+    cluster = id;
     return this;
   }
 
@@ -170,7 +182,7 @@ public final class Settings {
 
   /**
    * Returns the W3C {@code traceparent} of the current span, or null. It runs on the thread that
-   * makes a call. A call whose trace is sampled does not join a batch.
+   * makes a call.
    */
   public Settings traceparent(Supplier<String> current) {
     traceparent = current;
@@ -193,7 +205,7 @@ public final class Settings {
       throw new IllegalArgumentException(
           "there are no endpoints: set HOLDFAST_ENDPOINTS, or call Settings.endpoints");
     }
-    return new Holdfast(new Connection(this), realm, new Options(timeout, null));
+    return new Holdfast(new Connection(this), realm, Options.NONE.withTimeout(timeout));
   }
 
   static Duration positive(Duration limit) {

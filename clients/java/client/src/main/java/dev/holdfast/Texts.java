@@ -1,5 +1,6 @@
 package dev.holdfast;
 
+import com.google.protobuf.ByteString;
 import com.google.protobuf.Descriptors.FieldDescriptor;
 import com.google.protobuf.Message;
 import io.grpc.Status.Code;
@@ -14,14 +15,25 @@ final class Texts {
   private Texts() {}
 
   /** Why this request must not be sent, or null. */
-  static Failure refusal(Message request) {
-    String field = brokenField(request);
+  static Failure refusal(Message request, ByteString encoded) {
+    String field = mayHaveSubstitute(encoded) ? brokenField(request) : null;
     if (field == null) {
       return null;
     }
     String why = "has half a surrogate pair, which is no Unicode text";
     return new Failure(
         Code.INVALID_ARGUMENT, "", field + " " + why, Map.of(), Map.of(field, why), null, true);
+  }
+
+  /** Looks for a question mark or the start of U+FFFD, which is far cheaper than reflection. */
+  private static boolean mayHaveSubstitute(ByteString encoded) {
+    for (int at = 0; at < encoded.size(); at++) {
+      byte one = encoded.byteAt(at);
+      if (one == '?' || one == (byte) 0xef) {
+        return true;
+      }
+    }
+    return false;
   }
 
   private static String brokenField(Message message) {
@@ -40,7 +52,7 @@ final class Texts {
     return null;
   }
 
-  private static boolean isBroken(String text) {
+  static boolean isBroken(String text) {
     for (int at = 0; at < text.length(); ) {
       int point = text.codePointAt(at);
       if (point >= Character.MIN_SURROGATE && point <= Character.MAX_SURROGATE) {

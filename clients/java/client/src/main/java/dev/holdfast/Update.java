@@ -1,45 +1,53 @@
 package dev.holdfast;
 
-import dev.holdfast.v1.Account;
-import dev.holdfast.v1.AccountServiceGrpc;
-import dev.holdfast.v1.GetAccountRequest;
-import dev.holdfast.v1.GetAccountResponse;
-import dev.holdfast.v1.ItemServiceGrpc;
-import dev.holdfast.v1.TransactRequest;
-import dev.holdfast.v1.TransactResponse;
-import dev.holdfast.v1.UpdateAccountRequest;
-import dev.holdfast.v1.UpdateAccountResponse;
 import java.time.Duration;
+import java.util.Set;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.Executor;
 import java.util.concurrent.TimeUnit;
 import java.util.concurrent.locks.LockSupport;
-import java.util.function.Consumer;
+import java.util.function.BiFunction;
+import java.util.function.Function;
+import java.util.function.Supplier;
 
 /**
- * Reads an account, and stores an edit of it under its etag. If another caller has changed it in
+ * Reads something, and stores a change that depends on it. If another caller has changed it in
  * between, the update begins again. All rounds together have one timeout and one trace.
+ *
+ * @param <S> what is read
+ * @param <T> the result
  */
-final class Update {
+final class Update<S, T> {
+
   private final Holdfast holdfast;
   private final long deadlineNs;
-  private final GetAccountRequest get;
-  private final Consumer<Draft> edit;
 
-  Update(Holdfast holdfast, String id, Consumer<Draft> edit) {
-    this.holdfast = holdfast.inThisTrace();
+  /** The reasons that mean that another caller was faster. */
+  private final Set<String> races;
+
+  private final Function<Holdfast, Pending<S>> reading;
+  private final BiFunction<Supplier<Holdfast>, S, Pending<T>> storing;
+
+  /** {@code storing} asks for its client after the edit, which may have used up time. */
+  Update(
+      Holdfast holdfast,
+      Set<String> races,
+      Function<Holdfast, Pending<S>> reading,
+      BiFunction<Supplier<Holdfast>, S, Pending<T>> storing) {
+    this.holdfast = holdfast.forRounds();
     deadlineNs = holdfast.deadlineNs();
-    get = GetAccountRequest.newBuilder().setName(holdfast.accountName(id)).build();
-    this.edit = edit;
+    this.races = races;
+    this.reading = reading;
+    this.storing = storing;
   }
 
   /** Runs the edit on this thread. */
-  Account await() {
+  T await() {
     for (int round = 1; ; round++) {
-      Account read = reading().await();
+      S read = reading.apply(withTimeLeft()).await();
       try {
-        return storing(read).await();
-      } catch (HoldfastException.Conflict conflict) {
+        return storing.apply(this::withTimeLeft, read).await();
+      } catch (HoldfastException conflict) {
         long waitNs = Call.backoffNs(round);
         if (!mayRepeat(conflict, waitNs)) {
           throw conflict;
@@ -50,14 +58,15 @@ final class Update {
   }
 
   /** Runs the edit as a callback. */
-  CompletableFuture<Account> handOver() {
+  CompletableFuture<T> handOver() {
     return holdfast.pending(round(1, holdfast.callbacks())).handOver();
   }
 
-  private CompletableFuture<Account> round(int round, Executor callbacks) {
-    return reading()
+  private CompletableFuture<T> round(int round, Executor callbacks) {
+    return reading
+        .apply(withTimeLeft())
         .result()
-        .thenComposeAsync(read -> storing(read).result(), callbacks)
+        .thenComposeAsync(read -> storing.apply(this::withTimeLeft, read).result(), callbacks)
         .exceptionallyCompose(
             error -> {
               long waitNs = Call.backoffNs(round);
@@ -71,45 +80,14 @@ final class Update {
             });
   }
 
-  private Pending<Account> reading() {
-    return withTimeLeft()
-        .start(AccountServiceGrpc.getGetAccountMethod(), get, false)
-        .map(GetAccountResponse::getAccount);
-  }
-
-  private Pending<Account> storing(Account read) {
-    Draft draft = new Draft(read);
-    edit.accept(draft);
-    TransactRequest change = draft.differences();
-    if (change == null) {
-      return holdfast.pending(CompletableFuture.completedFuture(read));
-    }
-    if (change.getIdentifierChangesCount() > 0) {
-      return withTimeLeft()
-          .start(ItemServiceGrpc.getTransactMethod(), change, false)
-          .map(TransactResponse::getAccount);
-    }
-    // Releases without Transact have UpdateAccount.
-    var request =
-        UpdateAccountRequest.newBuilder()
-            .setEtag(read.getEtag())
-            .setAccount(change.getAccount().toBuilder().setName(read.getName()))
-            .setUpdateMask(change.getUpdateMask())
-            .putAllSetAttributes(change.getSetAttributesMap())
-            .addAllRemoveAttributes(change.getRemoveAttributesList())
-            .build();
-    return withTimeLeft()
-        .start(AccountServiceGrpc.getUpdateAccountMethod(), request, false)
-        .map(UpdateAccountResponse::getAccount);
-  }
-
   private Holdfast withTimeLeft() {
     return holdfast.withTimeout(Duration.ofNanos(Math.max(1, deadlineNs - System.nanoTime())));
   }
 
   private boolean mayRepeat(Throwable error, long waitNs) {
-    return error instanceof HoldfastException.Conflict conflict
-        && conflict.reason().equals("ETAG_MISMATCH")
+    return error instanceof HoldfastException conflict
+        && !(error instanceof HoldfastException.OutcomeUnknown)
+        && races.contains(conflict.reason())
         && deadlineNs - waitNs - System.nanoTime() > 0;
   }
 }

@@ -1,6 +1,9 @@
 package dev.holdfast;
 
 import com.google.protobuf.ByteString;
+import com.google.protobuf.Descriptors;
+import com.google.protobuf.Descriptors.FieldDescriptor;
+import com.google.protobuf.Message;
 import com.google.protobuf.Timestamp;
 import dev.holdfast.v1.Account;
 import dev.holdfast.v1.Attribute;
@@ -9,6 +12,7 @@ import java.math.BigDecimal;
 import java.time.Duration;
 import java.time.Instant;
 import java.util.Collection;
+import java.util.LinkedHashMap;
 import java.util.List;
 import java.util.Map;
 import java.util.TreeMap;
@@ -55,8 +59,7 @@ public final class Values {
     } else if (value instanceof byte[] bytes) {
       attribute.setBytesValue(ByteString.copyFrom(bytes));
     } else if (value instanceof Instant time) {
-      attribute.setTimestampValue(
-          Timestamp.newBuilder().setSeconds(time.getEpochSecond()).setNanos(time.getNano()));
+      attribute.setTimestampValue(timestamp(time));
     } else if (value instanceof Collection<?> all
         && all.stream().allMatch(String.class::isInstance)) {
       attribute.setStringListValue(
@@ -69,9 +72,29 @@ public final class Values {
     return attribute.build();
   }
 
+  /**
+   * The fields of an account that are set, as maps, lists and plain values that any JSON library
+   * can write. Names are in camel case, and times are ISO 8601 text.
+   */
+  public static Map<String, Object> toMap(Account account) {
+    return fieldsOf(account);
+  }
+
   /** A time of the protocol. */
   public static Instant instant(Timestamp time) {
     return Instant.ofEpochSecond(time.getSeconds(), time.getNanos());
+  }
+
+  /** Null for a time that is not set. */
+  static Instant instantOrNull(Timestamp time) {
+    return time.equals(Timestamp.getDefaultInstance()) ? null : instant(time);
+  }
+
+  static Timestamp timestamp(Instant time) {
+    return Timestamp.newBuilder()
+        .setSeconds(time.getEpochSecond())
+        .setNanos(time.getNano())
+        .build();
   }
 
   /** Other languages may store a counter as a double, so an equal number of any type will do. */
@@ -85,6 +108,41 @@ public final class Values {
       }
     }
     return type.cast(value);
+  }
+
+  private static Map<String, Object> fieldsOf(Message message) {
+    Map<String, Object> fields = new LinkedHashMap<>();
+    message
+        .getAllFields()
+        .forEach(
+            (field, value) ->
+                fields.put(
+                    field.getJsonName(),
+                    field.isMapField() ? entriesOf((List<?>) value) : plain(value)));
+    return fields;
+  }
+
+  private static Map<Object, Object> entriesOf(List<?> entries) {
+    Map<Object, Object> map = new TreeMap<>();
+    for (Object one : entries) {
+      Message entry = (Message) one;
+      List<FieldDescriptor> parts = entry.getDescriptorForType().getFields();
+      map.put(entry.getField(parts.get(0)), plain(entry.getField(parts.get(1))));
+    }
+    return map;
+  }
+
+  private static Object plain(Object value) {
+    if (value instanceof Attribute attribute) {
+      return attribute.hasTimestampValue() ? plain(attribute.getTimestampValue()) : of(attribute);
+    } else if (value instanceof Timestamp time) {
+      return instant(time).toString();
+    } else if (value instanceof Message message) {
+      return fieldsOf(message);
+    } else if (value instanceof List<?> list) {
+      return list.stream().map(Values::plain).toList();
+    }
+    return value instanceof Descriptors.EnumValueDescriptor constant ? constant.getName() : value;
   }
 
   private static BigDecimal exact(Number number) {

@@ -34,6 +34,7 @@ import java.util.Optional;
 import java.util.concurrent.CompletableFuture;
 import java.util.function.IntFunction;
 import java.util.stream.IntStream;
+import javax.tools.ToolProvider;
 import org.junit.jupiter.api.RepeatedTest;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.extension.RegisterExtension;
@@ -48,6 +49,10 @@ class OneNodeTest {
 
   static Throwable errorOf(CompletableFuture<?> future) {
     return future.handle((value, error) -> error).join();
+  }
+
+  static void assertReason(String reason, Runnable call) {
+    assertEquals(reason, assertThrows(HoldfastException.class, call::run).reason());
   }
 
   @Test
@@ -69,6 +74,22 @@ class OneNodeTest {
       Account ada = holdfast.accounts().lookup("ada@example.com").orElseThrow();
       assertTrue(output.contains("Ada has the account " + ada.getAccountId()), output);
     }
+  }
+
+  @Test
+  void theOtherExamplesOfTheReadmeCompile(@TempDir Path directory) throws Exception {
+    Path source =
+        Files.writeString(
+            directory.resolve("Service.java"),
+            "import dev.holdfast.*; import dev.holdfast.v1.*; import java.time.*; import"
+                + " java.util.*; abstract class Service { Holdfast holdfast; abstract boolean"
+                + " matches(String a, String b);"
+                + Processes.block(Path.of("../README.md"), "java", "logIn")
+                + "}");
+    assertEquals(
+        0,
+        ToolProvider.getSystemJavaCompiler()
+            .run(null, null, null, "-proc:none", source.toString()));
   }
 
   @RepeatedTest(2)

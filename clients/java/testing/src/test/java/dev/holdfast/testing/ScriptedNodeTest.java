@@ -9,19 +9,22 @@ import static org.junit.jupiter.api.Assertions.assertThrows;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import com.google.protobuf.ByteString;
+import com.google.protobuf.Message;
 import dev.holdfast.Holdfast;
 import dev.holdfast.HoldfastException;
 import dev.holdfast.HoldfastException.OutcomeUnknown;
 import dev.holdfast.Settings;
 import dev.holdfast.v1.AccountServiceGrpc;
-import dev.holdfast.v1.BatchGetAccountsRequest;
-import dev.holdfast.v1.BatchGetAccountsResponse;
 import dev.holdfast.v1.ChangeServiceGrpc;
+import dev.holdfast.v1.Consistency;
 import dev.holdfast.v1.CreateAccountRequest;
 import dev.holdfast.v1.CreateAccountResponse;
 import dev.holdfast.v1.CreateRealmRequest;
 import dev.holdfast.v1.GetAccountRequest;
 import dev.holdfast.v1.RealmServiceGrpc;
+import dev.holdfast.v1.RequestContext;
+import dev.holdfast.v1.UpdateAccountRequest;
+import dev.holdfast.v1.UpdateAccountResponse;
 import dev.holdfast.v1.WatchAccountsRequest;
 import dev.holdfast.v1.WatchAccountsResponse;
 import io.grpc.Status;
@@ -33,6 +36,7 @@ import java.util.Map;
 import java.util.Set;
 import java.util.UUID;
 import java.util.concurrent.CompletableFuture;
+import java.util.concurrent.atomic.AtomicReference;
 import org.junit.jupiter.api.Test;
 
 /** Failures that a real node shows only by chance. */
@@ -123,38 +127,29 @@ class ScriptedNodeTest extends Scripted {
   }
 
   @Test
-  void callsThatWaitShareBatches() {
-    CompletableFuture<Void> gate = new CompletableFuture<>();
-    answerGetsAfter(gate);
+  void viewsAddTheirContextAndConsistency() {
+    ByteString position = ByteString.copyFrom(new byte[] {-1, -2});
+    answerGetsAfter(CompletableFuture.completedFuture(null));
     on(
-        AccountServiceGrpc.getBatchGetAccountsMethod(),
+        AccountServiceGrpc.getUpdateAccountMethod(),
         (request, out) ->
-            answer(
-                out,
-                BatchGetAccountsResponse.newBuilder()
-                    .addAllNotFoundNames(request.getNamesList())
-                    .build()));
-    var gets = atOnce(202, at -> holdfast.accounts().getAsync("a" + at));
-    gate.complete(null);
-    gets.forEach(CompletableFuture::join);
-    assertTrue(
-        received.stream()
-            .anyMatch(
-                one ->
-                    one instanceof BatchGetAccountsRequest batch && batch.getNamesCount() == 100));
-    // Four, unless a busy machine has made the client repeat an attempt.
-    assertTrue(received.size() < 20, "calls: " + received.size());
-  }
-
-  @Test
-  void aNodeWithoutBatchesGetsSingleCalls() {
-    CompletableFuture<Void> gate = new CompletableFuture<>();
-    answerGetsAfter(gate);
-    var gets = atOnce(20, at -> holdfast.accounts().getAsync("a" + at));
-    gate.complete(null);
-    gets.forEach(get -> assertTrue(get.join().isPresent()));
+            answer(out, UpdateAccountResponse.newBuilder().setConsistencyToken(position).build()));
+    AtomicReference<String> token = new AtomicReference<>();
+    Holdfast view =
+        holdfast
+            .withContext("desk", "ticket")
+            .withStaleness(Duration.ofSeconds(9))
+            .onToken(token::set);
+    view.accounts().update("ada", draft -> draft.set("x", 1));
+    view.atLeast(token.get()).accounts().get("ada");
+    List<Message> sent = received.stream().distinct().toList();
+    assertFalse(((GetAccountRequest) sent.get(0)).hasConsistency());
     assertEquals(
-        20, received.stream().filter(GetAccountRequest.class::isInstance).distinct().count());
+        RequestContext.newBuilder().setActor("desk").setReason("ticket").build(),
+        ((UpdateAccountRequest) sent.get(1)).getContext());
+    Consistency asked = ((GetAccountRequest) sent.get(2)).getConsistency();
+    assertEquals(position, asked.getAtLeastToken());
+    assertEquals(9, asked.getStale().getMaxStaleness().getSeconds());
   }
 
   @Test

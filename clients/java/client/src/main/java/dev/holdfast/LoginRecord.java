@@ -1,0 +1,78 @@
+package dev.holdfast;
+
+import dev.holdfast.v1.Account;
+import dev.holdfast.v1.AccountState;
+import dev.holdfast.v1.GetLoginRecordResponse;
+import dev.holdfast.v1.Restriction;
+import dev.holdfast.v1.VerificationState;
+import java.util.List;
+import java.util.Optional;
+import java.util.stream.Stream;
+
+/**
+ * All that a login needs, as of one moment.
+ *
+ * @param restrictions the codes for which the account is suspended, such as {@code login_failures}
+ * @param identifierVerified whether the account was found by an identifier that is verified
+ * @param mergedInto the ID of the account that has taken over, or null
+ * @param account null unless {@link Logins#withAccount} has asked for it
+ */
+public record LoginRecord(
+    String accountId,
+    AccountState state,
+    List<String> restrictions,
+    boolean identifierVerified,
+    String mergedInto,
+    List<StoredCredential<?>> credentials,
+    LastLogins activity,
+    Account account) {
+
+  static LoginRecord of(GetLoginRecordResponse found) {
+    return new LoginRecord(
+        Accounts.idIn(found.getName()),
+        found.getState(),
+        found.getRestrictionsList().stream().map(Restriction::getCode).toList(),
+        found.getMatchedIdentifier().getVerification().getState()
+            == VerificationState.VERIFICATION_STATE_VERIFIED,
+        Accounts.idIn(found.getMergedInto()),
+        StoredCredential.allOf(found.getCredentialsList()),
+        LastLogins.of(found.getActivity()),
+        found.hasAccount() ? found.getAccount() : null);
+  }
+
+  /** Whether the account may be used. */
+  public boolean isActive() {
+    return state == AccountState.ACCOUNT_STATE_ACTIVE;
+  }
+
+  /** The password. */
+  public Optional<StoredCredential<Factor.Password>> password() {
+    return all(Factor.Password.class).findFirst();
+  }
+
+  /** The passkeys, oldest first. */
+  public List<StoredCredential<Factor.Passkey>> passkeys() {
+    return all(Factor.Passkey.class).toList();
+  }
+
+  /** The authenticator apps, oldest first. */
+  public List<StoredCredential<Factor.Totp>> totps() {
+    return all(Factor.Totp.class).toList();
+  }
+
+  /** The set of recovery codes. */
+  public Optional<StoredCredential<Factor.RecoveryCodes>> recoveryCodes() {
+    return all(Factor.RecoveryCodes.class).findFirst();
+  }
+
+  /** Leaves out the account, which has personal data. */
+  @Override
+  public String toString() {
+    return "LoginRecord[accountId=%s, state=%s, credentials=%s]"
+        .formatted(accountId, state, credentials);
+  }
+
+  private <F extends Factor> Stream<StoredCredential<F>> all(Class<F> kind) {
+    return credentials.stream().flatMap(one -> one.as(kind).stream());
+  }
+}
