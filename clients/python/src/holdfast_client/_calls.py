@@ -149,7 +149,8 @@ class Call:
         # The caller's message stays without an ID, so that it can be sent again as a new change.
         self.request = type(request)()
         self.request.CopyFrom(request)
-        self.request.MergeFrom(type(request)(**_fields(options)))
+        if options:
+            self.request.MergeFrom(type(request)(**_fields(options)))
         self._on_token = options.get("on_token")
         usual = (
             TIMEOUT_S if self.method.descriptor.server_streaming else self.method.rules.deadline_s

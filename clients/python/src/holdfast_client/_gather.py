@@ -56,11 +56,12 @@ class Gather:
         self._waiting[connection].append(own)
         # This keeps the connection open, even if it is replaced meanwhile.
         connection.rpcs.add(own.reply)
+        timer = loop.call_later(limit, _expire, own, connection)
         try:
-            async with asyncio.timeout(limit):
-                reply = await own.reply
+            reply = await own.reply
             return reply or await self._wire.send(call, connection, own.deadline - time.monotonic())
         finally:
+            timer.cancel()
             self._wire.channels.ended(connection, own.reply)
 
     def _flush(self, connection: Connection) -> None:
@@ -142,6 +143,10 @@ class _Batch:
         if reply.result.code == Code.UNIMPLEMENTED:
             self._connection.lacks_batches_until = time.monotonic() + _UNSUPPORTED_S
         return None if reply.result.had_no_effect else reply
+
+
+def _expire(waiting: _Waiting, connection: Connection) -> None:
+    resolve(waiting.reply, Reply.of_error(TimeoutError(), connection.address))
 
 
 def _deliver(replies: list[tuple[_Waiting, Reply | None]]) -> None:

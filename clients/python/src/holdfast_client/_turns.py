@@ -1,6 +1,7 @@
 """Limits the calls in progress, so that a burst waits in the client and overloads no node."""
 
 import asyncio
+from contextlib import nullcontext
 
 from grpc import StatusCode as Code
 
@@ -23,7 +24,7 @@ class Turns:
             raise call.error()
         self._calls += 1
         try:
-            async with asyncio.timeout(call.left() if self._free.locked() else None):
+            async with asyncio.timeout(call.left()) if self._free.locked() else nullcontext():
                 await self._free.acquire()
         except BaseException as error:
             self._calls -= 1

@@ -70,6 +70,8 @@ class Node:
     def close(self) -> None:
         self._admin.close()
         self._process.terminate()
+        # The end of its input would count as a second signal, and cut its clean-up short.
+        self._process.wait()
         self._process.communicate()
 
     def __enter__(self) -> Self:
