@@ -30,6 +30,7 @@ pub(super) async fn calls_reach_only_their_cluster(libraries: &[Library], world:
     let network = Network::start(world).await;
     let outside = Native::new(&world.settings_in("default"));
     let before = outside.list().await.unwrap();
+    let mut clients = Vec::new();
     for library in libraries {
         let tunnel = Tunnel::open(network.home.client_address(1)).await;
         let driver = network.driver(library, &tunnel, PATIENT);
@@ -38,8 +39,13 @@ pub(super) async fn calls_reach_only_their_cluster(libraries: &[Library], world:
         network
             .a_known_address_changes_its_cluster(name, &driver, &tunnel)
             .await;
-        network.a_balancer_drops_a_node(name, &driver, &tunnel).await;
+        clients.push((name, driver, tunnel));
     }
+    let balanced = clients
+        .iter()
+        .map(|(name, driver, tunnel)| network.a_balancer_drops_a_node(name, driver, tunnel));
+    join_all(balanced).await;
+    drop(clients);
     // The Rust client reports an outage, and leaves the next try to its caller.
     let programs = libraries.iter().filter(|library| library.program.is_some());
     join_all(programs.map(|library| network.a_watch_outlasts_an_outage(library))).await;
