@@ -54,8 +54,8 @@ public final class HoldfastSourceConnector extends SourceConnector {
   }
 
   private static String settingOf(RuntimeException error) {
-    if (error instanceof HoldfastException.Denied) {
-      return "holdfast.tls.cert";
+    if (error instanceof HoldfastException.Denied denied) {
+      return denied.reason().equals("WRONG_CLUSTER") ? Options.CLUSTER : "holdfast.tls.cert";
     }
     return error instanceof HoldfastException refusal && refusal.reason().startsWith("REALM_")
         ? Options.REALM

@@ -16,6 +16,7 @@ import org.apache.kafka.common.config.ConfigException;
 /** The connector's configuration. {@code holdfast.tls.ca} means {@code HOLDFAST_TLS_CA}. */
 final class Options extends AbstractConfig {
   static final String ENDPOINTS = "holdfast.endpoints";
+  static final String CLUSTER = "holdfast.cluster";
   static final String REALM = "holdfast.realm";
   static final String CONSUMER = "holdfast.consumer";
   static final String PREFIX = "topic.prefix";
@@ -30,6 +31,13 @@ final class Options extends AbstractConfig {
               ConfigDef.NO_DEFAULT_VALUE,
               Importance.HIGH,
               "The client ports of the nodes, as HOST:PORT,HOST:PORT.")
+          .define(
+              CLUSTER,
+              Type.STRING,
+              "",
+              matching("([0-9a-fA-F]{8}(-[0-9a-fA-F]{4}){3}-[0-9a-fA-F]{12})?"),
+              Importance.LOW,
+              "The ID of the cluster. Empty: the first one that answers.")
           .define(REALM, Type.STRING, "default", Importance.MEDIUM, "The realm to follow.")
           .define(
               CONSUMER,

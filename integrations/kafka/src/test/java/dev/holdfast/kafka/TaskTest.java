@@ -1,0 +1,84 @@
+package dev.holdfast.kafka;
+
+import static org.junit.jupiter.api.Assertions.assertEquals;
+import static org.junit.jupiter.api.Assertions.assertLinesMatch;
+import static org.junit.jupiter.api.Assertions.assertNotEquals;
+
+import dev.holdfast.Holdfast;
+import dev.holdfast.junit.HoldfastExtension;
+import dev.holdfast.junit.TestNode;
+import java.lang.reflect.Proxy;
+import java.util.ArrayList;
+import java.util.List;
+import java.util.Map;
+import java.util.UUID;
+import java.util.function.BiFunction;
+import org.apache.kafka.connect.source.SourceRecord;
+import org.apache.kafka.connect.source.SourceTaskContext;
+import org.apache.kafka.connect.source.TransactionContext;
+import org.apache.kafka.connect.storage.OffsetStorageReader;
+import org.junit.jupiter.api.Test;
+import org.junit.jupiter.api.Timeout;
+import org.junit.jupiter.api.extension.ExtendWith;
+
+/** The connector with a real node. The test plays Connect. */
+@ExtendWith(HoldfastExtension.class)
+@Timeout(120)
+class TaskTest {
+  @Test
+  void onlyTheRecordWithTheCursorEndsATransaction(Holdfast holdfast, TestNode node)
+      throws Exception {
+    holdfast.accounts().create("ada", draft -> {});
+    List<List<Object>> boundaries = new ArrayList<>();
+    Map<String, Object> context =
+        Map.of(
+            "offsetStorageReader", fake(OffsetStorageReader.class, (method, arguments) -> null),
+            "transactionContext",
+                fake(
+                    TransactionContext.class,
+                    (method, arguments) -> boundaries.add(List.of(method, arguments[0]))));
+    HoldfastSourceTask task = new HoldfastSourceTask();
+    task.initialize(fake(SourceTaskContext.class, (method, arguments) -> context.get(method)));
+    task.start(
+        Map.of(
+            Options.ENDPOINTS,
+            node.endpoint(),
+            Options.REALM,
+            holdfast.realmName().substring("realms/".length())));
+    try {
+      List<SourceRecord> polled = null;
+      while (polled == null || polled.size() < 2) {
+        boundaries.clear();
+        polled = task.poll();
+      }
+      SourceRecord last = polled.get(polled.size() - 1);
+      assertEquals(List.of(List.of("commitTransaction", last)), boundaries);
+      assertNotEquals(polled.get(0).sourceOffset(), last.sourceOffset());
+    } finally {
+      task.stop();
+    }
+  }
+
+  @Test
+  void anotherClusterIsRefusedOnSaving(TestNode node) {
+    var config =
+        new HoldfastSourceConnector()
+            .validate(
+                Map.of(
+                    Options.ENDPOINTS,
+                    node.endpoint(),
+                    Options.CLUSTER,
+                    UUID.randomUUID().toString()));
+    assertLinesMatch(
+        List.of("holdfast.cluster: WRONG_CLUSTER.*"),
+        config.configValues().stream().flatMap(one -> one.errorMessages().stream()).toList());
+  }
+
+  private static <T> T fake(Class<T> type, BiFunction<String, Object[], Object> answer) {
+    return type.cast(
+        Proxy.newProxyInstance(
+            type.getClassLoader(),
+            new Class<?>[] {type},
+            (proxy, method, arguments) -> answer.apply(method.getName(), arguments)));
+  }
+}
