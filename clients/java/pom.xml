@@ -20,7 +20,9 @@
     <module>driver</module>
     <module>testing</module>
     <module>../../integrations/kafka</module>
+    <module>../../integrations/passwords</module>
     <module>../../integrations/keycloak</module>
+    <module>../../integrations/spring</module>
     <module>../../benches/ycsb</module>
   </modules>
 

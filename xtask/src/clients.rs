@@ -50,6 +50,7 @@ pub(crate) const LANGUAGES: [Language; 4] = [
             npm ci --silent
             npm run --silent lint
             npm run --silent build
+            npx tsc --project test
             # The same tools check the console's page.
             console=(../../crates/node/src/transport/console ../../tests/stories/console)
             npx biome lint --error-on-warnings "${console[@]}"
@@ -78,7 +79,7 @@ pub(crate) const LANGUAGES: [Language; 4] = [
         package: None,
     },
     // Its build includes `benches/ycsb` and the modules in `integrations/`. The profile `servers`
-    // tests the latter in the real Keycloak and Kafka.
+    // tests the latter in the real Keycloak and Kafka, and in `examples/spring_login`.
     Language {
         name: "java",
         toolchain: (
@@ -91,7 +92,7 @@ pub(crate) const LANGUAGES: [Language; 4] = [
             status=0
             mvn --batch-mode --quiet --activate-profiles servers verify || status=$?
             for report in {.,../../integrations,../../benches}/*/target/*-reports/TEST-*.xml; do cp "$report" "$OUT"; done
-            for module in ../../integrations/*/; do
+            for module in ../../integrations/{kafka,keycloak,spring}/; do
                 compgen -G "${module}target/failsafe-reports/TEST-*.xml" >/dev/null ||
                     { echo "no test of $module has run with its server"; status=1; }
             done

@@ -2,6 +2,7 @@ package dev.holdfast.keycloak;
 
 import com.google.protobuf.ByteString;
 import dev.holdfast.Values;
+import dev.holdfast.passwords.Hashing;
 import dev.holdfast.v1.Credential;
 import dev.holdfast.v1.Passkey;
 import dev.holdfast.v1.PasswordHash;
@@ -147,7 +148,7 @@ final class CredentialForms {
         Base32.encode(totp.getSecret().toByteArray()),
         totp.getDigits(),
         (int) totp.getPeriod().getSeconds(),
-        "Hmac" + Secrets.digestOf(totp),
+        "Hmac" + TimeCodes.digestOf(totp),
         "BASE32");
   }
 

@@ -7,6 +7,8 @@ import static dev.holdfast.keycloak.CredentialForms.PASSWORD;
 import static dev.holdfast.keycloak.CredentialForms.RECOVERY;
 
 import dev.holdfast.HoldfastException;
+import dev.holdfast.passwords.Passwords;
+import dev.holdfast.v1.Attribute;
 import dev.holdfast.v1.Credential;
 import java.lang.System.Logger.Level;
 import java.util.ArrayList;
@@ -100,7 +102,26 @@ final class Credentials extends UserCredentialManager {
         all.stream()
             .filter(Credentials::isPassword)
             .max(Comparator.comparing(one -> Objects.requireNonNullElse(one.getCreatedDate(), 0L)));
+    password.filter(one -> user.exists()).ifPresent(this::restoreAge);
     return Stream.concat(password.stream(), all.stream().filter(one -> !isPassword(one)));
+  }
+
+  /**
+   * An imported password keeps its age until it is replaced. The attribute can only raise it. Its
+   * name avoids the word "password", because an import drops such attributes.
+   */
+  private void restoreAge(CredentialModel password) {
+    String setMs =
+        user.account()
+            .getAttributesOrDefault("keycloak_set_ms", Attribute.getDefaultInstance())
+            .getStringValue();
+    if (setMs.matches("\\d{1,18}")
+        && vault
+            .find(password.getId())
+            .filter(one -> one.getCreateTime().equals(one.getUpdateTime()))
+            .isPresent()) {
+      password.setCreatedDate(Math.min(password.getCreatedDate(), Long.parseLong(setMs)));
+    }
   }
 
   @Override
@@ -140,7 +161,8 @@ final class Credentials extends UserCredentialManager {
     if (error != null) {
       throw new ModelException(error.getMessage(), error.getParameters());
     }
-    createCredentialThroughProvider(StoredHashes.model(Secrets.hash(input.getChallengeResponse())));
+    createCredentialThroughProvider(
+        StoredHashes.model(Passwords.hash(input.getChallengeResponse())));
     return true;
   }
 

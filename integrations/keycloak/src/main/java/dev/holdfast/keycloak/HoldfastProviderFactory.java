@@ -40,6 +40,7 @@ public final class HoldfastProviderFactory implements UserStorageProviderFactory
       List.of(
           text("endpoints", "Endpoints", "The client ports of the nodes, as HOST:PORT,HOST:PORT."),
           text("realm", "Holdfast realm", "The realm of the accounts. Empty: default."),
+          text("cluster", "Cluster", "The ID that the cluster must have. Empty: the first seen."),
           text("zone", "Zone", "Keycloak's zone. Reads go to the nodes there while they work."),
           text("region", "Region", "Keycloak's region. Empty: that of the zone's nodes."),
           text("tls_ca", "CA certificates", "A PEM file on Keycloak's machine. It turns TLS on."),

@@ -35,6 +35,9 @@ record ImportedRoles(Rows rows, Account account) {
   private static final String CLIENT_ROLES = "client_roles.";
   private static final String GROUPS = "groups";
 
+  /** Stands for an empty list of realm roles, which an import would drop. */
+  private static final String NO_ROLE = "-";
+
   /** The note of what was granted. What an administrator takes away later must not come back. */
   private static final String ADOPTED = "adopted";
 
@@ -112,7 +115,9 @@ record ImportedRoles(Rows rows, Account account) {
           due.forEach(
               (entry, right) -> {
                 if (!own.note(userId(), ADOPTED).contains(entry.key())) {
-                  own.grant(userId(), right);
+                  if (!NO_ROLE.equals(right)) {
+                    own.grant(userId(), right);
+                  }
                   own.addNote(userId(), ADOPTED, entry.key());
                 }
               });
@@ -144,6 +149,9 @@ record ImportedRoles(Rows rows, Account account) {
   private Stream<?> resolve(Entry entry) {
     RealmModel realm = rows.realm();
     String value = entry.value();
+    if (entry.equals(new Entry(REALM_ROLES, NO_ROLE))) {
+      return Stream.of(NO_ROLE);
+    }
     return switch (entry.attribute()) {
       case REALM_ROLES ->
           Stream.ofNullable(
@@ -180,6 +188,9 @@ record ImportedRoles(Rows rows, Account account) {
   }
 
   private boolean has(Object right) {
+    if (NO_ROLE.equals(right)) {
+      return !rows.hasDefaults(userId());
+    }
     return rows.has(userId(), right)
         || (right instanceof RoleModel role
             ? rows.realm().getDefaultRole().hasRole(role)

@@ -7,14 +7,17 @@ import static dev.holdfast.keycloak.CredentialForms.PASSWORD;
 import static dev.holdfast.keycloak.CredentialForms.RECOVERY;
 
 import dev.holdfast.HoldfastException;
+import dev.holdfast.passwords.Passwords;
 import dev.holdfast.v1.Credential;
 import dev.holdfast.v1.RecordLoginRequest;
 import dev.holdfast.v1.RecoveryCode;
+import dev.holdfast.v1.TotpUse;
 import java.lang.System.Logger.Level;
 import java.time.Instant;
+import java.util.LinkedHashMap;
+import java.util.Map;
 import java.util.Objects;
 import java.util.Optional;
-import java.util.OptionalLong;
 import java.util.Set;
 import java.util.function.BooleanSupplier;
 import java.util.stream.Collectors;
@@ -58,7 +61,7 @@ final class Logins {
       return false;
     }
     return switch (input.getType()) {
-      case APP -> record("totp", matchesApp(Objects.toString(input.getChallengeResponse(), "")));
+      case APP -> record("totp", matchesApp(input));
       case RECOVERY ->
           record("recovery_code", matchesRecoveryCode(input.getChallengeResponse(), byKeycloak));
       case KEY, PASSKEY -> record("passkey", byKeycloak.getAsBoolean());
@@ -80,7 +83,7 @@ final class Logins {
         vault.isActive() ? stored(PASSWORD).findFirst() : Optional.empty();
     if (model.isEmpty()) {
       // The answer takes as long as that to a wrong password.
-      Secrets.hash(password);
+      Passwords.hash(password);
       return false;
     }
     Optional<Credential> own = vault.find(model.get().getId());
@@ -114,7 +117,7 @@ final class Logins {
       return false;
     }
     // A new hash would make an expired password look new.
-    if (hash.map(Secrets::isOutdated).orElse(false)
+    if (hash.map(Passwords::isOutdated).orElse(false)
         && realm.getPasswordPolicy().getDaysToExpirePassword() < 0) {
       rehash(password, own.get());
     }
@@ -123,7 +126,7 @@ final class Logins {
 
   private void rehash(String password, Credential old) {
     var fresh = Credential.newBuilder().setDisplayName(old.getDisplayName());
-    fresh.getPasswordHashBuilder().setHash(Secrets.hash(password));
+    fresh.getPasswordHashBuilder().setHash(Passwords.hash(password));
     try {
       vault.replace(old.getCredentialId(), old.getEtag(), fresh.build());
     } catch (HoldfastException later) {
@@ -139,32 +142,33 @@ final class Logins {
     return algorithm != null && algorithm.verify(password, model);
   }
 
-  /**
-   * Holdfast has the last word on a code of an app that both stores know, so it works only once.
-   */
-  private boolean matchesApp(String code) {
+  /** Checks the code of the chosen app. Keycloak's login flows always choose one. */
+  private boolean matchesApp(CredentialInput input) {
+    String code = Objects.toString(input.getChallengeResponse(), "");
+    String chosen = Objects.toString(input.getCredentialId(), "");
     OTPPolicy policy = realm.getOTPPolicy();
+    Map<String, TotpUse> uses = new LinkedHashMap<>();
     for (Credential app : vault.secrets().stream().filter(Credential::hasTotp).toList()) {
-      OptionalLong step =
-          Secrets.stepOf(code, app.getTotp(), Instant.now(), policy.getLookAheadWindow());
-      if (step.isPresent()) {
-        if (!policy.isCodeReusable()) {
-          login
-              .getTotpBuilder()
-              .setCredentialId(app.getCredentialId())
-              .setEtag(app.getEtag())
-              .setTimeStep(step.getAsLong());
-        }
-        return true;
-      }
+      var use = TotpUse.newBuilder().setCredentialId(app.getCredentialId()).setEtag(app.getEtag());
+      TimeCodes.stepOf(code, app.getTotp(), Instant.now(), policy.getLookAheadWindow())
+          .ifPresent(step -> uses.put(app.getCredentialId(), use.setTimeStep(step).build()));
     }
-    return stored(APP)
-        .map(CredentialModel::getId)
-        .filter(user.credentials()::isRow)
-        .anyMatch(
-            id ->
-                new OTPCredentialProvider(session)
-                    .isValid(realm, user, new UserCredentialModel(id, APP, code)));
+    boolean isRight =
+        stored(APP)
+            .map(CredentialModel::getId)
+            .filter(id -> chosen.isEmpty() || chosen.equals(id))
+            .anyMatch(id -> uses.containsKey(id) || matchesAppRow(id, code));
+    // Several apps may have one secret, even in both stores. The first one uses the code up.
+    if (isRight && !policy.isCodeReusable()) {
+      uses.values().stream().findFirst().ifPresent(login::setTotp);
+    }
+    return isRight;
+  }
+
+  private boolean matchesAppRow(String id, String code) {
+    return user.credentials().isRow(id)
+        && new OTPCredentialProvider(session)
+            .isValid(realm, user, new UserCredentialModel(id, APP, code));
   }
 
   private boolean matchesRecoveryCode(String code, BooleanSupplier byKeycloak) {
@@ -196,7 +200,7 @@ final class Logins {
 
   private boolean matches(String secret, String hash) {
     try {
-      return Secrets.matches(secret, hash);
+      return Passwords.matches(secret, hash);
     } catch (IllegalArgumentException unknown) {
       LOG.log(Level.WARNING, user.account().getName() + " cannot log in: " + unknown.getMessage());
       return false;

@@ -1,5 +1,6 @@
 package dev.holdfast.keycloak;
 
+import dev.holdfast.passwords.Passwords;
 import org.keycloak.Config;
 import org.keycloak.credential.hash.PasswordHashProvider;
 import org.keycloak.credential.hash.PasswordHashProviderFactory;
@@ -18,13 +19,13 @@ public final class StoredHashes implements PasswordHashProviderFactory, Password
 
   @Override
   public PasswordCredentialModel encodedCredential(String password, int iterations) {
-    return model(Secrets.hash(password));
+    return model(Passwords.hash(password));
   }
 
   @Override
   public boolean verify(String password, PasswordCredentialModel stored) {
     try {
-      return Secrets.matches(password, stored.getPasswordSecretData().getValue());
+      return Passwords.matches(password, stored.getPasswordSecretData().getValue());
     } catch (IllegalArgumentException unknown) {
       // Its owner needs a new password, which this must not prevent. A login logs the cause.
       return false;
@@ -33,7 +34,7 @@ public final class StoredHashes implements PasswordHashProviderFactory, Password
 
   @Override
   public boolean policyCheck(PasswordPolicy policy, PasswordCredentialModel stored) {
-    return !Secrets.isOutdated(stored.getPasswordSecretData().getValue());
+    return !Passwords.isOutdated(stored.getPasswordSecretData().getValue());
   }
 
   @Override

@@ -101,6 +101,21 @@ class ComparisonIT {
   }
 
   @Test
+  void onlyTheCodeOfTheChosenAppCounts() throws Exception {
+    String other = "another secret of 20";
+    var second = new HashMap<>(app("totp"));
+    second.put("secretData", Keycloak.json(Map.of("value", other)));
+    second.put("userLabel", "tablet");
+    create("twice", "credentials", List.of(hash(PASSWORD), app("totp")));
+    realm.admin("PUT", realm.path("twice"), Map.of("credentials", List.of(second)));
+    String id = realm.admin("GET", realm.path("twice") + "/credentials", "").at("/2/id").asText();
+    assertEquals("refused", realm.grant("twice", PASSWORD + "&otp=" + code(other, 1)));
+    Visit visit = realm.form("twice").submit("selectedCredentialId", id, "otp", code(SECRET, 1));
+    assertEquals("otp", visit.page());
+    assertEquals("in", visit.submit("selectedCredentialId", id, "otp", code(other, 1)).page());
+  }
+
+  @Test
   void aSecurityKeyIsAskedForAndChecked() throws Exception {
     SecurityKey imported = new SecurityKey();
     SecurityKey created = new SecurityKey();

@@ -39,6 +39,10 @@ import org.openqa.selenium.chrome.ChromeOptions;
 class KeycloakIT {
   private static final String SECRET = "12345678901234567890";
 
+  /** A hash of "pässword", made by libxcrypt. */
+  private static final String BCRYPT =
+      "$2b$04$abcdefghijklmnopqrstuum174eFeoTj0DHmtuueFaS3Wde4P7wHG";
+
   private static Keycloak keycloak;
   private static Path directory;
   private static Cluster cluster;
@@ -206,7 +210,7 @@ class KeycloakIT {
   }
 
   @Test
-  void withTwoAppsEitherCodeIsASuccess() throws Exception {
+  void withTwoAppsTheCodeOfTheChosenOneIsASuccess() throws Exception {
     imported("edsger");
     String own = addAppInKeycloak("edsger");
     addAppInHoldfast("edsger", SECRET);
@@ -215,6 +219,7 @@ class KeycloakIT {
       submit(Map.of("otp", People.code(secret, 100)));
       assertPageSays("Invalid authenticator code");
       assertEquals(1, record("edsger").getActivity().getFailuresSinceSuccess());
+      browser.findElement(By.id("kc-otp-credential-" + (secret.equals(own) ? 0 : 1))).click();
       submit(Map.of("otp", People.code(secret, 1)));
       assertLoggedIn();
       assertEquals(0, record("edsger").getActivity().getFailuresSinceSuccess());
@@ -300,9 +305,13 @@ class KeycloakIT {
             "ifResourceExists",
             "FAIL",
             "users",
-            List.of(People.user("otto", "realmRoles", List.of("default-roles-shop", "editor"))));
+            List.of(
+                People.user("otto", "realmRoles", List.of("default-roles-shop", "editor")),
+                People.user("bare"),
+                People.user("aged", "realmRoles", List.of())));
     shop.admin("POST", "/partialImport", users);
     assertEquals("in", shop.form("otto").page());
+    assertAnOldPasswordExpiresAndNoRoleIsAdded(shop);
     Files.writeString(
         Files.createDirectory(directory.resolve("export")).resolve("shop-users-0.json"),
         Keycloak.json(Map.of("realm", "shop", "users", users.get("users"))));
@@ -310,6 +319,11 @@ class KeycloakIT {
     assertEquals("login", shop.form("otto").page());
     assertTrue(keycloak.log().contains("while Keycloak has a double"));
     keycloak.runPage("kcadm.sh delete");
+    assertAnOldPasswordExpiresAndNoRoleIsAdded(shop);
+    shop.admin("PUT", shop.path("aged") + "/reset-password", Map.of("value", "a newer one"));
+    assertTrue(
+        shop.admin("GET", shop.path("aged") + "/credentials", "").at("/0/createdDate").asLong()
+            > 1_700_000_000_000L);
     assertEquals("in", shop.form("otto").page());
     assertTrue(
         shop.admin("GET", shop.path("otto") + "/role-mappings", "").toString().contains("editor"));
@@ -329,6 +343,18 @@ class KeycloakIT {
     assertTrue(keycloak.log().contains("kurt cannot log in: it has a security key"));
   }
 
+  private static void assertAnOldPasswordExpiresAndNoRoleIsAdded(Realm shop) throws Exception {
+    assertEquals("in", shop.form("bare").page());
+    assertEquals(
+        "[]", shop.admin("GET", shop.path("bare") + "/role-mappings/realm", "").toString());
+    shop.admin("PUT", "", Map.of("passwordPolicy", "forceExpiredPasswordChange(365)"));
+    try {
+      assertEquals("update-password", shop.form("aged").page());
+    } finally {
+      shop.admin("PUT", "", Map.of("passwordPolicy", "length(8)"));
+    }
+  }
+
   private static void imported(String id) throws Exception {
     Files.writeString(
         directory.resolve(id + ".jsonl"),
@@ -336,7 +362,7 @@ class KeycloakIT {
         {"user_id": "%1$s", "email": "%1$s@example.com", "given_name": "A", "family_name": "B", \
         "password_hash": "%2$s"}
         """
-            .formatted(id, SecretsTest.BCRYPT));
+            .formatted(id, BCRYPT));
     cluster.command("import", id + ".jsonl", "--from", "auth0");
   }
 

@@ -23,6 +23,7 @@ import java.util.List;
 import java.util.Map;
 import java.util.Optional;
 import java.util.Set;
+import java.util.UUID;
 import java.util.stream.Stream;
 import org.junit.jupiter.api.AfterAll;
 import org.junit.jupiter.api.BeforeAll;
@@ -322,7 +323,10 @@ class LifecycleIT {
   }
 
   @Test
-  void wrongSettingsAreRefusedOnSaving() {
+  void wrongSettingsAreRefusedOnSaving() throws Exception {
+    JsonNode elsewhere = realm.admin("GET", "/components/held", "");
+    elsewhere.withObject("/config").putArray("cluster").add(UUID.randomUUID().toString());
+    assertTrue(realm.refusal("PUT", "/components/held", elsewhere).contains("WRONG_CLUSTER"));
     assertTrue(
         realm
             .refusal("POST", "/components", keycloak.component("hled", "keycloak"))

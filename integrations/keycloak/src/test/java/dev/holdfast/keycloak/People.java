@@ -2,6 +2,7 @@ package dev.holdfast.keycloak;
 
 import static java.nio.charset.StandardCharsets.UTF_8;
 
+import dev.holdfast.passwords.Hashing;
 import java.util.Calendar;
 import java.util.HashMap;
 import java.util.List;

@@ -7,6 +7,7 @@ import static org.junit.jupiter.api.Assertions.assertTrue;
 import com.fasterxml.jackson.databind.JsonNode;
 import com.fasterxml.jackson.databind.node.ObjectNode;
 import dev.holdfast.Holdfast;
+import dev.holdfast.passwords.Hashing;
 import java.nio.file.Files;
 import java.nio.file.Path;
 import java.util.List;

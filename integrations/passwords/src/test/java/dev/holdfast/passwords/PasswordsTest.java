@@ -1,25 +1,23 @@
-package dev.holdfast.keycloak;
+package dev.holdfast.passwords;
 
 import static java.nio.charset.StandardCharsets.UTF_8;
-import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertFalse;
 import static org.junit.jupiter.api.Assertions.assertThrows;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
-import com.google.protobuf.ByteString;
-import dev.holdfast.v1.Totp;
 import java.io.IOException;
 import java.nio.file.Files;
 import java.nio.file.Path;
-import java.time.Instant;
 import java.util.List;
 import java.util.Map;
-import java.util.OptionalLong;
+import java.util.concurrent.CompletableFuture;
+import java.util.stream.Stream;
 import org.junit.jupiter.api.Test;
 
-class SecretsTest {
+class PasswordsTest {
   /** The hashes of this test were made by libxcrypt, libargon2 and Python's hashlib. */
-  static final String BCRYPT = "$2b$04$abcdefghijklmnopqrstuum174eFeoTj0DHmtuueFaS3Wde4P7wHG";
+  private static final String BCRYPT =
+      "$2b$04$abcdefghijklmnopqrstuum174eFeoTj0DHmtuueFaS3Wde4P7wHG";
 
   private static final String SALT = "$c2FsdHNhbHRzYWx0c2FsdA$";
   private static final String ARGON2 =
@@ -40,9 +38,9 @@ class SecretsTest {
             "$pbkdf2-sha512$i=10,l=16" + SALT + "/1pLA72HQst2ky/PYNvF8A",
             "pbkdf2_sha256$1000$salt$zaPBw25cko7Ca8lZz1fxPhI2duvzpPRkKl9tLENcH14=",
             "$scrypt$ln=4,r=8,p=1" + SALT + "wng50HChw8WkVx5i2KrJ0dgqqjm7fUEX",
-            Secrets.hash("pässword"))) {
-      assertTrue(Secrets.matches("pässword", hash), hash);
-      assertFalse(Secrets.matches("password", hash), hash);
+            Passwords.hash("pässword"))) {
+      assertTrue(Passwords.matches("pässword", hash), hash);
+      assertFalse(Passwords.matches("password", hash), hash);
     }
   }
 
@@ -54,29 +52,16 @@ class SecretsTest {
             "$pbkdf2-sha256$i=1" + SALT,
             ARGON2.replace("m=64", "m=4000000"),
             "$scrypt$ln=30,r=8,p=1" + SALT + "A".repeat(32))) {
-      assertThrows(IllegalArgumentException.class, () -> Secrets.matches("", hash), hash);
+      assertThrows(IllegalArgumentException.class, () -> Passwords.matches("", hash), hash);
     }
-  }
-
-  @Test
-  void aCodeOfRfc6238IsValidForAboutAMinute() {
-    Totp app =
-        Totp.newBuilder()
-            .setSecret(ByteString.copyFromUtf8("12345678901234567890"))
-            .setDigits(8)
-            .build();
-    assertEquals(OptionalLong.of(1), Secrets.stepOf("94287082", app, Instant.ofEpochSecond(89), 1));
-    assertEquals(
-        OptionalLong.empty(), Secrets.stepOf("94287082", app, Instant.ofEpochSecond(90), 1));
-    assertEquals(OptionalLong.empty(), Secrets.stepOf("", app, Instant.ofEpochSecond(59), 1));
   }
 
   @Test
   void theHashesOfOtherProgramsAreChecked() throws IOException {
     List<String> lines = Files.readAllLines(Path.of("src/test/resources/hashes.txt"));
     for (String line : lines.subList(1, lines.size())) {
-      assertTrue(Secrets.matches("correct hörse", line.split(" ")[1]), line);
-      assertFalse(Secrets.matches("correct horse", line.split(" ")[1]), line);
+      assertTrue(Passwords.matches("correct hörse", line.split(" ")[1]), line);
+      assertFalse(Passwords.matches("correct horse", line.split(" ")[1]), line);
     }
   }
 
@@ -105,5 +90,18 @@ class SecretsTest {
     assertFalse(HashForms.firebase(new byte[1], salt, key, project));
     assertThrows(
         IllegalArgumentException.class, () -> HashForms.firebase(password, salt, key, Map.of()));
+  }
+
+  /** Together they need more than the heap of 1 GiB that tests have. */
+  @Test
+  void concurrentChecksTakeTurnsWithTheMemory() {
+    String large = ARGON2.replace("m=64,t=2", "m=131072,t=1");
+    Stream.generate(
+            () ->
+                CompletableFuture.supplyAsync(
+                    () -> Passwords.matches("", large), work -> new Thread(work).start()))
+        .limit(10)
+        .toList()
+        .forEach(check -> assertFalse(check.join()));
   }
 }

@@ -1,8 +1,8 @@
-package dev.holdfast.keycloak;
+package dev.holdfast.passwords;
 
-import static dev.holdfast.keycloak.Hashing.decode;
-import static dev.holdfast.keycloak.Hashing.digest;
-import static dev.holdfast.keycloak.Hashing.hmac;
+import static dev.holdfast.passwords.Hashing.decode;
+import static dev.holdfast.passwords.Hashing.digest;
+import static dev.holdfast.passwords.Hashing.hmac;
 import static java.lang.Integer.parseInt;
 import static java.nio.charset.StandardCharsets.UTF_8;
 import static java.util.Arrays.copyOfRange;

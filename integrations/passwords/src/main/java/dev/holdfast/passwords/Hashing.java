@@ -1,9 +1,11 @@
-package dev.holdfast.keycloak;
+package dev.holdfast.passwords;
 
 import java.util.Base64;
 import java.util.List;
 import java.util.Locale;
 import java.util.Map;
+import java.util.concurrent.Semaphore;
+import java.util.function.Supplier;
 import org.bouncycastle.crypto.Digest;
 import org.bouncycastle.crypto.digests.MD4Digest;
 import org.bouncycastle.crypto.generators.Argon2BytesGenerator;
@@ -14,13 +16,17 @@ import org.bouncycastle.crypto.params.Argon2Parameters;
 import org.bouncycastle.crypto.params.KeyParameter;
 import org.bouncycastle.crypto.util.DigestFactory;
 
-/** Bouncy Castle's hash functions, with a limit on the memory that a stored hash can demand. */
-final class Hashing {
-  private static final long MEMORY_KIB_MAX = 256 << 10;
+/** Bouncy Castle's hash functions, with a limit on the memory that stored hashes can demand. */
+public final class Hashing {
+  private static final int MEMORY_KIB_MAX = 256 << 10;
+
+  /** All threads share the limit. A burst of logins would otherwise fill the heap. */
+  private static final Semaphore FREE_KIB = new Semaphore(MEMORY_KIB_MAX, true);
 
   private Hashing() {}
 
-  static byte[] digest(String name, byte[]... parts) {
+  /** The digest of the joined parts. The name is one such as {@code sha256} or {@code SHA-1}. */
+  public static byte[] digest(String name, byte[]... parts) {
     Digest digest = named(name);
     for (byte[] part : parts) {
       digest.update(part, 0, part.length);
@@ -30,7 +36,8 @@ final class Hashing {
     return result;
   }
 
-  static byte[] hmac(String name, byte[] key, byte[] data) {
+  /** The HMAC with the digest of this name. */
+  public static byte[] hmac(String name, byte[] key, byte[] data) {
     HMac hmac = new HMac(named(name));
     hmac.init(new KeyParameter(key));
     hmac.update(data, 0, data.length);
@@ -39,15 +46,17 @@ final class Hashing {
     return result;
   }
 
-  static byte[] pbkdf2(byte[] secret, byte[] salt, String name, int rounds, int length) {
+  /** A key of {@code length} bytes, derived with the digest of this name. */
+  public static byte[] pbkdf2(byte[] secret, byte[] salt, String name, int rounds, int length) {
     var pbkdf2 = new PKCS5S2ParametersGenerator(named(name));
     pbkdf2.init(secret, salt, rounds);
     return ((KeyParameter) pbkdf2.generateDerivedParameters(8 * length)).getKey();
   }
 
   static byte[] scrypt(byte[] secret, byte[] salt, int cost, int block, int lanes, int length) {
-    checkMemory((long) Math.max(cost, lanes) * block / 8);
-    return SCrypt.generate(secret, salt, cost, block, lanes, length);
+    return withMemory(
+        (long) Math.max(cost, lanes) * block / 8,
+        () -> SCrypt.generate(secret, salt, cost, block, lanes, length));
   }
 
   static byte[] argon2(
@@ -55,29 +64,38 @@ final class Hashing {
     int memoryKib = Integer.parseInt(costs.get("m"));
     int lanes = Integer.parseInt(costs.get("p"));
     // Argon2 takes at least 8 KiB for each lane.
-    checkMemory(Math.max(memoryKib, 8L * lanes));
-    Argon2BytesGenerator argon2 = new Argon2BytesGenerator();
-    argon2.init(
-        new Argon2Parameters.Builder(List.of("d", "i", "id").indexOf(type))
-            .withVersion(version)
-            .withSalt(salt)
-            .withMemoryAsKB(memoryKib)
-            .withIterations(Integer.parseInt(costs.get("t")))
-            .withParallelism(lanes)
-            .build());
-    byte[] key = new byte[length];
-    argon2.generateBytes(secret, key);
-    return key;
+    return withMemory(
+        Math.max(memoryKib, 8L * lanes),
+        () -> {
+          Argon2BytesGenerator argon2 = new Argon2BytesGenerator();
+          argon2.init(
+              new Argon2Parameters.Builder(List.of("d", "i", "id").indexOf(type))
+                  .withVersion(version)
+                  .withSalt(salt)
+                  .withMemoryAsKB(memoryKib)
+                  .withIterations(Integer.parseInt(costs.get("t")))
+                  .withParallelism(lanes)
+                  .build());
+          byte[] key = new byte[length];
+          argon2.generateBytes(secret, key);
+          return key;
+        });
   }
 
   /** Reads Base64, also in the alphabets of URLs and of passlib. */
-  static byte[] decode(String text) {
+  public static byte[] decode(String text) {
     return Base64.getDecoder().decode(text.replace('.', '+').replace('-', '+').replace('_', '/'));
   }
 
-  private static void checkMemory(long kib) {
-    if (kib > MEMORY_KIB_MAX) {
+  private static byte[] withMemory(long kib, Supplier<byte[]> work) {
+    if (kib < 0 || kib > MEMORY_KIB_MAX) {
       throw new IllegalArgumentException("the hash needs more than 256 MiB");
+    }
+    FREE_KIB.acquireUninterruptibly((int) kib);
+    try {
+      return work.get();
+    } finally {
+      FREE_KIB.release((int) kib);
     }
   }
 

@@ -1,0 +1,96 @@
+package dev.holdfast.spring;
+
+import dev.holdfast.Holdfast;
+import dev.holdfast.HoldfastException;
+import io.micrometer.core.instrument.binder.MeterBinder;
+import io.micrometer.tracing.TraceContext;
+import io.micrometer.tracing.Tracer;
+import java.time.Duration;
+import java.util.Optional;
+import org.springframework.beans.factory.ObjectProvider;
+import org.springframework.boot.actuate.health.Health;
+import org.springframework.boot.actuate.health.HealthIndicator;
+import org.springframework.boot.autoconfigure.AutoConfiguration;
+import org.springframework.boot.autoconfigure.condition.ConditionalOnBooleanProperty;
+import org.springframework.boot.autoconfigure.condition.ConditionalOnClass;
+import org.springframework.boot.autoconfigure.condition.ConditionalOnMissingClass;
+import org.springframework.context.annotation.Bean;
+import org.springframework.context.annotation.Configuration;
+
+/** Health, meters and traces, each if the application has the library for it. */
+@AutoConfiguration(after = HoldfastAutoConfiguration.class)
+public class HoldfastMonitoringAutoConfiguration {
+  private static final String HEALTH = "management.health.holdfast.enabled";
+  private static final Duration HEALTH_TIMEOUT = Duration.ofSeconds(3);
+
+  /** The read needs a quorum, the realm and a role. The account need not exist. */
+  private static Optional<String> trouble(Holdfast holdfast) {
+    try {
+      holdfast.withTimeout(HEALTH_TIMEOUT).accounts().get("health-check");
+      return Optional.empty();
+    } catch (HoldfastException failed) {
+      return Optional.of(failed.getMessage());
+    }
+  }
+
+  @Configuration(proxyBeanMethods = false)
+  @ConditionalOnClass(HealthIndicator.class)
+  @ConditionalOnBooleanProperty(name = HEALTH, matchIfMissing = true)
+  static class Boot3Health {
+    @Bean
+    HealthIndicator holdfastHealthIndicator(Holdfast holdfast) {
+      return () ->
+          trouble(holdfast)
+              .map(why -> Health.down().withDetail("error", why))
+              .orElseGet(Health::up)
+              .build();
+    }
+  }
+
+  @Configuration(proxyBeanMethods = false)
+  @ConditionalOnClass(org.springframework.boot.health.contributor.HealthIndicator.class)
+  @ConditionalOnMissingClass("org.springframework.boot.actuate.health.HealthIndicator")
+  @ConditionalOnBooleanProperty(name = HEALTH, matchIfMissing = true)
+  static class Boot4Health {
+    @Bean
+    org.springframework.boot.health.contributor.HealthIndicator holdfastHealthIndicator(
+        Holdfast holdfast) {
+      return () -> {
+        var health = org.springframework.boot.health.contributor.Health.up();
+        trouble(holdfast).ifPresent(why -> health.down().withDetail("error", why));
+        return health.build();
+      };
+    }
+  }
+
+  @Configuration(proxyBeanMethods = false)
+  @ConditionalOnClass(MeterBinder.class)
+  static class Meters {
+    @Bean
+    AttemptMeters holdfastMeters() {
+      return new AttemptMeters();
+    }
+  }
+
+  @Configuration(proxyBeanMethods = false)
+  @ConditionalOnClass(Tracer.class)
+  static class Traces {
+    @Bean
+    SettingsCustomizer holdfastTraces(ObjectProvider<Tracer> tracers) {
+      return settings ->
+          tracers.ifUnique(
+              tracer ->
+                  settings.traceparent(() -> traceparent(tracer.currentTraceContext().context())));
+    }
+
+    static String traceparent(TraceContext span) {
+      if (span == null || span.traceId().isEmpty()) {
+        return null;
+      }
+      // Brave's trace IDs may have only 64 bits.
+      String padding = "0".repeat(Math.max(0, 32 - span.traceId().length()));
+      String flags = Boolean.TRUE.equals(span.sampled()) ? "01" : "00";
+      return String.join("-", "00", padding + span.traceId(), span.spanId(), flags);
+    }
+  }
+}

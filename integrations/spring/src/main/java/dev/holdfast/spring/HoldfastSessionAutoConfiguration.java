@@ -1,0 +1,95 @@
+package dev.holdfast.spring;
+
+import dev.holdfast.Holdfast;
+import jakarta.servlet.DispatcherType;
+import java.time.Duration;
+import java.time.temporal.ChronoUnit;
+import java.util.Optional;
+import org.springframework.boot.autoconfigure.AutoConfiguration;
+import org.springframework.boot.autoconfigure.condition.ConditionalOnBooleanProperty;
+import org.springframework.boot.autoconfigure.condition.ConditionalOnMissingBean;
+import org.springframework.boot.autoconfigure.condition.ConditionalOnMissingClass;
+import org.springframework.boot.autoconfigure.condition.ConditionalOnWebApplication;
+import org.springframework.boot.context.properties.bind.Binder;
+import org.springframework.boot.convert.DurationStyle;
+import org.springframework.boot.web.server.Cookie;
+import org.springframework.boot.web.servlet.DelegatingFilterProxyRegistrationBean;
+import org.springframework.context.annotation.Bean;
+import org.springframework.context.annotation.Configuration;
+import org.springframework.core.env.Environment;
+import org.springframework.core.io.ResourceLoader;
+import org.springframework.session.MapSession;
+import org.springframework.session.SessionRepository;
+import org.springframework.session.config.annotation.web.http.EnableSpringHttpSession;
+import org.springframework.session.web.http.CookieSerializer;
+import org.springframework.session.web.http.DefaultCookieSerializer;
+import org.springframework.session.web.http.SessionRepositoryFilter;
+
+/** Keeps the sessions of a servlet application in Holdfast. */
+@AutoConfiguration(
+    after = HoldfastAutoConfiguration.class,
+    beforeName = {HoldfastSessionAutoConfiguration.BOOT_3, HoldfastSessionAutoConfiguration.BOOT_4})
+@ConditionalOnWebApplication(type = ConditionalOnWebApplication.Type.SERVLET)
+@ConditionalOnBooleanProperty(name = "holdfast.session.enabled", matchIfMissing = true)
+@ConditionalOnMissingBean(SessionRepository.class)
+@EnableSpringHttpSession
+public class HoldfastSessionAutoConfiguration {
+  static final String BOOT_3 =
+      "org.springframework.boot.autoconfigure.session.SessionAutoConfiguration";
+  static final String BOOT_4 =
+      "org.springframework.boot.session.autoconfigure.SessionAutoConfiguration";
+
+  @Bean
+  HoldfastSessionRepository sessionRepository(
+      Holdfast holdfast,
+      HoldfastProperties properties,
+      Environment environment,
+      ResourceLoader loader) {
+    Duration timeout =
+        seconds(environment, "spring.session.timeout")
+            .or(() -> seconds(environment, "server.servlet.session.timeout"))
+            .orElse(MapSession.DEFAULT_MAX_INACTIVE_INTERVAL);
+    var sessions =
+        new HoldfastSessionRepository(
+            holdfast, properties.session(), timeout, loader.getClassLoader());
+    sessions.checkCollection();
+    return sessions;
+  }
+
+  private static Optional<Duration> seconds(Environment environment, String name) {
+    return Optional.ofNullable(environment.getProperty(name))
+        .map(text -> DurationStyle.detectAndParse(text, ChronoUnit.SECONDS));
+  }
+
+  /** Spring Boot 4 does this in a module that a starter for both versions cannot depend on. */
+  @Configuration(proxyBeanMethods = false)
+  @ConditionalOnMissingClass({BOOT_3, BOOT_4})
+  static class WithoutBootsModule {
+    @Bean
+    DelegatingFilterProxyRegistrationBean holdfastSessionFilter() {
+      var filter = new DelegatingFilterProxyRegistrationBean("springSessionRepositoryFilter");
+      filter.setDispatcherTypes(DispatcherType.REQUEST, DispatcherType.ASYNC, DispatcherType.ERROR);
+      filter.setOrder(SessionRepositoryFilter.DEFAULT_ORDER);
+      return filter;
+    }
+
+    @Bean
+    @ConditionalOnMissingBean
+    CookieSerializer holdfastCookieSerializer(Environment environment) {
+      Cookie given =
+          Binder.get(environment).bindOrCreate("server.servlet.session.cookie", Cookie.class);
+      var cookie = new DefaultCookieSerializer();
+      Optional.ofNullable(given.getName()).ifPresent(cookie::setCookieName);
+      Optional.ofNullable(given.getDomain()).ifPresent(cookie::setDomainName);
+      Optional.ofNullable(given.getPath()).ifPresent(cookie::setCookiePath);
+      Optional.ofNullable(given.getHttpOnly()).ifPresent(cookie::setUseHttpOnlyCookie);
+      Optional.ofNullable(given.getSecure()).ifPresent(cookie::setUseSecureCookie);
+      Optional.ofNullable(given.getPartitioned()).ifPresent(cookie::setPartitioned);
+      Optional.ofNullable(given.getSameSite())
+          .ifPresent(rule -> cookie.setSameSite(rule.attributeValue()));
+      Optional.ofNullable(given.getMaxAge())
+          .ifPresent(age -> cookie.setCookieMaxAge(Math.toIntExact(age.toSeconds())));
+      return cookie;
+    }
+  }
+}

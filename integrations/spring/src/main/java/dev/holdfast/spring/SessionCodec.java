@@ -1,0 +1,144 @@
+package dev.holdfast.spring;
+
+import java.io.ByteArrayInputStream;
+import java.io.ByteArrayOutputStream;
+import java.io.IOException;
+import java.io.InvalidClassException;
+import java.io.ObjectInputFilter;
+import java.io.ObjectOutputStream;
+import java.time.Duration;
+import java.time.Instant;
+import java.util.ArrayList;
+import java.util.List;
+import java.util.Map;
+import java.util.Objects;
+import java.util.stream.Stream;
+import org.springframework.core.ConfigurableObjectInputStream;
+import org.springframework.core.NestedExceptionUtils;
+import org.springframework.security.core.AuthenticationException;
+import org.springframework.security.core.CredentialsContainer;
+import org.springframework.session.MapSession;
+import org.springframework.session.Session;
+
+/**
+ * The stored form of a session: a format byte, two times, and the attributes. It lacks the ID.
+ *
+ * <p>Spring's own attributes need Java serialization. A filter admits only listed classes, so a
+ * program that can write the collection cannot make this one run the code of any other class.
+ */
+final class SessionCodec {
+  private static final int FORMAT = 1;
+
+  /** No array is longer than the largest item. */
+  private static final String LIMITS = "maxdepth=20;maxarray=262144";
+
+  private static final Map<String, String> ALLOWED =
+      Map.ofEntries(
+          Map.entry(
+              "java.lang.",
+              "Boolean Byte Character Double Enum Float Integer Long Number Object Short String"
+                  + " Exception RuntimeException StackTraceElement Throwable"),
+          Map.entry("java.math.", "BigDecimal BigInteger"),
+          Map.entry("java.time.", "*"),
+          Map.entry(
+              "java.util.",
+              "ArrayList Arrays$ArrayList CollSer Collections$Empty* Collections$Singleton*"
+                  + " Collections$Unmodifiable* Date HashMap HashSet ImmutableCollections$*"
+                  + " LinkedHashMap LinkedHashSet LinkedList Locale Map$Entry TreeMap TreeSet UUID"
+                  + " concurrent.CopyOnWriteArrayList"),
+          Map.entry("java.lang.String$", "CaseInsensitiveComparator"),
+          Map.entry(
+              "org.springframework.security.",
+              "authentication.* core.* core.authority.* core.context.* core.userdetails.*"
+                  + " web.authentication.** web.csrf.* web.savedrequest.*"),
+          Map.entry(
+              "org.springframework.",
+              "util.LinkedMultiValueMap util.MultiValueMapAdapter web.servlet.FlashMap"),
+          Map.entry("dev.holdfast.spring.", "HoldfastUser"));
+
+  /** Spring keeps a failed login's exception in the session, with the password that was typed. */
+  private static final class WithoutPasswords extends ObjectOutputStream {
+    WithoutPasswords(ByteArrayOutputStream bytes) throws IOException {
+      super(bytes);
+      enableReplaceObject(true);
+    }
+
+    @Override
+    protected Object replaceObject(Object next) {
+      if (next instanceof AuthenticationException failure
+          && failure.getAuthenticationRequest() instanceof CredentialsContainer request) {
+        request.eraseCredentials();
+      }
+      return next;
+    }
+  }
+
+  private final ObjectInputFilter filter;
+  private final ClassLoader loader;
+
+  SessionCodec(List<String> further, ClassLoader loader) {
+    List<String> patterns = new ArrayList<>(List.of(LIMITS));
+    for (String pattern : further) {
+      if (!pattern.matches("[\\w$]+(\\.[\\w$]+)*(\\.\\*\\*?)?")) {
+        throw new IllegalArgumentException(
+            "holdfast.session.allowed-classes: " + pattern + " is no class or package");
+      }
+      patterns.add(pattern);
+    }
+    ALLOWED.forEach(
+        (prefix, names) -> Stream.of(names.split(" ")).map(prefix::concat).forEach(patterns::add));
+    filter = ObjectInputFilter.Config.createFilter(String.join(";", patterns) + ";!*");
+    this.loader = loader;
+  }
+
+  /** Refuses what {@link #decode} would refuse, so the request that stores it gets the error. */
+  byte[] encode(Session session) {
+    var bytes = new ByteArrayOutputStream();
+    try (var out = new WithoutPasswords(bytes)) {
+      out.writeByte(FORMAT);
+      out.writeLong(session.getCreationTime().toEpochMilli());
+      out.writeLong(session.getMaxInactiveInterval().toMillis());
+      out.writeInt(session.getAttributeNames().size());
+      for (String name : session.getAttributeNames()) {
+        out.writeUTF(name);
+        out.writeObject(session.getAttribute(name));
+      }
+      out.flush();
+      decode(session.getId(), bytes.toByteArray());
+      return bytes.toByteArray();
+    } catch (IOException refused) {
+      throw new IllegalArgumentException("cannot store the session: " + refused, refused);
+    }
+  }
+
+  MapSession decode(String id, byte[] stored) throws IOException {
+    try (var in =
+        new ConfigurableObjectInputStream(new ByteArrayInputStream(stored), loader, false)) {
+      in.setObjectInputFilter(this::check);
+      if (in.readByte() != FORMAT) {
+        throw new IOException("its format is unknown");
+      }
+      MapSession session = new MapSession(id);
+      session.setCreationTime(Instant.ofEpochMilli(in.readLong()));
+      session.setMaxInactiveInterval(Duration.ofMillis(in.readLong()));
+      for (int left = in.readInt(); left > 0; left--) {
+        session.setAttribute(in.readUTF(), in.readObject());
+      }
+      return session;
+    } catch (InvalidClassException | ClassNotFoundException | RuntimeException refused) {
+      throw new IOException(NestedExceptionUtils.getMostSpecificCause(refused));
+    }
+  }
+
+  /** The stream's own error would not name the class. */
+  private ObjectInputFilter.Status check(ObjectInputFilter.FilterInfo next) {
+    ObjectInputFilter.Status status = filter.checkInput(next);
+    if (status == ObjectInputFilter.Status.REJECTED) {
+      throw new IllegalArgumentException(
+          Objects.toString(next.serialClass(), "a value")
+              + " is not in holdfast.session.allowed-classes, or exceeds "
+              + LIMITS);
+    }
+    return status;
+  }
+}

@@ -1,0 +1,111 @@
+package dev.holdfast.spring;
+
+import static java.nio.charset.StandardCharsets.UTF_8;
+import static org.junit.jupiter.api.Assertions.assertEquals;
+import static org.junit.jupiter.api.Assertions.assertFalse;
+import static org.junit.jupiter.api.Assertions.assertThrows;
+import static org.junit.jupiter.api.Assertions.assertTrue;
+
+import java.io.IOException;
+import java.io.Serializable;
+import java.math.BigDecimal;
+import java.time.Duration;
+import java.time.Instant;
+import java.util.HashMap;
+import java.util.HexFormat;
+import java.util.List;
+import java.util.Locale;
+import java.util.Map;
+import java.util.Set;
+import java.util.UUID;
+import java.util.concurrent.atomic.AtomicInteger;
+import java.util.stream.Stream;
+import org.junit.jupiter.api.Test;
+import org.springframework.security.authentication.BadCredentialsException;
+import org.springframework.session.MapSession;
+import org.springframework.session.Session;
+
+class SessionCodecTest {
+  private static final AtomicInteger CARTS = new AtomicInteger();
+
+  record Cart(String content) implements Serializable {
+    Cart {
+      CARTS.incrementAndGet();
+    }
+  }
+
+  @Test
+  void theFirstFormatIsStillRead() throws IOException {
+    // The header, the format, two times, and one attribute.
+    String stored =
+        "aced00057718"
+            + "01"
+            + "00000000000003e8"
+            + "000000000000ea60"
+            + "00000001"
+            + "000161"
+            + "74000162";
+    Session session = codec().decode("id", HexFormat.of().parseHex(stored));
+    assertEquals(Instant.ofEpochSecond(1), session.getCreationTime());
+    assertEquals(Duration.ofMinutes(1), session.getMaxInactiveInterval());
+    assertEquals("b", session.getAttribute("a"));
+    assertThrows(
+        IOException.class,
+        () -> codec().decode("id", HexFormat.of().parseHex(stored.replace("771801", "771802"))));
+  }
+
+  @Test
+  void plainValuesComeBack() throws IOException {
+    Object values =
+        List.of(
+            1,
+            2L,
+            BigDecimal.TEN,
+            Instant.EPOCH,
+            Locale.FRANCE,
+            UUID.randomUUID(),
+            Map.of("a", Set.of(1.5)),
+            new HashMap<>(Map.of('c', true)));
+    assertEquals(values, codec().decode("id", codec().encode(with(values))).getAttribute("a"));
+  }
+
+  @Test
+  void aClassThatIsNotListedIsNeverInstantiated() {
+    Session session = with(List.of(new Cart("tea")));
+    byte[] stored = codec(Cart.class.getName()).encode(session);
+    int before = CARTS.get();
+    assertThrows(IOException.class, () -> codec().decode("id", stored));
+    String why =
+        assertThrows(IllegalArgumentException.class, () -> codec().encode(session)).getMessage();
+    assertTrue(why.contains("$Cart is not in holdfast.session.allowed-classes"), why);
+    assertEquals(before, CARTS.get());
+  }
+
+  @Test
+  void deepValuesAndHugeArraysAreRefused() {
+    Object deep = Stream.<Object>iterate("x", List::of).skip(30).findFirst().orElseThrow();
+    assertThrows(IllegalArgumentException.class, () -> codec().encode(with(deep)));
+    byte[] stored = codec().encode(with(new long[0]));
+    // The last four bytes are the array's length.
+    stored[stored.length - 4] = 0x7f;
+    assertThrows(IOException.class, () -> codec().decode("id", stored));
+  }
+
+  /** Spring's default login page keeps the exception in the session. */
+  @Test
+  void aFailedLoginIsStoredWithoutItsPassword() {
+    var failure = new BadCredentialsException("wrong");
+    failure.setAuthenticationRequest(WithNode.request("ada", "almost right"));
+    assertFalse(new String(codec().encode(with(failure)), UTF_8).contains("almost right"));
+  }
+
+  private SessionCodec codec(String... allowed) {
+    return new SessionCodec(List.of(allowed), getClass().getClassLoader());
+  }
+
+  private static Session with(Object value) {
+    Session session = new MapSession();
+    session.setAttribute("a", value);
+    return session;
+  }
+}

@@ -1,0 +1,212 @@
+package dev.holdfast.spring;
+
+import static java.nio.charset.StandardCharsets.UTF_8;
+import static org.junit.jupiter.api.Assertions.assertEquals;
+import static org.junit.jupiter.api.Assertions.assertFalse;
+import static org.junit.jupiter.api.Assertions.assertNotNull;
+import static org.junit.jupiter.api.Assertions.assertNull;
+import static org.junit.jupiter.api.Assertions.assertThrows;
+import static org.junit.jupiter.api.Assertions.assertTrue;
+import static org.springframework.security.web.context.HttpSessionSecurityContextRepository.SPRING_SECURITY_CONTEXT_KEY;
+
+import dev.holdfast.HoldfastException;
+import dev.holdfast.Item;
+import dev.holdfast.passwords.Passwords;
+import dev.holdfast.testing.Processes;
+import java.time.Duration;
+import java.time.Instant;
+import java.util.List;
+import java.util.Objects;
+import java.util.Optional;
+import java.util.function.Consumer;
+import java.util.stream.Stream;
+import org.junit.jupiter.api.BeforeEach;
+import org.junit.jupiter.api.Test;
+import org.springframework.security.authentication.TestingAuthenticationToken;
+import org.springframework.security.core.Authentication;
+import org.springframework.security.core.context.SecurityContextImpl;
+import org.springframework.session.Session;
+
+class SessionsTest extends WithNode {
+  private HoldfastSessionRepository sessions;
+
+  @BeforeEach
+  void open() {
+    sessions = repository("guests", false);
+  }
+
+  @Test
+  void aLoginMovesAnAnonymousSessionToTheAccount() {
+    for (boolean changesId : List.of(true, false)) {
+      HoldfastSession session = sessions.createSession();
+      session.setAttribute("cart", List.of("tea"));
+      sessions.save(session);
+      String first = session.getId();
+      assertEquals(1, items("guests").size());
+      HoldfastSession late = sessions.findById(first);
+      if (changesId) {
+        session.changeSessionId();
+      }
+      save(session, logIn("ada", PASSWORD));
+      late.setAttribute("late", true);
+      sessions.save(late);
+      assertEquals(changesId, sessions.findById(first) == null);
+      assertEquals(List.of("tea"), sessions.findById(session.getId()).getAttribute("cart"));
+      assertEquals(List.of(), items("guests"));
+      for (Item item : items("ada")) {
+        String stored = item.key() + new String(item.data(), UTF_8);
+        assertFalse(Stream.of(session.getId(), PASSWORD, "$argon2").anyMatch(stored::contains));
+      }
+    }
+    assertEquals(2, items("ada").size());
+  }
+
+  @Test
+  void noLateSaveBringsASessionBack() {
+    List<Consumer<String>> logouts =
+        List.of(sessions::deleteById, id -> sessions.logOutEverywhere("ada"));
+    List<Consumer<Session>> edits =
+        List.of(
+            late -> late.setAttribute("late", true),
+            late -> late.setLastAccessedTime(Instant.now().plusSeconds(600)),
+            late -> late.removeAttribute(SPRING_SECURITY_CONTEXT_KEY),
+            Session::changeSessionId);
+    for (var logout : logouts) {
+      for (var edit : edits) {
+        HoldfastSession late = loggedIn("ada");
+        logout.accept(late.getId());
+        logout.accept(late.getId());
+        edit.accept(late);
+        sessions.save(late);
+        sessions.save(late);
+        assertNull(sessions.findById(late.getId()));
+        assertEquals(List.of(), items("ada"));
+      }
+    }
+  }
+
+  @Test
+  void aLoginThatAResetOvertakesGetsNoSession() {
+    Authentication slow = logIn("ada", PASSWORD);
+    holdfast.credentials().setPassword("ada", Passwords.hash("newer"));
+    sessions.logOutEverywhere("ada");
+    save(sessions.createSession(), slow);
+    assertEquals(List.of(), items("ada"));
+  }
+
+  @Test
+  void aSessionEndsWithItsAccount() throws Exception {
+    String bystander = loggedIn("ada").getId();
+    for (String event :
+        List.of("restrict %s fraud", "delete %s", "purge %s --reason asked", "merge ada %s")) {
+      String id = event.split(" ")[0];
+      person(id, BCRYPT);
+      HoldfastSession late = loggedIn(id);
+      command("account " + event.formatted(id));
+      late.setAttribute("late", true);
+      sessions.save(late);
+      assertNull(sessions.findById(late.getId()), event);
+      assertEquals(Optional.empty(), holdfast.items("sessions").lookup(late.stored().key()));
+    }
+    assertNotNull(sessions.findById(bystander));
+  }
+
+  @Test
+  void aSessionSurvivesOnlyALockoutAndOnlyIfAllowed() {
+    var lenient = repository("guests", true);
+    List<String> ids = Stream.generate(() -> loggedIn("ada").getId()).limit(3).toList();
+    holdfast.accounts().restrict("ada", "login_failures");
+    assertNotNull(lenient.findById(ids.get(0)));
+    assertNull(sessions.findById(ids.get(0)));
+    holdfast.accounts().restrict("ada", "fraud");
+    assertNull(lenient.findById(ids.get(1)));
+    holdfast.accounts().unrestrict("ada", "fraud");
+    holdfast.accounts().delete("ada");
+    assertNull(lenient.findById(ids.get(2)));
+  }
+
+  @Test
+  void concurrentRequestsKeepEachOthersChanges() {
+    HoldfastSession first = loggedIn("ada");
+    first.setAttribute("removed", true);
+    sessions.save(first);
+    var copies = Stream.generate(() -> sessions.findById(first.getId())).limit(8).toList();
+    first.removeAttribute("removed");
+    first.setMaxInactiveInterval(Duration.ofDays(1));
+    sessions.save(first);
+    copies.forEach(copy -> copy.setAttribute("a" + copies.indexOf(copy), true));
+    atOnce(copies, sessions::save);
+    Session merged = sessions.findById(first.getId());
+    assertNull(merged.getAttribute("removed"));
+    assertEquals(9, merged.getAttributeNames().size());
+    assertEquals(Duration.ofDays(1), merged.getMaxInactiveInterval());
+  }
+
+  @Test
+  void useExtendsASessionWithFewWritesAndAnIdleOneExpires() throws Exception {
+    HoldfastSession session = loggedIn("ada");
+    Item first = items("ada").get(0);
+    session.setLastAccessedTime(session.getLastAccessedTime().plusSeconds(59));
+    sessions.save(session);
+    assertEquals(first, items("ada").get(0));
+    Processes.await("a later time", () -> Instant.now().isAfter(first.updateTime().plusMillis(50)));
+    session.setLastAccessedTime(session.getLastAccessedTime().plusSeconds(2));
+    sessions.save(session);
+    assertTrue(expiry().isAfter(first.expireTime().orElseThrow()));
+    assertTrue(
+        sessions.findById(session.getId()).getLastAccessedTime().isAfter(first.updateTime()));
+    session.setMaxInactiveInterval(Duration.ofSeconds(-1));
+    sessions.save(session);
+    assertTrue(expiry().isAfter(Instant.now().plus(Duration.ofDays(3_000))));
+    session.setMaxInactiveInterval(Duration.ofSeconds(1));
+    sessions.save(session);
+    Processes.await("the expiry", () -> sessions.findById(session.getId()) == null);
+  }
+
+  @Test
+  void anUnreadableItemIsNoSession() {
+    holdfast.items("sessions").put("ada", HoldfastSessionRepository.keyOf("id"), "{}");
+    assertNull(sessions.findById("id"));
+  }
+
+  @Test
+  void whatCannotBeStoredIsAnError() {
+    HoldfastSession large = loggedIn("ada");
+    large.setAttribute("large", new byte[70_000]);
+    assertThrows(HoldfastException.Invalid.class, () -> sessions.save(large));
+    assertThrows(
+        HoldfastException.NotFound.class,
+        () -> save(sessions.createSession(), new TestingAuthenticationToken("nobody", "")));
+    assertThrows(
+        IllegalStateException.class, () -> repository("ada", false).save(sessions.createSession()));
+    sessions.save(sessions.createSession());
+    holdfast.accounts().delete("guests");
+    assertThrows(HoldfastException.Conflict.class, () -> sessions.save(sessions.createSession()));
+  }
+
+  private HoldfastSessionRepository repository(String guests, boolean surviveLockout) {
+    var properties =
+        new HoldfastProperties.Sessions(true, "sessions", guests, surviveLockout, List.of());
+    return new HoldfastSessionRepository(
+        holdfast, properties, Duration.ofHours(1), getClass().getClassLoader());
+  }
+
+  private HoldfastSession loggedIn(String id) {
+    HoldfastSession session = sessions.createSession();
+    save(session, logIn(id, PASSWORD));
+    return Objects.requireNonNull(sessions.findById(session.getId()));
+  }
+
+  private void save(HoldfastSession session, Authentication login) {
+    session.setAttribute(SPRING_SECURITY_CONTEXT_KEY, new SecurityContextImpl(login));
+    sessions.save(session);
+  }
+
+  private List<Item> items(String id) {
+    return holdfast.items("sessions").list(id, "").toList();
+  }
+
+  private Instant expiry() {
+    return items("ada").get(0).expireTime().orElseThrow();
+  }
+}

@@ -1,0 +1,141 @@
+package dev.holdfast.spring;
+
+import static org.assertj.core.api.Assertions.assertThat;
+import static org.junit.jupiter.api.Assertions.assertEquals;
+import static org.junit.jupiter.api.Assertions.assertTrue;
+
+import dev.holdfast.Holdfast;
+import io.micrometer.tracing.Tracer;
+import io.micrometer.tracing.test.simple.SimpleCurrentTraceContext;
+import io.micrometer.tracing.test.simple.SimpleTracer;
+import java.io.IOException;
+import java.net.InetAddress;
+import java.net.ServerSocket;
+import java.time.Duration;
+import java.util.concurrent.atomic.AtomicInteger;
+import org.junit.jupiter.api.Test;
+import org.junit.jupiter.params.ParameterizedTest;
+import org.junit.jupiter.params.provider.CsvSource;
+import org.springframework.boot.actuate.health.HealthIndicator;
+import org.springframework.boot.actuate.health.Status;
+import org.springframework.boot.autoconfigure.AutoConfigurations;
+import org.springframework.boot.test.context.FilteredClassLoader;
+import org.springframework.boot.test.context.runner.WebApplicationContextRunner;
+import org.springframework.security.authentication.AuthenticationProvider;
+import org.springframework.security.core.authority.AuthorityUtils;
+import org.springframework.session.SessionRepository;
+
+class StarterTest extends WithNode {
+  private WebApplicationContextRunner application() {
+    return new WebApplicationContextRunner()
+        .withConfiguration(
+            AutoConfigurations.of(
+                HoldfastAutoConfiguration.class,
+                HoldfastMonitoringAutoConfiguration.class,
+                HoldfastSecurityAutoConfiguration.class,
+                HoldfastSessionAutoConfiguration.class))
+        .withPropertyValues(
+            "holdfast.endpoints=" + node.endpoint(),
+            "holdfast.realm=" + realm(),
+            "holdfast.timeout=1m");
+  }
+
+  @ParameterizedTest
+  @CsvSource({
+    "tls-certificate=x, holdfast.tls-certificate",
+    "timeout=0s, holdfast.timeout",
+    "endpoints=, no endpoints",
+    "realm=absent, REALM_NOT_FOUND",
+    "session.collection=absent, --unique-keys",
+    "session.collection=plain, --unique-keys",
+    "session.allowed-classes=*, no class or package"
+  })
+  void aWrongSettingStopsTheStart(String setting, String message) throws Exception {
+    command("collection set plain");
+    application()
+        .withPropertyValues("holdfast." + setting)
+        .run(context -> assertThat(context).getFailure().hasStackTraceContaining(message));
+  }
+
+  @Test
+  void theApplicationChoosesAuthoritiesAndTheTimeout() {
+    application()
+        .withPropertyValues("server.servlet.session.timeout=90")
+        .withBean(
+            AccountAuthorities.class,
+            () -> account -> AuthorityUtils.createAuthorityList("own_" + account.getAccountId()))
+        .run(
+            context -> {
+              var login =
+                  context
+                      .getBean(AuthenticationProvider.class)
+                      .authenticate(request("ada", PASSWORD));
+              assertEquals("[own_ada]", login.getAuthorities().toString());
+              assertEquals(
+                  Duration.ofSeconds(90),
+                  context
+                      .getBean(HoldfastSessionRepository.class)
+                      .createSession()
+                      .getMaxInactiveInterval());
+            });
+  }
+
+  @Test
+  void eachPartCanBeLeftOut() {
+    application()
+        .withPropertyValues("holdfast.security.enabled=false", "holdfast.session.enabled=false")
+        .withClassLoader(
+            new FilteredClassLoader(
+                "io.micrometer",
+                "org.springframework.boot.actuate",
+                "org.springframework.boot.health"))
+        .run(
+            context ->
+                assertThat(context)
+                    .hasSingleBean(Holdfast.class)
+                    .doesNotHaveBean(AuthenticationProvider.class)
+                    .doesNotHaveBean(SessionRepository.class)
+                    .doesNotHaveBean(SettingsCustomizer.class)
+                    .doesNotHaveBean(HealthIndicator.class));
+  }
+
+  @Test
+  void theApplicationStartsDuringAnOutageAndIsDown() throws IOException {
+    try (var silent = new ServerSocket(0, 8, InetAddress.getByName("127.0.0.1"))) {
+      application()
+          .withPropertyValues(
+              "holdfast.endpoints=127.0.0.1:" + silent.getLocalPort(), "holdfast.timeout=200ms")
+          .run(
+              context ->
+                  assertEquals(
+                      Status.DOWN, context.getBean(HealthIndicator.class).health().getStatus()));
+    }
+  }
+
+  @Test
+  void aCallAsksForTheCurrentSpan() {
+    var asked = new AtomicInteger();
+    var tracer =
+        new SimpleTracer() {
+          @Override
+          public SimpleCurrentTraceContext currentTraceContext() {
+            asked.incrementAndGet();
+            return super.currentTraceContext();
+          }
+        };
+    application()
+        .withBean(Tracer.class, () -> tracer)
+        .run(context -> assertThat(context).hasNotFailed());
+    assertTrue(asked.get() > 0);
+    var span =
+        tracer
+            .traceContextBuilder()
+            .traceId("a".repeat(16))
+            .spanId("b".repeat(16))
+            .sampled(true)
+            .build();
+    assertEquals(
+        "00-0000000000000000aaaaaaaaaaaaaaaa-bbbbbbbbbbbbbbbb-01",
+        HoldfastMonitoringAutoConfiguration.Traces.traceparent(span));
+  }
+}

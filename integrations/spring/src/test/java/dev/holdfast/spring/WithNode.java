@@ -1,0 +1,85 @@
+package dev.holdfast.spring;
+
+import dev.holdfast.Holdfast;
+import dev.holdfast.junit.HoldfastExtension;
+import dev.holdfast.junit.TestNode;
+import dev.holdfast.testing.Processes;
+import java.nio.file.Path;
+import java.time.Duration;
+import java.util.List;
+import java.util.Map;
+import java.util.concurrent.CompletableFuture;
+import java.util.function.Consumer;
+import java.util.stream.Stream;
+import org.junit.jupiter.api.BeforeEach;
+import org.junit.jupiter.api.extension.ExtendWith;
+import org.junit.jupiter.api.io.TempDir;
+import org.springframework.security.authentication.ProviderManager;
+import org.springframework.security.authentication.UsernamePasswordAuthenticationToken;
+import org.springframework.security.core.Authentication;
+import org.springframework.security.core.authority.AuthorityUtils;
+import org.springframework.security.crypto.bcrypt.BCryptPasswordEncoder;
+
+/** Gives each test a realm with a collection of sessions, and with Ada and her password. */
+@ExtendWith(HoldfastExtension.class)
+abstract class WithNode {
+  static final String PASSWORD = "correct horse";
+
+  /** What Spring Security stores by default. */
+  static final String BCRYPT = "{bcrypt}" + new BCryptPasswordEncoder(4).encode(PASSWORD);
+
+  @TempDir Path directory;
+  Holdfast holdfast;
+  TestNode node;
+
+  @BeforeEach
+  void prepare(Holdfast client, TestNode running) throws Exception {
+    holdfast = client;
+    node = running;
+    command("collection set sessions --unique-keys true");
+    person("ada", BCRYPT);
+  }
+
+  void person(String id, String hash) {
+    holdfast.accounts().create(id, draft -> draft.displayName(id).email(id + "@example.com"));
+    holdfast.credentials().setPassword(id, hash);
+  }
+
+  String realm() {
+    return holdfast.realmName().replace("realms/", "");
+  }
+
+  void command(String line) throws Exception {
+    String whole =
+        "%s --endpoints %s --admin-endpoints %s --realm %s --timeout 1m"
+            .formatted(line, node.endpoint(), node.adminEndpoint(), realm());
+    try (var processes = new Processes(directory)) {
+      processes.run(
+          Map.of(),
+          Stream.concat(Stream.of(TestNode.program()), Stream.of(whole.split(" "))).toList());
+    }
+  }
+
+  Authentication logIn(String id, String password) {
+    return new ProviderManager(
+            new PasswordLogins(
+                holdfast,
+                account -> AuthorityUtils.createAuthorityList("ROLE_USER"),
+                Duration.ZERO))
+        .authenticate(request(id, password));
+  }
+
+  static Authentication request(String id, String password) {
+    return UsernamePasswordAuthenticationToken.unauthenticated(id + "@example.com", password);
+  }
+
+  static <T> void atOnce(List<T> all, Consumer<T> work) {
+    all.stream()
+        .map(
+            one ->
+                CompletableFuture.runAsync(
+                    () -> work.accept(one), task -> new Thread(task).start()))
+        .toList()
+        .forEach(CompletableFuture::join);
+  }
+}
