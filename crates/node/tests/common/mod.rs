@@ -98,6 +98,10 @@ impl Cluster {
             cluster.start(id).await;
         }
         cluster.wait_ready().await;
+        // Tests look at any node's rows, and even the leader may apply an entry after a follower.
+        let applied = || cluster.nodes.values().map(|node| node.group().applied_index());
+        let latest = applied().max();
+        eventually("all nodes have the realm", || async { applied().min() >= latest }).await;
         cluster
     }
 
@@ -192,7 +196,7 @@ impl Cluster {
 
 /// An address that only this test uses, even while its node is down. It contains the process id,
 /// and outgoing connections use another address.
-fn fresh_address() -> SocketAddr {
+pub(crate) fn fresh_address() -> SocketAddr {
     static COUNTER: AtomicU16 = AtomicU16::new(0);
     let pid = std::process::id();
     let host = Ipv4Addr::new(127, 217, (pid >> 8) as u8, pid as u8);
