@@ -13,6 +13,7 @@ mod contests;
 mod fates;
 mod in_realm;
 mod losses;
+mod merges;
 mod withdrawals;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -124,6 +125,7 @@ impl Erasing<'_> {
 
     async fn apply_all(&self, state: &mut Amending) -> Result<Repeated, Failed> {
         let (then, mut repeated) = (state.state().stamp.millis(), Repeated::default());
+        let fork = (self.cluster_id.to_owned(), ledger::last(&*state.view())?);
         if let Some(level) = self.level() {
             state.apply(Body::RaiseFeatureLevel { level }, then).await?;
         }
@@ -170,6 +172,7 @@ impl Erasing<'_> {
             // replayed.
             asked: ledger::last(&*state.view())?,
             repeated: self.later.repeated.clone(),
+            forks: stages.value.forks.into_iter().chain([fork]).collect(),
             left_out: self.later.left_out.clone(),
             paused_until_ms: stages.value.paused_until_ms.max(paused_until),
             ..Stages::default()
@@ -195,7 +198,7 @@ impl Erasing<'_> {
 
     /// The changes in a realm, with their times.
     fn steps(&self, realm: &Realm, fates: &Fates) -> Vec<(Millis, Step)> {
-        let mut steps = withdrawals::steps(self.later.entries.iter().filter(|entry| entry.is_of(realm)));
+        let mut steps = withdrawals::steps(self.later, realm, &fates.merges);
         // No later restore reads the relative's entry again, so the state must remember it.
         steps.extend(fates.reprieves().map(|(time, entry)| (time, Step::Note(entry))));
         for (account, fate) in fates.of_accounts() {
@@ -353,7 +356,7 @@ fn unmerged(rows: &RowView, fates: &Fates) -> Result<Vec<(String, String)>, Engi
     let name = |account: &AccountId| name_of(rows.realm(), &Some(account.clone()));
     let mut found = Vec::new();
     for (account, (_, change)) in fates.changes() {
-        if let Some(survivor) = fates.survivors.get(&account)
+        if let Some(survivor) = fates.survivors.get(&account).or(fates.shared.get(&account))
             && (change.deletion.flatten().is_some() || change.holds.values().any(Option::is_some))
             && rows
                 .standing(&account)?

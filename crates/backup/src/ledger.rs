@@ -9,6 +9,7 @@
 //! continues after `end.json`. If a deposed one has set that back, files overlap, which does no
 //! harm. [`Keeper`] writes and repairs a ledger, and [`Later`] reads those that a restore needs.
 
+mod history;
 mod holdings;
 mod keeper;
 mod later;
@@ -21,9 +22,9 @@ use holdfast_storage::schema::ledger::{self, Entry, Stages};
 use holdfast_storage::schema::realm;
 use serde::{Deserialize, Serialize};
 
+pub(crate) use self::history::History;
 pub use self::holdings::{Holdings, oldest_copy};
 pub use self::keeper::Keeper;
-pub(crate) use self::later::History;
 pub use self::later::{Doubt, Later, Lineage};
 pub use self::predecessors::Predecessors;
 use crate::log_archive::{LogArchive, LogFile};
@@ -50,6 +51,9 @@ struct End {
     /// By cluster, the last entry that this one has inherited. Release 0.3.0 did not write it.
     #[serde(default)]
     repeated: BTreeMap<String, u64>,
+    /// By ancestor, the last entry of the restored state. Release 0.3.0 did not write it.
+    #[serde(default)]
+    forks: BTreeMap<String, u64>,
 }
 
 impl End {
@@ -163,7 +167,7 @@ mod tests {
     fn the_end_keeps_its_form() {
         let released = r#"{"ancestors":["a"],"inherited":1,"last":2,"last_stamp":3,"time_ms":4}"#;
         assert!(serde_json::from_str::<End>(released).unwrap().repeated.is_empty());
-        let stored = released.replace('}', r#","origin":"0f","repeated":{"a":1}}"#);
+        let stored = released.replace('}', r#","origin":"0f","repeated":{"a":1},"forks":{"a":0}}"#);
         let end: End = serde_json::from_str(&stored).unwrap();
         assert_eq!(serde_json::to_string(&end).unwrap(), stored);
     }

@@ -4,6 +4,7 @@
 //! state's own entries, which may be newer than those of a related cluster.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use holdfast_accounts::Reinstatement;
 use holdfast_markers::planted;
@@ -12,7 +13,9 @@ use holdfast_storage::schema::ledger::{self, Entry};
 use holdfast_types::{AccountId, CaseId, Erasure, Millis, Realm};
 
 use super::contests::Contests;
+use super::merges::Merges;
 use crate::Later;
+use crate::ledger::History;
 
 /// An account. `None`: the realm itself.
 pub(super) type Subject = Option<AccountId>;
@@ -112,11 +115,19 @@ fn subject_of(erasure: &Erasure) -> Option<Subject> {
 #[derive(Default)]
 pub(super) struct Fates {
     pub(super) all: BTreeMap<Subject, Fate>,
-    /// The survivor of each account that was merged in the end.
+    /// The survivor of each account that was merged in the end, without a dispute.
     pub(super) survivors: BTreeMap<AccountId, AccountId>,
     /// The accounts that were merged into each last survivor.
     parts: BTreeMap<AccountId, Vec<AccountId>>,
     pub(super) contests: Contests,
+    pub(super) merges: Merges,
+    /// The accounts of disputed merges whose deletion or hold is a survivor's, with that survivor.
+    pub(super) shared: BTreeMap<AccountId, AccountId>,
+    /// While there are disputes: the accounts that were deleted by their own name, with the time of
+    /// the request, and those that were purged so, with `None`.
+    requests: BTreeMap<AccountId, Option<Millis>>,
+    /// The holds in force of the survivors of disputed merges.
+    holds: BTreeMap<AccountId, BTreeMap<CaseId, Entry>>,
 }
 
 impl Fates {
@@ -139,6 +150,14 @@ impl Fates {
         if new.is_empty() && fates.all.is_empty() {
             return Ok(fates);
         }
+        fates.merges = Merges::read(view, realm, later)?;
+        fates.all.extend(
+            fates
+                .merges
+                .disputed
+                .iter()
+                .map(|one| (Some(one.clone()), Fate::default())),
+        );
         let mut waiting = new.iter().peekable();
         for stored in ledger::stored_after(view, 0) {
             let known = Entry::decode(&stored?)?;
@@ -152,6 +171,9 @@ impl Fates {
         }
         waiting.for_each(|entry| fates.follow(entry, true, later));
         new.iter().for_each(|entry| fates.follow_merges(&entry.erasure));
+        fates
+            .survivors
+            .retain(|merged, _| !fates.merges.disputed.contains(merged));
         let survivors = &fates.survivors;
         for merged in survivors.keys().filter(|_| !planted!("merge-not-followed")) {
             // Imported merges may form a circle.
@@ -168,11 +190,104 @@ impl Fates {
         let Some(subject) = subject_of(&entry.erasure) else {
             return;
         };
+        let history = if is_new {
+            later.history_of(entry)
+        } else {
+            &later.own
+        };
+        if let Some(account) = subject.as_ref().filter(|_| !self.merges.disputed.is_empty()) {
+            self.follow_in_disputed_parts(account, entry, is_new, history);
+        }
+        self.follow_in(subject, entry, is_new, history);
+    }
+
+    fn follow_in(&mut self, subject: Subject, entry: &Entry, is_new: bool, history: &Arc<History>) {
         if let Some(fate) = self.all.get_mut(&subject) {
             fate.follow(entry, is_new);
         }
-        self.contests
-            .follow(subject, entry, is_new, later.history_of(entry));
+        self.contests.follow(subject, entry, is_new, history);
+    }
+
+    /// Passes an entry about a survivor on to the accounts of disputed merges that it covers.
+    fn follow_in_disputed_parts(
+        &mut self,
+        account: &AccountId,
+        entry: &Entry,
+        is_new: bool,
+        history: &Arc<History>,
+    ) {
+        let mut covered = self.merges.parts(history, account, entry.stamp);
+        let is_about_deletion = matches!(
+            entry.erasure,
+            Erasure::Deleted { .. } | Erasure::Undeleted(_) | Erasure::Spared(_)
+        );
+        covered.retain(|part| {
+            self.merges.disputed.contains(part) && !(is_about_deletion && self.has_own_erasure(part, account))
+        });
+        match &entry.erasure {
+            Erasure::Held { case, .. } if self.merges.disputed_parts(account).next().is_some() => {
+                self.holds
+                    .entry(account.clone())
+                    .or_default()
+                    .insert(*case, entry.clone());
+            }
+            Erasure::Lifted { case, .. } => drop(self.holds.get_mut(account).map(|holds| holds.remove(case))),
+            Erasure::Merged { account: part, .. } => {
+                let holds = self
+                    .holds
+                    .get(account)
+                    .filter(|_| covered.contains(part))
+                    .cloned();
+                for hold in holds.into_iter().flat_map(BTreeMap::into_values) {
+                    self.follow_in(Some(part.clone()), &hold, true, history);
+                }
+                return;
+            }
+            Erasure::Spared(_) => covered.extend(self.sharing_with(account)),
+            _ => {}
+        }
+        self.note_request(account, &entry.erasure);
+        // The state keeps deletions and holds only with the survivor, so they are new to a part.
+        let is_new = is_new || !matches!(entry.erasure, Erasure::Purged { .. } | Erasure::Spared(_));
+        for part in covered {
+            if is_about_deletion {
+                self.requests.remove(&part);
+            }
+            self.shared.insert(part.clone(), account.clone());
+            self.follow_in(Some(part), entry, is_new, history);
+        }
+    }
+
+    fn note_request(&mut self, account: &AccountId, erasure: &Erasure) {
+        match erasure {
+            Erasure::Spared(_) => self.requests.remove(account),
+            Erasure::Purged { .. } => self.requests.insert(account.clone(), None),
+            _ if self.requests.get(account) == Some(&None) => None,
+            Erasure::Deleted { deletion, .. } => {
+                self.requests.insert(account.clone(), Some(deletion.request_time))
+            }
+            Erasure::Undeleted(_) => self.requests.remove(account),
+            _ => None,
+        };
+    }
+
+    /// Whether a part has an erasure that nothing about its survivor may take back. A deletion that
+    /// an earlier restore has copied from the survivor has the time of that request.
+    fn has_own_erasure(&self, part: &AccountId, survivor: &AccountId) -> bool {
+        self.requests
+            .get(part)
+            .is_some_and(|own| own.is_none() || Some(own) != self.requests.get(survivor))
+    }
+
+    fn sharing_with(&self, survivor: &AccountId) -> Vec<AccountId> {
+        let shares = |part: &&AccountId| {
+            self.shared.get(*part) == Some(survivor) && !self.has_own_erasure(part, survivor)
+        };
+        self.merges
+            .disputed_parts(survivor)
+            .filter(shares)
+            .cloned()
+            .collect()
     }
 
     /// The new entries that have overruled a deletion, with their times. They may contest a purge
@@ -210,9 +325,12 @@ impl Fates {
 
     /// Applies the operator's decision, at this time.
     pub(super) fn spare(&mut self, subject: Subject, now: Millis) {
-        let fate = self.all.entry(subject).or_default();
-        fate.spare();
-        fate.time = fate.time.max(now);
+        let parts = subject.as_ref().map(|account| self.sharing_with(account));
+        for subject in parts.into_iter().flatten().map(Some).chain([subject]) {
+            let fate = self.all.entry(subject).or_default();
+            fate.spare();
+            fate.time = fate.time.max(now);
+        }
     }
 
     pub(super) fn of_accounts(&self) -> impl Iterator<Item = (&AccountId, &Fate)> {

@@ -53,20 +53,18 @@ impl<'r> InRealm<'r> {
         rows.opening(self.erasing.ring).for_a_plan(self.state.state())
     }
 
-    /// Undoes the merges that were undone later, and separates the accounts of each erased or held
-    /// person from those of other people.
+    /// Undoes the merges that were undone later or are disputed, and separates the accounts of each
+    /// erased or held person from those of other people.
     pub(super) async fn sort_out(mut self, fates: &mut Fates, repeated: &mut Repeated) -> Result<(), Failed> {
-        let mut concerned = BTreeSet::new();
+        let mut concerned = fates.merges.disputed.clone();
         for (account, fate) in fates.of_accounts() {
             if fate.is_erased() || fate.change.holds.values().any(Option::is_some) {
                 concerned.extend(fates.person(account));
             }
         }
         // Otherwise one person's password would open another's account again.
-        for entry in &self.erasing.later.entries {
-            if let Erasure::MergeUndone(account) = &entry.erasure
-                && entry.is_of(&self.realm.value)
-                && let Some(survivor) = accounts::find_person(&self.rows(), account)?
+        for account in &fates.merges.undone {
+            if let Some(survivor) = accounts::find_person(&self.rows(), account)?
                 && (survivor.id != *account
                     || survivor.deletion.is_some()
                     || concerned.contains(&survivor.id))
@@ -90,7 +88,9 @@ impl<'r> InRealm<'r> {
                 .chain(remains.map(|one| (one.account.id, account.clone())))
                 .collect();
             for (merged, survivor) in merges {
-                if fates.survivors.get(&merged) == Some(&survivor) {
+                // If it was made again, the entries in between are still about single accounts.
+                let is_merged_in_the_end = fates.survivors.get(&merged) == Some(&survivor);
+                if is_merged_in_the_end && !fates.merges.undone.contains(&merged) {
                     continue;
                 }
                 self.finish_move(&survivor).await?;
@@ -102,7 +102,7 @@ impl<'r> InRealm<'r> {
                     self.finish_move(&merged).await?;
                     fates.separate(&merged, &survivor);
                     repeated.separated += 1;
-                } else {
+                } else if !is_merged_in_the_end {
                     self.require_same_fate(fates, merged, survivor)?;
                 }
             }
@@ -118,11 +118,7 @@ impl<'r> InRealm<'r> {
                 Some(fate) => fate.purged.is_some() || fate.change.deletion.unwrap_or(stored).is_some(),
                 None => stored.is_some(),
             };
-        let (undoing, mut later) = (
-            Erasure::MergeUndone(merged.clone()),
-            self.erasing.later.entries.iter(),
-        );
-        let was_undone = later.any(|entry| entry.erasure == undoing && entry.is_of(&self.realm.value));
+        let was_undone = fates.merges.undone.contains(&merged) || fates.merges.disputed.contains(&merged);
         let erased = match (is_erased(&merged, None), is_erased(&survivor, stored)) {
             (true, false) => merged.clone(),
             (false, true) if was_undone && stored.is_none_or(|one| !one.purged) => survivor.clone(),
@@ -170,7 +166,7 @@ impl<'r> InRealm<'r> {
             }
             Step::Withdraw(account, key) => {
                 if let Some(holder) = accounts::find_person(&self.rows(), &account)?
-                    && !self.is_overruled(&account, &holder.id, key, time)?
+                    && !self.is_overruled(&holder.id, key, time)?
                 {
                     let operation = Operation::Privacy(Privacy::WithdrawAgain(key));
                     repeated.keys += u64::from(self.change(&holder.id, operation, time).await?);
@@ -223,31 +219,12 @@ impl<'r> InRealm<'r> {
         Ok(())
     }
 
-    /// Whether `key` stands for a whole purpose, and something newer than the account's withdrawal
-    /// at this time has decided about it. That is a consent of `holder`, or a merge into `holder`,
-    /// which has its own entries for the keys that it has destroyed.
-    fn is_overruled(
-        &self,
-        account: &AccountId,
-        holder: &AccountId,
-        key: PurposeKeyId,
-        time: Millis,
-    ) -> Result<bool, Failed> {
-        let merge = Erasure::Merged {
-            account: account.clone(),
-            survivor: holder.clone(),
-        };
-        let is_merged_since = || {
-            let mut later = self.erasing.later.entries.iter();
-            account != holder
-                && later.any(|one| {
-                    one.erasure == merge && one.is_of(&self.realm.value) && one.stamp.millis() >= time
-                })
-        };
+    /// Whether `key` stands for a whole purpose, to which `holder` has consented after this time.
+    fn is_overruled(&self, holder: &AccountId, key: PurposeKeyId, time: Millis) -> Result<bool, Failed> {
         let consents = self.rows().get::<kind::Consents>(holder)?;
         let mut decisions = consents.into_iter().flat_map(|row| row.value.decisions);
         let latest = decisions.rfind(|one| every_key_of(&self.realm.value, &one.purpose) == key);
-        Ok(latest.is_some_and(|one| (one.is_granted && one.time > time) || is_merged_since()))
+        Ok(latest.is_some_and(|one| one.is_granted && one.time > time))
     }
 
     /// Neither a purge nor an undo is possible while items move.

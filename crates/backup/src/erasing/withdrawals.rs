@@ -3,40 +3,31 @@
 //! An entry names the accounts that have had its key. But a key that its cluster had lost has left
 //! no such list. So a withdrawal also covers the accounts that were merged into these at its time.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use holdfast_markers::planted;
-use holdfast_storage::schema::ledger::Entry;
-use holdfast_types::{AccountId, Erasure, Millis};
+use holdfast_types::{Erasure, Millis, Realm};
 
 use super::in_realm::Step;
+use super::merges::Merges;
+use crate::Later;
 
-/// The withdrawals among these entries of one realm, with their times.
-pub(super) fn steps<'e>(entries: impl Iterator<Item = &'e Entry>) -> Vec<(Millis, Step)> {
-    let mut survivors: BTreeMap<&AccountId, &AccountId> = BTreeMap::new();
-    let mut parts: BTreeMap<&AccountId, BTreeSet<&AccountId>> = BTreeMap::new();
+/// The later withdrawals in one realm, with their times.
+pub(super) fn steps(later: &Later, realm: &Realm, merges: &Merges) -> Vec<(Millis, Step)> {
     let mut steps = Vec::new();
-    for entry in entries {
-        match &entry.erasure {
-            Erasure::Merged { account, survivor } => {
-                survivors.insert(account, survivor);
-                parts.entry(survivor).or_default().insert(account);
-            }
-            Erasure::MergeUndone(account) => {
-                if let Some(survivor) = survivors.remove(account) {
-                    parts.entry(survivor).or_default().remove(account);
-                }
-            }
-            Erasure::Withdrawn { accounts, key } if !planted!("withdrawn-key-returns") => {
-                let (mut waiting, mut seen) = (Vec::from_iter(accounts), BTreeSet::new());
-                while let Some(account) = waiting.pop() {
-                    if seen.insert(account) {
-                        steps.push((entry.stamp.millis(), Step::Withdraw(account.clone(), *key)));
-                        waiting.extend(parts.get(account).into_iter().flatten());
-                    }
-                }
-            }
-            _ => {}
+    for entry in later.entries.iter().filter(|entry| entry.is_of(realm)) {
+        if let Erasure::Withdrawn { accounts, key } = &entry.erasure
+            && !planted!("withdrawn-key-returns")
+        {
+            let parts = accounts
+                .iter()
+                .flat_map(|one| merges.parts(later.history_of(entry), one, entry.stamp));
+            let covered: BTreeSet<_> = parts.chain(accounts.iter().cloned()).collect();
+            steps.extend(
+                covered
+                    .into_iter()
+                    .map(|one| (entry.stamp.millis(), Step::Withdraw(one, *key))),
+            );
         }
     }
     steps

@@ -181,6 +181,7 @@ impl Copying<'_> {
             time_ms: self.log_clock.0,
             origin: origin(self.view)?,
             repeated: self.stages.repeated.clone(),
+            forks: self.stages.forks.clone(),
         })
     }
 

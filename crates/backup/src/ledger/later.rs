@@ -13,7 +13,7 @@ use holdfast_storage::schema::ledger::{self, Entry, Stages};
 use holdfast_storage::schema::realm;
 use holdfast_types::{Erasure, Millis, Stamp};
 
-use super::{DIRECTORY, END, End, Ledger, has, origin, stamp_of, unreadable};
+use super::{DIRECTORY, END, End, History, Ledger, has, origin, stamp_of, unreadable};
 use crate::log_archive::LogFile;
 use crate::{BackupError, Keys, Place};
 
@@ -46,31 +46,13 @@ pub struct Later {
     pub(crate) repeated: BTreeMap<String, u64>,
     /// The relatives whose erasures do not count.
     pub(crate) left_out: Vec<String>,
+    /// What earlier restores have repeated, if a relative has new entries. It shows which accounts
+    /// are merged there.
+    pub(crate) earlier: Vec<(Entry, Arc<History>)>,
     /// The history of the state.
-    own: Arc<History>,
+    pub(crate) own: Arc<History>,
     /// That of each entry from another one.
     histories: BTreeMap<(Stamp, u64), Arc<History>>,
-}
-
-/// What a cluster knew when it wrote its entries.
-#[derive(Debug, Default, PartialEq, Eq)]
-pub(crate) struct History {
-    cluster: String,
-    /// By cluster, the last entry that it has inherited.
-    seen: BTreeMap<String, u64>,
-}
-
-impl History {
-    fn new(cluster: &str, seen: BTreeMap<String, u64>) -> Arc<Self> {
-        let cluster = cluster.to_owned();
-        Arc::new(History { cluster, seen })
-    }
-
-    /// Whether it certainly has the entry with this number in the history `of`. An inherited entry
-    /// has a new number, so the answer may be no even for the cluster that first wrote it.
-    pub(crate) fn knows(&self, of: &History, number: u64) -> bool {
-        self == of || self.seen.get(&of.cluster).is_some_and(|last| number <= *last)
-    }
 }
 
 /// Why a restore must not go on.
@@ -108,7 +90,7 @@ impl Later {
         let mut later = Later {
             repeated: stages.repeated.clone(),
             left_out: left_out.map(|(cluster, _)| cluster.clone()).collect(),
-            own: History::new(&lineage.cluster_id, BTreeMap::new()),
+            own: History::of_state(&lineage.cluster_id, &stages),
             ..Later::default()
         };
         let reading = Reading {
@@ -152,7 +134,7 @@ impl Later {
                 }
             }
             if counts.is_some() {
-                read.history = Some(History::new(cluster, end.repeated));
+                read.history = Some(History::of_ledger(cluster, &end));
                 later.add(cluster, read);
             } else if read.gaps.is_empty() && read.entries.iter().all(|one| one.erasure == Erasure::Replaced)
             {
@@ -164,7 +146,38 @@ impl Later {
         }
         later.unrelated.extend(unused.into_keys());
         later.entries.sort_by_key(|entry| entry.stamp);
+        later.recall(&reading, &found).await?;
         Ok(later)
+    }
+
+    /// Reads [`Later::earlier`].
+    async fn recall(
+        &mut self,
+        reading: &Reading<'_>,
+        found: &BTreeMap<String, Copies>,
+    ) -> Result<(), BackupError> {
+        if self.histories.is_empty() {
+            return Ok(());
+        }
+        for (cluster, copies) in found {
+            let (Some(repeated), Some(end)) = (reading.stages.repeated.get(cluster), copies.ends.first())
+            else {
+                continue;
+            };
+            let history = History::of_ledger(cluster, end);
+            let shared = self.own.shared_with(&history).max(end.inherited);
+            if shared >= *repeated || self.left_out.contains(cluster) {
+                continue;
+            }
+            let mut read = reading.after(cluster, copies, shared).await?;
+            read.gaps.retain(|gap| !self.gaps.contains(gap));
+            self.gaps.extend(read.gaps);
+            self.has_unencrypted |= read.has_unencrypted;
+            for entry in read.entries.into_iter().filter(|entry| entry.number <= *repeated) {
+                self.earlier.push((entry, history.clone()));
+            }
+        }
+        Ok(())
     }
 
     /// The first reason why a restore must not go on. `accepts_gaps` is the operator's decision.
@@ -351,7 +364,7 @@ impl Reading<'_> {
             }
         }
         if has_forked {
-            read.history = Some(History::new(cluster, [(cluster.clone(), certain)].into()));
+            read.history = Some(History::of_state(cluster, &self.stages).forked_after(certain));
         } else {
             // The ledger need not have what the state has.
             if !read.gaps.is_empty() {

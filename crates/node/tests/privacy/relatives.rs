@@ -184,21 +184,113 @@ async fn the_first_erasure_of_a_sibling_raises_an_alarm_until_it_is_left_out() {
     assert_eq!(of_d.restore(with(&[(b.id, true)])).await.1.accounts, 1);
 }
 
-#[tokio::test]
-async fn an_undeletion_in_a_relative_takes_no_merged_account_out_of_its_persons_deletion() {
-    let mut a = Site::with(&["ann", "bob"]).await;
+/// A cluster that has merged each pair, and one that was restored from before that. Also the first
+/// one's states before and after the merges.
+async fn with_and_without_merges(pairs: &[&str]) -> (Site, Site, [Saved; 2]) {
+    let mut a = Site::with(pairs).await;
     let early = a.copy().await;
-    a.act("merge ann bob").await;
+    for pair in pairs.chunks(2) {
+        a.act(&format!("merge {} {}", pair[0], pair[1])).await;
+    }
     let late = a.copy().await;
+    a.record().await;
     let (b, _) = early.restore(Choices::default()).await;
+    (a, b, [early, late])
+}
+
+#[tokio::test]
+async fn an_entry_covers_the_accounts_that_were_merged_where_it_was_written() {
+    let all = ["a1", "a2", "b1", "b2", "c1", "c2", "d1", "d2", "e1", "e2"];
+    let (a, mut b, states) = with_and_without_merges(&all).await;
+    b.act("purge a1, delete b1, delete c2, undelete c2, hold d1")
+        .await;
+    a.act("delete c1, hold e1").await;
+    a.record().await;
+    b.act("delete e2, undelete e2").await;
+    b.record().await;
+    let of_b = b.copy().await;
+    for (state, other) in [(&states[0], b.id), (&states[1], b.id), (&of_b, a.id)] {
+        let (c, _) = state.restore(with(&[(other, true)])).await;
+        assert_eq!(
+            c.states(&all).await.join(" "),
+            "gone active pending active pending pending held active held held"
+        );
+    }
+}
+
+#[tokio::test]
+async fn the_purge_of_a_merged_account_that_a_relative_keeps_needs_a_decision() {
+    let (a, b, [early, _]) = with_and_without_merges(&["ann", "bob"]).await;
+    a.act("purge ann").await;
+    a.record().await;
+    b.act("delete bob, undelete bob").await;
+    let next = early.must_spare(&b, &["bob"], "purged by another").await;
+    assert_eq!(next.states(&["ann", "bob"]).await, ["gone", "active"]);
+}
+
+#[tokio::test]
+async fn keeping_a_survivor_takes_back_no_erasure_that_the_other_account_has_had_by_itself() {
+    let all = ["a1", "a2", "b1", "b2"];
+    let (a, b, states) = with_and_without_merges(&all).await;
+    b.act("purge a2, delete b2").await;
+    b.record().await;
+    a.act("delete a1, delete b1, undelete b1").await;
+    a.record().await;
+    for state in states {
+        let relatives = [(b.id, true)];
+        let (c, _) = state
+            .restore(Choices {
+                spared: &["a1"],
+                ..with(&relatives)
+            })
+            .await;
+        assert_eq!(c.states(&all).await.join(" "), "active gone active pending");
+    }
+}
+
+#[tokio::test]
+async fn a_cluster_that_has_separated_a_disputed_merge_purges_only_one_account() {
+    let (_a, b, [_, late]) = with_and_without_merges(&["ann", "bob"]).await;
     b.act("delete bob, undelete bob").await;
     b.record().await;
-    let (mut c, _) = late.restore(with(&[(b.id, true)])).await;
-    let before = c.copy().await;
-    c.act("delete ann").await;
+    let (c, _) = late.restore(with(&[(b.id, true)])).await;
+    c.act("purge ann").await;
     c.record().await;
-    let (d, _) = before.restore(Choices::default()).await;
-    assert_eq!(d.states(&["bob"]).await, ["merged"]);
+    let (d, _) = late.restore(with(&[(b.id, true), (c.id, true)])).await;
+    for site in [c, d] {
+        assert_eq!(site.states(&["ann", "bob"]).await, ["gone", "active"]);
+    }
+}
+
+#[tokio::test]
+async fn an_undeletion_reaches_the_account_that_an_earlier_restore_has_deleted_with_its_survivor() {
+    let mut a = Site::with(&["ann", "bob"]).await;
+    let early = a.copy().await;
+    a.act("merge ann bob, delete ann").await;
+    a.record().await;
+    let (mut b, _) = early.restore(Choices::default()).await;
+    a.act("undelete ann").await;
+    a.record().await;
+    let (c, _) = b.copy().await.restore(with(&[(a.id, true)])).await;
+    assert_eq!(c.states(&["ann", "bob"]).await, ["active"; 2]);
+}
+
+#[tokio::test]
+async fn a_withdrawal_in_a_cluster_without_the_merge_ends_only_that_accounts_key() {
+    let mut a = Site::with(&["ann", "bob"]).await;
+    a.api().set_rule(REALM, "purposes", json!({ "ads": {} })).await;
+    let (b, _) = a.copy().await.restore(Choices::default()).await;
+    for account in [ANN, BOB] {
+        a.api().decide(account, "ads", "GRANTED").await;
+    }
+    a.act("merge ann bob").await;
+    let late = a.copy().await;
+    b.api().decide(BOB, "ads", "WITHDRAWN").await;
+    b.record().await;
+    let (c, _) = late.restore(with(&[(b.id, true)])).await;
+    for (account, keys) in [(ANN, 1), (BOB, 0)] {
+        assert_eq!(c.api().keys(account, "ads").await.len(), keys, "{account}");
+    }
 }
 
 #[tokio::test]
@@ -207,6 +299,7 @@ async fn a_withdrawal_between_two_merges_ends_what_the_second_merge_has_ended() 
         let mut a = Site::with(&["ann", "bob"]).await;
         a.api().set_rule(REALM, "purposes", json!({ "ads": {} })).await;
         a.api().decide(ANN, "ads", "GRANTED").await;
+        a.api().decide(BOB, "ads", "GRANTED").await;
         a.act("merge ann bob").await;
         let before = a.copy().await;
         a.act("unmerge bob").await;

@@ -105,8 +105,8 @@ async fn a_merge_that_was_undone_does_not_come_back() {
     old.act("unmerge eve, unmerge rob, merge bob rob").await;
     old.record().await;
     let (new, repeated) = before.restore(Choices::default()).await;
-    assert_eq!(new.states(&all).await, ["active", "active", "active", "merged"]);
-    assert_eq!(repeated.separated, 1);
+    assert_eq!(new.states(&all).await, ["active"; 4]);
+    assert_eq!(repeated.separated, 2);
 }
 
 #[tokio::test]

@@ -99,9 +99,9 @@ pub struct Person {
     /// Two clusters disagree on whether the second account shares the fate of the first, and the
     /// ledgers of both count.
     is_second_open: bool,
-    /// The last merge was undone.
-    was_separated: bool,
-    /// A restore has gone back to before that, and must have repeated it.
+    /// How many merges were undone.
+    separations: u32,
+    /// A restore has gone back to before an undoing, and must have repeated it.
     must_be_separate: bool,
 }
 
@@ -159,7 +159,8 @@ impl Person {
             Deed::Purged => *account = Account::default(),
             Deed::Held(is_held) => account.is_held = is_held,
             Deed::Merged(is_merged) => {
-                (self.is_merged, self.was_separated) = (is_merged, !is_merged);
+                self.is_merged = is_merged;
+                self.separations += u32::from(!is_merged);
                 self.accounts[SECOND].stage = Stage::Active;
                 self.accounts[SECOND].is_held = self.accounts[FIRST].is_held;
                 self.doubt_keys();
@@ -187,11 +188,12 @@ impl Person {
     pub fn restore(&mut self, then: &Person) {
         let end = self.clone();
         self.is_merged = then.is_merged;
-        self.is_merge_open = then.is_merged != end.is_merged;
+        let was_separated = then.is_merged && then.separations != end.separations;
+        self.is_merge_open = then.is_merged != end.is_merged || was_separated;
         self.is_second_open = then.forks != end.forks;
         self.forks += u32::from(self.is_merge_open);
         self.is_merge_open |= self.is_second_open;
-        self.must_be_separate = then.is_merged && end.was_separated && !self.is_second_open;
+        self.must_be_separate = was_separated && !self.is_second_open;
         for side in [FIRST, SECOND] {
             let (earlier, later) = (&then.accounts[then.holder(side)], &end.accounts[end.holder(side)]);
             self.accounts[side] = Account {

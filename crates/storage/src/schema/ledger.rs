@@ -297,9 +297,13 @@ mod tests {
         let stages = Stages {
             repeated: [("a".into(), 7)].into(),
             left_out: vec!["b".into()],
+            forks: [("c".into(), 3)].into(),
             ..Stages::default()
         };
-        assert_eq!(&bytes(&stages)[..], b"\x4a\x05\x0a\x01a\x10\x07\x62\x01b");
+        assert_eq!(
+            &bytes(&stages)[..],
+            b"\x4a\x05\x0a\x01a\x10\x07\x62\x01b\x6a\x05\x0a\x01c\x10\x03"
+        );
     }
 
     #[test]
