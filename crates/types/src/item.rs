@@ -51,6 +51,11 @@ impl Collection {
             .all(|role| matches!(role, Role::Login | Role::Operator));
         self.secret.unwrap_or(is_for_logins || !self.callers.is_empty())
     }
+
+    /// Whether a key alone may open its account, as that of a session does.
+    pub fn may_have_tokens(&self) -> bool {
+        self.unique_keys && self.secret != Some(false)
+    }
 }
 
 impl Default for Collection {

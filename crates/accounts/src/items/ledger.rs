@@ -143,7 +143,14 @@ impl<V: View> Draft<'_, V> {
             account, inventory, ..
         } = &self.ledger.accounts[&key.account];
         let merge = account.as_ref().and_then(|account| account.merge.as_ref());
-        match merge.filter(|_| !inventory.has_deleted(&key.place.collection, item)) {
+        // Only tokens can be deleted through the survivor. Other items went with the merge itself.
+        let rules = self.ctx.realm.config.collections.get(&key.place.collection);
+        let is_token = rules.is_some_and(|rules| {
+            rules.may_have_tokens() && rules.on_merge == holdfast_types::OnMerge::SetAside
+        });
+        let is_deleted = inventory.has_deleted(&key.place.collection, item);
+        let now = self.ctx.log_clock;
+        match merge.filter(|merge| !is_deleted || (is_token && merge.undo_time > Some(now))) {
             Some(merge) => {
                 let survivor = merge.survivor.clone();
                 Ok(has_holds(self.open_items(&survivor)?))

@@ -82,6 +82,23 @@ pub(crate) fn undo_merge<V: View>(
     begin_move(draft, survivor, merged, Moving::BackTo(merged.clone()))
 }
 
+/// Deletes the tokens of a collection that merges into this account have set aside.
+/// Otherwise an undone merge would bring back a session after "log out everywhere".
+pub(crate) fn revoke_set_aside<V: View>(
+    draft: &mut Draft<'_, V>,
+    survivor: &AccountId,
+    name: &str,
+) -> Result<(), Stop<V::Error>> {
+    let rules = draft.ctx.realm.config.collections.get(name);
+    if rules.is_some_and(holdfast_types::Collection::may_have_tokens) {
+        for remains in draft.as_stored::<kind::Remains>(survivor)? {
+            open_at_rest(draft, &remains.account.id)?;
+            draft.clear_items(&remains.account.id, |collection| collection == name);
+        }
+    }
+    Ok(())
+}
+
 /// Deletes the items that a merged account still has.
 pub(crate) fn end_merge<V: View>(draft: &mut Draft<'_, V>, merged: &AccountId) -> Result<(), Stop<V::Error>> {
     if has_had_items(draft, merged)? {

@@ -24,7 +24,7 @@ use holdfast_types::{
 
 pub use self::keys::{Keyed, key_claim, key_home, look_up_item};
 pub(crate) use self::ledger::{Ledger, earliest};
-pub(crate) use self::lifecycle::{after_change, end_merge, merge, undo_merge};
+pub(crate) use self::lifecycle::{after_change, end_merge, merge, revoke_set_aside, undo_merge};
 use crate::lookup::stored_id;
 use crate::size::OVERHEAD_BYTES;
 use crate::{ItemKey, ItemsDone, View, kind};

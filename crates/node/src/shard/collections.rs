@@ -87,7 +87,7 @@ pub(crate) fn require_to_merge(
 ) -> Result<(), Failure> {
     match realm.config.collections.get(name) {
         // Its keys would open the survivor's account.
-        Some(one) if one.unique_keys && one.is_secret() && one.on_merge == OnMerge::Move => {
+        Some(one) if one.may_have_tokens() && one.on_merge == OnMerge::Move => {
             require(shard, caller, realm, name, Use::Write)
         }
         Some(one) if one.callers.is_empty() && one.write_roles.contains(&Role::Application) => Ok(()),

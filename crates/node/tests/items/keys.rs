@@ -273,3 +273,24 @@ async fn nothing_new_is_stored_while_the_upgrade_can_be_undone() {
         assert_eq!(api.fails(verb, request).await, "UPGRADE_UNFINISHED", "{verb}");
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn an_undone_merge_brings_back_no_session_that_was_logged_out_and_a_hold_keeps_its_value() {
+    let (cluster, api) = world(1).await;
+    api.put(BOB, "aside/k", 1).await;
+    api.merge_bob_into_ann().await;
+    api.ok(
+        "PlaceLegalHold",
+        json!({ "name": ANN, "caseReference": "case 1" }),
+    )
+    .await;
+    api.ok(
+        "DeleteCollection",
+        json!({ "name": format!("{ANN}/collections/aside") }),
+    )
+    .await;
+    eventually("its rows are gone", async || claims(&cluster) == 0).await;
+    api.ok("UndoMerge", json!({ "name": BOB })).await;
+    assert_eq!(api.look_up(REALM, "aside/k").await, NONE);
+    assert_eq!(api.list(BOB, "_held", "").await, ["aside/k/1=1"]);
+}

@@ -154,12 +154,8 @@ async fn neither_a_key_nor_a_part_shows_what_its_caller_may_not_read() {
 #[tokio::test]
 async fn support_cannot_make_a_secret_key_lead_to_another_account() {
     let (_secured, [_, shop, boss, clerk]) = with_roles().await;
-    boss.set_rule(
-        SHOP,
-        "collections",
-        json!({ "keys": { "uniqueKeys": true, "secret": true } }),
-    )
-    .await;
+    boss.set_rule(SHOP, "collections", json!({ "keys": { "uniqueKeys": true } }))
+        .await;
     let (rich, other) = (
         shop.account(SHOP, "rich").await,
         shop.account(SHOP, "other").await,

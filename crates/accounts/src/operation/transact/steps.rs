@@ -91,6 +91,7 @@ pub(super) fn act<V: View>(
             take(draft, key, item)?;
         }
         ItemAction::Clear => {
+            crate::items::revoke_set_aside(draft, &key.account, &key.place.collection)?;
             if draft.clear_items(&key.account, |collection| collection == key.place.collection) {
                 reached!("items.collection-deleted");
                 draft.announce(key, true);

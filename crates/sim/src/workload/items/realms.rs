@@ -38,6 +38,7 @@ pub(in crate::workload) async fn declare(client: &Client, seed: u64) -> Result<(
             default_ttl: ttl_ms.map(duration),
             feed: collection != Collection::Aside,
             on_merge: on_merge.into(),
+            secret: (collection == Collection::Reserved).then_some(false),
             unique_keys: Some(collection.is_unique()),
             ..Default::default()
         };
