@@ -72,3 +72,23 @@ async fn a_restore_does_not_touch_the_rules_of_another_cluster() {
         assert_eq!(region(&new).await, "CH");
     }
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_command_for_another_cluster_is_refused_on_both_ports() {
+    let cluster = single(None).await;
+    let [own, other] = [cluster.cluster_id, uuid::Uuid::from_u128(7)].map(|id| id.to_string());
+    for command in [
+        ["account", "create", "--id", "ann"],
+        ["realm", "update", "--default-phone-region", "CH"],
+    ] {
+        let refused = cli::run(&cluster, &[&command[..], &["--expect-cluster", &other]].concat()).await;
+        assert_ne!(refused.code, Some(0));
+        assert!(
+            refused.stderr.contains(&own) && refused.stderr.contains(&other),
+            "{}",
+            refused.stderr
+        );
+        let done = cli::run(&cluster, &[&command[..], &["--expect-cluster", &own]].concat()).await;
+        assert_eq!(done.code, Some(0), "{}", done.stderr);
+    }
+}

@@ -26,6 +26,10 @@ pub use generated::holdfast::{internal::v1 as internal, v1};
 /// The maximum number of items in one batch.
 pub const BATCH_ITEMS_MAX: usize = 100;
 
+/// The metadata with a cluster's ID. Each answer has it. A request that has it is refused by the
+/// nodes of any other cluster.
+pub const CLUSTER_KEY: &str = "holdfast-cluster";
+
 /// Decodes the request of a call in a batch, with the limits and the errors of a single call.
 pub fn decode_request<M: prost::Name + Default>(bytes: bytes::Bytes) -> Result<M, tonic::Status> {
     #[cfg(not(madsim))]

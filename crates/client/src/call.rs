@@ -18,11 +18,15 @@ use crate::endpoints::{Endpoints, Target, canonical_address};
 use crate::error::{ClientError, Outcome};
 use crate::gathering::Batched;
 use crate::near::{Attempt, Nearby};
+use crate::parties::{Parties, WRONG_CLUSTER};
 use crate::retry::{Progress, RetryPolicy, Step};
 
 /// The key in a response's metadata for the leader's address. The address is that of the leader's
 /// client port or admin port, whichever was called.
 pub(crate) const LEADER_HINT: &str = "holdfast-leader";
+
+/// The reason of a node whose disk is nearly full. Another node may have space.
+pub(crate) const DISK_FULL: &str = "DISK_FULL";
 
 /// The `tracestate` of [`leave_sampling_to_node`].
 pub(crate) const UNDECIDED: &str = "holdfast=undecided";
@@ -47,7 +51,6 @@ pub(crate) struct Call<'a> {
     pub(crate) endpoints: &'a Endpoints,
     /// The nodes that are tried before `endpoints`.
     pub(crate) nearby: Option<&'a Nearby>,
-    pub(crate) caller: Option<&'a MetadataValue<Ascii>>,
     pub(crate) options: &'a CallOptions,
     pub(crate) effect: Effect,
     /// Maximum length of an attempt. `None` means that an attempt may take until the deadline, for
@@ -85,8 +88,7 @@ impl Call<'_> {
         S: Fn(Channel, Request<M>) -> F,
         F: Future<Output = Result<Response<R>, Status>>,
     {
-        let started = Instant::now();
-        let deadline = started + self.options.deadline.unwrap_or(self.config.deadline);
+        let deadline = Instant::now() + self.options.deadline.unwrap_or(self.config.deadline);
         let policy = RetryPolicy {
             attempts_max: self.options.attempts_max.unwrap_or(self.config.attempts_max),
             backoff: self.config.backoff,
@@ -114,26 +116,27 @@ impl Call<'_> {
                     tokio::time::timeout(left, send(target.channel, request)).await
                 }
             };
-            let status = match answer.unwrap_or_else(|_| Err(no_response(&target.address, limit))) {
+            let answer = answer.unwrap_or_else(|_| Err(no_response(&target.address, limit)));
+            self.endpoints.parties().hear(&answer);
+            let status = match answer {
                 Ok(response) => {
                     near.into_iter().for_each(|near| near.end(false));
                     if let Some(leader) = text(response.metadata(), LEADER_HINT) {
-                        self.endpoints.leader_is(leader);
+                        self.endpoints.leader_may_be(leader);
                     }
                     return Ok(response.into_inner());
                 }
                 Err(status) => status,
             };
 
-            let mut error = error_of(&status, &target.address);
+            let mut error = error_of(self.endpoints, &status, &target.address);
             near.into_iter().for_each(|near| near.end(is_of_the_node(&error)));
             let hint = text(status.metadata(), LEADER_HINT).or_else(|| self.hint_in(&error));
             let news = learn(self.endpoints, &error, hint, &target.address);
-            let left = deadline.saturating_duration_since(Instant::now());
             let progress = Progress {
                 attempts,
                 free_moves,
-                left,
+                left: deadline.saturating_duration_since(Instant::now()),
             };
             unknown |= !error.had_no_effect();
             let step = match self.effect {
@@ -211,7 +214,7 @@ impl Call<'_> {
             // Zero would mean that the deadline has already passed.
             request.set_timeout(limit.max(Duration::from_millis(1)));
         }
-        annotate(request.metadata_mut(), self.caller, traceparent);
+        annotate(request.metadata_mut(), self.endpoints.parties(), traceparent);
         if self.options.traceparent.is_none() {
             leave_sampling_to_node(request.metadata_mut());
         }
@@ -231,12 +234,16 @@ async fn pause(wait: Duration, deadline: Instant, error: &ClientError, node: &st
     deadline.saturating_duration_since(Instant::now()) >= ATTEMPT_MIN
 }
 
-/// The error of a node. It names the address if the method is not supported there, because the port
-/// may be the wrong one, and if the port needs TLS.
-pub(crate) fn error_of(status: &Status, address: &str) -> ClientError {
+/// The error of a node. It names the address if that may be the wrong one, or needs TLS. A node of
+/// another cluster counts as unavailable while some endpoint may still be right.
+pub(crate) fn error_of(endpoints: &Endpoints, status: &Status, address: &str) -> ClientError {
     let mut error = ClientError::from_status(status);
-    if error.code == Code::Unimplemented || error.message == TLS_NEEDED {
+    let is_stranger = error.reason == WRONG_CLUSTER;
+    if error.code == Code::Unimplemented || error.message == TLS_NEEDED || is_stranger {
         error.message = format!("{address}: {}", error.message);
+    }
+    if is_stranger && endpoints.is_another_left_after_stranger(address) {
+        error.code = Code::Unavailable;
     }
     error
 }
@@ -276,9 +283,11 @@ fn wrong_clock(metadata: &BTreeMap<String, String>) -> Option<String> {
 /// leader to try next.
 pub(crate) fn learn(endpoints: &Endpoints, error: &ClientError, hint: Option<&str>, address: &str) -> bool {
     if let Some(leader) = hint.filter(|leader| canonical_address(leader) != address) {
-        let news = endpoints.leader_is(leader);
-        if !endpoints.avoids_leader {
-            return news;
+        // Where this node cannot help, an address is worth a try before it has answered.
+        if !is_of_the_node(error) && error.reason != DISK_FULL {
+            endpoints.leader_may_be(leader);
+        } else if endpoints.leader_is(leader) && !endpoints.avoids_leader {
+            return true;
         }
     }
     // An error without a reason comes from the transport. And a call that avoids the leader is
@@ -290,11 +299,9 @@ pub(crate) fn learn(endpoints: &Endpoints, error: &ClientError, hint: Option<&st
     false
 }
 
-/// Adds the caller and the trace to a request.
-pub(crate) fn annotate(metadata: &mut MetadataMap, caller: Option<&MetadataValue<Ascii>>, traceparent: &str) {
-    if let Some(caller) = caller {
-        metadata.insert("holdfast-caller", caller.clone());
-    }
+/// Adds the caller, the cluster and the trace to a request.
+pub(crate) fn annotate(metadata: &mut MetadataMap, parties: &Parties, traceparent: &str) {
+    parties.add_to(metadata);
     if let Ok(mut value) = traceparent.parse::<MetadataValue<Ascii>>() {
         // Every trace id is different. Marking it as sensitive keeps it out of HTTP/2's header
         // tables, where it would displace headers that repeat.

@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use futures::future::BoxFuture;
 use holdfast_api::v1;
-use tonic::metadata::{Ascii, MetadataValue};
 
 use crate::call::{Call, Effect};
 use crate::config::{CallOptions, ClientConfig};
@@ -39,12 +38,12 @@ pub struct Client {
 
 pub(crate) struct Shared {
     pub(crate) config: ClientConfig,
-    pub(crate) connector: Connector,
+    /// Admin ports learn their cluster apart from client ports.
+    pub(crate) admin_connector: Connector,
     pub(crate) accounts: Endpoints,
     /// The same addresses, for calls that followers should answer.
     pub(crate) followers: Endpoints,
     pub(crate) admin: Option<Endpoints>,
-    pub(crate) caller: Option<MetadataValue<Ascii>>,
     nearby: Option<Nearby>,
 }
 
@@ -59,23 +58,18 @@ impl Client {
     /// the caller's zone, or else of its region. The client learns of these from its endpoints, in
     /// the background. Until then, and without a near node, it chooses as usual.
     pub fn connect_near(config: ClientConfig, near: Near) -> Result<Self, InvalidEndpoint> {
-        let connector = Connector::new(&config)?;
+        let (connector, admin_connector) = (Connector::new(&config)?, Connector::new(&config)?);
         let start = crate::backoff::draw_index(config.endpoints.len());
         let accounts = Endpoints::new(&config.endpoints, connector.clone(), start)?;
         let followers = Endpoints::followers(&config.endpoints, connector.clone(), start)?;
         let admin = if config.admin_endpoints.is_empty() {
             None
         } else {
-            Some(Endpoints::new(&config.admin_endpoints, connector.clone(), start)?)
-        };
-        let caller = if config.caller.is_empty() {
-            None
-        } else {
-            let value = config.caller.parse().map_err(|_| InvalidEndpoint {
-                endpoint: config.caller.clone(),
-                why: "a caller's name must be printable ASCII".into(),
-            })?;
-            Some(value)
+            Some(Endpoints::new(
+                &config.admin_endpoints,
+                admin_connector.clone(),
+                start,
+            )?)
         };
         let nearby = (near != Near::default())
             .then(|| Nearby::new(near, connector.clone(), crate::backoff::draw_index(1 << 16)));
@@ -83,16 +77,23 @@ impl Client {
             gatherer: None,
             shared: Arc::new(Shared {
                 config,
-                connector,
+                admin_connector,
                 accounts,
                 followers,
                 admin,
-                caller,
                 nearby,
             }),
         };
         client.nearby();
         Ok(client)
+    }
+
+    /// Names the cluster's ID, so that even the first call goes to no other cluster. Without this,
+    /// client ports and admin ports each keep to the cluster that answers first.
+    pub fn of_cluster(self, id: &str) -> Result<Self, InvalidEndpoint> {
+        self.shared.accounts.parties().keep_to(id)?;
+        self.shared.admin_connector.parties.keep_to(id)?;
+        Ok(self)
     }
 
     /// The near nodes, if the caller has a zone or a region. Asks for their list if that is due.
@@ -128,7 +129,6 @@ impl Client {
         Call {
             config: &shared.config,
             endpoints: &shared.accounts,
-            caller: shared.caller.as_ref(),
             nearby: (effect == Effect::Read).then(|| self.nearby()).flatten(),
             options,
             effect,

@@ -55,7 +55,7 @@ impl Client {
 
     /// A client for only the node with this admin address.
     pub fn node(&self, admin_address: &str) -> Result<NodeClient, InvalidEndpoint> {
-        let endpoints = Endpoints::pinned(admin_address, self.shared.connector.clone())?;
+        let endpoints = Endpoints::pinned(admin_address, self.shared.admin_connector.clone())?;
         Ok(NodeClient {
             client: self.clone(),
             endpoints,

@@ -4,22 +4,38 @@
 //! Any node can handle any request, so this is not needed for correctness. Calling the leader
 //! directly saves a hop, and trying another node after a failure finds one that works. The client
 //! learns the leader from responses and errors. An address that has just failed is not accepted as
-//! leader for a while. Followers keep naming a dead leader until they have elected another one, and
-//! an address may not be reachable from here.
+//! leader for a while. Followers keep naming a dead leader until they have elected another one.
+//!
+//! An address is not a node. One that a node advertises may be silent from here, or lead to another
+//! cluster, so it is probed first. One that is configured may be a balancer's, so a failure replaces
+//! its connection.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 
+use holdfast_api::v1::ListNodesRequest;
+use holdfast_api::v1::node_service_client::NodeServiceClient;
 use parking_lot::{Mutex, MutexGuard};
 use tokio::time::Instant;
 use tonic::transport::Channel;
+use tonic::{Code, Request};
 
+use crate::error::ClientError;
+use crate::parties::{Parties, WRONG_CLUSTER};
 use crate::transport::{Connector, InvalidEndpoint};
 
 /// How long an address that has failed is not accepted as leader.
 const DISTRUST: Duration = Duration::from_millis(1_500);
+/// How long a probe waits, and the least time between two of one address.
+const PROBE: Duration = Duration::from_secs(2);
+/// Many calls fail together, so a connection is replaced only if it has this age.
+const RENEWAL: Duration = Duration::from_secs(1);
+/// How long it is remembered that an address leads to another cluster.
+const STRANGER: Duration = Duration::from_secs(10);
 
 /// A set of addresses with the same services, and their channels.
+#[derive(Clone)]
 pub(crate) struct Endpoints {
     connector: Connector,
     /// Whether only the configured address may be used, because the caller wants this particular
@@ -27,7 +43,7 @@ pub(crate) struct Endpoints {
     pinned: bool,
     /// Whether to use the leader only if no other configured address works.
     pub(crate) avoids_leader: bool,
-    state: Mutex<State>,
+    state: Arc<Mutex<State>>,
 }
 
 struct State {
@@ -38,7 +54,12 @@ struct State {
     leader: Option<String>,
     /// Addresses that have failed, and until when they are not accepted as leader.
     distrusted: BTreeMap<String, Instant>,
-    channels: BTreeMap<String, Channel>,
+    /// When each address was last probed.
+    probed: BTreeMap<String, Instant>,
+    /// When each address last led to another cluster.
+    strangers: BTreeMap<String, Instant>,
+    /// Each with the time of its creation.
+    channels: BTreeMap<String, (Channel, Instant)>,
 }
 
 /// The target of one attempt.
@@ -61,7 +82,7 @@ impl Endpoints {
                 endpoint: seed.clone(),
                 why: why.to_owned(),
             })?;
-            channels.insert(address.clone(), connector.channel(&address)?);
+            channels.insert(address.clone(), (connector.channel(&address)?, Instant::now()));
             canonical.push(address);
         }
         if canonical.is_empty() {
@@ -75,13 +96,15 @@ impl Endpoints {
             seeds: canonical,
             leader: None,
             distrusted: BTreeMap::new(),
+            probed: BTreeMap::new(),
+            strangers: BTreeMap::new(),
             channels,
         };
         Ok(Endpoints {
             connector,
             pinned: false,
             avoids_leader: false,
-            state: Mutex::new(state),
+            state: Arc::new(Mutex::new(state)),
         })
     }
 
@@ -123,37 +146,94 @@ impl Endpoints {
         if !self.avoids_leader
             && let Some(leader) = state.leader.clone()
         {
-            match state.channels.get(&leader).cloned() {
-                Some(channel) => {
-                    return Target {
-                        address: leader,
-                        channel,
-                    };
-                }
-                None => match self.connector.channel(&leader) {
-                    Ok(channel) => {
-                        state.channels.insert(leader.clone(), channel.clone());
-                        return Target {
-                            address: leader,
-                            channel,
-                        };
-                    }
-                    // A node reported an invalid address for the leader. Use the seeds instead.
-                    Err(_) => state.leader = None,
-                },
+            if let Some(channel) = self.channel(&mut state, &leader) {
+                return Target {
+                    address: leader,
+                    channel,
+                };
             }
+            // A node reported an invalid address for the leader. Use the seeds instead.
+            state.leader = None;
         }
         let address = if self.avoids_leader {
             state.follower().to_owned()
         } else {
             state.seeds[state.cursor % state.seeds.len()].clone()
         };
-        let channel = state
-            .channels
-            .get(&address)
-            .cloned()
-            .expect("every seed has a channel from the start");
+        let channel = self
+            .channel(&mut state, &address)
+            .expect("every seed was checked at the start");
         Target { address, channel }
+    }
+
+    /// `None`: the address is invalid.
+    fn channel(&self, state: &mut State, address: &str) -> Option<Channel> {
+        if let Some((channel, _)) = state.channels.get(address) {
+            return Some(channel.clone());
+        }
+        let channel = self.connector.channel(address).ok()?;
+        state
+            .channels
+            .insert(address.to_owned(), (channel.clone(), Instant::now()));
+        Some(channel)
+    }
+
+    pub(crate) fn parties(&self) -> &Parties {
+        &self.connector.parties
+    }
+
+    /// Takes a configured address for the leader's at once, and any other when it has answered.
+    pub(crate) fn leader_may_be(&self, address: &str) {
+        let mut state = self.lock();
+        if self.pinned || state.leader.as_deref() == Some(address) {
+            return;
+        }
+        let address = canonical_address(address);
+        if self.avoids_leader || state.seeds.contains(&address) {
+            drop(state);
+            self.leader_is(&address);
+            return;
+        }
+        state.probed.retain(|_, at| at.elapsed() < PROBE);
+        if !state.probed.contains_key(&address) {
+            state.probed.insert(address.clone(), Instant::now());
+            let endpoints = self.clone();
+            tokio::spawn(async move { endpoints.reach_leader(&address).await });
+        }
+    }
+
+    /// Takes an address for the leader's if a node of this cluster answers there. Returns whether
+    /// this is new.
+    pub(crate) async fn reach_leader(&self, address: &str) -> bool {
+        let address = canonical_address(address);
+        let Some(channel) = self.channel(&mut self.lock(), &address) else {
+            return false;
+        };
+        let (mut node, mut request) = (NodeServiceClient::new(channel), Request::new(ListNodesRequest {}));
+        self.parties().add_to(request.metadata_mut());
+        let has_answered = match tokio::time::timeout(PROBE, node.list_nodes(request)).await {
+            Ok(Ok(_)) => true,
+            // Admin ports and older releases lack the method.
+            Ok(Err(status)) => {
+                status.code() == Code::Unimplemented
+                    || !matches!(&*ClientError::from_status(&status).reason, "" | WRONG_CLUSTER)
+            }
+            Err(_) => false,
+        };
+        if !has_answered {
+            tracing::debug!(%address, "the leader's address does not lead to this cluster");
+            self.failed(&address);
+        }
+        has_answered && self.leader_is(&address)
+    }
+
+    /// Stores that an address leads to another cluster. Returns whether some seed does not.
+    pub(crate) fn is_another_left_after_stranger(&self, address: &str) -> bool {
+        self.failed(address);
+        let mut state = self.lock();
+        state.strangers.retain(|_, at| at.elapsed() < STRANGER);
+        state.strangers.insert(address.to_owned(), Instant::now());
+        state.seeds.iter().any(|seed| !state.strangers.contains_key(seed))
     }
 
     /// Stores that a node has named `address` as leader. Returns whether this is new.
@@ -183,6 +263,9 @@ impl Endpoints {
         state
             .distrusted
             .insert(address.to_owned(), Instant::now() + DISTRUST);
+        state
+            .channels
+            .retain(|to, (_, created)| to != address || created.elapsed() < RENEWAL);
         if state.leader.as_deref() == Some(address) {
             state.leader = None;
         }
@@ -247,7 +330,6 @@ mod tests {
     use super::*;
     use crate::call::learn;
     use crate::config::ClientConfig;
-    use crate::error::ClientError;
 
     fn endpoints(seeds: &[&str]) -> Endpoints {
         let seeds: Vec<String> = seeds.iter().map(|s| (*s).to_owned()).collect();

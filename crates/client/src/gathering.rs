@@ -19,7 +19,7 @@ use parking_lot::Mutex;
 use prost::Message;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::Instant;
-use tonic::metadata::{Ascii, MetadataMap, MetadataValue};
+use tonic::metadata::{MetadataMap, MetadataValue};
 use tonic::transport::Channel;
 use tonic::{Code, Extensions, Request, Response, Status, Streaming};
 
@@ -27,6 +27,7 @@ use crate::call::{LEADER_HINT, UNDECIDED, annotate, fresh_traceparent, leave_sam
 use crate::client::{ANSWER_BYTES_MAX, Client};
 use crate::config::CallOptions;
 use crate::endpoints::Target;
+use crate::parties::Parties;
 
 /// A larger request is sent alone. So a full batch is within the lowest limit that a node can have.
 const REQUEST_BYTES_MAX: usize = 4 << 10;
@@ -42,7 +43,7 @@ impl Client {
     #[must_use]
     pub fn gathering(&self) -> Client {
         let gatherer = Gatherer {
-            caller: self.shared.caller.clone(),
+            parties: self.shared.accounts.parties().clone(),
             queues: Mutex::default(),
         };
         Client {
@@ -54,7 +55,7 @@ impl Client {
 
 /// The queues of a client, by the address of their node.
 pub(crate) struct Gatherer {
-    caller: Option<MetadataValue<Ascii>>,
+    parties: Parties,
     queues: Mutex<BTreeMap<String, mpsc::UnboundedSender<Waiting>>>,
 }
 
@@ -133,7 +134,7 @@ impl Gatherer {
         }
         let (queue, calls) = mpsc::unbounded_channel();
         let node = Node {
-            caller: self.caller.clone(),
+            parties: self.parties.clone(),
             unsupported_until: Mutex::default(),
         };
         tokio::spawn(Arc::new(node).send_batches(calls));
@@ -144,7 +145,7 @@ impl Gatherer {
 
 /// What the batches to one node share.
 struct Node {
-    caller: Option<MetadataValue<Ascii>>,
+    parties: Parties,
     unsupported_until: Mutex<Option<Instant>>,
 }
 
@@ -204,10 +205,11 @@ impl Node {
         };
         let (calls, mut replies): (Vec<_>, Vec<_>) = batch.into_iter().map(with_timeout).unzip();
         let mut request = Request::new(v1::BatchRequest { calls });
-        annotate(request.metadata_mut(), self.caller.as_ref(), &fresh_traceparent());
+        annotate(request.metadata_mut(), &self.parties, &fresh_traceparent());
         leave_sampling_to_node(request.metadata_mut());
         let mut stub = BatchServiceClient::new(channel).max_decoding_message_size(ANSWER_BYTES_MAX);
         let opened = stub.batch(request).await;
+        self.parties.hear(&opened);
         drop(sending);
         let error = match opened {
             Ok(answers) => match deliver(answers.into_inner(), &mut replies).await {

@@ -30,7 +30,9 @@ use tokio::time::Instant;
 use tonic::{Code, Request, Streaming};
 
 use crate::backoff;
-use crate::call::{LEADER_HINT, annotate, error_of, fresh_traceparent, learn, leave_sampling_to_node, text};
+use crate::call::{
+    DISK_FULL, LEADER_HINT, annotate, error_of, fresh_traceparent, learn, leave_sampling_to_node, text,
+};
 use crate::client::Client;
 use crate::endpoints::{Endpoints, canonical_address};
 use crate::error::{ClientError, Outcome};
@@ -313,13 +315,15 @@ impl Import {
         let mut request = Request::new(outgoing);
         annotate(
             request.metadata_mut(),
-            shared.caller.as_ref(),
+            shared.accounts.parties(),
             &fresh_traceparent(),
         );
         leave_sampling_to_node(request.metadata_mut());
         let opening = async {
             let mut service = account_service(target.channel);
-            let response = service.import_accounts(request).await?;
+            let response = service.import_accounts(request).await;
+            shared.accounts.parties().hear(&response);
+            let response = response?;
             let leader = text(response.metadata(), LEADER_HINT).map(str::to_owned);
             let mut results = response.into_inner();
             // A node that cannot start the import may still name the leader.
@@ -337,7 +341,7 @@ impl Import {
         let (results, header, leader) = opened.map_err(&failed)?;
         if let Some(leader) = leader
             && canonical_address(&leader) != target.address
-            && shared.accounts.leader_is(&leader)
+            && shared.accounts.reach_leader(&leader).await
             && !self.redirected
         {
             // No items have been sent yet, so switch to the leader. Through a follower, each item
@@ -484,12 +488,9 @@ impl Import {
     }
 }
 
-/// The reason of a node whose disk is nearly full. Another node may have space.
-const DISK_FULL: &str = "DISK_FULL";
-
 /// The error of a node that did not start the import. Updates what is known about the nodes.
 fn not_opened(accounts: &Endpoints, status: &tonic::Status, address: &str) -> ClientError {
-    let error = error_of(status, address);
+    let error = error_of(accounts, status, address);
     let hint = text(status.metadata(), LEADER_HINT);
     let news = learn(accounts, &error, hint, address);
     if error.reason == DISK_FULL && !news {

@@ -63,6 +63,7 @@ mod gathering;
 mod import;
 mod methods;
 mod near;
+mod parties;
 mod personal_export;
 mod request_id;
 pub mod retry;

@@ -4,6 +4,7 @@
 use tonic::transport::{Channel, Endpoint};
 
 use crate::config::ClientConfig;
+use crate::parties::Parties;
 
 /// An invalid endpoint, or invalid TLS options.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -18,6 +19,7 @@ pub struct InvalidEndpoint {
 /// Creates channels with the same settings. They connect at first use and reconnect automatically.
 #[derive(Clone)]
 pub(crate) struct Connector {
+    pub(crate) parties: Parties,
     connect_timeout: std::time::Duration,
     #[cfg(not(madsim))]
     tls: Option<tonic::transport::ClientTlsConfig>,
@@ -27,6 +29,7 @@ impl Connector {
     #[cfg(madsim)]
     pub(crate) fn new(config: &ClientConfig) -> Result<Self, InvalidEndpoint> {
         Ok(Connector {
+            parties: Parties::new(&config.caller)?,
             connect_timeout: config.connect_timeout,
         })
     }
@@ -45,6 +48,7 @@ impl Connector {
             tls
         });
         Ok(Connector {
+            parties: Parties::new(&config.caller)?,
             connect_timeout: config.connect_timeout,
             tls,
         })

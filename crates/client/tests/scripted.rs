@@ -351,15 +351,18 @@ async fn the_client_follows_a_hint_to_the_leader() {
     let leader = Scripted::start([]).await;
     let follower = Scripted::start([Act::NameLeader(leader.address.clone())]).await;
     let client_of_follower = client(&[&follower.address]);
-    for _ in 0..3 {
-        client_of_follower
-            .get_account(v1::GetAccountRequest::default(), &CallOptions::default())
-            .await
-            .unwrap();
+    let options = CallOptions::default();
+    let get = || client_of_follower.get_account(v1::GetAccountRequest::default(), &options);
+    // The address is used once it has answered a probe.
+    let began = Instant::now();
+    while leader.calls() == 0 && began.elapsed() < Duration::from_secs(10) {
+        get().await.unwrap();
     }
+    let before = follower.calls();
+    get().await.unwrap();
     assert_eq!(
         (follower.calls(), leader.calls()),
-        (1, 2),
+        (before, 2),
         "the client learns the leader from an answer"
     );
 

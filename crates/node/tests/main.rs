@@ -7,6 +7,7 @@
 #![allow(clippy::unwrap_used, reason = "tests and their helpers may panic")]
 
 mod access;
+mod addresses;
 mod background;
 mod batched_calls;
 mod batches;

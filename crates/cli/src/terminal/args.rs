@@ -49,6 +49,17 @@ pub(crate) struct Global {
     )]
     pub(crate) admin_endpoints: Vec<String>,
 
+    /// ID of the cluster. Nodes of any other cluster refuse the command.
+    #[arg(
+        long,
+        global = true,
+        env = "HOLDFAST_CLUSTER",
+        value_name = "UUID",
+        hide_short_help = true,
+        help_heading = "Connection"
+    )]
+    pub(crate) expect_cluster: Option<uuid::Uuid>,
+
     /// Realm to use.
     #[arg(
         long,
@@ -157,6 +168,10 @@ impl Global {
             caller: self.caller.clone(),
             tls,
             ..ClientConfig::default()
+        })
+        .and_then(|client| match self.expect_cluster {
+            Some(id) => client.of_cluster(&id.to_string()),
+            None => Ok(client),
         })
         .map_err(|error| {
             let needs_ca = error.endpoint.trim().starts_with("https:") && self.tls_ca.is_none();

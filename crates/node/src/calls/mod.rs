@@ -10,6 +10,7 @@
 pub(crate) mod access;
 pub(crate) mod audit;
 pub(crate) mod call;
+mod cluster_id;
 pub(crate) mod forwardable;
 pub(crate) mod leader_reads;
 mod load;
@@ -22,6 +23,7 @@ pub(crate) mod telemetry;
 use std::sync::Arc;
 
 use self::audit::Audit;
+use self::cluster_id::OwnCluster;
 use self::load::Load;
 use self::shares::Rates;
 use self::slow_requests::SlowRequests;
@@ -35,6 +37,7 @@ pub(crate) struct Calls {
     pub(crate) node: Arc<Node>,
     pub(crate) shard: Arc<Shard>,
     pub(crate) writer: Arc<Writer>,
+    pub(crate) cluster: OwnCluster,
     pub(crate) load: Load,
     pub(crate) rates: Rates,
     pub(crate) slow_requests: SlowRequests,
@@ -49,6 +52,7 @@ impl Calls {
             node: writer.node.clone(),
             shard: writer.shard.clone(),
             writer: writer.clone(),
+            cluster: OwnCluster::new(writer.node.config.cluster.id),
             load: Load::new(),
             rates: Rates::default(),
             slow_requests: SlowRequests::new(writer.node.config.log.slow_request_ms),

@@ -209,6 +209,7 @@ pub(crate) async fn observe<T>(
         Ok(response) => response.metadata_mut(),
         Err(status) => status.metadata_mut(),
     };
+    calls.cluster.add_to(metadata);
     if let Some(Ok(mut value)) = extra.traceparent.map(MetadataValue::try_from) {
         // Each value occurs only once. `sensitive` keeps it out of the tables with which HTTP/2
         // compresses headers, where it would displace values that repeat.

@@ -92,6 +92,7 @@ impl Service {
         W: Future<Output = Result<T, Failure>>,
     {
         let method = M::METHOD;
+        self.calls.cluster.check(method, request.metadata())?;
         let trace = TraceContext::of_call(request.metadata(), self.calls.sampling_ratio());
         let mut beyond_share = None;
         let body = async {

@@ -97,6 +97,7 @@ pub(crate) async fn start(
     request: Request<Streaming<v1::ImportAccountsRequest>>,
 ) -> Result<Response<Answers>, Status> {
     let method = &methods::IMPORT_ACCOUNTS;
+    calls.cluster.check(method, request.metadata())?;
     let trace = TraceContext::of_call(request.metadata(), calls.sampling_ratio());
     let calls = calls.clone();
     let leader = calls.shard.leader_client_address();

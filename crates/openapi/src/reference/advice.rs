@@ -35,7 +35,7 @@ pub(super) const REASONS: &[(&str, &str)] = &[
     ("MEMBER_EXISTS", "[Add the node](../operating.md#add-a-node) with an unused number and an empty directory."),
     ("MEMBER_LAGS", "Wait until the member has caught up, and repeat the command."),
     ("QUORUM_AT_RISK", "Start or replace the members that [the message names](../operating.md#when-a-change-of-members-is-refused)."),
-    ("WRONG_CLUSTER", "Check `cluster.id` and the addresses in the configuration of both nodes."),
+    ("WRONG_CLUSTER", "Check the addresses, and each node's `cluster.id`. After a restore, start clients again."),
     ("NOT_LEADER", "Nothing. Nodes handle it themselves."),
     ("UNIMPLEMENTED", "Check the method's name and [port](methods.md), or [upgrade](../upgrading.md) the nodes."),
     ("INTERNAL", "Report it, with the node's log lines for that trace ID."),

@@ -1,0 +1,63 @@
+//! Who calls, and which cluster. A client keeps to the cluster that answers it first.
+
+use std::sync::{Arc, OnceLock};
+
+use holdfast_api::CLUSTER_KEY;
+use tonic::metadata::{Ascii, MetadataMap, MetadataValue};
+use tonic::{Response, Status};
+
+use crate::transport::InvalidEndpoint;
+
+/// The reason with which a node of another cluster refuses a call.
+pub(crate) const WRONG_CLUSTER: &str = "WRONG_CLUSTER";
+
+/// What each request says about its two ends. Clones learn the cluster together.
+#[derive(Clone)]
+pub(crate) struct Parties {
+    caller: Option<MetadataValue<Ascii>>,
+    cluster: Arc<OnceLock<MetadataValue<Ascii>>>,
+}
+
+impl Parties {
+    /// An empty name is not sent.
+    pub(crate) fn new(caller: &str) -> Result<Self, InvalidEndpoint> {
+        let value = (!caller.is_empty()).then(|| caller.parse()).transpose();
+        Ok(Parties {
+            caller: value.map_err(|_| InvalidEndpoint {
+                endpoint: caller.to_owned(),
+                why: "a caller's name must be printable ASCII".into(),
+            })?,
+            cluster: Arc::default(),
+        })
+    }
+
+    /// Sets the cluster before any has answered.
+    pub(crate) fn keep_to(&self, cluster: &str) -> Result<(), InvalidEndpoint> {
+        match cluster.parse::<MetadataValue<Ascii>>() {
+            Ok(value) if *self.cluster.get_or_init(|| value.clone()) == value => Ok(()),
+            _ => Err(InvalidEndpoint {
+                endpoint: cluster.to_owned(),
+                why: "this is no cluster's ID, or another cluster has already answered".into(),
+            }),
+        }
+    }
+
+    pub(crate) fn add_to(&self, request: &mut MetadataMap) {
+        if let Some(caller) = &self.caller {
+            request.insert("holdfast-caller", caller.clone());
+        }
+        if let Some(cluster) = self.cluster.get() {
+            request.insert(CLUSTER_KEY, cluster.clone());
+        }
+    }
+
+    /// Learns the cluster from an answer. This must come before any address in it is used.
+    pub(crate) fn hear<T>(&self, answer: &Result<Response<T>, Status>) {
+        let metadata = answer.as_ref().map_or_else(Status::metadata, Response::metadata);
+        if self.cluster.get().is_none()
+            && let Some(cluster) = metadata.get(CLUSTER_KEY)
+        {
+            self.cluster.get_or_init(|| cluster.clone());
+        }
+    }
+}
