@@ -19,6 +19,7 @@ cargo xtask bench SCENARIO [OPTION ...]   measure clusters; `cargo xtask bench S
   regions           read replicas at 80 and 150 ms of round trip, in network namespaces
   ycsb              YCSB's workloads A, B, C and F, beside PostgreSQL; needs a JDK 17 and Maven
   --debug-build     build like `cargo xtask up`, to try the command; the results are too slow
+cargo xtask bench chart FILE ...          draw the chart of docs/performance.md from files of --samples
 cargo xtask bench parts [FILTER]          measure writes, the storage engine and Raft alone; this takes
                                           criterion's options, such as --save-baseline and --baseline
 ";
@@ -50,7 +51,7 @@ fn scenario(args: &[String]) -> Result<(), Failure> {
     )?;
     let mut command = Command::new(program);
     command.args(args.iter().filter(|arg| *arg != "--debug-build"));
-    if !["--holdfast", "--help", "-h"].into_iter().any(has) {
+    if !["chart", "--holdfast", "--help", "-h"].into_iter().any(has) {
         let holdfast = workspace::build("holdfast-cli", "holdfast", release)?;
         command.arg("--holdfast").arg(holdfast);
     }

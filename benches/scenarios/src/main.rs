@@ -10,6 +10,7 @@
 //! histograms. The tables go to standard output, and the progress to standard error.
 #![forbid(unsafe_code)]
 
+mod chart;
 mod cluster;
 mod items;
 #[cfg(test)]
@@ -63,7 +64,12 @@ struct Program {
 }
 
 fn main() -> ExitCode {
-    match measure(&Program::parse()) {
+    let mut arguments = std::env::args_os().skip(1).peekable();
+    let ended = match arguments.peek() {
+        Some(first) if first == "chart" => chart::Chart::parse_from(arguments).print(),
+        _ => measure(&Program::parse()),
+    };
+    match ended {
         Ok(()) => ExitCode::SUCCESS,
         Err(why) => {
             eprintln!("error: {why:#}");

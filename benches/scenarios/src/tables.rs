@@ -142,7 +142,7 @@ fn summary(mut values: Vec<f64>, format: fn(f64) -> String) -> String {
 }
 
 /// Sorts the values. For an even count, the median is the mean of the middle two.
-fn median(values: &mut [f64]) -> Option<f64> {
+pub(crate) fn median(values: &mut [f64]) -> Option<f64> {
     values.sort_by(f64::total_cmp);
     let upper = values.get(values.len() / 2)?;
     Some((values[(values.len() - 1) / 2] + upper) / 2.0)
