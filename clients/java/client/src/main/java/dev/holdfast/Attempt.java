@@ -17,7 +17,6 @@ final class Attempt extends Exchange {
   record Event(Message message, Failure failure) {}
 
   private final boolean isStream;
-
   private volatile boolean abandoned;
   private Message response;
   private CompletableFuture<Event> awaited = new CompletableFuture<>();

@@ -29,7 +29,7 @@ final class Batch extends Exchange {
   private final Runnable onArrival;
   private boolean accepted;
 
-  /** Sends boarded calls. {@code onArrival} runs when the node accepts or fails the batch. */
+  /** Sends boarded calls. {@code onArrival} runs when answers or an error have arrived. */
   Batch(Connection connection, List<Call> calls, Runnable onArrival) {
     super(connection, calls.get(0).rules);
     this.onArrival = onArrival;
@@ -55,7 +55,6 @@ final class Batch extends Exchange {
   public void onHeaders(Metadata headers) {
     super.onHeaders(headers);
     accepted = true;
-    onArrival.run();
   }
 
   @Override
@@ -75,6 +74,7 @@ final class Batch extends Exchange {
       }
       one.land(event);
     }
+    onArrival.run();
   }
 
   @Override

@@ -214,7 +214,7 @@ final class Connection {
         .completeOnTimeout(null, PROBES_WAIT_NS, TimeUnit.NANOSECONDS);
   }
 
-  boolean staysNear(Rules rules) {
+  private boolean staysNear(Rules rules) {
     return nearby != null && rules.effect() == Effect.EFFECT_READ && !rules.onAdminPort();
   }
 

@@ -1,5 +1,6 @@
 package dev.holdfast;
 
+import dev.holdfast.v1.MethodRules.Effect;
 import java.util.ArrayList;
 import java.util.List;
 import java.util.concurrent.TimeUnit;
@@ -7,9 +8,10 @@ import java.util.concurrent.TimeUnit;
 /**
  * Sends the concurrent attempts of all batchable methods together.
  *
- * <p>A lone call is sent at once. A batch takes the calls that were made while the request before
- * it was on its way, so batches grow with the load. Only the sending changes: each call keeps its
- * deadline, its request ID, its trace and its retries.
+ * <p>A lone call is sent at once. A batch takes the calls that were made until the request before
+ * it had its first answer, so batches grow with the load. That wait is short and limited, so a slow
+ * request holds up no other for long. Only the sending changes: each call keeps its deadline, its
+ * request ID, its trace and its retries.
  */
 final class Gatherer {
   private static final int CALLS_MAX = 100;
@@ -17,16 +19,21 @@ final class Gatherer {
   /** A larger request goes alone, so a full batch is within the lowest limit of a node. */
   private static final int REQUEST_BYTES_MAX = 4 << 10;
 
-  /** How long calls wait at most for the request before theirs. */
-  private static final long WAIT_NS_MAX = TimeUnit.MILLISECONDS.toNanos(1);
+  /** How long calls wait for each call of the request before theirs. A light load hardly waits. */
+  private static final long WAIT_NS_PER_CALL = TimeUnit.MICROSECONDS.toNanos(500);
+
+  private static final long WAIT_NS_MAX = TimeUnit.MILLISECONDS.toNanos(5);
 
   /** A node that lacks the method may be upgraded after this time. */
   private static final long PAUSE_NS = TimeUnit.MINUTES.toNanos(1);
 
   private final Connection connection;
   private final boolean enabled;
-  private final Lane toLeader = new Lane();
-  private final Lane toNearNode = new Lane();
+
+  /** Reads may go to another node than changes, and should not wait for their disk. */
+  private final Lane reads = new Lane();
+
+  private final Lane changes = new Lane();
   private volatile long pausedUntilNs = System.nanoTime();
 
   Gatherer(Connection connection, boolean enabled) {
@@ -42,7 +49,7 @@ final class Gatherer {
         || pausedUntilNs - System.nanoTime() > 0) {
       return false;
     }
-    (connection.staysNear(call.rules) ? toNearNode : toLeader).add(call);
+    (call.rules.effect() == Effect.EFFECT_READ ? reads : changes).add(call);
     return true;
   }
 
@@ -55,7 +62,7 @@ final class Gatherer {
   private final class Lane {
     private List<Call> waiting = new ArrayList<>();
 
-    /** The calls of the latest request, while that is on its way. Otherwise null. */
+    /** The calls of the latest request, until that has an answer. Otherwise null. */
     private List<Call> ahead;
 
     void add(Call call) {
@@ -65,7 +72,8 @@ final class Gatherer {
         if (ahead != null && waiting.size() < CALLS_MAX) {
           if (waiting.size() == 1) {
             List<Call> awaited = ahead;
-            connection.after(WAIT_NS_MAX, () -> follow(awaited));
+            long waitNs = Math.min(WAIT_NS_MAX, WAIT_NS_PER_CALL * awaited.size());
+            connection.after(waitNs, () -> follow(awaited));
           }
           return;
         }
@@ -96,22 +104,22 @@ final class Gatherer {
       return ahead;
     }
 
-    private void send(List<Call> calls) {
-      calls.removeIf(call -> !call.board());
+    private void send(List<Call> taken) {
+      List<Call> calls = taken.stream().filter(Call::board).toList();
       if (calls.isEmpty()) {
-        follow(calls);
+        follow(taken);
       } else if (calls.size() == 1) {
         Call lone = calls.get(0);
         lone.send()
             .thenAccept(
                 event -> {
                   // The lane must be free before the caller makes its next call.
-                  follow(calls);
+                  follow(taken);
                   lone.land(event);
                 });
       } else {
         try {
-          new Batch(connection, calls, () -> follow(calls));
+          new Batch(connection, calls, () -> follow(taken));
         } catch (IllegalStateException | IllegalArgumentException noChannel) {
           calls.forEach(call -> call.land(connection.unsent(noChannel)));
         }

@@ -17,6 +17,7 @@ import dev.holdfast.v1.BatchResponse;
 import dev.holdfast.v1.BatchServiceGrpc;
 import dev.holdfast.v1.BatchedAnswer;
 import dev.holdfast.v1.BatchedCall;
+import dev.holdfast.v1.CreateAccountResponse;
 import dev.holdfast.v1.DeleteAccountResponse;
 import io.grpc.Status;
 import java.time.Duration;
@@ -32,8 +33,17 @@ import org.junit.jupiter.api.Timeout;
 /** Which calls share a batch is a matter of timing, so each test calls until some have. */
 @Timeout(120)
 class BatchesTest extends Scripted {
-  private static final String GET = "holdfast.v1.AccountService/GetAccount";
+  private static final String CREATE = "holdfast.v1.AccountService/CreateAccount";
   private static final String DELETE = "holdfast.v1.AccountService/DeleteAccount";
+
+  private static final int ROUNDS_MAX = 100;
+
+  private static boolean isMixed(BatchRequest batch) {
+    return batch.getCallsList().stream()
+        .map(BatchedCall::getMethod)
+        .toList()
+        .containsAll(List.of(CREATE, DELETE));
+  }
 
   private List<BatchRequest> batches() {
     return received.stream()
@@ -51,7 +61,8 @@ class BatchesTest extends Scripted {
   /** The errors of concurrent changes, with null for a success. */
   private List<Throwable> deleteUntilBatched() {
     List<Throwable> errors = new ArrayList<>();
-    while (batches().isEmpty()) {
+    for (int round = 0; batches().isEmpty(); round++) {
+      assertTrue(round < ROUNDS_MAX, "there was no batch");
       atOnce(20, at -> holdfast.accounts().deleteAsync("a" + at))
           .forEach(call -> errors.add(errorOf(call)));
     }
@@ -66,7 +77,9 @@ class BatchesTest extends Scripted {
 
   @Test
   void callsOfDifferentMethodsShareABatchAndKeepTheirTraces() {
-    answerGetsAfter(CompletableFuture.completedFuture(null));
+    on(
+        AccountServiceGrpc.getCreateAccountMethod(),
+        (request, out) -> answer(out, CreateAccountResponse.getDefaultInstance()));
     answerDeletes();
     on(
         BatchServiceGrpc.getBatchMethod(),
@@ -76,20 +89,17 @@ class BatchesTest extends Scripted {
         });
     String trace = "00-" + "1a".repeat(16) + "-" + "2b".repeat(8) + "-01";
     try (Holdfast client = settings.traceparent(() -> trace).connect()) {
-      client.accounts().get("lone");
+      client.accounts().delete("lone");
       assertEquals(List.of(), batches());
-      while (batches().stream()
-          .noneMatch(
-              batch ->
-                  batch.getCallsList().stream()
-                      .map(BatchedCall::getMethod)
-                      .toList()
-                      .containsAll(List.of(GET, DELETE)))) {
+      for (int round = 0; batches().stream().noneMatch(BatchesTest::isMixed); round++) {
+        assertTrue(round < ROUNDS_MAX, "no batch had both methods");
         atOnce(
                 150,
                 at ->
                     CompletableFuture.allOf(
-                        client.accounts().getAsync(at % 50 == 0 ? "a".repeat(5_000) : "a"),
+                        client
+                            .accounts()
+                            .createAsync(at % 50 == 0 ? "a".repeat(5_000) : "a", draft -> {}),
                         client.accounts().deleteAsync("a")))
             .forEach(CompletableFuture::join);
       }
