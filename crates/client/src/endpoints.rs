@@ -7,8 +7,8 @@
 //! leader for a while. Followers keep naming a dead leader until they have elected another one.
 //!
 //! An address is not a node. One that a node advertises may be silent from here, or lead to another
-//! cluster, so it is probed first. One that is configured may be a balancer's, so a failure replaces
-//! its connection.
+//! cluster, so it is probed first. One that is configured may be a balancer's, so a failure
+//! replaces its connection.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
