@@ -121,7 +121,8 @@ const (
 	// FAILED_PRECONDITION: the change would leave the shard without a working quorum, or without
 	// voters.
 	Reason_REASON_QUORUM_AT_RISK Reason = 29
-	// PERMISSION_DENIED: the sender belongs to another cluster.
+	// PERMISSION_DENIED: the sender belongs to another cluster, or names another one in the metadata
+	// `holdfast-cluster`.
 	Reason_REASON_WRONG_CLUSTER Reason = 30
 	// UNAVAILABLE: the request was forwarded to this node as the leader, but it is not the leader.
 	// Used between nodes only.
