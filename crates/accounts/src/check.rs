@@ -13,6 +13,7 @@ pub mod hash;
 mod identifiers;
 mod items;
 mod lifecycle;
+mod secrets;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -32,6 +33,7 @@ use crate::{
 };
 
 /// An identifier in a request.
+#[derive(Clone)]
 pub(crate) struct Named<'a> {
     pub(crate) canonical: CanonicalIdentifier,
     /// As typed.
@@ -45,6 +47,7 @@ pub(crate) struct Named<'a> {
 }
 
 /// An identifier that the request adds.
+#[derive(Clone)]
 pub(crate) struct Wanted<'a> {
     pub(crate) named: Named<'a>,
     pub(crate) new: &'a NewIdentifier,
@@ -136,6 +139,7 @@ impl<'a> Check<'a> {
         self.restriction_terms(&new.restriction_terms);
         self.attributes("account.attributes", &new.attributes);
         self.imported_credentials(&new.credentials);
+        self.secrets(new);
         let mut seen = Seen::default();
         let identifiers = new.identifiers.iter().enumerate();
         identifiers

@@ -14,6 +14,7 @@ mod credential;
 mod identifiers;
 mod items;
 mod lifecycle;
+mod moving;
 
 use std::collections::BTreeMap;
 
@@ -107,6 +108,7 @@ impl Hash {
                 self.lifecycle(change);
             }
             Operation::Transact(transaction) => self.transaction(transaction),
+            Operation::Mirror(mirroring) => self.mirroring(&mirroring.row),
             Operation::Privacy(change) => self.privacy(change),
             // It has no request id, so its digest is never stored.
             Operation::Tidy(_) => self.tag(41),
@@ -119,6 +121,8 @@ impl Hash {
             ImportMode::Upsert => 2,
             ImportMode::Skip => 3,
             ImportMode::Patch => 4,
+            ImportMode::Mirror => 5,
+            ImportMode::Compare => 6,
         });
     }
 
@@ -132,6 +136,7 @@ impl Hash {
         self.list(&account.restrictions, |hash, code| hash.text(code));
         self.restriction_terms(&account.restriction_terms);
         self.imported_credentials(&account.credentials);
+        self.secrets(account);
     }
 
     fn past(&mut self, past: &Past) {
@@ -380,6 +385,7 @@ pub(crate) mod tests {
             source: "crm".into(),
         };
         NewAccount {
+            secrets: None,
             display_name: "Ann".into(),
             locale: "de".into(),
             time_zone: "Europe/Zurich".into(),

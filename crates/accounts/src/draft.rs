@@ -58,6 +58,8 @@ pub(crate) struct Effect {
     pub(crate) about: Option<IdentifierKind>,
     /// What a transaction did with items.
     pub(crate) items: Option<ItemsDone>,
+    /// The outcome, if a part of the request was left out. The rest takes effect.
+    pub(crate) refusal: Option<Refusal>,
 }
 
 impl Effect {
@@ -69,6 +71,7 @@ impl Effect {
             reason: None,
             about: None,
             items: None,
+            refusal: None,
         }
     }
 
@@ -96,6 +99,7 @@ impl Effect {
             reason: None,
             about: None,
             items: None,
+            refusal: None,
         }
     }
 }
@@ -126,6 +130,8 @@ pub(crate) struct Draft<'a, V: View> {
     /// See [`Plan::valid_until`].
     pub(crate) valid_until: Option<Millis>,
     pub(crate) taken: Option<Item>,
+    /// See [`Plan::credentials_ignored`].
+    pub(crate) credentials_ignored: u32,
 }
 
 impl<'a, V: View> Draft<'a, V> {
@@ -146,6 +152,7 @@ impl<'a, V: View> Draft<'a, V> {
             protective_bytes: 0,
             valid_until: None,
             taken: None,
+            credentials_ignored: 0,
         }
     }
 
@@ -380,6 +387,7 @@ impl<'a, V: View> Draft<'a, V> {
             erasures: self.erasures,
             valid_until: self.valid_until,
             taken: self.taken,
+            credentials_ignored: self.credentials_ignored,
         }
     }
 

@@ -9,9 +9,9 @@ use crate::limits::{ATTRIBUTES_MAX, CLOCK_SKEW_MS_MAX};
 use crate::lookup::stored_id;
 use crate::size::record_bytes;
 use crate::{
-    ChangeEvent, ChangeKind, Context, EvaluateError, Evaluation, ImportAction, Operation, Outcome, Plan,
-    Privacy, Request, RequestKey, RequestRecord, Row, RowKey, View, event, kind, operation, retention,
-    settle,
+    ChangeEvent, ChangeKind, Context, EvaluateError, Evaluation, ImportAction, Mirroring, Operation, Outcome,
+    Plan, Privacy, Request, RequestKey, RequestRecord, Row, RowKey, SourceRow, View, event, kind, mirrored,
+    operation, retention, settle,
 };
 
 /// Evaluates a request against a view of the stored rows.
@@ -107,6 +107,7 @@ fn evaluate_as_stored<V: View>(
 fn run_operation<V: View>(draft: &mut Draft<'_, V>) -> Result<Effect, Stop<V::Error>> {
     let request = draft.request;
     draft.check.actor(&request.actor);
+    mirrored::admit(&draft.ctx.realm.config, request)?;
     let effect = match &request.operation {
         Operation::Create(account) => operation::create(draft, account),
         Operation::Import { mode, account } => operation::import(draft, *mode, account),
@@ -115,6 +116,7 @@ fn run_operation<V: View>(draft: &mut Draft<'_, V>) -> Result<Effect, Stop<V::Er
             account,
             past,
         } => operation::restore(draft, *skip_existing, account, past),
+        Operation::Mirror(mirroring) => operation::mirror(draft, mirroring),
         Operation::Update(update) => operation::update(draft, update),
         Operation::ChangeIdentifiers(change) => operation::change_identifiers(draft, change),
         Operation::Delete { etag } => operation::delete(draft, etag.as_deref()),
@@ -131,10 +133,16 @@ fn run_operation<V: View>(draft: &mut Draft<'_, V>) -> Result<Effect, Stop<V::Er
         Operation::Privacy(change) => operation::privacy(draft, change),
     }?;
     // Logins are exempt from the limits: a failed login must count, and may restrict the account,
-    // even if its record is too large. Nor may that drop a restored hold, or `secrets_lost`.
+    // even if its record is too large. Nor may that drop a restored hold, or a restriction that
+    // Holdfast sets.
     let is_exempt = matches!(
         request.operation,
-        Operation::RecordLogin(_) | Operation::Privacy(Privacy::Reinstate(_) | Privacy::GiveUp(_))
+        Operation::RecordLogin(_)
+            | Operation::Privacy(Privacy::Reinstate(_) | Privacy::GiveUp(_))
+            | Operation::Mirror(Mirroring {
+                row: SourceRow::Unreadable,
+                ..
+            })
     );
     if effect.kind.is_some() && !is_exempt {
         check_limits(effect.before.as_ref(), &effect.after, draft.record_bytes_max())?;
@@ -150,10 +158,6 @@ fn complete<V: View>(draft: &mut Draft<'_, V>, effect: Effect) -> Result<Complet
     settle::credentials(draft, &effect)?;
     let request = draft.request;
     let account = request.account.clone();
-    let imports = matches!(
-        request.operation,
-        Operation::Import { .. } | Operation::Restore { .. }
-    );
     let Effect {
         before,
         mut after,
@@ -161,8 +165,9 @@ fn complete<V: View>(draft: &mut Draft<'_, V>, effect: Effect) -> Result<Complet
         reason,
         about,
         items,
+        refusal,
     } = effect;
-    let action = imports.then_some(match (kind, &before) {
+    let action = request.operation.imports().then_some(match (kind, &before) {
         (None, _) => ImportAction::Skipped,
         (Some(_), None) => ImportAction::Created,
         (Some(_), Some(_)) => ImportAction::Updated,
@@ -178,13 +183,14 @@ fn complete<V: View>(draft: &mut Draft<'_, V>, effect: Effect) -> Result<Complet
     }
     events.extend(draft.close_items(&after));
     let revision = after.revision;
-    let outcome = match items {
-        Some(items) => Outcome::Transacted {
+    let outcome = match (refusal, items) {
+        (Some(refusal), _) => Outcome::Refused { account, refusal },
+        (None, Some(items)) => Outcome::Transacted {
             account: after.id.clone(),
             revision,
             items,
         },
-        None => Outcome::Done {
+        (None, None) => Outcome::Done {
             account,
             revision,
             action,

@@ -295,12 +295,13 @@ fn take<V: View>(
 
 /// Whether the request's account may take the identifier of this claim. A person who returns has
 /// just proved control of it, so no quarantine applies, unless that would get around a restriction
-/// or a hold of the former owner.
+/// or a hold of the former owner. In a mirror, the source has decided.
 fn is_free<V: View>(draft: &Draft<'_, V>, claim: &Claim) -> Result<bool, Stop<V::Error>> {
     if claim.free_for(&draft.request.account, draft.ctx.log_clock) {
         return Ok(true);
     }
     match (&draft.request.operation, claim.state) {
+        (Operation::Mirror(_), ClaimState::Quarantined { .. }) => Ok(true),
         (
             Operation::Identifier(IdentifierOperation::RedeemCode(redemption)),
             ClaimState::Quarantined { .. },
@@ -314,7 +315,7 @@ fn is_free<V: View>(draft: &Draft<'_, V>, claim: &Claim) -> Result<bool, Stop<V:
 
 /// Whether the account that holds an identifier loses it to the request's account. That is the case
 /// if the request moves it. It is also the case if the realm allows it and only the request's
-/// account has verified the identifier. Restored accounts never take anything from others.
+/// account has verified the identifier. Restored and mirrored accounts never take anything.
 fn gives_way<V: View>(
     draft: &mut Draft<'_, V>,
     claim: &Claim,
@@ -328,7 +329,10 @@ fn gives_way<V: View>(
         && claim.state == ClaimState::Held { verified: false }
         && claim.owner != request.account
         && identifier.verification.is_some()
-        && !matches!(request.operation, Operation::Restore { .. });
+        && !matches!(
+            request.operation,
+            Operation::Restore { .. } | Operation::Mirror(_)
+        );
     if displaces {
         draft.displace(&claim.owner, &identifier.canonical)?;
     }
@@ -446,6 +450,7 @@ fn give_up<V: View>(draft: &mut Draft<'_, V>, canonical: &CanonicalIdentifier) -
     let key = RowKey::Claim(canonical.clone());
     match draft.ctx.realm.config.quarantine_of(canonical.kind) {
         0 => draft.delete(key),
+        _ if matches!(draft.request.operation, Operation::Mirror(_)) => draft.delete(key),
         quarantine_ms => {
             let state = ClaimState::Quarantined {
                 until: draft.ctx.now.plus(quarantine_ms),

@@ -58,6 +58,7 @@ mod lifecycle;
 pub mod limits;
 mod lookup;
 mod merge;
+mod mirrored;
 pub mod normalize;
 mod operation;
 mod plan;
@@ -96,11 +97,11 @@ pub use plan::{Context, EvaluateError, Evaluation, Plan, Right};
 pub use realm::{check_config, is_attribute_name, is_collection_name, renames_claims};
 pub use record::{Claim, ClaimState, DueAction, ImportAction, ItemsDone, Outcome, PartDone, RequestRecord};
 pub use request::{
-    ChangeIdentifiers, Expiry, ExportedForm, IdentifierChange, IdentifierOperation, IdentifierRef,
-    ImportMode, ImportedCredential, ItemAction, ItemCondition, ItemStep, Login, Lost, NewAccount,
-    NewAttribute, NewConsent, NewCredential, NewIdentifier, NewVerification, NewVerificationCode, Operation,
-    Part, Past, Privacy, Redemption, Reinstatement, ReplaceCredential, Request, StepPath, Tidy, Transaction,
-    Update, Use, UsedCredential,
+    ChangeIdentifiers, CredentialTimes, Expiry, ExportedForm, IdentifierChange, IdentifierOperation,
+    IdentifierRef, ImportMode, ImportedCredential, ItemAction, ItemCondition, ItemStep, Login, Lost,
+    Mirroring, NewAccount, NewAttribute, NewConsent, NewCredential, NewIdentifier, NewSecrets,
+    NewVerification, NewVerificationCode, Operation, Part, Past, Privacy, Redemption, Reinstatement,
+    ReplaceCredential, Request, SourceRow, StepPath, Tidy, Transaction, Update, Use, UsedCredential,
 };
 pub use retention::{Expired, expired, expired_attributes};
 pub use rows::{DueKey, HeldKey, ItemKey, Kind, RequestKey, Row, RowKey, kind};

@@ -106,10 +106,13 @@ pub fn look_up_login<V: View>(view: &V, name: &LoginName, realm: &Realm) -> Resu
         None => &TYPED,
     };
     let mut nothing = LookedUp::Nothing;
-    for kind in kinds {
+    let issuer = &realm.config.username_issuer;
+    let may_be_refused_name = !issuer.is_empty() && kinds.contains(&IdentifierKind::Username);
+    let last = may_be_refused_name.then_some((IdentifierKind::External, issuer));
+    for (kind, issuer) in kinds.iter().map(|kind| (*kind, &name.issuer)).chain(last) {
         let typed = IdentifierRef {
-            kind: *kind,
-            issuer: name.issuer.clone(),
+            kind,
+            issuer: issuer.clone(),
             value: name.value.clone(),
         };
         let Ok(named) = recognize(&typed, &realm.config) else {

@@ -49,6 +49,8 @@ pub struct Plan {
     pub valid_until: Option<Millis>,
     /// The item that the request takes.
     pub taken: Option<Item>,
+    /// How many credentials of an import's item are left out, because the account has newer ones.
+    pub credentials_ignored: u32,
 }
 
 /// An effect that only some callers may have.

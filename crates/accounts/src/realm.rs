@@ -1,12 +1,12 @@
 //! Checks the rules of a realm.
 
-use holdfast_types::{FieldViolation, RealmConfig};
+use holdfast_types::{FieldViolation, IdentifierKind, RealmConfig};
 
 use crate::limits::{
     CALLER_SHARES_MAX, COLLECTIONS_MAX, DELETION_GRACE_MS_MAX, LOGIN_LOCKOUT_MS_MAX, PURPOSES_MAX,
     RECORD_BYTES_MAX, SEARCH_INDEXES_MAX,
 };
-use crate::normalize::is_region;
+use crate::normalize::{check_issuer, is_region};
 
 const DAY_MS: u64 = 86_400_000;
 const HOUR_MS: u64 = 3_600_000;
@@ -39,6 +39,8 @@ fn of_accounts(config: &RealmConfig) -> [Checked; 9] {
         login_failures_max: _,
         login_lockout_ms,
         passkey_counter_may_reset: _,
+        username_issuer: _,
+        mirror: _,
         collections: _,
         share: _,
         caller_shares: _,
@@ -91,8 +93,14 @@ fn of_accounts(config: &RealmConfig) -> [Checked; 9] {
     ]
 }
 
-fn of_lists(config: &RealmConfig) -> [Checked; 4] {
+fn of_lists(config: &RealmConfig) -> [Checked; 5] {
+    let issuer = &config.username_issuer;
     [
+        (
+            issuer.is_empty() || check_issuer(IdentifierKind::External, issuer).is_ok(),
+            "username_issuer",
+            "must be valid as the issuer of an identifier, or empty",
+        ),
         (
             config.search.fields.len() <= SEARCH_INDEXES_MAX,
             "search_indexes",

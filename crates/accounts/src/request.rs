@@ -3,6 +3,7 @@
 
 mod identifiers;
 mod items;
+mod moving;
 mod privacy;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -16,6 +17,7 @@ use crate::{Lifecycle, RestrictionTerms};
 
 pub use identifiers::{IdentifierOperation, NewVerificationCode, Redemption};
 pub use items::{Expiry, ItemAction, ItemCondition, ItemStep, Part, StepPath, Tidy, Transaction};
+pub use moving::{CredentialTimes, Mirroring, NewSecrets, SourceRow};
 pub use privacy::{Lost, NewConsent, Privacy, Reinstatement};
 
 /// One mutation of one account.
@@ -58,6 +60,8 @@ pub enum Operation {
         /// The times and the deletion of the account.
         past: Past,
     },
+    /// One item of an import that mirrors or compares.
+    Mirror(Mirroring),
     /// Changes fields other than identifiers.
     Update(Update),
     /// Adds, removes and replaces identifiers atomically.
@@ -155,8 +159,51 @@ impl Operation {
     pub fn creates(&self) -> bool {
         matches!(
             self,
-            Operation::Create(_) | Operation::Import { .. } | Operation::Restore { .. }
+            Operation::Create(_)
+                | Operation::Import { .. }
+                | Operation::Restore { .. }
+                | Operation::Mirror(Mirroring {
+                    generation: Some(_),
+                    row: SourceRow::Present(_)
+                })
         )
+    }
+
+    /// Whether it is an item of an import.
+    pub fn imports(&self) -> bool {
+        matches!(
+            self,
+            Operation::Import { .. } | Operation::Restore { .. } | Operation::Mirror(_)
+        )
+    }
+
+    /// Whether it only compares. It then writes nothing, not even a record of itself.
+    pub(crate) fn compares(&self) -> bool {
+        matches!(self, Operation::Mirror(Mirroring { generation: None, .. }))
+    }
+
+    /// Whether it mirrors, compares, or brings the secrets of an export.
+    pub fn moves(&self) -> bool {
+        match self {
+            Operation::Import { account, .. } | Operation::Restore { account, .. } => {
+                account.secrets.is_some()
+            }
+            other => matches!(other, Operation::Mirror(_)),
+        }
+    }
+
+    /// The secrets of an export that it brings.
+    pub fn secrets_mut(&mut self) -> Option<&mut NewSecrets> {
+        match self {
+            Operation::Import { account, .. } | Operation::Restore { account, .. } => {
+                account.secrets.as_deref_mut()
+            }
+            Operation::Mirror(Mirroring {
+                row: SourceRow::Present(row),
+                ..
+            }) => row.0.secrets.as_deref_mut(),
+            _ => None,
+        }
     }
 }
 
@@ -176,6 +223,10 @@ pub enum ImportMode {
     /// Only fields for which the item has a value change, and nothing is removed. If the account
     /// does not exist, the item is refused.
     Patch,
+    /// Each item is an [`Operation::Mirror`].
+    Mirror,
+    /// The same, without a generation.
+    Compare,
 }
 
 /// A new account.
@@ -201,6 +252,8 @@ pub struct NewAccount {
     /// Its credentials, which only imports have. If an account exists, they replace those of the
     /// same kind that an import has stored.
     pub credentials: Vec<ImportedCredential>,
+    /// Set if it comes from an export with secrets.
+    pub secrets: Option<Box<NewSecrets>>,
 }
 
 /// A credential of an imported account.

@@ -69,6 +69,7 @@ macro_rules! types_of_rows {
 
         /// The value of a row.
         #[derive(Debug, Clone, PartialEq)]
+        #[expect(clippy::large_enum_variant, reason = "a plan has only a few rows")]
         pub enum Row {
             $($(#[$doc])* $kind($value),)*
         }
@@ -167,9 +168,9 @@ pub struct RequestKey {
 }
 
 impl RequestKey {
-    /// The key for the record of this request. `None` if it has no request id.
+    /// The key for the record of this request. `None` if it has no request id, or only compares.
     pub fn of(request: &Request) -> Option<Self> {
-        let id = request.request_id?;
+        let id = request.request_id.filter(|_| !request.operation.compares())?;
         Some(RequestKey {
             home: request.account.clone(),
             request: id,

@@ -77,6 +77,7 @@ impl World {
             state: ClaimState::Held { verified: false },
         };
         let plan = Plan {
+            credentials_ignored: 0,
             guards: Vec::new(),
             writes: vec![
                 (RowKey::Account(id.clone()), Some(Row::Account(account))),

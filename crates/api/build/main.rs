@@ -16,6 +16,7 @@ const WITH_SECRETS: &[&str] = &[
     ".holdfast.v1.BatchedCall",
     ".holdfast.v1.BatchedAnswer",
     ".holdfast.v1.PurposeKey",
+    ".holdfast.v1.ConsentKey",
     ".holdfast.v1.Item",
     ".holdfast.v1.ItemWrite",
     ".holdfast.v1.ItemUpdate",

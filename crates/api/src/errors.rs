@@ -162,5 +162,6 @@ pub fn settles(reason: Reason) -> bool {
             | Reason::ItemNotACounter
             | Reason::ItemKeyUnavailable
             | Reason::CounterOutOfBounds
+            | Reason::RealmMirrored
     )
 }

@@ -33,6 +33,7 @@ without_secrets!(
     v1::put_item_request::Value,
     v1::PasswordHash,
     v1::PurposeKey,
+    v1::ConsentKey,
     v1::Totp,
     v1::RecoveryCode,
     v1::CreateVerificationCodeRequest,

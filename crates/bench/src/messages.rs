@@ -173,6 +173,8 @@ pub(crate) fn import_item(index: u64, mut record: Record) -> v1::ImportItem {
         ..v1::Credential::default()
     });
     v1::ImportItem {
+        secrets: None,
+        source_row: 0,
         index,
         account_id: record.id.clone(),
         account: Some(account(record)),

@@ -327,6 +327,7 @@ async fn no_item_overtakes_one_whose_credentials_were_refused() {
         account_id: "cleo".into(),
         account: Some(v1::Account::default()),
         credentials,
+        ..Default::default()
     };
     let items = vec![item(1, password()), item(2, Vec::new())];
     let accounts = world.accounts(2, "shop");

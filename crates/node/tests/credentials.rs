@@ -292,6 +292,7 @@ async fn an_account_is_imported_with_its_password() {
             value: Some(Value::PasswordHash(v1::PasswordHash { hash })),
             ..v1::Credential::default()
         }],
+        ..Default::default()
     };
     let first = request_id();
     for (node, import_id, mode, word, (action, revision, stored)) in [

@@ -136,6 +136,7 @@ impl World {
             account_id: id.into(),
             account: Some(account),
             credentials: Vec::new(),
+            ..Default::default()
         };
         import_all(
             AccountServiceClient::new(self.of("application")),

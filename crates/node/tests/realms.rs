@@ -1,6 +1,7 @@
 //! Several realms in one cluster: their lives, their usage, their shares and their roles.
 
 mod limits;
+mod mirror;
 mod rights;
 
 use std::ops::Bound::Unbounded;

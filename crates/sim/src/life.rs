@@ -9,6 +9,7 @@
 //! | *one history*, *nothing lost*, *nothing forgotten* | `judges::person`, after each request |
 //! | *ready* | `readiness`, all the time; `delays`, for expiry and slow links |
 //! | *receipts* | `receipts`, all the time |
+//! | *mirror* | `mirror`, while another database takes the writes |
 //!
 //! The monitor checks each cluster as in other runs. A life ends at its first violation, because
 //! the model is of no use after it.
@@ -17,6 +18,7 @@ mod calls;
 mod delays;
 mod disasters;
 mod draw;
+mod mirror;
 mod people;
 mod readiness;
 mod reading;
@@ -155,6 +157,7 @@ impl World<'_> {
                 self.work_during(self.slow_link(*kbit_per_s, *is_new)).await
             }
             Chapter::Restore { back } => self.restore(*back).await,
+            Chapter::Mirror { fault, for_ms } => self.mirror(fault, *for_ms).await,
             Chapter::Spare => self.spare().await,
             Chapter::Recover => self.recover().await,
         }

@@ -659,6 +659,22 @@ pub const PLANTED: &[Planted] = &[
         scenario: Some("life-spared-and-recovered"),
         within: 20,
     },
+    Planted {
+        name: "old-generation-mirrors",
+        what: "an import mirrors although another process has taken over",
+        caught_by: "mirror",
+        needs: "a mirrored realm; no fault",
+        scenario: Some("life-mirrored"),
+        within: 20,
+    },
+    Planted {
+        name: "mirrored-realm-takes-writes",
+        what: "a mirrored realm takes ordinary changes",
+        caught_by: "mirror",
+        needs: "a mirrored realm; no fault",
+        scenario: Some("life-mirrored"),
+        within: 20,
+    },
 ];
 
 #[cfg(test)]

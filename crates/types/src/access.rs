@@ -24,10 +24,12 @@ pub enum Role {
     Operator,
     /// May do nothing. A rule with only this keeps the rule for other callers from applying.
     None,
+    /// Adds to other roles: moves accounts in or out together with their secrets.
+    Mover,
 }
 
 impl Role {
-    /// All roles that allow something.
+    /// All roles that allow something by themselves.
     pub const ALL: [Role; 6] = [
         Role::Reader,
         Role::Support,
@@ -47,6 +49,7 @@ impl Role {
             Role::Login => "login",
             Role::Operator => "operator",
             Role::None => "none",
+            Role::Mover => "mover",
         }
     }
 }

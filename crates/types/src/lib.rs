@@ -69,7 +69,7 @@ pub use position::{Delivered, OlderChange, StreamPosition};
 pub use privacy::{
     CaseId, Consents, Decision, Erasure, Origin, Purpose, PurposeKey, PurposeKeyId, Retention, every_key_of,
 };
-pub use realm::{ClaimKey, Realm, RealmConfig, UnverifiedPolicy};
+pub use realm::{ClaimKey, Mirror, Realm, RealmConfig, UnverifiedPolicy};
 pub use refusal::{FieldViolation, ItemObstacle, MergeObstacle, Refusal, Rejection};
 pub use row_kind::{Content, Fate, Owner, RowKind};
 pub use search::{SearchField, SearchIndexes};

@@ -81,6 +81,10 @@ pub struct RealmConfig {
     pub login_lockout_ms: u64,
     /// Whether a login may have a passkey counter of 0 although the stored one is higher.
     pub passkey_counter_may_reset: bool,
+    /// The issuer of the external identifiers that a login tries last, or empty.
+    pub username_issuer: String,
+    /// Set during a move from another database.
+    pub mirror: Option<Mirror>,
     /// The collections of items, by name.
     pub collections: BTreeMap<String, Collection>,
     /// The limits of all callers together.
@@ -93,7 +97,25 @@ pub struct RealmConfig {
     pub retention: Retention,
 }
 
+/// Another database that has the same accounts as a realm.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Mirror {
+    /// Its name.
+    pub source: String,
+    /// The caller that copies its changes.
+    pub caller: String,
+    /// Whether the realm takes the writes. Otherwise the other database does.
+    pub is_switched: bool,
+    /// The realm's revision when this was set.
+    pub generation: u64,
+}
+
 impl RealmConfig {
+    /// The database that takes the writes in place of this realm.
+    pub fn mirrored(&self) -> Option<&Mirror> {
+        self.mirror.as_ref().filter(|mirror| !mirror.is_switched)
+    }
+
     /// The limits of this caller.
     pub fn share_of(&self, caller: &str) -> Share {
         let own = self.caller_shares.get(caller);
@@ -130,6 +152,8 @@ impl Default for RealmConfig {
             login_failures_max: 0,
             login_lockout_ms: 15 * 60_000,
             passkey_counter_may_reset: false,
+            username_issuer: String::new(),
+            mirror: None,
             collections: BTreeMap::new(),
             share: Share::default(),
             caller_shares: BTreeMap::new(),

@@ -55,6 +55,8 @@ pub enum Refusal {
     RestrictionNotFound,
     /// The account has no legal hold for this case.
     LegalHoldNotFound,
+    /// Another database takes the writes.
+    RealmMirrored,
     /// A legal hold forbids deleting the account's data.
     LegalHold,
     /// Two accounts cannot be merged, or their merge cannot be undone.
@@ -145,6 +147,10 @@ pub enum Rejection {
     },
     /// Items of an account in the request are moving. The same request may succeed afterwards.
     ItemsMoving,
+    /// An import does not fit the realm's mirror: by its mode, its caller or its generation.
+    NotTheMirror,
+    /// A comparison has found that these fields differ.
+    Differs(Vec<String>),
     /// The request id was used before with different content.
     RequestIdReused,
     /// The request id is older than the realm's request window.

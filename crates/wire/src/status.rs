@@ -15,6 +15,7 @@
 
 mod items;
 mod lifecycle;
+mod mirror;
 mod transport;
 
 use std::collections::{BTreeMap, HashMap};
@@ -102,6 +103,8 @@ impl Problem {
                 Reason::ItemsMoving,
                 "the items of the account are moving because of a merge; try again in a moment",
             ),
+Rejection::NotTheMirror => mirror::not_the_mirror(),
+Rejection::Differs(fields) => mirror::differs(fields),
             Rejection::RequestIdReused => Problem::new(
                 Reason::RequestIdReused,
                 "this request id was used before for a different request",
@@ -150,14 +153,6 @@ impl Problem {
             Refusal::EtagAhead { current } => Problem::rejected(&Rejection::EtagMismatch {
                 current: current.to_string(),
             }),
-            Refusal::IdentifierUnavailable { kind, index } => {
-                // The message contains position and kind, which the caller knows, but not the
-                // value, because messages end up in logs.
-                let message = format!("identifier {index} ({}) is not available", kind.name());
-                Problem::new(Reason::IdentifierUnavailable, message)
-                    .fact("kind", kind.name())
-                    .fact("index", index)
-            }
             Refusal::IdentifierNotFound { index } => missing_identifier(operation, *index),
             Refusal::CredentialNotFound => Problem::new(
                 Reason::CredentialNotFound,
@@ -186,6 +181,8 @@ impl Problem {
             Refusal::RestrictionNotFound | Refusal::LegalHoldNotFound | Refusal::LegalHold => {
                 lifecycle::refused(refusal)
             }
+            Refusal::RealmMirrored => mirror::mirrored(),
+            Refusal::IdentifierUnavailable { kind, index } => unavailable(operation, *kind, *index),
             Refusal::Item { index, obstacle } => items::refused(*obstacle, *index, operation),
             Refusal::InPart { part, refusal } => items::in_part(*part, refusal, operation),
             Refusal::MergeForbidden(obstacle) => lifecycle::merge_forbidden(*obstacle),
@@ -406,6 +403,8 @@ fn code_of(reason: Reason) -> Code {
         | Reason::CertificateInUse
         | Reason::ItemNotACounter
         | Reason::CounterOutOfBounds
+        | Reason::RealmMirrored
+        | Reason::AccountDiffers
         | Reason::RootKeyMissing
         | Reason::SecretsNotLost
         | Reason::OperatorNeeded => Code::FailedPrecondition,
@@ -466,6 +465,22 @@ fn forbidden(operation: &Operation, state: AccountState) -> String {
         "this is not allowed while the account is {}{way_out}",
         state.name()
     )
+}
+
+/// The message contains position and kind, which the caller knows, but not the value, because
+/// messages end up in logs.
+fn unavailable(operation: &Operation, kind: IdentifierKind, index: u32) -> Problem {
+    let message = format!("identifier {index} ({}) is not available", kind.name());
+    let problem = Problem::new(Reason::IdentifierUnavailable, message)
+        .fact("kind", kind.name())
+        .fact("index", index);
+    match operation {
+        Operation::Mirror(_) => problem.violation(
+            format!("account.identifiers[{index}]"),
+            "belongs to another account; this one has all else",
+        ),
+        _ => problem,
+    }
 }
 
 /// An account does not have an identifier that the request needs.

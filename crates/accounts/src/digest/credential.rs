@@ -140,7 +140,7 @@ impl Hash {
             }
             CredentialValue::RecoveryCodes(codes) => {
                 self.tag(4);
-                // Codes in a request have never been used, so `use_time` is empty.
+                // Only the secrets of an export have used codes, and `secrets` covers their use.
                 self.list(
                     codes,
                     |hash,

@@ -13,7 +13,7 @@ use holdfast_types::{
 
 use crate::draft::{Draft, Effect, Stop};
 use crate::limits::{CONSENT_TEXT_BYTES_MAX, DECISIONS_KEPT, DECISIONS_MAX};
-use crate::{ChangeKind, NewConsent, Row, RowKey, View, kind};
+use crate::{ChangeKind, NewConsent, NewSecrets, Row, RowKey, View, kind};
 
 pub(super) fn record<V: View>(draft: &mut Draft<'_, V>, new: &NewConsent) -> Result<Effect, Stop<V::Error>> {
     let id = &draft.request.account;
@@ -100,6 +100,69 @@ pub(super) fn withdraw_again<V: View>(
     add(&mut consents, decision);
     store(draft, &before.id, consents);
     Ok(Effect::new(ChangeKind::Updated, Some(before.clone()), before))
+}
+
+/// Replaces the decisions of the request's account by those of an import. Keys stay for as long as
+/// their consent holds without a break. `before` is `None` for a new account.
+pub(super) fn replace<V: View>(
+    draft: &mut Draft<'_, V>,
+    before: Option<Consents>,
+    new: &NewSecrets,
+) -> Result<(), Refusal> {
+    let id = &draft.request.account;
+    let (exists, before) = (before.is_some(), before.unwrap_or_default());
+    let mut decisions = new.consents.decisions.clone();
+    decisions.sort_by_key(|one| one.time);
+    let is_news = |one: &&Decision| {
+        let last = before.decisions.iter().rfind(|old| old.purpose == one.purpose);
+        exists && last.is_none_or(|last| last.time < one.time)
+    };
+    let withdrawals = decisions.iter().filter(|one| !one.is_granted).filter(is_news);
+    let withdrawn: BTreeSet<String> = withdrawals.map(|one| one.purpose.clone()).collect();
+    let mut after = Consents {
+        decisions: Vec::new(),
+        keys: before.keys.clone(),
+    };
+    for decision in decisions {
+        add(&mut after, decision);
+        super::at_most(DECISIONS_MAX, "consents", after.decisions.len())?;
+    }
+    for purpose in &withdrawn {
+        destroy(draft, id, &mut after, |key| key.purpose == *purpose);
+        draft.note(Erasure::Withdrawn {
+            accounts: vec![id.clone()],
+            key: every_key_of(draft.ctx.realm, purpose),
+        });
+    }
+    destroy_withdrawn(draft, id, &mut after);
+    for purpose in granted(&after) {
+        for key in new.consents.keys.iter().filter(|key| key.purpose == purpose) {
+            if before.keys.iter().all(|old| old.id != key.id) {
+                // Services may have used the present key, so it stays for decrypting.
+                let is_replaced = |old: &&mut PurposeKey| {
+                    old.purpose == purpose && old.origin.is_empty() && key.origin.is_empty()
+                };
+                after
+                    .keys
+                    .iter_mut()
+                    .filter(is_replaced)
+                    .for_each(|old| old.origin.push(id.clone()));
+                after.keys.push(key.clone());
+            }
+        }
+        if let Some(seed) = new
+            .key_seed
+            .as_ref()
+            .filter(|_| after.keys_for(&purpose).is_empty())
+        {
+            after.keys.push(derived_key(seed, purpose));
+        }
+    }
+    super::at_most(DECISIONS_MAX, "consents", after.keys.len())?;
+    if after != before {
+        store(draft, id, after);
+    }
+    Ok(())
 }
 
 fn has_own_key(consents: &Consents, purpose: &str) -> bool {

@@ -1,7 +1,7 @@
 //! Create: a new account, under an id that has never been used.
 
 use holdfast_markers::reached;
-use holdfast_types::{Account, AccountState, Refusal};
+use holdfast_types::{Account, AccountState, Identifier, Refusal};
 
 use crate::check::Wanted;
 use crate::draft::{Draft, Effect, Stop};
@@ -45,13 +45,32 @@ pub(super) fn bring_into_being<V: View>(
     for wanted in identifiers {
         list.push(wanted, None, now);
     }
-    let account = Account {
+    let identifiers = list.finish(draft, &[])?;
+    match new.secrets {
+        Some(_) => super::imported_secrets::store(draft, new, true)?,
+        None => super::imported_credentials::add(draft, &new.credentials),
+    }
+    Ok(Effect::new(
+        ChangeKind::Created,
+        None,
+        record_of(draft, new, identifiers),
+    ))
+}
+
+/// The record of an account that is created now.
+pub(super) fn record_of<V: View>(
+    draft: &Draft<'_, V>,
+    new: &NewAccount,
+    identifiers: Vec<Identifier>,
+) -> Account {
+    let now = draft.ctx.now;
+    Account {
         id: draft.request.account.clone(),
         revision: 0,
         display_name: new.display_name.clone(),
         locale: new.locale.clone(),
         time_zone: new.time_zone.clone(),
-        identifiers: list.finish(draft, &[])?,
+        identifiers,
         attributes: super::attributes(&new.attributes, now),
         labels: new.labels.clone(),
         restrictions: super::restrictions(draft, &new.restrictions, &new.restriction_terms, &[]),
@@ -60,7 +79,5 @@ pub(super) fn bring_into_being<V: View>(
         merge: None,
         create_time: now,
         update_time: now,
-    };
-    super::imported_credentials::add(draft, &new.credentials);
-    Ok(Effect::new(ChangeKind::Created, None, account))
+    }
 }

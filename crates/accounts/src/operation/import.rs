@@ -27,6 +27,9 @@ pub(crate) fn import<'a, V: View>(
         ImportMode::Create => return Err(Stop::Refused(Refusal::AccountExists)),
         _ if found.state() == AccountState::Deleted => return Err(Stop::Refused(Refusal::AccountPurged)),
         ImportMode::Skip => return Ok(Effect::none(found)),
+        ImportMode::Mirror | ImportMode::Compare => {
+            unreachable!("these modes have an operation of their own")
+        }
         ImportMode::Upsert => super::require_changeable(&found)?,
         ImportMode::Patch => {
             super::require_changeable(&found)?;

@@ -36,6 +36,9 @@ pub(super) fn update<V: View>(
     let is_outdated = |value: &CredentialValue| is_retired(draft.ctx.realm, value, &retired);
     let after = merged(&before, imported, is_outdated, draft.ctx.now);
     at_most(CREDENTIALS_MAX, "credentials", after.len())?;
+    for ImportedCredential { new, .. } in imported {
+        draft.credentials_ignored += u32::from(!after.iter().any(|one| is_same(&one.value, &new.value)));
+    }
     if after == before {
         return Ok(false);
     }

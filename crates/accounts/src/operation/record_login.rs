@@ -1,6 +1,6 @@
 //! RecordLogin: stores the last logins to an account, and which recovery codes, time steps
 //! and passkey signatures they used up. The account's row does not change, so neither does its
-//! etag. The exception is a realm whose rules restrict an account after too many failures.
+//! etag. The exceptions are a lock after too many failures, and a recovery code during a move.
 //!
 //! Logins may be reported late, and so out of order.
 
@@ -44,10 +44,20 @@ pub(crate) fn record_login<V: View>(
     if activity != before {
         draft.put(RowKey::Activity(account.id.clone()), Row::Activity(activity));
     }
+    // The other database of a move must not accept this code again, so it needs a change to follow.
+    let is_followed = draft.ctx.realm.config.mirror.is_some()
+        && matches!(
+            login.used,
+            Some(UsedCredential {
+                what: Use::RecoveryCode { .. },
+                ..
+            })
+        );
     Ok(match restricted {
         Some(restricted) => {
             Effect::new(ChangeKind::Updated, Some(account), restricted).because("too many failed logins")
         }
+        None if is_followed => Effect::new(ChangeKind::CredentialsChanged, Some(account.clone()), account),
         None => Effect::none(account),
     })
 }

@@ -9,13 +9,13 @@ use std::collections::BTreeMap;
 use std::fmt;
 
 use holdfast_markers::reached;
-use holdfast_types::{AccountId, AccountState, Deletion, Merge, Millis, Refusal};
+use holdfast_types::{Account, AccountId, AccountState, Deletion, Merge, Millis, Refusal};
 
-use crate::check::Check;
+use crate::check::{Check, Wanted};
 use crate::draft::{Draft, Effect, Stop};
 use crate::limits::{CLOCK_SKEW_MS_MAX, DELETION_GRACE_MS_MAX};
 use crate::operation::create::bring_into_being;
-use crate::{ChangeKind, NewAccount, Past, View};
+use crate::{ChangeKind, NewAccount, NewSecrets, Past, View};
 
 pub(crate) fn restore<'a, V: View>(
     draft: &mut Draft<'a, V>,
@@ -43,14 +43,7 @@ pub(crate) fn restore<'a, V: View>(
             _ => Ok(Effect::none(found)),
         };
     }
-    let identifier_times: BTreeMap<Vec<u8>, Millis> = identifiers
-        .iter()
-        .filter_map(|wanted| {
-            let time = past.identifier_times.get(wanted.index as usize)?;
-            Some((wanted.named.canonical.claim_bytes(), (*time)?))
-        })
-        .collect();
-    let mut effect = bring_into_being(draft, new, identifiers)?;
+    let mut effect = bring_into_being(draft, new, identifiers.clone())?;
     let account = &mut effect.after;
     account.deletion = past.deletion;
     account.create_time = match (past.create_time, past.deletion) {
@@ -58,6 +51,30 @@ pub(crate) fn restore<'a, V: View>(
         (None, Some(deletion)) => deletion.request_time.min(now),
         (None, None) => now,
     };
+    date_parts(account, &identifiers, past);
+    account.legal_holds.clone_from(&past.legal_holds);
+    account.merge = past.merged_into.clone().map(|survivor| Merge {
+        survivor,
+        undo_time: None,
+    });
+    match past.deletion {
+        Some(_) if purged => effect.kind = Some(ChangeKind::Purged),
+        Some(_) => reached!("account.restored-with-its-deletion"),
+        None if past.merged_into.is_some() => effect.kind = Some(ChangeKind::Merged),
+        None => {}
+    }
+    Ok(effect)
+}
+
+/// Gives identifiers, attributes and restrictions the times and actors that the past names.
+pub(super) fn date_parts(account: &mut Account, identifiers: &[Wanted<'_>], past: &Past) {
+    let identifier_times: BTreeMap<Vec<u8>, Millis> = identifiers
+        .iter()
+        .filter_map(|wanted| {
+            let time = past.identifier_times.get(wanted.index as usize)?;
+            Some((wanted.named.canonical.claim_bytes(), (*time)?))
+        })
+        .collect();
     for identifier in &mut account.identifiers {
         if let Some(time) = identifier_times.get(&identifier.canonical.claim_bytes()) {
             identifier.create_time = *time;
@@ -76,22 +93,10 @@ pub(crate) fn restore<'a, V: View>(
             restriction.actor.clone_from(actor);
         }
     }
-    account.legal_holds.clone_from(&past.legal_holds);
-    account.merge = past.merged_into.clone().map(|survivor| Merge {
-        survivor,
-        undo_time: None,
-    });
-    match past.deletion {
-        Some(_) if purged => effect.kind = Some(ChangeKind::Purged),
-        Some(_) => reached!("account.restored-with-its-deletion"),
-        None if past.merged_into.is_some() => effect.kind = Some(ChangeKind::Merged),
-        None => {}
-    }
-    Ok(effect)
 }
 
 /// Checks that no time is in the future.
-fn check_times(check: &mut Check<'_>, now: Millis, past: &Past) {
+pub(super) fn check_times(check: &mut Check<'_>, now: Millis, past: &Past) {
     let latest = now.plus(CLOCK_SKEW_MS_MAX);
     let mut happened = |field: fmt::Arguments<'_>, time: Millis| {
         check.require(time <= latest, field, "is in the future");
@@ -169,6 +174,12 @@ fn check_tombstone(check: &mut Check<'_>, account: &AccountId, new: &NewAccount,
         ("account.restrictions", !new.restrictions.is_empty()),
         ("account.legal_holds", !past.legal_holds.is_empty()),
         ("credentials", !new.credentials.is_empty()),
+        (
+            "secrets",
+            new.secrets
+                .as_ref()
+                .is_some_and(|secrets| **secrets != NewSecrets::default()),
+        ),
     ];
     for (field, kept) in kept {
         check.require(

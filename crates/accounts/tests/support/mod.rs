@@ -533,6 +533,7 @@ fn rejected(rejection: &Rejection) -> Vec<String> {
                 .collect()
         }
         Rejection::EtagMismatch { current } => vec![format!("rejected: etag is {current}")],
+        Rejection::NotTheMirror | Rejection::Differs(_) => vec![format!("rejected: {rejection:?}")],
         Rejection::ItemsMoving => vec!["rejected: items are moving".into()],
         Rejection::RequestIdReused => vec!["rejected: request id reused".into()],
         Rejection::RequestIdExpired { .. } => vec!["rejected: request id expired".into()],

@@ -13,6 +13,7 @@ pub(crate) mod deadline;
 pub(crate) mod disk;
 pub(crate) mod failure;
 pub(crate) mod lifecycle;
+pub(crate) mod random;
 pub(crate) mod spans;
 pub(crate) mod stages;
 pub(crate) mod trace;

@@ -6,16 +6,17 @@ use futures::FutureExt;
 use futures::future::join_all;
 use holdfast_accounts::{ImportAction, Lifecycle, Operation, Request, Versioned};
 use holdfast_api::methods;
-use holdfast_types::{AuditKind, Realm, RealmId, Rejection};
+use holdfast_types::{AuditKind, Realm, RealmId, Rejection, Role, Secret};
 use holdfast_wire::convert::{accounts, mutations};
 use holdfast_wire::status::Reason;
 
 use crate::base::admission::Permit;
 use crate::base::failure::Failure;
+use crate::base::random::random;
 use crate::calls::call::Call;
 use crate::calls::{Calls, audit};
 use crate::shard::collections;
-use crate::shard::{Shard, reads, realms};
+use crate::shard::{Shard, reads, realms, rules};
 use crate::write::{self, Answer, Done, Writer, feature_level, proposal};
 
 /// The name of the realm, and the result of a mutation.
@@ -33,7 +34,7 @@ pub(crate) async fn carry_out(
 ) -> Result<Changed, Failure> {
     proposal::leading(&calls.shard)?;
     let realm = admit(&calls.writer, &mutation, call).await?;
-    let (name, request) = request_of(mutation, &realm.value, call);
+    let (name, request) = request_of(mutation, &realm.value, call)?;
     let is_undo = matches!(request.operation, Operation::Lifecycle(Lifecycle::UndoMerge));
     let done = write::run(&calls.writer, request, call.deadline, permit).await?;
     Ok(with_holds_audited(calls, call, is_undo, (name, done)))
@@ -67,7 +68,7 @@ pub(crate) async fn requests_of(
     let prepare = |mutation: Result<mutations::Mutation, Rejection>| async move {
         let mutation = mutation?;
         let realm = admit(writer, &mutation, call).await?;
-        Ok(request_of(mutation, &realm.value, call))
+        request_of(mutation, &realm.value, call)
     };
     let requests: Vec<_> = mutations.map(|mutation| prepare(mutation).boxed()).collect();
     Ok(join_all(requests).await)
@@ -117,15 +118,26 @@ async fn admit(
     if let Operation::Transact(transaction) = &mutation.operation {
         collections::require_for(&writer.shard, &call.caller, &realm.value, transaction)?;
     }
+    // A comparison has no effect from which rights could follow, but it tells of secrets.
+    if mutation.operation.moves() {
+        for role in [Role::Mover, Role::Login] {
+            rules::require(&writer.shard, &call.caller, Some(&realm.value.id), &[role])?;
+        }
+    }
     Ok(realm)
 }
 
 /// The request for a mutation, and the name of its realm.
-fn request_of(mutation: mutations::Mutation, realm: &Realm, call: &Call) -> (RealmId, Request) {
+fn request_of(mutation: mutations::Mutation, realm: &Realm, call: &Call) -> Prepared {
     let name = mutation.realm.clone();
     let mut request = mutation.into_request(realm, call.caller.clone());
     call.complete(&mut request.actor);
-    (name, request)
+    if let Some(secrets) = request.operation.secrets_mut()
+        && !secrets.consents.decisions.is_empty()
+    {
+        secrets.key_seed = Some(Secret(random()?));
+    }
+    Ok((name, request))
 }
 
 /// The realm of a mutation, on the leader.

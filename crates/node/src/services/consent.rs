@@ -11,11 +11,12 @@ use holdfast_storage::schema::RowView;
 use holdfast_types::{AccountId, AccountState, Consents, FieldViolation, Realm, Rejection};
 use holdfast_wire::convert::privacy as messages;
 use holdfast_wire::convert::reads::Freshness;
-use holdfast_wire::status::{Problem, Reason};
+use holdfast_wire::status::Problem;
 use holdfast_wire::v1;
 
 use crate::base::admission::Permit;
 use crate::base::failure::Failure;
+use crate::base::random::random;
 use crate::calls::Calls;
 use crate::calls::call::Call;
 use crate::calls::leader_reads::Read;
@@ -23,18 +24,6 @@ use crate::calls::mutations::carry_out;
 use crate::calls::router::Mutation;
 use crate::shard::rows::fresh_rows;
 use crate::shard::{Shard, rules};
-
-/// Random bytes for a purpose key.
-pub(super) fn random<const N: usize>() -> Result<[u8; N], Failure> {
-    let mut bytes = [0; N];
-    getrandom::fill(&mut bytes).map_err(|error| {
-        Failure::new(
-            Reason::Internal,
-            format!("the operating system provides no random numbers: {error}"),
-        )
-    })?;
-    Ok(bytes)
-}
 
 impl Mutation for v1::RecordConsentRequest {
     async fn run(

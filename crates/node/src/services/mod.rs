@@ -20,6 +20,7 @@ mod items;
 mod lifecycle;
 mod list;
 mod login_rows;
+mod mirror;
 mod mutations;
 mod nodes;
 mod privacy;

@@ -43,7 +43,7 @@ impl Merge {
 fn merge_accounts(request: v1::MergeAccountsRequest) -> Result<mutations::Mutation, Failure> {
     let mut mutation = lifecycle::merge_accounts(request)?;
     if let Operation::Lifecycle(Lifecycle::MergeAccount { key_seed, .. }) = &mut mutation.operation {
-        *key_seed = Some(Secret(super::consent::random()?));
+        *key_seed = Some(Secret(crate::base::random::random()?));
     }
     Ok(mutation)
 }

@@ -5,8 +5,8 @@ use std::sync::Arc;
 use holdfast_accounts::{Versioned, check_config, renames_claims};
 use holdfast_storage::engine::{EngineError, View};
 use holdfast_storage::schema;
-use holdfast_types::{FieldViolation, Realm, RealmConfig, Rejection};
-use holdfast_wire::convert::{reads, realm_life, realms as messages};
+use holdfast_types::{FieldViolation, Realm, RealmConfig, RealmId, Rejection};
+use holdfast_wire::convert::{mirror, reads, realm_life, realms as messages};
 use holdfast_wire::status::{Problem, Reason};
 use holdfast_wire::v1;
 use holdfast_wire::v1::realm_service_server::RealmService;
@@ -73,6 +73,13 @@ impl RealmService for Service {
     ) -> Result<Response<v1::UndeleteRealmResponse>, Status> {
         self.mutate(request, realm_life::undelete_realm).await
     }
+
+    async fn set_mirror(
+        &self,
+        request: Request<v1::SetMirrorRequest>,
+    ) -> Result<Response<v1::SetMirrorResponse>, Status> {
+        self.mutate(request, mirror::set_mirror).await
+    }
 }
 
 impl Read for v1::GetRealmRequest {
@@ -129,15 +136,16 @@ impl Mutation for v1::UpdateRealmRequest {
     }
 }
 
-/// The realm, if it has the etag of the update.
-fn as_expected(
+/// The realm, if it has this etag.
+pub(super) fn as_expected(
     shard: &Shard,
     view: &Arc<dyn View>,
-    update: &messages::UpdateRealm,
+    realm: &RealmId,
+    etag: &str,
 ) -> Result<Arc<Versioned<Realm>>, Failure> {
-    let found = realms::by_name(shard, view, &update.realm)?;
+    let found = realms::by_name(shard, view, realm)?;
     let current = messages::etag(&found.value);
-    if current != update.etag {
+    if current != etag {
         let message = "the realm's rules have changed since this etag was read";
         return Err(Problem::new(Reason::EtagMismatch, message)
             .fact("current_etag", current)
@@ -157,7 +165,7 @@ async fn check_unique_keys(
     }
     read_barrier(&calls.shard, call.deadline).await?;
     let view = calls.shard.group.view();
-    let realm = &as_expected(&calls.shard, &view, update)?.value;
+    let realm = &as_expected(&calls.shard, &view, &update.realm, &update.etag)?.value;
     let after = update.rules.apply(&realm.config);
     unique_keys::check(&calls.writer, view, realm, &after, call.deadline).await
 }
@@ -169,7 +177,7 @@ fn decide(
     update: &messages::UpdateRealm,
     call: &Call,
 ) -> Result<Decision<Realm>, Failure> {
-    let found = as_expected(shard, view, update)?;
+    let found = as_expected(shard, view, &update.realm, &update.etag)?;
     let mut config = update.rules.apply(&found.value.config);
     // A program from before 0.4.0 sends all collections back without this field.
     for (name, collection) in &mut config.collections {

@@ -151,6 +151,7 @@ fn create(
     let (rules_of, rules) = &request.details;
     if let Some(model) = rules_of {
         realm.config = realms::by_name(shard, view, model)?.value.config.clone();
+        realm.config.mirror = None;
     }
     realm.config = rules.apply(&realm.config);
     // There are no accounts to index.

@@ -146,7 +146,8 @@ impl Mutation for v1::UpdateAccessRequest {
             let mutation = schema::access::change(found.as_deref(), &rules);
             // Release 0.3.0 would drop a rule without roles at its next change of the rules.
             let gives_none = matches!(&update.change, AccessChange::Set(new, _) if new.values().any(|roles| roles.contains(&Role::None)));
-            let level = if gives_none { HISTORY_LEVEL } else if rules.realm_roles.is_empty() {
+            let has_mover = rules.roles.values().chain(rules.realm_roles.values().flat_map(|realms| realms.values())).any(|roles| roles.contains(&Role::Mover));
+            let level = if gives_none || has_mover { HISTORY_LEVEL } else if rules.realm_roles.is_empty() {
                 feature_level::ACCESS_RULES
             } else {
                 SAFEGUARDS_LEVEL

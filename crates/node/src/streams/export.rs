@@ -28,6 +28,7 @@ use tonic::Status;
 use tracing::Instrument;
 
 use super::outbox::Outbox;
+use super::secrets::Secrets;
 use crate::base::admission::Permit;
 use crate::base::budget::Priority;
 use crate::base::failure::Failure;
@@ -61,13 +62,17 @@ pub(crate) async fn start(
 ) -> Result<Answers, Failure> {
     let fresh = fresh_view(&streams.shard, &export.freshness, call.deadline.at_most(BEGIN)).await?;
     let realm = realms::by_name(&streams.shard, &fresh.view, &export.realm)?;
+    let secrets = export
+        .include_secrets
+        .then(|| Secrets::open(&streams.shard, &realm, &call.caller))
+        .transpose()?;
     let outbox = Outbox::new(UNREAD_MAX, READER);
     let answers = outbox.answers(streams.shard.clone());
     let work = {
         let (streams, call) = (streams.clone(), call.clone());
         async move {
             // `send_all` takes the view, so the view is closed before the last batches are read.
-            let export = Box::pin(send_all(&streams, fresh, realm, export, &call, &outbox));
+            let export = Box::pin(send_all(&streams, fresh, realm, export, secrets, &call, &outbox));
             let export =
                 access::while_allowed(&streams.shard, methods::EXPORT_ACCOUNTS.callers, &call, export);
             let ended = outbox.filled(&streams.shard, export).await;
@@ -84,6 +89,7 @@ async fn send_all(
     fresh: FreshView,
     realm: Arc<Versioned<Realm>>,
     export: ExportAccounts,
+    secrets: Option<Secrets>,
     call: &Call,
     outbox: &Outbox<v1::ExportAccountsResponse>,
 ) -> Result<(), Failure> {
@@ -94,6 +100,7 @@ async fn send_all(
     };
     let header = v1::ExportHeader {
         positions: vec![position],
+        secrets: secrets.is_some(),
         consistency_token: streams.shard.token(realm.value.number, fresh.index),
         realm: Some(realm_messages::to_message(&realm.value)),
     };
@@ -104,7 +111,8 @@ async fn send_all(
     loop {
         let read = {
             let (view, realm, export) = (fresh.view.clone(), realm.clone(), export.clone());
-            move |filling: &mut Filling| filling.read(&*view, &realm.value, &export)
+            let secrets = secrets.clone();
+            move |filling: &mut Filling| filling.read(&view, &realm.value, &export, secrets.as_ref())
         };
         let (returned, has_more) = streams.node.budget.run(Priority::Lowest, filling, read).await;
         filling = returned;
@@ -112,6 +120,9 @@ async fn send_all(
         let now = Instant::now();
         let is_last = !has_more && !filling.batch.accounts.is_empty();
         if filling.is_due(now) || is_last {
+            secrets
+                .iter()
+                .try_for_each(|secrets| secrets.require_role(&streams.shard))?;
             Sight::of(&streams.shard, &call.caller, Some(&realm.value.id)).limit(&mut filling.batch.accounts);
             outbox.send(answer(Payload::Batch(filling.take(now)))).await?;
         }
@@ -152,8 +163,14 @@ impl Filling {
 
     /// Reads the next accounts, until the batch is full or other streams should have their turn.
     /// Returns whether there may be more.
-    fn read(&mut self, view: &dyn View, realm: &Realm, export: &ExportAccounts) -> Result<bool, EngineError> {
-        let mut rows = schema::account::accounts_after(view, realm, self.last.as_ref());
+    fn read(
+        &mut self,
+        view: &Arc<dyn View>,
+        realm: &Realm,
+        export: &ExportAccounts,
+        secrets: Option<&Secrets>,
+    ) -> Result<bool, EngineError> {
+        let mut rows = schema::account::accounts_after(&**view, realm, self.last.as_ref());
         for _ in 0..ROWS_PER_TURN {
             let Some(row) = rows.next().transpose()? else {
                 return Ok(false);
@@ -161,6 +178,11 @@ impl Filling {
             let account = row.value;
             self.last = Some(account.id.clone());
             if export.states.contains(&account.state()) {
+                if let Some(secrets) = secrets {
+                    let secrets = secrets.of(view, &account.id)?;
+                    self.bytes += secrets.encoded_len();
+                    self.batch.secrets.push(secrets);
+                }
                 self.add(export.mask.apply(messages::to_message(&realm.id, account)));
             }
             if self.bytes >= BATCH_BYTES {

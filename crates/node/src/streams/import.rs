@@ -57,6 +57,7 @@ use crate::base::trace::TraceContext;
 use crate::calls::call::Call;
 use crate::calls::{Calls, access, audit, router, telemetry};
 use crate::metric_definitions::IMPORT_ITEMS_TOTAL;
+use crate::write::feature_level;
 use crate::write::level1::import_order::Order;
 
 /// The stream of answers.
@@ -231,6 +232,7 @@ impl<'o> Import<'o> {
             resume_after_index: self.position,
             restore: self.options.restore,
             credentials: true,
+            secrets: feature_level::is_available(&self.calls.shard, holdfast_accounts::HISTORY_LEVEL),
         };
         self.answer(Answer::Header(header)).await?;
 

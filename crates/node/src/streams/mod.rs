@@ -10,6 +10,7 @@ pub(crate) mod import;
 mod outbox;
 mod pace;
 pub(crate) mod personal_data;
+mod secrets;
 pub(crate) mod state_export;
 pub(crate) mod watch;
 mod watchers;

@@ -127,17 +127,22 @@ async fn send_all(
     let mut pace = Pace::new();
     // The first message is sent at once.
     let mut due = Instant::now();
+    // The caller learns at once that it has caught up, even if the last changes were not for it.
+    let mut was_behind = true;
     loop {
         let index = feed.position.index;
         let Some((returned, caught_up)) = read_more(streams, feed, &mut pace).await? else {
             return Ok(StreamPosition::ending(index, Delivered::Through(None)));
         };
         feed = returned;
-        let has_all = caught_up && !feed.changes.is_empty();
+        let has_all = caught_up && (std::mem::take(&mut was_behind) || !feed.changes.is_empty());
         if has_all || feed.is_full() || due <= Instant::now() {
             let applied = streams.shard.group.applied_index();
             // A damaged node must not move the cursor past entries that only it has skipped.
             crate::shard::reads::confirmed(&streams.shard, deadline).await?;
+            feed.secrets
+                .iter()
+                .try_for_each(|secrets| secrets.require_role(&streams.shard))?;
             outbox.send(feed.message(&streams.shard)).await?;
             pace.waited_for_consumer(streams.shard.group.changes_after(applied));
             due = Instant::now() + IDLE;

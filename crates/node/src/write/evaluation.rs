@@ -130,6 +130,7 @@ pub(crate) fn applied(plan: Plan, request: &Request, index: u64) -> Result<Done,
         action,
         items,
         taken: plan.taken.map(Box::new),
+        credentials_ignored: plan.credentials_ignored,
         realm: request.realm,
         index,
     })
@@ -191,6 +192,7 @@ fn replayed(
         action,
         items,
         taken,
+        credentials_ignored: 0,
         realm: request.realm,
         index: 0,
     }))))

@@ -87,6 +87,8 @@ pub(crate) const AUDIT: u32 = 2;
 /// The feature level that all members must support before this operation is proposed.
 fn needed(operation: &Operation) -> u32 {
     match operation {
+        Operation::Mirror(_) => HISTORY_LEVEL,
+        _ if operation.moves() => HISTORY_LEVEL,
         _ if has_safeguards(operation) => SAFEGUARDS_LEVEL,
         Operation::Transact(transaction) if is_beyond_level_3(transaction) => HISTORY_LEVEL,
         Operation::Transact(_) | Operation::Tidy(_) | Operation::Privacy(_) => SAFEGUARDS_LEVEL,
@@ -166,6 +168,8 @@ fn has_new_facts(past: &Past) -> bool {
 /// releases would drop the newer ones.
 pub(crate) fn needed_for_rules(config: &RealmConfig) -> u32 {
     if config.retention.attribute_removals_per_day_max > 0
+        || config.mirror.is_some()
+        || !config.username_issuer.is_empty()
         || config
             .collections
             .values()

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU8, Ordering};
 
-use holdfast_accounts::{ImportAction, ItemsDone, Operation, Request};
+use holdfast_accounts::{ImportAction, ItemsDone, Request};
 use holdfast_consensus::{Committed, ProposeError};
 use holdfast_machine::Mutation;
 use holdfast_markers::{planted, reached};
@@ -31,6 +31,8 @@ pub(crate) struct Done {
     /// What an import did with its item. `None` for other requests, and for items that an older
     /// release imported.
     pub(crate) action: Option<ImportAction>,
+    /// How many of that item's credentials were left out. A record of the request does not say.
+    pub(crate) credentials_ignored: u32,
     /// What a transaction did with items.
     pub(crate) items: ItemsDone,
     pub(crate) taken: Option<Box<Item>>,
@@ -63,24 +65,19 @@ pub(crate) struct Job {
     pub(crate) _running: TaskGuard,
 }
 
-fn is_import(request: &Request) -> bool {
-    matches!(
-        request.operation,
-        Operation::Import { .. } | Operation::Restore { .. }
-    )
-}
-
 /// Whether these are the requests of an import, or the cluster's own.
 pub(super) fn is_bulk(requests: &[Request]) -> bool {
     requests
         .first()
-        .is_some_and(|first| is_import(first) || first.request_id.is_none())
+        .is_some_and(|first| first.operation.imports() || first.request_id.is_none())
 }
 
 impl Job {
     /// Whether the requests are items of an import.
     pub(crate) fn is_import(&self) -> bool {
-        self.requests.first().is_some_and(is_import)
+        self.requests
+            .first()
+            .is_some_and(|first| first.operation.imports())
     }
 
     pub(crate) fn finish(self, answers: Vec<Answer>) {

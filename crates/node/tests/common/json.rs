@@ -55,6 +55,37 @@ impl Api {
         }
     }
 
+    /// Sends these messages to a streaming method, and returns its first `count` answers.
+    pub(crate) async fn stream(
+        &self,
+        path: &str,
+        requests: &[Value],
+        count: usize,
+    ) -> Result<Vec<Value>, String> {
+        let path = format!("/holdfast.v1.{path}");
+        let json = Method::at(&path).unwrap();
+        let encode =
+            |request: &Value| Bytes::from(json.request_from_json(request.to_string().as_bytes()).unwrap());
+        let requests = Request::new(futures::stream::iter(
+            requests.iter().map(encode).collect::<Vec<_>>(),
+        ));
+        let reason = |status: Status| ErrorView::of(&status).unwrap().reason;
+        let mut grpc = tonic::client::Grpc::new(self.client.clone());
+        grpc.ready().await.unwrap();
+        let mut stream = grpc
+            .streaming(requests, path.parse().unwrap(), Raw)
+            .await
+            .map_err(reason)?
+            .into_inner();
+        let mut answers = Vec::new();
+        while answers.len() < count
+            && let Some(answer) = stream.message().await.map_err(reason)?
+        {
+            answers.push(serde_json::from_slice(&json.response_to_json(&answer).unwrap()).unwrap());
+        }
+        Ok(answers)
+    }
+
     pub(crate) async fn ok(&self, verb: &str, request: Value) -> Value {
         self.call(verb, request)
             .await

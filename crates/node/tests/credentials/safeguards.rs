@@ -190,6 +190,7 @@ async fn passkeys_of_the_release_before_are_found_after_the_upgrade() {
             .credential
             .into_iter()
             .collect(),
+        ..Default::default()
     });
     let options = v1::ImportOptions {
         mode: v1::ImportMode::Create.into(),

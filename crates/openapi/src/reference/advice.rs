@@ -63,6 +63,8 @@ pub(super) const REASONS: &[(&str, &str)] = &[
     ("ITEM_EXISTS", "Read the item and decide again, or choose another key."),
     ("ITEM_KEY_UNAVAILABLE", "Choose another key. This one is free once its item is deleted or has expired."),
     ("COUNTER_OUT_OF_BOUNDS", "Nothing has changed. Once the counter allows it, try again with a new request ID."),
+    ("REALM_MIRRORED", "Make the change in the other database. After the switch, try again with a new request ID."),
+    ("ACCOUNT_DIFFERS", "Import the item with the mode MIRROR, or correct its source."),
     ("ITEM_NOT_A_COUNTER", "Put a whole number there, or choose another key."),
     ("ITEMS_MOVING", "Retry with the same ID."),
     ("REALM_EXISTS", "Choose another name, or wait for the purge of the deleted realm."),

@@ -40,6 +40,13 @@ pub enum Chapter {
         /// How long it lasts, in milliseconds.
         for_ms: u64,
     },
+    /// The realm mirrors another database, whose changes are copied during a fault.
+    Mirror {
+        /// The fault.
+        fault: Fault,
+        /// How long it lasts, in milliseconds.
+        for_ms: u64,
+    },
     /// The cluster's first node loses its disk, and reaches no other node at its start.
     EmptyFirstNode,
     /// A session expires while there is no quorum.

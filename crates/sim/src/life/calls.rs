@@ -20,7 +20,7 @@ use crate::workload::request::request_id;
 pub(super) const WITNESS: &str = "witness";
 const COLLECTION: &str = "notes";
 /// The refusals that people may meet. They are answers, so the request is not sent again.
-const REFUSALS: [&str; 8] = [
+const REFUSALS: [&str; 9] = [
     "ACCOUNT_NOT_FOUND",
     "ACCOUNT_PURGED",
     "CREDENTIAL_NOT_FOUND",
@@ -28,6 +28,7 @@ const REFUSALS: [&str; 8] = [
     "LEGAL_HOLD",
     "MERGE_FORBIDDEN",
     "REALM_EXISTS",
+    "REALM_MIRRORED",
     "STATE_FORBIDS",
 ];
 

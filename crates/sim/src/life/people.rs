@@ -187,17 +187,21 @@ impl World<'_> {
         Ok(put.map(|_| Deed::Added(Thing::Item(key))))
     }
 
-    async fn add_credential(&self, id: &str) -> Judged<Option<Deed>> {
+    pub(super) fn passkey(&self) -> v1::Credential {
         let passkey = v1::Passkey {
             raw_id: self.request_id().into_bytes().into(),
             // The shortest thing that looks like a COSE key: a map with a key type.
             public_key: vec![0xa1, 1, 2].into(),
             ..Default::default()
         };
-        let new = v1::Credential {
+        v1::Credential {
             value: Some(v1::credential::Value::Passkey(passkey)),
             ..Default::default()
-        };
+        }
+    }
+
+    pub(super) async fn add_credential(&self, id: &str) -> Judged<Option<Deed>> {
+        let new = self.passkey();
         let added = change!(
             self,
             add_credential,

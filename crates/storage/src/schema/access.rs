@@ -109,6 +109,7 @@ fn to_stored(role: Role) -> Option<proto::Role> {
         Role::Reader => proto::Role::Reader,
         Role::Support => proto::Role::Support,
         Role::Pipeline => proto::Role::Pipeline,
+        Role::Mover => proto::Role::Mover,
         Role::Application => proto::Role::Application,
         Role::Login => proto::Role::Login,
         Role::Operator => proto::Role::Operator,
@@ -121,6 +122,7 @@ fn from_stored(number: i32) -> Result<Role, Damaged> {
         Ok(proto::Role::Reader) => Ok(Role::Reader),
         Ok(proto::Role::Support) => Ok(Role::Support),
         Ok(proto::Role::Pipeline) => Ok(Role::Pipeline),
+        Ok(proto::Role::Mover) => Ok(Role::Mover),
         Ok(proto::Role::Application) => Ok(Role::Application),
         Ok(proto::Role::Login) => Ok(Role::Login),
         Ok(proto::Role::Operator) => Ok(Role::Operator),
@@ -170,7 +172,10 @@ mod tests {
         assert_eq!(decode(encode(&rules())), Ok(rules()));
         let all = AccessRules {
             revision: 1,
-            roles: BTreeMap::from([("all".to_owned(), Role::ALL.into_iter().collect())]),
+            roles: BTreeMap::from([(
+                "all".to_owned(),
+                Role::ALL.into_iter().chain([Role::Mover]).collect(),
+            )]),
             revoked: BTreeMap::new(),
             realm_roles: Default::default(),
         };

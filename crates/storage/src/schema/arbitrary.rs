@@ -569,6 +569,8 @@ fn any_rules() -> impl Strategy<Value = RealmConfig> {
                     login_lockout_ms,
                     quarantine_by_kind_ms,
                     passkey_counter_may_reset,
+                    username_issuer: String::new(),
+                    mirror: None,
                     caller_shares: Default::default(),
                     collections: Default::default(),
                     share: Default::default(),

@@ -121,6 +121,8 @@ pub fn encode(progress: &ImportProgress) -> Bytes {
             Some(ImportMode::Upsert) => proto::ImportMode::Upsert,
             Some(ImportMode::Skip) => proto::ImportMode::Skip,
             Some(ImportMode::Patch) => proto::ImportMode::Patch,
+            Some(ImportMode::Mirror) => proto::ImportMode::Mirror,
+            Some(ImportMode::Compare) => proto::ImportMode::Compare,
         }
         .into(),
         restore: progress.restore,
@@ -136,6 +138,8 @@ pub fn decode(record: Bytes) -> Result<ImportProgress, Damaged> {
         Ok(proto::ImportMode::Upsert) => Some(ImportMode::Upsert),
         Ok(proto::ImportMode::Skip) => Some(ImportMode::Skip),
         Ok(proto::ImportMode::Patch) => Some(ImportMode::Patch),
+        Ok(proto::ImportMode::Mirror) => Some(ImportMode::Mirror),
+        Ok(proto::ImportMode::Compare) => Some(ImportMode::Compare),
         Err(_) => return Err(Damaged::new(FAMILY, "an import's mode is unknown")),
     };
     let segments: Vec<ImportSegment> = progress

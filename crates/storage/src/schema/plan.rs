@@ -199,6 +199,7 @@ mod tests {
     fn plan(guards: Vec<(RowKey, Expect)>, writes: Vec<(RowKey, Option<Row>)>) -> Plan {
         let account = AccountId::new("ann").unwrap();
         Plan {
+            credentials_ignored: 0,
             guards,
             writes,
             events: Vec::new(),

@@ -13,7 +13,7 @@ use bytes::{BufMut, Bytes, BytesMut};
 use holdfast_accounts::{Versioned, renames_claims};
 use holdfast_machine::{Expect, Guard, Mutation};
 use holdfast_types::{
-    ClaimKey, Deletion, Family, IdentifierKind, Realm, RealmConfig, RealmId, RealmNumber, RowKind,
+    ClaimKey, Deletion, Family, IdentifierKind, Mirror, Realm, RealmConfig, RealmId, RealmNumber, RowKind,
     SearchField, SearchIndexes, Share, UnverifiedPolicy, Usage,
 };
 
@@ -167,6 +167,8 @@ pub fn encode(realm: &Realm) -> Bytes {
             quarantine_by_kind: (config.quarantine_by_kind_ms != unset.quarantine_by_kind_ms)
                 .then(|| quarantines_to_proto(&config.quarantine_by_kind_ms)),
             passkey_counter_may_reset: config.passkey_counter_may_reset,
+            username_issuer: config.username_issuer.clone(),
+            mirror: config.mirror.clone().map(mirror_to_proto),
             collections: config
                 .collections
                 .iter()
@@ -230,6 +232,8 @@ pub fn decode(record: Bytes) -> Result<Realm, Damaged> {
                 None => unset.quarantine_by_kind_ms,
             },
             passkey_counter_may_reset: config.passkey_counter_may_reset,
+            username_issuer: config.username_issuer,
+            mirror: config.mirror.map(mirror_of_proto),
             collections: config
                 .collections
                 .into_iter()
@@ -248,6 +252,24 @@ pub fn decode(record: Bytes) -> Result<Realm, Damaged> {
         revision: realm.revision,
         oldest_normalizer: realm.oldest_normalizer.max(1),
     })
+}
+
+fn mirror_to_proto(mirror: Mirror) -> proto::Mirror {
+    proto::Mirror {
+        source: mirror.source,
+        caller: mirror.caller,
+        switched: mirror.is_switched,
+        generation: mirror.generation,
+    }
+}
+
+fn mirror_of_proto(mirror: proto::Mirror) -> Mirror {
+    Mirror {
+        source: mirror.source,
+        caller: mirror.caller,
+        is_switched: mirror.switched,
+        generation: mirror.generation,
+    }
 }
 
 fn quarantines_to_proto(lengths: &BTreeMap<IdentifierKind, u64>) -> proto::Quarantines {
@@ -357,6 +379,20 @@ mod tests {
         displacing.config.displace_unverified = true;
         let rules = "2a160801100218032004280230013a024348400548065001";
         assert!(hex(&encode(&displacing)).ends_with(&format!("{rules}3001")));
+    }
+
+    #[test]
+    fn golden_bytes_of_a_move() {
+        let mut realm = arbitrary::realm(7);
+        realm.config.username_issuer = "u".into();
+        realm.config.mirror = Some(Mirror {
+            source: "s".into(),
+            caller: "c".into(),
+            is_switched: true,
+            generation: 9,
+        });
+        assert!(hex(&encode(&realm)).ends_with("4806aa010175b2010a0a0173120163180120093001"));
+        assert_eq!(decode(encode(&realm)), Ok(realm));
     }
 
     #[test]

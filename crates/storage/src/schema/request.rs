@@ -190,6 +190,7 @@ fn refusal_to_proto(refusal: &Refusal) -> proto::refused::Refusal {
         Refusal::VerificationCodeExpired => Kind::VerificationCodeExpired(proto::VerificationCodeExpired {}),
         Refusal::RestrictionNotFound => Kind::RestrictionNotFound(proto::RestrictionNotFound {}),
         Refusal::LegalHoldNotFound => Kind::LegalHoldNotFound(proto::LegalHoldNotFound {}),
+        Refusal::RealmMirrored => Kind::RealmMirrored(proto::RealmMirrored {}),
         Refusal::LegalHold => Kind::LegalHold(proto::HeldForLegalReasons {}),
         Refusal::Item { index, obstacle } => Kind::Item(proto::ItemRefused {
             index: *index,
@@ -238,6 +239,7 @@ fn refusal_from_proto(refusal: Option<proto::refused::Refusal>) -> Result<Refusa
         Kind::VerificationCodeExpired(_) => Refusal::VerificationCodeExpired,
         Kind::RestrictionNotFound(_) => Refusal::RestrictionNotFound,
         Kind::LegalHoldNotFound(_) => Refusal::LegalHoldNotFound,
+        Kind::RealmMirrored(_) => Refusal::RealmMirrored,
         Kind::LegalHold(_) => Refusal::LegalHold,
         Kind::Item(proto::ItemRefused { index, obstacle }) => Refusal::Item {
             index,
@@ -420,6 +422,7 @@ mod tests {
         let refusals = [
             (Refusal::RestrictionNotFound, "7a00"),
             (Refusal::LegalHoldNotFound, "820100"),
+            (Refusal::RealmMirrored, "b20100"),
             (Refusal::LegalHold, "8a0100"),
             (Refusal::MergeForbidden(MergeObstacle::Final), "9201020807"),
         ];

@@ -171,6 +171,14 @@ pub(super) fn roles(check: &mut Check, field: &str, caller: &str, roles: &[i32])
                 check.wrong(format!("{field}[{at}]"), why);
                 continue;
             }
+            Ok(v1::Role::Mover) if caller == OTHER_CALLERS || caller.is_empty() => {
+                check.wrong(
+                    format!("{field}[{at}]"),
+                    "can be MOVER only in the rule of a named caller",
+                );
+                continue;
+            }
+            Ok(v1::Role::Mover) => Role::Mover,
             Ok(v1::Role::Operator) => Role::Operator,
             Ok(v1::Role::None) => {
                 let why = "can be NONE only as the single role in a caller's rule for all realms";
@@ -178,7 +186,7 @@ pub(super) fn roles(check: &mut Check, field: &str, caller: &str, roles: &[i32])
                 continue;
             }
             Ok(v1::Role::Unspecified) | Err(_) => {
-                let known = "must be READER, SUPPORT, PIPELINE, APPLICATION, LOGIN or OPERATOR";
+                let known = "must be READER, SUPPORT, PIPELINE, APPLICATION, LOGIN, MOVER or OPERATOR";
                 check.wrong(format!("{field}[{at}]"), known);
                 continue;
             }
@@ -240,6 +248,7 @@ pub fn role_to_message(role: Role) -> v1::Role {
         Role::Application => v1::Role::Application,
         Role::Login => v1::Role::Login,
         Role::Operator => v1::Role::Operator,
+        Role::Mover => v1::Role::Mover,
         Role::None => v1::Role::None,
     }
 }

@@ -292,6 +292,7 @@ pub(super) fn new_account(check: &mut Check, path: &str, message: v1::Account) -
         ),
         restrictions: restriction_codes(check, format_args!("{path}.restrictions"), message.restrictions),
         credentials: Vec::new(),
+        secrets: None,
     }
 }
 

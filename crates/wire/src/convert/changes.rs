@@ -50,6 +50,8 @@ pub struct WatchAccounts {
     pub filter: Filter,
     /// Whether each change comes with the account.
     pub include_accounts: bool,
+    /// Whether that comes with its secrets.
+    pub include_secrets: bool,
     /// Name of the consumer; may be empty.
     pub consumer: String,
 }
@@ -176,8 +178,12 @@ pub fn watch_accounts(message: v1::WatchAccountsRequest) -> Result<WatchAccounts
         start,
         filter,
         include_accounts: message.include_accounts,
+        include_secrets: message.include_secrets,
         consumer,
     });
+    if message.include_secrets && !message.include_accounts {
+        check.wrong("include_secrets", "requires include_accounts");
+    }
     check.finish(watch)
 }
 
@@ -315,6 +321,7 @@ pub fn list_account_changes(message: v1::ListAccountChangesRequest) -> Result<Li
 pub fn to_message(realm: &RealmId, time: Millis, change: ChangeEvent) -> v1::AccountChange {
     let kinds = change.identifier_kinds.into_iter();
     v1::AccountChange {
+        secrets: None,
         name: account_name(realm, &change.account),
         revision: change.revision,
         change_time: Some(time::timestamp(time)),

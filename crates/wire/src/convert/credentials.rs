@@ -328,7 +328,7 @@ fn kinds(check: &mut Check, kinds: &[i32]) -> BTreeSet<CredentialKind> {
     read
 }
 
-fn credential_id(check: &mut Check, field: &str, id: &str) -> Option<CredentialId> {
+pub(super) fn credential_id(check: &mut Check, field: &str, id: &str) -> Option<CredentialId> {
     CredentialId::parse(id)
         .map_err(|error| check.wrong(field, error.reason))
         .ok()

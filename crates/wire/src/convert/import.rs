@@ -5,7 +5,10 @@
 //! id and the ids of credentials never change. The request id also contains a creation time, the
 //! *birth*, which the node chooses, because an import may take longer than the request window.
 
-use holdfast_accounts::{ImportMode, ImportedCredential, NewAccount, Operation, credential_faults};
+use holdfast_accounts::{
+    ImportMode, ImportedCredential, Mirroring, NewAccount, NewSecrets, Operation, SourceRow,
+    credential_faults,
+};
 use holdfast_types::{Actor, CredentialId, FieldViolation, Millis, RealmId, Rejection, RequestId};
 
 use super::accounts::new_account;
@@ -31,6 +34,8 @@ pub struct ImportOptions {
     pub actor: Actor,
     /// Restore accounts as they were exported.
     pub restore: bool,
+    /// With the mode MIRROR: the generation of the realm's mirror.
+    pub mirror_generation: Option<u64>,
 }
 
 /// Reads the first message of an import.
@@ -40,12 +45,22 @@ pub fn options(message: v1::ImportOptions) -> Result<ImportOptions, Rejection> {
     let import_id = check.request_id("options.import_id", &message.import_id);
     let mode = mode(message.mode());
     if mode.is_none() {
-        check.wrong("options.mode", "must be CREATE, UPSERT, SKIP or PATCH");
+        check.wrong(
+            "options.mode",
+            "must be CREATE, UPSERT, SKIP, PATCH, MIRROR or COMPARE",
+        );
     }
-    if message.restore && matches!(mode, Some(ImportMode::Upsert | ImportMode::Patch)) {
+    if message.restore && !matches!(mode, None | Some(ImportMode::Create | ImportMode::Skip)) {
         check.wrong(
             "options.restore",
             "requires the mode CREATE or SKIP, because an existing account has its own history",
+        );
+    }
+    let mirror_generation = (mode == Some(ImportMode::Mirror)).then_some(message.mirror_generation);
+    if mirror_generation == Some(0) {
+        check.wrong(
+            "options.mirror_generation",
+            "is required with the mode MIRROR: use that of the realm's `mirror`",
         );
     }
     let actor = check.actor(message.context);
@@ -56,6 +71,7 @@ pub fn options(message: v1::ImportOptions) -> Result<ImportOptions, Rejection> {
             mode: mode?,
             actor,
             restore: message.restore,
+            mirror_generation,
         })
     })();
     check.finish(options)
@@ -68,6 +84,8 @@ pub fn mode(message: v1::ImportMode) -> Option<ImportMode> {
         v1::ImportMode::Upsert => Some(ImportMode::Upsert),
         v1::ImportMode::Skip => Some(ImportMode::Skip),
         v1::ImportMode::Patch => Some(ImportMode::Patch),
+        v1::ImportMode::Mirror => Some(ImportMode::Mirror),
+        v1::ImportMode::Compare => Some(ImportMode::Compare),
         v1::ImportMode::Unspecified => None,
     }
 }
@@ -84,6 +102,8 @@ pub fn same_mode(begun: Option<ImportMode>, now: Option<ImportMode>) -> Result<(
             ImportMode::Upsert => "UPSERT",
             ImportMode::Skip => "SKIP",
             ImportMode::Patch => "PATCH",
+            ImportMode::Mirror => "MIRROR",
+            ImportMode::Compare => "COMPARE",
         };
         check.wrong(
             "options.mode",
@@ -129,16 +149,22 @@ pub fn item(options: &ImportOptions, birth: Millis, message: v1::ImportItem) -> 
         );
     }
     let lasting_id = item_request_id(import_id, message.index, import_id.birth());
-    let credentials = imported_credentials(&mut check, lasting_id, message.credentials);
-    let operation = check
-        .required("account", message.account)
-        .map(|account| operation(&mut check, options, account, credentials));
+    let index = message.index;
+    let operation = match options.mode {
+        ImportMode::Mirror | ImportMode::Compare => source_row(&mut check, lasting_id, message).map(|row| {
+            Operation::Mirror(Mirroring {
+                generation: options.mirror_generation,
+                row,
+            })
+        }),
+        _ => operation(&mut check, options, lasting_id, message),
+    };
     let mutation = (|| {
         Some(Mutation {
             mask: ReadMask::default(),
             realm: options.realm.clone(),
             account: AccountChoice::new(account?, lasting_id),
-            request_id: item_request_id(import_id, message.index, birth),
+            request_id: item_request_id(import_id, index, birth),
             actor: options.actor.clone(),
             operation: operation?,
         })
@@ -149,31 +175,85 @@ pub fn item(options: &ImportOptions, birth: Millis, message: v1::ImportItem) -> 
 fn operation(
     check: &mut Check,
     options: &ImportOptions,
-    account: v1::Account,
-    credentials: Vec<ImportedCredential>,
-) -> Operation {
+    id: RequestId,
+    item: v1::ImportItem,
+) -> Option<Operation> {
+    if item.source_row != 0 {
+        check.wrong("source_row", "requires the mode MIRROR or COMPARE");
+    }
+    if item.secrets.is_some() && matches!(options.mode, ImportMode::Upsert | ImportMode::Patch) {
+        check.wrong(
+            "secrets",
+            "cannot be imported with UPSERT or PATCH, because the account may have newer ones",
+        );
+    }
+    let beside = beside(check, id, item.credentials, item.secrets);
+    let account = check.required("account", item.account)?;
     if options.restore {
-        return Operation::Restore {
+        return Some(Operation::Restore {
             skip_existing: options.mode == ImportMode::Skip,
             past: restore::past(check, "account", &account),
-            account: NewAccount {
-                credentials,
-                ..new_account(check, "account", account)
-            },
-        };
+            account: whole(check, account, beside),
+        });
     }
     match options.mode {
         ImportMode::Patch => restore::state_is_reached(check, "account", &account),
-        ImportMode::Create | ImportMode::Upsert | ImportMode::Skip => {
-            restore::state_is_kept(check, "account", &account);
-        }
+        _ => restore::state_is_kept(check, "account", &account),
     }
-    Operation::Import {
+    Some(Operation::Import {
         mode: options.mode,
-        account: NewAccount {
-            credentials,
-            ..new_account(check, "account", account)
-        },
+        account: whole(check, account, beside),
+    })
+}
+
+fn source_row(check: &mut Check, id: RequestId, item: v1::ImportItem) -> Option<SourceRow> {
+    use v1::AccountState::{Deleted, Merged, PendingDeletion};
+    if item.account_id.is_empty() {
+        check.wrong("account_id", "is required with the modes MIRROR and COMPARE");
+    }
+    match v1::SourceRow::try_from(item.source_row) {
+        Ok(v1::SourceRow::Absent) => return Some(SourceRow::Absent),
+        Ok(v1::SourceRow::Unreadable) => return Some(SourceRow::Unreadable),
+        Ok(v1::SourceRow::Unspecified) => {}
+        Err(_) => check.wrong("source_row", "must be ABSENT or UNREADABLE, or be left out"),
+    }
+    let account = check.required("account", item.account)?;
+    if matches!(account.state(), PendingDeletion | Deleted | Merged) {
+        return Some(SourceRow::Absent);
+    }
+    let beside = beside(check, id, item.credentials, item.secrets);
+    let past = restore::past(check, "account", &account);
+    Some(SourceRow::Present(Box::new((
+        whole(check, account, beside),
+        past,
+    ))))
+}
+
+/// What an item has besides the account's record.
+type Beside = (Vec<ImportedCredential>, Option<Box<NewSecrets>>);
+
+fn beside(
+    check: &mut Check,
+    id: RequestId,
+    credentials: Vec<v1::Credential>,
+    secrets: Option<v1::AccountSecrets>,
+) -> Beside {
+    let Some(secrets) = secrets else {
+        return (imported_credentials(check, id, credentials), None);
+    };
+    if !credentials.is_empty() {
+        check.wrong("credentials", "must be empty if `secrets` is set: put them there");
+    }
+    let mut credentials = imported_credentials(check, id, secrets.credentials.clone());
+    let secrets = super::secrets::read(check, secrets, &mut credentials);
+    (credentials, Some(Box::new(secrets)))
+}
+
+fn whole(check: &mut Check, account: v1::Account, (credentials, secrets): Beside) -> NewAccount {
+    NewAccount {
+        credentials,
+        secrets,
+        ..new_account(check, "account", account)
     }
 }
 
@@ -242,7 +322,6 @@ pub fn rejected(index: u64, problem: &Problem) -> v1::ImportItemResult {
         message: problem.message.clone(),
         violations: problem.violations.iter().map(violation_to_message).collect(),
         action: v1::ImportAction::Rejected.into(),
-        name: String::new(),
-        revision: 0,
+        ..Default::default()
     }
 }

@@ -253,6 +253,8 @@ pub struct ExportAccounts {
     pub freshness: Freshness,
     /// What the response contains.
     pub mask: ReadMask,
+    /// Whether each account comes with its secrets.
+    pub include_secrets: bool,
 }
 
 /// Reads an ExportAccounts request.
@@ -265,6 +267,7 @@ pub fn export_accounts(message: v1::ExportAccountsRequest) -> Result<ExportAccou
     // Only checked here. The audit log reads the actor and the reason from the message.
     check.actor(message.context);
     check.finish(realm.map(|realm| ExportAccounts {
+        include_secrets: message.include_secrets,
         realm,
         states,
         freshness,

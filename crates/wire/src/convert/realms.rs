@@ -25,7 +25,7 @@ const UPDATE_PATHS: &str = "config.quarantine, config.deletion_grace, config.req
      config.default_phone_region, config.change_retention, config.change_log_bytes_max, \
      config.displace_unverified, config.search_indexes, config.login_failures_max, config.login_lockout, \
      config.quarantine_by_kind, config.passkey_counter_may_reset, config.collections, config.share, \
-     config.caller_shares, config.purposes, config.retention";
+     config.caller_shares, config.purposes, config.retention, config.username_issuer";
 
 const COLLECTIONS: &str = "config.collections";
 /// A path that adds nothing to [`COLLECTIONS`], but that earlier releases refuse.
@@ -83,6 +83,7 @@ pub fn to_message(realm: &Realm) -> v1::Realm {
                 .map(|(kind, ms)| (kind.name().to_lowercase(), time::duration_ms(*ms)))
                 .collect(),
             passkey_counter_may_reset: config.passkey_counter_may_reset,
+            username_issuer: config.username_issuer.clone(),
             collections: config
                 .collections
                 .iter()
@@ -98,6 +99,7 @@ pub fn to_message(realm: &Realm) -> v1::Realm {
             retention: privacy::retention_to_message(&config.retention),
         }),
         usage: None,
+        mirror: config.mirror.clone().map(super::mirror::to_message),
         delete_time: realm
             .deletion
             .map(|deletion| time::timestamp(deletion.request_time)),
@@ -161,6 +163,7 @@ enum NewRule {
     LoginLockoutMs(u64),
     QuarantineByKindMs(BTreeMap<IdentifierKind, u64>),
     PasskeyCounterMayReset(bool),
+    UsernameIssuer(String),
     /// With the names of those that keep their `unique_keys`, because the request does not say.
     Collections(BTreeMap<String, Collection>, BTreeSet<String>),
     Share(Share),
@@ -212,6 +215,7 @@ impl NewRules {
                     }
                     config.collections = all;
                 }
+                NewRule::UsernameIssuer(issuer) => config.username_issuer = issuer,
                 NewRule::Share(share) => config.share = share,
                 NewRule::CallerShares(all) => config.caller_shares = all,
                 NewRule::Purposes(all) => config.purposes = all,
@@ -311,6 +315,7 @@ fn change(check: &mut Check, mask_field: &str, path: &str, config: &v1::RealmCon
         "config.passkey_counter_may_reset" => {
             Some(NewRule::PasskeyCounterMayReset(config.passkey_counter_may_reset))
         }
+        "config.username_issuer" => Some(NewRule::UsernameIssuer(config.username_issuer.clone())),
         other => change_of_lists(check, mask_field, other, config),
     }
 }

@@ -15,7 +15,7 @@ const OTHERS: &str = "*";
 /// Each rule replaces the previous one of its caller; NAME= removes it. The first rule puts roles
 /// in force: from then on, callers without a rule are refused. `*=ROLE,…` is the rule for them. The
 /// first change must include it, or `*=` to refuse them. The roles are reader, support, pipeline,
-/// application, login and operator. NAME=none refuses a caller, whatever the others may do.
+/// application, login, mover and operator. NAME=none refuses a caller, whatever the others may do.
 ///
 /// You must be an operator afterwards, so that a mistake cannot lock out the last operator.
 /// `holdfast access whoami` shows your name.
@@ -56,7 +56,9 @@ pub(crate) fn role(name: &str) -> Result<v1::Role, String> {
     v1::Role::from_str_name(&format!("ROLE_{}", name.trim().to_ascii_uppercase()))
         .filter(|role| *role != v1::Role::Unspecified)
         .ok_or_else(|| {
-            format!("unknown role `{name}`; use reader, support, pipeline, application, login or operator")
+            format!(
+                "unknown role `{name}`; use reader, support, pipeline, application, login, mover or operator"
+            )
         })
 }
 

@@ -2,6 +2,7 @@
 
 mod get;
 mod life;
+mod mirror;
 pub(crate) mod rules;
 mod share;
 pub(crate) mod show;
@@ -20,6 +21,7 @@ pub(crate) enum Realm {
     Get(get::Get),
     Update(Box<update::Update>),
     Share(share::Share),
+    Mirror(mirror::Mirror),
     /// List all realms, with what they store.
     List,
     Create(life::Create),
@@ -33,6 +35,7 @@ pub(crate) async fn run(command: &Realm, global: &Global) -> Result<(), Failure>
         Realm::Get(get) => get::run(get, global).await,
         Realm::Update(update) => update::run(update, global).await,
         Realm::Share(share) => share.run(global).await,
+        Realm::Mirror(mirror) => mirror.run(global).await,
         Realm::List => life::list(global).await,
         Realm::Create(create) => create.run(global).await,
         Realm::Delete(delete) => delete.run(global).await,

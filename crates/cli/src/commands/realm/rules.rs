@@ -52,6 +52,10 @@ pub(crate) fn to_json(config: &v1::RealmConfig) -> Value {
             .collect();
         rules["retention"] = retention_to_json(&config.retention.clone().unwrap_or_default());
     }
+    // Left out if unset, so that the rules equal those in the exports of earlier releases.
+    if !config.username_issuer.is_empty() {
+        rules["username_issuer"] = config.username_issuer.clone().into();
+    }
     rules
 }
 
@@ -136,9 +140,10 @@ pub(crate) struct Difference {
 /// So are retention rules. An export has no logins, so after a restore they would take people who
 /// log in every day for inactive.
 pub(crate) fn differences(there: &Value, here: &v1::RealmConfig) -> Vec<Difference> {
-    let Value::Object(here) = to_json(here) else {
+    let Value::Object(mut here) = to_json(here) else {
         return Vec::new();
     };
+    here.entry("username_issuer").or_insert_with(|| "".into());
     here.into_iter()
         .filter(|(rule, _)| rule != "retention")
         .filter_map(|(rule, here)| {
@@ -176,6 +181,7 @@ pub(crate) fn change(differences: &[Difference]) -> Result<(v1::RealmConfig, Vec
                 config.email_local_part_case_insensitive = there.as_bool().ok_or_else(wrong)?;
             }
             "default_phone_region" => config.default_phone_region = text()?.to_owned(),
+            "username_issuer" => config.username_issuer = text()?.to_owned(),
             "change_retention" => config.change_retention = time()?,
             "change_log_bytes_max" => {
                 config.change_log_bytes_max = there.as_u64().ok_or_else(wrong)?;
@@ -236,6 +242,7 @@ mod tests {
             login_lockout: time(900),
             quarantine_by_kind: [("phone".to_owned(), time(5).unwrap())].into(),
             passkey_counter_may_reset: true,
+            username_issuer: String::new(),
             caller_shares: Default::default(),
             collections: Default::default(),
             share: Default::default(),

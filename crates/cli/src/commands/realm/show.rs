@@ -39,6 +39,11 @@ pub(super) fn realm(
                 config.email_local_part_case_insensitive.to_string(),
             ),
             ("default_phone_region", config.default_phone_region.clone()),
+            ("username_issuer", config.username_issuer.clone()),
+            (
+                "mirror",
+                realm.mirror.as_ref().map(mirror_text).unwrap_or_default(),
+            ),
             ("change_retention", duration_text(config.change_retention)),
             ("change_log_bytes_max", config.change_log_bytes_max.to_string()),
             ("displace_unverified", config.displace_unverified.to_string()),
@@ -66,6 +71,16 @@ pub(super) fn realm(
     })
 }
 
+fn mirror_text(mirror: &v1::Mirror) -> String {
+    match mirror.switched {
+        true => format!("{} follows this realm", mirror.source),
+        false => format!(
+            "{} takes the writes, and {} copies them",
+            mirror.source, mirror.caller
+        ),
+    }
+}
+
 /// A realm as JSON.
 pub(super) fn to_json(realm: &v1::Realm) -> serde_json::Value {
     let usage = realm.usage.as_ref().map(|usage| {
@@ -77,6 +92,14 @@ pub(super) fn to_json(realm: &v1::Realm) -> serde_json::Value {
             "stored_bytes_by_caller": usage.stored_bytes_by_caller,
         })
     });
+    let mirror = realm.mirror.as_ref().map(|mirror| {
+        json!({
+            "source": mirror.source,
+            "caller": mirror.caller,
+            "switched": mirror.switched,
+            "generation": mirror.generation,
+        })
+    });
     json!({
         "name": realm.name,
         "etag": realm.etag,
@@ -84,6 +107,7 @@ pub(super) fn to_json(realm: &v1::Realm) -> serde_json::Value {
         "config": rules::to_json(&realm.config.clone().unwrap_or_default()),
         "search_indexes": realm.search_indexes.iter().map(index_json).collect::<Vec<_>>(),
         "usage": usage,
+        "mirror": mirror,
         "delete_time": realm.delete_time.map(time_text),
         "purge_time": realm.purge_time.map(time_text),
     })

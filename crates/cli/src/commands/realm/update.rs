@@ -64,6 +64,10 @@ pub(crate) struct Update {
     /// Whether a login may have a passkey counter of 0 although the stored one is higher.
     #[arg(long, value_name = "BOOL")]
     passkey_counter_may_reset: Option<bool>,
+    /// The issuer under which imports keep user names that Holdfast refuses, and under which logins
+    /// find them. Empty: none.
+    #[arg(long, value_name = "ISSUER")]
+    username_issuer: Option<String>,
     /// Field by which `account search` can find accounts, such as email, display_name or
     /// attributes.plan. May be repeated. The index is built in the background.
     #[arg(long, value_name = "FIELD", value_parser = not_empty)]
@@ -296,6 +300,10 @@ fn changes(update: &Update) -> (v1::RealmConfig, Vec<String>) {
     if let Some(may_reset) = update.passkey_counter_may_reset {
         config.passkey_counter_may_reset = may_reset;
         path("passkey_counter_may_reset");
+    }
+    if let Some(issuer) = &update.username_issuer {
+        config.username_issuer.clone_from(issuer);
+        path("username_issuer");
     }
     if let Some(failures) = update.login_failures_max {
         config.login_failures_max = failures;

@@ -74,7 +74,7 @@ pub(crate) async fn lead(duty: &Duty) -> Result<(), Failure> {
 }
 
 fn is_ruled(realm: &Realm) -> bool {
-    realm.deletion.is_none() && realm.config.retention.has_rules()
+    realm.deletion.is_none() && realm.config.mirrored().is_none() && realm.config.retention.has_rules()
 }
 
 /// `unstored` has the progress of the last steps and their number, if these have only read.

@@ -141,8 +141,20 @@ pub(super) fn result_of(
             action: action(&done, options.mode).into(),
             name: accounts::account_name(&options.realm, &done.account.id),
             revision: done.revision,
+            credentials_ignored: done.credentials_ignored,
             ..v1::ImportItemResult::default()
         }),
+        // The source has no such user, or none that can be read, and neither has the realm.
+        Err(failure)
+            if failure.reason() == Reason::AccountNotFound
+                && matches!(options.mode, ImportMode::Mirror | ImportMode::Compare) =>
+        {
+            Ok(v1::ImportItemResult {
+                index,
+                action: v1::ImportAction::Skipped.into(),
+                ..v1::ImportItemResult::default()
+            })
+        }
         Err(Failure::Here(problem)) if is_final(&problem) => Ok(import::rejected(index, &problem)),
         Err(failure) => Err(failure),
     }
@@ -157,7 +169,7 @@ fn action(done: &Done, mode: ImportMode) -> v1::ImportAction {
         (Some(ImportAction::Skipped), _) => v1::ImportAction::Skipped,
         (None, _) if done.revision == 1 => v1::ImportAction::Created,
         (None, ImportMode::Skip) => v1::ImportAction::Skipped,
-        (None, ImportMode::Create | ImportMode::Upsert | ImportMode::Patch) => v1::ImportAction::Updated,
+        (None, _) => v1::ImportAction::Updated,
     }
 }
 
@@ -171,6 +183,6 @@ fn is_final(problem: &Problem) -> bool {
     // the item a new request id. Nor does an unfinished upgrade, after which the import can go on.
     own && !matches!(
         problem.reason,
-        Reason::RealmNotFound | Reason::RequestIdExpired | Reason::UpgradeUnfinished
+        Reason::RealmNotFound | Reason::RequestIdExpired | Reason::UpgradeUnfinished | Reason::RealmMirrored
     )
 }

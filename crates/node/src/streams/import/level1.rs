@@ -138,6 +138,7 @@ async fn carry_out_step(
     permit: Option<Arc<Permit>>,
 ) -> Result<v1::ImportItemResult, Failure> {
     let options = import::options(v1::ImportOptions {
+        mirror_generation: 0,
         parent: step.parent,
         import_id: step.import_id,
         mode: step.mode,

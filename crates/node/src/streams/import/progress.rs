@@ -51,9 +51,13 @@ impl Mutation for ImportCheckpoint {
             ..v1::ImportOptions::default()
         })?;
         let mode = import::mode(self.mode());
-        if mode == Some(ImportMode::Patch) {
+        let level = match mode {
+            Some(ImportMode::Patch) => Some(feature_level::PATCHING_IMPORTS),
+            Some(ImportMode::Mirror | ImportMode::Compare) => Some(holdfast_accounts::HISTORY_LEVEL),
+            _ => None,
+        };
+        if let Some(level) = level {
             proposal::leading(&calls.shard)?;
-            let level = feature_level::PATCHING_IMPORTS;
             feature_level::ensure_level(&calls.writer, level, call.deadline).await?;
         }
         let change = calls

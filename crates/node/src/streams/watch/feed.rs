@@ -22,6 +22,7 @@ use crate::shard::collections::{self, Use};
 use crate::shard::holds::Sight;
 use crate::shard::{SHARD, Shard, realms};
 use crate::streams::changes::to_message;
+use crate::streams::secrets::Secrets;
 
 /// A message is sent once it has this many bytes. The size is small, because there may be many
 /// streams, and each holds a few messages.
@@ -46,6 +47,8 @@ pub(super) struct Feed {
     pub(super) caller: Caller,
     pub(super) filter: Filter,
     pub(super) include_accounts: bool,
+    /// Set if the accounts come with their secrets.
+    pub(super) secrets: Option<Secrets>,
     /// Whether receipts name its consumer.
     pub(super) is_registered: bool,
     pub(super) position: StreamPosition,
@@ -66,23 +69,22 @@ impl Feed {
         if self.position.index < log.kept().start {
             return Ok(Step::Expired);
         }
-        let rows = RowView::new(view.clone(), self.realm.clone());
-        if !self.read_changes(&log, &rows)? {
+        if !self.read_changes(&log, view)? {
             return Ok(Step::Behind);
         }
         if self.position.accounts.is_complete() {
             return Ok(Step::CaughtUp);
         }
-        self.read_accounts(&**view)?;
+        self.read_accounts(view)?;
         Ok(Step::Behind)
     }
 
     /// Reads the next changes. Returns whether these were the last ones.
-    fn read_changes(&mut self, log: &ChangeLog<'_>, rows: &RowView) -> Result<bool, EngineError> {
+    fn read_changes(&mut self, log: &ChangeLog<'_>, view: &Arc<dyn View>) -> Result<bool, EngineError> {
         let next = log.changes_from(self.position.index, self.position.sequence);
         let found = next.take(ROWS_PER_STEP).collect::<Result<Vec<_>, _>>()?;
         let were_last = found.len() < ROWS_PER_STEP;
-        let accounts = self.accounts_of(&found, rows)?;
+        let accounts = self.accounts_of(&found, &RowView::new(view.clone(), self.realm.clone()))?;
         for row in found {
             if self.is_full() {
                 return Ok(false);
@@ -98,7 +100,7 @@ impl Feed {
             // Any state passes a filter that names none.
             let state = account.map_or(AccountState::Active, Account::state);
             if self.follows(&row) && self.filter.has_change(&row.event.value, state) {
-                self.add(to_message(&self.realm.value.id, row, account), account);
+                self.add(to_message(&self.realm.value.id, row, account), account, view)?;
             } else if self.is_needed_purge(&row) {
                 self.purges_after = row.event.stamp;
             }
@@ -184,13 +186,13 @@ impl Feed {
     }
 
     /// Reads the next accounts of the snapshot.
-    fn read_accounts(&mut self, view: &dyn View) -> Result<(), EngineError> {
+    fn read_accounts(&mut self, view: &Arc<dyn View>) -> Result<(), EngineError> {
         let realm = self.realm.clone();
         let last = match &self.position.accounts {
             Delivered::All | Delivered::Since(_) => return Ok(()),
             Delivered::Through(last) => last.clone(),
         };
-        let mut rows = schema::account::accounts_after(view, &realm.value, last.as_ref());
+        let mut rows = schema::account::accounts_after(&**view, &realm.value, last.as_ref());
         for _ in 0..ROWS_PER_STEP {
             if self.is_full() {
                 return Ok(());
@@ -208,19 +210,29 @@ impl Feed {
                 self.add(
                     changes::snapshot_to_message(&realm.value.id, &account),
                     Some(&account),
-                );
+                    view,
+                )?;
             }
         }
         Ok(())
     }
 
-    fn add(&mut self, mut change: v1::AccountChange, account: Option<&Account>) {
+    fn add(
+        &mut self,
+        mut change: v1::AccountChange,
+        account: Option<&Account>,
+        view: &Arc<dyn View>,
+    ) -> Result<(), EngineError> {
+        if let Some((secrets, account)) = self.secrets.as_ref().zip(account) {
+            change.secrets = Some(secrets.of(view, &account.id)?);
+        }
         if self.include_accounts {
             change.account =
                 account.map(|account| accounts::to_message(&self.realm.value.id, account.clone()));
         }
         self.bytes += change.encoded_len();
         self.changes.push(change);
+        Ok(())
     }
 
     pub(super) fn is_full(&self) -> bool {

@@ -15,6 +15,7 @@ use crate::calls::call::Call;
 use crate::shard::purged::Known;
 use crate::shard::reads::FreshView;
 use crate::shard::{SHARD, Shard};
+use crate::streams::secrets::Secrets;
 
 /// What a stream sends first.
 pub(super) enum First {
@@ -77,6 +78,10 @@ impl Followed {
         };
         let mut feed = Box::new(Feed {
             position: first_position(shard, fresh, &realm.value, watch.start)?,
+            secrets: watch
+                .include_secrets
+                .then(|| Secrets::open(shard, &realm, &call.caller))
+                .transpose()?,
             realm,
             caller: call.caller.clone(),
             filter: watch.filter,

@@ -68,6 +68,7 @@ impl Replica {
         let stored = rows.account(&account.id).unwrap();
         let expect = stored.map_or(Expect::Absent, |row| Expect::Stamp(row.stamp));
         let plan = Plan {
+            credentials_ignored: 0,
             guards: vec![(name.clone(), expect)],
             writes: vec![(name, Some(Row::Account(account.clone())))],
             events: Vec::new(),

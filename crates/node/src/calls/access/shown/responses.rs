@@ -211,6 +211,7 @@ shows! {
     CreateRealmRequest,
     DeleteRealmRequest,
     UndeleteRealmRequest,
+    SetMirrorRequest,
     PutItemRequest,
     UpdateItemRequest,
     DeleteItemRequest,

@@ -1,0 +1,110 @@
+//! Credentials, logins and consents that come whole: from an export, or from a mirror's source.
+//! Unlike other imported credentials, they replace all that the account has.
+
+use std::collections::BTreeMap;
+
+use holdfast_types::{Credential, CredentialValue, LoginActivity};
+
+use super::credentials::{added, replace};
+use crate::draft::{Draft, Stop};
+use crate::secrets::{has_same_secrets, raise_use, uses};
+use crate::{Context, NewAccount, NewSecrets, Row, RowKey, View, kind};
+
+/// Writes the rows that differ. Those of an account that `is_new` are not read.
+pub(super) fn store<V: View>(
+    draft: &mut Draft<'_, V>,
+    new: &NewAccount,
+    is_new: bool,
+) -> Result<(), Stop<V::Error>> {
+    let (id, none) = (&draft.request.account, NewSecrets::default());
+    let secrets = new.secrets.as_deref().unwrap_or(&none);
+    let (had, activity, consents) = match is_new {
+        true => Default::default(),
+        false => (
+            draft.credentials()?,
+            draft.as_stored::<kind::Activity>(id)?,
+            Some(draft.as_stored::<kind::Consents>(id)?),
+        ),
+    };
+    let has = credentials(draft.ctx, &had, new, secrets);
+    if has != had {
+        super::store_credentials(draft, id, has);
+    }
+    let later = later_logins(&activity, &secrets.activity);
+    if later != activity {
+        draft.put(RowKey::Activity(id.clone()), Row::Activity(later));
+    }
+    Ok(super::consent::replace(draft, consents, secrets)?)
+}
+
+/// The credentials of the item. Those that the account has keep their ids, places and uses.
+fn credentials(
+    ctx: &Context<'_>,
+    had: &[Credential],
+    new: &NewAccount,
+    secrets: &NewSecrets,
+) -> Vec<Credential> {
+    let mut has: Vec<_> = new
+        .credentials
+        .iter()
+        .map(|one| added(one.id, &one.new, ctx.now, false))
+        .collect();
+    if !had.is_empty() {
+        let mut highest = BTreeMap::new();
+        for secret in uses(ctx.realm, had).chain(uses(ctx.realm, &has)) {
+            let used: &mut u64 = highest.entry(secret.fingerprint).or_default();
+            *used = secret.used.max(*used);
+        }
+        raise_use(ctx.realm, &mut has, &highest);
+    }
+    // One that the item names by its id is not for another to take.
+    let (mut named, mut others): (Vec<_>, Vec<_>) =
+        had.iter().partition(|old| has.iter().any(|one| one.id == old.id));
+    for (at, one) in has.iter_mut().enumerate() {
+        let is_like = |old: &mut &Credential| {
+            has_same_secrets(&old.value, &one.value) || old.value.excludes(&one.value)
+        };
+        let old = named.extract_if(.., |old| old.id == one.id).next();
+        if let Some(old) = old.or_else(|| others.extract_if(.., is_like).next()) {
+            *one = succeed(ctx, old, one);
+        }
+        let times = secrets.credential_times.get(at).copied().unwrap_or_default();
+        one.create_time = times.create.unwrap_or(one.create_time);
+        one.update_time = times.update.unwrap_or(one.update_time);
+        one.last_use_time = times.last_use.max(one.last_use_time);
+    }
+    has.sort_by_key(|one| had.iter().position(|old| old.id == one.id).unwrap_or(had.len()));
+    has
+}
+
+/// The stored credential with the value and the name of the new one.
+fn succeed(ctx: &Context<'_>, old: &Credential, new: &Credential) -> Credential {
+    let (mut next, mut value) = (old.clone(), new.value.clone());
+    // Logins set these flags without a change that the source could follow.
+    if let (CredentialValue::Passkey(old), CredentialValue::Passkey(new)) = (&old.value, &mut value)
+        && old.raw_id == new.raw_id
+    {
+        new.details.backup_state = new.details.backup_state.or(old.details.backup_state);
+        new.details.user_verified = new.details.user_verified.max(old.details.user_verified);
+    }
+    if (&old.value, &old.display_name) != (&value, &new.display_name) {
+        replace(&mut next, value, ctx.now, false);
+        next.display_name.clone_from(&new.display_name);
+    }
+    next
+}
+
+/// Logins are no changes, so a source that follows the realm may know only earlier ones.
+fn later_logins(stored: &LoginActivity, new: &LoginActivity) -> LoginActivity {
+    let mut later = stored.clone();
+    for (last, new_last) in [
+        (&mut later.last_success, &new.last_success),
+        (&mut later.last_failure, &new.last_failure),
+    ] {
+        if last.as_ref().map(|last| last.time) < new_last.as_ref().map(|new| new.time) {
+            last.clone_from(new_last);
+            later.failures = new.failures;
+        }
+    }
+    later
+}

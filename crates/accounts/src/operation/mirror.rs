@@ -1,0 +1,250 @@
+//! Mirror: makes an account equal to what its source has.
+//!
+//! The result does not depend on earlier items, so a user can be copied any number of times. A
+//! comparison makes the same plan, and only reports what that would change. So the two agree.
+
+use holdfast_markers::reached;
+use holdfast_types::{
+    Account, AccountState, Credential, CredentialValue, Deletion, Identifier, Refusal, Rejection, Restriction,
+};
+
+use super::create::{record_of, refuse_other_spellings};
+use super::restore::{check_times, date_parts};
+use crate::check::Wanted;
+use crate::draft::{Draft, Effect, Stop};
+use crate::identifiers::List;
+use crate::{ChangeKind, Mirroring, NewAccount, NewVerification, Past, RowKey, SourceRow, View, event};
+
+/// The code of the restriction of an account whose row cannot be imported.
+const UNREADABLE: &str = "source_unreadable";
+
+pub(crate) fn mirror<'a, V: View>(
+    draft: &mut Draft<'a, V>,
+    mirroring: &'a Mirroring,
+) -> Result<Effect, Stop<V::Error>> {
+    let found = draft.account()?;
+    let compares = mirroring.generation.is_none();
+    let (after, refusal) = match (&mirroring.row, &found) {
+        (SourceRow::Present(row), _) => present(draft, found.as_ref(), &row.0, &row.1)?,
+        (_, None) => return Err(Refusal::AccountNotFound.into()),
+        (row, Some(found)) => match (row, found.state()) {
+            (_, AccountState::Deleted | AccountState::Merged) => (found.clone(), None),
+            (SourceRow::Absent, AccountState::PendingDeletion) if compares => (found.clone(), None),
+            (SourceRow::Absent, _) => (absent(draft, found)?, None),
+            _ => (unreadable(draft, found)?, None),
+        },
+    };
+    draft.check.finish()?;
+    let beside = draft.written_beside(&after.id);
+    if compares {
+        let mut beside = beside.clone();
+        if let SourceRow::Present(row) = &mirroring.row
+            && !beside.contains(&"credentials")
+            && lacks_a_use(&draft.credentials()?, &row.0)
+        {
+            beside.push("credentials");
+        }
+        require_equal(draft, beside, found.as_ref(), &after)?;
+    }
+    let kind = match &found {
+        None => ChangeKind::Created,
+        Some(found) if *found == after && beside.is_empty() => {
+            return Ok(Effect {
+                refusal,
+                ..Effect::none(after)
+            });
+        }
+        Some(found) if found.deletion != after.deletion => after
+            .deletion
+            .map_or(ChangeKind::Undeleted, |_| ChangeKind::DeletionRequested),
+        Some(found) if *found == after && beside == ["credentials"] => ChangeKind::CredentialsChanged,
+        Some(_) => ChangeKind::Updated,
+    };
+    reached!("mirror.changed");
+    Ok(Effect {
+        refusal,
+        ..Effect::new(kind, found, after)
+    })
+}
+
+/// Whether the source would accept a recovery code that was used here. No mirror can mend that.
+fn lacks_a_use(stored: &[Credential], new: &NewAccount) -> bool {
+    let used = |value: &CredentialValue| match value {
+        CredentialValue::RecoveryCodes(codes) => codes.iter().filter_map(|code| code.use_time).count(),
+        _ => 0,
+    };
+    let there: usize = new.credentials.iter().map(|one| used(&one.new.value)).sum();
+    stored.iter().any(|one| used(&one.value) > there)
+}
+
+/// Ends a comparison. `beside` names the rows besides the record that the plan would write.
+fn require_equal<V: View>(
+    draft: &mut Draft<'_, V>,
+    mut beside: Vec<&str>,
+    found: Option<&Account>,
+    after: &Account,
+) -> Result<(), Rejection> {
+    let found = found.ok_or_else(|| Rejection::Differs(vec!["account".into()]))?;
+    beside.extend(
+        draft
+            .written(&RowKey::Activity(after.id.clone()))
+            .map(|_| "activity"),
+    );
+    beside.extend((found.create_time != after.create_time).then_some("create_time"));
+    draft.discard_writes();
+    match beside.is_empty() && found == after {
+        true => Ok(()),
+        false => Err(Rejection::Differs(event::changed_fields(
+            &beside,
+            Some(found),
+            after,
+        ))),
+    }
+}
+
+/// A part of an account, and why it lacks an identifier of the item.
+type Partly<T> = (T, Option<Refusal>);
+
+fn present<'a, V: View>(
+    draft: &mut Draft<'a, V>,
+    found: Option<&Account>,
+    new: &'a NewAccount,
+    past: &Past,
+) -> Result<Partly<Account>, Stop<V::Error>> {
+    let wanted = draft.check.restored_account(new);
+    // Attribute names are valid from here on, so they can be part of a violation's path.
+    draft.check.finish()?;
+    check_times(&mut draft.check, draft.ctx.now, past);
+    draft.check.restored_actors(&past.restriction_actors);
+    let is_held = found.is_some_and(|found| !found.legal_holds.is_empty());
+    let otherwise = "are set, but a mirror places none. Use PlaceLegalHold, or import with `restore`";
+    draft.check.require(
+        is_held || past.legal_holds.is_empty(),
+        "account.legal_holds",
+        otherwise,
+    );
+    draft.check.finish()?;
+    match found.map(Account::state) {
+        None => refuse_other_spellings(draft)?,
+        Some(AccountState::Deleted) => return Err(Refusal::AccountPurged.into()),
+        Some(state @ AccountState::Merged) => return Err(Refusal::StateForbids { state }.into()),
+        Some(_) => {}
+    }
+    let had = found.map_or(&[][..], |found| &found.identifiers);
+    let (identifiers, refusal) = available(draft, had, &wanted)?;
+    let mut after = record_of(draft, new, identifiers);
+    // The source may keep a ban that is over. It would come and go with each copy.
+    after
+        .restrictions
+        .retain(|one| one.expire_time.is_none_or(|end| end > draft.ctx.log_clock));
+    if let Some(found) = found {
+        keep_history(found, &mut after, &wanted);
+    }
+    after.create_time = past.create_time.unwrap_or(after.create_time);
+    date_parts(&mut after, &wanted, past);
+    super::imported_secrets::store(draft, new, found.is_none())?;
+    Ok((after, refusal))
+}
+
+/// Claims the wanted identifiers that no other account has. The plan has no other writes yet.
+fn available<V: View>(
+    draft: &mut Draft<'_, V>,
+    had: &[Identifier],
+    wanted: &[Wanted<'_>],
+) -> Result<Partly<Vec<Identifier>>, Stop<V::Error>> {
+    let (mut taken, mut first) = (Vec::new(), None);
+    loop {
+        let mut list = List::default();
+        for one in wanted.iter().filter(|one| !taken.contains(&one.index)) {
+            list.push(one.clone(), None, draft.ctx.now);
+        }
+        match list.finish(draft, had) {
+            Err(Stop::Refused(refusal @ Refusal::IdentifierUnavailable { index, .. })) => {
+                draft.discard_writes();
+                taken.push(index);
+                first.get_or_insert(refusal);
+            }
+            finished => return Ok((finished?, first)),
+        }
+    }
+}
+
+/// Keeps what a source usually does not know: when and how the unchanged parts came about.
+fn keep_history(found: &Account, after: &mut Account, wanted: &[Wanted<'_>]) {
+    (after.revision, after.create_time, after.update_time) =
+        (found.revision, found.create_time, found.update_time);
+    after.legal_holds.clone_from(&found.legal_holds);
+    for one in &mut after.identifiers {
+        let claim = one.canonical.claim_bytes();
+        let Some(old) = found
+            .identifiers
+            .iter()
+            .find(|old| old.canonical.claim_bytes() == claim)
+        else {
+            continue;
+        };
+        let is_undated = |wanted: &Wanted<'_>| {
+            wanted.named.canonical == one.canonical
+                && matches!(
+                    wanted.new.verification,
+                    Some(NewVerification::Verified { time: None, .. })
+                )
+        };
+        if old.verification.is_some() && wanted.iter().any(is_undated) {
+            one.verification.clone_from(&old.verification);
+        }
+        one.create_time = old.create_time;
+    }
+    for (name, one) in &mut after.attributes {
+        if let Some(old) = found.attributes.get(name).filter(|old| old.value == one.value) {
+            one.clone_from(old);
+        }
+    }
+    for one in &mut after.restrictions {
+        if let Some(old) = found.restrictions.iter().find(|old| old.code == one.code) {
+            one.create_time = old.create_time;
+            one.actor.clone_from(&old.actor);
+            if one.case_reference.is_empty() {
+                one.case_reference.clone_from(&old.case_reference);
+            }
+        }
+    }
+}
+
+/// The source may give identifiers and passkeys to someone else at once, so the account keeps none.
+fn absent<V: View>(draft: &mut Draft<'_, V>, found: &Account) -> Result<Account, Stop<V::Error>> {
+    revoke_all(draft, found)?;
+    let deletion = Deletion {
+        request_time: draft.ctx.now,
+        purge_time: draft.ctx.now.plus(draft.ctx.realm.config.deletion_grace_ms),
+        purged: false,
+    };
+    Ok(Account {
+        identifiers: List::default().finish(draft, &found.identifiers)?,
+        deletion: found.deletion.or(Some(deletion)),
+        ..found.clone()
+    })
+}
+
+/// The source has the user, so no deletion may lead to a purge.
+fn unreadable<V: View>(draft: &mut Draft<'_, V>, found: &Account) -> Result<Account, Stop<V::Error>> {
+    revoke_all(draft, found)?;
+    let mut after = Account {
+        deletion: None,
+        ..found.clone()
+    };
+    let restriction = Restriction {
+        code: UNREADABLE.into(),
+        create_time: draft.ctx.now,
+        ..Restriction::default()
+    };
+    super::restriction::extend(&mut after, restriction);
+    Ok(after)
+}
+
+fn revoke_all<V: View>(draft: &mut Draft<'_, V>, found: &Account) -> Result<(), Stop<V::Error>> {
+    if !draft.credentials()?.is_empty() {
+        super::store_credentials(draft, &found.id, Vec::new());
+    }
+    Ok(())
+}

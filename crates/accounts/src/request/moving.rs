@@ -1,0 +1,49 @@
+//! The requests with which whole accounts come from another store.
+
+use holdfast_types::{Consents, LoginActivity, Millis, Secret};
+
+use super::{NewAccount, Past};
+
+/// Makes an account equal to its source, or compares the two.
+#[derive(Debug, Clone, PartialEq)]
+pub struct Mirroring {
+    /// The generation that the realm's mirror must have. `None`: only compare.
+    pub generation: Option<u64>,
+    /// What the source has.
+    pub row: SourceRow,
+}
+
+/// What the source of a mirror has for an account.
+#[derive(Debug, Clone, PartialEq)]
+pub enum SourceRow {
+    /// The account. Only the times of its past count.
+    Present(Box<(NewAccount, Past)>),
+    /// No such user.
+    Absent,
+    /// A row that cannot be imported.
+    Unreadable,
+}
+
+/// What an export with secrets has, besides [`NewAccount::credentials`].
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct NewSecrets {
+    /// The times of the credentials, in their order.
+    pub credential_times: Vec<CredentialTimes>,
+    /// The last logins.
+    pub activity: LoginActivity,
+    /// Decisions in any order, and keys.
+    pub consents: Consents,
+    /// Random bytes for the keys that are missing. They are no part of the request's identity.
+    pub key_seed: Option<Secret<[u8; 32]>>,
+}
+
+/// The times of a credential, as far as they are known.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub struct CredentialTimes {
+    /// When it was added.
+    pub create: Option<Millis>,
+    /// When it was last replaced.
+    pub update: Option<Millis>,
+    /// When a login last named it.
+    pub last_use: Option<Millis>,
+}

@@ -1,0 +1,54 @@
+//! `holdfast realm mirror`
+
+use clap::Args;
+use holdfast_client::v1;
+
+use crate::terminal::args::{Global, Why, not_empty};
+use crate::terminal::exit::Failure;
+
+/// Say whether the realm or another database takes the writes.
+///
+/// A mirrored realm changes only through `holdfast import --mode mirror`, and refuses other changes
+/// of accounts. Each call ends the imports that are running. For PostgreSQL, use `holdfast move`
+/// instead: it also makes sure that only one side takes writes.
+#[derive(Debug, Args)]
+pub(crate) struct Mirror {
+    /// A name for the other database.
+    #[arg(long, value_name = "NAME", value_parser = not_empty, required_unless_present = "end")]
+    source: Option<String>,
+    /// The caller that imports. Default: the caller of this command.
+    #[arg(long, value_name = "CALLER")]
+    importer: Option<String>,
+    /// The realm takes the writes, and the other database follows its changes.
+    #[arg(long)]
+    switched: bool,
+    /// The realm's name once more. A new source needs that if the realm has accounts.
+    #[arg(long, value_name = "REALM")]
+    confirm: Option<String>,
+    /// End the move. The realm takes the writes.
+    #[arg(long, conflicts_with_all = ["source", "importer", "switched"])]
+    end: bool,
+    #[command(flatten)]
+    why: Why,
+}
+
+impl Mirror {
+    pub(super) async fn run(&self, global: &Global) -> Result<(), Failure> {
+        let mirror = self.source.clone().map(|source| v1::Mirror {
+            source,
+            caller: self.importer.clone().unwrap_or_default(),
+            switched: self.switched,
+            generation: 0,
+        });
+        let request = v1::SetMirrorRequest {
+            name: global.realm_name(),
+            mirror,
+            etag: super::current(global).await?.etag,
+            confirm: self.confirm.clone().unwrap_or_default(),
+            context: self.why.context(),
+            validate_only: false,
+        };
+        let response = global.client()?.set_mirror(request, &global.call()).await?;
+        super::show::realm(global, response.realm, &response.consistency_token, false)
+    }
+}

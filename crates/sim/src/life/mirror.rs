@@ -1,0 +1,185 @@
+//! The realm mirrors another database for a while. That database begins as an export.
+
+use holdfast_client::{ImportEvent, ImportOptions, v1};
+
+use super::calls::call;
+use super::{A_WHILE, Judged, World};
+use crate::config::Fault;
+use crate::judges::Violation;
+use crate::judges::person::{Deed, FIRST, Stage, Thing};
+use crate::privacy::REALM;
+use crate::trace;
+use crate::workload::request::request_id;
+
+fn require(holds: bool, id: &str, otherwise: &str) -> Judged {
+    holds
+        .then_some(())
+        .ok_or_else(|| Violation::new("mirror", format!("{id} {otherwise}")))
+}
+
+impl World<'_> {
+    pub(super) async fn mirror(&self, fault: &Fault, for_ms: u64) -> Judged {
+        self.count_fault("mirror");
+        self.work_during(async { self.set_mirror(true).await.map(drop) })
+            .await?;
+        let copy = async {
+            let source = self.export().await?;
+            for who in self.people_who(|one| one.stage(FIRST) == Stage::Active) {
+                let id = &self.person(who).ids[FIRST];
+                let row = source.iter().find(|row| row.account_id == *id);
+                require(row.is_some(), id, "is not in the export")?;
+                Box::pin(self.copy(who, row.cloned().unwrap_or_default())).await?;
+                self.judge(who).await?;
+            }
+            Ok(())
+        };
+        futures::try_join!(Box::pin(self.inject(fault.clone(), for_ms)), Box::pin(copy))?;
+        self.set_mirror(false).await?;
+        self.work_for(A_WHILE).await
+    }
+
+    /// A new process copies a change. The one that it has replaced then sends the old row.
+    async fn copy(&self, who: usize, old: v1::ImportItem) -> Judged {
+        use v1::ImportAction::{Rejected, Skipped, Updated};
+        let id = &old.account_id;
+        require(
+            self.add_credential(id).await?.is_none(),
+            id,
+            "was changed in a mirrored realm",
+        )?;
+        require(
+            self.import(&old, None).await? == Some(Skipped),
+            id,
+            "differs from its export",
+        )?;
+        let (replaced, current) = (self.set_mirror(true).await?, self.set_mirror(true).await?);
+        let mut new = old.clone();
+        let credentials = &mut new.secrets.get_or_insert_default().credentials;
+        let gone = credentials
+            .drain(..)
+            .map(|one| Deed::Removed(Thing::Credential(one.credential_id)));
+        let mut deeds: Vec<_> = gone.collect();
+        if self.below(4) == 0 {
+            new.set_source_row(v1::SourceRow::Absent);
+            deeds.push(Deed::Deleted {
+                due_ms: trace::now_ms() + self.configuration.realm.deletion_grace_ms - 1,
+            });
+        } else {
+            let credential_id = self.request_id();
+            deeds.push(Deed::Added(Thing::Credential(credential_id.clone())));
+            credentials.push(v1::Credential {
+                credential_id,
+                ..self.passkey()
+            });
+        }
+        require(
+            self.import(&new, None).await? == Some(Rejected),
+            id,
+            "equals a changed row",
+        )?;
+        require(
+            self.import(&new, Some(current)).await? == Some(Updated),
+            id,
+            "was not copied",
+        )?;
+        for deed in deeds {
+            self.people.borrow_mut()[who].note(FIRST, deed);
+        }
+        require(
+            self.import(&old, Some(replaced)).await?.is_none(),
+            id,
+            "was written by a replaced process",
+        )
+    }
+
+    /// Returns the generation.
+    async fn set_mirror(&self, is_on: bool) -> Judged<u64> {
+        let mirror = &is_on.then(|| v1::Mirror {
+            source: "old".into(),
+            ..Default::default()
+        });
+        self.insist("set_mirror", &|client, options| {
+            Box::pin(async move {
+                let read = v1::GetRealmRequest {
+                    name: REALM.into(),
+                    consistency: None,
+                };
+                let request = v1::SetMirrorRequest {
+                    name: REALM.into(),
+                    mirror: mirror.clone(),
+                    etag: client
+                        .get_realm(read, &options)
+                        .await?
+                        .realm
+                        .unwrap_or_default()
+                        .etag,
+                    confirm: REALM.trim_start_matches("realms/").into(),
+                    ..Default::default()
+                };
+                client.set_mirror(request, &options).await
+            })
+        })
+        .await?;
+        let found = call!(self, get_realm, GetRealmRequest { name: REALM.into() });
+        Ok(found
+            .and_then(|found| found.realm?.mirror)
+            .map_or(0, |mirror| mirror.generation))
+    }
+
+    async fn export(&self) -> Judged<Vec<v1::ImportItem>> {
+        let rows = self
+            .insist("export_accounts", &|client, options| {
+                Box::pin(async move {
+                    let request = v1::ExportAccountsRequest {
+                        parent: REALM.into(),
+                        include_secrets: true,
+                        ..Default::default()
+                    };
+                    let (mut export, mut rows) =
+                        (client.export_accounts(request, &options).await?, Vec::new());
+                    while let Some(batch) = export.next_with_secrets().await? {
+                        rows.extend(batch.accounts.into_iter().zip(batch.secrets));
+                    }
+                    Ok(rows)
+                })
+            })
+            .await?;
+        let item = |(account, secrets): (v1::Account, _)| v1::ImportItem {
+            index: 1,
+            account_id: account.account_id.clone(),
+            account: Some(account),
+            secrets: Some(secrets),
+            ..Default::default()
+        };
+        Ok(rows.into_iter().flatten().map(item).collect())
+    }
+
+    /// Mirrors a row, or compares it if there is no generation. `None`: the import was refused.
+    async fn import(
+        &self,
+        row: &v1::ImportItem,
+        generation: Option<u64>,
+    ) -> Judged<Option<v1::ImportAction>> {
+        let id = request_id(&mut self.dice.borrow_mut(), 0);
+        let mode = generation.map_or(v1::ImportMode::Compare, |_| v1::ImportMode::Mirror);
+        self.insist("import_accounts", &|client, _| {
+            Box::pin(async move {
+                let mut import = client.import_accounts(
+                    ImportOptions::new(REALM, id, mode),
+                    futures::stream::iter([row.clone()]),
+                );
+                if let Some(generation) = generation {
+                    import = import.mirroring(generation);
+                }
+                let mut action = v1::ImportAction::Unspecified;
+                while let Some(event) = import.next().await {
+                    if let ImportEvent::Result(result) = event? {
+                        action = result.action();
+                    }
+                }
+                Ok(action)
+            })
+        })
+        .await
+    }
+}
