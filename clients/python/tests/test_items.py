@@ -1,7 +1,9 @@
 """Sessions with unique keys, and transactions across accounts."""
 
 import asyncio
+from collections.abc import Callable
 from datetime import UTC, datetime, timedelta
+from typing import Any
 
 import pytest
 
@@ -84,6 +86,24 @@ def test_an_update_loses_no_edit(holdfast: Client) -> None:
         items.update(*at, lambda old: old.append(3))
     assert items.get(*at) == stored
     assert (items.update(*at, log_out), items.get(*at)) == (None, None)
+
+
+@pytest.mark.parametrize(
+    "edit",
+    [
+        lambda cart: cart.pop("coupon"),
+        lambda cart: cart.pop("address"),
+        lambda cart: cart.pop("absent", 0),
+        lambda cart: cart.setdefault("address", {}),
+    ],
+)
+def test_no_part_replaces_the_item(holdfast: Client, edit: Callable[[Any], object]) -> None:
+    at, cart = ("ada", "things", "cart"), {"coupon": "x", "address": {"city": "Bern"}}
+    holdfast.items.put(*at, cart)
+    with pytest.raises(TypeError, match="must return"):
+        holdfast.items.update(*at, edit)
+    stored = holdfast.items.update(*at, lambda old: old.update(paid=True) or old)
+    assert stored and stored.value == {**cart, "paid": True}
 
 
 def test_a_transaction_changes_all_accounts_or_none(holdfast: Client, ada: Account) -> None:

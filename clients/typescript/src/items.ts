@@ -1,10 +1,12 @@
 // The typed calls for items.
 
+import { isDeepStrictEqual } from "node:util";
 import type { Options } from "./calls.js";
 import type { Client } from "./client.js";
 import { check } from "./config.js";
 import { absent, absentOrMalformed, invalid } from "./errors.js";
 import * as v1 from "./gen/v1.js";
+import { JsonText, parse } from "./json.js";
 import { againAfter, type RoundOptions } from "./rounds.js";
 import {
   contentOf,
@@ -113,10 +115,10 @@ export class Items {
       const read = await this.get(accountId, collection, key, { signal });
       if (!read) return undefined;
       const value = await edit(read.value as T);
-      // `(it) => (it.a = 1)` would put 1 in place of the whole object.
       check(
-        typeof value === typeof read.value || (value !== undefined && !isContainer(read.value)),
-        "the function of items.update must return the new value",
+        value !== undefined && !isByChance(read, value),
+        "the function of items.update must return the whole new value: " +
+          "its changed argument, or else a copy of the same type",
       );
       const request = { name, value: contentOf(value), etag: read.etag };
       const stored = await this.#client
@@ -210,7 +212,22 @@ export class Items {
   }
 }
 
-const isContainer = (value: unknown) => typeof value === "object" && value !== null;
+const isContainer = (value: unknown): value is object =>
+  typeof value === "object" && value !== null;
+
+/** `(it) => (it.tags = [])` would put one part in place of the whole value. */
+function isByChance({ value: given, json }: Item, returned: unknown): boolean {
+  if (!isContainer(given) || returned === given) return false;
+  if (!isContainer(returned)) return true;
+  if (json === undefined) return false;
+  const isAlike = returned instanceof JsonText || Array.isArray(returned) === Array.isArray(given);
+  return !isAlike || !isDeepStrictEqual(given, parse(json)) || contains(given, returned);
+}
+
+function contains(whole: unknown, part: object): boolean {
+  if (!isContainer(whole)) return false;
+  return Object.values(whole).some((one) => one === part || contains(one, part));
+}
 
 function checked(etag: string | undefined): string | undefined {
   // A node would take it for no condition.

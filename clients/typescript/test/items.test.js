@@ -70,6 +70,28 @@ test("an update loses no edit", async (t) => {
   assert.equal(await items.get(...a), undefined);
 });
 
+test("no part replaces the item", async (t) => {
+  const { items } = await start(t);
+  const cart = { tags: ["a"], address: { city: "Bern" }, coupon: null };
+  await items.put(...a, cart);
+  /** @type {((it: typeof cart) => unknown)[]} */
+  const edits = [
+    (it) => it.tags.sort(),
+    (it) => (it.coupon = null),
+    (it) => (it.address = { city: "Bern" }),
+    (it) => Object.assign(it.address, { city: "Chur" }),
+  ];
+  for (const edit of edits) {
+    const update = items.update(...a, (it) => edit(/** @type {typeof cart} */ (it)));
+    await assert.rejects(update, /must return/);
+  }
+  const paid = (/** @type {object} */ it) => Object.assign(it, { paid: true });
+  assert.deepEqual((await items.update(...a, paid))?.value, { ...cart, paid: true });
+  await items.put(...b, [1, 2, 3]);
+  const removeFirst = (/** @type {number[]} */ it) => it.splice(0, 1);
+  await assert.rejects(items.update(...b, removeFirst), /must return/);
+});
+
 test("a transaction changes all accounts or none", async (t) => {
   const client = await start(t);
   const { accounts, items } = client;

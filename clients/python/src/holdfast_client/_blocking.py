@@ -143,7 +143,7 @@ class Items(_Blocking):
         client: AsyncClient = self._inner._client
         update, name = ItemUpdate(client, context), client.name(account_id, collection, key)
         while read := self.get(account_id, collection, key):
-            store = functools.partial(update.store, name, read.etag, edit(read.value))
+            store = functools.partial(update.store, name, read, edit(read.value))
             if stored := self._wait(store):
                 return stored
         return None

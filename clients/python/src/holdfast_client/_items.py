@@ -4,7 +4,7 @@ from collections.abc import AsyncGenerator, Callable
 from datetime import datetime, timedelta
 from typing import Any, Unpack
 
-from . import v1
+from . import _json, v1
 from ._calls import Options
 from ._errors import ConflictError, NotFoundError, invalid
 from ._typed import Rounds, Typed, awaited, found
@@ -112,7 +112,7 @@ class AsyncItems(Typed):
         update = ItemUpdate(self._client, context)
         name = self._client.name(account_id, collection, key)
         while read := await self.get(account_id, collection, key):
-            if stored := await update.store(name, read.etag, edit(read.value)):
+            if stored := await update.store(name, read, edit(read.value)):
                 return stored
         return None
 
@@ -198,12 +198,15 @@ class AsyncItems(Typed):
 class ItemUpdate(Rounds):
     """The write of `items.update`. Each client runs the caller's function before it."""
 
-    async def store(self, name: str, etag: str, returned: object) -> Item | None:
+    async def store(self, name: str, read: Item, returned: object) -> Item | None:
         """None if another caller was first, and the update must begin again."""
-        if (value := await awaited(returned)) is None:
-            raise TypeError("the function of items.update must return the new value")
+        if (value := await awaited(returned)) is None or _is_by_chance(read, value):
+            raise TypeError(
+                "the function of items.update must return the whole new value: "
+                "its changed argument, or else a copy of the same type"
+            )
         content = content_of(value)
-        request = v1.UpdateItemRequest(name=name, etag=etag, **content)
+        request = v1.UpdateItemRequest(name=name, etag=read.etag, **content)
         try:
             stored = await self._client.call(request, **self.options)
         except (ConflictError, NotFoundError) as error:
@@ -211,6 +214,22 @@ class ItemUpdate(Rounds):
             return None
         expiry = stored.expire_time if stored.HasField("expire_time") else None
         return Item.of(v1.Item(name=name, etag=stored.etag, expire_time=expiry, **content))
+
+
+def _is_by_chance(read: Item, returned: object) -> bool:
+    """`lambda old: old.pop("a")` would put one part in place of the whole value."""
+    given = read.value
+    if read.json is None or not isinstance(given, dict | list) or returned is given:
+        return False
+    if isinstance(returned, _json.JsonText):
+        return False
+    is_alike = isinstance(returned, dict if isinstance(given, dict) else list | tuple)
+    return not is_alike or given != _json.parse(read.json) or _contains(given, returned)
+
+
+def _contains(whole: object, part: object) -> bool:
+    inner = whole.values() if isinstance(whole, dict) else whole if isinstance(whole, list) else ()
+    return any(one is part or _contains(one, part) for one in inner)
 
 
 def _checked(etag: str | None) -> str | None:
