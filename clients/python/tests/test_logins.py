@@ -41,6 +41,7 @@ def test_a_password_logs_in_until_it_is_replaced(holdfast: Client) -> None:
         list(threads.map(holdfast.credentials.set_password, ["ada"] * 4, [OLD] * 4))
     record = holdfast.logins.find("Ada@Example.com")
     assert record and record.password and record.is_active and not record.identifier_verified
+    assert record.identifier == EMAIL
     assert (record.account_id, record.password.factor.hash.text()) == ("ada", OLD)
     last = holdfast.logins.failed("ada", "password").activity
     assert (last.failures_since_success, last.last_success) == (1, None)

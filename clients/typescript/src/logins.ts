@@ -46,6 +46,8 @@ export interface LoginOutcome {
 export interface LoginRecord extends LoginOutcome {
   readonly accountId: string;
   readonly restrictions: string[];
+  /** As it is stored. Send codes there, because the typed spelling may be a stranger's mailbox. */
+  readonly identifier: string | undefined;
   readonly identifierVerified: boolean;
   readonly mergedInto: string | undefined;
   readonly account: Account | undefined;
@@ -177,6 +179,7 @@ function recordOf(response: v1.GetLoginRecordResponse): LoginRecord {
     ...outcomeOf(response),
     accountId: idOf(response.name),
     restrictions: response.restrictions.map((one) => one.code),
+    identifier: response.matchedIdentifier?.value,
     identifierVerified: verification === v1.VerificationState.VERIFIED,
     mergedInto: idOf(response.mergedInto) || undefined,
     account: response.account && accountOf(response.account),

@@ -27,6 +27,7 @@ test("a password logs in until it is replaced", async (t) => {
   await Promise.all([1, 2, 3].map(() => credentials.setPassword("ada", OLD)));
   const record = await logins.find("Ada@Example.com");
   assert.ok(record?.password && record.isActive && !record.identifierVerified);
+  assert.equal(record.identifier, "ada@example.com");
   const { password } = record;
   assert.deepEqual([record.accountId, password.factor.hash.text()], ["ada", OLD]);
   const failed = (await logins.failed("ada", "password")).activity;

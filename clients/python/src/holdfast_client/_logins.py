@@ -67,6 +67,8 @@ class LoginRecord(LoginOutcome):
 
     account_id: str
     restrictions: list[str]
+    identifier: str | None
+    """As it is stored. Send codes there, because the typed spelling may be a stranger's mailbox."""
     identifier_verified: bool
     merged_into: str | None
     credentials: list[StoredCredential[Factor | None]]
@@ -190,6 +192,7 @@ class AsyncLogins(Typed):
             LastLogins.of(response.activity),
             id_of(response.name),
             [one.code for one in response.restrictions],
+            response.matched_identifier.value or None,
             response.matched_identifier.verification.state == v1.VERIFICATION_STATE_VERIFIED,
             id_of(response.merged_into) or None,
             [credential_of(one) for one in response.credentials],

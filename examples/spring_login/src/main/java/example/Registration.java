@@ -47,7 +47,8 @@ class Registration {
               found ->
                   mailLink(
                       found.accountId(),
-                      email,
+                      // The typed spelling may be a stranger's mailbox: jeß@ finds jess@.
+                      found.identifier(),
                       found.state() == AccountState.ACCOUNT_STATE_PENDING_DELETION));
     }
   }

@@ -13,6 +13,8 @@ import java.util.stream.Stream;
  * All that a login needs, as of one moment.
  *
  * @param restrictions the codes for which the account is suspended, such as {@code login_failures}
+ * @param identifier the stored spelling of the identifier that was found, or null. Send codes
+ *     there, because the typed spelling may be a stranger's mailbox
  * @param identifierVerified whether the account was found by an identifier that is verified
  * @param mergedInto the ID of the account that has taken over, or null
  * @param account null unless {@link Logins#withAccount} has asked for it
@@ -21,6 +23,7 @@ public record LoginRecord(
     String accountId,
     AccountState state,
     List<String> restrictions,
+    String identifier,
     boolean identifierVerified,
     String mergedInto,
     List<StoredCredential<?>> credentials,
@@ -32,6 +35,7 @@ public record LoginRecord(
         Accounts.idIn(found.getName()),
         found.getState(),
         found.getRestrictionsList().stream().map(Restriction::getCode).toList(),
+        found.hasMatchedIdentifier() ? found.getMatchedIdentifier().getValue() : null,
         found.getMatchedIdentifier().getVerification().getState()
             == VerificationState.VERIFICATION_STATE_VERIFIED,
         Accounts.idIn(found.getMergedInto()),
@@ -65,7 +69,7 @@ public record LoginRecord(
     return all(Factor.RecoveryCodes.class).findFirst();
   }
 
-  /** Leaves out the account, which has personal data. */
+  /** Leaves out the identifier and the account, which are personal data. */
   @Override
   public String toString() {
     return "LoginRecord[accountId=%s, state=%s, credentials=%s]"

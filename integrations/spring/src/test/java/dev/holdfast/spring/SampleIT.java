@@ -89,7 +89,7 @@ class SampleIT {
 
   private void reset() throws Exception {
     Cookie before = logIn(FIRST).assertSays(IN).cookie("sid");
-    for (String email : List.of("nobody@example.com", EMAIL)) {
+    for (String email : List.of("nobody@example.com", "MIA@example.com")) {
       browser
           .with()
           .open(home + "reset")
@@ -160,6 +160,8 @@ class SampleIT {
 
   private String lastLink() throws IOException {
     String mails = Files.readString(directory.resolve("sample/target/mail.txt"));
+    // Another spelling finds the account, too, but may be a stranger's mailbox.
+    assertThat(mails.lines().filter(line -> line.startsWith("To: "))).containsOnly("To: " + EMAIL);
     return mails.substring(mails.lastIndexOf("http://")).strip();
   }
 
@@ -171,7 +173,7 @@ class SampleIT {
     cluster = new Cluster(processes, 3, Cluster.With.TLS);
     cluster.command("cert", "create-client", "shop.internal");
     cluster.command("access", "set", "ops.internal=operator", "shop.internal=login", "*=");
-    String declare = Processes.block(Path.of("../../docs/spring.md"), "bash", "collection set");
+    String declare = Processes.block(Path.of("../../docs/spring.md"), "sh", "collection set");
     cluster.command(declare.replace("holdfast ", "").split("[\\s\\\\]+"));
   }
 

@@ -73,6 +73,7 @@ class LoginServiceTest {
     var old = ada().password().orElseThrow();
     assertEquals(new LastLogins(null, null, null, null, 0), ada().activity());
     assertFalse(ada().identifierVerified());
+    assertEquals("ada@example.com", logins.find("ａda@example.com").orElseThrow().identifier());
     Instant then = Instant.parse("2020-01-01T00:00:00Z");
     assertTrue(logins.at(then).succeeded("ada", Proof.password(old)).isActive());
     assertEquals(new LastLogins(then, "password", null, null, 0), ada().activity());
