@@ -93,23 +93,15 @@ public final class HoldfastSessionRepository implements SessionRepository<Holdfa
   @Override
   public void save(HoldfastSession session) {
     synchronized (session) {
-      for (int round = 1; ; round++) {
-        try {
-          write(session);
-          return;
-        } catch (HoldfastException refused) {
-          if (ENDED.contains(refused.reason()) && !isNewGuest(session)) {
-            return;
-          }
-          if (!refused.reason().equals("ETAG_MISMATCH") || round == ROUNDS_MAX) {
-            throw refused;
-          }
-        }
-        HoldfastSession newer = find(session.getId(), session.stored().key());
-        if (newer == null) {
-          return;
-        }
-        session.rebase(newer);
+      store(session);
+      // A reset changes the password, and then ends the sessions. Here the order is the reverse, so
+      // one of the two notices the other. Each save of the login checks, because an earlier one may
+      // have failed after its write.
+      if (session.getAttribute(SPRING_SECURITY_CONTEXT_KEY) instanceof SecurityContext context
+          && context.getAuthentication() != null
+          && context.getAuthentication().getPrincipal() instanceof HoldfastUser user
+          && user.hasStalePassword(holdfast)) {
+        deleteById(session.getId());
       }
     }
   }
@@ -171,6 +163,28 @@ public final class HoldfastSessionRepository implements SessionRepository<Holdfa
                 .isPresent();
   }
 
+  /** Writes again after each conflict, unless the session has ended. */
+  private void store(HoldfastSession session) {
+    for (int round = 1; ; round++) {
+      try {
+        write(session);
+        return;
+      } catch (HoldfastException refused) {
+        if (ENDED.contains(refused.reason()) && !isNewGuest(session)) {
+          return;
+        }
+        if (!refused.reason().equals("ETAG_MISMATCH") || round == ROUNDS_MAX) {
+          throw refused;
+        }
+      }
+      HoldfastSession newer = find(session.getId(), session.stored().key());
+      if (newer == null) {
+        return;
+      }
+      session.rebase(newer);
+    }
+  }
+
   private void write(HoldfastSession session) {
     Stored old = session.stored();
     String owner = ownerOf(session);
@@ -200,16 +214,7 @@ public final class HoldfastSessionRepository implements SessionRepository<Holdfa
       move.delete(items.ifMatch(old.etag()), old.accountId(), old.key());
     }
     move.put(items.expiringAfter(HoldfastSession.ttl(session)), owner, key, codec.encode(session));
-    String etag = move.commit().itemEtags().get(owner);
-    // A reset changes the password, and then ends the sessions. Here the order is the reverse, so
-    // one of the two notices the other.
-    if (session.getAttribute(SPRING_SECURITY_CONTEXT_KEY) instanceof SecurityContext context
-        && context.getAuthentication() != null
-        && context.getAuthentication().getPrincipal() instanceof HoldfastUser user
-        && user.hasStalePassword(holdfast)) {
-      items.delete(Items.ANY_ACCOUNT, key);
-    }
-    return etag;
+    return move.commit().itemEtags().get(owner);
   }
 
   private boolean isNewGuest(HoldfastSession session) {
