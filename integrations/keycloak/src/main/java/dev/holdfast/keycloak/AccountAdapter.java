@@ -194,7 +194,7 @@ abstract class AccountAdapter extends AbstractUserAdapterFederatedStorage {
   public void setEmail(String given) {
     String address = Objects.toString(given, "");
     String old = email().map(Identifier::getValue).orElse("");
-    if (!address.equalsIgnoreCase(old)) {
+    if (!Emails.isSame(address, old)) {
       givenEmail = address;
       edit(draft -> Emails.replace(draft.account(), old, address));
     }

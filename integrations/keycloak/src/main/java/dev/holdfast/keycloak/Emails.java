@@ -7,6 +7,7 @@ import dev.holdfast.v1.IdentifierKind;
 import dev.holdfast.v1.Verification;
 import dev.holdfast.v1.VerificationState;
 import java.util.Comparator;
+import java.util.Locale;
 import java.util.Optional;
 import java.util.stream.Stream;
 
@@ -23,7 +24,12 @@ final class Emails {
   }
 
   static Optional<Identifier> find(AccountOrBuilder account, String address) {
-    return all(account).filter(one -> one.getValue().equalsIgnoreCase(address)).findFirst();
+    return all(account).filter(one -> isSame(one.getValue(), address)).findFirst();
+  }
+
+  /** Compares as Keycloak does. {@code equalsIgnoreCase} would take a dotless ı for an i. */
+  static boolean isSame(String address, String other) {
+    return address.toLowerCase(Locale.ROOT).equals(other.toLowerCase(Locale.ROOT));
   }
 
   static boolean isVerified(Identifier identifier) {
@@ -45,10 +51,13 @@ final class Emails {
       return;
     }
     if (find(account, address).isEmpty()) {
+      // Without a state, Holdfast would keep the proof of another spelling, such as ß for ss.
       account
           .addIdentifiersBuilder()
           .setKind(IdentifierKind.IDENTIFIER_KIND_EMAIL)
-          .setValue(address);
+          .setValue(address)
+          .getVerificationBuilder()
+          .setState(VerificationState.VERIFICATION_STATE_UNVERIFIED);
     }
     builder(account, address).ifPresent(one -> one.setPrimary(true));
   }

@@ -185,6 +185,18 @@ class ComparisonIT {
     assertEquals("in", realm.grant("hashed", "fourth"));
   }
 
+  /** Holdfast takes both spellings for one address. A mail server and a token's reader may not. */
+  @Test
+  void anotherSpellingOfAnAddressNeedsItsOwnProof() throws Exception {
+    create("jess", "email", "jeß@example.com");
+    create("mia", "emailVerified", false);
+    assertEquals(
+        List.of("jess@example.com false", "mıa@example.com true"),
+        List.of(
+            changeEmail("jess", "jess@example.com", false),
+            changeEmail("mia", "mıa@example.com", true)));
+  }
+
   @Test
   void theRealmsRulesApply() throws Exception {
     create("ruled");
@@ -304,6 +316,13 @@ class ComparisonIT {
 
   private void create(String name, Object... pairs) throws Exception {
     realm.admin("POST", "/users", user(name, pairs));
+  }
+
+  /** Returns the stored address, and whether it is verified. */
+  private String changeEmail(String name, String address, boolean verified) throws Exception {
+    realm.admin("PUT", realm.path(name), Map.of("email", address, "emailVerified", verified));
+    JsonNode stored = realm.admin("GET", realm.path(name), "");
+    return stored.get("email").asText() + " " + stored.get("emailVerified");
   }
 
   private void enable(String name, boolean enabled) throws Exception {
