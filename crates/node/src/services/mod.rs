@@ -117,6 +117,14 @@ impl Service {
             let error = ended.as_ref().err().map(Failure::reason);
             beyond_share = (error == Some(Reason::RateShareUsed)).then_some(deadline);
             begun.ended(&self.calls, error, deadline).await;
+            // An answer may have waited seconds for its audit record.
+            if ended.is_ok()
+                && method.audit != holdfast_api::methods::Audit::Refusals
+                && Work::of(method).is_some()
+                && let Some(silence) = self.shard.silence()
+            {
+                return Err(silence);
+            }
             self.node.unless_failed(ended)
         };
         // Boxed. Otherwise each future around this one would reserve memory for another copy.

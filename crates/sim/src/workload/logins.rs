@@ -203,7 +203,8 @@ impl Person {
         self.read(side).await
     }
 
-    /// Undoes the merge of the accounts, or merges them if that is refused.
+    /// Undoes the merge of the accounts, or merges them if that is refused. A retry gets the
+    /// account as it is now, perhaps after the other client has done the opposite.
     async fn merge_or_undo(&mut self) -> Option<()> {
         let undo = v1::UndoMergeRequest {
             name: self.name(1),
@@ -213,7 +214,8 @@ impl Person {
         };
         let invoked = trace::now();
         if let Ok(answer) = self.client.undo_merge(undo, &self.options).await {
-            self.note(invoked, 1, LoginFact::Seen(ends(&answer.account?.restrictions)));
+            let account = answer.account.filter(|now| now.revision == answer.revision)?;
+            self.note(invoked, 1, LoginFact::Seen(ends(&account.restrictions)));
             return self.read(0).await;
         }
         let merge = v1::MergeAccountsRequest {
@@ -225,9 +227,10 @@ impl Person {
         };
         let invoked = trace::now();
         let answer = self.client.merge_accounts(merge, &self.options).await.ok()?;
+        let account = answer.account.filter(|now| now.revision == answer.revision)?;
         let merged = LoginFact::Merged {
             other: self.pair.account(1),
-            restrictions: ends(&answer.account?.restrictions),
+            restrictions: ends(&account.restrictions),
         };
         self.note(invoked, 0, merged);
         self.read(0).await
