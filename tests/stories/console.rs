@@ -108,6 +108,42 @@ async fn a_browser_shows_the_page() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_browser_shows_callers_realms_and_events() {
+    let Some(browser) = browser() else {
+        return skip("a_browser_shows_callers_realms_and_events", NO_BROWSER);
+    };
+    let cluster = Cluster::single().await;
+    for args in [
+        &["account", "create", "--caller", MARKUP][..],
+        &["access", "stop", MARKUP],
+        &["realm", "share", "--stored-bytes-max", "1"],
+    ] {
+        let output = cli::run(&cluster, args).await;
+        assert_eq!(output.code, Some(0), "{}", output.stderr);
+    }
+    let profile = tempfile::tempdir().unwrap();
+    let url = format!("http://{}/", cluster.metrics_address(1));
+    let expected = [
+        ("callers", "&lt;b&gt;nightly&lt;/b&gt;"),
+        ("callers", ">stopped<"),
+        ("realms", "default</td><td class=\"number\">1<"),
+        ("realms", "% of 1 B<"),
+        ("events", "The alarm SHARE_NEARLY_USED was raised"),
+        ("nodes", " %<"),
+        ("nodes", " MiB<"),
+    ];
+    eventually("the page shows them", async || {
+        let page = browse(browser, profile.path(), &["--dump-dom"], &url).await;
+        assert!(!page.contains(MARKUP), "text became markup: {page}");
+        expected.iter().all(|(id, text)| {
+            page.split("<div id=\"")
+                .any(|part| part.starts_with(id) && part.contains(text))
+        })
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_browser_shows_zones_and_graphs() {
     let Some(browser) = browser() else {
         return skip("a_browser_shows_zones_and_graphs", NO_BROWSER);

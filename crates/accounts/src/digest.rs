@@ -21,8 +21,8 @@ use std::collections::BTreeMap;
 use holdfast_types::{AttributeValue, IdentifierKind, Millis, Realm};
 
 use crate::{
-    ExportedForm, IdentifierChange, IdentifierRef, ImportMode, NewAccount, NewAttribute, NewIdentifier,
-    NewVerification, Operation, Past, Request, Update,
+    ExportedForm, IdentifierChange, IdentifierRef, ImportEdit, ImportMode, NewAccount, NewAttribute,
+    NewIdentifier, NewVerification, Operation, Past, Request, Update,
 };
 
 /// The digest of a request's content.
@@ -46,7 +46,8 @@ impl Hash {
                 self.tag(1);
                 self.account(account);
             }
-            Operation::Import { mode, account } => {
+            Operation::Import { mode, account, edit } => {
+                self.import_edit(edit);
                 self.tag(2);
                 self.import_mode(*mode);
                 self.account(account);
@@ -56,18 +57,11 @@ impl Hash {
                 self.update(update);
             }
             Operation::ChangeIdentifiers(change) => {
-                self.tag(4);
-                self.option(change.etag.as_deref(), Self::text);
+                self.with_etag(4, change.etag.as_deref());
                 self.list(&change.changes, Self::change);
             }
-            Operation::Delete { etag } => {
-                self.tag(5);
-                self.option(etag.as_deref(), Self::text);
-            }
-            Operation::Undelete { etag } => {
-                self.tag(6);
-                self.option(etag.as_deref(), Self::text);
-            }
+            Operation::Delete { etag } => self.with_etag(5, etag.as_deref()),
+            Operation::Undelete { etag } => self.with_etag(6, etag.as_deref()),
             Operation::Purge { deadline } => {
                 self.tag(7);
                 self.number(deadline.0);
@@ -83,7 +77,8 @@ impl Hash {
                 self.past(past);
             }
             // The credential has the id of the request, which the digest leaves out.
-            Operation::AddCredential { id: _, new } => {
+            Operation::AddCredential { id: _, new, etag } => {
+                self.condition(etag.as_deref());
                 self.tag(9);
                 self.new_credential(new);
             }
@@ -91,7 +86,8 @@ impl Hash {
                 self.tag(10);
                 self.replacement(replacement);
             }
-            Operation::RevokeCredential { id } => {
+            Operation::RevokeCredential { id, etag } => {
+                self.condition(etag.as_deref());
                 self.tag(11);
                 self.bytes(id.as_bytes());
             }
@@ -112,6 +108,26 @@ impl Hash {
             Operation::Privacy(change) => self.privacy(change),
             // It has no request id, so its digest is never stored.
             Operation::Tidy(_) => self.tag(41),
+        }
+    }
+
+    fn with_etag(&mut self, tag: u8, etag: Option<&str>) {
+        self.tag(tag);
+        self.option(etag, Self::text);
+    }
+
+    /// An etag that earlier releases did not have. It precedes the tag of its operation, and only if
+    /// it is set. So earlier requests keep their digests.
+    fn condition(&mut self, etag: Option<&str>) {
+        if etag.is_some() {
+            self.with_etag(80, etag);
+        }
+    }
+
+    fn import_edit(&mut self, edit: &ImportEdit) {
+        if *edit != ImportEdit::default() {
+            self.with_etag(81, edit.etag.as_deref());
+            self.list(&edit.remove_attributes, |hash, name| hash.text(name));
         }
     }
 
@@ -443,6 +459,7 @@ pub(crate) mod tests {
         let import = |mode| Operation::Import {
             mode,
             account: full(),
+            edit: Default::default(),
         };
         let update = |change: fn(&mut Update)| {
             let mut update = Update::default();

@@ -110,7 +110,7 @@ fn run_operation<V: View>(draft: &mut Draft<'_, V>) -> Result<Effect, Stop<V::Er
     mirrored::admit(&draft.ctx.realm.config, request)?;
     let effect = match &request.operation {
         Operation::Create(account) => operation::create(draft, account),
-        Operation::Import { mode, account } => operation::import(draft, *mode, account),
+        Operation::Import { mode, account, edit } => operation::import(draft, *mode, account, edit),
         Operation::Restore {
             skip_existing,
             account,
@@ -122,9 +122,11 @@ fn run_operation<V: View>(draft: &mut Draft<'_, V>) -> Result<Effect, Stop<V::Er
         Operation::Delete { etag } => operation::delete(draft, etag.as_deref()),
         Operation::Undelete { etag } => operation::undelete(draft, etag.as_deref()),
         Operation::Purge { deadline } => operation::purge(draft, *deadline),
-        Operation::AddCredential { id, new } => operation::add_credential(draft, *id, new),
+        Operation::AddCredential { id, new, etag } => {
+            operation::add_credential(draft, *id, new, etag.as_deref())
+        }
         Operation::ReplaceCredential(replacement) => operation::replace_credential(draft, replacement),
-        Operation::RevokeCredential { id } => operation::revoke_credential(draft, *id),
+        Operation::RevokeCredential { id, etag } => operation::revoke_credential(draft, *id, etag.as_deref()),
         Operation::RecordLogin(login) => operation::record_login(draft, login),
         Operation::Identifier(operation) => operation::on_identifier(draft, operation),
         Operation::Lifecycle(change) => operation::lifecycle(draft, change),
@@ -252,13 +254,15 @@ fn write_account<V: View>(
     let mut beside = draft.written_beside(&after.id);
     beside.retain(|_| kind != ChangeKind::Purged);
     let key = RowKey::Account(after.id.clone());
+    let mut actor = draft.request.actor.clone();
+    actor.import = actor.import.filter(|_| draft.has_history());
     let event = ChangeEvent {
         kind,
         account: after.id.clone(),
         revision: after.revision,
         fields: event::changed_fields(&beside, before, after),
         identifier_kinds,
-        actor: draft.request.actor.clone(),
+        actor,
         caller: Some(draft.request.caller.clone()),
         request_id: draft.request.request_id,
         previous: draft.stamp_as_read(&key),

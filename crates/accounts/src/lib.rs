@@ -98,8 +98,8 @@ pub use realm::{check_config, is_attribute_name, is_collection_name, renames_cla
 pub use record::{Claim, ClaimState, DueAction, ImportAction, ItemsDone, Outcome, PartDone, RequestRecord};
 pub use request::{
     ChangeIdentifiers, CredentialTimes, Expiry, ExportedForm, IdentifierChange, IdentifierOperation,
-    IdentifierRef, ImportMode, ImportedCredential, ItemAction, ItemCondition, ItemStep, Login, Lost,
-    Mirroring, NewAccount, NewAttribute, NewConsent, NewCredential, NewIdentifier, NewSecrets,
+    IdentifierRef, ImportEdit, ImportMode, ImportedCredential, ItemAction, ItemCondition, ItemStep, Login,
+    Lost, Mirroring, NewAccount, NewAttribute, NewConsent, NewCredential, NewIdentifier, NewSecrets,
     NewVerification, NewVerificationCode, Operation, Part, Past, Privacy, Redemption, Reinstatement,
     ReplaceCredential, Request, SourceRow, StepPath, Tidy, Transaction, Update, Use, UsedCredential,
 };

@@ -12,6 +12,8 @@ pub enum Lifecycle {
     RemoveRestriction {
         /// Its code.
         code: String,
+        /// If set, the etag that the account must have.
+        etag: Option<String>,
     },
     /// Removes the restrictions whose time is over. Holdfast sends this when a deadline is due,
     /// without a request id.
@@ -61,6 +63,8 @@ pub struct NewRestriction {
     pub end: Option<RestrictionEnd>,
     /// The case that it belongs to, or empty.
     pub case_reference: String,
+    /// If set, the etag that the account must have.
+    pub etag: Option<String>,
 }
 
 /// When a restriction ends by itself.

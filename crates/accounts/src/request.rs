@@ -49,6 +49,8 @@ pub enum Operation {
         mode: ImportMode,
         /// The new content of the account.
         account: NewAccount,
+        /// What else it asks of an existing account.
+        edit: ImportEdit,
     },
     /// One item of an import that restores accounts. Here a UUID in another spelling is another id,
     /// because release 0.1.0 allowed an account for each spelling.
@@ -89,6 +91,8 @@ pub enum Operation {
         id: CredentialId,
         /// The credential.
         new: NewCredential,
+        /// If set, the etag that the account must have.
+        etag: Option<String>,
     },
     /// Replaces a credential by another of the same kind.
     ReplaceCredential(ReplaceCredential),
@@ -96,6 +100,8 @@ pub enum Operation {
     RevokeCredential {
         /// Its id.
         id: CredentialId,
+        /// If set, the etag that the account must have.
+        etag: Option<String>,
     },
     /// Records a login. The account keeps its revision, unless too many failures restrict it.
     RecordLogin(Login),
@@ -227,6 +233,15 @@ pub enum ImportMode {
     Mirror,
     /// The same, without a generation.
     Compare,
+}
+
+/// The parts of an import's item that only an existing account can meet.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct ImportEdit {
+    /// If set, the account must exist and have this etag.
+    pub etag: Option<String>,
+    /// Attributes that a patch removes. They need not exist.
+    pub remove_attributes: BTreeSet<String>,
 }
 
 /// A new account.

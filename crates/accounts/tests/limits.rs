@@ -113,6 +113,7 @@ fn a_new_account_beyond_a_limit_is_refused_like_a_change() {
         let import = Operation::Import {
             mode: ImportMode::Upsert,
             account: account.clone(),
+            edit: Default::default(),
         };
         for operation in [Operation::Create(account), import] {
             assert_eq!(exceeded(plan(&empty, operation)), (what.to_owned(), limit));
@@ -164,6 +165,7 @@ fn a_patch_after_which_an_account_would_have_too_much_is_refused() {
         let patch = Operation::Import {
             mode: ImportMode::Patch,
             account: item,
+            edit: Default::default(),
         };
         assert_eq!(
             exceeded(plan(&view, patch)),

@@ -103,7 +103,7 @@ fn operation() -> impl Strategy<Value = Operation> {
     prop_oneof![
         3 => new_account().prop_map(Operation::Create),
         3 => (mode, new_account(), imported_credentials()).prop_map(|(mode, account, credentials)| {
-            Operation::Import { mode, account: NewAccount { credentials, ..account } }
+            Operation::Import { mode, account: NewAccount { credentials, ..account }, edit: Default::default() }
         }),
         2 => (any::<bool>(), new_account(), any::<Option<bool>>(), 0..80_u64).prop_map(restore),
         2 => ("[a-z]{1,3}", etag.clone()).prop_map(|(name, etag)| {
@@ -155,9 +155,9 @@ fn lifecycle_operation() -> impl Strategy<Value = Operation> {
     ];
     let change = prop_oneof![
         4 => (code(), end, case()).prop_map(|(code, end, case_reference)| {
-            Lifecycle::AddRestriction(NewRestriction { code, end, case_reference })
+            Lifecycle::AddRestriction(NewRestriction { code, end, case_reference, etag: None })
         }),
-        1 => code().prop_map(|code| Lifecycle::RemoveRestriction { code }),
+        1 => code().prop_map(|code| Lifecycle::RemoveRestriction { code, etag: None }),
         // The deadline is set when the operation is evaluated.
         2 => Just(Lifecycle::EndRestrictions { deadline: Millis(0) }),
         2 => case().prop_map(|case_reference| Lifecycle::PlaceLegalHold { case_reference }),
@@ -223,8 +223,8 @@ fn credential_operation() -> impl Strategy<Value = Operation> {
         })
     };
     prop_oneof![
-        (id(), credential()).prop_map(|(id, new)| Operation::AddCredential { id, new }),
-        id().prop_map(|id| Operation::RevokeCredential { id }),
+        (id(), credential()).prop_map(|(id, new)| Operation::AddCredential { id, new, etag: None }),
+        id().prop_map(|id| Operation::RevokeCredential { id, etag: None }),
         any::<bool>().prop_map(move |succeeded| login(succeeded, None)),
         id().prop_map(move |id| login(true, Some(UsedCredential { id, etag: None, what }))),
     ]

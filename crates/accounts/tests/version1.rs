@@ -439,6 +439,7 @@ fn what_is_stored_is_not_read_again() {
                 identifiers: vec![identifier],
                 ..NewAccount::default()
             },
+            edit: Default::default(),
         };
         world.run(id, upsert(new(Phone, value)));
         assert_eq!(world.identifier(id).canonical.text, e164, "as it was exported");
@@ -464,6 +465,7 @@ fn a_number_that_was_read_in_a_wrong_region_can_be_corrected() {
             identifiers: vec![identifier],
             ..NewAccount::default()
         },
+        edit: Default::default(),
     };
     let replace = |old: &str, new| {
         let old = named(Phone, old);

@@ -179,6 +179,7 @@ pub(crate) fn import_item(index: u64, mut record: Record) -> v1::ImportItem {
         account_id: record.id.clone(),
         account: Some(account(record)),
         credentials: credential.into_iter().collect(),
+        ..Default::default()
     }
 }
 

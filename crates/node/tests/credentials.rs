@@ -44,6 +44,7 @@ pub(crate) fn add(name: &str, value: Value) -> v1::AddCredentialRequest {
         }),
         request_id: request_id(),
         context: None,
+        account_etag: String::new(),
     }
 }
 
@@ -262,6 +263,7 @@ async fn a_recovery_code_lets_one_login_in() {
         credential_id,
         request_id: request_id(),
         context: None,
+        account_etag: String::new(),
     };
     cluster.credentials(2).revoke_credential(revoke).await.unwrap();
     let list = v1::ListCredentialsRequest {

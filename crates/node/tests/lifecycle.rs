@@ -77,6 +77,7 @@ async fn a_restriction_ends_by_itself() {
         request_id: request_id(),
         context: why("asked by the bank"),
         read_mask: None,
+        etag: String::new(),
     };
     let follower = cluster.follower();
     let added = cluster.lifecycle(follower).add_restriction(request.clone()).await;
@@ -117,6 +118,7 @@ async fn a_restriction_ends_by_itself() {
         request_id: request_id(),
         context: None,
         read_mask: None,
+        etag: String::new(),
     };
     let refusal = cluster.lifecycle(1).remove_restriction(remove).await.unwrap_err();
     assert_eq!(

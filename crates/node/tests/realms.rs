@@ -2,6 +2,7 @@
 
 mod limits;
 mod mirror;
+mod repairs;
 mod rights;
 
 use std::ops::Bound::Unbounded;

@@ -67,6 +67,7 @@ async fn what_the_earlier_release_cannot_read_waits_until_the_upgrade_is_final()
         }),
         request_id: request_id(),
         context: None,
+        account_etag: String::new(),
     };
     let error = cluster
         .credentials(1)

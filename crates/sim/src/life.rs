@@ -10,6 +10,7 @@
 //! | *ready* | `readiness`, all the time; `delays`, for expiry and slow links |
 //! | *receipts* | `receipts`, all the time |
 //! | *mirror* | `mirror`, while another database takes the writes |
+//! | *repair* | `repair`, after a job was stopped |
 //!
 //! The monitor checks each cluster as in other runs. A life ends at its first violation, because
 //! the model is of no use after it.
@@ -23,6 +24,7 @@ mod people;
 mod readiness;
 mod reading;
 mod receipts;
+mod repair;
 
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
@@ -158,6 +160,7 @@ impl World<'_> {
             }
             Chapter::Restore { back } => self.restore(*back).await,
             Chapter::Mirror { fault, for_ms } => self.mirror(fault, *for_ms).await,
+            Chapter::Repair { fault, for_ms } => Box::pin(self.repair(fault, *for_ms)).await,
             Chapter::Spare => self.spare().await,
             Chapter::Recover => self.recover().await,
         }

@@ -660,6 +660,22 @@ pub const PLANTED: &[Planted] = &[
         within: 20,
     },
     Planted {
+        name: "stopped-caller-writes",
+        what: "the writes of a stopped caller take effect",
+        caught_by: "repair",
+        needs: "a stopped caller; no fault",
+        scenario: Some("life-repaired"),
+        within: 20,
+    },
+    Planted {
+        name: "etag-of-restriction-ignored",
+        what: "AddRestriction ignores its etag",
+        caught_by: "linearizability",
+        needs: "a stale etag; no fault",
+        scenario: None,
+        within: 100,
+    },
+    Planted {
         name: "old-generation-mirrors",
         what: "an import mirrors although another process has taken over",
         caught_by: "mirror",

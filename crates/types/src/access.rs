@@ -127,6 +127,8 @@ pub struct AccessRules {
     pub realm_roles: RealmRoles,
     /// The certificates that are refused, with or without rules, and since when.
     pub revoked: BTreeMap<SerialNumber, Millis>,
+    /// The callers whose writes are refused, with or without rules, and since when.
+    pub stopped: BTreeMap<String, Millis>,
 }
 
 /// A change of the rules.
@@ -134,7 +136,7 @@ pub struct AccessRules {
 pub enum AccessChange {
     /// Replaces these rules: for all realms, and for single ones. A rule without roles is removed.
     Set(BTreeMap<String, BTreeSet<Role>>, RealmRoles),
-    /// Removes all rules. Revoked certificates stay revoked.
+    /// Removes all rules. Revoked certificates stay revoked, and stopped callers stopped.
     RemoveAll,
 }
 
@@ -235,6 +237,7 @@ impl AccessRules {
             roles,
             realm_roles,
             revoked: self.revoked.clone(),
+            stopped: self.stopped.clone(),
         };
         if let AccessChange::Set(new, _) = change {
             after.keep_apart(self.realm_roles.keys().filter(|name| !new.contains_key(*name)));

@@ -256,6 +256,9 @@ pub struct Actor {
     pub reason: String,
     /// W3C trace id, 32 hex digits, or empty.
     pub trace_id: String,
+    /// The import that the mutation is an item of.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub import: Option<RequestId>,
 }
 
 #[cfg(test)]

@@ -422,7 +422,7 @@ fn code_of(reason: Reason) -> Code {
         }
         Reason::DeadlineExceeded => Code::DeadlineExceeded,
         Reason::CursorExpired => Code::OutOfRange,
-        Reason::WrongCluster | Reason::RoleMissing => Code::PermissionDenied,
+        Reason::WrongCluster | Reason::RoleMissing | Reason::CallerStopped => Code::PermissionDenied,
         Reason::CertificateRevoked | Reason::CertificateExpired => Code::Unauthenticated,
         Reason::Unimplemented => Code::Unimplemented,
         Reason::Internal | Reason::Unspecified => Code::Internal,

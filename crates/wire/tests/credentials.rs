@@ -40,6 +40,7 @@ fn add(value: Option<Value>) -> v1::AddCredentialRequest {
         }),
         request_id: REQUEST_ID.into(),
         context: None,
+        account_etag: String::new(),
     }
 }
 
@@ -71,7 +72,7 @@ fn requests_do_not_show_their_secrets() {
 fn only_login_records_have_secrets() {
     for value in values() {
         let mutation = credentials::add_credential(add(Some(value))).unwrap();
-        let Operation::AddCredential { id, new } = mutation.operation else {
+        let Operation::AddCredential { id, new, .. } = mutation.operation else {
             panic!("not an addition")
         };
         assert_eq!(id.to_string(), REQUEST_ID);
@@ -116,6 +117,7 @@ fn wrong_fields_are_named() {
         credential_id: "password".into(),
         request_id: REQUEST_ID.into(),
         context: None,
+        account_etag: String::new(),
     };
     assert_eq!(
         wrong_fields(credentials::revoke_credential(revoke)),

@@ -20,6 +20,7 @@ fn restriction(end: Option<End>) -> v1::AddRestrictionRequest {
         request_id: REQUEST_ID.into(),
         context: None,
         read_mask: None,
+        etag: String::new(),
     }
 }
 
@@ -43,6 +44,7 @@ fn a_restriction_ends_at_a_time_or_after_one_or_never() {
             code: "fraud".into(),
             end,
             case_reference: "4711".into(),
+            etag: None,
         });
         assert_eq!(mutation.operation, Operation::Lifecycle(expected));
     }

@@ -16,9 +16,9 @@ const PICTURE_WIDTH: u32 = 1200;
 
 /// What clients do in the pictures, as arguments of `holdfast`.
 const LOAD: [&str; 4] = [
-    "bench --workload mix --accounts 2000 --rate 120 --clients 16 --seconds 600 --no-progress",
-    "bench --workload login-record --accounts 2000 --rate 40 --clients 8 --seconds 600 --no-progress",
-    "bench --workload sign-up-storm --rate 5 --clients 4 --seconds 600 --no-progress",
+    "bench --caller shop --workload mix --accounts 2000 --rate 120 --clients 16 --seconds 600 --no-progress",
+    "bench --caller login --workload login-record --accounts 2000 --rate 40 --clients 8 --seconds 600 --no-progress",
+    "bench --caller sign-up --workload sign-up-storm --rate 5 --clients 4 --seconds 600 --no-progress",
     "watch --consumer warehouse",
 ];
 
@@ -33,6 +33,7 @@ async fn take_pictures() {
     let backups = cluster.path().join("backups");
     for args in [
         &["bench", "--prepare", "2000"][..],
+        &["realm", "share", "--stored-bytes-max", "8388608"],
         &["backup", "create", backups.to_str().unwrap()],
     ] {
         let output = cli::run(&cluster, args).await;

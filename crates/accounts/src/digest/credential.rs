@@ -170,6 +170,14 @@ pub(super) mod tests {
         }
     }
 
+    fn add(value: CredentialValue) -> Operation {
+        Operation::AddCredential {
+            id: CredentialId::from_bytes([1; 16]),
+            new: new(value),
+            etag: None,
+        }
+    }
+
     /// An account with a credential.
     fn import(value: CredentialValue) -> Operation {
         let credential = ImportedCredential {
@@ -254,7 +262,7 @@ pub(super) mod tests {
             totp(TotpAlgorithm::Sha256),
             codes,
         ];
-        let add = |value| Operation::AddCredential { id, new: new(value) };
+
         let replace = |etag: Option<&str>, value| {
             Operation::ReplaceCredential(ReplaceCredential {
                 id,
@@ -278,7 +286,7 @@ pub(super) mod tests {
             replace(None, None),
             replace(Some("1"), None),
             replace(None, Some(hash("a"))),
-            Operation::RevokeCredential { id },
+            Operation::RevokeCredential { id, etag: None },
             login(true, None),
             login(false, None),
         ]);

@@ -25,7 +25,9 @@ impl Hash {
                 code,
                 end,
                 case_reference,
+                etag,
             }) => {
+                self.condition(etag.as_deref());
                 self.tag(1);
                 self.text(code);
                 self.option(*end, |hash, end| match end {
@@ -40,7 +42,8 @@ impl Hash {
                 });
                 self.text(case_reference);
             }
-            Lifecycle::RemoveRestriction { code } => {
+            Lifecycle::RemoveRestriction { code, etag } => {
+                self.condition(etag.as_deref());
                 self.tag(2);
                 self.text(code);
             }
@@ -138,6 +141,7 @@ pub(super) mod tests {
                 code: code.into(),
                 end,
                 case_reference: case.into(),
+                etag: None,
             })
         };
         let merge = |merged| Lifecycle::MergeAccount {
@@ -150,7 +154,14 @@ pub(super) mod tests {
             add("unpaid", None, ""),
             add("fraud", Some(RestrictionEnd::At(Millis(1))), ""),
             add("fraud", Some(RestrictionEnd::After(1)), ""),
-            Lifecycle::RemoveRestriction { code: "fraud".into() },
+            Lifecycle::RemoveRestriction {
+                code: "fraud".into(),
+                etag: None,
+            },
+            Lifecycle::RemoveRestriction {
+                code: "fraud".into(),
+                etag: Some("1".into()),
+            },
             Lifecycle::EndRestrictions { deadline: Millis(1) },
             Lifecycle::PlaceLegalHold {
                 case_reference: "7".into(),

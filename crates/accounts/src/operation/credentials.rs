@@ -15,10 +15,11 @@ pub(crate) fn add_credential<V: View>(
     draft: &mut Draft<'_, V>,
     id: CredentialId,
     new: &NewCredential,
+    etag: Option<&str>,
 ) -> Result<Effect, Stop<V::Error>> {
     draft.check.credential(&new.display_name, Some(&new.value));
     draft.check.finish()?;
-    let account = super::changeable(draft, None)?;
+    let account = super::changeable(draft, etag)?;
     let mut credentials = draft.credentials()?;
     let exists = |other: &Credential| other.id == id || other.value.excludes(&new.value);
     if credentials.iter().any(exists) {
@@ -114,9 +115,10 @@ pub(super) fn set_password<V: View>(
 pub(crate) fn revoke_credential<V: View>(
     draft: &mut Draft<'_, V>,
     id: CredentialId,
+    etag: Option<&str>,
 ) -> Result<Effect, Stop<V::Error>> {
     draft.check.finish()?;
-    let account = super::changeable(draft, None)?;
+    let account = super::changeable(draft, etag)?;
     let mut credentials = draft.credentials()?;
     let before = credentials.len();
     credentials.retain(|credential| credential.id != id);

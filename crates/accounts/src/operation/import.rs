@@ -7,17 +7,18 @@ use crate::draft::{Draft, Effect, Stop};
 use crate::identifiers::List;
 use crate::operation::create::{bring_into_being, refuse_other_spellings};
 use crate::operation::patch::patch;
-use crate::{ChangeKind, ImportMode, NewAccount, View};
+use crate::{ChangeKind, ImportEdit, ImportMode, NewAccount, View};
 
 pub(crate) fn import<'a, V: View>(
     draft: &mut Draft<'a, V>,
     mode: ImportMode,
     new: &'a NewAccount,
+    edit: &ImportEdit,
 ) -> Result<Effect, Stop<V::Error>> {
     let identifiers = draft.check.account(new);
     draft.check.finish()?;
     let Some(found) = draft.account()? else {
-        if mode == ImportMode::Patch {
+        if mode == ImportMode::Patch || edit.etag.is_some() {
             return Err(Stop::Refused(Refusal::AccountNotFound));
         }
         refuse_other_spellings(draft)?;
@@ -30,11 +31,11 @@ pub(crate) fn import<'a, V: View>(
         ImportMode::Mirror | ImportMode::Compare => {
             unreachable!("these modes have an operation of their own")
         }
-        ImportMode::Upsert => super::require_changeable(&found)?,
-        ImportMode::Patch => {
-            super::require_changeable(&found)?;
-            return patch(draft, new, identifiers, found);
-        }
+        ImportMode::Upsert | ImportMode::Patch => super::require_changeable(&found)?,
+    }
+    super::check_etag(draft, found.revision, edit.etag.as_deref())?;
+    if mode == ImportMode::Patch {
+        return patch(draft, new, &edit.remove_attributes, identifiers, found);
     }
     super::imported_credentials::update(draft, &new.credentials)?;
     let now = draft.ctx.now;

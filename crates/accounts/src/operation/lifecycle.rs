@@ -10,7 +10,7 @@ pub(crate) fn lifecycle<V: View>(
 ) -> Result<Effect, Stop<V::Error>> {
     match change {
         Lifecycle::AddRestriction(new) => restriction::add(draft, new),
-        Lifecycle::RemoveRestriction { code } => restriction::remove(draft, code),
+        Lifecycle::RemoveRestriction { code, etag } => restriction::remove(draft, code, etag.as_deref()),
         Lifecycle::EndRestrictions { deadline } => restriction::end(draft, *deadline),
         Lifecycle::PlaceLegalHold { case_reference } => legal_hold::place(draft, case_reference),
         Lifecycle::LiftLegalHold { case_reference } => legal_hold::lift(draft, case_reference),

@@ -1,9 +1,9 @@
 //! Patch: an item of an import that changes only those fields of an existing account for which the
 //! item has a value.
 //!
-//! The account loses nothing. Texts, attributes and labels of the item replace those of the account
-//! or are added. Identifiers and restrictions of the item are only added, and no restriction
-//! becomes shorter.
+//! The account loses only the attributes that the item names for removal. Texts, attributes and
+//! labels of the item replace those of the account or are added. Identifiers and restrictions of
+//! the item are only added, and no restriction becomes shorter.
 //!
 //! Some programs import the same table every day. So an item that only repeats what the account has
 //! does not change the account, not even its times.
@@ -23,6 +23,7 @@ use crate::{ChangeKind, NewAccount, View};
 pub(super) fn patch<V: View>(
     draft: &mut Draft<'_, V>,
     item: &NewAccount,
+    remove_attributes: &BTreeSet<String>,
     identifiers: Vec<Wanted<'_>>,
     found: Account,
 ) -> Result<Effect, Stop<V::Error>> {
@@ -46,6 +47,9 @@ pub(super) fn patch<V: View>(
             after.attributes.insert(name, new);
         }
     }
+    after
+        .attributes
+        .retain(|name, _| !remove_attributes.contains(name));
     after.labels.extend(item.labels.clone());
     at_most(LABELS_MAX, "labels", after.labels.len())?;
     let had = found.restrictions.iter().map(|restriction| &restriction.code);

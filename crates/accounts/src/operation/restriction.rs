@@ -13,7 +13,11 @@ use crate::{ChangeKind, DueAction, DueKey, NewRestriction, RestrictionEnd, View,
 pub(super) fn add<V: View>(draft: &mut Draft<'_, V>, new: &NewRestriction) -> Result<Effect, Stop<V::Error>> {
     draft.check.new_restriction(new);
     draft.check.finish()?;
-    let before = super::changeable(draft, None)?;
+    let etag = new
+        .etag
+        .as_deref()
+        .filter(|_| !planted!("etag-of-restriction-ignored"));
+    let before = super::changeable(draft, etag)?;
     let now = draft.ctx.now;
     let mut after = before.clone();
     put(
@@ -33,10 +37,14 @@ pub(super) fn add<V: View>(draft: &mut Draft<'_, V>, new: &NewRestriction) -> Re
     Ok(Effect::new(ChangeKind::Updated, Some(before), after))
 }
 
-pub(super) fn remove<V: View>(draft: &mut Draft<'_, V>, code: &str) -> Result<Effect, Stop<V::Error>> {
+pub(super) fn remove<V: View>(
+    draft: &mut Draft<'_, V>,
+    code: &str,
+    etag: Option<&str>,
+) -> Result<Effect, Stop<V::Error>> {
     draft.check.restriction_code(code);
     draft.check.finish()?;
-    let before = super::changeable(draft, None)?;
+    let before = super::changeable(draft, etag)?;
     let mut after = before.clone();
     after.restrictions.retain(|restriction| restriction.code != code);
     if after.restrictions.len() == before.restrictions.len() {

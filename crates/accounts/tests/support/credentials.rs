@@ -36,6 +36,7 @@ impl World {
                     display_name: option(content, "name").unwrap_or_default().into(),
                     value: value(content).unwrap(),
                 },
+                etag: None,
             },
             "replace-credential" => Operation::ReplaceCredential(ReplaceCredential {
                 id: self.credential_id(content[0]),
@@ -45,6 +46,7 @@ impl World {
             }),
             "revoke-credential" => Operation::RevokeCredential {
                 id: self.credential_id(content[0]),
+                etag: None,
             },
             "record" => Operation::RecordLogin(self.login_to_record(content, etag)),
             _ => return None,

@@ -38,10 +38,12 @@ impl World {
                     code: content[0].into(),
                     end: lasts.or(until),
                     case_reference,
+                    etag: None,
                 })
             }
             "unrestrict" => Lifecycle::RemoveRestriction {
                 code: content[0].into(),
+                etag: None,
             },
             "end-restrictions" => Lifecycle::EndRestrictions {
                 deadline: self.deadline(account, DueAction::EndRestrictions),

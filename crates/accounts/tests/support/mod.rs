@@ -409,6 +409,7 @@ impl World {
                     _ => ImportMode::Create,
                 },
                 account: credentials::imported_account(&content, request_id),
+                edit: Default::default(),
             },
             "restore" => {
                 let past = self.past(&mut content);
@@ -441,6 +442,7 @@ impl World {
                 actor: (*envelope.get("actor").unwrap_or(&"")).into(),
                 reason: (*envelope.get("reason").unwrap_or(&"")).into(),
                 trace_id: (*envelope.get("trace").unwrap_or(&"")).into(),
+                import: None,
             },
             request_id,
             account,

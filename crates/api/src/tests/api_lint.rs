@@ -211,7 +211,9 @@ fn mutations_carry_their_id_and_context_and_reads_their_consistency() {
                     | "InitCluster" | "GiveUpSecrets",
                 ) => assert!(has("context", Type::Message), "{what}"),
                 // Repeating it changes nothing, and no other change of the rules may delay it.
-                ("AccessService", "RevokeCertificate") => assert!(has("context", Type::Message), "{what}"),
+                ("AccessService", "RevokeCertificate" | "StopCaller") => {
+                    assert!(has("context", Type::Message), "{what}")
+                }
                 // These do not build on rules that the caller has read.
                 (_, "CreateRealm" | "DeleteRealm" | "UndeleteRealm") => {
                     assert!(

@@ -18,7 +18,7 @@ use tokio::time::Instant;
 use tonic::Code;
 
 /// The rates are averages over about this many seconds. The counters are copied once a second.
-const SECONDS: usize = 10;
+pub(super) const SECONDS: usize = 10;
 /// The number of samples in an hour. One is taken every [`SECONDS`].
 const SAMPLES: usize = 3_600 / SECONDS;
 /// Durations are counted in buckets, four for each power of two. The first has everything below 64

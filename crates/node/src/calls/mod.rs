@@ -6,6 +6,7 @@
 //! read, but one that lags asks the leader, too (`leader_reads`). `forwardable` says which requests
 //! can go to the leader. `telemetry` observes each call, for metrics and traces, for the recent
 //! `load` and for the log of `slow_requests`. `shares` limits the rate of realms and callers.
+//! `writers` counts the writes of each caller.
 
 pub(crate) mod access;
 pub(crate) mod audit;
@@ -19,6 +20,7 @@ pub(crate) mod router;
 pub(crate) mod shares;
 mod slow_requests;
 pub(crate) mod telemetry;
+mod writers;
 
 use std::sync::Arc;
 
@@ -27,6 +29,7 @@ use self::cluster_id::OwnCluster;
 use self::load::Load;
 use self::shares::Rates;
 use self::slow_requests::SlowRequests;
+use self::writers::Writers;
 use crate::node::Node;
 use crate::shard::Shard;
 use crate::transport::SpanExporter;
@@ -39,6 +42,7 @@ pub(crate) struct Calls {
     pub(crate) writer: Arc<Writer>,
     pub(crate) cluster: OwnCluster,
     pub(crate) load: Load,
+    pub(crate) writers: Writers,
     pub(crate) rates: Rates,
     pub(crate) slow_requests: SlowRequests,
     /// `None`: this node exports no traces.
@@ -54,6 +58,7 @@ impl Calls {
             writer: writer.clone(),
             cluster: OwnCluster::new(writer.node.config.cluster.id),
             load: Load::new(),
+            writers: Writers::new(writer.node.started_wall),
             rates: Rates::default(),
             slow_requests: SlowRequests::new(writer.node.config.log.slow_request_ms),
             exporter,

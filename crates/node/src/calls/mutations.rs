@@ -36,8 +36,11 @@ pub(crate) async fn carry_out(
     let realm = admit(&calls.writer, &mutation, call).await?;
     let (name, request) = request_of(mutation, &realm.value, call)?;
     let is_undo = matches!(request.operation, Operation::Lifecycle(Lifecycle::UndoMerge));
-    let done = write::run(&calls.writer, request, call.deadline, permit).await?;
-    Ok(with_holds_audited(calls, call, is_undo, (name, done)))
+    let done = write::run(&calls.writer, request, call.deadline, permit).await;
+    calls
+        .writers
+        .count(call.caller.as_str(), std::slice::from_ref(&done));
+    Ok(with_holds_audited(calls, call, is_undo, (name, done?)))
 }
 
 /// An account that comes back from a merge or an export may bring legal holds. The audit log has
@@ -97,6 +100,7 @@ pub(crate) async fn carry_out_all(
     } else {
         write::run_all(&calls.writer, requests, call.deadline, permit, turn).await?
     };
+    calls.writers.count(call.caller.as_str(), &answers);
     let mut answers = answers.into_iter();
     let answered = realms.into_iter().map(|realm| {
         let realm = realm?;

@@ -27,6 +27,7 @@ use crate::calls::forwardable::Forwardable;
 use crate::calls::{Calls, access};
 use crate::metric_definitions::FORWARDED_TOTAL;
 use crate::shard::Shard;
+use crate::write::feature_level;
 
 /// How long the router waits for a leader before it reports that there is none. Longer than two
 /// elections.
@@ -41,6 +42,11 @@ const ATTEMPT_MIN: Duration = Duration::from_millis(10);
 pub(crate) trait Mutation: Forwardable {
     /// Whether the next leader continues what this one has begun, if the request is sent again.
     const CONTINUES: bool = Self::REPEATABLE;
+
+    /// The feature level below which the leader may run a release that ignores one of its fields.
+    fn level(&self) -> Option<u32> {
+        None
+    }
 
     /// Carries it out on the leader. Any other node returns [`Reason::NotLeader`]. `permit` is
     /// released when the work has ended, which may be after the caller stopped waiting.
@@ -172,6 +178,9 @@ async fn forward<M: Mutation>(
 ) -> Result<M::Response, Failure> {
     // An import may outlast its certificate, whose dates the leader does not know.
     access::certificate::check(shard, call)?;
+    if let Some(level) = message.level() {
+        Box::pin(feature_level::require_available(shard, level, call.deadline)).await?;
+    }
     let answer = ask(shard, leader, message, call)?;
     reached!("router.forwarded");
     let result = answer.await;

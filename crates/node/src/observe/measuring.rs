@@ -12,12 +12,37 @@ use crate::calls::access;
 use crate::duties::{backups, certificates};
 use crate::members::{founding, rebuilding, replicas, roster, zones};
 use crate::observe::Observer;
+use crate::observe::events::{self, Events};
 use crate::observe::gauges::{self, Gauges};
+use crate::observe::process::Process;
 use crate::observe::realms::Realms;
 use crate::observe::stragglers::Stragglers;
 
 /// Pause between two measurements of this node.
 const MEASURE: Duration = Duration::from_secs(1);
+
+/// What is measured only for the overview.
+#[derive(Default)]
+pub(crate) struct Measured {
+    pub(super) process: Process,
+    pub(super) events: Events,
+    pub(super) realms: Vec<v1::RealmOverview>,
+    pub(super) realm_count: u64,
+}
+
+fn measure_for_overview(observer: &Observer, realms: &Realms) {
+    let now = observer.node.clock.now();
+    observer.calls.writers.next_second(now);
+    // A failure has stopped the node.
+    let Ok(facts) = events::facts(observer) else {
+        return;
+    };
+    let mut measured = observer.measured.lock();
+    measured.events.update(now, facts);
+    measured.process = measured.process.measure();
+    measured.realms.clone_from(&realms.listed);
+    measured.realm_count = realms.count;
+}
 
 /// Measures the disk, and keeps alarms and gauges up to date.
 pub(crate) async fn measure(observer: Arc<Observer>) {
@@ -35,6 +60,7 @@ pub(crate) async fn measure(observer: Arc<Observer>) {
         observer.alarms.update(observer.node.clock.now(), found);
         gauges.record(&observer);
         observer.calls.load.copy();
+        measure_for_overview(&observer, &realms);
         let staleness = observer.shard.group.staleness();
         observer.calls.load.sample(observer.node.clock.now(), staleness);
         observer.calls.slow_requests.next_second();

@@ -3,14 +3,16 @@
 //! `measuring` keeps alarms and `gauges` up to date, also those about members that lag
 //! (`stragglers`). `health` tells clients whether to use this node. `status` describes it, and
 //! `overview` all members, for the console and `holdfast top`. `log_level` changes the log while
-//! the node runs.
+//! the node runs. The overview also has recent `events`, and what the `process` uses.
 
+mod events;
 mod gauges;
 pub(crate) mod health;
 pub(crate) mod log_level;
 pub(crate) mod logs;
 pub(crate) mod measuring;
 pub(crate) mod overview;
+mod process;
 mod realms;
 pub(crate) mod status;
 mod stragglers;
@@ -47,6 +49,7 @@ pub(crate) struct Observer {
     /// How far back the logs reach, as [`logs`] has last measured it.
     pub(crate) logs: Mutex<Vec<v1::LogReach>>,
     pub(crate) alarms: Alarms,
+    pub(crate) measured: Mutex<measuring::Measured>,
     pub(crate) log_level: LogLevel,
     /// Whether the state has been current at some time since the start.
     pub(crate) has_caught_up: AtomicBool,

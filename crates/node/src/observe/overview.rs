@@ -17,6 +17,7 @@ use crate::duties::backups::backup_message;
 use crate::members::overviews::{self, PATIENCE};
 use crate::observe::status::{node_status, shard_status};
 use crate::observe::{Observer, gauges};
+use crate::transport;
 
 /// For this long, the console gets the same overview, however many browsers show it.
 const KEPT: Duration = Duration::from_secs(1);
@@ -24,6 +25,8 @@ const KEPT: Duration = Duration::from_secs(1);
 /// What operators see of this node.
 pub(crate) fn of_this_node(observer: &Observer, with_history: bool) -> v1::NodeOverview {
     let (window, methods) = observer.calls.load.recent();
+    let process = observer.measured.lock().process;
+    let events = observer.measured.lock().events.latest.clone().into();
     v1::NodeOverview {
         node_id: observer.node.id(),
         error: String::new(),
@@ -33,7 +36,11 @@ pub(crate) fn of_this_node(observer: &Observer, with_history: bool) -> v1::NodeO
             window: Some(time::duration(window)),
             methods,
             queues: gauges::queues(&observer.writer),
+            callers: observer.calls.writers.recent(window),
+            memory_bytes: process.memory_bytes,
+            cpu_cores: process.cpu_cores,
         }),
+        events,
         slow_requests: observer.calls.slow_requests.latest(),
         history: if with_history {
             observer.calls.load.history()
@@ -54,12 +61,22 @@ pub(crate) async fn of_cluster(
     nodes.sort_by_key(|node| node.node_id);
     let last_backup = backup::read(&*observer.shard.group.view())
         .map_err(|error| observer.shard.stop_on_unreadable_row(&error))?;
+    let rules = observer.shard.access.read(&observer.shard.group.view());
+    let rules = rules.map_err(|error| observer.shard.stop_on_unreadable_row(&error))?;
+    let measured = observer.measured.lock();
     Ok(v1::GetOverviewResponse {
         cluster_id: observer.node.cluster_id().to_string(),
         node_id: observer.node.id(),
         create_time: Some(time::timestamp(observer.node.clock.now())),
         nodes,
         last_backup: last_backup.map(|found| backup_message(found.value)),
+        realms: measured.realms.clone(),
+        realm_count: measured.realm_count,
+        stopped_callers: rules
+            .iter()
+            .flat_map(|rules| rules.value.stopped.keys().cloned())
+            .collect(),
+        callers_hidden: false,
     })
 }
 
@@ -79,7 +96,16 @@ impl Newest {
             return Ok(json.clone());
         }
         let overview = of_cluster(observer, Deadline::after(2 * PATIENCE), with_history).await;
-        let overview = overview.map_err(|failure| failure.for_node().message().to_owned())?;
+        let mut overview = overview.map_err(|failure| failure.for_node().message().to_owned())?;
+        // The name in a certificate may be a person's, and this port may be open to anyone.
+        let is_guarded = observer.node.config.tls.as_ref().is_some_and(|tls| tls.metrics);
+        if transport::knows_callers(observer.node.tls.as_ref()) && !is_guarded {
+            overview.callers_hidden = true;
+            overview.stopped_callers.clear();
+            for load in overview.nodes.iter_mut().filter_map(|node| node.load.as_mut()) {
+                load.callers.clear();
+            }
+        }
         let method = json::Method::at("/holdfast.v1.ClusterService/GetOverview")
             .ok_or("this program lacks the method GetOverview")?;
         let written = method.response_to_json(&overview.encode_to_vec());

@@ -1,11 +1,13 @@
 //! Gauges and alarms about realms: their shares of storage, and the backlog of their retention.
 
+use std::cmp::Reverse;
 use std::collections::BTreeSet;
 
 use holdfast_storage::engine::{EngineError, View};
 use holdfast_storage::schema::{self, retaining, usage};
 use holdfast_types::{Realm, RealmId};
-use holdfast_wire::v1::AlarmKind;
+use holdfast_wire::convert::realm_life::usage_to_message;
+use holdfast_wire::v1::{AlarmKind, RealmOverview};
 
 use crate::base::alarms::Condition;
 use crate::metric_definitions::{REALM_SHARE_BYTES, REALM_STORED_BYTES};
@@ -20,6 +22,8 @@ const MEASURED_BYTES_MIN: i64 = 1024 * 1024;
 const REALMS_PER_SKIP: usize = 50;
 /// The most findings that an alarm names.
 const NAMED_MAX: usize = 5;
+/// The most realms in the overview.
+const LISTED_MAX: usize = 50;
 
 /// What the last look at the realms has found.
 #[derive(Default)]
@@ -28,6 +32,9 @@ pub(super) struct Realms {
     nearly_full: Vec<String>,
     behind: Vec<String>,
     skips_left: usize,
+    /// The realms for the overview, and the number of all.
+    pub(super) listed: Vec<RealmOverview>,
+    pub(super) count: u64,
 }
 
 impl Realms {
@@ -61,6 +68,15 @@ impl Realms {
         for realm in all.iter().filter(|realm| realm.value.deletion.is_none()) {
             found.add(view, &realm.value)?;
         }
+        found.count = found.listed.len() as u64;
+        found.listed.sort_by_key(|realm| {
+            let percent = realm
+                .stored_bytes
+                .saturating_mul(100)
+                .checked_div(realm.stored_bytes_max);
+            Reverse((percent.unwrap_or(0), realm.stored_bytes))
+        });
+        found.listed.truncate(LISTED_MAX);
         Ok(found)
     }
 
@@ -68,7 +84,18 @@ impl Realms {
         let Realm {
             id, number, config, ..
         } = realm;
-        if let Some(usage) = usage::of_realm(view, *number)? {
+        let usage = usage::of_realm(view, *number)?;
+        let size = usage_to_message(usage.unwrap_or_default(), Default::default());
+        self.listed.push(RealmOverview {
+            realm_id: id.to_string(),
+            counted: usage.is_some(),
+            accounts: size.accounts,
+            items: size.items,
+            stored_bytes: size.stored_bytes,
+            stored_bytes_max: config.share.stored_bytes_max,
+            requests_per_second_max: config.share.requests_per_second_max,
+        });
+        if let Some(usage) = usage {
             let (bytes, limit) = (usage.bytes(), config.share.stored_bytes_max);
             if limit > 0 || bytes >= MEASURED_BYTES_MIN || *number == realms::DEFAULT {
                 set_gauges(

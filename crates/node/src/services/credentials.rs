@@ -135,9 +135,13 @@ fn credential_of(operation: &accounts::Operation) -> Option<CredentialId> {
 
 /// The mutations that return the credential.
 macro_rules! credential_mutations {
-    ($($request:ident => $convert:path;)*) => {
+    ($($request:ident => $convert:path $(, if $etag:ident)?;)*) => {
         $(
             impl Mutation for v1::$request {
+                $(fn level(&self) -> Option<u32> {
+                    (!self.$etag.is_empty()).then_some(holdfast_accounts::HISTORY_LEVEL)
+                })?
+
                 async fn run(
                     self,
                     calls: &Calls,
@@ -163,11 +167,15 @@ macro_rules! credential_mutations {
 }
 
 credential_mutations! {
-    AddCredentialRequest => messages::add_credential;
+    AddCredentialRequest => messages::add_credential, if account_etag;
     ReplaceCredentialRequest => messages::replace_credential;
 }
 
 impl Mutation for v1::RevokeCredentialRequest {
+    fn level(&self) -> Option<u32> {
+        (!self.account_etag.is_empty()).then_some(holdfast_accounts::HISTORY_LEVEL)
+    }
+
     async fn run(
         self,
         calls: &Calls,

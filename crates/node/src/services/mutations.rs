@@ -49,9 +49,13 @@ fn merge_accounts(request: v1::MergeAccountsRequest) -> Result<mutations::Mutati
 }
 
 macro_rules! account_mutations {
-    ($($request:ident => $convert:path;)*) => {
+    ($($request:ident => $convert:path $(, if $etag:ident)?;)*) => {
         $(
             impl Mutation for v1::$request {
+                $(fn level(&self) -> Option<u32> {
+                    (!self.$etag.is_empty()).then_some(holdfast_accounts::HISTORY_LEVEL)
+                })?
+
                 async fn run(
                     self,
                     calls: &Calls,
@@ -81,8 +85,8 @@ account_mutations! {
     ChangeIdentifiersRequest => mutations::change_identifiers;
     DeleteAccountRequest => mutations::delete_account;
     UndeleteAccountRequest => mutations::undelete_account;
-    AddRestrictionRequest => lifecycle::add_restriction;
-    RemoveRestrictionRequest => lifecycle::remove_restriction;
+    AddRestrictionRequest => lifecycle::add_restriction, if etag;
+    RemoveRestrictionRequest => lifecycle::remove_restriction, if etag;
     PlaceLegalHoldRequest => lifecycle::place_legal_hold;
     LiftLegalHoldRequest => lifecycle::lift_legal_hold;
     PurgeAccountRequest => lifecycle::purge_account;

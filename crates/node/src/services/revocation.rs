@@ -1,10 +1,11 @@
-//! RevokeCertificate. The revoked certificates are in the row of the access rules, so they reach
+//! RevokeCertificate and StopCaller. Their lists are in the row of the access rules, so they reach
 //! every node and every backup as the rules do.
 
 use std::sync::Arc;
 
+use holdfast_accounts::HISTORY_LEVEL;
 use holdfast_storage::schema;
-use holdfast_types::{AccessRules, Millis, REVOKED_CERTIFICATES_MAX, SerialNumber};
+use holdfast_types::{ACCESS_RULES_MAX, AccessRules, Millis, REVOKED_CERTIFICATES_MAX, SerialNumber};
 use holdfast_wire::convert::access::{self as messages, RevokeCertificate};
 use holdfast_wire::status::{Problem, Reason};
 use holdfast_wire::v1;
@@ -18,7 +19,7 @@ use crate::calls::router::Mutation;
 use crate::members::overviews;
 use crate::shard::{Shard, realms};
 use crate::transport::Tls;
-use crate::write::change::{Basis, Decision};
+use crate::write::change::{Basis, Changed, Decision};
 use crate::write::feature_level;
 
 /// The feature level at which all members refuse revoked certificates.
@@ -41,25 +42,69 @@ impl Mutation for v1::RevokeCertificateRequest {
         if !revoke.undo {
             refuse_if_in_use(&calls.shard, call, &revoke.serial).await?;
         }
-        let basis = Basis::Acknowledged(call.deadline);
-        let change = calls.writer.change("the rules", basis, |view| {
-            let found = calls.shard.access.read(view);
-            let found = found.map_err(|error| calls.shard.stop_on_unreadable_row(&error))?;
-            let mut rules = found
-                .as_ref()
-                .map(|found| found.value.clone())
-                .unwrap_or_default();
-            Ok(match change(&mut rules, &revoke, calls.shard.wall())? {
-                true => Decision::write(schema::access::change(found.as_deref(), &rules), rules),
-                false => Decision::keep(rules),
-            })
-        });
-        let rules = change.await?;
+        let rules = change_rules(calls, call, |rules, now| change(rules, &revoke, now)).await?;
         Ok(v1::RevokeCertificateResponse {
             access: Some(messages::to_message(&rules.value)),
             consistency_token: calls.shard.token(realms::DEFAULT, rules.index),
         })
     }
+}
+
+/// It takes no permit, because the caller to stop may hold all of them.
+impl Mutation for v1::StopCallerRequest {
+    async fn run(
+        self,
+        calls: &Calls,
+        call: &Call,
+        _permit: Option<Arc<Permit>>,
+    ) -> Result<v1::StopCallerResponse, Failure> {
+        let request = messages::stop_caller(self)?;
+        feature_level::ensure_level(&calls.writer, HISTORY_LEVEL, call.deadline).await?;
+        let rules = change_rules(calls, call, |rules, now| stop(rules, &request, now)).await?;
+        Ok(v1::StopCallerResponse {
+            access: Some(messages::to_message(&rules.value)),
+            consistency_token: calls.shard.token(realms::DEFAULT, rules.index),
+        })
+    }
+}
+
+/// Stores the rules if `edit` says that it has changed them.
+async fn change_rules(
+    calls: &Calls,
+    call: &Call,
+    edit: impl Fn(&mut AccessRules, Millis) -> Result<bool, Problem>,
+) -> Result<Changed<AccessRules>, Failure> {
+    let basis = Basis::Acknowledged(call.deadline);
+    let change = calls.writer.change("the rules", basis, |view| {
+        let found = calls.shard.access.read(view);
+        let found = found.map_err(|error| calls.shard.stop_on_unreadable_row(&error))?;
+        let mut rules = found
+            .as_ref()
+            .map(|found| found.value.clone())
+            .unwrap_or_default();
+        Ok(match edit(&mut rules, calls.shard.wall())? {
+            true => Decision::write(schema::access::change(found.as_deref(), &rules), rules),
+            false => Decision::keep(rules),
+        })
+    });
+    change.await
+}
+
+fn stop(rules: &mut AccessRules, request: &v1::StopCallerRequest, now: Millis) -> Result<bool, Problem> {
+    match (request.undo, rules.stopped.contains_key(&request.caller)) {
+        (false, true) | (true, false) => return Ok(false),
+        (true, true) => rules.stopped.remove(&request.caller),
+        (false, false) if rules.stopped.len() >= ACCESS_RULES_MAX => {
+            let why = format!("at most {ACCESS_RULES_MAX} callers can be stopped; let some write again");
+            return Err(Problem::new(Reason::LimitExceeded, why)
+                .fact("what", "stopped_callers")
+                .fact("limit", ACCESS_RULES_MAX)
+                .fact("actual", rules.stopped.len() + 1));
+        }
+        (false, false) => rules.stopped.insert(request.caller.clone(), now),
+    };
+    rules.revision += 1;
+    Ok(true)
 }
 
 /// Changes the rules. Returns false if they already are as requested.

@@ -80,6 +80,13 @@ impl AccessService for Service {
         self.mutate(request, messages::revoke_certificate).await
     }
 
+    async fn stop_caller(
+        &self,
+        request: Request<v1::StopCallerRequest>,
+    ) -> Result<Response<v1::StopCallerResponse>, Status> {
+        self.mutate(request, messages::stop_caller).await
+    }
+
     async fn list_audit_records(
         &self,
         request: Request<v1::ListAuditRecordsRequest>,

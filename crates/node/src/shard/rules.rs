@@ -114,6 +114,7 @@ mod tests {
             roles: BTreeMap::from([("crm".to_owned(), BTreeSet::from([Role::Pipeline, Role::Reader]))]),
             revoked: BTreeMap::new(),
             realm_roles: Default::default(),
+            stopped: BTreeMap::new(),
         };
         let problem = refusal(&rules, "crm", None, &[Role::Support, Role::Login]);
         assert!(

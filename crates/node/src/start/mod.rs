@@ -172,6 +172,7 @@ fn assemble(shard: Shard, exporter: Option<SpanExporter>) -> Arc<Observer> {
         duties: Duties::default(),
         logs: Default::default(),
         alarms: Alarms::default(),
+        measured: Default::default(),
         has_caught_up: false.into(),
         log_level: LogLevel::new(&shard.node.config.log.level),
         shard,

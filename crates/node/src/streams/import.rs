@@ -232,7 +232,8 @@ impl<'o> Import<'o> {
             resume_after_index: self.position,
             restore: self.options.restore,
             credentials: true,
-            secrets: feature_level::is_available(&self.calls.shard, holdfast_accounts::HISTORY_LEVEL),
+            secrets: self.has_history(),
+            edits: self.has_history(),
         };
         self.answer(Answer::Header(header)).await?;
 
@@ -291,6 +292,11 @@ impl<'o> Import<'o> {
             };
             return Err(invalid(&format!("batch.items[{at}].index"), otherwise));
         }
+        // A leader of an earlier release would ignore these fields.
+        let edits = |item: &v1::ImportItem| !item.etag.is_empty() || !item.remove_attributes.is_empty();
+        if batch.items.iter().any(edits) && !self.has_history() {
+            return Err(feature_level::not_final());
+        }
         self.paused_until = self
             .calls
             .rates
@@ -298,6 +304,10 @@ impl<'o> Import<'o> {
         self.waiting_bytes += batch.items.iter().map(Message::encoded_len).sum::<usize>();
         self.waiting.extend(batch.items);
         Ok(())
+    }
+
+    fn has_history(&self) -> bool {
+        feature_level::is_available(&self.calls.shard, holdfast_accounts::HISTORY_LEVEL)
     }
 
     /// Whether items are sent to the leader together.

@@ -1,7 +1,7 @@
 //! The console: a page that shows the cluster, for people. It only reads. Its files are part of the
 //! program, and load nothing from elsewhere, so it works without the internet.
 //!
-//! The page has no personal data, like the metrics beside it.
+//! The page has no data of accounts, like the metrics beside it.
 
 use axum::Router;
 use axum::http::{HeaderName, StatusCode, header};

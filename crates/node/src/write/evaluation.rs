@@ -9,7 +9,7 @@ use holdfast_accounts::{
 };
 use holdfast_markers::planted;
 use holdfast_storage::schema::RowView;
-use holdfast_types::{AccountState, ItemPlace, Millis, Realm, Refusal, Rejection, Role, Stamp};
+use holdfast_types::{AccessRules, AccountState, ItemPlace, Millis, Realm, Refusal, Rejection, Role, Stamp};
 use holdfast_wire::status::{Problem, Reason};
 
 use crate::base::clock::EXPIRY_LATE_MS_MAX;
@@ -105,6 +105,20 @@ pub(crate) fn allow(
         }),
         Right::MergeItems(name) => collections::require_to_merge(shard, caller, realm, name),
     })
+}
+
+/// Refuses the plan of a stopped caller. A retry of an earlier request has no plan, and so gets its
+/// result. What Holdfast does by itself has no request id, and cannot be stopped.
+pub(crate) fn refuse_stopped(rules: &AccessRules, request: &Request) -> Result<(), Problem> {
+    let caller = request.caller.as_str();
+    if !rules.stopped.contains_key(caller)
+        || request.request_id.is_none()
+        || planted!("stopped-caller-writes")
+    {
+        return Ok(());
+    }
+    let why = format!("an operator has stopped the writes of {caller:?}");
+    Err(Problem::new(Reason::CallerStopped, why).fact("caller", caller))
 }
 
 /// Refuses a request that adds data while the disks are nearly full.

@@ -18,8 +18,8 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use holdfast_accounts::{
-    HISTORY_LEVEL, IdentifierChange, IdentifierOperation, ImportMode, ItemAction, ItemStep, NewAccount,
-    Operation, Past, SAFEGUARDS_LEVEL, StepPath, Transaction, Use,
+    HISTORY_LEVEL, IdentifierChange, IdentifierOperation, ImportEdit, ImportMode, ItemAction, ItemStep,
+    Lifecycle, NewAccount, NewRestriction, Operation, Past, SAFEGUARDS_LEVEL, StepPath, Transaction, Use,
 };
 use holdfast_machine::{Body, FEATURE_LEVEL};
 use holdfast_storage::schema;
@@ -31,7 +31,7 @@ use tokio::time::Instant;
 
 use crate::base::deadline::Deadline;
 use crate::base::failure::Failure;
-use crate::shard::Shard;
+use crate::shard::{Shard, reads};
 use crate::write::proposal::{ProposalOutcome, proposal_outcome};
 use crate::write::{Writer, proposal};
 
@@ -89,6 +89,13 @@ fn needed(operation: &Operation) -> u32 {
     match operation {
         Operation::Mirror(_) => HISTORY_LEVEL,
         _ if operation.moves() => HISTORY_LEVEL,
+        Operation::Import { edit, .. } if *edit != ImportEdit::default() => HISTORY_LEVEL,
+        Operation::AddCredential { etag: Some(_), .. }
+        | Operation::RevokeCredential { etag: Some(_), .. }
+        | Operation::Lifecycle(
+            Lifecycle::AddRestriction(NewRestriction { etag: Some(_), .. })
+            | Lifecycle::RemoveRestriction { etag: Some(_), .. },
+        ) => HISTORY_LEVEL,
         _ if has_safeguards(operation) => SAFEGUARDS_LEVEL,
         Operation::Transact(transaction) if is_beyond_level_3(transaction) => HISTORY_LEVEL,
         Operation::Transact(_) | Operation::Tidy(_) | Operation::Privacy(_) => SAFEGUARDS_LEVEL,
@@ -227,6 +234,14 @@ pub(crate) async fn ensure_level(writer: &Writer, level: u32, deadline: Deadline
 pub(crate) fn is_available(shard: &Shard, level: u32) -> bool {
     let has = shard.group.state().feature_level >= level;
     has || created_with(shard).is_ok_and(|created| created >= level)
+}
+
+/// Like [`is_available`], but says no only after a read barrier, because this node may lag.
+pub(crate) async fn require_available(shard: &Shard, level: u32, deadline: Deadline) -> Result<(), Failure> {
+    if !is_available(shard, level) {
+        reads::read_barrier(shard, deadline).await?;
+    }
+    is_available(shard, level).then_some(()).ok_or_else(not_final)
 }
 
 /// Finishes an upgrade: raises the cluster's level to the one of this release, and returns it. This

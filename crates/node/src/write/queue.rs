@@ -196,6 +196,7 @@ mod tests {
         let import = Operation::Import {
             mode: ImportMode::Create,
             account: NewAccount::default(),
+            edit: Default::default(),
         };
         let create = Operation::Create(NewAccount::default());
         for items in [&[0, 1], &[2, 3], &[4, 5]] {

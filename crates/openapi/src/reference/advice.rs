@@ -55,6 +55,7 @@ pub(super) const REASONS: &[(&str, &str)] = &[
     ("LEGAL_HOLD", "Ask an operator whether the [holds](../support.md#legal-holds) can be lifted."),
     ("MERGE_FORBIDDEN", "After LEGAL_HOLD or HAS_MERGES, [merge](../support.md#merge-two-accounts) the other way round. After DELETED, undo the deletion first."),
     ("ROLE_MISSING", "Ask an operator for the [role](../access.md#roles) in `missing_role`. If it is `pipeline`, the caller may have used up its [allowance](../access.md#allowances)."),
+    ("CALLER_STOPPED", "Ask the operator who has [stopped it](../access.md#stop-a-caller). Afterwards, retry with the same ID."),
     ("OPERATOR_NEEDED", "Include the role `operator` for your own name, or let another operator make the change."),
     ("CERTIFICATE_REVOKED", "Ask an operator for a [new certificate](../access.md#revoke-a-certificate)."),
     ("CERTIFICATE_EXPIRED", "[Renew the certificate](../operating.md#renew-certificates). If it is not valid yet, check the clocks."),

@@ -40,6 +40,13 @@ pub enum Chapter {
         /// How long it lasts, in milliseconds.
         for_ms: u64,
     },
+    /// A job is stopped, and accounts are repaired under etags during a fault.
+    Repair {
+        /// The fault.
+        fault: Fault,
+        /// How long it lasts, in milliseconds.
+        for_ms: u64,
+    },
     /// The realm mirrors another database, whose changes are copied during a fault.
     Mirror {
         /// The fault.

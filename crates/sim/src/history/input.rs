@@ -80,6 +80,8 @@ pub enum Input {
         account: String,
         /// What it does.
         change: LifecycleChange,
+        /// The revision that the etag names. Only the changes of restrictions have one.
+        if_etag: Option<u64>,
     },
     /// One item of an import. It is a mutation whose request is identified by import and index.
     ImportItem {
@@ -205,6 +207,7 @@ impl Input {
             Input::Update { if_etag, .. }
             | Input::ChangeIdentifiers { if_etag, .. }
             | Input::Delete { if_etag, .. }
+            | Input::Lifecycle { if_etag, .. }
             | Input::Undelete { if_etag, .. } => *if_etag,
             _ => None,
         }

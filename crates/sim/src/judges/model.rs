@@ -195,7 +195,7 @@ pub(crate) fn evaluate(state: &Account, input: &Input) -> Verdict {
 /// The result of a mutation of an existing account.
 fn change(present: &Present, input: &Input) -> Verdict {
     if let Input::Lifecycle { change, .. } = input {
-        return lifecycle(present, *change);
+        return lifecycle(present, *change, input.if_etag());
     }
     let undelete = matches!(input, Input::Undelete { .. });
     let any_state = matches!(input, Input::Lose { .. });
@@ -255,12 +255,13 @@ fn change(present: &Present, input: &Input) -> Verdict {
 }
 
 /// The result of a call of LifecycleService on an existing account.
-fn lifecycle(present: &Present, change: LifecycleChange) -> Verdict {
+fn lifecycle(present: &Present, change: LifecycleChange, if_etag: Option<u64>) -> Verdict {
     let mut next = present.next();
     match change {
         LifecycleChange::Restrict | LifecycleChange::Unrestrict if present.pending => {
             return Verdict::No(No::Forbidden);
         }
+        _ if if_etag.is_some_and(|etag| etag != present.revision) => return Verdict::No(No::Etag),
         LifecycleChange::Unrestrict if !present.restricted => return Verdict::No(No::Unrestricted),
         LifecycleChange::Restrict => next.restricted = true,
         LifecycleChange::Unrestrict => next.restricted = false,

@@ -70,6 +70,7 @@ pub(crate) fn lifecycle(account: &str, change: LifecycleChange) -> Input {
     Input::Lifecycle {
         account: account.into(),
         change,
+        if_etag: None,
     }
 }
 

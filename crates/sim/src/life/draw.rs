@@ -32,6 +32,11 @@ pub(crate) fn draw(mut run: Configuration) -> Configuration {
     {
         chapters.push(Chapter::Mirror { fault, for_ms });
     }
+    if dice.percent(50)
+        && let Chapter::Fault { fault, for_ms } = fault(dice)
+    {
+        chapters.push(Chapter::Repair { fault, for_ms });
+    }
     dice.shuffle(&mut chapters[2..]);
     run.network.kbit_per_s = NonZeroU64::new(dice.between(100, 1_000) * 1_000);
     // The limits for catching up do not allow for many lost messages.

@@ -6,7 +6,7 @@ use holdfast_client::v1::add_restriction_request::End;
 use holdfast_types::RequestId;
 
 use super::convert::duration;
-use super::request::{Message, Mutation, name, reason, request_id};
+use super::request::{Message, Mutation, etag, name, reason, request_id};
 use super::worker::Worker;
 use crate::history::{Input, LifecycleChange, SUPPORT};
 
@@ -35,13 +35,34 @@ impl Worker {
             _ => LifecycleChange::Lift,
         };
         let lasts_ms = self.dice.between(200, 12_000);
-        Mutation::lifecycle(request_id(&mut self.dice, age_ms), account, change, lasts_ms)
+        // A third has an etag, and half of those a stale one.
+        let is_conditional = matches!(change, LifecycleChange::Restrict | LifecycleChange::Unrestrict)
+            && lasts_ms.is_multiple_of(3);
+        let if_etag = self
+            .caller
+            .world
+            .seen(&account)
+            .filter(|_| is_conditional)
+            .map(|seen| seen.revision.saturating_sub(lasts_ms % 2));
+        Mutation::lifecycle(
+            request_id(&mut self.dice, age_ms),
+            account,
+            change,
+            lasts_ms,
+            if_etag,
+        )
     }
 }
 
 impl Mutation {
     /// A call of LifecycleService. `lasts_ms`: how long a restriction lasts.
-    fn lifecycle(id: RequestId, account: String, change: LifecycleChange, lasts_ms: u64) -> Self {
+    fn lifecycle(
+        id: RequestId,
+        account: String,
+        change: LifecycleChange,
+        lasts_ms: u64,
+        if_etag: Option<u64>,
+    ) -> Self {
         let (name, request_id, context) = (name(&account), id.to_string(), reason(id));
         let message = match change {
             LifecycleChange::Restrict => Message::Restrict(v1::AddRestrictionRequest {
@@ -52,6 +73,7 @@ impl Mutation {
                 request_id,
                 context,
                 read_mask: None,
+                etag: etag(if_etag),
             }),
             LifecycleChange::Unrestrict => Message::Unrestrict(v1::RemoveRestrictionRequest {
                 name,
@@ -59,6 +81,7 @@ impl Mutation {
                 request_id,
                 context,
                 read_mask: None,
+                etag: etag(if_etag),
             }),
             LifecycleChange::Hold => Message::Hold(v1::PlaceLegalHoldRequest {
                 name,
@@ -87,6 +110,7 @@ impl Mutation {
             input: Input::Lifecycle {
                 account: account.clone(),
                 change,
+                if_etag,
             },
             account,
             places: Vec::new(),

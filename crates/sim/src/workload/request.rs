@@ -387,7 +387,7 @@ pub(super) fn reason(id: RequestId) -> Option<v1::RequestContext> {
 }
 
 /// The etag for a revision: the revision in decimal.
-fn etag(revision: Option<u64>) -> String {
+pub(super) fn etag(revision: Option<u64>) -> String {
     revision.map(|revision| revision.to_string()).unwrap_or_default()
 }
 

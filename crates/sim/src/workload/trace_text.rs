@@ -36,7 +36,11 @@ pub(super) fn input(input: &Input) -> String {
         Input::Touch { account, kind } => format!("touch={account} kind={kind:?}"),
         Input::Delete { account, if_etag } => format!("delete={account}{}", etag(*if_etag)),
         Input::Undelete { account, if_etag } => format!("undelete={account}{}", etag(*if_etag)),
-        Input::Lifecycle { account, change } => format!("lifecycle={account} change={change:?}"),
+        Input::Lifecycle {
+            account,
+            change,
+            if_etag,
+        } => format!("lifecycle={account} change={change:?}{}", etag(*if_etag)),
         Input::ImportItem {
             import,
             index,

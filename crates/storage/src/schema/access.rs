@@ -44,6 +44,14 @@ pub fn encode(rules: &AccessRules) -> Bytes {
     bytes(&proto::AccessRules {
         revision: rules.revision,
         realm_rules: realm_rules.collect(),
+        stopped: rules
+            .stopped
+            .iter()
+            .map(|(caller, time)| proto::StoppedCaller {
+                caller: caller.clone(),
+                time_ms: time.0,
+            })
+            .collect(),
         rules: rules
             .roles
             .iter()
@@ -88,6 +96,11 @@ pub fn decode(record: Bytes) -> Result<AccessRules, Damaged> {
         roles,
         realm_roles,
         revoked,
+        stopped: stored
+            .stopped
+            .into_iter()
+            .map(|one| (one.caller, Millis(one.time_ms)))
+            .collect(),
     })
 }
 
@@ -150,6 +163,7 @@ mod tests {
             ]),
             revoked: BTreeMap::new(),
             realm_roles: Default::default(),
+            stopped: BTreeMap::new(),
         }
     }
 
@@ -178,6 +192,7 @@ mod tests {
             )]),
             revoked: BTreeMap::new(),
             realm_roles: Default::default(),
+            stopped: BTreeMap::new(),
         };
         assert_eq!(decode(encode(&all)), Ok(all));
         // A role of a later release.
@@ -208,6 +223,14 @@ mod tests {
         let golden = Bytes::from_static(&[18, 3, 10, 1, b'g']);
         let rules = decode(golden.clone()).unwrap();
         assert_eq!(rules.roles["g"], BTreeSet::from([Role::None]));
+        assert_eq!(encode(&rules), golden);
+    }
+
+    #[test]
+    fn golden_bytes_of_a_stopped_caller() {
+        let golden = Bytes::from_static(&[42, 5, 10, 1, b'j', 16, 9]);
+        let rules = decode(golden.clone()).unwrap();
+        assert_eq!(rules.stopped["j"], Millis(9));
         assert_eq!(encode(&rules), golden);
     }
 

@@ -466,6 +466,7 @@ pub(super) fn change_event() -> impl Strategy<Value = ChangeEvent> {
         actor,
         reason,
         trace_id,
+        import: None,
     });
     let request = (0..1_u64 << 48, any::<[u8; 10]>())
         .prop_map(|(birth, entropy)| RequestId::from_parts(Millis(birth), entropy));

@@ -62,10 +62,9 @@ pub fn encode(realm: RealmNumber, event: &ChangeEvent) -> Bytes {
             actor: event.actor.actor.clone(),
             reason: event.actor.reason.clone(),
             trace_id: event.actor.trace_id.clone(),
+            import_id: id_bytes(event.actor.import),
         }),
-        request_id: event
-            .request_id
-            .map_or_else(Bytes::new, |id| Bytes::copy_from_slice(id.as_bytes())),
+        request_id: id_bytes(event.request_id),
         previous_stamp: event.previous.map(|stamp| stamp.0),
         caller: event
             .caller
@@ -106,6 +105,7 @@ pub fn decode(record: Bytes) -> Result<(RealmNumber, ChangeEvent), Damaged> {
             actor: actor.actor,
             reason: actor.reason,
             trace_id: actor.trace_id,
+            import: request_id(&actor.import_id)?,
         },
         request_id: request_id(&event.request_id)?,
         previous: event.previous_stamp.map(Stamp),
@@ -115,6 +115,10 @@ pub fn decode(record: Bytes) -> Result<(RealmNumber, ChangeEvent), Damaged> {
         other_account: other_account.map(account_id).transpose()?,
     };
     Ok((RealmNumber(event.realm), decoded))
+}
+
+fn id_bytes(id: Option<RequestId>) -> Bytes {
+    id.map_or_else(Bytes::new, |id| Bytes::copy_from_slice(id.as_bytes()))
 }
 
 fn request_id(id: &[u8]) -> Result<Option<RequestId>, Damaged> {
@@ -228,6 +232,7 @@ mod tests {
                 actor: "op".into(),
                 reason: "why".into(),
                 trace_id: String::new(),
+                import: None,
             },
             request_id: Some(RequestId::from_parts(Millis(5), [0xaa; 10])),
             previous: Some(Stamp(5)),
@@ -250,6 +255,15 @@ mod tests {
                 "4805",                                 // previous stamp
             )
         );
+    }
+
+    #[test]
+    fn golden_bytes_of_an_import() {
+        let mut imported = event();
+        imported.actor.import = Some(RequestId::from_parts(Millis(4), [0xaa; 10]));
+        let record = encode(RealmNumber(7), &imported);
+        assert!(hex(&record).contains("3a1b0a026f70120377687922100000000000047aaaaaaaaaaaaaaaaaaa42"));
+        assert_eq!(decode(record), Ok((RealmNumber(7), imported)));
     }
 
     #[test]

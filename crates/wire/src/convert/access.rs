@@ -132,6 +132,20 @@ pub fn revoke_certificate(message: v1::RevokeCertificateRequest) -> Result<Revok
     }))
 }
 
+/// Checks a StopCaller request. Unlike a rule, it may name a caller without a certificate.
+pub fn stop_caller(message: v1::StopCallerRequest) -> Result<v1::StopCallerRequest, Rejection> {
+    let mut check = Check::new();
+    let name = &message.caller;
+    if !(1..=CALLER_BYTES_MAX).contains(&name.len()) || name == OTHER_CALLERS {
+        check.wrong(
+            "caller",
+            format!("must be the name of one caller, with 1 to {CALLER_BYTES_MAX} bytes"),
+        );
+    }
+    check.actor(message.context.clone());
+    check.finish(Some(message))
+}
+
 /// Checks the name in a rule. No certificate has a name that this refuses, so the rule would have
 /// no effect.
 pub(super) fn caller(check: &mut Check, field: &str, name: &str) {
@@ -213,6 +227,14 @@ pub fn to_message(rules: &AccessRules) -> v1::Access {
         etag: etag(rules),
         rules: rules.roles.iter().map(rule).collect(),
         revoked_certificates: revoked.collect(),
+        stopped_callers: rules
+            .stopped
+            .iter()
+            .map(|(caller, since)| v1::StoppedCaller {
+                caller: caller.clone(),
+                stop_time: Some(time::timestamp(*since)),
+            })
+            .collect(),
         realm_rules: rules
             .realm_roles
             .iter()

@@ -322,6 +322,7 @@ pub fn to_message(realm: &RealmId, time: Millis, change: ChangeEvent) -> v1::Acc
     let kinds = change.identifier_kinds.into_iter();
     v1::AccountChange {
         secrets: None,
+        import_id: change.actor.import.map_or_else(String::new, |id| id.to_string()),
         name: account_name(realm, &change.account),
         revision: change.revision,
         change_time: Some(time::timestamp(time)),

@@ -133,6 +133,7 @@ impl Check {
             actor: self.short("context.actor", context.actor, 256),
             reason: self.short("context.reason", context.reason, 1_024),
             trace_id,
+            import: None,
         }
     }
 }

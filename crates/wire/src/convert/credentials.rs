@@ -38,6 +38,7 @@ pub fn add_credential(message: v1::AddCredentialRequest) -> Result<Mutation, Rej
         .map(|(request_id, new)| Operation::AddCredential {
             id: CredentialId::of_request(request_id),
             new,
+            etag: etag(message.account_etag),
         });
     finish(check, name, request_id, actor, operation)
 }
@@ -93,7 +94,10 @@ pub fn revoke_credential(message: v1::RevokeCredentialRequest) -> Result<Mutatio
     let id = credential_id(&mut check, "credential_id", &message.credential_id);
     let request_id = check.request_id("request_id", &message.request_id);
     let actor = check.actor(message.context);
-    let operation = id.map(|id| Operation::RevokeCredential { id });
+    let operation = id.map(|id| Operation::RevokeCredential {
+        id,
+        etag: etag(message.account_etag),
+    });
     finish(check, name, request_id, actor, operation)
 }
 

@@ -6,14 +6,14 @@
 //! *birth*, which the node chooses, because an import may take longer than the request window.
 
 use holdfast_accounts::{
-    ImportMode, ImportedCredential, Mirroring, NewAccount, NewSecrets, Operation, SourceRow,
+    ImportEdit, ImportMode, ImportedCredential, Mirroring, NewAccount, NewSecrets, Operation, SourceRow,
     credential_faults,
 };
 use holdfast_types::{Actor, CredentialId, FieldViolation, Millis, RealmId, Rejection, RequestId};
 
 use super::accounts::new_account;
 use super::batch::violation_to_message;
-use super::check::Check;
+use super::check::{Check, etag};
 use super::credentials::new_credential;
 use super::mutations::{AccountChoice, Mutation};
 use super::read_mask::ReadMask;
@@ -148,6 +148,7 @@ pub fn item(options: &ImportOptions, birth: Millis, message: v1::ImportItem) -> 
             "is required with the mode PATCH, which changes only accounts that exist",
         );
     }
+    check_edit(&mut check, options.mode, &message);
     let lasting_id = item_request_id(import_id, message.index, import_id.birth());
     let index = message.index;
     let operation = match options.mode {
@@ -165,11 +166,33 @@ pub fn item(options: &ImportOptions, birth: Millis, message: v1::ImportItem) -> 
             realm: options.realm.clone(),
             account: AccountChoice::new(account?, lasting_id),
             request_id: item_request_id(import_id, index, birth),
-            actor: options.actor.clone(),
+            actor: Actor {
+                import: Some(import_id),
+                ..options.actor.clone()
+            },
             operation: operation?,
         })
     })();
     check.finish(mutation)
+}
+
+fn check_edit(check: &mut Check, mode: ImportMode, item: &v1::ImportItem) {
+    if !item.etag.is_empty() && !matches!(mode, ImportMode::Upsert | ImportMode::Patch) {
+        check.wrong("etag", "requires the mode UPSERT or PATCH");
+    }
+    let is_set = |name| {
+        item.account
+            .as_ref()
+            .is_some_and(|account| account.attributes.contains_key::<String>(name))
+    };
+    if !item.remove_attributes.is_empty() && mode != ImportMode::Patch {
+        check.wrong("remove_attributes", "requires the mode PATCH");
+    } else if item.remove_attributes.iter().any(is_set) {
+        check.wrong(
+            "remove_attributes",
+            "contains an attribute that the item also sets",
+        );
+    }
 }
 
 fn operation(
@@ -202,6 +225,10 @@ fn operation(
     }
     Some(Operation::Import {
         mode: options.mode,
+        edit: ImportEdit {
+            etag: etag(item.etag),
+            remove_attributes: item.remove_attributes.into_iter().collect(),
+        },
         account: whole(check, account, beside),
     })
 }

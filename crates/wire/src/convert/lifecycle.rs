@@ -35,6 +35,7 @@ pub fn add_restriction(message: v1::AddRestrictionRequest) -> Result<Mutation, R
             code: message.code,
             end,
             case_reference: message.case_reference,
+            etag: etag(message.etag),
         })
     });
     finish_masked(
@@ -49,7 +50,10 @@ pub fn add_restriction(message: v1::AddRestrictionRequest) -> Result<Mutation, R
 
 /// Reads a RemoveRestriction request.
 pub fn remove_restriction(message: v1::RemoveRestrictionRequest) -> Result<Mutation, Rejection> {
-    let change = Lifecycle::RemoveRestriction { code: message.code };
+    let change = Lifecycle::RemoveRestriction {
+        code: message.code,
+        etag: etag(message.etag),
+    };
     mutation(
         &message.name,
         &message.request_id,

@@ -5,6 +5,7 @@ mod clear;
 mod list;
 mod set;
 mod show;
+mod stop;
 mod whoami;
 
 use clap::Subcommand;
@@ -21,6 +22,7 @@ pub(crate) enum Access {
     List(list::List),
     Set(set::Set),
     Clear(clear::Clear),
+    Stop(stop::Stop),
     Audit(audit::Audit),
 }
 
@@ -31,6 +33,7 @@ pub(crate) async fn run(command: &Access, global: &Global) -> Result<(), Failure
         Access::List(list) => list::run(list, global).await,
         Access::Set(set) => set::run(set, global).await,
         Access::Clear(clear) => clear::run(clear, global).await,
+        Access::Stop(stop) => stop::run(stop, global).await,
         Access::Audit(audit) => audit::run(audit, global).await,
     }
 }

@@ -39,11 +39,15 @@ pub(super) fn rules(
         .collect();
     let revoked = &access.revoked_certificates;
     let revocation = |one: &v1::RevokedCertificate| json!({ "serial_number": one.serial_number, "revoke_time": one.revoke_time.map(time_text) });
+    let stopped = &access.stopped_callers;
+    let stop =
+        |one: &v1::StoppedCaller| json!({ "caller": one.caller, "stop_time": one.stop_time.map(time_text) });
     let document = json!({
         "etag": access.etag,
         "rules": rules,
         "realm_rules": realm_rules(&access.realm_rules),
         "revoked_certificates": revoked.iter().map(revocation).collect::<Vec<_>>(),
+        "stopped_callers": stopped.iter().map(stop).collect::<Vec<_>>(),
         "consistency_token": token_text(token),
         "validate_only": validate_only,
     });
@@ -78,6 +82,13 @@ pub(super) fn rules(
                 .map(|one| vec![one.serial_number.clone(), since(one)]);
             text.push_str("\n\n");
             text.push_str(&output::table(&["REVOKED CERTIFICATE", "SINCE"], rows.collect()));
+        }
+        for one in stopped {
+            let since = one.stop_time.map(time_text).unwrap_or_default();
+            text.push_str(&format!(
+                "\nthe writes of {:?} are stopped since {since}",
+                one.caller
+            ));
         }
         if validate_only {
             text.push_str("\nnothing was changed (--validate-only)");

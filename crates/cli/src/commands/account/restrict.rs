@@ -61,6 +61,7 @@ pub(crate) async fn add(restrict: &Restrict, global: &Global) -> Result<(), Fail
         request_id: restrict.change.request_id(),
         context: restrict.change.why.context(),
         read_mask: None,
+        etag: String::new(),
     };
     let response = global.client()?.add_restriction(request, &global.call()).await?;
     show::changed(
@@ -79,6 +80,7 @@ pub(crate) async fn remove(unrestrict: &Unrestrict, global: &Global) -> Result<(
         request_id: unrestrict.change.request_id(),
         context: unrestrict.change.why.context(),
         read_mask: None,
+        etag: String::new(),
     };
     let response = global
         .client()?

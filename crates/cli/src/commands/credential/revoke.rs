@@ -28,6 +28,7 @@ pub(crate) async fn run(revoke: &Revoke, global: &Global) -> Result<(), Failure>
         credential_id: revoke.credential.clone(),
         request_id: revoke.change.request_id(),
         context: revoke.change.why.context(),
+        account_etag: String::new(),
     };
     let response = global
         .client()?

@@ -12,12 +12,15 @@ use crate::terminal::output::{bytes, table};
 
 /// Maximum number of slow requests in the text.
 const SLOW_MAX: usize = 10;
+/// The same for callers.
+const CALLERS_MAX: usize = 10;
 
 /// Everything on one page.
 pub(super) fn text(overview: &v1::GetOverviewResponse) -> String {
     let mut parts = vec![summary(overview)];
     parts.extend(alarms(overview));
     parts.push(nodes(overview));
+    parts.extend(callers(overview));
     parts.extend(methods(overview));
     parts.extend(queues(overview));
     parts.extend(slow_requests(overview));
@@ -111,6 +114,47 @@ fn nodes(overview: &v1::GetOverviewResponse) -> String {
         text.push_str(&format!("\nnode {}: {}", node.node_id, node.error));
     }
     text
+}
+
+/// The busiest callers. Each node has counted their writes while it led.
+fn callers(overview: &v1::GetOverviewResponse) -> Option<String> {
+    let mut all: BTreeMap<&String, (f64, f64, u64)> = BTreeMap::new();
+    for one in overview
+        .nodes
+        .iter()
+        .flat_map(|node| &node.load)
+        .flat_map(|load| &load.callers)
+    {
+        let (rate, refused, writes) = all.entry(&one.caller).or_default();
+        *rate += one.writes_per_second;
+        *refused += one.refusals_per_second;
+        *writes += one.writes;
+    }
+    let mut all = Vec::from_iter(all);
+    all.sort_by(|(_, a), (_, b)| (b.0 + b.1).total_cmp(&(a.0 + a.1)).then(b.2.cmp(&a.2)));
+    let rows = all
+        .iter()
+        .take(CALLERS_MAX)
+        .map(|(name, (rate, refused, writes))| {
+            let state = if overview.stopped_callers.contains(name) {
+                "STOPPED"
+            } else {
+                ""
+            };
+            vec![
+                (*name).clone(),
+                per_second(*rate),
+                per_second(*refused),
+                writes.to_string(),
+                state.to_owned(),
+            ]
+        });
+    (!all.is_empty()).then(|| {
+        table(
+            &["BUSIEST CALLERS", "WRITES/S", "REFUSED/S", "WRITES", ""],
+            rows.collect(),
+        )
+    })
 }
 
 /// The calls of one method on all nodes.
@@ -257,6 +301,7 @@ pub(super) fn document(overview: &v1::GetOverviewResponse) -> Value {
         "node_id": overview.node_id,
         "create_time": overview.create_time.map(time_text),
         "nodes": overview.nodes.iter().map(node_document).collect::<Vec<_>>(),
+        "stopped_callers": overview.stopped_callers,
         "log_archive_time": log_archive_time(overview).map(time_text),
         "last_backup": overview.last_backup.as_ref().map(|backup| json!({
             "name": backup.name,
@@ -294,6 +339,12 @@ fn node_document(node: &v1::NodeOverview) -> Value {
         "node_id": node.node_id,
         "error": Some(&node.error).filter(|error| !error.is_empty()),
         "methods": load.methods.iter().map(method).collect::<Vec<_>>(),
+        "callers": load.callers.iter().map(|one| json!({
+            "caller": one.caller,
+            "writes_per_second": one.writes_per_second,
+            "refusals_per_second": one.refusals_per_second,
+            "writes": one.writes,
+        })).collect::<Vec<_>>(),
         "queues": load.queues.iter().map(queue).collect::<Vec<_>>(),
         "slow_requests": node.slow_requests.iter().map(slow).collect::<Vec<_>>(),
     })

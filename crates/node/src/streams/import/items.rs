@@ -178,7 +178,7 @@ fn is_final(problem: &Problem) -> bool {
     let own = matches!(
         problem.code(),
         Code::InvalidArgument | Code::NotFound | Code::AlreadyExists | Code::FailedPrecondition
-    );
+    ) || problem.reason == Reason::EtagMismatch;
     // An expired request id says nothing about the item. The stream ends, and the next stream gives
     // the item a new request id. Nor does an unfinished upgrade, after which the import can go on.
     own && !matches!(

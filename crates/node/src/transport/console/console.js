@@ -16,6 +16,9 @@ const past = { all: [], now: 0 };
 const TABLES = [
   ["alarms", view.alarms, "None."],
   ["nodes", view.nodes, "No node is known."],
+  ["callers", view.callers, "None in the last hour."],
+  ["realms", view.realms, "Not known."],
+  ["events", view.events, "None."],
   ["requests", view.requests, "None in the last seconds."],
   ["queues", view.queues, "Not known."],
   ["slow", view.slow, "None since the nodes started."],

@@ -29,7 +29,7 @@ const MEASURES = [
   { title: "Failures per second", field: "failuresPerSecond" },
   { title: "Duration of reads, 99 %", field: "readP99Duration", isDuration: true },
   { title: "Duration of writes, 99 %", field: "writeP99Duration", isDuration: true },
-  { title: "Lag: age of the node's state", field: "staleness", isDuration: true },
+  { title: "Age of the node's state, at most", field: "staleness", isDuration: true },
 ];
 
 /**

@@ -56,6 +56,12 @@ export function time(duration) {
 /** @param {number} rate */
 export const perSecond = (rate) => (rate >= 10 || rate === 0 ? rate.toFixed(0) : rate.toFixed(1));
 
+/** @param {number} ratio */
+const percent = (ratio) => `${Math.round(ratio * 100)} %`;
+
+/** For example 1,200. @param {string | number | undefined} value */
+const count = (value) => number(Number(value ?? 0).toLocaleString("en"));
+
 /** Without the prefix that all values of an enum have. @param {string | undefined} value @param {string} prefix */
 const short = (value, prefix) => (value ?? "").replace(prefix, "").replaceAll("_", " ").toLowerCase();
 
@@ -132,6 +138,8 @@ export function nodes(overview) {
       number(member?.matchedIndex === undefined ? "" : (member.lagEntries ?? 0)),
       number(perSecond(sum("callsPerSecond"))),
       number(perSecond(sum("failuresPerSecond"))),
+      number(node.load?.cpuCores === undefined ? "" : percent(node.load.cpuCores)),
+      number(node.load?.memoryBytes ? bytes(node.load.memoryBytes) : ""),
       number(`${bytes(disk.freeBytes)} of ${bytes(disk.totalBytes)}`),
       number(time((Date.parse(overview.createTime) - Date.parse(status.startTime)) / 1000)),
       cell(status.version),
@@ -141,8 +149,76 @@ export function nodes(overview) {
   const rows = members(overview).flatMap((member, at, all) =>
     member.group === (all[at - 1]?.group ?? "") ? [row(member)] : [[cell(member.group, "group")], row(member)],
   );
-  const head = ["Node", "Role", "State", "Lag", "Requests/s", "Failures/s", "Disk free", "Runs for", "Release", "Address"];
+  const head = ["Node", "Role", "State", "Entries behind", "Requests/s", "Failures/s", "CPU", "Memory", "Disk free", "Runs for", "Release", "Address"];
   return { head, rows };
+}
+
+/** The stopped callers, then the busiest. Each node has counted while it led. @param {Message} overview @returns {Table} */
+export function callers(overview) {
+  const head = ["Caller", "Writes/s", "Refused/s", "Writes", "Since", "Last", "State"];
+  if (overview.callersHidden) {
+    return { head, rows: [[wrapped("Hidden, because this page needs no certificate. Set tls.metrics, or use holdfast top.")]] };
+  }
+  /** @type {Message[]} */
+  const counted = nodesOf(overview).flatMap((node) => node.load?.callers ?? []);
+  const stopped = new Set(overview.stoppedCallers);
+  const all = [...new Set([...stopped, ...counted.map((one) => one.caller)])].map((name) => {
+    const own = counted.filter((one) => one.caller === name);
+    const sum = (/** @type {string} */ field) => own.reduce((total, one) => total + Number(one[field] ?? 0), 0);
+    const times = own.flatMap((one) => [moment(one.firstTime), moment(one.lastTime)]).sort();
+    return { name, times, rate: sum("writesPerSecond"), refused: sum("refusalsPerSecond"), writes: sum("writes") };
+  });
+  all.sort((a, b) => Number(stopped.has(b.name)) - Number(stopped.has(a.name)) || b.rate - a.rate || b.writes - a.writes);
+  const rows = all.map(({ name, times, rate, refused, writes }) => [
+    broken(name),
+    number(perSecond(rate)),
+    number(perSecond(refused)),
+    count(writes),
+    cell(times[0]),
+    cell(times.at(-1)),
+    stopped.has(name) ? cell("stopped", "bad") : cell(""),
+  ]);
+  return { head, rows };
+}
+
+/** @param {Message} overview @returns {Table} */
+export function realms(overview) {
+  const rows = (overview.realms ?? []).map((/** @type {Message} */ realm) => {
+    const used = (realm.storedBytes ?? 0) / realm.storedBytesMax;
+    if (!realm.counted) return [cell(realm.realmId), cell("Not counted yet")];
+    return [
+      cell(realm.realmId),
+      count(realm.accounts),
+      count(realm.items),
+      number(bytes(realm.storedBytes)),
+      // The alarm begins at the same ratio.
+      cell(realm.storedBytesMax ? `${percent(used)} of ${bytes(realm.storedBytesMax)}` : "no limit", used >= 0.8 ? "number bad" : "number"),
+      realm.requestsPerSecondMax ? count(realm.requestsPerSecondMax) : number("no limit"),
+    ];
+  });
+  const more = overview.realmCount - rows.length;
+  if (more > 0) rows.push([cell(`And ${more} more: holdfast realm list`)]);
+  return { head: ["Realm", "Accounts", "Items", "Stored", "Share of storage", "Share of requests/s"], rows };
+}
+
+/** Newest first. What several nodes notice within five seconds is one event. @param {Message} overview @returns {Table} */
+export function events(overview) {
+  const all = nodesOf(overview).flatMap((node) =>
+    (node.events ?? []).map((/** @type {Message} */ event) => ({ ...event, at: Date.parse(event.eventTime), nodes: [node.nodeId] })),
+  );
+  /** @type {Message[]} */
+  const merged = [];
+  for (const event of all.sort((a, b) => b.at - a.at)) {
+    const same = merged.find((one) => one.message === event.message && one.at - event.at < 5000 && !one.nodes.includes(event.nodes[0]));
+    if (same) same.nodes.push(event.nodes[0]);
+    else merged.push(event);
+  }
+  const rows = merged.slice(0, 50).map((event) => [
+    cell(moment(event.eventTime)),
+    cell(event.nodes.map(Number).sort((/** @type {number} */ a, /** @type {number} */ b) => a - b).join(", ")),
+    broken(event.message),
+  ]);
+  return { head: ["When", "Nodes", "What"], rows };
 }
 
 /** Each method, with its calls on all nodes. @param {Message} overview @returns {Table} */
@@ -222,7 +298,7 @@ export function duties(overview) {
   const rows = all.filter((duty) => duty.steps || duty.lastError).map((duty) => [
     cell(duty.name),
     cell(duty.node),
-    number(duty.ratio === undefined ? (duty.steps ? `step ${duty.steps}` : "") : `${Math.round(duty.ratio * 100)} %`),
+    number(duty.ratio === undefined ? (duty.steps ? `step ${duty.steps}` : "") : percent(duty.ratio)),
     cell(moment(duty.successTime)),
     cell(duty.lastError && `${moment(duty.errorTime)}: ${duty.lastError}`, duty.failing ? "bad wrapped broken" : "wrapped broken"),
   ]);

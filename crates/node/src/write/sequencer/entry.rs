@@ -3,14 +3,14 @@
 use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
-use holdfast_accounts::Request;
+use holdfast_accounts::{Request, Versioned};
 use holdfast_consensus::ProposeError;
 use holdfast_machine::{Body, Command, Evaluated, Mutation, Reply, Sequenced, State, add_row, envelope};
 use holdfast_markers::{planted, reached};
 use holdfast_storage::engine::{EngineError, View};
 use holdfast_storage::proposed::{Replaced, Written};
-use holdfast_storage::schema::{keys, ledger};
-use holdfast_types::{Family, Rejection, Stamp};
+use holdfast_storage::schema::{access, keys, ledger};
+use holdfast_types::{AccessRules, Family, Rejection, Stamp};
 use holdfast_wire::status::Reason;
 
 use super::tally::Tally;
@@ -45,6 +45,8 @@ pub(super) struct Entry<'c> {
     on: Evaluator,
     /// The data key that seals the secrets of this entry.
     key_id: Option<u8>,
+    /// The rules with those of the chain, so that no later entry has a write of a stopped caller.
+    rules: Option<Arc<Versioned<AccessRules>>>,
     /// Change events, in order.
     events: Vec<Bytes>,
     /// The changes, if they are to be checked.
@@ -85,11 +87,19 @@ impl<'c> Entry<'c> {
     pub(super) fn begin(writer: &'c Arc<Writer>, chain: &Chain, term: u64) -> Result<Self, Failure> {
         let in_progress = chain.written.iter().cloned().collect();
         let on = Evaluator::new(&writer.shard, term, in_progress, chain.tip.clone())?;
-        let keys = keys::read(&*on.view).map_err(|error| writer.shard.stop_on_unreadable_row(&error))?;
+        let unreadable = |error: EngineError| writer.shard.stop_on_unreadable_row(&error);
+        let keys = keys::read(&*on.view).map_err(unreadable)?;
+        let applied = writer
+            .shard
+            .access
+            .read(&writer.shard.group.view())
+            .map_err(unreadable)?;
+        let rules = access::read_again(&*on.view, applied.as_ref()).map_err(unreadable)?;
         Ok(Entry {
             writer,
             on,
             key_id: keys.value.current(),
+            rules,
             events: Vec::new(),
             evaluated: Vec::new(),
             prepared: Vec::new(),
@@ -220,6 +230,9 @@ impl<'c> Entry<'c> {
             Ok(change) => change,
             Err(no_plan) => return no_plan.answer(&writer.shard, request),
         };
+        if let Some(rules) = &self.rules {
+            evaluation::refuse_stopped(&rules.value, request)?;
+        }
         evaluation::allow(&writer.shard, request, &realm.value, &rights)?;
         let floor = self.on.state.request_floor;
         if mutation.request_birth.is_some_and(|birth| birth < floor) {

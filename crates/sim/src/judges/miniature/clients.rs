@@ -165,6 +165,7 @@ fn random_lifecycle(random: &mut Random) -> Input {
     Input::Lifecycle {
         account: (*random.pick(&ACCOUNTS)).to_owned(),
         change: *random.pick(&changes),
+        if_etag: None,
     }
 }
 

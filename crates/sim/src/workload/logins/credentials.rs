@@ -169,6 +169,7 @@ impl Person {
             credential_id: credential.credential_id,
             request_id: self.request_id(),
             context: None,
+            account_etag: String::new(),
         };
         self.client.revoke_credential(request, &self.options).await.ok()?;
         if owner != side {
@@ -194,6 +195,7 @@ impl Person {
             credential: Some(credential(value)),
             request_id: self.request_id(),
             context: None,
+            account_etag: String::new(),
         };
         self.client
             .add_credential(request, &self.options)

@@ -227,6 +227,7 @@ shows! {
     GetAccessRequest,
     UpdateAccessRequest,
     RevokeCertificateRequest,
+    StopCallerRequest,
     ListAuditRecordsRequest,
     RecordConsentRequest,
     GetErasureReceiptRequest,

@@ -1,0 +1,58 @@
+//! `holdfast access stop`
+
+use clap::Args;
+use holdfast_client::v1;
+use serde_json::json;
+
+use crate::terminal::args::{Global, Why, not_empty, token_text};
+use crate::terminal::exit::Failure;
+use crate::terminal::output;
+
+/// Stop a caller's writes in all realms, and end its imports.
+///
+/// It takes effect at once, with or without roles. The caller can still read, but cannot record
+/// logins. `holdfast access list` shows the stopped callers.
+#[derive(Debug, Args)]
+pub(crate) struct Stop {
+    /// The caller's name, as `holdfast top` and `holdfast watch` show it.
+    #[arg(value_name = "CALLER", value_parser = not_empty)]
+    name: String,
+    /// Let it write again.
+    #[arg(long)]
+    undo: bool,
+    #[command(flatten)]
+    why: Why,
+}
+
+/// Runs the command.
+pub(super) async fn run(stop: &Stop, global: &Global) -> Result<(), Failure> {
+    let (client, name) = (global.client()?, &stop.name);
+    let request = v1::StopCallerRequest {
+        caller: name.clone(),
+        undo: stop.undo,
+        context: stop.why.context(),
+    };
+    let response = client.stop_caller(request, &global.call()).await?;
+    // A mistyped name would look like a success.
+    if stop.undo {
+        for other in response.access.unwrap_or_default().stopped_callers {
+            note!("{:?} is still stopped", other.caller);
+        }
+    } else {
+        let overview = client.get_overview(&global.call()).await;
+        let loads = overview.map(|overview| overview.nodes.into_iter().filter_map(|node| node.load));
+        match loads.map(|loads| loads.flat_map(|load| load.callers).any(|one| one.caller == *name)) {
+            Ok(true) => {}
+            Ok(false) => {
+                note!("warning: no recent write of {name:?} is known; check the name with `holdfast top`")
+            }
+            Err(error) => note!("warning: cannot check that {name:?} has written lately: {error}"),
+        }
+    }
+    let document = json!({ "caller": name, "stopped": !stop.undo, "consistency_token": token_text(&response.consistency_token) });
+    let done = match stop.undo {
+        false => format!("the writes of {name:?} are stopped"),
+        true => format!("the writes of {name:?} are not stopped"),
+    };
+    output::result(global.output, &document, || done.clone()).map_err(|failure| failure.after(&done))
+}
