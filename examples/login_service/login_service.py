@@ -25,6 +25,8 @@ ADDRESS, ORIGIN = sys.argv[1], sys.argv[-1]
 REALM, EMAIL, ACTIVE = "realms/default", "IDENTIFIER_KIND_EMAIL", "ACCOUNT_STATE_ACTIVE"
 # Why Holdfast refuses a login whose comparison has succeeded.
 STALE = ("CREDENTIAL_USED", "CREDENTIAL_NOT_FOUND", "ETAG_MISMATCH")
+# Why it refuses a token or a challenge.
+GONE = ("ITEM_NOT_FOUND", "ACCOUNT_NOT_FOUND", "ACCOUNT_PURGED", "STATE_FORBIDS")
 BAD_INPUT = (AttributeError, LookupError, TypeError, ValueError, WebAuthnException)
 # The service's own account has the challenges of people who are not known yet.
 OWN_ACCOUNT = "login-service"
@@ -51,10 +53,19 @@ def find_login(*kinds: str, **query: str) -> Json:
     return record
 
 
+def hash_in(record: Json) -> str:
+    """The hash of the account's password. Empty if it has none."""
+    found = (one for one in record.get("credentials", []) if "passwordHash" in one)
+    return next((one["passwordHash"]["hash"] for one in found), "")
+
+
+def key(secret: str) -> str:
+    """An item's key is a hash, so a list or an export shows no secret."""
+    return hashlib.sha256(secret.encode()).hexdigest()
+
+
 def item(account: str, collection: str, secret: str) -> str:
-    """The name of a secret's item. Its key is a hash, so a list or an export shows no secret."""
-    key = hashlib.sha256(secret.encode()).hexdigest()
-    return f"{account}/collections/{collection}/items/{key}"
+    return f"{account}/collections/{collection}/items/{key(secret)}"
 
 
 def issue(account: str, collection: str) -> str:
@@ -66,15 +77,26 @@ def issue(account: str, collection: str) -> str:
 
 def use_up(account: str, collection: str, secret: str) -> None:
     """Of all who come with a secret, at whichever process, only one gets past this."""
-    gone = ("ITEM_NOT_FOUND", "ACCOUNT_NOT_FOUND", "ACCOUNT_PURGED", "STATE_FORBIDS")
-    with unless(*gone, "INVALID_FIELD"):
+    with unless(*GONE, "INVALID_FIELD"):
         change("ItemService/TakeItem", name=item(account, collection, secret))
         return
     raise CallError(403, "LOGIN_FAILED", "wrong, or the account is locked")
 
 
-def session(account: str) -> Json:
-    token = f"{issue(account, 'refresh_tokens')}.{account.rpartition('/')[2]}"
+def session(account: str, password_hash: str, old: str | None = None) -> Json:
+    """Issues a refresh token. Its key depends on the password's hash, so a reset ends it."""
+
+    def at(secret: str) -> Json:
+        return {"collection": "refresh_tokens", "key": key(secret + key(password_hash))}
+
+    secret = secrets.token_urlsafe(32)
+    conditions, writes = [], [at(secret) | {"json": "{}"}]
+    if old is not None:
+        # With two changes, a logout between them would miss the session.
+        conditions.append(at(old) | {"exists": True})
+        writes.append(at(old) | {"delete": True})
+    change("ItemService/Transact", name=account, conditions=conditions, writes=writes)
+    token = f"{secret}.{account.rpartition('/')[2]}"
     return {"account": account, "refresh_token": token}
 
 
@@ -82,8 +104,8 @@ def end_sessions(account: str) -> None:
     change("ItemService/DeleteCollection", name=f"{account}/collections/refresh_tokens")
 
 
-def admit(record: Json, method: str, used: Json | None) -> Json:
-    """Records a login, and begins a session. All failures get the same answer."""
+def admit(record: Json, method: str, used: Json | None) -> None:
+    """Records a login, and raises unless it succeeds. All failures get the same answer."""
     if record["state"] == ACTIVE:
         rpc = "CredentialService/RecordLogin"
         login = {"name": record["name"], "method": method}
@@ -91,7 +113,7 @@ def admit(record: Json, method: str, used: Json | None) -> Json:
             if used:
                 now = change(rpc, result="LOGIN_RESULT_SUCCESS", **login, **used)
                 if now["state"] == ACTIVE:
-                    return session(record["name"])
+                    return
         change(rpc, result="LOGIN_RESULT_FAILURE", **login)
     raise CallError(403, "LOGIN_FAILED", "wrong, or the account is locked")
 
@@ -124,13 +146,15 @@ def redeem(account: str, code: str, *purposes: str, **more: Json) -> Json:
 
 class LoginService(BaseHTTPRequestHandler):
     def post_sign_up(self, email: str, name: str = "") -> Json:
-        """Returns a code to mail. Also for people who return, or forgot their password."""
+        """Returns a code and where to mail it. Also for a return or a forgotten password."""
         account, purpose = "", "SET_PASSWORD"
         with unless("IDENTIFIER_UNAVAILABLE"):
             identifier = {"kind": EMAIL, "value": email}
             account = create_account(displayName=name, identifiers=[identifier])
         if not account:
             record = find_login(identifier=email, identifierKind=EMAIL)
+            # The typed spelling may be a stranger's mailbox: jeß@ finds jess@.
+            email = record.get("matchedIdentifier", {}).get("value", email)
             if record["state"] in (None, "ACCOUNT_STATE_PENDING_DELETION"):
                 purpose = "RETURN"
             # An address in quarantine has no account. Its code adds it to a new one.
@@ -139,7 +163,7 @@ class LoginService(BaseHTTPRequestHandler):
         code = secrets.token_hex(16)
         with unless("IDENTIFIER_NOT_FOUND"):
             code = create_code(account, email, purpose)
-        return {"code": f"{code}-{account.rpartition('/')[2]}"}
+        return {"code": f"{code}-{account.rpartition('/')[2]}", "email": email}
 
     def post_set_password(self, code: str, password: str, email: str = "") -> Json:
         """Redeems a code of `sign_up`. That names the account, so `email` is not needed."""
@@ -159,31 +183,34 @@ class LoginService(BaseHTTPRequestHandler):
         old: Json = next(
             (one for one in record["credentials"] if one not in factors), {}
         )
-        stored, used = old.get("passwordHash", {}).get("hash", ""), None
+        stored, used = hash_in(record), None
         if stored and comparison.matches(password, stored):
             used = {"password": comparison.use(old)}
             if factors:
                 used = comparison.check_code(code, factors)
         if stored.startswith(comparison.SCRYPT):
-            return admit(record, "password", used)
+            admit(record, "password", used)
+            return session(record["name"], stored)
         # The hash is outdated or missing. A new one is computed even for a failure, because
         # a quick answer would reveal who has no account.
         new = {"passwordHash": {"hash": comparison.hash_password(password)}}
-        answer = admit(record, "password", used)
+        admit(record, "password", used)
         with suppress(CallError):  # The next login tries again.
             replacement = comparison.use(old, name=record["name"], credential=new)
             change("CredentialService/ReplaceCredential", **replacement)
-        return answer
+            stored = new["passwordHash"]["hash"]
+        return session(record["name"], stored)
 
     def post_refresh(self, refresh_token: str) -> Json:
         """Exchanges a refresh token for a new one."""
         secret, _, account_id = refresh_token.partition(".")
         account = f"{REALM}/accounts/{account_id}"
-        use_up(account, "refresh_tokens", secret)
-        found = call("AccountService/GetAccount", name=account, readMask="state")
-        if found["account"]["state"] != ACTIVE:
-            raise CallError(403, "LOGIN_FAILED", "wrong, or the account is locked")
-        return session(account)
+        query = {"name": account, "credentialKinds": ["CREDENTIAL_KIND_PASSWORD_HASH"]}
+        with unless(*GONE, "INVALID_FIELD"):
+            record = call("CredentialService/GetLoginRecord", **query)
+            if record["state"] == ACTIVE:
+                return session(account, hash_in(record), secret)
+        raise CallError(403, "LOGIN_FAILED", "wrong, or the account is locked")
 
     def post_log_out(self, account: str) -> Json:
         """Ends all sessions of an account."""
@@ -210,11 +237,11 @@ class LoginService(BaseHTTPRequestHandler):
         """Lets a person in whose passkey has signed. Its `id` or `email` finds the account."""
         use_up(f"{REALM}/accounts/{OWN_ACCOUNT}", "challenges", challenge)
         query = {"passkeyRawId": id} if id else {"identifier": email}
-        record = find_login("PASSKEY", **query)
-        used = comparison.check_passkey(
-            response, challenge, ORIGIN, record["credentials"]
-        )
-        return admit(record, "passkey", used)
+        record = find_login("PASSKEY", "PASSWORD_HASH", **query)
+        passkeys = [one for one in record["credentials"] if "passkey" in one]
+        used = comparison.check_passkey(response, challenge, ORIGIN, passkeys)
+        admit(record, "passkey", used)
+        return session(record["name"], hash_in(record))
 
     def post_new_email(self, account: str, old: str, new: str, code: str = "") -> Json:
         """Returns a code to mail to the new address. With the code, changes the address."""

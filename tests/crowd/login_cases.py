@@ -13,6 +13,7 @@ import time
 import unittest
 import uuid
 from base64 import b32encode, b64decode, b64encode
+from concurrent.futures import ThreadPoolExecutor
 from typing import Any
 from urllib.error import HTTPError
 from urllib.request import Request, urlopen
@@ -56,9 +57,9 @@ def person(**credentials: Json) -> tuple[str, str]:
 
 
 def sign_up(email: str) -> str:
-    """Every sign-up has to get a code, and nothing else."""
+    """Every sign-up has to get a code and an address, and nothing else."""
     answer = post("sign_up", email=email)
-    assert list(answer) == ["code"], answer
+    assert list(answer) == ["code", "email"], answer
     return str(answer["code"])
 
 
@@ -75,6 +76,11 @@ def log_in(email: str, refusal: str = "", **more: str) -> Any:
 
 
 class Codes(unittest.TestCase):
+    def test_a_code_goes_to_the_stored_spelling(self) -> None:
+        rest = new_address()
+        for typed in (f"jess{rest}", f"jeß{rest}"):
+            self.assertEqual(post("sign_up", email=typed)["email"], f"jess{rest}")
+
     def test_a_new_password_ends_older_links(self) -> None:
         email = new_address()
         older, newer = sign_up(email), sign_up(email)
@@ -206,6 +212,33 @@ class Sessions(unittest.TestCase):
         post("set_password", code=sign_up(self.email), password=WRONG)
         post("refresh", FAILED, refresh_token=self.token)
 
+    def test_a_new_password_needs_no_logout_to_end_them(self) -> None:
+        listed = call("CredentialService/ListCredentials", name=self.account)
+        change(
+            "CredentialService/ReplaceCredential",
+            name=self.account,
+            credentialId=listed["credentials"][0]["credentialId"],
+            credential={"passwordHash": quick_hash(WRONG)},
+        )
+        post("refresh", FAILED, refresh_token=self.token)
+
+    def test_a_logout_during_a_refresh_ends_the_new_token(self) -> None:
+        for _ in range(10):
+            token = post("log_in", email=self.email, password=RIGHT)["refresh_token"]
+            body = json.dumps({"refresh_token": token}).encode()
+            headers = {"Content-Type": "application/json"}
+            request = Request(f"{ORIGIN}/refresh", body, headers)
+            with ThreadPoolExecutor() as threads:
+                refresh = threads.submit(urlopen, request, timeout=120)
+                post("log_out", account=self.account)
+            try:
+                with refresh.result() as answer:
+                    token = json.load(answer)["refresh_token"]
+            except HTTPError as refused:
+                with refused:
+                    self.assertEqual(refused.code, 403)
+            post("refresh", FAILED, refresh_token=token)
+
     def test_a_suspended_account_gets_no_new_token(self) -> None:
         change("LifecycleService/AddRestriction", name=self.account, code="fraud")
         post("refresh", FAILED, refresh_token=self.token)
@@ -219,7 +252,7 @@ class Sessions(unittest.TestCase):
 
 class Passkeys(unittest.TestCase):
     def setUp(self) -> None:
-        self.account, _ = person()
+        self.account, self.email = person()
         self.passkey = Authenticator(ORIGIN, post, UNLOCKED | MAY_SYNC)
         self.passkey.device.aaguid = b"a model of a key"
         self.registration = self.passkey.register(self.account)
@@ -251,6 +284,12 @@ class Passkeys(unittest.TestCase):
         post("use_passkey", FAILED, **signed)
         stored = self.stored()
         self.assertEqual((stored["signCount"], stored["backupState"]), (1, True))
+
+    def test_its_session_is_renewed_with_and_without_a_password(self) -> None:
+        for _ in range(2):
+            token = post("use_passkey", **self.passkey.sign())["refresh_token"]
+            post("refresh", refresh_token=token)
+            post("set_password", code=sign_up(self.email), password=RIGHT)
 
     def test_wrong_responses_are_refused(self) -> None:
         stranger = Authenticator(ORIGIN, post)
