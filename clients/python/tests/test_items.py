@@ -106,6 +106,18 @@ def test_no_part_replaces_the_item(holdfast: Client, edit: Callable[[Any], objec
     assert stored and stored.value == {**cart, "paid": True}
 
 
+def test_a_transaction_is_sent_once(holdfast: Client) -> None:
+    at = ("ada", "things", "n")
+    steps = holdfast.transaction().increment(*at)
+    steps.commit()
+    with pytest.raises(ValueError, match="sent already"):
+        steps.commit()
+    with pytest.raises(ValueError, match="sent already"):
+        steps.increment(*at)
+    stored = holdfast.items.get(*at)
+    assert stored and stored.value == 1
+
+
 def test_a_transaction_changes_all_accounts_or_none(holdfast: Client, ada: Account) -> None:
     def change(account: Account) -> None:
         account.locale, account.attributes = "de", {"new": 2}
@@ -135,7 +147,7 @@ def test_a_transaction_changes_all_accounts_or_none(holdfast: Client, ada: Accou
     begin().update(changed, lambda one: one.attributes.update(new=3)).commit()
     assert holdfast.accounts.update("ada", lambda _: None).attributes == {"new": 3}
     with pytest.raises(ValueError, match="only once"):
-        steps.update(ada, change)
+        begin().update(ada, change).update(ada, change)
     change(ada)
     with pytest.raises(TypeError, match="as it was read"):
         begin().update(ada, lambda _: None)

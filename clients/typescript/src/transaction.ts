@@ -25,6 +25,7 @@ export class Transaction {
   readonly #parts = new Map<string, v1.TransactionPart>();
   readonly #incremented: string[] = [];
   readonly #client: Client;
+  #wasSent = false;
 
   constructor(client: Client) {
     this.#client = client;
@@ -113,6 +114,8 @@ export class Transaction {
 
   /** Sends the steps. An error's `metadata.part` counts accounts by their first step. */
   async commit(options: Options = {}): Promise<TransactionResult> {
+    this.#refuseIfSent();
+    this.#wasSent = true;
     const [ids, parts] = [[...this.#parts.keys()], [...this.#parts.values()]];
     // The response has the sums account by account.
     const order = [...this.#incremented.entries()];
@@ -129,7 +132,16 @@ export class Transaction {
     return { itemEtags, counters };
   }
 
+  /** A second commit would get a new request ID, and could take effect twice. */
+  #refuseIfSent(): void {
+    check(
+      !this.#wasSent,
+      "the transaction was sent already; after an unknown outcome, use client.repeat(error)",
+    );
+  }
+
   #part(accountId: string): v1.TransactionPart {
+    this.#refuseIfSent();
     const name = this.#client.name(accountId);
     const part = this.#parts.get(accountId) ?? create(v1.TransactionPartSchema, { name });
     this.#parts.set(accountId, part);

@@ -92,6 +92,14 @@ test("no part replaces the item", async (t) => {
   await assert.rejects(items.update(...b, removeFirst), /must return/);
 });
 
+test("a transaction is sent once", async (t) => {
+  const client = await start(t);
+  const steps = client.transaction().increment(...a);
+  await Promise.all([steps.commit(), assert.rejects(steps.commit(), /sent already/)]);
+  assert.throws(() => steps.increment(...a), /sent already/);
+  assert.equal((await client.items.get(...a))?.value, 1);
+});
+
 test("a transaction changes all accounts or none", async (t) => {
   const client = await start(t);
   const { accounts, items } = client;
@@ -129,7 +137,7 @@ test("a transaction changes all accounts or none", async (t) => {
     .update(changed, (it) => (it.attributes.new = 3n))
     .commit();
   assert.deepEqual((await accounts.get("ada"))?.attributes, { new: 3n });
-  assert.throws(() => steps.update(ada, change), /only once/);
+  assert.throws(() => begin().update(ada, change).update(ada, change), /only once/);
   assert.throws(() => begin().update(change(ada), () => {}), /as it was read/);
   // @ts-expect-error: the bound has another name
   assert.throws(() => begin().increment(...a, -11n, { min: 0n }), /no option min/);

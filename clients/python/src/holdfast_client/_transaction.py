@@ -30,6 +30,7 @@ class Steps:
         self._client = client
         self._parts: dict[str, v1.TransactionPart] = {}
         self._incremented: list[str] = []
+        self._was_sent = False
 
     def put(
         self,
@@ -126,7 +127,16 @@ class Steps:
             part.MergeFrom(v1.TransactionPart(**_fields(request)))
         return self
 
+    def _refuse_if_sent(self) -> None:
+        # A second commit would get a new request ID, and could take effect twice.
+        if self._was_sent:
+            raise ValueError(
+                "the transaction was sent already; "
+                "after an unknown outcome, use client.call(error.request)"
+            )
+
     def _part(self, account_id: str) -> v1.TransactionPart:
+        self._refuse_if_sent()
         if account_id not in self._parts:
             self._parts[account_id] = v1.TransactionPart(name=self._client.name(account_id))
         return self._parts[account_id]
@@ -139,6 +149,8 @@ class Steps:
         return self
 
     async def _commit(self, options: Options) -> TransactionResult:
+        self._refuse_if_sent()
+        self._was_sent = True
         ids, parts = list(self._parts), list(self._parts.values())
         # The response has the sums account by account.
         order = sorted(enumerate(self._incremented), key=lambda one: ids.index(one[1]))
