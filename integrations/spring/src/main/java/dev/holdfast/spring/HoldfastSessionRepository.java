@@ -68,7 +68,7 @@ public final class HoldfastSessionRepository implements SessionRepository<Holdfa
     guests = new GuestAccount(holdfast, properties.guestAccount());
   }
 
-  /** Ends all sessions of an account, in all processes. Call it after a change of password. */
+  /** Ends all sessions of an account, in all processes. */
   public void logOutEverywhere(String accountId) {
     items.clear(accountId);
   }
@@ -94,15 +94,6 @@ public final class HoldfastSessionRepository implements SessionRepository<Holdfa
   public void save(HoldfastSession session) {
     synchronized (session) {
       store(session);
-      // A reset changes the password, and then ends the sessions. Here the order is the reverse, so
-      // one of the two notices the other. Each save of the login checks, because an earlier one may
-      // have failed after its write.
-      if (session.getAttribute(SPRING_SECURITY_CONTEXT_KEY) instanceof SecurityContext context
-          && context.getAuthentication() != null
-          && context.getAuthentication().getPrincipal() instanceof HoldfastUser user
-          && user.hasStalePassword(holdfast)) {
-        deleteById(session.getId());
-      }
     }
   }
 
@@ -138,7 +129,7 @@ public final class HoldfastSessionRepository implements SessionRepository<Holdfa
       return null;
     }
     // The owner differs if a merge has moved the item.
-    if (!ownerOf(values).equals(found.accountId()) || !mayGoOn(found)) {
+    if (!ownerOf(values).equals(found.accountId()) || !mayGoOn(found) || wasReset(values)) {
       items.delete(Items.ANY_ACCOUNT, key);
       return null;
     }
@@ -146,6 +137,14 @@ public final class HoldfastSessionRepository implements SessionRepository<Holdfa
     values.setLastAccessedTime(accessTime);
     return new HoldfastSession(
         values, new Stored(found.accountId(), key, found.item().etag(), accessTime));
+  }
+
+  /** Each read checks this, so a reset needs no second write that could fail or come too early. */
+  private boolean wasReset(Session session) {
+    return session.getAttribute(SPRING_SECURITY_CONTEXT_KEY) instanceof SecurityContext context
+        && context.getAuthentication() != null
+        && context.getAuthentication().getPrincipal() instanceof HoldfastUser user
+        && user.hasStalePassword(holdfast);
   }
 
   private boolean mayGoOn(OwnedItem found) {

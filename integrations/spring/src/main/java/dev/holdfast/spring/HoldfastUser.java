@@ -1,9 +1,8 @@
 package dev.holdfast.spring;
 
 import dev.holdfast.Holdfast;
-import dev.holdfast.LoginRecord;
+import dev.holdfast.StoredCredential;
 import dev.holdfast.v1.Account;
-import dev.holdfast.v1.CredentialKind;
 import java.util.Collection;
 import org.springframework.security.core.GrantedAuthority;
 import org.springframework.security.core.userdetails.User;
@@ -14,14 +13,16 @@ public final class HoldfastUser extends User {
 
   private final String displayName;
 
-  /** Only the request that has checked the password knows it. */
-  private final transient String checkedHash;
+  /** The version of the password that the login has checked. It is stored with the session. */
+  private final String passwordVersion;
 
   HoldfastUser(
-      Account account, Collection<? extends GrantedAuthority> authorities, String checkedHash) {
+      Account account,
+      Collection<? extends GrantedAuthority> authorities,
+      StoredCredential<?> password) {
     super(account.getAccountId(), "", authorities);
     displayName = account.getDisplayName();
-    this.checkedHash = checkedHash;
+    passwordVersion = versionOf(password);
   }
 
   /** The account's display name at the time of the login. */
@@ -29,15 +30,13 @@ public final class HoldfastUser extends User {
     return displayName;
   }
 
-  /** Whether the password has changed since this request checked it. */
+  /** Whether the password was replaced or revoked since the login. This reads no secret. */
   boolean hasStalePassword(Holdfast holdfast) {
-    return checkedHash != null
-        && holdfast
-            .logins()
-            .only(CredentialKind.CREDENTIAL_KIND_PASSWORD_HASH)
-            .findById(getUsername())
-            .flatMap(LoginRecord::password)
-            .filter(now -> now.factor().hash().text().equals(checkedHash))
-            .isEmpty();
+    return holdfast.credentials().list(getUsername()).stream()
+        .noneMatch(now -> versionOf(now).equals(passwordVersion));
+  }
+
+  private static String versionOf(StoredCredential<?> credential) {
+    return credential.id() + " " + credential.etag();
   }
 }

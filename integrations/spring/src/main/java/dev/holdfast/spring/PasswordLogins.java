@@ -88,7 +88,7 @@ final class PasswordLogins extends AbstractUserDetailsAuthenticationProvider {
     if (!holdfast.logins().succeeded(id, Proof.password(stored)).isActive()) {
       return Optional.empty();
     }
-    return Optional.of(new HoldfastUser(login.account(), granted, rehash(id, password, stored)));
+    return rehash(id, password, stored).map(now -> new HoldfastUser(login.account(), granted, now));
   }
 
   private static boolean isPasswordEnough(LoginRecord login) {
@@ -119,20 +119,24 @@ final class PasswordLogins extends AbstractUserDetailsAuthenticationProvider {
     return false;
   }
 
-  /** Returns the hash that the account has afterwards. */
-  private String rehash(String id, String password, StoredCredential<Factor.Password> stored) {
-    String old = stored.factor().hash().text();
-    if (!Passwords.isOutdated(old)) {
-      return old;
+  /** Returns the password as it is stored afterwards, or nothing if a reset has followed. */
+  private Optional<StoredCredential<Factor.Password>> rehash(
+      String id, String password, StoredCredential<Factor.Password> stored) {
+    if (!Passwords.isOutdated(stored.factor().hash().text())) {
+      return Optional.of(stored);
     }
     String fresh = Passwords.hash(password);
     try {
       holdfast.credentials().replace(id, stored, new Factor.Password(fresh));
-      return fresh;
     } catch (HoldfastException.Unavailable later) {
       LOG.log(Level.INFO, "the account " + id + " keeps its old hash: " + later.getMessage());
-      return old;
+      return Optional.of(stored);
     }
+    return holdfast
+        .logins()
+        .findById(id)
+        .flatMap(LoginRecord::password)
+        .filter(now -> now.factor().hash().text().equals(fresh));
   }
 
   private BadCredentialsException refusalAt(long endNs) {

@@ -9,7 +9,6 @@ import static org.junit.jupiter.api.Assertions.assertThrows;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 import static org.springframework.security.web.context.HttpSessionSecurityContextRepository.SPRING_SECURITY_CONTEXT_KEY;
 
-import dev.holdfast.Holdfast;
 import dev.holdfast.HoldfastException;
 import dev.holdfast.Item;
 import dev.holdfast.passwords.Passwords;
@@ -19,9 +18,7 @@ import java.time.Instant;
 import java.util.List;
 import java.util.Objects;
 import java.util.Optional;
-import java.util.concurrent.atomic.AtomicReference;
 import java.util.function.Consumer;
-import java.util.function.Supplier;
 import java.util.stream.Stream;
 import org.junit.jupiter.api.BeforeEach;
 import org.junit.jupiter.api.Test;
@@ -88,38 +85,34 @@ class SessionsTest extends WithNode {
     }
   }
 
+  /** Only the first save happens, as if an outage had followed it. */
   @Test
   void aLoginThatAResetOvertakesGetsNoSession() {
     Authentication slow = logIn("ada", PASSWORD);
     holdfast.credentials().setPassword("ada", Passwords.hash("newer"));
     sessions.logOutEverywhere("ada");
-    save(sessions.createSession(), slow);
-    assertEquals(List.of(), items("ada"));
+    for (boolean changesId : List.of(true, false)) {
+      HoldfastSession session = sessions.createSession();
+      sessions.save(session);
+      if (changesId) {
+        session.changeSessionId();
+      }
+      save(session, slow);
+      assertNull(sessions.findById(session.getId()));
+      assertEquals(List.of(), items("ada"));
+    }
   }
 
-  /** Spring saves again at the end of a failed request, and then sends the cookie. */
   @Test
-  void aSaveAfterAnOutageStillNoticesAReset() {
-    HoldfastSession session = sessions.createSession();
-    sessions.save(session);
-    session.changeSessionId();
-    session.setAttribute(
-        SPRING_SECURITY_CONTEXT_KEY, new SecurityContextImpl(logIn("ada", PASSWORD)));
-    holdfast.credentials().setPassword("ada", Passwords.hash("newer"));
-    sessions.logOutEverywhere("ada");
-    var client = new AtomicReference<Holdfast>();
-    Supplier<String> beforeEachCall =
-        () -> {
-          if (!items("ada").isEmpty()) {
-            client.get().close();
-          }
-          return "";
-        };
-    client.set(node.settings().realm(realm()).traceparent(beforeEachCall).connect());
-    var failing = repository(client.get(), "guests", false);
-    assertThrows(HoldfastException.Unavailable.class, () -> failing.save(session));
-    sessions.save(session);
-    assertNull(sessions.findById(session.getId()));
+  void aSessionEndsWithItsPassword() {
+    // The first login replaces the imported hash.
+    List<String> ids = List.of(loggedIn("ada").getId(), loggedIn("ada").getId());
+    ids.forEach(id -> assertNotNull(sessions.findById(id)));
+    holdfast.credentials().setPassword("ada", Passwords.hash(PASSWORD));
+    ids.forEach(id -> assertNull(sessions.findById(id)));
+    String later = loggedIn("ada").getId();
+    holdfast.credentials().revoke("ada", holdfast.credentials().list("ada").get(0).id());
+    assertNull(sessions.findById(later));
   }
 
   @Test
@@ -213,15 +206,10 @@ class SessionsTest extends WithNode {
   }
 
   private HoldfastSessionRepository repository(String guests, boolean surviveLockout) {
-    return repository(holdfast, guests, surviveLockout);
-  }
-
-  private HoldfastSessionRepository repository(
-      Holdfast client, String guests, boolean surviveLockout) {
     var properties =
         new HoldfastProperties.Sessions(true, "sessions", guests, surviveLockout, List.of());
     return new HoldfastSessionRepository(
-        client, properties, Duration.ofHours(1), getClass().getClassLoader());
+        holdfast, properties, Duration.ofHours(1), getClass().getClassLoader());
   }
 
   private HoldfastSession loggedIn(String id) {
