@@ -113,7 +113,8 @@ final class Logins {
                 .setCredentialId(one.getCredentialId())
                 .setEtag(one.getEtag()));
     // A success would reset the count of failures, and so allow endless guesses of a code.
-    if (factors.isEmpty() && !record("password", true)) {
+    // The flow may ask for no code, so a lock or reset during the hashing must still count here.
+    if (!(factors.isEmpty() ? record("password", true) : vault.stillAdmits(own))) {
       return false;
     }
     // A new hash would make an expired password look new.

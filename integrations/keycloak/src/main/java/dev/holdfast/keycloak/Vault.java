@@ -58,6 +58,13 @@ final class Vault {
     return read().getState() == AccountState.ACCOUNT_STATE_ACTIVE;
   }
 
+  /** Reads again whether the account is active, and has this credential unchanged. */
+  boolean stillAdmits(Optional<Credential> checked) {
+    forget();
+    Optional<Credential> now = checked.flatMap(one -> find(one.getCredentialId()));
+    return isActive() && now.map(Credential::getEtag).equals(checked.map(Credential::getEtag));
+  }
+
   /** Returns the ID of the new credential. */
   String add(Credential credential) {
     forget();

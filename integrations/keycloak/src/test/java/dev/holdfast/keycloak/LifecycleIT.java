@@ -9,6 +9,7 @@ import static dev.holdfast.keycloak.People.user;
 import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertFalse;
 import static org.junit.jupiter.api.Assertions.assertTrue;
+import static org.junit.jupiter.api.Assertions.fail;
 
 import com.fasterxml.jackson.databind.JsonNode;
 import dev.holdfast.Accounts;
@@ -24,6 +25,7 @@ import java.util.Map;
 import java.util.Optional;
 import java.util.Set;
 import java.util.UUID;
+import java.util.concurrent.FutureTask;
 import java.util.stream.Stream;
 import org.junit.jupiter.api.AfterAll;
 import org.junit.jupiter.api.BeforeAll;
@@ -185,6 +187,28 @@ class LifecycleIT {
     assertEquals(1, activity("clumsy").getFailuresSinceSuccess());
     assertEquals("in", realm.grant("clumsy", PASSWORD));
     assertEquals(0, activity("clumsy").getFailuresSinceSuccess());
+  }
+
+  /** The password grant asks for no recovery code, so no later step would notice the lock. */
+  @Test
+  void aLockThatBeginsDuringTheHashingCounts() throws Exception {
+    // A lock may come too late for a quick hash, so each round has a slower one.
+    for (int millions = 1; millions <= 64; millions *= 2) {
+      String id = "slow" + millions;
+      var credentials = List.of(hash(PASSWORD, millions * 1_000_000), People.recoveryCodes("ONE"));
+      realm.load(user(id, "credentials", credentials));
+      assertFalse(secretsWereRead(id));
+      var login = new FutureTask<>(() -> realm.grant(id, PASSWORD));
+      new Thread(login).start();
+      Processes.await("the read of the hash", () -> login.isDone() || secretsWereRead(id));
+      accounts.restrict(id, "login_failures");
+      if (login.get().equals("refused")) {
+        accounts.unrestrict(id, "login_failures");
+        assertEquals("in", realm.grant(id, PASSWORD));
+        return;
+      }
+    }
+    fail("each login has ignored the lock");
   }
 
   @Test
@@ -370,5 +394,12 @@ class LifecycleIT {
 
   private static LoginActivity activity(String id) {
     return new Vault(realm.holdfast(), id).list().getActivity();
+  }
+
+  private static boolean secretsWereRead(String id) throws Exception {
+    return realm
+        .command(
+            "access", "audit", "--kind", "credential-read", "--account", id, "--output", "json")
+        .contains("GetLoginRecord");
   }
 }

@@ -45,6 +45,10 @@ final class People {
   }
 
   static Map<String, Object> hash(String password) {
+    return hash(password, 10);
+  }
+
+  static Map<String, Object> hash(String password, int iterations) {
     byte[] salt = "sixteen byte slt".getBytes(UTF_8);
     return credential(
         "password",
@@ -52,8 +56,8 @@ final class People {
             "salt",
             salt,
             "value",
-            Hashing.pbkdf2(password.getBytes(UTF_8), salt, "sha256", 10, 32)),
-        Map.of("algorithm", "pbkdf2-sha256", "hashIterations", 10));
+            Hashing.pbkdf2(password.getBytes(UTF_8), salt, "sha256", iterations, 32)),
+        Map.of("algorithm", "pbkdf2-sha256", "hashIterations", iterations));
   }
 
   /** An authenticator app of the kind "totp" or "hotp". */
