@@ -1,6 +1,7 @@
 //! Servers that a test can kill, each on a loopback address or on ports of its own.
 
 mod cloud;
+mod standby;
 
 use std::net::{Ipv4Addr, SocketAddr, TcpListener, TcpStream};
 use std::os::unix::fs::PermissionsExt;
@@ -34,7 +35,7 @@ pub struct Server {
     command: Box<dyn Fn() -> Command + Send + Sync>,
     child: Option<Child>,
     /// The directory of its programs.
-    programs: PathBuf,
+    pub programs: PathBuf,
     directory: TempDir,
     /// The signal that stops it without waiting for clients.
     stop: Signal,
@@ -56,6 +57,11 @@ impl Server {
         let mut create = unprivileged(&initdb);
         create.args(["--no-locale", "--encoding=UTF8", "--auth=trust", "--no-sync"]);
         finish(create.arg("--username=postgres").arg("--pgdata").arg(&data))?;
+        Ok(Self::postgres_in(programs, directory))
+    }
+
+    fn postgres_in(programs: PathBuf, directory: TempDir) -> Self {
+        let data = directory.path().join("data");
         let (address, server) = (address(), programs.join("postgres"));
         let command = move || {
             let mut command = unprivileged(&server);
@@ -67,7 +73,7 @@ impl Server {
                 .arg(format!("listen_addresses={}", address.ip()));
             command
         };
-        Ok(Self::start_first(address, programs, directory, command))
+        Self::start_first(address, programs, directory, command)
     }
 
     /// Starts NATS with JetStream. An error says why this machine cannot run it.
@@ -243,7 +249,8 @@ impl Server {
         Ok(())
     }
 
-    fn stop(&mut self) {
+    /// Stops the server without waiting for its clients.
+    pub fn stop(&mut self) {
         if let Some(mut child) = self.child.take() {
             let _ = kill_process(Pid::from_child(&child), self.stop);
             let _ = child.wait();

@@ -110,11 +110,22 @@ impl Cluster {
         holdfast: &Path,
         directory: &Path,
     ) -> Result<Self> {
+        Self::start_nodes(system, part.tuning.nodes, part, holdfast, directory)
+    }
+
+    /// The same with another number of nodes than the part's.
+    pub(crate) fn start_nodes(
+        system: &'static dyn System,
+        nodes: u64,
+        part: &Part,
+        holdfast: &Path,
+        directory: &Path,
+    ) -> Result<Self> {
         let home = directory.join(system.name());
         fs::create_dir(&home).with_context(|| format!("cannot create {}", home.display()))?;
         let base_port = free_base_port_from(FIRST_BASE_PORT).context("there are no free ports")?;
         let mut layout = Layout::new(base_port, &uuid::Uuid::now_v7().to_string());
-        layout.founders = part.tuning.nodes;
+        layout.founders = nodes;
         let mut network = None;
         if part.needs_regions() {
             network = Some(Arc::new(Network::new(&home)?));

@@ -19,7 +19,7 @@ use crate::steps::Step;
 use crate::stores::{self, System};
 
 /// The scenarios that can be chosen by name.
-const BUILT_IN: [(&str, &str); 9] = [
+const BUILT_IN: [(&str, &str); 11] = [
     ("peers", include_str!("../scenarios/peers.toml")),
     ("days", include_str!("../scenarios/days.toml")),
     ("growth", include_str!("../scenarios/growth.toml")),
@@ -27,7 +27,9 @@ const BUILT_IN: [(&str, &str); 9] = [
     ("large", include_str!("../scenarios/large.toml")),
     ("items", include_str!("../scenarios/items.toml")),
     ("privacy", include_str!("../scenarios/privacy.toml")),
+    ("move", include_str!("../scenarios/move.toml")),
     ("regions", include_str!("../scenarios/regions.toml")),
+    ("undo", include_str!("../scenarios/undo.toml")),
     ("ycsb", include_str!("../scenarios/ycsb.toml")),
 ];
 

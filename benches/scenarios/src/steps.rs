@@ -12,6 +12,7 @@ mod command;
 mod each;
 mod feed;
 mod load;
+mod moving;
 mod opened;
 mod purge;
 mod replicas;
@@ -19,6 +20,7 @@ mod rest;
 mod short_timeout;
 mod strain;
 mod timed;
+mod undo;
 mod ycsb;
 
 use std::fs;
@@ -131,6 +133,16 @@ pub(crate) enum Step {
     Purge { row: String },
     /// Measures consumers of Holdfast's changes.
     Consume { row: String, consumers: Consumers },
+    /// Moves the accounts in from PostgreSQL and back, and reports rows of its own.
+    Move { changes_per_second: NonZeroU32 },
+    /// Restarts Holdfast with scheduled backups, and waits for the first one.
+    Archive {},
+    /// Runs a job that overwrites an attribute of this many of Holdfast's accounts.
+    Overwrite { accounts: u64 },
+    /// Undoes the last such job.
+    Undo { row: String },
+    /// Reads one account from the scheduled backups.
+    LookBack { row: String },
     /// Runs YCSB.
     Ycsb(ycsb::Ycsb),
 }
@@ -195,6 +207,8 @@ impl Step {
             | Step::Purge { row }
             | Step::Batches { row, .. }
             | Step::Forget { row }
+            | Step::Undo { row }
+            | Step::LookBack { row }
             | Step::Consume { row, .. } => vec![row.clone()],
             Step::Ycsb(ycsb) => ycsb.row().into_iter().collect(),
             _ => self.loads().into_iter().map(Load::row).collect(),
@@ -258,7 +272,12 @@ impl Step {
                 step,
                 Step::Copy { .. }
                     | Step::Bulk(_)
+                    | Step::Archive {}
+                    | Step::Overwrite { .. }
+                    | Step::Undo { .. }
+                    | Step::LookBack { .. }
                     | Step::Join {}
+                    | Step::Move { .. }
                     | Step::ShortenLog {}
                     | Step::LeaderSize { .. }
                     | Step::Holdfast(_)
@@ -321,9 +340,14 @@ impl<'a> Turn<'a> {
     fn perform(&mut self, step: &Step) -> Result<()> {
         match step {
             Step::Fill { row, share } => self.fill(row.as_deref(), share.unwrap_or(1.0))?,
+            Step::Move { changes_per_second } => self.move_shop(*changes_per_second)?,
             Step::FillItems { row, items } => self.fill_items(row.as_deref(), *items)?,
             Step::FirstLogins { row, share } => self.first_logins(row.as_deref(), share.unwrap_or(1.0))?,
             Step::Bulk(bulk) => self.bulk(bulk)?,
+            Step::Archive {} => self.archive()?,
+            Step::Overwrite { accounts } => self.overwrite(*accounts)?,
+            Step::Undo { row } => self.undo(row)?,
+            Step::LookBack { row } => self.look_back(row)?,
             Step::MatchMemory { of } => self.match_memory(of)?,
             Step::Purge { row } => self.purge(row)?,
             Step::Load(load) => self.load(load)?,

@@ -103,10 +103,12 @@ enum Command {
     Cert(Cert),
     Import(commands::import::Import),
     Export(commands::export::Export),
+    Move(commands::move_users::MoveUsers),
     Watch(Box<commands::watch::Watch>),
     /// Back up the cluster, and restore it as a new one.
     #[command(subcommand)]
     Backup(Box<commands::backup::Backup>),
+    Undo(Box<commands::undo::Undo>),
     Recover(commands::recover::Recover),
     Bench(Box<commands::bench::Bench>),
 }
@@ -159,8 +161,10 @@ fn run_against_cluster(global: &args::Global, command: &Command) -> Result<(), F
                 Command::Access(command) => commands::access::run(command, global).await,
                 Command::Import(command) => commands::import::run(command, global).await,
                 Command::Export(command) => commands::export::run(command, global).await,
+                Command::Move(command) => commands::move_users::run(command, global).await,
                 Command::Watch(command) => commands::watch::run(command, global).await,
                 Command::Backup(command) => commands::backup::run(command, global).await,
+                Command::Undo(command) => commands::undo::run(command, global).await,
                 Command::Recover(command) => commands::recover::run(command, global).await,
                 Command::Bench(command) => commands::bench::run(command, global).await,
                 Command::Cert(Cert::Revoke(command)) => commands::cert::revoke::run(command, global).await,

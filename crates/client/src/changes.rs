@@ -16,6 +16,7 @@ use crate::call::{Call, Effect};
 use crate::client::{ANSWER_BYTES_MAX, Client};
 use crate::config::CallOptions;
 use crate::error::{ClientError, Outcome};
+use crate::import::too_old;
 
 /// Maximum time between two messages. An idle stream has one every five seconds.
 const SILENCE_MAX: Duration = Duration::from_secs(20);
@@ -113,6 +114,12 @@ impl Watch {
             };
             match message {
                 Ok(Some(message)) => {
+                    // Such an account would seem to have lost its credentials.
+                    let is_bare = |one: &v1::AccountChange| one.account.is_some() && one.secrets.is_none();
+                    if self.request.include_secrets && message.changes.iter().any(is_bare) {
+                        self.stream = None;
+                        return Err(too_old("the node", "send secrets"));
+                    }
                     self.request.start = Some(Start::Cursor(message.cursor.clone()));
                     if message.from_leader && self.may_leave_leader() {
                         self.stream = None;

@@ -11,6 +11,7 @@ use crate::call::Effect;
 use crate::client::Client;
 use crate::config::CallOptions;
 use crate::error::{ClientError, Outcome};
+use crate::import::too_old;
 use crate::methods::account_service;
 use crate::stream::next_of_export;
 
@@ -29,12 +30,16 @@ impl Client {
         options: &CallOptions,
     ) -> Result<Export, ClientError> {
         request.consistency = request.consistency.or_else(|| options.consistency.clone());
+        let needs_secrets = request.include_secrets;
         let (header, stream) = self
             .call(options, Effect::Read)
             .open(request, header_of, |channel, request| async move {
                 account_service(channel).export_accounts(request).await
             })
             .await?;
+        if needs_secrets && !header.secrets {
+            return Err(too_old("the node", "export secrets"));
+        }
         Ok(Export { header, stream })
     }
 }
@@ -42,12 +47,17 @@ impl Client {
 impl Export {
     /// The next accounts, or `None` after the last ones.
     pub async fn next_batch(&mut self) -> Result<Option<Vec<v1::Account>>, ClientError> {
+        Ok(self.next_with_secrets().await?.map(|batch| batch.accounts))
+    }
+
+    /// Like [`next_batch`](Self::next_batch), with the secrets if the request has asked for them.
+    pub async fn next_with_secrets(&mut self) -> Result<Option<v1::ExportBatch>, ClientError> {
         loop {
             let message = next_of_export(&mut self.stream).await?;
             match message.map(|message| message.payload) {
                 None => return Ok(None),
                 Some(Some(Payload::Batch(batch))) => {
-                    return Ok(Some(batch.accounts));
+                    return Ok(Some(batch));
                 }
                 // An unknown kind of message, from a later release.
                 Some(None) => {}

@@ -93,6 +93,7 @@ pub struct Import {
     source: Pin<Box<dyn Stream<Item = v1::ImportItem> + Send>>,
     source_ended: bool,
     restore: bool,
+    mirror_generation: u64,
     /// The indexes up to which the caller has recorded all results, in ascending order. See
     /// [`Import::recorded_through`]. `None` if the caller keeps no record.
     recorded: Option<Vec<u64>>,
@@ -123,6 +124,10 @@ struct Connection {
     address: String,
     /// Whether the node stores the credentials of items. Older releases ignore them.
     stores_credentials: bool,
+    /// The same for their `secrets`.
+    stores_secrets: bool,
+    /// The same for their `etag` and `remove_attributes`.
+    obeys_edits: bool,
     items: mpsc::Sender<v1::ImportAccountsRequest>,
     results: Streaming<v1::ImportAccountsResponse>,
 }
@@ -132,10 +137,19 @@ impl Connection {
     /// If it is closed, the stream is broken, and reading the results returns the error.
     ///
     /// # Errors
-    /// If an item has credentials, and the node would ignore them.
+    /// If an item has credentials, secrets or edits, and the node would ignore them.
     fn send(&self, window: &Window, from: usize) -> Result<(), ClientError> {
         if !self.stores_credentials && window.has_credentials(from) {
             return Err(too_old(&self.address, "import credentials and would ignore them"));
+        }
+        if !self.stores_secrets && window.has_secrets(from) {
+            return Err(too_old(&self.address, "import secrets and would ignore them"));
+        }
+        if !self.obeys_edits && window.has_edits(from) {
+            return Err(too_old(
+                &self.address,
+                "compare etags or remove attributes in an import",
+            ));
         }
         for batch in window.batches(from) {
             let _ = self.items.try_send(v1::ImportAccountsRequest {
@@ -160,6 +174,7 @@ impl Client {
             source: Box::pin(source),
             source_ended: false,
             restore: false,
+            mirror_generation: 0,
             recorded: None,
             window: Window::default(),
             results: VecDeque::new(),
@@ -182,6 +197,13 @@ impl Import {
     #[must_use]
     pub fn restoring(mut self) -> Self {
         self.restore = true;
+        self
+    }
+
+    /// Names the generation of the realm's mirror, which the mode MIRROR needs.
+    #[must_use]
+    pub fn mirroring(mut self, generation: u64) -> Self {
+        self.mirror_generation = generation;
         self
     }
 
@@ -362,6 +384,8 @@ impl Import {
         let connection = Connection {
             address: target.address,
             stores_credentials: header.credentials,
+            stores_secrets: header.secrets,
+            obeys_edits: header.edits,
             items,
             results,
         };
@@ -381,6 +405,7 @@ impl Import {
             mode: self.options.mode.into(),
             context: self.options.context.clone(),
             restore: self.restore,
+            mirror_generation: self.mirror_generation,
         };
         v1::ImportAccountsRequest {
             payload: Some(Input::Options(options)),
@@ -510,7 +535,7 @@ fn is_permanent(error: &ClientError) -> bool {
 }
 
 /// The error for a node whose release cannot do `what`.
-fn too_old(address: &str, what: &str) -> ClientError {
+pub(crate) fn too_old(address: &str, what: &str) -> ClientError {
     let message = format!("{address} runs a release that cannot {what}; upgrade all nodes first");
     ClientError::local(Code::Unimplemented, message, Outcome::NotApplied)
 }

@@ -66,12 +66,12 @@ impl Acknowledger {
     }
 
     /// Notes that the destination has committed all changes up to this cursor.
-    pub(crate) fn committed(&self, cursor: Vec<u8>) {
+    pub fn committed(&self, cursor: Vec<u8>) {
         self.unsent.replace(Some(cursor));
     }
 
     /// Acknowledges regularly, until a person must act.
-    pub(crate) async fn run(&self) -> Error {
+    pub async fn run(&self) -> Error {
         loop {
             tokio::time::sleep(INTERVAL).await;
             if let Err(error) = self.flush().await {

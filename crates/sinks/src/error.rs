@@ -45,15 +45,19 @@ impl Error {
         }
     }
 
-    pub(crate) fn invalid(message: impl Into<String>) -> Self {
+    /// An error of the kind [`ErrorKind::Invalid`].
+    pub fn invalid(message: impl Into<String>) -> Self {
         Self::new(ErrorKind::Invalid, message)
     }
 
-    pub(crate) fn io(file: impl Display, error: &std::io::Error) -> Self {
+    /// The failure of a file.
+    pub fn io(file: impl Display, error: &std::io::Error) -> Self {
         Self::new(ErrorKind::Io(error.kind()), format!("{file}: {error}"))
     }
 
-    pub(crate) fn hint(mut self, hint: impl Into<String>) -> Self {
+    /// Adds what the user can do.
+    #[must_use]
+    pub fn hint(mut self, hint: impl Into<String>) -> Self {
         self.hint = Some(hint.into());
         self
     }

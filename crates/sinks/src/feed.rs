@@ -49,6 +49,7 @@ impl Feed {
         for message in messages {
             batch.changes.extend(message.changes);
             batch.cursor = message.cursor.to_vec();
+            batch.complete_time = message.complete_time;
             batch.is_in_snapshot = message.complete_time.is_none();
             batch.origin.cluster_id = message.cluster_id;
         }

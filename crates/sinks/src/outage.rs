@@ -3,6 +3,8 @@
 use std::future::Future;
 use std::time::{Duration, Instant};
 
+use holdfast_client::ClientError;
+
 use crate::sink::Notify;
 use crate::{Error, ErrorKind};
 
@@ -13,17 +15,35 @@ const REMINDER: Duration = Duration::from_secs(300);
 
 /// Why an attempt failed.
 #[derive(Debug)]
-pub(crate) enum Trouble {
+pub enum Trouble {
     /// A later attempt may succeed.
     Passing(String),
     /// Only a person can solve it.
     Lasting(Error),
 }
 
-/// The pauses between failed attempts. Each is twice as long as the one before, up to
-/// [`PAUSE_MAX`].
+impl From<Error> for Trouble {
+    fn from(error: Error) -> Self {
+        match error.kind {
+            ErrorKind::Cluster(cause) if cause.is_retryable() => {
+                Trouble::Passing(format!("Holdfast: {cause}"))
+            }
+            _ => Trouble::Lasting(error),
+        }
+    }
+}
+
+impl From<ClientError> for Trouble {
+    fn from(error: ClientError) -> Self {
+        let message = error.to_string();
+        Error::new(ErrorKind::Cluster(Box::new(error)), message).into()
+    }
+}
+
+/// The pauses between failed attempts. Each is twice as long as the one before, up to five
+/// seconds.
 #[derive(Debug)]
-pub(crate) struct Outage {
+pub struct Outage {
     notify: Notify,
     pause: Duration,
     /// When a failure was last reported.
@@ -31,7 +51,8 @@ pub(crate) struct Outage {
 }
 
 impl Outage {
-    pub(crate) fn new(notify: Notify) -> Self {
+    /// No attempt has failed yet.
+    pub fn new(notify: Notify) -> Self {
         Outage {
             notify,
             pause: Duration::ZERO,
@@ -40,7 +61,7 @@ impl Outage {
     }
 
     /// Waits before the next attempt. Reports the first failure, and then one every few minutes.
-    pub(crate) async fn wait(&mut self, why: &str) {
+    pub async fn wait(&mut self, why: &str) {
         if self
             .reported
             .is_none_or(|reported| reported.elapsed() >= REMINDER)
@@ -53,7 +74,7 @@ impl Outage {
     }
 
     /// Records that an attempt succeeded.
-    pub(crate) fn over(&mut self) {
+    pub fn over(&mut self) {
         *self = Outage::new(self.notify);
     }
 }

@@ -9,7 +9,7 @@
 //! process writes to the table.
 
 mod rows;
-mod server;
+pub(crate) mod server;
 mod table;
 mod tls;
 
@@ -60,11 +60,9 @@ impl Postgres {
         options: Options<'_>,
     ) -> Result<Self, Error> {
         let Options { patience, notify, .. } = options;
-        let password = password.or_else(|| std::env::var("PGPASSWORD").ok());
         let table = address.take("table")?;
         let table = Table::named(table.as_deref().unwrap_or("accounts"))?;
-        let variable = |name: &str| std::env::var(name).ok().filter(|value| !value.is_empty());
-        let server = Server::new(address, password, variable)?;
+        let server = Server::in_environment(address, password)?;
         let (connection, cursor) =
             outage::first(&server.name, patience, notify, || begin(&server, &table)).await?;
         Ok(Postgres {

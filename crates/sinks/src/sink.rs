@@ -46,6 +46,8 @@ pub struct Batch {
     pub cursor: Vec<u8>,
     /// Whether more accounts of a snapshot follow.
     pub is_in_snapshot: bool,
+    /// All changes before this time have come. `None` during a snapshot.
+    pub complete_time: Option<prost_types::Timestamp>,
     /// Where the changes come from.
     pub origin: Origin,
 }
@@ -55,7 +57,7 @@ pub struct Batch {
 pub enum Written {
     /// Its changes are safe, so its cursor can be stored.
     Stored,
-    /// The reader of a pipe no longer wants changes.
+    /// No more changes are wanted, for example because the reader of a pipe has ended.
     Unwanted,
     /// The destination has lost earlier changes. The stream must begin again at its
     /// [start](Sink::start).

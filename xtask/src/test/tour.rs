@@ -13,6 +13,11 @@ use crate::{Failure, local, workspace};
 /// The pages that start a cluster of their own.
 const FIRST: [&str; 2] = ["README.md", "docs/tutorial.md"];
 
+/// This page needs PostgreSQL throughout. `tests/stories/moving.rs` runs it.
+const MOVING: &str = "docs/moving.md";
+/// This page needs scheduled backups. `tests/stories/undo.rs` runs it.
+const BAD_JOBS: &str = "docs/bad-jobs.md";
+
 /// What happens to a command that does not simply succeed.
 enum Special {
     /// It is not run, for this reason.
@@ -101,7 +106,7 @@ pub(crate) fn script() -> Result<String, Failure> {
     }
     script.push_str(PREPARATION);
     for page in workspace::files("docs/*.md")? {
-        if !FIRST.contains(&page.as_str()) {
+        if !FIRST.contains(&page.as_str()) && page != MOVING && page != BAD_JOBS {
             script.push_str(&commands(&read(&page)?));
         }
     }
@@ -177,6 +182,7 @@ fn special(command: &str) -> Option<&'static (&'static str, Special)> {
     SPECIAL
         .iter()
         .find(|(beginning, _)| command.starts_with(beginning))
+        .filter(|(_, special)| !(matches!(special, Endless) && command.contains(" --until ")))
 }
 
 #[cfg(test)]

@@ -17,23 +17,23 @@ use crate::task::{POLL, Task, as_if_remote};
 use crate::usage::{allocated, peak_memory_bytes};
 
 /// A command of `holdfast`. Its paths are relative to the cluster's home.
-#[derive(Debug, Deserialize)]
+#[derive(Debug, Default, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct Call {
     pub(super) row: Option<String>,
     /// The words after `holdfast`.
-    command: String,
+    pub(super) command: String,
     /// Repeat the command until its output contains this text.
-    until: Option<String>,
+    pub(super) until: Option<String>,
     /// The file or folder that it writes.
-    writes: Option<PathBuf>,
+    pub(super) writes: Option<PathBuf>,
 }
 
 /// A command that has ended, or was stopped.
-struct Ended {
-    output: String,
+pub(super) struct Ended {
+    pub(super) output: String,
     /// `None` if it ended before the first reading.
-    peak_memory_bytes: Option<u64>,
+    pub(super) peak_memory_bytes: Option<u64>,
 }
 
 impl Turn<'_> {
@@ -88,17 +88,17 @@ pub(super) fn again_and_again(site: Site, words: String) -> Task<u64> {
 }
 
 /// Runs a command that in practice runs on another machine.
-pub(super) fn remotely(site: Site, words: &'static str) -> Result<()> {
+pub(super) fn remotely(site: Site, words: String) -> Result<()> {
     let task = Task::start(move |signals| {
         as_if_remote()?;
         signals.begin();
-        run(&site, words, &|| false).map(drop)
+        run(&site, &words, &|| false).map(drop)
     });
     task.finish()
 }
 
 /// Runs a command to its end. It is killed as soon as `must_stop` returns `true`.
-fn run(site: &Site, words: &str, must_stop: &dyn Fn() -> bool) -> Result<Ended> {
+pub(super) fn run(site: &Site, words: &str, must_stop: &dyn Fn() -> bool) -> Result<Ended> {
     // A pipe would block the command once it is full.
     let output = tempfile::NamedTempFile::new_in(&site.home)?;
     let file = || File::options().append(true).open(&output);

@@ -61,6 +61,18 @@ impl Window {
         items.any(|waiting| !waiting.item.credentials.is_empty())
     }
 
+    /// Whether an item from this position on has secrets.
+    pub(super) fn has_secrets(&self, from: usize) -> bool {
+        let mut items = self.items.range(from..);
+        items.any(|waiting| waiting.item.secrets.is_some())
+    }
+
+    /// The same for an etag, and for attributes to remove.
+    pub(super) fn has_edits(&self, from: usize) -> bool {
+        let mut items = self.items.range(from..);
+        items.any(|Waiting { item, .. }| !item.etag.is_empty() || !item.remove_attributes.is_empty())
+    }
+
     pub(super) fn push(&mut self, item: v1::ImportItem) {
         let bytes = item.encoded_len();
         self.bytes += bytes;

@@ -223,6 +223,7 @@ impl AccountService for Scripted {
         }
         let batch = v1::ExportBatch {
             accounts: vec![v1::Account::default(); 2],
+            secrets: Vec::new(),
         };
         let messages = [
             v1::export_accounts_response::Payload::Header(v1::ExportHeader::default()),

@@ -39,23 +39,42 @@ const UNSUPPORTED: [(&str, &[&str]); 7] = [
 ];
 
 /// How to reach a server.
-pub(super) struct Server {
+pub struct Server {
     /// The URL without user name, password and options, for messages.
-    pub(super) name: String,
+    pub name: String,
     config: Config,
     tls: MakeRustlsConnect,
 }
 
 impl Server {
+    /// The server at a URL, which messages call `setting`. Does not connect yet.
+    pub fn at(url: &str, setting: &str) -> Result<Self, Error> {
+        if !url.starts_with("postgres://") && !url.starts_with("postgresql://") {
+            let why = format!("{setting} is not a URL such as postgres://USER@HOST/DATABASE");
+            return Err(Error::invalid(why));
+        }
+        let renamed = |error: Error| Error::invalid(error.message.replace("--to", setting));
+        let mut address = Address::parse(url).map_err(renamed)?;
+        let password = address.password.take();
+        Self::in_environment(address, password)
+    }
+
+    /// A server at `address`, with the variables of this process.
+    pub(super) fn in_environment(address: Address, password: Option<String>) -> Result<Self, Error> {
+        let variable = |name: &str| std::env::var(name).ok().filter(|value| !value.is_empty());
+        let password = password.or_else(|| std::env::var("PGPASSWORD").ok());
+        Self::new(address, password, variable)
+    }
+
     /// A server at `address`. Does not connect yet. `variable` reads the environment.
-    pub(super) fn new(
+    fn new(
         mut address: Address,
         password: Option<String>,
         variable: impl Fn(&str) -> Option<String>,
     ) -> Result<Self, Error> {
         for (name, harmless) in UNSUPPORTED {
             if variable(name).is_some_and(|value| !harmless.contains(&value.as_str())) {
-                let why = format!("{name} is set, but `holdfast watch` cannot do what it asks for");
+                let why = format!("{name} is set, but this command cannot do what it asks for");
                 return Err(Error::invalid(why).hint("unset it if the connection is safe without it"));
             }
         }
@@ -85,7 +104,7 @@ impl Server {
     }
 
     /// Connects and logs in.
-    pub(super) async fn connect(&self) -> Result<Client, Trouble> {
+    pub async fn connect(&self) -> Result<Client, Trouble> {
         let login = Box::pin(self.config.connect(self.tls.clone()));
         let Ok(connected) = tokio::time::timeout(LOGIN_MAX, login).await else {
             let why = format!("the server did not answer within {} s", LOGIN_MAX.as_secs());

@@ -57,7 +57,7 @@ pub(super) fn chosen(
     let usual = at_home(USUAL_AUTHORITIES);
     let (mode, checked) = meaning(mode.as_deref(), named.is_some(), usual.is_some())?;
     if let Some(file) = at_home(USUAL_REVOCATIONS).filter(|_| checked != Checked::Nothing) {
-        let why = format!("{file} revokes certificates, but `holdfast watch` would still accept them");
+        let why = format!("{file} revokes certificates, but this command would still accept them");
         return Err(Error::invalid(why).hint("run it as a user without that file, if that is safe"));
     }
     let file = named.or(usual).filter(|file| file != "system");

@@ -1,0 +1,148 @@
+//! `holdfast move`: moves accounts in from a live PostgreSQL, and out again. The work is in the
+//! crate `holdfast-moving`.
+
+mod show;
+
+use std::path::PathBuf;
+
+use clap::{Args, Subcommand};
+use holdfast_moving::Move;
+use serde_json::json;
+
+use crate::terminal::args::Global;
+use crate::terminal::exit::{Exit, Failure};
+use crate::terminal::signals::Signals;
+use crate::terminal::{output, progress};
+
+/// Move accounts in from a live PostgreSQL, and out again.
+#[derive(Debug, Args)]
+pub(crate) struct MoveUsers {
+    /// The file that names the source, its view and its tables.
+    #[arg(long, global = true, value_name = "FILE", default_value = "move.toml")]
+    settings: PathBuf,
+    #[command(subcommand)]
+    step: Step,
+}
+
+#[derive(Debug, Subcommand)]
+enum Step {
+    /// Say what a move would find, and write the mapping file if there is none. Changes neither side.
+    Check,
+    /// Print the SQL that creates the queue, the triggers and the fence.
+    Setup,
+    /// Copy all users, and keep both sides equal. It must run for verify, switch and back.
+    Run {
+        /// The realm once more. It allows the move to overwrite a realm that has had accounts.
+        #[arg(long, value_name = "REALM")]
+        confirm: Option<String>,
+    },
+    /// Show progress, lag and problems.
+    Status {
+        /// Print the numbers in the text format of Prometheus.
+        #[arg(long)]
+        metrics: bool,
+    },
+    /// Wait for the copy, and compare all users on both sides.
+    Verify {
+        /// Overwrite differences with the side that takes the writes.
+        #[arg(long)]
+        repair: bool,
+    },
+    /// Make Holdfast take the writes. The source then follows.
+    Switch {
+        /// Go on despite the present problems of these users.
+        #[arg(long, value_name = "ID,…", value_delimiter = ',')]
+        accept: Vec<String>,
+    },
+    /// Make the source take the writes again. Holdfast then follows.
+    Back {
+        /// Go on although these users lose what the source could not store.
+        #[arg(long, value_name = "ID,…", value_delimiter = ',')]
+        accept: Vec<String>,
+        /// Return at once, also if Holdfast is down. Its last changes are lost.
+        #[arg(long, conflicts_with = "accept")]
+        force: bool,
+    },
+    /// End the move after a switch. Only the fence stays in the source, and there is no way back.
+    Finish {
+        /// Stay with the source instead. The fence is removed, and the realm takes no writes.
+        #[arg(long)]
+        abandon: bool,
+    },
+}
+
+/// Runs the command.
+pub(crate) async fn run(command: &MoveUsers, global: &Global) -> Result<(), Failure> {
+    let notify = |message: &str| note!("{}", show::printable(message));
+    let moving = Move::new(
+        &command.settings,
+        global.client()?,
+        global.realm_name(),
+        global.call(),
+        notify,
+    )?;
+    let format = global.output;
+    match &command.step {
+        Step::Check => {
+            let checked = with_bar(global, async |progress| moving.check(progress).await).await?;
+            output::result(format, &json!(checked), || show::checked(&checked))?;
+            clean(checked.findings.is_empty() && checked.obstacles.is_empty())
+        }
+        Step::Setup => {
+            let sql = moving.setup().await?;
+            output::result(format, &json!({ "sql": sql }), || sql.clone())
+        }
+        Step::Run { confirm } => {
+            let mut signals = Signals::install()?;
+            tokio::select! {
+                biased;
+                signal = signals.next() => if signal == "SIGINT" { Err(Failure::interrupted()) } else { Ok(()) },
+                Err(error) = Box::pin(moving.run(confirm.as_deref().unwrap_or_default())) => Err(error.into()),
+            }
+        }
+        Step::Status { metrics: true } => output::line(&show::metrics(&moving.status().await?)),
+        Step::Status { metrics: false } => {
+            let status = moving.status().await?;
+            output::result(format, &json!(status), || show::status(&status))
+        }
+        Step::Verify { repair } => {
+            let verified = with_bar(global, async |progress| moving.verify(*repair, progress).await).await?;
+            output::result(format, &json!(verified), || show::verified(&verified))?;
+            clean(verified.open_problems == 0)
+        }
+        Step::Switch { accept } => show::step(format, "Holdfast", moving.switch(accept).await?),
+        Step::Back { accept, force: false } => show::step(format, "the source", moving.back(accept).await?),
+        Step::Back { force: true, .. } => {
+            let forced = moving.force_back().await?;
+            output::result(format, &json!(forced), || show::forced(&forced))
+        }
+        Step::Finish { abandon } => {
+            moving.finish(*abandon).await?;
+            output::result(format, &json!({ "abandoned": abandon }), || {
+                show::finished(*abandon).to_owned()
+            })
+        }
+    }
+}
+
+async fn with_bar<T>(global: &Global, work: impl AsyncFnOnce(holdfast_moving::Progress<'_>) -> T) -> T {
+    let template = "{wide_bar} {human_pos} of about {human_len} users, {eta} left";
+    let bar = progress::bar(Some(0), template, progress::is_visible(global.output, false));
+    let show = |done: u64, all: u64| {
+        bar.set_length(all.max(done));
+        bar.set_position(done);
+    };
+    let result = work(&show).await;
+    bar.finish_and_clear();
+    result
+}
+
+fn clean(is_clean: bool) -> Result<(), Failure> {
+    match is_clean {
+        true => Ok(()),
+        false => Err(Failure::new(
+            Exit::PartlyRejected,
+            "there are problems to mend or to accept",
+        )),
+    }
+}

@@ -1,0 +1,179 @@
+//! The reports of `holdfast move`, for people and for Prometheus.
+
+use std::time::Duration;
+
+use holdfast_moving::{Checked, Forced, Phase, Problem, Status, Verified};
+use indicatif::HumanDuration;
+use serde_json::json;
+
+use crate::terminal::exit::Failure;
+use crate::terminal::output::{self, Format};
+use crate::terminal::progress::thousands;
+
+/// An ID in the source can be any text, and must not control the terminal.
+pub(super) fn printable(text: &str) -> String {
+    text.replace(char::is_control, "\u{fffd}")
+}
+
+fn lines(all: impl IntoIterator<Item = impl AsRef<str>>) -> String {
+    let all = all.into_iter().map(|line| printable(line.as_ref()));
+    all.collect::<Vec<_>>().join("\n")
+}
+
+fn about(seconds: u64) -> String {
+    format!("about {}", HumanDuration(Duration::from_secs(seconds)))
+}
+
+pub(super) fn checked(checked: &Checked) -> String {
+    let written = checked.new_mapping.iter();
+    let written = written.map(|path| format!("wrote {}; check its guesses", path.display()));
+    let forms = checked
+        .hash_forms
+        .iter()
+        .map(|(form, count)| format!("{} {form}", thousands(*count)));
+    let findings = checked.findings.iter().map(|(what, found)| {
+        format!(
+            "{} × {what} (such as {})",
+            thousands(found.count),
+            found.examples.join(", ")
+        )
+    });
+    output::fields(&[
+        ("mapping", lines(written)),
+        ("users", thousands(checked.users)),
+        ("passwords", lines(forms)),
+        ("time of the copy", about(checked.copy_seconds)),
+        (
+            "space on each node",
+            format!("about {}", output::bytes(checked.bytes_per_node)),
+        ),
+        ("warnings", lines(&checked.warnings)),
+        ("obstacles", lines(&checked.obstacles)),
+        ("problems", lines(findings)),
+    ])
+}
+
+pub(super) fn status(status: &Status) -> String {
+    let writer = match status.phase {
+        Phase::Mirroring | Phase::Forced => "the source takes the writes",
+        Phase::Switched => "Holdfast takes the writes",
+        Phase::Fenced | Phase::Opening | Phase::Closing => "writes are paused",
+    };
+    let copy = match status.copy_complete {
+        true => "complete".to_owned(),
+        false => format!(
+            "{} of about {} users",
+            thousands(status.copied),
+            thousands(status.users)
+        ),
+    };
+    output::fields(&[
+        ("phase", format!("{}: {writer}", status.phase.name())),
+        (
+            "run",
+            if status.running { "running" } else { "not running" }.to_owned(),
+        ),
+        ("copy", copy),
+        ("time left", lines(status.seconds_left.map(about))),
+        (
+            "queue",
+            format!(
+                "{} entries, {:.1} s behind",
+                thousands(status.queued),
+                status.lag_seconds
+            ),
+        ),
+        ("put back until", lines(&status.complete_time)),
+        ("last verification", lines(&status.verify_time)),
+        ("last trouble", lines(&status.last_trouble)),
+        ("obstacles", lines(&status.obstacles)),
+        ("accepted problems", thousands(status.accepted_problems)),
+        ("open problems", thousands(status.open_problems)),
+    ]) + &problems(&status.problems, status.open_problems)
+}
+
+pub(super) fn verified(verified: &Verified) -> String {
+    output::fields(&[
+        ("users compared", thousands(verified.users)),
+        ("read again", thousands(verified.doubted)),
+        ("open problems", thousands(verified.open_problems)),
+    ]) + &problems(&verified.problems, verified.open_problems)
+}
+
+fn problems(first: &[Problem], count: u64) -> String {
+    if first.is_empty() {
+        return String::new();
+    }
+    let rows = first.iter().map(|one| {
+        let advice = match one.kind.as_str() {
+            "collision" => "change one of the two users",
+            "differs" => "mend the view or put_back, then verify --repair",
+            _ => "mend the row, the view or the mapping",
+        };
+        [&one.user_id, &one.kind, &one.detail, advice]
+            .map(printable)
+            .into()
+    });
+    let table = output::table(&["USER", "PROBLEM", "DETAIL", "WHAT TO DO"], rows.collect());
+    match count > first.len() as u64 {
+        true => format!("\n{table}\nThe table holdfast_move.problems has all of them."),
+        false => format!("\n{table}"),
+    }
+}
+
+pub(super) fn metrics(status: &Status) -> String {
+    let seconds = |time: &Option<String>| {
+        let time = time
+            .as_ref()
+            .and_then(|time| time.parse::<jiff::Timestamp>().ok());
+        time.map_or(0.0, |time| time.as_second() as f64)
+    };
+    let gauges = [
+        ("running", f64::from(status.running)),
+        ("switched", f64::from(status.phase == Phase::Switched)),
+        ("copied_users", status.copied as f64),
+        ("users", status.users as f64),
+        ("queue_entries", status.queued as f64),
+        ("lag_seconds", status.lag_seconds),
+        ("open_problems", status.open_problems as f64),
+        ("obstacles", status.obstacles.len() as f64),
+        ("put_back_timestamp_seconds", seconds(&status.complete_time)),
+        ("verify_timestamp_seconds", seconds(&status.verify_time)),
+    ];
+    let gauge = |(name, value)| format!("# TYPE holdfast_move_{name} gauge\nholdfast_move_{name} {value}");
+    gauges.map(gauge).join("\n")
+}
+
+pub(super) fn step(format: Format, writer: &str, pause: Duration) -> Result<(), Failure> {
+    let seconds = pause.as_secs_f64();
+    output::result(format, &json!({ "pause_seconds": seconds }), || {
+        format!("{writer} takes the writes, after a pause of {seconds:.1} s")
+    })
+}
+
+pub(super) fn forced(forced: &Forced) -> String {
+    let warning = forced.still_open.iter().map(|why| {
+        format!("the realm may still take writes ({why}); keep services away until `holdfast move run` has closed it")
+    });
+    output::fields(&[
+        ("writes", "the source takes them".to_owned()),
+        (
+            "complete until",
+            forced.complete_time.as_deref().unwrap_or("not known").to_owned(),
+        ),
+        ("warning", lines(warning)),
+        (
+            "next",
+            "`holdfast move verify` names the users with later changes".to_owned(),
+        ),
+    ])
+}
+
+pub(super) fn finished(is_abandoned: bool) -> &'static str {
+    match is_abandoned {
+        true => "the move is abandoned; the realm still has its copy of the accounts, until you delete it",
+        false => {
+            "the move is over; once the old tables are deleted, run `holdfast consumer remove moved-from-postgres`"
+        }
+    }
+}

@@ -1,0 +1,135 @@
+//! What PostgreSQL's catalog says about the view, its tables and their triggers.
+
+use std::collections::BTreeMap;
+
+use holdfast_sinks::Error;
+use tokio_postgres::{Client, Row};
+
+use crate::Attempt;
+use crate::settings::Settings;
+
+/// `used`: the view `$1` and all that it reads. `watched`: the tables `$2` and their partitions.
+const RELATIONS: &str = "
+    WITH RECURSIVE used (class, id) AS (
+        SELECT 'pg_class'::regclass::oid, $1::text::regclass::oid
+        UNION SELECT refclassid, refobjid FROM used
+        JOIN pg_rewrite r ON class = 'pg_class'::regclass AND ev_class = id
+        JOIN pg_depend ON classid = 'pg_rewrite'::regclass AND objid = r.oid
+    ), read AS (
+        SELECT oid, relkind FROM used JOIN pg_class ON class = 'pg_class'::regclass AND oid = id
+    ), watched (id) AS (
+        SELECT unnest($2::text[])::regclass::oid
+        UNION SELECT inhrelid FROM watched JOIN pg_inherits ON inhparent = id
+    )";
+
+/// A table whose changes are queued.
+pub(crate) struct Table {
+    /// With its schema, and quoted.
+    pub(crate) name: String,
+    /// The column with the user's ID, not quoted.
+    pub(crate) column: String,
+    pub(crate) has_index: bool,
+}
+
+/// The tables of the settings, without those that have no column for the user.
+pub(crate) async fn listed(db: &Client, settings: &Settings) -> Attempt<Vec<Table>> {
+    let sql = "SELECT format('%s.%I', relnamespace::regnamespace, relname),
+                      EXISTS (SELECT FROM pg_index WHERE indrelid = c.oid AND indkey[0] = attnum)
+               FROM pg_class c JOIN pg_attribute ON attrelid = c.oid
+               WHERE c.oid = to_regclass($1) AND attname = $2::text AND relkind IN ('r', 'p')";
+    let mut tables = Vec::new();
+    for (name, column) in settings.tables.iter().filter(|(_, column)| !column.is_empty()) {
+        let row = db.query_opt(sql, &[name, column]).await?;
+        let missing = || {
+            Error::invalid(format!(
+                "[tables]: there is no table {name} with a column {column}"
+            ))
+        };
+        let row = row.ok_or_else(missing)?;
+        tables.push(Table {
+            name: row.get(0),
+            column: column.clone(),
+            has_index: row.get(1),
+        });
+    }
+    Ok(tables)
+}
+
+/// Runs a query about [`RELATIONS`]. `with_constant` includes the tables that have no triggers.
+async fn ask(db: &Client, settings: &Settings, with_constant: bool, query: &str) -> Attempt<Vec<Row>> {
+    let tables = settings
+        .tables
+        .iter()
+        .filter(|(_, column)| with_constant || !column.is_empty());
+    let tables: Vec<&String> = tables.map(|(name, _)| name).collect();
+    Ok(db
+        .query(&format!("{RELATIONS} {query}"), &[&settings.view, &tables])
+        .await?)
+}
+
+fn texts(rows: &[Row]) -> Vec<String> {
+    rows.iter().map(|row| row.get(0)).collect()
+}
+
+/// One sentence for each table that the view reads, but the settings lack.
+pub(crate) async fn unlisted(db: &Client, settings: &Settings) -> Attempt<Vec<String>> {
+    let query =
+        "SELECT format('the view reads %s, whose changes would be missed; add it to [tables]', oid::regclass)
+                 FROM read WHERE relkind IN ('r', 'p', 'm', 'f') AND oid NOT IN (TABLE watched)";
+    Ok(texts(&ask(db, settings, true, query).await?))
+}
+
+/// One sentence for each table whose triggers are missing or disabled.
+pub(crate) async fn unwatched(db: &Client, settings: &Settings) -> Attempt<Vec<String>> {
+    let query =
+        "SELECT format('a trigger of %s is missing or disabled; run the SQL of `holdfast move setup` again',
+                               id::regclass)
+                 FROM watched WHERE 3 <> (
+                     SELECT count(*) FROM pg_trigger WHERE tgrelid = id AND (tgname = 'holdfast_fence'
+                         OR tgname IN ('holdfast_queue', 'holdfast_truncate') AND tgenabled = 'A'))";
+    Ok(texts(&ask(db, settings, false, query).await?))
+}
+
+/// One sentence for each other table that refers to the users.
+pub(crate) async fn foreign_keys(db: &Client, settings: &Settings) -> Attempt<Vec<String>> {
+    let query =
+        "SELECT DISTINCT format('%s has a foreign key to %s, where new users arrive late after the switch',
+                                        conrelid::regclass, confrelid::regclass)
+                 FROM pg_constraint
+                 WHERE conparentid = 0 AND confrelid IN (TABLE watched) AND conrelid NOT IN (TABLE watched)";
+    Ok(texts(&ask(db, settings, false, query).await?))
+}
+
+/// All that can change users without an entry in the queue, by its name in messages. A trigger's
+/// `xmin` shows that it was disabled for a while, and a table's file that it was rewritten.
+pub(crate) async fn foundations(db: &Client, settings: &Settings) -> Attempt<BTreeMap<String, String>> {
+    let query = "
+        SELECT name, string_agg(fact, ' ' ORDER BY fact) FROM (
+            SELECT 'the view', pg_get_viewdef(oid) FROM read WHERE relkind = 'v'
+            UNION ALL SELECT 'the view', p.xmin::text FROM used
+                      JOIN pg_proc p ON class = 'pg_proc'::regclass AND oid = id
+            UNION ALL SELECT 'a table or partition', concat(id, ':', pg_relation_filenode(id)) FROM watched
+            UNION ALL SELECT 'a trigger', t.xmin::text FROM watched
+                      JOIN pg_trigger t ON tgrelid = id AND tgname = 'holdfast_queue'
+            UNION ALL SELECT 'the timeline (after a failover)', left(pg_walfile_name(pg_current_wal_lsn()), 8)
+        ) facts (name, fact) GROUP BY name";
+    let rows = ask(db, settings, false, query).await?;
+    Ok(rows.iter().map(|row| (row.get(0), row.get(1))).collect())
+}
+
+/// A sentence if the source has standbys whose progress this user may not see.
+pub(crate) async fn hidden_standbys(db: &Client) -> Attempt<Vec<String>> {
+    let query =
+        "SELECT DISTINCT format('the progress of the standbys is hidden; GRANT pg_read_all_stats TO %I',
+                                        session_user)
+                 FROM pg_stat_replication WHERE state IS NULL";
+    Ok(texts(&db.query(query, &[]).await?))
+}
+
+/// Whether all connected standbys have stored the log up to this position.
+pub(crate) async fn standbys_have(db: &Client, position: &str) -> Attempt<bool> {
+    let query = "SELECT NOT EXISTS (
+                     SELECT FROM pg_stat_replication WHERE replay_lsn IS NOT NULL AND flush_lsn < $1::text::pg_lsn
+                     AND NOT EXISTS (SELECT FROM pg_replication_slots WHERE active_pid = pid AND slot_type = 'logical'))";
+    Ok(db.query_one(query, &[&position]).await?.get(0))
+}

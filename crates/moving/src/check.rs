@@ -1,0 +1,214 @@
+//! `check`: reads the whole view, and says what a move would find. It changes neither side.
+
+mod collisions;
+
+use std::collections::BTreeMap;
+use std::io::Write;
+use std::path::PathBuf;
+
+use holdfast_accounts::hash::{self, Reading};
+use holdfast_accounts::passkey_claim;
+use holdfast_client::v1::credential::Value;
+use holdfast_formats::providers::{self, Converted, Mapping};
+use holdfast_sinks::Error;
+use serde::Serialize;
+use tokio_postgres::Client;
+
+use self::collisions::Collisions;
+use crate::importer::Importer;
+use crate::put_back::PutBack;
+use crate::session::Session;
+use crate::view::{self, Columns, User};
+use crate::{Attempt, Move, Progress, catalog, once, problems, realm, told};
+
+/// What `docs/sizing.md` and `docs/performance.md` give for a realistic account.
+const ACCOUNT_BYTES: u64 = 707;
+const USERS_PER_SECOND: u32 = 5_000;
+
+/// Further kinds of findings are counted together.
+const KINDS_MAX: usize = 200;
+const EXAMPLES_MAX: usize = 5;
+
+/// What a move would find.
+#[derive(Debug, Default, Serialize)]
+pub struct Checked {
+    /// The mapping file, if this check has written it. A person should read it.
+    pub new_mapping: Option<PathBuf>,
+    /// The users in the view.
+    pub users: u64,
+    /// How many passwords have each form of hash.
+    pub hash_forms: BTreeMap<&'static str, u64>,
+    /// The problems that users would have, by their descriptions.
+    pub findings: BTreeMap<String, Finding>,
+    /// What would stop the move, and what to do.
+    pub obstacles: Vec<String>,
+    /// What may slow it down or surprise.
+    pub warnings: Vec<String>,
+    /// A rough estimate of the copy's time.
+    pub copy_seconds: u64,
+    /// A rough estimate of the space on each node.
+    pub bytes_per_node: u64,
+}
+
+/// One kind of problem.
+#[derive(Debug, Default, Serialize)]
+pub struct Finding {
+    /// How often it occurs.
+    pub count: u64,
+    /// The IDs of the first users.
+    pub examples: Vec<String>,
+}
+
+impl Finding {
+    fn add(&mut self, example: String) {
+        self.count += 1;
+        if self.examples.len() < EXAMPLES_MAX {
+            self.examples.push(example);
+        }
+    }
+}
+
+impl Move {
+    /// Checks the settings, the rights and all users. Writes the mapping file if there is none.
+    pub async fn check(&self, progress: Progress<'_>) -> Result<Checked, Error> {
+        once(Box::pin(async {
+            let (db, settings) = (self.connect().await?, &self.settings);
+            let mut checked = Checked::default();
+            for table in catalog::listed(&db, settings)
+                .await?
+                .iter()
+                .filter(|table| !table.has_index)
+            {
+                let (name, column) = (&table.name, &table.column);
+                checked.warnings.push(format!(
+                    "{name} has no index on {column}, so each change scans it"
+                ));
+            }
+            checked
+                .warnings
+                .extend(catalog::foreign_keys(&db, settings).await?);
+            if !settings.mapping.exists() {
+                self.draft_mapping(&db).await?;
+                checked.new_mapping = Some(settings.mapping.clone());
+            }
+            let session = self.session(&db).await?;
+            checked.obstacles = catalog::unlisted(&db, settings).await?;
+            checked.obstacles.extend(catalog::hidden_standbys(&db).await?);
+            let needs = [
+                realm::require_grace(&self.get_realm().await?),
+                session.require_ids().await,
+                PutBack::prepare(&db, settings).await.map(drop),
+                self.end_of_feed().await.map(drop),
+            ];
+            checked
+                .obstacles
+                .extend(needs.iter().filter_map(|need| need.as_ref().err()).map(told));
+            Box::pin(session.check_users(&mut checked, progress)).await?;
+            for path in session.view.mapping.unmet() {
+                checked
+                    .warnings
+                    .push(format!("the mapping names {path}, which no row has"));
+            }
+            let rate = settings
+                .users_per_second_max
+                .map_or(u32::MAX, Into::into)
+                .min(USERS_PER_SECOND);
+            checked.copy_seconds = checked.users.div_ceil(rate.into());
+            checked.bytes_per_node = checked.users * ACCOUNT_BYTES;
+            Ok(checked)
+        }))
+        .await
+    }
+
+    /// Guesses what the columns mean, from their names and the first rows.
+    async fn draft_mapping(&self, db: &Client) -> Attempt<()> {
+        let columns = Columns::read(db, &self.settings).await?;
+        let rules = self.get_realm().await?.config.unwrap_or_default();
+        let guess =
+            providers::View::new(&Mapping::default(), &columns.names, &rules).map_err(view::of_mapping)?;
+        let mut census = guess.census();
+        let rows = db
+            .query(&format!("{} LIMIT {}", columns.select(), view::PAGE), &[])
+            .await?;
+        for row in &rows {
+            // The check that follows names each row that cannot be converted.
+            drop(guess.count(&mut census, &view::cells(row)));
+        }
+        let text = format!(
+            "# The counts are those of the view's first {} rows.\n{}",
+            rows.len(),
+            census.text()
+        );
+        let path = &self.settings.mapping;
+        let written = std::fs::File::create_new(path).and_then(|mut file| file.write_all(text.as_bytes()));
+        Ok(written.map_err(|error| Error::io(path.display(), &error))?)
+    }
+}
+
+impl Session<'_> {
+    /// The cluster itself judges each user, in a comparison.
+    async fn check_users(&self, checked: &mut Checked, progress: Progress<'_>) -> Attempt<()> {
+        let Session { db, view, of } = self;
+        let on_disk = |error| Error::io("a temporary file", &error).hint("TMPDIR names another directory");
+        let mut collisions = Collisions::new().map_err(on_disk)?;
+        let mut comparer = Importer::new(of, None);
+        let estimate = view.estimate(db).await?;
+        let mut page = view.page(db, None).await?;
+        while !page.users.is_empty() {
+            let (mut results, next) =
+                futures::try_join!(comparer.send(&page.users), view.page_after(db, &page))?;
+            results.retain(|_, result| problems::kind_of(result) == problems::UNREADABLE);
+            for problem in problems::of(&page.users, &results) {
+                let mut what = format!("{}: {}", problem.kind, problem.detail);
+                if checked.findings.len() >= KINDS_MAX && !checked.findings.contains_key(&what) {
+                    what = format!("{}: for other reasons", problem.kind);
+                }
+                checked.findings.entry(what).or_default().add(problem.user_id);
+            }
+            for (id, user) in page.users.iter().filter(|(id, _)| !results.contains_key(*id)) {
+                if let User::Present(user) = user {
+                    count(id, user, checked, &mut collisions).map_err(on_disk)?;
+                }
+            }
+            checked.users += page.users.len() as u64;
+            progress(checked.users, estimate);
+            page = next;
+        }
+        let mut found = |one: &str, other: &str| {
+            let what = "collision: two users have the same identifier or passkey".to_owned();
+            checked
+                .findings
+                .entry(what)
+                .or_default()
+                .add(format!("{one} and {other}"));
+        };
+        Ok(collisions.find(&mut found).map_err(on_disk)?)
+    }
+}
+
+fn count(
+    id: &str,
+    user: &Converted,
+    checked: &mut Checked,
+    collisions: &mut Collisions,
+) -> std::io::Result<()> {
+    for claim in user.claims.iter().filter(|claim| !claim.is_empty()) {
+        collisions.add(claim, id)?;
+    }
+    for credential in user.item.secrets.iter().flat_map(|secrets| &secrets.credentials) {
+        match &credential.value {
+            Some(Value::Passkey(passkey)) => {
+                collisions.add(&passkey_claim(&passkey.raw_id).claim_bytes(), id)?
+            }
+            Some(Value::PasswordHash(password)) => {
+                let form = match hash::read(&password.hash) {
+                    Reading::Whole(form) => form,
+                    _ => "other",
+                };
+                *checked.hash_forms.entry(form).or_default() += 1;
+            }
+            _ => {}
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,107 @@
+//! Finds the users that have the same identifier, in a fixed amount of memory.
+//!
+//! Each identifier becomes a line with its hash and its user. The lines are divided among temporary
+//! files by the first digit of the hash, then by the second, until a file is small enough to sort.
+
+use std::fs::File;
+use std::io::{self, BufRead, BufReader, BufWriter, Seek, Write};
+
+/// The length of a hash in hexadecimal digits.
+const DIGITS: usize = 24;
+
+pub(super) struct Collisions {
+    files: Vec<BufWriter<File>>,
+    /// The digit that chooses the file.
+    digit: usize,
+    sorted_bytes_max: u64,
+}
+
+impl Collisions {
+    pub(super) fn new() -> io::Result<Self> {
+        Self::by_digit(0, 16 << 20)
+    }
+
+    fn by_digit(digit: usize, sorted_bytes_max: u64) -> io::Result<Self> {
+        let files = (0..16).map(|_| tempfile::tempfile().map(BufWriter::new));
+        Ok(Collisions {
+            files: files.collect::<Result<_, _>>()?,
+            digit,
+            sorted_bytes_max,
+        })
+    }
+
+    /// `user` is a valid ID, and so has no line end.
+    pub(super) fn add(&mut self, identifier: &[u8], user: &str) -> io::Result<()> {
+        self.write(&format!("{}{user}", &blake3::hash(identifier).to_hex()[..DIGITS]))
+    }
+
+    fn write(&mut self, line: &str) -> io::Result<()> {
+        let file = usize::from_str_radix(&line[self.digit..=self.digit], 16).map_err(io::Error::other)?;
+        writeln!(self.files[file], "{line}")
+    }
+
+    /// Calls `found` with two users for each further use of an identifier.
+    pub(super) fn find(self, found: &mut dyn FnMut(&str, &str)) -> io::Result<()> {
+        for file in self.files {
+            let mut file = file.into_inner()?;
+            let bytes = file.stream_position()?;
+            file.rewind()?;
+            let mut lines = BufReader::new(file).lines();
+            if self.digit + 1 == DIGITS {
+                // All these lines have one hash.
+                neighbours(lines, found)?;
+            } else if bytes > self.sorted_bytes_max {
+                let mut parts = Self::by_digit(self.digit + 1, self.sorted_bytes_max)?;
+                lines.try_for_each(|line| parts.write(&line?))?;
+                drop(lines);
+                parts.find(found)?;
+            } else {
+                let mut lines = lines.collect::<io::Result<Vec<_>>>()?;
+                lines.sort_unstable();
+                neighbours(lines.into_iter().map(Ok), found)?;
+            }
+        }
+        Ok(())
+    }
+}
+
+fn neighbours(
+    sorted: impl Iterator<Item = io::Result<String>>,
+    found: &mut dyn FnMut(&str, &str),
+) -> io::Result<()> {
+    let mut first = String::new();
+    for line in sorted {
+        let line = line?;
+        match first.strip_prefix(&line[..DIGITS]) {
+            Some(holder) => found(holder, &line[DIGITS..]),
+            None => first = line,
+        }
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn files_that_are_too_large_to_sort_lose_no_collision() {
+        let mut collisions = Collisions::by_digit(0, 500).unwrap();
+        for user in 0..=1_000_u32 {
+            collisions
+                .add(&(user % 1_000).to_be_bytes(), &user.to_string())
+                .unwrap();
+        }
+        for user in 0..100 {
+            collisions
+                .add(b"nobody@example.org", &format!("n{user}"))
+                .unwrap();
+        }
+        let mut pairs = Vec::new();
+        collisions
+            .find(&mut |one, other| pairs.push(format!("{one} {other}")))
+            .unwrap();
+        assert_eq!(pairs.len(), 1 + 99);
+        assert!(pairs.contains(&"0 1000".to_owned()));
+    }
+}

@@ -1,0 +1,109 @@
+//! Sends users to the realm, to store or to compare them.
+//!
+//! A call returns once each item has its result. A broken stream is not resumed: `run` raises the
+//! generation and reads the users again. So no old item can take effect after a newer one.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use futures::channel::mpsc;
+use holdfast_client::{Import, ImportEvent, ImportOptions, new_request_id, v1};
+use holdfast_sinks::Trouble;
+use tokio::time::Instant;
+
+use crate::view::{PAGE, User};
+use crate::{Attempt, Move};
+
+/// A stream is replaced at this age, before a node would end it for being idle.
+const AGE_MAX: Duration = Duration::from_secs(300);
+
+pub(crate) struct Importer<'m> {
+    of: &'m Move,
+    /// `None`: only compare.
+    generation: Option<u64>,
+    import: Import,
+    items: mpsc::UnboundedSender<v1::ImportItem>,
+    index: u64,
+    opened: Instant,
+}
+
+/// The results for all users whose accounts were not equal, by their IDs.
+pub(crate) type Results = BTreeMap<String, v1::ImportItemResult>;
+
+impl<'m> Importer<'m> {
+    /// Connects when the first user is sent.
+    pub(crate) fn new(of: &'m Move, generation: Option<u64>) -> Self {
+        let mut options = ImportOptions::new(&of.realm, new_request_id(), v1::ImportMode::Compare);
+        options.window = PAGE as usize;
+        options.stall_timeout = Duration::from_secs(20);
+        if generation.is_some() {
+            options.mode = v1::ImportMode::Mirror;
+            options.patience = Duration::ZERO;
+        }
+        let (items, source) = mpsc::unbounded();
+        let import = of
+            .client
+            .import_accounts(options, source)
+            .mirroring(generation.unwrap_or(0));
+        Importer {
+            of,
+            generation,
+            import,
+            items,
+            index: 0,
+            opened: Instant::now(),
+        }
+    }
+
+    pub(crate) async fn send(
+        &mut self,
+        users: impl IntoIterator<Item = (&String, &User)>,
+    ) -> Attempt<Results> {
+        if self.opened.elapsed() > AGE_MAX {
+            *self = Importer::new(self.of, self.generation);
+        }
+        let users: Vec<_> = users.into_iter().collect();
+        for (id, user) in &users {
+            let mut item = v1::ImportItem {
+                account_id: (*id).clone(),
+                ..v1::ImportItem::default()
+            };
+            match user {
+                User::Present(present) => item.clone_from(&present.item),
+                User::Absent => item.set_source_row(v1::SourceRow::Absent),
+                User::Unreadable(_) => item.set_source_row(v1::SourceRow::Unreadable),
+            }
+            self.index += 1;
+            item.index = self.index;
+            self.items
+                .unbounded_send(item)
+                .map_err(|why| Trouble::Passing(why.to_string()))?;
+        }
+        let mut results = Results::new();
+        for (id, user) in users {
+            let result = self.next().await?;
+            // No account can have an invalid ID.
+            let is_absent = matches!(user, User::Absent) && result.reason() == v1::Reason::InvalidField;
+            if result.action() != v1::ImportAction::Skipped && !is_absent {
+                results.insert(id.clone(), result);
+            }
+        }
+        Ok(results)
+    }
+
+    async fn next(&mut self) -> Attempt<v1::ImportItemResult> {
+        loop {
+            match self.import.next().await {
+                Some(Ok(ImportEvent::Result(result))) => return Ok(result),
+                Some(Ok(ImportEvent::Resumed { .. })) => {}
+                // The outcome of a stream is unknown, so any error would look worth a retry.
+                Some(Err(mut error)) if error.reason == "ROLE_MISSING" => {
+                    error.outcome = holdfast_client::Outcome::NotApplied;
+                    return Err(error.into());
+                }
+                Some(Err(error)) => return Err(Trouble::Passing(format!("Holdfast: {error}"))),
+                None => return Err(Trouble::Passing("the import has ended early".to_owned())),
+            }
+        }
+    }
+}

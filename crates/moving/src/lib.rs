@@ -1,0 +1,124 @@
+//! Moves accounts in from a live PostgreSQL, the *source*, and out again.
+//!
+//! Triggers put the ID of each changed user into a queue. [`Move::run`] reads those users again
+//! from a view, and makes their accounts equal. After the switch it follows the realm's changes
+//! instead, and hands them to the team's function `put_back`.
+//!
+//! All state is in the source, and changes in the same transaction as the fence and the rows that it
+//! describes. So a standby that takes over has a state that fits its data. Only `run` changes
+//! accounts or opens the realm. The other commands set a [`Phase`] or fill the queue, and wait.
+//!
+//! ```text
+//!             switch           run            run
+//! Mirroring ---------> Fenced -----> Opening -----> Switched
+//!   ^   ^    gives up    |              ^              | back
+//!   |   +----------------+     gives up |              v
+//!   +-----------------------------------+---------- Closing
+//! ```
+//!
+//! The fence is raised before the realm is opened, and lifted after it is closed. Closing changes
+//! the realm's etag, so a delayed request to open it fails.
+//!
+//! The crate prints nothing. Its errors are written for users of `holdfast move`.
+#![forbid(unsafe_code)]
+#![warn(clippy::print_stderr, clippy::print_stdout)]
+
+mod catalog;
+mod check;
+mod importer;
+mod problems;
+mod put_back;
+mod queue;
+mod realm;
+mod run;
+mod session;
+mod settings;
+mod setup;
+mod state;
+mod status;
+mod steps;
+mod verify;
+mod view;
+
+use std::path::Path;
+use std::time::Duration;
+
+use holdfast_client::{CallOptions, Client};
+use holdfast_sinks::{Error, ErrorKind, Notify, PostgresServer, Trouble};
+
+pub use self::check::{Checked, Finding};
+pub use self::problems::Problem;
+use self::settings::Settings;
+pub use self::state::Phase;
+pub use self::status::Status;
+pub use self::steps::Forced;
+pub use self::verify::Verified;
+
+/// The pause between two looks at the source's state or queue.
+const POLL: Duration = Duration::from_millis(50);
+
+/// The result of work that may succeed if it is tried again.
+type Attempt<T> = Result<T, Trouble>;
+
+/// Gets the number of users that are done, and an estimate of all.
+pub type Progress<'p> = &'p dyn Fn(u64, u64);
+
+/// A move between one database and one realm.
+pub struct Move {
+    settings: Settings,
+    server: PostgresServer,
+    client: Client,
+    /// `realms/{realm}`.
+    realm: String,
+    call: CallOptions,
+    notify: Notify,
+}
+
+impl Move {
+    /// Reads the settings in `file`. Does not connect yet. `realm` is `realms/{realm}`.
+    pub fn new(
+        file: &Path,
+        client: Client,
+        realm: String,
+        call: CallOptions,
+        notify: Notify,
+    ) -> Result<Self, Error> {
+        let settings = Settings::read(file)?;
+        let server = PostgresServer::at(&settings.source, "`source`")?;
+        Ok(Move {
+            settings,
+            server,
+            client,
+            realm,
+            call,
+            notify,
+        })
+    }
+}
+
+/// Does work that is not repeated.
+async fn once<T>(work: std::pin::Pin<Box<impl Future<Output = Attempt<T>>>>) -> Result<T, Error> {
+    work.await.map_err(|trouble| match trouble {
+        Trouble::Lasting(error) => error,
+        Trouble::Passing(why) => Error::new(ErrorKind::Unavailable, why).hint(
+            "it is safe to repeat the command; `holdfast move status` shows which side takes the writes",
+        ),
+    })
+}
+
+/// The state of the move does not allow something.
+fn refusal(why: impl Into<String>, hint: impl Into<String>) -> Trouble {
+    Error::new(ErrorKind::Conflict, why).hint(hint).into()
+}
+
+/// A trouble with its hint, in one line.
+fn told(trouble: &Trouble) -> String {
+    match trouble {
+        Trouble::Lasting(Error {
+            message,
+            hint: Some(hint),
+            ..
+        }) => format!("{message}; {hint}"),
+        Trouble::Lasting(Error { message, .. }) | Trouble::Passing(message) => message.clone(),
+    }
+}

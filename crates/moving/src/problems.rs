@@ -1,0 +1,182 @@
+//! The users whose accounts are not equal to their rows. A problem ends once they are equal.
+
+use std::time::{Duration, SystemTime};
+
+use holdfast_client::v1;
+use serde::Serialize;
+use tokio::time::Instant;
+use tokio_postgres::Client;
+
+use crate::importer::Results;
+use crate::view::{User, Users};
+use crate::{Attempt, POLL, refusal};
+
+/// How many problems a report lists. The table has all.
+const SHOWN_MAX: i64 = 50;
+
+/// How long a problem may take to end by itself, as the collision in a swap of addresses does.
+const SETTLING: Duration = Duration::from_secs(2);
+
+pub(crate) const COLLISION: &str = "collision";
+pub(crate) const UNREADABLE: &str = "unreadable";
+const INCOMPLETE: &str = "incomplete";
+const DIFFERS: &str = "differs";
+
+/// Why an account is not equal to its row.
+#[derive(Debug, Clone, Serialize)]
+pub struct Problem {
+    /// The ID in the source.
+    pub user_id: String,
+    /// `collision`, `unreadable`, `incomplete` or `differs`.
+    pub kind: String,
+    /// The fields, and what is wrong with them. It has no secret.
+    pub detail: String,
+}
+
+/// The problems that the results for these users show.
+pub(crate) fn of(users: &Users, results: &Results) -> Vec<Problem> {
+    let problem = |(id, user): (&String, &User)| {
+        let (kind, detail) = match (user, results.get(id).filter(|result| result.code != 0)) {
+            (User::Unreadable(why), _) => (UNREADABLE, why.clone()),
+            (User::Absent, Some(result)) if kind_of(result) == DIFFERS => {
+                (DIFFERS, "the source has no such user".to_owned())
+            }
+            (_, Some(result)) if kind_of(result) == DIFFERS => (DIFFERS, fields(result).join(", ")),
+            (_, Some(result)) => (kind_of(result), result.message.clone()),
+            (User::Present(user), None) if !user.losses.is_empty() => {
+                let losses = user
+                    .losses
+                    .iter()
+                    .map(|loss| format!("{}: {}", loss.field, loss.description));
+                (INCOMPLETE, losses.collect::<Vec<_>>().join("; "))
+            }
+            (_, None) => return None,
+        };
+        Some(Problem {
+            user_id: id.clone(),
+            kind: kind.to_owned(),
+            detail,
+        })
+    };
+    users.iter().filter_map(problem).collect()
+}
+
+/// The kind of problem that a rejection stands for.
+pub(crate) fn kind_of(rejected: &v1::ImportItemResult) -> &'static str {
+    match rejected.reason() {
+        v1::Reason::AccountDiffers => DIFFERS,
+        v1::Reason::IdentifierUnavailable | v1::Reason::CredentialExists => COLLISION,
+        _ => UNREADABLE,
+    }
+}
+
+pub(crate) fn fields(result: &v1::ImportItemResult) -> Vec<String> {
+    result
+        .violations
+        .iter()
+        .map(|wrong| wrong.field.clone())
+        .collect()
+}
+
+/// Replaces the problems of these users. An acceptance holds while the problem stays the same.
+pub(crate) async fn store(db: &Client, users: &Users, problems: &[Problem]) -> Attempt<()> {
+    if users.is_empty() {
+        return Ok(());
+    }
+    let sql = "WITH solved AS (DELETE FROM holdfast_move.problems WHERE user_id = ANY ($1) AND user_id <> ALL ($2))
+               INSERT INTO holdfast_move.problems AS p (user_id, kind, detail)
+               SELECT * FROM unnest($2::text[], $3::text[], $4::text[])
+               ON CONFLICT (user_id) DO UPDATE SET kind = excluded.kind, detail = excluded.detail, try_time = now(),
+                   accepted = p.accepted AND p.detail = excluded.detail";
+    let all: Vec<&String> = users.keys().collect();
+    // A message may repeat a NUL from JSON, which PostgreSQL's text cannot hold.
+    let columns = problems
+        .iter()
+        .map(|one| (&one.user_id, &one.kind, one.detail.replace('\0', " ")));
+    let (ids, kinds, details): (Vec<_>, Vec<_>, Vec<_>) = columns.collect();
+    db.execute(sql, &[&all, &ids, &kinds, &details]).await?;
+    Ok(())
+}
+
+/// Queues the problems that have waited longest, because a change of another user or of the realm's
+/// rules may have solved them. The other kinds wait for a person.
+pub(crate) async fn retry(db: &Client) -> Attempt<()> {
+    let sql = "INSERT INTO holdfast_move.queue (user_id)
+               SELECT user_id FROM holdfast_move.problems WHERE kind IN ('collision', 'unreadable')
+               ORDER BY try_time LIMIT 50";
+    Ok(db.batch_execute(sql).await?)
+}
+
+/// Queues all collisions that are not accepted.
+pub(crate) async fn retry_collisions(db: &Client) -> Attempt<()> {
+    let sql = "INSERT INTO holdfast_move.queue (user_id)
+               SELECT user_id FROM holdfast_move.problems WHERE kind = 'collision' AND NOT accepted";
+    Ok(db.batch_execute(sql).await?)
+}
+
+pub(crate) async fn accept(db: &Client, ids: &[String]) -> Attempt<()> {
+    db.execute(
+        "UPDATE holdfast_move.problems SET accepted = true WHERE user_id = ANY ($1)",
+        &[&ids],
+    )
+    .await?;
+    Ok(())
+}
+
+/// The problems that are not accepted.
+pub(crate) struct Open {
+    pub(crate) count: u64,
+    pub(crate) first: Vec<Problem>,
+}
+
+impl Open {
+    pub(crate) async fn read(db: &Client, found_by: Option<SystemTime>) -> Attempt<Self> {
+        let sql = "SELECT user_id, kind, detail, count(*) OVER () FROM holdfast_move.problems
+                   WHERE NOT accepted AND (find_time > $1) IS NOT TRUE ORDER BY user_id LIMIT $2";
+        let rows = db.query(sql, &[&found_by, &SHOWN_MAX]).await?;
+        let first = rows.iter().map(|row| Problem {
+            user_id: row.get(0),
+            kind: row.get(1),
+            detail: row.get(2),
+        });
+        Ok(Open {
+            count: rows.first().map_or(0, |row| row.get::<_, i64>(3).unsigned_abs()),
+            first: first.collect(),
+        })
+    }
+
+    /// Those that are there now, and do not end when `catch_up` has let `run` see all changes.
+    pub(crate) async fn lasting(db: &Client, catch_up: impl AsyncFn() -> Attempt<()>) -> Attempt<Self> {
+        catch_up().await?;
+        let now = Some(db.query_one("SELECT now()", &[]).await?.get(0));
+        let end = Instant::now() + SETTLING;
+        let mut open = Open::read(db, now).await?;
+        let mut is_last = false;
+        while open.count > 0 && !is_last {
+            is_last = Instant::now() >= end;
+            tokio::time::sleep(4 * POLL).await;
+            retry_collisions(db).await?;
+            catch_up().await?;
+            open = Open::read(db, now).await?;
+        }
+        Ok(open)
+    }
+
+    pub(crate) fn require_none(&self) -> Attempt<()> {
+        let Some(Problem {
+            user_id,
+            kind,
+            detail,
+        }) = self.first.first()
+        else {
+            return Ok(());
+        };
+        Err(refusal(
+            format!(
+                "open problems: {}, such as user {user_id:?} ({kind}: {detail})",
+                self.count
+            ),
+            "`holdfast move status` lists them; mend each, or accept its loss with --accept ID",
+        ))
+    }
+}

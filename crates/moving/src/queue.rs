@@ -1,0 +1,75 @@
+//! The IDs of the users that must be read again.
+
+use std::collections::BTreeSet;
+
+use tokio_postgres::Client;
+
+use crate::Attempt;
+use crate::view::PAGE;
+
+/// The oldest entries.
+#[derive(Default)]
+pub(crate) struct Entries {
+    numbers: Vec<i64>,
+    pub(crate) changed: BTreeSet<String>,
+    /// Users in which `verify` has seen a difference.
+    pub(crate) doubted: BTreeSet<String>,
+}
+
+impl Entries {
+    pub(crate) async fn read(db: &Client) -> Attempt<Self> {
+        // A known problem is tried again instead, which keeps its description and its acceptance.
+        let sql = "SELECT entry, user_id, compare_only AND coalesce(
+                       (SELECT kind = 'differs' FROM holdfast_move.problems p WHERE p.user_id = q.user_id), true)
+                   FROM holdfast_move.queue q ORDER BY entry LIMIT $1";
+        let mut entries = Entries::default();
+        for row in db.query(sql, &[&i64::from(PAGE)]).await? {
+            entries.numbers.push(row.get(0));
+            match row.get(2) {
+                true => entries.doubted.insert(row.get(1)),
+                false => entries.changed.insert(row.get(1)),
+            };
+        }
+        Ok(entries)
+    }
+
+    /// Whether more entries may wait.
+    pub(crate) fn is_full(&self) -> bool {
+        self.numbers.len() == PAGE as usize
+    }
+
+    /// Deletes exactly these entries. One with a lower number may have been committed since.
+    pub(crate) async fn delete(&self, db: &Client) -> Attempt<()> {
+        if !self.numbers.is_empty() {
+            db.execute(
+                "DELETE FROM holdfast_move.queue WHERE entry = ANY ($1)",
+                &[&self.numbers],
+            )
+            .await?;
+        }
+        Ok(())
+    }
+}
+
+pub(crate) async fn add(db: &Client, ids: &[String], compare_only: bool) -> Attempt<()> {
+    if !ids.is_empty() {
+        let sql = "INSERT INTO holdfast_move.queue (user_id, compare_only) SELECT unnest($1::text[]), $2";
+        db.execute(sql, &[&ids, &compare_only]).await?;
+    }
+    Ok(())
+}
+
+/// Adds all users that have a problem.
+pub(crate) async fn add_problems(db: &Client, compare_only: bool) -> Attempt<()> {
+    let sql = "INSERT INTO holdfast_move.queue (user_id, compare_only) SELECT user_id, $1 FROM holdfast_move.problems";
+    db.execute(sql, &[&compare_only]).await?;
+    Ok(())
+}
+
+/// The numbers of the oldest and the newest entry.
+pub(crate) async fn ends(db: &Client) -> Attempt<(Option<i64>, Option<i64>)> {
+    let row = db
+        .query_one("SELECT min(entry), max(entry) FROM holdfast_move.queue", &[])
+        .await?;
+    Ok((row.get(0), row.get(1)))
+}

@@ -1,0 +1,165 @@
+//! The realm's side of a move: whose mirror it is, and its changes.
+
+use holdfast_client::v1::watch_accounts_request::Start;
+use holdfast_client::{Watch, v1};
+use holdfast_sinks::{Acknowledger, Trouble};
+use tokio_postgres::Client;
+
+use crate::state::State;
+use crate::{Attempt, Move, refusal};
+
+/// The name of the source in receipts of erasures.
+const CONSUMER: &str = "moved-from-postgres";
+
+/// A user whom the view hides by mistake is purged after the realm's grace, and that is final.
+const GRACE_SECONDS_MIN: i64 = 24 * 3_600;
+
+pub(crate) fn is_switched(realm: &v1::Realm) -> bool {
+    realm.mirror.as_ref().is_some_and(|mirror| mirror.switched)
+}
+
+pub(crate) fn is_of(realm: &v1::Realm, state: &State) -> bool {
+    realm
+        .mirror
+        .as_ref()
+        .is_some_and(|mirror| mirror.source == state.source_name())
+}
+
+pub(crate) fn require_grace(realm: &v1::Realm) -> Attempt<()> {
+    let grace = realm.config.as_ref().and_then(|config| config.deletion_grace);
+    if grace.is_some_and(|grace| grace.seconds >= GRACE_SECONDS_MIN) {
+        return Ok(());
+    }
+    Err(refusal(
+        "the realm's deletion_grace is under a day, so a mistake in the view would purge users for good",
+        "raise it with `holdfast realm update --deletion-grace`",
+    ))
+}
+
+impl Move {
+    pub(crate) async fn get_realm(&self) -> Attempt<v1::Realm> {
+        let request = v1::GetRealmRequest {
+            name: self.realm.clone(),
+            consistency: None,
+        };
+        Ok(self
+            .client
+            .get_realm(request, &self.call)
+            .await?
+            .realm
+            .unwrap_or_default())
+    }
+
+    /// Names the realm and its cluster. A restored cluster has another name.
+    pub(crate) async fn target(&self) -> Attempt<String> {
+        let cluster = self.client.get_status(&self.call).await?.cluster_id;
+        // Otherwise the client ports could be those of another cluster than the admin ports.
+        let pinned = self.client.clone().of_cluster(&cluster);
+        pinned.map_err(|why| refusal(why.to_string(), "check --endpoints and --admin-endpoints"))?;
+        Ok(format!("{} of the cluster {cluster}", self.realm))
+    }
+
+    pub(crate) async fn require_target(&self, state: &State) -> Attempt<()> {
+        let found = self.target().await?;
+        match &state.target {
+            Some(target) if *target != found => Err(refusal(
+                format!("this move goes to {target}, not to {found}"),
+                "check --realm and the endpoints; if the cluster was restored, the source is newer: make it take \
+                 the writes with `holdfast move back --force`, and copy again with `holdfast move run --confirm REALM`",
+            )),
+            _ => Ok(()),
+        }
+    }
+
+    /// The realm, if it belongs to this move.
+    pub(crate) async fn own_realm(&self, state: &State) -> Attempt<v1::Realm> {
+        let realm = self.get_realm().await?;
+        if is_of(&realm, state) {
+            return Ok(realm);
+        }
+        Err(refusal(
+            format!(
+                "{} is not the mirror of this move, {}",
+                self.realm,
+                state.source_name()
+            ),
+            "if the source takes the writes, `holdfast move run --confirm REALM` overwrites the realm",
+        ))
+    }
+
+    /// Opens or closes the realm, and returns the new generation.
+    ///
+    /// `realm` was read before the phase is checked here. Whoever lifts the fence changes first the
+    /// phase and then the etag. So however long this process stalls, it cannot open the realm later.
+    pub(crate) async fn set_mirror(
+        &self,
+        db: &Client,
+        state: &State,
+        realm: v1::Realm,
+        switched: bool,
+        confirm: &str,
+    ) -> Attempt<u64> {
+        if State::read(db).await?.epoch != state.epoch {
+            return Err(Trouble::Passing(
+                "another command has changed the phase".to_owned(),
+            ));
+        }
+        let request = v1::SetMirrorRequest {
+            name: realm.name,
+            mirror: Some(v1::Mirror {
+                source: state.source_name(),
+                switched,
+                ..v1::Mirror::default()
+            }),
+            etag: realm.etag,
+            confirm: confirm.to_owned(),
+            ..v1::SetMirrorRequest::default()
+        };
+        match self.client.set_mirror(request, &self.call).await {
+            Ok(set) => Ok(set
+                .realm
+                .and_then(|realm| realm.mirror)
+                .unwrap_or_default()
+                .generation),
+            Err(error) if error.reason == "ETAG_MISMATCH" => Err(Trouble::Passing(error.to_string())),
+            Err(error) if error.violations.iter().any(|wrong| wrong.field == "confirm") => Err(refusal(
+                format!(
+                    "{} has had accounts, which the move may overwrite or delete",
+                    self.realm
+                ),
+                "use a new realm, or name this one with --confirm",
+            )),
+            Err(error) => Err(error.into()),
+        }
+    }
+
+    /// The changes after a cursor. An empty one begins with all accounts, and `None` now.
+    pub(crate) async fn watch(&self, cursor: Option<&[u8]>) -> Attempt<Watch> {
+        let request = v1::WatchAccountsRequest {
+            parent: self.realm.clone(),
+            start: cursor.map(|cursor| match cursor {
+                [] => Start::Snapshot(v1::SnapshotStart {}),
+                _ => Start::Cursor(cursor.to_vec().into()),
+            }),
+            include_accounts: true,
+            include_secrets: true,
+            consumer: CONSUMER.to_owned(),
+            ..v1::WatchAccountsRequest::default()
+        };
+        Ok(self.client.watch_accounts(request, &self.call).await?)
+    }
+
+    /// A message whose cursor is after all changes so far.
+    pub(crate) async fn end_of_feed(&self) -> Attempt<v1::WatchAccountsResponse> {
+        Ok(self.watch(None).await?.next().await?)
+    }
+
+    pub(crate) async fn register(&self) -> Attempt<Acknowledger> {
+        let (realm, name) = (self.realm.clone(), CONSUMER.to_owned());
+        Ok(
+            Acknowledger::register(&self.client, realm, name, &self.call, self.notify)
+                .await?
+                .0,
+        )
+    }
+}

@@ -1,0 +1,162 @@
+//! `run`: does what the phase asks for, until it is stopped.
+//!
+//! After any failure it begins again with the state in the source, as it does after a kill.
+
+mod backward;
+mod forward;
+
+use std::collections::BTreeSet;
+use std::convert::Infallible;
+use std::time::Duration;
+
+use holdfast_sinks::{Error, Outage, Trouble};
+use tokio::time::Instant;
+use tokio_postgres::Client;
+
+pub(crate) use self::backward::has_reached;
+use self::forward::Deletions;
+use crate::importer::Importer;
+use crate::session::{Lock, Session};
+use crate::state::{self, Phase, State};
+use crate::{Attempt, Move, once, problems, realm, told};
+
+/// How often `run` looks at the realm, the view and the fence.
+const INSPECTION: Duration = Duration::from_secs(1);
+
+impl Move {
+    /// Keeps both sides equal, and carries out switches and returns. `confirm` is the realm's ID, or
+    /// empty. It allows the move to take over a realm that has had accounts.
+    ///
+    /// # Errors
+    /// If a person must act. Once it has connected, it waits for a side that is down.
+    pub async fn run(&self, mut confirm: &str) -> Result<Infallible, Error> {
+        if !confirm.is_empty() && self.realm != format!("realms/{confirm}") {
+            return Err(Error::invalid(format!("--confirm does not name {}", self.realm)));
+        }
+        let connect = async || {
+            let db = self.connect().await?;
+            Lock::Run.take(&db).await?;
+            Attempt::Ok(db)
+        };
+        let mut db = once(Box::pin(connect())).await?;
+        let (mut outage, mut deletions) = (Outage::new(self.notify), Deletions::default());
+        loop {
+            let began = Instant::now();
+            let done = Box::pin(self.do_phase(&db, &mut confirm, &mut deletions)).await;
+            if done.is_ok() || began.elapsed() > Duration::from_secs(60) {
+                outage.over();
+            }
+            let Err(trouble) = done else { continue };
+            let why = told(&trouble);
+            let is_connected =
+                db.batch_execute("ROLLBACK").await.is_ok() && state::note(&db, &why).await.is_ok();
+            if let Trouble::Lasting(error) = trouble {
+                return Err(error);
+            }
+            outage.wait(&why).await;
+            if !is_connected {
+                // This frees the lock. The server may need a while to notice.
+                drop(db);
+                db = loop {
+                    match Box::pin(connect()).await {
+                        Ok(db) => break db,
+                        Err(trouble) => outage.wait(&told(&trouble)).await,
+                    }
+                };
+                outage.over();
+            }
+        }
+    }
+
+    /// Returns when the phase has changed, or something else that the work rests on.
+    async fn do_phase(&self, db: &Client, confirm: &mut &str, deletions: &mut Deletions) -> Attempt<()> {
+        let mut state = State::read(db).await?;
+        if matches!(state.phase, Phase::Mirroring | Phase::Forced)
+            && (state.target.is_none() || !confirm.is_empty())
+        {
+            self.adopt(db, &state, confirm).await?;
+            state = State::read(db).await?;
+        }
+        *confirm = "";
+        self.require_target(&state).await?;
+        let realm = self.own_realm(&state).await?;
+        match state.phase {
+            Phase::Mirroring | Phase::Fenced if realm::is_switched(&realm) => {
+                let why = "the source had lost the fence, as after a failover, and may have taken writes";
+                state.note = Some(why.to_owned());
+                state.enter(db, Phase::Switched, None).await?;
+                (self.notify)(&format!(
+                    "warning: {why}; the fence is up again; see `holdfast move status`"
+                ));
+                Ok(())
+            }
+            Phase::Mirroring | Phase::Fenced => {
+                let generation = self.set_mirror(db, &state, realm, false, "").await?;
+                (self.notify)("Holdfast follows the source");
+                Box::pin(self.session(db).await?.forward(generation, deletions)).await
+            }
+            Phase::Opening => {
+                self.set_mirror(db, &state, realm, true, "").await?;
+                state.enter(db, Phase::Switched, None).await?;
+                (self.notify)("Holdfast takes the writes, and the source follows");
+                Ok(())
+            }
+            Phase::Switched => Box::pin(self.session(db).await?.backward(&state)).await,
+            Phase::Closing if state.is_overdue => {
+                let why = state.lateness();
+                state.give_up(db, why).await
+            }
+            Phase::Closing => {
+                let session = self.session(db).await?;
+                self.set_mirror(db, &state, realm, false, "").await?;
+                Box::pin(session.backward(&state)).await
+            }
+            Phase::Forced => {
+                self.set_mirror(db, &state, realm, false, "").await?;
+                state.enter(db, Phase::Mirroring, None).await
+            }
+        }
+    }
+
+    /// Makes the realm the mirror of this move, unless it is. The copy then begins anew.
+    async fn adopt(&self, db: &Client, state: &State, confirm: &str) -> Attempt<()> {
+        let (target, realm) = (self.target().await?, self.get_realm().await?);
+        let is_own = realm::is_of(&realm, state);
+        if is_own && state.target.as_ref() == Some(&target) {
+            return Ok(());
+        }
+        if let Some(other) = realm.mirror.as_ref().filter(|_| !is_own && confirm.is_empty()) {
+            let why = format!("{} is the mirror of {}", self.realm, other.source);
+            return Err(crate::refusal(
+                why,
+                "use a new realm, or name this one with --confirm",
+            ));
+        }
+        realm::require_grace(&realm)?;
+        self.session(db).await?;
+        let forget = "UPDATE holdfast_move.state
+                      SET copied = 0, copied_through = NULL, is_copied = false, verified_with = NULL";
+        db.batch_execute(forget).await?;
+        // A source without a target is older than any switch of this move, and must not undo it.
+        if !is_own || state.target.is_some() {
+            self.set_mirror(db, state, realm, false, confirm).await?;
+        }
+        db.execute("UPDATE holdfast_move.state SET target = $1", &[&target])
+            .await?;
+        Ok(())
+    }
+}
+
+impl Session<'_> {
+    /// Compares these users with their accounts, and stores the problems.
+    async fn compare(&self, comparer: &mut Importer<'_>, ids: &BTreeSet<String>) -> Attempt<()> {
+        let users = self.view.users(self.db, ids).await?;
+        let results = comparer.send(&users).await?;
+        problems::store(self.db, &users, &problems::of(&users, &results)).await
+    }
+
+    /// Whether the mapping or the realm's rules have changed. Fails if the view no longer fits.
+    async fn is_outdated(&self) -> Attempt<bool> {
+        Ok(self.of.session(self.db).await?.view.reading != self.view.reading)
+    }
+}

@@ -1,0 +1,214 @@
+//! The source follows Holdfast.
+//!
+//! One transaction puts changes back, stores the cursor after them, and queues their users. Queued
+//! users are then compared. That finds what the source cannot hold, and a return would remove.
+
+use std::collections::BTreeSet;
+
+use futures::{StreamExt, stream};
+use holdfast_client::v1;
+use holdfast_client::v1::watch_accounts_request::Start;
+use holdfast_formats::json::{account_id, time_text};
+use holdfast_sinks::{Acknowledger, Error, ErrorKind, Trouble};
+use holdfast_wire::convert::changes;
+use tokio::time::Instant;
+
+use super::INSPECTION;
+use crate::importer::Importer;
+use crate::problems::{self, Open};
+use crate::put_back::{self, PutBack};
+use crate::queue::{self, Entries};
+use crate::session::Session;
+use crate::state::{Phase, State};
+use crate::{Attempt, POLL, told};
+
+/// How many messages of the feed share a transaction. Each has about 256 KiB at most.
+const MESSAGES_MAX: usize = 4;
+
+/// Whether all accounts and all changes before `goal` are before `cursor`.
+pub(crate) fn has_reached(cursor: &[u8], goal: &[u8]) -> bool {
+    let position = |cursor: &[u8]| {
+        let request = v1::WatchAccountsRequest {
+            // Only the filter is needed to read a cursor.
+            parent: "realms/default".into(),
+            start: Some(Start::Cursor(cursor.to_vec().into())),
+            ..v1::WatchAccountsRequest::default()
+        };
+        match changes::watch_accounts(request).ok()?.start {
+            changes::Start::Cursor(cursor) if cursor.position.accounts.is_complete() => {
+                Some((cursor.position.index, cursor.position.sequence))
+            }
+            _ => None,
+        }
+    };
+    position(cursor)
+        .zip(position(goal))
+        .is_some_and(|(cursor, goal)| cursor >= goal)
+}
+
+impl Session<'_> {
+    pub(super) async fn backward(&self, state: &State) -> Attempt<()> {
+        let acknowledger = self.of.register().await?;
+        let ended = tokio::select! {
+            biased;
+            error = Box::pin(acknowledger.run()) => Err(error.into()),
+            ended = Box::pin(self.follow(state, &acknowledger)) => ended,
+        };
+        match ended {
+            Err(Trouble::Lasting(Error {
+                kind: ErrorKind::Cluster(cause),
+                ..
+            })) if cause.reason == "CURSOR_EXPIRED" => {
+                let sql =
+                    "UPDATE holdfast_move.state SET feed_cursor = NULL, epoch = epoch + 1 WHERE epoch = $1";
+                self.db.execute(sql, &[&state.epoch]).await?;
+                Err(Trouble::Passing(format!("{cause}; see `holdfast move status`")))
+            }
+            ended => ended,
+        }
+    }
+
+    async fn follow(&self, first: &State, acknowledger: &Acknowledger) -> Attempt<()> {
+        let Session { db, of, .. } = self;
+        let put_back = PutBack::prepare(db, &of.settings).await?;
+        let mut comparer = Importer::new(of, None);
+        let goal = match first.phase {
+            Phase::Closing => Some(of.end_of_feed().await?.cursor),
+            _ => None,
+        };
+        let feed = match &first.cursor {
+            Some(cursor) => {
+                let next = async |mut watch: holdfast_client::Watch| Some((watch.next().await, watch));
+                stream::unfold(of.watch(Some(cursor)).await?, next).boxed_local()
+            }
+            None => stream::pending().boxed_local(),
+        };
+        let mut feed = feed.ready_chunks(MESSAGES_MAX);
+        let mut inspection = Instant::now();
+        loop {
+            let state = State::read(db).await?;
+            if state.epoch != first.epoch || state.is_overdue {
+                return Ok(());
+            }
+            if Instant::now() >= inspection {
+                // Somebody may have disabled the fence. The lock keeps the phase as it is.
+                let sql = "SELECT holdfast_move.set_fence(true)
+                           FROM (SELECT FROM holdfast_move.state WHERE epoch = $1 FOR UPDATE) s";
+                db.execute(sql, &[&state.epoch]).await?;
+                if self.is_outdated().await? {
+                    return Ok(());
+                }
+                inspection = Instant::now() + INSPECTION;
+            }
+            let entries = Entries::read(db).await?;
+            self.compare(&mut comparer, &(&entries.changed | &entries.doubted))
+                .await?;
+            entries.delete(db).await?;
+            if entries.is_full() {
+                continue;
+            }
+            if state
+                .cursor
+                .as_ref()
+                .zip(goal.as_ref())
+                .is_some_and(|(cursor, goal)| has_reached(cursor, goal))
+            {
+                return self.hand_back(state).await;
+            }
+            if let Ok(Some(messages)) = tokio::time::timeout(POLL, feed.next()).await {
+                let mut all = v1::WatchAccountsResponse::default();
+                for message in messages {
+                    let message = message?;
+                    all.changes.extend(message.changes);
+                    (all.cursor, all.complete_time) = (message.cursor, message.complete_time);
+                }
+                Box::pin(self.keep_differing(&mut comparer, &mut all.changes)).await?;
+                self.commit(&put_back, &state, all, acknowledger).await?;
+            }
+        }
+    }
+
+    async fn commit(
+        &self,
+        put_back: &PutBack,
+        state: &State,
+        message: v1::WatchAccountsResponse,
+        acknowledger: &Acknowledger,
+    ) -> Attempt<()> {
+        let db = self.db;
+        let (cursor, time) = (message.cursor.to_vec(), message.complete_time.map(time_text));
+        let ids: Vec<String> = message
+            .changes
+            .iter()
+            .map(|change| self.user_of(change))
+            .collect();
+        db.batch_execute(put_back::BEGIN).await?;
+        let sql = "UPDATE holdfast_move.state SET feed_cursor = $2, complete_time = $3::text::timestamptz
+                   WHERE epoch = $1";
+        if db.execute(sql, &[&state.epoch, &cursor, &time]).await? == 0 {
+            return Ok(db.batch_execute("ROLLBACK").await?);
+        }
+        put_back.call(db, message.changes).await?;
+        // The triggers have queued only the users whose rows were written.
+        queue::add(db, &ids, true).await?;
+        db.batch_execute("COMMIT").await?;
+        if time.is_some() {
+            acknowledger.committed(cursor);
+        }
+        Ok(())
+    }
+
+    fn user_of(&self, change: &v1::AccountChange) -> String {
+        self.view.spelled(&account_id(&change.name))
+    }
+
+    /// Reduces the accounts of a snapshot to the fields that differ. A row with an accepted problem
+    /// stays, because it may have what its account never got.
+    async fn keep_differing(
+        &self,
+        comparer: &mut Importer<'_>,
+        changes: &mut Vec<v1::AccountChange>,
+    ) -> Attempt<()> {
+        let is_snapshot = |change: &v1::AccountChange| change.kind() == v1::ChangeKind::Snapshot;
+        let ids: Vec<String> = changes
+            .iter()
+            .filter(|one| is_snapshot(one))
+            .map(|one| self.user_of(one))
+            .collect();
+        if ids.is_empty() {
+            return Ok(());
+        }
+        let sql = "SELECT unnest($1::text[]) EXCEPT SELECT user_id FROM holdfast_move.problems
+                   WHERE user_id = ANY ($1) AND accepted AND kind IN ('collision', 'unreadable')";
+        let ids: BTreeSet<String> = self
+            .db
+            .query(sql, &[&ids])
+            .await?
+            .iter()
+            .map(|row| row.get(0))
+            .collect();
+        let results = comparer.send(&self.view.users(self.db, &ids).await?).await?;
+        changes.retain_mut(|change| {
+            if is_snapshot(change) {
+                change.fields = match results.get(&self.user_of(change)) {
+                    None => return false,
+                    Some(result) if result.reason() == v1::Reason::AccountDiffers => problems::fields(result),
+                    Some(_) => put_back::all_fields(change),
+                };
+            }
+            true
+        });
+        Ok(())
+    }
+
+    /// The realm is closed, and the source has all its changes. Lifts the fence, or gives up.
+    async fn hand_back(&self, mut state: State) -> Attempt<()> {
+        if let Err(trouble) = Open::read(self.db, None).await?.require_none() {
+            return state.give_up(self.db, told(&trouble)).await;
+        }
+        // The accepted losses take effect now, and not at some later change of their users.
+        queue::add_problems(self.db, false).await?;
+        state.note = None;
+        state.enter(self.db, Phase::Mirroring, None).await
+    }
+}

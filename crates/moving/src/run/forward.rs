@@ -1,0 +1,251 @@
+//! Holdfast follows the source.
+//!
+//! Each round stores the queued users and a page of the copy. Meanwhile it reads the next page.
+//! That page is newer than all that was stored before it. If one of its users changes after it was
+//! read, the user's entry is read in the page's round or later, and wins.
+
+use std::collections::VecDeque;
+use std::time::Duration;
+
+use holdfast_client::v1;
+use holdfast_formats::json::{kind_name, time_text};
+use tokio::time::Instant;
+
+use super::INSPECTION;
+use crate::importer::Importer;
+use crate::problems::{self, COLLISION, Open, Problem};
+use crate::queue::Entries;
+use crate::session::Session;
+use crate::state::{self, Phase, State};
+use crate::view::{Page, User, Users};
+use crate::{Attempt, POLL, catalog, realm, refusal, told};
+
+/// When the accounts of the last minute's absent users were deleted.
+#[derive(Default)]
+pub(super) struct Deletions(VecDeque<Instant>);
+
+struct Forward<'s> {
+    session: &'s Session<'s>,
+    writer: Importer<'s>,
+    comparer: Importer<'s>,
+    deletions: &'s mut Deletions,
+    /// The page that the next round stores.
+    page: Option<Page>,
+    next_page_time: Instant,
+    began: Instant,
+    /// Users that were copied since then.
+    copied: i64,
+}
+
+impl Session<'_> {
+    pub(super) async fn forward(&self, generation: u64, deletions: &mut Deletions) -> Attempt<()> {
+        let mut forward = Forward {
+            session: self,
+            writer: Importer::new(self.of, Some(generation)),
+            comparer: Importer::new(self.of, None),
+            deletions,
+            page: None,
+            next_page_time: Instant::now(),
+            began: Instant::now(),
+            copied: 0,
+        };
+        let mut inspection = Instant::now();
+        loop {
+            let state = State::read(self.db).await?;
+            match state.phase {
+                Phase::Mirroring => {}
+                Phase::Fenced => return Box::pin(forward.hand_over(state)).await,
+                _ => return Ok(()),
+            }
+            if Instant::now() >= inspection {
+                let realm = self.of.own_realm(&state).await?;
+                if realm::is_switched(&realm) || self.is_outdated().await? {
+                    return Ok(());
+                }
+                realm::require_grace(&realm)?;
+                problems::retry(self.db).await?;
+                inspection = Instant::now() + INSPECTION;
+            }
+            if !Box::pin(forward.round(&state)).await? {
+                tokio::time::sleep(POLL).await;
+            }
+        }
+    }
+
+    /// Says which other accounts have identifiers of this user.
+    async fn name_holders(&self, problem: &mut Problem, item: &v1::ImportItem) -> Attempt<()> {
+        let identifiers = item.account.iter().flat_map(|account| &account.identifiers);
+        let identifiers = identifiers.map(|one| v1::IdentifierReference {
+            kind: one.kind,
+            issuer: one.issuer.clone(),
+            value: one.value.clone(),
+            login_only: false,
+        });
+        let request = v1::BatchLookupAccountsRequest {
+            parent: self.of.realm.clone(),
+            identifiers: identifiers.collect(),
+            ..v1::BatchLookupAccountsRequest::default()
+        };
+        if request.identifiers.is_empty() {
+            return Ok(());
+        }
+        let found = self
+            .of
+            .client
+            .batch_lookup_accounts(request, &self.of.call)
+            .await?;
+        let holders = found.results.into_iter().filter_map(|result| {
+            let (holder, kind) = (result.account?.account_id, result.matched_identifier?.kind());
+            (holder != problem.user_id).then(|| format!("user {holder} has the same {}", kind_name(kind)))
+        });
+        let holders: Vec<String> = holders.collect();
+        if !holders.is_empty() {
+            problem.detail = holders.join(", ");
+        }
+        Ok(())
+    }
+}
+
+impl Forward<'_> {
+    /// Returns whether more work waits.
+    async fn round(&mut self, state: &State) -> Attempt<bool> {
+        let Session { db, view, of } = self.session;
+        let entries = Entries::read(db).await?;
+        self.session.compare(&mut self.comparer, &entries.doubted).await?;
+        let is_copied = self.page.as_ref().is_some_and(|page| page.last.is_none());
+        let Page { mut users, last } = self.page.take().unwrap_or_default();
+        let copied = users.len() as i64;
+        users.extend(view.users(db, &entries.changed).await?);
+        let reads_page =
+            !state.is_copied && !is_copied && !entries.is_full() && Instant::now() >= self.next_page_time;
+        if reads_page {
+            self.next_page_time = view.next_page_time();
+        }
+        let after = last.as_deref().or(state.copied_through.as_deref());
+        let reading = async {
+            match reads_page {
+                true => view.page(db, after).await.map(Some),
+                false => Ok(None),
+            }
+        };
+        let ((), next) = futures::try_join!(Box::pin(self.store(&users)), reading)?;
+        entries.delete(db).await?;
+        if copied > 0 || is_copied {
+            self.copied += copied;
+            let rate = self.copied as f64 / self.began.elapsed().as_secs_f64();
+            let sql = "UPDATE holdfast_move.state
+                       SET copied = copied + $1, copied_through = $2, copied_per_second = $3, is_copied = $4";
+            db.execute(sql, &[&copied, &after, &rate, &is_copied]).await?;
+        }
+        if is_copied {
+            (of.notify)("all users are copied; `holdfast move verify` is next");
+        }
+        self.page = next;
+        Ok(entries.is_full() || reads_page)
+    }
+
+    /// Makes the accounts equal to these users, or stores why that is not possible.
+    async fn store(&mut self, users: &Users) -> Attempt<()> {
+        self.limit_deletions(users).await?;
+        let mut results = self.writer.send(users).await?;
+        // The holder of an identifier may have given it up later in this round.
+        let mut collided = problems::of(users, &results);
+        collided.retain(|problem| problem.kind == COLLISION);
+        for problem in &collided {
+            results.remove(&problem.user_id);
+        }
+        let again = collided
+            .iter()
+            .filter_map(|problem| users.get_key_value(&problem.user_id));
+        results.extend(self.writer.send(again).await?);
+        let mut found = problems::of(users, &results);
+        let mut barred = Users::new();
+        for problem in &mut found {
+            let rejected = results.get(&problem.user_id).filter(|result| result.code != 0);
+            match (
+                rejected.map(v1::ImportItemResult::reason),
+                &users[&problem.user_id],
+            ) {
+                (None, _) | (_, User::Unreadable(_)) => {}
+                (Some(v1::Reason::IdentifierUnavailable), User::Present(user)) => {
+                    self.session.name_holders(problem, &user.item).await?
+                }
+                // The account must not keep a password or a right that the row no longer has.
+                _ => drop(barred.insert(problem.user_id.clone(), User::Unreadable(String::new()))),
+            }
+        }
+        // If even this is rejected, the problem is open all the same, and is tried again.
+        self.writer.send(&barred).await?;
+        problems::store(self.session.db, users, &found).await
+    }
+
+    /// Stops before too many accounts are deleted. Absent users without an account do not count.
+    async fn limit_deletions(&mut self, users: &Users) -> Attempt<()> {
+        let absent = users.iter().filter(|(_, user)| matches!(user, User::Absent));
+        let count = self.comparer.send(absent).await?.len();
+        let recent = &mut self.deletions.0;
+        recent.drain(..recent.partition_point(|time| time.elapsed() > Duration::from_secs(60)));
+        recent.extend(std::iter::repeat_n(Instant::now(), count));
+        if recent.len() <= self.session.of.settings.deletions_per_minute_max() {
+            return Ok(());
+        }
+        Err(refusal(
+            format!(
+                "{} users have vanished from the view within a minute",
+                recent.len()
+            ),
+            "mend the view if it hides them; if they were deleted, raise deletions_per_minute_max",
+        ))
+    }
+
+    /// The fence is up. Empties the queue, and then goes on to open the realm, or gives up.
+    async fn hand_over(&mut self, mut state: State) -> Attempt<()> {
+        let Session { db, of, .. } = self.session;
+        let fence: String = db
+            .query_one("SELECT pg_current_wal_flush_lsn()::text", &[])
+            .await?
+            .get(0);
+        let mut has_retried = false;
+        loop {
+            let now = State::read(db).await?;
+            if now.epoch != state.epoch {
+                return Ok(());
+            }
+            if now.is_overdue {
+                return state.give_up(db, now.lateness()).await;
+            }
+            if Box::pin(self.round(&now)).await? {
+                continue;
+            }
+            if !std::mem::replace(&mut has_retried, true) {
+                problems::retry_collisions(db).await?;
+            } else if catalog::standbys_have(db, &fence).await? {
+                break;
+            } else {
+                state::note(db, "a standby has not received the fence").await?;
+                tokio::time::sleep(POLL).await;
+            }
+        }
+        let mut obstacles = self
+            .session
+            .obstacles(&state, &of.own_realm(&state).await?)
+            .await?;
+        obstacles.extend(
+            Open::read(db, None)
+                .await?
+                .require_none()
+                .err()
+                .as_ref()
+                .map(told),
+        );
+        if !obstacles.is_empty() {
+            return state.give_up(db, obstacles.join("; ")).await;
+        }
+        of.register().await?;
+        let end = of.end_of_feed().await?;
+        let sql = "UPDATE holdfast_move.state SET complete_time = $1::text::timestamptz";
+        db.execute(sql, &[&end.complete_time.map(time_text)]).await?;
+        (state.cursor, state.note) = (Some(end.cursor.to_vec()), None);
+        state.enter(db, Phase::Opening, None).await
+    }
+}

@@ -1,0 +1,100 @@
+//! A connection to the source, and the locks that keep commands apart.
+//!
+//! A command works on the connection that holds its lock. So one that has lost the lock can change
+//! nothing more in the source.
+
+use holdfast_sinks::Error;
+use tokio_postgres::Client;
+use tokio_postgres::error::SqlState;
+
+use crate::view::View;
+use crate::{Attempt, Move, refusal};
+
+/// A row that a policy hides would look deleted, so that is made an error. Values have one spelling
+/// whatever the server's defaults are. The locks of a vanished command end within half a minute.
+const PREPARATION: &str = "
+    SET row_security = off; SET default_transaction_isolation = 'read committed'; SET jit = off;
+    SET TimeZone = 'UTC'; SET DateStyle = 'ISO'; SET extra_float_digits = 1; SET bytea_output = 'hex';
+    SET tcp_keepalives_idle = 10; SET tcp_keepalives_interval = 5; SET tcp_keepalives_count = 3;
+    SET idle_in_transaction_session_timeout = '30s'; SET lock_timeout = '3s';
+    SELECT set_config('synchronous_commit', 'on', false)
+    WHERE current_setting('synchronous_commit') IN ('off', 'local')";
+
+/// The first key of the advisory locks.
+const LOCKS: i32 = i32::from_be_bytes(*b"hfmv");
+
+/// What only one command at a time may do.
+#[derive(Clone, Copy)]
+pub(crate) enum Lock {
+    Run = 1,
+    Step = 2,
+}
+
+/// A move with its connection and its view.
+pub(crate) struct Session<'m> {
+    pub(crate) of: &'m Move,
+    pub(crate) db: &'m Client,
+    pub(crate) view: View,
+}
+
+impl Move {
+    pub(crate) async fn connect(&self) -> Attempt<Client> {
+        let db = self.server.connect().await?;
+        let is_old = "SELECT current_setting('server_version_num')::int < 140000";
+        if db.query_one(is_old, &[]).await?.get(0) {
+            return Err(Error::invalid("a move needs PostgreSQL 14 or later").into());
+        }
+        db.batch_execute(PREPARATION).await?;
+        Ok(db)
+    }
+
+    pub(crate) async fn session<'m>(&'m self, db: &'m Client) -> Attempt<Session<'m>> {
+        let rules = self.get_realm().await?.config.unwrap_or_default();
+        let view = View::open(db, &self.settings, &rules).await?;
+        Ok(Session { of: self, db, view })
+    }
+}
+
+impl Lock {
+    /// Holds the lock until the connection ends. Waits a moment for a command that was just killed.
+    pub(crate) async fn take(self, db: &Client) -> Attempt<()> {
+        match db
+            .execute("SELECT pg_advisory_lock($1, $2)", &[&LOCKS, &(self as i32)])
+            .await
+        {
+            Err(error) if error.code() == Some(&SqlState::LOCK_NOT_AVAILABLE) => Err(match self {
+                Lock::Run => refusal(
+                    "`holdfast move run` is running for this database",
+                    "stop it first",
+                ),
+                Lock::Step => refusal(
+                    "another switch, back or finish is running",
+                    "wait for it, or stop it",
+                ),
+            }),
+            taken => Ok(taken.map(drop)?),
+        }
+    }
+}
+
+/// Whether `run` is connected.
+pub(crate) async fn is_running(db: &Client) -> Attempt<bool> {
+    let sql = "SELECT EXISTS (SELECT FROM pg_locks JOIN pg_database d ON d.oid = database
+               WHERE locktype = 'advisory' AND granted AND datname = current_database()
+               AND classid = $1::int AND objid = $2::int)";
+    Ok(db.query_one(sql, &[&LOCKS, &(Lock::Run as i32)]).await?.get(0))
+}
+
+/// Waits a few seconds for `run`, which may be starting or connecting again.
+pub(crate) async fn require_run(db: &Client) -> Attempt<()> {
+    for _ in 0..200 {
+        if is_running(db).await? {
+            return Ok(());
+        }
+        tokio::time::sleep(crate::POLL).await;
+    }
+    Err(refusal(
+        "`holdfast move run` is not running",
+        "start it: it continues where it was",
+    ))
+}

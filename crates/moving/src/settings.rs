@@ -1,0 +1,67 @@
+//! The file that describes a move.
+
+use std::collections::BTreeMap;
+use std::num::{NonZeroU16, NonZeroU32};
+use std::path::{Path, PathBuf};
+
+use holdfast_sinks::Error;
+use serde::Deserialize;
+
+/// `docs/moving.md` describes the fields.
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct Settings {
+    pub(crate) source: String,
+    pub(crate) view: String,
+    pub(crate) put_back: String,
+    pub(crate) mapping: PathBuf,
+    pub(crate) tables: BTreeMap<String, String>,
+    pub(crate) users_per_second_max: Option<NonZeroU32>,
+    deletions_per_minute_max: Option<usize>,
+    pause_seconds_max: Option<NonZeroU16>,
+}
+
+impl Settings {
+    pub(crate) fn read(file: &Path) -> Result<Self, Error> {
+        let text = std::fs::read_to_string(file).map_err(|error| Error::io(file.display(), &error))?;
+        let mut settings =
+            Self::parse(&text).map_err(|why| Error::invalid(format!("{}: {why}", file.display())))?;
+        settings.mapping = file.with_file_name("").join(&settings.mapping);
+        Ok(settings)
+    }
+
+    fn parse(text: &str) -> Result<Self, String> {
+        // The whole error would show the line, which may have a password.
+        let settings: Self = toml::from_str(text).map_err(|error| {
+            let before = text.bytes().take(error.span().map_or(0, |span| span.start));
+            let line = 1 + before.filter(|byte| *byte == b'\n').count();
+            format!("line {line}: {}", error.message())
+        })?;
+        if settings.tables.is_empty() {
+            return Err("[tables] needs each table of the view, with the column of the user's ID".to_owned());
+        }
+        Ok(settings)
+    }
+
+    pub(crate) fn deletions_per_minute_max(&self) -> usize {
+        self.deletions_per_minute_max.unwrap_or(1_000)
+    }
+
+    pub(crate) fn pause_seconds_max(&self) -> f64 {
+        self.pause_seconds_max.map_or(10, NonZeroU16::get).into()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_mistake_is_named_without_the_password() {
+        let why = Settings::parse("\nsource = \"postgres://me:hunter2@db")
+            .err()
+            .unwrap();
+        assert!(why.starts_with("line 2") && !why.contains("hunter2"), "{why}");
+        assert!(Settings::parse("veiw = 'v'").err().unwrap().contains("veiw"));
+    }
+}

@@ -1,0 +1,141 @@
+-- The queue, the triggers and the fence of `holdfast move`. Run this as the owner of the tables.
+-- It can be run again at any time, for example for another table or partition.
+BEGIN;
+SET LOCAL lock_timeout = '3s';
+SET LOCAL client_min_messages = warning;
+CREATE SCHEMA IF NOT EXISTS holdfast_move;
+
+CREATE TABLE IF NOT EXISTS holdfast_move.state (
+    is_only_row boolean PRIMARY KEY DEFAULT true CHECK (is_only_row),
+    move_id uuid NOT NULL DEFAULT gen_random_uuid(),
+    target text,                      -- the cluster and the realm
+    phase text NOT NULL DEFAULT 'mirroring',
+    epoch bigint NOT NULL DEFAULT 0,  -- rises with each phase, so that a late command changes nothing
+    deadline timestamptz,             -- when a switch or a return is given up
+    note text,                        -- why that happened, or what holds up `run`
+    copied bigint NOT NULL DEFAULT 0,
+    copied_through text,
+    copied_per_second float8,
+    is_copied boolean NOT NULL DEFAULT false,
+    verify_time timestamptz,
+    verified_with text,               -- hashes of all that the verification rests on
+    feed_cursor bytea,
+    complete_time timestamptz         -- all earlier changes of Holdfast were put back
+);
+INSERT INTO holdfast_move.state DEFAULT VALUES ON CONFLICT DO NOTHING;
+
+CREATE TABLE IF NOT EXISTS holdfast_move.queue (
+    entry bigint GENERATED ALWAYS AS IDENTITY PRIMARY KEY,
+    queue_time timestamptz NOT NULL DEFAULT clock_timestamp(),
+    compare_only boolean NOT NULL DEFAULT false,
+    user_id text NOT NULL
+);
+
+CREATE TABLE IF NOT EXISTS holdfast_move.problems (
+    user_id text PRIMARY KEY,
+    kind text NOT NULL,
+    detail text NOT NULL,
+    accepted boolean NOT NULL DEFAULT false,
+    find_time timestamptz NOT NULL DEFAULT now(),
+    try_time timestamptz NOT NULL DEFAULT now()
+);
+CREATE INDEX IF NOT EXISTS problems_to_retry ON holdfast_move.problems (try_time)
+    WHERE kind IN ('collision', 'unreadable');
+
+-- Only `put_back` passes the fence. The trigger's argument is the user of `holdfast move`.
+CREATE OR REPLACE FUNCTION holdfast_move.fence() RETURNS trigger
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+BEGIN
+    IF session_user = TG_ARGV[0] AND current_setting('holdfast_move.putting_back', true) = 'on' THEN
+        RETURN CASE TG_OP WHEN 'DELETE' THEN OLD ELSE NEW END;
+    END IF;
+    RAISE 'the accounts have moved to Holdfast' USING ERRCODE = 'HF001';
+END $$;
+
+CREATE OR REPLACE FUNCTION holdfast_move.no_truncate() RETURNS trigger LANGUAGE plpgsql AS $$
+BEGIN
+    RAISE 'the move to Holdfast would miss a TRUNCATE; use DELETE' USING ERRCODE = 'HF002';
+END $$;
+
+CREATE OR REPLACE FUNCTION holdfast_move.set_fence(is_up boolean) RETURNS void
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET lock_timeout = '3s' AS $$
+DECLARE
+    one regclass;
+    tables regclass[] := ARRAY(
+        SELECT tgrelid FROM pg_trigger
+        WHERE tgname = 'holdfast_fence' AND tgenabled <> CASE WHEN is_up THEN 'A' ELSE 'D' END::"char"
+        ORDER BY tgrelid);
+BEGIN
+    -- This lock waits until autovacuum yields, and holds up no writer.
+    FOREACH one IN ARRAY tables LOOP
+        EXECUTE format('LOCK %s IN SHARE UPDATE EXCLUSIVE MODE', one);
+    END LOOP;
+    -- The next one waits for open writers. It gives up before one of them would see a deadlock.
+    SET LOCAL lock_timeout = '300ms';
+    FOREACH one IN ARRAY tables LOOP
+        EXECUTE format('ALTER TABLE %s %s TRIGGER holdfast_fence', one,
+                       CASE WHEN is_up THEN 'ENABLE ALWAYS' ELSE 'DISABLE' END);
+    END LOOP;
+END $$;
+
+-- For `holdfast move finish`.
+CREATE OR REPLACE FUNCTION holdfast_move.remove(keeps_fence boolean) RETURNS void
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET lock_timeout = '3s' AS $$
+DECLARE
+    one regprocedure;
+BEGIN
+    FOR one IN SELECT oid FROM pg_proc
+               WHERE pronamespace = 'holdfast_move'::regnamespace AND NOT (keeps_fence AND proname = 'fence') LOOP
+        EXECUTE format('DROP ROUTINE %s CASCADE', one);
+    END LOOP;
+    DROP TABLE holdfast_move.state, holdfast_move.queue, holdfast_move.problems;
+    IF NOT keeps_fence THEN
+        DROP SCHEMA holdfast_move;
+    END IF;
+END $$;
+
+-- Gives a table and its partitions their triggers. ENABLE ALWAYS includes replicated writes.
+CREATE OR REPLACE PROCEDURE holdfast_move.watch(watched regclass, id_column text, mover text)
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+DECLARE
+    enqueue text := 'holdfast_move.enqueue_' || watched::oid;
+    child regclass;
+BEGIN
+    -- A partition inherits the triggers for rows.
+    IF NOT EXISTS (SELECT FROM pg_trigger WHERE tgrelid = watched AND tgname = 'holdfast_queue' AND tgparentid <> 0) THEN
+        EXECUTE format(
+            'CREATE OR REPLACE FUNCTION %s() RETURNS trigger
+             LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS %L',
+            enqueue, format(
+            'BEGIN
+                IF OLD.%1$I IS NOT NULL THEN
+                    INSERT INTO holdfast_move.queue (user_id) VALUES (OLD.%1$I::text);
+                END IF;
+                IF NEW.%1$I IS NOT NULL AND NEW.%1$I IS DISTINCT FROM OLD.%1$I THEN
+                    INSERT INTO holdfast_move.queue (user_id) VALUES (NEW.%1$I::text);
+                END IF;
+                RETURN NULL;
+             END', id_column));
+        EXECUTE format('CREATE OR REPLACE TRIGGER holdfast_queue AFTER INSERT OR UPDATE OR DELETE ON %s
+                        FOR EACH ROW EXECUTE FUNCTION %s()', watched, enqueue);
+        EXECUTE format('CREATE OR REPLACE TRIGGER holdfast_fence BEFORE INSERT OR UPDATE OR DELETE ON %s
+                        FOR EACH ROW EXECUTE FUNCTION holdfast_move.fence(%L)', watched, mover);
+    END IF;
+    EXECUTE format('CREATE OR REPLACE TRIGGER holdfast_truncate BEFORE TRUNCATE ON %s
+                    EXECUTE FUNCTION holdfast_move.no_truncate()', watched);
+    EXECUTE format('ALTER TABLE %s ENABLE ALWAYS TRIGGER holdfast_queue, ENABLE ALWAYS TRIGGER holdfast_truncate', watched);
+    FOR child IN SELECT inhrelid FROM pg_inherits WHERE inhparent = watched LOOP
+        CALL holdfast_move.watch(child, id_column, mover);
+    END LOOP;
+END $$;
+
+{tables}
+DO $$ BEGIN
+    PERFORM holdfast_move.set_fence(phase NOT IN ('mirroring', 'forced')) FROM holdfast_move.state;
+END $$;
+
+REVOKE ALL ON FUNCTION holdfast_move.set_fence, holdfast_move.remove FROM PUBLIC;
+GRANT EXECUTE ON FUNCTION holdfast_move.set_fence, holdfast_move.remove TO {mover};
+GRANT USAGE ON SCHEMA holdfast_move TO {mover};
+GRANT SELECT, INSERT, UPDATE, DELETE ON ALL TABLES IN SCHEMA holdfast_move TO {mover};
+COMMIT;

@@ -1,0 +1,148 @@
+//! How far a move is, and what stands in the way of its next step.
+
+use std::collections::BTreeMap;
+
+use holdfast_client::v1;
+use holdfast_sinks::Error;
+use serde::Serialize;
+
+use crate::problems::{Open, Problem};
+use crate::session::{Session, is_running};
+use crate::state::{Phase, State};
+use crate::{Attempt, Move, catalog, once, realm, told};
+
+pub(crate) const POSITION_LOST: &str = "the source has lost its place in Holdfast's changes; `holdfast move verify` \
+     names the users that differ, and with --repair it overwrites their rows";
+
+/// The state of a move.
+#[derive(Debug, Serialize)]
+pub struct Status {
+    /// Which side takes the writes.
+    pub phase: Phase,
+    /// Whether `run` is connected to the source.
+    pub running: bool,
+    /// Users that the copy has passed.
+    pub copied: u64,
+    /// All users. An estimate until the copy is complete.
+    pub users: u64,
+    /// Whether the copy is complete.
+    pub copy_complete: bool,
+    /// How long the copy still needs, if that is known.
+    pub seconds_left: Option<u64>,
+    /// Entries in the queue.
+    pub queued: u64,
+    /// The age of the oldest one.
+    pub lag_seconds: f64,
+    /// After the switch: the source has all changes before this time.
+    pub complete_time: Option<String>,
+    /// When the last verification ended.
+    pub verify_time: Option<String>,
+    /// Problems that are not accepted.
+    pub open_problems: u64,
+    /// Problems that are.
+    pub accepted_problems: u64,
+    /// The first open ones.
+    pub problems: Vec<Problem>,
+    /// What else prevents the next step, and what to do.
+    pub obstacles: Vec<String>,
+    /// The last trouble of `run`, or why a step was given up. It may be over.
+    pub last_trouble: Option<String>,
+}
+
+impl Move {
+    /// Reads the state. A cluster that does not answer is one of the obstacles.
+    pub async fn status(&self) -> Result<Status, Error> {
+        once(Box::pin(async {
+            let db = self.connect().await?;
+            let state = State::read(&db).await?;
+            let mut users = state.copied;
+            let obstacles = async {
+                let session = self.session(&db).await?;
+                if !state.is_copied {
+                    users = users.max(session.view.estimate(&db).await?);
+                }
+                self.require_target(&state).await?;
+                match state.target {
+                    Some(_) => session.obstacles(&state, &self.own_realm(&state).await?).await,
+                    None => Ok(vec!["the copy has not begun; start `holdfast move run`".to_owned()]),
+                }
+            };
+            let obstacles = Box::pin(obstacles).await.unwrap_or_else(|trouble| vec![told(&trouble)]);
+            let sql = "SELECT count(*), coalesce(extract(epoch FROM clock_timestamp() - min(queue_time)), 0)::float8,
+                              (SELECT count(*) FROM holdfast_move.problems WHERE accepted)
+                       FROM holdfast_move.queue";
+            let counts = db.query_one(sql, &[]).await?;
+            let open = Open::read(&db, None).await?;
+            let rate = state.copied_per_second.filter(|_| users > state.copied);
+            Ok(Status {
+                phase: state.phase,
+                running: is_running(&db).await?,
+                copied: state.copied,
+                users,
+                copy_complete: state.is_copied,
+                seconds_left: rate.map(|rate| ((users - state.copied) as f64 / rate).ceil() as u64),
+                queued: counts.get::<_, i64>(0).unsigned_abs(),
+                lag_seconds: counts.get(1),
+                complete_time: state.complete_time.filter(|_| state.cursor.is_some()),
+                verify_time: state.verify_time,
+                open_problems: open.count,
+                accepted_problems: counts.get::<_, i64>(2).unsigned_abs(),
+                problems: open.first,
+                obstacles,
+                last_trouble: state.note,
+            })
+        }))
+        .await
+    }
+}
+
+impl Session<'_> {
+    /// Hashes of all that a verification rests on, by their names in messages.
+    pub(crate) async fn foundations(&self) -> Attempt<BTreeMap<String, String>> {
+        let mut all = catalog::foundations(self.db, &self.of.settings).await?;
+        all.insert(
+            "the mapping or a rule of the realm".to_owned(),
+            self.view.reading.clone(),
+        );
+        for fact in all.values_mut() {
+            *fact = blake3::hash(fact.as_bytes()).to_string();
+        }
+        Ok(all)
+    }
+
+    /// What prevents a switch, or after it a return, apart from the problems of single users.
+    pub(crate) async fn obstacles(&self, state: &State, realm: &v1::Realm) -> Attempt<Vec<String>> {
+        let mut all = catalog::unlisted(self.db, &self.of.settings).await?;
+        all.extend(catalog::unwatched(self.db, &self.of.settings).await?);
+        let obstacle = match (state.phase, realm::is_switched(realm)) {
+            (Phase::Mirroring | Phase::Forced, true) => {
+                "both sides take writes; start `holdfast move run` at once"
+            }
+            (Phase::Switched, _) if state.cursor.is_none() => POSITION_LOST,
+            (Phase::Switched, false) => {
+                "neither side takes writes; run `holdfast move switch` or `holdfast move back`"
+            }
+            (Phase::Opening | Phase::Switched | Phase::Closing, _) => return Ok(all),
+            _ if !state.is_copied => "the copy is not complete; let `holdfast move run` go on",
+            _ => {
+                all.extend(catalog::hidden_standbys(self.db).await?);
+                all.extend(voided(state.verified_with.as_deref(), &self.foundations().await?));
+                return Ok(all);
+            }
+        };
+        all.push(obstacle.to_owned());
+        Ok(all)
+    }
+}
+
+/// Why a verification does not hold, if it does not.
+pub(crate) fn voided(verified_with: Option<&str>, now: &BTreeMap<String, String>) -> Option<String> {
+    let then = verified_with.and_then(|json| serde_json::from_str::<BTreeMap<String, String>>(json).ok());
+    let Some(then) = then else {
+        return Some("the accounts are not verified; run `holdfast move verify`".to_owned());
+    };
+    let changed = now.keys().filter(|name| then.get(*name) != now.get(*name));
+    let changed = changed.cloned().collect::<Vec<_>>().join(" and ");
+    (then != *now)
+        .then(|| format!("{changed} changed since the verification began; run `holdfast move verify` again"))
+}

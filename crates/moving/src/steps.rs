@@ -1,0 +1,226 @@
+//! `switch`, `back` and `finish`. The first two begin a phase, and `run` does the rest. So the pause
+//! ends even if they are killed.
+
+use std::time::Duration;
+
+use holdfast_client::v1;
+use holdfast_sinks::{Error, Trouble};
+use serde::Serialize;
+use tokio::time::Instant;
+use tokio_postgres::Client;
+
+use crate::session::{Lock, is_running, require_run};
+use crate::state::{Phase, State};
+use crate::status::POSITION_LOST;
+use crate::{Attempt, Move, POLL, once, problems, realm, refusal, told};
+
+/// What a return without Holdfast has left behind.
+#[derive(Debug, Serialize)]
+pub struct Forced {
+    /// The source has all of Holdfast's changes before this time. `None`: that is not known.
+    pub complete_time: Option<String>,
+    /// Why the realm could not be closed. It takes writes until `run` reaches it.
+    pub still_open: Option<String>,
+}
+
+impl Move {
+    /// Makes Holdfast take the writes. Accepts the problems of the users in `accept`. Returns how
+    /// long it has waited for the pause to end. Needs [`run`](Self::run).
+    pub async fn switch(&self, accept: &[String]) -> Result<Duration, Error> {
+        once(Box::pin(async {
+            let (db, state) = self.begin_step(accept).await?;
+            self.require_target(&state).await?;
+            require_run(&db).await?;
+            let realm = self.own_realm(&state).await?;
+            let phase = match state.phase {
+                Phase::Mirroring => {
+                    let session = self.session(&db).await?;
+                    let obstacles = session.obstacles(&state, &realm).await?;
+                    if !obstacles.is_empty() {
+                        return Err(refusal(obstacles.join("; "), "nothing was changed"));
+                    }
+                    self.try_put_back(&db).await?;
+                    session.lasting_problems().await?.require_none()?;
+                    Phase::Fenced
+                }
+                Phase::Switched if !realm::is_switched(&realm) => Phase::Opening,
+                Phase::Closing | Phase::Forced => {
+                    return Err(refusal("a return is under way", "wait for its end"));
+                }
+                _ => return self.wait_for(&db, Phase::Switched, None).await,
+            };
+            let epoch = state.epoch + 1;
+            let fencing = self.enter(&db, state, phase).await?;
+            Ok(fencing + self.wait_for(&db, Phase::Switched, Some(epoch)).await?)
+        }))
+        .await
+    }
+
+    /// Makes the source take the writes again. Otherwise like [`switch`](Self::switch).
+    pub async fn back(&self, accept: &[String]) -> Result<Duration, Error> {
+        once(Box::pin(async {
+            let (db, state) = self.begin_step(accept).await?;
+            self.require_target(&state)
+                .await
+                .map_err(|trouble| match trouble {
+                    Trouble::Passing(why) => {
+                        Trouble::Passing(format!("{why}; --force returns without its last changes"))
+                    }
+                    lasting => lasting,
+                })?;
+            require_run(&db).await?;
+            let is_switched = realm::is_switched(&self.own_realm(&state).await?);
+            match state.phase {
+                Phase::Fenced | Phase::Opening => {
+                    return Err(refusal("a switch is under way", "wait for its end"));
+                }
+                Phase::Switched if state.cursor.is_some() => {
+                    self.session(&db)
+                        .await?
+                        .lasting_problems()
+                        .await?
+                        .require_none()?;
+                    self.enter(&db, state, Phase::Closing).await?;
+                }
+                Phase::Closing | Phase::Forced => {}
+                Phase::Mirroring if !is_switched => {}
+                Phase::Switched | Phase::Mirroring => {
+                    return Err(refusal(POSITION_LOST, "nothing was changed"));
+                }
+            }
+            self.wait_for(&db, Phase::Mirroring, None).await
+        }))
+        .await
+    }
+
+    /// Lifts the fence without Holdfast's last changes. Closes the realm first, if it can.
+    pub async fn force_back(&self) -> Result<Forced, Error> {
+        once(Box::pin(async {
+            let (db, state) = self.begin_step(&[]).await?;
+            let close = async || {
+                let state = State::read(&db).await?;
+                self.require_target(&state).await?;
+                self.set_mirror(&db, &state, self.own_realm(&state).await?, false, "")
+                    .await
+            };
+            let closed = Box::pin(close()).await;
+            db.batch_execute("UPDATE holdfast_move.state SET verified_with = NULL")
+                .await?;
+            // `run` would open the realm again at any moment.
+            if closed.is_ok() && state.phase == Phase::Opening && is_running(&db).await? {
+                return Err(refusal(
+                    "a switch is under way",
+                    "wait for its end, or stop `holdfast move run`",
+                ));
+            }
+            self.enter(&db, state, Phase::Forced).await?;
+            Ok(Forced {
+                complete_time: State::read(&db).await?.complete_time,
+                still_open: closed.err().as_ref().map(told),
+            })
+        }))
+        .await
+    }
+
+    /// Removes what the setup has made. After a switch, the fence stays and the realm's mirror
+    /// ends. With `abandon`, the source must take the writes, and the realm stays closed.
+    pub async fn finish(&self, abandon: bool) -> Result<(), Error> {
+        once(Box::pin(async {
+            let (db, _) = self.begin_step(&[]).await?;
+            Lock::Run.take(&db).await?;
+            let state = State::read(&db).await?;
+            self.require_target(&state).await?;
+            let realm = self.get_realm().await?;
+            let is_switched = realm::is_of(&realm, &state) && realm::is_switched(&realm);
+            match (state.phase, abandon) {
+                (Phase::Mirroring, true) if !is_switched => {}
+                // An earlier attempt has ended the mirror.
+                (Phase::Switched, false) if realm.mirror.is_none() => {}
+                (Phase::Switched, false) if is_switched => {
+                    db.batch_execute("SELECT holdfast_move.set_fence(true)").await?;
+                    let request = v1::SetMirrorRequest {
+                        name: realm.name,
+                        etag: realm.etag,
+                        ..Default::default()
+                    };
+                    self.client.set_mirror(request, &self.call).await?;
+                }
+                (_, true) => {
+                    return Err(refusal(
+                        "Holdfast may take the writes",
+                        "run `holdfast move back` first",
+                    ));
+                }
+                (_, false) => {
+                    let hint =
+                        "run `holdfast move switch` first, or stay with the source by adding --abandon";
+                    return Err(refusal("Holdfast does not take the writes", hint));
+                }
+            }
+            db.execute("SELECT holdfast_move.remove($1)", &[&!abandon])
+                .await?;
+            Ok(())
+        }))
+        .await
+    }
+
+    async fn begin_step(&self, accept: &[String]) -> Attempt<(Client, State)> {
+        let db = self.connect().await?;
+        Lock::Step.take(&db).await?;
+        let state = State::read(&db).await?;
+        problems::accept(&db, accept).await?;
+        Ok((db, state))
+    }
+
+    /// Begins a phase. While open transactions hold up the fence, it tries again, and lets the other
+    /// writers work in between. Returns how long the last attempt took.
+    async fn enter(&self, db: &Client, mut state: State, phase: Phase) -> Attempt<Duration> {
+        let seconds_max = self.settings.pause_seconds_max();
+        let first = Instant::now();
+        state.note = None;
+        loop {
+            let began = Instant::now();
+            match state.enter(db, phase, Some(seconds_max)).await {
+                Err(Trouble::Passing(_))
+                    if first.elapsed().as_secs_f64() < seconds_max
+                        && State::read(db).await?.epoch == state.epoch => {}
+                entered => return entered.map(|()| began.elapsed()),
+            }
+            tokio::time::sleep(10 * POLL).await;
+        }
+    }
+
+    /// Waits until one side takes the writes, and fails unless that is the `goal`.
+    ///
+    /// It lifts an overdue fence if it has raised that itself, in the epoch `own`. Any other may be
+    /// that of a standby which has missed the rest of a switch.
+    async fn wait_for(&self, db: &Client, goal: Phase, own: Option<i64>) -> Attempt<Duration> {
+        let began = Instant::now();
+        loop {
+            let state = State::read(db).await?;
+            match state.phase {
+                phase if phase == goal => return Ok(began.elapsed()),
+                Phase::Mirroring | Phase::Switched => {
+                    let why = state.note.unwrap_or_else(|| "the step was given up".to_owned());
+                    return Err(refusal(why, "the same side as before takes the writes"));
+                }
+                Phase::Fenced if own == Some(state.epoch) && state.is_overdue => {
+                    let why = state.lateness();
+                    match state.give_up(db, why).await {
+                        // `run` may have been faster. The next look shows that.
+                        Ok(()) | Err(Trouble::Passing(_)) => {}
+                        Err(lasting) => return Err(lasting),
+                    }
+                }
+                phase if began.elapsed().as_secs_f64() > self.settings.pause_seconds_max() + 30.0 => {
+                    return Err(Trouble::Passing(format!(
+                        "the move is stuck in the phase {}, until `holdfast move run` reaches both sides",
+                        phase.name()
+                    )));
+                }
+                _ => {}
+            }
+            tokio::time::sleep(POLL).await;
+        }
+    }
+}

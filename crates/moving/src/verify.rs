@@ -1,0 +1,241 @@
+//! Compares all rows with their accounts, and looks for accounts without a row.
+//!
+//! Users change meanwhile, so a difference is only a doubt at first. It goes into the queue, and
+//! `run` compares that user again. A difference that outlasts the changes on their way is real.
+
+use holdfast_client::v1;
+use holdfast_sinks::Error;
+use serde::Serialize;
+use tokio::time::Instant;
+
+use crate::importer::Importer;
+use crate::problems::{self, Open, Problem};
+use crate::run::has_reached;
+use crate::session::{Session, require_run};
+use crate::state::{Phase, State};
+use crate::{Attempt, Move, POLL, Progress, once, queue, refusal, status};
+
+/// The result of a verification.
+#[derive(Debug, Serialize)]
+pub struct Verified {
+    /// The users in the view.
+    pub users: u64,
+    /// Those that differed at first, and were compared again or repaired.
+    pub doubted: u64,
+    /// Problems that are not accepted.
+    pub open_problems: u64,
+    /// The first of them.
+    pub problems: Vec<Problem>,
+}
+
+impl Move {
+    /// Waits for the copy, and compares both sides. With `repair`, the side that takes the writes
+    /// overwrites the other where they differ. Needs [`run`](Self::run).
+    pub async fn verify(&self, repair: bool, progress: Progress<'_>) -> Result<Verified, Error> {
+        once(Box::pin(async {
+            let db = self.connect().await?;
+            let session = self.session(&db).await?;
+            let state = session.copied(progress).await?;
+            self.require_target(&state).await?;
+            self.own_realm(&state).await?;
+            let before = session.foundations().await?;
+            let before = serde_json::json!(before).to_string();
+            if repair {
+                let snapshot =
+                    "UPDATE holdfast_move.state SET feed_cursor = '', complete_time = NULL, epoch = epoch + 1
+                                WHERE phase = 'switched'";
+                db.batch_execute(snapshot).await?;
+            }
+            session.catch_up().await?;
+            let epoch = State::read(&db).await?.epoch;
+            queue::add_problems(&db, !repair).await?;
+            let (rows, accounts) = (
+                session.compare_rows(repair, progress),
+                session.find_rowless(repair),
+            );
+            let ((users, differing), rowless) = futures::try_join!(Box::pin(rows), Box::pin(accounts))?;
+            let open = session.lasting_problems().await?;
+            let after = self.session(&db).await?.foundations().await?;
+            let sql =
+                "UPDATE holdfast_move.state SET verified_with = $2, verify_time = now() WHERE epoch = $1";
+            if let Some(why) = status::voided(Some(&before), &after) {
+                return Err(refusal(why, "change nothing else until it ends"));
+            }
+            if db.execute(sql, &[&epoch, &before]).await? == 0 {
+                return Err(refusal(
+                    "the phase has changed during the verification",
+                    "run it again",
+                ));
+            }
+            Ok(Verified {
+                users,
+                doubted: differing + rowless,
+                open_problems: open.count,
+                problems: open.first,
+            })
+        }))
+        .await
+    }
+}
+
+/// A wait for `run`.
+struct Waiting<'s> {
+    session: &'s Session<'s>,
+    began: Instant,
+    shown: Option<String>,
+}
+
+impl Waiting<'_> {
+    /// Fails if `run` has ended. If it takes long, says what may hold it up.
+    async fn pause(&mut self) -> Attempt<()> {
+        let Session { db, of, .. } = self.session;
+        if self.began.elapsed().as_secs() >= 5
+            && let Some(note) = State::read(db).await?.note
+            && self.shown.as_ref() != Some(&note)
+        {
+            (of.notify)(&format!("waiting for `run`, whose last trouble was: {note}"));
+            self.shown = Some(note);
+        }
+        tokio::time::sleep(POLL).await;
+        require_run(db).await
+    }
+}
+
+impl Session<'_> {
+    /// Waits until the copy is complete, and no step is under way.
+    async fn copied(&self, progress: Progress<'_>) -> Attempt<State> {
+        let users = self.view.estimate(self.db).await?;
+        loop {
+            let state = State::read(self.db).await?;
+            require_run(self.db).await?;
+            if state.phase == Phase::Switched || state.phase == Phase::Mirroring && state.is_copied {
+                return Ok(state);
+            }
+            progress(state.copied, users);
+            tokio::time::sleep(4 * POLL).await;
+        }
+    }
+
+    /// Waits until `run` has handled the changes so far, of either side.
+    async fn catch_up(&self) -> Attempt<()> {
+        let mut waiting = Waiting {
+            session: self,
+            began: Instant::now(),
+            shown: None,
+        };
+        if State::read(self.db).await?.cursor.is_some() {
+            let goal = self.of.end_of_feed().await?.cursor;
+            let (mut last, mut repeats) = (Vec::new(), 0);
+            while let Some(cursor) = State::read(self.db).await?.cursor
+                && !has_reached(&cursor, &goal)
+            {
+                repeats = if cursor == last { repeats + 1 } else { 0 };
+                // Without changes, the cursor moves only every few seconds.
+                if repeats == 4 {
+                    let next = self.of.watch(Some(&cursor)).await?.next().await?;
+                    if next.changes.is_empty() && has_reached(&next.cursor, &goal) {
+                        break;
+                    }
+                }
+                last = cursor;
+                waiting.pause().await?;
+            }
+        }
+        let (_, newest) = queue::ends(self.db).await?;
+        while queue::ends(self.db)
+            .await?
+            .0
+            .is_some_and(|oldest| Some(oldest) <= newest)
+        {
+            waiting.pause().await?;
+        }
+        Ok(())
+    }
+
+    /// The open problems that no change on its way solves.
+    pub(crate) async fn lasting_problems(&self) -> Attempt<Open> {
+        Box::pin(Open::lasting(self.db, async || self.catch_up().await)).await
+    }
+
+    /// Returns the number of users, and of those that it has queued.
+    async fn compare_rows(&self, repair: bool, progress: Progress<'_>) -> Attempt<(u64, u64)> {
+        let Session { db, view, of } = self;
+        self.require_ids().await?;
+        let estimate = view.estimate(db).await?;
+        let mut comparer = Importer::new(of, None);
+        let (mut users, mut doubted) = (0, 0);
+        let mut page = view.page(db, None).await?;
+        while !page.users.is_empty() {
+            let (results, next) = futures::try_join!(comparer.send(&page.users), view.page_after(db, &page))?;
+            let found = problems::of(&page.users, &results);
+            let ids: Vec<String> = found.into_iter().map(|problem| problem.user_id).collect();
+            queue::add(db, &ids, !repair).await?;
+            users += page.users.len() as u64;
+            doubted += ids.len() as u64;
+            progress(users, estimate);
+            page = next;
+        }
+        Ok((users, doubted))
+    }
+
+    /// Queues the accounts that have no row, and returns their number.
+    async fn find_rowless(&self, repair: bool) -> Attempt<u64> {
+        let Session { db, view, of } = self;
+        let mut request = v1::ListAccountsRequest {
+            parent: of.realm.clone(),
+            page_size: 1_000,
+            states: vec![
+                v1::AccountState::Active.into(),
+                v1::AccountState::Suspended.into(),
+            ],
+            read_mask: Some(prost_types::FieldMask {
+                paths: vec!["account_id".to_owned()],
+            }),
+            ..v1::ListAccountsRequest::default()
+        };
+        let mut count = 0;
+        loop {
+            let page = of.client.list_accounts(request.clone(), &of.call).await?;
+            let ids = page
+                .accounts
+                .iter()
+                .map(|account| view.spelled(&account.account_id));
+            let rowless = Vec::from_iter(view.lacking(db, ids.collect()).await?);
+            queue::add(db, &rowless, !repair).await?;
+            count += rowless.len() as u64;
+            if page.next_page_token.is_empty() {
+                return Ok(count);
+            }
+            request.page_token = page.next_page_token;
+        }
+    }
+
+    /// Refuses a view with users whom the triggers cannot name.
+    pub(crate) async fn require_ids(&self) -> Attempt<()> {
+        let (view, id) = (&self.view.name, &self.view.id);
+        let nameless = format!("SELECT EXISTS (SELECT FROM {view} WHERE {id} IS NULL)");
+        if self.db.query_one(&nameless, &[]).await?.get(0) {
+            return Err(refusal(
+                format!("the view has rows whose {id} is NULL"),
+                "leave them out, or give them IDs",
+            ));
+        }
+        // The plan shows where a column comes from, even to a user who may not read the tables.
+        let plan = self
+            .db
+            .query(&format!("EXPLAIN (VERBOSE) SELECT {id} FROM {view}"), &[])
+            .await?;
+        let output = plan
+            .iter()
+            .find_map(|row| row.get::<_, &str>(0).trim().strip_prefix("Output: "));
+        let unquoted: String = output.unwrap_or_default().split('"').step_by(2).collect();
+        if unquoted.contains('(') {
+            let why = format!("the view computes {id}, so the triggers would queue other IDs");
+            return Err(refusal(
+                why,
+                "select the column that [tables] names, without a cast",
+            ));
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,141 @@
+//! A cluster, a PostgreSQL, and the files of a move between them.
+
+use std::fs;
+use std::process::{Child, Command, Stdio};
+
+use holdfast_tests::cluster::Cluster;
+use holdfast_tests::servers::Server;
+use holdfast_tests::{cli, eventually, skip};
+
+pub(super) const ROOT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/..");
+
+pub(super) struct Site {
+    pub(super) cluster: Cluster,
+    pub(super) postgres: Server,
+}
+
+/// A command that is killed when this is dropped.
+pub(super) struct Running(Child);
+
+impl Drop for Running {
+    fn drop(&mut self) {
+        // Fails if the command has ended by itself, which the story notices by what is left undone.
+        let _ = self.0.kill();
+        let _ = self.0.wait();
+    }
+}
+
+impl Site {
+    /// `None` if the test is skipped.
+    pub(super) async fn start(test: &str, cluster: impl Future<Output = Cluster>) -> Option<Self> {
+        let postgres = Server::postgres().map_err(|why| skip(test, &why)).ok()?;
+        let cluster = cluster.await;
+        eventually("PostgreSQL answers", async || postgres.sql("SELECT").is_ok()).await;
+        let site = Site { cluster, postgres };
+        site.sql(
+            "CREATE USER mover IN ROLE pg_read_all_stats;
+             ALTER DEFAULT PRIVILEGES IN SCHEMA public GRANT SELECT, INSERT, UPDATE, DELETE ON TABLES TO mover",
+        );
+        Some(site)
+    }
+
+    pub(super) fn open_shop(&self, settings: &str) {
+        self.sql(include_str!("../../../examples/moving/shop.sql"));
+        self.sql(include_str!("../../../examples/moving/move.sql"));
+        self.settings(settings);
+    }
+
+    /// Writes the shop's settings, and these.
+    pub(super) fn settings(&self, more: &str) {
+        let shop = include_str!("../../../examples/moving/move.toml").replace("/shop", "/postgres");
+        self.write("move.toml", &format!("{more}\n{shop}"));
+    }
+
+    pub(super) fn write(&self, file: &str, text: &str) {
+        fs::write(self.cluster.path().join(file), text).unwrap();
+    }
+
+    pub(super) async fn set_up(&self) {
+        self.sql(&self.expect("setup", 0, "").await);
+    }
+
+    pub(super) fn sql(&self, text: &str) -> String {
+        self.postgres.sql(text).unwrap().join("\n")
+    }
+
+    pub(super) async fn until(&self, condition: &str) {
+        eventually(condition, async || self.sql(condition) == "t").await;
+    }
+
+    /// `holdfast WORDS`
+    pub(super) fn command(&self, words: &str) -> Command {
+        let mut command = cli::command(&self.cluster, &words.split(' ').collect::<Vec<_>>());
+        command
+            .current_dir(self.cluster.path())
+            .env("HOLDFAST_TIMEOUT", "60s")
+            .env("PGUSER", "mover");
+        command.env("PGHOST", self.postgres.address.ip().to_string());
+        command.env("PGPORT", self.postgres.address.port().to_string());
+        command
+    }
+
+    pub(super) fn spawn(&self, step: &str) -> Running {
+        Running(
+            self.command(&format!("move {step}"))
+                .stdout(Stdio::null())
+                .spawn()
+                .unwrap(),
+        )
+    }
+
+    /// Runs `holdfast WORDS`, which must end with this code and say `text`. Returns its output.
+    pub(super) async fn holdfast(&self, words: &str, code: i32, text: &str) -> String {
+        let plain = self.command(words);
+        // A `run` that fails to refuse would never end.
+        let mut command = Command::new("timeout");
+        command
+            .arg("120")
+            .arg(plain.get_program())
+            .args(plain.get_args())
+            .current_dir(self.cluster.path());
+        command.envs(plain.get_envs().map(|(name, value)| (name, value.unwrap())));
+        let output = cli::finish(command).await;
+        let said = format!("{}{}", output.stdout, output.stderr);
+        assert!(
+            output.code == Some(code) && said.contains(text),
+            "{words}: {:?}, not {text}: {said}",
+            output.code
+        );
+        assert!(
+            !said.contains("c2FsdA") && !said.contains("hunter2"),
+            "a secret is shown: {said}"
+        );
+        output.stdout
+    }
+
+    /// The same for `holdfast move STEP`.
+    pub(super) async fn expect(&self, step: &str, code: i32, text: &str) -> String {
+        self.holdfast(&format!("move {step}"), code, text).await
+    }
+
+    pub(super) fn source_takes_writes(&self) -> bool {
+        let written = self.postgres.sql("UPDATE users SET name = name WHERE id = 1");
+        written
+            .inspect_err(|why| assert!(why.contains("have moved"), "{why}"))
+            .is_ok()
+    }
+
+    pub(super) async fn holdfast_takes_writes(&self) -> bool {
+        let words = format!(
+            "account update 1 --display-name {} --output json",
+            uuid::Uuid::now_v7()
+        );
+        let output = cli::finish(self.command(&words)).await;
+        assert!(
+            output.code == Some(0) || output.stderr.contains("REALM_MIRRORED"),
+            "{}",
+            output.stderr
+        );
+        output.code == Some(0)
+    }
+}
