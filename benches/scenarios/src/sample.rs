@@ -47,6 +47,8 @@ pub(crate) enum Figure {
     BytesRead,
     /// Positioned reads, cached or not. A store that maps its files into memory makes none.
     FileReads,
+    /// The files of a full backup that a command has read.
+    BackupFiles,
     Switches,
     Seconds,
     /// How many operations the percentiles rest on.
@@ -100,6 +102,7 @@ impl Figure {
             Figure::CpuTime => "CPU time per operation, µs",
             Figure::BytesWritten => "bytes written per operation",
             Figure::BytesRead => "bytes read from the disk per operation",
+            Figure::BackupFiles => "files of the backup read",
             Figure::FileReads => "reads of files per operation",
             Figure::Seconds => "seconds",
             Figure::Switches => "context switches per operation",

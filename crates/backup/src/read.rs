@@ -84,8 +84,8 @@ impl Reader {
         Ok(found)
     }
 
-    /// The chunks of a file, in their stored form.
-    async fn parts(self, number: usize) -> Result<Vec<Bytes>, BackupError> {
+    /// The chunks of a file, in their stored form. `number` is its position in the manifest.
+    pub async fn parts(self, number: usize) -> Result<Vec<Bytes>, BackupError> {
         let (place, file) = (&self.0.place, &self.0.files[number]);
         let Some(content) = place.store.read(&self.0.name, &file.name, None).await? else {
             return Err(self.damaged(format!("the file {} is missing", file.name)));
@@ -106,7 +106,8 @@ impl Reader {
         frames::all(content).ok_or_else(|| self.damaged("a file ends in the middle of a chunk".into()))
     }
 
-    async fn unpack(&self, part: Bytes) -> Result<Bytes, BackupError> {
+    /// The chunk that has this stored form.
+    pub async fn unpack(&self, part: Bytes) -> Result<Bytes, BackupError> {
         let format = self.0.format;
         let chunk = self.0.place.workers.run(move || format.unpack(&[part])).await;
         chunk.map_err(|why| self.damaged(why))

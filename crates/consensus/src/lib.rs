@@ -76,8 +76,8 @@ pub use restore::bookmark::{Bookmark, RowsSummary};
 pub use restore::from_backup::{Needed, Restoration, RestoreError, Restored};
 pub use restore::new_cluster::NewCluster;
 pub use restore::recovery::{FormerMember, Survivor, found_from_survivor};
-pub use restore::replay::{Moment, Replay, ReplayError, Replayed};
-pub use restore::state_export::{DamagedChunk, StateChecks, StateExport, first_row};
+pub use restore::replay::{Moment, Replay, ReplayError, Replayed, archived_command};
+pub use restore::state_export::{DamagedChunk, StateChecks, StateExport, chunk_rows, first_row};
 pub use snapshot::staging::NoRoom;
 pub use status::{
     Committed, GroupStatus, Leadership, LogPosition, MemberRole, MemberStatus, ReadPoint, Role,

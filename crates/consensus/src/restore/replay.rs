@@ -284,6 +284,12 @@ impl Replay {
     }
 }
 
+/// The position of an entry in its stored form, and its command if it has one.
+pub fn archived_command(stored: &Bytes) -> Result<(LogPosition, Option<Command>), ReplayError> {
+    let entry = entry::decode(stored).map_err(|error| ReplayError::Damaged(error.to_string()))?;
+    Ok((LogPosition::of(&entry.log_id), command_of(&entry)?))
+}
+
 /// The command in this entry, if it has one.
 fn command_of(entry: &LogEntry) -> Result<Option<Command>, ReplayError> {
     let Payload::Normal(encoded) = &entry.payload else {

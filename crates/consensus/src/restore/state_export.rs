@@ -116,11 +116,16 @@ impl Content {
 
 /// The [name](Bookmark::last_row) of the first row in a chunk. `None`: it is the end.
 pub fn first_row(chunk: Bytes) -> Result<Option<Bytes>, DamagedChunk> {
+    Ok(chunk_rows(chunk)?.and_then(|(family, rows)| Some(row_name(family, &rows.first()?.0))))
+}
+
+/// The rows of a chunk, in order. `None`: it is the end.
+pub fn chunk_rows(chunk: Bytes) -> Result<Option<(Family, Vec<Row>)>, DamagedChunk> {
     let Content::Rows(chunk) = Content::of(chunk)? else {
         return Ok(None);
     };
     let family = Checks::default().rows(&chunk)?;
-    Ok(chunk.rows.first().map(|row| row_name(family, &row.key)))
+    Ok(Some((family, rows_of(chunk))))
 }
 
 pub(super) fn rows_of(chunk: wire::SnapshotRows) -> Vec<Row> {

@@ -41,6 +41,8 @@ pub(super) enum Work {
     ItemPurge(f64),
     /// `holdfast backup create`, into a folder on the same disk.
     Backup,
+    /// `holdfast undo` of a job that has changed this many accounts.
+    Undo(u64),
 }
 
 /// Work that is done.
@@ -64,6 +66,7 @@ impl Turn<'_> {
         self.cluster.last_seed += 1;
         match work {
             Work::Import | Work::Backup => Ok(()),
+            Work::Undo(accounts) => self.overwrite(accounts),
             Work::Pass => self.erase_new_accounts(),
             Work::RealmPurge(_) => self.ask(async |client| self.fill_realm(client, self.units(work)).await),
             Work::ItemPurge(_) => self.ask(async |client| {
@@ -78,6 +81,11 @@ impl Turn<'_> {
         let period = match work {
             Work::Import => return self.import(),
             Work::Backup => self.back_up()?,
+            Work::Undo(_) => {
+                let began = Instant::now();
+                command::remotely(self.cluster.site.clone(), self.undo_command()?)?;
+                began..Instant::now()
+            }
             Work::Pass => self.ask(pass)?,
             Work::RealmPurge(_) => self.ask(async |client| purge_realm(client, &realm).await)?,
             Work::ItemPurge(_) => self.ask(async |client| purge_items(client, &realm).await)?,
@@ -98,6 +106,7 @@ impl Turn<'_> {
             Work::RealmPurge(share) | Work::ItemPurge(share) => {
                 (self.accounts() as f64 * share).ceil() as u64
             }
+            Work::Undo(accounts) => accounts.min(self.accounts()),
             _ => self.accounts(),
         }
     }
@@ -170,7 +179,10 @@ impl Turn<'_> {
 
     fn back_up(&self) -> Result<Range<Instant>> {
         let (site, began) = (&self.cluster.site, Instant::now());
-        command::remotely(site.clone(), "backup create bulk --no-progress --timeout 1h")?;
+        command::remotely(
+            site.clone(),
+            "backup create bulk --no-progress --timeout 1h".into(),
+        )?;
         let period = began..Instant::now();
         fs::remove_dir_all(site.home.join("bulk"))?;
         Ok(period)

@@ -10,7 +10,9 @@ mod identifiers;
 mod list;
 mod lookup;
 mod lookup_many;
+mod matching;
 mod merge;
+mod past;
 mod purge;
 pub(crate) mod reference;
 mod restrict;
@@ -46,7 +48,9 @@ pub(crate) enum Account {
     Unmerge(merge::Unmerge),
     List(list::List),
     Search(search::Search),
+    Where(matching::Where),
     History(history::History),
+    Past(past::Past),
     Export(export::Export),
 }
 
@@ -71,6 +75,8 @@ pub(crate) async fn run(command: &Account, global: &Global) -> Result<(), Failur
         Account::List(list) => list::run(list, global).await,
         Account::Search(search) => search::run(search, global).await,
         Account::Export(export) => export::run(export, global).await,
+        Account::Where(command) => matching::run(command, global).await,
+        Account::Past(past) => past::run(past, global).await,
         Account::History(history) => history::run(history, global).await,
     }
 }

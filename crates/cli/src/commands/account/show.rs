@@ -49,7 +49,7 @@ pub(super) fn matched(global: &Global, found: v1::LookupAccountResponse) -> Resu
     })
 }
 
-fn text(account: &AccountJson) -> String {
+pub(super) fn text(account: &AccountJson) -> String {
     let time = |time: &Option<String>| time.clone().unwrap_or_default();
     output::fields(&[
         ("account_id", account.account_id.clone()),

@@ -28,6 +28,7 @@ use uuid::Uuid;
 pub(super) use self::erasures::Erasures;
 use self::moment::Until;
 pub(super) use self::restore::or_configured;
+pub(super) use self::secrets::RootKeyTrial;
 use crate::terminal::args::{Global, not_empty};
 use crate::terminal::exit::{Exit, Failure};
 
@@ -154,7 +155,7 @@ pub(super) fn read_key(path: &Path) -> Result<Key, Failure> {
 }
 
 /// Tells the user why the command waits.
-fn patience() -> Patience {
+pub(super) fn patience() -> Patience {
     Patience::default().reporting(|error| note!("{error}; trying again"))
 }
 

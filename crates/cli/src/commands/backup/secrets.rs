@@ -152,18 +152,18 @@ impl Secrets {
 
 /// The root key that `verify` tries.
 #[derive(Debug, Args)]
-pub(super) struct RootKeyTrial {
+pub(crate) struct RootKeyTrial {
     /// Fail unless the root key in this file opens the secrets.
     #[arg(long, value_name = "FILE", conflicts_with = "root_key_of")]
-    root_key_file: Option<PathBuf>,
+    pub(crate) root_key_file: Option<PathBuf>,
     /// The same for the root keys that this configuration of a node names.
     #[arg(long, value_name = "CONFIG")]
-    root_key_of: Option<PathBuf>,
+    pub(crate) root_key_of: Option<PathBuf>,
 }
 
 impl RootKeyTrial {
     /// The root keys to try, if any.
-    pub(super) fn root_keys(&self) -> Result<Option<RootKeys>, Failure> {
+    pub(crate) fn root_keys(&self) -> Result<Option<RootKeys>, Failure> {
         if let Some(path) = &self.root_key_of {
             let none = || Failure::usage(format!("--root-key-of: {} has no [root_key]", path.display()));
             return settings::configuration(path)?

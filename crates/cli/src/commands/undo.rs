@@ -1,0 +1,87 @@
+//! `holdfast undo`
+
+pub(super) mod sources;
+pub(super) mod writing;
+
+use clap::{ArgGroup, Args};
+use holdfast_node::SystemClock;
+use holdfast_types::{AccountId, Clock, Millis, RequestId};
+use holdfast_undo::{Job, Options};
+
+use self::sources::{Sources, moment};
+use self::writing::Writing;
+use crate::terminal::args::{Global, not_empty};
+use crate::terminal::exit::Failure;
+
+/// Take back what a job has changed, and keep everything else.
+///
+/// It finds the job's changes and the earlier values in the scheduled backups. A field that someone
+/// else has changed since stays as it is, and is listed. The exit code is then 7. To continue an
+/// interrupted undo, run the same command again.
+#[derive(Debug, Args)]
+#[command(group = ArgGroup::new("job").required(true).multiple(true))]
+pub(crate) struct Undo {
+    #[command(flatten)]
+    sources: Sources,
+    /// Only the changes of this actor.
+    #[arg(long, value_name = "NAME", group = "job", value_parser = not_empty)]
+    by_actor: Option<String>,
+    /// Only the changes of this caller.
+    #[arg(long, value_name = "NAME", group = "job", value_parser = not_empty)]
+    by_caller: Option<String>,
+    /// Only the changes of this import.
+    #[arg(long, value_name = "ID", group = "job", value_parser = RequestId::parse)]
+    by_import: Option<RequestId>,
+    /// Only the changes of this account. May be repeated.
+    #[arg(long, value_name = "ID", group = "job", value_parser = |id: &str| AccountId::new(id))]
+    account: Vec<AccountId>,
+    /// A moment before the job began, such as 2026-01-31T14:00:00Z, or an age such as 2h.
+    #[arg(long, value_name = "TIME", value_parser = moment)]
+    since: Millis,
+    /// Only the changes before this moment.
+    #[arg(long, value_name = "TIME", value_parser = moment)]
+    until: Option<Millis>,
+    /// Also remove or shorten the restrictions that the job has added or extended.
+    #[arg(long)]
+    lift_restrictions: bool,
+    /// Also bring back credentials, and the items of secret collections.
+    #[arg(long)]
+    restore_credentials: bool,
+    /// Memory for the rows of accounts. If they need more, the archived log is read several times.
+    #[arg(long, value_name = "MIB", default_value_t = 96, value_parser = clap::value_parser!(u32).range(1..))]
+    memory_mib: u32,
+    #[command(flatten)]
+    writing: Writing,
+}
+
+/// Runs the command.
+pub(crate) async fn run(undo: &Undo, global: &Global) -> Result<(), Failure> {
+    let job = Job {
+        actor: undo.by_actor.clone(),
+        caller: undo.by_caller.clone(),
+        import: undo.by_import,
+        accounts: undo.account.iter().cloned().collect(),
+        since: undo.since,
+        until: undo.until,
+    };
+    let options = Options {
+        lifts_restrictions: undo.lift_restrictions,
+        restores_secrets: undo.restore_credentials,
+        memory_bytes: (undo.memory_mib as usize) << 20,
+        now: SystemClock.now(),
+    };
+    let (writer, backups) = (undo.writing.writer(global, "undo")?, undo.sources.open(global)?);
+    let waiting = undo
+        .writing
+        .bar(global, None, "{spinner} reading the backups  {elapsed} elapsed");
+    let mut run = Box::pin(holdfast_undo::Undo::begin(writer, backups, job, options)).await?;
+    waiting.finish_and_clear();
+    let unseen = run.unseen_collections().join(", ");
+    if !unseen.is_empty() {
+        note!("warning: changes in collections without a feed are neither found nor undone: {unseen}");
+    }
+    let total = Some(run.accounts());
+    undo.writing
+        .report(global, total, async || Box::pin(run.next_round()).await)
+        .await
+}

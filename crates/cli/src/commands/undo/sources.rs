@@ -1,0 +1,107 @@
+//! What the commands need that read the past of a running cluster.
+
+use std::path::PathBuf;
+use std::time::Duration;
+
+use clap::Args;
+use holdfast_backup::{BackupError, Keys, Place};
+use holdfast_client::CallOptions;
+use holdfast_node::SystemClock;
+use holdfast_types::{Clock, Millis};
+use holdfast_undo::{Backups, Cluster, Error};
+
+use crate::commands::backup::{RootKeyTrial, failed, patience, read_key};
+use crate::terminal::args::{Global, since};
+use crate::terminal::exit::{Exit, Failure};
+
+/// The backups, and their keys.
+#[derive(Debug, Args)]
+pub(crate) struct Sources {
+    /// Folder or bucket of the cluster's scheduled backups.
+    #[arg(value_name = "PLACE")]
+    place: String,
+    /// File with the key that encrypts the backups. May be repeated, if the key was changed.
+    #[arg(
+        long,
+        value_name = "FILE",
+        env = "HOLDFAST_BACKUP_KEY_FILE",
+        help_heading = "Keys"
+    )]
+    key_file: Vec<PathBuf>,
+    /// Read files that are not encrypted, although a key is given. Nothing proves who wrote them.
+    #[arg(long, help_heading = "Keys")]
+    allow_unencrypted: bool,
+    /// File with the root key. Only credentials and items need it.
+    #[arg(
+        long,
+        value_name = "FILE",
+        conflicts_with = "root_key_of",
+        help_heading = "Keys"
+    )]
+    root_key_file: Option<PathBuf>,
+    /// Use the root keys that this configuration of a node names.
+    #[arg(long, value_name = "CONFIG", help_heading = "Keys")]
+    root_key_of: Option<PathBuf>,
+}
+
+impl Sources {
+    pub(crate) fn open(&self, global: &Global) -> Result<Backups, Failure> {
+        let root = RootKeyTrial {
+            root_key_file: self.root_key_file.clone(),
+            root_key_of: self.root_key_of.clone(),
+        };
+        Ok(Backups {
+            place: Place::open(&self.place)
+                .map_err(failed)?
+                .with_patience(patience()),
+            keys: Keys {
+                keys: self
+                    .key_file
+                    .iter()
+                    .map(|path| read_key(path))
+                    .collect::<Result<_, _>>()?,
+                allow_unencrypted: self.allow_unencrypted,
+            },
+            root: root.root_keys()?,
+            wait: global.timeout.unwrap_or(Duration::from_secs(600)),
+        })
+    }
+}
+
+/// The cluster, with calls that outlast an election.
+pub(crate) fn cluster(global: &Global) -> Result<Cluster, Failure> {
+    Ok(Cluster {
+        client: global.client()?,
+        realm: global.realm_name(),
+        call: CallOptions::deadline(global.timeout.unwrap_or(Duration::from_secs(60))),
+    })
+}
+
+/// Parses a time that has passed, or an age.
+pub(crate) fn moment(text: &str) -> Result<Millis, String> {
+    let time = since(text)?;
+    let time = Millis(u64::try_from(time.seconds * 1_000 + i64::from(time.nanos / 1_000_000)).unwrap_or(0));
+    match time <= SystemClock.now() {
+        true => Ok(time),
+        false => Err(format!("`{text}` is in the future")),
+    }
+}
+
+impl From<Error> for Failure {
+    fn from(error: Error) -> Self {
+        let why = error.to_string();
+        match error {
+            // The advice for this one is about a restore.
+            Error::Row(_) | Error::Backup(BackupError::Replay(_)) => Failure::new(Exit::Internal, why),
+            Error::Backup(error) => failed(error),
+            Error::Cluster(error) => error.into(),
+            Error::RootKey(error) if error.may_pass() => Failure::new(Exit::Unavailable, why),
+            Error::Invalid(_) | Error::RootKey(_) => Failure::usage(why),
+            Error::Sealed(_) => Failure::usage(why).hint("add --root-key-file FILE or --root-key-of CONFIG"),
+            Error::NotFound(_) => Failure::new(Exit::NotFound, why),
+            Error::NotCovered(_) => Failure::new(Exit::Conflict, why),
+            Error::Behind(_) => Failure::new(Exit::Unavailable, why)
+                .hint("name the place of [backup] in the nodes' configuration; --timeout waits longer"),
+        }
+    }
+}

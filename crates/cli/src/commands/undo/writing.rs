@@ -1,0 +1,152 @@
+//! The options and the output of the commands that change many accounts.
+
+use std::num::NonZeroU32;
+
+use clap::Args;
+use holdfast_types::counted;
+use holdfast_undo::{Change, Edit, Error, Outcome, Writer};
+use indicatif::ProgressBar;
+use serde_json::{Value, json};
+
+use super::sources::cluster;
+use crate::terminal::args::{Global, Why};
+use crate::terminal::exit::{Exit, Failure};
+use crate::terminal::{output, progress};
+
+/// Whether and how fast to write.
+#[derive(Debug, Args)]
+pub(crate) struct Writing {
+    /// Make the changes. Without this, they are only shown.
+    #[arg(long, help_heading = "Change")]
+    pub(crate) apply: bool,
+    /// Change at most this many accounts per second.
+    #[arg(long, value_name = "N", default_value = "2000", help_heading = "Change")]
+    rate: NonZeroU32,
+    #[command(flatten)]
+    why: Why,
+    /// Print only the conflicts and the summary.
+    #[arg(long, help_heading = "Output")]
+    quiet: bool,
+    /// Hide the progress display.
+    #[arg(long, help_heading = "Output")]
+    no_progress: bool,
+}
+
+impl Writing {
+    /// The changes always have an actor, by which they can be undone.
+    pub(crate) fn writer(&self, global: &Global, default_actor: &str) -> Result<Writer, Failure> {
+        let mut context = self.why.context().unwrap_or_default();
+        if context.actor.is_empty() {
+            default_actor.clone_into(&mut context.actor);
+        }
+        Ok(Writer::new(
+            cluster(global)?,
+            self.apply.then_some(context),
+            self.rate,
+        ))
+    }
+
+    pub(crate) fn bar(&self, global: &Global, total: Option<u64>, template: &str) -> ProgressBar {
+        progress::bar(
+            total,
+            template,
+            progress::is_visible(global.output, self.no_progress),
+        )
+    }
+
+    /// Prints each change of each round, and a summary. Fails unless no field is left.
+    pub(crate) async fn report(
+        &self,
+        global: &Global,
+        total: Option<u64>,
+        mut next_round: impl AsyncFnMut() -> Result<Option<Vec<Edit>>, Error>,
+    ) -> Result<(), Failure> {
+        let template = match total {
+            Some(_) => "{bar:32} {human_pos} of {human_len} accounts  {elapsed} elapsed, {eta} left",
+            None => "{spinner} {human_pos} accounts  {elapsed} elapsed",
+        };
+        let (bar, mut fields, mut conflicts, mut changed) =
+            (self.bar(global, total, template), 0_u64, 0_u64, 0_u64);
+        while let Some(edits) = next_round().await.map_err(|error| self.broken_off(error))? {
+            for edit in &edits {
+                let fields_before = fields;
+                for change in &edit.changes {
+                    let is_left = matches!(change.outcome, Outcome::Left(_));
+                    conflicts += u64::from(is_left);
+                    fields += u64::from(!is_left);
+                    if is_left || !self.quiet {
+                        bar.suspend(|| print(global, &edit.account, change))?;
+                    }
+                }
+                changed += u64::from(fields > fields_before);
+            }
+            bar.inc(edits.len() as u64);
+        }
+        let matched = bar.position();
+        bar.finish_and_clear();
+        let summary = json!({ "matched": matched, "accounts": changed, "fields": fields, "conflicts": conflicts, "applied": self.apply });
+        output::result(global.output, &summary, || {
+            let matched = counted(matched, "account matches", "accounts match");
+            let what = format!(
+                "{} of {}",
+                counted(fields, "field", "fields"),
+                counted(changed, "account", "accounts")
+            );
+            match (self.apply, fields) {
+                (true, _) => format!("{matched}; changed {what}"),
+                (false, 0) => matched,
+                (false, _) => format!("{matched}; --apply would change {what}"),
+            }
+        })?;
+        match conflicts {
+            0 => Ok(()),
+            _ => Err(Failure::new(
+                Exit::PartlyRejected,
+                counted(conflicts, "conflict is left", "conflicts are left"),
+            )),
+        }
+    }
+
+    /// Earlier rounds may have changed accounts, so the failure must not say that nothing has.
+    fn broken_off(&self, error: Error) -> Failure {
+        let failure = Failure::from(error);
+        if !self.apply || !matches!(failure.exit, Exit::Unavailable | Exit::UnknownOutcome) {
+            return failure;
+        }
+        Failure::new(Exit::UnknownOutcome, failure.message)
+            .hint("run the same command again: it changes only what is still missing")
+    }
+}
+
+/// A change as JSON and as text.
+pub(crate) fn described(change: &Change) -> (Value, String) {
+    let field = &change.field;
+    let [from, to] = [&change.from, &change.to].map(|value| field.shown(value.as_ref()));
+    let text = match from.is_null() && to.is_null() {
+        true => field.to_string(),
+        false => format!("{field}: {from} → {to}"),
+    };
+    (
+        json!({ "field": field.to_string(), "from": from, "to": to }),
+        text,
+    )
+}
+
+fn print(global: &Global, account: &str, change: &Change) -> Result<(), Failure> {
+    let (mut line, mut text) = described(change);
+    let outcome = match &change.outcome {
+        Outcome::Planned => "planned",
+        Outcome::Done => "changed",
+        Outcome::Left(conflict) => {
+            line["conflict"] = json!(conflict.name());
+            line["message"] = json!(conflict.to_string());
+            text += &format!(" ({conflict})");
+            "conflict"
+        }
+    };
+    line["account_id"] = json!(account);
+    line["outcome"] = json!(outcome);
+    output::result(global.output, &line, || {
+        format!("{outcome:<8}  {account}  {text}")
+    })
+}

@@ -1,0 +1,275 @@
+//! A full backup of a running cluster, and its archived log up to the present.
+//!
+//! An archived entry may have had no effect, so each goes through the state machine. That needs
+//! only the rows of the meta family. The digests in the archive prove the result.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use holdfast_accounts::HISTORY_LEVEL;
+use holdfast_backup::{
+    BackupError, Continuation, Keys, Ledger, LogArchive, LogFile, Manifest, Place, Reader,
+};
+use holdfast_client::v1;
+use holdfast_consensus::{Moment, ReplayError, archived_command};
+use holdfast_keys::RootKeys;
+use holdfast_machine::{ApplyError, SequencedRow, State, Tables, apply, layout};
+use holdfast_storage::engine::{Row, View};
+use holdfast_storage::schema::ledger;
+use holdfast_types::{ConsistencyToken, Family, Millis, RealmNumber, ShardId};
+use tokio::time::{Instant, sleep};
+
+use crate::rows::Rows;
+use crate::search::{Head, search};
+use crate::{Cluster, Error};
+
+/// Time between two looks at the end of the archive.
+const PAUSE: Duration = Duration::from_millis(250);
+
+/// Where the backups are, and what opens them.
+pub struct Backups {
+    /// The place of the cluster's scheduled backups.
+    pub place: Place,
+    /// The keys of its files.
+    pub keys: Keys,
+    /// The key of credentials and items.
+    pub root: Option<RootKeys>,
+    /// How long the archived log may take to reach the present.
+    pub wait: Duration,
+}
+
+pub(crate) struct Archive {
+    pub(crate) backups: Backups,
+    pub(crate) manifest: Manifest,
+    pub(crate) realm: RealmNumber,
+    /// The meta family of the full backup.
+    pub(crate) meta: Rows,
+    pub(crate) files_read: u64,
+    reader: Reader,
+    log: Vec<LogFile>,
+}
+
+impl Archive {
+    /// Begins with the newest backup until this time, or else the oldest that the log continues.
+    pub(crate) async fn open(
+        cluster: &Cluster,
+        backups: Backups,
+        time: Option<Millis>,
+    ) -> Result<Self, Error> {
+        let (id, present) = present(cluster).await?;
+        let manifest = choose(&backups.place, &id, time).await?;
+        let mut archive = Archive {
+            reader: Reader::new(&backups.place, &manifest, &backups.keys)?,
+            log: await_log(&backups, &manifest, present.index).await?,
+            realm: present.realm,
+            meta: Rows::default(),
+            files_read: 0,
+            backups,
+            manifest,
+        };
+        let mut meta = Rows::default();
+        let take = |_, (key, value): &Row| meta.set(key, Some(value));
+        archive.search(&[(Family::Meta, [0; 4])], take).await?;
+        Ok(Archive { meta, ..archive })
+    }
+
+    /// Gives `take` the rows of the full backup that have these sorted heads.
+    pub(crate) async fn search(
+        &mut self,
+        heads: &[Head],
+        take: impl FnMut(Family, &Row),
+    ) -> Result<(), Error> {
+        let files = self.manifest.shard()?.files.len();
+        self.files_read += search(&self.reader, files, heads, take).await?;
+        Ok(())
+    }
+
+    /// Gives `visit` the index and the rows of each entry, and the meta family after it. Returns
+    /// the last such family, and the last state.
+    pub(crate) async fn replay(
+        &self,
+        mut visit: impl FnMut(u64, &[SequencedRow], &Rows) -> Result<(), Error>,
+    ) -> Result<(Rows, State), Error> {
+        let shard = self.manifest.shard()?;
+        let stored = self
+            .meta
+            .get(Family::Meta, &layout::state_key(ShardId(shard.shard)))?;
+        let state = stored.map_or(Ok(State::new(ShardId(shard.shard))), |bytes| {
+            State::decode(&bytes)
+        });
+        let (mut state, mut index) = (state.map_err(Error::damaged)?, shard.log_index);
+        let mut tables = Written {
+            meta: self.meta.clone(),
+            rows: Vec::new(),
+        };
+        let archive = LogArchive::new(&self.backups.place, &self.manifest.cluster_id);
+        for file in &self.log {
+            let content = archive.read(file.clone(), &self.backups.keys).await?;
+            for entry in &content.entries {
+                let (position, command) = archived_command(entry).map_err(BackupError::from)?;
+                // Files may overlap.
+                if position.index != index + 1 {
+                    continue;
+                }
+                index += 1;
+                let Some(command) = command else { continue };
+                apply(&mut state, &mut tables, index, &unchecked(command)).map_err(|error| match error {
+                    ApplyError::Tables(error) => error,
+                    other => Error::damaged(other),
+                })?;
+                visit(index, &tables.rows, &tables.meta)?;
+                tables.rows.clear();
+                // Open connections must answer their pings.
+                tokio::task::yield_now().await;
+            }
+            if index != file.last || content.state_digest.is_some_and(|digest| digest != state.digest) {
+                return Err(BackupError::from(ReplayError::Differs { index }).into());
+            }
+        }
+        Ok((tables.meta, state))
+    }
+
+    /// Refuses a cluster whose nodes may ignore etags, and a place that has lost erasures.
+    pub(crate) async fn check(&self, meta: &Rows, state: &State) -> Result<(), Error> {
+        if state.feature_level < HISTORY_LEVEL {
+            return Err(Error::NotCovered(
+                "the upgrade to release 0.4.0 must be final first".into(),
+            ));
+        }
+        let kept = Ledger::new(&self.backups.place, &self.manifest.cluster_id);
+        match kept.first_missing(&ledger::stages(meta)?.value).await? {
+            None => Ok(()),
+            Some(number) => Err(Error::NotCovered(format!(
+                "the ledger of erasures lacks entry {number}; the leader writes lost entries again, so try later"
+            ))),
+        }
+    }
+}
+
+/// Leaves out the guards that test builds add, because their rows are not here.
+fn unchecked(mut command: holdfast_machine::Command) -> holdfast_machine::Command {
+    if let holdfast_machine::Body::Sequenced(sequenced) = &mut command.body {
+        sequenced.evaluated.clear();
+    }
+    command
+}
+
+/// The cluster's id, and a position after all that it has acknowledged.
+async fn present(cluster: &Cluster) -> Result<(String, ConsistencyToken), Error> {
+    let request = v1::BatchGetAccountsRequest {
+        parent: cluster.realm.clone(),
+        names: vec![cluster.name("any")],
+        ..Default::default()
+    };
+    let read = cluster.client.batch_get_accounts(request, &cluster.call).await?;
+    let token = ConsistencyToken::decode(&read.consistency_token).map_err(Error::damaged)?;
+    let id = cluster.client.get_status(&cluster.call).await?.cluster_id;
+    match uuid::Uuid::parse_str(&id) {
+        Ok(parsed) if parsed.as_bytes().starts_with(&token.cluster) => Ok((id, token)),
+        _ => Err(Error::Invalid(
+            "the client and admin addresses belong to different clusters".into(),
+        )),
+    }
+}
+
+async fn choose(place: &Place, cluster: &str, time: Option<Millis>) -> Result<Manifest, Error> {
+    let listed = place
+        .list()
+        .await?
+        .into_iter()
+        .filter_map(|backup| backup.manifest);
+    let (own, others): (Vec<_>, Vec<_>) = listed.partition(|one| one.cluster_id == cluster);
+    let Some(oldest) = own.first() else {
+        let other = others
+            .first()
+            .map(|one| format!(", but one of another cluster, {}", one.cluster_id));
+        let (place, other) = (place.shown(), other.unwrap_or_default());
+        return Err(Error::NotCovered(format!(
+            "{place} has no complete backup of cluster {cluster}{other}"
+        )));
+    };
+    let Some(time) = time else {
+        // A backup that was made by hand may outlive its log.
+        let log = LogArchive::new(place, cluster).files().await?;
+        let is_continued = |one: &&Manifest| {
+            one.shard()
+                .is_ok_and(|shard| Continuation::after(shard.log_index, &log).gap.is_none())
+        };
+        return Ok(own.iter().find(is_continued).unwrap_or(oldest).clone());
+    };
+    let why = format!(
+        "that time is before the oldest backup, which has the state of {}",
+        oldest.shard()?.log_time
+    );
+    own.into_iter()
+        .rfind(|one| one.is_until(Moment::Time(time)))
+        .ok_or(Error::NotCovered(why))
+}
+
+/// The files that continue the backup at least up to this index.
+async fn await_log(backups: &Backups, manifest: &Manifest, index: u64) -> Result<Vec<LogFile>, Error> {
+    let archive = LogArchive::new(&backups.place, &manifest.cluster_id);
+    let (start, began) = (manifest.shard()?.log_index, Instant::now());
+    let mut files = archive.files().await?;
+    loop {
+        let log = Continuation::after(start, &files);
+        let end = log.files.last().map_or(start, |file| file.last);
+        if end >= index {
+            return Ok(log.files);
+        }
+        if let Some((first, last)) = log.gap {
+            let why = format!("the archived log has a gap: it lacks the entries {first} to {last}");
+            return Err(Error::NotCovered(why));
+        }
+        if began.elapsed() > backups.wait {
+            return Err(Error::Behind(format!(
+                "the archived log ends at entry {end}, but the cluster is at {index}"
+            )));
+        }
+        sleep(PAUSE).await;
+        let more = match files.last() {
+            Some(last) => archive.files_after(last).await?,
+            None => archive.files().await?,
+        };
+        files.extend(more);
+    }
+}
+
+/// What the state machine writes for one entry.
+struct Written {
+    meta: Rows,
+    rows: Vec<SequencedRow>,
+}
+
+impl Written {
+    fn write(&mut self, family: Family, key: Bytes, value: Option<Bytes>) {
+        if family == Family::Meta {
+            self.meta.set(&key, value.as_deref());
+        }
+        self.rows.push((family, key, value));
+    }
+}
+
+impl Tables for Written {
+    type Error = Error;
+
+    fn get(&self, family: Family, key: &[u8]) -> Result<Option<Bytes>, Error> {
+        match family {
+            Family::Meta => Ok(self.meta.get(family, key)?),
+            _ => Err(Error::NotCovered(
+                "only a restore can read the log of release 0.1.0".into(),
+            )),
+        }
+    }
+
+    fn put(&mut self, family: Family, key: Bytes, value: Bytes) {
+        self.write(family, key, Some(value));
+    }
+
+    fn delete(&mut self, family: Family, key: Bytes) {
+        self.write(family, key, None);
+    }
+
+    /// Only old requests and old events are deleted in ranges.
+    fn delete_range(&mut self, _: Family, _: Bytes, _: Bytes) {}
+}

@@ -1,0 +1,135 @@
+//! The changes that one account is to get, and what became of them.
+
+use std::collections::BTreeMap;
+
+use crate::{Field, Value};
+
+/// The changes of one account.
+#[derive(Default)]
+pub struct Edit {
+    /// The account's id.
+    pub account: String,
+    /// The changes.
+    pub changes: Vec<Change>,
+    /// The revision that the account must have.
+    pub(crate) revision: u64,
+    /// Its labels at that revision. A request can only replace all of them.
+    pub(crate) labels: BTreeMap<String, String>,
+}
+
+/// The change of one field.
+pub struct Change {
+    /// The field.
+    pub field: Field,
+    /// The value before. `None`: absent.
+    pub from: Option<Value>,
+    /// The value after.
+    pub to: Option<Value>,
+    /// What became of it.
+    pub outcome: Outcome,
+}
+
+/// What became of a change.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Outcome {
+    /// It has not been sent.
+    Planned,
+    /// It was made.
+    Done,
+    /// The field stays as it is.
+    Left(Conflict),
+}
+
+/// Why a field stays as it is.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[expect(missing_docs, reason = "the messages say it")]
+pub enum Conflict {
+    #[error("another change has touched it since")]
+    Changed,
+    #[error("it has changed while this command ran; run it again")]
+    Meanwhile,
+    #[error("another change is in the same log entry, so the value between them is not known")]
+    SameEntry,
+    #[error("a merge may have moved it")]
+    Merged,
+    #[error("it was merged into account {0}, which may have the job's values now")]
+    MergedInto(String),
+    #[error("the account was purged")]
+    Purged,
+    #[error("the account waits for its purge")]
+    Deleted,
+    #[error("the new account has been used since")]
+    Used,
+    #[error("a taken item never comes back")]
+    Taken,
+    #[error("account {0} has the identifier now")]
+    IdentifierTaken(String),
+    #[error("this kind of change is not undone")]
+    NotUndone,
+    #[error("this would lift or shorten a restriction, which needs --lift-restrictions")]
+    LiftsRestriction,
+    #[error("this would bring a secret back, which needs --restore-credentials")]
+    RestoresSecret,
+    #[error("{0}")]
+    Refused(String),
+}
+
+impl Conflict {
+    /// A stable name, for scripts.
+    pub fn name(&self) -> &'static str {
+        match self {
+            Conflict::Changed => "CHANGED",
+            Conflict::Meanwhile => "CHANGED_MEANWHILE",
+            Conflict::SameEntry => "SAME_ENTRY",
+            Conflict::Merged | Conflict::MergedInto(_) => "MERGED",
+            Conflict::Purged => "PURGED",
+            Conflict::Deleted => "DELETED",
+            Conflict::Used => "USED",
+            Conflict::Taken => "ITEM_TAKEN",
+            Conflict::IdentifierTaken(_) => "IDENTIFIER_TAKEN",
+            Conflict::NotUndone => "NOT_UNDONE",
+            Conflict::LiftsRestriction => "LIFTS_RESTRICTION",
+            Conflict::RestoresSecret => "RESTORES_SECRET",
+            Conflict::Refused(_) => "REFUSED",
+        }
+    }
+}
+
+impl Change {
+    pub(crate) fn planned(field: Field, from: Option<Value>, to: Option<Value>) -> Self {
+        Change {
+            field,
+            from,
+            to,
+            outcome: Outcome::Planned,
+        }
+    }
+
+    /// A conflict that shows no value.
+    pub(crate) fn left(name: impl Into<String>, conflict: Conflict) -> Self {
+        Change {
+            outcome: Outcome::Left(conflict),
+            ..Change::planned(Field::Other(name.into()), None, None)
+        }
+    }
+}
+
+impl Edit {
+    pub(crate) fn planned(&mut self) -> impl Iterator<Item = &mut Change> {
+        self.changes
+            .iter_mut()
+            .filter(|change| change.outcome == Outcome::Planned)
+    }
+
+    /// Gives up some of the planned changes.
+    pub(crate) fn leave(&mut self, conflict: &Conflict, is_hit: impl Fn(&Change) -> bool) {
+        for change in self.planned().filter(|change| is_hit(change)) {
+            change.outcome = Outcome::Left(conflict.clone());
+        }
+    }
+
+    /// Gives up the whole account. No value remains, because the person may be erased.
+    pub(crate) fn leave_all(&mut self, conflict: Conflict) {
+        self.changes = vec![Change::left("account", conflict)];
+    }
+}

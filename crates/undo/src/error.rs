@@ -1,0 +1,56 @@
+//! Why a run cannot begin, or cannot go on.
+
+use holdfast_backup::BackupError;
+use holdfast_client::ClientError;
+use holdfast_keys::RootKeyError;
+use holdfast_storage::engine::EngineError;
+use holdfast_storage::schema::Damaged;
+
+/// Why a run cannot begin, or cannot go on.
+#[derive(Debug, thiserror::Error)]
+pub enum Error {
+    /// The request is wrong.
+    #[error("{0}")]
+    Invalid(String),
+    /// What was asked for does not exist, or was erased.
+    #[error("{0}")]
+    NotFound(String),
+    /// The backups do not cover the time, or are not those of this cluster.
+    #[error("{0}")]
+    NotCovered(String),
+    /// The archived log has not reached the present in time.
+    #[error("{0}")]
+    Behind(String),
+    /// The root key with this name is needed.
+    #[error("credentials and items are sealed, so this needs the root key \"{0}\"")]
+    Sealed(String),
+    /// The root key is not the right one, or cannot be reached.
+    #[error("the sealed rows cannot be opened: {0}")]
+    RootKey(#[from] RootKeyError),
+    /// A file cannot be read.
+    #[error(transparent)]
+    Backup(#[from] BackupError),
+    /// A row in a file cannot be read.
+    #[error(transparent)]
+    Row(#[from] EngineError),
+    /// A call has failed.
+    #[error(transparent)]
+    Cluster(#[from] ClientError),
+}
+
+impl Error {
+    pub(crate) fn damaged(why: impl ToString) -> Self {
+        let message = why.to_string();
+        Error::Row(EngineError::Damaged { message })
+    }
+
+    pub(crate) fn other_history() -> Self {
+        Error::NotCovered("the place has the history of another cluster with the same id".into())
+    }
+}
+
+impl From<Damaged> for Error {
+    fn from(damaged: Damaged) -> Self {
+        Error::Row(damaged.into())
+    }
+}

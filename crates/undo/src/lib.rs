@@ -1,0 +1,44 @@
+//! Looks back into the backups, undoes a job, and changes the accounts that match a condition.
+//!
+//! The archived log has the rows of each change, and its event with caller and actor. The value
+//! before is in the earlier log, or in the full backup. So an undo needs no stored row of its own.
+//!
+//! | file | what it does |
+//! |---|---|
+//! | `archive` | chooses the backup, waits for the log, and reads it with the state machine |
+//! | `search` | finds rows in the sorted files of the backup |
+//! | `survey` | finds the accounts of a job |
+//! | `trails` | collects the rows of as many of them as fit into memory |
+//! | `timeline` | turns an account's rows into changes of `field`s |
+//! | `blame` | decides which fields can go back |
+//! | `write` | carries out an `edit` with ordinary requests, under etags |
+//! | `undo`, `past`, `matching` | the three uses |
+//!
+//! This crate prints nothing and writes no file. An interrupted run is simply repeated: a field
+//! that has its old value again needs no change.
+#![forbid(unsafe_code)]
+
+mod archive;
+mod blame;
+mod edit;
+mod error;
+mod field;
+mod matching;
+mod past;
+mod rows;
+mod search;
+mod survey;
+mod timeline;
+mod trails;
+mod undo;
+mod write;
+
+pub use archive::Backups;
+pub use edit::{Change, Conflict, Edit, Outcome};
+pub use error::Error;
+pub use field::{Field, Value};
+pub use matching::{Condition, Matching};
+pub use past::{Past, Step};
+pub use survey::Job;
+pub use undo::{Options, Undo};
+pub use write::{Cluster, Writer};

@@ -1,0 +1,138 @@
+//! Looks back at one account. The running cluster says who has been erased since.
+
+use std::collections::BTreeSet;
+
+use holdfast_accounts::ChangeKind;
+use holdfast_client::v1;
+use holdfast_formats::json::account_id;
+use holdfast_types::{AccountId, Millis};
+use holdfast_wire::convert::changes;
+
+use crate::archive::Archive;
+use crate::field::is_same;
+use crate::survey::{Event, Survey};
+use crate::timeline::Timeline;
+use crate::trails::Trails;
+use crate::{Backups, Change, Cluster, Error, Job};
+
+/// An account at some moment, and what has happened to it since.
+pub struct Past {
+    /// The account at that moment.
+    ///
+    /// An error if it did not exist, or had the data of a person who is erased.
+    pub account: Result<v1::Account, Error>,
+    /// Oldest first.
+    pub steps: Vec<Step>,
+    /// How many files of the full backup were read.
+    pub files_read: u64,
+}
+
+/// What one log entry did to an account.
+pub struct Step {
+    /// Who did it, and why. The keys of items are left out.
+    pub events: Vec<v1::AccountChange>,
+    /// The values. `None`: some may be those of a person who is erased.
+    pub changes: Option<Vec<Change>>,
+}
+
+impl Past {
+    /// Reads the past of an account after a moment, or after the oldest backup. `with_sealed`: the
+    /// steps also have its credentials and items.
+    ///
+    /// # Errors
+    /// If the person was erased, or the backups do not reach from that moment to the present.
+    pub async fn read(
+        cluster: &Cluster,
+        backups: Backups,
+        id: &str,
+        moment: Option<Millis>,
+        with_sealed: bool,
+    ) -> Result<Self, Error> {
+        let erased = || Error::NotFound(format!("account {id} was purged, so its past is not shown"));
+        let live = cluster.account(id).await?.ok_or_else(erased)?;
+        let stored = AccountId::new(live.account_id).map_err(|error| Error::Invalid(error.reason))?;
+        let job = Job {
+            accounts: [stored.clone()].into(),
+            since: moment.unwrap_or_default().plus(1),
+            ..Job::default()
+        };
+        let mut archive = Archive::open(cluster, backups, moment).await?;
+        let mut survey = Survey::of(&archive, &job, with_sealed).await?;
+        survey.wanted.add(&survey.realm.value, &stored);
+        let mut trails = Trails::read(&mut archive, &survey, Vec::new(), usize::MAX).await?;
+        let mut timeline = Timeline::new(&survey, trails.pop().ok_or_else(Error::other_history)?)?;
+        let absent = || Error::NotFound(format!("account {id} did not exist at that time"));
+        let mut past = Past {
+            account: timeline.account.clone().ok_or_else(absent),
+            steps: Vec::new(),
+            files_read: archive.files_read,
+        };
+        let message = |event: &Event| v1::AccountChange {
+            items: Vec::new(),
+            ..changes::to_message(&survey.realm.value.id, event.stamp.millis(), event.value.clone())
+        };
+        while let Some(mut entry) = timeline.next_entry()? {
+            if entry.events.is_empty() {
+                continue;
+            }
+            entry
+                .changes
+                .retain(|change| !is_same(change.from.as_ref(), change.to.as_ref()));
+            past.steps.push(Step {
+                events: entry.events.iter().map(message).collect(),
+                changes: Some(entry.changes),
+            });
+            for event in entry
+                .events
+                .iter()
+                .filter(|event| event.value.kind == ChangeKind::MergeUndone)
+            {
+                if let Some(other) = &event.value.other_account
+                    && is_erased(cluster, other.as_str()).await?
+                {
+                    past.hide_merge(&cluster.name(other.as_str()));
+                }
+            }
+        }
+        if timeline
+            .account
+            .is_none_or(|last| last.create_time != live.create_time)
+        {
+            return Err(Error::other_history());
+        }
+        if is_erased(cluster, id).await? {
+            return Err(erased());
+        }
+        Ok(past)
+    }
+
+    /// Hides the values back to the merge with this account.
+    fn hide_merge(&mut self, other: &str) {
+        for step in self.steps.iter_mut().rev() {
+            step.changes = None;
+            for context in step.events.iter_mut().filter_map(|event| event.context.as_mut()) {
+                context.reason.clear();
+            }
+            let first = step.events.iter().find(|event| event.other_account == other);
+            if first.is_some_and(|event| event.kind() == v1::ChangeKind::Merged) {
+                return;
+            }
+        }
+        let why = "at that time, the account was merged with one that has been purged since";
+        self.account = Err(Error::NotFound(why.into()));
+    }
+}
+
+/// Whether an account was purged, or the one that it is merged into.
+async fn is_erased(cluster: &Cluster, id: &str) -> Result<bool, Error> {
+    let (mut id, mut seen) = (id.to_owned(), BTreeSet::new());
+    while seen.insert(id.clone())
+        && let Some(account) = cluster.account(&id).await?
+    {
+        if account.merged_into.is_empty() {
+            return Ok(false);
+        }
+        id = account_id(&account.merged_into);
+    }
+    Ok(true)
+}

@@ -1,0 +1,46 @@
+//! Some rows of one family in memory, so that the schema can read them.
+
+use std::collections::BTreeMap;
+use std::ops::Bound;
+
+use bytes::Bytes;
+use holdfast_storage::engine::{Direction, EngineError, Row, View};
+use holdfast_types::Family;
+
+#[derive(Clone, Default)]
+pub(crate) struct Rows(BTreeMap<Bytes, Bytes>);
+
+impl Rows {
+    /// Copies the bytes, because a part of a file would keep all of it in memory.
+    pub(crate) fn set(&mut self, key: &[u8], value: Option<&[u8]>) {
+        match value {
+            Some(value) => self
+                .0
+                .insert(Bytes::copy_from_slice(key), Bytes::copy_from_slice(value)),
+            None => self.0.remove(key),
+        };
+    }
+}
+
+impl View for Rows {
+    fn get(&self, _: Family, key: &[u8]) -> Result<Option<Bytes>, EngineError> {
+        Ok(self.0.get(key).cloned())
+    }
+
+    fn scan<'v>(
+        &'v self,
+        _: Family,
+        from: Bound<&[u8]>,
+        to: Bound<&[u8]>,
+        direction: Direction,
+    ) -> Box<dyn Iterator<Item = Result<Row, EngineError>> + Send + 'v> {
+        let rows = self
+            .0
+            .range::<[u8], _>((from, to))
+            .map(|(key, value)| Ok((key.clone(), value.clone())));
+        match direction {
+            Direction::Forward => Box::new(rows),
+            Direction::Backward => Box::new(rows.rev()),
+        }
+    }
+}

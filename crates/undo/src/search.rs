@@ -1,0 +1,110 @@
+//! Finds rows in a full backup. Its files have no index, but rows are sorted. One binary search
+//! serves all wanted keys, first over the files and then over the chunks of each. So one account
+//! costs a few files, and many accounts cost each file at most once.
+
+use std::ops::Range;
+
+use holdfast_backup::{BackupError, Reader};
+use holdfast_consensus::chunk_rows;
+use holdfast_storage::engine::Row;
+use holdfast_types::Family;
+
+/// A family, and the placement and slot with which its keys begin. In the meta family, these bytes
+/// are the shard.
+pub(crate) type Head = (Family, [u8; 4]);
+/// The head of the chunk that ends a backup.
+const END: Head = (Family::RaftMeta, [0; 4]);
+
+pub(crate) fn head(family: Family, key: &[u8]) -> Head {
+    (family, key.first_chunk().copied().unwrap_or_default())
+}
+
+/// Gives `take` each row with one of these sorted heads. Returns the number of files read.
+pub(crate) async fn search(
+    reader: &Reader,
+    files: usize,
+    wanted: &[Head],
+    mut take: impl FnMut(Family, &Row),
+) -> Result<u64, BackupError> {
+    bisect(0..files, wanted, async |file| {
+        let parts = reader.clone().parts(file).await?;
+        let mut read = async |at: usize| {
+            let Some(part) = parts.get(at) else {
+                return Ok((END, END));
+            };
+            let Some((family, rows)) = chunk_rows(reader.unpack(part.clone()).await?)? else {
+                return Ok((END, END));
+            };
+            let of = |row: &Row| head(family, &row.0);
+            let found = rows.iter().filter(|row| wanted.binary_search(&of(row)).is_ok());
+            found.for_each(|row| take(family, row));
+            let edges = rows.first().map(of).zip(rows.last().map(of));
+            edges.ok_or_else(|| BackupError::Invalid("the backup has a chunk without rows".into()))
+        };
+        let first = read(0).await?;
+        if parts.len() < 2 {
+            return Ok(first);
+        }
+        let last = read(parts.len() - 1).await?;
+        bisect(1..parts.len() - 1, up_to(from(wanted, first.1), last.0), read).await?;
+        Ok((first.0, last.1))
+    })
+    .await
+}
+
+/// Reads the parts that may have a wanted head, and counts them. `read` returns the first and the
+/// last head of a part.
+async fn bisect(
+    parts: Range<usize>,
+    wanted: &[Head],
+    mut read: impl AsyncFnMut(usize) -> Result<(Head, Head), BackupError>,
+) -> Result<u64, BackupError> {
+    let (mut open, mut count) = (vec![(parts, wanted, None)], 0);
+    while let Some((parts, wanted, neighbour)) = open.pop() {
+        let at = match wanted.first().filter(|_| !parts.is_empty()) {
+            None => continue,
+            // This family is small, and the last one.
+            Some((Family::Meta, _)) => parts.end - 1,
+            Some(_) => neighbour.unwrap_or(parts.start.midpoint(parts.end)),
+        };
+        let (first, last) = read(at).await?;
+        count += 1;
+        // The rest of a slot at the edge of a part needs no search.
+        let (before, after) = (up_to(wanted, first), from(wanted, last));
+        open.push((at + 1..parts.end, after, (after == [last]).then_some(at + 1)));
+        open.push((
+            parts.start..at,
+            before,
+            at.checked_sub(1).filter(|_| before == [first]),
+        ));
+    }
+    Ok(count)
+}
+
+fn from(heads: &[Head], first: Head) -> &[Head] {
+    &heads[heads.partition_point(|one| *one < first)..]
+}
+
+fn up_to(heads: &[Head], last: Head) -> &[Head] {
+    &heads[..heads.partition_point(|one| *one <= last)]
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_slot_is_found_in_few_files_even_if_it_spans_two() {
+        let slot = |number: usize| (Family::Account, (number as u32).to_be_bytes());
+        for wanted in [1, 777, 20_000, 39_999] {
+            let mut read = Vec::new();
+            futures::executor::block_on(bisect(0..40_000, &[slot(wanted)], async |file| {
+                read.push(file);
+                Ok((slot(file), slot(file + 1)))
+            }))
+            .unwrap();
+            assert!(read.contains(&wanted) && read.contains(&(wanted - 1)), "{read:?}");
+            assert!(read.len() <= 20, "{read:?}");
+        }
+    }
+}

@@ -1,0 +1,174 @@
+//! The first pass over the log: which accounts a job has changed, and which of their rows matter.
+//! It reads the whole log and opens the keys, so a problem with either shows before any write.
+
+use std::collections::{BTreeMap, BTreeSet, HashSet};
+use std::hash::{BuildHasher, RandomState};
+use std::sync::Arc;
+
+use bytes::Bytes;
+use holdfast_accounts::{ChangeEvent, ChangeKind, Versioned};
+use holdfast_keys::Keyring;
+use holdfast_machine::{SequencedRow, envelope, layout};
+use holdfast_storage::schema::{account, change, keys, realm};
+use holdfast_types::{AccountId, Family, Millis, Realm, RealmNumber, RequestId, RowKind};
+
+use crate::Error;
+use crate::archive::Archive;
+use crate::rows::Rows;
+use crate::search::head;
+
+pub(crate) type Event = Versioned<ChangeEvent>;
+
+/// Selects changes. All parts that are set must match.
+#[derive(Debug, Clone, Default)]
+pub struct Job {
+    /// The actor in the context of its requests.
+    pub actor: Option<String>,
+    /// Its caller.
+    pub caller: Option<String>,
+    /// The id of its import.
+    pub import: Option<RequestId>,
+    /// Only these accounts. Empty: all.
+    pub accounts: BTreeSet<AccountId>,
+    /// Its changes are of this time or later.
+    pub since: Millis,
+    /// Its changes are before this time.
+    pub until: Option<Millis>,
+}
+
+impl Job {
+    pub(crate) fn has(&self, event: &Event) -> bool {
+        let (time, event) = (event.stamp.millis(), &event.value);
+        let is =
+            |wanted: &Option<String>, found: Option<&str>| wanted.is_none() || wanted.as_deref() == found;
+        time >= self.since
+            && self.until.is_none_or(|until| time < until)
+            && is(&self.actor, Some(&event.actor.actor))
+            && is(&self.caller, event.caller.as_ref().map(|caller| caller.as_str()))
+            && (self.import.is_none() || self.import == event.actor.import)
+            && (self.accounts.is_empty() || self.accounts.contains(&event.account))
+    }
+}
+
+pub(crate) fn decode_event(value: &Bytes) -> Result<(RealmNumber, Event), Error> {
+    let envelope::Envelope { stamp, body, .. } = envelope::decode(value).map_err(Error::damaged)?;
+    let (realm, value) = change::decode(body)?;
+    Ok((realm, Event { value, stamp }))
+}
+
+/// The event in a row of the entry at `index`. An old event that is rewritten does not count.
+pub(crate) fn new_event(realm: RealmNumber, index: u64, row: &SequencedRow) -> Result<Option<Event>, Error> {
+    let (Family::Change, key, Some(value)) = row else {
+        return Ok(None);
+    };
+    if layout::decode_change_key(key).is_none_or(|(_, at, _)| at != index) {
+        return Ok(None);
+    }
+    let (of, event) = decode_event(value)?;
+    Ok((of == realm).then_some(event))
+}
+
+/// The rows that matter.
+#[derive(Default)]
+pub(crate) struct Wanted {
+    /// Hashes of their keys, to save memory. A collision only reads another account in vain.
+    accounts: HashSet<u64>,
+    hasher: RandomState,
+    /// The placements and slots of the accounts.
+    pub(crate) slots: BTreeSet<[u8; 4]>,
+    pub(crate) credentials: bool,
+    pub(crate) collections: BTreeSet<String>,
+    /// Whether logins matter, because they show that a new account is in use.
+    pub(crate) uses: bool,
+    /// The log index of the job's first change.
+    pub(crate) first: Option<u64>,
+}
+
+impl Wanted {
+    pub(crate) fn count(&self) -> u64 {
+        self.accounts.len() as u64
+    }
+
+    pub(crate) fn has(&self, account_key: &[u8]) -> bool {
+        self.accounts.contains(&self.hasher.hash_one(account_key))
+    }
+
+    pub(crate) fn add(&mut self, realm: &Realm, id: &AccountId) {
+        let key = account::key(realm, id);
+        self.accounts.insert(self.hasher.hash_one(&key[..]));
+        self.slots.insert(head(Family::Account, &key).1);
+    }
+
+    fn note(&mut self, realm: &Realm, index: u64, event: ChangeEvent) {
+        self.add(realm, &event.account);
+        self.first.get_or_insert(index);
+        match event.kind {
+            ChangeKind::Created => self.uses = true,
+            ChangeKind::Purged | ChangeKind::Merged | ChangeKind::MergeUndone => {}
+            _ => self.credentials |= event.fields.iter().any(|name| name == "credentials"),
+        }
+        self.collections
+            .extend(event.items.into_iter().map(|item| item.place.collection));
+    }
+}
+
+pub(crate) struct Survey {
+    /// The realm as it is now.
+    pub(crate) realm: Arc<Versioned<Realm>>,
+    pub(crate) wanted: Wanted,
+    pub(crate) ring: Arc<Keyring>,
+}
+
+impl Survey {
+    /// `with_sealed`: whether credentials and items matter, if the job has changed any.
+    pub(crate) async fn of(archive: &Archive, job: &Job, with_sealed: bool) -> Result<Self, Error> {
+        let (mut wanted, mut wrapped, mut found) = (Wanted::default(), BTreeMap::new(), None);
+        let mut note_keys = |meta: &Rows| {
+            let stored = keys::read(meta)?.value.keys;
+            wrapped.extend(stored.iter().map(|key| (key.key_id(), key.to_wrapped())));
+            Ok::<_, Error>(())
+        };
+        let realm_in = |meta: &Rows| realm::read(meta, archive.realm)?.ok_or_else(Error::other_history);
+        note_keys(&archive.meta)?;
+        let replay = archive.replay(|index, rows, meta| {
+            for row in rows {
+                if row.0 == Family::Meta && RowKind::Keys.has_key(&row.1) {
+                    note_keys(meta)?;
+                }
+                if let Some(event) = new_event(archive.realm, index, row)?.filter(|event| job.has(event)) {
+                    let realm = match &found {
+                        Some(realm) => realm,
+                        None => &*found.insert(realm_in(meta)?.value),
+                    };
+                    wanted.note(realm, index, event.value);
+                }
+            }
+            Ok(())
+        });
+        let (meta, state) = replay.await?;
+        archive.check(&meta, &state).await?;
+        if !with_sealed {
+            (wanted.credentials, wanted.collections) = (false, BTreeSet::new());
+        }
+        let ring = Arc::new(Keyring::default());
+        wrapped.remove(&keys::RECEIPT_KEY);
+        if wanted.credentials || !wanted.collections.is_empty() {
+            for (id, key) in wrapped {
+                let root = archive
+                    .backups
+                    .root
+                    .as_ref()
+                    .ok_or_else(|| Error::Sealed(key.root_key.clone()))?;
+                root.unwrap(&[key])
+                    .await?
+                    .into_iter()
+                    .for_each(|key| ring.insert(id, key));
+            }
+        }
+        Ok(Survey {
+            realm: Arc::new(realm_in(&meta)?),
+            wanted,
+            ring,
+        })
+    }
+}

@@ -1,0 +1,153 @@
+//! Turns the versions of an account's rows into changes of fields, one log entry at a time. An
+//! entry has only the last version of each row, even if it has several events.
+
+use std::collections::BTreeMap;
+use std::iter::Peekable;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use holdfast_accounts::{ItemKey, Kind, View, kind};
+use holdfast_client::v1;
+use holdfast_storage::schema::{self, RowView};
+use holdfast_types::{AccountId, Inventory};
+use holdfast_wire::convert::accounts;
+
+use crate::rows::Rows;
+use crate::survey::{Event, Survey, decode_event};
+use crate::trails::{BEFORE, Part, Trail};
+use crate::{Change, Error, Field, Outcome, Value, field};
+
+/// What one log entry did to an account.
+#[derive(Default)]
+pub(crate) struct Entry {
+    pub(crate) events: Vec<Event>,
+    /// Also the fields in which only a time has changed.
+    pub(crate) changes: Vec<Change>,
+    pub(crate) has_take: bool,
+    pub(crate) has_use: bool,
+}
+
+pub(crate) struct Timeline<'s> {
+    survey: &'s Survey,
+    trail: Peekable<<Trail as IntoIterator>::IntoIter>,
+    inventory: Inventory,
+    pub(crate) id: AccountId,
+    /// The record after the entries so far.
+    pub(crate) account: Option<v1::Account>,
+    pub(crate) fields: BTreeMap<Field, Value>,
+}
+
+impl<'s> Timeline<'s> {
+    /// Begins with the state before the job.
+    pub(crate) fn new(survey: &'s Survey, (key, trail): (Vec<u8>, Trail)) -> Result<Self, Error> {
+        let mut timeline = Timeline {
+            survey,
+            trail: trail.into_iter().peekable(),
+            inventory: Inventory::default(),
+            id: schema::account::decode_key(&key)?.id,
+            account: None,
+            fields: BTreeMap::new(),
+        };
+        timeline.entry(BEFORE)?;
+        Ok(timeline)
+    }
+
+    pub(crate) fn next_entry(&mut self) -> Result<Option<Entry>, Error> {
+        let index = self.trail.peek().map(|version| version.0);
+        index.map(|index| self.entry(index)).transpose()
+    }
+
+    fn entry(&mut self, index: u64) -> Result<Entry, Error> {
+        let (realm, mut entry) = (&self.survey.realm.value, Entry::default());
+        let mut new: BTreeMap<Field, Option<Value>> = BTreeMap::new();
+        let present = |(field, value)| (field, Some(value));
+        while let Some((_, part, stored)) = self.trail.next_if(|version| version.0 == index) {
+            match part {
+                Part::Event(_) => entry.events.push(decode_event(&stored.unwrap_or_default())?.1),
+                Part::Take => entry.has_take = true,
+                Part::Use => entry.has_use = true,
+                Part::Account => {
+                    let account = self.open::<kind::Account>(&self.id, stored)?;
+                    self.account = account.map(|account| accounts::to_message(&realm.id, account));
+                    new.extend(
+                        self.absent(|field, _| !matches!(field, Field::Credential(_) | Field::Item(..))),
+                    );
+                    new.extend(
+                        self.account
+                            .clone()
+                            .into_iter()
+                            .flat_map(field::of_account)
+                            .map(present),
+                    );
+                }
+                Part::Credentials => {
+                    let all = self
+                        .open::<kind::Credentials>(&self.id, stored)?
+                        .unwrap_or_default();
+                    new.extend(self.absent(|field, _| matches!(field, Field::Credential(_))));
+                    new.extend(field::of_credentials(realm, all).into_iter().map(present));
+                }
+                Part::Inventory => {
+                    let inventory = self
+                        .open::<kind::Inventory>(&self.id, stored)?
+                        .unwrap_or_default();
+                    // The deletion of a collection writes only its floor.
+                    if inventory
+                        .collections
+                        .values()
+                        .any(|tally| tally.floor > self.inventory.revision)
+                    {
+                        new.extend(self.absent(|field, value| match (field, value) {
+                            (Field::Item(place, _), Value::Item(item)) => {
+                                inventory.has_deleted(&place.collection, item)
+                            }
+                            _ => false,
+                        }));
+                    }
+                    self.inventory = inventory;
+                }
+                Part::Item(place) => {
+                    let item = self.open::<kind::Item>(&ItemKey::new(&self.id, &place), stored)?;
+                    let item = item.filter(|item| !self.inventory.has_deleted(&place.collection, item));
+                    new.insert(Field::of_item(realm, &place), item.map(Value::Item));
+                }
+            }
+        }
+        for (field, to) in new {
+            if self.fields.get(&field) != to.as_ref() {
+                let from = self.fields.remove(&field);
+                self.fields.extend(to.clone().map(|to| (field.clone(), to)));
+                entry.changes.push(Change {
+                    field,
+                    from,
+                    to,
+                    outcome: Outcome::Done,
+                });
+            }
+        }
+        Ok(entry)
+    }
+
+    fn absent(
+        &self,
+        is_gone: impl Fn(&Field, &Value) -> bool,
+    ) -> impl Iterator<Item = (Field, Option<Value>)> {
+        let gone = self
+            .fields
+            .iter()
+            .filter(move |(field, value)| is_gone(field, value));
+        gone.map(|(field, _)| (field.clone(), None))
+    }
+
+    /// Reads a row as a node would.
+    fn open<K: Kind>(&self, key: &K::Key, stored: Option<Bytes>) -> Result<Option<K::Value>, Error> {
+        let Survey { realm, ring, .. } = self.survey;
+        let mut rows = Rows::default();
+        rows.set(
+            &schema::key(&realm.value, &K::key(key.clone())).1,
+            stored.as_deref(),
+        );
+        let view = RowView::new(Arc::new(rows), realm.clone()).opening(ring);
+        Ok(view.get::<K>(key)?.map(|row| row.value))
+    }
+}

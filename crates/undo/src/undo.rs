@@ -1,0 +1,277 @@
+//! Undoes a job, a few accounts at a time. The archive ends when the run begins, so each plan is
+//! compared with the cluster before it is shown or written.
+
+use futures::future::try_join_all;
+use holdfast_client::v1::{self, AccountState, ChangeKind};
+use holdfast_formats::json::account_id;
+use holdfast_types::{AccountId, Millis};
+use holdfast_wire::convert::time;
+use tonic::Code;
+
+use crate::archive::Archive;
+use crate::blame::{self, Plan};
+use crate::field::end_of;
+use crate::survey::Survey;
+use crate::timeline::Timeline;
+use crate::trails::Trails;
+use crate::write::{ATTEMPTS, find, identifiers, reference};
+use crate::{Backups, Change, Cluster, Conflict, Edit, Error, Field, Job, Outcome, Value, Writer};
+
+/// What an undo may do.
+#[derive(Debug, Clone, Copy)]
+pub struct Options {
+    /// Remove or shorten restrictions.
+    pub lifts_restrictions: bool,
+    /// Bring back credentials, and items of secret collections.
+    pub restores_secrets: bool,
+    /// The memory for rows. If they need more, the log is read several times.
+    pub memory_bytes: usize,
+    /// What has expired until this time does not come back.
+    pub now: Millis,
+}
+
+/// An undo in progress.
+pub struct Undo {
+    writer: Writer,
+    archive: Archive,
+    survey: Survey,
+    job: Job,
+    options: Options,
+    trails: Trails,
+}
+
+impl Undo {
+    /// Finds the job's accounts. Nothing is written yet.
+    ///
+    /// # Errors
+    /// If the job selects everything or nothing, or the backups cannot tell all that has happened
+    /// since it began.
+    pub async fn begin(
+        writer: Writer,
+        backups: Backups,
+        mut job: Job,
+        options: Options,
+    ) -> Result<Self, Error> {
+        if job.accounts.is_empty() && job.actor.is_none() && job.caller.is_none() && job.import.is_none() {
+            return Err(Error::Invalid(
+                "name the job by its actor, its caller, its import or an account".into(),
+            ));
+        }
+        if job.until.is_some_and(|until| until <= job.since) {
+            return Err(Error::Invalid("the job must end after it begins".into()));
+        }
+        for id in std::mem::take(&mut job.accounts) {
+            // A mistyped id must not pass for an account that needs no repair.
+            let stored = writer
+                .cluster
+                .account(id.as_str())
+                .await?
+                .map(|account| account.account_id);
+            let is_stored = |other: &AccountId| stored.as_ref().is_none_or(|stored| stored == other.as_str());
+            job.accounts
+                .extend(id.other_spellings().into_iter().chain([id]).filter(is_stored));
+        }
+        let mut archive = Archive::open(&writer.cluster, backups, Some(job.since.minus(1))).await?;
+        let survey = Survey::of(&archive, &job, true).await?;
+        if survey.wanted.count() == 0 {
+            return Err(Error::NotFound(format!(
+                "no change in {} matches",
+                writer.cluster.realm
+            )));
+        }
+        let trails = Trails::read(&mut archive, &survey, Vec::new(), options.memory_bytes).await?;
+        Ok(Undo {
+            writer,
+            archive,
+            survey,
+            job,
+            options,
+            trails,
+        })
+    }
+
+    /// The number of accounts that the job has changed.
+    pub fn accounts(&self) -> u64 {
+        self.survey.wanted.count()
+    }
+
+    /// The collections whose changes cannot be found, because they have no feed.
+    pub fn unseen_collections(&self) -> Vec<&str> {
+        let all = self.survey.realm.value.config.collections.iter();
+        all.filter(|(_, rules)| !rules.feed)
+            .map(|(name, _)| name.as_str())
+            .collect()
+    }
+
+    /// Undoes some more accounts. `None`: all are done.
+    ///
+    /// # Errors
+    /// If the cluster or the place fails. Some of these accounts may have changed.
+    pub async fn next_round(&mut self) -> Result<Option<Vec<Edit>>, Error> {
+        let mut plans = Vec::new();
+        while plans.len() < self.writer.round() {
+            if let Some(trail) = self.trails.pop() {
+                let timeline = Timeline::new(&self.survey, trail)?;
+                plans.push(blame::plan(
+                    timeline,
+                    &self.job,
+                    &self.survey.realm.value,
+                    self.options.now,
+                )?);
+            } else if let Some(rest) = self.trails.rest.clone() {
+                self.trails =
+                    Trails::read(&mut self.archive, &self.survey, rest, self.options.memory_bytes).await?;
+            } else {
+                break;
+            }
+        }
+        self.writer
+            .pace(plans.iter().filter(|plan| !plan.edit.changes.is_empty()).count())
+            .await;
+        let edits = try_join_all(plans.into_iter().map(|plan| self.carry_out(plan))).await?;
+        Ok(Some(edits).filter(|edits| !edits.is_empty()))
+    }
+
+    async fn carry_out(&self, mut plan: Plan) -> Result<Edit, Error> {
+        if plan.edit.changes.is_empty() {
+            return Ok(plan.edit);
+        }
+        let (cluster, options) = (&self.writer.cluster, self.options);
+        plan.edit.leave(&Conflict::LiftsRestriction, |change| {
+            !options.lifts_restrictions && lifts(change)
+        });
+        if !options.restores_secrets {
+            // Half of a replacement might leave an account without its second factor.
+            let kind = |value: &Option<Value>| match value {
+                Some(Value::Credential(one)) => Some(one.value.kind()),
+                _ => None,
+            };
+            let lost: Vec<_> = plan
+                .edit
+                .planned()
+                .filter_map(|change| kind(&change.to))
+                .collect();
+            plan.edit.leave(&Conflict::RestoresSecret, |change| {
+                (change.field.is_secret() && change.to.is_some())
+                    || kind(&change.from).is_some_and(|kind| lost.contains(&kind))
+            });
+        }
+        for _ in 0..ATTEMPTS {
+            Box::pin(catch_up(cluster, &mut plan)).await?;
+            Box::pin(look_up(cluster, &mut plan.edit)).await?;
+            if self.writer.write(&mut plan.edit).await? {
+                return Ok(plan.edit);
+            }
+        }
+        plan.edit.leave(&Conflict::Meanwhile, |_| true);
+        Ok(plan.edit)
+    }
+}
+
+fn lifts(change: &Change) -> bool {
+    match (&change.from, &change.to) {
+        (Some(Value::Restriction(from)), Some(Value::Restriction(to))) => end_of(to) < end_of(from),
+        (from, _) => matches!(from, Some(Value::Restriction(_))),
+    }
+}
+
+/// Gives up the fields that have changed since the plan was made, and takes the new etag.
+async fn catch_up(cluster: &Cluster, plan: &mut Plan) -> Result<(), Error> {
+    let edit = &mut plan.edit;
+    let account = match cluster.account(&edit.account).await? {
+        Some(account) if account.state() != AccountState::Merged => account,
+        gone => {
+            edit.leave_all(gone.map_or(Conflict::Purged, |one| {
+                Conflict::MergedInto(account_id(&one.merged_into))
+            }));
+            return Ok(());
+        }
+    };
+    let is_forked =
+        account.revision == plan.account.revision && account.update_time != plan.account.update_time;
+    if is_forked || account.revision < edit.revision || account.create_time != plan.account.create_time {
+        return Err(Error::other_history());
+    }
+    let known = edit.revision;
+    if account.revision > known {
+        edit.leave(&Conflict::Used, |_| plan.is_new);
+        leave_touched(cluster, edit, false, |change| change.revision <= known).await?;
+    }
+    // An absent item has no etag, and may have been written and taken again.
+    if let Some(last) = &plan.item_event {
+        let time = Some(time::timestamp(last.stamp.millis()));
+        let request = last.value.request_id.map(|id| id.to_string()).unwrap_or_default();
+        leave_touched(cluster, edit, true, |change| {
+            change.change_time == time && change.request_id == request
+        })
+        .await?;
+    }
+    (edit.revision, edit.labels) = (account.revision, account.labels);
+    Ok(())
+}
+
+/// Gives up the fields that the account's history names after a known change.
+async fn leave_touched(
+    cluster: &Cluster,
+    edit: &mut Edit,
+    of_items: bool,
+    is_known: impl Fn(&v1::AccountChange) -> bool,
+) -> Result<(), Error> {
+    let mut request = v1::ListAccountChangesRequest {
+        name: cluster.name(&edit.account),
+        of_items,
+        ..Default::default()
+    };
+    loop {
+        let page = cluster
+            .client
+            .list_account_changes(request.clone(), &cluster.call)
+            .await?;
+        for other in &page.changes {
+            if is_known(other) {
+                return Ok(());
+            }
+            if matches!(other.kind(), ChangeKind::Merged | ChangeKind::MergeUndone) {
+                edit.leave_all(Conflict::Meanwhile);
+            }
+            edit.leave(&Conflict::Meanwhile, |change| match &change.field {
+                Field::Item(place, _) => other.items.iter().any(|item| {
+                    item.collection == place.collection && (item.key.is_empty() || item.key == place.key)
+                }),
+                field => other.fields.contains(&field.group()),
+            });
+        }
+        if page.next_page_token.is_empty() {
+            // The known change has left the history, and later ones may have, too.
+            edit.leave(&Conflict::Meanwhile, |_| !of_items);
+            return Ok(());
+        }
+        request.page_token = page.next_page_token;
+    }
+}
+
+/// Gives up identifiers that another account has now. A verified one might take them away from it.
+async fn look_up(cluster: &Cluster, edit: &mut Edit) -> Result<(), Error> {
+    let own = edit.account.clone();
+    for change in edit.planned() {
+        let had = identifiers(change.from.as_ref());
+        for new in identifiers(change.to.as_ref())
+            .iter()
+            .filter(|new| find(had, new).is_none())
+        {
+            let request = v1::LookupAccountRequest {
+                parent: cluster.realm.clone(),
+                identifier: Some(reference(new)),
+                ..Default::default()
+            };
+            let owner = match cluster.client.lookup_account(request, &cluster.call).await {
+                Err(error) if matches!(error.code, Code::NotFound | Code::InvalidArgument) => continue,
+                found => found?.account.unwrap_or_default().account_id,
+            };
+            if owner != own {
+                change.outcome = Outcome::Left(Conflict::IdentifierTaken(owner));
+            }
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,406 @@
+//! Carries out an edit with ordinary requests. So rules, roles, uniqueness, the feed and the audit
+//! log apply. Each request has an etag, and the requests of one account follow each other.
+
+use std::num::NonZeroU32;
+use std::time::Duration;
+
+use holdfast_client::{CallOptions, Client, ClientError, v1};
+use holdfast_types::{ItemPlace, ItemValue};
+use holdfast_wire::convert::{credentials, time};
+use tokio::time::{Instant, sleep_until};
+use tonic::Code;
+
+use crate::{Change, Conflict, Edit, Field, Outcome, Value};
+
+/// The most accounts that change at once. Other requests wait behind them.
+const ROUND: usize = 32;
+/// How often an account is read again because its etag has changed.
+pub(crate) const ATTEMPTS: usize = 8;
+
+/// A realm of a running cluster.
+pub struct Cluster {
+    /// Its client.
+    pub client: Client,
+    /// `realms/{realm}`.
+    pub realm: String,
+    /// The options of each call.
+    pub call: CallOptions,
+}
+
+impl Cluster {
+    pub(crate) fn name(&self, account: &str) -> String {
+        format!("{}/accounts/{account}", self.realm)
+    }
+
+    /// An account as it is now. `None`: it was purged.
+    pub(crate) async fn account(&self, id: &str) -> Result<Option<v1::Account>, ClientError> {
+        let request = v1::GetAccountRequest {
+            name: self.name(id),
+            ..Default::default()
+        };
+        match self.client.get_account(request, &self.call).await {
+            Err(error) if error.reason == "ACCOUNT_PURGED" => Ok(None),
+            read => Ok(read?.account),
+        }
+    }
+}
+
+/// Changes accounts at a limited rate.
+pub struct Writer {
+    pub(crate) cluster: Cluster,
+    /// `None`: nothing is written.
+    context: Option<v1::RequestContext>,
+    rate: NonZeroU32,
+    next_round: Instant,
+}
+
+impl Writer {
+    /// Without a `context`, all changes stay planned. `rate` is in accounts per second.
+    pub fn new(mut cluster: Cluster, context: Option<v1::RequestContext>, rate: NonZeroU32) -> Self {
+        cluster.client = cluster.client.gathering();
+        Writer {
+            cluster,
+            context,
+            rate,
+            next_round: Instant::now(),
+        }
+    }
+
+    pub(crate) fn round(&self) -> usize {
+        ROUND.min(self.rate.get() as usize)
+    }
+
+    /// Waits until this many more accounts may change.
+    pub(crate) async fn pace(&mut self, accounts: usize) {
+        if self.context.is_some() && accounts > 0 {
+            sleep_until(self.next_round).await;
+            self.next_round = Instant::now() + Duration::from_secs(accounts as u64) / self.rate.get();
+        }
+    }
+
+    /// Sends the planned changes. `false`: the account has changed, and some are still planned.
+    pub(crate) async fn write(&self, edit: &mut Edit) -> Result<bool, ClientError> {
+        if self.context.is_none() {
+            return Ok(true);
+        }
+        let name = self.cluster.name(&edit.account);
+        edit.changes.sort_by_key(rank);
+        let mut planned: Vec<_> = edit
+            .changes
+            .iter_mut()
+            .filter(|one| one.outcome == Outcome::Planned)
+            .collect();
+        for changes in planned.chunk_by_mut(|one, next| is_updated(one) && is_updated(next)) {
+            let (name, etag) = (name.clone(), edit.revision.to_string());
+            let (first, labels) = (&*changes[0], edit.labels.clone());
+            let sent = match &first.field {
+                Field::Deletion => Box::pin(self.deletion(name, etag, first)).await,
+                Field::Identifiers(_) => Box::pin(self.identifiers(name, etag, first)).await,
+                Field::Restriction(code) => Box::pin(self.restriction(name, etag, code.clone(), first)).await,
+                Field::Credential(_) => Box::pin(self.credential(name, etag, first)).await,
+                Field::Item(place, _) => Box::pin(self.item(&name, place, first))
+                    .await
+                    .map(|()| edit.revision),
+                _ => {
+                    Box::pin(self.update(
+                        v1::Account {
+                            name,
+                            labels,
+                            ..Default::default()
+                        },
+                        etag,
+                        changes,
+                    ))
+                    .await
+                }
+            };
+            let outcome = match sent {
+                Ok(revision) => {
+                    // A credential's own etag lets other changes of the account pass unseen.
+                    edit.revision = revision.min(edit.revision + 1);
+                    Outcome::Done
+                }
+                Err(error) if matches!(&*error.reason, "ETAG_MISMATCH" | "ACCOUNT_PURGED") => {
+                    return Ok(false);
+                }
+                Err(error) if !is_refusal(&error) => return Err(error),
+                // The message might name a secret key.
+                Err(error) if first.field.is_secret() => {
+                    Outcome::Left(Conflict::Refused(error.reason.clone()))
+                }
+                Err(error) => Outcome::Left(Conflict::Refused(error.to_string())),
+            };
+            changes
+                .iter_mut()
+                .for_each(|change| change.outcome = outcome.clone());
+        }
+        Ok(true)
+    }
+
+    async fn update(
+        &self,
+        mut account: v1::Account,
+        etag: String,
+        changes: &[&mut Change],
+    ) -> Result<u64, ClientError> {
+        let mut request = v1::UpdateAccountRequest {
+            etag,
+            context: self.context.clone(),
+            ..Default::default()
+        };
+        let paths = &mut request.update_mask.get_or_insert_default().paths;
+        for change in changes {
+            match (&change.field, change.to.clone()) {
+                (Field::Attribute(name), Some(Value::Attribute(to))) => {
+                    drop(request.set_attributes.insert(name.clone(), to))
+                }
+                (Field::Attribute(name), _) => request.remove_attributes.push(name.clone()),
+                (Field::Label(name), Some(Value::Text(to))) => drop(account.labels.insert(name.clone(), to)),
+                (Field::Label(name), _) => drop(account.labels.remove(name)),
+                (Field::Text("display_name"), Some(Value::Text(to))) => account.display_name = to,
+                (Field::Text("locale"), Some(Value::Text(to))) => account.locale = to,
+                (Field::Text("time_zone"), Some(Value::Text(to))) => account.time_zone = to,
+                // The mask alone clears a text.
+                _ => {}
+            }
+            if !matches!(change.field, Field::Attribute(_)) && !paths.contains(&change.field.group()) {
+                paths.push(change.field.group());
+            }
+        }
+        if !paths.iter().any(|path| path == "labels") {
+            account.labels.clear();
+        }
+        request.account = Some(account);
+        request
+            .read_mask
+            .get_or_insert_default()
+            .paths
+            .push("etag".into());
+        Ok(self
+            .cluster
+            .client
+            .update_account(request, &self.cluster.call)
+            .await?
+            .revision)
+    }
+
+    async fn deletion(&self, name: String, etag: String, change: &Change) -> Result<u64, ClientError> {
+        let (Cluster { client, call, .. }, context) = (&self.cluster, self.context.clone());
+        if change.to.is_some() {
+            let request = v1::DeleteAccountRequest {
+                name,
+                etag,
+                context,
+                ..Default::default()
+            };
+            return Ok(client.delete_account(request, call).await?.revision);
+        }
+        let request = v1::UndeleteAccountRequest {
+            name,
+            etag,
+            context,
+            ..Default::default()
+        };
+        Ok(client.undelete_account(request, call).await?.revision)
+    }
+
+    async fn identifiers(&self, name: String, etag: String, change: &Change) -> Result<u64, ClientError> {
+        use v1::identifier_change::Change::{Add, Remove, Replace};
+        let (from, to) = (identifiers(change.from.as_ref()), identifiers(change.to.as_ref()));
+        let removed = from
+            .iter()
+            .filter(|old| find(to, old).is_none())
+            .map(|old| Remove(reference(old)));
+        let set = to
+            .iter()
+            .filter(|new| !from.contains(new))
+            .map(|new| match find(from, new) {
+                None => Add(new.clone()),
+                Some(old) => Replace(v1::IdentifierReplacement {
+                    old_identifier: Some(reference(old)),
+                    new_identifier: Some(new.clone()),
+                }),
+            });
+        let changes = removed
+            .chain(set)
+            .map(|change| v1::IdentifierChange { change: Some(change) })
+            .collect();
+        let request = v1::ChangeIdentifiersRequest {
+            name,
+            changes,
+            etag,
+            context: self.context.clone(),
+            ..Default::default()
+        };
+        Ok(self
+            .cluster
+            .client
+            .change_identifiers(request, &self.cluster.call)
+            .await?
+            .revision)
+    }
+
+    async fn restriction(
+        &self,
+        name: String,
+        etag: String,
+        code: String,
+        change: &Change,
+    ) -> Result<u64, ClientError> {
+        let (Cluster { client, call, .. }, context) = (&self.cluster, self.context.clone());
+        let Some(Value::Restriction(to)) = &change.to else {
+            let request = v1::RemoveRestrictionRequest {
+                name,
+                code,
+                etag,
+                context,
+                ..Default::default()
+            };
+            return Ok(client.remove_restriction(request, call).await?.revision);
+        };
+        let request = v1::AddRestrictionRequest {
+            name,
+            code,
+            etag,
+            context,
+            end: to.expire_time.map(v1::add_restriction_request::End::ExpireTime),
+            case_reference: to.case_reference.clone(),
+            ..Default::default()
+        };
+        Ok(client.add_restriction(request, call).await?.revision)
+    }
+
+    async fn credential(
+        &self,
+        name: String,
+        account_etag: String,
+        change: &Change,
+    ) -> Result<u64, ClientError> {
+        let (Cluster { client, call, .. }, context) = (&self.cluster, self.context.clone());
+        let [old, credential] = [&change.from, &change.to].map(|value| match value {
+            Some(Value::Credential(one)) => Some(credentials::to_message(one.clone(), true)),
+            _ => None,
+        });
+        let Some(v1::Credential {
+            credential_id, etag, ..
+        }) = old
+        else {
+            let request = v1::AddCredentialRequest {
+                name,
+                credential,
+                account_etag,
+                context,
+                ..Default::default()
+            };
+            return Ok(client.add_credential(request, call).await?.revision);
+        };
+        if credential.is_none() {
+            let request = v1::RevokeCredentialRequest {
+                name,
+                credential_id,
+                account_etag,
+                context,
+                ..Default::default()
+            };
+            return Ok(client.revoke_credential(request, call).await?.revision);
+        }
+        let request = v1::ReplaceCredentialRequest {
+            name,
+            credential_id,
+            credential,
+            etag,
+            context,
+            ..Default::default()
+        };
+        Ok(client.replace_credential(request, call).await?.revision)
+    }
+
+    async fn item(&self, account: &str, place: &ItemPlace, change: &Change) -> Result<(), ClientError> {
+        let (Cluster { client, call, .. }, context) = (&self.cluster, self.context.clone());
+        let name = format!("{account}/collections/{}/items/{}", place.collection, place.key);
+        let etag = match &change.from {
+            Some(Value::Item(item)) => item.revision.to_string(),
+            _ => String::new(),
+        };
+        let Some(Value::Item(to)) = change.to.clone() else {
+            let request = v1::DeleteItemRequest {
+                name,
+                etag,
+                context,
+                ..Default::default()
+            };
+            return client.delete_item(request, call).await.map(drop);
+        };
+        let request = v1::PutItemRequest {
+            name,
+            if_absent: etag.is_empty(),
+            etag,
+            context,
+            value: Some(match to.value {
+                ItemValue::Data(data) => v1::put_item_request::Value::Data(data),
+                ItemValue::Json(text) => v1::put_item_request::Value::Json(text),
+            }),
+            expire_time: to.expire_time.map(time::timestamp),
+            // Otherwise an item without an end would get the collection's.
+            restored_update_time: Some(time::timestamp(to.update_time)),
+            ..Default::default()
+        };
+        client.put_item(request, call).await.map(drop)
+    }
+}
+
+/// Whether UpdateAccount makes this change.
+fn is_updated(change: &Change) -> bool {
+    matches!(
+        change.field,
+        Field::Text(_) | Field::Attribute(_) | Field::Label(_)
+    )
+}
+
+/// The order of an account's changes. A run may end after any of them, so what protects the
+/// account is added first and removed last. A deleted account takes no change.
+fn rank(change: &Change) -> u8 {
+    match (&change.field, &change.to) {
+        (Field::Deletion, None) => 0,
+        (Field::Restriction(_), Some(_)) => 1,
+        _ if is_updated(change) => 2,
+        (Field::Identifiers(_) | Field::Item(..), None) => 3,
+        (Field::Credential(_) | Field::Restriction(_), None) => 5,
+        (Field::Deletion, Some(_)) => 6,
+        _ => 4,
+    }
+}
+
+/// Whether the cluster has said no to this one change, so that the others can go on.
+fn is_refusal(error: &ClientError) -> bool {
+    let is_general = matches!(
+        error.code,
+        Code::PermissionDenied | Code::Unauthenticated | Code::Internal
+    );
+    error.had_no_effect() && !error.is_retryable() && !error.reason.is_empty() && !is_general
+}
+
+pub(crate) fn identifiers(value: Option<&Value>) -> &[v1::Identifier] {
+    match value {
+        Some(Value::Identifiers(all)) => all,
+        _ => &[],
+    }
+}
+
+pub(crate) fn find<'i>(all: &'i [v1::Identifier], one: &v1::Identifier) -> Option<&'i v1::Identifier> {
+    all.iter()
+        .find(|other| other.issuer == one.issuer && other.canonical_value == one.canonical_value)
+}
+
+pub(crate) fn reference(identifier: &v1::Identifier) -> v1::IdentifierReference {
+    v1::IdentifierReference {
+        kind: identifier.kind,
+        issuer: identifier.issuer.clone(),
+        value: match identifier.kind() {
+            // The realm's region may have changed since the number was typed.
+            v1::IdentifierKind::Phone => identifier.canonical_value.clone(),
+            _ => identifier.value.clone(),
+        },
+        login_only: false,
+    }
+}
