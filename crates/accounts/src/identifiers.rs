@@ -14,7 +14,7 @@ use holdfast_types::{
 use crate::check::{Named, Wanted};
 use crate::draft::{Draft, Stop};
 use crate::limits::IDENTIFIERS_MAX;
-use crate::normalize::{form_as_typed, is_old, is_same, other_forms, today};
+use crate::normalize::{form_as_typed, is_old, is_same, is_same_mailbox, other_forms, today};
 use crate::{Claim, ClaimState, IdentifierOperation, NewVerification, Operation, Row, RowKey, View};
 
 /// The new list of an account's identifiers, while an operation builds it. [`List::finish`] chooses
@@ -54,7 +54,10 @@ impl List {
         let primary = before.as_ref().is_some_and(|before| before.primary);
         let same = before.filter(|before| named.is(before));
         let verification = match &new.verification {
-            None => same.as_ref().and_then(|same| same.verification.clone()),
+            None => same
+                .as_ref()
+                .filter(|same| is_same_mailbox(&same.value, &new.value))
+                .and_then(|same| same.verification.clone()),
             Some(NewVerification::Unverified) => None,
             Some(NewVerification::Verified { method, time }) => Some(Verification {
                 method: method.clone(),

@@ -267,3 +267,41 @@ async fn the_history_has_the_caller_and_loses_the_reason_with_the_survivor() {
     world.purge("ann").await.unwrap();
     assert_eq!(world.last_change("bob").await.context.unwrap().reason, "");
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_proof_for_one_mailbox_does_not_verify_another() {
+    use serde_json::json;
+    let cluster = crate::common::Cluster::started(1).await;
+    let api = crate::common::json::Api::of(&cluster, 1);
+    let email =
+        |value: &str| json!({ "kind": "IDENTIFIER_KIND_EMAIL", "value": format!("{value}@example.com") });
+    let mut own = email("jeß");
+    own["verification"] = json!({ "state": "VERIFICATION_STATE_VERIFIED", "method": "link" });
+    let new = json!({ "parent": "realms/default", "account": { "identifiers": [own] } });
+    let name = api.ok("CreateAccount", new).await["account"]["name"].take();
+    let code = api
+        .ok(
+            "CreateVerificationCode",
+            json!({ "name": name, "identifier": email("jeß"), "method": "link" }),
+        )
+        .await["code"]
+        .take();
+    for (spelling, state) in [("Jeß", "VERIFIED"), ("jess", "UNVERIFIED")] {
+        let replace = json!({ "oldIdentifier": email("jeß"), "newIdentifier": email(spelling) });
+        let changed = api
+            .ok(
+                "ChangeIdentifiers",
+                json!({ "name": name, "changes": [{ "replace": replace }] }),
+            )
+            .await;
+        assert_eq!(
+            changed["account"]["identifiers"][0]["verification"]["state"],
+            format!("VERIFICATION_STATE_{state}")
+        );
+    }
+    assert_eq!(
+        api.fails("RedeemVerificationCode", json!({ "name": name, "code": code }))
+            .await,
+        "VERIFICATION_CODE_EXPIRED"
+    );
+}

@@ -6,6 +6,7 @@
 //! logins, and each would allow a second spelling of an address.
 
 use idna::uts46::{AsciiDenyList, DnsLength, Hyphens, Uts46};
+use unicode_normalization::UnicodeNormalization;
 
 use super::text;
 
@@ -30,6 +31,16 @@ pub(super) fn canonicalize(value: &str, local_case_insensitive: bool) -> Result<
         ));
     }
     Ok(address)
+}
+
+/// Whether two spellings of one address surely reach the same person. A mail server may keep `jeß@`
+/// apart from `jess@`, so a proof for one is none for the other.
+pub(crate) fn is_same_mailbox(one: &str, other: &str) -> bool {
+    let local = |address: &str| {
+        let (local, _) = address.trim().rsplit_once(AT_SIGNS)?;
+        Some((local.is_ascii(), local.nfc().collect::<String>().to_lowercase()))
+    };
+    local(one) == local(other)
 }
 
 fn local_part(local: &str, case_insensitive: bool) -> Result<String, String> {

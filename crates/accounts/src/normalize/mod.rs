@@ -25,6 +25,7 @@ use holdfast_types::{CanonicalIdentifier, Identifier, IdentifierKind, RealmConfi
 use crate::limits::{IDENTIFIER_BYTES_MAX, ISSUER_BYTES_MAX};
 use crate::{IdentifierRef, NewIdentifier};
 
+pub(crate) use email::is_same_mailbox;
 pub use phone::is_region;
 pub(crate) use searched::{is_unspaced, national_digits, phone_digits, searchable, words};
 pub(crate) use version1::{form_as_typed, other_forms};

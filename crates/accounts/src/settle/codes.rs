@@ -7,6 +7,7 @@ use holdfast_markers::planted;
 use holdfast_types::{Account, AccountId, CodePurpose, Identifier, VerificationCode};
 
 use crate::draft::{Draft, Stop};
+use crate::normalize::is_same_mailbox;
 use crate::verification::hash_of_identifier;
 use crate::{Row, RowKey, View, kind};
 
@@ -25,7 +26,14 @@ pub(super) fn after_change<V: View>(
         return Ok(());
     }
     let had = hashes(draft, &before.identifiers);
-    let changed = &had ^ &hashes(draft, &after.identifiers);
+    let mut changed = &had ^ &hashes(draft, &after.identifiers);
+    let is_respelt = |old: &&Identifier| {
+        after
+            .identifiers
+            .iter()
+            .any(|new| new.canonical == old.canonical && !is_same_mailbox(&old.value, &new.value))
+    };
+    changed.extend(hashes(draft, before.identifiers.iter().filter(is_respelt)));
     if changed.is_empty() {
         return Ok(());
     }
