@@ -116,8 +116,8 @@ impl Hash {
         self.option(etag, Self::text);
     }
 
-    /// An etag that earlier releases did not have. It precedes the tag of its operation, and only if
-    /// it is set. So earlier requests keep their digests.
+    /// An etag that earlier releases did not have. It precedes the tag of its operation, and only
+    /// if it is set. So earlier requests keep their digests.
     fn condition(&mut self, etag: Option<&str>) {
         if etag.is_some() {
             self.with_etag(80, etag);

@@ -1,13 +1,11 @@
 //! The commands about restrictions, legal holds, immediate purges and merges.
 //!
 //! ```text
-//! restrict ann fraud for=2h case=4711 actor=clerk | restrict ann fraud until=+1d | unrestrict ann fraud
-//! end-restrictions ann                 (Holdfast sends this when the first end is due)
-//! hold ann case=4711 | lift ann case=4711
-//! purge-now ann reason="asked in writing"
-//! merge ann bob (ann takes over bob) | unmerge bob
-//! end-merge bob                        (Holdfast sends this when the merge becomes final)
-//! ```
+//! restrict ann fraud for=2h case=4711 actor=clerk | restrict ann fraud until=+1d | unrestrict ann
+//! fraud end-restrictions ann                 (Holdfast sends this when the first end is due) hold
+//! ann case=4711 | lift ann case=4711 purge-now ann reason="asked in writing" merge ann bob (ann
+//! takes over bob) | unmerge bob end-merge bob                        (Holdfast sends this when the
+//! merge becomes final) ```
 
 use holdfast_accounts::*;
 use holdfast_types::*;

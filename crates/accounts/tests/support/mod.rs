@@ -1,20 +1,18 @@
 //! Runs the commands of the scripts on a realm in memory.
 //!
 //! ```text
-//! create ann email=ann@example.com email!=a@example.com name="Ann Lee" label.tier=gold attr.age=7 restrict=fraud
-//! update ann name=Ann locale=de-CH set.age=8 unset.age restrict= etag=1
-//! change ann add:email=a@b.ch remove:phone=+41446681800 replace:email=old@b.ch>new@b.ch move:email=b@b.ch<bob
-//! delete ann | undelete ann | purge ann | import upsert ann email=…
-//! restore skip ann email=… created=-300d deleted=-2d purge=+28d | restore create ann deleted=-40d purged=-10d
-//! restore create bob merged=ann
-//! race: create ann email=x@y.ch / create bob email=x@y.ch      (both evaluated before either is applied)
-//! wait 30d | ahead 1h (the wall clock only) | realm quarantine=0s grace=1d window=1h bytes=2000 region=CH unverified=hold displace=yes
-//! level 2 (the feature level) | brief (from now on, no rows and events) | held (kept revisions)
-//! show ann | claims | lookup email=ann@example.com | login email=ann@example.com
-//! ```
-//! [`credentials`] has the commands about credentials and logins, [`identifiers`] those about
-//! single identifiers, and [`lifecycle`] those about restrictions, legal holds, immediate purges
-//! and merges.
+//! create ann email=ann@example.com email!=a@example.com name="Ann Lee" label.tier=gold attr.age=7
+//! restrict=fraud update ann name=Ann locale=de-CH set.age=8 unset.age restrict= etag=1 change ann
+//! add:email=a@b.ch remove:phone=+41446681800 replace:email=old@b.ch>new@b.ch move:email=b@b.ch<bob
+//! delete ann | undelete ann | purge ann | import upsert ann email=… restore skip ann email=…
+//! created=-300d deleted=-2d purge=+28d | restore create ann deleted=-40d purged=-10d restore
+//! create bob merged=ann race: create ann email=x@y.ch / create bob email=x@y.ch      (both
+//! evaluated before either is applied) wait 30d | ahead 1h (the wall clock only) | realm
+//! quarantine=0s grace=1d window=1h bytes=2000 region=CH unverified=hold displace=yes level 2 (the
+//! feature level) | brief (from now on, no rows and events) | held (kept revisions) show ann |
+//! claims | lookup email=ann@example.com | login email=ann@example.com ``` [`credentials`] has the
+//! commands about credentials and logins, [`identifiers`] those about single identifiers, and
+//! [`lifecycle`] those about restrictions, legal holds, immediate purges and merges.
 //!
 //! After the kind of an identifier, `!` means primary, `?` not primary, `~` verified, and `^` not
 //! for logging in. Any mutation accepts `request=NAME` (the same name means the same request id),
