@@ -112,8 +112,8 @@ pub struct Matching {
 }
 
 impl Matching {
-    /// `values` has the names of fields and their new values; `None` removes one. The walk ends once
-    /// `limit` accounts have needed a change.
+    /// `values` has the names of fields and their new values; `None` removes one. The walk ends
+    /// once `limit` accounts have needed a change.
     ///
     /// # Errors
     /// If a field cannot be set, or is named twice.
