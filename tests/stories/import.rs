@@ -3,10 +3,13 @@
 //! `HOLDFAST_IMPORT_ACCOUNTS` is the number of accounts (default 100,000).
 
 mod dry_run;
+mod edits;
 mod fail_closed;
 mod hashes;
+mod mapping;
 mod odd;
 mod round_trip;
+mod secrets;
 mod services;
 
 use std::collections::{BTreeMap, HashMap};

@@ -247,6 +247,7 @@ async fn a_truncated_hash_is_rejected_with_its_line() {
         assert!(!output.stderr.contains("truncated"), "{}", output.stderr);
         let done = output.json_with_code(7);
         assert_eq!((&done["created"], &done["rejected"]), (&json!(1), &json!(1)));
+        assert_eq!(done["incomplete"], 1);
     }
     let ann = by_email(&cluster, "ann@example.org").await;
     assert_eq!(ann["account_id"], "ann", "the account itself is there");

@@ -8,8 +8,9 @@
 pub(super) mod target;
 mod writer;
 
-use std::fs::{File, OpenOptions};
+use std::fs::{File, OpenOptions, Permissions};
 use std::os::fd::AsFd;
+use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
@@ -75,6 +76,10 @@ pub(crate) struct Export {
     /// that they are not used again, and the time each attribute was set. Needs the JSON format.
     #[arg(long, conflicts_with = "state")]
     restorable: bool,
+    /// Include credentials, the last logins, consents and their keys. This needs the JSON format and
+    /// the role `mover`. Whoever reads the file has the password hashes and the second factors.
+    #[arg(long)]
+    credentials: bool,
     /// Hide the progress display.
     #[arg(long)]
     no_progress: bool,
@@ -143,6 +148,7 @@ pub(crate) async fn run(export: &Export, global: &Global) -> Result<(), Failure>
             consistency: export.freshness.consistency()?,
             read_mask: export.read_mask(),
             context: export.why.context(),
+            include_secrets: export.credentials,
         },
         to_stdout,
         visible: !to_stdout && is_visible(global.output, export.no_progress),
@@ -155,7 +161,8 @@ pub(crate) async fn run(export: &Export, global: &Global) -> Result<(), Failure>
             return work.to_stream(writer, path).await;
         }
         _ => {
-            let writer = Writer::new(|| Ok(File::from(std::io::stdout().as_fd().try_clone_to_owned()?)));
+            let is_secret = export.credentials;
+            let writer = Writer::new(move || stdout(is_secret));
             return work.to_stream(writer, Path::new("standard output")).await;
         }
     };
@@ -192,6 +199,16 @@ pub(crate) async fn run(export: &Export, global: &Global) -> Result<(), Failure>
     exported.check()
 }
 
+/// Standard output. A shell that redirects it makes a file which other users can read.
+fn stdout(is_secret: bool) -> std::io::Result<File> {
+    let file = File::from(std::io::stdout().as_fd().try_clone_to_owned()?);
+    let metadata = file.metadata()?;
+    if is_secret && metadata.is_file() && metadata.permissions().mode() & 0o077 != 0 {
+        file.set_permissions(Permissions::from_mode(0o600))?;
+    }
+    Ok(file)
+}
+
 impl Export {
     /// Refuses options that do not apply to the format, and a column that is named twice.
     fn check(&self) -> Result<(), Failure> {
@@ -206,6 +223,11 @@ impl Export {
         if self.format != FileFormat::Json && self.restorable {
             return Err(Failure::usage(
                 "--restorable needs the JSON format: a table does not have everything that can be restored",
+            ));
+        }
+        if self.credentials && (self.format != FileFormat::Json || self.fields.mask().is_some()) {
+            return Err(Failure::usage(
+                "--credentials needs whole accounts in JSON, so it cannot be combined with a table or --fields",
             ));
         }
         for (at, column) in self.columns.iter().enumerate() {
@@ -320,9 +342,9 @@ impl Work<'_> {
         let mut accounts = 0;
         let mut longest_pause = Duration::ZERO;
         let failure = loop {
-            let (part, ended) = match export.next_batch().await {
+            let (part, ended) = match export.next_with_secrets().await {
                 Ok(Some(batch)) => {
-                    for _ in &batch {
+                    for _ in &batch.accounts {
                         accounts += 1;
                         progress.settled(true, accounts);
                     }

@@ -6,35 +6,40 @@
 //! progress of the report is stored beside it as well ([`saved_progress`]).
 
 mod dry_run;
+mod edits;
 mod foreign;
 mod lines;
+mod mode;
 mod parallel;
-mod rejects;
+pub(super) mod rejects;
 mod repeated;
 mod report;
 mod results;
 mod rules;
 mod saved_id;
 mod saved_progress;
-mod source;
+pub(super) mod source;
 mod survey;
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 
-use clap::{Args, ValueEnum};
+use clap::Args;
 use holdfast_client::{Client, ImportOptions, new_request_id, v1};
 use holdfast_formats::files::beside;
 use holdfast_formats::json::Take;
-use holdfast_formats::providers::{ColumnMeanings, Origin};
+use holdfast_formats::providers::{ColumnMeanings, Mapping, Origin};
 use holdfast_formats::read::Records;
 use holdfast_formats::text::{self, NamedEncoding};
 use holdfast_types::{RequestId, counted};
 use parking_lot::Mutex;
 
+use self::dry_run::Rules;
+use self::edits::Edits;
 use self::foreign::Foreign;
 use self::lines::Wanted;
+use self::mode::Mode;
 use self::rejects::refuse_other_content;
 use self::report::Report;
 use self::saved_id::{import_id, is_saved, remembered_id};
@@ -43,7 +48,7 @@ use self::source::{Source, is_special, refuse_same_file, with_own_options};
 use self::survey::Survey;
 use crate::terminal::args::{Global, Why};
 use crate::terminal::exit::{Exit, Failure};
-use crate::terminal::output::{self, Format};
+use crate::terminal::output::Format;
 use crate::terminal::progress::{Progress, is_visible};
 
 /// Import accounts from JSON Lines, other JSON or a CSV table.
@@ -87,9 +92,14 @@ pub(crate) struct Import {
     #[arg(long, value_name = "FILE")]
     rejects: Option<PathBuf>,
     /// Read and check the whole file, and report what the import would do, but write nothing to the
-    /// cluster. Ids and identifiers that the cluster already has are not noticed.
+    /// cluster. It reads the accounts that the lines name, and counts what they would lose.
+    /// Identifiers that other accounts have are not noticed.
     #[arg(long, conflicts_with = "import_id")]
     dry_run: bool,
+    /// Write a new mapping file for --mapping. It has each column or JSON path, its guessed meaning,
+    /// and counts of what would follow, but no values.
+    #[arg(long, value_name = "FILE", requires_all = ["dry_run", "from"], help_heading = "Files of other programs")]
+    write_mapping: Option<PathBuf>,
     /// Hide the progress bar. It is shown only if standard error is a terminal.
     #[arg(long)]
     no_progress: bool,
@@ -97,88 +107,31 @@ pub(crate) struct Import {
     #[arg(long, value_name = "N", default_value_t = 1024, value_parser = window)]
     window: usize,
     #[command(flatten)]
+    edits: Edits,
+    #[command(flatten)]
     foreign: Foreign,
     #[command(flatten)]
     why: Why,
 }
 
-/// What to do with accounts that already exist. They are found by `account_id` only.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, ValueEnum)]
-enum Mode {
-    /// Reject the line.
-    #[default]
-    Create,
-    /// Replace the account by the line. Everything that the line lacks is removed.
-    Upsert,
-    /// Leave the account unchanged.
-    Skip,
-    /// Change the account only where the line has something. A line whose account does not exist is
-    /// rejected.
-    Patch,
-}
-
-impl From<Mode> for v1::ImportMode {
-    fn from(mode: Mode) -> Self {
-        match mode {
-            Mode::Create => v1::ImportMode::Create,
-            Mode::Upsert => v1::ImportMode::Upsert,
-            Mode::Skip => v1::ImportMode::Skip,
-            Mode::Patch => v1::ImportMode::Patch,
-        }
-    }
-}
-
-impl Mode {
-    /// Refuses a table with which this mode would not do what its user expects.
-    fn checked(self, records: Records, replace: bool) -> Result<Records, Failure> {
-        let mode = match self {
-            Mode::Create => return Ok(records),
-            Mode::Upsert => "upsert",
-            Mode::Skip => "skip",
-            Mode::Patch => "patch",
-        };
-        if !records.is_table_of_accounts() {
-            return Ok(records);
-        }
-        if !records.has_account_ids() {
-            let add = if records.meanings().is_some() {
-                "name the column with --map account_id=COLUMN"
-            } else {
-                "add the column"
-            };
-            return Err(Failure::usage(format!(
-                "the table has no column account_id, and --mode {mode} finds existing accounts only by it"
-            ))
-            .hint(match self {
-                Mode::Patch => add.to_owned(),
-                _ => format!("{add}, or use --mode create, which rejects rows whose identifiers are taken"),
-            }));
-        }
-        if self == Mode::Upsert && !replace {
-            return Err(Failure::usage(
-                "--mode upsert replaces whole accounts: they would lose everything that the table has no \
-                 column for, and a suspended account without its restrictions could be used again",
-            )
-            .hint(
-                "to change only what the table has, use --mode patch; if each row is a complete account, add \
-                 --replace",
-            ));
-        }
-        Ok(records)
-    }
-}
-
 impl Import {
     /// Opens a file, so that an unreadable one is reported before anything else happens. A stream
     /// is opened later, because its data may take a while to arrive.
-    fn open(&self) -> Result<Input, Failure> {
+    fn open(&self, realm: Option<v1::Realm>) -> Result<Input, Failure> {
+        let source = Source::of(&self.file)?;
+        if let Some(draft) = &self.write_mapping {
+            self.foreign.check_draft(&self.file, draft)?;
+        }
+        let mut mapping = self.foreign.mapping(realm.as_ref())?;
+        (mapping.mirrors, mapping.drafts) = (self.mode.mirrors(), self.write_mapping.is_some());
         let mut input = Input {
             path: self.file.clone(),
             encoding: self.encoding,
-            origin: self.foreign.origin()?,
+            origin: self.foreign.origin(mapping, &self.file, self.encoding)?,
+            realm,
             mode: self.mode,
             replace: self.replace,
-            source: Source::of(&self.file)?,
+            source,
             opened: None,
             survey: Survey::default(),
         };
@@ -192,8 +145,8 @@ impl Import {
             input.opened = Some(records);
         }
         input.survey.is_foreign = !matches!(input.origin, Origin::Holdfast);
-        if input.survey.is_foreign && input.opened.is_some() {
-            input.survey = Survey::of(input.open()?, &self.file, self.foreign.shared_identifiers)?;
+        if let Some(mapping) = input.origin.mapping().filter(|_| input.opened.is_some()) {
+            input.survey = Survey::of(input.open()?, mapping, self)?;
         }
         Ok(input)
     }
@@ -209,12 +162,20 @@ impl Import {
     }
 
     /// What to take from each record.
-    fn wanted(&self, input: &mut Input) -> Wanted {
-        Wanted {
-            fields: if self.restore { Take::All } else { Take::State },
+    fn wanted(&self, input: &mut Input, global: &Global) -> Result<Wanted, Failure> {
+        let rules = (self.mode == Mode::Mirror).then(|| Rules::of(self, global, input.realm.as_ref()));
+        Ok(Wanted {
+            fields: if self.restore || self.mode.mirrors() {
+                Take::All
+            } else {
+                Take::State
+            },
             survey: std::mem::take(&mut input.survey),
             mode: self.mode,
-        }
+            stops_at_doubt: self.mode.mirrors() || input.origin.mapping().is_some_and(Mapping::is_confirmed),
+            rules: rules.transpose()?,
+            edits: self.edits.clone(),
+        })
     }
 
     fn progress(&self, input: &Input, global: &Global) -> Progress {
@@ -223,11 +184,27 @@ impl Import {
     }
 
     /// The end of a complete import, which fails if lines were rejected.
-    fn end(&self, rejected: u64) -> Result<(), Failure> {
+    fn end(&self, rejected: u64, origin: &Origin) -> Result<(), Failure> {
+        // A stream shows only now that it lacks a field. With a mapping file, it may be a few changes.
+        if let Some(mapping) = origin.mapping().filter(|_| is_special(&self.file))
+            && let Err(mut failure) = survey::check_met(mapping)
+        {
+            if !mapping.is_confirmed() {
+                failure.exit = Exit::PartlyRejected;
+                return Err(failure.hint("the users were read without it; check its spelling"));
+            }
+            note!("warning: {}", failure.message);
+        }
         if rejected == 0 {
             return Ok(());
         }
-        let why = format!("{} rejected", counted(rejected, "line was", "lines were"));
+        let why = match self.mode {
+            Mode::Compare => format!(
+                "{} or cannot be compared",
+                counted(rejected, "line differs", "lines differ")
+            ),
+            _ => format!("{} rejected", counted(rejected, "line was", "lines were")),
+        };
         let failure = Failure::new(Exit::PartlyRejected, why);
         let list = self.rejects.as_deref().filter(|path| !is_special(path));
         let place = list.map(|path| format!("they are in {}", path.display()));
@@ -245,6 +222,8 @@ struct Input {
     path: PathBuf,
     encoding: Option<NamedEncoding>,
     origin: Origin,
+    /// The realm, if it is needed and known.
+    realm: Option<v1::Realm>,
     mode: Mode,
     /// Whether rows of a table may replace whole accounts.
     replace: bool,
@@ -271,15 +250,14 @@ impl Input {
         }
     }
 
-    /// The accounts. If the meaning of a table's columns was guessed, `say` gets a message about
-    /// that.
-    fn records(mut self, say: impl FnOnce(&str)) -> Result<Records, Failure> {
+    /// The accounts. If the meaning of a table's columns was guessed, `say` gets the guesses.
+    fn records(mut self, say: impl FnOnce(ColumnMeanings)) -> Result<Records, Failure> {
         let records = match self.opened.take() {
             Some(records) => records,
             None => self.open()?,
         };
         if let Some(meanings) = records.meanings() {
-            say(&meanings_text(meanings));
+            say(meanings);
         }
         Ok(records)
     }
@@ -293,22 +271,44 @@ pub(crate) async fn run(import: &Import, global: &Global) -> Result<(), Failure>
              not change existing ones",
         ));
     }
-    let client = global.client()?;
-    let input = import.open()?;
-    if import.dry_run {
-        return dry_run::run(import, global, &client, input).await;
+    if import.restore && import.mode.mirrors() {
+        return Err(Failure::usage(
+            "--mode mirror and compare use the times of a line without --restore",
+        ));
     }
+    let compares = import.mode == Mode::Compare;
+    if compares && (import.dry_run || import.import_id.is_some()) {
+        return Err(Failure::usage(
+            "--mode compare changes nothing, so it needs neither --dry-run nor --import-id",
+        ));
+    }
+    import.edits.check(import.mode)?;
+    let client = global.client()?;
+    let realm = match import.dry_run || import.mode.mirrors() || import.foreign.is_given() {
+        true => import.mode.realm(&client, global).await?,
+        false => None,
+    };
+    let input = import.open(realm)?;
+    let origin = input.origin.clone();
+    if import.dry_run {
+        return import.end(dry_run::run(import, global, input).await?, &origin);
+    }
+    let generation = import.mode.generation(input.realm.as_ref())?;
     let is_file = matches!(input.source, Source::File { .. });
     // An id that was given is compared with the file, too, if it is stored beside it.
-    let id_file = is_file
+    let id_file = (is_file && !compares)
         .then(|| beside(&import.file, ".import-id"))
         .filter(|id_file| import.import_id.is_none_or(|id| is_saved(id_file, id)));
     let import_id = match (&id_file, import.import_id) {
-        (Some(id_file), _) => remembered_id(id_file, &import.file, &import.foreign.word())?,
+        (Some(id_file), _) => remembered_id(
+            id_file,
+            &import.file,
+            &(import.foreign.word(origin.mapping()) + &import.edits.word()),
+        )?,
         (None, Some(id)) => id,
         (None, None) => new_request_id(),
     };
-    if global.output == Format::Human {
+    if global.output == Format::Human && !compares {
         let again = match is_file {
             true => String::new(),
             false => format!(" with --import-id {import_id}"),
@@ -320,12 +320,12 @@ pub(crate) async fn run(import: &Import, global: &Global) -> Result<(), Failure>
     } else if import.restore && matches!(input.origin, Origin::Holdfast) {
         rules::warn_of_stream(global);
     }
-    let rejected = send(import, global, &client, import_id, input).await?;
+    let rejected = send(import, global, &client, import_id, generation, input).await?;
     if let Some(id_file) = &id_file {
         // The import is complete, so another run with the same file starts a new one.
         let _ = std::fs::remove_file(id_file);
     }
-    import.end(rejected)
+    import.end(rejected, &origin)
 }
 
 /// Sends all accounts of the input. Returns how many were rejected.
@@ -334,31 +334,30 @@ async fn send(
     global: &Global,
     client: &Client,
     import_id: RequestId,
+    generation: u64,
     mut input: Input,
 ) -> Result<u64, Failure> {
     let is_file = matches!(input.source, Source::File { .. });
     let beside_file = is_file.then_some(import.file.as_path());
     let beside_list = import.rejects.as_deref().filter(|path| !is_special(path));
-    let places: Vec<&Path> = beside_file.into_iter().chain(beside_list).collect();
+    let places: Vec<&Path> = beside_file
+        .into_iter()
+        .chain(beside_list)
+        .filter(|_| import.mode != Mode::Compare)
+        .collect();
     let saved = SavedProgress::open(import_id, &places);
     let recorded = saved.indexes();
     let progress = import.progress(&input, global);
     let report = Report::new(import_id, input.unit(), import.rejects.clone(), saved, progress);
-    let report = Arc::new(Mutex::new(report.of_patch(import.mode == Mode::Patch)));
+    let report = Arc::new(Mutex::new(report.of_mode(import.mode)));
     let resume_after = Arc::new(AtomicU64::new(0));
-    let shown = (global.output == Format::Human).then(|| report.clone());
-    let wanted = import.wanted(&mut input);
-    let open = move || {
-        input.records(|mapping| {
-            if let Some(report) = shown {
-                report.lock().say(mapping);
-            }
-        })
-    };
+    let (shown, is_human) = (report.clone(), global.output == Format::Human);
+    let wanted = import.wanted(&mut input, global)?;
+    let open = move || input.records(|meanings| shown.lock().columns(meanings, is_human));
     let items = lines::items(open, wanted, report.clone(), resume_after.clone());
     let options = import.options(global, import_id);
     let is_recorded = recorded.is_some();
-    let mut events = client.import_accounts(options, items);
+    let mut events = client.import_accounts(options, items).mirroring(generation);
     if import.restore {
         events = events.restoring();
     }
@@ -374,19 +373,6 @@ async fn send(
     received.map_err(|failure| import.foreign.explain(failure))?;
     let mut report = report.lock();
     report.finish(global.output, import.import_id.is_some())
-}
-
-/// What each column becomes, as a table for people.
-fn meanings_text(meanings: ColumnMeanings) -> String {
-    let rows = meanings
-        .columns
-        .into_iter()
-        .map(|(name, becomes)| vec![name, becomes]);
-    let table = output::table(&["COLUMN", "BECOMES"], rows.collect());
-    match meanings.program {
-        Some(program) => format!("The table is read as with --from {program}.\n{table}"),
-        None => table,
-    }
 }
 
 fn window(text: &str) -> Result<usize, String> {

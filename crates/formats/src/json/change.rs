@@ -36,6 +36,8 @@ pub struct ChangeJson {
     pub trace_id: String,
     #[serde(skip_serializing_if = "String::is_empty")]
     pub request_id: String,
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub import_id: String,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub account: Option<AccountJson>,
 }
@@ -63,6 +65,7 @@ impl From<v1::AccountChange> for ChangeJson {
             reason: context.reason,
             trace_id: context.trace_id,
             request_id: change.request_id,
+            import_id: change.import_id,
             account: change.account.map(AccountJson::from),
         }
     }

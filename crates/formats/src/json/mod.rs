@@ -19,6 +19,7 @@ mod lifecycle;
 mod names;
 mod numbers;
 mod read;
+mod secrets;
 mod strict;
 mod time;
 
@@ -34,7 +35,8 @@ pub use self::item::ItemJson;
 pub use self::lifecycle::{LegalHoldJson, RestrictionJson};
 pub use self::names::{change_kind, kind, kind_name, state, state_name};
 pub use self::read::of_field;
-pub(crate) use self::read::{account as read, object};
+pub(crate) use self::read::{account as read, list, object};
+pub(crate) use self::secrets::CredentialJson;
 pub use self::time::{time, time_text};
 
 /// Which states and times that the service has set are used.
@@ -46,7 +48,7 @@ pub enum Take {
     All,
 }
 
-/// An account as JSON, with the fields of [`v1::Account`].
+/// An account as JSON, with the fields of [`v1::Account`] and [`v1::AccountSecrets`].
 #[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 #[expect(missing_docs, reason = "the API describes the fields")]
@@ -99,6 +101,14 @@ pub struct AccountJson {
     pub merged_into: String,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub merge_undo_time: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) credentials: Option<Vec<CredentialJson>>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) activity: Option<secrets::ActivityJson>,
+    #[serde(skip_serializing_if = "Vec::is_empty", deserialize_with = "strict::value")]
+    pub(crate) consents: Vec<secrets::ConsentJson>,
+    #[serde(skip_serializing_if = "Vec::is_empty", deserialize_with = "strict::value")]
+    pub(crate) consent_keys: Vec<secrets::KeyJson>,
 }
 
 /// An identifier as JSON, with the fields of [`v1::Identifier`].
@@ -163,7 +173,12 @@ fn is_zero_u32(number: &u32) -> bool {
 impl AccountJson {
     /// Converts the account to its API message, or returns the error of a field. `account_id` is
     /// not part of the message, because requests contain it separately.
-    pub fn into_account(self, take: Take) -> Result<v1::Account, String> {
+    pub fn into_account(mut self, take: Take) -> Result<v1::Account, String> {
+        if self.take_secrets()?.is_some() {
+            return Err(
+                "credentials: only `holdfast import` stores credentials, logins and consents".to_owned(),
+            );
+        }
         let state = self.known_state()?;
         let mut identifiers = Vec::with_capacity(self.identifiers.len());
         for (at, identifier) in self.identifiers.into_iter().enumerate() {
@@ -202,6 +217,12 @@ impl AccountJson {
             merged_into: self.merged_into,
             ..v1::Account::default()
         })
+    }
+
+    /// Whether the account was deleted or merged.
+    pub(crate) fn is_gone(&self) -> bool {
+        use v1::AccountState::{Deleted, Merged, PendingDeletion};
+        matches!(self.known_state(), Ok(PendingDeletion | Deleted | Merged))
     }
 
     /// The state in the JSON. The service derives an account's state from its restrictions and
@@ -280,6 +301,7 @@ impl From<v1::Account> for AccountJson {
             purge_time: account.purge_time.map(time_text),
             merged_into: account.merged_into,
             merge_undo_time: account.merge_undo_time.map(time_text),
+            ..AccountJson::default()
         }
     }
 }

@@ -1,6 +1,7 @@
 //! Reads one account from its text. Errors name the path of the field and use JSON's terms for
 //! expected and actual types.
 
+use serde::de::DeserializeOwned;
 use serde_json::error::Category;
 use serde_json::{Map, Value};
 
@@ -15,10 +16,23 @@ pub(crate) fn account(text: &str) -> Result<AccountJson, String> {
     numbers::check_account(text).map_err(|why| of_field(&why))?;
     let mut parser = serde_json::Deserializer::from_str(text);
     let mut account: AccountJson =
-        serde_path_to_error::deserialize(&mut parser).map_err(|error| parser_message(&error))?;
+        serde_path_to_error::deserialize(&mut parser).map_err(|error| parser_message(&error, false))?;
     parser.end().map_err(|error| not_json(&error))?;
     check_name(&mut account).map_err(|why| of_field(&why))?;
     Ok(account)
+}
+
+/// The entries of a JSON array in a cell. An error repeats no value.
+pub(crate) fn list<T: DeserializeOwned>(text: &str) -> Result<Vec<T>, String> {
+    let mut parser = serde_json::Deserializer::from_str(text);
+    // An outer join gives `[null]` for no entries.
+    let list: Option<Vec<Option<T>>> = serde_path_to_error::deserialize(&mut parser).map_err(|error| {
+        parser_message(&error, true)
+            .replace("field ``: ", "")
+            .replace('`', "")
+    })?;
+    parser.end().map_err(|error| not_json(&error))?;
+    Ok(list.into_iter().flatten().flatten().collect())
 }
 
 /// The fields of a JSON object of any kind, or the error. A number that would lose digits becomes
@@ -53,7 +67,7 @@ fn check_name(account: &mut AccountJson) -> Result<(), String> {
 }
 
 /// The message for an error of the parser.
-fn parser_message(error: &serde_path_to_error::Error<serde_json::Error>) -> String {
+fn parser_message(error: &serde_path_to_error::Error<serde_json::Error>, hides_values: bool) -> String {
     let inner = error.inner();
     if inner.classify() != Category::Data {
         return not_json(inner);
@@ -82,7 +96,11 @@ fn parser_message(error: &serde_path_to_error::Error<serde_json::Error>) -> Stri
         .strip_prefix("invalid type: ")
         .or_else(|| message.strip_prefix("invalid value: "))
         .and_then(|rest| rest.rsplit_once(", expected "));
+    let is_secret = path.starts_with("credentials") || path.starts_with("consent_keys");
     match expectation {
+        Some((_, expected)) if hides_values || is_secret => {
+            format!("field `{path}`: expected {}", expected_form(expected))
+        }
         Some((found, expected)) => format!(
             "field `{path}`: expected {}, found {}",
             expected_form(expected),

@@ -54,12 +54,12 @@ const USUAL_PARTS: [(&str, &str); 6] = [
 pub(super) fn read(draft: &mut Draft, mut fields: Fields) -> Result<(), String> {
     fields.remove_marks();
     draft.take_mapped(&mut fields)?;
-    if fields.truth("deleted")? == Some(true) {
-        return Err("deleted: this user was deleted, so it is not imported".to_owned());
-    }
     let id = user_id(&mut fields)?;
     if let Some(id) = &id {
         draft.id(Service::Auth0, id);
+    }
+    if fields.truth("deleted")? == Some(true) {
+        return draft.deleted().map_err(|why| format!("deleted: {why}"));
     }
     draft.take_email(&mut fields)?;
     let verified = fields.truth("phone_verified")? == Some(true);

@@ -14,7 +14,7 @@ const OPEN: &str = "active activated enabled confirmed verified approved registe
                     resetrequired forcechangepassword";
 /// Values that bar a login, in whichever column they are.
 const BARRING: &str = "banned blocked locked lockedout suspended deactivated deprovisioned compromised \
-                       blacklisted gesperrt deaktiviert bloque bloqueado bloccato geblokkeerd suspendu suspendido";
+                       blacklisted nologin gesperrt deaktiviert bloque bloqueado bloccato geblokkeerd suspendu suspendido";
 /// Values of a status that bar a login. In other columns, they often mean something else.
 const CLOSED: &str = "disabled inactive frozen archived closed terminated revoked expired cancelled canceled \
                       rejected denied restricted spam pending unconfirmed unverified unapproved invited staged \
@@ -160,7 +160,7 @@ pub(super) fn is_set(text: &str) -> Result<bool, String> {
     if text.is_empty() || ZERO_TIMES.iter().any(|zero| text.starts_with(zero)) {
         return Ok(false);
     }
-    if is_time(text) {
+    if text.len() > 1 && is_time(text) {
         return Ok(true);
     }
     cell::truth(text)
@@ -175,21 +175,33 @@ pub(super) fn is_time(text: &str) -> bool {
     (parts.len() == 3 && parts.into_iter().all(is_number)) || fields::time(&Value::from(text)).is_some()
 }
 
-/// The restriction that ends at this time.
-fn until(code: &str, text: &str) -> Result<Effect, String> {
-    let restrict = |end| Ok(Effect::Restrict(code.to_owned(), end));
-    // A time without a zone is read so that the restriction does not end too early anywhere.
-    let end = fields::time(&Value::from(text)).or_else(|| {
+/// The time in a text. One without a zone is read so that no restriction ends too early anywhere.
+pub(super) fn latest(text: &str) -> Option<String> {
+    fields::time(&Value::from(text)).or_else(|| {
         let latest = [format!("{text}-12:00"), format!("{text}T23:59:59-12:00")];
         latest
             .iter()
             .find_map(|time| json::time(time).ok().map(json::time_text))
-    });
-    match end {
-        _ if text.starts_with("9999-") || is_among("infinity forever permanent", text) => restrict(None),
-        Some(end) if json::time(&end)?.seconds <= jiff::Timestamp::now().as_second() => Ok(Effect::None),
+    })
+}
+
+pub(super) fn has_passed(time: &str) -> bool {
+    json::time(time).is_ok_and(|time| time.seconds <= jiff::Timestamp::now().as_second())
+}
+
+/// The restriction that ends at this time.
+fn until(code: &str, text: &str) -> Result<Effect, String> {
+    /// Active Directory writes the largest number.
+    const NEVER: &str = "infinity forever permanent 9223372036854775807";
+    let restrict = |end| Ok(Effect::Restrict(code.to_owned(), end));
+    if matches!(text, "" | "-infinity") {
+        return Ok(Effect::None);
+    }
+    match latest(text) {
+        _ if text.starts_with("9999-") || is_among(NEVER, text) => restrict(None),
+        Some(end) if has_passed(&end) => Ok(Effect::None),
         Some(end) => restrict(Some(end)),
-        None if text.is_empty() || cell::truth(text) == Ok(false) => Ok(Effect::None),
+        None if cell::truth(text) == Ok(false) => Ok(Effect::None),
         None if cell::truth(text) == Ok(true) => restrict(None),
         None => Err(format!("`{text}` is not a time such as 2026-01-31T12:00:00Z")),
     }

@@ -17,6 +17,8 @@ pub struct Credential {
     pub(crate) display_name: String,
     /// The value that a login is compared with.
     pub(crate) value: Value,
+    /// Its id and times, if it was given as in an export of Holdfast.
+    pub(super) past: Option<Box<v1::Credential>>,
 }
 
 impl fmt::Debug for Credential {
@@ -29,6 +31,7 @@ impl From<Value> for Credential {
     fn from(value: Value) -> Self {
         Credential {
             display_name: String::new(),
+            past: None,
             value,
         }
     }
@@ -62,7 +65,7 @@ impl Credential {
         v1::Credential {
             display_name: self.display_name,
             value: Some(self.value),
-            ..v1::Credential::default()
+            ..self.past.map(|past| *past).unwrap_or_default()
         }
     }
 
@@ -130,11 +133,7 @@ pub(super) fn bytes(text: &str, encoding: &str) -> Option<Vec<u8>> {
                 .strip_prefix("\\x")
                 .or(text.strip_prefix("0x"))
                 .unwrap_or(text);
-            let digit = |byte: &u8| u8::try_from(char::from(*byte).to_digit(16)?).ok();
-            let pairs = digits.as_bytes().chunks(2);
-            pairs
-                .map(|pair| Some(digit(&pair[0])? << 4 | digit(pair.get(1)?)?))
-                .collect()
+            binary::hex(digits)
         }
         "base64" => binary::base64(text),
         _ => None,

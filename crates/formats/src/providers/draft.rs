@@ -4,6 +4,7 @@
 //! attribute, and the summary says so. A lost credential rejects the line.
 
 mod attributes;
+mod bars;
 mod credentials;
 mod identifiers;
 mod yaml;
@@ -15,17 +16,20 @@ use serde_json::Value;
 use unicode_segmentation::UnicodeSegmentation;
 
 use self::credentials::Factors;
-use super::bar::{self, Bar, Effect};
+use super::bar::Bar;
 use super::fields::{self, Fields};
 use super::left_out::Rest;
 use super::mapping::Mapping;
 use super::meaning::Meaning;
 use super::names;
 use super::password::Parts;
-use super::suspect::{self, Doubt, Suspicion};
-use crate::json::{AccountJson, AttributeForm, IdentifierJson, RestrictionJson};
+use super::suspect::{Doubt, Suspicion};
+use crate::json::{self, AccountJson, AttributeForm, IdentifierJson};
+use crate::table::Column;
 
 pub(super) use self::identifiers::with_plus;
+
+const NO_TIME: &str = "it is no time with a zone, and became an attribute";
 
 /// An account that is still being built.
 #[derive(Default)]
@@ -40,10 +44,12 @@ pub(super) struct Draft {
     factors: Factors,
     /// Fields of unknown meaning that matter unless other fields settle the same question.
     suspects: Vec<(String, Suspicion)>,
-    /// The codes and ends that columns such as `banned_until` have. `None`: it never ends.
-    ends: Vec<(String, Option<String>)>,
+    /// The fields that restrict the account.
+    signs: Vec<bars::Sign>,
     /// A field which says that the user logs in at another provider.
     provider: Option<String>,
+    /// Whether the value that is being examined has an assigned meaning.
+    is_trusting: bool,
 }
 
 impl Draft {
@@ -63,18 +69,51 @@ impl Draft {
             .try_for_each(|(name, value)| self.field(&name, value))
     }
 
-    /// Adds the value of a field with a known meaning. Identifiers have functions of their own.
+    /// Adds the value of a field with a known meaning.
     pub(super) fn take(&mut self, meaning: &Meaning, name: &str, value: Value) -> Result<(), String> {
-        let text = match &value {
-            _ if fields::is_empty(&value) => String::new(),
-            value => fields::text(value).unwrap_or_else(|| value.to_string()),
-        };
+        let text = fields::whole_text(&value);
         match meaning {
-            Meaning::Bar(bar) => self.bar(bar, name, &text)?,
+            Meaning::Bar(bar) => self.bar(bar, name, text.trim())?,
             _ if text.is_empty() => {}
+            Meaning::Field(Column::Attribute(attribute, of_type))
+                if self.mapping.is_confirmed && of_type == "string" =>
+            {
+                let value = self.without_mapped(name, value)?;
+                self.attribute(attribute, value);
+            }
+            Meaning::Field(Column::Identifier("external", issuer)) => self.external_of_table(issuer, &text),
+            Meaning::Field(Column::Identifier(kind, _)) => self.identifier_of_table(kind, &text, false),
+            Meaning::Field(Column::Verified(_) | Column::Identifiers(_) | Column::RestrictionEnds)
+            | Meaning::VerifiedList(_) => {
+                return Err(format!(
+                    "{} must be a column of its own, not a field inside one",
+                    meaning.name()
+                ));
+            }
+            // The usual message shows the number that does not fit.
+            Meaning::Field(column @ Column::Attribute(_, of_type)) if self.mapping.is_view => {
+                let form = if of_type == "string_list" {
+                    "JSON array of texts"
+                } else {
+                    of_type
+                };
+                column
+                    .set(&mut self.account, text)
+                    .map_err(|_| format!("is no valid {form}"))?;
+            }
             Meaning::Field(column) => column.set(&mut self.account, text)?,
             Meaning::Unknown(attribute) => self.unknown(name, attribute, value)?,
-            Meaning::Ignore | Meaning::VerifiedList(_) => self.rest.ignore(name, &value),
+            Meaning::Ignore => {
+                let value = self.without_mapped(name, value)?;
+                self.rest.ignore(name, &value);
+            }
+            Meaning::LastLogin => match fields::time(&value) {
+                Some(time) => self.account.set_last_login(json::time(&time)?),
+                None => self.demote("last_login_at", &text, NO_TIME),
+            },
+            Meaning::Identifiers => self.listed_identifiers(&text)?,
+            Meaning::Credentials => self.listed_credentials(name, &text)?,
+            Meaning::Consents => self.account.consents.append(&mut json::list(&text)?),
             Meaning::Password(setting) => self.password_part(name, setting, text),
             Meaning::Totp(part) => self.totp_part(name, part, text),
             Meaning::RecoveryCodes => self.recovery_codes(name, &text),
@@ -83,55 +122,6 @@ impl Draft {
             Meaning::FactorStatus => self.bar(&Bar::Status, name, &text)?,
         }
         Ok(())
-    }
-
-    /// Adds a value that says whether the user may log in. It also stays as an attribute.
-    fn bar(&mut self, bar: &Bar, name: &str, text: &str) -> Result<(), String> {
-        match bar.effect(text)? {
-            Effect::None if *bar == Bar::ActiveUntil && bar::is_set(text) == Ok(true) => {
-                self.rest.note(
-                    name,
-                    "it became an attribute; Holdfast does not restrict the account at this time",
-                );
-            }
-            Effect::None => {}
-            Effect::Restrict(code, end) => {
-                if matches!(bar, Bar::Until(_)) {
-                    self.ends.push((code.clone(), end.clone()));
-                }
-                self.restrict_until(name, &code, end);
-            }
-            Effect::Deleted => return Err("this user was deleted, so it is not imported".to_owned()),
-            Effect::Unknown => self.suspects.push((name.to_owned(), Suspicion::Bar)),
-        }
-        if !suspect::is_secret(name) {
-            self.attribute(name, Value::from(text));
-        }
-        Ok(())
-    }
-
-    /// Restricts the account, because `field` says that the user must not log in.
-    pub(super) fn restrict(&mut self, field: &str, code: &str) {
-        self.restrict_until(field, code, None);
-    }
-
-    fn restrict_until(&mut self, field: &str, code: &str, end: Option<String>) {
-        self.rest.note(field, "the account is restricted");
-        let restrictions = &mut self.account.restrictions;
-        match restrictions.iter_mut().find(|known| known.code == code) {
-            // The later end wins, and no end is later than any.
-            Some(known) => {
-                known.expire_time = known
-                    .expire_time
-                    .take()
-                    .zip(end)
-                    .map(|(one, other)| one.max(other))
-            }
-            None => restrictions.push(RestrictionJson {
-                expire_time: end,
-                ..RestrictionJson::new(code)
-            }),
-        }
     }
 
     /// Takes the name, the language and the time zone.
@@ -173,7 +163,7 @@ impl Draft {
 
     /// Keeps a value as an attribute, because the account's own field does not allow it.
     fn demote(&mut self, name: &str, value: &str, why: &'static str) {
-        self.rest.note(name, why);
+        self.rest.spoil(name, why);
         self.attribute(name, Value::from(value));
     }
 
@@ -182,6 +172,7 @@ impl Draft {
         let Some(value) = time else { return };
         match fields::time(&value) {
             Some(time) => self.rest.create_time = Some(time),
+            None if self.mapping.mirrors => self.demote("created_at", &fields::whole_text(&value), NO_TIME),
             None => self.attribute("created_at", value),
         }
     }
@@ -203,7 +194,7 @@ impl Draft {
         self.finish_identifiers();
         complete_name(&mut self.account);
         self.clean_name();
-        self.end_bans();
+        self.finish_bars();
         let is_external = |one: &IdentifierJson| one.kind == "external";
         if let Some(field) = self
             .provider
@@ -220,6 +211,7 @@ impl Draft {
             .any(|one| one.expire_time.is_none());
         // The restriction for a lost factor settles nothing, because it is meant to be lifted.
         let settled = self.finish_credentials();
+        self.finish_bars();
         for (field, suspicion) in &self.suspects {
             let is_settled = settled.contains(suspicion) || (is_barred && *suspicion == Suspicion::Bar);
             if !is_settled {
@@ -227,23 +219,6 @@ impl Draft {
             }
         }
         (self.account, self.rest)
-    }
-
-    /// Gives a flag such as `banned` the end in `banned_until`. A lock is different: many programs
-    /// have a flag that an operator sets, and an unrelated end of a lock after failed logins.
-    fn end_bans(&mut self) {
-        for restriction in self
-            .account
-            .restrictions
-            .iter_mut()
-            .filter(|one| one.code != "locked")
-        {
-            let ends = self.ends.iter().filter(|(code, _)| *code == restriction.code);
-            let ends: Option<Vec<&String>> = ends.map(|(_, end)| end.as_ref()).collect();
-            if let Some(last) = ends.into_iter().flatten().max() {
-                restriction.expire_time = Some(last.clone());
-            }
-        }
     }
 
     /// Changes a display name that would cost the account.
@@ -265,7 +240,7 @@ impl Draft {
         if end < name.len() {
             name.truncate(end);
             self.rest
-                .note("display_name", "it was too long, and has lost its end");
+                .spoil("display_name", "it was too long, and has lost its end");
         }
     }
 }

@@ -148,8 +148,17 @@ pub(super) fn text(value: &Value) -> Option<String> {
     }
 }
 
+/// Any value as text: lists and objects as JSON. Empty if the value counts as absent.
+pub(super) fn whole_text(value: &Value) -> String {
+    match is_empty(value) {
+        true => String::new(),
+        false => text(value).unwrap_or_else(|| value.to_string()),
+    }
+}
+
 /// A time in RFC 3339. The services write it in this form, as seconds or milliseconds since 1970,
-/// as an object of MongoDB (`{"$date":…}`), as a database does, or as in the header of an email.
+/// as an object of MongoDB (`{"$date":…}`), as a database, LDAP or Windows does, or as in the header
+/// of an email.
 pub(super) fn time(value: &Value) -> Option<String> {
     match value {
         Value::Object(fields) => time(fields.get("$date").or_else(|| fields.get("$numberLong"))?),
@@ -163,6 +172,11 @@ pub(super) fn time(value: &Value) -> Option<String> {
 }
 
 fn written_time(text: &str) -> Option<Timestamp> {
+    if text.len() == 15
+        && let Ok(ldap) = jiff::civil::DateTime::strptime("%Y%m%d%H%M%SZ", text)
+    {
+        return json::time(&format!("{ldap}Z")).ok();
+    }
     let joined = text.replace(" +", "+").replace(" -", "-").replace(" UTC", "Z");
     json::time(&joined).ok().or_else(|| {
         let time = jiff::fmt::rfc2822::parse(text).ok()?;
@@ -175,6 +189,11 @@ fn since_epoch(number: f64) -> Option<String> {
     const SECONDS_MAX: f64 = 1e11;
     /// In 1973. A smaller number is a spreadsheet's date: 45352 means 2024-03-01.
     const SECONDS_MIN: f64 = 1e8;
+    /// Windows counts tenths of microseconds since 1601. These are the years 1981 to 2234.
+    const WINDOWS: std::ops::Range<f64> = 1.2e17..2e17;
+    if WINDOWS.contains(&number) {
+        return since_epoch(number / 1e7 - 11_644_473_600.0);
+    }
     if number.abs() < SECONDS_MIN {
         return None;
     }

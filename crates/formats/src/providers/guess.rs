@@ -23,6 +23,8 @@ const NAMES: &[(&str, &str)] = &[
     ("account_id", "userid|uid|uuid|customerid|customernumber|kundennummer"),
     ("email", "(?:user|primary|login|account)e?mail(?:address)?|mail|emailaddresses|emailadresse|courriel|correo"),
     ("phone", "primaryphone(?:number)?|mobile(?:phone)?(?:number)?|cellphone|telephone|tel|telefon(?:nummer|o)?|handy"),
+    ("email", r"(?:emails|emailaddresses)\[\d\]\.(?:emailaddress|email|address|value)"),
+    ("phone", r"(?:phones|phonenumbers)\[\d\]\.(?:phonenumber|number|value)"),
     ("username", "login|loginname|userlogin|benutzername"),
     ("email_verified", "(?:is)?e?mail(?:verified|confirmed)(?:at|on)?|confirmedat"),
     ("phone_verified", "(?:is)?phone(?:number)?(?:verified|confirmed)(?:at|on)?"),
@@ -79,6 +81,17 @@ pub(super) fn meaning(name: &str) -> Option<Meaning> {
         pattern.captures(&name)?.expand(field, &mut named);
         Meaning::named(&named).ok()
     })
+}
+
+/// A view is written for Holdfast, so its columns may have the names of their meanings.
+pub(super) fn in_view(name: &str) -> Option<Meaning> {
+    match plain(name).as_str() {
+        "lastlogin" | "lastloginat" | "lastsigninat" => Some(Meaning::LastLogin),
+        "passkeys" => Some(Meaning::Credentials),
+        _ => Meaning::named(name)
+            .ok()
+            .filter(|meaning| !matches!(meaning, Meaning::Field(_))),
+    }
 }
 
 /// Corrects the guesses for columns whose meaning depends on other columns. `is_guessed` says

@@ -4,12 +4,13 @@ use std::sync::Arc;
 
 use serde_json::Value;
 
-use super::draft::{Draft, with_plus};
+use super::census::{Census, shape};
+use super::draft::Draft;
 use super::left_out::Rest;
-use super::mapping::Mapping;
+use super::mapping::{Mapping, is_inside};
 use super::meaning::Meaning;
 use super::programs::Program;
-use super::{bar, suspect};
+use super::{bar, fields, suspect};
 use crate::json::AccountJson;
 use crate::table::cell::{self, Content};
 use crate::table::{Column, column, restriction_ends};
@@ -22,11 +23,13 @@ const PLACEHOLDERS: [&str; 7] = ["None", "NaN", "nan", "NaT", "nil", "undefined"
 #[derive(Debug, PartialEq)]
 pub(crate) struct Layout {
     /// With the program that wrote the table, if it is known.
-    mapping: Arc<Mapping>,
+    pub(crate) mapping: Arc<Mapping>,
     names: Vec<String>,
     meanings: Vec<Meaning>,
     /// The columns of the identifiers that `email_verified` and its like are about.
     primaries: Vec<usize>,
+    /// The order in which the columns are read.
+    order: Vec<usize>,
 }
 
 /// How a table is read. People should see this, because some meanings are guessed.
@@ -36,12 +39,18 @@ pub struct ColumnMeanings {
     pub program: Option<&'static str>,
     /// The name of each column, and what it becomes.
     pub columns: Vec<(String, String)>,
+    /// The columns that become attributes only because their meaning is not known.
+    pub plain: Vec<String>,
 }
 
 impl Layout {
     pub(crate) fn new(mapping: &Mapping, names: &[String]) -> Self {
         let mut mapping = mapping.clone();
-        mapping.program = mapping.program.or_else(|| Program::of(names));
+        mapping.program = mapping
+            .program
+            .or_else(|| Program::of(names))
+            .filter(|_| !mapping.is_confirmed);
+        mapping.omits_plus |= mapping.program.is_some_and(|program| program.omits_plus);
         for (setting, value) in mapping.program.map_or(&[][..], |program| program.hash) {
             mapping.hash.assume(setting, value);
         }
@@ -50,8 +59,20 @@ impl Layout {
             Meaning::Field(column) => (name.as_str(), Some(column)),
             _ => (name.as_str(), None),
         });
+        let primaries = column::primaries(columns);
+        // Primary identifiers come first, and a user name after the address that it may repeat.
+        // Restrictions come before their ends, and attributes that were named before all others.
+        let mut order: Vec<usize> = (0..names.len()).collect();
+        order.sort_by_key(|at| match &meanings[*at] {
+            Meaning::Field(Column::Identifier("username", _)) => 2 + u8::from(!primaries.contains(at)),
+            Meaning::Field(Column::Identifier(..)) => u8::from(!primaries.contains(at)),
+            Meaning::Field(Column::RestrictionEnds) | Meaning::Unknown(_) => 5,
+            Meaning::Bar(_) => 6,
+            _ => 4,
+        });
         Layout {
-            primaries: column::primaries(columns),
+            primaries,
+            order,
             mapping: Arc::new(mapping),
             names: names.to_vec(),
             meanings,
@@ -65,9 +86,15 @@ impl Layout {
         writer.map(|writer| writer.name)
     }
 
-    /// Whether a column has the account ids.
-    pub(crate) fn has_account_ids(&self) -> bool {
-        self.meanings.contains(&Meaning::Field(Column::AccountId))
+    /// The column with the account ids.
+    pub(crate) fn id_column(&self) -> Option<usize> {
+        self.meanings
+            .iter()
+            .position(|meaning| *meaning == Meaning::Field(Column::AccountId))
+    }
+
+    pub(crate) fn census(&self) -> Census {
+        Census::new(self.mapping.clone(), &self.names, &self.meanings)
     }
 
     /// What each column becomes.
@@ -77,13 +104,19 @@ impl Layout {
                 Meaning::Field(Column::Nameless) => return None,
                 Meaning::Ignore => "(left out)".to_owned(),
                 Meaning::Unknown(_) if suspect::is_secret(name) => {
-                    "(left out: it may be a secret)".to_owned()
+                    format!("{} (only flags and times: it may be a secret)", meaning.name())
                 }
                 meaning => meaning.name(),
             };
             Some((name.clone(), becomes))
         };
+        let plain = self
+            .names
+            .iter()
+            .zip(&self.meanings)
+            .filter(|(_, meaning)| matches!(meaning, Meaning::Unknown(_)));
         ColumnMeanings {
+            plain: plain.map(|(name, _)| name.clone()).collect(),
             program: self.mapping.program.map(|program| program.name),
             columns: self.names.iter().zip(&self.meanings).filter_map(row).collect(),
         }
@@ -113,70 +146,95 @@ impl Layout {
     pub(crate) fn account(&self, cells: Vec<String>) -> Result<(AccountJson, Rest), String> {
         let mut draft = Draft::new(self.mapping.clone());
         let mut cells = cells.into_iter();
-        let mut texts = Vec::with_capacity(self.names.len());
+        let mut values = Vec::with_capacity(self.names.len());
         for (name, meaning) in self.names.iter().zip(&self.meanings) {
             let text = value_of(&mut draft, name, meaning, cells.next().unwrap_or_default());
-            texts.push(text.map_err(|why| format!("{name}: {why}"))?);
+            values.push(text.map_err(|why| format!("{name}: {why}"))?.into());
         }
-        // Primary identifiers come first, and a user name after the address that it may repeat.
-        // Restrictions come before their ends, and attributes that were named before all others.
-        let mut order: Vec<usize> = (0..texts.len()).collect();
-        order.sort_by_key(|at| match &self.meanings[*at] {
-            Meaning::Field(Column::Identifier("username", _)) => 2 + u8::from(!self.primaries.contains(at)),
-            Meaning::Field(Column::Identifier(..)) => u8::from(!self.primaries.contains(at)),
-            Meaning::Field(Column::RestrictionEnds) | Meaning::Unknown(_) => 5,
-            Meaning::Bar(_) => 6,
-            _ => 4,
-        });
-        for at in order {
-            let taken = self.take(&mut draft, at, &texts);
-            taken.map_err(|why| format!("{}: {why}", self.names[at]))?;
+        self.build(draft, values)
+    }
+
+    /// Like [`Layout::account`], for values that no spreadsheet has touched.
+    pub(super) fn exact(&self, values: Vec<Value>) -> Result<(AccountJson, Rest), String> {
+        if values.len() != self.names.len() {
+            return Err(format!(
+                "the row has {} values for {} columns",
+                values.len(),
+                self.names.len()
+            ));
         }
-        Ok(draft.finish())
+        self.build(Draft::new(self.mapping.clone()), values)
+    }
+
+    fn build(&self, mut draft: Draft, mut values: Vec<Value>) -> Result<(AccountJson, Rest), String> {
+        let mapping = &self.mapping;
+        if mapping.drafts {
+            draft.rest.shapes = values.iter().map(shape).collect();
+        }
+        let mut read = Ok(());
+        for &at in &self.order {
+            let (name, known) = (&self.names[at], draft.rest.remarks.len());
+            let taken = self.take(&mut draft, at, &mut values);
+            read = read.and(taken.map_err(|why| format!("{name}: {why}")));
+            // A mapping file knows a value by its column, not by the field that it has become.
+            if mapping.drafts || mapping.is_confirmed || mapping.is_view {
+                let new = draft.rest.remarks[known..].iter_mut();
+                new.filter(|remark| !is_inside(&remark.field, name))
+                    .for_each(|remark| remark.field.clone_from(name));
+            }
+        }
+        // Programs overwrite the values of a deleted user with anything.
+        if mapping.mirrors && draft.account.is_gone() {
+            return Ok((draft.account, Rest::default()));
+        }
+        read.map(|()| draft.finish())
     }
 
     /// Adds the value of a column to the account.
-    fn take(&self, draft: &mut Draft, at: usize, texts: &[String]) -> Result<(), String> {
-        let (name, text) = (&self.names[at], texts[at].as_str());
+    fn take(&self, draft: &mut Draft, at: usize, values: &mut [Value]) -> Result<(), String> {
+        let text = &fields::whole_text(&values[at])[..];
         match &self.meanings[at] {
-            Meaning::Field(Column::Verified(_)) => drop(bar::is_set(text)?),
+            Meaning::Field(Column::Verified(_)) => drop(is_verified(text)?),
             Meaning::Field(_) if text.is_empty() => {}
-            Meaning::Field(Column::Identifier("external", issuer)) => draft.external_of_table(issuer, text),
-            Meaning::Field(Column::Identifier(kind, _)) => {
+            Meaning::Field(Column::Identifier(kind, _)) if *kind != "external" => {
                 let flag = Meaning::Field(Column::Verified(kind));
                 let flag = self.meanings.iter().position(|meaning| *meaning == flag);
-                let is_set = flag.is_some_and(|flag| bar::is_set(&texts[flag]) == Ok(true));
-                self.identifier(draft, kind, text, is_set && self.primaries.contains(&at));
+                let is_set =
+                    flag.is_some_and(|flag| is_verified(&fields::whole_text(&values[flag])) == Ok(true));
+                draft.identifier_of_table(kind, text, is_set && self.primaries.contains(&at));
             }
-            Meaning::Field(Column::Identifiers(kind)) => self.identifiers(draft, kind, text, false)?,
-            Meaning::VerifiedList(kind) => self.identifiers(draft, kind, text, true)?,
+            Meaning::Field(Column::Restrictions) if text.starts_with(['[', '{']) => {
+                Column::Restrictions.set(&mut draft.account, cell::list(text)?.join(" "))?;
+            }
+            // A column of a fixed width is filled up with blanks.
+            hash @ Meaning::Password("hash") => draft.take(hash, &self.names[at], text.trim().into())?,
+            Meaning::Field(Column::Identifiers(kind)) => identifiers(draft, kind, text, false)?,
+            Meaning::VerifiedList(kind) => identifiers(draft, kind, text, true)?,
             Meaning::Field(Column::Locale) => draft.locale(text.to_owned()),
             Meaning::Field(Column::TimeZone) => draft.time_zone(text.to_owned()),
             Meaning::Field(Column::Time("create_time")) => draft.created(Some(Value::from(text))),
             Meaning::Field(Column::RestrictionEnds) => {
                 restriction_ends::set(&mut draft.account.restrictions, &cell::list(text)?)?;
             }
-            meaning => draft.take(meaning, name, Value::from(text))?,
+            meaning => draft.take(meaning, &self.names[at], values[at].take())?,
         }
         Ok(())
     }
+}
 
-    fn identifiers(&self, draft: &mut Draft, kind: &str, list: &str, verified: bool) -> Result<(), String> {
-        // Clerk separates the items with bars.
-        for value in cell::list(&list.replace('|', ";"))? {
-            self.identifier(draft, kind, &value, verified);
-        }
-        Ok(())
+fn identifiers(draft: &mut Draft, kind: &str, list: &str, verified: bool) -> Result<(), String> {
+    // Clerk separates the items with bars.
+    for value in cell::list(&list.replace('|', ";"))? {
+        draft.identifier_of_table(kind, &value, verified);
     }
+    Ok(())
+}
 
-    fn identifier(&self, draft: &mut Draft, kind: &str, value: &str, verified: bool) {
-        let omits_plus = self.mapping.program.is_some_and(|program| program.omits_plus);
-        match kind {
-            "email" => draft.email(value, verified),
-            "phone" if omits_plus => draft.phone(&with_plus(value.to_owned()), verified, true),
-            "phone" => draft.phone_of_table(value, verified),
-            _ => draft.username_of_table(value, verified),
-        }
+fn is_verified(text: &str) -> Result<bool, String> {
+    match text {
+        "verified" => Ok(true),
+        "unverified" => Ok(false),
+        _ => bar::is_set(text),
     }
 }
 
@@ -197,10 +255,34 @@ fn value_of(draft: &mut Draft, name: &str, meaning: &Meaning, text: String) -> R
         draft.rest.note(name, "a word such as NULL was read as no value");
         return Ok(String::new());
     }
-    if !matches!(meaning, Meaning::Unknown(_)) || !suspect::is_secret(name) {
-        cell::check(&text, content)?;
+    let Err(why) = cell::check(&text, content) else {
+        return Ok(text);
+    };
+    match meaning {
+        Meaning::Unknown(_) if suspect::is_secret(name) => Ok(text),
+        Meaning::Unknown(_) if suspect::may_protect(name) => Err(why),
+        _ if content == Content::Text => {
+            draft
+                .rest
+                .note(name, "a spreadsheet may have damaged it; it is kept as it is");
+            Ok(text)
+        }
+        // It is no valid number, and so becomes an attribute.
+        Meaning::Field(Column::Identifier("phone", _)) if cell::is_error(&text) => Ok(text),
+        Meaning::Field(
+            Column::Attribute(..)
+            | Column::Label(_)
+            | Column::DisplayName
+            | Column::Locale
+            | Column::TimeZone,
+        ) => {
+            draft
+                .rest
+                .spoil(name, "an error of a spreadsheet was read as no value");
+            Ok(String::new())
+        }
+        _ => Err(why),
     }
-    Ok(text)
 }
 
 #[cfg(test)]

@@ -8,11 +8,13 @@ use serde_json::{Value, json};
 
 use super::credential::Credential;
 use super::fields::is_empty;
-use super::suspect::{Doubt, is_secret};
+use super::suspect::{Doubt, Suspicion, is_secret};
 use crate::json::{AccountJson, AttributeForm, Take};
 
 /// The usual reason.
 pub(super) const NO_FIELD: &str = "Holdfast has no field for it";
+/// The remark about a field that bars the login.
+pub(super) const RESTRICTED: &str = "the account is restricted";
 /// The reason for what `--map ignore` names.
 const IGNORED: &str = "it is ignored";
 
@@ -33,6 +35,8 @@ pub struct Remark {
     /// `None` if the value was changed.
     pub(super) example: Option<String>,
     pub(super) why: &'static str,
+    /// Whether the account lacks something that the mapping has asked for.
+    pub(super) is_loss: bool,
 }
 
 /// The data in a record that is not part of the account.
@@ -51,6 +55,10 @@ pub struct Rest {
     /// The claim of each identifier of the account, in the same order. Equal claims mean the same
     /// identifier. Empty if only the cluster can tell.
     pub claims: Vec<Vec<u8>>,
+    /// The suspect fields, also those that raise no doubt for this user.
+    pub(super) findings: Vec<(String, Suspicion)>,
+    /// The kind of value in each column, if a mapping file is drafted.
+    pub(super) shapes: Vec<&'static str>,
 }
 
 impl Rest {
@@ -69,7 +77,7 @@ impl Rest {
             } else {
                 form(value)
             };
-            self.remark(field, Some(example), why);
+            self.remark(field, Some(example), why, why != IGNORED);
         }
     }
 
@@ -83,7 +91,7 @@ impl Rest {
     }
 
     pub(super) fn leave_out_credential(&mut self, field: &str, why: &'static str) {
-        self.remark(field, Some(SECRET.to_owned()), why);
+        self.remark(field, Some(SECRET.to_owned()), why, false);
     }
 
     /// Adds a credential that the user does not want. `is_any` says whether none is wanted.
@@ -100,16 +108,26 @@ impl Rest {
 
     /// Adds what the import has done with a field.
     pub fn note(&mut self, field: &str, what: &'static str) {
-        self.remark(field, None, what);
+        self.remark(field, None, what, false);
     }
 
-    fn remark(&mut self, field: &str, example: Option<String>, why: &'static str) {
+    /// Like [`Rest::note`], for a value that no longer serves its purpose.
+    pub(super) fn spoil(&mut self, field: &str, what: &'static str) {
+        self.remark(field, None, what, true);
+    }
+
+    fn remark(&mut self, field: &str, example: Option<String>, why: &'static str, is_loss: bool) {
         let field = field.to_owned();
-        self.remarks.push(Remark { field, example, why });
+        self.remarks.push(Remark {
+            field,
+            example,
+            why,
+            is_loss,
+        });
     }
 
     /// Adds the time of creation to the account: as an attribute, unless the import is a restore.
-    pub fn store_time(&mut self, account: &mut AccountJson, take: Take) {
+    pub(super) fn store_time(&mut self, account: &mut AccountJson, take: Take) {
         match (self.create_time.take(), take) {
             (None, _) => {}
             (Some(time), Take::All) => account.create_time = Some(time),

@@ -1,12 +1,24 @@
 //! What the user has said about a file of another program, and what its columns mean.
 //!
 //! The user can assign columns (`--map email=E-Mail`). The meaning of the others is that which a
-//! known program gives them, or is guessed from their names.
+//! known program gives them, or is guessed from their names. A mapping file assigns all columns.
 
+mod file;
+
+use std::collections::HashSet;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use holdfast_types::RealmConfig;
+use holdfast_wire::v1;
+
+pub(crate) use self::file::MAPPED_MAX;
+pub(super) use self::file::UNDECIDED;
 use super::meaning::Meaning;
 use super::password::Parts;
 use super::programs::{PROGRAMS, Program};
 use super::{guess, names};
+use crate::Error;
 use crate::table::Column;
 
 /// The options that decide how a file is read.
@@ -20,28 +32,73 @@ pub struct Mapping {
     pub program: Option<&'static Program>,
     /// Whether credentials are left out.
     pub without_credentials: bool,
+    /// The field with the list of users, if one JSON object has them all. `None`: `users`.
+    pub users_in: Option<String>,
+    /// Whether the accounts are for a mirror, which also follows deletions.
+    pub mirrors: bool,
+    /// Whether a mapping file is drafted, for which all values are counted.
+    pub drafts: bool,
+    /// Whether this is a mapping file, so that nothing is guessed.
+    pub(super) is_confirmed: bool,
+    pub(super) is_view: bool,
+    /// Whether phone numbers have a country code, but no `+`.
+    pub(super) omits_plus: bool,
+    /// The realm's rules for identifiers.
+    pub(super) rules: RealmConfig,
+    /// For each of `given`.
+    met: Vec<Met>,
+}
+
+/// Whether a record has had a field. All threads and all copies of a mapping share it.
+#[derive(Debug, Clone, Default)]
+struct Met(Arc<AtomicBool>);
+
+impl PartialEq for Met {
+    /// It does not change what a mapping means.
+    fn eq(&self, _: &Met) -> bool {
+        true
+    }
 }
 
 impl Mapping {
     /// Reads pairs of a field and the name of its column.
     pub fn new(pairs: &[(String, String)]) -> Result<Self, String> {
-        let mut given: Vec<(Meaning, String)> = Vec::new();
+        let mut mapping = Mapping::default();
         for (field, column) in pairs {
             let meaning = Meaning::named(field).map_err(|why| format!("--map {field}: {why}"))?;
-            // Some users may still have their password in an older column.
-            let may_repeat = meaning == Meaning::Password("hash");
-            if !may_repeat && given.iter().any(|(known, _)| known.collides(&meaning)) {
-                return Err(format!("--map has two columns for {field}"));
-            }
-            if given.iter().any(|(_, known)| is_same(known, column)) {
-                return Err(format!("--map has two fields for the column {column}"));
-            }
-            given.push((meaning, column.clone()));
+            mapping
+                .give(meaning, column)
+                .map_err(|why| format!("--map has {why}"))?;
         }
-        Ok(Mapping {
-            given,
-            ..Mapping::default()
-        })
+        Ok(mapping)
+    }
+
+    fn give(&mut self, meaning: Meaning, column: &str) -> Result<(), String> {
+        // Some users may still have their password in an older column.
+        let may_repeat = meaning == Meaning::Password("hash");
+        if !may_repeat && self.given.iter().any(|(known, _)| known.collides(&meaning)) {
+            return Err(format!("two columns for {}", meaning.name()));
+        }
+        if self.given(column).is_some() {
+            return Err(format!("two fields for the column {column}"));
+        }
+        self.given.push((meaning, column.to_owned()));
+        self.met.push(Met::default());
+        Ok(())
+    }
+
+    /// Sets the rules of the realm, which decide what can be an identifier.
+    pub fn set_rules(&mut self, rules: &v1::RealmConfig) {
+        self.rules.email_local_part_case_insensitive = rules.email_local_part_case_insensitive;
+        self.rules
+            .default_phone_region
+            .clone_from(&rules.default_phone_region);
+        self.rules.username_issuer.clone_from(&rules.username_issuer);
+    }
+
+    /// Whether this is a mapping file.
+    pub fn is_confirmed(&self) -> bool {
+        self.is_confirmed
     }
 
     /// Adds a setting of the hashes that do not state it.
@@ -53,7 +110,7 @@ impl Mapping {
     pub fn field_of_tables(&self) -> Option<String> {
         let is_of_tables = |meaning: &&Meaning| match meaning {
             Meaning::Field(column) => !matches!(column, Column::Attribute(..) | Column::Label(_)),
-            meaning => matches!(meaning, Meaning::VerifiedList(_)),
+            meaning => matches!(meaning, Meaning::VerifiedList(_) | Meaning::Identifiers),
         };
         let mut meanings = self.given.iter().map(|(meaning, _)| meaning);
         meanings.find(is_of_tables).map(Meaning::name)
@@ -69,13 +126,77 @@ impl Mapping {
 
     /// The assigned columns that the table does not have. A name such as `data.token` may be that
     /// of a field in the JSON of a column.
-    pub(crate) fn missing(&self, names: &[String]) -> Vec<&str> {
+    fn missing(&self, names: &[String]) -> Vec<&str> {
         let has = |column: &str| names.iter().any(|name| is_same(name, column));
-        let is_inside = |column: &str| column.match_indices('.').any(|(at, _)| has(&column[..at]));
-        let columns = self.given.iter().map(|(_, column)| column.as_str());
-        columns
-            .filter(|column| !has(column) && !is_inside(column))
+        let is_inner =
+            |column: &str| !column.contains('[') && names.iter().any(|name| is_inside(column, name));
+        self.columns()
+            .filter(|column| !has(column) && !is_inner(column))
             .collect()
+    }
+
+    /// Refuses a table that lacks an assigned column, or has one that a mapping file lacks.
+    pub(crate) fn check_columns(&self, table: &str, names: &[String]) -> Result<(), Error> {
+        let named = || names.iter().map(String::as_str).filter(|name| !name.is_empty());
+        let mut seen = HashSet::new();
+        if (self.is_confirmed || self.drafts || self.is_view)
+            && let Some(name) = named().find(|name| !seen.insert(name.to_lowercase()))
+        {
+            let what = format!("{table} has two columns {name}, which a mapping cannot tell apart");
+            return Err(Error::invalid(what).hint("rename one of them"));
+        }
+        let missing = self.missing(names);
+        if !missing.is_empty() {
+            let what = format!("{table} has no column {}", missing.join(", "));
+            return Err(Error::invalid(what).hint(format!("its columns are {}", names.join(", "))));
+        }
+        let unknown: Vec<&str> = named()
+            .filter(|name| self.is_confirmed && self.given(name).is_none())
+            .collect();
+        if !unknown.is_empty() {
+            let what = format!(
+                "{table} has columns that the mapping lacks: {}",
+                unknown.join(", ")
+            );
+            return Err(Error::invalid(what).hint("give each a meaning there, or \"ignore\""));
+        }
+        Ok(())
+    }
+
+    /// The assigned columns and fields.
+    pub(super) fn columns(&self) -> impl Iterator<Item = &str> {
+        self.given.iter().map(|(_, column)| column.as_str())
+    }
+
+    /// The assigned fields that are none of these columns.
+    pub(super) fn inner(&self, names: &[String]) -> impl Iterator<Item = &(Meaning, String)> {
+        self.given
+            .iter()
+            .filter(|(_, field)| !names.iter().any(|name| is_same(name, field)))
+    }
+
+    /// Whether a field inside this one is assigned.
+    pub(super) fn looks_into(&self, name: &str) -> bool {
+        self.columns().any(|field| is_inside(field, name))
+    }
+
+    /// Like [`Mapping::given`], and records that the input has this field.
+    pub(crate) fn meet(&self, name: &str) -> Option<&Meaning> {
+        let at = self.columns().position(|column| is_same(column, name))?;
+        let Met(met) = &self.met[at];
+        if !met.load(Ordering::Relaxed) {
+            met.store(true, Ordering::Relaxed);
+        }
+        Some(&self.given[at].0)
+    }
+
+    /// The assigned fields that no record has had so far. They may be mistyped.
+    pub fn unmet(&self) -> Vec<&str> {
+        let unmet = self
+            .columns()
+            .zip(&self.met)
+            .filter(|(_, Met(met))| !met.load(Ordering::Relaxed));
+        unmet.map(|(column, _)| column).collect()
     }
 
     /// Whether the user has assigned no column.
@@ -95,7 +216,10 @@ impl Mapping {
         let mut meanings: Vec<Meaning> = Vec::with_capacity(names.len());
         for name in names {
             let of_program = program.and_then(|program| Meaning::named(program.field(name)?).ok());
-            let guessed = of_program.or_else(|| guess_in_table(name, has("account_id"), has("state")));
+            let of_view = self.is_view.then(|| guess::in_view(name)).flatten();
+            let guessed = of_program
+                .or(of_view)
+                .or_else(|| guess_in_table(name, has("account_id"), has("state")));
             // A bar is never displaced, or naming one column would let the people of another in.
             let is_free = |guessed: &Meaning| {
                 let displaces = |(given, _): &(Meaning, String)| {
@@ -158,7 +282,17 @@ fn guess_in_table(name: &str, is_export: bool, has_state: bool) -> Option<Meanin
 }
 
 fn is_same(one: &str, other: &str) -> bool {
-    one.trim().to_lowercase() == other.trim().to_lowercase()
+    let (one, other) = (one.trim(), other.trim());
+    match one.is_ascii() && other.is_ascii() {
+        true => one.eq_ignore_ascii_case(other),
+        false => one.to_lowercase() == other.to_lowercase(),
+    }
+}
+
+/// Whether a path leads into the field `outer`.
+pub(super) fn is_inside(path: &str, outer: &str) -> bool {
+    let parts = path.split_at_checked(outer.len());
+    parts.is_some_and(|(head, tail)| tail.starts_with(['.', '[']) && is_same(head, outer))
 }
 
 #[cfg(test)]

@@ -10,7 +10,7 @@ const MORE_FIELDS: &str = "ignore, restrictions.CODE, restriction_ends.CODE, del
                            active_until, status, password_hash, password_salt, password_algorithm, \
                            password_iterations, password_parameters, totp_secret, totp_secret_hex, totp_digits, \
                            totp_period, totp_algorithm, recovery_codes, second_factor, second_factor_status, \
-                           verified_emails and verified_phones";
+                           verified_emails, verified_phones, last_login_time, identifiers, credentials and consents";
 
 /// The parts of an authenticator app's secret.
 const TOTP_PARTS: [&str; 5] = ["secret", "secret_hex", "digits", "period", "algorithm"];
@@ -37,6 +37,13 @@ pub(crate) enum Meaning {
     FactorStatus,
     /// All verified identifiers of this kind.
     VerifiedList(&'static str),
+    LastLogin,
+    /// A JSON array, as in an export of Holdfast.
+    Identifiers,
+    /// Likewise.
+    Credentials,
+    /// Likewise.
+    Consents,
 }
 
 impl Meaning {
@@ -57,6 +64,10 @@ impl Meaning {
         }
         Ok(match field {
             "ignore" => Meaning::Ignore,
+            "last_login_time" => Meaning::LastLogin,
+            "identifiers" => Meaning::Identifiers,
+            "credentials" => Meaning::Credentials,
+            "consents" => Meaning::Consents,
             "recovery_codes" => Meaning::RecoveryCodes,
             "second_factor" => Meaning::SecondFactor,
             "second_factor_status" => Meaning::FactorStatus,
@@ -74,6 +85,10 @@ impl Meaning {
             Meaning::Field(column) => column.name(),
             Meaning::Unknown(attribute) => format!("attributes.{attribute}"),
             Meaning::Ignore => "ignore".to_owned(),
+            Meaning::LastLogin => "last_login_time".to_owned(),
+            Meaning::Identifiers => "identifiers".to_owned(),
+            Meaning::Credentials => "credentials".to_owned(),
+            Meaning::Consents => "consents".to_owned(),
             Meaning::Bar(bar) => bar.name(),
             Meaning::Password(setting) => format!("password_{setting}"),
             Meaning::Totp(part) => format!("totp_{part}"),
@@ -90,7 +105,9 @@ impl Meaning {
             (Meaning::Field(Column::Identifier(..) | Column::Identifiers(_) | Column::Nameless), _) => false,
             // An attribute is the same field with any type.
             (Meaning::Field(one), Meaning::Field(other)) => one.field() == other.field(),
-            (Meaning::Password(_) | Meaning::Totp(_) | Meaning::RecoveryCodes, _) => self == other,
+            (Meaning::Password(_) | Meaning::Totp(_) | Meaning::RecoveryCodes | Meaning::LastLogin, _) => {
+                self == other
+            }
             _ => false,
         }
     }
@@ -99,7 +116,7 @@ impl Meaning {
     pub(super) fn protects(&self) -> bool {
         match self {
             Meaning::Field(column) => matches!(column, Column::State | Column::Restrictions),
-            Meaning::Unknown(_) | Meaning::Ignore | Meaning::VerifiedList(_) => false,
+            Meaning::Unknown(_) | Meaning::Ignore | Meaning::VerifiedList(_) | Meaning::LastLogin => false,
             _ => true,
         }
     }

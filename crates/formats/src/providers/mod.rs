@@ -6,26 +6,33 @@
 //! meaning from the user's [`Mapping`], from a known [`Program`] or from their names. [`Rest`] has
 //! the user's other data, such as credentials.
 //!
+//! [`Objects`] reads any JSON as such a table, and [`View`] the rows of a database. A [`Census`]
+//! drafts a mapping file. Once a person has confirmed that, nothing is guessed.
+//!
 //! Imports fail closed. A field that may bar a login or hold a credential is understood, or it is a
 //! [`Doubt`] that stops the import. All that is left out or changed is counted ([`Tally`]).
 
 mod auth0;
 mod bar;
+mod census;
 mod cognito;
 mod credential;
 mod draft;
 mod fields;
 pub(crate) mod firebase;
 mod guess;
+mod item;
 mod keycloak;
 mod layout;
 mod left_out;
 mod mapping;
 mod meaning;
 mod names;
+mod objects;
 mod password;
 mod programs;
 mod suspect;
+mod view;
 
 use std::sync::Arc;
 
@@ -37,13 +44,18 @@ use crate::Error;
 use crate::json::{self, AccountJson};
 use crate::table::cell::Content;
 
+pub use self::census::Census;
 pub use self::credential::Credential;
 pub use self::layout::ColumnMeanings;
 pub(crate) use self::layout::Layout;
 pub use self::left_out::{Counts, Remark, Rest, Tally};
+pub(crate) use self::mapping::MAPPED_MAX;
 pub use self::mapping::Mapping;
+pub use self::objects::Objects;
+pub(crate) use self::objects::{Paths, USERS_IN};
 pub use self::programs::{PROGRAMS, Program};
 pub use self::suspect::Doubt;
+pub use self::view::{Converted, View};
 
 /// The program that wrote a file.
 #[derive(Debug, Clone, Default)]
@@ -55,6 +67,19 @@ pub enum Origin {
     Table(Arc<Mapping>),
     /// A service, in its own format.
     Service(Service, Arc<Mapping>),
+    /// Any program, as JSON.
+    Json(Arc<Objects>),
+}
+
+impl Origin {
+    /// What the user has said about another program's file.
+    pub fn mapping(&self) -> Option<&Mapping> {
+        match self {
+            Origin::Holdfast => None,
+            Origin::Table(mapping) | Origin::Service(_, mapping) => Some(mapping),
+            Origin::Json(objects) => Some(&objects.layout.mapping),
+        }
+    }
 }
 
 /// A service whose exports can be imported.
@@ -158,15 +183,28 @@ impl Service {
         fields: Map<String, Value>,
         mapping: &Arc<Mapping>,
     ) -> Result<(AccountJson, Rest), String> {
+        let mut draft = Draft::new(mapping.clone());
+        self.read(&mut draft, fields)
+            .map_err(|why| json::of_field(&why))?;
+        Ok(draft.finish())
+    }
+
+    fn read(self, draft: &mut Draft, fields: Map<String, Value>) -> Result<(), String> {
         let read = match self {
             Service::Auth0 => auth0::read,
             Service::Cognito => cognito::read,
             Service::Firebase => firebase::read,
             Service::Keycloak => keycloak::read,
         };
-        let mut draft = Draft::new(mapping.clone());
-        read(&mut draft, Fields::new(fields)).map_err(|why| json::of_field(&why))?;
-        Ok(draft.finish())
+        read(draft, Fields::new(fields))
+    }
+
+    /// The account's id for a user who cannot be converted, or an empty text.
+    pub(crate) fn id(self, fields: Map<String, Value>) -> String {
+        let mut draft = Draft::default();
+        // The error is known already. Each service reads the id before the other fields.
+        let _ = self.read(&mut draft, fields);
+        draft.account.account_id
     }
 
     /// Like [`Service::account`], for an object of a file. A realm that was exported without its

@@ -102,6 +102,14 @@ pub(super) fn on_one_line(name: &str) -> Option<String> {
     })
 }
 
+/// Whether a key of an object looks like the name of a field, and not like an address, id or token.
+pub(super) fn is_key(key: &str) -> bool {
+    (1..=40).contains(&key.len())
+        && !key.starts_with(|c: char| c.is_ascii_digit())
+        && key.chars().all(|c| c.is_alphanumeric() || "_-:$".contains(c))
+        && key.bytes().filter(u8::is_ascii_digit).count() < 3
+}
+
 /// Whether an attribute may have this name.
 fn is_attribute(name: &str) -> bool {
     name.len() <= NAME_BYTES_MAX

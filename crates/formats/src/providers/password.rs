@@ -127,6 +127,10 @@ impl Parts {
         self.0.get(setting).map(String::as_str)
     }
 
+    pub(super) fn settings(&self) -> impl Iterator<Item = (&'static str, &str)> {
+        self.0.iter().map(|(setting, value)| (*setting, value.as_str()))
+    }
+
     /// The hash to store. `usual` has the settings of all users.
     pub(super) fn hash(mut self, usual: &Parts) -> Result<String, Unusable> {
         let text = self.0.remove("hash").unwrap_or_default();
@@ -137,6 +141,7 @@ impl Parts {
         }
         self.spread_parameters()?;
         let text = unwrapped(text);
+        let text = of_kratos(&text).or_else(|| of_magento(&text)).unwrap_or(text);
         match hash::read(&text) {
             Reading::Whole("bcrypt")
                 if ["md5", "sha", "pepper"]
@@ -404,6 +409,28 @@ pub(super) fn unwrapped(text: String) -> String {
     inner
         .filter(|inner| hash::read(inner) != Reading::Other)
         .unwrap_or(text)
+}
+
+/// Ory Kratos writes the cost of scrypt where its logarithm belongs.
+fn of_kratos(text: &str) -> Option<String> {
+    let (cost, rest) = text.strip_prefix("$scrypt$ln=")?.split_once(',')?;
+    let cost = cost
+        .parse::<u32>()
+        .ok()
+        .filter(|cost| *cost >= 64 && cost.is_power_of_two())?;
+    Some(format!("$scrypt$ln={},{rest}", cost.ilog2()))
+}
+
+/// Magento writes `DIGEST:SALT:VERSION`. The versions 0 and 1 are single digests.
+fn of_magento(text: &str) -> Option<String> {
+    let (digest, rest) = text.split_once(':')?;
+    let (salt, scheme) = match (rest.split_once(':')?, digest.len()) {
+        ((salt, "0"), 32) => (salt, "md5"),
+        ((salt, "1"), 64) => (salt, "sha256"),
+        _ => return None,
+    };
+    let digest = credential::bytes(digest, "hex")?;
+    Some(phc(scheme, &["salt=prefix".to_owned()], salt.as_bytes(), &digest))
 }
 
 /// Whether a program has written this to say that the user has no password.

@@ -66,11 +66,12 @@ const SIGNS: [(Sign, &str); 12] = [
         |_sms_?(login|auth|authentication)_|_factor_?(type|kind|method)_|zwei(ter)?_?faktor|(segundo|doble)_?factor|(double|deuxieme|second)_?facteur"),
     (Sign::Barring, "_(ban|banned|bans|block|blocked|lock|locked|lockout|frozen|freeze|closed|archived|restricted|removed|denied|spam|spammer|fraud|silenced|barred|kicked|rejected|cancell?ed|retired|dormant|hold)_\
         |banned|quarantin|offboard|blo[ck]+[aeio][rtw]|blokk|banni|verrouill|desactiv|suspen|disab|deact|inactiv|delet|terminat|revok|deprovision|(black|block|deny)_?list|sperr|bloque|no_?login|user_?account_?control\
+        |prohibit|_pwd_end_time_|_acct_flags_\
         |_unlocks?_(at|on|date|time)_|^_(is_?)?del(_?(flag|flg|yn|at|date|time))?_$\
         |^_((is|user|account|login|access|shadow)_)*(expir[a-z]*|valid_(until|to|thru))_((at|on|date|time)_)?$"),
     (Sign::Allowing, "_(active|activated|approved|aktiv[a-z]*|actie?f|activ[oa]|att?iv[oa]|aktywn[ya]|habilitado)_\
         |_(login|log_in|logon|signin|sign_in|access|auth|authentication)_(allowed|enabled|permitted|granted|ok)_\
-        |_(can|may|allow|enable|has)_(login|log_in|logon|signin|sign_in|access|authenticate)_$|^_(is_)?(access|valid|allowed|authorized)_$"),
+        |_(can|may|allow|enable|has)_(login|log_in|logon|signin|sign_in|access|authenticate)_$|^_(is_)?(access|valid|allowed|authorized|confirmed)_$"),
     (Sign::Status, "_(status|state|standing|estado|stato|etat|zustand)_"),
     (Sign::Reference, "(_id|_ids|uid|_oid|_sub|_ref|etag|_url|_uri|avatar|picture|photo|image|logo|checksum|iban|customer|address|wallet|public_key)_$"),
     (Sign::Person, "name_$"),
@@ -207,6 +208,7 @@ pub(super) fn suspicion(name: &str, text: &str) -> Option<Suspicion> {
         _ if traits.has(Sign::Factor) => Suspicion::Factor,
         _ if is_hash && traits.has(Sign::Token) => Suspicion::Secret,
         _ if is_hash => Suspicion::Password,
+        _ if text == "nologin" && !traits.has(Sign::Person) => Suspicion::Bar,
         _ if may_be_app_secret() => Suspicion::AppSecret,
         _ if traits.is_secret() && !is_flag_or_time => {
             match traits.has(Sign::Password) && !traits.has(Sign::Token) {
@@ -221,6 +223,26 @@ pub(super) fn suspicion(name: &str, text: &str) -> Option<Suspicion> {
         _ if !traits.has(Sign::Reference) && is_random(text) => Suspicion::Random,
         _ => return None,
     })
+}
+
+/// What a field with this name may be, whatever its values are.
+pub(super) fn of_name(name: &str) -> Option<Suspicion> {
+    let traits = Traits::of(name);
+    Some(match traits.guessed {
+        _ if traits.has(Sign::Factor) => Suspicion::Factor,
+        _ if traits.is_secret() => Suspicion::Secret,
+        Some(Meaning::Bar(_)) => Suspicion::Bar,
+        _ if traits.has(Sign::Barring) || (traits.has(Sign::Allowing) && !traits.has(Sign::About)) => {
+            Suspicion::Bar
+        }
+        _ => return None,
+    })
+}
+
+/// Whether the keys of an object with this name may be secrets, as in a set of recovery codes.
+pub(super) fn has_secret_keys(name: &str) -> bool {
+    matches!(of_name(name), Some(Suspicion::Secret | Suspicion::Factor))
+        || Traits::of(name).guessed == Some(Meaning::RecoveryCodes)
 }
 
 /// Whether a field with this name contains a secret. Longer names such as `old_password` count too.
@@ -280,13 +302,28 @@ fn is_base32(text: &str) -> bool {
 pub struct Doubt {
     /// The field's name in the file.
     pub field: String,
-    /// What is not certain, and the options that settle it.
+    /// What is not certain, such as `may bar a login`.
+    pub what: String,
+    /// The same as a sentence, with the options that settle it.
     pub message: String,
 }
 
 impl Doubt {
+    pub(super) fn new(field: &str, what: &str, advice: &str) -> Doubt {
+        Doubt {
+            field: field.to_owned(),
+            what: what.to_owned(),
+            message: format!("`{field}` {what}. {advice}"),
+        }
+    }
+
+    /// A doubt about a guessed meaning, which is right under a `condition`.
+    pub(super) fn of_guess(field: &str, what: &str, guess: &str, condition: &str) -> Doubt {
+        Doubt::with_ways(field, what, &format!("{} {condition}", option(guess, field)))
+    }
+
     pub(super) fn of(field: &str, suspicion: Suspicion) -> Doubt {
-        let map = |meaning: &str| format!("--map {}", quoted(&format!("{meaning}={field}")));
+        let map = |meaning: &str| option(meaning, field);
         let (what, ways) = match suspicion {
             Suspicion::Bar => (
                 "may bar a login",
@@ -320,15 +357,22 @@ impl Doubt {
                 ),
             ),
         };
-        let keep = map(&format!("attributes.{}", names::attribute(field)));
-        Doubt {
-            field: field.to_owned(),
-            message: format!(
-                "`{field}` {what}. Add {ways}, {keep} to keep it as an attribute, or {}",
-                map("ignore")
-            ),
-        }
+        Doubt::with_ways(field, what, &ways)
     }
+
+    fn with_ways(field: &str, what: &str, ways: &str) -> Doubt {
+        let keep = option(&format!("attributes.{}", names::attribute(field)), field);
+        let ignore = option("ignore", field);
+        Doubt::new(
+            field,
+            what,
+            &format!("Add {ways}, {keep} to keep it as an attribute, or {ignore}"),
+        )
+    }
+}
+
+fn option(meaning: &str, field: &str) -> String {
+    format!("--map {}", quoted(&format!("{meaning}={field}")))
 }
 
 #[cfg(test)]

@@ -43,6 +43,7 @@ impl Table {
     fn read(line: &[u8], origin: &Origin) -> Option<Table> {
         match origin {
             Origin::Holdfast => Header::read(line).map(Table::Accounts),
+            Origin::Json(_) => None,
             Origin::Table(mapping) => Rows::mapped(line, mapping).map(Table::Users),
             Origin::Service(service, mapping) => Rows::read(line, *service, mapping).map(Table::Users),
         }

@@ -14,7 +14,10 @@ use super::form::{self, Form, Table};
 use super::users;
 use crate::Error;
 use crate::json::{self, AccountJson};
-use crate::providers::{self, ColumnMeanings, Layout, Origin, Rest, Service};
+use crate::providers::{
+    self, Census, ColumnMeanings, Layout, MAPPED_MAX, Mapping, Objects, Origin, Paths, Rest, Service,
+    USERS_IN,
+};
 use crate::text::encoding::{NamedEncoding, Text};
 use crate::text::split::{Line, Lines, Piece, Row, piece};
 use crate::text::{RECORD_BYTES_MAX, check, open};
@@ -69,6 +72,32 @@ impl Records {
         Self::of(name, input, encoding, origin)
     }
 
+    /// How to read the JSON of any program. Without a mapping file, this reads the whole file, so
+    /// that a path has the same meaning for all users.
+    pub fn json_origin(
+        path: &Path,
+        encoding: Option<NamedEncoding>,
+        mapping: &Mapping,
+    ) -> Result<Origin, Error> {
+        let mut paths = Paths::default();
+        let known = Arc::new(Objects::new(mapping, &paths));
+        if mapping.is_confirmed() {
+            return Ok(Origin::Json(known));
+        }
+        let mut records = Self::open_from(path, encoding, Origin::Json(known.clone()))?;
+        while let Some(record) = records.next_record()? {
+            // The import itself reports a record that is no object.
+            if let Ok(object) = json::object(&String::from_utf8_lossy(&record.text))
+                && !paths.add(&known, object)
+            {
+                let what = format!("{} has more than {MAPPED_MAX} different paths", records.name);
+                let hint = format!("take a long list as a whole with --map attributes.NAME=PATH; {USERS_IN}");
+                return Err(Error::invalid(what).hint(hint));
+            }
+        }
+        Ok(Origin::Json(Arc::new(Objects::new(mapping, &paths))))
+    }
+
     /// The service that seems to have written a file, judging by the fields of its first user.
     /// `None` also if the file cannot be read.
     pub fn writer(path: &Path, encoding: Option<NamedEncoding>) -> Option<Service> {
@@ -107,7 +136,8 @@ impl Records {
             text.more()?;
         };
         let is_service = matches!(origin, Origin::Service(..));
-        if is_service && form == Form::Lines && users::are_in_first_line(text.ahead()) {
+        let may_have_list = is_service || matches!(origin, Origin::Json(_));
+        if may_have_list && form == Form::Lines && users::are_in_first_line(text.ahead(), &origin) {
             form = Form::Items;
         }
         let mut records = Records {
@@ -131,6 +161,10 @@ impl Records {
     fn begin(&mut self) -> Result<(), Error> {
         let is_blank = self.text.ahead().iter().all(u8::is_ascii_whitespace);
         let (above, table) = match &self.parser.form {
+            Form::Unknown if matches!(self.parser.origin, Origin::Json(_)) => {
+                return Err(Error::invalid(format!("{} contains no JSON", self.name))
+                    .hint("for a table, use --from csv"));
+            }
             Form::Unknown => {
                 let what = format!("{} contains neither JSON nor a table with a header", self.name);
                 return Err(Error::invalid(what).hint(
@@ -144,8 +178,8 @@ impl Records {
             {
                 let what = format!("{} contains JSON, not a table", self.name);
                 return Err(Error::invalid(what).hint(match mapping.program {
-                    Some(program) => format!("export the users as CSV with a header ({})", program.about),
-                    None => "leave out --from if the file has the format of Holdfast, or name the service that wrote it".to_owned(),
+                    Some(program) => format!("use --from json, or export the users as CSV with a header ({})", program.about),
+                    None => "leave out --from if the file has the format of Holdfast, name the service that wrote it, or use --from json".to_owned(),
                 }));
             }
             Form::ItemsBelow(above) => {
@@ -208,9 +242,15 @@ impl Records {
         self.layout().map(Layout::shown)
     }
 
+    /// A census of the columns, without rows. `None` if their meanings are certain.
+    pub fn census(&self) -> Option<Census> {
+        self.layout().map(Layout::census)
+    }
+
     fn layout(&self) -> Option<&Layout> {
-        match &self.parser.form {
-            Form::Table(_, Table::Users(rows)) => rows.layout(),
+        match (&self.parser.form, &self.parser.origin) {
+            (Form::Table(_, Table::Users(rows)), _) => rows.layout(),
+            (_, Origin::Json(objects)) => Some(&objects.layout),
             _ => None,
         }
     }
@@ -242,7 +282,7 @@ impl Records {
     /// Whether this is a table of accounts with a column of their ids.
     pub fn has_account_ids(&self) -> bool {
         matches!(&self.parser.form, Form::Table(_, Table::Accounts(header)) if header.has_account_ids())
-            || self.layout().is_some_and(Layout::has_account_ids)
+            || self.layout().and_then(Layout::id_column).is_some()
     }
 
     /// Whether records are numbered separately, because the text is not one record per line.

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use holdfast_accounts::hash::{self, Reading};
 use serde_json::{Map, Value};
 
-use super::table::{COLUMNS_MAX, TRUNCATED, cells, check_row, check_width, header_cells, nameless};
+use super::table::{COLUMNS_MAX, TRUNCATED, cells, check_row, check_width, header_cells, id_in, nameless};
 use crate::Error;
 use crate::json::AccountJson;
 use crate::providers::{self, Layout, Mapping, Rest, Service, firebase};
@@ -85,12 +85,7 @@ impl Rows {
     /// Refuses a table that lacks a column of the user's mapping, or that another program seems to
     /// have written.
     fn check_layout(&self, file: &str, layout: &Layout) -> Result<(), Error> {
-        let missing = self.mapping.missing(&self.names);
-        if !missing.is_empty() {
-            let what = format!("{file} has no column {}", missing.join(", "));
-            let hint = format!("its columns are {}", self.names.join(", "));
-            return Err(Error::invalid(what).hint(hint));
-        }
+        self.mapping.check_columns(file, &self.names)?;
         if self.mapping.is_guessed() && self.names.iter().any(|name| name.starts_with("cognito:")) {
             let what = format!("{file} looks like a table of Amazon Cognito");
             return Err(Error::invalid(what).hint("use --from cognito, or name the columns with --map"));
@@ -108,6 +103,9 @@ impl Rows {
     /// because one value would replace the other.
     pub(super) fn check(&self, file: &str, line: u64) -> Result<(), Error> {
         check_width(file, line, self.names.len())?;
+        for name in &self.names {
+            self.mapping.meet(name);
+        }
         if let Some(layout) = self.layout() {
             return self.check_layout(file, layout);
         }
@@ -133,7 +131,7 @@ impl Rows {
             Ok(cells) => cells,
             Err(why) => return Some(Err(why)),
         };
-        if let Some(below) = self.swallowed_row(row) {
+        if let Some(below) = self.swallowed_row(row, &cells) {
             return Some(Err(format!(
                 "line {} looks like another user, but is inside a value of this row: a quotation mark is missing or \
                  too many. Correct it, or remove the line end from the value",
@@ -147,23 +145,50 @@ impl Rows {
         }))
     }
 
+    /// The account's id in a row.
+    pub(super) fn id(&self, row: &str) -> Option<String> {
+        let cells = self.cells(row, 1).ok()?;
+        match &self.reader {
+            Reader::Layout(layout) => id_in(&cells, layout.id_column()?, &self.names),
+            Reader::Service(service) => {
+                self.check_cells(&cells, true).ok()?;
+                Some(
+                    service.id(self
+                        .names
+                        .iter()
+                        .cloned()
+                        .zip(cells.into_iter().map(Value::from))
+                        .collect()),
+                )
+            }
+        }
+    }
+
     /// How many lines below its first one a row has a line that looks like a row itself. Two stray
     /// quotation marks turn all that is between them into one value.
-    fn swallowed_row(&self, row: &str) -> Option<u64> {
+    fn swallowed_row(&self, row: &str, cells: &[String]) -> Option<u64> {
         let separator = char::from(self.separator);
         let is_number = |text: &str| {
             text.split(separator)
                 .next()
                 .is_some_and(|id| id.parse::<u64>().is_ok())
         };
+        // What follows the closing quotation mark belongs to this row, and shows nothing.
+        let inside = || {
+            let values = cells
+                .iter()
+                .filter(|cell| cell.contains(['\n', '\r']) && cell.contains(separator));
+            values
+                .flat_map(|value| value.split([separator, '\n', '\r']))
+                .map(str::trim)
+        };
+        let has_hash = inside().any(|part| matches!(hash::read(part), Reading::Whole(_)));
+        let has_address = inside().any(|part| part.contains('@') && !part.contains(' '));
         let is_row = |line: &str| {
-            let cells = || line.split(separator).map(str::trim);
-            let count = cells().count();
-            let is_hash = |cell: &str| matches!(hash::read(cell), Reading::Whole(_));
-            let is_address = |cell: &str| cell.contains('@') && !cell.contains(' ');
+            let count = line.split(separator).count();
             count > 1
-                && (cells().any(is_hash)
-                    || (count >= self.names.len() && cells().any(is_address))
+                && (has_hash
+                    || (count >= self.names.len() && has_address)
                     || (count == self.names.len() && is_number(row) && is_number(line)))
         };
         let lines = row.lines().flat_map(|line| line.split('\r'));

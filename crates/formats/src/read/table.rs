@@ -87,6 +87,15 @@ impl Header {
         self.columns.contains(&Ok(Column::AccountId))
     }
 
+    /// The account's id in a row.
+    pub(super) fn id(&self, row: &str) -> Option<String> {
+        let at = self
+            .columns
+            .iter()
+            .position(|column| *column == Ok(Column::AccountId))?;
+        id_in(&cells(row.as_bytes(), self.separator), at, &self.names)
+    }
+
     /// The account in the row that begins in `line`, or `None` if the row has no values. `is_ended`
     /// is whether a line end follows the row.
     pub(super) fn record(&self, row: &str, line: u64, is_ended: bool) -> Option<Result<AccountJson, String>> {
@@ -167,6 +176,12 @@ impl Header {
         }
         Ok(account)
     }
+}
+
+/// The id in the cell `at`. If the cells may have moved, it could be that of another account.
+pub(super) fn id_in(cells: &[String], at: usize, names: &[String]) -> Option<String> {
+    let id = cells.get(at).filter(|_| cells.len() == names.len())?;
+    Some(cell::marked(id).unwrap_or(id).to_owned())
 }
 
 /// Rejects a row of totals. `None` if the row is to be skipped. `names` are those of the columns.
@@ -311,6 +326,7 @@ mod tests {
         assert_eq!(
             account,
             json!({
+                "revision": 3,
                 "state": "ACTIVE",
                 "identifiers": [
                     { "kind": "email", "value": "a@b.example", "verification": verification },

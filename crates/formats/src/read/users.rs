@@ -1,6 +1,7 @@
 //! Finds the users in a larger JSON object. Keycloak, Firebase and Cognito write one object with a
 //! list of users, which may follow many other fields.
 
+use crate::providers::Origin;
 use crate::text::RECORD_BYTES_MAX;
 use crate::text::split::{Splitter, Step};
 
@@ -8,8 +9,8 @@ use crate::text::split::{Splitter, Step};
 const LISTS: [&[u8]; 3] = [b"users", b"Users", b"federatedUsers"];
 /// The names of fields that lead to the next page of users.
 const TOKENS: [&str; 4] = ["PaginationToken", "NextToken", "nextPageToken", "pageToken"];
-/// Longer than any of these names. The rest of a field's name is not kept.
-const NAME_BYTES_MAX: usize = 16;
+/// Longer than the name of any list. The rest of a field's name is not kept.
+const NAME_BYTES_MAX: usize = 256;
 
 /// What an object says about the users that it does not have.
 #[derive(Default)]
@@ -36,6 +37,8 @@ impl Paging {
 /// Reads an object up to the next list of users, or to its end.
 #[derive(Default)]
 pub(super) struct Seek {
+    /// The name of the list, if it is none of the usual ones.
+    list: Option<String>,
     depth: usize,
     in_text: bool,
     escaped: bool,
@@ -49,6 +52,19 @@ pub(super) struct Seek {
 }
 
 impl Seek {
+    /// Looks for the list that the user has named.
+    pub(super) fn of(mut self, origin: &Origin) -> Self {
+        self.list = origin.mapping().and_then(|mapping| mapping.users_in.clone());
+        self
+    }
+
+    fn is_at_list(&self) -> bool {
+        match &self.list {
+            Some(list) => list.as_bytes() == self.field,
+            None => LISTS.contains(&self.field.as_slice()),
+        }
+    }
+
     /// Continues inside the object, after a list.
     pub(super) fn inside() -> Self {
         Seek {
@@ -85,7 +101,7 @@ impl Splitter for Seek {
                 let tens = self.paging.total.saturating_mul(10);
                 self.paging.total = tens.saturating_add((byte - b'0').into());
             }
-            b'[' if self.depth == 1 && LISTS.contains(&self.field.as_slice()) => {
+            b'[' if self.depth == 1 && self.is_at_list() => {
                 self.found = true;
                 return Step::Last;
             }
@@ -104,13 +120,13 @@ impl Splitter for Seek {
 
 /// Whether the first line of a text begins an object with a list of users. Then the text is not one
 /// user per line.
-pub(super) fn are_in_first_line(head: &[u8]) -> bool {
+pub(super) fn are_in_first_line(head: &[u8], origin: &Origin) -> bool {
     let begin = head.iter().position(|byte| *byte == b'{').unwrap_or(head.len());
     let line = head[begin..]
         .split(|byte| *byte == b'\n')
         .next()
         .unwrap_or_default();
-    let mut seek = Seek::default();
+    let mut seek = Seek::default().of(origin);
     let end = seek.end(line);
     seek.found || (end.is_none() && line.len() > RECORD_BYTES_MAX)
 }
@@ -130,7 +146,7 @@ mod tests {
             let mut seek = Seek::default();
             assert_eq!(seek.end(text.as_bytes()), Some(length), "{text}");
             assert_eq!(seek.found, found, "{text}");
-            assert_eq!(are_in_first_line(text.as_bytes()), found);
+            assert_eq!(are_in_first_line(text.as_bytes(), &Origin::Holdfast), found);
         }
         let mut seek = Seek::inside();
         assert_eq!(seek.end(br#","clients":[],"federatedUsers":["#), Some(32));
@@ -141,7 +157,7 @@ mod tests {
     fn a_very_long_line_is_searched_for_users() {
         let mut line = br#"{"clients":""#.to_vec();
         line.resize(RECORD_BYTES_MAX + 1, b'x');
-        assert!(are_in_first_line(&line));
-        assert!(!are_in_first_line(b"nonsense\n{\"a\":1}"));
+        assert!(are_in_first_line(&line, &Origin::Holdfast));
+        assert!(!are_in_first_line(b"nonsense\n{\"a\":1}", &Origin::Holdfast));
     }
 }

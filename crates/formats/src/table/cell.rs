@@ -122,7 +122,7 @@ pub(crate) fn is_null(text: &str) -> bool {
 }
 
 /// Whether a spreadsheet could not calculate or show the value.
-fn is_error(text: &str) -> bool {
+pub(crate) fn is_error(text: &str) -> bool {
     ERRORS.contains(&text) || (text.len() > 2 && text.bytes().all(|byte| byte == b'#'))
 }
 

@@ -44,12 +44,12 @@ impl Encoder {
         Ok(Encoder(Format::Parquet(Box::new(parquet))))
     }
 
-    /// Adds accounts. Returns the next part of the file.
-    pub fn add(&mut self, accounts: Vec<v1::Account>) -> Result<Vec<u8>, Error> {
+    /// Adds accounts. Returns the next part of the file. Only JSON has their secrets.
+    pub fn add(&mut self, batch: v1::ExportBatch) -> Result<Vec<u8>, Error> {
         match &mut self.0 {
-            Format::Json { restorable } => lines(accounts, *restorable).map_err(Error::internal),
-            Format::Csv(csv) => csv.add(&accounts).map_err(Error::internal),
-            Format::Parquet(parquet) => parquet.add(&accounts).map_err(Error::internal),
+            Format::Json { restorable } => lines(batch, *restorable).map_err(Error::internal),
+            Format::Csv(csv) => csv.add(&batch.accounts).map_err(Error::internal),
+            Format::Parquet(parquet) => parquet.add(&batch.accounts).map_err(Error::internal),
         }
     }
 
@@ -74,14 +74,18 @@ impl Encoder {
 }
 
 /// One JSON object per line.
-fn lines(accounts: Vec<v1::Account>, restorable: bool) -> serde_json::Result<Vec<u8>> {
+fn lines(batch: v1::ExportBatch, restorable: bool) -> serde_json::Result<Vec<u8>> {
     let mut lines = Vec::new();
-    for account in accounts {
-        let account = if restorable {
+    let mut secrets = batch.secrets.into_iter();
+    for account in batch.accounts {
+        let mut account = if restorable {
             AccountJson::complete(account)
         } else {
             AccountJson::from(account)
         };
+        if let Some(secrets) = secrets.next() {
+            account.set_secrets(secrets);
+        }
         serde_json::to_writer(&mut lines, &account)?;
         lines.push(b'\n');
     }

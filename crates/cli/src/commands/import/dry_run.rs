@@ -1,83 +1,71 @@
-//! `--dry-run`: reads the whole input and checks every account as the cluster would, but sends
+//! `--dry-run`: reads the whole input and checks every account as the cluster would, but writes
 //! nothing.
 //!
-//! The account rules are those of this release. The realm's own rules come from the cluster if it
-//! answers. Ids and identifiers that occur twice in the input are found, but not those that the
-//! cluster already has. If an account occurs several times, each record is checked by itself.
+//! The account rules are those of this release. The realm's own rules and the accounts that the
+//! lines name come from the cluster if it answers. Ids and identifiers that occur twice in the input
+//! are found, but not the identifiers of other accounts in the cluster, nor purged ids. If an account
+//! occurs several times, each record is checked by itself.
 
+mod existing;
 mod seen;
 
-use std::time::Duration;
-
 use holdfast_accounts::{
-    Context, EvaluateError, Evaluation, ImportMode, Operation, Outcome, Request, evaluate,
+    Context, EvaluateError, Evaluation, ImportEdit, ImportMode, Operation, Outcome, Plan, Request, evaluate,
 };
-use holdfast_client::{CallOptions, Client, new_request_id, v1};
+use holdfast_client::{CallOptions, new_request_id, v1};
 use holdfast_formats::read::Records;
-use holdfast_types::{Caller, Millis, Realm, RealmConfig, RealmNumber, Refusal};
+use holdfast_types::{Caller, Millis, Mirror, Realm, RealmConfig, RealmNumber, Refusal};
 use holdfast_wire::convert::import::{self, ImportOptions};
 use holdfast_wire::status::Problem;
 
+use self::existing::{Accounts, Existing};
 use self::seen::Seen;
+use super::edits::Removed;
 use super::lines::{self, Wanted};
+use super::mode::PATIENCE;
 use super::report::Report;
 use super::saved_progress::SavedProgress;
 use super::{Import, Input};
 use crate::terminal::args::Global;
 use crate::terminal::exit::{Exit, Failure};
 
-/// How long to wait for the realm's rules.
-const PATIENCE: Duration = Duration::from_secs(2);
+/// The caller of the requests that are only evaluated here.
+const CALLER: &str = "dry-run";
+/// The accounts of this many lines are read together, or of fewer lines with this many bytes.
+const BATCH_LINES: usize = 100;
+const BATCH_BYTES: usize = 1024 * 1024;
 
-/// Runs `import --dry-run`.
-pub(super) async fn run(
-    import: &Import,
-    global: &Global,
-    client: &Client,
-    mut input: Input,
-) -> Result<(), Failure> {
-    let import_id = new_request_id();
-    let options = import::options(v1::ImportOptions {
+/// Runs `import --dry-run`. Returns how many lines would be rejected.
+pub(super) async fn run(import: &Import, global: &Global, mut input: Input) -> Result<u64, Failure> {
+    let rules = Rules::of(import, global, input.realm.as_ref())?;
+    let import_id = rules.options.import_id;
+    let mut cluster = Imitation::new(rules);
+    let existing = Existing {
+        client: global.client()?,
         parent: global.realm_name(),
-        import_id: import_id.to_string(),
-        mode: v1::ImportMode::from(import.mode).into(),
-        context: import.why.context(),
-        restore: import.restore,
-    });
-    let options = options.map_err(|why| Failure::usage(Problem::from(why).message))?;
-    let mut cluster = Imitation::new(options, realm_rules(client, global).await);
+        // A cluster that has not told its rules is probably not there.
+        call: if input.realm.is_some() {
+            global.call()
+        } else {
+            CallOptions::deadline(PATIENCE)
+        },
+    };
+    // A mirror also replaces secrets. `--mode compare` looks at those.
+    let existing = Some(existing).filter(|_| !import.mode.mirrors());
     let progress = import.progress(&input, global);
     let saved = SavedProgress::open(import_id, &[]);
     let report = Report::new(import_id, input.unit(), import.rejects.clone(), saved, progress);
     let mut report = report.of_dry_run();
-    let wanted = import.wanted(&mut input);
+    let wanted = import.wanted(&mut input, global)?;
     let checking = tokio::task::spawn_blocking(move || {
         report.begin(0)?;
-        let records = input.records(|mapping| report.say(mapping))?;
-        check_all(records, wanted, &mut cluster, &mut report)?;
+        let records = input.records(|meanings| report.columns(meanings, true))?;
+        check_all(records, wanted, existing, &mut cluster, &mut report)?;
         Ok::<_, Failure>(report)
     });
     let checked = checking.await;
     let mut report = checked.map_err(|error| Failure::new(Exit::Internal, error.to_string()))??;
-    import.end(report.finish(global.output, false)?)
-}
-
-/// The rules that the cluster has for the realm, or those of a new realm if it does not answer.
-async fn realm_rules(client: &Client, global: &Global) -> RealmConfig {
-    let request = v1::GetRealmRequest {
-        name: global.realm_name(),
-        consistency: None,
-    };
-    let answer = client.get_realm(request, &CallOptions::deadline(PATIENCE)).await;
-    let known = answer.ok().and_then(|answer| answer.realm?.config);
-    let Some(config) = known else {
-        note!(
-            "the cluster does not answer, so the accounts are checked with the usual rules of a realm; phone \
-             numbers need a +"
-        );
-        return RealmConfig::default();
-    };
-    import_rules(config)
+    report.finish(global.output, false)
 }
 
 /// The rules that decide whether an account can be imported. All others stay at their defaults.
@@ -94,30 +82,68 @@ fn import_rules(config: v1::RealmConfig) -> RealmConfig {
 fn check_all(
     records: Records,
     wanted: Wanted,
+    mut existing: Option<Existing>,
     cluster: &mut Imitation,
     report: &mut Report,
 ) -> Result<(), Failure> {
-    for read in lines::read_all(records, wanted) {
-        let (pending, item) = read?;
-        report.read(pending);
-        if let Some(item) = item {
-            report.settled(cluster.result(item))?;
+    let mut lines = lines::read_all(records, wanted).peekable();
+    while let Some(first) = lines.next() {
+        let (mut batch, mut bytes, mut next) = (Vec::new(), 0, Some(first));
+        while let Some((mut pending, item)) = next.transpose()? {
+            // Otherwise the reader could wait for memory that this batch holds.
+            pending._room = None;
+            bytes += pending.text.len();
+            batch.push((pending, item));
+            next = lines.next_if(|read| read.is_ok() && batch.len() < BATCH_LINES && bytes < BATCH_BYTES);
+        }
+        let found = existing
+            .as_ref()
+            .map(|existing| existing.read(batch.iter().flat_map(|(_, item)| item)));
+        cluster.stored = found.transpose().unwrap_or_else(|why| {
+            note!("warning: the cluster's accounts cannot be read: {why}");
+            existing = None;
+            None
+        });
+        for (pending, item) in batch {
+            report.read(pending);
+            if let Some(item) = item {
+                report.settled(cluster.result(item))?;
+            }
         }
     }
+    report.losses.removed = existing.map(|_| std::mem::take(&mut cluster.removed));
     report.take_failure().map_or(Ok(()), Err)
 }
 
-/// Answers like a cluster that had no accounts before the import.
-struct Imitation {
+/// Evaluates items as the cluster would.
+pub(super) struct Rules {
     options: ImportOptions,
     realm: Realm,
-    seen: Seen,
 }
 
-impl Imitation {
-    fn new(options: ImportOptions, config: RealmConfig) -> Self {
-        // A restored account takes nothing from others.
-        let seen = Seen::new(config.displace_unverified && !options.restore);
+impl Rules {
+    /// Those of the realm, or of a new one if it is not known.
+    pub(super) fn of(import: &Import, global: &Global, realm: Option<&v1::Realm>) -> Result<Self, Failure> {
+        let options = import::options(v1::ImportOptions {
+            parent: global.realm_name(),
+            import_id: new_request_id().to_string(),
+            mode: v1::ImportMode::from(import.mode).into(),
+            context: import.why.context(),
+            restore: import.restore,
+            mirror_generation: 1,
+        });
+        let options = options.map_err(|why| Failure::usage(Problem::from(why).message))?;
+        let config = realm.and_then(|realm| realm.config.clone());
+        Ok(Rules::new(options, config.map(import_rules).unwrap_or_default()))
+    }
+
+    fn new(options: ImportOptions, mut config: RealmConfig) -> Self {
+        config.mirror = options.mirror_generation.map(|generation| Mirror {
+            source: CALLER.to_owned(),
+            caller: CALLER.to_owned(),
+            is_switched: false,
+            generation,
+        });
         let realm = Realm {
             id: options.realm.clone(),
             number: RealmNumber(1),
@@ -128,7 +154,68 @@ impl Imitation {
             oldest_normalizer: 1,
             deletion: None,
         };
-        Imitation { options, realm, seen }
+        Rules { options, realm }
+    }
+
+    /// Why the cluster would reject an item, whichever accounts it has.
+    pub(super) fn fault(&self, item: &v1::ImportItem) -> Option<String> {
+        // An absent user has nothing that could be wrong.
+        item.account.as_ref()?;
+        let plan = self
+            .request(item.clone())
+            .and_then(|request| self.plan(&Seen::default(), &request));
+        plan.err().map(|problem| problem.message)
+    }
+
+    fn request(&self, item: v1::ImportItem) -> Result<Request, Problem> {
+        let mutation = import::item(&self.options, self.options.import_id.birth(), item)?;
+        let mut request = mutation.into_request(&self.realm, Caller::new(CALLER));
+        // Without a request id, the evaluation does not look for an earlier request.
+        request.request_id = None;
+        Ok(request)
+    }
+
+    /// What the cluster would do with a request. `None`: nothing.
+    fn plan(&self, seen: &Seen, request: &Request) -> Result<Option<Box<Plan>>, Problem> {
+        let now = Millis(jiff::Timestamp::now().as_millisecond().unsigned_abs());
+        let context = Context {
+            realm: &self.realm,
+            now,
+            log_clock: now,
+        };
+        match evaluate(seen, &context, request) {
+            Ok(Evaluation::Propose(plan)) => match &plan.outcome {
+                Outcome::Refused { refusal, .. } => Err(Problem::refused(refusal, &request.operation)),
+                _ => Ok(Some(plan)),
+            },
+            Ok(Evaluation::Replay(_)) => Ok(None),
+            Err(EvaluateError::Rejected(why)) => Err(why.into()),
+            Err(EvaluateError::View(why) | EvaluateError::Inconsistent(why)) => {
+                Err(Problem::new(v1::Reason::Internal, why))
+            }
+        }
+    }
+}
+
+/// Answers like a cluster that had no other accounts before the import than those of its lines.
+struct Imitation {
+    rules: Rules,
+    seen: Seen,
+    /// The accounts of the next lines. `None`: they are not known.
+    stored: Option<Accounts>,
+    removed: Removed,
+}
+
+impl Imitation {
+    fn new(rules: Rules) -> Self {
+        // A restored account takes nothing from others.
+        let seen = Seen::new(rules.realm.config.displace_unverified && !rules.options.restore);
+        Imitation {
+            rules,
+            seen,
+            stored: None,
+            removed: Removed::default(),
+        }
     }
 
     /// The result that an item would have.
@@ -138,6 +225,7 @@ impl Imitation {
             Ok(action) => v1::ImportItemResult {
                 index,
                 action: action.into(),
+                revision: self.seen.stored.as_ref().map_or(0, |stored| stored.revision) + 1,
                 ..v1::ImportItemResult::default()
             },
             Err(problem) => import::rejected(index, &problem),
@@ -145,59 +233,55 @@ impl Imitation {
     }
 
     fn carry_out(&mut self, item: v1::ImportItem) -> Result<v1::ImportAction, Problem> {
-        let mutation = import::item(&self.options, self.options.import_id.birth(), item)?;
-        let mut request = mutation.into_request(&self.realm, Caller::new("dry-run"));
-        // Without a request id, the evaluation does not look for an earlier request.
-        request.request_id = None;
-        // A patch is checked like a new account, because only the cluster knows those that exist.
-        if let Operation::Import {
-            mode: mode @ ImportMode::Patch,
-            ..
-        } = &mut request.operation
-        {
-            *mode = ImportMode::Create;
+        let (options, has_row) = (
+            &self.rules.options,
+            item.source_row() == v1::SourceRow::Unspecified,
+        );
+        let mut request = self.rules.request(item)?;
+        if !has_row {
+            return Ok(v1::ImportAction::Skipped);
         }
+        // Without the cluster, each line is checked like a new account.
+        if let (None, Operation::Import { mode, edit, .. }) = (&self.stored, &mut request.operation) {
+            (*mode, *edit) = (ImportMode::Create, ImportEdit::default());
+        }
+        self.seen.stored = self
+            .stored
+            .as_ref()
+            .and_then(|all| all.get(&existing::key(&request.account)).cloned());
         let id = &request.account;
         // The case of a UUID does not matter, except to a restore.
-        let id = match self.options.restore || id.other_spellings().is_empty() {
+        let id = match options.restore {
             true => id.as_str().to_owned(),
-            false => id.as_str().to_lowercase(),
+            false => existing::key(id),
         };
         let is_known = self.seen.begin(&id);
-        match self.options.mode {
+        match options.mode {
             ImportMode::Create if is_known => {
                 return Err(Problem::refused(&Refusal::AccountExists, &request.operation));
             }
             ImportMode::Skip if is_known => return Ok(v1::ImportAction::Skipped),
             _ => {}
         }
-        let plan = match self.evaluated(&request) {
-            Ok(Evaluation::Propose(plan)) => plan,
-            Ok(Evaluation::Replay(_)) => return Ok(v1::ImportAction::Skipped),
-            Err(EvaluateError::Rejected(why)) => return Err(why.into()),
-            Err(EvaluateError::View(why) | EvaluateError::Inconsistent(why)) => {
-                return Err(Problem::new(v1::Reason::Internal, why));
-            }
+        let Some(plan) = self.rules.plan(&self.seen, &request)? else {
+            return Ok(v1::ImportAction::Skipped);
         };
-        if let Outcome::Refused { refusal, .. } = &plan.outcome {
-            return Err(Problem::refused(refusal, &request.operation));
-        }
         self.seen.add(&plan);
-        Ok(match is_known || self.options.mode == ImportMode::Patch {
+        if let Some((before, after)) = self.seen.stored.as_ref().zip(plan.account_after.as_ref())
+            && before.id == after.id
+        {
+            if !is_known {
+                self.removed.add(before, after);
+            }
+            return Ok(match before.revision == after.revision {
+                true => v1::ImportAction::Skipped,
+                false => v1::ImportAction::Updated,
+            });
+        }
+        Ok(match is_known || options.mode == ImportMode::Patch {
             true => v1::ImportAction::Updated,
             false => v1::ImportAction::Created,
         })
-    }
-
-    /// What the cluster would do with a request.
-    fn evaluated(&self, request: &Request) -> Result<Evaluation, EvaluateError<String>> {
-        let now = Millis(jiff::Timestamp::now().as_millisecond().unsigned_abs());
-        let context = Context {
-            realm: &self.realm,
-            now,
-            log_clock: now,
-        };
-        evaluate(&self.seen, &context, request)
     }
 }
 
@@ -218,7 +302,7 @@ mod tests {
             mode: mode.into(),
             ..v1::ImportOptions::default()
         });
-        Imitation::new(options.unwrap(), config)
+        Imitation::new(Rules::new(options.unwrap(), config))
     }
 
     fn item(index: u64, id: &str, kind: v1::IdentifierKind, value: &str) -> v1::ImportItem {

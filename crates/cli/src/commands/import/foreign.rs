@@ -1,10 +1,11 @@
 //! The options for files of other programs.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::{Arc, LazyLock};
 
 use clap::builder::PossibleValue;
 use clap::{Args, ValueEnum};
+use holdfast_client::v1;
 use holdfast_formats::providers::{Mapping, Origin, PROGRAMS, Program, Service};
 use holdfast_formats::read::Records;
 use holdfast_formats::text::NamedEncoding;
@@ -48,6 +49,24 @@ pub(super) struct Foreign {
         help_heading = "Files of other programs"
     )]
     maps: Vec<(String, String)>,
+    /// A file with the meaning of every column or JSON path, so that nothing is guessed. A column that
+    /// only the mapping or only the input has stops the import. --write-mapping drafts the file.
+    #[arg(
+        long,
+        value_name = "FILE",
+        requires = "from",
+        conflicts_with = "maps",
+        help_heading = "Files of other programs"
+    )]
+    mapping: Option<PathBuf>,
+    /// The field with the list of users, if one JSON object has them all. Default: users.
+    #[arg(
+        long,
+        value_name = "FIELD",
+        requires = "from",
+        help_heading = "Files of other programs"
+    )]
+    users_in: Option<String>,
     /// How the password hashes were made, if the file does not say so, such as
     /// algorithm=sha256,salt_position=suffix,salt_encoding=utf8.
     #[arg(long = "hash", value_name = "SETTING=VALUE", value_parser = pair, value_delimiter = ',', requires = "from", help_heading = "Files of other programs")]
@@ -75,6 +94,8 @@ enum Writer {
     Service(Service, &'static str),
     /// A table. `None`: of any program.
     Table(Option<&'static Program>),
+    /// JSON of any program.
+    Json,
 }
 
 static WRITERS: LazyLock<Vec<Writer>> = LazyLock::new(|| {
@@ -91,7 +112,7 @@ static WRITERS: LazyLock<Vec<Writer>> = LazyLock::new(|| {
         Writer::Service(Service::Keycloak, "Keycloak: exported realms or users"),
     ];
     let tables = PROGRAMS.iter().map(Some).chain([None]).map(Writer::Table);
-    services.into_iter().chain(tables).collect()
+    services.into_iter().chain(tables).chain([Writer::Json]).collect()
 });
 
 impl Writer {
@@ -100,6 +121,10 @@ impl Writer {
         match self {
             Writer::Service(service, about) => (service.name(), about),
             Writer::Table(Some(program)) => (program.name, program.about),
+            Writer::Json => (
+                "json",
+                "JSON objects of any program. Their paths, such as profile.city, are read like columns",
+            ),
             Writer::Table(None) => (
                 "csv",
                 "A table of any program. What each column becomes is guessed from its name, and shown",
@@ -120,17 +145,78 @@ impl ValueEnum for Writer {
 }
 
 impl Foreign {
-    /// The program that wrote the file.
-    pub(super) fn origin(&self) -> Result<Origin, Failure> {
-        let Some(writer) = self.from else {
-            return Ok(Origin::Holdfast);
+    /// Whether another program wrote the file.
+    pub(super) fn is_given(&self) -> bool {
+        self.from.is_some()
+    }
+
+    /// Refuses a mapping file for a service, whose fields have fixed meanings.
+    fn refuse_service(&self) -> Result<(), Failure> {
+        let Some(Writer::Service(service, _)) = self.from else {
+            return Ok(());
         };
-        let mut mapping = Mapping::new(&self.maps).map_err(Failure::usage)?;
+        let what = format!(
+            "--from {} has no mapping file, because it knows the service's fields",
+            service.name()
+        );
+        Err(Failure::usage(what).hint("name your own fields with --map, or use --from json or csv"))
+    }
+
+    /// Checks that a mapping for `file` can be written to `draft`, before the whole file is read.
+    pub(super) fn check_draft(&self, file: &Path, draft: &Path) -> Result<(), Failure> {
+        self.refuse_service()?;
+        if is_special(file) || is_special(draft) {
+            return Err(Failure::usage(
+                "--write-mapping reads and writes files, not streams",
+            ));
+        }
+        if draft.exists() {
+            let what = format!("{} exists, and may have your decisions", draft.display());
+            return Err(Failure::usage(what).hint("name another file, or delete this one first"));
+        }
+        Ok(())
+    }
+
+    /// How the file is read for this realm.
+    pub(super) fn mapping(&self, realm: Option<&v1::Realm>) -> Result<Mapping, Failure> {
+        let mut mapping = match &self.mapping {
+            Some(file) => {
+                self.refuse_service()?;
+                Mapping::load(file)?
+            }
+            None => Mapping::new(&self.maps).map_err(Failure::usage)?,
+        };
+        if let Some(mut rules) = realm.and_then(|realm| realm.config.clone()) {
+            // Services write a number with which a user logs in with its country code.
+            if let Some(Writer::Service(..)) = self.from {
+                rules.default_phone_region.clear();
+            }
+            mapping.set_rules(&rules);
+        }
+        mapping.users_in = self.users_in.clone().or(mapping.users_in.take());
         for (name, value) in &self.hash_settings {
             mapping.add_hash_setting(name, value).map_err(Failure::usage)?;
         }
         mapping.without_credentials = self.without_credentials;
+        Ok(mapping)
+    }
+
+    /// The program that wrote the file.
+    pub(super) fn origin(
+        &self,
+        mut mapping: Mapping,
+        file: &Path,
+        encoding: Option<NamedEncoding>,
+    ) -> Result<Origin, Failure> {
+        let Some(writer) = self.from else {
+            return Ok(Origin::Holdfast);
+        };
         match (writer, mapping.field_of_tables()) {
+            (Writer::Json, _) if is_special(file) && !mapping.is_confirmed() => Err(Failure::usage(
+                "--from json needs --mapping for a stream, whose paths are not known in advance",
+            )
+            .hint("save the stream or a part of it, and draft one with --dry-run --write-mapping FILE")),
+            (Writer::Json, _) => Ok(Records::json_origin(file, encoding, &mapping)?),
             (Writer::Table(program), _) => {
                 mapping.program = program;
                 Ok(Origin::Table(Arc::new(mapping)))
@@ -138,7 +224,7 @@ impl Foreign {
             (Writer::Service(service, _), None) => Ok(Origin::Service(service, Arc::new(mapping))),
             (Writer::Service(service, _), Some(field)) => {
                 let what = format!("--map {field} cannot be combined with --from {}", service.name());
-                Err(Failure::usage(what).hint("it is for --from csv"))
+                Err(Failure::usage(what).hint("it is for --from csv and json"))
             }
         }
     }
@@ -155,7 +241,7 @@ impl Foreign {
         ))
     }
 
-    /// Whether to store credentials. The format of Holdfast has none.
+    /// Whether another program's credentials are stored.
     fn has_credentials(&self) -> bool {
         self.from.is_some() && !self.without_credentials
     }
@@ -179,13 +265,16 @@ impl Foreign {
     }
 
     /// The options that decide how the file is read, as one word. Empty if there are none.
-    pub(super) fn word(&self) -> String {
+    pub(super) fn word(&self, mapping: Option<&Mapping>) -> String {
         let Some(writer) = self.from else {
             return String::new();
         };
         let (name, _) = writer.described();
         let mut options = self.maps.clone();
         options.extend(self.hash_settings.iter().cloned());
+        let file = mapping.filter(|mapping| mapping.is_confirmed());
+        options.extend(file.map(|file| ("mapping".to_owned(), file.digest())));
+        options.extend(self.users_in.clone().map(|list| ("users_in".to_owned(), list)));
         if self.shared_identifiers == Shared::Attribute {
             options.push(("shared".to_owned(), String::new()));
         }
@@ -265,13 +354,17 @@ mod tests {
                 .collect(),
             ..Foreign::default()
         };
-        assert_eq!(foreign(None, &[]).word(), "");
-        assert_eq!(foreign(writer("auth0"), &[]).word(), "auth0");
+        assert_eq!(foreign(None, &[]).word(None), "");
+        assert_eq!(foreign(writer("auth0"), &[]).word(None), "auth0");
         let mapped = foreign(writer("csv"), &[("email", "Private mail")]);
-        assert_eq!(mapped.word().split_whitespace().count(), 1);
-        assert_ne!(mapped.word(), foreign(writer("csv"), &[("email", "Mail")]).word());
-        assert!(matches!(mapped.origin(), Ok(Origin::Table(_))));
-        let refused = foreign(writer("keycloak"), &[("email", "Mail")]).origin();
+        assert_eq!(mapped.word(None).split_whitespace().count(), 1);
+        assert_ne!(
+            mapped.word(None),
+            foreign(writer("csv"), &[("email", "Mail")]).word(None)
+        );
+        let origin = |foreign: Foreign| foreign.origin(foreign.mapping(None)?, Path::new("-"), None);
+        assert!(matches!(origin(mapped), Ok(Origin::Table(_))));
+        let refused = origin(foreign(writer("keycloak"), &[("email", "Mail")]));
         assert!(refused.unwrap_err().message.contains("--map"));
     }
 }

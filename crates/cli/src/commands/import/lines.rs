@@ -7,12 +7,14 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use futures::Stream;
 use holdfast_client::v1;
 use holdfast_formats::json::{self, Take};
-use holdfast_formats::providers::Credential;
-use holdfast_formats::read::{Record, Records};
+use holdfast_formats::read::{Parser, Record, Records};
+use holdfast_types::AccountId;
 use parking_lot::Mutex;
 use tokio::sync::mpsc;
 
 use super::Mode;
+use super::dry_run::Rules;
+use super::edits::{self, Edits};
 use super::parallel::{self, Room};
 use super::repeated::FirstRows;
 use super::report::{Pending, Report};
@@ -29,6 +31,11 @@ pub(super) struct Wanted {
     /// What the whole file says about its records. Empty if it was not read in advance.
     pub(super) survey: Survey,
     pub(super) mode: Mode,
+    pub(super) edits: Edits,
+    /// Whether a field of unknown meaning ends the import. Otherwise only its line is rejected.
+    pub(super) stops_at_doubt: bool,
+    /// For a mirror: what the cluster would reject.
+    pub(super) rules: Option<Rules>,
 }
 
 /// A record, and the item to send if the record is valid.
@@ -87,14 +94,51 @@ pub(super) fn items(
 /// dropped.
 pub(super) fn read_all(records: Records, wanted: Wanted) -> impl Iterator<Item = Result<Read, Failure>> {
     let (are_items, mode) = (records.are_items(), wanted.mode);
-    let mut first_rows = (mode != Mode::Patch && wanted.survey.is_foreign).then(FirstRows::default);
+    let mut first_rows =
+        (mode != Mode::Patch && !mode.mirrors() && wanted.survey.is_foreign).then(FirstRows::default);
+    let parser = records.parser();
     let converted = parallel::read(records, move |record, room| {
-        item(record, room, &wanted, are_items)
+        if let Some(doubt) = record.rest.doubts.first().filter(|_| wanted.stops_at_doubt) {
+            let failure = Failure::usage(format!("line {}: {}", record.line, doubt.message));
+            return Err(failure.hint("the import has stopped before this line"));
+        }
+        let read = item(record, room, &wanted, are_items);
+        Ok(match &wanted.rules {
+            Some(rules) => for_mirror(read, rules, &parser),
+            None => read,
+        })
     });
-    converted.map(move |read| match &mut first_rows {
-        Some(first_rows) => read.map(|read| unless_repeated(read, first_rows, mode)),
-        None => read,
-    })
+    converted
+        .map(Result::flatten)
+        .map(move |read| match &mut first_rows {
+            Some(first_rows) => read.map(|read| unless_repeated(read, first_rows, mode)),
+            None => read,
+        })
+}
+
+/// Sends a line that cannot be imported as unreadable. It may have a ban or a new password, so its
+/// account must not stay as it is.
+fn for_mirror((mut pending, item): Read, rules: &Rules, parser: &Parser) -> Read {
+    let (account_id, why) = match &item {
+        Some(item) => (
+            AccountId::new(item.account_id.as_str())
+                .is_ok()
+                .then(|| item.account_id.clone()),
+            rules.fault(item),
+        ),
+        None => (parser.id(&pending.text), pending.wrong.clone()),
+    };
+    let Some((account_id, why)) = account_id.zip(why) else {
+        return (pending, item);
+    };
+    (pending.wrong, pending.unreadable) = (None, Some(why));
+    let unreadable = v1::ImportItem {
+        index: pending.index,
+        account_id,
+        source_row: v1::SourceRow::Unreadable.into(),
+        ..v1::ImportItem::default()
+    };
+    (pending, Some(unreadable))
 }
 
 /// Compares the row of another program's user with the earlier rows of the same user.
@@ -122,6 +166,12 @@ fn unless_repeated((mut pending, item): Read, first_rows: &mut FirstRows, mode: 
 fn item(record: Record, room: Room, wanted: &Wanted, are_items: bool) -> Read {
     let (mut rest, take) = (record.rest, wanted.fields);
     let mut shared = None;
+    let revision = record
+        .account
+        .as_ref()
+        .ok()
+        .and_then(edits::revision)
+        .filter(|_| !wanted.mode.mirrors());
     let item = record.account.and_then(|mut account| {
         if let Some(doubt) = rest.doubts.first() {
             return Err(doubt.message.clone());
@@ -130,14 +180,12 @@ fn item(record: Record, room: Room, wanted: &Wanted, are_items: bool) -> Read {
         if let Some(shared) = shared.as_ref().filter(|shared| shared.is_ahead) {
             return Err(shared.message.clone());
         }
-        rest.store_time(&mut account, take);
-        let account_id = std::mem::take(&mut account.account_id);
-        let account = account.into_account(take).map_err(|why| json::of_field(&why))?;
+        let item = rest
+            .item(account, take, wanted.mode.mirrors())
+            .map_err(|why| json::of_field(&why))?;
         Ok(v1::ImportItem {
             index: record.index,
-            account_id,
-            account: Some(account),
-            credentials: rest.credentials.drain(..).map(Credential::into_message).collect(),
+            ..wanted.edits.add_to(item, revision)?
         })
     });
     let sent = item.as_ref().ok();
@@ -155,10 +203,17 @@ fn item(record: Record, room: Room, wanted: &Wanted, are_items: bool) -> Read {
         wrong: item.as_ref().err().cloned(),
         shared: shared.map(|shared| shared.message),
         repeated: None,
+        revision,
+        unreadable: None,
         is_foreign: wanted.survey.is_foreign,
         // Only the files of other programs have columns whose meaning may have been missed.
         lacks_identifier: wanted.survey.is_foreign && account.is_some_and(|one| one.identifiers.is_empty()),
-        credentials: sent.map_or(0, |item| item.credentials.len() as u64),
+        credentials: sent.map_or(0, |item| {
+            item.secrets
+                .as_ref()
+                .map_or(&item.credentials, |all| &all.credentials)
+                .len() as u64
+        }),
         lost_credentials: rest.lost,
         remarks: if sent.is_some() { rest.remarks } else { Vec::new() },
         _room: Some(room),

@@ -20,7 +20,7 @@ use crate::terminal::exit::Failure;
 const ENTRY_BYTES_MAX: u64 = 32 * 1024 * 1024;
 
 /// The list, open for writing.
-pub(super) struct Rejects {
+pub(crate) struct Rejects {
     file: File,
     /// Whether this is a regular file, which can be read and synced.
     regular: bool,
@@ -36,7 +36,7 @@ struct Entry {
 }
 
 /// Refuses a file with other content than rejected records, because the list would replace it.
-pub(super) fn refuse_other_content(path: &Path) -> Result<(), Failure> {
+pub(crate) fn refuse_other_content(path: &Path) -> Result<(), Failure> {
     if is_special(path) {
         return Ok(());
     }
@@ -73,7 +73,7 @@ impl Rejects {
     /// its report is known to be complete. Those entries are removed, including one that was only
     /// partly written, because their results arrive again. Also returns the number of remaining
     /// entries, by reason.
-    pub(super) fn open(path: &Path, after: u64) -> std::io::Result<(Self, BTreeMap<String, u64>)> {
+    pub(crate) fn open(path: &Path, after: u64) -> std::io::Result<(Self, BTreeMap<String, u64>)> {
         if is_special(path) {
             let file = match files::output_stream(path)? {
                 Some(stream) => stream,
@@ -104,14 +104,14 @@ impl Rejects {
     }
 
     /// Adds an entry and the record that was rejected.
-    pub(super) fn write(&mut self, entry: &Value, record: &[u8]) -> std::io::Result<()> {
+    pub(crate) fn write(&mut self, entry: &Value, record: &[u8]) -> std::io::Result<()> {
         let mut line = with_input(entry, record);
         line.push('\n');
         self.file.write_all(line.as_bytes())
     }
 
     /// Syncs the list to disk.
-    pub(super) fn sync(&mut self) -> std::io::Result<()> {
+    pub(crate) fn sync(&mut self) -> std::io::Result<()> {
         if self.regular {
             self.file.sync_data()
         } else {

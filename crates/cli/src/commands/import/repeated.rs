@@ -37,7 +37,12 @@ impl FirstRows {
                 .map(|one| self.hasher.hash_one((id, &one.code)))
                 .collect()
         } else {
-            let credentials = item.credentials.iter().map(Message::encode_to_vec);
+            let of_secrets = item.secrets.iter().flat_map(|secrets| &secrets.credentials);
+            let credentials = item
+                .credentials
+                .iter()
+                .chain(of_secrets)
+                .map(Message::encode_to_vec);
             let all = restrictions.map(Message::encode_to_vec).chain(credentials);
             all.map(|one| self.hasher.hash_one((id, one))).collect()
         };
@@ -84,12 +89,15 @@ mod tests {
         };
         v1::ImportItem {
             index: 0,
+            secrets: None,
+            source_row: 0,
             account_id: id.to_owned(),
             account: Some(v1::Account {
                 restrictions: codes.iter().map(restriction).collect(),
                 ..v1::Account::default()
             }),
             credentials: hashes.iter().map(credential).collect(),
+            ..Default::default()
         }
     }
 

@@ -11,16 +11,19 @@ use std::collections::{BTreeMap, VecDeque};
 use std::path::PathBuf;
 
 use holdfast_client::v1;
-use holdfast_formats::providers::{Remark, Tally};
+use holdfast_formats::providers::{ColumnMeanings, Remark, Tally};
 use holdfast_types::{FieldViolation, RequestId};
 use holdfast_wire::convert::import::rejected;
 use holdfast_wire::status::{Problem, code_name};
 use serde_json::{Value, json};
 use tokio::sync::OwnedSemaphorePermit;
 
+use super::Mode;
+use super::edits::Losses;
 use super::rejects::Rejects;
 use super::saved_progress::{Point, SavedProgress};
 use crate::terminal::exit::{Exit, Failure};
+use crate::terminal::output;
 use crate::terminal::progress::{Progress, thousands};
 
 /// Reason for rejecting a line that cannot be parsed.
@@ -45,10 +48,14 @@ pub(super) struct Pending {
     pub(super) text: Vec<u8>,
     /// The error if the record could not be parsed.
     pub(super) wrong: Option<String>,
+    /// The error if a mirror is told that the record is unreadable.
+    pub(super) unreadable: Option<String>,
     /// Which other record has one of its identifiers, for the message if it is rejected for that.
     pub(super) shared: Option<String>,
     /// What is lost if the record is rejected because an earlier one has its id.
     pub(super) repeated: Option<String>,
+    /// The revision that the account had when it was exported.
+    pub(super) revision: Option<u64>,
     /// Whether another program wrote the record.
     pub(super) is_foreign: bool,
     /// Whether the account has no identifier, although it comes from another program.
@@ -89,6 +96,7 @@ pub(super) struct Report {
     created: u64,
     updated: u64,
     skipped: u64,
+    pub(super) losses: Losses,
     /// Number of credentials that were stored.
     credentials: u64,
     rejected: BTreeMap<String, u64>,
@@ -100,8 +108,13 @@ pub(super) struct Report {
     without_identifier: u64,
     /// Whether nothing is sent to the cluster.
     dry_run: bool,
-    /// Whether the import patches accounts.
-    patches: bool,
+    mode: Mode,
+    /// Number of credentials that were not stored, because the accounts have newer ones.
+    credentials_ignored: u64,
+    /// Number of rejected records whose accounts were imported without a credential.
+    incomplete: u64,
+    /// The columns that became attributes only because their meaning is not known.
+    plain_columns: Vec<String>,
     /// Number of rejected records that are not in a file.
     unlisted: u64,
     /// Whether the user has been told that the progress cannot be stored.
@@ -130,13 +143,17 @@ impl Report {
             created: 0,
             updated: 0,
             skipped: 0,
+            losses: Losses::default(),
             credentials: 0,
             rejected: BTreeMap::new(),
             rejected_earlier: BTreeMap::new(),
             remarks: Tally::default(),
             without_identifier: 0,
             dry_run: false,
-            patches: false,
+            mode: Mode::Create,
+            credentials_ignored: 0,
+            incomplete: 0,
+            plain_columns: Vec::new(),
             unlisted: 0,
             unnoted: false,
             failure: None,
@@ -150,16 +167,29 @@ impl Report {
         self
     }
 
-    /// Says whether the import patches accounts. Its records may have nothing but credentials.
+    /// Sets the mode of the import.
     #[must_use]
-    pub(super) fn of_patch(mut self, patches: bool) -> Self {
-        self.patches = patches;
+    pub(super) fn of_mode(mut self, mode: Mode) -> Self {
+        self.mode = mode;
         self
     }
 
-    /// Prints a line for people.
-    pub(super) fn say(&self, text: &str) {
-        self.progress.say(text);
+    /// Records what each column becomes, and prints that for people if `shows`.
+    pub(super) fn columns(&mut self, meanings: ColumnMeanings, shows: bool) {
+        self.plain_columns = meanings.plain;
+        if !shows {
+            return;
+        }
+        if let Some(program) = meanings.program {
+            self.progress
+                .say(&format!("The table is read as with --from {program}."));
+        }
+        let rows = meanings
+            .columns
+            .into_iter()
+            .map(|(name, becomes)| vec![name, becomes]);
+        self.progress
+            .say(&output::table(&["COLUMN", "BECOMES"], rows.collect()));
     }
 
     /// Starts the report. Earlier runs have completed and reported everything up to `after`.
@@ -271,9 +301,15 @@ impl Report {
             self.settle_unsent();
             return Ok(());
         }
+        self.losses.note(pending.line, pending.revision, &result);
         let result = self.with_credentials(result, &pending);
         let action = result.action();
-        if result.code == 0 {
+        if let Some(why) = pending.unreadable.as_ref().filter(|_| result.code == 0) {
+            let message = format!(
+                "{why}. If the account exists, it is restricted and has no credentials until a valid line follows"
+            );
+            self.reject(&pending, "INVALID_ARGUMENT", MALFORMED, &message, Vec::new());
+        } else if result.code == 0 {
             match action {
                 v1::ImportAction::Updated => self.updated += 1,
                 v1::ImportAction::Skipped => self.skipped += 1,
@@ -282,8 +318,11 @@ impl Report {
             self.without_identifier +=
                 u64::from(pending.lacks_identifier && action == v1::ImportAction::Created);
             if action != v1::ImportAction::Skipped {
-                self.credentials += pending.credentials;
+                self.credentials += pending
+                    .credentials
+                    .saturating_sub(result.credentials_ignored.into());
             }
+            self.credentials_ignored += u64::from(result.credentials_ignored);
         } else {
             let code = code_name(tonic::Code::from_i32(result.code));
             let reason = match result.reason() {
@@ -295,20 +334,11 @@ impl Report {
                 .iter()
                 .map(|violation| json!({ "field": violation.field, "description": violation.description }))
                 .collect();
-            let shared = pending.shared.as_ref().filter(|_| reason == TAKEN);
-            let message = match shared.or(pending.repeated.as_ref()) {
-                Some(more) => format!("{}; {more}", result.message),
-                None if reason == TAKEN && pending.is_foreign => {
-                    format!(
-                        "{}; `holdfast account lookup` finds the account that has it",
-                        result.message
-                    )
-                }
-                None => result.message.clone(),
-            };
+            let message = self.explained(&result, reason, &pending);
             self.reject(&pending, code, reason, &message, violations);
         }
-        self.progress.settled(result.code == 0, pending.end);
+        self.progress
+            .settled(result.code == 0 && pending.unreadable.is_none(), pending.end);
         self.settled_through(pending.index);
         self.settle_unsent();
         match self.failure.take() {
@@ -317,13 +347,44 @@ impl Report {
         }
     }
 
+    /// The cluster's message for a rejected record, with what only this command knows.
+    fn explained(&self, result: &v1::ImportItemResult, reason: &str, pending: &Pending) -> String {
+        let shared = pending.shared.as_ref().filter(|_| reason == TAKEN);
+        match shared.or(pending.repeated.as_ref()) {
+            Some(more) => format!("{}; {more}", result.message),
+            None if result.reason() == v1::Reason::AccountDiffers => {
+                let fields: Vec<&str> = result.violations.iter().map(|one| one.field.as_str()).collect();
+                format!("the account differs in {}", fields.join(", "))
+            }
+            None if reason == TAKEN && self.mode == Mode::Mirror => {
+                format!(
+                    "{}; all else is stored. Send the line again after that of the other account",
+                    result.message
+                )
+            }
+            None if reason == TAKEN && pending.is_foreign => {
+                format!(
+                    "{}; `holdfast account lookup` finds the account that has it",
+                    result.message
+                )
+            }
+            None => result.message.clone(),
+        }
+    }
+
     /// The result of a record with regard to its credentials. If some were lost, the account was
     /// imported without them, but the record counts as rejected.
-    fn with_credentials(&self, result: v1::ImportItemResult, pending: &Pending) -> v1::ImportItemResult {
-        let is_skipped = result.action() == v1::ImportAction::Skipped && !self.patches;
-        if pending.lost_credentials.is_empty() || result.code != 0 || is_skipped {
+    fn with_credentials(&mut self, result: v1::ImportItemResult, pending: &Pending) -> v1::ImportItemResult {
+        let is_skipped =
+            result.action() == v1::ImportAction::Skipped && self.mode != Mode::Patch && !self.mode.mirrors();
+        if pending.lost_credentials.is_empty()
+            || result.code != 0
+            || is_skipped
+            || pending.unreadable.is_some()
+        {
             return result;
         }
+        self.incomplete += 1;
         let mut problem = Problem::invalid(pending.lost_credentials.clone());
         let was = if self.dry_run { "would be" } else { "was" };
         let lost = pending.lost_credentials.iter();

@@ -32,7 +32,8 @@ pub(super) fn remembered_id(path: &Path, input: &Path, reading: &str) -> Result<
                 .ok_or_else(|| damaged("the length or digest of the imported file is missing".to_owned()))?;
             if words.next().unwrap_or_default() != reading {
                 let what = format!(
-                    "import {id} began with other values of --from, --map, --hash or --shared-identifiers"
+                    "import {id} began with other values of --from, --map, --mapping, --hash, --shared-identifiers, \
+                     --if-unchanged or --remove-attribute"
                 );
                 return Err(
                     Failure::usage(what).hint(format!("use them again to resume it, or {}", delete()))

@@ -47,13 +47,13 @@ impl Source {
 
 /// Whether the path names a pipe or another special file. A file that does not exist yet is not
 /// special.
-pub(super) fn is_special(path: &Path) -> bool {
+pub(crate) fn is_special(path: &Path) -> bool {
     is_open_file(path) || std::fs::metadata(path).is_ok_and(|metadata| !metadata.is_file())
 }
 
 /// The file for rejected lines is truncated first, so it must not be the input file under another
 /// name.
-pub(super) fn refuse_same_file(input: &Path, rejects: &Path) -> Result<(), Failure> {
+pub(crate) fn refuse_same_file(input: &Path, rejects: &Path) -> Result<(), Failure> {
     let input = match is_stdin(input) {
         true => Path::new("/dev/stdin"),
         false => input,

@@ -6,16 +6,17 @@
 //! the first user gets an identifier.
 
 use std::collections::hash_map::Entry;
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, HashMap, HashSet};
 use std::hash::{BuildHasher, RandomState};
 use std::path::Path;
 
 use clap::ValueEnum;
+use holdfast_formats::files;
 use holdfast_formats::json::{AccountJson, AttributeForm};
-use holdfast_formats::providers::{Doubt, Rest};
+use holdfast_formats::providers::{Census, Doubt, Mapping, Rest};
 use holdfast_formats::read::{Record, Records};
 
-use super::parallel;
+use super::{Import, parallel};
 use crate::terminal::exit::Failure;
 
 /// Maximum number of doubtful fields that the message names.
@@ -64,25 +65,55 @@ pub(super) struct Taken {
 }
 
 impl Survey {
-    /// Reads all records.
-    pub(super) fn of(records: Records, file: &Path, shared: Shared) -> Result<Survey, Failure> {
+    /// Reads all records, and writes the mapping file if that is asked for.
+    pub(super) fn of(records: Records, mapping: &Mapping, import: &Import) -> Result<Survey, Failure> {
+        let shared = import.foreign.shared_identifiers;
         let mut survey = Survey {
             is_foreign: true,
             shared,
             ..Survey::default()
         };
-        let mut doubts = BTreeMap::new();
+        let (mut doubts, mut census, mut is_empty) = (BTreeMap::new(), records.census(), true);
         for read in parallel::read(records, |record, room| (record, room)) {
             let (mut record, _room) = read?;
-            for Doubt { field, message } in std::mem::take(&mut record.rest.doubts) {
+            is_empty = false;
+            if let Some(census) = &mut census {
+                census.add(
+                    record
+                        .account
+                        .as_ref()
+                        .map(|_| &record.rest)
+                        .map_err(String::as_str),
+                );
+            }
+            for doubt in std::mem::take(&mut record.rest.doubts) {
                 if doubts.len() <= DOUBTS_MAX {
-                    doubts.entry(field).or_insert((record.line, message));
+                    doubts
+                        .entry(doubt.field.clone())
+                        .or_insert((Some(record.line), doubt));
                 }
             }
-            survey.add(&record);
+            // A mirror gets each line, because the account must not keep its old rights.
+            if !import.mode.mirrors() || shared == Shared::Attribute {
+                survey.add(&record);
+            }
         }
+        if !is_empty {
+            check_met(mapping)?;
+        }
+        if let Some(draft) = &import.write_mapping {
+            write_mapping(census.as_ref(), draft)?;
+        }
+        let of_all = census.iter().flat_map(Census::doubts).map(|doubt| (None, doubt));
+        let doubts: Vec<_> = doubts.into_values().chain(of_all).collect();
         if !doubts.is_empty() {
-            return Err(stopped(file, doubts.into_values().collect()));
+            return Err(stopped(&import.file, doubts).hint(match census {
+                _ if mapping.is_confirmed() => "complete the mapping file",
+                Some(_) => {
+                    "settle each field with such an option, or all in a file: --dry-run --write-mapping FILE"
+                }
+                None => "run the command again with such an option for each field",
+            }));
         }
         survey.holders.retain(|_, holder| holder.is_shared);
         survey.holders.shrink_to_fit();
@@ -169,18 +200,52 @@ impl Survey {
     }
 }
 
+/// Fails if an assigned field was in no record. A mistyped bar would let its people in.
+pub(super) fn check_met(mapping: &Mapping) -> Result<(), Failure> {
+    let unmet = mapping.unmet();
+    if unmet.is_empty() {
+        return Ok(());
+    }
+    Err(
+        Failure::usage(format!("no user has the field {}", unmet.join(", ")))
+            .hint("nothing was imported; correct its spelling, or remove it from --map or the mapping file"),
+    )
+}
+
+/// Writes the mapping file. Fails if a person has to decide about a column.
+fn write_mapping(census: Option<&Census>, path: &Path) -> Result<(), Failure> {
+    let census =
+        census.ok_or_else(|| Failure::usage("the input is empty, so there is no mapping to write"))?;
+    files::create(path, census.text().as_bytes()).map_err(|error| Failure::io(path.display(), &error))?;
+    let (name, undecided) = (path.display(), census.undecided());
+    note!("wrote {name}; check each line, and then use --mapping {name}");
+    match undecided.is_empty() {
+        true => Ok(()),
+        false => Err(Failure::usage(format!(
+            "{name} needs your decision about {}",
+            undecided.join(", ")
+        ))),
+    }
+}
+
 /// The failure for doubts, each with the first line that has it.
-fn stopped(file: &Path, mut doubts: Vec<(u64, String)>) -> Failure {
-    doubts.sort();
+fn stopped(file: &Path, mut doubts: Vec<(Option<u64>, Doubt)>) -> Failure {
+    doubts.sort_by_key(|(line, _)| *line);
     let mut what = format!(
         "{} has fields whose meaning is not certain; nothing was imported",
         file.display()
     );
-    for (line, message) in doubts.iter().take(DOUBTS_MAX) {
-        what.push_str(&format!("\n  line {line}: {message}"));
+    // Doubts of one kind have the same options, so only the first lists them.
+    let mut explained = HashSet::new();
+    for (line, doubt) in doubts.iter().take(DOUBTS_MAX) {
+        let place = line.map(|line| format!("line {line}: ")).unwrap_or_default();
+        what.push_str(&match explained.insert(&doubt.what) {
+            true => format!("\n  {place}{}", doubt.message),
+            false => format!("\n  {place}`{}` {}", doubt.field, doubt.what),
+        });
     }
     if doubts.len() > DOUBTS_MAX {
         what.push_str("\n  … and more, which the next run names");
     }
-    Failure::usage(what).hint("run the command again with one of these options for each field")
+    Failure::usage(what)
 }

@@ -33,7 +33,7 @@ impl Draft {
     /// an attribute for each of its fields.
     pub(in crate::providers) fn field(&mut self, name: &str, value: Value) -> Result<(), String> {
         let mapping = self.mapping.clone();
-        let taken = match (mapping.given(name), value) {
+        let taken = match (mapping.meet(name), value) {
             (Some(meaning), value) => self.take(meaning, name, value),
             (None, Value::Object(fields)) => {
                 let mut fields = fields.into_iter();
@@ -53,6 +53,17 @@ impl Draft {
         }
         self.attribute(attribute, value);
         Ok(())
+    }
+
+    /// Takes the assigned fields out of a value that has a meaning itself, so that nothing else in
+    /// it is suspect.
+    pub(super) fn without_mapped(&mut self, name: &str, mut value: Value) -> Result<Value, String> {
+        if self.mapping.looks_into(name) {
+            let before = std::mem::replace(&mut self.is_trusting, true);
+            self.examine(name, &mut value)?;
+            self.is_trusting = before;
+        }
+        Ok(value)
     }
 
     /// Records that these fields cannot be stored.
@@ -126,7 +137,7 @@ impl Draft {
             let mut is_harmless = true;
             for (path, text) in line.values {
                 let mut value = Value::from(text);
-                match self.mapping.clone().given(&path).filter(|_| path != name) {
+                match self.mapping.clone().meet(&path).filter(|_| path != name) {
                     Some(meaning) => self.take(meaning, &path, value.take())?,
                     None => self.examine_single(&path, &mut value),
                 }
@@ -142,7 +153,7 @@ impl Draft {
     /// Examines a field inside another one. Returns whether it was taken out.
     fn examine_inner(&mut self, name: &str, value: &mut Value) -> Result<bool, String> {
         let was_null = value.is_null();
-        match self.mapping.clone().given(name) {
+        match self.mapping.clone().meet(name) {
             Some(meaning) => self.take(meaning, name, value.take())?,
             None => self.examine(name, value)?,
         }
@@ -150,14 +161,25 @@ impl Draft {
     }
 
     fn examine_single(&mut self, name: &str, value: &mut Value) {
+        if self.is_trusting {
+            return;
+        }
         let text = fields::text(value).unwrap_or_default();
         let is_provider = ["provider", "providers"].iter().any(|end| name.ends_with(end));
-        if is_provider && names::issuer(&text).is_some() {
+        // The path may name the provider, as `identities.google.userId` does.
+        let is_login = || {
+            name.contains("identities")
+                && name
+                    .split(['.', '[', ']'])
+                    .any(|part| names::issuer(part).is_some())
+        };
+        if (is_provider && names::issuer(text.trim_start_matches("oauth_")).is_some()) || is_login() {
             self.provider.get_or_insert_with(|| name.to_owned());
         }
         let Some(suspicion) = suspect::suspicion(name, text.trim()) else {
             return;
         };
+        self.rest.findings.push((name.to_owned(), suspicion));
         match suspicion {
             Suspicion::Totp => self.totp(name, text.trim()),
             Suspicion::RecoveryCodes => self.recovery_code(name, text.trim()),

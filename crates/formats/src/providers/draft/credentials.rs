@@ -11,6 +11,7 @@ use holdfast_wire::v1;
 use v1::credential::Value;
 
 use super::Draft;
+use crate::json::{self, CredentialJson};
 use crate::providers::credential::{self, Credential};
 use crate::providers::meaning::Meaning;
 use crate::providers::password::{self, Parts, Unusable};
@@ -58,8 +59,21 @@ impl Draft {
         }
     }
 
+    /// Adds credentials in the JSON of an export.
+    pub(super) fn listed_credentials(&mut self, field: &str, list: &str) -> Result<(), String> {
+        for listed in json::list::<CredentialJson>(list)? {
+            let mut past = listed.into_message()?;
+            if let Some(value) = past.value.take() {
+                let mut credential = Credential::from(value).named(std::mem::take(&mut past.display_name));
+                credential.past = Some(Box::new(past));
+                self.credential(field, credential);
+            }
+        }
+        Ok(())
+    }
+
     fn is_ignored(&self, field: &str) -> bool {
-        self.mapping.given(field) == Some(&Meaning::Ignore)
+        self.mapping.meet(field) == Some(&Meaning::Ignore)
     }
 
     /// Records that a credential cannot be stored, unless the user does not want it anyway.
@@ -160,6 +174,10 @@ impl Draft {
 
     /// Adds a value that says whether the user has a second factor.
     pub(in crate::providers) fn second_factor(&mut self, field: &str, text: &str) {
+        // The column may be the list of the factors.
+        if matches!(text, "[]" | "{}") {
+            return;
+        }
         if !bar::is_negation(text) {
             return self.has_factor(field);
         }
@@ -267,9 +285,13 @@ impl Draft {
         let has_parts = parts.get("salt").or(parts.get("algorithm")).is_some();
         match parts.hash(&self.mapping.hash) {
             Ok(hash) => self.password_hash(&field, hash),
-            Err(missing @ Unusable::Missing(_)) if has_parts && !self.mapping.without_credentials => {
-                let message = format!("`{field}` {}", missing.why());
-                self.rest.doubts.push(Doubt { field, message });
+            Err(Unusable::Missing(setting))
+                if has_parts && !self.mapping.without_credentials && !self.mapping.is_view =>
+            {
+                let what = "cannot be checked without knowing how it was made";
+                self.rest
+                    .doubts
+                    .push(Doubt::new(&field, what, &format!("Add --hash {setting}")));
             }
             Err(unusable) => self.lose(&field, &unusable.why()),
         }

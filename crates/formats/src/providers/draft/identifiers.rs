@@ -2,10 +2,11 @@
 
 use holdfast_accounts::normalize::canonicalize;
 use holdfast_types::{AccountId, IdentifierKind, RealmConfig};
+use holdfast_wire::v1;
 use serde_json::Value;
 
 use super::Draft;
-use crate::json::{IdentifierJson, VerificationJson};
+use crate::json::{self, IdentifierJson, VerificationJson};
 use crate::providers::Service;
 use crate::providers::fields::Fields;
 
@@ -48,32 +49,78 @@ impl Draft {
         }
     }
 
-    /// Adds a phone number that may lack its country code. The realm's default region then decides.
-    pub(in crate::providers) fn phone_of_table(&mut self, value: &str, verified: bool) {
-        match value.starts_with('+') {
-            true => self.phone(value, verified, true),
-            false => self.unchecked(IdentifierKind::Phone, "", value, verified),
+    /// Adds an `email`, `phone` or `username`.
+    pub(in crate::providers) fn identifier_of_table(&mut self, kind: &str, value: &str, verified: bool) {
+        match kind {
+            "email" => self.email(value, verified),
+            "phone" if self.mapping.omits_plus => self.phone(&with_plus(value.to_owned()), verified, true),
+            "phone" => self.phone_of_table(value, verified),
+            _ => self.username_of_table(value, verified),
         }
+    }
+
+    /// Adds a phone number that may lack its country code. If no region is known for it, the cluster
+    /// decides, and says that the realm needs one.
+    fn phone_of_table(&mut self, value: &str, verified: bool) {
+        const DIGITS_MIN: usize = 4;
+        let is_national = !value.starts_with('+')
+            && !value.contains(char::is_alphabetic)
+            && value.matches(char::is_numeric).count() >= DIGITS_MIN;
+        match is_national && self.mapping.rules.default_phone_region.is_empty() && !self.mapping.mirrors {
+            true => self.unchecked(IdentifierKind::Phone, "", value, verified),
+            false => self.phone(value, verified, true),
+        }
+    }
+
+    /// Adds identifiers in the JSON of an export. The list may repeat those of other columns.
+    pub(super) fn listed_identifiers(&mut self, list: &str) -> Result<(), String> {
+        for mut listed in json::list::<IdentifierJson>(list)? {
+            let kind = match json::kind(&listed.kind) {
+                Ok(v1::IdentifierKind::Email) => IdentifierKind::Email,
+                Ok(v1::IdentifierKind::Phone) => IdentifierKind::Phone,
+                Ok(v1::IdentifierKind::Username) => IdentifierKind::Username,
+                Ok(v1::IdentifierKind::External) => IdentifierKind::External,
+                _ => return Err("each kind must be email, phone, username or external".to_owned()),
+            };
+            let at = self.identifier(kind, &listed.issuer, &listed.value, false);
+            let at = at.unwrap_or_else(|| self.add(kind, &listed.issuer, &listed.value, Vec::new()));
+            let known = &mut self.account.identifiers[at];
+            listed.kind = std::mem::take(&mut known.kind);
+            listed.verification = listed.verification.or(known.verification.take());
+            *known = listed;
+        }
+        Ok(())
     }
 
     /// Adds a user name. Many programs allow an email address or a phone number as user name. These
     /// become identifiers of their own kind. Any other name that Holdfast does not allow becomes an
-    /// attribute.
+    /// external identifier of the realm's `username_issuer`, or else an attribute.
     pub(in crate::providers) fn username(&mut self, value: &str) {
         self.username_of_table(value, false);
     }
 
     /// Like [`Draft::username`]. A verified user name does not verify the address that it may be.
-    pub(in crate::providers) fn username_of_table(&mut self, value: &str, verified: bool) {
+    fn username_of_table(&mut self, value: &str, verified: bool) {
         let kind = match value {
             _ if value.contains('@') => IdentifierKind::Email,
             _ if value.starts_with('+') => IdentifierKind::Phone,
             _ => IdentifierKind::Username,
         };
         let verified = verified && kind == IdentifierKind::Username;
-        if self.identifier(kind, "", value, verified).is_none() {
-            self.demote_identifier(kind, "username", value);
+        if self.identifier(kind, "", value, verified).is_some() {
+            return;
         }
+        let issuer = self.mapping.rules.username_issuer.clone();
+        if !issuer.is_empty()
+            && self
+                .identifier(IdentifierKind::External, &issuer, value, verified)
+                .is_some()
+        {
+            return self
+                .rest
+                .note("username", "it became an external identifier, and still logs in");
+        }
+        self.demote_identifier(kind, "username", value);
     }
 
     /// Adds a subject at another issuer, of which a table does not say whether it is verified.
@@ -109,7 +156,7 @@ impl Draft {
         if let Some(demoted) = self
             .demoted
             .take()
-            .filter(|_| self.account.identifiers.is_empty())
+            .filter(|_| self.account.identifiers.is_empty() && !self.mapping.is_view)
         {
             self.account.identifiers.push(demoted);
             self.rest.claims.push(Vec::new());
@@ -137,7 +184,7 @@ impl Draft {
         value: &str,
         verified: bool,
     ) -> Option<usize> {
-        let canonical = canonicalize(kind, value, issuer, &RealmConfig::default()).ok()?;
+        let canonical = canonicalize(kind, value, issuer, &self.mapping.rules).ok()?;
         let claim = canonical.claim_bytes();
         let at = match self.rest.claims.iter().position(|known| *known == claim) {
             Some(at) => at,

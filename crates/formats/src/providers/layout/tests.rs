@@ -186,6 +186,7 @@ fn a_credential_is_stored_lost_or_asked_about() {
             "",
         ),
         ("two_factor_enabled=0&totp=APP", &["totp"], ""),
+        ("has_mfa=[]", &[], ""),
         ("yubikey=cccc", &["yubikey", "doubt yubikey"], ""),
     ] {
         let (account, rest) = read(row);
@@ -388,4 +389,76 @@ fn a_login_at_a_provider_is_imported_or_reported() {
     };
     assert!(is_reported(&[]));
     assert!(!is_reported(&["external:https://accounts.google.com=subject"]));
+}
+
+#[test]
+fn a_ban_that_began_before_its_passed_end_is_over() {
+    for (row, restrictions, besides) in [
+        ("banned_at=2021-03-01&banned_until=2021-03-02", "", &[][..]),
+        ("banned_at=2022-03-01&banned_until=2021-03-02", "[banned]", &[]),
+        ("banned=t&banned_until=1970-01-01", "[banned]", &[]),
+        (
+            "banned=t&banned_until=2021-03-02",
+            "[banned]",
+            &["doubt banned_until"],
+        ),
+    ] {
+        let (account, rest) = read(row);
+        assert_eq!(gist(&account), restrictions, "{row}");
+        assert_eq!(rest, besides, "{row}");
+    }
+    let told = read_with(
+        "banned=t&end=2021-03-02",
+        &mapping(&["restriction_ends.banned=end"]),
+    );
+    assert_eq!(gist(&told.unwrap().0), "");
+}
+
+#[test]
+fn the_times_of_directories_end_an_access() {
+    for (time, expected) in [
+        ("132000000000000000", "[expired]"),
+        ("20200101000000Z", "[expired]"),
+        ("190000000000000000", ""),
+        ("9223372036854775807", ""),
+        ("0", ""),
+    ] {
+        let read = read_with(&format!("end={time}"), &mapping(&["active_until=end"]));
+        assert_eq!(gist(&read.unwrap().0), expected, "{time}");
+    }
+}
+
+#[test]
+fn an_unimportant_cell_costs_no_account() {
+    for value in ["n/a", "-", "202-555-0143 x12", "#N/A"] {
+        let (account, _) = read(&format!(
+            "email=a@x.org&phone={value}&plan=#N/A&size=1e+06&name=#REF!"
+        ));
+        assert_eq!(gist(&account), "a@x.org");
+        assert_eq!(
+            account["attributes"],
+            json!({ "phone_number": value, "plan": "#N/A", "size": "1e+06" })
+        );
+    }
+}
+
+#[test]
+fn the_hashes_of_kratos_and_magento_get_the_usual_form() {
+    let rest = "r=8,p=1$c2FsdHNhbHRzYWx0$GrCz5Zbdu5PgQQ7W7J4QjlydxqDEBbXC3ZPV9ySVDDM=";
+    for (given, hash) in [
+        (
+            format!("$scrypt$ln=16384,{rest}"),
+            format!("$scrypt$ln=14,{rest}"),
+        ),
+        (
+            format!("{}:salt:1", "0".repeat(64)),
+            format!("$sha256$salt=prefix$c2FsdA${}", "A".repeat(43)),
+        ),
+    ] {
+        let expected = v1::credential::Value::PasswordHash(v1::PasswordHash { hash });
+        assert!(
+            credential(&format!("password={given}"), &[]) == expected,
+            "{given}"
+        );
+    }
 }

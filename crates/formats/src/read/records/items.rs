@@ -39,8 +39,11 @@ impl Records {
                 b',' | b' ' | b'\t' | b'\r' | b'\n' | 0xef | 0xbb | 0xbf => {}
                 _ => {
                     let line = self.lines.next();
-                    let may_have_users = matches!(self.parser.origin, Origin::Service(..))
-                        && !self.open.iter().any(|open| matches!(open, Open::Object(_)));
+                    let may_have_users = match self.parser.origin {
+                        Origin::Service(..) => !self.open.iter().any(|open| matches!(open, Open::Object(_))),
+                        Origin::Json(_) => self.open.is_empty(),
+                        Origin::Holdfast | Origin::Table(_) => false,
+                    };
                     let piece = if may_have_users && byte == b'{' {
                         self.seek_users(Seek::default())?
                     } else {
@@ -58,7 +61,8 @@ impl Records {
 
     /// Skips an object up to its next list of users. An object without such a list is itself a
     /// user, and is returned.
-    fn seek_users(&mut self, mut seek: Seek) -> Result<Option<Piece>, Error> {
+    fn seek_users(&mut self, seek: Seek) -> Result<Option<Piece>, Error> {
+        let mut seek = seek.of(&self.parser.origin);
         let line = self.lines.next();
         let is_inside = matches!(self.open.last(), Some(Open::Object(_)));
         let piece = piece(&mut self.text, &mut self.lines, &mut seek)?;

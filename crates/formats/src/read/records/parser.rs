@@ -59,6 +59,29 @@ impl Parser {
         }
     }
 
+    /// The account's id in the text of a record that cannot be converted, if the id is certain.
+    pub fn id(&self, text: &[u8]) -> Option<String> {
+        let text = String::from_utf8_lossy(text);
+        let object = || json::object(&text).ok();
+        let id = match (&self.form, &self.origin) {
+            (Form::Table(_, Table::Users(rows)), _) => rows.id(&text)?,
+            (Form::Table(_, Table::Accounts(header)), _) => header.id(&text)?,
+            (_, Origin::Service(service, _)) => service.id(object()?),
+            (_, Origin::Json(objects)) => objects.id(object()?)?,
+            _ => {
+                let mut object = object()?;
+                object.retain(|field, value| match field.as_str() {
+                    "name" => value.as_str().is_some_and(|name| name.starts_with("realms/")),
+                    field => matches!(field, "account_id" | "id"),
+                });
+                json::read(&serde_json::Value::from(object).to_string())
+                    .ok()?
+                    .account_id
+            }
+        };
+        holdfast_types::AccountId::new(id.as_str()).is_ok().then_some(id)
+    }
+
     fn record(&self, piece: Piece, line: u64, index: u64, end: u64) -> Option<Record> {
         let record = |text: &[u8], account: Result<(AccountJson, Rest), String>| {
             let (account, rest) = match account {
@@ -131,6 +154,7 @@ impl Parser {
             (_, Origin::Service(service, mapping)) => {
                 Some(json::object(text).and_then(|fields| service.user(fields, mapping)))
             }
+            (_, Origin::Json(objects)) => Some(json::object(text).and_then(|object| objects.account(object))),
             _ => Some(json::read(text).map(alone)),
         }
     }

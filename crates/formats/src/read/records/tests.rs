@@ -441,3 +441,10 @@ fn a_dump_in_json_leads_to_the_table_of_its_program() {
     let hint = refused.err().unwrap().hint.unwrap();
     assert!(hint.contains("as CSV") && hint.contains("auth_user"), "{hint}");
 }
+
+#[test]
+fn a_password_may_follow_an_address_of_two_lines() {
+    let table = "email,address,password\na@x.org,\"1 Main Street\nSpringfield, IL\",$1$c2FsdA$Tc.kgUy2eUQ/y30Ufbspw.\n";
+    let records = records_from(table.as_bytes(), Origin::Table(Arc::default()));
+    assert_eq!(records[0].rest.credentials.len(), 1, "{:?}", records[0].account);
+}

@@ -29,10 +29,11 @@ impl Column {
             Column::Time("create_time") => account.create_time = Some(text),
             Column::Time("delete_time") => account.delete_time = Some(text),
             Column::Time("purge_time") => account.purge_time = Some(text),
-            // Revisions and the times of the last change begin anew with every import. The caller
-            // handles the other columns.
-            Column::Revision
-            | Column::Time(_)
+            // It only tells whether the row is stale. 0 means that this is not known.
+            Column::Revision => account.revision = text.parse().unwrap_or(0),
+            // The times of the last change begin anew with every import. The caller handles the
+            // other columns.
+            Column::Time(_)
             | Column::Verified(_)
             | Column::Identifiers(_)
             | Column::RestrictionEnds

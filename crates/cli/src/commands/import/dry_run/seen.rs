@@ -18,6 +18,8 @@ pub(super) struct Seen {
     owners: HashMap<u64, Owner>,
     /// The account that is being checked.
     current: u64,
+    /// That account as the cluster has it.
+    pub(super) stored: Option<Account>,
     /// Whether an account can lose an identifier to another one.
     displaces: bool,
     /// The accounts that the current one may take identifiers from.
@@ -68,9 +70,16 @@ impl View for Seen {
     type Error = String;
 
     fn row(&self, key: &RowKey) -> Result<Option<Versioned<Row>>, String> {
+        let stored = self.stored.as_ref();
         let row = match key {
+            RowKey::Account(id) if stored.is_some_and(|stored| stored.id == *id) => {
+                stored.cloned().map(Row::Account)
+            }
             RowKey::Account(id) => self.others.borrow().get(id).cloned().map(Row::Account),
-            RowKey::Claim(identifier) => self.claim_of_another(identifier)?.map(Row::Claim),
+            RowKey::Claim(identifier) => self
+                .own_claim(identifier)
+                .or(self.claim_of_another(identifier)?)
+                .map(Row::Claim),
             _ => None,
         };
         let stamp = Stamp::default();
@@ -79,6 +88,21 @@ impl View for Seen {
 }
 
 impl Seen {
+    /// The claim on an identifier of the stored account.
+    fn own_claim(&self, identifier: &CanonicalIdentifier) -> Option<Claim> {
+        let (stored, claim) = (self.stored.as_ref()?, identifier.claim_bytes());
+        let own = stored
+            .identifiers
+            .iter()
+            .find(|own| own.canonical.claim_bytes() == claim)?;
+        Some(Claim {
+            owner: stored.id.clone(),
+            state: ClaimState::Held {
+                verified: own.verification.is_some(),
+            },
+        })
+    }
+
     /// The claim on an identifier that an earlier account has.
     fn claim_of_another(&self, identifier: &CanonicalIdentifier) -> Result<Option<Claim>, String> {
         let claim = self.hasher.hash_one(identifier.claim_bytes());

@@ -3,7 +3,7 @@
 use holdfast_types::{counted, one_or_many};
 use serde_json::{Value, json};
 
-use super::Report;
+use super::{Mode, Report};
 use crate::terminal::exit::Failure;
 use crate::terminal::output::{self, Format};
 use crate::terminal::progress::thousands;
@@ -17,17 +17,7 @@ impl Report {
         again: bool,
     ) -> Result<u64, Failure> {
         self.stop();
-        if self.last_index == 0 {
-            let warning = "warning: the input contains no accounts, so nothing was imported";
-            self.progress.say(warning);
-        }
-        if self.without_identifier > 0 {
-            self.progress.say(&format!(
-                "warning: {} no identifier, which a login needs; name the column with --map \
-                 email=COLUMN, username=COLUMN or phone=COLUMN",
-                counted(self.without_identifier, "account has", "accounts have")
-            ));
-        }
+        self.warn();
         let rejected: u64 = self.rejected.values().sum();
         let earlier: u64 = self.rejected_earlier.values().sum();
         let accepted = self.created + self.updated + self.skipped;
@@ -53,9 +43,19 @@ impl Report {
                 document[name] = counts;
             }
         }
-        if self.without_identifier > 0 {
-            document["without_identifier"] = Value::from(self.without_identifier);
+        for (name, count) in [
+            ("without_identifier", self.without_identifier),
+            ("credentials_ignored", self.credentials_ignored),
+            ("incomplete", self.incomplete),
+        ] {
+            if count > 0 {
+                document[name] = Value::from(count);
+            }
         }
+        if !self.plain_columns.is_empty() {
+            document["guessed_attributes"] = json!(self.plain_columns);
+        }
+        self.losses.add_to(&mut document, self.dry_run);
         let mut done = "the import is complete";
         if self.dry_run {
             document["dry_run"] = Value::from(true);
@@ -71,10 +71,31 @@ impl Report {
         Ok(rejected + earlier)
     }
 
+    fn warn(&self) {
+        if self.last_index == 0 {
+            let warning = "warning: the input contains no accounts, so nothing was imported";
+            self.progress.say(warning);
+        }
+        if self.without_identifier > 0 {
+            self.progress.say(&format!(
+                "warning: {} no identifier, which a login needs; name the column with --map \
+                 email=COLUMN, username=COLUMN or phone=COLUMN",
+                counted(self.without_identifier, "account has", "accounts have")
+            ));
+        }
+        if let Some(warning) = self.losses.warning(self.dry_run) {
+            self.progress.say(&warning);
+        }
+    }
+
     pub(super) fn summary(&self, accepted: u64, rejected: u64) -> String {
-        let created = if self.dry_run { "to create" } else { "created" };
+        let (created, updated) = if self.dry_run {
+            ("to create", "to change")
+        } else {
+            ("created", "updated")
+        };
         let mut parts = vec![format!("{} {created}", thousands(self.created))];
-        for (count, what) in [(self.updated, "updated"), (self.skipped, "skipped")] {
+        for (count, what) in [(self.updated, updated), (self.skipped, "skipped")] {
             if count > 0 {
                 parts.push(format!("{} {what}", thousands(count)));
             }
@@ -87,6 +108,9 @@ impl Report {
             self.progress.elapsed().as_secs_f64(),
             self.progress.rate()
         );
+        if self.mode == Mode::Compare {
+            text = format!("{} equal, {} not", thousands(accepted), thousands(rejected));
+        }
         if self.resumed_after > 0 {
             let line = thousands(self.resumed_after);
             text.push_str(&format!(
@@ -101,6 +125,12 @@ impl Report {
         for (reason, count) in &self.rejected {
             text.push_str(&format!("\n  {:>10}  {reason}", thousands(*count)));
         }
+        text + &self.details()
+    }
+
+    /// The lines of the summary below its counts of records.
+    fn details(&self) -> String {
+        let mut text = String::new();
         if self.credentials > 0 {
             let stored = if self.dry_run { "to store" } else { "stored" };
             let credentials = one_or_many(self.credentials, "credential", "credentials");
@@ -108,6 +138,20 @@ impl Report {
                 "\n{} {credentials} {stored}",
                 thousands(self.credentials)
             ));
+        }
+        for (count, what) in [
+            (
+                self.credentials_ignored,
+                "Credentials that were ignored, because the account has newer ones",
+            ),
+            (
+                self.incomplete,
+                "Rejected lines whose accounts are imported, but lack a credential",
+            ),
+        ] {
+            if count > 0 {
+                text.push_str(&format!("\n{what}: {}", thousands(count)));
+            }
         }
         for (title, counts) in [
             ("These had no place", &self.remarks.left_out),
@@ -117,8 +161,16 @@ impl Report {
                 text.push_str(&format!("\n{title}:\n{}", output::table(head, rows)));
             }
         }
+        if !self.plain_columns.is_empty() {
+            text.push_str(&format!(
+                "\nThese columns were taken for plain attributes, which bar no login: {}\n\
+                 To decide about each column, use --dry-run --write-mapping FILE.",
+                self.plain_columns.join(", ")
+            ));
+        }
         if self.dry_run {
-            text.push_str("\nThis was a dry run: nothing was written to the cluster.");
+            text.push_str("\nThis was a dry run: nothing was written to the cluster. ");
+            text.push_str(&self.losses.text());
         }
         text
     }

@@ -19,6 +19,8 @@ fn pending(line: u64, wrong: Option<&str>) -> Pending {
         remarks: Vec::new(),
         shared: None,
         repeated: None,
+        revision: None,
+        unreadable: None,
         is_foreign: false,
         lacks_identifier: false,
         _room: None,
@@ -163,9 +165,9 @@ fn a_record_with_an_invalid_credential_is_rejected_after_its_account_was_importe
         action: v1::ImportAction::Skipped.into(),
         ..result(line, 0)
     };
-    for (patches, expected) in [(false, 2), (true, 3)] {
+    for (mode, expected) in [(Mode::Skip, 2), (Mode::Patch, 3), (Mode::Mirror, 3)] {
         let report = report(holdfast_client::new_request_id(), None);
-        let mut report = report.of_patch(patches);
+        let mut report = report.of_mode(mode);
         report.begin(0).unwrap();
         (1..=3).for_each(|line| report.read(invalid(line)));
         report.settled(result(1, 0)).unwrap();

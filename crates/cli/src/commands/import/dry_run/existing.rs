@@ -1,0 +1,58 @@
+//! Reads the accounts that the lines of a dry run name from the cluster.
+
+use std::collections::{BTreeMap, HashMap};
+
+use holdfast_client::{CallOptions, Client, v1};
+use holdfast_types::{Account, AccountId};
+use holdfast_wire::convert::accounts;
+use holdfast_wire::status::Problem;
+use tokio::runtime::Handle;
+
+/// Accounts by their [`key`].
+pub(super) type Accounts = HashMap<String, Account>;
+
+/// One spelling for each account, because the case of a UUID does not matter.
+pub(super) fn key(id: &AccountId) -> String {
+    match id.other_spellings().is_empty() {
+        true => id.as_str().to_owned(),
+        false => id.as_str().to_lowercase(),
+    }
+}
+
+/// The realm to read from.
+pub(super) struct Existing {
+    pub(super) client: Client,
+    pub(super) parent: String,
+    pub(super) call: CallOptions,
+}
+
+impl Existing {
+    /// The accounts of at most 100 items. This blocks.
+    pub(super) fn read<'a>(
+        &self,
+        items: impl Iterator<Item = &'a v1::ImportItem>,
+    ) -> Result<Accounts, String> {
+        // The check of its line reports an invalid id.
+        let ids = items.filter_map(|item| AccountId::new(item.account_id.as_str()).ok());
+        let names: BTreeMap<_, _> = ids
+            .map(|id| (key(&id), format!("{}/accounts/{id}", self.parent)))
+            .collect();
+        let (mut names, mut found) = (Vec::from_iter(names.into_values()), Accounts::new());
+        while !names.is_empty() {
+            let request = v1::BatchGetAccountsRequest {
+                parent: self.parent.clone(),
+                names,
+                ..Default::default()
+            };
+            let answer = Handle::current().block_on(self.client.batch_get_accounts(request, &self.call));
+            let answer = answer.map_err(|error| error.to_string())?;
+            for message in answer.accounts {
+                let (_, account) =
+                    accounts::from_message(message).map_err(|why| Problem::from(why).message)?;
+                found.insert(key(&account.id), account);
+            }
+            names = answer.unread_names;
+        }
+        Ok(found)
+    }
+}

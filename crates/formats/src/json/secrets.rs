@@ -1,0 +1,358 @@
+//! The JSON form of credentials, logins and consents.
+//!
+//! The fields are those of the API. Bytes are in Base64, and times in RFC 3339. Neither an error
+//! nor `Debug` shows a value.
+
+use std::fmt;
+
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use holdfast_wire::v1;
+use prost_types::{Duration, Timestamp};
+use serde::{Deserialize, Serialize};
+use v1::credential::Value;
+
+use super::{AccountJson, strict, time, time_text};
+use crate::binary;
+
+/// The JSON form of a value of the API.
+trait Form<Api> {
+    fn of(api: Api) -> Self;
+    fn api(self) -> Api;
+}
+
+impl<Api, F: Form<Api>> Form<Option<Api>> for Option<F> {
+    fn of(api: Option<Api>) -> Self {
+        api.map(F::of)
+    }
+    fn api(self) -> Option<Api> {
+        self.map(F::api)
+    }
+}
+
+impl<Api, F: Form<Api>> Form<Vec<Api>> for Vec<F> {
+    fn of(api: Vec<Api>) -> Self {
+        api.into_iter().map(F::of).collect()
+    }
+    fn api(self) -> Vec<Api> {
+        self.into_iter().map(F::api).collect()
+    }
+}
+
+macro_rules! unchanged {
+    ($($plain:ty),*) => {$(
+        impl Form<$plain> for $plain {
+            fn of(api: $plain) -> Self {
+                api
+            }
+            fn api(self) -> $plain {
+                self
+            }
+        }
+    )*};
+}
+unchanged!(String, bool, u32, u64);
+
+/// Declares a value that JSON has as a text, with the functions that write and read it.
+macro_rules! text {
+    ($name:ident($api:ty), $write:expr, $read:expr, $expected:literal) => {
+        #[derive(Clone, Default, PartialEq, Serialize, Deserialize)]
+        #[serde(try_from = "String", into = "String")]
+        struct $name($api);
+
+        impl From<$name> for String {
+            fn from(value: $name) -> String {
+                $write(value.0)
+            }
+        }
+
+        impl TryFrom<String> for $name {
+            type Error = &'static str;
+            fn try_from(text: String) -> Result<Self, Self::Error> {
+                $read(text.as_str()).map($name).ok_or($expected)
+            }
+        }
+
+        impl<Api: From<$api> + Into<$api>> Form<Api> for $name {
+            fn of(api: Api) -> Self {
+                $name(api.into())
+            }
+            fn api(self) -> Api {
+                self.0.into()
+            }
+        }
+    };
+}
+text!(
+    Binary(Vec<u8>),
+    |bytes| STANDARD.encode(bytes),
+    bytes,
+    "must be Base64"
+);
+text!(
+    Time(Timestamp),
+    time_text,
+    |text| time(text).ok(),
+    "must be a time with its zone, such as 2026-01-31T12:00:00Z"
+);
+text!(
+    Period(Duration),
+    |period: Duration| period.to_string(),
+    |text: &str| text.parse().ok(),
+    "must be seconds, such as 30s"
+);
+text!(
+    Algorithm(i32),
+    algorithm_name,
+    algorithm,
+    "must be SHA1, SHA256 or SHA512"
+);
+
+/// PostgreSQL writes bytes as `\x00ff`, and breaks the lines of Base64.
+fn bytes(text: &str) -> Option<Vec<u8>> {
+    match text.strip_prefix("\\x") {
+        Some(digits) => binary::hex(digits),
+        None => binary::base64(&text.replace('\n', "")),
+    }
+}
+
+const ALGORITHM: &str = "TOTP_ALGORITHM_";
+
+/// The algorithm of a later release keeps its number, so that no import takes it for SHA-1.
+fn algorithm_name(number: i32) -> String {
+    let known = v1::TotpAlgorithm::try_from(number);
+    known.map_or_else(
+        |_| number.to_string(),
+        |known| known.as_str_name().replace(ALGORITHM, ""),
+    )
+}
+
+fn algorithm(name: &str) -> Option<i32> {
+    let name = format!("{ALGORITHM}{}", name.to_uppercase().trim_start_matches(ALGORITHM));
+    v1::TotpAlgorithm::from_str_name(&name).map(Into::into)
+}
+
+fn is_unset<T: Default + PartialEq>(value: &T) -> bool {
+    *value == T::default()
+}
+
+/// Declares the form of a message: its required fields, and then its optional ones. A new field of
+/// the API does not compile until it is listed, so an export cannot lose it.
+macro_rules! message {
+    ($name:ident($api:ident) { $($needed:ident: $of_needed:ty),* ; $($field:ident: $form:ty),* }) => {
+        #[derive(Clone, PartialEq, Serialize, Deserialize)]
+        #[serde(deny_unknown_fields)]
+        pub(crate) struct $name {
+            $($needed: $of_needed,)*
+            $(
+                #[serde(default, skip_serializing_if = "is_unset", deserialize_with = "strict::value")]
+                $field: $form,
+            )*
+        }
+
+        impl Form<v1::$api> for $name {
+            fn of(api: v1::$api) -> Self {
+                $name { $($needed: Form::of(api.$needed),)* $($field: Form::of(api.$field),)* }
+            }
+            fn api(self) -> v1::$api {
+                v1::$api { $($needed: self.$needed.api(),)* $($field: self.$field.api(),)* }
+            }
+        }
+
+        impl fmt::Debug for $name {
+            fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+                f.write_str(stringify!($name))
+            }
+        }
+    };
+}
+message!(PasswordJson(PasswordHash) { hash: String; });
+message!(PasskeyJson(Passkey) {
+    raw_id: Binary, public_key: Binary;
+    sign_count: u32, transports: Vec<String>, backup_eligible: Option<bool>, backup_state: Option<bool>,
+    user_verified: Option<bool>, aaguid: Binary, user_handle: Binary, rp_id: String,
+    attestation_object: Binary, attestation_client_data_json: Binary
+});
+message!(TotpJson(Totp) { secret: Binary; algorithm: Algorithm, digits: u32, period: Option<Period> });
+message!(CodesJson(RecoveryCodes) { codes: Vec<CodeJson>; });
+message!(CodeJson(RecoveryCode) { hash: String; use_time: Option<Time> });
+message!(AttemptJson(LoginAttempt) { method: String; time: Option<Time> });
+message!(ActivityJson(LoginActivity) {
+    ; last_success: Option<AttemptJson>, last_failure: Option<AttemptJson>, failures_since_success: u64
+});
+message!(ConsentJson(DatedConsent) {
+    purpose: String, granted: bool;
+    time: Option<Time>, text_version: String, source: String, origin: Vec<String>
+});
+message!(KeyJson(ConsentKey) { purpose: String, key_id: Binary, key: Binary; origin: Vec<String> });
+
+/// A credential, with exactly one of the last four fields.
+#[derive(Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields, default)]
+pub(crate) struct CredentialJson {
+    #[serde(skip_serializing_if = "is_unset", deserialize_with = "strict::value")]
+    credential_id: String,
+    #[serde(skip_serializing_if = "is_unset", deserialize_with = "strict::value")]
+    display_name: String,
+    #[serde(skip_serializing_if = "is_unset")]
+    create_time: Option<Time>,
+    #[serde(skip_serializing_if = "is_unset")]
+    update_time: Option<Time>,
+    #[serde(skip_serializing_if = "is_unset")]
+    last_use_time: Option<Time>,
+    #[serde(skip_serializing_if = "is_unset")]
+    password_hash: Option<PasswordJson>,
+    #[serde(skip_serializing_if = "is_unset")]
+    passkey: Option<PasskeyJson>,
+    #[serde(skip_serializing_if = "is_unset")]
+    totp: Option<TotpJson>,
+    #[serde(skip_serializing_if = "is_unset")]
+    recovery_codes: Option<CodesJson>,
+}
+
+impl fmt::Debug for CredentialJson {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("CredentialJson")
+    }
+}
+
+impl CredentialJson {
+    fn of(api: v1::Credential) -> Self {
+        let mut json = CredentialJson {
+            credential_id: api.credential_id,
+            display_name: api.display_name,
+            create_time: Form::of(api.create_time),
+            update_time: Form::of(api.update_time),
+            last_use_time: Form::of(api.last_use_time),
+            ..CredentialJson::default()
+        };
+        match api.value {
+            Some(Value::PasswordHash(value)) => json.password_hash = Some(Form::of(value)),
+            Some(Value::Passkey(value)) => json.passkey = Some(Form::of(value)),
+            Some(Value::Totp(value)) => json.totp = Some(Form::of(value)),
+            Some(Value::RecoveryCodes(value)) => json.recovery_codes = Some(Form::of(value)),
+            None => {}
+        }
+        json
+    }
+
+    /// The API's message. It always has a value.
+    pub(crate) fn into_message(self) -> Result<v1::Credential, &'static str> {
+        let values = [
+            self.password_hash.map(|one| Value::PasswordHash(one.api())),
+            self.passkey.map(|one| Value::Passkey(one.api())),
+            self.totp.map(|one| Value::Totp(one.api())),
+            self.recovery_codes.map(|one| Value::RecoveryCodes(one.api())),
+        ];
+        let mut values = values.into_iter().flatten();
+        let (value @ Some(_), None) = (values.next(), values.next()) else {
+            return Err("each needs exactly one of password_hash, passkey, totp and recovery_codes");
+        };
+        Ok(v1::Credential {
+            credential_id: self.credential_id,
+            etag: String::new(),
+            display_name: self.display_name,
+            create_time: self.create_time.api(),
+            update_time: self.update_time.api(),
+            last_use_time: self.last_use_time.api(),
+            value,
+        })
+    }
+}
+
+impl AccountJson {
+    /// The account with its credentials, logins and consents.
+    pub fn with_secrets(account: v1::Account, secrets: v1::AccountSecrets) -> Self {
+        let mut json = AccountJson::from(account);
+        json.set_secrets(secrets);
+        json
+    }
+
+    pub(crate) fn set_secrets(&mut self, secrets: v1::AccountSecrets) {
+        self.credentials = Some(secrets.credentials.into_iter().map(CredentialJson::of).collect());
+        self.activity = Form::of(secrets.activity.filter(|activity| !is_unset(activity)));
+        self.consents = Form::of(secrets.consents);
+        self.consent_keys = Form::of(secrets.consent_keys);
+    }
+
+    /// Sets the last login, of which another program knows only the time.
+    pub(crate) fn set_last_login(&mut self, time: Timestamp) {
+        let (method, time) = ("import".to_owned(), Some(time));
+        self.activity = Some(Form::of(v1::LoginActivity {
+            last_success: Some(v1::LoginAttempt { method, time }),
+            ..v1::LoginActivity::default()
+        }));
+    }
+
+    /// Removes the credentials, logins and consents. `None` if there are none.
+    pub(crate) fn take_secrets(&mut self) -> Result<Option<v1::AccountSecrets>, String> {
+        let credentials = self.credentials.take().into_iter().flatten();
+        let credentials: Result<_, _> = credentials.map(CredentialJson::into_message).collect();
+        let secrets = v1::AccountSecrets {
+            credentials: credentials.map_err(|why| format!("credentials: {why}"))?,
+            activity: self.activity.take().api(),
+            consents: std::mem::take(&mut self.consents).api(),
+            consent_keys: std::mem::take(&mut self.consent_keys).api(),
+        };
+        Ok(Some(secrets).filter(|secrets| !is_unset(secrets)))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+    use crate::json::{Take, read};
+
+    #[test]
+    fn every_field_comes_back() {
+        let time = "2026-01-31T12:00:00.5Z";
+        let passkey = json!({
+            "raw_id": "AQ==", "public_key": "Ag==", "sign_count": 7, "transports": ["usb"],
+            "backup_eligible": false, "backup_state": false, "user_verified": true, "aaguid": "Aw==",
+            "user_handle": "BA==", "rp_id": "x.org", "attestation_object": "BQ==",
+            "attestation_client_data_json": "Bg==",
+        });
+        let line = json!({
+            "credentials": [
+                { "credential_id": "c", "display_name": "Key", "create_time": time, "update_time": time,
+                  "last_use_time": time, "passkey": passkey },
+                { "password_hash": { "hash": "h" } },
+                { "totp": { "secret": "Bw==", "algorithm": "SHA256", "digits": 8, "period": "60s" } },
+                { "recovery_codes": { "codes": [{ "hash": "a", "use_time": time }, { "hash": "b" }] } },
+            ],
+            "activity": { "last_failure": { "method": "totp", "time": time }, "failures_since_success": 2 },
+            "consents": [{ "purpose": "ads", "granted": false, "time": time, "text_version": "1",
+                           "source": "form", "origin": ["a"] }],
+            "consent_keys": [{ "purpose": "ads", "key_id": "CA==", "key": "CQ==", "origin": ["a"] }],
+        });
+        let mut account = read(&line.to_string()).unwrap();
+        assert!(
+            account.clone().into_account(Take::All).is_err(),
+            "secrets are never dropped"
+        );
+        let secrets = account.take_secrets().unwrap().unwrap();
+        assert_eq!(
+            json!(AccountJson::with_secrets(v1::Account::default(), secrets)),
+            line
+        );
+    }
+
+    #[test]
+    fn no_error_repeats_a_secret() {
+        for wrong in [
+            json!("hunter2"),
+            json!(["hunter2"]),
+            json!([{ "password_hash": "hunter2" }]),
+            json!([{ "totp": { "secret": "hunter2!" } }]),
+            json!([{ "password_hash": { "hash": "hunter2" }, "totp": { "secret": "AQ==" } }]),
+        ] {
+            let account = read(&json!({ "credentials": wrong }).to_string());
+            let why = account
+                .and_then(|mut account| account.take_secrets())
+                .unwrap_err();
+            assert!(why.contains("credentials") && !why.contains("hunter2"), "{why}");
+        }
+    }
+}

@@ -1,0 +1,211 @@
+//! Reads the JSON objects of any program as the rows of a table.
+//!
+//! A column is the path of a value, such as `profile.city` or `emails[0].address`. In a list of
+//! logins at well-known providers, the provider stands for the position: `identities[google].id`.
+
+use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::sync::Once;
+
+use serde_json::{Map, Value};
+
+use super::layout::Layout;
+use super::left_out::Rest;
+use super::mapping::{MAPPED_MAX, Mapping, is_inside};
+use super::meaning::Meaning;
+use super::suspect::{self, Doubt};
+use super::{fields, names};
+use crate::json::AccountJson;
+
+/// What to do if a file's only object is not a user, but contains the users.
+pub(crate) const USERS_IN: &str = "if the users are in a list inside it, name that with --users-in";
+
+/// The paths of a file's objects, with their meanings.
+#[derive(Debug)]
+pub struct Objects {
+    pub(crate) layout: Layout,
+    /// By path in lower case.
+    columns: HashMap<String, Place>,
+}
+
+#[derive(Debug)]
+struct Place {
+    at: usize,
+    /// Whether it is ignored. Paths inside it can then be columns, too.
+    is_ignored: bool,
+    met: Once,
+}
+
+/// The values of an object.
+#[derive(Default)]
+struct Row {
+    values: Vec<Value>,
+    /// The paths that are no columns, and whether they have a value.
+    unknown: Vec<(String, bool)>,
+    /// A column that has two values.
+    twice: Option<String>,
+}
+
+/// The paths that were found in a file, by their lower case, and whether they ever have a value.
+#[derive(Default)]
+pub(crate) struct Paths(BTreeMap<String, (String, bool)>);
+
+impl Paths {
+    /// Adds the paths that `known` lacks. Returns false if there are too many.
+    pub(crate) fn add(&mut self, known: &Objects, object: Map<String, Value>) -> bool {
+        for (path, has_value) in known.row(object).unknown {
+            self.0.entry(path.to_lowercase()).or_insert((path, false)).1 |= has_value;
+        }
+        self.0.len() <= MAPPED_MAX
+    }
+}
+
+impl Objects {
+    /// The columns are the paths that the user has named, and the `found` ones.
+    pub(crate) fn new(mapping: &Mapping, found: &Paths) -> Self {
+        // Programs write `null` or `[]` for an object or list that other users have.
+        let all = || {
+            found
+                .0
+                .values()
+                .map(|(path, _)| path.as_str())
+                .chain(mapping.columns())
+        };
+        let has_inner = |path: &str| all().any(|other| is_inside(other, path));
+        let found = found
+            .0
+            .values()
+            .filter(|(path, has_value)| *has_value || !has_inner(path));
+        let all: Vec<&str> = mapping
+            .columns()
+            .chain(found.map(|(path, _)| path.as_str()))
+            .collect();
+        let is_ignored = |path: &str| mapping.given(path) == Some(&Meaning::Ignore);
+        let is_column = |path: &&str| {
+            !all.iter()
+                .any(|outer| is_inside(path, outer) && !is_ignored(outer))
+        };
+        let mut paths: Vec<String> = all.iter().copied().filter(is_column).map(str::to_owned).collect();
+        // Of several names for the account's id, the first one counts.
+        paths.sort_by_key(|path| names::plain(path) != "id");
+        let place = |(at, path): (usize, &String)| {
+            (
+                path.to_lowercase(),
+                Place {
+                    at,
+                    is_ignored: is_ignored(path),
+                    met: Once::new(),
+                },
+            )
+        };
+        Objects {
+            columns: paths.iter().enumerate().map(place).collect(),
+            layout: Layout::new(mapping, &paths),
+        }
+    }
+
+    /// The account in an object, and the data that is not part of it.
+    pub(crate) fn account(&self, object: Map<String, Value>) -> Result<(AccountJson, Rest), String> {
+        let row = self.row(object);
+        let unknown = row.unknown.iter().filter(|(_, has_value)| *has_value);
+        let doubt =
+            |(path, _): &(String, bool)| Doubt::new(path, "is not in the mapping", "Give it a meaning there");
+        let doubts: Vec<Doubt> = unknown.map(doubt).collect();
+        if !doubts.is_empty() {
+            return Ok((
+                AccountJson::default(),
+                Rest {
+                    doubts,
+                    ..Rest::default()
+                },
+            ));
+        }
+        if let Some(path) = row.twice {
+            return Err(format!("{path}: two fields have this path"));
+        }
+        let (account, rest) = self.layout.exact(row.values)?;
+        if account.account_id.is_empty() && account.identifiers.is_empty() {
+            return Err(format!(
+                "this object has neither an id nor an identifier; give a path that meaning, or {USERS_IN}"
+            ));
+        }
+        Ok((account, rest))
+    }
+
+    /// The account's id in an object.
+    pub(crate) fn id(&self, object: Map<String, Value>) -> Option<String> {
+        fields::text(&self.row(object).values[self.layout.id_column()?])
+    }
+
+    fn row(&self, object: Map<String, Value>) -> Row {
+        let mut row = Row {
+            values: vec![Value::Null; self.columns.len()],
+            ..Row::default()
+        };
+        for (name, value) in object {
+            self.spread(&mut row, name, value, false);
+        }
+        row
+    }
+
+    fn spread(&self, row: &mut Row, path: String, value: Value, mut is_ignored: bool) {
+        let value = unwrapped(value);
+        let has_paths = match &value {
+            Value::Object(fields) => {
+                let is_open = || self.layout.mapping.looks_into(&path) || !suspect::has_secret_keys(&path);
+                !fields.is_empty()
+                    && (is_ignored || (fields.keys().all(|key| names::is_key(key)) && is_open()))
+            }
+            Value::Array(list) => list.iter().any(Value::is_object),
+            _ => false,
+        };
+        if let Some(place) = self.columns.get(&path.to_lowercase()) {
+            place.met.call_once(|| {
+                self.layout.mapping.meet(&path);
+            });
+            if !(place.is_ignored && has_paths) {
+                if !std::mem::replace(&mut row.values[place.at], value).is_null() {
+                    row.twice = Some(path);
+                }
+                return;
+            }
+            is_ignored = true;
+        }
+        match value {
+            Value::Object(fields) if has_paths => {
+                for (name, value) in fields {
+                    self.spread(row, format!("{path}.{name}"), value, is_ignored);
+                }
+            }
+            Value::Array(list) if has_paths => {
+                let mut labels = BTreeSet::new();
+                for (at, value) in list.into_iter().enumerate() {
+                    let label = provider(&value).filter(|label| labels.insert(label.clone()));
+                    let label = label.unwrap_or_else(|| at.to_string());
+                    self.spread(row, format!("{path}[{label}]"), value, is_ignored);
+                }
+            }
+            _ if is_ignored => {}
+            value => row.unknown.push((path, !fields::is_empty(&value))),
+        }
+    }
+}
+
+/// The well-known provider that an entry of a list names.
+fn provider(entry: &Value) -> Option<String> {
+    let name = ["provider", "providerId"]
+        .iter()
+        .find_map(|key| entry[key].as_str())?;
+    let name = name.trim_start_matches("oauth_");
+    names::issuer(name).map(|_| name.to_owned())
+}
+
+/// The value in MongoDB's `{"$oid":…}` and its like.
+fn unwrapped(mut value: Value) -> Value {
+    let inner = value.as_object_mut().filter(|fields| fields.len() == 1);
+    let inner = inner.and_then(|fields| {
+        ["$oid", "$date", "$numberLong", "$numberInt"]
+            .iter()
+            .find_map(|key| fields.remove(*key))
+    });
+    inner.map_or(value, unwrapped)
+}

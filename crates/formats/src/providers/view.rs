@@ -1,0 +1,132 @@
+//! Converts the rows of a database's view for a mirror.
+//!
+//! The values are exact: only SQL's NULL and a blank text mean no value. The same row always gives
+//! the same item, because a comparison would otherwise find differences that no person has made.
+
+use holdfast_types::FieldViolation;
+use holdfast_wire::v1;
+use serde_json::Value;
+
+use super::bar::Bar;
+use super::census::{Census, shape};
+use super::layout::Layout;
+use super::left_out::Rest;
+use super::mapping::Mapping;
+use super::meaning::Meaning;
+use crate::Error;
+use crate::json::{AccountJson, Take};
+
+/// The columns of a view, with their meanings.
+#[derive(Debug)]
+pub struct View(Layout);
+
+/// A row as an item for the modes MIRROR and COMPARE.
+#[derive(Debug, PartialEq)]
+pub struct Converted {
+    /// The item, with the index 0.
+    pub item: v1::ImportItem,
+    /// What the item lacks of the row, by column. No description repeats a value.
+    pub losses: Vec<FieldViolation>,
+    /// The claim of each identifier of the item. Equal claims mean the same identifier.
+    pub claims: Vec<Vec<u8>>,
+}
+
+impl View {
+    /// A view with these columns, for a realm with these rules.
+    ///
+    /// # Errors
+    /// If the mapping has other columns, or meanings that a mirror cannot follow.
+    pub fn new(mapping: &Mapping, columns: &[String], rules: &v1::RealmConfig) -> Result<Self, Error> {
+        let mut mapping = mapping.clone();
+        mapping.set_rules(rules);
+        (mapping.mirrors, mapping.is_view) = (true, true);
+        mapping.check_columns("the view", columns)?;
+        for column in columns {
+            mapping.meet(column);
+        }
+        let layout = Layout::new(&mapping, columns);
+        if mapping.is_confirmed && layout.id_column().is_none() {
+            return Err(Error::invalid("no column of the mapping is the account_id"));
+        }
+        if mapping
+            .columns()
+            .any(|column| mapping.given(column) == Some(&Meaning::Bar(Bar::ActiveUntil)))
+        {
+            return Err(Error::invalid(
+                "a move cannot follow active_until, because no row changes when that time passes",
+            )
+            .hint("keep the time as an attribute that the login service checks, or let a job set a flag"));
+        }
+        Ok(View(layout))
+    }
+
+    /// The position of the column with the account's id.
+    pub fn id_column(&self) -> Option<usize> {
+        self.0.id_column()
+    }
+
+    /// Converts a row in PostgreSQL's text output.
+    ///
+    /// # Errors
+    /// The column that cannot be read, and why. The text repeats no value.
+    pub fn convert(&self, row: &[Option<&str>]) -> Result<Converted, String> {
+        converted(self.0.exact(values(row).collect()))
+    }
+
+    /// A census without rows.
+    pub fn census(&self) -> Census {
+        self.0.census()
+    }
+
+    /// Like [`View::convert`], and counts the row.
+    pub fn count(&self, census: &mut Census, row: &[Option<&str>]) -> Result<Converted, String> {
+        let mut read = self.0.exact(values(row).collect());
+        if let Ok((_, rest)) = &mut read {
+            rest.shapes = values(row).map(|value| shape(&value)).collect();
+        }
+        census.add(read.as_ref().map(|(_, rest)| rest).map_err(String::as_str));
+        converted(read)
+    }
+}
+
+fn values(row: &[Option<&str>]) -> impl Iterator<Item = Value> {
+    row.iter().map(|text| Value::from(*text))
+}
+
+fn converted(read: Result<(AccountJson, Rest), String>) -> Result<Converted, String> {
+    let (account, mut rest) = read.map_err(without_values)?;
+    if let Some(doubt) = rest.doubts.first() {
+        return Err(format!("{}: {}", doubt.field, doubt.what));
+    }
+    if account.account_id.is_empty() {
+        return Err("account_id: has no value".to_owned());
+    }
+    if let Some((invalid, _)) = account
+        .identifiers
+        .iter()
+        .zip(&rest.claims)
+        .find(|(_, claim)| claim.is_empty())
+    {
+        return Err(format!("{}: is not a valid identifier", invalid.kind));
+    }
+    let item = rest.item(account, Take::All, true).map_err(without_values)?;
+    let spoiled = rest.remarks.iter().filter(|remark| remark.is_loss);
+    rest.lost
+        .extend(spoiled.map(|remark| FieldViolation::new(&remark.field, remark.why)));
+    Ok(Converted {
+        item,
+        losses: rest.lost,
+        claims: rest.claims,
+    })
+}
+
+/// Messages about a file show the value between backticks. Those of a move are stored and logged.
+fn without_values(mut why: String) -> String {
+    if let Some((first, last)) = why.find('`').zip(why.rfind('`')) {
+        why.replace_range(first..=last, "the value");
+    }
+    why
+}
+
+#[cfg(test)]
+mod tests;
