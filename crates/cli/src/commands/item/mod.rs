@@ -1,6 +1,7 @@
 //! `holdfast item …`
 
 mod change;
+mod journal;
 mod read;
 mod transact;
 mod transfer;

@@ -7,13 +7,18 @@ use std::path::PathBuf;
 use clap::Args;
 use futures::{StreamExt, stream};
 use holdfast_client::{Client, v1};
+use holdfast_formats::files::beside;
 use holdfast_formats::json::ItemJson;
+use holdfast_wire::status::code_name;
 use serde_json::json;
 use tonic::Code;
 
+use super::journal::{Journal, realm_identity};
 use super::read::each_item;
 use super::{collection_name, open};
 use crate::commands::export::target::{Draft, Target};
+use crate::commands::import::rejects::{Rejects, refuse_other_content};
+use crate::commands::import::source::{is_special, refuse_same_file};
 use crate::terminal::args::{Global, Why};
 use crate::terminal::exit::{Exit, Failure};
 use crate::terminal::output;
@@ -77,12 +82,21 @@ impl Export {
 
 /// Import items from JSON Lines, as `item export` writes them.
 ///
-/// The accounts and the collections must exist. An item that exists is left as it is, so the
-/// command can be repeated after an interruption.
+/// The accounts and the collections must exist. An item that exists is left as it is. A repeat skips
+/// the lines that are complete, so it does not bring back an item that was taken since.
 #[derive(Debug, Args)]
 pub(crate) struct Import {
     /// File to read (`-`: standard input).
     file: PathBuf,
+    /// File that remembers the completed lines. Default: FILE.imported, and none for a pipe.
+    #[arg(long, value_name = "FILE")]
+    journal: Option<PathBuf>,
+    /// Write rejected lines to this file, as `holdfast import` does.
+    #[arg(long, value_name = "FILE")]
+    rejects: Option<PathBuf>,
+    /// Check only the form of each line, and send nothing to the cluster.
+    #[arg(long)]
+    dry_run: bool,
     #[command(flatten)]
     why: Why,
 }
@@ -91,8 +105,11 @@ pub(crate) struct Import {
 enum Fate {
     Imported,
     Existing,
+    /// An earlier run has completed it.
+    Skipped,
     Expired,
-    Rejected(String),
+    /// With its code, its reason and a message.
+    Rejected(Code, String, String),
 }
 
 impl Import {
@@ -100,14 +117,27 @@ impl Import {
         let client = &global.client()?;
         let file = open(&self.file).map_err(|error| Failure::io(self.file.display(), &error))?;
         let mut file = BufReader::new(file);
+        let mut rejects = self.rejects()?;
+        let journal = self.journal(client, global).await?;
+        let unnoted = |error| Failure::io("the journal", &error);
         let lines = (1_u64..).map_while(|number| Some((number, self.next_line(&mut file).transpose()?)));
         let lines = lines.filter(|(_, line)| !line.as_ref().is_ok_and(|line| line.trim().is_empty()));
         let stored = stream::iter(lines).map(async |(number, line)| {
-            let fate = async { self.store(client, global, &line?).await };
+            let fate = async {
+                let line = line?;
+                let fate = match &journal {
+                    Some(journal) if journal.has(&line) => Fate::Skipped,
+                    _ => self.store(client, global, &line).await?,
+                };
+                if let (Some(journal), Fate::Imported | Fate::Existing) = (&journal, &fate) {
+                    journal.add(&line).map_err(unnoted)?;
+                }
+                Ok((fate, line))
+            };
             (number, fate.await)
         });
         let mut stored = std::pin::pin!(stored.buffered(IN_FLIGHT));
-        let [mut imported, mut existing, mut expired, mut rejected] = [0_u64; 4];
+        let [mut imported, mut existing, mut expired, mut rejected, mut skipped] = [0_u64; 5];
         while let Some((number, fate)) = stored.next().await {
             let stopped = |mut failure: Failure| {
                 failure.message = format!(
@@ -121,19 +151,50 @@ impl Import {
                 }
                 failure
             };
-            match fate.map_err(stopped)? {
+            let (fate, line) = fate.map_err(stopped)?;
+            match fate {
+                Fate::Skipped => (existing, skipped) = (existing + 1, skipped + 1),
                 Fate::Imported => imported += 1,
                 Fate::Existing => existing += 1,
                 Fate::Expired => expired += 1,
-                Fate::Rejected(why) => {
-                    note!("line {number}: {why}");
+                Fate::Rejected(code, reason, why) => {
+                    let entry =
+                        json!({ "line": number, "code": code_name(code), "reason": reason, "message": why });
+                    match &mut rejects {
+                        Some(rejects) => rejects
+                            .write(&entry, line.trim().as_bytes())
+                            .map_err(|error| Failure::io("the file for rejected lines", &error))?,
+                        None => note!("line {number}: {why}"),
+                    }
                     rejected += 1;
                 }
             }
         }
-        let document =
+        journal.iter().try_for_each(Journal::sync).map_err(unnoted)?;
+        self.report(global, [imported, existing, expired, rejected, skipped])
+    }
+
+    /// Prints the counts, and fails if lines were rejected.
+    fn report(
+        &self,
+        global: &Global,
+        [imported, existing, expired, rejected, skipped]: [u64; 5],
+    ) -> Result<(), Failure> {
+        let mut document =
             json!({ "imported": imported, "existing": existing, "expired": expired, "rejected": rejected });
+        if skipped > 0 {
+            document["skipped"] = skipped.into();
+            note!(
+                "lines that an earlier run has completed: {skipped}; to import them again, delete the journal (FILE.imported)"
+            );
+        }
+        if self.dry_run {
+            document["dry_run"] = true.into();
+        }
         output::result(global.output, &document, || {
+            if self.dry_run {
+                return format!("well-formed: {imported}, rejected: {rejected}; nothing was sent");
+            }
             format!("imported: {imported}, existing: {existing}, expired: {expired}, rejected: {rejected}")
         })?;
         match rejected {
@@ -142,6 +203,35 @@ impl Import {
                 Exit::PartlyRejected,
                 "some items were rejected; correct their lines, and import the file again",
             )),
+        }
+    }
+
+    fn rejects(&self) -> Result<Option<Rejects>, Failure> {
+        let Some(path) = &self.rejects else {
+            return Ok(None);
+        };
+        refuse_same_file(&self.file, path)?;
+        refuse_other_content(path)?;
+        let (rejects, _) = Rejects::open(path, 0).map_err(|error| Failure::io(path.display(), &error))?;
+        Ok(Some(rejects))
+    }
+
+    async fn journal(&self, client: &Client, global: &Global) -> Result<Option<Journal>, Failure> {
+        let usual = (!is_special(&self.file)).then(|| beside(&self.file, ".imported"));
+        let Some(path) = self.journal.clone().or(usual).filter(|_| !self.dry_run) else {
+            return Ok(None);
+        };
+        match Journal::open(&path, &realm_identity(client, global).await?) {
+            Ok(journal) => Ok(Some(journal)),
+            // The input may be in a folder that can only be read.
+            Err(error) if self.journal.is_none() && !path.exists() => {
+                note!(
+                    "warning: {}: {error}; without --journal, a repeat brings taken items back",
+                    path.display()
+                );
+                Ok(None)
+            }
+            Err(error) => Err(Failure::io(path.display(), &error)),
         }
     }
 
@@ -173,8 +263,15 @@ impl Import {
             )
         });
         let mut request = match item.and_then(|item| item.into_put(&global.realm_name())) {
+            Ok(_) if self.dry_run => return Ok(Fate::Imported),
             Ok(request) => request,
-            Err(why) => return Ok(Fate::Rejected(why)),
+            Err(why) => {
+                return Ok(Fate::Rejected(
+                    Code::InvalidArgument,
+                    "MALFORMED_LINE".to_owned(),
+                    why,
+                ));
+            }
         };
         request.context = self.why.context();
         let Err(error) = client.put_item(request, &global.call()).await else {
@@ -193,7 +290,7 @@ impl Import {
                 return Err(error.into());
             }
             Code::InvalidArgument | Code::NotFound | Code::FailedPrecondition | Code::AlreadyExists => {
-                Fate::Rejected(error.to_string())
+                Fate::Rejected(error.code, error.reason.clone(), error.to_string())
             }
             _ => return Err(error.into()),
         })

@@ -1,0 +1,119 @@
+//! Remembers which lines of items have reached a realm.
+//!
+//! The cluster keeps nothing of an item that was taken or deleted, so a repeated import would bring
+//! a used token back. The journal has a digest of each completed line. It stays valid if other lines
+//! are corrected or removed, and does not apply to another realm or cluster.
+
+use std::fs::File;
+use std::io::{self, Read, Seek, SeekFrom, Write};
+use std::path::Path;
+
+use holdfast_client::{Client, v1};
+use holdfast_formats::files;
+use holdfast_types::ConsistencyToken;
+
+use crate::terminal::args::Global;
+use crate::terminal::exit::{Exit, Failure};
+
+/// The first entry. It keeps a mistyped `--journal` from damaging another file.
+const MARK: Digest = *b"holdfast items 1";
+
+type Digest = [u8; 16];
+
+/// A journal, open for one realm.
+pub(super) struct Journal {
+    file: File,
+    realm: blake3::Hasher,
+    /// The file's content when it was opened, with the digests sorted.
+    earlier: Vec<u8>,
+}
+
+/// What tells the realm apart from those with its name in other clusters, or at other times.
+pub(super) async fn realm_identity(client: &Client, global: &Global) -> Result<Vec<u8>, Failure> {
+    // Any read has a token, and every role may make this one.
+    let request = v1::BatchGetAccountsRequest {
+        parent: global.realm_name(),
+        names: vec![format!("{}/accounts/item-import", global.realm_name())],
+        ..v1::BatchGetAccountsRequest::default()
+    };
+    let answer = client.batch_get_accounts(request, &global.call()).await?;
+    let token = ConsistencyToken::decode(&answer.consistency_token).map_err(|_| {
+        Failure::new(
+            Exit::Internal,
+            "the cluster's token cannot be read; use the command of its release",
+        )
+    })?;
+    Ok([&token.cluster[..], &token.realm.0.to_be_bytes()].concat())
+}
+
+impl Journal {
+    /// Opens or creates the journal for the realm with this identity.
+    pub(super) fn open(path: &Path, identity: &[u8]) -> io::Result<Self> {
+        let (mut file, mut earlier) = (files::open(path)?, Vec::new());
+        (&file).take(MARK.len() as u64).read_to_end(&mut earlier)?;
+        if earlier.is_empty() {
+            file.write_all(&MARK)?;
+        } else if earlier != MARK {
+            return Err(io::Error::new(
+                io::ErrorKind::InvalidData,
+                "this is not the journal of an import",
+            ));
+        }
+        file.read_to_end(&mut earlier)?;
+        let (digests, torn): (&mut [Digest], _) = earlier.as_chunks_mut();
+        digests.sort_unstable();
+        file.seek(SeekFrom::End(-(torn.len() as i64)))?;
+        let mut realm = blake3::Hasher::new();
+        realm.update(identity);
+        Ok(Journal { file, realm, earlier })
+    }
+
+    fn digest(&self, line: &str) -> Digest {
+        let mut digest = Digest::default();
+        self.realm
+            .clone()
+            .update(line.trim().as_bytes())
+            .finalize_xof()
+            .fill(&mut digest);
+        digest
+    }
+
+    /// Whether an earlier run has completed this line.
+    pub(super) fn has(&self, line: &str) -> bool {
+        self.earlier
+            .as_chunks()
+            .0
+            .binary_search(&self.digest(line))
+            .is_ok()
+    }
+
+    /// Records a line at once, because the command may be killed.
+    pub(super) fn add(&self, line: &str) -> io::Result<()> {
+        (&self.file).write_all(&self.digest(line))
+    }
+
+    pub(super) fn sync(&self) -> io::Result<()> {
+        self.file.sync_data()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_torn_entry_costs_no_other_and_a_foreign_file_is_refused() {
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("journal");
+        let open = || Journal::open(&path, b"realm");
+        open().unwrap().add("a\n").unwrap();
+        open().unwrap().file.write_all(b"torn").unwrap();
+        open().unwrap().add("b").unwrap();
+        assert_eq!(
+            ["a\r\n", "b", "c"].map(|line| open().unwrap().has(line)),
+            [true, true, false]
+        );
+        std::fs::write(&path, "{}").unwrap();
+        assert!(open().is_err());
+    }
+}
