@@ -44,7 +44,9 @@ BEGIN
         UPDATE users SET name = account->>'display_name' WHERE id = who;
     END IF;
     IF is_new OR 'attributes.plan' = ANY (changed) THEN
-        UPDATE users SET plan = account#>>'{attributes,plan,string}' WHERE id = who;
+        -- An attribute is a plain value, or an object if it has more, such as a source.
+        UPDATE users SET plan = coalesce(account#>>'{attributes,plan,string}', account#>>'{attributes,plan}')
+        WHERE id = who;
     END IF;
     IF is_new OR 'restrictions' = ANY (changed) THEN
         UPDATE users SET banned = account->>'state' = 'SUSPENDED' WHERE id = who;

@@ -71,15 +71,37 @@ fn texts(rows: &[Row]) -> Vec<String> {
     rows.iter().map(|row| row.get(0)).collect()
 }
 
-/// One sentence for each table that the view reads, but the settings lack.
+/// Runs a query about `listed`: the tables of the settings, and their columns for the user.
+async fn ask_columns(db: &Client, settings: &Settings, query: &str) -> Attempt<Vec<String>> {
+    let (tables, columns): (Vec<&String>, Vec<&String>) = settings.tables.iter().unzip();
+    let sql = format!(
+        "WITH listed (id, name, key) AS (
+             SELECT attrelid, attname, ARRAY[attnum] FROM unnest($1::text[], $2::text[]) s (tab, col)
+             JOIN pg_attribute ON attrelid = to_regclass(tab) AND attname = col
+         ) {query}"
+    );
+    Ok(texts(&db.query(&sql, &[&tables, &columns]).await?))
+}
+
+/// One sentence for each table that the view reads, but the settings lack, and for each whose
+/// foreign key shows that they name the wrong column.
 pub(crate) async fn unlisted(db: &Client, settings: &Settings) -> Attempt<Vec<String>> {
     let query =
         "SELECT format('the view reads %s, whose changes would be missed; add it to [tables]', oid::regclass)
                  FROM read WHERE relkind IN ('r', 'p', 'm', 'f') AND oid NOT IN (TABLE watched)";
-    Ok(texts(&ask(db, settings, true, query).await?))
+    let mut all = texts(&ask(db, settings, true, query).await?);
+    let query = ", links AS (
+            SELECT child.id, child.name, confrelid, conkey = child.key AS is_listed FROM pg_constraint
+            JOIN listed child ON conrelid = child.id
+            JOIN listed parent ON confrelid = parent.id AND confkey = parent.key AND conrelid <> confrelid
+        )
+        SELECT DISTINCT format('[tables] names %I for %s, but another column refers to the user', name, id::regclass)
+        FROM links l WHERE NOT EXISTS (SELECT FROM links WHERE is_listed AND l.id IN (id, confrelid))";
+    all.extend(ask_columns(db, settings, query).await?);
+    Ok(all)
 }
 
-/// One sentence for each table whose triggers are missing or disabled.
+/// One sentence for each table whose triggers are missing, disabled, or made for another column.
 pub(crate) async fn unwatched(db: &Client, settings: &Settings) -> Attempt<Vec<String>> {
     let query =
         "SELECT format('a trigger of %s is missing or disabled; run the SQL of `holdfast move setup` again',
@@ -87,7 +109,13 @@ pub(crate) async fn unwatched(db: &Client, settings: &Settings) -> Attempt<Vec<S
                  FROM watched WHERE 3 <> (
                      SELECT count(*) FROM pg_trigger WHERE tgrelid = id AND (tgname = 'holdfast_fence'
                          OR tgname IN ('holdfast_queue', 'holdfast_truncate') AND tgenabled = 'A'))";
-    Ok(texts(&ask(db, settings, false, query).await?))
+    let mut all = texts(&ask(db, settings, false, query).await?);
+    let query = "
+        SELECT format('the trigger of %s reads another column; run the SQL of `holdfast move setup` again', id::regclass)
+        FROM listed JOIN pg_trigger ON tgrelid = id AND tgname = 'holdfast_queue' JOIN pg_proc p ON p.oid = tgfoid
+        WHERE strpos(prosrc, format('(OLD.%I::text)', name)) = 0";
+    all.extend(ask_columns(db, settings, query).await?);
+    Ok(all)
 }
 
 /// One sentence for each other table that refers to the users.
@@ -100,12 +128,13 @@ pub(crate) async fn foreign_keys(db: &Client, settings: &Settings) -> Attempt<Ve
     Ok(texts(&ask(db, settings, false, query).await?))
 }
 
-/// All that can change users without an entry in the queue, by its name in messages. A trigger's
-/// `xmin` shows that it was disabled for a while, and a table's file that it was rewritten.
+/// All that can change users without an entry in the queue, by its name in messages. An `xmin`
+/// also shows a change that was taken back. A table's file shows that it was rewritten.
 pub(crate) async fn foundations(db: &Client, settings: &Settings) -> Attempt<BTreeMap<String, String>> {
     let query = "
         SELECT name, string_agg(fact, ' ' ORDER BY fact) FROM (
             SELECT 'the view', pg_get_viewdef(oid) FROM read WHERE relkind = 'v'
+            UNION ALL SELECT 'the view', r.xmin::text FROM read JOIN pg_rewrite r ON ev_class = read.oid
             UNION ALL SELECT 'the view', p.xmin::text FROM used
                       JOIN pg_proc p ON class = 'pg_proc'::regclass AND oid = id
             UNION ALL SELECT 'a table or partition', concat(id, ':', pg_relation_filenode(id)) FROM watched

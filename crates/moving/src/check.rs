@@ -2,7 +2,7 @@
 
 mod collisions;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::Write;
 use std::path::PathBuf;
 
@@ -129,7 +129,8 @@ impl Move {
         let mut census = guess.census();
         let rows = db
             .query(&format!("{} LIMIT {}", columns.select(), view::PAGE), &[])
-            .await?;
+            .await
+            .map_err(crate::without_values)?;
         for row in &rows {
             // The check that follows names each row that cannot be converted.
             drop(guess.count(&mut census, &view::cells(row)));
@@ -167,48 +168,66 @@ impl Session<'_> {
             }
             for (id, user) in page.users.iter().filter(|(id, _)| !results.contains_key(*id)) {
                 if let User::Present(user) = user {
-                    count(id, user, checked, &mut collisions).map_err(on_disk)?;
+                    for claim in claims(user) {
+                        collisions.add(&claim, id).map_err(on_disk)?;
+                    }
+                    for form in credentials(user).filter_map(hash_form) {
+                        *checked.hash_forms.entry(form).or_default() += 1;
+                    }
                 }
             }
             checked.users += page.users.len() as u64;
             progress(checked.users, estimate);
             page = next;
         }
-        let mut found = |one: &str, other: &str| {
-            let what = "collision: two users have the same identifier or passkey".to_owned();
-            checked
-                .findings
-                .entry(what)
-                .or_default()
-                .add(format!("{one} and {other}"));
-        };
-        Ok(collisions.find(&mut found).map_err(on_disk)?)
+        let mut pairs = collisions.pairs().map_err(on_disk)?.peekable();
+        while pairs.peek().is_some() {
+            let some: Result<Vec<_>, _> = pairs.by_ref().take(view::PAGE as usize / 2).collect();
+            self.confirm_collisions(&some.map_err(on_disk)?, checked).await?;
+        }
+        Ok(())
+    }
+
+    /// Reads both users of each pair at once. An identifier may have changed hands between pages.
+    async fn confirm_collisions(&self, pairs: &[String], checked: &mut Checked) -> Attempt<()> {
+        let ids = pairs.iter().flat_map(|pair| pair.split(' ')).map(str::to_owned);
+        let users = self.view.users(self.db, &ids.collect()).await?;
+        for (one, other) in pairs.iter().filter_map(|pair| pair.split_once(' ')) {
+            if let (User::Present(first), User::Present(second)) = (&users[one], &users[other])
+                && !claims(first).is_disjoint(&claims(second))
+            {
+                let what = "collision: two users have the same identifier or passkey".to_owned();
+                checked
+                    .findings
+                    .entry(what)
+                    .or_default()
+                    .add(format!("{one} and {other}"));
+            }
+        }
+        Ok(())
     }
 }
 
-fn count(
-    id: &str,
-    user: &Converted,
-    checked: &mut Checked,
-    collisions: &mut Collisions,
-) -> std::io::Result<()> {
-    for claim in user.claims.iter().filter(|claim| !claim.is_empty()) {
-        collisions.add(claim, id)?;
-    }
-    for credential in user.item.secrets.iter().flat_map(|secrets| &secrets.credentials) {
-        match &credential.value {
-            Some(Value::Passkey(passkey)) => {
-                collisions.add(&passkey_claim(&passkey.raw_id).claim_bytes(), id)?
-            }
-            Some(Value::PasswordHash(password)) => {
-                let form = match hash::read(&password.hash) {
-                    Reading::Whole(form) => form,
-                    _ => "other",
-                };
-                *checked.hash_forms.entry(form).or_default() += 1;
-            }
-            _ => {}
-        }
-    }
-    Ok(())
+fn credentials(user: &Converted) -> impl Iterator<Item = &Value> {
+    let all = user.item.secrets.iter().flat_map(|secrets| &secrets.credentials);
+    all.filter_map(|credential| credential.value.as_ref())
+}
+
+/// What no other user may have.
+fn claims(user: &Converted) -> BTreeSet<Vec<u8>> {
+    let passkeys = credentials(user).filter_map(|value| match value {
+        Value::Passkey(passkey) => Some(passkey_claim(&passkey.raw_id).claim_bytes()),
+        _ => None,
+    });
+    passkeys.chain(user.claims.clone()).collect()
+}
+
+fn hash_form(credential: &Value) -> Option<&'static str> {
+    let Value::PasswordHash(password) = credential else {
+        return None;
+    };
+    Some(match hash::read(&password.hash) {
+        Reading::Whole(form) => form,
+        _ => "other",
+    })
 }

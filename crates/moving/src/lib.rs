@@ -111,6 +111,17 @@ fn refusal(why: impl Into<String>, hint: impl Into<String>) -> Trouble {
     Error::new(ErrorKind::Conflict, why).hint(hint).into()
 }
 
+/// The trouble with the team's view or function. Some messages repeat a value, which may be a secret.
+fn without_values(error: tokio_postgres::Error) -> Trouble {
+    match error.code().map(tokio_postgres::error::SqlState::code) {
+        Some(state) if state.starts_with("22") || state.starts_with("P0") => Error::invalid(format!(
+            "a user's value causes the error {state}, which PostgreSQL's log explains"
+        ))
+        .into(),
+        _ => error.into(),
+    }
+}
+
 /// A trouble with its hint, in one line.
 fn told(trouble: &Trouble) -> String {
     match trouble {

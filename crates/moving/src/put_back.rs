@@ -7,7 +7,7 @@ use holdfast_sinks::{Error, Trouble};
 use tokio_postgres::{Client, Statement};
 
 use crate::settings::Settings;
-use crate::{Attempt, Move, told};
+use crate::{Attempt, Move, told, without_values};
 
 /// Begins a transaction that passes the fence.
 pub(crate) const BEGIN: &str = "BEGIN; SET LOCAL holdfast_move.putting_back = 'on'";
@@ -65,13 +65,7 @@ fn without_nul(json: &str) -> String {
 
 /// The team can replace the function while `run` waits.
 fn failed(id: &str, error: tokio_postgres::Error) -> Trouble {
-    let why = match error.code().map(|state| state.code()) {
-        // These messages can repeat a value, which may be a secret.
-        Some(state) if state.starts_with("22") || state.starts_with("P0") => {
-            format!("error {state}, which PostgreSQL's log explains")
-        }
-        _ => told(&error.into()),
-    };
+    let why = told(&without_values(error));
     Trouble::Passing(format!("put_back fails for the account {id}: {why}"))
 }
 

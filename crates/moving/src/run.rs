@@ -9,6 +9,7 @@ use std::collections::BTreeSet;
 use std::convert::Infallible;
 use std::time::Duration;
 
+use holdfast_client::v1;
 use holdfast_sinks::{Error, Outage, Trouble};
 use tokio::time::Instant;
 use tokio_postgres::Client;
@@ -18,6 +19,7 @@ use self::forward::Deletions;
 use crate::importer::Importer;
 use crate::session::{Lock, Session};
 use crate::state::{self, Phase, State};
+use crate::view::User;
 use crate::{Attempt, Move, once, problems, realm, told};
 
 /// How often `run` looks at the realm, the view and the fence.
@@ -152,7 +154,25 @@ impl Session<'_> {
     async fn compare(&self, comparer: &mut Importer<'_>, ids: &BTreeSet<String>) -> Attempt<()> {
         let users = self.view.users(self.db, ids).await?;
         let results = comparer.send(&users).await?;
-        problems::store(self.db, &users, &problems::of(&users, &results)).await
+        let mut found = problems::of(&users, &results);
+        // An acceptance holds only while the description stays the same.
+        for problem in &mut found {
+            let reason = results.get(&problem.user_id).map(v1::ImportItemResult::reason);
+            if let (Some(v1::Reason::IdentifierUnavailable), User::Present(user)) =
+                (reason, &users[&problem.user_id])
+            {
+                Box::pin(self.name_holders(problem, &user.item)).await?;
+            }
+        }
+        problems::store(self.db, &users, &found).await
+    }
+
+    /// Tells `verify` how this process reads the rows. A change voids the verification.
+    async fn announce_reading(&self) -> Attempt<()> {
+        let sql = "UPDATE holdfast_move.state SET reading = $1, readings = readings + 1
+                   WHERE reading IS DISTINCT FROM $1";
+        self.db.execute(sql, &[&self.view.reading]).await?;
+        Ok(())
     }
 
     /// Whether the mapping or the realm's rules have changed. Fails if the view no longer fits.

@@ -48,6 +48,8 @@ pub(crate) struct State {
     pub(crate) copied_through: Option<String>,
     pub(crate) copied_per_second: Option<f64>,
     pub(crate) is_copied: bool,
+    pub(crate) reading: Option<String>,
+    pub(crate) readings: u64,
     pub(crate) verify_time: Option<String>,
     pub(crate) verified_with: Option<String>,
     /// `None` during a snapshot.

@@ -102,7 +102,7 @@ impl Session<'_> {
         let mut all = catalog::foundations(self.db, &self.of.settings).await?;
         all.insert(
             "the mapping or a rule of the realm".to_owned(),
-            self.view.reading.clone(),
+            format!("{} {}", self.view.reading, State::read(self.db).await?.readings),
         );
         for fact in all.values_mut() {
             *fact = blake3::hash(fact.as_bytes()).to_string();

@@ -97,6 +97,12 @@ impl Move {
     pub async fn force_back(&self) -> Result<Forced, Error> {
         once(Box::pin(async {
             let (db, state) = self.begin_step(&[]).await?;
+            // The right realm would stay open, although it could be closed.
+            if let Some(target) = &state.target
+                && target.split(' ').next() != Some(self.realm.as_str())
+            {
+                return Err(refusal(format!("this move goes to {target}"), "check --realm"));
+            }
             let close = async || {
                 let state = State::read(&db).await?;
                 self.require_target(&state).await?;
@@ -206,9 +212,10 @@ impl Move {
                 }
                 Phase::Fenced if own == Some(state.epoch) && state.is_overdue => {
                     let why = state.lateness();
-                    match state.give_up(db, why).await {
+                    match state.give_up(db, why.clone()).await {
+                        Ok(()) => return Err(refusal(why, "the source takes the writes again")),
                         // `run` may have been faster. The next look shows that.
-                        Ok(()) | Err(Trouble::Passing(_)) => {}
+                        Err(Trouble::Passing(_)) => {}
                         Err(lasting) => return Err(lasting),
                     }
                 }

@@ -15,6 +15,9 @@ use crate::session::{Session, require_run};
 use crate::state::{Phase, State};
 use crate::{Attempt, Move, POLL, Progress, once, queue, refusal, status};
 
+/// How long `run` may take to notice a new mapping.
+const NOTICE_SECONDS: u64 = 10;
+
 /// The result of a verification.
 #[derive(Debug, Serialize)]
 pub struct Verified {
@@ -38,6 +41,7 @@ impl Move {
             let state = session.copied(progress).await?;
             self.require_target(&state).await?;
             self.own_realm(&state).await?;
+            session.require_same_reading().await?;
             let before = session.foundations().await?;
             let before = serde_json::json!(before).to_string();
             if repair {
@@ -114,6 +118,21 @@ impl Session<'_> {
             progress(state.copied, users);
             tokio::time::sleep(4 * POLL).await;
         }
+    }
+
+    /// With another mapping, `run` would dismiss each doubt.
+    async fn require_same_reading(&self) -> Attempt<()> {
+        let began = Instant::now();
+        while State::read(self.db).await?.reading.as_ref() != Some(&self.view.reading) {
+            if began.elapsed().as_secs() >= NOTICE_SECONDS {
+                return Err(refusal(
+                    "`holdfast move run` uses another mapping",
+                    "give both commands the same file, and verify again",
+                ));
+            }
+            tokio::time::sleep(POLL).await;
+        }
+        Ok(())
     }
 
     /// Waits until `run` has handled the changes so far, of either side.

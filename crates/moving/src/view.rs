@@ -10,8 +10,8 @@ use tokio::time::Instant;
 use tokio_postgres::types::{Kind, Type};
 use tokio_postgres::{Client, Row};
 
-use crate::Attempt;
 use crate::settings::Settings;
+use crate::{Attempt, without_values};
 
 /// How many users are read at once. The command holds a few such pages.
 pub(crate) const PAGE: u32 = 2_000;
@@ -159,7 +159,7 @@ impl View {
             "{select} WHERE {id} IS NOT NULL AND ($1::text IS NULL OR {id} > $1::text::{id_type})
              ORDER BY v.{id} FETCH FIRST {page} ROWS WITH TIES"
         );
-        let rows = db.query(&sql, &[&after]).await?;
+        let rows = db.query(&sql, &[&after]).await.map_err(without_values)?;
         Ok(Page {
             last: rows
                 .last()
@@ -223,7 +223,7 @@ impl View {
             "{select} WHERE {} = ANY ($1::text[]::{}[])",
             self.id, self.id_type
         );
-        Ok(db.query(&sql, &[&ids]).await?)
+        db.query(&sql, &[&ids]).await.map_err(without_values)
     }
 
     async fn converted(&self, rows: Vec<Row>) -> Users {

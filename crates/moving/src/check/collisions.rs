@@ -30,7 +30,7 @@ impl Collisions {
         })
     }
 
-    /// `user` is a valid ID, and so has no line end.
+    /// `user` is a valid ID, and so has no space or line end.
     pub(super) fn add(&mut self, identifier: &[u8], user: &str) -> io::Result<()> {
         self.write(&format!("{}{user}", &blake3::hash(identifier).to_hex()[..DIGITS]))
     }
@@ -40,8 +40,15 @@ impl Collisions {
         writeln!(self.files[file], "{line}")
     }
 
-    /// Calls `found` with two users for each further use of an identifier.
-    pub(super) fn find(self, found: &mut dyn FnMut(&str, &str)) -> io::Result<()> {
+    /// Two users with a space between them, for each further use of an identifier.
+    pub(super) fn pairs(self) -> io::Result<io::Lines<BufReader<File>>> {
+        let mut found = BufWriter::new(tempfile::tempfile()?);
+        self.find(&mut found)?;
+        found.rewind()?;
+        Ok(BufReader::new(found.into_inner()?).lines())
+    }
+
+    fn find(self, found: &mut BufWriter<File>) -> io::Result<()> {
         for file in self.files {
             let mut file = file.into_inner()?;
             let bytes = file.stream_position()?;
@@ -67,13 +74,13 @@ impl Collisions {
 
 fn neighbours(
     sorted: impl Iterator<Item = io::Result<String>>,
-    found: &mut dyn FnMut(&str, &str),
+    found: &mut BufWriter<File>,
 ) -> io::Result<()> {
     let mut first = String::new();
     for line in sorted {
         let line = line?;
         match first.strip_prefix(&line[..DIGITS]) {
-            Some(holder) => found(holder, &line[DIGITS..]),
+            Some(holder) => writeln!(found, "{holder} {}", &line[DIGITS..])?,
             None => first = line,
         }
     }
@@ -97,10 +104,7 @@ mod tests {
                 .add(b"nobody@example.org", &format!("n{user}"))
                 .unwrap();
         }
-        let mut pairs = Vec::new();
-        collisions
-            .find(&mut |one, other| pairs.push(format!("{one} {other}")))
-            .unwrap();
+        let pairs: Vec<String> = collisions.pairs().unwrap().map(Result::unwrap).collect();
         assert_eq!(pairs.len(), 1 + 99);
         assert!(pairs.contains(&"0 1000".to_owned()));
     }

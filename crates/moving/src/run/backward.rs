@@ -48,6 +48,7 @@ pub(crate) fn has_reached(cursor: &[u8], goal: &[u8]) -> bool {
 
 impl Session<'_> {
     pub(super) async fn backward(&self, state: &State) -> Attempt<()> {
+        self.announce_reading().await?;
         let acknowledger = self.of.register().await?;
         let ended = tokio::select! {
             biased;
@@ -192,6 +193,8 @@ impl Session<'_> {
             if is_snapshot(change) {
                 change.fields = match results.get(&self.user_of(change)) {
                     None => return false,
+                    // All else is equal, and only the row has this identifier.
+                    Some(result) if result.reason() == v1::Reason::IdentifierUnavailable => return false,
                     Some(result) if result.reason() == v1::Reason::AccountDiffers => problems::fields(result),
                     Some(_) => put_back::all_fields(change),
                 };

@@ -14,7 +14,7 @@ use tokio::time::Instant;
 use super::INSPECTION;
 use crate::importer::Importer;
 use crate::problems::{self, COLLISION, Open, Problem};
-use crate::queue::Entries;
+use crate::queue::{self, Entries};
 use crate::session::Session;
 use crate::state::{self, Phase, State};
 use crate::view::{Page, User, Users};
@@ -39,6 +39,7 @@ struct Forward<'s> {
 
 impl Session<'_> {
     pub(super) async fn forward(&self, generation: u64, deletions: &mut Deletions) -> Attempt<()> {
+        self.announce_reading().await?;
         let mut forward = Forward {
             session: self,
             writer: Importer::new(self.of, Some(generation)),
@@ -72,8 +73,12 @@ impl Session<'_> {
         }
     }
 
-    /// Says which other accounts have identifiers of this user.
-    async fn name_holders(&self, problem: &mut Problem, item: &v1::ImportItem) -> Attempt<()> {
+    /// Says which other accounts have identifiers of this user. Returns the deleted ones.
+    pub(super) async fn name_holders(
+        &self,
+        problem: &mut Problem,
+        item: &v1::ImportItem,
+    ) -> Attempt<Vec<String>> {
         let identifiers = item.account.iter().flat_map(|account| &account.identifiers);
         let identifiers = identifiers.map(|one| v1::IdentifierReference {
             kind: one.kind,
@@ -87,13 +92,18 @@ impl Session<'_> {
             ..v1::BatchLookupAccountsRequest::default()
         };
         if request.identifiers.is_empty() {
-            return Ok(());
+            return Ok(Vec::new());
         }
         let found = self
             .of
             .client
             .batch_lookup_accounts(request, &self.of.call)
             .await?;
+        let accounts = found.results.iter().filter_map(|result| result.account.as_ref());
+        let deleted = accounts
+            .filter(|one| one.state() == v1::AccountState::PendingDeletion)
+            .map(|one| self.view.spelled(&one.account_id))
+            .collect();
         let holders = found.results.into_iter().filter_map(|result| {
             let (holder, kind) = (result.account?.account_id, result.matched_identifier?.kind());
             (holder != problem.user_id).then(|| format!("user {holder} has the same {}", kind_name(kind)))
@@ -102,7 +112,7 @@ impl Session<'_> {
         if !holders.is_empty() {
             problem.detail = holders.join(", ");
         }
-        Ok(())
+        Ok(deleted)
     }
 }
 
@@ -168,7 +178,9 @@ impl Forward<'_> {
             ) {
                 (None, _) | (_, User::Unreadable(_)) => {}
                 (Some(v1::Reason::IdentifierUnavailable), User::Present(user)) => {
-                    self.session.name_holders(problem, &user.item).await?
+                    // An account that was deleted after a switch keeps its identifiers until it is copied.
+                    let deleted = self.session.name_holders(problem, &user.item).await?;
+                    queue::add(self.session.db, &deleted, false).await?;
                 }
                 // The account must not keep a password or a right that the row no longer has.
                 _ => drop(barred.insert(problem.user_id.clone(), User::Unreadable(String::new()))),

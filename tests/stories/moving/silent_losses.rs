@@ -1,0 +1,84 @@
+//! Mistakes of the team that must not end in a success with lost data.
+
+use holdfast_tests::cluster::Cluster;
+
+use super::site::Site;
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn no_mistake_loses_data_silently() {
+    let Some(site) = Site::start("no_mistake_loses_data_silently", Cluster::single()).await else {
+        return;
+    };
+    site.open_shop("pause_seconds_max = 120");
+    site.sql("DELETE FROM users WHERE id > 30; ALTER TABLE factors ADD number serial; GRANT USAGE ON factors_number_seq TO mover");
+    let read = |file| std::fs::read_to_string(site.cluster.path().join(file)).unwrap();
+    let view = site
+        .sql("SELECT 'CREATE OR REPLACE VIEW holdfast_accounts AS ' || pg_get_viewdef('holdfast_accounts')");
+
+    // `expect` fails if a hash is shown.
+    site.sql(&view.replace("password_hash", "password_hash::int::text AS password_hash"));
+    site.expect("check", 2, "22P02").await;
+    site.sql(&view);
+
+    let settings = read("move.toml");
+    site.write(
+        "move.toml",
+        &settings.replace("factors = \"user_id\"", "factors = \"number\""),
+    );
+    site.expect("check", 7, "another column refers to the user").await;
+    site.set_up().await;
+    site.write("move.toml", &settings);
+    let _run = site.spawn("run");
+    site.expect("verify", 0, "").await;
+    site.expect("switch", 4, "reads another column").await;
+    site.set_up().await;
+
+    // Users may be copied while the view or the mapping is wrong.
+    site.expect("verify", 0, "").await;
+    site.sql(&view.replace("'banned'", "NULL"));
+    site.sql(&view);
+    site.expect("switch", 4, "the view changed").await;
+    site.expect("verify", 0, "").await;
+    let mapping = read("mapping.toml");
+    let other = mapping.replace("= \"restrictions\"", "= \"ignore\"");
+    site.write("other.toml", &other);
+    site.write("elsewhere.toml", &settings.replace("mapping.toml", "other.toml"));
+    site.expect("verify --settings elsewhere.toml", 4, "uses another mapping")
+        .await;
+    for (text, readings) in [(other, 2), (mapping, 3)] {
+        // `run` must not see half a file.
+        site.write("other.toml", &text);
+        let folder = site.cluster.path();
+        std::fs::rename(folder.join("other.toml"), folder.join("mapping.toml")).unwrap();
+        site.until(&format!("SELECT readings = {readings} FROM holdfast_move.state"))
+            .await;
+    }
+    site.expect("switch", 4, "the mapping or a rule of the realm changed")
+        .await;
+
+    there_and_back(&site).await;
+}
+
+async fn there_and_back(site: &Site) {
+    site.sql("UPDATE users SET email = 'USER2@example.org' WHERE id = 25");
+    site.expect("verify", 7, "user 2 has the same email").await;
+    site.expect("switch --accept 25", 0, "").await;
+    site.expect("verify", 0, "").await;
+    site.expect("verify --repair", 0, "").await;
+    assert_eq!(
+        site.sql("SELECT email FROM users WHERE id = 25"),
+        "USER2@example.org"
+    );
+
+    site.expect("back --force --realm other", 4, "check --realm")
+        .await;
+    assert!(!site.source_takes_writes());
+
+    site.holdfast("account update 4 --set plan=gold", 0, "").await;
+    site.holdfast("account delete 5", 0, "").await;
+    site.expect("back", 0, "").await;
+    assert_eq!(site.sql("SELECT plan FROM users WHERE id = 4"), "gold");
+    site.sql("UPDATE users SET email = 'user5@example.org' WHERE id = 6");
+    site.expect("verify", 0, "").await;
+    site.holdfast("account get 6", 0, "user5@example.org").await;
+}
