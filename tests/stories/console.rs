@@ -158,7 +158,7 @@ async fn a_browser_shows_zones_and_graphs() {
     let replica = "Region us, zone d</th></tr><tr><td>4</td><td>read replica</td>";
     eventually("the page shows zones, and a line for each node", async || {
         let page = page().await;
-        // The last graph is that of the lag, which an idle node has too.
+        // The last graph is that of the age, which an idle node has too.
         let (_, lag) = page.rsplit_once("<figure>").unwrap_or_default();
         page.contains(replica)
             && page.contains("Region eu, zone b</th></tr><tr><td>2</td>")

@@ -12,7 +12,7 @@ use super::browser::{browse, browser, serve_copy, title};
 use crate::regions::{add_replica, in_zones};
 
 /// Width of the page in its pictures, in pixels.
-const PICTURE_WIDTH: u32 = 1200;
+const PICTURE_WIDTH: u32 = 1380;
 
 /// What clients do in the pictures, as arguments of `holdfast`.
 const LOAD: [&str; 4] = [

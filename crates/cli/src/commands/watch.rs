@@ -2,7 +2,7 @@
 
 use std::io::IsTerminal;
 use std::path::{Path, PathBuf};
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
@@ -10,7 +10,10 @@ use clap::{Args, ValueEnum};
 use holdfast_client::v1::watch_accounts_request::Start;
 use holdfast_client::{Client, v1};
 use holdfast_formats::json::{change_kind, state, time_text};
-use holdfast_sinks::{Acknowledger, ChangeFormat, CursorFile, Destination, Lines, Options, Sink, follow};
+use holdfast_sinks::{
+    Acknowledger, ChangeFormat, CursorFile, Destination, Lines, Options, Selection, Sink, follow,
+};
+use holdfast_types::RequestId;
 use prost_types::Timestamp;
 use tokio::signal::unix::SignalKind;
 
@@ -22,6 +25,9 @@ use crate::terminal::signals;
 /// How long to try to connect to the destination when the command starts. Later, it waits until the
 /// destination works again.
 const PATIENCE: Duration = Duration::from_secs(10);
+
+/// The options of a lasting copy. Its position would move past the changes that are left out here.
+const OF_A_COPY: [&str; 4] = ["to", "cursor_file", "snapshot", "acknowledge"];
 
 /// Follow the changes of accounts: as JSON Lines, in a PostgreSQL table or through NATS.
 ///
@@ -58,6 +64,18 @@ pub(crate) struct Watch {
     /// Begin after this export. Reads the position beside it.
     #[arg(long, value_name = "FILE")]
     from_export: Option<PathBuf>,
+    /// End before this time, or this long ago. `0s` is now.
+    #[arg(long, value_name = "TIME", value_parser = since, conflicts_with_all = OF_A_COPY)]
+    until: Option<Timestamp>,
+    /// Only changes that this caller made. `--caller` is your own name.
+    #[arg(long, value_name = "NAME", value_parser = not_empty, conflicts_with_all = OF_A_COPY)]
+    by_caller: Option<String>,
+    /// Only changes with this actor. `--actor` is your own name.
+    #[arg(long, value_name = "NAME", value_parser = not_empty, conflicts_with_all = OF_A_COPY)]
+    by_actor: Option<String>,
+    /// Only changes that this import made.
+    #[arg(long, value_name = "UUID", value_parser = RequestId::parse, conflicts_with_all = OF_A_COPY)]
+    by_import: Option<RequestId>,
     /// Add the account to each change, as it is now.
     #[arg(long)]
     accounts: bool,
@@ -108,7 +126,7 @@ impl From<Form> for ChangeFormat {
     }
 }
 
-/// Runs the command until it is interrupted.
+/// Runs the command until it is interrupted, or has reached `--until`.
 pub(crate) async fn run(watch: &Watch, global: &Global) -> Result<(), Failure> {
     let cursor_file = match &watch.cursor_file {
         Some(path) => Some(CursorFile::open(path, watch.file.as_deref())?),
@@ -133,6 +151,7 @@ pub(crate) async fn run(watch: &Watch, global: &Global) -> Result<(), Failure> {
         consumer: watch.consumer.clone().unwrap_or_default(),
         context: watch.why.context(),
         include_items: watch.items,
+        include_secrets: false,
     };
     let (client, call) = (global.client()?, global.call());
     let acknowledger = match watch.acknowledge {
@@ -261,7 +280,13 @@ impl Watch {
             if lines.is_named_file() {
                 survive_rotation()?;
             }
-            return Ok(Box::new(lines));
+            return Ok(Box::new(Selection {
+                lines,
+                caller: self.by_caller.clone(),
+                actor: self.by_actor.clone(),
+                import_id: self.by_import.map(|id| id.to_string()),
+                until: self.until,
+            }));
         };
         let destination = Destination::parse(url, self.password_file.as_deref())?;
         if destination.is_table()
@@ -287,6 +312,16 @@ impl Watch {
     fn start(&self) -> Result<Option<Start>, Failure> {
         if self.snapshot {
             return Ok(Some(Start::Snapshot(v1::SnapshotStart {})));
+        }
+        let begin = self.since.unwrap_or_else(|| SystemTime::now().into());
+        if self.from_export.is_none()
+            && self
+                .until
+                .is_some_and(|end| (end.seconds, end.nanos) <= (begin.seconds, begin.nanos))
+        {
+            return Err(
+                Failure::usage("--until is not after the beginning").hint("begin earlier with --since")
+            );
         }
         match &self.from_export {
             Some(export) => Ok(Some(Start::ConsistencyToken(exported_token(export)?.into()))),
