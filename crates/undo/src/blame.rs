@@ -24,6 +24,8 @@ pub(crate) struct Plan {
     pub(crate) item_event: Option<Event>,
     /// Whether the job has created the account.
     pub(crate) is_new: bool,
+    /// The time of its last archived event.
+    pub(crate) last_event: Millis,
 }
 
 #[derive(Default)]
@@ -51,9 +53,13 @@ pub(crate) fn plan(mut timeline: Timeline<'_>, job: &Job, realm: &Realm, now: Mi
         is_new: false,
         is_used: false,
     };
-    let mut item_event = None;
+    let (mut item_event, mut last_event) = (None, Millis(0));
     while let Some(entry) = timeline.next_entry()? {
         blame.entry(&entry);
+        last_event = entry
+            .events
+            .last()
+            .map_or(last_event, |event| event.stamp.millis());
         item_event = entry
             .events
             .into_iter()
@@ -68,6 +74,7 @@ pub(crate) fn plan(mut timeline: Timeline<'_>, job: &Job, realm: &Realm, now: Mi
         revision: account.revision,
         ..Edit::default()
     };
+    let has_held = blame.marks.contains_key(&Field::Other("legal_holds".into()));
     if !blame.is_new {
         for (field, Mark { before, conflict }) in blame.marks {
             let from = timeline.fields.remove(&field).filter(|value| value.lasts(now));
@@ -88,6 +95,11 @@ pub(crate) fn plan(mut timeline: Timeline<'_>, job: &Job, realm: &Realm, now: Mi
             .push(Change::planned(Field::Deletion, None, Some(Value::Pending)));
         edit.leave(&Conflict::Used, |_| blame.is_used);
     }
+    // A hold keeps the new account from being purged.
+    if blame.is_new && has_held {
+        edit.changes
+            .push(Change::left("legal_holds", Conflict::NotUndone));
+    }
     if account.state() == AccountState::PendingDeletion
         && !edit.planned().any(|one| one.field == Field::Deletion)
     {
@@ -98,6 +110,7 @@ pub(crate) fn plan(mut timeline: Timeline<'_>, job: &Job, realm: &Realm, now: Mi
         account,
         item_event,
         is_new: blame.is_new,
+        last_event,
     })
 }
 
@@ -125,23 +138,32 @@ impl Blame<'_> {
         self.is_new |= own.iter().any(|event| event.value.kind == ChangeKind::Created);
         self.is_used |= !others.is_empty() || (entry.has_use && own.is_empty());
         let any = |events: &[&Event], field: &Field| events.iter().any(|event| names(event, field));
+        // Holdfast removes what has expired without a request id. That only completes the job's change.
+        let asked: Vec<_> = others
+            .iter()
+            .copied()
+            .filter(|event| event.value.request_id.is_some())
+            .collect();
         // Someone may delete a collection from which the job has removed an item already.
-        if others
+        if asked
             .iter()
             .flat_map(|event| &event.value.items)
             .any(|item| item.deleted)
         {
             self.contest(&Conflict::Changed, |field| {
-                matches!(field, Field::Item(..)) && any(&others, field)
+                matches!(field, Field::Item(..)) && any(&asked, field)
             });
         }
         for event in entry.events.iter().filter(|event| is_merge(event)) {
             self.merge(event);
         }
         for change in &entry.changes {
+            let has_expired =
+                change.to.is_none() && change.from.as_ref().is_some_and(|one| !one.lasts(self.now));
             match (any(&own, &change.field), any(&others, &change.field)) {
                 (true, false) => self.by_job(change, entry.has_take),
                 (true, true) => self.give_up(change.field.clone(), Conflict::SameEntry),
+                (false, _) if has_expired && !entry.has_take && !any(&asked, &change.field) => {}
                 (false, _) => self.by_other(change),
             }
         }

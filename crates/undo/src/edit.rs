@@ -70,6 +70,8 @@ pub enum Conflict {
     LiftsRestriction,
     #[error("this would bring a secret back, which needs --restore-credentials")]
     RestoresSecret,
+    #[error("it may stand in for one that could not be brought back")]
+    Replacement,
     #[error("{0}")]
     Refused(String),
 }
@@ -90,6 +92,7 @@ impl Conflict {
             Conflict::NotUndone => "NOT_UNDONE",
             Conflict::LiftsRestriction => "LIFTS_RESTRICTION",
             Conflict::RestoresSecret => "RESTORES_SECRET",
+            Conflict::Replacement => "REPLACEMENT",
             Conflict::Refused(_) => "REFUSED",
         }
     }

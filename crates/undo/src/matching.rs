@@ -82,11 +82,16 @@ impl Condition {
 
 fn is_written_as(value: &Value, text: &str) -> bool {
     use v1::attribute::Value::{DoubleValue, StringListValue, StringValue};
+    // The output and `--set` write texts as JSON.
+    let is_equal = |own: &String| {
+        own == text
+            || (text.starts_with('"') && serde_json::from_str::<String>(text).is_ok_and(|text| *own == text))
+    };
     match value {
-        Value::Text(own) => own == text,
+        Value::Text(own) => is_equal(own),
         Value::Attribute(attribute) => match &attribute.value {
-            Some(StringValue(own)) => own == text,
-            Some(StringListValue(list)) => list.values.iter().any(|own| own == text),
+            Some(StringValue(own)) => is_equal(own),
+            Some(StringListValue(list)) => list.values.iter().any(is_equal),
             Some(DoubleValue(own)) => text.parse() == Ok(*own),
             _ => {
                 AttributeJson::from(attribute.clone())

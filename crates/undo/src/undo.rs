@@ -159,6 +159,7 @@ impl Undo {
         for _ in 0..ATTEMPTS {
             Box::pin(catch_up(cluster, &mut plan)).await?;
             Box::pin(look_up(cluster, &mut plan.edit)).await?;
+            keep_replacements(&mut plan.edit);
             if self.writer.write(&mut plan.edit).await? {
                 return Ok(plan.edit);
             }
@@ -172,6 +173,52 @@ fn lifts(change: &Change) -> bool {
     match (&change.from, &change.to) {
         (Some(Value::Restriction(from)), Some(Value::Restriction(to))) => end_of(to) < end_of(from),
         (from, _) => matches!(from, Some(Value::Restriction(_))),
+    }
+}
+
+/// Keeps the job's restrictions and credentials while one that they may have replaced is not back.
+fn keep_replacements(edit: &mut Edit) {
+    let (mut lacks_ban, mut lost) = (false, Vec::new());
+    for change in &edit.changes {
+        match (&change.outcome, &change.from, &change.to) {
+            (Outcome::Left(_), Some(Value::Restriction(from)), Some(Value::Restriction(to))) => {
+                lacks_ban |= end_of(from) < end_of(to);
+            }
+            (Outcome::Left(_), None, Some(Value::Restriction(_))) => lacks_ban = true,
+            (Outcome::Left(_), None, Some(Value::Credential(to))) => lost.push(to.value.kind()),
+            _ => {}
+        }
+    }
+    edit.leave(&Conflict::Replacement, |change| {
+        match (&change.from, &change.to) {
+            (Some(Value::Credential(from)), None) => lost.contains(&from.value.kind()),
+            _ => lacks_ban && lifts(change),
+        }
+    });
+}
+
+/// Whether an account has a login or an item from after this time. Neither changes its etag.
+async fn is_used_after(cluster: &Cluster, account: &str, after: Millis) -> Result<bool, Error> {
+    let (Cluster { client, call, .. }, name) = (cluster, cluster.name(account));
+    let after = time::timestamp(after);
+    let mut request = v1::ListItemsRequest {
+        parent: format!("{name}/collections/-"),
+        ..Default::default()
+    };
+    let logins = v1::ListCredentialsRequest {
+        name,
+        ..Default::default()
+    };
+    let activity = client.list_credentials(logins, call).await?.activity;
+    let login = activity.and_then(|activity| activity.last_success?.time);
+    loop {
+        let page = client.list_items(request.clone(), call).await?;
+        let mut times = page.items.iter().filter_map(|item| item.update_time).chain(login);
+        let is_used = times.any(|time| (time.seconds, time.nanos) > (after.seconds, after.nanos));
+        if is_used || page.next_page_token.is_empty() {
+            return Ok(is_used);
+        }
+        request.page_token = page.next_page_token;
     }
 }
 
@@ -205,6 +252,10 @@ async fn catch_up(cluster: &Cluster, plan: &mut Plan) -> Result<(), Error> {
             change.change_time == time && change.request_id == request
         })
         .await?;
+    }
+    let deletes = plan.is_new && edit.planned().count() > 0;
+    if deletes && Box::pin(is_used_after(cluster, &edit.account, plan.last_event)).await? {
+        edit.leave(&Conflict::Used, |_| true);
     }
     (edit.revision, edit.labels) = (account.revision, account.labels);
     Ok(())

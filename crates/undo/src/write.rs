@@ -78,7 +78,8 @@ impl Writer {
         }
     }
 
-    /// Sends the planned changes. `false`: the account has changed, and some are still planned.
+    /// Sends the planned changes. `false`: the rest must be judged again, because the account has
+    /// changed, or a restriction or credential was refused.
     pub(crate) async fn write(&self, edit: &mut Edit) -> Result<bool, ClientError> {
         if self.context.is_none() {
             return Ok(true);
@@ -133,6 +134,11 @@ impl Writer {
             changes
                 .iter_mut()
                 .for_each(|change| change.outcome = outcome.clone());
+            if outcome != Outcome::Done
+                && matches!(changes[0].to, Some(Value::Restriction(_) | Value::Credential(_)))
+            {
+                return Ok(false);
+            }
         }
         Ok(true)
     }

@@ -7,7 +7,7 @@ use std::process::{Child, ChildStdout, Stdio};
 use holdfast_tests::api;
 use serde_json::json;
 
-use super::{Stage, conflicts};
+use super::{Stage, call, conflicts};
 
 const ACCOUNTS: u64 = 300;
 
@@ -114,4 +114,33 @@ async fn a_change_by_condition_spares_accounts_that_no_longer_match() {
             .await,
         ACCOUNTS - spared
     );
+}
+
+#[tokio::test]
+async fn a_new_account_that_is_used_during_the_undo_stays() {
+    let mut stage = Stage::start(1).await;
+    stage.ok("collection set cart").await;
+    stage.back_up().await;
+    let line = |n: u64| json!({ "account_id": format!("a{n:060}") }).to_string() + "\n";
+    stage.write("new.jsonl", &(0..700).map(line).collect::<String>());
+    stage.ok("import new.jsonl --actor job").await;
+    // An export has the order of the undo.
+    let all = stage.ok("export").await.stdout;
+    let mut last = all.lines().rev().filter_map(|line| {
+        Some(
+            line.parse::<serde_json::Value>().unwrap()["account_id"]
+                .as_str()?
+                .to_owned(),
+        )
+    });
+    let (buyer, visitor) = (last.next().unwrap(), last.next().unwrap());
+
+    let undo = Halfway::of(&stage, "UNDO --by-actor job --apply");
+    stage.ok(&format!("item put {buyer} cart book --json 1")).await;
+    let (client, name) = (stage.cluster.client(), api::account_name(&visitor));
+    call!(client, record_login, { "name": name, "result": 1, "method": "link" }).unwrap();
+    let mut used = [[&*buyer, "deletion", "USED"], [&*visitor, "deletion", "USED"]];
+    used.sort_unstable();
+    assert_eq!(conflicts(&undo.finish(7)), used);
+    assert_eq!(stage.count("lacks:locale").await, 2);
 }

@@ -183,3 +183,43 @@ async fn a_ban_that_the_job_has_removed_in_the_same_log_entry_is_a_conflict() {
     assert_eq!(conflicts(&output.stdout), [["ada", "restrictions", "SAME_ENTRY"]]);
     assert_eq!(stage.count("has:locale").await, 0);
 }
+
+#[tokio::test]
+async fn a_shortened_ban_comes_back_and_a_replaced_one_is_not_lifted() {
+    let mut stage = stage_with(&["ada", "bob"]).await;
+    let before = "collection set cart --feed true
+        item put ada cart book --json 1
+        account update ada --set plan=gold --restriction fraud
+        account restrict bob fraud";
+    stage.script("", before).await;
+    stage.back_up().await;
+    let job = "item put ada cart book --json 1 --ttl 1s
+        account restrict ada fraud --for 1s
+        account update bob --restriction banned
+        account create --id new
+        item put new cart book --json 1
+        account hold new --case case-1";
+    stage.script("--actor job", job).await;
+    stage.ok("account restrict bob fraud --for 1s").await;
+    holdfast_tests::eventually("the bans have ended", async || {
+        stage.count("has:restrictions.fraud").await == 0
+    })
+    .await;
+    let output = stage
+        .ends(7, "UNDO --by-actor job ROOT --apply --lift-restrictions")
+        .await;
+    let left = [
+        ["bob", "restrictions.banned", "REPLACEMENT"],
+        ["bob", "restrictions.fraud", "CHANGED"],
+        ["new", "legal_holds", "NOT_UNDONE"],
+    ];
+    assert_eq!(conflicts(&output.stdout), left);
+    assert_eq!(
+        stage
+            .count("has:restrictions.fraud attributes.plan=\"gold\"")
+            .await,
+        1
+    );
+    assert_eq!(stage.count("has:restrictions.banned").await, 1);
+    stage.ok("item get ada cart book").await;
+}
