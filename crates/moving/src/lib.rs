@@ -4,8 +4,8 @@
 //! from a view, and makes their accounts equal. After the switch it follows the realm's changes
 //! instead, and hands them to the team's function `put_back`.
 //!
-//! All state is in the source, and changes in the same transaction as the fence and the rows that it
-//! describes. So a standby that takes over has a state that fits its data. Only `run` changes
+//! All state is in the source, and changes in the same transaction as the fence and the rows that
+//! it describes. So a standby that takes over has a state that fits its data. Only `run` changes
 //! accounts or opens the realm. The other commands set a [`Phase`] or fill the queue, and wait.
 //!
 //! ```text
@@ -111,7 +111,8 @@ fn refusal(why: impl Into<String>, hint: impl Into<String>) -> Trouble {
     Error::new(ErrorKind::Conflict, why).hint(hint).into()
 }
 
-/// The trouble with the team's view or function. Some messages repeat a value, which may be a secret.
+/// The trouble with the team's view or function. Some messages repeat a value, which may be a
+/// secret.
 fn without_values(error: tokio_postgres::Error) -> Trouble {
     match error.code().map(tokio_postgres::error::SqlState::code) {
         Some(state) if state.starts_with("22") || state.starts_with("P0") => Error::invalid(format!(

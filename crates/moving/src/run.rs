@@ -26,8 +26,8 @@ use crate::{Attempt, Move, once, problems, realm, told};
 const INSPECTION: Duration = Duration::from_secs(1);
 
 impl Move {
-    /// Keeps both sides equal, and carries out switches and returns. `confirm` is the realm's ID, or
-    /// empty. It allows the move to take over a realm that has had accounts.
+    /// Keeps both sides equal, and carries out switches and returns. `confirm` is the realm's ID,
+    /// or empty. It allows the move to take over a realm that has had accounts.
     ///
     /// # Errors
     /// If a person must act. Once it has connected, it waits for a side that is down.

@@ -1,5 +1,5 @@
-//! `switch`, `back` and `finish`. The first two begin a phase, and `run` does the rest. So the pause
-//! ends even if they are killed.
+//! `switch`, `back` and `finish`. The first two begin a phase, and `run` does the rest. So the
+//! pause ends even if they are killed.
 
 use std::time::Duration;
 
@@ -178,8 +178,8 @@ impl Move {
         Ok((db, state))
     }
 
-    /// Begins a phase. While open transactions hold up the fence, it tries again, and lets the other
-    /// writers work in between. Returns how long the last attempt took.
+    /// Begins a phase. While open transactions hold up the fence, it tries again, and lets the
+    /// other writers work in between. Returns how long the last attempt took.
     async fn enter(&self, db: &Client, mut state: State, phase: Phase) -> Attempt<Duration> {
         let seconds_max = self.settings.pause_seconds_max();
         let first = Instant::now();

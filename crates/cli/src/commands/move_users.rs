@@ -26,7 +26,8 @@ pub(crate) struct MoveUsers {
 
 #[derive(Debug, Subcommand)]
 enum Step {
-    /// Say what a move would find, and write the mapping file if there is none. Changes neither side.
+    /// Say what a move would find, and write the mapping file if there is none. Changes neither
+    /// side.
     Check,
     /// Print the SQL that creates the queue, the triggers and the fence.
     Setup,

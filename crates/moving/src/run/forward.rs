@@ -178,7 +178,8 @@ impl Forward<'_> {
             ) {
                 (None, _) | (_, User::Unreadable(_)) => {}
                 (Some(v1::Reason::IdentifierUnavailable), User::Present(user)) => {
-                    // An account that was deleted after a switch keeps its identifiers until it is copied.
+                    // An account that was deleted after a switch keeps its identifiers until it is
+                    // copied.
                     let deleted = self.session.name_holders(problem, &user.item).await?;
                     queue::add(self.session.db, &deleted, false).await?;
                 }
