@@ -159,7 +159,7 @@ fn run_against_cluster(global: &args::Global, command: &Command) -> Result<(), F
                 Command::Top(command) => commands::top::run(command, global).await,
                 Command::Realm(command) => commands::realm::run(command, global).await,
                 Command::Access(command) => commands::access::run(command, global).await,
-                Command::Import(command) => commands::import::run(command, global).await,
+                Command::Import(command) => Box::pin(commands::import::run(command, global)).await,
                 Command::Export(command) => commands::export::run(command, global).await,
                 Command::Move(command) => commands::move_users::run(command, global).await,
                 Command::Watch(command) => commands::watch::run(command, global).await,
