@@ -76,8 +76,8 @@ pub(crate) struct Export {
     /// that they are not used again, and the time each attribute was set. Needs the JSON format.
     #[arg(long, conflicts_with = "state")]
     restorable: bool,
-    /// Include credentials, the last logins, consents and their keys. This needs the JSON format and
-    /// the role `mover`. Whoever reads the file has the password hashes and the second factors.
+    /// Include credentials, the last logins, consents and their keys. This needs the JSON format
+    /// and the role `mover`. Whoever reads the file has the password hashes and the second factors.
     #[arg(long)]
     credentials: bool,
     /// Hide the progress display.

@@ -96,8 +96,8 @@ pub(crate) struct Import {
     /// Identifiers that other accounts have are not noticed.
     #[arg(long, conflicts_with = "import_id")]
     dry_run: bool,
-    /// Write a new mapping file for --mapping. It has each column or JSON path, its guessed meaning,
-    /// and counts of what would follow, but no values.
+    /// Write a new mapping file for --mapping. It has each column or JSON path, its guessed
+    /// meaning, and counts of what would follow, but no values.
     #[arg(long, value_name = "FILE", requires_all = ["dry_run", "from"], help_heading = "Files of other programs")]
     write_mapping: Option<PathBuf>,
     /// Hide the progress bar. It is shown only if standard error is a terminal.
@@ -185,7 +185,8 @@ impl Import {
 
     /// The end of a complete import, which fails if lines were rejected.
     fn end(&self, rejected: u64, origin: &Origin) -> Result<(), Failure> {
-        // A stream shows only now that it lacks a field. With a mapping file, it may be a few changes.
+        // A stream shows only now that it lacks a field. With a mapping file, it may be a few
+        // changes.
         if let Some(mapping) = origin.mapping().filter(|_| is_special(&self.file))
             && let Err(mut failure) = survey::check_met(mapping)
         {

@@ -157,8 +157,8 @@ pub(super) fn whole_text(value: &Value) -> String {
 }
 
 /// A time in RFC 3339. The services write it in this form, as seconds or milliseconds since 1970,
-/// as an object of MongoDB (`{"$date":…}`), as a database, LDAP or Windows does, or as in the header
-/// of an email.
+/// as an object of MongoDB (`{"$date":…}`), as a database, LDAP or Windows does, or as in the
+/// header of an email.
 pub(super) fn time(value: &Value) -> Option<String> {
     match value {
         Value::Object(fields) => time(fields.get("$date").or_else(|| fields.get("$numberLong"))?),

@@ -135,8 +135,6 @@ async fn stream(
         ImportMode::Upsert => v1::ImportMode::Upsert,
         ImportMode::Skip => v1::ImportMode::Skip,
         ImportMode::Patch => v1::ImportMode::Patch,
-        ImportMode::Mirror => v1::ImportMode::Mirror,
-        ImportMode::Compare => v1::ImportMode::Compare,
     };
     let mut options = ImportOptions::new(REALM, batch.import, mode);
     options.window = window;

@@ -2,9 +2,9 @@
 //! nothing.
 //!
 //! The account rules are those of this release. The realm's own rules and the accounts that the
-//! lines name come from the cluster if it answers. Ids and identifiers that occur twice in the input
-//! are found, but not the identifiers of other accounts in the cluster, nor purged ids. If an account
-//! occurs several times, each record is checked by itself.
+//! lines name come from the cluster if it answers. Ids and identifiers that occur twice in the
+//! input are found, but not the identifiers of other accounts in the cluster, nor purged ids. If an
+//! account occurs several times, each record is checked by itself.
 
 mod existing;
 mod seen;

@@ -49,8 +49,9 @@ pub(super) struct Foreign {
         help_heading = "Files of other programs"
     )]
     maps: Vec<(String, String)>,
-    /// A file with the meaning of every column or JSON path, so that nothing is guessed. A column that
-    /// only the mapping or only the input has stops the import. --write-mapping drafts the file.
+    /// A file with the meaning of every column or JSON path, so that nothing is guessed. A column
+    /// that only the mapping or only the input has stops the import. --write-mapping drafts the
+    /// file.
     #[arg(
         long,
         value_name = "FILE",

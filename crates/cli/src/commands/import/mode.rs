@@ -28,7 +28,8 @@ pub(super) enum Mode {
     /// Make the account exactly the line, with its credentials. The realm must be a mirror
     /// (`holdfast realm mirror`). A line with the state DELETED deletes the account.
     Mirror,
-    /// Change nothing, but reject each line that `mirror` would apply, and name the fields that differ.
+    /// Change nothing, but reject each line that `mirror` would apply, and name the fields that
+    /// differ.
     Compare,
 }
 

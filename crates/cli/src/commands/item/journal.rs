@@ -1,8 +1,8 @@
 //! Remembers which lines of items have reached a realm.
 //!
 //! The cluster keeps nothing of an item that was taken or deleted, so a repeated import would bring
-//! a used token back. The journal has a digest of each completed line. It stays valid if other lines
-//! are corrected or removed, and does not apply to another realm or cluster.
+//! a used token back. The journal has a digest of each completed line. It stays valid if other
+//! lines are corrected or removed, and does not apply to another realm or cluster.
 
 use std::fs::File;
 use std::io::{self, Read, Seek, SeekFrom, Write};

@@ -82,8 +82,8 @@ impl Export {
 
 /// Import items from JSON Lines, as `item export` writes them.
 ///
-/// The accounts and the collections must exist. An item that exists is left as it is. A repeat skips
-/// the lines that are complete, so it does not bring back an item that was taken since.
+/// The accounts and the collections must exist. An item that exists is left as it is. A repeat
+/// skips the lines that are complete, so it does not bring back an item that was taken since.
 #[derive(Debug, Args)]
 pub(crate) struct Import {
     /// File to read (`-`: standard input).

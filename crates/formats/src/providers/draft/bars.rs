@@ -92,8 +92,9 @@ impl Draft {
         }
     }
 
-    /// The end that `banned_until` gives a flag such as `banned`. A lock is different: many programs
-    /// have a flag that an operator sets, and an unrelated end of a lock after failed logins.
+    /// The end that `banned_until` gives a flag such as `banned`. A lock is different: many
+    /// programs have a flag that an operator sets, and an unrelated end of a lock after failed
+    /// logins.
     fn end_of(&mut self, flag: &Sign, signs: &[Sign]) -> Option<String> {
         let ends = signs
             .iter()

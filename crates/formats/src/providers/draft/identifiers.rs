@@ -59,8 +59,8 @@ impl Draft {
         }
     }
 
-    /// Adds a phone number that may lack its country code. If no region is known for it, the cluster
-    /// decides, and says that the realm needs one.
+    /// Adds a phone number that may lack its country code. If no region is known for it, the
+    /// cluster decides, and says that the realm needs one.
     fn phone_of_table(&mut self, value: &str, verified: bool) {
         const DIGITS_MIN: usize = 4;
         let is_national = !value.starts_with('+')
