@@ -130,9 +130,10 @@ impl Move {
 
     /// Removes what the setup has made. After a switch, the fence stays and the realm's mirror
     /// ends. With `abandon`, the source must take the writes, and the realm stays closed.
-    pub async fn finish(&self, abandon: bool) -> Result<(), Error> {
+    /// Accepts the problems of the users in `accept`.
+    pub async fn finish(&self, abandon: bool, accept: &[String]) -> Result<(), Error> {
         once(Box::pin(async {
-            let (db, _) = self.begin_step(&[]).await?;
+            let (db, _) = self.begin_step(accept).await?;
             Lock::Run.take(&db).await?;
             let state = State::read(&db).await?;
             self.require_target(&state).await?;
@@ -144,6 +145,7 @@ impl Move {
                 (Phase::Switched, false) if realm.mirror.is_none() => {}
                 (Phase::Switched, false) if is_switched => {
                     db.batch_execute("SELECT holdfast_move.set_fence(true)").await?;
+                    Box::pin(self.drain(&db, &state)).await?;
                     let request = v1::SetMirrorRequest {
                         name: realm.name,
                         etag: realm.etag,
@@ -168,6 +170,27 @@ impl Move {
             Ok(())
         }))
         .await
+    }
+
+    /// Does the work of `run` until the source has all changes so far, since one may be an erasure.
+    /// Fails if a problem stays open.
+    async fn drain(&self, db: &Client, state: &State) -> Attempt<()> {
+        // This connection sees only what the other has committed.
+        let other = self.connect().await?;
+        let (worker, observer) = (self.session(db).await?, self.session(&other).await?);
+        let open = tokio::select! {
+            biased;
+            ended = Box::pin(worker.backward(state)) => {
+                ended?;
+                return Err(Trouble::Passing("the move has changed meanwhile".to_owned()));
+            }
+            open = observer.lasting_problems() => open?,
+        };
+        db.batch_execute("ROLLBACK").await?;
+        if State::read(db).await?.cursor.is_none() {
+            return Err(refusal(POSITION_LOST, "nothing was changed"));
+        }
+        open.require_none()
     }
 
     async fn begin_step(&self, accept: &[String]) -> Attempt<(Client, State)> {

@@ -138,7 +138,8 @@ impl Blame<'_> {
         self.is_new |= own.iter().any(|event| event.value.kind == ChangeKind::Created);
         self.is_used |= !others.is_empty() || (entry.has_use && own.is_empty());
         let any = |events: &[&Event], field: &Field| events.iter().any(|event| names(event, field));
-        // Holdfast removes what has expired without a request id. That only completes the job's change.
+        // Holdfast removes what has expired without a request id. That only completes the job's
+        // change.
         let asked: Vec<_> = others
             .iter()
             .copied()

@@ -70,7 +70,7 @@ pub enum Conflict {
     LiftsRestriction,
     #[error("this would bring a secret back, which needs --restore-credentials")]
     RestoresSecret,
-    #[error("it may stand in for one that could not be brought back")]
+    #[error("it may stand in for a restriction or credential that could not be brought back")]
     Replacement,
     #[error("{0}")]
     Refused(String),

@@ -112,8 +112,37 @@ impl Wanted {
     }
 }
 
+/// What the rules of the collections have been since the full backup.
+#[derive(Default)]
+struct PastRules {
+    secret: BTreeSet<String>,
+    unseen: BTreeSet<String>,
+}
+
+impl PastRules {
+    /// Takes the versions of the realm in order.
+    fn note(&mut self, job: &Job, realm: Option<Versioned<Realm>>) {
+        let Some(Versioned { value, stamp }) = realm else {
+            return;
+        };
+        if stamp.millis() < job.since {
+            self.unseen.clear();
+        }
+        for (name, rules) in &value.config.collections {
+            if rules.is_secret() || rules.may_have_tokens() {
+                self.secret.insert(name.clone());
+            }
+            if !rules.feed && job.until.is_none_or(|until| stamp.millis() < until) {
+                self.unseen.insert(name.clone());
+            }
+        }
+    }
+}
+
 pub(crate) struct Survey {
-    /// The realm as it is now.
+    /// The collections that had no feed at some time of the job.
+    pub(crate) unseen: BTreeSet<String>,
+    /// The realm as it is now, except that a collection which was secret still is.
     pub(crate) realm: Arc<Versioned<Realm>>,
     pub(crate) wanted: Wanted,
     pub(crate) ring: Arc<Keyring>,
@@ -130,10 +159,15 @@ impl Survey {
         };
         let realm_in = |meta: &Rows| realm::read(meta, archive.realm)?.ok_or_else(Error::other_history);
         note_keys(&archive.meta)?;
+        let (mut past, realm_key) = (PastRules::default(), realm::key(archive.realm));
+        past.note(job, realm::read(&archive.meta, archive.realm)?);
         let replay = archive.replay(|index, rows, meta| {
             for row in rows {
                 if row.0 == Family::Meta && RowKind::Keys.has_key(&row.1) {
                     note_keys(meta)?;
+                }
+                if row.0 == Family::Meta && row.1 == realm_key {
+                    past.note(job, realm::read(meta, archive.realm)?);
                 }
                 if let Some(event) = new_event(archive.realm, index, row)?.filter(|event| job.has(event)) {
                     let realm = match &found {
@@ -165,8 +199,15 @@ impl Survey {
                     .for_each(|key| ring.insert(id, key));
             }
         }
+        let mut realm = realm_in(&meta)?;
+        for (name, rules) in &mut realm.value.config.collections {
+            if past.secret.contains(name) {
+                rules.secret = Some(true);
+            }
+        }
         Ok(Survey {
-            realm: Arc::new(realm_in(&meta)?),
+            unseen: past.unseen,
+            realm: Arc::new(realm),
             wanted,
             ring,
         })

@@ -74,10 +74,12 @@ impl Undo {
         let mut archive = Archive::open(&writer.cluster, backups, Some(job.since.minus(1))).await?;
         let survey = Survey::of(&archive, &job, true).await?;
         if survey.wanted.count() == 0 {
-            return Err(Error::NotFound(format!(
-                "no change in {} matches",
-                writer.cluster.realm
-            )));
+            let mut why = format!("no change in {} matches", writer.cluster.realm);
+            if !survey.unseen.is_empty() {
+                why += "; changes in collections without a feed are not found: ";
+                why += &Vec::from_iter(survey.unseen).join(", ");
+            }
+            return Err(Error::NotFound(why));
         }
         let trails = Trails::read(&mut archive, &survey, Vec::new(), options.memory_bytes).await?;
         Ok(Undo {
@@ -95,12 +97,9 @@ impl Undo {
         self.survey.wanted.count()
     }
 
-    /// The collections whose changes cannot be found, because they have no feed.
+    /// The collections whose changes cannot be found, because they had no feed at some time.
     pub fn unseen_collections(&self) -> Vec<&str> {
-        let all = self.survey.realm.value.config.collections.iter();
-        all.filter(|(_, rules)| !rules.feed)
-            .map(|(name, _)| name.as_str())
-            .collect()
+        self.survey.unseen.iter().map(String::as_str).collect()
     }
 
     /// Undoes some more accounts. `None`: all are done.
@@ -156,16 +155,30 @@ impl Undo {
                     || kind(&change.from).is_some_and(|kind| lost.contains(&kind))
             });
         }
-        for _ in 0..ATTEMPTS {
+        for attempt in 1..=ATTEMPTS {
             Box::pin(catch_up(cluster, &mut plan)).await?;
             Box::pin(look_up(cluster, &mut plan.edit)).await?;
             keep_replacements(&mut plan.edit);
             if self.writer.write(&mut plan.edit).await? {
-                return Ok(plan.edit);
+                break;
             }
+            plan.edit.leave(&Conflict::Meanwhile, |_| attempt == ATTEMPTS);
         }
-        plan.edit.leave(&Conflict::Meanwhile, |_| true);
+        Box::pin(self.delete_unbanned(&mut plan.edit)).await?;
         Ok(plan.edit)
+    }
+
+    /// Deletes an account again if its ban has failed only after the undeletion.
+    async fn delete_unbanned(&self, edit: &mut Edit) -> Result<(), Error> {
+        let lacks_ban = edit.changes.iter().any(is_lost_ban);
+        let is_hit = |one: &&mut Change| lacks_ban && undeletes(one) && one.outcome == Outcome::Done;
+        if let Some(change) = edit.changes.iter_mut().find(is_hit) {
+            let name = self.writer.cluster.name(&edit.account);
+            let again = Change::planned(Field::Deletion, None, Some(Value::Pending));
+            self.writer.deletion(name, String::new(), &again).await?;
+            change.outcome = Outcome::Left(Conflict::Replacement);
+        }
+        Ok(())
     }
 }
 
@@ -176,18 +189,37 @@ fn lifts(change: &Change) -> bool {
     }
 }
 
-/// Keeps the job's restrictions and credentials while one that they may have replaced is not back.
-fn keep_replacements(edit: &mut Edit) {
-    let (mut lacks_ban, mut lost) = (false, Vec::new());
-    for change in &edit.changes {
-        match (&change.outcome, &change.from, &change.to) {
-            (Outcome::Left(_), Some(Value::Restriction(from)), Some(Value::Restriction(to))) => {
-                lacks_ban |= end_of(from) < end_of(to);
-            }
-            (Outcome::Left(_), None, Some(Value::Restriction(_))) => lacks_ban = true,
-            (Outcome::Left(_), None, Some(Value::Credential(to))) => lost.push(to.value.kind()),
-            _ => {}
+fn undeletes(change: &Change) -> bool {
+    change.field == Field::Deletion && change.to.is_none()
+}
+
+/// Whether this is a restriction that should come back, or may have to, and does not.
+fn is_lost_ban(change: &Change) -> bool {
+    match (&change.outcome, &change.from, &change.to) {
+        // The earlier value is not known.
+        (Outcome::Left(Conflict::SameEntry | Conflict::Merged), ..) => change.field.group() == "restrictions",
+        (Outcome::Left(_), Some(Value::Restriction(from)), Some(Value::Restriction(to))) => {
+            end_of(from) < end_of(to)
         }
+        (Outcome::Left(_), None, Some(Value::Restriction(_))) => true,
+        _ => false,
+    }
+}
+
+/// Keeps the job's deletion, restrictions and credentials while what they may have replaced is not
+/// back.
+fn keep_replacements(edit: &mut Edit) {
+    let (lacks_ban, mut lost) = (edit.changes.iter().any(is_lost_ban), Vec::new());
+    for change in &edit.changes {
+        if let (Outcome::Left(_), None, Some(Value::Credential(to))) =
+            (&change.outcome, &change.from, &change.to)
+        {
+            lost.push(to.value.kind());
+        }
+    }
+    if lacks_ban && edit.planned().any(|change| undeletes(change)) {
+        edit.leave(&Conflict::Replacement, undeletes);
+        edit.leave(&Conflict::Deleted, |_| true);
     }
     edit.leave(&Conflict::Replacement, |change| {
         match (&change.from, &change.to) {

@@ -190,7 +190,12 @@ impl Writer {
             .revision)
     }
 
-    async fn deletion(&self, name: String, etag: String, change: &Change) -> Result<u64, ClientError> {
+    pub(crate) async fn deletion(
+        &self,
+        name: String,
+        etag: String,
+        change: &Change,
+    ) -> Result<u64, ClientError> {
         let (Cluster { client, call, .. }, context) = (&self.cluster, self.context.clone());
         if change.to.is_some() {
             let request = v1::DeleteAccountRequest {

@@ -134,7 +134,7 @@ async fn a_dry_run_names_a_shorter_ban_a_lost_proof_and_a_missing_realm() {
         json!({ "restrictions_shortened": 1, "verifications": 1 })
     );
     let elsewhere = run(&cluster, "import old.jsonl --dry-run --realm nope").await;
-    assert_eq!(elsewhere.json()["cluster_checked"], false);
+    assert_eq!(elsewhere.code, Some(3), "{}", elsewhere.stderr);
     assert!(elsewhere.stderr.contains("no realm nope"), "{}", elsewhere.stderr);
 }
 

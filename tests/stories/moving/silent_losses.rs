@@ -4,6 +4,8 @@ use holdfast_tests::cluster::Cluster;
 
 use super::site::Site;
 
+const PASSKEY: &str = r#"[{"passkey":{"raw_id":"AA10","public_key":"pAEBAycgBiFYIAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAA"}}]"#;
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn no_mistake_loses_data_silently() {
     let Some(site) = Site::start("no_mistake_loses_data_silently", Cluster::single()).await else {
@@ -81,4 +83,73 @@ async fn there_and_back(site: &Site) {
     site.sql("UPDATE users SET email = 'user5@example.org' WHERE id = 6");
     site.expect("verify", 0, "").await;
     site.holdfast("account get 6", 0, "user5@example.org").await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_removed_user_leaves_nothing_behind() {
+    let Some(site) = Site::start("a_removed_user_leaves_nothing_behind", Cluster::single()).await else {
+        return;
+    };
+    site.open_shop("pause_seconds_max = 120");
+    site.sql(&format!(
+        "DELETE FROM users WHERE id > 5; ALTER TABLE users ADD passkeys json;
+         UPDATE users SET passkeys = '{PASSKEY}' WHERE id = 2;
+         DROP VIEW holdfast_accounts;
+         CREATE VIEW holdfast_accounts AS SELECT id AS account_id, passkeys AS credentials FROM users;
+         CREATE OR REPLACE FUNCTION holdfast_put_back(account jsonb, changed text[]) RETURNS void LANGUAGE sql
+         AS $$ DELETE FROM users WHERE id::text = account->>'account_id' AND account->>'state' <> 'ACTIVE' $$"
+    ));
+    let settings = std::fs::read_to_string(site.cluster.path().join("move.toml")).unwrap();
+    site.write(
+        "move.toml",
+        &settings.replace("factors =", "#").replace("consents =", "#"),
+    );
+    site.write(
+        "mapping.toml",
+        "[columns]\naccount_id = 'account_id'\ncredentials = 'credentials'",
+    );
+    site.set_up().await;
+    let run = site.spawn("run");
+    site.expect("verify", 0, "").await;
+    site.expect("switch", 0, "").await;
+    site.holdfast("account delete 2", 0, "").await;
+    site.expect("back", 0, "").await;
+    site.sql(&format!("UPDATE users SET passkeys = '{PASSKEY}' WHERE id = 3"));
+    site.expect("verify", 0, "").await;
+    site.expect("switch", 0, "").await;
+
+    drop(run);
+    site.holdfast("account update 4 --locale fr", 0, "").await;
+    site.expect("finish", 4, "differs: locale").await;
+    site.holdfast("account purge 5 --reason asked", 0, "").await;
+    site.expect("finish --accept 4", 0, "over").await;
+    assert_eq!(site.sql("SELECT array_agg(id ORDER BY id) FROM users"), "{1,3,4}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_line_that_a_mirror_rejects_bars_its_account() {
+    let Some(site) = Site::start("a_line_that_a_mirror_rejects_bars_its_account", Cluster::single()).await
+    else {
+        return;
+    };
+    site.holdfast("realm mirror --source shop", 0, "").await;
+    let line = |(id, all): (&str, &str)| format!("{{\"account_id\":\"{id}\",\"credentials\":{all}}}\n");
+    site.write(
+        "first.jsonl",
+        &[("ada", PASSKEY), ("bob", "[]"), ("cy", "[]")].map(line).concat(),
+    );
+    site.holdfast("import first.jsonl --mode mirror", 0, "").await;
+    site.write(
+        "next.jsonl",
+        &[("bob", PASSKEY), ("cy", PASSKEY), ("cy", "[]")]
+            .map(line)
+            .concat(),
+    );
+    site.holdfast("import next.jsonl --mode mirror", 7, "it is restricted")
+        .await;
+    site.holdfast("account get bob", 0, "source_unreadable").await;
+    site.holdfast("account get cy", 0, "ACTIVE").await;
+    site.write("none.jsonl", "");
+    site.holdfast("import none.jsonl --mode compare", 0, "nothing was compared")
+        .await;
 }

@@ -223,3 +223,44 @@ async fn a_shortened_ban_comes_back_and_a_replaced_one_is_not_lifted() {
     assert_eq!(stage.count("has:restrictions.banned").await, 1);
     stage.ok("item get ada cart book").await;
 }
+
+#[tokio::test]
+async fn earlier_bans_and_rules_still_count() {
+    let mut stage = stage_with(&["ada", "bob"]).await;
+    let before = "collection set cart --feed true
+        collection set tokens --feed true --secret true
+        account restrict bob fraud";
+    stage.script("", before).await;
+    stage.back_up().await;
+    let since = "collection set cart --feed false
+        item put ada cart book --json 1 --actor job
+        collection set cart --feed true
+        item put ada tokens hush-key --json \"hush-value\"
+        collection set tokens --secret false
+        account update bob --restriction spam --actor job
+        account restrict bob fraud --for 1h
+        account delete bob --actor job";
+    stage.script("", since).await;
+    let output = stage
+        .ends(7, "UNDO --by-actor job --apply --lift-restrictions")
+        .await;
+    let left = [
+        ["bob", "deletion", "REPLACEMENT"],
+        ["bob", "restrictions.fraud", "CHANGED"],
+        ["bob", "restrictions.spam", "DELETED"],
+    ];
+    assert_eq!(conflicts(&output.stdout), left);
+    assert!(
+        stage
+            .ok("account get bob")
+            .await
+            .stdout
+            .contains("PENDING_DELETION")
+    );
+    assert!(output.stderr.contains("nor undone: cart"), "{}", output.stderr);
+    let past = stage.ok("account past ada place --all ROOT").await.stdout;
+    assert!(
+        past.contains("items.tokens/#") && !past.contains("hush"),
+        "{past}"
+    );
+}

@@ -5,6 +5,7 @@
 //! the import is complete, so running the same command again resumes it ([`saved_id`]). The
 //! progress of the report is stored beside it as well ([`saved_progress`]).
 
+mod barring;
 mod dry_run;
 mod edits;
 mod foreign;
@@ -26,6 +27,7 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 
 use clap::Args;
+use futures::StreamExt;
 use holdfast_client::{Client, ImportOptions, new_request_id, v1};
 use holdfast_formats::files::beside;
 use holdfast_formats::json::Take;
@@ -35,6 +37,7 @@ use holdfast_formats::text::{self, NamedEncoding};
 use holdfast_types::{RequestId, counted};
 use parking_lot::Mutex;
 
+use self::barring::Barring;
 use self::dry_run::Rules;
 use self::edits::Edits;
 use self::foreign::Foreign;
@@ -356,6 +359,8 @@ async fn send(
     let open = move || input.records(|meanings| shown.lock().columns(meanings, is_human));
     let items = lines::items(open, wanted, report.clone(), resume_after.clone());
     let options = import.options(global, import_id);
+    let barring = Barring::new(client.clone(), options.clone(), generation);
+    let items = items.inspect(barring.observer());
     let is_recorded = recorded.is_some();
     let mut events = client.import_accounts(options, items).mirroring(generation);
     if import.restore {
@@ -369,7 +374,7 @@ async fn send(
         let report = report.lock();
         report.doubt_input();
     }
-    let received = results::receive(&mut events, &report).await;
+    let received = Box::pin(results::receive(&mut events, &report, &barring)).await;
     received.map_err(|failure| import.foreign.explain(failure))?;
     let mut report = report.lock();
     report.finish(global.output, import.import_id.is_some())

@@ -69,6 +69,9 @@ enum Step {
         /// Stay with the source instead. The fence is removed, and the realm takes no writes.
         #[arg(long)]
         abandon: bool,
+        /// Go on although the rows of these users differ from their accounts.
+        #[arg(long, value_name = "ID,…", value_delimiter = ',', conflicts_with = "abandon")]
+        accept: Vec<String>,
     },
 }
 
@@ -117,8 +120,8 @@ pub(crate) async fn run(command: &MoveUsers, global: &Global) -> Result<(), Fail
             let forced = moving.force_back().await?;
             output::result(format, &json!(forced), || show::forced(&forced))
         }
-        Step::Finish { abandon } => {
-            moving.finish(*abandon).await?;
+        Step::Finish { abandon, accept } => {
+            moving.finish(*abandon, accept).await?;
             output::result(format, &json!({ "abandoned": abandon }), || {
                 show::finished(*abandon).to_owned()
             })

@@ -47,7 +47,7 @@ pub(crate) fn has_reached(cursor: &[u8], goal: &[u8]) -> bool {
 }
 
 impl Session<'_> {
-    pub(super) async fn backward(&self, state: &State) -> Attempt<()> {
+    pub(crate) async fn backward(&self, state: &State) -> Attempt<()> {
         self.announce_reading().await?;
         let acknowledger = self.of.register().await?;
         let ended = tokio::select! {

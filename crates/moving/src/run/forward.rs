@@ -8,7 +8,7 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 use holdfast_client::v1;
-use holdfast_formats::json::{kind_name, time_text};
+use holdfast_formats::json::{account_id, kind_name, time_text};
 use tokio::time::Instant;
 
 use super::INSPECTION;
@@ -114,6 +114,33 @@ impl Session<'_> {
         }
         Ok(deleted)
     }
+
+    /// Queues the deleted accounts that have passkeys of this user. Copying them frees those.
+    async fn free_passkeys(&self, item: &v1::ImportItem) -> Attempt<()> {
+        let Session { db, view, of } = self;
+        for credential in item
+            .secrets
+            .as_ref()
+            .map_or(&item.credentials, |all| &all.credentials)
+        {
+            let Some(v1::credential::Value::Passkey(key)) = &credential.value else {
+                continue;
+            };
+            let request = v1::GetLoginRecordRequest {
+                parent: of.realm.clone(),
+                passkey_raw_id: key.raw_id.clone(),
+                ..v1::GetLoginRecordRequest::default()
+            };
+            let holder = match of.client.get_login_record(request, &of.call).await {
+                Err(error) if error.reason.ends_with("_NOT_FOUND") => continue,
+                found => found?,
+            };
+            if holder.state() == v1::AccountState::PendingDeletion {
+                queue::add(db, &[view.spelled(&account_id(&holder.name))], false).await?;
+            }
+        }
+        Ok(())
+    }
 }
 
 impl Forward<'_> {
@@ -189,6 +216,11 @@ impl Forward<'_> {
         }
         // If even this is rejected, the problem is open all the same, and is tried again.
         self.writer.send(&barred).await?;
+        for (id, result) in &results {
+            if let (v1::Reason::CredentialExists, User::Present(user)) = (result.reason(), &users[id]) {
+                Box::pin(self.session.free_passkeys(&user.item)).await?;
+            }
+        }
         problems::store(self.session.db, users, &found).await
     }
 

@@ -99,11 +99,8 @@ fn check_all(
         let found = existing
             .as_ref()
             .map(|existing| existing.read(batch.iter().flat_map(|(_, item)| item)));
-        cluster.stored = found.transpose().unwrap_or_else(|why| {
-            note!("warning: the cluster's accounts cannot be read: {why}");
-            existing = None;
-            None
-        });
+        cluster.stored = found.transpose()?.flatten();
+        existing = existing.filter(|_| cluster.stored.is_some());
         for (pending, item) in batch {
             report.read(pending);
             if let Some(item) = item {

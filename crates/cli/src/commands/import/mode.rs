@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use clap::ValueEnum;
-use holdfast_client::{CallOptions, Client, v1};
+use holdfast_client::{CallOptions, Client, ClientError, v1};
 use holdfast_formats::read::Records;
 
 use crate::terminal::args::Global;
@@ -11,6 +11,11 @@ use crate::terminal::exit::{Exit, Failure};
 
 /// How long an import waits for the realm's rules if it can do without them.
 pub(super) const PATIENCE: Duration = Duration::from_secs(2);
+
+/// Whether the cluster says that the realm does not exist.
+pub(super) fn lacks_realm(error: &ClientError) -> bool {
+    matches!(error.reason.as_str(), "REALM_NOT_FOUND" | "REALM_DELETED")
+}
 
 /// What to do with accounts that already exist. They are found by `account_id` only.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, ValueEnum)]
@@ -51,7 +56,7 @@ impl Mode {
         matches!(self, Mode::Mirror | Mode::Compare)
     }
 
-    /// Reads the realm. `None` if that fails, and this mode can do without it.
+    /// Reads the realm. `None` if the cluster does not tell, and this mode can do without it.
     pub(super) async fn realm(self, client: &Client, global: &Global) -> Result<Option<v1::Realm>, Failure> {
         let request = v1::GetRealmRequest {
             name: global.realm_name(),
@@ -63,11 +68,7 @@ impl Mode {
         };
         match client.get_realm(request, &options).await {
             Ok(answer) => Ok(answer.realm),
-            Err(error) if self.mirrors() => Err(error.into()),
-            Err(error) if matches!(error.reason.as_str(), "REALM_NOT_FOUND" | "REALM_DELETED") => {
-                note!("warning: nothing can be imported into this realm now: {error}");
-                Ok(None)
-            }
+            Err(error) if self.mirrors() || lacks_realm(&error) => Err(error.into()),
             Err(_) => {
                 note!(
                     "the cluster does not answer on its admin port, so the lines are read with the usual rules of a realm"

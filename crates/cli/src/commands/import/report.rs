@@ -19,6 +19,7 @@ use serde_json::{Value, json};
 use tokio::sync::OwnedSemaphorePermit;
 
 use super::Mode;
+use super::barring::BARRED;
 use super::edits::Losses;
 use super::rejects::Rejects;
 use super::saved_progress::{Point, SavedProgress};
@@ -305,9 +306,7 @@ impl Report {
         let result = self.with_credentials(result, &pending);
         let action = result.action();
         if let Some(why) = pending.unreadable.as_ref().filter(|_| result.code == 0) {
-            let message = format!(
-                "{why}. If the account exists, it is restricted and has no credentials until a valid line follows"
-            );
+            let message = format!("{why}. {BARRED}");
             self.reject(&pending, "INVALID_ARGUMENT", MALFORMED, &message, Vec::new());
         } else if result.code == 0 {
             match action {
@@ -384,15 +383,19 @@ impl Report {
         {
             return result;
         }
-        self.incomplete += 1;
+        self.incomplete += u64::from(self.mode != Mode::Compare);
         let mut problem = Problem::invalid(pending.lost_credentials.clone());
-        let was = if self.dry_run { "would be" } else { "was" };
+        let was = match self.mode {
+            Mode::Compare => "was compared",
+            _ if self.dry_run => "would be imported",
+            _ => "was imported",
+        };
         let lost = pending.lost_credentials.iter();
         let lost: Vec<String> = lost
             .map(|one| format!("`{}` {}", one.field, one.description))
             .collect();
         problem.message = format!(
-            "the account {was} imported, but not all of its credentials: {}",
+            "the account {was}, but not all of its credentials: {}",
             lost.join("; ")
         );
         rejected(result.index, &problem)

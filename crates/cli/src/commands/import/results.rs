@@ -6,6 +6,7 @@ use holdfast_client::{ClientError, Import, ImportEvent};
 use parking_lot::Mutex;
 use tonic::Code;
 
+use super::barring::Barring;
 use super::report::Report;
 use crate::terminal::exit::{Exit, Failure};
 
@@ -31,11 +32,18 @@ pub(super) async fn begin(
 }
 
 /// Adds each result to the report, until the import ends.
-pub(super) async fn receive(events: &mut Import, report: &Mutex<Report>) -> Result<(), Failure> {
+pub(super) async fn receive(
+    events: &mut Import,
+    report: &Mutex<Report>,
+    barring: &Barring,
+) -> Result<(), Failure> {
     let lock = || report.lock();
     let failed = loop {
         match events.next().await {
-            Some(Ok(ImportEvent::Result(result))) => {
+            Some(Ok(ImportEvent::Result(mut result))) => {
+                if let Err(failure) = barring.follow(&mut result).await {
+                    break Some(failure);
+                }
                 let settled = lock().settled(result);
                 if let Err(failure) = settled {
                     break Some(failure);

@@ -8,6 +8,9 @@ use holdfast_wire::convert::accounts;
 use holdfast_wire::status::Problem;
 use tokio::runtime::Handle;
 
+use crate::commands::import::mode::lacks_realm;
+use crate::terminal::exit::{Exit, Failure};
+
 /// Accounts by their [`key`].
 pub(super) type Accounts = HashMap<String, Account>;
 
@@ -27,11 +30,11 @@ pub(super) struct Existing {
 }
 
 impl Existing {
-    /// The accounts of at most 100 items. This blocks.
+    /// The accounts of at most 100 items. This blocks. `None`: the cluster does not tell.
     pub(super) fn read<'a>(
         &self,
         items: impl Iterator<Item = &'a v1::ImportItem>,
-    ) -> Result<Accounts, String> {
+    ) -> Result<Option<Accounts>, Failure> {
         // The check of its line reports an invalid id.
         let ids = items.filter_map(|item| AccountId::new(item.account_id.as_str()).ok());
         let names: BTreeMap<_, _> = ids
@@ -45,14 +48,20 @@ impl Existing {
                 ..Default::default()
             };
             let answer = Handle::current().block_on(self.client.batch_get_accounts(request, &self.call));
-            let answer = answer.map_err(|error| error.to_string())?;
+            let answer = match answer {
+                Err(error) if !lacks_realm(&error) => {
+                    note!("warning: the cluster's accounts cannot be read: {error}");
+                    return Ok(None);
+                }
+                answer => answer?,
+            };
             for message in answer.accounts {
-                let (_, account) =
-                    accounts::from_message(message).map_err(|why| Problem::from(why).message)?;
+                let (_, account) = accounts::from_message(message)
+                    .map_err(|why| Failure::new(Exit::Internal, Problem::from(why).message))?;
                 found.insert(key(&account.id), account);
             }
             names = answer.unread_names;
         }
-        Ok(found)
+        Ok(Some(found))
     }
 }

@@ -73,8 +73,14 @@ impl Report {
 
     fn warn(&self) {
         if self.last_index == 0 {
-            let warning = "warning: the input contains no accounts, so nothing was imported";
-            self.progress.say(warning);
+            let done = if self.mode == Mode::Compare {
+                "compared"
+            } else {
+                "imported"
+            };
+            self.progress.say(&format!(
+                "warning: the input contains no accounts, so nothing was {done}"
+            ));
         }
         if self.without_identifier > 0 {
             self.progress.say(&format!(

@@ -1,0 +1,94 @@
+//! Bars the account of a line that a mirror rejects. The line may have a ban or a new password, so
+//! the account must not stay as it is.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+
+use holdfast_client::{Client, ImportEvent, ImportOptions, new_request_id, v1};
+use holdfast_types::AccountId;
+use parking_lot::Mutex;
+
+use crate::terminal::exit::Failure;
+
+/// What a rejection says about a barred account.
+pub(super) const BARRED: &str =
+    "If the account exists, it is restricted and has no credentials until a valid line follows";
+
+pub(super) struct Barring {
+    client: Client,
+    options: ImportOptions,
+    generation: u64,
+    /// The index and the account of each item that has no result yet.
+    sent: Arc<Mutex<VecDeque<(u64, String)>>>,
+}
+
+impl Barring {
+    pub(super) fn new(client: Client, options: ImportOptions, generation: u64) -> Self {
+        Barring {
+            client,
+            options,
+            generation,
+            sent: Arc::default(),
+        }
+    }
+
+    /// A function that must see each item before it is sent.
+    pub(super) fn observer(&self) -> impl Fn(&v1::ImportItem) + use<> {
+        let (sent, mirrors) = (self.sent.clone(), self.options.mode == v1::ImportMode::Mirror);
+        move |item| {
+            if mirrors && AccountId::new(item.account_id.as_str()).is_ok() {
+                sent.lock().push_back((item.index, item.account_id.clone()));
+            }
+        }
+    }
+
+    /// The account that this result leaves with its old rights. A later line decides for itself.
+    fn stale(&self, result: &v1::ImportItemResult) -> Option<String> {
+        let mut sent = self.sent.lock();
+        sent.front().filter(|(index, _)| *index == result.index)?;
+        let (_, id) = sent.pop_front()?;
+        let is_settled = result.code == 0
+            || matches!(
+                result.reason(),
+                v1::Reason::IdentifierUnavailable | v1::Reason::RequestIdExpired
+            );
+        (!is_settled && sent.iter().all(|(_, later)| *later != id)).then_some(id)
+    }
+
+    /// Bars the account if the result calls for that, and says so in its message.
+    pub(super) async fn follow(&self, result: &mut v1::ImportItemResult) -> Result<(), Failure> {
+        let Some(account_id) = self.stale(result) else {
+            return Ok(());
+        };
+        let item = v1::ImportItem {
+            index: 1,
+            account_id,
+            source_row: v1::SourceRow::Unreadable.into(),
+            ..v1::ImportItem::default()
+        };
+        let mut options = self.options.clone();
+        options.import_id = new_request_id();
+        let mut events = self
+            .client
+            .import_accounts(options, futures::stream::iter([item]))
+            .mirroring(self.generation);
+        while let Some(event) = Box::pin(events.next()).await {
+            let failed = |error| {
+                Failure::from(error).hint(format!(
+                    "line {} was rejected, and its account may have its old rights; import it again",
+                    result.index
+                ))
+            };
+            if let ImportEvent::Result(barred) = event.map_err(failed)? {
+                result.message = match barred.code {
+                    0 => format!("{}. {BARRED}", result.message),
+                    _ => format!(
+                        "{}. The account stays as it was: {}",
+                        result.message, barred.message
+                    ),
+                };
+            }
+        }
+        Ok(())
+    }
+}
