@@ -48,6 +48,9 @@ const (
 	// May do nothing. As the only role in an `AccessRule`, it keeps the rules of `*` from applying. A
 	// caller gets such a rule if it loses its last `RealmRule` while `*` has roles.
 	Role_ROLE_NONE Role = 7
+	// Adds to other roles. With PIPELINE, it exports and follows `AccountSecrets`. With LOGIN, it
+	// imports them, and uses the modes MIRROR and COMPARE.
+	Role_ROLE_MOVER Role = 8
 )
 
 // Enum value maps for Role.
@@ -61,6 +64,7 @@ var (
 		5: "ROLE_LOGIN",
 		6: "ROLE_OPERATOR",
 		7: "ROLE_NONE",
+		8: "ROLE_MOVER",
 	}
 	Role_value = map[string]int32{
 		"ROLE_UNSPECIFIED": 0,
@@ -71,6 +75,7 @@ var (
 		"ROLE_LOGIN":       5,
 		"ROLE_OPERATOR":    6,
 		"ROLE_NONE":        7,
+		"ROLE_MOVER":       8,
 	}
 )
 
@@ -182,9 +187,11 @@ type Access struct {
 	// The certificates that all nodes refuse, sorted by serial number.
 	RevokedCertificates []*RevokedCertificate `protobuf:"bytes,3,rep,name=revoked_certificates,json=revokedCertificates,proto3" json:"revoked_certificates,omitempty"`
 	// The roles that are limited to one realm, sorted by caller and realm.
-	RealmRules    []*RealmRule `protobuf:"bytes,4,rep,name=realm_rules,json=realmRules,proto3" json:"realm_rules,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	RealmRules []*RealmRule `protobuf:"bytes,4,rep,name=realm_rules,json=realmRules,proto3" json:"realm_rules,omitempty"`
+	// The callers whose writes are stopped, sorted by name.
+	StoppedCallers []*StoppedCaller `protobuf:"bytes,5,rep,name=stopped_callers,json=stoppedCallers,proto3" json:"stopped_callers,omitempty"`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *Access) Reset() {
@@ -245,6 +252,68 @@ func (x *Access) GetRealmRules() []*RealmRule {
 	return nil
 }
 
+func (x *Access) GetStoppedCallers() []*StoppedCaller {
+	if x != nil {
+		return x.StoppedCallers
+	}
+	return nil
+}
+
+// A caller whose writes are stopped.
+type StoppedCaller struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Its name.
+	Caller string `protobuf:"bytes,1,opt,name=caller,proto3" json:"caller,omitempty"`
+	// When it was stopped.
+	StopTime      *timestamppb.Timestamp `protobuf:"bytes,2,opt,name=stop_time,json=stopTime,proto3" json:"stop_time,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *StoppedCaller) Reset() {
+	*x = StoppedCaller{}
+	mi := &file_holdfast_v1_access_service_proto_msgTypes[1]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *StoppedCaller) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*StoppedCaller) ProtoMessage() {}
+
+func (x *StoppedCaller) ProtoReflect() protoreflect.Message {
+	mi := &file_holdfast_v1_access_service_proto_msgTypes[1]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use StoppedCaller.ProtoReflect.Descriptor instead.
+func (*StoppedCaller) Descriptor() ([]byte, []int) {
+	return file_holdfast_v1_access_service_proto_rawDescGZIP(), []int{1}
+}
+
+func (x *StoppedCaller) GetCaller() string {
+	if x != nil {
+		return x.Caller
+	}
+	return ""
+}
+
+func (x *StoppedCaller) GetStopTime() *timestamppb.Timestamp {
+	if x != nil {
+		return x.StopTime
+	}
+	return nil
+}
+
 // A certificate that all nodes refuse.
 type RevokedCertificate struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -258,7 +327,7 @@ type RevokedCertificate struct {
 
 func (x *RevokedCertificate) Reset() {
 	*x = RevokedCertificate{}
-	mi := &file_holdfast_v1_access_service_proto_msgTypes[1]
+	mi := &file_holdfast_v1_access_service_proto_msgTypes[2]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -270,7 +339,7 @@ func (x *RevokedCertificate) String() string {
 func (*RevokedCertificate) ProtoMessage() {}
 
 func (x *RevokedCertificate) ProtoReflect() protoreflect.Message {
-	mi := &file_holdfast_v1_access_service_proto_msgTypes[1]
+	mi := &file_holdfast_v1_access_service_proto_msgTypes[2]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -283,7 +352,7 @@ func (x *RevokedCertificate) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RevokedCertificate.ProtoReflect.Descriptor instead.
 func (*RevokedCertificate) Descriptor() ([]byte, []int) {
-	return file_holdfast_v1_access_service_proto_rawDescGZIP(), []int{1}
+	return file_holdfast_v1_access_service_proto_rawDescGZIP(), []int{2}
 }
 
 func (x *RevokedCertificate) GetSerialNumber() string {
@@ -314,7 +383,7 @@ type AccessRule struct {
 
 func (x *AccessRule) Reset() {
 	*x = AccessRule{}
-	mi := &file_holdfast_v1_access_service_proto_msgTypes[2]
+	mi := &file_holdfast_v1_access_service_proto_msgTypes[3]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -326,7 +395,7 @@ func (x *AccessRule) String() string {
 func (*AccessRule) ProtoMessage() {}
 
 func (x *AccessRule) ProtoReflect() protoreflect.Message {
-	mi := &file_holdfast_v1_access_service_proto_msgTypes[2]
+	mi := &file_holdfast_v1_access_service_proto_msgTypes[3]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -339,7 +408,7 @@ func (x *AccessRule) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AccessRule.ProtoReflect.Descriptor instead.
 func (*AccessRule) Descriptor() ([]byte, []int) {
-	return file_holdfast_v1_access_service_proto_rawDescGZIP(), []int{2}
+	return file_holdfast_v1_access_service_proto_rawDescGZIP(), []int{3}
 }
 
 func (x *AccessRule) GetCaller() string {
@@ -372,7 +441,7 @@ type RealmRule struct {
 
 func (x *RealmRule) Reset() {
 	*x = RealmRule{}
-	mi := &file_holdfast_v1_access_service_proto_msgTypes[3]
+	mi := &file_holdfast_v1_access_service_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -384,7 +453,7 @@ func (x *RealmRule) String() string {
 func (*RealmRule) ProtoMessage() {}
 
 func (x *RealmRule) ProtoReflect() protoreflect.Message {
-	mi := &file_holdfast_v1_access_service_proto_msgTypes[3]
+	mi := &file_holdfast_v1_access_service_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -397,7 +466,7 @@ func (x *RealmRule) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RealmRule.ProtoReflect.Descriptor instead.
 func (*RealmRule) Descriptor() ([]byte, []int) {
-	return file_holdfast_v1_access_service_proto_rawDescGZIP(), []int{3}
+	return file_holdfast_v1_access_service_proto_rawDescGZIP(), []int{4}
 }
 
 func (x *RealmRule) GetCaller() string {
@@ -432,7 +501,7 @@ type GetCallerRequest struct {
 
 func (x *GetCallerRequest) Reset() {
 	*x = GetCallerRequest{}
-	mi := &file_holdfast_v1_access_service_proto_msgTypes[4]
+	mi := &file_holdfast_v1_access_service_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -444,7 +513,7 @@ func (x *GetCallerRequest) String() string {
 func (*GetCallerRequest) ProtoMessage() {}
 
 func (x *GetCallerRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_holdfast_v1_access_service_proto_msgTypes[4]
+	mi := &file_holdfast_v1_access_service_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -457,7 +526,7 @@ func (x *GetCallerRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetCallerRequest.ProtoReflect.Descriptor instead.
 func (*GetCallerRequest) Descriptor() ([]byte, []int) {
-	return file_holdfast_v1_access_service_proto_rawDescGZIP(), []int{4}
+	return file_holdfast_v1_access_service_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *GetCallerRequest) GetConsistency() *Consistency {
@@ -492,7 +561,7 @@ type GetCallerResponse struct {
 
 func (x *GetCallerResponse) Reset() {
 	*x = GetCallerResponse{}
-	mi := &file_holdfast_v1_access_service_proto_msgTypes[5]
+	mi := &file_holdfast_v1_access_service_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -504,7 +573,7 @@ func (x *GetCallerResponse) String() string {
 func (*GetCallerResponse) ProtoMessage() {}
 
 func (x *GetCallerResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_holdfast_v1_access_service_proto_msgTypes[5]
+	mi := &file_holdfast_v1_access_service_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -517,7 +586,7 @@ func (x *GetCallerResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetCallerResponse.ProtoReflect.Descriptor instead.
 func (*GetCallerResponse) Descriptor() ([]byte, []int) {
-	return file_holdfast_v1_access_service_proto_rawDescGZIP(), []int{5}
+	return file_holdfast_v1_access_service_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *GetCallerResponse) GetName() string {
@@ -587,7 +656,7 @@ type GetAccessRequest struct {
 
 func (x *GetAccessRequest) Reset() {
 	*x = GetAccessRequest{}
-	mi := &file_holdfast_v1_access_service_proto_msgTypes[6]
+	mi := &file_holdfast_v1_access_service_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -599,7 +668,7 @@ func (x *GetAccessRequest) String() string {
 func (*GetAccessRequest) ProtoMessage() {}
 
 func (x *GetAccessRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_holdfast_v1_access_service_proto_msgTypes[6]
+	mi := &file_holdfast_v1_access_service_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -612,7 +681,7 @@ func (x *GetAccessRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetAccessRequest.ProtoReflect.Descriptor instead.
 func (*GetAccessRequest) Descriptor() ([]byte, []int) {
-	return file_holdfast_v1_access_service_proto_rawDescGZIP(), []int{6}
+	return file_holdfast_v1_access_service_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *GetAccessRequest) GetConsistency() *Consistency {
@@ -635,7 +704,7 @@ type GetAccessResponse struct {
 
 func (x *GetAccessResponse) Reset() {
 	*x = GetAccessResponse{}
-	mi := &file_holdfast_v1_access_service_proto_msgTypes[7]
+	mi := &file_holdfast_v1_access_service_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -647,7 +716,7 @@ func (x *GetAccessResponse) String() string {
 func (*GetAccessResponse) ProtoMessage() {}
 
 func (x *GetAccessResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_holdfast_v1_access_service_proto_msgTypes[7]
+	mi := &file_holdfast_v1_access_service_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -660,7 +729,7 @@ func (x *GetAccessResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetAccessResponse.ProtoReflect.Descriptor instead.
 func (*GetAccessResponse) Descriptor() ([]byte, []int) {
-	return file_holdfast_v1_access_service_proto_rawDescGZIP(), []int{7}
+	return file_holdfast_v1_access_service_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *GetAccessResponse) GetAccess() *Access {
@@ -700,7 +769,7 @@ type UpdateAccessRequest struct {
 
 func (x *UpdateAccessRequest) Reset() {
 	*x = UpdateAccessRequest{}
-	mi := &file_holdfast_v1_access_service_proto_msgTypes[8]
+	mi := &file_holdfast_v1_access_service_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -712,7 +781,7 @@ func (x *UpdateAccessRequest) String() string {
 func (*UpdateAccessRequest) ProtoMessage() {}
 
 func (x *UpdateAccessRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_holdfast_v1_access_service_proto_msgTypes[8]
+	mi := &file_holdfast_v1_access_service_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -725,7 +794,7 @@ func (x *UpdateAccessRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdateAccessRequest.ProtoReflect.Descriptor instead.
 func (*UpdateAccessRequest) Descriptor() ([]byte, []int) {
-	return file_holdfast_v1_access_service_proto_rawDescGZIP(), []int{8}
+	return file_holdfast_v1_access_service_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *UpdateAccessRequest) GetRules() []*AccessRule {
@@ -783,7 +852,7 @@ type UpdateAccessResponse struct {
 
 func (x *UpdateAccessResponse) Reset() {
 	*x = UpdateAccessResponse{}
-	mi := &file_holdfast_v1_access_service_proto_msgTypes[9]
+	mi := &file_holdfast_v1_access_service_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -795,7 +864,7 @@ func (x *UpdateAccessResponse) String() string {
 func (*UpdateAccessResponse) ProtoMessage() {}
 
 func (x *UpdateAccessResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_holdfast_v1_access_service_proto_msgTypes[9]
+	mi := &file_holdfast_v1_access_service_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -808,7 +877,7 @@ func (x *UpdateAccessResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdateAccessResponse.ProtoReflect.Descriptor instead.
 func (*UpdateAccessResponse) Descriptor() ([]byte, []int) {
-	return file_holdfast_v1_access_service_proto_rawDescGZIP(), []int{9}
+	return file_holdfast_v1_access_service_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *UpdateAccessResponse) GetAccess() *Access {
@@ -841,7 +910,7 @@ type RevokeCertificateRequest struct {
 
 func (x *RevokeCertificateRequest) Reset() {
 	*x = RevokeCertificateRequest{}
-	mi := &file_holdfast_v1_access_service_proto_msgTypes[10]
+	mi := &file_holdfast_v1_access_service_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -853,7 +922,7 @@ func (x *RevokeCertificateRequest) String() string {
 func (*RevokeCertificateRequest) ProtoMessage() {}
 
 func (x *RevokeCertificateRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_holdfast_v1_access_service_proto_msgTypes[10]
+	mi := &file_holdfast_v1_access_service_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -866,7 +935,7 @@ func (x *RevokeCertificateRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RevokeCertificateRequest.ProtoReflect.Descriptor instead.
 func (*RevokeCertificateRequest) Descriptor() ([]byte, []int) {
-	return file_holdfast_v1_access_service_proto_rawDescGZIP(), []int{10}
+	return file_holdfast_v1_access_service_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *RevokeCertificateRequest) GetSerialNumber() string {
@@ -903,7 +972,7 @@ type RevokeCertificateResponse struct {
 
 func (x *RevokeCertificateResponse) Reset() {
 	*x = RevokeCertificateResponse{}
-	mi := &file_holdfast_v1_access_service_proto_msgTypes[11]
+	mi := &file_holdfast_v1_access_service_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -915,7 +984,7 @@ func (x *RevokeCertificateResponse) String() string {
 func (*RevokeCertificateResponse) ProtoMessage() {}
 
 func (x *RevokeCertificateResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_holdfast_v1_access_service_proto_msgTypes[11]
+	mi := &file_holdfast_v1_access_service_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -928,7 +997,7 @@ func (x *RevokeCertificateResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RevokeCertificateResponse.ProtoReflect.Descriptor instead.
 func (*RevokeCertificateResponse) Descriptor() ([]byte, []int) {
-	return file_holdfast_v1_access_service_proto_rawDescGZIP(), []int{11}
+	return file_holdfast_v1_access_service_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *RevokeCertificateResponse) GetAccess() *Access {
@@ -939,6 +1008,125 @@ func (x *RevokeCertificateResponse) GetAccess() *Access {
 }
 
 func (x *RevokeCertificateResponse) GetConsistencyToken() []byte {
+	if x != nil {
+		return x.ConsistencyToken
+	}
+	return nil
+}
+
+// Request of StopCaller.
+type StopCallerRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The caller's name, exactly as in `AccountChange.caller`. At most 1,000 can be stopped.
+	Caller string `protobuf:"bytes,1,opt,name=caller,proto3" json:"caller,omitempty"`
+	// Let it write again.
+	Undo bool `protobuf:"varint,2,opt,name=undo,proto3" json:"undo,omitempty"`
+	// Actor and reason.
+	Context       *RequestContext `protobuf:"bytes,3,opt,name=context,proto3" json:"context,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *StopCallerRequest) Reset() {
+	*x = StopCallerRequest{}
+	mi := &file_holdfast_v1_access_service_proto_msgTypes[13]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *StopCallerRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*StopCallerRequest) ProtoMessage() {}
+
+func (x *StopCallerRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_holdfast_v1_access_service_proto_msgTypes[13]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use StopCallerRequest.ProtoReflect.Descriptor instead.
+func (*StopCallerRequest) Descriptor() ([]byte, []int) {
+	return file_holdfast_v1_access_service_proto_rawDescGZIP(), []int{13}
+}
+
+func (x *StopCallerRequest) GetCaller() string {
+	if x != nil {
+		return x.Caller
+	}
+	return ""
+}
+
+func (x *StopCallerRequest) GetUndo() bool {
+	if x != nil {
+		return x.Undo
+	}
+	return false
+}
+
+func (x *StopCallerRequest) GetContext() *RequestContext {
+	if x != nil {
+		return x.Context
+	}
+	return nil
+}
+
+// Response of StopCaller.
+type StopCallerResponse struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The rules and the stopped callers after the change.
+	Access *Access `protobuf:"bytes,1,opt,name=access,proto3" json:"access,omitempty"`
+	// Pass it in the `Consistency.at_least_token` of a later read to see this change.
+	ConsistencyToken []byte `protobuf:"bytes,2,opt,name=consistency_token,json=consistencyToken,proto3" json:"consistency_token,omitempty"`
+	unknownFields    protoimpl.UnknownFields
+	sizeCache        protoimpl.SizeCache
+}
+
+func (x *StopCallerResponse) Reset() {
+	*x = StopCallerResponse{}
+	mi := &file_holdfast_v1_access_service_proto_msgTypes[14]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *StopCallerResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*StopCallerResponse) ProtoMessage() {}
+
+func (x *StopCallerResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_holdfast_v1_access_service_proto_msgTypes[14]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use StopCallerResponse.ProtoReflect.Descriptor instead.
+func (*StopCallerResponse) Descriptor() ([]byte, []int) {
+	return file_holdfast_v1_access_service_proto_rawDescGZIP(), []int{14}
+}
+
+func (x *StopCallerResponse) GetAccess() *Access {
+	if x != nil {
+		return x.Access
+	}
+	return nil
+}
+
+func (x *StopCallerResponse) GetConsistencyToken() []byte {
 	if x != nil {
 		return x.ConsistencyToken
 	}
@@ -972,7 +1160,7 @@ type ListAuditRecordsRequest struct {
 
 func (x *ListAuditRecordsRequest) Reset() {
 	*x = ListAuditRecordsRequest{}
-	mi := &file_holdfast_v1_access_service_proto_msgTypes[12]
+	mi := &file_holdfast_v1_access_service_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -984,7 +1172,7 @@ func (x *ListAuditRecordsRequest) String() string {
 func (*ListAuditRecordsRequest) ProtoMessage() {}
 
 func (x *ListAuditRecordsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_holdfast_v1_access_service_proto_msgTypes[12]
+	mi := &file_holdfast_v1_access_service_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -997,7 +1185,7 @@ func (x *ListAuditRecordsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListAuditRecordsRequest.ProtoReflect.Descriptor instead.
 func (*ListAuditRecordsRequest) Descriptor() ([]byte, []int) {
-	return file_holdfast_v1_access_service_proto_rawDescGZIP(), []int{12}
+	return file_holdfast_v1_access_service_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *ListAuditRecordsRequest) GetPageSize() int32 {
@@ -1077,7 +1265,7 @@ type ListAuditRecordsResponse struct {
 
 func (x *ListAuditRecordsResponse) Reset() {
 	*x = ListAuditRecordsResponse{}
-	mi := &file_holdfast_v1_access_service_proto_msgTypes[13]
+	mi := &file_holdfast_v1_access_service_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1089,7 +1277,7 @@ func (x *ListAuditRecordsResponse) String() string {
 func (*ListAuditRecordsResponse) ProtoMessage() {}
 
 func (x *ListAuditRecordsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_holdfast_v1_access_service_proto_msgTypes[13]
+	mi := &file_holdfast_v1_access_service_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1102,7 +1290,7 @@ func (x *ListAuditRecordsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListAuditRecordsResponse.ProtoReflect.Descriptor instead.
 func (*ListAuditRecordsResponse) Descriptor() ([]byte, []int) {
-	return file_holdfast_v1_access_service_proto_rawDescGZIP(), []int{13}
+	return file_holdfast_v1_access_service_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *ListAuditRecordsResponse) GetRecords() []*AuditRecord {
@@ -1170,7 +1358,7 @@ type AuditRecord struct {
 
 func (x *AuditRecord) Reset() {
 	*x = AuditRecord{}
-	mi := &file_holdfast_v1_access_service_proto_msgTypes[14]
+	mi := &file_holdfast_v1_access_service_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1182,7 +1370,7 @@ func (x *AuditRecord) String() string {
 func (*AuditRecord) ProtoMessage() {}
 
 func (x *AuditRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_holdfast_v1_access_service_proto_msgTypes[14]
+	mi := &file_holdfast_v1_access_service_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1195,7 +1383,7 @@ func (x *AuditRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AuditRecord.ProtoReflect.Descriptor instead.
 func (*AuditRecord) Descriptor() ([]byte, []int) {
-	return file_holdfast_v1_access_service_proto_rawDescGZIP(), []int{14}
+	return file_holdfast_v1_access_service_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *AuditRecord) GetKind() AuditKind {
@@ -1293,13 +1481,17 @@ var File_holdfast_v1_access_service_proto protoreflect.FileDescriptor
 
 const file_holdfast_v1_access_service_proto_rawDesc = "" +
 	"\n" +
-	" holdfast/v1/access_service.proto\x12\vholdfast.v1\x1a\x1fgoogle/api/field_behavior.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x18holdfast/v1/common.proto\x1a\x1eholdfast/v1/method_rules.proto\"\xde\x01\n" +
+	" holdfast/v1/access_service.proto\x12\vholdfast.v1\x1a\x1fgoogle/api/field_behavior.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x18holdfast/v1/common.proto\x1a\x1eholdfast/v1/method_rules.proto\"\xa3\x02\n" +
 	"\x06Access\x12\x18\n" +
 	"\x04etag\x18\x01 \x01(\tB\x04\xe2A\x01\x03R\x04etag\x12-\n" +
 	"\x05rules\x18\x02 \x03(\v2\x17.holdfast.v1.AccessRuleR\x05rules\x12R\n" +
 	"\x14revoked_certificates\x18\x03 \x03(\v2\x1f.holdfast.v1.RevokedCertificateR\x13revokedCertificates\x127\n" +
 	"\vrealm_rules\x18\x04 \x03(\v2\x16.holdfast.v1.RealmRuleR\n" +
-	"realmRules\"v\n" +
+	"realmRules\x12C\n" +
+	"\x0fstopped_callers\x18\x05 \x03(\v2\x1a.holdfast.v1.StoppedCallerR\x0estoppedCallers\"`\n" +
+	"\rStoppedCaller\x12\x16\n" +
+	"\x06caller\x18\x01 \x01(\tR\x06caller\x127\n" +
+	"\tstop_time\x18\x02 \x01(\v2\x1a.google.protobuf.TimestampR\bstopTime\"v\n" +
 	"\x12RevokedCertificate\x12#\n" +
 	"\rserial_number\x18\x01 \x01(\tR\fserialNumber\x12;\n" +
 	"\vrevoke_time\x18\x02 \x01(\v2\x1a.google.protobuf.TimestampR\n" +
@@ -1347,6 +1539,13 @@ const file_holdfast_v1_access_service_proto_rawDesc = "" +
 	"\acontext\x18\x03 \x01(\v2\x1b.holdfast.v1.RequestContextB\x04\xe2A\x01\x01R\acontext\"u\n" +
 	"\x19RevokeCertificateResponse\x12+\n" +
 	"\x06access\x18\x01 \x01(\v2\x13.holdfast.v1.AccessR\x06access\x12+\n" +
+	"\x11consistency_token\x18\x02 \x01(\fR\x10consistencyToken\"\x88\x01\n" +
+	"\x11StopCallerRequest\x12\x1c\n" +
+	"\x06caller\x18\x01 \x01(\tB\x04\xe2A\x01\x02R\x06caller\x12\x18\n" +
+	"\x04undo\x18\x02 \x01(\bB\x04\xe2A\x01\x01R\x04undo\x12;\n" +
+	"\acontext\x18\x03 \x01(\v2\x1b.holdfast.v1.RequestContextB\x04\xe2A\x01\x01R\acontext\"n\n" +
+	"\x12StopCallerResponse\x12+\n" +
+	"\x06access\x18\x01 \x01(\v2\x13.holdfast.v1.AccessR\x06access\x12+\n" +
 	"\x11consistency_token\x18\x02 \x01(\fR\x10consistencyToken\"\x93\x03\n" +
 	"\x17ListAuditRecordsRequest\x12!\n" +
 	"\tpage_size\x18\x01 \x01(\x05B\x04\xe2A\x01\x01R\bpageSize\x12#\n" +
@@ -1378,7 +1577,7 @@ const file_holdfast_v1_access_service_proto_rawDesc = "" +
 	" \x01(\tR\aaccount\x12\x14\n" +
 	"\x05count\x18\v \x01(\rR\x05count\x12:\n" +
 	"\x19certificate_serial_number\x18\f \x01(\tR\x17certificateSerialNumber\x12#\n" +
-	"\raccounts_read\x18\r \x01(\x04R\faccountsRead*\x9a\x01\n" +
+	"\raccounts_read\x18\r \x01(\x04R\faccountsRead*\xaa\x01\n" +
 	"\x04Role\x12\x14\n" +
 	"\x10ROLE_UNSPECIFIED\x10\x00\x12\x0f\n" +
 	"\vROLE_READER\x10\x01\x12\x10\n" +
@@ -1388,7 +1587,9 @@ const file_holdfast_v1_access_service_proto_rawDesc = "" +
 	"\n" +
 	"ROLE_LOGIN\x10\x05\x12\x11\n" +
 	"\rROLE_OPERATOR\x10\x06\x12\r\n" +
-	"\tROLE_NONE\x10\a*\xb5\x01\n" +
+	"\tROLE_NONE\x10\a\x12\x0e\n" +
+	"\n" +
+	"ROLE_MOVER\x10\b*\xb5\x01\n" +
 	"\tAuditKind\x12\x1a\n" +
 	"\x16AUDIT_KIND_UNSPECIFIED\x10\x00\x12\x12\n" +
 	"\x0eAUDIT_KIND_ACT\x10\x01\x12\x15\n" +
@@ -1396,13 +1597,16 @@ const file_holdfast_v1_access_service_proto_rawDesc = "" +
 	"\x1aAUDIT_KIND_CREDENTIAL_READ\x10\x03\x12\x16\n" +
 	"\x12AUDIT_KIND_REFUSAL\x10\x04\x12\x13\n" +
 	"\x0fAUDIT_KIND_READ\x10\x05\x12\x14\n" +
-	"\x10AUDIT_KIND_PURGE\x10\x062\xce\x04\n" +
+	"\x10AUDIT_KIND_PURGE\x10\x062\xb9\x05\n" +
 	"\rAccessService\x12_\n" +
 	"\tGetCaller\x12\x1d.holdfast.v1.GetCallerRequest\x1a\x1e.holdfast.v1.GetCallerResponse\"\x13\x92\x8a#\x0f\b\x01\x10\x03\x18\x02 \x05(<2\x01*8\x01\x12f\n" +
 	"\tGetAccess\x12\x1d.holdfast.v1.GetAccessRequest\x1a\x1e.holdfast.v1.GetAccessResponse\"\x1a\x92\x8a#\x16\b\x01\x10\x02\x18\x02 \x05(<2\boperator8\x01\x12o\n" +
 	"\fUpdateAccess\x12 .holdfast.v1.UpdateAccessRequest\x1a!.holdfast.v1.UpdateAccessResponse\"\x1a\x92\x8a#\x16\b\x04\x10\x01\x18\x03 \n" +
 	"(<2\boperator8\x02\x12~\n" +
 	"\x11RevokeCertificate\x12%.holdfast.v1.RevokeCertificateRequest\x1a&.holdfast.v1.RevokeCertificateResponse\"\x1a\x92\x8a#\x16\b\x03\x10\x01\x18\x03 \n" +
+	"(<2\boperator8\x02\x12i\n" +
+	"\n" +
+	"StopCaller\x12\x1e.holdfast.v1.StopCallerRequest\x1a\x1f.holdfast.v1.StopCallerResponse\"\x1a\x92\x8a#\x16\b\x03\x10\x01\x18\x01 \n" +
 	"(<2\boperator8\x02\x12{\n" +
 	"\x10ListAuditRecords\x12$.holdfast.v1.ListAuditRecordsRequest\x1a%.holdfast.v1.ListAuditRecordsResponse\"\x1a\x92\x8a#\x16\b\x01\x10\x02\x18\x02 \x0f(<2\boperator8\x01\x1a\x06\x92\x8a#\x02\b\x02B7\n" +
 	"\x0fdev.holdfast.v1P\x01Z\"holdfast.example/client/holdfastv1b\x06proto3"
@@ -1420,71 +1624,80 @@ func file_holdfast_v1_access_service_proto_rawDescGZIP() []byte {
 }
 
 var file_holdfast_v1_access_service_proto_enumTypes = make([]protoimpl.EnumInfo, 2)
-var file_holdfast_v1_access_service_proto_msgTypes = make([]protoimpl.MessageInfo, 15)
+var file_holdfast_v1_access_service_proto_msgTypes = make([]protoimpl.MessageInfo, 18)
 var file_holdfast_v1_access_service_proto_goTypes = []any{
 	(Role)(0),                         // 0: holdfast.v1.Role
 	(AuditKind)(0),                    // 1: holdfast.v1.AuditKind
 	(*Access)(nil),                    // 2: holdfast.v1.Access
-	(*RevokedCertificate)(nil),        // 3: holdfast.v1.RevokedCertificate
-	(*AccessRule)(nil),                // 4: holdfast.v1.AccessRule
-	(*RealmRule)(nil),                 // 5: holdfast.v1.RealmRule
-	(*GetCallerRequest)(nil),          // 6: holdfast.v1.GetCallerRequest
-	(*GetCallerResponse)(nil),         // 7: holdfast.v1.GetCallerResponse
-	(*GetAccessRequest)(nil),          // 8: holdfast.v1.GetAccessRequest
-	(*GetAccessResponse)(nil),         // 9: holdfast.v1.GetAccessResponse
-	(*UpdateAccessRequest)(nil),       // 10: holdfast.v1.UpdateAccessRequest
-	(*UpdateAccessResponse)(nil),      // 11: holdfast.v1.UpdateAccessResponse
-	(*RevokeCertificateRequest)(nil),  // 12: holdfast.v1.RevokeCertificateRequest
-	(*RevokeCertificateResponse)(nil), // 13: holdfast.v1.RevokeCertificateResponse
-	(*ListAuditRecordsRequest)(nil),   // 14: holdfast.v1.ListAuditRecordsRequest
-	(*ListAuditRecordsResponse)(nil),  // 15: holdfast.v1.ListAuditRecordsResponse
-	(*AuditRecord)(nil),               // 16: holdfast.v1.AuditRecord
-	(*timestamppb.Timestamp)(nil),     // 17: google.protobuf.Timestamp
-	(*Consistency)(nil),               // 18: holdfast.v1.Consistency
-	(*RequestContext)(nil),            // 19: holdfast.v1.RequestContext
+	(*StoppedCaller)(nil),             // 3: holdfast.v1.StoppedCaller
+	(*RevokedCertificate)(nil),        // 4: holdfast.v1.RevokedCertificate
+	(*AccessRule)(nil),                // 5: holdfast.v1.AccessRule
+	(*RealmRule)(nil),                 // 6: holdfast.v1.RealmRule
+	(*GetCallerRequest)(nil),          // 7: holdfast.v1.GetCallerRequest
+	(*GetCallerResponse)(nil),         // 8: holdfast.v1.GetCallerResponse
+	(*GetAccessRequest)(nil),          // 9: holdfast.v1.GetAccessRequest
+	(*GetAccessResponse)(nil),         // 10: holdfast.v1.GetAccessResponse
+	(*UpdateAccessRequest)(nil),       // 11: holdfast.v1.UpdateAccessRequest
+	(*UpdateAccessResponse)(nil),      // 12: holdfast.v1.UpdateAccessResponse
+	(*RevokeCertificateRequest)(nil),  // 13: holdfast.v1.RevokeCertificateRequest
+	(*RevokeCertificateResponse)(nil), // 14: holdfast.v1.RevokeCertificateResponse
+	(*StopCallerRequest)(nil),         // 15: holdfast.v1.StopCallerRequest
+	(*StopCallerResponse)(nil),        // 16: holdfast.v1.StopCallerResponse
+	(*ListAuditRecordsRequest)(nil),   // 17: holdfast.v1.ListAuditRecordsRequest
+	(*ListAuditRecordsResponse)(nil),  // 18: holdfast.v1.ListAuditRecordsResponse
+	(*AuditRecord)(nil),               // 19: holdfast.v1.AuditRecord
+	(*timestamppb.Timestamp)(nil),     // 20: google.protobuf.Timestamp
+	(*Consistency)(nil),               // 21: holdfast.v1.Consistency
+	(*RequestContext)(nil),            // 22: holdfast.v1.RequestContext
 }
 var file_holdfast_v1_access_service_proto_depIdxs = []int32{
-	4,  // 0: holdfast.v1.Access.rules:type_name -> holdfast.v1.AccessRule
-	3,  // 1: holdfast.v1.Access.revoked_certificates:type_name -> holdfast.v1.RevokedCertificate
-	5,  // 2: holdfast.v1.Access.realm_rules:type_name -> holdfast.v1.RealmRule
-	17, // 3: holdfast.v1.RevokedCertificate.revoke_time:type_name -> google.protobuf.Timestamp
-	0,  // 4: holdfast.v1.AccessRule.roles:type_name -> holdfast.v1.Role
-	0,  // 5: holdfast.v1.RealmRule.roles:type_name -> holdfast.v1.Role
-	18, // 6: holdfast.v1.GetCallerRequest.consistency:type_name -> holdfast.v1.Consistency
-	0,  // 7: holdfast.v1.GetCallerResponse.roles:type_name -> holdfast.v1.Role
-	17, // 8: holdfast.v1.GetCallerResponse.certificate_expire_time:type_name -> google.protobuf.Timestamp
-	5,  // 9: holdfast.v1.GetCallerResponse.realm_rules:type_name -> holdfast.v1.RealmRule
-	18, // 10: holdfast.v1.GetAccessRequest.consistency:type_name -> holdfast.v1.Consistency
-	2,  // 11: holdfast.v1.GetAccessResponse.access:type_name -> holdfast.v1.Access
-	4,  // 12: holdfast.v1.UpdateAccessRequest.rules:type_name -> holdfast.v1.AccessRule
-	19, // 13: holdfast.v1.UpdateAccessRequest.context:type_name -> holdfast.v1.RequestContext
-	5,  // 14: holdfast.v1.UpdateAccessRequest.realm_rules:type_name -> holdfast.v1.RealmRule
-	2,  // 15: holdfast.v1.UpdateAccessResponse.access:type_name -> holdfast.v1.Access
-	19, // 16: holdfast.v1.RevokeCertificateRequest.context:type_name -> holdfast.v1.RequestContext
-	2,  // 17: holdfast.v1.RevokeCertificateResponse.access:type_name -> holdfast.v1.Access
-	1,  // 18: holdfast.v1.ListAuditRecordsRequest.kinds:type_name -> holdfast.v1.AuditKind
-	17, // 19: holdfast.v1.ListAuditRecordsRequest.start_time:type_name -> google.protobuf.Timestamp
-	17, // 20: holdfast.v1.ListAuditRecordsRequest.end_time:type_name -> google.protobuf.Timestamp
-	18, // 21: holdfast.v1.ListAuditRecordsRequest.consistency:type_name -> holdfast.v1.Consistency
-	16, // 22: holdfast.v1.ListAuditRecordsResponse.records:type_name -> holdfast.v1.AuditRecord
-	1,  // 23: holdfast.v1.AuditRecord.kind:type_name -> holdfast.v1.AuditKind
-	17, // 24: holdfast.v1.AuditRecord.call_time:type_name -> google.protobuf.Timestamp
-	19, // 25: holdfast.v1.AuditRecord.context:type_name -> holdfast.v1.RequestContext
-	6,  // 26: holdfast.v1.AccessService.GetCaller:input_type -> holdfast.v1.GetCallerRequest
-	8,  // 27: holdfast.v1.AccessService.GetAccess:input_type -> holdfast.v1.GetAccessRequest
-	10, // 28: holdfast.v1.AccessService.UpdateAccess:input_type -> holdfast.v1.UpdateAccessRequest
-	12, // 29: holdfast.v1.AccessService.RevokeCertificate:input_type -> holdfast.v1.RevokeCertificateRequest
-	14, // 30: holdfast.v1.AccessService.ListAuditRecords:input_type -> holdfast.v1.ListAuditRecordsRequest
-	7,  // 31: holdfast.v1.AccessService.GetCaller:output_type -> holdfast.v1.GetCallerResponse
-	9,  // 32: holdfast.v1.AccessService.GetAccess:output_type -> holdfast.v1.GetAccessResponse
-	11, // 33: holdfast.v1.AccessService.UpdateAccess:output_type -> holdfast.v1.UpdateAccessResponse
-	13, // 34: holdfast.v1.AccessService.RevokeCertificate:output_type -> holdfast.v1.RevokeCertificateResponse
-	15, // 35: holdfast.v1.AccessService.ListAuditRecords:output_type -> holdfast.v1.ListAuditRecordsResponse
-	31, // [31:36] is the sub-list for method output_type
-	26, // [26:31] is the sub-list for method input_type
-	26, // [26:26] is the sub-list for extension type_name
-	26, // [26:26] is the sub-list for extension extendee
-	0,  // [0:26] is the sub-list for field type_name
+	5,  // 0: holdfast.v1.Access.rules:type_name -> holdfast.v1.AccessRule
+	4,  // 1: holdfast.v1.Access.revoked_certificates:type_name -> holdfast.v1.RevokedCertificate
+	6,  // 2: holdfast.v1.Access.realm_rules:type_name -> holdfast.v1.RealmRule
+	3,  // 3: holdfast.v1.Access.stopped_callers:type_name -> holdfast.v1.StoppedCaller
+	20, // 4: holdfast.v1.StoppedCaller.stop_time:type_name -> google.protobuf.Timestamp
+	20, // 5: holdfast.v1.RevokedCertificate.revoke_time:type_name -> google.protobuf.Timestamp
+	0,  // 6: holdfast.v1.AccessRule.roles:type_name -> holdfast.v1.Role
+	0,  // 7: holdfast.v1.RealmRule.roles:type_name -> holdfast.v1.Role
+	21, // 8: holdfast.v1.GetCallerRequest.consistency:type_name -> holdfast.v1.Consistency
+	0,  // 9: holdfast.v1.GetCallerResponse.roles:type_name -> holdfast.v1.Role
+	20, // 10: holdfast.v1.GetCallerResponse.certificate_expire_time:type_name -> google.protobuf.Timestamp
+	6,  // 11: holdfast.v1.GetCallerResponse.realm_rules:type_name -> holdfast.v1.RealmRule
+	21, // 12: holdfast.v1.GetAccessRequest.consistency:type_name -> holdfast.v1.Consistency
+	2,  // 13: holdfast.v1.GetAccessResponse.access:type_name -> holdfast.v1.Access
+	5,  // 14: holdfast.v1.UpdateAccessRequest.rules:type_name -> holdfast.v1.AccessRule
+	22, // 15: holdfast.v1.UpdateAccessRequest.context:type_name -> holdfast.v1.RequestContext
+	6,  // 16: holdfast.v1.UpdateAccessRequest.realm_rules:type_name -> holdfast.v1.RealmRule
+	2,  // 17: holdfast.v1.UpdateAccessResponse.access:type_name -> holdfast.v1.Access
+	22, // 18: holdfast.v1.RevokeCertificateRequest.context:type_name -> holdfast.v1.RequestContext
+	2,  // 19: holdfast.v1.RevokeCertificateResponse.access:type_name -> holdfast.v1.Access
+	22, // 20: holdfast.v1.StopCallerRequest.context:type_name -> holdfast.v1.RequestContext
+	2,  // 21: holdfast.v1.StopCallerResponse.access:type_name -> holdfast.v1.Access
+	1,  // 22: holdfast.v1.ListAuditRecordsRequest.kinds:type_name -> holdfast.v1.AuditKind
+	20, // 23: holdfast.v1.ListAuditRecordsRequest.start_time:type_name -> google.protobuf.Timestamp
+	20, // 24: holdfast.v1.ListAuditRecordsRequest.end_time:type_name -> google.protobuf.Timestamp
+	21, // 25: holdfast.v1.ListAuditRecordsRequest.consistency:type_name -> holdfast.v1.Consistency
+	19, // 26: holdfast.v1.ListAuditRecordsResponse.records:type_name -> holdfast.v1.AuditRecord
+	1,  // 27: holdfast.v1.AuditRecord.kind:type_name -> holdfast.v1.AuditKind
+	20, // 28: holdfast.v1.AuditRecord.call_time:type_name -> google.protobuf.Timestamp
+	22, // 29: holdfast.v1.AuditRecord.context:type_name -> holdfast.v1.RequestContext
+	7,  // 30: holdfast.v1.AccessService.GetCaller:input_type -> holdfast.v1.GetCallerRequest
+	9,  // 31: holdfast.v1.AccessService.GetAccess:input_type -> holdfast.v1.GetAccessRequest
+	11, // 32: holdfast.v1.AccessService.UpdateAccess:input_type -> holdfast.v1.UpdateAccessRequest
+	13, // 33: holdfast.v1.AccessService.RevokeCertificate:input_type -> holdfast.v1.RevokeCertificateRequest
+	15, // 34: holdfast.v1.AccessService.StopCaller:input_type -> holdfast.v1.StopCallerRequest
+	17, // 35: holdfast.v1.AccessService.ListAuditRecords:input_type -> holdfast.v1.ListAuditRecordsRequest
+	8,  // 36: holdfast.v1.AccessService.GetCaller:output_type -> holdfast.v1.GetCallerResponse
+	10, // 37: holdfast.v1.AccessService.GetAccess:output_type -> holdfast.v1.GetAccessResponse
+	12, // 38: holdfast.v1.AccessService.UpdateAccess:output_type -> holdfast.v1.UpdateAccessResponse
+	14, // 39: holdfast.v1.AccessService.RevokeCertificate:output_type -> holdfast.v1.RevokeCertificateResponse
+	16, // 40: holdfast.v1.AccessService.StopCaller:output_type -> holdfast.v1.StopCallerResponse
+	18, // 41: holdfast.v1.AccessService.ListAuditRecords:output_type -> holdfast.v1.ListAuditRecordsResponse
+	36, // [36:42] is the sub-list for method output_type
+	30, // [30:36] is the sub-list for method input_type
+	30, // [30:30] is the sub-list for extension type_name
+	30, // [30:30] is the sub-list for extension extendee
+	0,  // [0:30] is the sub-list for field type_name
 }
 
 func init() { file_holdfast_v1_access_service_proto_init() }
@@ -1500,7 +1713,7 @@ func file_holdfast_v1_access_service_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_holdfast_v1_access_service_proto_rawDesc), len(file_holdfast_v1_access_service_proto_rawDesc)),
 			NumEnums:      2,
-			NumMessages:   15,
+			NumMessages:   18,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

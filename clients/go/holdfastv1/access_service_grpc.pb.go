@@ -25,6 +25,7 @@ const (
 	AccessService_GetAccess_FullMethodName         = "/holdfast.v1.AccessService/GetAccess"
 	AccessService_UpdateAccess_FullMethodName      = "/holdfast.v1.AccessService/UpdateAccess"
 	AccessService_RevokeCertificate_FullMethodName = "/holdfast.v1.AccessService/RevokeCertificate"
+	AccessService_StopCaller_FullMethodName        = "/holdfast.v1.AccessService/StopCaller"
 	AccessService_ListAuditRecords_FullMethodName  = "/holdfast.v1.AccessService/ListAuditRecords"
 )
 
@@ -57,6 +58,11 @@ type AccessServiceClient interface {
 	// second. Repeating the call changes nothing. Errors: CERTIFICATE_IN_USE, OPERATOR_NEEDED,
 	// LIMIT_EXCEEDED, UPGRADE_UNFINISHED.
 	RevokeCertificate(ctx context.Context, in *RevokeCertificateRequest, opts ...grpc.CallOption) (*RevokeCertificateResponse, error)
+	// Stops a caller's writes in all realms, with or without rules. Once this has returned, no change
+	// of an account or an item by that caller takes effect: it fails with CALLER_STOPPED, which also
+	// ends an import. The caller can still read, and use the admin port. Repeating the call changes
+	// nothing. Errors: LIMIT_EXCEEDED, UPGRADE_UNFINISHED.
+	StopCaller(ctx context.Context, in *StopCallerRequest, opts ...grpc.CallOption) (*StopCallerResponse, error)
 	// Lists records of the audit log, newest first. `AuditKind` says what the log has. Changes of
 	// accounts have their own log: ChangeService.ListAccountChanges.
 	//
@@ -115,6 +121,16 @@ func (c *accessServiceClient) RevokeCertificate(ctx context.Context, in *RevokeC
 	return out, nil
 }
 
+func (c *accessServiceClient) StopCaller(ctx context.Context, in *StopCallerRequest, opts ...grpc.CallOption) (*StopCallerResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(StopCallerResponse)
+	err := c.cc.Invoke(ctx, AccessService_StopCaller_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 func (c *accessServiceClient) ListAuditRecords(ctx context.Context, in *ListAuditRecordsRequest, opts ...grpc.CallOption) (*ListAuditRecordsResponse, error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	out := new(ListAuditRecordsResponse)
@@ -154,6 +170,11 @@ type AccessServiceServer interface {
 	// second. Repeating the call changes nothing. Errors: CERTIFICATE_IN_USE, OPERATOR_NEEDED,
 	// LIMIT_EXCEEDED, UPGRADE_UNFINISHED.
 	RevokeCertificate(context.Context, *RevokeCertificateRequest) (*RevokeCertificateResponse, error)
+	// Stops a caller's writes in all realms, with or without rules. Once this has returned, no change
+	// of an account or an item by that caller takes effect: it fails with CALLER_STOPPED, which also
+	// ends an import. The caller can still read, and use the admin port. Repeating the call changes
+	// nothing. Errors: LIMIT_EXCEEDED, UPGRADE_UNFINISHED.
+	StopCaller(context.Context, *StopCallerRequest) (*StopCallerResponse, error)
 	// Lists records of the audit log, newest first. `AuditKind` says what the log has. Changes of
 	// accounts have their own log: ChangeService.ListAccountChanges.
 	//
@@ -183,6 +204,9 @@ func (UnimplementedAccessServiceServer) UpdateAccess(context.Context, *UpdateAcc
 }
 func (UnimplementedAccessServiceServer) RevokeCertificate(context.Context, *RevokeCertificateRequest) (*RevokeCertificateResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method RevokeCertificate not implemented")
+}
+func (UnimplementedAccessServiceServer) StopCaller(context.Context, *StopCallerRequest) (*StopCallerResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method StopCaller not implemented")
 }
 func (UnimplementedAccessServiceServer) ListAuditRecords(context.Context, *ListAuditRecordsRequest) (*ListAuditRecordsResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method ListAuditRecords not implemented")
@@ -280,6 +304,24 @@ func _AccessService_RevokeCertificate_Handler(srv interface{}, ctx context.Conte
 	return interceptor(ctx, in, info, handler)
 }
 
+func _AccessService_StopCaller_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(StopCallerRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(AccessServiceServer).StopCaller(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: AccessService_StopCaller_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(AccessServiceServer).StopCaller(ctx, req.(*StopCallerRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 func _AccessService_ListAuditRecords_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
 	in := new(ListAuditRecordsRequest)
 	if err := dec(in); err != nil {
@@ -320,6 +362,10 @@ var AccessService_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "RevokeCertificate",
 			Handler:    _AccessService_RevokeCertificate_Handler,
+		},
+		{
+			MethodName: "StopCaller",
+			Handler:    _AccessService_StopCaller_Handler,
 		},
 		{
 			MethodName: "ListAuditRecords",

@@ -464,7 +464,8 @@ type Identifier struct {
 	// replaces an identifier by the same one.
 	LoginEnabled *bool `protobuf:"varint,7,opt,name=login_enabled,json=loginEnabled,proto3,oneof" json:"login_enabled,omitempty"`
 	// Whether, how and when the owner proved control of it. Unset in a request: unverified, or
-	// unchanged if the request replaces an identifier by the same one. Always set in responses.
+	// unchanged if the request replaces an identifier by the same one. For an email address, the
+	// part before the @ may then differ only in case. Always set in responses.
 	Verification *Verification `protobuf:"bytes,8,opt,name=verification,proto3" json:"verification,omitempty"`
 	// When it was added to the account.
 	CreateTime    *timestamppb.Timestamp `protobuf:"bytes,9,opt,name=create_time,json=createTime,proto3" json:"create_time,omitempty"`

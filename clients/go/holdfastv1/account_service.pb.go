@@ -44,11 +44,27 @@ const (
 	// replace those of the account. Attributes and labels of the item are added, or replace those
 	// with the same name. Identifiers and restrictions of the item are added. An identifier that the
 	// account has already gets the item's spelling, flags and verification. An item that would change
-	// nothing is skipped.
+	// nothing is skipped. Only `ImportItem.remove_attributes` removes something.
 	//
 	// No account is created. An item whose account does not exist is rejected with ACCOUNT_NOT_FOUND,
 	// and an item without `account_id` with INVALID_FIELD.
 	ImportMode_IMPORT_MODE_PATCH ImportMode = 4
+	// The account becomes exactly the item, with its verifications, credentials and consents. This is
+	// only for the caller that the realm's `mirror` names. It needs the role MOVER, and each item
+	// needs its `account_id`.
+	//
+	// The item's times are used, and one that is unset stays as it is. Legal holds stay. What a login
+	// has used stays used, and the last login does not go back. An equal item is skipped. Identifiers
+	// have no quarantine. An item whose `state` is PENDING_DELETION, DELETED or MERGED is ABSENT.
+	//
+	// If another account has one of the identifiers, the item is rejected with
+	// IDENTIFIER_UNAVAILABLE, but all else is stored. So a swap succeeds at the second attempt.
+	ImportMode_IMPORT_MODE_MIRROR ImportMode = 5
+	// Nothing changes. An item is skipped if MIRROR would skip it, or if it is ABSENT and its account
+	// is deleted. Otherwise it is rejected with ACCOUNT_DIFFERS, or for the reason that MIRROR would
+	// have. A recovery code that only the account has used is a difference, too. This works in any
+	// realm, and needs the role MOVER.
+	ImportMode_IMPORT_MODE_COMPARE ImportMode = 6
 )
 
 // Enum value maps for ImportMode.
@@ -59,6 +75,8 @@ var (
 		2: "IMPORT_MODE_UPSERT",
 		3: "IMPORT_MODE_SKIP",
 		4: "IMPORT_MODE_PATCH",
+		5: "IMPORT_MODE_MIRROR",
+		6: "IMPORT_MODE_COMPARE",
 	}
 	ImportMode_value = map[string]int32{
 		"IMPORT_MODE_UNSPECIFIED": 0,
@@ -66,6 +84,8 @@ var (
 		"IMPORT_MODE_UPSERT":      2,
 		"IMPORT_MODE_SKIP":        3,
 		"IMPORT_MODE_PATCH":       4,
+		"IMPORT_MODE_MIRROR":      5,
+		"IMPORT_MODE_COMPARE":     6,
 	}
 )
 
@@ -94,6 +114,61 @@ func (x ImportMode) Number() protoreflect.EnumNumber {
 // Deprecated: Use ImportMode.Descriptor instead.
 func (ImportMode) EnumDescriptor() ([]byte, []int) {
 	return file_holdfast_v1_account_service_proto_rawDescGZIP(), []int{0}
+}
+
+// What the source of a mirror has for an account.
+type SourceRow int32
+
+const (
+	// It has what the item says.
+	SourceRow_SOURCE_ROW_UNSPECIFIED SourceRow = 0
+	// It has no such user. The account loses its identifiers and credentials, and its deletion
+	// begins. A later item undoes that, unless the account was purged.
+	SourceRow_SOURCE_ROW_ABSENT SourceRow = 1
+	// It has a row that cannot be imported. The account must not keep its old rights, so it loses its
+	// credentials and gets the restriction `source_unreadable`. A later item undoes that.
+	SourceRow_SOURCE_ROW_UNREADABLE SourceRow = 2
+)
+
+// Enum value maps for SourceRow.
+var (
+	SourceRow_name = map[int32]string{
+		0: "SOURCE_ROW_UNSPECIFIED",
+		1: "SOURCE_ROW_ABSENT",
+		2: "SOURCE_ROW_UNREADABLE",
+	}
+	SourceRow_value = map[string]int32{
+		"SOURCE_ROW_UNSPECIFIED": 0,
+		"SOURCE_ROW_ABSENT":      1,
+		"SOURCE_ROW_UNREADABLE":  2,
+	}
+)
+
+func (x SourceRow) Enum() *SourceRow {
+	p := new(SourceRow)
+	*p = x
+	return p
+}
+
+func (x SourceRow) String() string {
+	return protoimpl.X.EnumStringOf(x.Descriptor(), protoreflect.EnumNumber(x))
+}
+
+func (SourceRow) Descriptor() protoreflect.EnumDescriptor {
+	return file_holdfast_v1_account_service_proto_enumTypes[1].Descriptor()
+}
+
+func (SourceRow) Type() protoreflect.EnumType {
+	return &file_holdfast_v1_account_service_proto_enumTypes[1]
+}
+
+func (x SourceRow) Number() protoreflect.EnumNumber {
+	return protoreflect.EnumNumber(x)
+}
+
+// Deprecated: Use SourceRow.Descriptor instead.
+func (SourceRow) EnumDescriptor() ([]byte, []int) {
+	return file_holdfast_v1_account_service_proto_rawDescGZIP(), []int{1}
 }
 
 // What an import did with an item.
@@ -141,11 +216,11 @@ func (x ImportAction) String() string {
 }
 
 func (ImportAction) Descriptor() protoreflect.EnumDescriptor {
-	return file_holdfast_v1_account_service_proto_enumTypes[1].Descriptor()
+	return file_holdfast_v1_account_service_proto_enumTypes[2].Descriptor()
 }
 
 func (ImportAction) Type() protoreflect.EnumType {
-	return &file_holdfast_v1_account_service_proto_enumTypes[1]
+	return &file_holdfast_v1_account_service_proto_enumTypes[2]
 }
 
 func (x ImportAction) Number() protoreflect.EnumNumber {
@@ -154,7 +229,7 @@ func (x ImportAction) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use ImportAction.Descriptor instead.
 func (ImportAction) EnumDescriptor() ([]byte, []int) {
-	return file_holdfast_v1_account_service_proto_rawDescGZIP(), []int{1}
+	return file_holdfast_v1_account_service_proto_rawDescGZIP(), []int{2}
 }
 
 // Request of CreateAccount.
@@ -2226,7 +2301,7 @@ type ImportOptions struct {
 	Mode ImportMode `protobuf:"varint,3,opt,name=mode,proto3,enum=holdfast.v1.ImportMode" json:"mode,omitempty"`
 	// Actor and reason.
 	Context *RequestContext `protobuf:"bytes,4,opt,name=context,proto3" json:"context,omitempty"`
-	// Restore accounts as they were exported. Cannot be combined with UPSERT or PATCH, and every item
+	// Restore accounts as they were exported. The mode must be CREATE or SKIP, and every item
 	// needs its `account_id`.
 	//
 	// With `restore`, the import uses these output-only fields of the account: `create_time`, the
@@ -2242,9 +2317,12 @@ type ImportOptions struct {
 	//
 	// A resumed import must have the value it began with. A node of an older release ignores this
 	// field, so send items only if `ImportHeader.restore` is set.
-	Restore       bool `protobuf:"varint,5,opt,name=restore,proto3" json:"restore,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Restore bool `protobuf:"varint,5,opt,name=restore,proto3" json:"restore,omitempty"`
+	// With the mode MIRROR: the `generation` of the realm's `mirror`. Once the realm has another, the
+	// stream ends with REALM_MIRRORED, and none of its items takes effect any more.
+	MirrorGeneration uint64 `protobuf:"varint,6,opt,name=mirror_generation,json=mirrorGeneration,proto3" json:"mirror_generation,omitempty"`
+	unknownFields    protoimpl.UnknownFields
+	sizeCache        protoimpl.SizeCache
 }
 
 func (x *ImportOptions) Reset() {
@@ -2312,6 +2390,13 @@ func (x *ImportOptions) GetRestore() bool {
 	return false
 }
 
+func (x *ImportOptions) GetMirrorGeneration() uint64 {
+	if x != nil {
+		return x.MirrorGeneration
+	}
+	return 0
+}
+
 // One account to import.
 type ImportItem struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -2331,9 +2416,22 @@ type ImportItem struct {
 	// The caller needs a role that may call AddCredential. Otherwise the stream ends with
 	// ROLE_MISSING, and during an upgrade with UPGRADE_UNFINISHED. A node of an older release ignores
 	// this field, so use it only if `ImportHeader.credentials` is set.
-	Credentials   []*Credential `protobuf:"bytes,4,rep,name=credentials,proto3" json:"credentials,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Credentials []*Credential `protobuf:"bytes,4,rep,name=credentials,proto3" json:"credentials,omitempty"`
+	// Credentials, logins and consents as an export has them, in place of `credentials`. Not with the
+	// modes UPSERT and PATCH. A node of an older release ignores this field, so use it only if
+	// `ImportHeader.secrets` is set.
+	Secrets *AccountSecrets `protobuf:"bytes,5,opt,name=secrets,proto3" json:"secrets,omitempty"`
+	// Only with the modes MIRROR and COMPARE. If it is set, the item needs only `index` and
+	// `account_id`. If there is no such account, it is skipped.
+	SourceRow SourceRow `protobuf:"varint,6,opt,name=source_row,json=sourceRow,proto3,enum=holdfast.v1.SourceRow" json:"source_row,omitempty"`
+	// With the modes UPSERT and PATCH: if set, the account must exist and have this etag. Otherwise
+	// the item is rejected with ACCOUNT_NOT_FOUND or ETAG_MISMATCH. A node of an older release
+	// ignores this field and the next, so use them only if `ImportHeader.edits` is set.
+	Etag string `protobuf:"bytes,7,opt,name=etag,proto3" json:"etag,omitempty"`
+	// With the mode PATCH: the names of attributes to remove. They need not exist.
+	RemoveAttributes []string `protobuf:"bytes,8,rep,name=remove_attributes,json=removeAttributes,proto3" json:"remove_attributes,omitempty"`
+	unknownFields    protoimpl.UnknownFields
+	sizeCache        protoimpl.SizeCache
 }
 
 func (x *ImportItem) Reset() {
@@ -2390,6 +2488,34 @@ func (x *ImportItem) GetAccount() *Account {
 func (x *ImportItem) GetCredentials() []*Credential {
 	if x != nil {
 		return x.Credentials
+	}
+	return nil
+}
+
+func (x *ImportItem) GetSecrets() *AccountSecrets {
+	if x != nil {
+		return x.Secrets
+	}
+	return nil
+}
+
+func (x *ImportItem) GetSourceRow() SourceRow {
+	if x != nil {
+		return x.SourceRow
+	}
+	return SourceRow_SOURCE_ROW_UNSPECIFIED
+}
+
+func (x *ImportItem) GetEtag() string {
+	if x != nil {
+		return x.Etag
+	}
+	return ""
+}
+
+func (x *ImportItem) GetRemoveAttributes() []string {
+	if x != nil {
+		return x.RemoveAttributes
 	}
 	return nil
 }
@@ -2502,7 +2628,12 @@ type ImportHeader struct {
 	// Whether this import restores accounts, as requested by `ImportOptions.restore`.
 	Restore bool `protobuf:"varint,2,opt,name=restore,proto3" json:"restore,omitempty"`
 	// Whether this node stores `ImportItem.credentials`.
-	Credentials   bool `protobuf:"varint,3,opt,name=credentials,proto3" json:"credentials,omitempty"`
+	Credentials bool `protobuf:"varint,3,opt,name=credentials,proto3" json:"credentials,omitempty"`
+	// Whether the cluster stores `ImportItem.secrets`. It does not until an upgrade is final.
+	Secrets bool `protobuf:"varint,4,opt,name=secrets,proto3" json:"secrets,omitempty"`
+	// Whether the cluster obeys `ImportItem.etag` and `ImportItem.remove_attributes`. It does not
+	// until an upgrade is final.
+	Edits         bool `protobuf:"varint,5,opt,name=edits,proto3" json:"edits,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2554,6 +2685,20 @@ func (x *ImportHeader) GetRestore() bool {
 func (x *ImportHeader) GetCredentials() bool {
 	if x != nil {
 		return x.Credentials
+	}
+	return false
+}
+
+func (x *ImportHeader) GetSecrets() bool {
+	if x != nil {
+		return x.Secrets
+	}
+	return false
+}
+
+func (x *ImportHeader) GetEdits() bool {
+	if x != nil {
+		return x.Edits
 	}
 	return false
 }
@@ -2624,9 +2769,12 @@ type ImportItemResult struct {
 	// The account's name, if it was created, updated or skipped.
 	Name string `protobuf:"bytes,7,opt,name=name,proto3" json:"name,omitempty"`
 	// The revision that this item created. For a skipped item, the account's existing revision.
-	Revision      uint64 `protobuf:"varint,8,opt,name=revision,proto3" json:"revision,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Revision uint64 `protobuf:"varint,8,opt,name=revision,proto3" json:"revision,omitempty"`
+	// How many of the item's `credentials` were not stored, because the account has newer ones. 0 for
+	// an item that was sent again.
+	CredentialsIgnored uint32 `protobuf:"varint,9,opt,name=credentials_ignored,json=credentialsIgnored,proto3" json:"credentials_ignored,omitempty"`
+	unknownFields      protoimpl.UnknownFields
+	sizeCache          protoimpl.SizeCache
 }
 
 func (x *ImportItemResult) Reset() {
@@ -2715,6 +2863,13 @@ func (x *ImportItemResult) GetRevision() uint64 {
 	return 0
 }
 
+func (x *ImportItemResult) GetCredentialsIgnored() uint32 {
+	if x != nil {
+		return x.CredentialsIgnored
+	}
+	return 0
+}
+
 // Request of ExportAccounts.
 type ExportAccountsRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -2728,9 +2883,12 @@ type ExportAccountsRequest struct {
 	// export with all fields can be restored.
 	ReadMask *fieldmaskpb.FieldMask `protobuf:"bytes,4,opt,name=read_mask,json=readMask,proto3" json:"read_mask,omitempty"`
 	// Actor and reason, for the audit log.
-	Context       *RequestContext `protobuf:"bytes,5,opt,name=context,proto3" json:"context,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Context *RequestContext `protobuf:"bytes,5,opt,name=context,proto3" json:"context,omitempty"`
+	// Whether to export `ExportBatch.secrets`. That needs the role MOVER, too. A node of an older
+	// release ignores this field, so look at `ExportHeader.secrets`.
+	IncludeSecrets bool `protobuf:"varint,6,opt,name=include_secrets,json=includeSecrets,proto3" json:"include_secrets,omitempty"`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *ExportAccountsRequest) Reset() {
@@ -2796,6 +2954,13 @@ func (x *ExportAccountsRequest) GetContext() *RequestContext {
 		return x.Context
 	}
 	return nil
+}
+
+func (x *ExportAccountsRequest) GetIncludeSecrets() bool {
+	if x != nil {
+		return x.IncludeSecrets
+	}
+	return false
 }
 
 // One response message of ExportAccounts.
@@ -2895,7 +3060,9 @@ type ExportHeader struct {
 	ConsistencyToken []byte `protobuf:"bytes,2,opt,name=consistency_token,json=consistencyToken,proto3" json:"consistency_token,omitempty"`
 	// The realm with its rules as of these positions. An import does not change rules; use
 	// UpdateRealm.
-	Realm         *Realm `protobuf:"bytes,3,opt,name=realm,proto3" json:"realm,omitempty"`
+	Realm *Realm `protobuf:"bytes,3,opt,name=realm,proto3" json:"realm,omitempty"`
+	// Whether the batches have `secrets`.
+	Secrets       bool `protobuf:"varint,4,opt,name=secrets,proto3" json:"secrets,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2949,6 +3116,13 @@ func (x *ExportHeader) GetRealm() *Realm {
 		return x.Realm
 	}
 	return nil
+}
+
+func (x *ExportHeader) GetSecrets() bool {
+	if x != nil {
+		return x.Secrets
+	}
+	return false
 }
 
 // A position of one shard's change log.
@@ -3020,7 +3194,9 @@ type ExportBatch struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Accounts, at most about 1 MiB. An empty batch shows that the export is still running but has
 	// found no further accounts since the last batch.
-	Accounts      []*Account `protobuf:"bytes,1,rep,name=accounts,proto3" json:"accounts,omitempty"`
+	Accounts []*Account `protobuf:"bytes,1,rep,name=accounts,proto3" json:"accounts,omitempty"`
+	// With `include_secrets`: those of each account, in the same order.
+	Secrets       []*AccountSecrets `protobuf:"bytes,2,rep,name=secrets,proto3" json:"secrets,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3062,11 +3238,18 @@ func (x *ExportBatch) GetAccounts() []*Account {
 	return nil
 }
 
+func (x *ExportBatch) GetSecrets() []*AccountSecrets {
+	if x != nil {
+		return x.Secrets
+	}
+	return nil
+}
+
 var File_holdfast_v1_account_service_proto protoreflect.FileDescriptor
 
 const file_holdfast_v1_account_service_proto_rawDesc = "" +
 	"\n" +
-	"!holdfast/v1/account_service.proto\x12\vholdfast.v1\x1a\x1fgoogle/api/field_behavior.proto\x1a google/protobuf/field_mask.proto\x1a\x19holdfast/v1/account.proto\x1a\x17holdfast/v1/batch.proto\x1a\x18holdfast/v1/common.proto\x1a$holdfast/v1/credential_service.proto\x1a\x18holdfast/v1/errors.proto\x1a\x1eholdfast/v1/method_rules.proto\x1a\x1fholdfast/v1/realm_service.proto\x1a\x18holdfast/v1/search.proto\"\xb0\x02\n" +
+	"!holdfast/v1/account_service.proto\x12\vholdfast.v1\x1a\x1fgoogle/api/field_behavior.proto\x1a google/protobuf/field_mask.proto\x1a\x19holdfast/v1/account.proto\x1a!holdfast/v1/account_secrets.proto\x1a\x17holdfast/v1/batch.proto\x1a\x18holdfast/v1/common.proto\x1a$holdfast/v1/credential_service.proto\x1a\x18holdfast/v1/errors.proto\x1a\x1eholdfast/v1/method_rules.proto\x1a\x1fholdfast/v1/realm_service.proto\x1a\x18holdfast/v1/search.proto\"\xb0\x02\n" +
 	"\x14CreateAccountRequest\x12\x1c\n" +
 	"\x06parent\x18\x01 \x01(\tB\x04\xe2A\x01\x02R\x06parent\x12#\n" +
 	"\n" +
@@ -3209,31 +3392,39 @@ const file_holdfast_v1_account_service_proto_rawDesc = "" +
 	"\x05batch\x18\x02 \x01(\v2\x18.holdfast.v1.ImportBatchH\x00R\x05batchB\t\n" +
 	"\apayload\"B\n" +
 	"\vImportBatch\x123\n" +
-	"\x05items\x18\x01 \x03(\v2\x17.holdfast.v1.ImportItemB\x04\xe2A\x01\x02R\x05items\"\xe0\x01\n" +
+	"\x05items\x18\x01 \x03(\v2\x17.holdfast.v1.ImportItemB\x04\xe2A\x01\x02R\x05items\"\x93\x02\n" +
 	"\rImportOptions\x12\x1c\n" +
 	"\x06parent\x18\x01 \x01(\tB\x04\xe2A\x01\x02R\x06parent\x12!\n" +
 	"\timport_id\x18\x02 \x01(\tB\x04\xe2A\x01\x02R\bimportId\x121\n" +
 	"\x04mode\x18\x03 \x01(\x0e2\x17.holdfast.v1.ImportModeB\x04\xe2A\x01\x02R\x04mode\x12;\n" +
 	"\acontext\x18\x04 \x01(\v2\x1b.holdfast.v1.RequestContextB\x04\xe2A\x01\x01R\acontext\x12\x1e\n" +
-	"\arestore\x18\x05 \x01(\bB\x04\xe2A\x01\x01R\arestore\"\xc4\x01\n" +
+	"\arestore\x18\x05 \x01(\bB\x04\xe2A\x01\x01R\arestore\x121\n" +
+	"\x11mirror_generation\x18\x06 \x01(\x04B\x04\xe2A\x01\x01R\x10mirrorGeneration\"\x8b\x03\n" +
 	"\n" +
 	"ImportItem\x12\x1a\n" +
 	"\x05index\x18\x01 \x01(\x04B\x04\xe2A\x01\x02R\x05index\x12#\n" +
 	"\n" +
 	"account_id\x18\x02 \x01(\tB\x04\xe2A\x01\x01R\taccountId\x124\n" +
 	"\aaccount\x18\x03 \x01(\v2\x14.holdfast.v1.AccountB\x04\xe2A\x01\x02R\aaccount\x12?\n" +
-	"\vcredentials\x18\x04 \x03(\v2\x17.holdfast.v1.CredentialB\x04\xe2A\x01\x01R\vcredentials\"\xbe\x01\n" +
+	"\vcredentials\x18\x04 \x03(\v2\x17.holdfast.v1.CredentialB\x04\xe2A\x01\x01R\vcredentials\x12;\n" +
+	"\asecrets\x18\x05 \x01(\v2\x1b.holdfast.v1.AccountSecretsB\x04\xe2A\x01\x01R\asecrets\x12;\n" +
+	"\n" +
+	"source_row\x18\x06 \x01(\x0e2\x16.holdfast.v1.SourceRowB\x04\xe2A\x01\x01R\tsourceRow\x12\x18\n" +
+	"\x04etag\x18\a \x01(\tB\x04\xe2A\x01\x01R\x04etag\x121\n" +
+	"\x11remove_attributes\x18\b \x03(\tB\x04\xe2A\x01\x01R\x10removeAttributes\"\xbe\x01\n" +
 	"\x16ImportAccountsResponse\x123\n" +
 	"\x06header\x18\x01 \x01(\v2\x19.holdfast.v1.ImportHeaderH\x00R\x06header\x126\n" +
 	"\x05batch\x18\x02 \x01(\v2\x1e.holdfast.v1.ImportResultBatchH\x00R\x05batch\x12,\n" +
 	"\x12resume_after_index\x18\x03 \x01(\x04R\x10resumeAfterIndexB\t\n" +
-	"\apayload\"x\n" +
+	"\apayload\"\xa8\x01\n" +
 	"\fImportHeader\x12,\n" +
 	"\x12resume_after_index\x18\x01 \x01(\x04R\x10resumeAfterIndex\x12\x18\n" +
 	"\arestore\x18\x02 \x01(\bR\arestore\x12 \n" +
-	"\vcredentials\x18\x03 \x01(\bR\vcredentials\"L\n" +
+	"\vcredentials\x18\x03 \x01(\bR\vcredentials\x12\x18\n" +
+	"\asecrets\x18\x04 \x01(\bR\asecrets\x12\x14\n" +
+	"\x05edits\x18\x05 \x01(\bR\x05edits\"L\n" +
 	"\x11ImportResultBatch\x127\n" +
-	"\aresults\x18\x01 \x03(\v2\x1d.holdfast.v1.ImportItemResultR\aresults\"\xa3\x02\n" +
+	"\aresults\x18\x01 \x03(\v2\x1d.holdfast.v1.ImportItemResultR\aresults\"\xd4\x02\n" +
 	"\x10ImportItemResult\x12\x14\n" +
 	"\x05index\x18\x01 \x01(\x04R\x05index\x12\x12\n" +
 	"\x04code\x18\x02 \x01(\x05R\x04code\x12+\n" +
@@ -3244,34 +3435,44 @@ const file_holdfast_v1_account_service_proto_rawDesc = "" +
 	"violations\x121\n" +
 	"\x06action\x18\x06 \x01(\x0e2\x19.holdfast.v1.ImportActionR\x06action\x12\x12\n" +
 	"\x04name\x18\a \x01(\tR\x04name\x12\x1a\n" +
-	"\brevision\x18\b \x01(\x04R\brevision\"\xac\x02\n" +
+	"\brevision\x18\b \x01(\x04R\brevision\x12/\n" +
+	"\x13credentials_ignored\x18\t \x01(\rR\x12credentialsIgnored\"\xdb\x02\n" +
 	"\x15ExportAccountsRequest\x12\x1c\n" +
 	"\x06parent\x18\x01 \x01(\tB\x04\xe2A\x01\x02R\x06parent\x127\n" +
 	"\x06states\x18\x02 \x03(\x0e2\x19.holdfast.v1.AccountStateB\x04\xe2A\x01\x01R\x06states\x12@\n" +
 	"\vconsistency\x18\x03 \x01(\v2\x18.holdfast.v1.ConsistencyB\x04\xe2A\x01\x01R\vconsistency\x12=\n" +
 	"\tread_mask\x18\x04 \x01(\v2\x1a.google.protobuf.FieldMaskB\x04\xe2A\x01\x01R\breadMask\x12;\n" +
-	"\acontext\x18\x05 \x01(\v2\x1b.holdfast.v1.RequestContextB\x04\xe2A\x01\x01R\acontext\"\x8a\x01\n" +
+	"\acontext\x18\x05 \x01(\v2\x1b.holdfast.v1.RequestContextB\x04\xe2A\x01\x01R\acontext\x12-\n" +
+	"\x0finclude_secrets\x18\x06 \x01(\bB\x04\xe2A\x01\x01R\x0eincludeSecrets\"\x8a\x01\n" +
 	"\x16ExportAccountsResponse\x123\n" +
 	"\x06header\x18\x01 \x01(\v2\x19.holdfast.v1.ExportHeaderH\x00R\x06header\x120\n" +
 	"\x05batch\x18\x02 \x01(\v2\x18.holdfast.v1.ExportBatchH\x00R\x05batchB\t\n" +
-	"\apayload\"\x9f\x01\n" +
+	"\apayload\"\xb9\x01\n" +
 	"\fExportHeader\x128\n" +
 	"\tpositions\x18\x01 \x03(\v2\x1a.holdfast.v1.ShardPositionR\tpositions\x12+\n" +
 	"\x11consistency_token\x18\x02 \x01(\fR\x10consistencyToken\x12(\n" +
-	"\x05realm\x18\x03 \x01(\v2\x12.holdfast.v1.RealmR\x05realm\"X\n" +
+	"\x05realm\x18\x03 \x01(\v2\x12.holdfast.v1.RealmR\x05realm\x12\x18\n" +
+	"\asecrets\x18\x04 \x01(\bR\asecrets\"X\n" +
 	"\rShardPosition\x12\x14\n" +
 	"\x05shard\x18\x01 \x01(\rR\x05shard\x12\x14\n" +
 	"\x05epoch\x18\x02 \x01(\x04R\x05epoch\x12\x1b\n" +
-	"\tlog_index\x18\x03 \x01(\x04R\blogIndex\"?\n" +
+	"\tlog_index\x18\x03 \x01(\x04R\blogIndex\"v\n" +
 	"\vExportBatch\x120\n" +
-	"\baccounts\x18\x01 \x03(\v2\x14.holdfast.v1.AccountR\baccounts*\x86\x01\n" +
+	"\baccounts\x18\x01 \x03(\v2\x14.holdfast.v1.AccountR\baccounts\x125\n" +
+	"\asecrets\x18\x02 \x03(\v2\x1b.holdfast.v1.AccountSecretsR\asecrets*\xb7\x01\n" +
 	"\n" +
 	"ImportMode\x12\x1b\n" +
 	"\x17IMPORT_MODE_UNSPECIFIED\x10\x00\x12\x16\n" +
 	"\x12IMPORT_MODE_CREATE\x10\x01\x12\x16\n" +
 	"\x12IMPORT_MODE_UPSERT\x10\x02\x12\x14\n" +
 	"\x10IMPORT_MODE_SKIP\x10\x03\x12\x15\n" +
-	"\x11IMPORT_MODE_PATCH\x10\x04*\x9a\x01\n" +
+	"\x11IMPORT_MODE_PATCH\x10\x04\x12\x16\n" +
+	"\x12IMPORT_MODE_MIRROR\x10\x05\x12\x17\n" +
+	"\x13IMPORT_MODE_COMPARE\x10\x06*Y\n" +
+	"\tSourceRow\x12\x1a\n" +
+	"\x16SOURCE_ROW_UNSPECIFIED\x10\x00\x12\x15\n" +
+	"\x11SOURCE_ROW_ABSENT\x10\x01\x12\x19\n" +
+	"\x15SOURCE_ROW_UNREADABLE\x10\x02*\x9a\x01\n" +
 	"\fImportAction\x12\x1d\n" +
 	"\x19IMPORT_ACTION_UNSPECIFIED\x10\x00\x12\x19\n" +
 	"\x15IMPORT_ACTION_CREATED\x10\x01\x12\x19\n" +
@@ -3314,176 +3515,181 @@ func file_holdfast_v1_account_service_proto_rawDescGZIP() []byte {
 	return file_holdfast_v1_account_service_proto_rawDescData
 }
 
-var file_holdfast_v1_account_service_proto_enumTypes = make([]protoimpl.EnumInfo, 2)
+var file_holdfast_v1_account_service_proto_enumTypes = make([]protoimpl.EnumInfo, 3)
 var file_holdfast_v1_account_service_proto_msgTypes = make([]protoimpl.MessageInfo, 39)
 var file_holdfast_v1_account_service_proto_goTypes = []any{
 	(ImportMode)(0),                     // 0: holdfast.v1.ImportMode
-	(ImportAction)(0),                   // 1: holdfast.v1.ImportAction
-	(*CreateAccountRequest)(nil),        // 2: holdfast.v1.CreateAccountRequest
-	(*CreateAccountResponse)(nil),       // 3: holdfast.v1.CreateAccountResponse
-	(*GetAccountRequest)(nil),           // 4: holdfast.v1.GetAccountRequest
-	(*GetAccountResponse)(nil),          // 5: holdfast.v1.GetAccountResponse
-	(*BatchGetAccountsRequest)(nil),     // 6: holdfast.v1.BatchGetAccountsRequest
-	(*BatchGetAccountsResponse)(nil),    // 7: holdfast.v1.BatchGetAccountsResponse
-	(*LookupAccountRequest)(nil),        // 8: holdfast.v1.LookupAccountRequest
-	(*LookupAccountResponse)(nil),       // 9: holdfast.v1.LookupAccountResponse
-	(*UpdateAccountRequest)(nil),        // 10: holdfast.v1.UpdateAccountRequest
-	(*UpdateAccountResponse)(nil),       // 11: holdfast.v1.UpdateAccountResponse
-	(*ChangeIdentifiersRequest)(nil),    // 12: holdfast.v1.ChangeIdentifiersRequest
-	(*IdentifierChange)(nil),            // 13: holdfast.v1.IdentifierChange
-	(*IdentifierMove)(nil),              // 14: holdfast.v1.IdentifierMove
-	(*IdentifierReplacement)(nil),       // 15: holdfast.v1.IdentifierReplacement
-	(*ChangeIdentifiersResponse)(nil),   // 16: holdfast.v1.ChangeIdentifiersResponse
-	(*DeleteAccountRequest)(nil),        // 17: holdfast.v1.DeleteAccountRequest
-	(*DeleteAccountResponse)(nil),       // 18: holdfast.v1.DeleteAccountResponse
-	(*UndeleteAccountRequest)(nil),      // 19: holdfast.v1.UndeleteAccountRequest
-	(*UndeleteAccountResponse)(nil),     // 20: holdfast.v1.UndeleteAccountResponse
-	(*BatchChangeAccountsRequest)(nil),  // 21: holdfast.v1.BatchChangeAccountsRequest
-	(*BatchedChange)(nil),               // 22: holdfast.v1.BatchedChange
-	(*BatchChangeAccountsResponse)(nil), // 23: holdfast.v1.BatchChangeAccountsResponse
-	(*BatchChangeResult)(nil),           // 24: holdfast.v1.BatchChangeResult
-	(*ListAccountsRequest)(nil),         // 25: holdfast.v1.ListAccountsRequest
-	(*ListAccountsResponse)(nil),        // 26: holdfast.v1.ListAccountsResponse
-	(*ImportAccountsRequest)(nil),       // 27: holdfast.v1.ImportAccountsRequest
-	(*ImportBatch)(nil),                 // 28: holdfast.v1.ImportBatch
-	(*ImportOptions)(nil),               // 29: holdfast.v1.ImportOptions
-	(*ImportItem)(nil),                  // 30: holdfast.v1.ImportItem
-	(*ImportAccountsResponse)(nil),      // 31: holdfast.v1.ImportAccountsResponse
-	(*ImportHeader)(nil),                // 32: holdfast.v1.ImportHeader
-	(*ImportResultBatch)(nil),           // 33: holdfast.v1.ImportResultBatch
-	(*ImportItemResult)(nil),            // 34: holdfast.v1.ImportItemResult
-	(*ExportAccountsRequest)(nil),       // 35: holdfast.v1.ExportAccountsRequest
-	(*ExportAccountsResponse)(nil),      // 36: holdfast.v1.ExportAccountsResponse
-	(*ExportHeader)(nil),                // 37: holdfast.v1.ExportHeader
-	(*ShardPosition)(nil),               // 38: holdfast.v1.ShardPosition
-	(*ExportBatch)(nil),                 // 39: holdfast.v1.ExportBatch
-	nil,                                 // 40: holdfast.v1.UpdateAccountRequest.SetAttributesEntry
-	(*Account)(nil),                     // 41: holdfast.v1.Account
-	(*RequestContext)(nil),              // 42: holdfast.v1.RequestContext
-	(*fieldmaskpb.FieldMask)(nil),       // 43: google.protobuf.FieldMask
-	(*Consistency)(nil),                 // 44: holdfast.v1.Consistency
-	(*IdentifierReference)(nil),         // 45: holdfast.v1.IdentifierReference
-	(*Identifier)(nil),                  // 46: holdfast.v1.Identifier
-	(*BatchError)(nil),                  // 47: holdfast.v1.BatchError
-	(AccountState)(0),                   // 48: holdfast.v1.AccountState
-	(*Credential)(nil),                  // 49: holdfast.v1.Credential
-	(Reason)(0),                         // 50: holdfast.v1.Reason
-	(*FieldViolation)(nil),              // 51: holdfast.v1.FieldViolation
-	(*Realm)(nil),                       // 52: holdfast.v1.Realm
-	(*Attribute)(nil),                   // 53: holdfast.v1.Attribute
-	(*BatchLookupAccountsRequest)(nil),  // 54: holdfast.v1.BatchLookupAccountsRequest
-	(*SearchAccountsRequest)(nil),       // 55: holdfast.v1.SearchAccountsRequest
-	(*BatchLookupAccountsResponse)(nil), // 56: holdfast.v1.BatchLookupAccountsResponse
-	(*SearchAccountsResponse)(nil),      // 57: holdfast.v1.SearchAccountsResponse
+	(SourceRow)(0),                      // 1: holdfast.v1.SourceRow
+	(ImportAction)(0),                   // 2: holdfast.v1.ImportAction
+	(*CreateAccountRequest)(nil),        // 3: holdfast.v1.CreateAccountRequest
+	(*CreateAccountResponse)(nil),       // 4: holdfast.v1.CreateAccountResponse
+	(*GetAccountRequest)(nil),           // 5: holdfast.v1.GetAccountRequest
+	(*GetAccountResponse)(nil),          // 6: holdfast.v1.GetAccountResponse
+	(*BatchGetAccountsRequest)(nil),     // 7: holdfast.v1.BatchGetAccountsRequest
+	(*BatchGetAccountsResponse)(nil),    // 8: holdfast.v1.BatchGetAccountsResponse
+	(*LookupAccountRequest)(nil),        // 9: holdfast.v1.LookupAccountRequest
+	(*LookupAccountResponse)(nil),       // 10: holdfast.v1.LookupAccountResponse
+	(*UpdateAccountRequest)(nil),        // 11: holdfast.v1.UpdateAccountRequest
+	(*UpdateAccountResponse)(nil),       // 12: holdfast.v1.UpdateAccountResponse
+	(*ChangeIdentifiersRequest)(nil),    // 13: holdfast.v1.ChangeIdentifiersRequest
+	(*IdentifierChange)(nil),            // 14: holdfast.v1.IdentifierChange
+	(*IdentifierMove)(nil),              // 15: holdfast.v1.IdentifierMove
+	(*IdentifierReplacement)(nil),       // 16: holdfast.v1.IdentifierReplacement
+	(*ChangeIdentifiersResponse)(nil),   // 17: holdfast.v1.ChangeIdentifiersResponse
+	(*DeleteAccountRequest)(nil),        // 18: holdfast.v1.DeleteAccountRequest
+	(*DeleteAccountResponse)(nil),       // 19: holdfast.v1.DeleteAccountResponse
+	(*UndeleteAccountRequest)(nil),      // 20: holdfast.v1.UndeleteAccountRequest
+	(*UndeleteAccountResponse)(nil),     // 21: holdfast.v1.UndeleteAccountResponse
+	(*BatchChangeAccountsRequest)(nil),  // 22: holdfast.v1.BatchChangeAccountsRequest
+	(*BatchedChange)(nil),               // 23: holdfast.v1.BatchedChange
+	(*BatchChangeAccountsResponse)(nil), // 24: holdfast.v1.BatchChangeAccountsResponse
+	(*BatchChangeResult)(nil),           // 25: holdfast.v1.BatchChangeResult
+	(*ListAccountsRequest)(nil),         // 26: holdfast.v1.ListAccountsRequest
+	(*ListAccountsResponse)(nil),        // 27: holdfast.v1.ListAccountsResponse
+	(*ImportAccountsRequest)(nil),       // 28: holdfast.v1.ImportAccountsRequest
+	(*ImportBatch)(nil),                 // 29: holdfast.v1.ImportBatch
+	(*ImportOptions)(nil),               // 30: holdfast.v1.ImportOptions
+	(*ImportItem)(nil),                  // 31: holdfast.v1.ImportItem
+	(*ImportAccountsResponse)(nil),      // 32: holdfast.v1.ImportAccountsResponse
+	(*ImportHeader)(nil),                // 33: holdfast.v1.ImportHeader
+	(*ImportResultBatch)(nil),           // 34: holdfast.v1.ImportResultBatch
+	(*ImportItemResult)(nil),            // 35: holdfast.v1.ImportItemResult
+	(*ExportAccountsRequest)(nil),       // 36: holdfast.v1.ExportAccountsRequest
+	(*ExportAccountsResponse)(nil),      // 37: holdfast.v1.ExportAccountsResponse
+	(*ExportHeader)(nil),                // 38: holdfast.v1.ExportHeader
+	(*ShardPosition)(nil),               // 39: holdfast.v1.ShardPosition
+	(*ExportBatch)(nil),                 // 40: holdfast.v1.ExportBatch
+	nil,                                 // 41: holdfast.v1.UpdateAccountRequest.SetAttributesEntry
+	(*Account)(nil),                     // 42: holdfast.v1.Account
+	(*RequestContext)(nil),              // 43: holdfast.v1.RequestContext
+	(*fieldmaskpb.FieldMask)(nil),       // 44: google.protobuf.FieldMask
+	(*Consistency)(nil),                 // 45: holdfast.v1.Consistency
+	(*IdentifierReference)(nil),         // 46: holdfast.v1.IdentifierReference
+	(*Identifier)(nil),                  // 47: holdfast.v1.Identifier
+	(*BatchError)(nil),                  // 48: holdfast.v1.BatchError
+	(AccountState)(0),                   // 49: holdfast.v1.AccountState
+	(*Credential)(nil),                  // 50: holdfast.v1.Credential
+	(*AccountSecrets)(nil),              // 51: holdfast.v1.AccountSecrets
+	(Reason)(0),                         // 52: holdfast.v1.Reason
+	(*FieldViolation)(nil),              // 53: holdfast.v1.FieldViolation
+	(*Realm)(nil),                       // 54: holdfast.v1.Realm
+	(*Attribute)(nil),                   // 55: holdfast.v1.Attribute
+	(*BatchLookupAccountsRequest)(nil),  // 56: holdfast.v1.BatchLookupAccountsRequest
+	(*SearchAccountsRequest)(nil),       // 57: holdfast.v1.SearchAccountsRequest
+	(*BatchLookupAccountsResponse)(nil), // 58: holdfast.v1.BatchLookupAccountsResponse
+	(*SearchAccountsResponse)(nil),      // 59: holdfast.v1.SearchAccountsResponse
 }
 var file_holdfast_v1_account_service_proto_depIdxs = []int32{
-	41, // 0: holdfast.v1.CreateAccountRequest.account:type_name -> holdfast.v1.Account
-	42, // 1: holdfast.v1.CreateAccountRequest.context:type_name -> holdfast.v1.RequestContext
-	43, // 2: holdfast.v1.CreateAccountRequest.read_mask:type_name -> google.protobuf.FieldMask
-	41, // 3: holdfast.v1.CreateAccountResponse.account:type_name -> holdfast.v1.Account
-	44, // 4: holdfast.v1.GetAccountRequest.consistency:type_name -> holdfast.v1.Consistency
-	43, // 5: holdfast.v1.GetAccountRequest.read_mask:type_name -> google.protobuf.FieldMask
-	41, // 6: holdfast.v1.GetAccountResponse.account:type_name -> holdfast.v1.Account
-	44, // 7: holdfast.v1.BatchGetAccountsRequest.consistency:type_name -> holdfast.v1.Consistency
-	43, // 8: holdfast.v1.BatchGetAccountsRequest.read_mask:type_name -> google.protobuf.FieldMask
-	41, // 9: holdfast.v1.BatchGetAccountsResponse.accounts:type_name -> holdfast.v1.Account
-	45, // 10: holdfast.v1.LookupAccountRequest.identifier:type_name -> holdfast.v1.IdentifierReference
-	44, // 11: holdfast.v1.LookupAccountRequest.consistency:type_name -> holdfast.v1.Consistency
-	43, // 12: holdfast.v1.LookupAccountRequest.read_mask:type_name -> google.protobuf.FieldMask
-	41, // 13: holdfast.v1.LookupAccountResponse.account:type_name -> holdfast.v1.Account
-	46, // 14: holdfast.v1.LookupAccountResponse.matched_identifier:type_name -> holdfast.v1.Identifier
-	41, // 15: holdfast.v1.UpdateAccountRequest.account:type_name -> holdfast.v1.Account
-	43, // 16: holdfast.v1.UpdateAccountRequest.update_mask:type_name -> google.protobuf.FieldMask
-	40, // 17: holdfast.v1.UpdateAccountRequest.set_attributes:type_name -> holdfast.v1.UpdateAccountRequest.SetAttributesEntry
-	42, // 18: holdfast.v1.UpdateAccountRequest.context:type_name -> holdfast.v1.RequestContext
-	43, // 19: holdfast.v1.UpdateAccountRequest.read_mask:type_name -> google.protobuf.FieldMask
-	41, // 20: holdfast.v1.UpdateAccountResponse.account:type_name -> holdfast.v1.Account
-	13, // 21: holdfast.v1.ChangeIdentifiersRequest.changes:type_name -> holdfast.v1.IdentifierChange
-	42, // 22: holdfast.v1.ChangeIdentifiersRequest.context:type_name -> holdfast.v1.RequestContext
-	43, // 23: holdfast.v1.ChangeIdentifiersRequest.read_mask:type_name -> google.protobuf.FieldMask
-	46, // 24: holdfast.v1.IdentifierChange.add:type_name -> holdfast.v1.Identifier
-	45, // 25: holdfast.v1.IdentifierChange.remove:type_name -> holdfast.v1.IdentifierReference
-	15, // 26: holdfast.v1.IdentifierChange.replace:type_name -> holdfast.v1.IdentifierReplacement
-	14, // 27: holdfast.v1.IdentifierChange.move:type_name -> holdfast.v1.IdentifierMove
-	45, // 28: holdfast.v1.IdentifierMove.identifier:type_name -> holdfast.v1.IdentifierReference
-	45, // 29: holdfast.v1.IdentifierReplacement.old_identifier:type_name -> holdfast.v1.IdentifierReference
-	46, // 30: holdfast.v1.IdentifierReplacement.new_identifier:type_name -> holdfast.v1.Identifier
-	41, // 31: holdfast.v1.ChangeIdentifiersResponse.account:type_name -> holdfast.v1.Account
-	42, // 32: holdfast.v1.DeleteAccountRequest.context:type_name -> holdfast.v1.RequestContext
-	43, // 33: holdfast.v1.DeleteAccountRequest.read_mask:type_name -> google.protobuf.FieldMask
-	41, // 34: holdfast.v1.DeleteAccountResponse.account:type_name -> holdfast.v1.Account
-	42, // 35: holdfast.v1.UndeleteAccountRequest.context:type_name -> holdfast.v1.RequestContext
-	43, // 36: holdfast.v1.UndeleteAccountRequest.read_mask:type_name -> google.protobuf.FieldMask
-	41, // 37: holdfast.v1.UndeleteAccountResponse.account:type_name -> holdfast.v1.Account
-	22, // 38: holdfast.v1.BatchChangeAccountsRequest.changes:type_name -> holdfast.v1.BatchedChange
-	2,  // 39: holdfast.v1.BatchedChange.create:type_name -> holdfast.v1.CreateAccountRequest
-	10, // 40: holdfast.v1.BatchedChange.update:type_name -> holdfast.v1.UpdateAccountRequest
-	12, // 41: holdfast.v1.BatchedChange.change_identifiers:type_name -> holdfast.v1.ChangeIdentifiersRequest
-	17, // 42: holdfast.v1.BatchedChange.delete:type_name -> holdfast.v1.DeleteAccountRequest
-	19, // 43: holdfast.v1.BatchedChange.undelete:type_name -> holdfast.v1.UndeleteAccountRequest
-	24, // 44: holdfast.v1.BatchChangeAccountsResponse.results:type_name -> holdfast.v1.BatchChangeResult
-	41, // 45: holdfast.v1.BatchChangeResult.account:type_name -> holdfast.v1.Account
-	47, // 46: holdfast.v1.BatchChangeResult.error:type_name -> holdfast.v1.BatchError
-	48, // 47: holdfast.v1.ListAccountsRequest.states:type_name -> holdfast.v1.AccountState
-	44, // 48: holdfast.v1.ListAccountsRequest.consistency:type_name -> holdfast.v1.Consistency
-	43, // 49: holdfast.v1.ListAccountsRequest.read_mask:type_name -> google.protobuf.FieldMask
-	41, // 50: holdfast.v1.ListAccountsResponse.accounts:type_name -> holdfast.v1.Account
-	29, // 51: holdfast.v1.ImportAccountsRequest.options:type_name -> holdfast.v1.ImportOptions
-	28, // 52: holdfast.v1.ImportAccountsRequest.batch:type_name -> holdfast.v1.ImportBatch
-	30, // 53: holdfast.v1.ImportBatch.items:type_name -> holdfast.v1.ImportItem
+	42, // 0: holdfast.v1.CreateAccountRequest.account:type_name -> holdfast.v1.Account
+	43, // 1: holdfast.v1.CreateAccountRequest.context:type_name -> holdfast.v1.RequestContext
+	44, // 2: holdfast.v1.CreateAccountRequest.read_mask:type_name -> google.protobuf.FieldMask
+	42, // 3: holdfast.v1.CreateAccountResponse.account:type_name -> holdfast.v1.Account
+	45, // 4: holdfast.v1.GetAccountRequest.consistency:type_name -> holdfast.v1.Consistency
+	44, // 5: holdfast.v1.GetAccountRequest.read_mask:type_name -> google.protobuf.FieldMask
+	42, // 6: holdfast.v1.GetAccountResponse.account:type_name -> holdfast.v1.Account
+	45, // 7: holdfast.v1.BatchGetAccountsRequest.consistency:type_name -> holdfast.v1.Consistency
+	44, // 8: holdfast.v1.BatchGetAccountsRequest.read_mask:type_name -> google.protobuf.FieldMask
+	42, // 9: holdfast.v1.BatchGetAccountsResponse.accounts:type_name -> holdfast.v1.Account
+	46, // 10: holdfast.v1.LookupAccountRequest.identifier:type_name -> holdfast.v1.IdentifierReference
+	45, // 11: holdfast.v1.LookupAccountRequest.consistency:type_name -> holdfast.v1.Consistency
+	44, // 12: holdfast.v1.LookupAccountRequest.read_mask:type_name -> google.protobuf.FieldMask
+	42, // 13: holdfast.v1.LookupAccountResponse.account:type_name -> holdfast.v1.Account
+	47, // 14: holdfast.v1.LookupAccountResponse.matched_identifier:type_name -> holdfast.v1.Identifier
+	42, // 15: holdfast.v1.UpdateAccountRequest.account:type_name -> holdfast.v1.Account
+	44, // 16: holdfast.v1.UpdateAccountRequest.update_mask:type_name -> google.protobuf.FieldMask
+	41, // 17: holdfast.v1.UpdateAccountRequest.set_attributes:type_name -> holdfast.v1.UpdateAccountRequest.SetAttributesEntry
+	43, // 18: holdfast.v1.UpdateAccountRequest.context:type_name -> holdfast.v1.RequestContext
+	44, // 19: holdfast.v1.UpdateAccountRequest.read_mask:type_name -> google.protobuf.FieldMask
+	42, // 20: holdfast.v1.UpdateAccountResponse.account:type_name -> holdfast.v1.Account
+	14, // 21: holdfast.v1.ChangeIdentifiersRequest.changes:type_name -> holdfast.v1.IdentifierChange
+	43, // 22: holdfast.v1.ChangeIdentifiersRequest.context:type_name -> holdfast.v1.RequestContext
+	44, // 23: holdfast.v1.ChangeIdentifiersRequest.read_mask:type_name -> google.protobuf.FieldMask
+	47, // 24: holdfast.v1.IdentifierChange.add:type_name -> holdfast.v1.Identifier
+	46, // 25: holdfast.v1.IdentifierChange.remove:type_name -> holdfast.v1.IdentifierReference
+	16, // 26: holdfast.v1.IdentifierChange.replace:type_name -> holdfast.v1.IdentifierReplacement
+	15, // 27: holdfast.v1.IdentifierChange.move:type_name -> holdfast.v1.IdentifierMove
+	46, // 28: holdfast.v1.IdentifierMove.identifier:type_name -> holdfast.v1.IdentifierReference
+	46, // 29: holdfast.v1.IdentifierReplacement.old_identifier:type_name -> holdfast.v1.IdentifierReference
+	47, // 30: holdfast.v1.IdentifierReplacement.new_identifier:type_name -> holdfast.v1.Identifier
+	42, // 31: holdfast.v1.ChangeIdentifiersResponse.account:type_name -> holdfast.v1.Account
+	43, // 32: holdfast.v1.DeleteAccountRequest.context:type_name -> holdfast.v1.RequestContext
+	44, // 33: holdfast.v1.DeleteAccountRequest.read_mask:type_name -> google.protobuf.FieldMask
+	42, // 34: holdfast.v1.DeleteAccountResponse.account:type_name -> holdfast.v1.Account
+	43, // 35: holdfast.v1.UndeleteAccountRequest.context:type_name -> holdfast.v1.RequestContext
+	44, // 36: holdfast.v1.UndeleteAccountRequest.read_mask:type_name -> google.protobuf.FieldMask
+	42, // 37: holdfast.v1.UndeleteAccountResponse.account:type_name -> holdfast.v1.Account
+	23, // 38: holdfast.v1.BatchChangeAccountsRequest.changes:type_name -> holdfast.v1.BatchedChange
+	3,  // 39: holdfast.v1.BatchedChange.create:type_name -> holdfast.v1.CreateAccountRequest
+	11, // 40: holdfast.v1.BatchedChange.update:type_name -> holdfast.v1.UpdateAccountRequest
+	13, // 41: holdfast.v1.BatchedChange.change_identifiers:type_name -> holdfast.v1.ChangeIdentifiersRequest
+	18, // 42: holdfast.v1.BatchedChange.delete:type_name -> holdfast.v1.DeleteAccountRequest
+	20, // 43: holdfast.v1.BatchedChange.undelete:type_name -> holdfast.v1.UndeleteAccountRequest
+	25, // 44: holdfast.v1.BatchChangeAccountsResponse.results:type_name -> holdfast.v1.BatchChangeResult
+	42, // 45: holdfast.v1.BatchChangeResult.account:type_name -> holdfast.v1.Account
+	48, // 46: holdfast.v1.BatchChangeResult.error:type_name -> holdfast.v1.BatchError
+	49, // 47: holdfast.v1.ListAccountsRequest.states:type_name -> holdfast.v1.AccountState
+	45, // 48: holdfast.v1.ListAccountsRequest.consistency:type_name -> holdfast.v1.Consistency
+	44, // 49: holdfast.v1.ListAccountsRequest.read_mask:type_name -> google.protobuf.FieldMask
+	42, // 50: holdfast.v1.ListAccountsResponse.accounts:type_name -> holdfast.v1.Account
+	30, // 51: holdfast.v1.ImportAccountsRequest.options:type_name -> holdfast.v1.ImportOptions
+	29, // 52: holdfast.v1.ImportAccountsRequest.batch:type_name -> holdfast.v1.ImportBatch
+	31, // 53: holdfast.v1.ImportBatch.items:type_name -> holdfast.v1.ImportItem
 	0,  // 54: holdfast.v1.ImportOptions.mode:type_name -> holdfast.v1.ImportMode
-	42, // 55: holdfast.v1.ImportOptions.context:type_name -> holdfast.v1.RequestContext
-	41, // 56: holdfast.v1.ImportItem.account:type_name -> holdfast.v1.Account
-	49, // 57: holdfast.v1.ImportItem.credentials:type_name -> holdfast.v1.Credential
-	32, // 58: holdfast.v1.ImportAccountsResponse.header:type_name -> holdfast.v1.ImportHeader
-	33, // 59: holdfast.v1.ImportAccountsResponse.batch:type_name -> holdfast.v1.ImportResultBatch
-	34, // 60: holdfast.v1.ImportResultBatch.results:type_name -> holdfast.v1.ImportItemResult
-	50, // 61: holdfast.v1.ImportItemResult.reason:type_name -> holdfast.v1.Reason
-	51, // 62: holdfast.v1.ImportItemResult.violations:type_name -> holdfast.v1.FieldViolation
-	1,  // 63: holdfast.v1.ImportItemResult.action:type_name -> holdfast.v1.ImportAction
-	48, // 64: holdfast.v1.ExportAccountsRequest.states:type_name -> holdfast.v1.AccountState
-	44, // 65: holdfast.v1.ExportAccountsRequest.consistency:type_name -> holdfast.v1.Consistency
-	43, // 66: holdfast.v1.ExportAccountsRequest.read_mask:type_name -> google.protobuf.FieldMask
-	42, // 67: holdfast.v1.ExportAccountsRequest.context:type_name -> holdfast.v1.RequestContext
-	37, // 68: holdfast.v1.ExportAccountsResponse.header:type_name -> holdfast.v1.ExportHeader
-	39, // 69: holdfast.v1.ExportAccountsResponse.batch:type_name -> holdfast.v1.ExportBatch
-	38, // 70: holdfast.v1.ExportHeader.positions:type_name -> holdfast.v1.ShardPosition
-	52, // 71: holdfast.v1.ExportHeader.realm:type_name -> holdfast.v1.Realm
-	41, // 72: holdfast.v1.ExportBatch.accounts:type_name -> holdfast.v1.Account
-	53, // 73: holdfast.v1.UpdateAccountRequest.SetAttributesEntry.value:type_name -> holdfast.v1.Attribute
-	2,  // 74: holdfast.v1.AccountService.CreateAccount:input_type -> holdfast.v1.CreateAccountRequest
-	4,  // 75: holdfast.v1.AccountService.GetAccount:input_type -> holdfast.v1.GetAccountRequest
-	6,  // 76: holdfast.v1.AccountService.BatchGetAccounts:input_type -> holdfast.v1.BatchGetAccountsRequest
-	8,  // 77: holdfast.v1.AccountService.LookupAccount:input_type -> holdfast.v1.LookupAccountRequest
-	54, // 78: holdfast.v1.AccountService.BatchLookupAccounts:input_type -> holdfast.v1.BatchLookupAccountsRequest
-	10, // 79: holdfast.v1.AccountService.UpdateAccount:input_type -> holdfast.v1.UpdateAccountRequest
-	12, // 80: holdfast.v1.AccountService.ChangeIdentifiers:input_type -> holdfast.v1.ChangeIdentifiersRequest
-	17, // 81: holdfast.v1.AccountService.DeleteAccount:input_type -> holdfast.v1.DeleteAccountRequest
-	19, // 82: holdfast.v1.AccountService.UndeleteAccount:input_type -> holdfast.v1.UndeleteAccountRequest
-	21, // 83: holdfast.v1.AccountService.BatchChangeAccounts:input_type -> holdfast.v1.BatchChangeAccountsRequest
-	25, // 84: holdfast.v1.AccountService.ListAccounts:input_type -> holdfast.v1.ListAccountsRequest
-	55, // 85: holdfast.v1.AccountService.SearchAccounts:input_type -> holdfast.v1.SearchAccountsRequest
-	27, // 86: holdfast.v1.AccountService.ImportAccounts:input_type -> holdfast.v1.ImportAccountsRequest
-	35, // 87: holdfast.v1.AccountService.ExportAccounts:input_type -> holdfast.v1.ExportAccountsRequest
-	3,  // 88: holdfast.v1.AccountService.CreateAccount:output_type -> holdfast.v1.CreateAccountResponse
-	5,  // 89: holdfast.v1.AccountService.GetAccount:output_type -> holdfast.v1.GetAccountResponse
-	7,  // 90: holdfast.v1.AccountService.BatchGetAccounts:output_type -> holdfast.v1.BatchGetAccountsResponse
-	9,  // 91: holdfast.v1.AccountService.LookupAccount:output_type -> holdfast.v1.LookupAccountResponse
-	56, // 92: holdfast.v1.AccountService.BatchLookupAccounts:output_type -> holdfast.v1.BatchLookupAccountsResponse
-	11, // 93: holdfast.v1.AccountService.UpdateAccount:output_type -> holdfast.v1.UpdateAccountResponse
-	16, // 94: holdfast.v1.AccountService.ChangeIdentifiers:output_type -> holdfast.v1.ChangeIdentifiersResponse
-	18, // 95: holdfast.v1.AccountService.DeleteAccount:output_type -> holdfast.v1.DeleteAccountResponse
-	20, // 96: holdfast.v1.AccountService.UndeleteAccount:output_type -> holdfast.v1.UndeleteAccountResponse
-	23, // 97: holdfast.v1.AccountService.BatchChangeAccounts:output_type -> holdfast.v1.BatchChangeAccountsResponse
-	26, // 98: holdfast.v1.AccountService.ListAccounts:output_type -> holdfast.v1.ListAccountsResponse
-	57, // 99: holdfast.v1.AccountService.SearchAccounts:output_type -> holdfast.v1.SearchAccountsResponse
-	31, // 100: holdfast.v1.AccountService.ImportAccounts:output_type -> holdfast.v1.ImportAccountsResponse
-	36, // 101: holdfast.v1.AccountService.ExportAccounts:output_type -> holdfast.v1.ExportAccountsResponse
-	88, // [88:102] is the sub-list for method output_type
-	74, // [74:88] is the sub-list for method input_type
-	74, // [74:74] is the sub-list for extension type_name
-	74, // [74:74] is the sub-list for extension extendee
-	0,  // [0:74] is the sub-list for field type_name
+	43, // 55: holdfast.v1.ImportOptions.context:type_name -> holdfast.v1.RequestContext
+	42, // 56: holdfast.v1.ImportItem.account:type_name -> holdfast.v1.Account
+	50, // 57: holdfast.v1.ImportItem.credentials:type_name -> holdfast.v1.Credential
+	51, // 58: holdfast.v1.ImportItem.secrets:type_name -> holdfast.v1.AccountSecrets
+	1,  // 59: holdfast.v1.ImportItem.source_row:type_name -> holdfast.v1.SourceRow
+	33, // 60: holdfast.v1.ImportAccountsResponse.header:type_name -> holdfast.v1.ImportHeader
+	34, // 61: holdfast.v1.ImportAccountsResponse.batch:type_name -> holdfast.v1.ImportResultBatch
+	35, // 62: holdfast.v1.ImportResultBatch.results:type_name -> holdfast.v1.ImportItemResult
+	52, // 63: holdfast.v1.ImportItemResult.reason:type_name -> holdfast.v1.Reason
+	53, // 64: holdfast.v1.ImportItemResult.violations:type_name -> holdfast.v1.FieldViolation
+	2,  // 65: holdfast.v1.ImportItemResult.action:type_name -> holdfast.v1.ImportAction
+	49, // 66: holdfast.v1.ExportAccountsRequest.states:type_name -> holdfast.v1.AccountState
+	45, // 67: holdfast.v1.ExportAccountsRequest.consistency:type_name -> holdfast.v1.Consistency
+	44, // 68: holdfast.v1.ExportAccountsRequest.read_mask:type_name -> google.protobuf.FieldMask
+	43, // 69: holdfast.v1.ExportAccountsRequest.context:type_name -> holdfast.v1.RequestContext
+	38, // 70: holdfast.v1.ExportAccountsResponse.header:type_name -> holdfast.v1.ExportHeader
+	40, // 71: holdfast.v1.ExportAccountsResponse.batch:type_name -> holdfast.v1.ExportBatch
+	39, // 72: holdfast.v1.ExportHeader.positions:type_name -> holdfast.v1.ShardPosition
+	54, // 73: holdfast.v1.ExportHeader.realm:type_name -> holdfast.v1.Realm
+	42, // 74: holdfast.v1.ExportBatch.accounts:type_name -> holdfast.v1.Account
+	51, // 75: holdfast.v1.ExportBatch.secrets:type_name -> holdfast.v1.AccountSecrets
+	55, // 76: holdfast.v1.UpdateAccountRequest.SetAttributesEntry.value:type_name -> holdfast.v1.Attribute
+	3,  // 77: holdfast.v1.AccountService.CreateAccount:input_type -> holdfast.v1.CreateAccountRequest
+	5,  // 78: holdfast.v1.AccountService.GetAccount:input_type -> holdfast.v1.GetAccountRequest
+	7,  // 79: holdfast.v1.AccountService.BatchGetAccounts:input_type -> holdfast.v1.BatchGetAccountsRequest
+	9,  // 80: holdfast.v1.AccountService.LookupAccount:input_type -> holdfast.v1.LookupAccountRequest
+	56, // 81: holdfast.v1.AccountService.BatchLookupAccounts:input_type -> holdfast.v1.BatchLookupAccountsRequest
+	11, // 82: holdfast.v1.AccountService.UpdateAccount:input_type -> holdfast.v1.UpdateAccountRequest
+	13, // 83: holdfast.v1.AccountService.ChangeIdentifiers:input_type -> holdfast.v1.ChangeIdentifiersRequest
+	18, // 84: holdfast.v1.AccountService.DeleteAccount:input_type -> holdfast.v1.DeleteAccountRequest
+	20, // 85: holdfast.v1.AccountService.UndeleteAccount:input_type -> holdfast.v1.UndeleteAccountRequest
+	22, // 86: holdfast.v1.AccountService.BatchChangeAccounts:input_type -> holdfast.v1.BatchChangeAccountsRequest
+	26, // 87: holdfast.v1.AccountService.ListAccounts:input_type -> holdfast.v1.ListAccountsRequest
+	57, // 88: holdfast.v1.AccountService.SearchAccounts:input_type -> holdfast.v1.SearchAccountsRequest
+	28, // 89: holdfast.v1.AccountService.ImportAccounts:input_type -> holdfast.v1.ImportAccountsRequest
+	36, // 90: holdfast.v1.AccountService.ExportAccounts:input_type -> holdfast.v1.ExportAccountsRequest
+	4,  // 91: holdfast.v1.AccountService.CreateAccount:output_type -> holdfast.v1.CreateAccountResponse
+	6,  // 92: holdfast.v1.AccountService.GetAccount:output_type -> holdfast.v1.GetAccountResponse
+	8,  // 93: holdfast.v1.AccountService.BatchGetAccounts:output_type -> holdfast.v1.BatchGetAccountsResponse
+	10, // 94: holdfast.v1.AccountService.LookupAccount:output_type -> holdfast.v1.LookupAccountResponse
+	58, // 95: holdfast.v1.AccountService.BatchLookupAccounts:output_type -> holdfast.v1.BatchLookupAccountsResponse
+	12, // 96: holdfast.v1.AccountService.UpdateAccount:output_type -> holdfast.v1.UpdateAccountResponse
+	17, // 97: holdfast.v1.AccountService.ChangeIdentifiers:output_type -> holdfast.v1.ChangeIdentifiersResponse
+	19, // 98: holdfast.v1.AccountService.DeleteAccount:output_type -> holdfast.v1.DeleteAccountResponse
+	21, // 99: holdfast.v1.AccountService.UndeleteAccount:output_type -> holdfast.v1.UndeleteAccountResponse
+	24, // 100: holdfast.v1.AccountService.BatchChangeAccounts:output_type -> holdfast.v1.BatchChangeAccountsResponse
+	27, // 101: holdfast.v1.AccountService.ListAccounts:output_type -> holdfast.v1.ListAccountsResponse
+	59, // 102: holdfast.v1.AccountService.SearchAccounts:output_type -> holdfast.v1.SearchAccountsResponse
+	32, // 103: holdfast.v1.AccountService.ImportAccounts:output_type -> holdfast.v1.ImportAccountsResponse
+	37, // 104: holdfast.v1.AccountService.ExportAccounts:output_type -> holdfast.v1.ExportAccountsResponse
+	91, // [91:105] is the sub-list for method output_type
+	77, // [77:91] is the sub-list for method input_type
+	77, // [77:77] is the sub-list for extension type_name
+	77, // [77:77] is the sub-list for extension extendee
+	0,  // [0:77] is the sub-list for field type_name
 }
 
 func init() { file_holdfast_v1_account_service_proto_init() }
@@ -3492,6 +3698,7 @@ func file_holdfast_v1_account_service_proto_init() {
 		return
 	}
 	file_holdfast_v1_account_proto_init()
+	file_holdfast_v1_account_secrets_proto_init()
 	file_holdfast_v1_batch_proto_init()
 	file_holdfast_v1_common_proto_init()
 	file_holdfast_v1_credential_service_proto_init()
@@ -3529,7 +3736,7 @@ func file_holdfast_v1_account_service_proto_init() {
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_holdfast_v1_account_service_proto_rawDesc), len(file_holdfast_v1_account_service_proto_rawDesc)),
-			NumEnums:      2,
+			NumEnums:      3,
 			NumMessages:   39,
 			NumExtensions: 0,
 			NumServices:   1,

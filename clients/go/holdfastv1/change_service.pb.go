@@ -46,7 +46,8 @@ const (
 	ChangeKind_CHANGE_KIND_PURGED ChangeKind = 6
 	// Not a change: the account is part of the snapshot with which the stream began.
 	ChangeKind_CHANGE_KIND_SNAPSHOT ChangeKind = 7
-	// A credential was added, replaced or revoked. Recorded logins are not changes.
+	// A credential was added, replaced or revoked. Recorded logins are not changes, except for the
+	// use of a recovery code in a realm that has a `mirror`.
 	ChangeKind_CHANGE_KIND_CREDENTIALS_CHANGED ChangeKind = 8
 	// The account has lost an identifier that it had not verified, because another account has
 	// verified it (see `RealmConfig.displace_unverified`).
@@ -162,9 +163,12 @@ type WatchAccountsRequest struct {
 	Context *RequestContext `protobuf:"bytes,11,opt,name=context,proto3" json:"context,omitempty"`
 	// Whether the stream has the changes of items, for the collections that are in the feed. Naming
 	// them in `kinds` or `fields` implies this. A snapshot has no items: use ListItems.
-	IncludeItems  bool `protobuf:"varint,12,opt,name=include_items,json=includeItems,proto3" json:"include_items,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	IncludeItems bool `protobuf:"varint,12,opt,name=include_items,json=includeItems,proto3" json:"include_items,omitempty"`
+	// Whether each change comes with `AccountChange.secrets`. That needs `include_accounts`, and the
+	// role MOVER, too. A node of an older release leaves them unset.
+	IncludeSecrets bool `protobuf:"varint,13,opt,name=include_secrets,json=includeSecrets,proto3" json:"include_secrets,omitempty"`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *WatchAccountsRequest) Reset() {
@@ -292,6 +296,13 @@ func (x *WatchAccountsRequest) GetContext() *RequestContext {
 func (x *WatchAccountsRequest) GetIncludeItems() bool {
 	if x != nil {
 		return x.IncludeItems
+	}
+	return false
+}
+
+func (x *WatchAccountsRequest) GetIncludeSecrets() bool {
+	if x != nil {
+		return x.IncludeSecrets
 	}
 	return false
 }
@@ -487,7 +498,12 @@ type AccountChange struct {
 	// Empty for changes that a release before 0.3.0 made.
 	Caller string `protobuf:"bytes,11,opt,name=caller,proto3" json:"caller,omitempty"`
 	// For ITEMS_CHANGED: the items. Empty once the account is purged or merged.
-	Items         []*ItemChange `protobuf:"bytes,12,rep,name=items,proto3" json:"items,omitempty"`
+	Items []*ItemChange `protobuf:"bytes,12,rep,name=items,proto3" json:"items,omitempty"`
+	// With `WatchAccountsRequest.include_secrets`: those of `account`, as of the same moment.
+	Secrets *AccountSecrets `protobuf:"bytes,13,opt,name=secrets,proto3" json:"secrets,omitempty"`
+	// The `import_id` of the import that made the change. Empty for other changes, and for those
+	// before the upgrade to release 0.4.0 was final.
+	ImportId      string `protobuf:"bytes,14,opt,name=import_id,json=importId,proto3" json:"import_id,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -604,6 +620,20 @@ func (x *AccountChange) GetItems() []*ItemChange {
 		return x.Items
 	}
 	return nil
+}
+
+func (x *AccountChange) GetSecrets() *AccountSecrets {
+	if x != nil {
+		return x.Secrets
+	}
+	return nil
+}
+
+func (x *AccountChange) GetImportId() string {
+	if x != nil {
+		return x.ImportId
+	}
+	return ""
 }
 
 // The change of one item, or the deletion of a collection.
@@ -833,7 +863,7 @@ var File_holdfast_v1_change_service_proto protoreflect.FileDescriptor
 
 const file_holdfast_v1_change_service_proto_rawDesc = "" +
 	"\n" +
-	" holdfast/v1/change_service.proto\x12\vholdfast.v1\x1a\x1fgoogle/api/field_behavior.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x19holdfast/v1/account.proto\x1a\x18holdfast/v1/common.proto\x1a\x1eholdfast/v1/method_rules.proto\"\xc4\x04\n" +
+	" holdfast/v1/change_service.proto\x12\vholdfast.v1\x1a\x1fgoogle/api/field_behavior.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x19holdfast/v1/account.proto\x1a!holdfast/v1/account_secrets.proto\x1a\x18holdfast/v1/common.proto\x1a\x1eholdfast/v1/method_rules.proto\"\xf3\x04\n" +
 	"\x14WatchAccountsRequest\x12\x1c\n" +
 	"\x06parent\x18\x01 \x01(\tB\x04\xe2A\x01\x02R\x06parent\x12\x18\n" +
 	"\x06cursor\x18\x02 \x01(\fH\x00R\x06cursor\x12-\n" +
@@ -848,7 +878,8 @@ const file_holdfast_v1_change_service_proto_rawDesc = "" +
 	"\bconsumer\x18\n" +
 	" \x01(\tB\x04\xe2A\x01\x01R\bconsumer\x12;\n" +
 	"\acontext\x18\v \x01(\v2\x1b.holdfast.v1.RequestContextB\x04\xe2A\x01\x01R\acontext\x12)\n" +
-	"\rinclude_items\x18\f \x01(\bB\x04\xe2A\x01\x01R\fincludeItemsB\a\n" +
+	"\rinclude_items\x18\f \x01(\bB\x04\xe2A\x01\x01R\fincludeItems\x12-\n" +
+	"\x0finclude_secrets\x18\r \x01(\bB\x04\xe2A\x01\x01R\x0eincludeSecretsB\a\n" +
 	"\x05start\"\x0f\n" +
 	"\rSnapshotStart\"\xe6\x01\n" +
 	"\x15WatchAccountsResponse\x124\n" +
@@ -858,7 +889,7 @@ const file_holdfast_v1_change_service_proto_rawDesc = "" +
 	"\vfrom_leader\x18\x04 \x01(\bR\n" +
 	"fromLeader\x12\x1d\n" +
 	"\n" +
-	"cluster_id\x18\x05 \x01(\tR\tclusterId\"\xfb\x03\n" +
+	"cluster_id\x18\x05 \x01(\tR\tclusterId\"\xcf\x04\n" +
 	"\rAccountChange\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x1a\n" +
 	"\brevision\x18\x02 \x01(\x04R\brevision\x12;\n" +
@@ -874,7 +905,9 @@ const file_holdfast_v1_change_service_proto_rawDesc = "" +
 	"\rother_account\x18\n" +
 	" \x01(\tR\fotherAccount\x12\x16\n" +
 	"\x06caller\x18\v \x01(\tR\x06caller\x12-\n" +
-	"\x05items\x18\f \x03(\v2\x17.holdfast.v1.ItemChangeR\x05items\"X\n" +
+	"\x05items\x18\f \x03(\v2\x17.holdfast.v1.ItemChangeR\x05items\x125\n" +
+	"\asecrets\x18\r \x01(\v2\x1b.holdfast.v1.AccountSecretsR\asecrets\x12\x1b\n" +
+	"\timport_id\x18\x0e \x01(\tR\bimportId\"X\n" +
 	"\n" +
 	"ItemChange\x12\x1e\n" +
 	"\n" +
@@ -945,7 +978,8 @@ var file_holdfast_v1_change_service_proto_goTypes = []any{
 	(*RequestContext)(nil),             // 10: holdfast.v1.RequestContext
 	(IdentifierKind)(0),                // 11: holdfast.v1.IdentifierKind
 	(*Account)(nil),                    // 12: holdfast.v1.Account
-	(*Consistency)(nil),                // 13: holdfast.v1.Consistency
+	(*AccountSecrets)(nil),             // 13: holdfast.v1.AccountSecrets
+	(*Consistency)(nil),                // 14: holdfast.v1.Consistency
 }
 var file_holdfast_v1_change_service_proto_depIdxs = []int32{
 	8,  // 0: holdfast.v1.WatchAccountsRequest.start_time:type_name -> google.protobuf.Timestamp
@@ -961,17 +995,18 @@ var file_holdfast_v1_change_service_proto_depIdxs = []int32{
 	10, // 10: holdfast.v1.AccountChange.context:type_name -> holdfast.v1.RequestContext
 	12, // 11: holdfast.v1.AccountChange.account:type_name -> holdfast.v1.Account
 	5,  // 12: holdfast.v1.AccountChange.items:type_name -> holdfast.v1.ItemChange
-	13, // 13: holdfast.v1.ListAccountChangesRequest.consistency:type_name -> holdfast.v1.Consistency
-	4,  // 14: holdfast.v1.ListAccountChangesResponse.changes:type_name -> holdfast.v1.AccountChange
-	1,  // 15: holdfast.v1.ChangeService.WatchAccounts:input_type -> holdfast.v1.WatchAccountsRequest
-	6,  // 16: holdfast.v1.ChangeService.ListAccountChanges:input_type -> holdfast.v1.ListAccountChangesRequest
-	3,  // 17: holdfast.v1.ChangeService.WatchAccounts:output_type -> holdfast.v1.WatchAccountsResponse
-	7,  // 18: holdfast.v1.ChangeService.ListAccountChanges:output_type -> holdfast.v1.ListAccountChangesResponse
-	17, // [17:19] is the sub-list for method output_type
-	15, // [15:17] is the sub-list for method input_type
-	15, // [15:15] is the sub-list for extension type_name
-	15, // [15:15] is the sub-list for extension extendee
-	0,  // [0:15] is the sub-list for field type_name
+	13, // 13: holdfast.v1.AccountChange.secrets:type_name -> holdfast.v1.AccountSecrets
+	14, // 14: holdfast.v1.ListAccountChangesRequest.consistency:type_name -> holdfast.v1.Consistency
+	4,  // 15: holdfast.v1.ListAccountChangesResponse.changes:type_name -> holdfast.v1.AccountChange
+	1,  // 16: holdfast.v1.ChangeService.WatchAccounts:input_type -> holdfast.v1.WatchAccountsRequest
+	6,  // 17: holdfast.v1.ChangeService.ListAccountChanges:input_type -> holdfast.v1.ListAccountChangesRequest
+	3,  // 18: holdfast.v1.ChangeService.WatchAccounts:output_type -> holdfast.v1.WatchAccountsResponse
+	7,  // 19: holdfast.v1.ChangeService.ListAccountChanges:output_type -> holdfast.v1.ListAccountChangesResponse
+	18, // [18:20] is the sub-list for method output_type
+	16, // [16:18] is the sub-list for method input_type
+	16, // [16:16] is the sub-list for extension type_name
+	16, // [16:16] is the sub-list for extension extendee
+	0,  // [0:16] is the sub-list for field type_name
 }
 
 func init() { file_holdfast_v1_change_service_proto_init() }
@@ -980,6 +1015,7 @@ func file_holdfast_v1_change_service_proto_init() {
 		return
 	}
 	file_holdfast_v1_account_proto_init()
+	file_holdfast_v1_account_secrets_proto_init()
 	file_holdfast_v1_common_proto_init()
 	file_holdfast_v1_method_rules_proto_init()
 	file_holdfast_v1_change_service_proto_msgTypes[0].OneofWrappers = []any{

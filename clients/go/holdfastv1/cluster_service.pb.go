@@ -3446,7 +3446,16 @@ type GetOverviewResponse struct {
 	// The members, sorted by node id. A node that is not a member yet lists only itself.
 	Nodes []*NodeOverview `protobuf:"bytes,4,rep,name=nodes,proto3" json:"nodes,omitempty"`
 	// The newest complete backup. Unset: the cluster knows of none.
-	LastBackup    *Backup `protobuf:"bytes,5,opt,name=last_backup,json=lastBackup,proto3" json:"last_backup,omitempty"`
+	LastBackup *Backup `protobuf:"bytes,5,opt,name=last_backup,json=lastBackup,proto3" json:"last_backup,omitempty"`
+	// At most 50 realms: those that have used most of their share of storage, then the largest.
+	Realms []*RealmOverview `protobuf:"bytes,6,rep,name=realms,proto3" json:"realms,omitempty"`
+	// The number of all realms that are not deleted.
+	RealmCount uint64 `protobuf:"varint,7,opt,name=realm_count,json=realmCount,proto3" json:"realm_count,omitempty"`
+	// The names of the callers whose writes are stopped.
+	StoppedCallers []string `protobuf:"bytes,8,rep,name=stopped_callers,json=stoppedCallers,proto3" json:"stopped_callers,omitempty"`
+	// Whether `stopped_callers` and `NodeLoad.callers` are withheld. The console does that if the
+	// node asks its clients for certificates, but not those who open the console.
+	CallersHidden bool `protobuf:"varint,9,opt,name=callers_hidden,json=callersHidden,proto3" json:"callers_hidden,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3516,6 +3525,134 @@ func (x *GetOverviewResponse) GetLastBackup() *Backup {
 	return nil
 }
 
+func (x *GetOverviewResponse) GetRealms() []*RealmOverview {
+	if x != nil {
+		return x.Realms
+	}
+	return nil
+}
+
+func (x *GetOverviewResponse) GetRealmCount() uint64 {
+	if x != nil {
+		return x.RealmCount
+	}
+	return 0
+}
+
+func (x *GetOverviewResponse) GetStoppedCallers() []string {
+	if x != nil {
+		return x.StoppedCallers
+	}
+	return nil
+}
+
+func (x *GetOverviewResponse) GetCallersHidden() bool {
+	if x != nil {
+		return x.CallersHidden
+	}
+	return false
+}
+
+// The size and the share of a realm.
+type RealmOverview struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The last part of its name.
+	RealmId string `protobuf:"bytes,1,opt,name=realm_id,json=realmId,proto3" json:"realm_id,omitempty"`
+	// Whether its size is known. After an upgrade, it takes a while to count it.
+	Counted bool `protobuf:"varint,2,opt,name=counted,proto3" json:"counted,omitempty"`
+	// As in `RealmUsage`.
+	Accounts uint64 `protobuf:"varint,3,opt,name=accounts,proto3" json:"accounts,omitempty"`
+	// As in `RealmUsage`.
+	Items uint64 `protobuf:"varint,4,opt,name=items,proto3" json:"items,omitempty"`
+	// As in `RealmUsage`.
+	StoredBytes uint64 `protobuf:"varint,5,opt,name=stored_bytes,json=storedBytes,proto3" json:"stored_bytes,omitempty"`
+	// As in `Share`. 0: no limit.
+	StoredBytesMax uint64 `protobuf:"varint,6,opt,name=stored_bytes_max,json=storedBytesMax,proto3" json:"stored_bytes_max,omitempty"`
+	// As in `Share`. 0: no limit.
+	RequestsPerSecondMax uint32 `protobuf:"varint,7,opt,name=requests_per_second_max,json=requestsPerSecondMax,proto3" json:"requests_per_second_max,omitempty"`
+	unknownFields        protoimpl.UnknownFields
+	sizeCache            protoimpl.SizeCache
+}
+
+func (x *RealmOverview) Reset() {
+	*x = RealmOverview{}
+	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[43]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *RealmOverview) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*RealmOverview) ProtoMessage() {}
+
+func (x *RealmOverview) ProtoReflect() protoreflect.Message {
+	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[43]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use RealmOverview.ProtoReflect.Descriptor instead.
+func (*RealmOverview) Descriptor() ([]byte, []int) {
+	return file_holdfast_v1_cluster_service_proto_rawDescGZIP(), []int{43}
+}
+
+func (x *RealmOverview) GetRealmId() string {
+	if x != nil {
+		return x.RealmId
+	}
+	return ""
+}
+
+func (x *RealmOverview) GetCounted() bool {
+	if x != nil {
+		return x.Counted
+	}
+	return false
+}
+
+func (x *RealmOverview) GetAccounts() uint64 {
+	if x != nil {
+		return x.Accounts
+	}
+	return 0
+}
+
+func (x *RealmOverview) GetItems() uint64 {
+	if x != nil {
+		return x.Items
+	}
+	return 0
+}
+
+func (x *RealmOverview) GetStoredBytes() uint64 {
+	if x != nil {
+		return x.StoredBytes
+	}
+	return 0
+}
+
+func (x *RealmOverview) GetStoredBytesMax() uint64 {
+	if x != nil {
+		return x.StoredBytesMax
+	}
+	return 0
+}
+
+func (x *RealmOverview) GetRequestsPerSecondMax() uint32 {
+	if x != nil {
+		return x.RequestsPerSecondMax
+	}
+	return 0
+}
+
 // What is known about a node at one moment.
 type NodeOverview struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -3534,14 +3671,16 @@ type NodeOverview struct {
 	// which are slow.
 	SlowRequests []*RequestTiming `protobuf:"bytes,6,rep,name=slow_requests,json=slowRequests,proto3" json:"slow_requests,omitempty"`
 	// The last hour, oldest first. Only the console's `/history.json` has it.
-	History       []*LoadSample `protobuf:"bytes,7,rep,name=history,proto3" json:"history,omitempty"`
+	History []*LoadSample `protobuf:"bytes,7,rep,name=history,proto3" json:"history,omitempty"`
+	// What the node has noticed since it started, newest first, at most 50.
+	Events        []*NodeEvent `protobuf:"bytes,8,rep,name=events,proto3" json:"events,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *NodeOverview) Reset() {
 	*x = NodeOverview{}
-	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[43]
+	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3553,7 +3692,7 @@ func (x *NodeOverview) String() string {
 func (*NodeOverview) ProtoMessage() {}
 
 func (x *NodeOverview) ProtoReflect() protoreflect.Message {
-	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[43]
+	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3566,7 +3705,7 @@ func (x *NodeOverview) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeOverview.ProtoReflect.Descriptor instead.
 func (*NodeOverview) Descriptor() ([]byte, []int) {
-	return file_holdfast_v1_cluster_service_proto_rawDescGZIP(), []int{43}
+	return file_holdfast_v1_cluster_service_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *NodeOverview) GetNodeId() uint64 {
@@ -3618,6 +3757,68 @@ func (x *NodeOverview) GetHistory() []*LoadSample {
 	return nil
 }
 
+func (x *NodeOverview) GetEvents() []*NodeEvent {
+	if x != nil {
+		return x.Events
+	}
+	return nil
+}
+
+// A change in the cluster that a node has noticed, such as a new leader or the end of an alarm.
+type NodeEvent struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// When the node noticed it, according to its clock.
+	EventTime *timestamppb.Timestamp `protobuf:"bytes,1,opt,name=event_time,json=eventTime,proto3" json:"event_time,omitempty"`
+	// A description for people.
+	Message       string `protobuf:"bytes,2,opt,name=message,proto3" json:"message,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *NodeEvent) Reset() {
+	*x = NodeEvent{}
+	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[45]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *NodeEvent) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*NodeEvent) ProtoMessage() {}
+
+func (x *NodeEvent) ProtoReflect() protoreflect.Message {
+	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[45]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use NodeEvent.ProtoReflect.Descriptor instead.
+func (*NodeEvent) Descriptor() ([]byte, []int) {
+	return file_holdfast_v1_cluster_service_proto_rawDescGZIP(), []int{45}
+}
+
+func (x *NodeEvent) GetEventTime() *timestamppb.Timestamp {
+	if x != nil {
+		return x.EventTime
+	}
+	return nil
+}
+
+func (x *NodeEvent) GetMessage() string {
+	if x != nil {
+		return x.Message
+	}
+	return ""
+}
+
 // What a node did in about ten seconds. Streams and calls of operators are left out.
 type LoadSample struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -3641,7 +3842,7 @@ type LoadSample struct {
 
 func (x *LoadSample) Reset() {
 	*x = LoadSample{}
-	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[44]
+	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3653,7 +3854,7 @@ func (x *LoadSample) String() string {
 func (*LoadSample) ProtoMessage() {}
 
 func (x *LoadSample) ProtoReflect() protoreflect.Message {
-	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[44]
+	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3666,7 +3867,7 @@ func (x *LoadSample) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LoadSample.ProtoReflect.Descriptor instead.
 func (*LoadSample) Descriptor() ([]byte, []int) {
-	return file_holdfast_v1_cluster_service_proto_rawDescGZIP(), []int{44}
+	return file_holdfast_v1_cluster_service_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *LoadSample) GetEndTime() *timestamppb.Timestamp {
@@ -3726,14 +3927,21 @@ type NodeLoad struct {
 	// The methods that were called in this time, sorted by name.
 	Methods []*MethodLoad `protobuf:"bytes,2,rep,name=methods,proto3" json:"methods,omitempty"`
 	// What waits or is in progress now.
-	Queues        []*QueueStatus `protobuf:"bytes,3,rep,name=queues,proto3" json:"queues,omitempty"`
+	Queues []*QueueStatus `protobuf:"bytes,3,rep,name=queues,proto3" json:"queues,omitempty"`
+	// The callers whose writes this node has carried out as the leader, sorted by name: the 100 that
+	// wrote last. A caller is forgotten an hour after its last write.
+	Callers []*CallerLoad `protobuf:"bytes,4,rep,name=callers,proto3" json:"callers,omitempty"`
+	// The resident memory of the node's process. Unset: the system does not tell.
+	MemoryBytes *uint64 `protobuf:"varint,5,opt,name=memory_bytes,json=memoryBytes,proto3,oneof" json:"memory_bytes,omitempty"`
+	// The CPU time of the process per second, so 1 is one busy core. Unset: not known.
+	CpuCores      *float64 `protobuf:"fixed64,6,opt,name=cpu_cores,json=cpuCores,proto3,oneof" json:"cpu_cores,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *NodeLoad) Reset() {
 	*x = NodeLoad{}
-	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[45]
+	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3745,7 +3953,7 @@ func (x *NodeLoad) String() string {
 func (*NodeLoad) ProtoMessage() {}
 
 func (x *NodeLoad) ProtoReflect() protoreflect.Message {
-	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[45]
+	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3758,7 +3966,7 @@ func (x *NodeLoad) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeLoad.ProtoReflect.Descriptor instead.
 func (*NodeLoad) Descriptor() ([]byte, []int) {
-	return file_holdfast_v1_cluster_service_proto_rawDescGZIP(), []int{45}
+	return file_holdfast_v1_cluster_service_proto_rawDescGZIP(), []int{47}
 }
 
 func (x *NodeLoad) GetWindow() *durationpb.Duration {
@@ -3778,6 +3986,118 @@ func (x *NodeLoad) GetMethods() []*MethodLoad {
 func (x *NodeLoad) GetQueues() []*QueueStatus {
 	if x != nil {
 		return x.Queues
+	}
+	return nil
+}
+
+func (x *NodeLoad) GetCallers() []*CallerLoad {
+	if x != nil {
+		return x.Callers
+	}
+	return nil
+}
+
+func (x *NodeLoad) GetMemoryBytes() uint64 {
+	if x != nil && x.MemoryBytes != nil {
+		return *x.MemoryBytes
+	}
+	return 0
+}
+
+func (x *NodeLoad) GetCpuCores() float64 {
+	if x != nil && x.CpuCores != nil {
+		return *x.CpuCores
+	}
+	return 0
+}
+
+// The writes of one caller. Each item of a batch or an import counts, and so does a retry.
+type CallerLoad struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Its name.
+	Caller string `protobuf:"bytes,1,opt,name=caller,proto3" json:"caller,omitempty"`
+	// Successful writes per second.
+	WritesPerSecond float64 `protobuf:"fixed64,2,opt,name=writes_per_second,json=writesPerSecond,proto3" json:"writes_per_second,omitempty"`
+	// Writes per second that were refused or failed.
+	RefusalsPerSecond float64 `protobuf:"fixed64,3,opt,name=refusals_per_second,json=refusalsPerSecond,proto3" json:"refusals_per_second,omitempty"`
+	// Successful writes since `first_time`.
+	Writes uint64 `protobuf:"varint,4,opt,name=writes,proto3" json:"writes,omitempty"`
+	// When its first write here began to be counted, up to a second early.
+	FirstTime *timestamppb.Timestamp `protobuf:"bytes,5,opt,name=first_time,json=firstTime,proto3" json:"first_time,omitempty"`
+	// When it last tried to write, up to a second early.
+	LastTime      *timestamppb.Timestamp `protobuf:"bytes,6,opt,name=last_time,json=lastTime,proto3" json:"last_time,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *CallerLoad) Reset() {
+	*x = CallerLoad{}
+	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[48]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *CallerLoad) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*CallerLoad) ProtoMessage() {}
+
+func (x *CallerLoad) ProtoReflect() protoreflect.Message {
+	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[48]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use CallerLoad.ProtoReflect.Descriptor instead.
+func (*CallerLoad) Descriptor() ([]byte, []int) {
+	return file_holdfast_v1_cluster_service_proto_rawDescGZIP(), []int{48}
+}
+
+func (x *CallerLoad) GetCaller() string {
+	if x != nil {
+		return x.Caller
+	}
+	return ""
+}
+
+func (x *CallerLoad) GetWritesPerSecond() float64 {
+	if x != nil {
+		return x.WritesPerSecond
+	}
+	return 0
+}
+
+func (x *CallerLoad) GetRefusalsPerSecond() float64 {
+	if x != nil {
+		return x.RefusalsPerSecond
+	}
+	return 0
+}
+
+func (x *CallerLoad) GetWrites() uint64 {
+	if x != nil {
+		return x.Writes
+	}
+	return 0
+}
+
+func (x *CallerLoad) GetFirstTime() *timestamppb.Timestamp {
+	if x != nil {
+		return x.FirstTime
+	}
+	return nil
+}
+
+func (x *CallerLoad) GetLastTime() *timestamppb.Timestamp {
+	if x != nil {
+		return x.LastTime
 	}
 	return nil
 }
@@ -3802,7 +4122,7 @@ type MethodLoad struct {
 
 func (x *MethodLoad) Reset() {
 	*x = MethodLoad{}
-	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[46]
+	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3814,7 +4134,7 @@ func (x *MethodLoad) String() string {
 func (*MethodLoad) ProtoMessage() {}
 
 func (x *MethodLoad) ProtoReflect() protoreflect.Message {
-	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[46]
+	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3827,7 +4147,7 @@ func (x *MethodLoad) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MethodLoad.ProtoReflect.Descriptor instead.
 func (*MethodLoad) Descriptor() ([]byte, []int) {
-	return file_holdfast_v1_cluster_service_proto_rawDescGZIP(), []int{46}
+	return file_holdfast_v1_cluster_service_proto_rawDescGZIP(), []int{49}
 }
 
 func (x *MethodLoad) GetMethod() string {
@@ -3883,7 +4203,7 @@ type QueueStatus struct {
 
 func (x *QueueStatus) Reset() {
 	*x = QueueStatus{}
-	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[47]
+	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3895,7 +4215,7 @@ func (x *QueueStatus) String() string {
 func (*QueueStatus) ProtoMessage() {}
 
 func (x *QueueStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[47]
+	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3908,7 +4228,7 @@ func (x *QueueStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QueueStatus.ProtoReflect.Descriptor instead.
 func (*QueueStatus) Descriptor() ([]byte, []int) {
-	return file_holdfast_v1_cluster_service_proto_rawDescGZIP(), []int{47}
+	return file_holdfast_v1_cluster_service_proto_rawDescGZIP(), []int{50}
 }
 
 func (x *QueueStatus) GetQueue() string {
@@ -3963,7 +4283,7 @@ type RequestTiming struct {
 
 func (x *RequestTiming) Reset() {
 	*x = RequestTiming{}
-	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[48]
+	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3975,7 +4295,7 @@ func (x *RequestTiming) String() string {
 func (*RequestTiming) ProtoMessage() {}
 
 func (x *RequestTiming) ProtoReflect() protoreflect.Message {
-	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[48]
+	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3988,7 +4308,7 @@ func (x *RequestTiming) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RequestTiming.ProtoReflect.Descriptor instead.
 func (*RequestTiming) Descriptor() ([]byte, []int) {
-	return file_holdfast_v1_cluster_service_proto_rawDescGZIP(), []int{48}
+	return file_holdfast_v1_cluster_service_proto_rawDescGZIP(), []int{51}
 }
 
 func (x *RequestTiming) GetEndTime() *timestamppb.Timestamp {
@@ -4054,7 +4374,7 @@ type RequestStage struct {
 
 func (x *RequestStage) Reset() {
 	*x = RequestStage{}
-	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[49]
+	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4066,7 +4386,7 @@ func (x *RequestStage) String() string {
 func (*RequestStage) ProtoMessage() {}
 
 func (x *RequestStage) ProtoReflect() protoreflect.Message {
-	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[49]
+	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4079,7 +4399,7 @@ func (x *RequestStage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RequestStage.ProtoReflect.Descriptor instead.
 func (*RequestStage) Descriptor() ([]byte, []int) {
-	return file_holdfast_v1_cluster_service_proto_rawDescGZIP(), []int{49}
+	return file_holdfast_v1_cluster_service_proto_rawDescGZIP(), []int{52}
 }
 
 func (x *RequestStage) GetStage() string {
@@ -4111,7 +4431,7 @@ type Backup struct {
 
 func (x *Backup) Reset() {
 	*x = Backup{}
-	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[50]
+	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4123,7 +4443,7 @@ func (x *Backup) String() string {
 func (*Backup) ProtoMessage() {}
 
 func (x *Backup) ProtoReflect() protoreflect.Message {
-	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[50]
+	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4136,7 +4456,7 @@ func (x *Backup) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Backup.ProtoReflect.Descriptor instead.
 func (*Backup) Descriptor() ([]byte, []int) {
-	return file_holdfast_v1_cluster_service_proto_rawDescGZIP(), []int{50}
+	return file_holdfast_v1_cluster_service_proto_rawDescGZIP(), []int{53}
 }
 
 func (x *Backup) GetName() string {
@@ -4174,7 +4494,7 @@ type SetLogLevelRequest struct {
 
 func (x *SetLogLevelRequest) Reset() {
 	*x = SetLogLevelRequest{}
-	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[51]
+	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[54]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4186,7 +4506,7 @@ func (x *SetLogLevelRequest) String() string {
 func (*SetLogLevelRequest) ProtoMessage() {}
 
 func (x *SetLogLevelRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[51]
+	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[54]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4199,7 +4519,7 @@ func (x *SetLogLevelRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetLogLevelRequest.ProtoReflect.Descriptor instead.
 func (*SetLogLevelRequest) Descriptor() ([]byte, []int) {
-	return file_holdfast_v1_cluster_service_proto_rawDescGZIP(), []int{51}
+	return file_holdfast_v1_cluster_service_proto_rawDescGZIP(), []int{54}
 }
 
 func (x *SetLogLevelRequest) GetLevel() string {
@@ -4227,7 +4547,7 @@ type SetLogLevelResponse struct {
 
 func (x *SetLogLevelResponse) Reset() {
 	*x = SetLogLevelResponse{}
-	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[52]
+	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[55]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4239,7 +4559,7 @@ func (x *SetLogLevelResponse) String() string {
 func (*SetLogLevelResponse) ProtoMessage() {}
 
 func (x *SetLogLevelResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[52]
+	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[55]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4252,7 +4572,7 @@ func (x *SetLogLevelResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetLogLevelResponse.ProtoReflect.Descriptor instead.
 func (*SetLogLevelResponse) Descriptor() ([]byte, []int) {
-	return file_holdfast_v1_cluster_service_proto_rawDescGZIP(), []int{52}
+	return file_holdfast_v1_cluster_service_proto_rawDescGZIP(), []int{55}
 }
 
 func (x *SetLogLevelResponse) GetLevel() string {
@@ -4275,7 +4595,7 @@ type RecordBackupRequest struct {
 
 func (x *RecordBackupRequest) Reset() {
 	*x = RecordBackupRequest{}
-	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[53]
+	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[56]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4287,7 +4607,7 @@ func (x *RecordBackupRequest) String() string {
 func (*RecordBackupRequest) ProtoMessage() {}
 
 func (x *RecordBackupRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[53]
+	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[56]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4300,7 +4620,7 @@ func (x *RecordBackupRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RecordBackupRequest.ProtoReflect.Descriptor instead.
 func (*RecordBackupRequest) Descriptor() ([]byte, []int) {
-	return file_holdfast_v1_cluster_service_proto_rawDescGZIP(), []int{53}
+	return file_holdfast_v1_cluster_service_proto_rawDescGZIP(), []int{56}
 }
 
 func (x *RecordBackupRequest) GetBackup() *Backup {
@@ -4328,7 +4648,7 @@ type RecordBackupResponse struct {
 
 func (x *RecordBackupResponse) Reset() {
 	*x = RecordBackupResponse{}
-	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[54]
+	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[57]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4340,7 +4660,7 @@ func (x *RecordBackupResponse) String() string {
 func (*RecordBackupResponse) ProtoMessage() {}
 
 func (x *RecordBackupResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[54]
+	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[57]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4353,7 +4673,7 @@ func (x *RecordBackupResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RecordBackupResponse.ProtoReflect.Descriptor instead.
 func (*RecordBackupResponse) Descriptor() ([]byte, []int) {
-	return file_holdfast_v1_cluster_service_proto_rawDescGZIP(), []int{54}
+	return file_holdfast_v1_cluster_service_proto_rawDescGZIP(), []int{57}
 }
 
 func (x *RecordBackupResponse) GetLastBackup() *Backup {
@@ -4610,7 +4930,7 @@ const file_holdfast_v1_cluster_service_proto_rawDesc = "" +
 	"kept_state\x18\v \x01(\tR\tkeptState\x12\x1e\n" +
 	"\broot_key\x18\f \x01(\tH\x00R\arootKey\x88\x01\x01B\v\n" +
 	"\t_root_key\"\x14\n" +
-	"\x12GetOverviewRequest\"\xf1\x01\n" +
+	"\x12GetOverviewRequest\"\x96\x03\n" +
 	"\x13GetOverviewResponse\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x01 \x01(\tR\tclusterId\x12\x17\n" +
@@ -4619,7 +4939,20 @@ const file_holdfast_v1_cluster_service_proto_rawDesc = "" +
 	"createTime\x12/\n" +
 	"\x05nodes\x18\x04 \x03(\v2\x19.holdfast.v1.NodeOverviewR\x05nodes\x124\n" +
 	"\vlast_backup\x18\x05 \x01(\v2\x13.holdfast.v1.BackupR\n" +
-	"lastBackup\"\xbf\x02\n" +
+	"lastBackup\x122\n" +
+	"\x06realms\x18\x06 \x03(\v2\x1a.holdfast.v1.RealmOverviewR\x06realms\x12\x1f\n" +
+	"\vrealm_count\x18\a \x01(\x04R\n" +
+	"realmCount\x12'\n" +
+	"\x0fstopped_callers\x18\b \x03(\tR\x0estoppedCallers\x12%\n" +
+	"\x0ecallers_hidden\x18\t \x01(\bR\rcallersHidden\"\xfa\x01\n" +
+	"\rRealmOverview\x12\x19\n" +
+	"\brealm_id\x18\x01 \x01(\tR\arealmId\x12\x18\n" +
+	"\acounted\x18\x02 \x01(\bR\acounted\x12\x1a\n" +
+	"\baccounts\x18\x03 \x01(\x04R\baccounts\x12\x14\n" +
+	"\x05items\x18\x04 \x01(\x04R\x05items\x12!\n" +
+	"\fstored_bytes\x18\x05 \x01(\x04R\vstoredBytes\x12(\n" +
+	"\x10stored_bytes_max\x18\x06 \x01(\x04R\x0estoredBytesMax\x125\n" +
+	"\x17requests_per_second_max\x18\a \x01(\rR\x14requestsPerSecondMax\"\xef\x02\n" +
 	"\fNodeOverview\x12\x17\n" +
 	"\anode_id\x18\x01 \x01(\x04R\x06nodeId\x12\x14\n" +
 	"\x05error\x18\x02 \x01(\tR\x05error\x12/\n" +
@@ -4627,7 +4960,12 @@ const file_holdfast_v1_cluster_service_proto_rawDesc = "" +
 	"\x06shards\x18\x04 \x03(\v2\x18.holdfast.v1.ShardStatusR\x06shards\x12)\n" +
 	"\x04load\x18\x05 \x01(\v2\x15.holdfast.v1.NodeLoadR\x04load\x12?\n" +
 	"\rslow_requests\x18\x06 \x03(\v2\x1a.holdfast.v1.RequestTimingR\fslowRequests\x121\n" +
-	"\ahistory\x18\a \x03(\v2\x17.holdfast.v1.LoadSampleR\ahistory\"\x92\x03\n" +
+	"\ahistory\x18\a \x03(\v2\x17.holdfast.v1.LoadSampleR\ahistory\x12.\n" +
+	"\x06events\x18\b \x03(\v2\x16.holdfast.v1.NodeEventR\x06events\"`\n" +
+	"\tNodeEvent\x129\n" +
+	"\n" +
+	"event_time\x18\x01 \x01(\v2\x1a.google.protobuf.TimestampR\teventTime\x12\x18\n" +
+	"\amessage\x18\x02 \x01(\tR\amessage\"\x92\x03\n" +
 	"\n" +
 	"LoadSample\x125\n" +
 	"\bend_time\x18\x01 \x01(\v2\x1a.google.protobuf.TimestampR\aendTime\x12(\n" +
@@ -4636,11 +4974,26 @@ const file_holdfast_v1_cluster_service_proto_rawDesc = "" +
 	"\x13failures_per_second\x18\x04 \x01(\x01R\x11failuresPerSecond\x12E\n" +
 	"\x11read_p99_duration\x18\x05 \x01(\v2\x19.google.protobuf.DurationR\x0freadP99Duration\x12G\n" +
 	"\x12write_p99_duration\x18\x06 \x01(\v2\x19.google.protobuf.DurationR\x10writeP99Duration\x127\n" +
-	"\tstaleness\x18\a \x01(\v2\x19.google.protobuf.DurationR\tstaleness\"\xa2\x01\n" +
+	"\tstaleness\x18\a \x01(\v2\x19.google.protobuf.DurationR\tstaleness\"\xbe\x02\n" +
 	"\bNodeLoad\x121\n" +
 	"\x06window\x18\x01 \x01(\v2\x19.google.protobuf.DurationR\x06window\x121\n" +
 	"\amethods\x18\x02 \x03(\v2\x17.holdfast.v1.MethodLoadR\amethods\x120\n" +
-	"\x06queues\x18\x03 \x03(\v2\x18.holdfast.v1.QueueStatusR\x06queues\"\x80\x02\n" +
+	"\x06queues\x18\x03 \x03(\v2\x18.holdfast.v1.QueueStatusR\x06queues\x121\n" +
+	"\acallers\x18\x04 \x03(\v2\x17.holdfast.v1.CallerLoadR\acallers\x12&\n" +
+	"\fmemory_bytes\x18\x05 \x01(\x04H\x00R\vmemoryBytes\x88\x01\x01\x12 \n" +
+	"\tcpu_cores\x18\x06 \x01(\x01H\x01R\bcpuCores\x88\x01\x01B\x0f\n" +
+	"\r_memory_bytesB\f\n" +
+	"\n" +
+	"_cpu_cores\"\x8c\x02\n" +
+	"\n" +
+	"CallerLoad\x12\x16\n" +
+	"\x06caller\x18\x01 \x01(\tR\x06caller\x12*\n" +
+	"\x11writes_per_second\x18\x02 \x01(\x01R\x0fwritesPerSecond\x12.\n" +
+	"\x13refusals_per_second\x18\x03 \x01(\x01R\x11refusalsPerSecond\x12\x16\n" +
+	"\x06writes\x18\x04 \x01(\x04R\x06writes\x129\n" +
+	"\n" +
+	"first_time\x18\x05 \x01(\v2\x1a.google.protobuf.TimestampR\tfirstTime\x127\n" +
+	"\tlast_time\x18\x06 \x01(\v2\x1a.google.protobuf.TimestampR\blastTime\"\x80\x02\n" +
 	"\n" +
 	"MethodLoad\x12\x16\n" +
 	"\x06method\x18\x01 \x01(\tR\x06method\x12(\n" +
@@ -4764,7 +5117,7 @@ func file_holdfast_v1_cluster_service_proto_rawDescGZIP() []byte {
 }
 
 var file_holdfast_v1_cluster_service_proto_enumTypes = make([]protoimpl.EnumInfo, 5)
-var file_holdfast_v1_cluster_service_proto_msgTypes = make([]protoimpl.MessageInfo, 55)
+var file_holdfast_v1_cluster_service_proto_msgTypes = make([]protoimpl.MessageInfo, 58)
 var file_holdfast_v1_cluster_service_proto_goTypes = []any{
 	(MemberRole)(0),                    // 0: holdfast.v1.MemberRole
 	(ServingState)(0),                  // 1: holdfast.v1.ServingState
@@ -4814,147 +5167,156 @@ var file_holdfast_v1_cluster_service_proto_goTypes = []any{
 	(*StateHeader)(nil),                // 45: holdfast.v1.StateHeader
 	(*GetOverviewRequest)(nil),         // 46: holdfast.v1.GetOverviewRequest
 	(*GetOverviewResponse)(nil),        // 47: holdfast.v1.GetOverviewResponse
-	(*NodeOverview)(nil),               // 48: holdfast.v1.NodeOverview
-	(*LoadSample)(nil),                 // 49: holdfast.v1.LoadSample
-	(*NodeLoad)(nil),                   // 50: holdfast.v1.NodeLoad
-	(*MethodLoad)(nil),                 // 51: holdfast.v1.MethodLoad
-	(*QueueStatus)(nil),                // 52: holdfast.v1.QueueStatus
-	(*RequestTiming)(nil),              // 53: holdfast.v1.RequestTiming
-	(*RequestStage)(nil),               // 54: holdfast.v1.RequestStage
-	(*Backup)(nil),                     // 55: holdfast.v1.Backup
-	(*SetLogLevelRequest)(nil),         // 56: holdfast.v1.SetLogLevelRequest
-	(*SetLogLevelResponse)(nil),        // 57: holdfast.v1.SetLogLevelResponse
-	(*RecordBackupRequest)(nil),        // 58: holdfast.v1.RecordBackupRequest
-	(*RecordBackupResponse)(nil),       // 59: holdfast.v1.RecordBackupResponse
-	(*Location)(nil),                   // 60: holdfast.v1.Location
-	(*timestamppb.Timestamp)(nil),      // 61: google.protobuf.Timestamp
-	(*durationpb.Duration)(nil),        // 62: google.protobuf.Duration
-	(*RequestContext)(nil),             // 63: holdfast.v1.RequestContext
-	(*Consistency)(nil),                // 64: holdfast.v1.Consistency
+	(*RealmOverview)(nil),              // 48: holdfast.v1.RealmOverview
+	(*NodeOverview)(nil),               // 49: holdfast.v1.NodeOverview
+	(*NodeEvent)(nil),                  // 50: holdfast.v1.NodeEvent
+	(*LoadSample)(nil),                 // 51: holdfast.v1.LoadSample
+	(*NodeLoad)(nil),                   // 52: holdfast.v1.NodeLoad
+	(*CallerLoad)(nil),                 // 53: holdfast.v1.CallerLoad
+	(*MethodLoad)(nil),                 // 54: holdfast.v1.MethodLoad
+	(*QueueStatus)(nil),                // 55: holdfast.v1.QueueStatus
+	(*RequestTiming)(nil),              // 56: holdfast.v1.RequestTiming
+	(*RequestStage)(nil),               // 57: holdfast.v1.RequestStage
+	(*Backup)(nil),                     // 58: holdfast.v1.Backup
+	(*SetLogLevelRequest)(nil),         // 59: holdfast.v1.SetLogLevelRequest
+	(*SetLogLevelResponse)(nil),        // 60: holdfast.v1.SetLogLevelResponse
+	(*RecordBackupRequest)(nil),        // 61: holdfast.v1.RecordBackupRequest
+	(*RecordBackupResponse)(nil),       // 62: holdfast.v1.RecordBackupResponse
+	(*Location)(nil),                   // 63: holdfast.v1.Location
+	(*timestamppb.Timestamp)(nil),      // 64: google.protobuf.Timestamp
+	(*durationpb.Duration)(nil),        // 65: google.protobuf.Duration
+	(*RequestContext)(nil),             // 66: holdfast.v1.RequestContext
+	(*Consistency)(nil),                // 67: holdfast.v1.Consistency
 }
 var file_holdfast_v1_cluster_service_proto_depIdxs = []int32{
 	0,   // 0: holdfast.v1.Member.role:type_name -> holdfast.v1.MemberRole
 	5,   // 1: holdfast.v1.Member.addresses:type_name -> holdfast.v1.MemberAddresses
-	60,  // 2: holdfast.v1.Member.location:type_name -> holdfast.v1.Location
+	63,  // 2: holdfast.v1.Member.location:type_name -> holdfast.v1.Location
 	6,   // 3: holdfast.v1.Membership.members:type_name -> holdfast.v1.Member
 	10,  // 4: holdfast.v1.GetStatusResponse.node:type_name -> holdfast.v1.NodeStatus
 	17,  // 5: holdfast.v1.GetStatusResponse.shards:type_name -> holdfast.v1.ShardStatus
 	1,   // 6: holdfast.v1.NodeStatus.serving:type_name -> holdfast.v1.ServingState
-	61,  // 7: holdfast.v1.NodeStatus.start_time:type_name -> google.protobuf.Timestamp
+	64,  // 7: holdfast.v1.NodeStatus.start_time:type_name -> google.protobuf.Timestamp
 	5,   // 8: holdfast.v1.NodeStatus.addresses:type_name -> holdfast.v1.MemberAddresses
 	15,  // 9: holdfast.v1.NodeStatus.disk:type_name -> holdfast.v1.DiskStatus
 	16,  // 10: holdfast.v1.NodeStatus.alarms:type_name -> holdfast.v1.Alarm
 	14,  // 11: holdfast.v1.NodeStatus.watches:type_name -> holdfast.v1.WatchStatus
-	61,  // 12: holdfast.v1.NodeStatus.log_archive_time:type_name -> google.protobuf.Timestamp
+	64,  // 12: holdfast.v1.NodeStatus.log_archive_time:type_name -> google.protobuf.Timestamp
 	13,  // 13: holdfast.v1.NodeStatus.privacy:type_name -> holdfast.v1.NodePrivacy
 	11,  // 14: holdfast.v1.NodeStatus.duties:type_name -> holdfast.v1.DutyStatus
 	12,  // 15: holdfast.v1.NodeStatus.logs:type_name -> holdfast.v1.LogReach
-	61,  // 16: holdfast.v1.DutyStatus.success_time:type_name -> google.protobuf.Timestamp
-	61,  // 17: holdfast.v1.DutyStatus.error_time:type_name -> google.protobuf.Timestamp
-	62,  // 18: holdfast.v1.LogReach.reach:type_name -> google.protobuf.Duration
-	62,  // 19: holdfast.v1.LogReach.retention:type_name -> google.protobuf.Duration
-	61,  // 20: holdfast.v1.NodePrivacy.oldest_unclean_time:type_name -> google.protobuf.Timestamp
-	62,  // 21: holdfast.v1.WatchStatus.lag:type_name -> google.protobuf.Duration
+	64,  // 16: holdfast.v1.DutyStatus.success_time:type_name -> google.protobuf.Timestamp
+	64,  // 17: holdfast.v1.DutyStatus.error_time:type_name -> google.protobuf.Timestamp
+	65,  // 18: holdfast.v1.LogReach.reach:type_name -> google.protobuf.Duration
+	65,  // 19: holdfast.v1.LogReach.retention:type_name -> google.protobuf.Duration
+	64,  // 20: holdfast.v1.NodePrivacy.oldest_unclean_time:type_name -> google.protobuf.Timestamp
+	65,  // 21: holdfast.v1.WatchStatus.lag:type_name -> google.protobuf.Duration
 	2,   // 22: holdfast.v1.Alarm.kind:type_name -> holdfast.v1.AlarmKind
-	61,  // 23: holdfast.v1.Alarm.raise_time:type_name -> google.protobuf.Timestamp
+	64,  // 23: holdfast.v1.Alarm.raise_time:type_name -> google.protobuf.Timestamp
 	3,   // 24: holdfast.v1.ShardStatus.role:type_name -> holdfast.v1.ReplicaRole
-	61,  // 25: holdfast.v1.ShardStatus.log_time:type_name -> google.protobuf.Timestamp
-	62,  // 26: holdfast.v1.ShardStatus.staleness:type_name -> google.protobuf.Duration
+	64,  // 25: holdfast.v1.ShardStatus.log_time:type_name -> google.protobuf.Timestamp
+	65,  // 26: holdfast.v1.ShardStatus.staleness:type_name -> google.protobuf.Duration
 	7,   // 27: holdfast.v1.ShardStatus.membership:type_name -> holdfast.v1.Membership
 	19,  // 28: holdfast.v1.ShardStatus.progress:type_name -> holdfast.v1.MemberProgress
 	18,  // 29: holdfast.v1.ShardStatus.membership_change:type_name -> holdfast.v1.MembershipChange
-	61,  // 30: holdfast.v1.ShardStatus.finalize_time:type_name -> google.protobuf.Timestamp
-	62,  // 31: holdfast.v1.MemberProgress.last_heard:type_name -> google.protobuf.Duration
+	64,  // 30: holdfast.v1.ShardStatus.finalize_time:type_name -> google.protobuf.Timestamp
+	65,  // 31: holdfast.v1.MemberProgress.last_heard:type_name -> google.protobuf.Duration
 	20,  // 32: holdfast.v1.MemberProgress.snapshot:type_name -> holdfast.v1.SnapshotProgress
 	4,   // 33: holdfast.v1.SnapshotProgress.step:type_name -> holdfast.v1.SnapshotStep
-	62,  // 34: holdfast.v1.SnapshotProgress.time_left:type_name -> google.protobuf.Duration
-	63,  // 35: holdfast.v1.InitClusterRequest.context:type_name -> holdfast.v1.RequestContext
+	65,  // 34: holdfast.v1.SnapshotProgress.time_left:type_name -> google.protobuf.Duration
+	66,  // 35: holdfast.v1.InitClusterRequest.context:type_name -> holdfast.v1.RequestContext
 	5,   // 36: holdfast.v1.AddLearnerRequest.addresses:type_name -> holdfast.v1.MemberAddresses
-	63,  // 37: holdfast.v1.AddLearnerRequest.context:type_name -> holdfast.v1.RequestContext
+	66,  // 37: holdfast.v1.AddLearnerRequest.context:type_name -> holdfast.v1.RequestContext
 	7,   // 38: holdfast.v1.AddLearnerResponse.membership:type_name -> holdfast.v1.Membership
-	63,  // 39: holdfast.v1.PromoteMemberRequest.context:type_name -> holdfast.v1.RequestContext
+	66,  // 39: holdfast.v1.PromoteMemberRequest.context:type_name -> holdfast.v1.RequestContext
 	7,   // 40: holdfast.v1.PromoteMemberResponse.membership:type_name -> holdfast.v1.Membership
-	63,  // 41: holdfast.v1.RemoveMemberRequest.context:type_name -> holdfast.v1.RequestContext
+	66,  // 41: holdfast.v1.RemoveMemberRequest.context:type_name -> holdfast.v1.RequestContext
 	7,   // 42: holdfast.v1.RemoveMemberResponse.membership:type_name -> holdfast.v1.Membership
 	5,   // 43: holdfast.v1.ReplaceMemberRequest.addresses:type_name -> holdfast.v1.MemberAddresses
-	63,  // 44: holdfast.v1.ReplaceMemberRequest.context:type_name -> holdfast.v1.RequestContext
+	66,  // 44: holdfast.v1.ReplaceMemberRequest.context:type_name -> holdfast.v1.RequestContext
 	7,   // 45: holdfast.v1.ReplaceMemberResponse.membership:type_name -> holdfast.v1.Membership
 	5,   // 46: holdfast.v1.SetMemberAddressesRequest.addresses:type_name -> holdfast.v1.MemberAddresses
-	63,  // 47: holdfast.v1.SetMemberAddressesRequest.context:type_name -> holdfast.v1.RequestContext
+	66,  // 47: holdfast.v1.SetMemberAddressesRequest.context:type_name -> holdfast.v1.RequestContext
 	7,   // 48: holdfast.v1.SetMemberAddressesResponse.membership:type_name -> holdfast.v1.Membership
-	63,  // 49: holdfast.v1.TransferLeadershipRequest.context:type_name -> holdfast.v1.RequestContext
-	63,  // 50: holdfast.v1.DrainRequest.context:type_name -> holdfast.v1.RequestContext
+	66,  // 49: holdfast.v1.TransferLeadershipRequest.context:type_name -> holdfast.v1.RequestContext
+	66,  // 50: holdfast.v1.DrainRequest.context:type_name -> holdfast.v1.RequestContext
 	10,  // 51: holdfast.v1.DrainResponse.node:type_name -> holdfast.v1.NodeStatus
-	63,  // 52: holdfast.v1.FinalizeUpgradeRequest.context:type_name -> holdfast.v1.RequestContext
-	63,  // 53: holdfast.v1.TriggerSnapshotRequest.context:type_name -> holdfast.v1.RequestContext
-	64,  // 54: holdfast.v1.ExportStateRequest.consistency:type_name -> holdfast.v1.Consistency
-	63,  // 55: holdfast.v1.ExportStateRequest.context:type_name -> holdfast.v1.RequestContext
-	63,  // 56: holdfast.v1.ReleaseStateRequest.context:type_name -> holdfast.v1.RequestContext
+	66,  // 52: holdfast.v1.FinalizeUpgradeRequest.context:type_name -> holdfast.v1.RequestContext
+	66,  // 53: holdfast.v1.TriggerSnapshotRequest.context:type_name -> holdfast.v1.RequestContext
+	67,  // 54: holdfast.v1.ExportStateRequest.consistency:type_name -> holdfast.v1.Consistency
+	66,  // 55: holdfast.v1.ExportStateRequest.context:type_name -> holdfast.v1.RequestContext
+	66,  // 56: holdfast.v1.ReleaseStateRequest.context:type_name -> holdfast.v1.RequestContext
 	45,  // 57: holdfast.v1.ExportStateResponse.header:type_name -> holdfast.v1.StateHeader
-	61,  // 58: holdfast.v1.StateHeader.log_time:type_name -> google.protobuf.Timestamp
-	61,  // 59: holdfast.v1.GetOverviewResponse.create_time:type_name -> google.protobuf.Timestamp
-	48,  // 60: holdfast.v1.GetOverviewResponse.nodes:type_name -> holdfast.v1.NodeOverview
-	55,  // 61: holdfast.v1.GetOverviewResponse.last_backup:type_name -> holdfast.v1.Backup
-	10,  // 62: holdfast.v1.NodeOverview.status:type_name -> holdfast.v1.NodeStatus
-	17,  // 63: holdfast.v1.NodeOverview.shards:type_name -> holdfast.v1.ShardStatus
-	50,  // 64: holdfast.v1.NodeOverview.load:type_name -> holdfast.v1.NodeLoad
-	53,  // 65: holdfast.v1.NodeOverview.slow_requests:type_name -> holdfast.v1.RequestTiming
-	49,  // 66: holdfast.v1.NodeOverview.history:type_name -> holdfast.v1.LoadSample
-	61,  // 67: holdfast.v1.LoadSample.end_time:type_name -> google.protobuf.Timestamp
-	62,  // 68: holdfast.v1.LoadSample.read_p99_duration:type_name -> google.protobuf.Duration
-	62,  // 69: holdfast.v1.LoadSample.write_p99_duration:type_name -> google.protobuf.Duration
-	62,  // 70: holdfast.v1.LoadSample.staleness:type_name -> google.protobuf.Duration
-	62,  // 71: holdfast.v1.NodeLoad.window:type_name -> google.protobuf.Duration
-	51,  // 72: holdfast.v1.NodeLoad.methods:type_name -> holdfast.v1.MethodLoad
-	52,  // 73: holdfast.v1.NodeLoad.queues:type_name -> holdfast.v1.QueueStatus
-	62,  // 74: holdfast.v1.MethodLoad.median_duration:type_name -> google.protobuf.Duration
-	62,  // 75: holdfast.v1.MethodLoad.p99_duration:type_name -> google.protobuf.Duration
-	61,  // 76: holdfast.v1.RequestTiming.end_time:type_name -> google.protobuf.Timestamp
-	62,  // 77: holdfast.v1.RequestTiming.duration:type_name -> google.protobuf.Duration
-	54,  // 78: holdfast.v1.RequestTiming.stages:type_name -> holdfast.v1.RequestStage
-	62,  // 79: holdfast.v1.RequestStage.duration:type_name -> google.protobuf.Duration
-	61,  // 80: holdfast.v1.Backup.state_time:type_name -> google.protobuf.Timestamp
-	63,  // 81: holdfast.v1.SetLogLevelRequest.context:type_name -> holdfast.v1.RequestContext
-	55,  // 82: holdfast.v1.RecordBackupRequest.backup:type_name -> holdfast.v1.Backup
-	63,  // 83: holdfast.v1.RecordBackupRequest.context:type_name -> holdfast.v1.RequestContext
-	55,  // 84: holdfast.v1.RecordBackupResponse.last_backup:type_name -> holdfast.v1.Backup
-	8,   // 85: holdfast.v1.ClusterService.GetStatus:input_type -> holdfast.v1.GetStatusRequest
-	21,  // 86: holdfast.v1.ClusterService.InitCluster:input_type -> holdfast.v1.InitClusterRequest
-	23,  // 87: holdfast.v1.ClusterService.AddLearner:input_type -> holdfast.v1.AddLearnerRequest
-	25,  // 88: holdfast.v1.ClusterService.PromoteMember:input_type -> holdfast.v1.PromoteMemberRequest
-	27,  // 89: holdfast.v1.ClusterService.RemoveMember:input_type -> holdfast.v1.RemoveMemberRequest
-	29,  // 90: holdfast.v1.ClusterService.ReplaceMember:input_type -> holdfast.v1.ReplaceMemberRequest
-	31,  // 91: holdfast.v1.ClusterService.SetMemberAddresses:input_type -> holdfast.v1.SetMemberAddressesRequest
-	33,  // 92: holdfast.v1.ClusterService.TransferLeadership:input_type -> holdfast.v1.TransferLeadershipRequest
-	35,  // 93: holdfast.v1.ClusterService.Drain:input_type -> holdfast.v1.DrainRequest
-	37,  // 94: holdfast.v1.ClusterService.FinalizeUpgrade:input_type -> holdfast.v1.FinalizeUpgradeRequest
-	39,  // 95: holdfast.v1.ClusterService.TriggerSnapshot:input_type -> holdfast.v1.TriggerSnapshotRequest
-	41,  // 96: holdfast.v1.ClusterService.ExportState:input_type -> holdfast.v1.ExportStateRequest
-	42,  // 97: holdfast.v1.ClusterService.ReleaseState:input_type -> holdfast.v1.ReleaseStateRequest
-	46,  // 98: holdfast.v1.ClusterService.GetOverview:input_type -> holdfast.v1.GetOverviewRequest
-	56,  // 99: holdfast.v1.ClusterService.SetLogLevel:input_type -> holdfast.v1.SetLogLevelRequest
-	58,  // 100: holdfast.v1.ClusterService.RecordBackup:input_type -> holdfast.v1.RecordBackupRequest
-	9,   // 101: holdfast.v1.ClusterService.GetStatus:output_type -> holdfast.v1.GetStatusResponse
-	22,  // 102: holdfast.v1.ClusterService.InitCluster:output_type -> holdfast.v1.InitClusterResponse
-	24,  // 103: holdfast.v1.ClusterService.AddLearner:output_type -> holdfast.v1.AddLearnerResponse
-	26,  // 104: holdfast.v1.ClusterService.PromoteMember:output_type -> holdfast.v1.PromoteMemberResponse
-	28,  // 105: holdfast.v1.ClusterService.RemoveMember:output_type -> holdfast.v1.RemoveMemberResponse
-	30,  // 106: holdfast.v1.ClusterService.ReplaceMember:output_type -> holdfast.v1.ReplaceMemberResponse
-	32,  // 107: holdfast.v1.ClusterService.SetMemberAddresses:output_type -> holdfast.v1.SetMemberAddressesResponse
-	34,  // 108: holdfast.v1.ClusterService.TransferLeadership:output_type -> holdfast.v1.TransferLeadershipResponse
-	36,  // 109: holdfast.v1.ClusterService.Drain:output_type -> holdfast.v1.DrainResponse
-	38,  // 110: holdfast.v1.ClusterService.FinalizeUpgrade:output_type -> holdfast.v1.FinalizeUpgradeResponse
-	40,  // 111: holdfast.v1.ClusterService.TriggerSnapshot:output_type -> holdfast.v1.TriggerSnapshotResponse
-	44,  // 112: holdfast.v1.ClusterService.ExportState:output_type -> holdfast.v1.ExportStateResponse
-	43,  // 113: holdfast.v1.ClusterService.ReleaseState:output_type -> holdfast.v1.ReleaseStateResponse
-	47,  // 114: holdfast.v1.ClusterService.GetOverview:output_type -> holdfast.v1.GetOverviewResponse
-	57,  // 115: holdfast.v1.ClusterService.SetLogLevel:output_type -> holdfast.v1.SetLogLevelResponse
-	59,  // 116: holdfast.v1.ClusterService.RecordBackup:output_type -> holdfast.v1.RecordBackupResponse
-	101, // [101:117] is the sub-list for method output_type
-	85,  // [85:101] is the sub-list for method input_type
-	85,  // [85:85] is the sub-list for extension type_name
-	85,  // [85:85] is the sub-list for extension extendee
-	0,   // [0:85] is the sub-list for field type_name
+	64,  // 58: holdfast.v1.StateHeader.log_time:type_name -> google.protobuf.Timestamp
+	64,  // 59: holdfast.v1.GetOverviewResponse.create_time:type_name -> google.protobuf.Timestamp
+	49,  // 60: holdfast.v1.GetOverviewResponse.nodes:type_name -> holdfast.v1.NodeOverview
+	58,  // 61: holdfast.v1.GetOverviewResponse.last_backup:type_name -> holdfast.v1.Backup
+	48,  // 62: holdfast.v1.GetOverviewResponse.realms:type_name -> holdfast.v1.RealmOverview
+	10,  // 63: holdfast.v1.NodeOverview.status:type_name -> holdfast.v1.NodeStatus
+	17,  // 64: holdfast.v1.NodeOverview.shards:type_name -> holdfast.v1.ShardStatus
+	52,  // 65: holdfast.v1.NodeOverview.load:type_name -> holdfast.v1.NodeLoad
+	56,  // 66: holdfast.v1.NodeOverview.slow_requests:type_name -> holdfast.v1.RequestTiming
+	51,  // 67: holdfast.v1.NodeOverview.history:type_name -> holdfast.v1.LoadSample
+	50,  // 68: holdfast.v1.NodeOverview.events:type_name -> holdfast.v1.NodeEvent
+	64,  // 69: holdfast.v1.NodeEvent.event_time:type_name -> google.protobuf.Timestamp
+	64,  // 70: holdfast.v1.LoadSample.end_time:type_name -> google.protobuf.Timestamp
+	65,  // 71: holdfast.v1.LoadSample.read_p99_duration:type_name -> google.protobuf.Duration
+	65,  // 72: holdfast.v1.LoadSample.write_p99_duration:type_name -> google.protobuf.Duration
+	65,  // 73: holdfast.v1.LoadSample.staleness:type_name -> google.protobuf.Duration
+	65,  // 74: holdfast.v1.NodeLoad.window:type_name -> google.protobuf.Duration
+	54,  // 75: holdfast.v1.NodeLoad.methods:type_name -> holdfast.v1.MethodLoad
+	55,  // 76: holdfast.v1.NodeLoad.queues:type_name -> holdfast.v1.QueueStatus
+	53,  // 77: holdfast.v1.NodeLoad.callers:type_name -> holdfast.v1.CallerLoad
+	64,  // 78: holdfast.v1.CallerLoad.first_time:type_name -> google.protobuf.Timestamp
+	64,  // 79: holdfast.v1.CallerLoad.last_time:type_name -> google.protobuf.Timestamp
+	65,  // 80: holdfast.v1.MethodLoad.median_duration:type_name -> google.protobuf.Duration
+	65,  // 81: holdfast.v1.MethodLoad.p99_duration:type_name -> google.protobuf.Duration
+	64,  // 82: holdfast.v1.RequestTiming.end_time:type_name -> google.protobuf.Timestamp
+	65,  // 83: holdfast.v1.RequestTiming.duration:type_name -> google.protobuf.Duration
+	57,  // 84: holdfast.v1.RequestTiming.stages:type_name -> holdfast.v1.RequestStage
+	65,  // 85: holdfast.v1.RequestStage.duration:type_name -> google.protobuf.Duration
+	64,  // 86: holdfast.v1.Backup.state_time:type_name -> google.protobuf.Timestamp
+	66,  // 87: holdfast.v1.SetLogLevelRequest.context:type_name -> holdfast.v1.RequestContext
+	58,  // 88: holdfast.v1.RecordBackupRequest.backup:type_name -> holdfast.v1.Backup
+	66,  // 89: holdfast.v1.RecordBackupRequest.context:type_name -> holdfast.v1.RequestContext
+	58,  // 90: holdfast.v1.RecordBackupResponse.last_backup:type_name -> holdfast.v1.Backup
+	8,   // 91: holdfast.v1.ClusterService.GetStatus:input_type -> holdfast.v1.GetStatusRequest
+	21,  // 92: holdfast.v1.ClusterService.InitCluster:input_type -> holdfast.v1.InitClusterRequest
+	23,  // 93: holdfast.v1.ClusterService.AddLearner:input_type -> holdfast.v1.AddLearnerRequest
+	25,  // 94: holdfast.v1.ClusterService.PromoteMember:input_type -> holdfast.v1.PromoteMemberRequest
+	27,  // 95: holdfast.v1.ClusterService.RemoveMember:input_type -> holdfast.v1.RemoveMemberRequest
+	29,  // 96: holdfast.v1.ClusterService.ReplaceMember:input_type -> holdfast.v1.ReplaceMemberRequest
+	31,  // 97: holdfast.v1.ClusterService.SetMemberAddresses:input_type -> holdfast.v1.SetMemberAddressesRequest
+	33,  // 98: holdfast.v1.ClusterService.TransferLeadership:input_type -> holdfast.v1.TransferLeadershipRequest
+	35,  // 99: holdfast.v1.ClusterService.Drain:input_type -> holdfast.v1.DrainRequest
+	37,  // 100: holdfast.v1.ClusterService.FinalizeUpgrade:input_type -> holdfast.v1.FinalizeUpgradeRequest
+	39,  // 101: holdfast.v1.ClusterService.TriggerSnapshot:input_type -> holdfast.v1.TriggerSnapshotRequest
+	41,  // 102: holdfast.v1.ClusterService.ExportState:input_type -> holdfast.v1.ExportStateRequest
+	42,  // 103: holdfast.v1.ClusterService.ReleaseState:input_type -> holdfast.v1.ReleaseStateRequest
+	46,  // 104: holdfast.v1.ClusterService.GetOverview:input_type -> holdfast.v1.GetOverviewRequest
+	59,  // 105: holdfast.v1.ClusterService.SetLogLevel:input_type -> holdfast.v1.SetLogLevelRequest
+	61,  // 106: holdfast.v1.ClusterService.RecordBackup:input_type -> holdfast.v1.RecordBackupRequest
+	9,   // 107: holdfast.v1.ClusterService.GetStatus:output_type -> holdfast.v1.GetStatusResponse
+	22,  // 108: holdfast.v1.ClusterService.InitCluster:output_type -> holdfast.v1.InitClusterResponse
+	24,  // 109: holdfast.v1.ClusterService.AddLearner:output_type -> holdfast.v1.AddLearnerResponse
+	26,  // 110: holdfast.v1.ClusterService.PromoteMember:output_type -> holdfast.v1.PromoteMemberResponse
+	28,  // 111: holdfast.v1.ClusterService.RemoveMember:output_type -> holdfast.v1.RemoveMemberResponse
+	30,  // 112: holdfast.v1.ClusterService.ReplaceMember:output_type -> holdfast.v1.ReplaceMemberResponse
+	32,  // 113: holdfast.v1.ClusterService.SetMemberAddresses:output_type -> holdfast.v1.SetMemberAddressesResponse
+	34,  // 114: holdfast.v1.ClusterService.TransferLeadership:output_type -> holdfast.v1.TransferLeadershipResponse
+	36,  // 115: holdfast.v1.ClusterService.Drain:output_type -> holdfast.v1.DrainResponse
+	38,  // 116: holdfast.v1.ClusterService.FinalizeUpgrade:output_type -> holdfast.v1.FinalizeUpgradeResponse
+	40,  // 117: holdfast.v1.ClusterService.TriggerSnapshot:output_type -> holdfast.v1.TriggerSnapshotResponse
+	44,  // 118: holdfast.v1.ClusterService.ExportState:output_type -> holdfast.v1.ExportStateResponse
+	43,  // 119: holdfast.v1.ClusterService.ReleaseState:output_type -> holdfast.v1.ReleaseStateResponse
+	47,  // 120: holdfast.v1.ClusterService.GetOverview:output_type -> holdfast.v1.GetOverviewResponse
+	60,  // 121: holdfast.v1.ClusterService.SetLogLevel:output_type -> holdfast.v1.SetLogLevelResponse
+	62,  // 122: holdfast.v1.ClusterService.RecordBackup:output_type -> holdfast.v1.RecordBackupResponse
+	107, // [107:123] is the sub-list for method output_type
+	91,  // [91:107] is the sub-list for method input_type
+	91,  // [91:91] is the sub-list for extension type_name
+	91,  // [91:91] is the sub-list for extension extendee
+	0,   // [0:91] is the sub-list for field type_name
 }
 
 func init() { file_holdfast_v1_cluster_service_proto_init() }
@@ -4973,13 +5335,14 @@ func file_holdfast_v1_cluster_service_proto_init() {
 		(*ExportStateResponse_Chunk)(nil),
 	}
 	file_holdfast_v1_cluster_service_proto_msgTypes[40].OneofWrappers = []any{}
+	file_holdfast_v1_cluster_service_proto_msgTypes[47].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_holdfast_v1_cluster_service_proto_rawDesc), len(file_holdfast_v1_cluster_service_proto_rawDesc)),
 			NumEnums:      5,
-			NumMessages:   55,
+			NumMessages:   58,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

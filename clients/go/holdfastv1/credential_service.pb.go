@@ -875,7 +875,10 @@ type AddCredentialRequest struct {
 	// caller. Required, because without it a retry could take effect twice.
 	RequestId string `protobuf:"bytes,3,opt,name=request_id,json=requestId,proto3" json:"request_id,omitempty"`
 	// Actor and reason.
-	Context       *RequestContext `protobuf:"bytes,4,opt,name=context,proto3" json:"context,omitempty"`
+	Context *RequestContext `protobuf:"bytes,4,opt,name=context,proto3" json:"context,omitempty"`
+	// If set, the etag that the account must have. Errors: ETAG_MISMATCH, UPGRADE_UNFINISHED. A node
+	// of a release before 0.4.0 ignores it, so use it only once that upgrade is final.
+	AccountEtag   string `protobuf:"bytes,5,opt,name=account_etag,json=accountEtag,proto3" json:"account_etag,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -936,6 +939,13 @@ func (x *AddCredentialRequest) GetContext() *RequestContext {
 		return x.Context
 	}
 	return nil
+}
+
+func (x *AddCredentialRequest) GetAccountEtag() string {
+	if x != nil {
+		return x.AccountEtag
+	}
+	return ""
 }
 
 // Response of AddCredential.
@@ -1173,7 +1183,10 @@ type RevokeCredentialRequest struct {
 	// caller. Required, because without it a retry could take effect twice.
 	RequestId string `protobuf:"bytes,3,opt,name=request_id,json=requestId,proto3" json:"request_id,omitempty"`
 	// Actor and reason.
-	Context       *RequestContext `protobuf:"bytes,4,opt,name=context,proto3" json:"context,omitempty"`
+	Context *RequestContext `protobuf:"bytes,4,opt,name=context,proto3" json:"context,omitempty"`
+	// If set, the etag that the account must have. Errors: ETAG_MISMATCH, UPGRADE_UNFINISHED. A node
+	// of a release before 0.4.0 ignores it, so use it only once that upgrade is final.
+	AccountEtag   string `protobuf:"bytes,5,opt,name=account_etag,json=accountEtag,proto3" json:"account_etag,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1234,6 +1247,13 @@ func (x *RevokeCredentialRequest) GetContext() *RequestContext {
 		return x.Context
 	}
 	return nil
+}
+
+func (x *RevokeCredentialRequest) GetAccountEtag() string {
+	if x != nil {
+		return x.AccountEtag
+	}
+	return ""
 }
 
 // Response of RevokeCredential.
@@ -2226,7 +2246,7 @@ const file_holdfast_v1_credential_service_proto_rawDesc = "" +
 	"\x16failures_since_success\x18\x03 \x01(\x04R\x14failuresSinceSuccess\"V\n" +
 	"\fLoginAttempt\x12\x16\n" +
 	"\x06method\x18\x01 \x01(\tR\x06method\x12.\n" +
-	"\x04time\x18\x02 \x01(\v2\x1a.google.protobuf.TimestampR\x04time\"\xd1\x01\n" +
+	"\x04time\x18\x02 \x01(\v2\x1a.google.protobuf.TimestampR\x04time\"\xfa\x01\n" +
 	"\x14AddCredentialRequest\x12\x18\n" +
 	"\x04name\x18\x01 \x01(\tB\x04\xe2A\x01\x02R\x04name\x12=\n" +
 	"\n" +
@@ -2234,7 +2254,8 @@ const file_holdfast_v1_credential_service_proto_rawDesc = "" +
 	"credential\x12#\n" +
 	"\n" +
 	"request_id\x18\x03 \x01(\tB\x04\xe2A\x01\x02R\trequestId\x12;\n" +
-	"\acontext\x18\x04 \x01(\v2\x1b.holdfast.v1.RequestContextB\x04\xe2A\x01\x01R\acontext\"\x99\x01\n" +
+	"\acontext\x18\x04 \x01(\v2\x1b.holdfast.v1.RequestContextB\x04\xe2A\x01\x01R\acontext\x12'\n" +
+	"\faccount_etag\x18\x05 \x01(\tB\x04\xe2A\x01\x01R\vaccountEtag\"\x99\x01\n" +
 	"\x15AddCredentialResponse\x127\n" +
 	"\n" +
 	"credential\x18\x01 \x01(\v2\x17.holdfast.v1.CredentialR\n" +
@@ -2256,13 +2277,14 @@ const file_holdfast_v1_credential_service_proto_rawDesc = "" +
 	"credential\x18\x01 \x01(\v2\x17.holdfast.v1.CredentialR\n" +
 	"credential\x12\x1a\n" +
 	"\brevision\x18\x02 \x01(\x04R\brevision\x12+\n" +
-	"\x11consistency_token\x18\x03 \x01(\fR\x10consistencyToken\"\xc0\x01\n" +
+	"\x11consistency_token\x18\x03 \x01(\fR\x10consistencyToken\"\xe9\x01\n" +
 	"\x17RevokeCredentialRequest\x12\x18\n" +
 	"\x04name\x18\x01 \x01(\tB\x04\xe2A\x01\x02R\x04name\x12)\n" +
 	"\rcredential_id\x18\x02 \x01(\tB\x04\xe2A\x01\x02R\fcredentialId\x12#\n" +
 	"\n" +
 	"request_id\x18\x03 \x01(\tB\x04\xe2A\x01\x02R\trequestId\x12;\n" +
-	"\acontext\x18\x04 \x01(\v2\x1b.holdfast.v1.RequestContextB\x04\xe2A\x01\x01R\acontext\"c\n" +
+	"\acontext\x18\x04 \x01(\v2\x1b.holdfast.v1.RequestContextB\x04\xe2A\x01\x01R\acontext\x12'\n" +
+	"\faccount_etag\x18\x05 \x01(\tB\x04\xe2A\x01\x01R\vaccountEtag\"c\n" +
 	"\x18RevokeCredentialResponse\x12\x1a\n" +
 	"\brevision\x18\x01 \x01(\x04R\brevision\x12+\n" +
 	"\x11consistency_token\x18\x02 \x01(\fR\x10consistencyToken\"t\n" +

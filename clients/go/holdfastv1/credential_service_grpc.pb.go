@@ -39,7 +39,7 @@ const (
 // final (`ClusterService.FinalizeUpgrade`). From then on, no member can go back to a release
 // without this service.
 //
-// Only GetLoginRecord returns secrets. They are not part of accounts, exports, changes, logs and
+// Only GetLoginRecord and `AccountSecrets` have secrets. They are not part of accounts, logs and
 // metrics. An export therefore does not restore credentials. A backup does: it has the whole state,
 // from `ClusterService.ExportState`.
 //
@@ -152,7 +152,7 @@ func (c *credentialServiceClient) RecordLogin(ctx context.Context, in *RecordLog
 // final (`ClusterService.FinalizeUpgrade`). From then on, no member can go back to a release
 // without this service.
 //
-// Only GetLoginRecord returns secrets. They are not part of accounts, exports, changes, logs and
+// Only GetLoginRecord and `AccountSecrets` have secrets. They are not part of accounts, logs and
 // metrics. An export therefore does not restore credentials. A backup does: it has the whole state,
 // from `ClusterService.ExportState`.
 //

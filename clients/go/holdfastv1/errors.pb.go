@@ -230,6 +230,15 @@ const (
 	// FAILED_PRECONDITION: a counter would be below its `minimum` or above its `maximum`. metadata
 	// `field`, which names the bound, and `index`, the position in `writes`.
 	Reason_REASON_COUNTER_OUT_OF_BOUNDS Reason = 66
+	// FAILED_PRECONDITION: the realm mirrors another database, so make the change there. For an
+	// import with the mode MIRROR: the realm's `mirror` does not name this caller and generation.
+	Reason_REASON_REALM_MIRRORED Reason = 67
+	// FAILED_PRECONDITION: an import with the mode COMPARE has found differences. The violations name
+	// the fields as `AccountChange.fields` does, or `create_time`, `activity`, or `account` if there
+	// is none.
+	Reason_REASON_ACCOUNT_DIFFERS Reason = 68
+	// PERMISSION_DENIED: an operator has stopped the caller's writes. metadata `caller`, its name.
+	Reason_REASON_CALLER_STOPPED Reason = 69
 )
 
 // Enum value maps for Reason.
@@ -302,6 +311,9 @@ var (
 		64: "REASON_SECRETS_NOT_LOST",
 		65: "REASON_ITEM_KEY_UNAVAILABLE",
 		66: "REASON_COUNTER_OUT_OF_BOUNDS",
+		67: "REASON_REALM_MIRRORED",
+		68: "REASON_ACCOUNT_DIFFERS",
+		69: "REASON_CALLER_STOPPED",
 	}
 	Reason_value = map[string]int32{
 		"REASON_UNSPECIFIED":                   0,
@@ -371,6 +383,9 @@ var (
 		"REASON_SECRETS_NOT_LOST":              64,
 		"REASON_ITEM_KEY_UNAVAILABLE":          65,
 		"REASON_COUNTER_OUT_OF_BOUNDS":         66,
+		"REASON_REALM_MIRRORED":                67,
+		"REASON_ACCOUNT_DIFFERS":               68,
+		"REASON_CALLER_STOPPED":                69,
 	}
 )
 
@@ -413,7 +428,7 @@ func (Reason) EnumDescriptor() ([]byte, []int) {
 // CREDENTIAL_EXISTS, CREDENTIAL_USED, VERIFICATION_CODE_NOT_FOUND, VERIFICATION_CODE_USED,
 // VERIFICATION_CODE_EXPIRED, RESTRICTION_NOT_FOUND, LEGAL_HOLD_NOT_FOUND, LEGAL_HOLD,
 // MERGE_FORBIDDEN, ITEM_NOT_FOUND, ITEM_EXISTS, ITEM_NOT_A_COUNTER, ITEM_KEY_UNAVAILABLE,
-// COUNTER_OUT_OF_BOUNDS. With any other reason the outcome is UNKNOWN.
+// COUNTER_OUT_OF_BOUNDS, REALM_MIRRORED. With any other reason the outcome is UNKNOWN.
 // Then `metadata["this_call"]` is `NOT_APPLIED` if this call had no effect and
 // never will. A caller that has sent the request only once then knows that nothing happened.
 // INVALID_FIELD and REALM_NOT_FOUND are not recorded: a request that is invalid only because of the
@@ -537,7 +552,7 @@ const file_holdfast_v1_errors_proto_rawDesc = "" +
 	"\x18holdfast/v1/errors.proto\x12\vholdfast.v1\"H\n" +
 	"\x0eFieldViolation\x12\x14\n" +
 	"\x05field\x18\x01 \x01(\tR\x05field\x12 \n" +
-	"\vdescription\x18\x02 \x01(\tR\vdescription*\x86\x0f\n" +
+	"\vdescription\x18\x02 \x01(\tR\vdescription*\xd8\x0f\n" +
 	"\x06Reason\x12\x16\n" +
 	"\x12REASON_UNSPECIFIED\x10\x00\x12\x18\n" +
 	"\x14REASON_INVALID_FIELD\x10\x01\x12\x1c\n" +
@@ -606,7 +621,10 @@ const file_holdfast_v1_errors_proto_rawDesc = "" +
 	"\x17REASON_FOUNDING_REFUSED\x10?\x12\x1b\n" +
 	"\x17REASON_SECRETS_NOT_LOST\x10@\x12\x1f\n" +
 	"\x1bREASON_ITEM_KEY_UNAVAILABLE\x10A\x12 \n" +
-	"\x1cREASON_COUNTER_OUT_OF_BOUNDS\x10B*P\n" +
+	"\x1cREASON_COUNTER_OUT_OF_BOUNDS\x10B\x12\x19\n" +
+	"\x15REASON_REALM_MIRRORED\x10C\x12\x1a\n" +
+	"\x16REASON_ACCOUNT_DIFFERS\x10D\x12\x19\n" +
+	"\x15REASON_CALLER_STOPPED\x10E*P\n" +
 	"\aOutcome\x12\x17\n" +
 	"\x13OUTCOME_UNSPECIFIED\x10\x00\x12\x17\n" +
 	"\x13OUTCOME_NOT_APPLIED\x10\x01\x12\x13\n" +

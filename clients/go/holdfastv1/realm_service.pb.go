@@ -157,7 +157,9 @@ type Realm struct {
 	// When its deletion was requested. Unset: it is in use.
 	DeleteTime *timestamppb.Timestamp `protobuf:"bytes,7,opt,name=delete_time,json=deleteTime,proto3" json:"delete_time,omitempty"`
 	// When its purge begins.
-	PurgeTime     *timestamppb.Timestamp `protobuf:"bytes,8,opt,name=purge_time,json=purgeTime,proto3" json:"purge_time,omitempty"`
+	PurgeTime *timestamppb.Timestamp `protobuf:"bytes,8,opt,name=purge_time,json=purgeTime,proto3" json:"purge_time,omitempty"`
+	// Set during a move from another database. Changed by SetMirror.
+	Mirror        *Mirror `protobuf:"bytes,9,opt,name=mirror,proto3" json:"mirror,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -248,6 +250,90 @@ func (x *Realm) GetPurgeTime() *timestamppb.Timestamp {
 	return nil
 }
 
+func (x *Realm) GetMirror() *Mirror {
+	if x != nil {
+		return x.Mirror
+	}
+	return nil
+}
+
+// Says that a realm and another database have the same accounts, and which of them takes writes.
+type Mirror struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// A name for the other database, 1 to 128 bytes of printable ASCII. No secret.
+	Source string `protobuf:"bytes,1,opt,name=source,proto3" json:"source,omitempty"`
+	// The caller whose imports may have the mode MIRROR. Empty in a request: the request's caller.
+	Caller string `protobuf:"bytes,2,opt,name=caller,proto3" json:"caller,omitempty"`
+	// False: the other database takes the writes. Only imports with the mode MIRROR change accounts.
+	// Other changes fail with REALM_MIRRORED, and so does RecordLogin. Reads, items, legal holds and
+	// purges work. Retention pauses.
+	//
+	// True: the realm takes the writes, and the other database follows its changes.
+	Switched bool `protobuf:"varint,3,opt,name=switched,proto3" json:"switched,omitempty"`
+	// The realm's revision when this was set.
+	Generation    uint64 `protobuf:"varint,4,opt,name=generation,proto3" json:"generation,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Mirror) Reset() {
+	*x = Mirror{}
+	mi := &file_holdfast_v1_realm_service_proto_msgTypes[1]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Mirror) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Mirror) ProtoMessage() {}
+
+func (x *Mirror) ProtoReflect() protoreflect.Message {
+	mi := &file_holdfast_v1_realm_service_proto_msgTypes[1]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Mirror.ProtoReflect.Descriptor instead.
+func (*Mirror) Descriptor() ([]byte, []int) {
+	return file_holdfast_v1_realm_service_proto_rawDescGZIP(), []int{1}
+}
+
+func (x *Mirror) GetSource() string {
+	if x != nil {
+		return x.Source
+	}
+	return ""
+}
+
+func (x *Mirror) GetCaller() string {
+	if x != nil {
+		return x.Caller
+	}
+	return ""
+}
+
+func (x *Mirror) GetSwitched() bool {
+	if x != nil {
+		return x.Switched
+	}
+	return false
+}
+
+func (x *Mirror) GetGeneration() uint64 {
+	if x != nil {
+		return x.Generation
+	}
+	return 0
+}
+
 // What a realm stores. The numbers change with each write, and need no scan.
 type RealmUsage struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -268,7 +354,7 @@ type RealmUsage struct {
 
 func (x *RealmUsage) Reset() {
 	*x = RealmUsage{}
-	mi := &file_holdfast_v1_realm_service_proto_msgTypes[1]
+	mi := &file_holdfast_v1_realm_service_proto_msgTypes[2]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -280,7 +366,7 @@ func (x *RealmUsage) String() string {
 func (*RealmUsage) ProtoMessage() {}
 
 func (x *RealmUsage) ProtoReflect() protoreflect.Message {
-	mi := &file_holdfast_v1_realm_service_proto_msgTypes[1]
+	mi := &file_holdfast_v1_realm_service_proto_msgTypes[2]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -293,7 +379,7 @@ func (x *RealmUsage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RealmUsage.ProtoReflect.Descriptor instead.
 func (*RealmUsage) Descriptor() ([]byte, []int) {
-	return file_holdfast_v1_realm_service_proto_rawDescGZIP(), []int{1}
+	return file_holdfast_v1_realm_service_proto_rawDescGZIP(), []int{2}
 }
 
 func (x *RealmUsage) GetAccounts() uint64 {
@@ -405,14 +491,18 @@ type RealmConfig struct {
 	// stay, but are not given out.
 	Purposes map[string]*Purpose `protobuf:"bytes,19,rep,name=purposes,proto3" json:"purposes,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
 	// What is deleted after some time. Default: nothing.
-	Retention     *Retention `protobuf:"bytes,20,opt,name=retention,proto3" json:"retention,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Retention *Retention `protobuf:"bytes,20,opt,name=retention,proto3" json:"retention,omitempty"`
+	// If GetLoginRecord finds no email address, phone number or user name, it tries the text as an
+	// EXTERNAL identifier of this issuer. So imported user names still log in although Holdfast's
+	// rules refuse them. At most 255 bytes. Empty, the default: it does not.
+	UsernameIssuer string `protobuf:"bytes,21,opt,name=username_issuer,json=usernameIssuer,proto3" json:"username_issuer,omitempty"`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *RealmConfig) Reset() {
 	*x = RealmConfig{}
-	mi := &file_holdfast_v1_realm_service_proto_msgTypes[2]
+	mi := &file_holdfast_v1_realm_service_proto_msgTypes[3]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -424,7 +514,7 @@ func (x *RealmConfig) String() string {
 func (*RealmConfig) ProtoMessage() {}
 
 func (x *RealmConfig) ProtoReflect() protoreflect.Message {
-	mi := &file_holdfast_v1_realm_service_proto_msgTypes[2]
+	mi := &file_holdfast_v1_realm_service_proto_msgTypes[3]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -437,7 +527,7 @@ func (x *RealmConfig) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RealmConfig.ProtoReflect.Descriptor instead.
 func (*RealmConfig) Descriptor() ([]byte, []int) {
-	return file_holdfast_v1_realm_service_proto_rawDescGZIP(), []int{2}
+	return file_holdfast_v1_realm_service_proto_rawDescGZIP(), []int{3}
 }
 
 func (x *RealmConfig) GetQuarantine() *durationpb.Duration {
@@ -580,6 +670,13 @@ func (x *RealmConfig) GetRetention() *Retention {
 	return nil
 }
 
+func (x *RealmConfig) GetUsernameIssuer() string {
+	if x != nil {
+		return x.UsernameIssuer
+	}
+	return ""
+}
+
 // A use of personal data to which a person can consent.
 type Purpose struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -591,7 +688,7 @@ type Purpose struct {
 
 func (x *Purpose) Reset() {
 	*x = Purpose{}
-	mi := &file_holdfast_v1_realm_service_proto_msgTypes[3]
+	mi := &file_holdfast_v1_realm_service_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -603,7 +700,7 @@ func (x *Purpose) String() string {
 func (*Purpose) ProtoMessage() {}
 
 func (x *Purpose) ProtoReflect() protoreflect.Message {
-	mi := &file_holdfast_v1_realm_service_proto_msgTypes[3]
+	mi := &file_holdfast_v1_realm_service_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -616,7 +713,7 @@ func (x *Purpose) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Purpose.ProtoReflect.Descriptor instead.
 func (*Purpose) Descriptor() ([]byte, []int) {
-	return file_holdfast_v1_realm_service_proto_rawDescGZIP(), []int{3}
+	return file_holdfast_v1_realm_service_proto_rawDescGZIP(), []int{4}
 }
 
 func (x *Purpose) GetCallers() []string {
@@ -648,7 +745,7 @@ type Retention struct {
 
 func (x *Retention) Reset() {
 	*x = Retention{}
-	mi := &file_holdfast_v1_realm_service_proto_msgTypes[4]
+	mi := &file_holdfast_v1_realm_service_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -660,7 +757,7 @@ func (x *Retention) String() string {
 func (*Retention) ProtoMessage() {}
 
 func (x *Retention) ProtoReflect() protoreflect.Message {
-	mi := &file_holdfast_v1_realm_service_proto_msgTypes[4]
+	mi := &file_holdfast_v1_realm_service_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -673,7 +770,7 @@ func (x *Retention) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Retention.ProtoReflect.Descriptor instead.
 func (*Retention) Descriptor() ([]byte, []int) {
-	return file_holdfast_v1_realm_service_proto_rawDescGZIP(), []int{4}
+	return file_holdfast_v1_realm_service_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *Retention) GetInactiveAccounts() *durationpb.Duration {
@@ -739,7 +836,7 @@ type Collection struct {
 
 func (x *Collection) Reset() {
 	*x = Collection{}
-	mi := &file_holdfast_v1_realm_service_proto_msgTypes[5]
+	mi := &file_holdfast_v1_realm_service_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -751,7 +848,7 @@ func (x *Collection) String() string {
 func (*Collection) ProtoMessage() {}
 
 func (x *Collection) ProtoReflect() protoreflect.Message {
-	mi := &file_holdfast_v1_realm_service_proto_msgTypes[5]
+	mi := &file_holdfast_v1_realm_service_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -764,7 +861,7 @@ func (x *Collection) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Collection.ProtoReflect.Descriptor instead.
 func (*Collection) Descriptor() ([]byte, []int) {
-	return file_holdfast_v1_realm_service_proto_rawDescGZIP(), []int{5}
+	return file_holdfast_v1_realm_service_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *Collection) GetReadRoles() []Role {
@@ -853,7 +950,7 @@ type Share struct {
 
 func (x *Share) Reset() {
 	*x = Share{}
-	mi := &file_holdfast_v1_realm_service_proto_msgTypes[6]
+	mi := &file_holdfast_v1_realm_service_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -865,7 +962,7 @@ func (x *Share) String() string {
 func (*Share) ProtoMessage() {}
 
 func (x *Share) ProtoReflect() protoreflect.Message {
-	mi := &file_holdfast_v1_realm_service_proto_msgTypes[6]
+	mi := &file_holdfast_v1_realm_service_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -878,7 +975,7 @@ func (x *Share) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Share.ProtoReflect.Descriptor instead.
 func (*Share) Descriptor() ([]byte, []int) {
-	return file_holdfast_v1_realm_service_proto_rawDescGZIP(), []int{6}
+	return file_holdfast_v1_realm_service_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *Share) GetRequestsPerSecondMax() uint32 {
@@ -908,7 +1005,7 @@ type GetRealmRequest struct {
 
 func (x *GetRealmRequest) Reset() {
 	*x = GetRealmRequest{}
-	mi := &file_holdfast_v1_realm_service_proto_msgTypes[7]
+	mi := &file_holdfast_v1_realm_service_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -920,7 +1017,7 @@ func (x *GetRealmRequest) String() string {
 func (*GetRealmRequest) ProtoMessage() {}
 
 func (x *GetRealmRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_holdfast_v1_realm_service_proto_msgTypes[7]
+	mi := &file_holdfast_v1_realm_service_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -933,7 +1030,7 @@ func (x *GetRealmRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetRealmRequest.ProtoReflect.Descriptor instead.
 func (*GetRealmRequest) Descriptor() ([]byte, []int) {
-	return file_holdfast_v1_realm_service_proto_rawDescGZIP(), []int{7}
+	return file_holdfast_v1_realm_service_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *GetRealmRequest) GetName() string {
@@ -963,7 +1060,7 @@ type GetRealmResponse struct {
 
 func (x *GetRealmResponse) Reset() {
 	*x = GetRealmResponse{}
-	mi := &file_holdfast_v1_realm_service_proto_msgTypes[8]
+	mi := &file_holdfast_v1_realm_service_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -975,7 +1072,7 @@ func (x *GetRealmResponse) String() string {
 func (*GetRealmResponse) ProtoMessage() {}
 
 func (x *GetRealmResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_holdfast_v1_realm_service_proto_msgTypes[8]
+	mi := &file_holdfast_v1_realm_service_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -988,7 +1085,7 @@ func (x *GetRealmResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetRealmResponse.ProtoReflect.Descriptor instead.
 func (*GetRealmResponse) Descriptor() ([]byte, []int) {
-	return file_holdfast_v1_realm_service_proto_rawDescGZIP(), []int{8}
+	return file_holdfast_v1_realm_service_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *GetRealmResponse) GetRealm() *Realm {
@@ -1025,7 +1122,7 @@ type UpdateRealmRequest struct {
 
 func (x *UpdateRealmRequest) Reset() {
 	*x = UpdateRealmRequest{}
-	mi := &file_holdfast_v1_realm_service_proto_msgTypes[9]
+	mi := &file_holdfast_v1_realm_service_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1037,7 +1134,7 @@ func (x *UpdateRealmRequest) String() string {
 func (*UpdateRealmRequest) ProtoMessage() {}
 
 func (x *UpdateRealmRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_holdfast_v1_realm_service_proto_msgTypes[9]
+	mi := &file_holdfast_v1_realm_service_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1050,7 +1147,7 @@ func (x *UpdateRealmRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdateRealmRequest.ProtoReflect.Descriptor instead.
 func (*UpdateRealmRequest) Descriptor() ([]byte, []int) {
-	return file_holdfast_v1_realm_service_proto_rawDescGZIP(), []int{9}
+	return file_holdfast_v1_realm_service_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *UpdateRealmRequest) GetRealm() *Realm {
@@ -1101,7 +1198,7 @@ type UpdateRealmResponse struct {
 
 func (x *UpdateRealmResponse) Reset() {
 	*x = UpdateRealmResponse{}
-	mi := &file_holdfast_v1_realm_service_proto_msgTypes[10]
+	mi := &file_holdfast_v1_realm_service_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1113,7 +1210,7 @@ func (x *UpdateRealmResponse) String() string {
 func (*UpdateRealmResponse) ProtoMessage() {}
 
 func (x *UpdateRealmResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_holdfast_v1_realm_service_proto_msgTypes[10]
+	mi := &file_holdfast_v1_realm_service_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1126,7 +1223,7 @@ func (x *UpdateRealmResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdateRealmResponse.ProtoReflect.Descriptor instead.
 func (*UpdateRealmResponse) Descriptor() ([]byte, []int) {
-	return file_holdfast_v1_realm_service_proto_rawDescGZIP(), []int{10}
+	return file_holdfast_v1_realm_service_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *UpdateRealmResponse) GetRealm() *Realm {
@@ -1158,7 +1255,7 @@ type ListRealmsRequest struct {
 
 func (x *ListRealmsRequest) Reset() {
 	*x = ListRealmsRequest{}
-	mi := &file_holdfast_v1_realm_service_proto_msgTypes[11]
+	mi := &file_holdfast_v1_realm_service_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1170,7 +1267,7 @@ func (x *ListRealmsRequest) String() string {
 func (*ListRealmsRequest) ProtoMessage() {}
 
 func (x *ListRealmsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_holdfast_v1_realm_service_proto_msgTypes[11]
+	mi := &file_holdfast_v1_realm_service_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1183,7 +1280,7 @@ func (x *ListRealmsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListRealmsRequest.ProtoReflect.Descriptor instead.
 func (*ListRealmsRequest) Descriptor() ([]byte, []int) {
-	return file_holdfast_v1_realm_service_proto_rawDescGZIP(), []int{11}
+	return file_holdfast_v1_realm_service_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *ListRealmsRequest) GetPageSize() int32 {
@@ -1222,7 +1319,7 @@ type ListRealmsResponse struct {
 
 func (x *ListRealmsResponse) Reset() {
 	*x = ListRealmsResponse{}
-	mi := &file_holdfast_v1_realm_service_proto_msgTypes[12]
+	mi := &file_holdfast_v1_realm_service_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1234,7 +1331,7 @@ func (x *ListRealmsResponse) String() string {
 func (*ListRealmsResponse) ProtoMessage() {}
 
 func (x *ListRealmsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_holdfast_v1_realm_service_proto_msgTypes[12]
+	mi := &file_holdfast_v1_realm_service_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1247,7 +1344,7 @@ func (x *ListRealmsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListRealmsResponse.ProtoReflect.Descriptor instead.
 func (*ListRealmsResponse) Descriptor() ([]byte, []int) {
-	return file_holdfast_v1_realm_service_proto_rawDescGZIP(), []int{12}
+	return file_holdfast_v1_realm_service_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *ListRealmsResponse) GetRealms() []*Realm {
@@ -1290,7 +1387,7 @@ type CreateRealmRequest struct {
 
 func (x *CreateRealmRequest) Reset() {
 	*x = CreateRealmRequest{}
-	mi := &file_holdfast_v1_realm_service_proto_msgTypes[13]
+	mi := &file_holdfast_v1_realm_service_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1302,7 +1399,7 @@ func (x *CreateRealmRequest) String() string {
 func (*CreateRealmRequest) ProtoMessage() {}
 
 func (x *CreateRealmRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_holdfast_v1_realm_service_proto_msgTypes[13]
+	mi := &file_holdfast_v1_realm_service_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1315,7 +1412,7 @@ func (x *CreateRealmRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateRealmRequest.ProtoReflect.Descriptor instead.
 func (*CreateRealmRequest) Descriptor() ([]byte, []int) {
-	return file_holdfast_v1_realm_service_proto_rawDescGZIP(), []int{13}
+	return file_holdfast_v1_realm_service_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *CreateRealmRequest) GetRealm() *Realm {
@@ -1366,7 +1463,7 @@ type CreateRealmResponse struct {
 
 func (x *CreateRealmResponse) Reset() {
 	*x = CreateRealmResponse{}
-	mi := &file_holdfast_v1_realm_service_proto_msgTypes[14]
+	mi := &file_holdfast_v1_realm_service_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1378,7 +1475,7 @@ func (x *CreateRealmResponse) String() string {
 func (*CreateRealmResponse) ProtoMessage() {}
 
 func (x *CreateRealmResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_holdfast_v1_realm_service_proto_msgTypes[14]
+	mi := &file_holdfast_v1_realm_service_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1391,7 +1488,7 @@ func (x *CreateRealmResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateRealmResponse.ProtoReflect.Descriptor instead.
 func (*CreateRealmResponse) Descriptor() ([]byte, []int) {
-	return file_holdfast_v1_realm_service_proto_rawDescGZIP(), []int{14}
+	return file_holdfast_v1_realm_service_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *CreateRealmResponse) GetRealm() *Realm {
@@ -1427,7 +1524,7 @@ type DeleteRealmRequest struct {
 
 func (x *DeleteRealmRequest) Reset() {
 	*x = DeleteRealmRequest{}
-	mi := &file_holdfast_v1_realm_service_proto_msgTypes[15]
+	mi := &file_holdfast_v1_realm_service_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1439,7 +1536,7 @@ func (x *DeleteRealmRequest) String() string {
 func (*DeleteRealmRequest) ProtoMessage() {}
 
 func (x *DeleteRealmRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_holdfast_v1_realm_service_proto_msgTypes[15]
+	mi := &file_holdfast_v1_realm_service_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1452,7 +1549,7 @@ func (x *DeleteRealmRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteRealmRequest.ProtoReflect.Descriptor instead.
 func (*DeleteRealmRequest) Descriptor() ([]byte, []int) {
-	return file_holdfast_v1_realm_service_proto_rawDescGZIP(), []int{15}
+	return file_holdfast_v1_realm_service_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *DeleteRealmRequest) GetName() string {
@@ -1503,7 +1600,7 @@ type DeleteRealmResponse struct {
 
 func (x *DeleteRealmResponse) Reset() {
 	*x = DeleteRealmResponse{}
-	mi := &file_holdfast_v1_realm_service_proto_msgTypes[16]
+	mi := &file_holdfast_v1_realm_service_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1515,7 +1612,7 @@ func (x *DeleteRealmResponse) String() string {
 func (*DeleteRealmResponse) ProtoMessage() {}
 
 func (x *DeleteRealmResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_holdfast_v1_realm_service_proto_msgTypes[16]
+	mi := &file_holdfast_v1_realm_service_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1528,7 +1625,7 @@ func (x *DeleteRealmResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteRealmResponse.ProtoReflect.Descriptor instead.
 func (*DeleteRealmResponse) Descriptor() ([]byte, []int) {
-	return file_holdfast_v1_realm_service_proto_rawDescGZIP(), []int{16}
+	return file_holdfast_v1_realm_service_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *DeleteRealmResponse) GetRealm() *Realm {
@@ -1560,7 +1657,7 @@ type UndeleteRealmRequest struct {
 
 func (x *UndeleteRealmRequest) Reset() {
 	*x = UndeleteRealmRequest{}
-	mi := &file_holdfast_v1_realm_service_proto_msgTypes[17]
+	mi := &file_holdfast_v1_realm_service_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1572,7 +1669,7 @@ func (x *UndeleteRealmRequest) String() string {
 func (*UndeleteRealmRequest) ProtoMessage() {}
 
 func (x *UndeleteRealmRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_holdfast_v1_realm_service_proto_msgTypes[17]
+	mi := &file_holdfast_v1_realm_service_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1585,7 +1682,7 @@ func (x *UndeleteRealmRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UndeleteRealmRequest.ProtoReflect.Descriptor instead.
 func (*UndeleteRealmRequest) Descriptor() ([]byte, []int) {
-	return file_holdfast_v1_realm_service_proto_rawDescGZIP(), []int{17}
+	return file_holdfast_v1_realm_service_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *UndeleteRealmRequest) GetName() string {
@@ -1622,7 +1719,7 @@ type UndeleteRealmResponse struct {
 
 func (x *UndeleteRealmResponse) Reset() {
 	*x = UndeleteRealmResponse{}
-	mi := &file_holdfast_v1_realm_service_proto_msgTypes[18]
+	mi := &file_holdfast_v1_realm_service_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1634,7 +1731,7 @@ func (x *UndeleteRealmResponse) String() string {
 func (*UndeleteRealmResponse) ProtoMessage() {}
 
 func (x *UndeleteRealmResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_holdfast_v1_realm_service_proto_msgTypes[18]
+	mi := &file_holdfast_v1_realm_service_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1647,7 +1744,7 @@ func (x *UndeleteRealmResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UndeleteRealmResponse.ProtoReflect.Descriptor instead.
 func (*UndeleteRealmResponse) Descriptor() ([]byte, []int) {
-	return file_holdfast_v1_realm_service_proto_rawDescGZIP(), []int{18}
+	return file_holdfast_v1_realm_service_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *UndeleteRealmResponse) GetRealm() *Realm {
@@ -1664,11 +1761,158 @@ func (x *UndeleteRealmResponse) GetConsistencyToken() []byte {
 	return nil
 }
 
+// Request of SetMirror.
+type SetMirrorRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// `realms/{realm}`.
+	Name string `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	// Unset: the move is over, and the realm takes the writes.
+	Mirror *Mirror `protobuf:"bytes,2,opt,name=mirror,proto3" json:"mirror,omitempty"`
+	// The realm's etag, as in UpdateRealm.
+	Etag string `protobuf:"bytes,3,opt,name=etag,proto3" json:"etag,omitempty"`
+	// `{realm}` once more, as a person has typed it. Required for a new `source` if the realm has had
+	// accounts, because they can then be overwritten.
+	Confirm string `protobuf:"bytes,4,opt,name=confirm,proto3" json:"confirm,omitempty"`
+	// Actor and reason.
+	Context *RequestContext `protobuf:"bytes,5,opt,name=context,proto3" json:"context,omitempty"`
+	// Validate the request and return the expected result, but change nothing.
+	ValidateOnly  bool `protobuf:"varint,6,opt,name=validate_only,json=validateOnly,proto3" json:"validate_only,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *SetMirrorRequest) Reset() {
+	*x = SetMirrorRequest{}
+	mi := &file_holdfast_v1_realm_service_proto_msgTypes[20]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *SetMirrorRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*SetMirrorRequest) ProtoMessage() {}
+
+func (x *SetMirrorRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_holdfast_v1_realm_service_proto_msgTypes[20]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use SetMirrorRequest.ProtoReflect.Descriptor instead.
+func (*SetMirrorRequest) Descriptor() ([]byte, []int) {
+	return file_holdfast_v1_realm_service_proto_rawDescGZIP(), []int{20}
+}
+
+func (x *SetMirrorRequest) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *SetMirrorRequest) GetMirror() *Mirror {
+	if x != nil {
+		return x.Mirror
+	}
+	return nil
+}
+
+func (x *SetMirrorRequest) GetEtag() string {
+	if x != nil {
+		return x.Etag
+	}
+	return ""
+}
+
+func (x *SetMirrorRequest) GetConfirm() string {
+	if x != nil {
+		return x.Confirm
+	}
+	return ""
+}
+
+func (x *SetMirrorRequest) GetContext() *RequestContext {
+	if x != nil {
+		return x.Context
+	}
+	return nil
+}
+
+func (x *SetMirrorRequest) GetValidateOnly() bool {
+	if x != nil {
+		return x.ValidateOnly
+	}
+	return false
+}
+
+// Response of SetMirror.
+type SetMirrorResponse struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The realm.
+	Realm *Realm `protobuf:"bytes,1,opt,name=realm,proto3" json:"realm,omitempty"`
+	// The position of this change, for `Consistency.at_least_token` and WatchAccounts.
+	ConsistencyToken []byte `protobuf:"bytes,2,opt,name=consistency_token,json=consistencyToken,proto3" json:"consistency_token,omitempty"`
+	unknownFields    protoimpl.UnknownFields
+	sizeCache        protoimpl.SizeCache
+}
+
+func (x *SetMirrorResponse) Reset() {
+	*x = SetMirrorResponse{}
+	mi := &file_holdfast_v1_realm_service_proto_msgTypes[21]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *SetMirrorResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*SetMirrorResponse) ProtoMessage() {}
+
+func (x *SetMirrorResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_holdfast_v1_realm_service_proto_msgTypes[21]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use SetMirrorResponse.ProtoReflect.Descriptor instead.
+func (*SetMirrorResponse) Descriptor() ([]byte, []int) {
+	return file_holdfast_v1_realm_service_proto_rawDescGZIP(), []int{21}
+}
+
+func (x *SetMirrorResponse) GetRealm() *Realm {
+	if x != nil {
+		return x.Realm
+	}
+	return nil
+}
+
+func (x *SetMirrorResponse) GetConsistencyToken() []byte {
+	if x != nil {
+		return x.ConsistencyToken
+	}
+	return nil
+}
+
 var File_holdfast_v1_realm_service_proto protoreflect.FileDescriptor
 
 const file_holdfast_v1_realm_service_proto_rawDesc = "" +
 	"\n" +
-	"\x1fholdfast/v1/realm_service.proto\x12\vholdfast.v1\x1a\x1fgoogle/api/field_behavior.proto\x1a\x1egoogle/protobuf/duration.proto\x1a google/protobuf/field_mask.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a holdfast/v1/access_service.proto\x1a\x18holdfast/v1/common.proto\x1a\x1eholdfast/v1/method_rules.proto\x1a\x18holdfast/v1/search.proto\"\x95\x03\n" +
+	"\x1fholdfast/v1/realm_service.proto\x12\vholdfast.v1\x1a\x1fgoogle/api/field_behavior.proto\x1a\x1egoogle/protobuf/duration.proto\x1a google/protobuf/field_mask.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a holdfast/v1/access_service.proto\x1a\x18holdfast/v1/common.proto\x1a\x1eholdfast/v1/method_rules.proto\x1a\x18holdfast/v1/search.proto\"\xc8\x03\n" +
 	"\x05Realm\x12\x18\n" +
 	"\x04name\x18\x01 \x01(\tB\x04\xe2A\x01\bR\x04name\x12\x18\n" +
 	"\x04etag\x18\x02 \x01(\tB\x04\xe2A\x01\x03R\x04etag\x12 \n" +
@@ -1679,7 +1923,15 @@ const file_holdfast_v1_realm_service_proto_rawDesc = "" +
 	"\vdelete_time\x18\a \x01(\v2\x1a.google.protobuf.TimestampB\x04\xe2A\x01\x03R\n" +
 	"deleteTime\x12?\n" +
 	"\n" +
-	"purge_time\x18\b \x01(\v2\x1a.google.protobuf.TimestampB\x04\xe2A\x01\x03R\tpurgeTime\"\xb5\x02\n" +
+	"purge_time\x18\b \x01(\v2\x1a.google.protobuf.TimestampB\x04\xe2A\x01\x03R\tpurgeTime\x121\n" +
+	"\x06mirror\x18\t \x01(\v2\x13.holdfast.v1.MirrorB\x04\xe2A\x01\x03R\x06mirror\"\x8c\x01\n" +
+	"\x06Mirror\x12\x1c\n" +
+	"\x06source\x18\x01 \x01(\tB\x04\xe2A\x01\x02R\x06source\x12\x1c\n" +
+	"\x06caller\x18\x02 \x01(\tB\x04\xe2A\x01\x01R\x06caller\x12 \n" +
+	"\bswitched\x18\x03 \x01(\bB\x04\xe2A\x01\x01R\bswitched\x12$\n" +
+	"\n" +
+	"generation\x18\x04 \x01(\x04B\x04\xe2A\x01\x03R\n" +
+	"generation\"\xb5\x02\n" +
 	"\n" +
 	"RealmUsage\x12\x1a\n" +
 	"\baccounts\x18\x01 \x01(\x04R\baccounts\x12#\n" +
@@ -1689,7 +1941,7 @@ const file_holdfast_v1_realm_service_proto_rawDesc = "" +
 	"\x16stored_bytes_by_caller\x18\x05 \x03(\v20.holdfast.v1.RealmUsage.StoredBytesByCallerEntryR\x13storedBytesByCaller\x1aF\n" +
 	"\x18StoredBytesByCallerEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\x04R\x05value:\x028\x01\"\xa2\r\n" +
+	"\x05value\x18\x02 \x01(\x04R\x05value:\x028\x01\"\xd1\r\n" +
 	"\vRealmConfig\x12?\n" +
 	"\n" +
 	"quarantine\x18\x01 \x01(\v2\x19.google.protobuf.DurationB\x04\xe2A\x01\x01R\n" +
@@ -1715,7 +1967,8 @@ const file_holdfast_v1_realm_service_proto_rawDesc = "" +
 	"\x05share\x18\x11 \x01(\v2\x12.holdfast.v1.ShareB\x04\xe2A\x01\x01R\x05share\x12U\n" +
 	"\rcaller_shares\x18\x12 \x03(\v2*.holdfast.v1.RealmConfig.CallerSharesEntryB\x04\xe2A\x01\x01R\fcallerShares\x12H\n" +
 	"\bpurposes\x18\x13 \x03(\v2&.holdfast.v1.RealmConfig.PurposesEntryB\x04\xe2A\x01\x01R\bpurposes\x12:\n" +
-	"\tretention\x18\x14 \x01(\v2\x16.holdfast.v1.RetentionB\x04\xe2A\x01\x01R\tretention\x1a^\n" +
+	"\tretention\x18\x14 \x01(\v2\x16.holdfast.v1.RetentionB\x04\xe2A\x01\x01R\tretention\x12-\n" +
+	"\x0fusername_issuer\x18\x15 \x01(\tB\x04\xe2A\x01\x01R\x0eusernameIssuer\x1a^\n" +
 	"\x15QuarantineByKindEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12/\n" +
 	"\x05value\x18\x02 \x01(\v2\x19.google.protobuf.DurationR\x05value:\x028\x01\x1aW\n" +
@@ -1812,6 +2065,16 @@ const file_holdfast_v1_realm_service_proto_rawDesc = "" +
 	"\rvalidate_only\x18\x03 \x01(\bB\x04\xe2A\x01\x01R\fvalidateOnly\"n\n" +
 	"\x15UndeleteRealmResponse\x12(\n" +
 	"\x05realm\x18\x01 \x01(\v2\x12.holdfast.v1.RealmR\x05realm\x12+\n" +
+	"\x11consistency_token\x18\x02 \x01(\fR\x10consistencyToken\"\x81\x02\n" +
+	"\x10SetMirrorRequest\x12\x18\n" +
+	"\x04name\x18\x01 \x01(\tB\x04\xe2A\x01\x02R\x04name\x121\n" +
+	"\x06mirror\x18\x02 \x01(\v2\x13.holdfast.v1.MirrorB\x04\xe2A\x01\x01R\x06mirror\x12\x18\n" +
+	"\x04etag\x18\x03 \x01(\tB\x04\xe2A\x01\x02R\x04etag\x12\x1e\n" +
+	"\aconfirm\x18\x04 \x01(\tB\x04\xe2A\x01\x01R\aconfirm\x12;\n" +
+	"\acontext\x18\x05 \x01(\v2\x1b.holdfast.v1.RequestContextB\x04\xe2A\x01\x01R\acontext\x12)\n" +
+	"\rvalidate_only\x18\x06 \x01(\bB\x04\xe2A\x01\x01R\fvalidateOnly\"j\n" +
+	"\x11SetMirrorResponse\x12(\n" +
+	"\x05realm\x18\x01 \x01(\v2\x12.holdfast.v1.RealmR\x05realm\x12+\n" +
 	"\x11consistency_token\x18\x02 \x01(\fR\x10consistencyToken*c\n" +
 	"\aOnMerge\x12\x18\n" +
 	"\x14ON_MERGE_UNSPECIFIED\x10\x00\x12\x11\n" +
@@ -1821,7 +2084,7 @@ const file_holdfast_v1_realm_service_proto_rawDesc = "" +
 	"\x10UnverifiedPolicy\x12!\n" +
 	"\x1dUNVERIFIED_POLICY_UNSPECIFIED\x10\x00\x12%\n" +
 	"!UNVERIFIED_POLICY_LOOKUP_AND_HOLD\x10\x01\x12\x1f\n" +
-	"\x1bUNVERIFIED_POLICY_HOLD_ONLY\x10\x022\xca\x05\n" +
+	"\x1bUNVERIFIED_POLICY_HOLD_ONLY\x10\x022\xb2\x06\n" +
 	"\fRealmService\x12\x88\x01\n" +
 	"\bGetRealm\x12\x1c.holdfast.v1.GetRealmRequest\x1a\x1d.holdfast.v1.GetRealmResponse\"?\x92\x8a#;\b\x01\x10\x02\x18\x02 \x05(<2\x06reader2\asupport2\bpipeline2\vapplication2\x05login8\x01\x12l\n" +
 	"\vUpdateRealm\x12\x1f.holdfast.v1.UpdateRealmRequest\x1a .holdfast.v1.UpdateRealmResponse\"\x1a\x92\x8a#\x16\b\x04\x10\x01\x18\x03 \n" +
@@ -1833,6 +2096,8 @@ const file_holdfast_v1_realm_service_proto_rawDesc = "" +
 	"\vDeleteRealm\x12\x1f.holdfast.v1.DeleteRealmRequest\x1a .holdfast.v1.DeleteRealmResponse\"\x1a\x92\x8a#\x16\b\x04\x10\x01\x18\x03 \n" +
 	"(<2\boperator8\x02\x12r\n" +
 	"\rUndeleteRealm\x12!.holdfast.v1.UndeleteRealmRequest\x1a\".holdfast.v1.UndeleteRealmResponse\"\x1a\x92\x8a#\x16\b\x04\x10\x01\x18\x03 \n" +
+	"(<2\boperator8\x02\x12f\n" +
+	"\tSetMirror\x12\x1d.holdfast.v1.SetMirrorRequest\x1a\x1e.holdfast.v1.SetMirrorResponse\"\x1a\x92\x8a#\x16\b\x04\x10\x01\x18\x03 \n" +
 	"(<2\boperator8\x02\x1a\x06\x92\x8a#\x02\b\x02B7\n" +
 	"\x0fdev.holdfast.v1P\x01Z\"holdfast.example/client/holdfastv1b\x06proto3"
 
@@ -1849,107 +2114,116 @@ func file_holdfast_v1_realm_service_proto_rawDescGZIP() []byte {
 }
 
 var file_holdfast_v1_realm_service_proto_enumTypes = make([]protoimpl.EnumInfo, 2)
-var file_holdfast_v1_realm_service_proto_msgTypes = make([]protoimpl.MessageInfo, 25)
+var file_holdfast_v1_realm_service_proto_msgTypes = make([]protoimpl.MessageInfo, 28)
 var file_holdfast_v1_realm_service_proto_goTypes = []any{
 	(OnMerge)(0),                  // 0: holdfast.v1.OnMerge
 	(UnverifiedPolicy)(0),         // 1: holdfast.v1.UnverifiedPolicy
 	(*Realm)(nil),                 // 2: holdfast.v1.Realm
-	(*RealmUsage)(nil),            // 3: holdfast.v1.RealmUsage
-	(*RealmConfig)(nil),           // 4: holdfast.v1.RealmConfig
-	(*Purpose)(nil),               // 5: holdfast.v1.Purpose
-	(*Retention)(nil),             // 6: holdfast.v1.Retention
-	(*Collection)(nil),            // 7: holdfast.v1.Collection
-	(*Share)(nil),                 // 8: holdfast.v1.Share
-	(*GetRealmRequest)(nil),       // 9: holdfast.v1.GetRealmRequest
-	(*GetRealmResponse)(nil),      // 10: holdfast.v1.GetRealmResponse
-	(*UpdateRealmRequest)(nil),    // 11: holdfast.v1.UpdateRealmRequest
-	(*UpdateRealmResponse)(nil),   // 12: holdfast.v1.UpdateRealmResponse
-	(*ListRealmsRequest)(nil),     // 13: holdfast.v1.ListRealmsRequest
-	(*ListRealmsResponse)(nil),    // 14: holdfast.v1.ListRealmsResponse
-	(*CreateRealmRequest)(nil),    // 15: holdfast.v1.CreateRealmRequest
-	(*CreateRealmResponse)(nil),   // 16: holdfast.v1.CreateRealmResponse
-	(*DeleteRealmRequest)(nil),    // 17: holdfast.v1.DeleteRealmRequest
-	(*DeleteRealmResponse)(nil),   // 18: holdfast.v1.DeleteRealmResponse
-	(*UndeleteRealmRequest)(nil),  // 19: holdfast.v1.UndeleteRealmRequest
-	(*UndeleteRealmResponse)(nil), // 20: holdfast.v1.UndeleteRealmResponse
-	nil,                           // 21: holdfast.v1.RealmUsage.StoredBytesByCallerEntry
-	nil,                           // 22: holdfast.v1.RealmConfig.QuarantineByKindEntry
-	nil,                           // 23: holdfast.v1.RealmConfig.CollectionsEntry
-	nil,                           // 24: holdfast.v1.RealmConfig.CallerSharesEntry
-	nil,                           // 25: holdfast.v1.RealmConfig.PurposesEntry
-	nil,                           // 26: holdfast.v1.Retention.AttributesEntry
-	(*SearchIndex)(nil),           // 27: holdfast.v1.SearchIndex
-	(*timestamppb.Timestamp)(nil), // 28: google.protobuf.Timestamp
-	(*durationpb.Duration)(nil),   // 29: google.protobuf.Duration
-	(Role)(0),                     // 30: holdfast.v1.Role
-	(*Consistency)(nil),           // 31: holdfast.v1.Consistency
-	(*fieldmaskpb.FieldMask)(nil), // 32: google.protobuf.FieldMask
-	(*RequestContext)(nil),        // 33: holdfast.v1.RequestContext
+	(*Mirror)(nil),                // 3: holdfast.v1.Mirror
+	(*RealmUsage)(nil),            // 4: holdfast.v1.RealmUsage
+	(*RealmConfig)(nil),           // 5: holdfast.v1.RealmConfig
+	(*Purpose)(nil),               // 6: holdfast.v1.Purpose
+	(*Retention)(nil),             // 7: holdfast.v1.Retention
+	(*Collection)(nil),            // 8: holdfast.v1.Collection
+	(*Share)(nil),                 // 9: holdfast.v1.Share
+	(*GetRealmRequest)(nil),       // 10: holdfast.v1.GetRealmRequest
+	(*GetRealmResponse)(nil),      // 11: holdfast.v1.GetRealmResponse
+	(*UpdateRealmRequest)(nil),    // 12: holdfast.v1.UpdateRealmRequest
+	(*UpdateRealmResponse)(nil),   // 13: holdfast.v1.UpdateRealmResponse
+	(*ListRealmsRequest)(nil),     // 14: holdfast.v1.ListRealmsRequest
+	(*ListRealmsResponse)(nil),    // 15: holdfast.v1.ListRealmsResponse
+	(*CreateRealmRequest)(nil),    // 16: holdfast.v1.CreateRealmRequest
+	(*CreateRealmResponse)(nil),   // 17: holdfast.v1.CreateRealmResponse
+	(*DeleteRealmRequest)(nil),    // 18: holdfast.v1.DeleteRealmRequest
+	(*DeleteRealmResponse)(nil),   // 19: holdfast.v1.DeleteRealmResponse
+	(*UndeleteRealmRequest)(nil),  // 20: holdfast.v1.UndeleteRealmRequest
+	(*UndeleteRealmResponse)(nil), // 21: holdfast.v1.UndeleteRealmResponse
+	(*SetMirrorRequest)(nil),      // 22: holdfast.v1.SetMirrorRequest
+	(*SetMirrorResponse)(nil),     // 23: holdfast.v1.SetMirrorResponse
+	nil,                           // 24: holdfast.v1.RealmUsage.StoredBytesByCallerEntry
+	nil,                           // 25: holdfast.v1.RealmConfig.QuarantineByKindEntry
+	nil,                           // 26: holdfast.v1.RealmConfig.CollectionsEntry
+	nil,                           // 27: holdfast.v1.RealmConfig.CallerSharesEntry
+	nil,                           // 28: holdfast.v1.RealmConfig.PurposesEntry
+	nil,                           // 29: holdfast.v1.Retention.AttributesEntry
+	(*SearchIndex)(nil),           // 30: holdfast.v1.SearchIndex
+	(*timestamppb.Timestamp)(nil), // 31: google.protobuf.Timestamp
+	(*durationpb.Duration)(nil),   // 32: google.protobuf.Duration
+	(Role)(0),                     // 33: holdfast.v1.Role
+	(*Consistency)(nil),           // 34: holdfast.v1.Consistency
+	(*fieldmaskpb.FieldMask)(nil), // 35: google.protobuf.FieldMask
+	(*RequestContext)(nil),        // 36: holdfast.v1.RequestContext
 }
 var file_holdfast_v1_realm_service_proto_depIdxs = []int32{
-	4,  // 0: holdfast.v1.Realm.config:type_name -> holdfast.v1.RealmConfig
-	27, // 1: holdfast.v1.Realm.search_indexes:type_name -> holdfast.v1.SearchIndex
-	3,  // 2: holdfast.v1.Realm.usage:type_name -> holdfast.v1.RealmUsage
-	28, // 3: holdfast.v1.Realm.delete_time:type_name -> google.protobuf.Timestamp
-	28, // 4: holdfast.v1.Realm.purge_time:type_name -> google.protobuf.Timestamp
-	21, // 5: holdfast.v1.RealmUsage.stored_bytes_by_caller:type_name -> holdfast.v1.RealmUsage.StoredBytesByCallerEntry
-	29, // 6: holdfast.v1.RealmConfig.quarantine:type_name -> google.protobuf.Duration
-	29, // 7: holdfast.v1.RealmConfig.deletion_grace:type_name -> google.protobuf.Duration
-	29, // 8: holdfast.v1.RealmConfig.request_window:type_name -> google.protobuf.Duration
-	1,  // 9: holdfast.v1.RealmConfig.unverified:type_name -> holdfast.v1.UnverifiedPolicy
-	29, // 10: holdfast.v1.RealmConfig.change_retention:type_name -> google.protobuf.Duration
-	29, // 11: holdfast.v1.RealmConfig.login_lockout:type_name -> google.protobuf.Duration
-	22, // 12: holdfast.v1.RealmConfig.quarantine_by_kind:type_name -> holdfast.v1.RealmConfig.QuarantineByKindEntry
-	23, // 13: holdfast.v1.RealmConfig.collections:type_name -> holdfast.v1.RealmConfig.CollectionsEntry
-	8,  // 14: holdfast.v1.RealmConfig.share:type_name -> holdfast.v1.Share
-	24, // 15: holdfast.v1.RealmConfig.caller_shares:type_name -> holdfast.v1.RealmConfig.CallerSharesEntry
-	25, // 16: holdfast.v1.RealmConfig.purposes:type_name -> holdfast.v1.RealmConfig.PurposesEntry
-	6,  // 17: holdfast.v1.RealmConfig.retention:type_name -> holdfast.v1.Retention
-	29, // 18: holdfast.v1.Retention.inactive_accounts:type_name -> google.protobuf.Duration
-	26, // 19: holdfast.v1.Retention.attributes:type_name -> holdfast.v1.Retention.AttributesEntry
-	30, // 20: holdfast.v1.Collection.read_roles:type_name -> holdfast.v1.Role
-	30, // 21: holdfast.v1.Collection.write_roles:type_name -> holdfast.v1.Role
-	29, // 22: holdfast.v1.Collection.default_ttl:type_name -> google.protobuf.Duration
-	0,  // 23: holdfast.v1.Collection.on_merge:type_name -> holdfast.v1.OnMerge
-	31, // 24: holdfast.v1.GetRealmRequest.consistency:type_name -> holdfast.v1.Consistency
-	2,  // 25: holdfast.v1.GetRealmResponse.realm:type_name -> holdfast.v1.Realm
-	2,  // 26: holdfast.v1.UpdateRealmRequest.realm:type_name -> holdfast.v1.Realm
-	32, // 27: holdfast.v1.UpdateRealmRequest.update_mask:type_name -> google.protobuf.FieldMask
-	33, // 28: holdfast.v1.UpdateRealmRequest.context:type_name -> holdfast.v1.RequestContext
-	2,  // 29: holdfast.v1.UpdateRealmResponse.realm:type_name -> holdfast.v1.Realm
-	31, // 30: holdfast.v1.ListRealmsRequest.consistency:type_name -> holdfast.v1.Consistency
-	2,  // 31: holdfast.v1.ListRealmsResponse.realms:type_name -> holdfast.v1.Realm
-	2,  // 32: holdfast.v1.CreateRealmRequest.realm:type_name -> holdfast.v1.Realm
-	32, // 33: holdfast.v1.CreateRealmRequest.update_mask:type_name -> google.protobuf.FieldMask
-	33, // 34: holdfast.v1.CreateRealmRequest.context:type_name -> holdfast.v1.RequestContext
-	2,  // 35: holdfast.v1.CreateRealmResponse.realm:type_name -> holdfast.v1.Realm
-	29, // 36: holdfast.v1.DeleteRealmRequest.grace:type_name -> google.protobuf.Duration
-	33, // 37: holdfast.v1.DeleteRealmRequest.context:type_name -> holdfast.v1.RequestContext
-	2,  // 38: holdfast.v1.DeleteRealmResponse.realm:type_name -> holdfast.v1.Realm
-	33, // 39: holdfast.v1.UndeleteRealmRequest.context:type_name -> holdfast.v1.RequestContext
-	2,  // 40: holdfast.v1.UndeleteRealmResponse.realm:type_name -> holdfast.v1.Realm
-	29, // 41: holdfast.v1.RealmConfig.QuarantineByKindEntry.value:type_name -> google.protobuf.Duration
-	7,  // 42: holdfast.v1.RealmConfig.CollectionsEntry.value:type_name -> holdfast.v1.Collection
-	8,  // 43: holdfast.v1.RealmConfig.CallerSharesEntry.value:type_name -> holdfast.v1.Share
-	5,  // 44: holdfast.v1.RealmConfig.PurposesEntry.value:type_name -> holdfast.v1.Purpose
-	29, // 45: holdfast.v1.Retention.AttributesEntry.value:type_name -> google.protobuf.Duration
-	9,  // 46: holdfast.v1.RealmService.GetRealm:input_type -> holdfast.v1.GetRealmRequest
-	11, // 47: holdfast.v1.RealmService.UpdateRealm:input_type -> holdfast.v1.UpdateRealmRequest
-	13, // 48: holdfast.v1.RealmService.ListRealms:input_type -> holdfast.v1.ListRealmsRequest
-	15, // 49: holdfast.v1.RealmService.CreateRealm:input_type -> holdfast.v1.CreateRealmRequest
-	17, // 50: holdfast.v1.RealmService.DeleteRealm:input_type -> holdfast.v1.DeleteRealmRequest
-	19, // 51: holdfast.v1.RealmService.UndeleteRealm:input_type -> holdfast.v1.UndeleteRealmRequest
-	10, // 52: holdfast.v1.RealmService.GetRealm:output_type -> holdfast.v1.GetRealmResponse
-	12, // 53: holdfast.v1.RealmService.UpdateRealm:output_type -> holdfast.v1.UpdateRealmResponse
-	14, // 54: holdfast.v1.RealmService.ListRealms:output_type -> holdfast.v1.ListRealmsResponse
-	16, // 55: holdfast.v1.RealmService.CreateRealm:output_type -> holdfast.v1.CreateRealmResponse
-	18, // 56: holdfast.v1.RealmService.DeleteRealm:output_type -> holdfast.v1.DeleteRealmResponse
-	20, // 57: holdfast.v1.RealmService.UndeleteRealm:output_type -> holdfast.v1.UndeleteRealmResponse
-	52, // [52:58] is the sub-list for method output_type
-	46, // [46:52] is the sub-list for method input_type
-	46, // [46:46] is the sub-list for extension type_name
-	46, // [46:46] is the sub-list for extension extendee
-	0,  // [0:46] is the sub-list for field type_name
+	5,  // 0: holdfast.v1.Realm.config:type_name -> holdfast.v1.RealmConfig
+	30, // 1: holdfast.v1.Realm.search_indexes:type_name -> holdfast.v1.SearchIndex
+	4,  // 2: holdfast.v1.Realm.usage:type_name -> holdfast.v1.RealmUsage
+	31, // 3: holdfast.v1.Realm.delete_time:type_name -> google.protobuf.Timestamp
+	31, // 4: holdfast.v1.Realm.purge_time:type_name -> google.protobuf.Timestamp
+	3,  // 5: holdfast.v1.Realm.mirror:type_name -> holdfast.v1.Mirror
+	24, // 6: holdfast.v1.RealmUsage.stored_bytes_by_caller:type_name -> holdfast.v1.RealmUsage.StoredBytesByCallerEntry
+	32, // 7: holdfast.v1.RealmConfig.quarantine:type_name -> google.protobuf.Duration
+	32, // 8: holdfast.v1.RealmConfig.deletion_grace:type_name -> google.protobuf.Duration
+	32, // 9: holdfast.v1.RealmConfig.request_window:type_name -> google.protobuf.Duration
+	1,  // 10: holdfast.v1.RealmConfig.unverified:type_name -> holdfast.v1.UnverifiedPolicy
+	32, // 11: holdfast.v1.RealmConfig.change_retention:type_name -> google.protobuf.Duration
+	32, // 12: holdfast.v1.RealmConfig.login_lockout:type_name -> google.protobuf.Duration
+	25, // 13: holdfast.v1.RealmConfig.quarantine_by_kind:type_name -> holdfast.v1.RealmConfig.QuarantineByKindEntry
+	26, // 14: holdfast.v1.RealmConfig.collections:type_name -> holdfast.v1.RealmConfig.CollectionsEntry
+	9,  // 15: holdfast.v1.RealmConfig.share:type_name -> holdfast.v1.Share
+	27, // 16: holdfast.v1.RealmConfig.caller_shares:type_name -> holdfast.v1.RealmConfig.CallerSharesEntry
+	28, // 17: holdfast.v1.RealmConfig.purposes:type_name -> holdfast.v1.RealmConfig.PurposesEntry
+	7,  // 18: holdfast.v1.RealmConfig.retention:type_name -> holdfast.v1.Retention
+	32, // 19: holdfast.v1.Retention.inactive_accounts:type_name -> google.protobuf.Duration
+	29, // 20: holdfast.v1.Retention.attributes:type_name -> holdfast.v1.Retention.AttributesEntry
+	33, // 21: holdfast.v1.Collection.read_roles:type_name -> holdfast.v1.Role
+	33, // 22: holdfast.v1.Collection.write_roles:type_name -> holdfast.v1.Role
+	32, // 23: holdfast.v1.Collection.default_ttl:type_name -> google.protobuf.Duration
+	0,  // 24: holdfast.v1.Collection.on_merge:type_name -> holdfast.v1.OnMerge
+	34, // 25: holdfast.v1.GetRealmRequest.consistency:type_name -> holdfast.v1.Consistency
+	2,  // 26: holdfast.v1.GetRealmResponse.realm:type_name -> holdfast.v1.Realm
+	2,  // 27: holdfast.v1.UpdateRealmRequest.realm:type_name -> holdfast.v1.Realm
+	35, // 28: holdfast.v1.UpdateRealmRequest.update_mask:type_name -> google.protobuf.FieldMask
+	36, // 29: holdfast.v1.UpdateRealmRequest.context:type_name -> holdfast.v1.RequestContext
+	2,  // 30: holdfast.v1.UpdateRealmResponse.realm:type_name -> holdfast.v1.Realm
+	34, // 31: holdfast.v1.ListRealmsRequest.consistency:type_name -> holdfast.v1.Consistency
+	2,  // 32: holdfast.v1.ListRealmsResponse.realms:type_name -> holdfast.v1.Realm
+	2,  // 33: holdfast.v1.CreateRealmRequest.realm:type_name -> holdfast.v1.Realm
+	35, // 34: holdfast.v1.CreateRealmRequest.update_mask:type_name -> google.protobuf.FieldMask
+	36, // 35: holdfast.v1.CreateRealmRequest.context:type_name -> holdfast.v1.RequestContext
+	2,  // 36: holdfast.v1.CreateRealmResponse.realm:type_name -> holdfast.v1.Realm
+	32, // 37: holdfast.v1.DeleteRealmRequest.grace:type_name -> google.protobuf.Duration
+	36, // 38: holdfast.v1.DeleteRealmRequest.context:type_name -> holdfast.v1.RequestContext
+	2,  // 39: holdfast.v1.DeleteRealmResponse.realm:type_name -> holdfast.v1.Realm
+	36, // 40: holdfast.v1.UndeleteRealmRequest.context:type_name -> holdfast.v1.RequestContext
+	2,  // 41: holdfast.v1.UndeleteRealmResponse.realm:type_name -> holdfast.v1.Realm
+	3,  // 42: holdfast.v1.SetMirrorRequest.mirror:type_name -> holdfast.v1.Mirror
+	36, // 43: holdfast.v1.SetMirrorRequest.context:type_name -> holdfast.v1.RequestContext
+	2,  // 44: holdfast.v1.SetMirrorResponse.realm:type_name -> holdfast.v1.Realm
+	32, // 45: holdfast.v1.RealmConfig.QuarantineByKindEntry.value:type_name -> google.protobuf.Duration
+	8,  // 46: holdfast.v1.RealmConfig.CollectionsEntry.value:type_name -> holdfast.v1.Collection
+	9,  // 47: holdfast.v1.RealmConfig.CallerSharesEntry.value:type_name -> holdfast.v1.Share
+	6,  // 48: holdfast.v1.RealmConfig.PurposesEntry.value:type_name -> holdfast.v1.Purpose
+	32, // 49: holdfast.v1.Retention.AttributesEntry.value:type_name -> google.protobuf.Duration
+	10, // 50: holdfast.v1.RealmService.GetRealm:input_type -> holdfast.v1.GetRealmRequest
+	12, // 51: holdfast.v1.RealmService.UpdateRealm:input_type -> holdfast.v1.UpdateRealmRequest
+	14, // 52: holdfast.v1.RealmService.ListRealms:input_type -> holdfast.v1.ListRealmsRequest
+	16, // 53: holdfast.v1.RealmService.CreateRealm:input_type -> holdfast.v1.CreateRealmRequest
+	18, // 54: holdfast.v1.RealmService.DeleteRealm:input_type -> holdfast.v1.DeleteRealmRequest
+	20, // 55: holdfast.v1.RealmService.UndeleteRealm:input_type -> holdfast.v1.UndeleteRealmRequest
+	22, // 56: holdfast.v1.RealmService.SetMirror:input_type -> holdfast.v1.SetMirrorRequest
+	11, // 57: holdfast.v1.RealmService.GetRealm:output_type -> holdfast.v1.GetRealmResponse
+	13, // 58: holdfast.v1.RealmService.UpdateRealm:output_type -> holdfast.v1.UpdateRealmResponse
+	15, // 59: holdfast.v1.RealmService.ListRealms:output_type -> holdfast.v1.ListRealmsResponse
+	17, // 60: holdfast.v1.RealmService.CreateRealm:output_type -> holdfast.v1.CreateRealmResponse
+	19, // 61: holdfast.v1.RealmService.DeleteRealm:output_type -> holdfast.v1.DeleteRealmResponse
+	21, // 62: holdfast.v1.RealmService.UndeleteRealm:output_type -> holdfast.v1.UndeleteRealmResponse
+	23, // 63: holdfast.v1.RealmService.SetMirror:output_type -> holdfast.v1.SetMirrorResponse
+	57, // [57:64] is the sub-list for method output_type
+	50, // [50:57] is the sub-list for method input_type
+	50, // [50:50] is the sub-list for extension type_name
+	50, // [50:50] is the sub-list for extension extendee
+	0,  // [0:50] is the sub-list for field type_name
 }
 
 func init() { file_holdfast_v1_realm_service_proto_init() }
@@ -1961,14 +2235,14 @@ func file_holdfast_v1_realm_service_proto_init() {
 	file_holdfast_v1_common_proto_init()
 	file_holdfast_v1_method_rules_proto_init()
 	file_holdfast_v1_search_proto_init()
-	file_holdfast_v1_realm_service_proto_msgTypes[5].OneofWrappers = []any{}
+	file_holdfast_v1_realm_service_proto_msgTypes[6].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_holdfast_v1_realm_service_proto_rawDesc), len(file_holdfast_v1_realm_service_proto_rawDesc)),
 			NumEnums:      2,
-			NumMessages:   25,
+			NumMessages:   28,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -27,6 +27,7 @@ const (
 	RealmService_CreateRealm_FullMethodName   = "/holdfast.v1.RealmService/CreateRealm"
 	RealmService_DeleteRealm_FullMethodName   = "/holdfast.v1.RealmService/DeleteRealm"
 	RealmService_UndeleteRealm_FullMethodName = "/holdfast.v1.RealmService/UndeleteRealm"
+	RealmService_SetMirror_FullMethodName     = "/holdfast.v1.RealmService/SetMirror"
 )
 
 // RealmServiceClient is the client API for RealmService service.
@@ -56,6 +57,10 @@ type RealmServiceClient interface {
 	// Undoes the deletion of a realm whose purge has not begun. Errors: REALM_NOT_FOUND,
 	// REALM_DELETED.
 	UndeleteRealm(ctx context.Context, in *UndeleteRealmRequest, opts ...grpc.CallOption) (*UndeleteRealmResponse, error)
+	// Says whether a realm or another database takes the writes. Each call begins a new generation,
+	// and takes effect in the order of the log. Errors: REALM_NOT_FOUND, ETAG_MISMATCH,
+	// UPGRADE_UNFINISHED.
+	SetMirror(ctx context.Context, in *SetMirrorRequest, opts ...grpc.CallOption) (*SetMirrorResponse, error)
 }
 
 type realmServiceClient struct {
@@ -126,6 +131,16 @@ func (c *realmServiceClient) UndeleteRealm(ctx context.Context, in *UndeleteReal
 	return out, nil
 }
 
+func (c *realmServiceClient) SetMirror(ctx context.Context, in *SetMirrorRequest, opts ...grpc.CallOption) (*SetMirrorResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(SetMirrorResponse)
+	err := c.cc.Invoke(ctx, RealmService_SetMirror_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 // RealmServiceServer is the server API for RealmService service.
 // All implementations must embed UnimplementedRealmServiceServer
 // for forward compatibility.
@@ -153,6 +168,10 @@ type RealmServiceServer interface {
 	// Undoes the deletion of a realm whose purge has not begun. Errors: REALM_NOT_FOUND,
 	// REALM_DELETED.
 	UndeleteRealm(context.Context, *UndeleteRealmRequest) (*UndeleteRealmResponse, error)
+	// Says whether a realm or another database takes the writes. Each call begins a new generation,
+	// and takes effect in the order of the log. Errors: REALM_NOT_FOUND, ETAG_MISMATCH,
+	// UPGRADE_UNFINISHED.
+	SetMirror(context.Context, *SetMirrorRequest) (*SetMirrorResponse, error)
 	mustEmbedUnimplementedRealmServiceServer()
 }
 
@@ -180,6 +199,9 @@ func (UnimplementedRealmServiceServer) DeleteRealm(context.Context, *DeleteRealm
 }
 func (UnimplementedRealmServiceServer) UndeleteRealm(context.Context, *UndeleteRealmRequest) (*UndeleteRealmResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method UndeleteRealm not implemented")
+}
+func (UnimplementedRealmServiceServer) SetMirror(context.Context, *SetMirrorRequest) (*SetMirrorResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method SetMirror not implemented")
 }
 func (UnimplementedRealmServiceServer) mustEmbedUnimplementedRealmServiceServer() {}
 func (UnimplementedRealmServiceServer) testEmbeddedByValue()                      {}
@@ -310,6 +332,24 @@ func _RealmService_UndeleteRealm_Handler(srv interface{}, ctx context.Context, d
 	return interceptor(ctx, in, info, handler)
 }
 
+func _RealmService_SetMirror_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(SetMirrorRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(RealmServiceServer).SetMirror(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: RealmService_SetMirror_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(RealmServiceServer).SetMirror(ctx, req.(*SetMirrorRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 // RealmService_ServiceDesc is the grpc.ServiceDesc for RealmService service.
 // It's only intended for direct use with grpc.RegisterService,
 // and not to be introspected or modified (even as a copy)
@@ -340,6 +380,10 @@ var RealmService_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "UndeleteRealm",
 			Handler:    _RealmService_UndeleteRealm_Handler,
+		},
+		{
+			MethodName: "SetMirror",
+			Handler:    _RealmService_SetMirror_Handler,
 		},
 	},
 	Streams:  []grpc.StreamDesc{},

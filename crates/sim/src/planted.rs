@@ -670,10 +670,10 @@ pub const PLANTED: &[Planted] = &[
     Planted {
         name: "etag-of-restriction-ignored",
         what: "AddRestriction ignores its etag",
-        caught_by: "linearizability",
+        caught_by: "repair",
         needs: "a stale etag; no fault",
-        scenario: None,
-        within: 100,
+        scenario: Some("life-repaired"),
+        within: 20,
     },
     Planted {
         name: "old-generation-mirrors",

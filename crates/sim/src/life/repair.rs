@@ -48,6 +48,7 @@ impl World<'_> {
         self.people.borrow_mut()[who].note(FIRST, Deed::Added(thing.clone()));
         let is_changed = self.add_under(id, &first).await?.is_some()
             || self.revoke_under(id, &added, &first).await?
+            || self.restrict_under(id, &first).await?
             || self.patch(id, "repair", &first).await?;
         forbid(is_changed, id, "was changed under a stale etag")?;
         let second = self.etag_of(id).await?;
@@ -78,6 +79,19 @@ impl World<'_> {
         Ok(added
             .and_then(|added| added.credential)
             .map(|added| added.credential_id))
+    }
+
+    async fn restrict_under(&self, id: &str, etag: &str) -> Judged<bool> {
+        let restricted = change!(
+            self,
+            add_restriction,
+            AddRestrictionRequest {
+                name: name(id),
+                code: "fraud".into(),
+                etag: etag.to_owned()
+            }
+        );
+        Ok(restricted.is_some())
     }
 
     async fn revoke_under(&self, id: &str, credential: &str, etag: &str) -> Judged<bool> {
