@@ -79,6 +79,10 @@ public final class Processes implements AutoCloseable {
 
   /** Kills a process and its children, without letting them finish anything. */
   public static void kill(Process process) {
+    if (!process.isAlive()) {
+      // Another process may have its ID by now, and would lose its children.
+      return;
+    }
     List<ProcessHandle> children = process.descendants().toList();
     process.destroyForcibly();
     children.forEach(ProcessHandle::destroyForcibly);
