@@ -89,7 +89,7 @@ impl Move {
 
     /// Opens or closes the realm, and returns the new generation.
     ///
-    /// `realm` was read before the phase is checked here. Whoever lifts the fence changes first the
+    /// `realm` was read before the phase is checked here. Lifting the fence first changes the
     /// phase and then the etag. So however long this process stalls, it cannot open the realm
     /// later.
     pub(crate) async fn set_mirror(

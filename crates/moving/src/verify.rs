@@ -1,6 +1,6 @@
 //! Compares all rows with their accounts, and looks for accounts without a row.
 //!
-//! Users change meanwhile, so a difference is only a doubt at first. It goes into the queue, and
+//! Rows change during the comparison, so a difference may be temporary. Its user is queued, and
 //! `run` compares that user again. A difference that outlasts the changes on their way is real.
 
 use holdfast_client::v1;

@@ -1,4 +1,4 @@
-//! The changes that one account is to get, and what became of them.
+//! The planned changes of one account, and their results.
 
 use std::collections::BTreeMap;
 

@@ -138,7 +138,7 @@ impl Merges {
             let there = self
                 .merge_in(history, merged, entry.stamp)
                 .and_then(|one| one.survivor.clone());
-            // Whoever has undone a merge has said that these are two people, so it counts nowhere.
+            // Undoing a merge says that these are two people, so the merge counts in no cluster.
             let newest_first = self.events.get_mut(merged).into_iter().flatten().rev();
             for merge in newest_first.take_while(|one| one.survivor.is_some()) {
                 let is_concerned = merged == account || merge.survivor.as_ref() == Some(account);

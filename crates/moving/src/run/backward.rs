@@ -92,7 +92,7 @@ impl Session<'_> {
                 return Ok(());
             }
             if Instant::now() >= inspection {
-                // Somebody may have disabled the fence. The lock keeps the phase as it is.
+                // An operator may have disabled the fence. The lock keeps the phase as it is.
                 let sql = "SELECT holdfast_move.set_fence(true)
                            FROM (SELECT FROM holdfast_move.state WHERE epoch = $1 FOR UPDATE) s";
                 db.execute(sql, &[&state.epoch]).await?;

@@ -1,6 +1,6 @@
 //! Holdfast follows the source.
 //!
-//! Each round stores the queued users and a page of the copy. Meanwhile it reads the next page.
+//! Each round stores the queued users and a page of the copy, while it reads the next page.
 //! That page is newer than all that was stored before it. If one of its users changes after it was
 //! read, the user's entry is read in the page's round or later, and wins.
 
