@@ -87,6 +87,14 @@ def new_passkey(response: Json, challenge: str, origin: str) -> Json:
     }
 
 
+def is_second_factor(credential: Json, origin: str) -> bool:
+    """A key from an import or another service may have been one there, so it stays one."""
+    if passkey := credential.get("passkey"):
+        is_own = passkey.get("rpId") == urlsplit(origin).hostname
+        return not (is_own and passkey.get("attestationObject"))
+    return "passwordHash" not in credential
+
+
 def check_passkey(
     response: Json, challenge: str, origin: str, credentials: list[Json]
 ) -> Json | None:

@@ -30,6 +30,9 @@ GONE = ("ITEM_NOT_FOUND", "ACCOUNT_NOT_FOUND", "ACCOUNT_PURGED", "STATE_FORBIDS"
 BAD_INPUT = (AttributeError, LookupError, TypeError, ValueError, WebAuthnException)
 # The service's own account has the challenges of people who are not known yet.
 OWN_ACCOUNT = "login-service"
+# An import from Keycloak lists here what a person must do before the next login.
+ACTIONS = "required_actions"
+ACTIONS_MASK = f"attributes.{ACTIONS}"
 
 
 @contextmanager
@@ -48,9 +51,31 @@ def find_login(*kinds: str, **query: str) -> Json:
     wanted = {"credentialKinds": [f"CREDENTIAL_KIND_{kind}" for kind in kinds]}
     with unless("IDENTIFIER_NOT_FOUND", "CREDENTIAL_NOT_FOUND", "INVALID_FIELD"):
         record |= call(
-            "CredentialService/GetLoginRecord", parent=REALM, **query, **wanted
+            "CredentialService/GetLoginRecord",
+            parent=REALM,
+            readMask=ACTIONS_MASK,
+            **query,
+            **wanted,
         )
     return record
+
+
+def may_log_in(record: Json) -> bool:
+    attributes = record.get("account", {}).get("attributes", {})
+    return record["state"] == ACTIVE and ACTIONS not in attributes
+
+
+def finish_actions(name: str, *done: str) -> None:
+    """Removes these required actions. Any other one still stops each login."""
+    account = call("AccountService/GetAccount", name=name)["account"]
+    listed = account.get("attributes", {}).get(ACTIONS, {})
+    actions = listed.get("stringListValue", {}).get("values", [])
+    if (left := [one for one in actions if one not in done]) != actions:
+        edit: Json = {"removeAttributes": [ACTIONS]}
+        if left:
+            edit = {"setAttributes": {ACTIONS: {"stringListValue": {"values": left}}}}
+        rpc = "AccountService/UpdateAccount"
+        change(rpc, account={"name": name}, etag=account["etag"], **edit)
 
 
 def hash_in(record: Json) -> str:
@@ -106,7 +131,7 @@ def end_sessions(account: str) -> None:
 
 def admit(record: Json, method: str, used: Json | None) -> None:
     """Records a login, and raises unless it succeeds. All failures get the same answer."""
-    if record["state"] == ACTIVE:
+    if may_log_in(record):
         rpc = "CredentialService/RecordLogin"
         login = {"name": record["name"], "method": method}
         with unless(*STALE):
@@ -172,17 +197,18 @@ class LoginService(BaseHTTPRequestHandler):
         new = {"hash": comparison.hash_password(password)}
         redeem(account, code, "RETURN", "SET_PASSWORD", passwordHash=new)
         end_sessions(account)
+        finish_actions(account, "UPDATE_PASSWORD", "VERIFY_EMAIL")
         listed = call("CredentialService/ListCredentials", name=account)["credentials"]
         [stored] = [one for one in listed if "passwordHash" in one]
         return {"account": account, "credential": stored}
 
     def post_log_in(self, email: str, password: str, code: str = "") -> Json:
         """Compares a password, and a code if the account has a second factor."""
-        record = find_login("PASSWORD_HASH", "TOTP", "RECOVERY_CODES", identifier=email)
-        factors = [one for one in record["credentials"] if "passwordHash" not in one]
-        old: Json = next(
-            (one for one in record["credentials"] if one not in factors), {}
-        )
+        kinds = ("PASSWORD_HASH", "TOTP", "RECOVERY_CODES", "PASSKEY")
+        record = find_login(*kinds, identifier=email)
+        found = record["credentials"]
+        factors = [one for one in found if comparison.is_second_factor(one, ORIGIN)]
+        old: Json = next((one for one in found if "passwordHash" in one), {})
         stored, used = hash_in(record), None
         if stored and comparison.matches(password, stored):
             used = {"password": comparison.use(old)}
@@ -205,10 +231,9 @@ class LoginService(BaseHTTPRequestHandler):
         """Exchanges a refresh token for a new one."""
         secret, _, account_id = refresh_token.partition(".")
         account = f"{REALM}/accounts/{account_id}"
-        query = {"name": account, "credentialKinds": ["CREDENTIAL_KIND_PASSWORD_HASH"]}
         with unless(*GONE, "INVALID_FIELD"):
-            record = call("CredentialService/GetLoginRecord", **query)
-            if record["state"] == ACTIVE:
+            record = find_login("PASSWORD_HASH", name=account)
+            if may_log_in(record):
                 return session(account, hash_in(record), secret)
         raise CallError(403, "LOGIN_FAILED", "wrong, or the account is locked")
 
@@ -232,14 +257,30 @@ class LoginService(BaseHTTPRequestHandler):
         return change("CredentialService/AddCredential", name=account, credential=new)
 
     def post_use_passkey(
-        self, challenge: str, response: Json, id: str = "", email: str = ""
+        self,
+        challenge: str,
+        response: Json,
+        id: str = "",
+        email: str = "",
+        password: str = "",
     ) -> Json:
-        """Lets a person in whose passkey has signed. Its `id` or `email` finds the account."""
+        """Lets a person in whose passkey has signed. Its `id` or `email` finds the account.
+
+        A key that this service has not registered also needs the `password`.
+        """
         use_up(f"{REALM}/accounts/{OWN_ACCOUNT}", "challenges", challenge)
         query = {"passkeyRawId": id} if id else {"identifier": email}
         record = find_login("PASSKEY", "PASSWORD_HASH", **query)
         passkeys = [one for one in record["credentials"] if "passkey" in one]
         used = comparison.check_passkey(response, challenge, ORIGIN, passkeys)
+        factors = [
+            one["credentialId"]
+            for one in passkeys
+            if comparison.is_second_factor(one, ORIGIN)
+        ]
+        needs_password = used and used["passkey"]["credentialId"] in factors
+        if needs_password and not comparison.matches(password, hash_in(record)):
+            used = None
         admit(record, "passkey", used)
         return session(record["name"], hash_in(record))
 

@@ -75,6 +75,33 @@ def log_in(email: str, refusal: str = "", **more: str) -> Any:
     return post("log_in", refusal, email=email, password=RIGHT, **more).get("account")
 
 
+def require(account: str, *actions: str) -> None:
+    """Leaves required actions as an import from Keycloak does."""
+    listed = {"required_actions": {"stringListValue": {"values": actions}}}
+    change(
+        "AccountService/UpdateAccount", account={"name": account}, setAttributes=listed
+    )
+
+
+class RequiredActions(unittest.TestCase):
+    def test_a_temporary_password_needs_a_reset(self) -> None:
+        account, email = person(passwordHash=quick_hash(RIGHT))
+        require(account, "UPDATE_PASSWORD", "VERIFY_EMAIL")
+        log_in(email, FAILED)
+        post("set_password", code=sign_up(email), password=RIGHT)
+        self.assertEqual(log_in(email), account)
+
+    def test_another_action_stops_each_way_in_even_after_a_reset(self) -> None:
+        (account, email), passkey = person(), Authenticator(ORIGIN, post)
+        post("add_passkey", **passkey.register(account))
+        token = post("use_passkey", **passkey.sign())["refresh_token"]
+        require(account, "UPDATE_PASSWORD", "CONFIGURE_TOTP")
+        post("refresh", FAILED, refresh_token=token)
+        post("use_passkey", FAILED, **passkey.sign())
+        post("set_password", code=sign_up(email), password=RIGHT)
+        log_in(email, FAILED)
+
+
 class Codes(unittest.TestCase):
     def test_a_code_goes_to_the_stored_spelling(self) -> None:
         rest = new_address()
@@ -290,6 +317,26 @@ class Passkeys(unittest.TestCase):
             token = post("use_passkey", **self.passkey.sign())["refresh_token"]
             post("refresh", refresh_token=token)
             post("set_password", code=sign_up(self.email), password=RIGHT)
+
+    def test_its_owner_may_still_use_the_password_alone(self) -> None:
+        post("set_password", code=sign_up(self.email), password=RIGHT)
+        self.assertEqual(log_in(self.email), self.account)
+
+    def test_an_imported_key_and_the_password_need_each_other(self) -> None:
+        key = {
+            "rawId": text(uuid.uuid4().bytes),
+            "publicKey": self.stored()["publicKey"],
+        }
+        account, email = person(passkey=key)
+        its = {"id": key["rawId"]}
+        post("use_passkey", FAILED, **self.passkey.sign() | its)
+        post("set_password", code=sign_up(email), password=RIGHT)
+        # The first success changes the key's flags, which must not change the rule.
+        for _ in range(2):
+            log_in(email, FAILED)
+            post("use_passkey", FAILED, password=WRONG, **self.passkey.sign() | its)
+            answer = post("use_passkey", password=RIGHT, **self.passkey.sign() | its)
+            self.assertEqual(answer["account"], account)
 
     def test_wrong_responses_are_refused(self) -> None:
         stranger = Authenticator(ORIGIN, post)
