@@ -3,7 +3,9 @@
 mod as_if;
 mod halfway;
 mod kinds;
+mod order;
 mod refusals;
+mod roles;
 
 use std::fs;
 use std::process::Command;
@@ -13,6 +15,8 @@ use holdfast_tests::cli::{self, CommandOutput};
 use holdfast_tests::cluster::{Cluster, Options};
 use holdfast_tests::eventually;
 use serde_json::Value;
+
+use crate::certificates::Authority;
 
 /// Calls a method with a request that is written as JSON.
 macro_rules! call {
@@ -32,15 +36,25 @@ struct Stage {
     folder: tempfile::TempDir,
     /// A moment before the job.
     before: String,
+    /// With TLS: the certificates, and the caller who runs the commands.
+    caller: Option<(Authority, &'static str)>,
+}
+
+/// A folder with a place and a key, and the settings that name them.
+fn backups() -> (tempfile::TempDir, String) {
+    let folder = tempfile::tempdir().unwrap();
+    let (place, key) = (folder.path().join("place"), folder.path().join("key"));
+    fs::create_dir(&place).unwrap();
+    fs::write(&key, "ab".repeat(32)).unwrap();
+    (
+        folder,
+        format!("[backup]\nplace = {place:?}\nkey_file = {key:?}\nlog_interval_seconds = 1\n"),
+    )
 }
 
 impl Stage {
     async fn start(nodes: u64) -> Self {
-        let folder = tempfile::tempdir().unwrap();
-        let (place, key) = (folder.path().join("place"), folder.path().join("key"));
-        fs::create_dir(&place).unwrap();
-        fs::write(&key, "ab".repeat(32)).unwrap();
-        let extra = format!("[backup]\nplace = {place:?}\nkey_file = {key:?}\nlog_interval_seconds = 1\n");
+        let (folder, extra) = backups();
         let cluster = Cluster::start_with(Options {
             nodes,
             extra,
@@ -51,6 +65,7 @@ impl Stage {
             cluster,
             folder,
             before: String::new(),
+            caller: None,
         };
         eventually("the cluster has its data key", async || {
             let status = call!(stage.cluster.client(), get_privacy_status, {});
@@ -70,7 +85,11 @@ impl Stage {
             "ROOT",
             &format!("--root-key-file {}", self.cluster.root_key_path().display()),
         );
-        let mut command = cli::command(&self.cluster, &words.split_whitespace().collect::<Vec<_>>());
+        let words: Vec<_> = words.split_whitespace().collect();
+        let mut command = match &self.caller {
+            Some((authority, name)) => authority.command(name, &self.cluster, &words),
+            None => cli::command(&self.cluster, &words),
+        };
         command.current_dir(&self.folder);
         command.envs([
             ("HOLDFAST_OUTPUT", "json"),

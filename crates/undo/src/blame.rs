@@ -103,7 +103,10 @@ pub(crate) fn plan(mut timeline: Timeline<'_>, job: &Job, realm: &Realm, now: Mi
     if account.state() == AccountState::PendingDeletion
         && !edit.planned().any(|one| one.field == Field::Deletion)
     {
-        edit.leave(&Conflict::Deleted, |_| true);
+        // Its owner may bring it back at any time, so its restrictions must be right.
+        edit.leave(&Conflict::Deleted, |one| {
+            !matches!(one.field, Field::Restriction(_))
+        });
     }
     Ok(Plan {
         edit,

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use crate::field::end_of;
 use crate::{Field, Value};
 
 /// The changes of one account.
@@ -70,7 +71,7 @@ pub enum Conflict {
     LiftsRestriction,
     #[error("this would bring a secret back, which needs --restore-credentials")]
     RestoresSecret,
-    #[error("it may stand in for a restriction or credential that could not be brought back")]
+    #[error("it may stand in for a deletion, restriction or credential that could not be brought back")]
     Replacement,
     #[error("{0}")]
     Refused(String),
@@ -106,6 +107,19 @@ impl Change {
             to,
             outcome: Outcome::Planned,
         }
+    }
+
+    /// Whether it removes or shortens a restriction.
+    pub(crate) fn lifts(&self) -> bool {
+        match (&self.from, &self.to) {
+            (Some(Value::Restriction(from)), Some(Value::Restriction(to))) => end_of(to) < end_of(from),
+            (from, _) => matches!(from, Some(Value::Restriction(_))),
+        }
+    }
+
+    /// Whether it sets a restriction without shortening it.
+    pub(crate) fn bans(&self) -> bool {
+        matches!(self.to, Some(Value::Restriction(_))) && !self.lifts()
     }
 
     /// A conflict that shows no value.

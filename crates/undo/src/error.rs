@@ -12,6 +12,9 @@ pub enum Error {
     /// The request is wrong.
     #[error("{0}")]
     Invalid(String),
+    /// The caller with this name lacks the role.
+    #[error("an undo needs the role operator, which {0} does not have")]
+    NoOperator(String),
     /// What was asked for does not exist, or was erased.
     #[error("{0}")]
     NotFound(String),

@@ -44,8 +44,8 @@ impl Undo {
     /// Finds the job's accounts. Nothing is written yet.
     ///
     /// # Errors
-    /// If the job selects everything or nothing, or the backups cannot tell all that has happened
-    /// since it began.
+    /// If the job selects everything or nothing, the caller is no operator, or the backups cannot
+    /// tell all that has happened since the job began.
     pub async fn begin(
         writer: Writer,
         backups: Backups,
@@ -60,6 +60,7 @@ impl Undo {
         if job.until.is_some_and(|until| until <= job.since) {
             return Err(Error::Invalid("the job must end after it begins".into()));
         }
+        Box::pin(require_operator(&writer.cluster)).await?;
         for id in std::mem::take(&mut job.accounts) {
             // A mistyped id must not pass for an account that needs no repair.
             let stored = writer
@@ -98,8 +99,8 @@ impl Undo {
     }
 
     /// The collections whose changes cannot be found, because they had no feed at some time.
-    pub fn unseen_collections(&self) -> Vec<&str> {
-        self.survey.unseen.iter().map(String::as_str).collect()
+    pub fn unseen_collections(&self) -> Vec<String> {
+        self.survey.unseen.iter().cloned().collect()
     }
 
     /// Undoes some more accounts. `None`: all are done.
@@ -137,7 +138,7 @@ impl Undo {
         }
         let (cluster, options) = (&self.writer.cluster, self.options);
         plan.edit.leave(&Conflict::LiftsRestriction, |change| {
-            !options.lifts_restrictions && lifts(change)
+            !options.lifts_restrictions && change.lifts()
         });
         if !options.restores_secrets {
             // Half of a replacement might leave an account without its second factor.
@@ -164,36 +165,33 @@ impl Undo {
             }
             plan.edit.leave(&Conflict::Meanwhile, |_| attempt == ATTEMPTS);
         }
-        Box::pin(self.delete_unbanned(&mut plan.edit)).await?;
         Ok(plan.edit)
-    }
-
-    /// Deletes an account again if its ban has failed only after the undeletion.
-    async fn delete_unbanned(&self, edit: &mut Edit) -> Result<(), Error> {
-        let lacks_ban = edit.changes.iter().any(is_lost_ban);
-        let is_hit = |one: &&mut Change| lacks_ban && undeletes(one) && one.outcome == Outcome::Done;
-        if let Some(change) = edit.changes.iter_mut().find(is_hit) {
-            let name = self.writer.cluster.name(&edit.account);
-            let again = Change::planned(Field::Deletion, None, Some(Value::Pending));
-            self.writer.deletion(name, String::new(), &again).await?;
-            change.outcome = Outcome::Left(Conflict::Replacement);
-        }
-        Ok(())
     }
 }
 
-fn lifts(change: &Change) -> bool {
-    match (&change.from, &change.to) {
-        (Some(Value::Restriction(from)), Some(Value::Restriction(to))) => end_of(to) < end_of(from),
-        (from, _) => matches!(from, Some(Value::Restriction(_))),
+/// With a lesser role, an undo might stop halfway, and would not see all items of an account.
+async fn require_operator(cluster: &Cluster) -> Result<(), Error> {
+    let request = v1::GetCallerRequest::default();
+    let caller = cluster.client.get_caller(request, &cluster.call).await?;
+    let in_realm = caller
+        .realm_rules
+        .iter()
+        .filter(|rule| rule.realm == cluster.realm);
+    let roles: Vec<_> = caller
+        .roles()
+        .chain(in_realm.flat_map(v1::RealmRule::roles))
+        .collect();
+    if caller.enforced && !roles.contains(&v1::Role::Operator) {
+        return Err(Error::NoOperator(caller.name));
     }
+    Ok(())
 }
 
 fn undeletes(change: &Change) -> bool {
     change.field == Field::Deletion && change.to.is_none()
 }
 
-/// Whether this is a restriction that should come back, or may have to, and does not.
+/// Whether this is a restriction or deletion that should come back, or may have to, and does not.
 fn is_lost_ban(change: &Change) -> bool {
     match (&change.outcome, &change.from, &change.to) {
         // The earlier value is not known.
@@ -201,7 +199,7 @@ fn is_lost_ban(change: &Change) -> bool {
         (Outcome::Left(_), Some(Value::Restriction(from)), Some(Value::Restriction(to))) => {
             end_of(from) < end_of(to)
         }
-        (Outcome::Left(_), None, Some(Value::Restriction(_))) => true,
+        (Outcome::Left(_), None, Some(Value::Restriction(_) | Value::Pending)) => true,
         _ => false,
     }
 }
@@ -219,12 +217,12 @@ fn keep_replacements(edit: &mut Edit) {
     }
     if lacks_ban && edit.planned().any(|change| undeletes(change)) {
         edit.leave(&Conflict::Replacement, undeletes);
-        edit.leave(&Conflict::Deleted, |_| true);
+        edit.leave(&Conflict::Deleted, |change| !change.bans());
     }
     edit.leave(&Conflict::Replacement, |change| {
         match (&change.from, &change.to) {
             (Some(Value::Credential(from)), None) => lost.contains(&from.value.kind()),
-            _ => lacks_ban && lifts(change),
+            _ => lacks_ban && change.lifts(),
         }
     });
 }

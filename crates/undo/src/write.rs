@@ -5,7 +5,7 @@ use std::num::NonZeroU32;
 use std::time::Duration;
 
 use holdfast_client::{CallOptions, Client, ClientError, v1};
-use holdfast_types::{ItemPlace, ItemValue};
+use holdfast_types::{CredentialValue, ItemPlace, ItemValue};
 use holdfast_wire::convert::{credentials, time};
 use tokio::time::{Instant, sleep_until};
 use tonic::Code;
@@ -79,7 +79,7 @@ impl Writer {
     }
 
     /// Sends the planned changes. `false`: the rest must be judged again, because the account has
-    /// changed, or a restriction or credential was refused.
+    /// changed, or a deletion, restriction or credential was refused.
     pub(crate) async fn write(&self, edit: &mut Edit) -> Result<bool, ClientError> {
         if self.context.is_none() {
             return Ok(true);
@@ -135,7 +135,10 @@ impl Writer {
                 .iter_mut()
                 .for_each(|change| change.outcome = outcome.clone());
             if outcome != Outcome::Done
-                && matches!(changes[0].to, Some(Value::Restriction(_) | Value::Credential(_)))
+                && matches!(
+                    changes[0].to,
+                    Some(Value::Pending | Value::Restriction(_) | Value::Credential(_))
+                )
             {
                 return Ok(false);
             }
@@ -190,12 +193,7 @@ impl Writer {
             .revision)
     }
 
-    pub(crate) async fn deletion(
-        &self,
-        name: String,
-        etag: String,
-        change: &Change,
-    ) -> Result<u64, ClientError> {
+    async fn deletion(&self, name: String, etag: String, change: &Change) -> Result<u64, ClientError> {
         let (Cluster { client, call, .. }, context) = (&self.cluster, self.context.clone());
         if change.to.is_some() {
             let request = v1::DeleteAccountRequest {
@@ -369,16 +367,19 @@ fn is_updated(change: &Change) -> bool {
 }
 
 /// The order of an account's changes. A run may end after any of them, so what protects the
-/// account is added first and removed last. A deleted account takes no change.
+/// account is added first and removed last. Only the restrictions of a deleted account can change.
 fn rank(change: &Change) -> u8 {
     match (&change.field, &change.to) {
-        (Field::Deletion, None) => 0,
-        (Field::Restriction(_), Some(_)) => 1,
-        _ if is_updated(change) => 2,
-        (Field::Identifiers(_) | Field::Item(..), None) => 3,
-        (Field::Credential(_) | Field::Restriction(_), None) => 5,
-        (Field::Deletion, Some(_)) => 6,
-        _ => 4,
+        _ if change.bans() => 0,
+        (Field::Deletion, None) => 1,
+        // A password must not work without its second factor.
+        (_, Some(Value::Credential(one))) if !matches!(one.value, CredentialValue::PasswordHash(_)) => 2,
+        _ if is_updated(change) => 3,
+        (Field::Identifiers(_) | Field::Item(..), None) => 4,
+        (Field::Credential(_), None) => 6,
+        (Field::Deletion, Some(_)) => 7,
+        (Field::Restriction(_), _) => 8,
+        _ => 5,
     }
 }
 

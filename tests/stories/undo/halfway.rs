@@ -135,7 +135,7 @@ async fn a_new_account_that_is_used_during_the_undo_stays() {
     });
     let (buyer, visitor) = (last.next().unwrap(), last.next().unwrap());
 
-    let undo = Halfway::of(&stage, "UNDO --by-actor job --apply");
+    let undo = Halfway::of(&stage, "UNDO --by-actor job --apply --accept-no-feed cart");
     stage.ok(&format!("item put {buyer} cart book --json 1")).await;
     let (client, name) = (stage.cluster.client(), api::account_name(&visitor));
     call!(client, record_login, { "name": name, "result": 1, "method": "link" }).unwrap();

@@ -5,7 +5,7 @@ use serde_json::json;
 
 use super::{Stage, call, conflicts, now};
 
-const HASH: &str = "$pbkdf2-sha256$i=1000$c2FsdA$c3RhbmQtaW4gZm9yIGEgaGFzaA";
+pub(super) const HASH: &str = "$pbkdf2-sha256$i=1000$c2FsdA$c3RhbmQtaW4gZm9yIGEgaGFzaA";
 const BEFORE: &str = "realm update --quarantine 0s --displace-unverified true
     collection set cart --feed true
     collection set tokens --feed true --secret true
@@ -24,7 +24,7 @@ const JOB: &str = "account restrict ada spam
     account update erased --display-name Erased-name
     account purge erased --reason mistake";
 
-async fn stage_with(accounts: &[&str]) -> Stage {
+pub(super) async fn stage_with(accounts: &[&str]) -> Stage {
     let stage = Stage::start(1).await;
     for id in accounts {
         stage
@@ -245,6 +245,7 @@ async fn earlier_bans_and_rules_still_count() {
         .ends(7, "UNDO --by-actor job --apply --lift-restrictions")
         .await;
     let left = [
+        ["*", "items.cart", "NO_FEED"],
         ["bob", "deletion", "REPLACEMENT"],
         ["bob", "restrictions.fraud", "CHANGED"],
         ["bob", "restrictions.spam", "DELETED"],
@@ -263,4 +264,30 @@ async fn earlier_bans_and_rules_still_count() {
         past.contains("items.tokens/#") && !past.contains("hush"),
         "{past}"
     );
+}
+
+#[tokio::test]
+async fn a_collection_without_a_feed_is_a_conflict_until_it_is_accepted() {
+    let mut stage = stage_with(&["ada"]).await;
+    stage
+        .script("", "collection set cart\ncollection set sessions")
+        .await;
+    stage.back_up().await;
+    let job = "account update ada --locale de\nitem put ada cart book --json 1";
+    stage.script("--actor job", job).await;
+    let both = [["*", "items.cart", "NO_FEED"], ["*", "items.sessions", "NO_FEED"]];
+
+    let shown = stage.ends(7, "UNDO --by-actor job").await;
+    assert_eq!(conflicts(&shown.stdout), both);
+    assert!(
+        shown.stderr.contains("--accept-no-feed cart,sessions"),
+        "{}",
+        shown.stderr
+    );
+    let undo = "UNDO --by-actor job --apply --quiet --accept-no-feed";
+    let mistyped = stage.ends(7, &format!("{undo} crat,sessions")).await;
+    assert_eq!(conflicts(&mistyped.stdout), both[..1]);
+    assert_eq!(mistyped.json_with_code(7)["conflicts"], 1);
+    assert_eq!(stage.count("has:locale").await, 0);
+    stage.ok(&format!("{undo} cart,sessions")).await;
 }

@@ -80,7 +80,7 @@ fn existing<V: View>(draft: &mut Draft<'_, V>) -> Result<Account, Stop<V::Error>
     }
 }
 
-/// A suspended account may be changed. An account that waits for its purge may only be undeleted.
+/// A suspended account may be changed. An account that waits for its purge may not.
 fn require_changeable(account: &Account) -> Result<(), Refusal> {
     match account.state() {
         AccountState::Active | AccountState::Suspended => Ok(()),

@@ -17,7 +17,7 @@ pub(super) fn add<V: View>(draft: &mut Draft<'_, V>, new: &NewRestriction) -> Re
         .etag
         .as_deref()
         .filter(|_| !planted!("etag-of-restriction-ignored"));
-    let before = super::changeable(draft, etag)?;
+    let before = restrictable(draft, etag)?;
     let now = draft.ctx.now;
     let mut after = before.clone();
     put(
@@ -44,13 +44,24 @@ pub(super) fn remove<V: View>(
 ) -> Result<Effect, Stop<V::Error>> {
     draft.check.restriction_code(code);
     draft.check.finish()?;
-    let before = super::changeable(draft, etag)?;
+    let before = restrictable(draft, etag)?;
     let mut after = before.clone();
     after.restrictions.retain(|restriction| restriction.code != code);
     if after.restrictions.len() == before.restrictions.len() {
         return Err(Stop::Refused(Refusal::RestrictionNotFound));
     }
     Ok(Effect::new(ChangeKind::Updated, Some(before), after))
+}
+
+/// A caller with the etag knows of a pending deletion, so that does not stop it. It can then ban an
+/// account before it undeletes it, and the account is never active in between.
+fn restrictable<V: View>(draft: &mut Draft<'_, V>, etag: Option<&str>) -> Result<Account, Stop<V::Error>> {
+    if etag.is_none() {
+        return super::changeable(draft, None);
+    }
+    let account = super::existing(draft)?;
+    super::check_etag(draft, account.revision, etag)?;
+    Ok(account)
 }
 
 pub(super) fn end<V: View>(draft: &mut Draft<'_, V>, deadline: Millis) -> Result<Effect, Stop<V::Error>> {

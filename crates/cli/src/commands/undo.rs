@@ -47,6 +47,10 @@ pub(crate) struct Undo {
     /// Also bring back credentials, and the items of secret collections.
     #[arg(long)]
     restore_credentials: bool,
+    /// Accept that the job's changes in this collection stay, because it has no feed. Each such
+    /// collection that is not named is a conflict. May be repeated.
+    #[arg(long, value_name = "COLLECTION", value_delimiter = ',', value_parser = not_empty)]
+    accept_no_feed: Vec<String>,
     /// Memory for the rows of accounts. If they need more, the archived log is read several times.
     #[arg(long, value_name = "MIB", default_value_t = 96, value_parser = clap::value_parser!(u32).range(1..))]
     memory_mib: u32,
@@ -76,12 +80,10 @@ pub(crate) async fn run(undo: &Undo, global: &Global) -> Result<(), Failure> {
         .bar(global, None, "{spinner} reading the backups  {elapsed} elapsed");
     let mut run = Box::pin(holdfast_undo::Undo::begin(writer, backups, job, options)).await?;
     waiting.finish_and_clear();
-    let unseen = run.unseen_collections().join(", ");
-    if !unseen.is_empty() {
-        note!("warning: changes in collections without a feed are neither found nor undone: {unseen}");
-    }
+    let mut unseen = run.unseen_collections();
+    unseen.retain(|name| !undo.accept_no_feed.contains(name));
     let total = Some(run.accounts());
     undo.writing
-        .report(global, total, async || Box::pin(run.next_round()).await)
+        .report(global, total, &unseen, async || Box::pin(run.next_round()).await)
         .await
 }

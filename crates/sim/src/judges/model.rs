@@ -258,7 +258,7 @@ fn change(present: &Present, input: &Input) -> Verdict {
 fn lifecycle(present: &Present, change: LifecycleChange, if_etag: Option<u64>) -> Verdict {
     let mut next = present.next();
     match change {
-        LifecycleChange::Restrict | LifecycleChange::Unrestrict if present.pending => {
+        LifecycleChange::Restrict | LifecycleChange::Unrestrict if present.pending && if_etag.is_none() => {
             return Verdict::No(No::Forbidden);
         }
         _ if if_etag.is_some_and(|etag| etag != present.revision) => return Verdict::No(No::Etag),

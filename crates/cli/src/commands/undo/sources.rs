@@ -98,6 +98,9 @@ impl From<Error> for Failure {
             Error::RootKey(error) if error.may_pass() => Failure::new(Exit::Unavailable, why),
             Error::Invalid(_) | Error::RootKey(_) => Failure::usage(why),
             Error::Sealed(_) => Failure::usage(why).hint("add --root-key-file FILE or --root-key-of CONFIG"),
+            Error::NoOperator(_) => {
+                Failure::new(Exit::Denied, why).hint("`holdfast access whoami` shows your roles")
+            }
             Error::NotFound(_) => Failure::new(Exit::NotFound, why),
             Error::NotCovered(_) => Failure::new(Exit::Conflict, why),
             Error::Behind(_) => Failure::new(Exit::Unavailable, why)

@@ -54,19 +54,25 @@ impl Writing {
         )
     }
 
-    /// Prints each change of each round, and a summary. Fails unless no field is left.
+    /// Prints each change of each round, and a summary. Fails if a field is left, or if there are
+    /// `unseen` collections, in which one may be left.
     pub(crate) async fn report(
         &self,
         global: &Global,
         total: Option<u64>,
+        unseen: &[String],
         mut next_round: impl AsyncFnMut() -> Result<Option<Vec<Edit>>, Error>,
     ) -> Result<(), Failure> {
         let template = match total {
             Some(_) => "{bar:32} {human_pos} of {human_len} accounts  {elapsed} elapsed, {eta} left",
             None => "{spinner} {human_pos} accounts  {elapsed} elapsed",
         };
-        let (bar, mut fields, mut conflicts, mut changed) =
-            (self.bar(global, total, template), 0_u64, 0_u64, 0_u64);
+        let (bar, mut fields, mut conflicts, mut changed) = (
+            self.bar(global, total, template),
+            0_u64,
+            unseen.len() as u64,
+            0_u64,
+        );
         while let Some(edits) = next_round().await.map_err(|error| self.broken_off(error))? {
             for edit in &edits {
                 let fields_before = fields;
@@ -84,6 +90,7 @@ impl Writing {
         }
         let matched = bar.position();
         bar.finish_and_clear();
+        unseen.iter().try_for_each(|name| print_unseen(global, name))?;
         let summary = json!({ "matched": matched, "accounts": changed, "fields": fields, "conflicts": conflicts, "applied": self.apply });
         output::result(global.output, &summary, || {
             let matched = counted(matched, "account matches", "accounts match");
@@ -98,19 +105,28 @@ impl Writing {
                 (false, _) => format!("{matched}; --apply would change {what}"),
             }
         })?;
-        match conflicts {
-            0 => Ok(()),
-            _ => Err(Failure::new(
-                Exit::PartlyRejected,
-                counted(conflicts, "conflict is left", "conflicts are left"),
-            )),
+        let left = Failure::new(
+            Exit::PartlyRejected,
+            counted(conflicts, "conflict is left", "conflicts are left"),
+        );
+        match (conflicts, unseen.join(",").as_str()) {
+            (0, _) => Ok(()),
+            (_, "") => Err(left),
+            (_, names) => Err(left.hint(format!(
+                "changes in collections without a feed are neither found nor undone: {names}; if the job \
+                 made none there, or they may stay, add --accept-no-feed {names}"
+            ))),
         }
     }
 
     /// Earlier rounds may have changed accounts, so the failure must not say that nothing has.
     fn broken_off(&self, error: Error) -> Failure {
-        let failure = Failure::from(error);
-        if !self.apply || !matches!(failure.exit, Exit::Unavailable | Exit::UnknownOutcome) {
+        let mut failure = Failure::from(error);
+        if !self.apply {
+            return failure;
+        }
+        if !matches!(failure.exit, Exit::Unavailable | Exit::UnknownOutcome) {
+            failure.message += "; some accounts may have changed already, and the same command continues";
             return failure;
         }
         Failure::new(Exit::UnknownOutcome, failure.message)
@@ -130,6 +146,19 @@ pub(crate) fn described(change: &Change) -> (Value, String) {
         json!({ "field": field.to_string(), "from": from, "to": to }),
         text,
     )
+}
+
+/// This conflict may concern any account. No account has the id `*`.
+fn print_unseen(global: &Global, collection: &str) -> Result<(), Failure> {
+    let field = format!("items.{collection}");
+    let message = "the collection had no feed, so the job's changes in it cannot be found";
+    let line = json!({
+        "field": field, "from": null, "to": null, "conflict": "NO_FEED", "message": message,
+        "account_id": "*", "outcome": "conflict",
+    });
+    output::result(global.output, &line, || {
+        format!("conflict  *  {field} ({message})")
+    })
 }
 
 fn print(global: &Global, account: &str, change: &Change) -> Result<(), Failure> {

@@ -1,0 +1,94 @@
+//! An undo may be killed after any write. So no state in an account's history may let a person in
+//! who was kept out both before and after.
+
+use holdfast_tests::api;
+use serde_json::{Value, json};
+
+use super::kinds::{HASH, stage_with};
+use super::{Stage, call, now};
+
+/// What each log entry since this time has set (`+`) or removed (`-`).
+async fn writes(stage: &Stage, account: &str, since: &str) -> Vec<String> {
+    let past = stage
+        .ok(&format!(
+            "account past {account} place --since {since} --all ROOT"
+        ))
+        .await;
+    let write = |line: &str| {
+        let change = &line.parse::<Value>().unwrap()["changes"][0];
+        let field = change["field"].as_str().unwrap().split('#').next().unwrap();
+        format!("{}{field}", if change["to"].is_null() { '-' } else { '+' })
+    };
+    past.stdout.lines().map(write).collect()
+}
+
+#[tokio::test]
+async fn an_account_is_deleted_or_banned_at_every_moment() {
+    let mut stage = stage_with(&["ada", "bob", "cem", "dan", "eve"]).await;
+    stage.back_up().await;
+    for (id, deleter) in [("ada", "job"), ("bob", "job"), ("eve", "owner")] {
+        let lines = format!(
+            "account restrict {id} fraud
+            account unrestrict {id} fraud --actor job
+            account delete {id} --actor {deleter}"
+        );
+        stage.script("", &lines).await;
+    }
+    for id in ["cem", "dan"] {
+        let lines = format!(
+            "account delete {id}
+            account undelete {id} --actor job
+            account restrict {id} fraud --actor job"
+        );
+        stage.script("", &lines).await;
+    }
+    let since = now().await;
+    // Bob and Dan get the first write of an undo that is then killed.
+    let (client, name) = (stage.cluster.client(), api::account_name("bob"));
+    let ban =
+        async |etag: &str| call!(client, add_restriction, { "name": name, "code": "fraud", "etag": etag });
+    assert_eq!(ban("").await.unwrap_err().reason, "STATE_FORBIDS");
+    assert_eq!(ban("3").await.unwrap_err().reason, "ETAG_MISMATCH");
+    ban("4").await.unwrap();
+    stage.ok("account delete dan").await;
+
+    stage.ok("UNDO --by-actor job --lift-restrictions --apply").await;
+    let (back, gone) = (
+        ["+restrictions.fraud", "-deletion"],
+        ["+deletion", "-restrictions.fraud"],
+    );
+    for (id, expected) in [
+        ("ada", &back[..]),
+        ("bob", &back),
+        ("cem", &gone),
+        ("dan", &gone),
+        ("eve", &back[..1]),
+    ] {
+        assert_eq!(writes(&stage, id, &since).await, expected, "{id}");
+    }
+    assert_eq!(stage.count("has:restrictions.fraud").await, 2);
+    assert_eq!(stage.count("lacks:restrictions.fraud").await, 0);
+}
+
+#[tokio::test]
+async fn a_second_factor_comes_back_before_the_password() {
+    let mut stage = stage_with(&["ada"]).await;
+    stage.back_up().await;
+    let (client, name) = (stage.cluster.client(), api::account_name("ada"));
+    for credential in [
+        json!({ "password_hash": { "hash": HASH } }),
+        json!({ "totp": { "secret": "c3RhbmQtaW4gZm9yIGEgc2VjcmV0" } }),
+    ] {
+        let added = call!(client, add_credential, { "name": name, "credential": credential });
+        let id = added.unwrap().credential.unwrap().credential_id;
+        stage.ok(&format!("credential revoke ada {id} --actor job")).await;
+    }
+    let since = now().await;
+    stage
+        .ok("UNDO --by-actor job ROOT --restore-credentials --apply")
+        .await;
+    assert_eq!(
+        writes(&stage, "ada", &since).await,
+        ["+credentials.totp", "+credentials.password"]
+    );
+}
