@@ -29,7 +29,9 @@ final class Emails {
 
   /** Compares as Keycloak does. {@code equalsIgnoreCase} would take a dotless ı for an i. */
   static boolean isSame(String address, String other) {
-    return address.toLowerCase(Locale.ROOT).equals(other.toLowerCase(Locale.ROOT));
+    return address != null
+        && other != null
+        && address.toLowerCase(Locale.ROOT).equals(other.toLowerCase(Locale.ROOT));
   }
 
   static boolean isVerified(Identifier identifier) {

@@ -21,10 +21,12 @@ import java.util.UUID;
 import java.util.function.Supplier;
 import java.util.stream.Stream;
 import org.keycloak.component.ComponentModel;
+import org.keycloak.events.Details;
 import org.keycloak.models.GroupModel;
 import org.keycloak.models.KeycloakSession;
 import org.keycloak.models.RealmModel;
 import org.keycloak.models.UserModel;
+import org.keycloak.sessions.AuthenticationSessionModel;
 import org.keycloak.storage.StorageId;
 import org.keycloak.storage.UserStorageProvider;
 import org.keycloak.storage.user.UserLookupProvider;
@@ -73,9 +75,7 @@ public final class HoldfastProvider
     HoldfastUser user = lookup(realm, kind, name);
     boolean needsUsername =
         kind == IdentifierKind.IDENTIFIER_KIND_EMAIL && !realm.isLoginWithEmailAllowed();
-    return user != null && needsUsername && !name.equalsIgnoreCase(user.getUsername())
-        ? null
-        : user;
+    return user != null && needsUsername && !Emails.isSame(name, user.getUsername()) ? null : user;
   }
 
   @Override
@@ -208,11 +208,17 @@ public final class HoldfastProvider
       }
     }
     HoldfastUser user = user(realm, owner(kind, "", value));
+    AuthenticationSessionModel login = session.getContext().getAuthenticationSession();
     // A running session finds its user by the ID.
-    if (user != null && session.getContext().getAuthenticationSession() != null) {
-      user.beginLogin();
+    if (user == null || login == null) {
+      return user;
     }
-    return user;
+    user.beginLogin();
+    // A certificate admits by its name alone, and another spelling may be another person's.
+    boolean hasCertificate = login.getAuthNote(Details.X509_CERTIFICATE_SERIAL_NUMBER) != null;
+    boolean isShown =
+        Emails.isSame(value, user.getUsername()) || Emails.isSame(value, user.getEmail());
+    return hasCertificate && !isShown ? null : user;
   }
 
   /** The account that logs in with this identifier. */

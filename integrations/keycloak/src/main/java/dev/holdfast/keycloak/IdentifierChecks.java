@@ -88,6 +88,9 @@ public abstract class IdentifierChecks implements SimpleValidator {
           .map(one -> problem(one, realm, user, field, profile))
           .ifPresent(message -> context.addError(new ValidationError(getId(), field, message)));
     }
+    if (this instanceof Social && !context.isValid()) {
+      AutomaticLinks.keepSentProfile(context.getSession().getContext().getAuthenticationSession());
+    }
     return context;
   }
 

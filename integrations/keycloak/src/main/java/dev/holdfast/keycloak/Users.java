@@ -237,7 +237,7 @@ final class Users extends UserStorageManager {
         && user.getServiceAccountClientLink() == null;
   }
 
-  private static boolean hasProvider(RealmModel realm) {
+  static boolean hasProvider(RealmModel realm) {
     return HoldfastProviderFactory.components(realm).findAny().isPresent();
   }
 }

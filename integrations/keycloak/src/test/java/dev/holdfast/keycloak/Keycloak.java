@@ -81,6 +81,7 @@ final class Keycloak {
                 "--spi-theme--cache-themes=true",
                 "--spi-theme--cache-templates=true",
                 "--spi-theme--static-max-age=3600",
+                "--spi-x509cert-lookup--provider=rfc9440",
                 "--http-host=127.0.0.1",
                 "--http-port=" + port));
     cluster = new Cluster(processes, 3, Cluster.With.TLS, Cluster.With.ROOT_KEY);
