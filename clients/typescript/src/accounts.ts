@@ -61,7 +61,7 @@ export class Accounts {
 
   /**
    * Text is an email if it has an @, a user name if it has a letter, and otherwise a phone number.
-   * A malformed one finds nobody.
+   * Returns `undefined` if no account has it, or if it is malformed.
    */
   async lookup(
     value: string | MessageInitShape<typeof v1.IdentifierReferenceSchema>,

@@ -104,7 +104,10 @@ export class Logins {
     this.#client = client;
   }
 
-  /** Finds an email address, a phone number or a user name. Malformed text finds nobody. */
+  /**
+   * Finds an email address, a phone number or a user name. Returns `undefined` if no account has
+   * it, or if it is malformed.
+   */
   find(typed: string, options: LoginOptions = {}): Found {
     return this.#find({ identifier: typed }, options).catch(absentOrMalformed("identifier"));
   }

@@ -56,7 +56,7 @@ class AsyncAccounts(Typed):
         self, identifier: str | v1.IdentifierReference, **options: Unpack[Options]
     ) -> Account | None:
         """Finds an account. Text is an email if it has an @, a user name if it has a letter, and
-        otherwise a phone number. A malformed one finds nobody."""
+        otherwise a phone number. Returns None if no account has it, or if it is malformed."""
         if isinstance(identifier, str):
             identifier = reference_to(identifier)
         request = v1.LookupAccountRequest(parent=self._client.realm, identifier=identifier)

@@ -132,7 +132,8 @@ class AsyncLogins(Typed):
     """The calls of a login service. They need the role `login`."""
 
     async def find(self, typed: str, **options: Unpack[LoginOptions]) -> LoginRecord | None:
-        """Finds an email address, a phone number or a user name. Malformed text finds nobody."""
+        """Finds an email address, a phone number or a user name. Returns None if no account has
+        it, or if it is malformed."""
         return await self._find(options, "identifier", identifier=typed)
 
     async def find_by_id(self, id: str, **options: Unpack[LoginOptions]) -> LoginRecord | None:

@@ -83,8 +83,8 @@ public final class Accounts {
   }
 
   /**
-   * The account that has this email address, user name or phone number, in any spelling. Malformed
-   * text finds nobody.
+   * The account that has this email address, user name or phone number, in any spelling. Empty if
+   * there is none, or if the text is malformed.
    */
   public Optional<Account> lookup(String identifier) {
     return lookingUp(reference(identifier)).await();

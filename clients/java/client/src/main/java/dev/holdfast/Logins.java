@@ -60,7 +60,10 @@ public final class Logins {
     return new Logins(holdfast, wanted, when);
   }
 
-  /** The record for an email address, user name or phone number. Malformed text finds nobody. */
+  /**
+   * The record for an email address, user name or phone number. Empty if there is none, or if the
+   * text is malformed.
+   */
   public Optional<LoginRecord> find(String typed) {
     return finding(request().setIdentifier(typed)).await();
   }
