@@ -41,6 +41,6 @@ export {
   Proof,
 } from "./logins.js";
 export type { Attempt } from "./observe.js";
-export { Secret } from "./secrets.js";
+export { hideSecrets, Secret } from "./secrets.js";
 export type { Transaction, TransactionResult } from "./transaction.js";
 export type { Account, Expiry, Item, OwnedItem, Value } from "./values.js";

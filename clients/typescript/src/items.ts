@@ -8,6 +8,7 @@ import { absent, absentOrMalformed, invalid } from "./errors.js";
 import * as v1 from "./gen/v1.js";
 import { JsonText, parse } from "./json.js";
 import { againAfter, type RoundOptions } from "./rounds.js";
+import { hideInJson } from "./secrets.js";
 import {
   contentOf,
   type Expiry,
@@ -237,5 +238,5 @@ function checked(etag: string | undefined): string | undefined {
 
 function owned({ accountId, accountState, item }: v1.LookupItemResponse | v1.TakeItemResponse) {
   const isActive = accountState === v1.AccountState.ACTIVE;
-  return item && { accountId, accountState, isActive, item: itemOf(item) };
+  return item && { accountId, accountState, isActive, item: hideInJson(itemOf(item)) };
 }

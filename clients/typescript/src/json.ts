@@ -3,7 +3,7 @@
 import { randomUUID } from "node:crypto";
 import { inspect } from "node:util";
 import { check } from "./config.js";
-import { Secret } from "./secrets.js";
+import { hiddenJson, Secret } from "./secrets.js";
 
 /** Any double can be written with this many digits, and some languages always use them all. */
 const DOUBLE_DIGITS = 17;
@@ -56,6 +56,7 @@ export function stringify(given: unknown, around: readonly unknown[] = []): stri
   check(!(given instanceof Secret), "JSON cannot keep a Secret: store its text() or bytes()");
   if (typeof given === "bigint") return String(given);
   const convert = (given as { toJSON?: unknown } | undefined)?.toJSON;
+  check(convert !== hiddenJson, "JSON hides this value: store the fields that you need");
   const value: unknown = typeof convert === "function" ? convert.call(given) : given;
   const kind = kindOf(value);
   check(value !== null || kindOf(given) !== "Date", "JSON cannot keep an invalid Date");

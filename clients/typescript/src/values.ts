@@ -11,6 +11,7 @@ import {
 import { check } from "./config.js";
 import * as v1 from "./gen/v1.js";
 import { isPlain, parse, stringify } from "./json.js";
+import { IS_ITEM } from "./secrets.js";
 
 /** The value of an attribute. A `bigint` is a 64-bit integer, and a `number` is a double. */
 export type Value = string | bigint | number | boolean | Uint8Array | Date | string[];
@@ -46,6 +47,7 @@ export interface OwnedItem {
   readonly accountState: v1.AccountState;
   /** Accept a session only if this is true. */
   readonly isActive: boolean;
+  /** JSON shows it as `<secret>`, because a unique key is often a token. */
   readonly item: Item;
 }
 
@@ -124,6 +126,7 @@ export function itemOf({
     expireTime: dateOf(expireTime),
   };
   if (value.case === "json") Object.defineProperty(item, "json", { value: value.value });
+  Object.defineProperty(item, IS_ITEM, { value: true });
   // Keys and values may be tokens, and so must stay out of `console.log`.
   return Object.defineProperty(item, inspect.custom, { value: () => `Item { etag: '${etag}' }` });
 }

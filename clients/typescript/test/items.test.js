@@ -3,7 +3,7 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { inspect } from "node:util";
-import { ANY_ACCOUNT } from "holdfast-client";
+import { ANY_ACCOUNT, hideSecrets, v1 } from "holdfast-client";
 import { testClient } from "holdfast-client/testing";
 
 const HOUR = 3_600_000;
@@ -51,6 +51,32 @@ test("one session ends, or all", async (t) => {
   assert.equal(await first(), "b");
   await items.clear("ada", "sessions");
   assert.equal(await first(), undefined);
+});
+
+test("JSON hides a session, and a replacer hides what release 0.3.0 has shown", async (t) => {
+  const client = await start(t);
+  const { items } = client;
+  const { getItem, lookupItem } = v1.ItemService.method;
+  await items.put("ada", "sessions", "hush", "hush");
+  const found = await items.lookup("sessions", "hush");
+  const raw = await client.call(lookupItem, {
+    parent: client.realm,
+    collection: "sessions",
+    key: "hush",
+  });
+  for (const hidden of [found, raw]) {
+    assert.equal(JSON.parse(JSON.stringify(hidden)).item, "<secret>");
+    await assert.rejects(items.put(...a, hidden?.item), /JSON hides/);
+  }
+  const item = await items.get("ada", "sessions", "hush");
+  const response = await client.call(getItem, { name: client.name("ada", "sessions", "hush") });
+  /** @type {(key: string, value: unknown) => unknown} */
+  const digits = (_, value) => (typeof value === "bigint" ? String(value) : value);
+  for (const whole of [item, response]) {
+    assert.match(JSON.stringify(whole, digits), /hush/);
+    assert.doesNotMatch(JSON.stringify({ whole }, hideSecrets), /hush/);
+  }
+  assert.equal(JSON.stringify([1n, null, { item }], hideSecrets), '["1",null,{"item":"<secret>"}]');
 });
 
 test("an update loses no edit", async (t) => {

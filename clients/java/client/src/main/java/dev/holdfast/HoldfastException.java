@@ -172,7 +172,10 @@ public sealed class HoldfastException extends RuntimeException {
       return requestId;
     }
 
-    /** The request as it was sent, with its IDs. It may contain secrets. */
+    /**
+     * The request as it was sent, with its IDs. It may contain secrets, so log only {@link
+     * Messages#redact} of it.
+     */
     public Message request() {
       return request;
     }
