@@ -1,14 +1,16 @@
 //! `holdfast move`, with a real PostgreSQL: a shop moves in and out again while its users write.
 
 mod bad_days;
+mod one_writer;
+mod secured;
 mod silent_losses;
 mod site;
 mod writers;
 
 use std::process::Command;
 
+use holdfast_tests::cli;
 use holdfast_tests::cluster::{Cluster, binary};
-use holdfast_tests::{cli, eventually};
 
 use self::site::{ROOT, Site};
 use self::writers::Writers;
@@ -106,7 +108,9 @@ async fn no_acknowledged_write_is_lost_in_either_direction() {
     site.expect("switch", 0, "").await;
     writers.go_on().await;
     site.postgres.fail_over(standby).await;
-    eventually("the fence is up again", async || !site.source_takes_writes()).await;
+    assert!(!site.source_takes_writes());
+    site.until("SELECT phase = 'switched' FROM holdfast_move.state")
+        .await;
     site.expect("back", 4, "lost its place").await;
     site.expect("verify --repair", 0, "").await;
     site.expect("back", 0, "").await;

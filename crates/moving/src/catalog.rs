@@ -146,12 +146,15 @@ pub(crate) async fn foundations(db: &Client, settings: &Settings) -> Attempt<BTr
     Ok(rows.iter().map(|row| (row.get(0), row.get(1))).collect())
 }
 
-/// A sentence if the source has standbys whose progress this user may not see.
-pub(crate) async fn hidden_standbys(db: &Client) -> Attempt<Vec<String>> {
+/// Sentences about standbys that are disconnected, or whose progress this user may not see.
+pub(crate) async fn unseen_standbys(db: &Client) -> Attempt<Vec<String>> {
     let query =
         "SELECT DISTINCT format('the progress of the standbys is hidden; GRANT pg_read_all_stats TO %I',
                                         session_user)
-                 FROM pg_stat_replication WHERE state IS NULL";
+                 FROM pg_stat_replication WHERE state IS NULL
+                 UNION ALL
+                 SELECT format('the standby of the slot %s would miss the fence; connect it, or drop the slot', slot_name)
+                 FROM pg_replication_slots WHERE slot_type = 'physical' AND NOT active";
     Ok(texts(&db.query(query, &[]).await?))
 }
 

@@ -93,7 +93,7 @@ impl Move {
             }
             let session = self.session(&db).await?;
             checked.obstacles = catalog::unlisted(&db, settings).await?;
-            checked.obstacles.extend(catalog::hidden_standbys(&db).await?);
+            checked.obstacles.extend(catalog::unseen_standbys(&db).await?);
             let needs = [
                 realm::require_grace(&self.get_realm().await?),
                 session.require_ids().await,

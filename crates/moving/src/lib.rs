@@ -17,7 +17,8 @@
 //! ```
 //!
 //! The fence is raised before the realm is opened, and lifted after it is closed. Closing changes
-//! the realm's etag, so a delayed request to open it fails.
+//! the realm's etag, so a delayed request to open it fails. A promoted standby may lack the fence,
+//! so it refuses writes until the realm has been closed again.
 //!
 //! The crate prints nothing. Its errors are written for users of `holdfast move`.
 #![forbid(unsafe_code)]
@@ -25,6 +26,7 @@
 
 mod catalog;
 mod check;
+mod force;
 mod importer;
 mod problems;
 mod put_back;
@@ -37,6 +39,7 @@ mod setup;
 mod state;
 mod status;
 mod steps;
+mod timeline;
 mod verify;
 mod view;
 
@@ -47,11 +50,11 @@ use holdfast_client::{CallOptions, Client};
 use holdfast_sinks::{Error, ErrorKind, Notify, PostgresServer, Trouble};
 
 pub use self::check::{Checked, Finding};
+pub use self::force::Forced;
 pub use self::problems::Problem;
 use self::settings::Settings;
 pub use self::state::Phase;
 pub use self::status::Status;
-pub use self::steps::Forced;
 pub use self::verify::Verified;
 
 /// The pause between two looks at the source's state or queue.

@@ -6,7 +6,7 @@ use holdfast_sinks::{Acknowledger, Trouble};
 use tokio_postgres::Client;
 
 use crate::state::State;
-use crate::{Attempt, Move, refusal};
+use crate::{Attempt, Move, refusal, timeline};
 
 /// The name of the source in receipts of erasures.
 const CONSUMER: &str = "moved-from-postgres";
@@ -117,11 +117,16 @@ impl Move {
             ..v1::SetMirrorRequest::default()
         };
         match self.client.set_mirror(request, &self.call).await {
-            Ok(set) => Ok(set
-                .realm
-                .and_then(|realm| realm.mirror)
-                .unwrap_or_default()
-                .generation),
+            Ok(set) => {
+                if !switched {
+                    timeline::admit(db).await?;
+                }
+                Ok(set
+                    .realm
+                    .and_then(|realm| realm.mirror)
+                    .unwrap_or_default()
+                    .generation)
+            }
             Err(error) if error.reason == "ETAG_MISMATCH" => Err(Trouble::Passing(error.to_string())),
             Err(error) if error.violations.iter().any(|wrong| wrong.field == "confirm") => Err(refusal(
                 format!(

@@ -20,7 +20,7 @@ use crate::importer::Importer;
 use crate::session::{Lock, Session};
 use crate::state::{self, Phase, State};
 use crate::view::User;
-use crate::{Attempt, Move, once, problems, realm, told};
+use crate::{Attempt, Move, once, problems, realm, timeline, told};
 
 /// How often `run` looks at the realm, the view and the fence.
 const INSPECTION: Duration = Duration::from_secs(1);
@@ -84,7 +84,10 @@ impl Move {
         let realm = self.own_realm(&state).await?;
         match state.phase {
             Phase::Mirroring | Phase::Fenced if realm::is_switched(&realm) => {
-                let why = "the source had lost the fence, as after a failover, and may have taken writes";
+                let why = match state.phase == Phase::Fenced || timeline::refuses_writes(db).await? {
+                    true => "the source has missed a switch, but has refused all writes",
+                    false => "the realm was open without the fence, so the source may have taken writes",
+                };
                 state.note = Some(why.to_owned());
                 state.enter(db, Phase::Switched, None).await?;
                 (self.notify)(&format!(

@@ -26,6 +26,14 @@ CREATE TABLE IF NOT EXISTS holdfast_move.state (
 );
 INSERT INTO holdfast_move.state DEFAULT VALUES ON CONFLICT DO NOTHING;
 
+-- A promoted standby has a new timeline, and may have missed the switch. So it refuses writes to
+-- the tables until `holdfast move run` has made sure that Holdfast takes none.
+CREATE TABLE IF NOT EXISTS holdfast_move.timeline (
+    is_only_row boolean PRIMARY KEY DEFAULT true CHECK (is_only_row),
+    admitted text NOT NULL DEFAULT left(pg_walfile_name(pg_current_wal_lsn()), 8)
+);
+INSERT INTO holdfast_move.timeline DEFAULT VALUES ON CONFLICT DO NOTHING;
+
 CREATE TABLE IF NOT EXISTS holdfast_move.queue (
     entry bigint GENERATED ALWAYS AS IDENTITY PRIMARY KEY,
     queue_time timestamptz NOT NULL DEFAULT clock_timestamp(),
@@ -90,7 +98,7 @@ BEGIN
                WHERE pronamespace = 'holdfast_move'::regnamespace AND NOT (keeps_fence AND proname = 'fence') LOOP
         EXECUTE format('DROP ROUTINE %s CASCADE', one);
     END LOOP;
-    DROP TABLE holdfast_move.state, holdfast_move.queue, holdfast_move.problems;
+    DROP TABLE holdfast_move.state, holdfast_move.timeline, holdfast_move.queue, holdfast_move.problems;
     IF NOT keeps_fence THEN
         DROP SCHEMA holdfast_move;
     END IF;
@@ -109,7 +117,16 @@ BEGIN
             'CREATE OR REPLACE FUNCTION %s() RETURNS trigger
              LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS %L',
             enqueue, format(
-            'BEGIN
+            'DECLARE
+                known text;
+             BEGIN
+                SELECT admitted INTO known FROM holdfast_move.timeline;
+                IF known <> left(pg_walfile_name(pg_current_wal_lsn()), 8) THEN
+                    IF (SELECT phase IN (''mirroring'', ''forced'') FROM holdfast_move.state) THEN
+                        RAISE ''the accounts may have moved to Holdfast before this server was promoted''
+                        USING ERRCODE = ''HF001'', HINT = ''See `holdfast move status`.'';
+                    END IF;
+                END IF;
                 IF OLD.%1$I IS NOT NULL THEN
                     INSERT INTO holdfast_move.queue (user_id) VALUES (OLD.%1$I::text);
                 END IF;

@@ -21,7 +21,7 @@ pub enum Phase {
     Switched,
     /// The realm is being closed, and its last changes are put back.
     Closing,
-    /// The source does, after `back --force`. The realm may still be open.
+    /// The source does, after `back --force`. `run` has not reached the realm since.
     Forced,
 }
 

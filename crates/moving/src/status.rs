@@ -9,7 +9,7 @@ use serde::Serialize;
 use crate::problems::{Open, Problem};
 use crate::session::{Session, is_running};
 use crate::state::{Phase, State};
-use crate::{Attempt, Move, catalog, once, realm, told};
+use crate::{Attempt, Move, catalog, once, realm, timeline, told};
 
 pub(crate) const POSITION_LOST: &str = "the source has lost its place in Holdfast's changes; `holdfast move verify` \
      names the users that differ, and with --repair it overwrites their rows";
@@ -19,6 +19,8 @@ pub(crate) const POSITION_LOST: &str = "the source has lost its place in Holdfas
 pub struct Status {
     /// Which side takes the writes.
     pub phase: Phase,
+    /// Whether the source refuses writes despite the phase, because a standby has taken over.
+    pub awaits_run: bool,
     /// Whether `run` is connected to the source.
     pub running: bool,
     /// Users that the copy has passed.
@@ -67,7 +69,9 @@ impl Move {
                     None => Ok(vec!["the copy has not begun; start `holdfast move run`".to_owned()]),
                 }
             };
-            let obstacles = Box::pin(obstacles).await.unwrap_or_else(|trouble| vec![told(&trouble)]);
+            let mut obstacles = Box::pin(obstacles).await.unwrap_or_else(|trouble| vec![told(&trouble)]);
+            let awaits_run = timeline::refuses_writes(&db).await?;
+            obstacles.extend(awaits_run.then(|| timeline::REFUSES.to_owned()));
             let sql = "SELECT count(*), coalesce(extract(epoch FROM clock_timestamp() - min(queue_time)), 0)::float8,
                               (SELECT count(*) FROM holdfast_move.problems WHERE accepted)
                        FROM holdfast_move.queue";
@@ -76,6 +80,7 @@ impl Move {
             let rate = state.copied_per_second.filter(|_| users > state.copied);
             Ok(Status {
                 phase: state.phase,
+                awaits_run,
                 running: is_running(&db).await?,
                 copied: state.copied,
                 users,
@@ -115,6 +120,9 @@ impl Session<'_> {
         let mut all = catalog::unlisted(self.db, &self.of.settings).await?;
         all.extend(catalog::unwatched(self.db, &self.of.settings).await?);
         let obstacle = match (state.phase, realm::is_switched(realm)) {
+            (_, true) if timeline::refuses_writes(self.db).await? => {
+                "the source has missed a switch, and Holdfast takes the writes"
+            }
             (Phase::Mirroring | Phase::Forced, true) => {
                 "both sides take writes; start `holdfast move run` at once"
             }
@@ -125,7 +133,7 @@ impl Session<'_> {
             (Phase::Opening | Phase::Switched | Phase::Closing, _) => return Ok(all),
             _ if !state.is_copied => "the copy is not complete; let `holdfast move run` go on",
             _ => {
-                all.extend(catalog::hidden_standbys(self.db).await?);
+                all.extend(catalog::unseen_standbys(self.db).await?);
                 all.extend(voided(state.verified_with.as_deref(), &self.foundations().await?));
                 return Ok(all);
             }

@@ -5,23 +5,13 @@ use std::time::Duration;
 
 use holdfast_client::v1;
 use holdfast_sinks::{Error, Trouble};
-use serde::Serialize;
 use tokio::time::Instant;
 use tokio_postgres::Client;
 
-use crate::session::{Lock, is_running, require_run};
+use crate::session::{Lock, require_run};
 use crate::state::{Phase, State};
 use crate::status::POSITION_LOST;
-use crate::{Attempt, Move, POLL, once, problems, realm, refusal, told};
-
-/// What a return without Holdfast has left behind.
-#[derive(Debug, Serialize)]
-pub struct Forced {
-    /// The source has all of Holdfast's changes before this time. `None`: that is not known.
-    pub complete_time: Option<String>,
-    /// Why the realm could not be closed. It takes writes until `run` reaches it.
-    pub still_open: Option<String>,
-}
+use crate::{Attempt, Move, POLL, once, problems, realm, refusal};
 
 impl Move {
     /// Makes Holdfast take the writes. Accepts the problems of the users in `accept`. Returns how
@@ -93,41 +83,6 @@ impl Move {
         .await
     }
 
-    /// Lifts the fence without Holdfast's last changes. Closes the realm first, if it can.
-    pub async fn force_back(&self) -> Result<Forced, Error> {
-        once(Box::pin(async {
-            let (db, state) = self.begin_step(&[]).await?;
-            // The right realm would stay open, although it could be closed.
-            if let Some(target) = &state.target
-                && target.split(' ').next() != Some(self.realm.as_str())
-            {
-                return Err(refusal(format!("this move goes to {target}"), "check --realm"));
-            }
-            let close = async || {
-                let state = State::read(&db).await?;
-                self.require_target(&state).await?;
-                self.set_mirror(&db, &state, self.own_realm(&state).await?, false, "")
-                    .await
-            };
-            let closed = Box::pin(close()).await;
-            db.batch_execute("UPDATE holdfast_move.state SET verified_with = NULL")
-                .await?;
-            // `run` would open the realm again at any moment.
-            if closed.is_ok() && state.phase == Phase::Opening && is_running(&db).await? {
-                return Err(refusal(
-                    "a switch is under way",
-                    "wait for its end, or stop `holdfast move run`",
-                ));
-            }
-            self.enter(&db, state, Phase::Forced).await?;
-            Ok(Forced {
-                complete_time: State::read(&db).await?.complete_time,
-                still_open: closed.err().as_ref().map(told),
-            })
-        }))
-        .await
-    }
-
     /// Removes what the setup has made. After a switch, the fence stays and the realm's mirror
     /// ends. With `abandon`, the source must take the writes, and the realm stays closed.
     /// Accepts the problems of the users in `accept`.
@@ -193,7 +148,7 @@ impl Move {
         open.require_none()
     }
 
-    async fn begin_step(&self, accept: &[String]) -> Attempt<(Client, State)> {
+    pub(crate) async fn begin_step(&self, accept: &[String]) -> Attempt<(Client, State)> {
         let db = self.connect().await?;
         Lock::Step.take(&db).await?;
         let state = State::read(&db).await?;
@@ -203,7 +158,7 @@ impl Move {
 
     /// Begins a phase. While open transactions hold up the fence, it tries again, and lets the
     /// other writers work in between. Returns how long the last attempt took.
-    async fn enter(&self, db: &Client, mut state: State, phase: Phase) -> Attempt<Duration> {
+    pub(crate) async fn enter(&self, db: &Client, mut state: State, phase: Phase) -> Attempt<Duration> {
         let seconds_max = self.settings.pause_seconds_max();
         let first = Instant::now();
         state.note = None;

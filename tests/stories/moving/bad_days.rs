@@ -223,8 +223,15 @@ async fn bad_returns(site: &mut Site) {
     site.holdfast("account update 9 --display-name Late", 0, "").await;
     site.cluster.kill(1);
     site.expect("back --timeout 500ms", 5, "--force").await;
-    site.expect("back --force --timeout 500ms", 0, "may still take writes")
-        .await;
+    let lost = format!("--lost-cluster {}", site.cluster.cluster_id);
+    site.expect("back --force --timeout 500ms", 4, &lost).await;
+    assert!(!site.source_takes_writes());
+    site.expect(
+        &format!("back --force --timeout 500ms {lost}"),
+        0,
+        "complete until",
+    )
+    .await;
     assert!(site.source_takes_writes());
     site.cluster.spawn(1);
     site.cluster.leader().await;
@@ -240,6 +247,18 @@ async fn bad_returns(site: &mut Site) {
     site.settings("");
     site.holdfast("account create --id 1", 0, "").await;
     site.expect("run", 4, "if the cluster was restored").await;
+    // The backup was made after a switch, so its realm is open.
+    let source = site.sql("SELECT 'postgres-' || move_id FROM holdfast_move.state");
+    site.holdfast(
+        &format!("realm mirror --source {source} --switched --confirm default"),
+        0,
+        "",
+    )
+    .await;
+    site.expect("back --force", 4, &lost).await;
+    assert!(site.holdfast_takes_writes().await);
+    site.expect(&format!("back --force {lost}"), 0, "").await;
+    assert!(!site.holdfast_takes_writes().await);
     let run = site.spawn("run --confirm default");
     site.until(&format!(
         "SELECT target LIKE '%{}' FROM holdfast_move.state",

@@ -12,6 +12,8 @@ pub(super) const ROOT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/..");
 pub(super) struct Site {
     pub(super) cluster: Cluster,
     pub(super) postgres: Server,
+    /// Further environment variables of all commands.
+    pub(super) variables: Vec<(&'static str, String)>,
 }
 
 /// A command that is killed when this is dropped.
@@ -31,7 +33,11 @@ impl Site {
         let postgres = Server::postgres().map_err(|why| skip(test, &why)).ok()?;
         let cluster = cluster.await;
         eventually("PostgreSQL answers", async || postgres.sql("SELECT").is_ok()).await;
-        let site = Site { cluster, postgres };
+        let site = Site {
+            cluster,
+            postgres,
+            variables: Vec::new(),
+        };
         site.sql(
             "CREATE USER mover IN ROLE pg_read_all_stats;
              ALTER DEFAULT PRIVILEGES IN SCHEMA public GRANT SELECT, INSERT, UPDATE, DELETE ON TABLES TO mover",
@@ -76,6 +82,7 @@ impl Site {
             .env("PGUSER", "mover");
         command.env("PGHOST", self.postgres.address.ip().to_string());
         command.env("PGPORT", self.postgres.address.port().to_string());
+        command.envs(self.variables.clone());
         command
     }
 

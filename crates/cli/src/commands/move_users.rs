@@ -60,9 +60,13 @@ enum Step {
         /// Go on although these users lose what the source could not store.
         #[arg(long, value_name = "ID,…", value_delimiter = ',')]
         accept: Vec<String>,
-        /// Return at once, also if Holdfast is down. Its last changes are lost.
+        /// Close the realm and return at once. The source does not get Holdfast's last changes.
         #[arg(long, conflicts_with = "accept")]
         force: bool,
+        /// Return without closing the realm, because all nodes of this cluster are stopped for
+        /// good. If they started again, they would take writes.
+        #[arg(long, value_name = "ID", requires = "force")]
+        lost_cluster: Option<String>,
     },
     /// End the move after a switch. Only the fence stays in the source, and there is no way back.
     Finish {
@@ -115,9 +119,11 @@ pub(crate) async fn run(command: &MoveUsers, global: &Global) -> Result<(), Fail
             clean(verified.open_problems == 0)
         }
         Step::Switch { accept } => show::step(format, "Holdfast", moving.switch(accept).await?),
-        Step::Back { accept, force: false } => show::step(format, "the source", moving.back(accept).await?),
-        Step::Back { force: true, .. } => {
-            let forced = moving.force_back().await?;
+        Step::Back {
+            accept, force: false, ..
+        } => show::step(format, "the source", moving.back(accept).await?),
+        Step::Back { lost_cluster, .. } => {
+            let forced = moving.force_back(lost_cluster.as_deref()).await?;
             output::result(format, &json!(forced), || show::forced(&forced))
         }
         Step::Finish { abandon, accept } => {

@@ -55,6 +55,7 @@ pub(super) fn checked(checked: &Checked) -> String {
 
 pub(super) fn status(status: &Status) -> String {
     let writer = match status.phase {
+        _ if status.awaits_run => "the source refuses writes",
         Phase::Mirroring | Phase::Forced => "the source takes the writes",
         Phase::Switched => "Holdfast takes the writes",
         Phase::Fenced | Phase::Opening | Phase::Closing => "writes are paused",
@@ -152,16 +153,12 @@ pub(super) fn step(format: Format, writer: &str, pause: Duration) -> Result<(), 
 }
 
 pub(super) fn forced(forced: &Forced) -> String {
-    let warning = forced.still_open.iter().map(|why| {
-        format!("the realm may still take writes ({why}); keep services away until `holdfast move run` has closed it")
-    });
     output::fields(&[
         ("writes", "the source takes them".to_owned()),
         (
             "complete until",
             forced.complete_time.as_deref().unwrap_or("not known").to_owned(),
         ),
-        ("warning", lines(warning)),
         (
             "next",
             "`holdfast move verify` names the users with later changes".to_owned(),

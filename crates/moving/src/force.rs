@@ -1,0 +1,104 @@
+//! `back --force`: returns to the source without Holdfast's last changes.
+//!
+//! A cluster that does not answer this command may still answer services. So the fence stays
+//! until the realm is closed, or a person has declared the cluster lost.
+
+use holdfast_sinks::{Error, ErrorKind, Trouble};
+use serde::Serialize;
+use tokio_postgres::Client;
+
+use crate::session::Lock;
+use crate::state::{Phase, State};
+use crate::{Attempt, Move, once, realm, refusal, timeline};
+
+/// What a forced return has left behind.
+#[derive(Debug, Serialize)]
+pub struct Forced {
+    /// The source has all of Holdfast's changes before this time. `None`: that is not known.
+    pub complete_time: Option<String>,
+}
+
+impl Move {
+    /// Closes the realm and lifts the fence. `lost` is the ID of the move's cluster, if all its
+    /// nodes are stopped for good. That has no effect while one of them answers.
+    pub async fn force_back(&self, lost: Option<&str>) -> Result<Forced, Error> {
+        once(Box::pin(async {
+            let (db, state) = self.begin_step(&[]).await?;
+            if let Some(target) = &state.target
+                && target.split(' ').next() != Some(self.realm.as_str())
+            {
+                return Err(refusal(format!("this move goes to {target}"), "check --realm"));
+            }
+            // `run` would open the realm again at any moment.
+            if state.phase == Phase::Opening {
+                Lock::Run.take(&db).await?;
+            }
+            match self.target().await {
+                Ok(found) => {
+                    if state.target.as_ref().is_some_and(|target| *target != found) {
+                        require_lost(&state, lost, &format!("the endpoints lead to {found}"))?;
+                    }
+                    Box::pin(self.close(&db, &state, &found)).await?;
+                }
+                Err(Trouble::Passing(why)) => require_lost(&state, lost, &why)?,
+                Err(lasting) => return Err(lasting),
+            }
+            db.batch_execute("UPDATE holdfast_move.state SET verified_with = NULL")
+                .await?;
+            timeline::admit(&db).await?;
+            self.enter(&db, state, Phase::Forced).await?;
+            Ok(Forced {
+                complete_time: State::read(&db).await?.complete_time,
+            })
+        }))
+        .await
+    }
+
+    /// Closes the realm `found`. In a restored cluster, it is as open as it was in the backup.
+    async fn close(&self, db: &Client, state: &State, found: &str) -> Attempt<()> {
+        let realm = match self.get_realm().await {
+            Err(Trouble::Lasting(Error {
+                kind: ErrorKind::Cluster(cause),
+                ..
+            })) if cause.reason == "REALM_NOT_FOUND" => return Ok(()),
+            Err(Trouble::Passing(why)) => {
+                return Err(refusal(
+                    format!("a node still runs, but the realm cannot be closed ({why})"),
+                    "restore the quorum, or stop all nodes for good and add --lost-cluster",
+                ));
+            }
+            realm => realm?,
+        };
+        let is_open = realm.mirror.as_ref().is_none_or(|mirror| mirror.switched);
+        if realm::is_of(&realm, state) {
+            self.set_mirror(db, state, realm, false, "").await?;
+        } else if is_open && state.target.as_deref() == Some(found) {
+            return Err(refusal(
+                format!(
+                    "{} takes writes, and is no longer the mirror of this move",
+                    self.realm
+                ),
+                format!(
+                    "close it with `holdfast realm mirror --source {}`",
+                    state.source_name()
+                ),
+            ));
+        }
+        Ok(())
+    }
+}
+
+/// Fails unless `lost` names the move's cluster. Before the first `run`, any ID does.
+fn require_lost(state: &State, lost: Option<&str>, why: &str) -> Attempt<()> {
+    let cluster = state.target.as_ref().and_then(|target| target.rsplit(' ').next());
+    if lost.is_some() && (cluster.is_none() || lost == cluster) {
+        return Ok(());
+    }
+    Err(refusal(
+        format!("the realm cannot be closed, so both sides could take writes ({why})"),
+        format!(
+            "nothing was changed; reach the cluster, or stop all its nodes for good and add --lost-cluster {}",
+            cluster.unwrap_or("ID")
+        ),
+    ))
+}

@@ -1,0 +1,25 @@
+//! Keeps a promoted standby from taking writes.
+//!
+//! A standby cannot know whether it has missed a switch, and the source does not know all its
+//! standbys. But each promotion begins a new timeline. So the triggers refuse writes on any
+//! timeline but the one on which the realm was last closed.
+
+use tokio_postgres::Client;
+
+use crate::Attempt;
+
+pub(crate) const REFUSES: &str =
+    "after a failover, the source refuses writes until `holdfast move run` reaches both sides";
+
+/// Allows writes on this timeline whenever the fence is down. The realm must be closed.
+pub(crate) async fn admit(db: &Client) -> Attempt<()> {
+    let sql = "UPDATE holdfast_move.timeline SET admitted = DEFAULT";
+    Ok(db.batch_execute(sql).await?)
+}
+
+/// Whether the source refuses writes although the fence is down.
+pub(crate) async fn refuses_writes(db: &Client) -> Attempt<bool> {
+    let sql = "SELECT admitted <> left(pg_walfile_name(pg_current_wal_lsn()), 8) AND phase IN ('mirroring', 'forced')
+               FROM holdfast_move.timeline, holdfast_move.state";
+    Ok(db.query_one(sql, &[]).await?.get(0))
+}

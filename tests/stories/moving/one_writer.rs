@@ -1,0 +1,54 @@
+//! Neither a failover nor a forced return lets both sides take writes, even without `run`.
+
+use holdfast_tests::cluster::Cluster;
+use holdfast_tests::eventually;
+
+use super::site::Site;
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn both_sides_never_take_writes() {
+    let Some(mut site) = Site::start("both_sides_never_take_writes", Cluster::single()).await else {
+        return;
+    };
+    site.open_shop("pause_seconds_max = 120");
+    site.sql("DELETE FROM users WHERE id > 5");
+    site.expect("check", 0, "").await;
+    site.set_up().await;
+
+    // This standby has missed no switch, but only Holdfast can tell.
+    let standby = site.postgres.standby();
+    site.postgres.fail_over(standby).await;
+    assert!(!site.source_takes_writes());
+    let run = site.spawn("run");
+    eventually("the source takes writes", async || site.source_takes_writes()).await;
+    site.expect("verify", 0, "").await;
+
+    site.sql("SELECT pg_create_physical_replication_slot('far_away', true)");
+    site.expect("switch", 4, "the slot far_away").await;
+    site.sql("SELECT pg_drop_replication_slot('far_away')");
+
+    // The source does not know of this one.
+    let mut standby = site.postgres.standby();
+    standby.stop();
+    site.expect("switch", 0, "").await;
+    drop(run);
+    site.postgres.fail_over(standby).await;
+    site.set_up().await;
+    assert!(site.holdfast_takes_writes().await && !site.source_takes_writes());
+    site.expect("status", 0, "the source refuses writes").await;
+
+    // This cluster runs, but the command does not reach it.
+    site.cluster.freeze(1);
+    site.expect("back --force --timeout 500ms", 4, "both sides could take writes")
+        .await;
+    let id = site.cluster.cluster_id.to_string();
+    site.expect("back --force --timeout 500ms --lost-cluster other", 4, &id)
+        .await;
+    site.cluster.thaw(1);
+    assert!(site.holdfast_takes_writes().await && !site.source_takes_writes());
+
+    // A cluster that answers is not lost.
+    site.expect(&format!("back --force --lost-cluster {id}"), 0, "")
+        .await;
+    assert!(site.source_takes_writes() && !site.holdfast_takes_writes().await);
+}
