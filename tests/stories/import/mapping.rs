@@ -177,3 +177,52 @@ async fn any_json_is_imported_by_its_paths() {
     .await;
     run(cluster, &format!("{} auth0", mistyped.replace("otu", "out")), 0).await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn tokens_that_are_keys_are_not_shown() {
+    const OF_TEAM: &str = "kQzXwPbnRtYvLmHsJdGf";
+    let cluster = &Cluster::single().await;
+    // Only its rarity tells a user's own token from a name.
+    let devices =
+        |id| json!({ format!("bakelo{id}"): { "blocked": true }, OF_TEAM: HASH, "quarantined": true });
+    let line = |id| format!("{}\n", json!({ "id": id, "devices": devices(id) }));
+    let row = |id| format!("{id},\"{}\"\n", devices(id).to_string().replace('"', "\"\""));
+    write(cluster, "json", &('a'..='j').map(line).collect::<String>());
+    write(
+        cluster,
+        "csv",
+        &format!("id,devices\n{}", ('a'..='j').map(row).collect::<String>()),
+    );
+    for (from, others) in [("csv", "devices"), ("json", "devices.*")] {
+        let import = format!("import {from} --from {from}");
+        let guessed = run(cluster, &format!("{import} --dry-run"), 2).await;
+        assert!(!guessed.stderr.contains(OF_TEAM), "{}", guessed.stderr);
+        let drafted = run(cluster, &format!("{import} --dry-run --write-mapping m.toml"), 2).await;
+        let path = cluster.path().join("m.toml");
+        let shown = fs::read_to_string(&path).unwrap() + &drafted.stdout + &drafted.stderr;
+        assert!(!shown.contains("bakelo") && !shown.contains(OF_TEAM), "{shown}");
+        assert!(
+            shown
+                .replace('"', "")
+                .contains(&format!("\n{others} = undecided")),
+            "{shown}"
+        );
+        correct(
+            cluster,
+            &[
+                (others, "attributes.devices"),
+                ("devices.quarantined", "restrictions.held"),
+            ],
+        );
+        run(cluster, &format!("realm create {from}"), 0).await;
+        run(cluster, &format!("{import} --mapping m.toml --realm {from}"), 0).await;
+        let accounts = exported(cluster, &format!("export --realm {from}")).await;
+        assert_eq!(accounts[0]["state"], "SUSPENDED");
+        let kept = accounts[0]["attributes"]["devices"].as_str().unwrap();
+        assert!(
+            kept.contains("bakeloa") && !kept.contains("quarantined"),
+            "{kept}"
+        );
+        fs::remove_file(path).unwrap();
+    }
+}

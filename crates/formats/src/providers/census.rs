@@ -2,11 +2,12 @@
 //!
 //! The file has names, counts and this program's own sentences. It never has a cell's value.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use serde_json::Value;
 
+use super::keys::{Keys, OTHERS};
 use super::left_out::{RESTRICTED, Rest};
 use super::mapping::{MAPPED_MAX, Mapping, UNDECIDED, is_inside};
 use super::meaning::Meaning;
@@ -16,6 +17,9 @@ use crate::table::cell;
 
 /// With fewer rows, it says nothing that most of them are restricted.
 const ROWS_MIN: u64 = 10;
+
+const HAS_HIDDEN_KEYS: &str =
+    "has keys that are not shown, because they may be secrets. Look at them in the data";
 
 const INTRODUCTION: &str = "\
 # What each column means. These are guesses: check every line, and replace each \"undecided\".
@@ -39,6 +43,7 @@ pub struct Census {
     entries: Vec<Entry>,
     columns: usize,
     rows: u64,
+    keys: Keys,
     /// What belongs to no single column.
     facts: Facts,
 }
@@ -51,6 +56,8 @@ struct Entry {
     meaning: Meaning,
     facts: Facts,
     is_secret: bool,
+    /// The column in whose values the name was found.
+    found_in: Option<usize>,
     /// Why a person has to decide.
     doubt: Option<String>,
 }
@@ -86,12 +93,16 @@ impl Entry {
         // The mapping will also serve rows that do not exist yet, so the name alone counts.
         let suspicion = suspect::of_name(name).filter(|_| matches!(meaning, Meaning::Unknown(_)));
         let doubt = suspicion.filter(|suspicion| *suspicion != Suspicion::Secret);
+        let has_others = name.ends_with(OTHERS) && matches!(meaning, Meaning::Unknown(_));
         Entry {
+            found_in: None,
             name: name.to_owned(),
             meaning,
             facts: Facts::default(),
             is_secret: suspicion == Some(Suspicion::Secret),
-            doubt: doubt.map(|suspicion| Doubt::of(name, suspicion).what),
+            doubt: doubt
+                .map(|suspicion| Doubt::of(name, suspicion).what)
+                .or_else(|| has_others.then(|| HAS_HIDDEN_KEYS.to_owned())),
         }
     }
 }
@@ -107,6 +118,7 @@ impl Census {
             entries,
             columns: names.len(),
             rows: 0,
+            keys: Keys::default(),
             facts: Facts::default(),
             mapping,
         }
@@ -185,12 +197,17 @@ impl Census {
             .map(|end| &field[..end])
             .find(|outer| suspect::has_secret_keys(outer))
             .unwrap_or(field);
-        let at = self.position(field)?;
+        let mut at = self.position(field)?;
         let inner = field[self.entries[at].name.len()..].strip_prefix('.');
         if inner.is_some_and(|inner| inner.split('.').all(names::is_key)) && self.entries.len() < MAPPED_MAX {
-            self.entries
-                .push(Entry::new(field, Meaning::Unknown(names::attribute(field))));
-            return self.entries.last_mut();
+            self.entries.push(Entry {
+                found_in: Some(at),
+                ..Entry::new(field, Meaning::Unknown(names::attribute(field)))
+            });
+            at = self.entries.len() - 1;
+        }
+        if let Some(column) = self.entries[at].found_in {
+            self.keys.add(field, self.entries[column].name.len(), self.rows);
         }
         self.entries.get_mut(at)
     }
@@ -210,17 +227,48 @@ impl Census {
         self.entries.iter().filter_map(|entry| self.restricts_most(entry))
     }
 
-    fn doubt(&self, entry: &Entry) -> Option<String> {
-        entry
-            .doubt
-            .clone()
-            .or_else(|| Some(self.restricts_most(entry)?.what))
+    /// The entries of the file, each with its doubt. A column stands for its hidden fields.
+    fn shown(&self) -> impl Iterator<Item = (&Entry, Option<String>)> {
+        let hidden_in = |entry: &Entry| {
+            entry.found_in.filter(|at| {
+                self.keys
+                    .hiding(&entry.name, self.entries[*at].name.len())
+                    .is_some()
+            })
+        };
+        let mut hidden = BTreeMap::new();
+        let mut shown = Vec::new();
+        for (at, entry) in self.entries.iter().enumerate() {
+            match hidden_in(entry) {
+                Some(column) => hidden
+                    .entry(column)
+                    .or_insert_with(BTreeSet::new)
+                    .extend(entry.doubt.as_deref()),
+                None => shown.push((at, entry)),
+            }
+        }
+        shown.into_iter().map(move |(at, entry)| {
+            let doubt = entry
+                .doubt
+                .clone()
+                .or_else(|| Some(self.restricts_most(entry)?.what));
+            let Some(inner) = hidden.get(&at) else {
+                return (entry, doubt);
+            };
+            let all: BTreeSet<&str> = inner
+                .iter()
+                .copied()
+                .chain(doubt.as_deref())
+                .chain([HAS_HIDDEN_KEYS])
+                .collect();
+            (entry, Some(Vec::from_iter(all).join(". It ")))
+        })
     }
 
     /// The columns for which the file has no meaning.
     pub fn undecided(&self) -> Vec<&str> {
-        let entries = self.entries.iter().filter(|entry| self.doubt(entry).is_some());
-        entries.map(|entry| entry.name.as_str()).collect()
+        let entries = self.shown().filter(|(_, doubt)| doubt.is_some());
+        entries.map(|(entry, _)| entry.name.as_str()).collect()
     }
 
     /// The mapping file.
@@ -242,9 +290,9 @@ impl Census {
             };
         }
         text += "\n[columns]\n";
-        for entry in self.entries.iter().filter(|entry| !entry.name.is_empty()) {
+        for (entry, doubt) in self.shown().filter(|(entry, _)| !entry.name.is_empty()) {
             let guess = entry.meaning.name();
-            let (why, meaning) = match self.doubt(entry) {
+            let (why, meaning) = match doubt {
                 Some(doubt) => (comment(&format!("It {doubt}. The guess is {guess}")), UNDECIDED),
                 None if entry.is_secret => (
                     comment(&format!("It may be a secret. If not, write {guess}")),

@@ -83,6 +83,12 @@ pub(super) fn meaning(name: &str) -> Option<Meaning> {
     })
 }
 
+/// Whether the whole name is one of [`NAMES`].
+pub(super) fn is_listed(name: &str) -> bool {
+    let name = plain(name);
+    PATTERNS.iter().any(|(_, pattern)| pattern.is_match(&name))
+}
+
 /// A view is written for Holdfast, so its columns may have the names of their meanings.
 pub(super) fn in_view(name: &str) -> Option<Meaning> {
     match plain(name).as_str() {

@@ -23,6 +23,7 @@ pub(crate) mod firebase;
 mod guess;
 mod item;
 mod keycloak;
+mod keys;
 mod layout;
 mod left_out;
 mod mapping;

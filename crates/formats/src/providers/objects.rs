@@ -2,12 +2,14 @@
 //!
 //! A column is the path of a value, such as `profile.city` or `emails[0].address`. In a list of
 //! logins at well-known providers, the provider stands for the position: `identities[google].id`.
+//! The column `profile.*` has the fields of `profile` that no other column names.
 
-use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::sync::Once;
 
 use serde_json::{Map, Value};
 
+use super::keys::{Keys, OTHERS};
 use super::layout::Layout;
 use super::left_out::Rest;
 use super::mapping::{MAPPED_MAX, Mapping, is_inside};
@@ -25,6 +27,8 @@ pub struct Objects {
     pub(crate) layout: Layout,
     /// By path in lower case.
     columns: HashMap<String, Place>,
+    /// The paths that are columns or lead to one, in lower case.
+    named: HashSet<String>,
 }
 
 #[derive(Debug)]
@@ -41,39 +45,62 @@ struct Row {
     values: Vec<Value>,
     /// The paths that are no columns, and whether they have a value.
     unknown: Vec<(String, bool)>,
+    /// For each of them, the length of its first key, which may contain dots.
+    starts: Vec<usize>,
     /// A column that has two values.
     twice: Option<String>,
 }
 
-/// The paths that were found in a file, by their lower case, and whether they ever have a value.
+/// The paths that were found in a file.
 #[derive(Default)]
-pub(crate) struct Paths(BTreeMap<String, (String, bool)>);
+pub(crate) struct Paths {
+    /// By lower case: the path, the length of its first key, and whether it ever has a value.
+    all: BTreeMap<String, (String, usize, bool)>,
+    keys: Keys,
+    rows: u64,
+}
 
 impl Paths {
     /// Adds the paths that `known` lacks. Returns false if there are too many.
     pub(crate) fn add(&mut self, known: &Objects, object: Map<String, Value>) -> bool {
-        for (path, has_value) in known.row(object).unknown {
-            self.0.entry(path.to_lowercase()).or_insert((path, false)).1 |= has_value;
+        self.rows += 1;
+        let row = known.row(object);
+        for ((path, has_value), start) in row.unknown.into_iter().zip(row.starts) {
+            self.keys.add(&path, start, self.rows);
+            self.all
+                .entry(path.to_lowercase())
+                .or_insert((path, start, false))
+                .2 |= has_value;
         }
-        self.0.len() <= MAPPED_MAX
+        self.all.len() <= MAPPED_MAX
+    }
+
+    /// The paths without the keys that may be secrets, and whether they ever have a value.
+    fn shown(&self) -> Vec<(String, bool)> {
+        let mut shown = BTreeMap::new();
+        for (path, start, has_value) in self.all.values() {
+            let outer = self.keys.hiding(path, *start);
+            let path = outer.map_or_else(|| path.clone(), |outer| format!("{outer}{OTHERS}"));
+            shown.entry(path.to_lowercase()).or_insert((path, false)).1 |= *has_value;
+        }
+        shown.into_values().collect()
     }
 }
 
 impl Objects {
     /// The columns are the paths that the user has named, and the `found` ones.
     pub(crate) fn new(mapping: &Mapping, found: &Paths) -> Self {
+        let found = found.shown();
         // Programs write `null` or `[]` for an object or list that other users have.
         let all = || {
             found
-                .0
-                .values()
+                .iter()
                 .map(|(path, _)| path.as_str())
                 .chain(mapping.columns())
         };
         let has_inner = |path: &str| all().any(|other| is_inside(other, path));
         let found = found
-            .0
-            .values()
+            .iter()
             .filter(|(path, has_value)| *has_value || !has_inner(path));
         let all: Vec<&str> = mapping
             .columns()
@@ -97,7 +124,16 @@ impl Objects {
                 },
             )
         };
+        let mut named = HashSet::new();
+        for path in &paths {
+            let ends = path
+                .match_indices(['.', '['])
+                .map(|(end, _)| end)
+                .chain([path.len()]);
+            named.extend(ends.map(|end| path[..end].to_lowercase()));
+        }
         Objects {
+            named,
             columns: paths.iter().enumerate().map(place).collect(),
             layout: Layout::new(mapping, &paths),
         }
@@ -142,14 +178,19 @@ impl Objects {
             ..Row::default()
         };
         for (name, value) in object {
+            let start = name.len();
             self.spread(&mut row, name, value, false);
+            row.starts.resize(row.unknown.len(), start);
         }
         row
     }
 
     fn spread(&self, row: &mut Row, path: String, value: Value, mut is_ignored: bool) {
         let value = unwrapped(value);
+        let others = value.is_object().then(|| format!("{path}{OTHERS}"));
+        let others = others.filter(|others| self.columns.contains_key(&others.to_lowercase()));
         let has_paths = match &value {
+            _ if others.is_some() => true,
             Value::Object(fields) => {
                 let is_open = || self.layout.mapping.looks_into(&path) || !suspect::has_secret_keys(&path);
                 !fields.is_empty()
@@ -172,8 +213,20 @@ impl Objects {
         }
         match value {
             Value::Object(fields) if has_paths => {
+                let mut rest = Map::new();
                 for (name, value) in fields {
-                    self.spread(row, format!("{path}.{name}"), value, is_ignored);
+                    let inner = format!("{path}.{name}");
+                    if others
+                        .as_ref()
+                        .is_some_and(|others| *others == inner || !self.named.contains(&inner.to_lowercase()))
+                    {
+                        rest.insert(name, value);
+                    } else {
+                        self.spread(row, inner, value, is_ignored);
+                    }
+                }
+                if let Some(others) = others {
+                    self.spread(row, others, rest.into(), is_ignored);
                 }
             }
             Value::Array(list) if has_paths => {

@@ -263,6 +263,21 @@ pub(super) fn may_protect(name: &str) -> bool {
     signs.into_iter().any(|sign| traits.has(sign))
 }
 
+/// Whether the key of an object looks random, and not like words.
+pub(super) fn is_token(key: &str) -> bool {
+    let begins_word = |pair: &&[u8]| {
+        (pair[0].is_ascii_lowercase() && pair[1].is_ascii_uppercase())
+            || pair[0].is_ascii_digit() != pair[1].is_ascii_digit()
+    };
+    let mut consonants = key.split(|c: char| !c.is_ascii_alphabetic() || "aeiouyAEIOUY".contains(c));
+    key.len() >= 16
+        && (is_random(key)
+            || SECRET_VALUE.is_match(key)
+            || key.chars().all(|c| c.is_ascii_hexdigit() || c == '-')
+            || key.as_bytes().windows(2).filter(begins_word).count() * 4 > key.len()
+            || consonants.any(|run| run.len() >= 8))
+}
+
 /// Whether the text looks like a digest or a key, in hexadecimal, Base32 or Base64.
 fn is_random(text: &str) -> bool {
     let text = text.trim_end_matches('=');

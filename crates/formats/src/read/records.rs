@@ -91,7 +91,9 @@ impl Records {
                 && !paths.add(&known, object)
             {
                 let what = format!("{} has more than {MAPPED_MAX} different paths", records.name);
-                let hint = format!("take a long list as a whole with --map attributes.NAME=PATH; {USERS_IN}");
+                let hint = format!(
+                    "take a long list or object as a whole with --map attributes.NAME=PATH; {USERS_IN}"
+                );
                 return Err(Error::invalid(what).hint(hint));
             }
         }

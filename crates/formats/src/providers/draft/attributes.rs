@@ -8,8 +8,8 @@ use super::{Draft, yaml};
 use crate::json::{self, AttributeForm};
 use crate::providers::fields::{self, Fields, is_empty};
 use crate::providers::left_out::NO_FIELD;
-use crate::providers::names;
 use crate::providers::suspect::{self, Suspicion};
+use crate::providers::{keys, names};
 
 impl Draft {
     /// Adds the fields that the reader of a service has not taken. Those in `bookkeeping` are only
@@ -174,12 +174,14 @@ impl Draft {
                     .any(|part| names::issuer(part).is_some())
         };
         if (is_provider && names::issuer(text.trim_start_matches("oauth_")).is_some()) || is_login() {
-            self.provider.get_or_insert_with(|| name.to_owned());
+            self.provider
+                .get_or_insert_with(|| keys::before_token(name).to_owned());
         }
         let Some(suspicion) = suspect::suspicion(name, text.trim()) else {
             return;
         };
         self.rest.findings.push((name.to_owned(), suspicion));
+        let name = keys::before_token(name);
         match suspicion {
             Suspicion::Totp => self.totp(name, text.trim()),
             Suspicion::RecoveryCodes => self.recovery_code(name, text.trim()),
