@@ -77,7 +77,7 @@ pub(crate) struct Export {
     #[arg(long, conflicts_with = "state")]
     restorable: bool,
     /// Include credentials, the last logins, consents and their keys. This needs the JSON format
-    /// and the role `mover`. Whoever reads the file has the password hashes and the second factors.
+    /// and the role `mover`. Keep the file secret: it contains password hashes and second factors.
     #[arg(long)]
     credentials: bool,
     /// Hide the progress display.
