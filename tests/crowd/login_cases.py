@@ -91,6 +91,17 @@ class RequiredActions(unittest.TestCase):
         post("set_password", code=sign_up(email), password=RIGHT)
         self.assertEqual(log_in(email), account)
 
+    def test_a_temporary_password_stays_temporary_in_a_merge(self) -> None:
+        survivor, email = person()
+        other, _ = person(passwordHash=quick_hash(WRONG))
+        require(survivor, "VERIFY_EMAIL")
+        require(other, "UPDATE_PASSWORD")
+        change("LifecycleService/MergeAccounts", name=survivor, mergedAccount=other)
+        post("log_in", FAILED, email=email, password=WRONG)
+        post("set_password", code=sign_up(email), password=RIGHT)
+        post("log_in", FAILED, email=email, password=WRONG)
+        self.assertEqual(log_in(email), survivor)
+
     def test_another_action_stops_each_way_in_even_after_a_reset(self) -> None:
         (account, email), passkey = person(), Authenticator(ORIGIN, post)
         post("add_passkey", **passkey.register(account))

@@ -14,6 +14,7 @@ import org.keycloak.models.GroupModel;
 import org.keycloak.models.RealmModel;
 import org.keycloak.models.RoleModel;
 import org.keycloak.models.SubjectCredentialManager;
+import org.keycloak.models.credential.PasswordCredentialModel;
 import org.keycloak.storage.ReadOnlyException;
 
 /** An account as a user of Keycloak, for one request: whether it may log in, and as what. */
@@ -27,6 +28,11 @@ final class HoldfastUser extends AccountAdapter {
 
   /** The attribute in which an import leaves the required actions. */
   private static final String ACTIONS = "required_actions";
+
+  private static final String NEW_PASSWORD = RequiredAction.UPDATE_PASSWORD.name();
+
+  /** The note of the user's IDs at the time when it last got a new password after a merge. */
+  private static final String RENEWED = "renewed";
 
   final Rows rows;
 
@@ -111,7 +117,8 @@ final class HoldfastUser extends AccountAdapter {
   @Override
   public Stream<String> getRequiredActionsStream() {
     return Stream.concat(
-            importedActions(account()).stream(), ofAll(rows.tables()::getRequiredActionsStream))
+            Stream.concat(importedActions(account()).stream(), presumedActions().stream()),
+            ofAll(rows.tables()::getRequiredActionsStream))
         .distinct();
   }
 
@@ -123,11 +130,16 @@ final class HoldfastUser extends AccountAdapter {
   @Override
   public void removeRequiredAction(String action) {
     userIds().forEach(id -> rows.tables().removeRequiredAction(realm, id, action));
+    List<String> presumed = presumedActions();
+    if (presumed.contains(action)) {
+      rows.setNote(getId(), RENEWED, userIds());
+    }
     if (importedActions(account()).contains(action)) {
       edit(
           draft -> {
             List<String> left =
-                importedActions(draft.account()).stream()
+                Stream.concat(importedActions(draft.account()).stream(), presumed.stream())
+                    .distinct()
                     .filter(one -> !one.equals(action))
                     .toList();
             if (left.isEmpty()) {
@@ -187,6 +199,19 @@ final class HoldfastUser extends AccountAdapter {
 
   private Stream<String> restrictions() {
     return account().getRestrictionsList().stream().map(Restriction::getCode);
+  }
+
+  /**
+   * A survivor with imported actions does not get those of the other account, and they cannot be
+   * read any more. So its password may be a temporary one that has lost its mark.
+   */
+  private List<String> presumedActions() {
+    boolean mayBeTemporary =
+        !importedActions(account()).isEmpty()
+            && userIds().size() > 1
+            && !rows.note(getId(), RENEWED).containsAll(userIds())
+            && credentials().isConfiguredFor(PasswordCredentialModel.TYPE);
+    return mayBeTemporary ? List.of(NEW_PASSWORD) : List.of();
   }
 
   private static List<String> importedActions(AccountOrBuilder account) {

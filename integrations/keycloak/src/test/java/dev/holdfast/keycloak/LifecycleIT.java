@@ -89,6 +89,26 @@ class LifecycleIT {
     assertEquals("in", realm.form("merged").page());
   }
 
+  @Test
+  void aTemporaryPasswordStaysTemporaryInAMerge() throws Exception {
+    List<String> profile = List.of("UPDATE_PROFILE");
+    for (String name : List.of("asked", "helped")) {
+      realm.load(
+          user(name, "credentials", List.of(), "requiredActions", profile),
+          user(name + "-old", "requiredActions", List.of("UPDATE_PASSWORD")));
+      realm.command("account", "merge", name, name + "-old");
+    }
+    // The survivor's own action comes first, and the other one outlasts that visit.
+    assertEquals("update-password", realm.form("asked").submit("firstName", "Ann").page());
+    assertEquals("refused", realm.grant("asked", PASSWORD));
+    realm.form("asked").newPassword("second");
+    assertEquals("in", realm.grant("asked", "second"));
+
+    // A password that is replaced first need not be replaced again.
+    realm.admin("PUT", realm.path("helped") + "/reset-password", Map.of("value", "second"));
+    assertEquals("in", realm.form("helped", "second", "").submit("firstName", "Ann").page());
+  }
+
   /**
    * The rows are those of release 0.3.0, and so is the certificate, which cannot follow changes.
    */
