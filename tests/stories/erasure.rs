@@ -2,6 +2,7 @@
 
 mod ledgers;
 mod planted;
+mod relatives;
 mod root_keys;
 
 use std::fs;

@@ -9,7 +9,7 @@ use rustix::process::{Pid, Signal, kill_process};
 
 use super::{anew, exists, forget, holdfast, ok, options, started};
 
-fn assert_refused(output: &CommandOutput, why: &str) {
+pub(super) fn assert_refused(output: &CommandOutput, why: &str) {
     assert!(
         output.code != Some(0) && output.stderr.contains(why),
         "{why}: {}",

@@ -4,6 +4,9 @@
 //! an earlier founding with the same id, or the nodes may have been put back from older copies. The
 //! ledger is then the only record of some erasures, so nothing is written.
 //!
+//! A restored or recovered state may have entries that its old cluster had not copied yet. The new
+//! ledger begins after them, so the first copy adds them to the old one.
+//!
 //! A ledger gains up to a file a minute for good. So a copy reads only a few files, in turn, and a
 //! ledger with thousands of files is not listed every time.
 
@@ -64,6 +67,8 @@ impl Keeper {
                 return Err(copying.other_history(before.last));
             }
         }
+        // A failure here must not keep the newer entries out of their own ledger.
+        let completed = copying.complete_ancestors().await;
         // After a failure, the next copy lists the files.
         let mut until_listing = std::mem::take(&mut self.copies_until_listing);
         let runs = match &before {
@@ -95,15 +100,10 @@ impl Keeper {
             self.repaired
                 .extend((first <= recorded).then_some((first, last.min(recorded))));
         }
-        let text = serde_json::to_vec(&end).expect("it is valid JSON");
-        ledger
-            .place
-            .store
-            .write(&ledger.directory, END, text.into())
-            .await?;
+        copying.write_end(&end).await?;
         self.check_some(&copying).await?;
         (self.first_lost, self.copies_until_listing) = (None, until_listing);
-        Ok(end.last)
+        completed.map(|()| end.last)
     }
 
     /// The first entry that the ledger was found to lack, until a copy succeeds.
@@ -183,6 +183,60 @@ impl Copying<'_> {
             repeated: self.stages.repeated.clone(),
             forks: self.stages.forks.clone(),
         })
+    }
+
+    /// Adds the entries of the restored state that the ledgers of earlier clusters lack.
+    async fn complete_ancestors(&self) -> Result<(), BackupError> {
+        for (ancestor, fork) in &self.stages.forks {
+            if *fork > self.stages.recorded {
+                let earlier = Copying {
+                    ledger: &Ledger::new(&self.ledger.place, ancestor),
+                    stages: self.stages.clone(),
+                    ..*self
+                };
+                earlier.complete(*fork).await?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Continues an ancestor's ledger up to this entry, if it has this state's history.
+    async fn complete(&self, last: u64) -> Result<(), BackupError> {
+        let before = match self.stored_end().await {
+            Ok(Some(before)) if before.last < last => before,
+            Err(error) if !error.is_of_one_backup() => return Err(error),
+            // It is complete, or a restore that needs it reports the gap.
+            _ => return Ok(()),
+        };
+        if before.has_other_origin(origin(self.view)?.as_ref())
+            || stamp_of(self.view, before.last)? != before.last_stamp
+        {
+            return Ok(());
+        }
+        let files = self.ledger.archive().files().await?;
+        for file in files.iter().filter(|file| file.last > before.last) {
+            match self.require_own(file).await {
+                // The ledger is ahead of the state, or has another history.
+                Err(BackupError::Erasures(_)) => return Ok(()),
+                other => other?,
+            }
+        }
+        for (first, last) in missing(&files, before.last, last) {
+            self.write_run(first, last).await?;
+        }
+        let last_stamp = stamp_of(self.view, last)?;
+        self.write_end(&End {
+            last,
+            last_stamp,
+            ..before
+        })
+        .await
+    }
+
+    async fn write_end(&self, end: &End) -> Result<(), BackupError> {
+        let text = serde_json::to_vec(end).expect("it is valid JSON");
+        let Ledger { place, directory } = self.ledger;
+        place.store.write(directory, END, text.into()).await
     }
 
     /// Fails unless the file has entries of this state.

@@ -102,7 +102,7 @@ impl Later {
         };
         let (mut found, lost) = reading.find(places).await?;
         let own = found.remove(&lineage.cluster_id).unwrap_or_default();
-        later.add(&lineage.cluster_id, reading.own(&own).await?);
+        later.add(&lineage.cluster_id, reading.own(&own, &found).await?);
         let mut unused = lineage.relatives.clone();
         unused.retain(|cluster, counts| !(*counts && *cluster == lineage.cluster_id));
         for cluster in lost.iter().filter(|one| **one != lineage.cluster_id) {
@@ -287,8 +287,7 @@ impl Reading<'_> {
         let mut missing = BTreeSet::from_iter(&end.ancestors);
         missing.retain(|one| !self.is_of_line(one) && !found.contains_key(*one));
         for (source, last) in &end.repeated {
-            // The state of an ancestor may have been ahead of its ledger.
-            let is_enough = |copies: &Copies| copies.last() >= *last || end.ancestors.contains(source);
+            let is_enough = |copies: &Copies| copies.last() >= *last;
             let known = self.stages.repeated.get(source).copied().unwrap_or(0);
             if *source != self.lineage.cluster_id
                 && known < *last
@@ -344,8 +343,8 @@ impl Reading<'_> {
         Ok((found, lost))
     }
 
-    /// Reads the ledger of the state's own cluster.
-    async fn own(&self, copies: &Copies) -> Result<Read, BackupError> {
+    /// Reads the ledger of the state's own cluster. Its relatives show how long it must be.
+    async fn own(&self, copies: &Copies, relatives: &BTreeMap<String, Copies>) -> Result<Read, BackupError> {
         let (cluster, last) = (
             &self.lineage.cluster_id,
             ledger::last(self.view).map_err(unreadable)?,
@@ -383,6 +382,19 @@ impl Reading<'_> {
                 "the ledger of cluster {cluster} is an outdated copy: it ends at entry {}, but has had {recorded}",
                 copies.last()
             ));
+        }
+        for (relative, of_relative) in relatives {
+            let inherited = of_relative
+                .ends
+                .iter()
+                .filter_map(|end| end.repeated.get(cluster));
+            if let Some(inherited) = inherited.max().filter(|number| **number > read.last) {
+                read.gaps.push(format!(
+                    "the ledger of cluster {cluster} lacks the entries {} to {inherited}, which cluster {relative} has \
+                     taken over",
+                    read.last + 1
+                ));
+            }
         }
         Ok(read)
     }
