@@ -57,7 +57,7 @@ impl Contests {
             return false;
         };
         let is_unknown =
-            |(of, number): &(Arc<History>, u64)| !purges.iter().any(|one| one.knows(of, *number));
+            |(of, number): &(Arc<History>, u64)| !purges.iter().any(|one| one.knows_original(of, *number));
         let mut own = covered.iter().filter_map(|one| self.keeps.get(one)).flatten();
         let mut all = self.keeps.values().flatten();
         own.any(|(_, keep)| is_unknown(keep))

@@ -243,6 +243,9 @@ impl Fates {
                 }
                 return;
             }
+            Erasure::Deleted { .. } | Erasure::Purged { .. } => {
+                covered.retain(|part| !self.merges.is_undone(part, account));
+            }
             Erasure::Spared(_) => covered.extend(self.sharing_with(account)),
             _ => {}
         }
@@ -316,8 +319,9 @@ impl Fates {
             | Erasure::Undeleted(Some(account)) => drop(self.survivors.remove(account)),
             Erasure::Purged { account, merged } => {
                 self.survivors.remove(account);
+                let parts = merged.iter().filter(|one| !self.merges.is_undone(one, account));
                 self.survivors
-                    .extend(merged.iter().map(|one| (one.clone(), account.clone())));
+                    .extend(parts.map(|one| (one.clone(), account.clone())));
             }
             _ => {}
         }

@@ -190,6 +190,17 @@ impl Merges {
         parts
     }
 
+    /// Whether some cluster has undone the last merge of an account into this survivor. A cluster
+    /// that still has the merge would then erase another person with the survivor.
+    pub(super) fn is_undone(&self, account: &AccountId, survivor: &AccountId) -> bool {
+        let events = self.events.get(account).map_or(&[][..], Vec::as_slice);
+        let is_merge = |one: &&Event| one.survivor.as_ref() == Some(survivor);
+        // A merge from before the ledger began has no entry.
+        let merge = events.iter().rfind(is_merge);
+        let mut since = events.iter().rev().take_while(|one| !is_merge(one));
+        since.any(|one| one.survivor.is_none() && merge.is_none_or(|merge| merge.counts_in(&one.history)))
+    }
+
     /// The accounts of disputed merges into this one, in any history.
     pub(super) fn disputed_parts(&self, account: &AccountId) -> impl Iterator<Item = &AccountId> {
         self.ever_merged

@@ -13,6 +13,8 @@ pub(crate) struct History {
     cluster: String,
     /// By cluster, the last entry that it has inherited.
     seen: BTreeMap<String, u64>,
+    /// Its own entries begin after this one.
+    inherited: u64,
     /// For itself and each ancestor, the last entry up to which they had the same state.
     line: BTreeMap<String, u64>,
 }
@@ -28,6 +30,7 @@ impl History {
         Arc::new(History {
             cluster: cluster.to_owned(),
             seen: end.repeated.clone(),
+            inherited: end.inherited,
             line: line.chain([(cluster.to_owned(), u64::MAX)]).collect(),
         })
     }
@@ -55,6 +58,17 @@ impl History {
     /// has a new number, so the answer may be no even for the cluster that first wrote it.
     pub(crate) fn knows(&self, of: &History, number: u64) -> bool {
         self == of || self.seen.get(&of.cluster).is_some_and(|last| number <= *last)
+    }
+
+    /// Like [`History::knows`], but an inherited entry also counts if it has the original.
+    pub(crate) fn knows_original(&self, of: &History, number: u64) -> bool {
+        let has_source = |(cluster, last): (&String, &u64)| {
+            self.seen.get(cluster).max(self.line.get(cluster)) >= Some(last)
+        };
+        // A restore by release 0.3.0 has not noted its sources.
+        let has_sources =
+            !of.seen.is_empty() && of.seen.iter().filter(|(_, last)| **last > 0).all(has_source);
+        self.knows(of, number) || self.has(of, number) || (number <= of.inherited && has_sources)
     }
 
     /// Whether that entry's change has happened in its own state, and was not only read.

@@ -92,6 +92,51 @@ async fn a_successor_may_purge_what_was_undeleted_before_its_time() {
 }
 
 #[tokio::test]
+async fn the_old_cluster_may_purge_what_it_has_undeleted_itself() {
+    let all = ["ann", "bob", "cem"];
+    let mut old = Site::with(&all).await;
+    old.act("delete ann, undelete ann, delete bob, delete cem").await;
+    let before = old.copy().await;
+    old.act("undelete bob").await;
+    old.record().await;
+    let (mut new, _) = before.restore(Choices::default()).await;
+    new.act("undelete cem").await;
+    old.act("purge ann, purge bob, purge cem").await;
+    let next = new
+        .copy()
+        .await
+        .must_spare(&old, &["cem"], "purged by another")
+        .await;
+    assert_eq!(next.states(&all).await, ["gone", "gone", "active"]);
+}
+
+#[tokio::test]
+async fn a_purge_does_not_cover_an_account_whose_merge_a_relative_has_undone() {
+    let all = ["a1", "a2", "b1", "b2", "b3", "c1", "c2", "d1", "d2", "d3"];
+    let mut a = Site::with(&all).await;
+    a.act("merge a1 a2, merge b1 b2, merge c1 c2, merge d1 d2").await;
+    let before = a.copy().await;
+    let (mut b, _) = before.restore(Choices::default()).await;
+    b.act("unmerge a2, unmerge b2, merge b3 b2, unmerge c2, merge c1 c2, unmerge d2, merge d3 d2")
+        .await;
+    b.record().await;
+    // The hold disputes the second merge of d2.
+    a.act("hold d3, purge a1, purge b1, purge c1, purge d1").await;
+    a.record().await;
+    // An account that is purged as a part of its survivor keeps only its pointer to that one.
+    for (state, other, b2, c2) in [
+        (&b.copy().await, a.id, "merged", "merged"),
+        (&before, b.id, "active", "gone"),
+    ] {
+        let (c, _) = state.restore(with(&[(other, true)])).await;
+        assert_eq!(
+            c.states(&all).await.join(" "),
+            format!("gone active gone {b2} active gone {c2} gone active held")
+        );
+    }
+}
+
+#[tokio::test]
 async fn a_state_from_before_a_deletion_remembers_its_undoing() {
     let mut a = Site::with(&["ann"]).await;
     let early = a.copy().await;
