@@ -73,6 +73,8 @@ pub enum Conflict {
     RestoresSecret,
     #[error("it may stand in for a deletion, restriction or credential that could not be brought back")]
     Replacement,
+    #[error("its credentials can go back only after the undeletion; restrict the account first")]
+    Unprotected,
     #[error("{0}")]
     Refused(String),
 }
@@ -94,6 +96,7 @@ impl Conflict {
             Conflict::LiftsRestriction => "LIFTS_RESTRICTION",
             Conflict::RestoresSecret => "RESTORES_SECRET",
             Conflict::Replacement => "REPLACEMENT",
+            Conflict::Unprotected => "UNPROTECTED",
             Conflict::Refused(_) => "REFUSED",
         }
     }

@@ -4,7 +4,7 @@
 use futures::future::try_join_all;
 use holdfast_client::v1::{self, AccountState, ChangeKind};
 use holdfast_formats::json::account_id;
-use holdfast_types::{AccountId, Millis};
+use holdfast_types::{AccountId, CredentialValue, Millis};
 use holdfast_wire::convert::time;
 use tonic::Code;
 
@@ -204,6 +204,26 @@ fn is_lost_ban(change: &Change) -> bool {
     }
 }
 
+/// Gives up an undeletion, and the changes that need it.
+fn keep_deleted(edit: &mut Edit, why: &Conflict) {
+    if edit.planned().any(|change| undeletes(change)) {
+        edit.leave(why, undeletes);
+        edit.leave(&Conflict::Deleted, |change| !change.bans());
+    }
+}
+
+/// Without a restriction, an undeleted account would for a while have the job's credentials, or
+/// lack its second factor.
+fn keep_unprotected_deleted(edit: &mut Edit) {
+    let is_unsafe = |change: &Change| match (&change.from, &change.to) {
+        (None, Some(Value::Credential(lost))) => !matches!(lost.value, CredentialValue::PasswordHash(_)),
+        _ => matches!(change.field, Field::Credential(_)),
+    };
+    if edit.changes.iter().any(is_unsafe) && !edit.planned().any(|change| change.bans()) {
+        keep_deleted(edit, &Conflict::Unprotected);
+    }
+}
+
 /// Keeps the job's deletion, restrictions and credentials while what they may have replaced is not
 /// back.
 fn keep_replacements(edit: &mut Edit) {
@@ -215,9 +235,8 @@ fn keep_replacements(edit: &mut Edit) {
             lost.push(to.value.kind());
         }
     }
-    if lacks_ban && edit.planned().any(|change| undeletes(change)) {
-        edit.leave(&Conflict::Replacement, undeletes);
-        edit.leave(&Conflict::Deleted, |change| !change.bans());
+    if lacks_ban {
+        keep_deleted(edit, &Conflict::Replacement);
     }
     edit.leave(&Conflict::Replacement, |change| {
         match (&change.from, &change.to) {
@@ -286,6 +305,9 @@ async fn catch_up(cluster: &Cluster, plan: &mut Plan) -> Result<(), Error> {
     let deletes = plan.is_new && edit.planned().count() > 0;
     if deletes && Box::pin(is_used_after(cluster, &edit.account, plan.last_event)).await? {
         edit.leave(&Conflict::Used, |_| true);
+    }
+    if account.restrictions.is_empty() {
+        keep_unprotected_deleted(edit);
     }
     (edit.revision, edit.labels) = (account.revision, account.labels);
     Ok(())

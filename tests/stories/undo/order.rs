@@ -92,3 +92,27 @@ async fn a_second_factor_comes_back_before_the_password() {
         ["+credentials.totp", "+credentials.password"]
     );
 }
+
+#[tokio::test]
+async fn an_account_without_its_second_factor_is_undeleted_only_under_a_restriction() {
+    let mut stage = stage_with(&["ada"]).await;
+    stage.back_up().await;
+    let (client, name) = (stage.cluster.client(), api::account_name("ada"));
+    let totp = json!({ "totp": { "secret": "c3RhbmQtaW4gZm9yIGEgc2VjcmV0" } });
+    let added = call!(client, add_credential, { "name": name, "credential": totp });
+    let id = added.unwrap().credential.unwrap().credential_id;
+    let job = format!("credential revoke ada {id}\naccount delete ada");
+    stage.script("--actor job", &job).await;
+    let since = now().await;
+    let undo = "UNDO --by-actor job ROOT --apply";
+    for option in ["", "--restore-credentials"] {
+        let left = stage.ends(7, &format!("{undo} {option}")).await;
+        assert!(left.stdout.contains("UNPROTECTED"), "{}", left.stdout);
+    }
+    stage.ok("account restrict ada repair --etag 4").await;
+    stage.ok(&format!("{undo} --restore-credentials")).await;
+    assert_eq!(
+        writes(&stage, "ada", &since).await,
+        ["+restrictions.repair", "-deletion", "+credentials.totp"]
+    );
+}

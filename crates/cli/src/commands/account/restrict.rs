@@ -33,6 +33,9 @@ pub(crate) struct Restrict {
     /// Case that the restriction belongs to. Must not contain personal data.
     #[arg(long = "case", value_name = "REFERENCE", value_parser = not_empty)]
     case_reference: Option<String>,
+    /// Restrict the account only if it has this etag. It may then also be waiting for its purge.
+    #[arg(long)]
+    etag: Option<String>,
     #[command(flatten)]
     change: Change,
 }
@@ -61,7 +64,7 @@ pub(crate) async fn add(restrict: &Restrict, global: &Global) -> Result<(), Fail
         request_id: restrict.change.request_id(),
         context: restrict.change.why.context(),
         read_mask: None,
-        etag: String::new(),
+        etag: restrict.etag.clone().unwrap_or_default(),
     };
     let response = global.client()?.add_restriction(request, &global.call()).await?;
     show::changed(
