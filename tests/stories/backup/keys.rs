@@ -96,6 +96,24 @@ async fn scheduled_backups_survive_a_killed_one_and_a_change_of_the_key() {
     backup(&cluster, &[&verify[..], &["--allow-unencrypted"]].concat())
         .await
         .json();
+
+    // The key of a new node may be meant only for its own backups, so the restore only warns.
+    let new = Cluster::lay_out(Options {
+        extra: format!("[backup]\nplace = \"{place}\"\n{key_line}"),
+        ..Options::one_node()
+    });
+    let config = new.config_path(1);
+    let restored = backup(
+        &new,
+        &["restore", place, "plain", "--config", config.to_str().unwrap()],
+    )
+    .await;
+    assert_eq!(restored.code, Some(0), "{}", restored.stderr);
+    assert!(
+        restored.stderr.contains("does not prove where"),
+        "{}",
+        restored.stderr
+    );
 }
 
 /// Each sample is a scheduled backup and the log after it. The keys are 64 times the digit.

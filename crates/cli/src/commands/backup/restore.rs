@@ -64,6 +64,9 @@ pub(super) async fn run(restore: &Restore, global: &Global) -> Result<(), Failur
     let keys = or_configured(keys, &config)?;
     let found = restore.selected.find().await?;
     let manifest = &found.manifest;
+    if manifest.encryption.is_none() && keys.allow_unencrypted && !keys.keys.is_empty() {
+        note!("warning: this backup is not encrypted, so the key does not prove where it comes from");
+    }
     let cluster = new_cluster(&config, &manifest.cluster_id)?;
     super::check_id_is_new(&config).await?;
     data_dir::keep_new_files_private();
