@@ -84,6 +84,16 @@ pub(crate) fn is_retired(realm: &Realm, value: &CredentialValue, retired: &[Reti
     !retired.is_empty() && remembered(realm, value).iter().all(is_among)
 }
 
+/// The highest use that is known of each secret, by its fingerprint.
+pub(crate) fn highest_uses(known: impl Iterator<Item = RetiredSecret>) -> BTreeMap<[u8; 16], u64> {
+    let mut highest = BTreeMap::new();
+    for secret in known {
+        let used: &mut u64 = highest.entry(secret.fingerprint).or_default();
+        *used = secret.used.max(*used);
+    }
+    highest
+}
+
 /// Gives each secret its `highest` use, which has all their fingerprints.
 pub(crate) fn raise_use(realm: &Realm, credentials: &mut [Credential], highest: &BTreeMap<[u8; 16], u64>) {
     for credential in credentials {

@@ -1,13 +1,11 @@
 //! Credentials, logins and consents that come whole: from an export, or from a mirror's source.
 //! Unlike other imported credentials, they replace all that the account has.
 
-use std::collections::BTreeMap;
-
 use holdfast_types::{Credential, CredentialValue, LoginActivity};
 
 use super::credentials::{added, replace};
 use crate::draft::{Draft, Stop};
-use crate::secrets::{has_same_secrets, raise_use, uses};
+use crate::secrets::{has_same_secrets, highest_uses, raise_use, uses};
 use crate::{Context, NewAccount, NewSecrets, Row, RowKey, View, kind};
 
 /// Writes the rows that differ. Those of an account that `is_new` are not read.
@@ -50,11 +48,7 @@ fn credentials(
         .map(|one| added(one.id, &one.new, ctx.now, false))
         .collect();
     if !had.is_empty() {
-        let mut highest = BTreeMap::new();
-        for secret in uses(ctx.realm, had).chain(uses(ctx.realm, &has)) {
-            let used: &mut u64 = highest.entry(secret.fingerprint).or_default();
-            *used = secret.used.max(*used);
-        }
+        let highest = highest_uses(uses(ctx.realm, had).chain(uses(ctx.realm, &has)));
         raise_use(ctx.realm, &mut has, &highest);
     }
     // One that the item names by its id is not for another to take.

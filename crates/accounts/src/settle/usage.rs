@@ -7,12 +7,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use holdfast_markers::planted;
-use holdfast_types::{Credential, Realm, RetiredSecret};
+use holdfast_types::{Credential, RetiredSecret};
 
 use crate::draft::{CredentialChange, Draft, Effect, Stop};
 use crate::limits::RETIRED_SECRETS_MAX;
 use crate::operation::store_credentials;
-use crate::secrets::{raise_use, uses};
+use crate::secrets::{highest_uses, raise_use, uses};
 use crate::{ChangeKind, Row, RowKey, View, kind};
 
 pub(super) fn settle<V: View>(
@@ -41,7 +41,9 @@ pub(super) fn settle<V: View>(
     }
     // The accounts of a merge belong to one person, so they share what they remember.
     let mut retired: Vec<RetiredSecret> = stored.values().flatten().copied().collect();
-    let highest = highest_uses(realm, &changes, &retired);
+    let credentials = changes.iter().flat_map(|change| [&change.before, &change.after]);
+    let known = credentials.flat_map(|credentials| uses(realm, credentials));
+    let highest = highest_uses(known.chain(retired.iter().copied()));
     let live: BTreeSet<_> = changes
         .iter()
         .flat_map(|change| fingerprints(&change.after))
@@ -76,20 +78,4 @@ pub(super) fn settle<V: View>(
         }
     }
     Ok(())
-}
-
-/// The highest use that is known of each secret, by its fingerprint.
-fn highest_uses(
-    realm: &Realm,
-    changes: &[CredentialChange],
-    retired: &[RetiredSecret],
-) -> BTreeMap<[u8; 16], u64> {
-    let credentials = changes.iter().flat_map(|change| [&change.before, &change.after]);
-    let known = credentials.flat_map(|credentials| uses(realm, credentials));
-    let mut highest = BTreeMap::new();
-    for secret in known.chain(retired.iter().copied()) {
-        let used: &mut u64 = highest.entry(secret.fingerprint).or_default();
-        *used = secret.used.max(*used);
-    }
-    highest
 }

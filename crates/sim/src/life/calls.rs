@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use futures::future::LocalBoxFuture;
-use holdfast_client::{CallOptions, Client, ClientConfig, ClientError, v1};
+use holdfast_client::{CallOptions, Client, ClientConfig, ClientError, Import, ImportEvent, v1};
 use holdfast_types::NodeId;
 use tokio::time::{Instant, sleep};
 
@@ -188,4 +188,15 @@ impl World<'_> {
         let status = call!(self, get_privacy_status, GetPrivacyStatusRequest {});
         Ok(status.and_then(|status| status.erasures).unwrap_or_default())
     }
+}
+
+/// Runs an import of one item to its end, and returns the item's result.
+pub(super) async fn result_of(mut import: Import) -> Result<Option<v1::ImportItemResult>, ClientError> {
+    let mut last = None;
+    while let Some(event) = import.next().await {
+        if let ImportEvent::Result(result) = event? {
+            last = Some(result);
+        }
+    }
+    Ok(last)
 }

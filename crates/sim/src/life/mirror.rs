@@ -1,8 +1,8 @@
 //! The realm mirrors another database for a while. That database begins as an export.
 
-use holdfast_client::{ImportEvent, ImportOptions, v1};
+use holdfast_client::{ImportOptions, v1};
 
-use super::calls::call;
+use super::calls::{call, result_of};
 use super::{A_WHILE, Judged, World};
 use crate::config::Fault;
 use crate::judges::Violation;
@@ -171,13 +171,7 @@ impl World<'_> {
                 if let Some(generation) = generation {
                     import = import.mirroring(generation);
                 }
-                let mut action = v1::ImportAction::Unspecified;
-                while let Some(event) = import.next().await {
-                    if let ImportEvent::Result(result) = event? {
-                        action = result.action();
-                    }
-                }
-                Ok(action)
+                Ok(result_of(import).await?.unwrap_or_default().action())
             })
         })
         .await

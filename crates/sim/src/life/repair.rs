@@ -1,8 +1,8 @@
 //! An operator stops a job, and changes accounts under etags.
 
-use holdfast_client::{Client, ClientConfig, ImportEvent, ImportOptions, v1};
+use holdfast_client::{Client, ClientConfig, ImportOptions, v1};
 
-use super::calls::{call, change};
+use super::calls::{call, change, result_of};
 use super::{Judged, World};
 use crate::config::Fault;
 use crate::judges::Violation;
@@ -129,12 +129,8 @@ impl World<'_> {
                     };
                     let client = Client::connect(config).expect("the simulated addresses are well formed");
                     let options = ImportOptions::new(REALM, import_id, v1::ImportMode::Patch);
-                    let mut import = client.import_accounts(options, futures::stream::iter([item.clone()]));
-                    let mut is_accepted = false;
-                    while let Some(event) = import.next().await {
-                        is_accepted |= matches!(event?, ImportEvent::Result(result) if result.code == 0);
-                    }
-                    Ok(is_accepted)
+                    let import = client.import_accounts(options, futures::stream::iter([item.clone()]));
+                    Ok(result_of(import).await?.is_some_and(|result| result.code == 0))
                 })
             })
             .await?;
