@@ -1,7 +1,7 @@
 //! Finds fields of unknown meaning that must not simply become attributes.
 //!
 //! Attributes are shown and exported, and never block a login. So a secret is left out. A field
-//! that may bar a login, hold the password or be a second factor is a [`Doubt`], which stops the
+//! that may stop a login, hold the password or be a second factor is a [`Doubt`], which stops the
 //! import until the user says what it is. Both the name and the value count.
 
 use std::cell::RefCell;
@@ -37,9 +37,9 @@ enum Sign {
     /// A fact about a secret, such as the time at which it was changed.
     About,
     Factor,
-    /// Any value but "no" may bar a login.
+    /// Any value but "no" may stop a login.
     Barring,
-    /// "No" may bar a login.
+    /// "No" may stop a login.
     Allowing,
     Status,
     /// Random text is expected.
@@ -256,7 +256,7 @@ pub(super) fn is_suspect_as_a_whole(name: &str) -> bool {
     traits.is_secret() || traits.guessed.is_some_and(|guessed| guessed.protects())
 }
 
-/// Whether a field with this name may bar a login or hold a credential.
+/// Whether a field with this name may stop a login or hold a credential.
 pub(super) fn may_protect(name: &str) -> bool {
     let traits = Traits::of(name);
     let signs = [Sign::Password, Sign::Factor, Sign::Barring, Sign::Allowing];
@@ -317,7 +317,7 @@ fn is_base32(text: &str) -> bool {
 pub struct Doubt {
     /// The field's name in the file.
     pub field: String,
-    /// What is not certain, such as `may bar a login`.
+    /// What is not certain, such as `may stop a login`.
     pub what: String,
     /// The same as a sentence, with the options that settle it.
     pub message: String,
@@ -341,7 +341,7 @@ impl Doubt {
         let map = |meaning: &str| option(meaning, field);
         let (what, ways) = match suspicion {
             Suspicion::Bar => (
-                "may bar a login",
+                "may stop a login",
                 format!(
                     "{} if true or a time bars it, {} if a bar ends at this time, {} if access ends at this time, {} for words such as active and suspended, {} to name the values that allow it",
                     map("restrictions.blocked"),

@@ -22,7 +22,7 @@ pub(super) struct Foreign {
     /// Import the users that another service has exported.
     ///
     /// What was left out or changed is listed at the end, or before anything is written with
-    /// --dry-run. The import stops before it writes if a field of unknown meaning may bar a login
+    /// --dry-run. The import stops before it writes if a field of unknown meaning may stop a login
     /// or hold a credential. Then --map says what the field is.
     #[arg(
         long,

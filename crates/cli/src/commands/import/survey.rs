@@ -1,6 +1,6 @@
 //! Reads the whole file of another program before anything is written.
 //!
-//! The survey stops the import if a field of unknown meaning may bar a login or hold a credential.
+//! The survey stops the import if a field of unknown meaning may stop a login or hold a credential.
 //! It also finds identifiers that several users have, so that the order of the file does not decide
 //! who gets one. A stream cannot be read twice: there, each line with such a field is rejected, and
 //! the first user gets an identifier.
