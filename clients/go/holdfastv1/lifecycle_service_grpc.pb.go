@@ -43,11 +43,11 @@ const (
 type LifecycleServiceClient interface {
 	// Adds one restriction to an account, which suspends it. If the account already has a restriction
 	// with this code, that restriction gets the new end, case and actor, and keeps its `create_time`.
-	// Errors: ACCOUNT_NOT_FOUND, ACCOUNT_PURGED, STATE_FORBIDS (while deletion is pending),
-	// LIMIT_EXCEEDED, UPGRADE_UNFINISHED.
+	// Errors: ACCOUNT_NOT_FOUND, ACCOUNT_PURGED, STATE_FORBIDS (while deletion is pending, unless
+	// `etag` is set), LIMIT_EXCEEDED, UPGRADE_UNFINISHED.
 	AddRestriction(ctx context.Context, in *AddRestrictionRequest, opts ...grpc.CallOption) (*AddRestrictionResponse, error)
 	// Removes one restriction. Errors: ACCOUNT_NOT_FOUND, ACCOUNT_PURGED, STATE_FORBIDS (while
-	// deletion is pending), RESTRICTION_NOT_FOUND, UPGRADE_UNFINISHED.
+	// deletion is pending, unless `etag` is set), RESTRICTION_NOT_FOUND, UPGRADE_UNFINISHED.
 	RemoveRestriction(ctx context.Context, in *RemoveRestrictionRequest, opts ...grpc.CallOption) (*RemoveRestrictionResponse, error)
 	// Keeps an account from being purged until the hold is lifted, also if its deletion is pending.
 	// An account can be held for at most 32 cases. A second hold for the same case replaces the
@@ -188,11 +188,11 @@ func (c *lifecycleServiceClient) UndoMerge(ctx context.Context, in *UndoMergeReq
 type LifecycleServiceServer interface {
 	// Adds one restriction to an account, which suspends it. If the account already has a restriction
 	// with this code, that restriction gets the new end, case and actor, and keeps its `create_time`.
-	// Errors: ACCOUNT_NOT_FOUND, ACCOUNT_PURGED, STATE_FORBIDS (while deletion is pending),
-	// LIMIT_EXCEEDED, UPGRADE_UNFINISHED.
+	// Errors: ACCOUNT_NOT_FOUND, ACCOUNT_PURGED, STATE_FORBIDS (while deletion is pending, unless
+	// `etag` is set), LIMIT_EXCEEDED, UPGRADE_UNFINISHED.
 	AddRestriction(context.Context, *AddRestrictionRequest) (*AddRestrictionResponse, error)
 	// Removes one restriction. Errors: ACCOUNT_NOT_FOUND, ACCOUNT_PURGED, STATE_FORBIDS (while
-	// deletion is pending), RESTRICTION_NOT_FOUND, UPGRADE_UNFINISHED.
+	// deletion is pending, unless `etag` is set), RESTRICTION_NOT_FOUND, UPGRADE_UNFINISHED.
 	RemoveRestriction(context.Context, *RemoveRestrictionRequest) (*RemoveRestrictionResponse, error)
 	// Keeps an account from being purged until the hold is lifted, also if its deletion is pending.
 	// An account can be held for at most 32 cases. A second hold for the same case replaces the
