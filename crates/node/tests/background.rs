@@ -1,15 +1,19 @@
 //! Background work: how it gives way, and what the status says about it.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use holdfast_storage::engine::Stall;
+use holdfast_types::{Clock, Millis};
 use holdfast_wire::v1;
 use serde_json::{Value, json};
 use tokio::time::{Instant, sleep};
+use tonic::Code;
 
 use crate::common::imports::import_all;
 use crate::common::json::Api;
-use crate::common::{Cluster, create, eventually, lookup};
+use crate::common::time::TestClock;
+use crate::common::{Cluster, create, eventually, lookup, within};
 
 const REALM: &str = "realms/default";
 
@@ -127,7 +131,7 @@ async fn a_duty_shows_its_progress_while_the_engine_slows_it_down() {
 
 #[tokio::test(start_paused = true)]
 async fn the_status_says_when_a_log_is_shorter_than_its_retention() {
-    let (_cluster, api) = started(|config| config.history.change_entries = 1_000).await;
+    let (mut cluster, api) = started(|config| config.history.change_entries = 1_000).await;
     api.set_rule(REALM, "collections", json!({ "notes": {} })).await;
     for number in 0..1_050 {
         api.account(REALM, &format!("user{number}")).await;
@@ -144,4 +148,131 @@ async fn the_status_says_when_a_log_is_shorter_than_its_retention() {
     assert_eq!(limited().await, json!([["changes", null], ["audit.act", null]]));
     sleep(Duration::from_secs(36)).await;
     assert_eq!(limited().await, json!([["changes", true], ["audit.act", null]]));
+
+    cluster.stop(1).await;
+    cluster.configs.get_mut(&1).unwrap().history.change_entries = 100_000;
+    cluster.start(1).await;
+    sleep(Duration::from_secs(6)).await;
+    let log = &listed(&Api::of(&cluster, 1), "logs").await[0];
+    assert!(log["log"] == "changes" && log["limitedBySize"].is_null(), "{log}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_new_cluster_shows_no_error() {
+    let cluster = Cluster::started(3).await;
+    for id in 1..=3 {
+        for duty in listed(&Api::of(&cluster, id), "duties").await {
+            assert!(duty["lastError"].is_null(), "{duty}");
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_import_gives_way_to_requests_that_fail() {
+    let (mut cluster, api) = started(|_| {}).await;
+    api.account(REALM, "ann").await;
+    cluster.stop(1).await;
+    cluster.start(1).await;
+    cluster.wait_ready().await;
+    let (mut accounts, time) = (cluster.accounts(1), Duration::from_millis(100));
+    for (case, expected) in [
+        ("absent", Code::NotFound),
+        ("read", Code::DeadlineExceeded),
+        ("write", Code::DeadlineExceeded),
+    ] {
+        sleep(Duration::from_secs(2)).await;
+        cluster.disks[&1].configure(|faults| (faults.cold_percent, faults.read_delay) = (100, 2 * time));
+        let status = match case {
+            "absent" => accounts
+                .lookup_account(lookup("zoe@example.com"))
+                .await
+                .unwrap_err(),
+            "read" => accounts
+                .lookup_account(within(time, lookup("ann@example.com")))
+                .await
+                .unwrap_err(),
+            _ => accounts
+                .create_account(within(time, create("ann@example.com")))
+                .await
+                .unwrap_err(),
+        };
+        assert_eq!(status.code(), expected, "{case}");
+        cluster.disks[&1].configure(|faults| faults.cold_percent = 0);
+        sleep(Duration::from_millis(400)).await;
+        let (entries, _) = import(&cluster, case).await;
+        assert!(entries >= 7, "{case}: {entries}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn each_item_of_a_large_import_batch_counts_against_the_share() {
+    let (cluster, api) = started(|_| {}).await;
+    api.set_rule(REALM, "share", json!({ "requestsPerSecondMax": 100 }))
+        .await;
+    let other_call = async {
+        sleep(Duration::from_millis(500)).await;
+        api.account(REALM, "ann").await;
+    };
+    let ((_, took), ()) = tokio::join!(import(&cluster, "user"), other_call);
+    assert!(took >= Duration::from_millis(2_560), "{took:?}");
+}
+
+#[derive(Debug)]
+struct TwoDaysLater;
+
+impl Clock for TwoDaysLater {
+    fn now(&self) -> Millis {
+        TestClock.now().plus(2 * 86_400_000)
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn one_round_deletes_all_audit_records_that_are_too_old() {
+    let (mut cluster, api) = started(|config| config.audit.act_days = 1).await;
+    for number in 1..=1_100 {
+        api.set_rule(REALM, "loginFailuresMax", json!(1 + number % 2))
+            .await;
+    }
+    cluster.stop(1).await;
+    let engine = Arc::new(cluster.disks[&1].open().unwrap());
+    let node = holdfast_node::start(cluster.configs[&1].clone(), engine, Arc::new(TwoDaysLater));
+    cluster.nodes.insert(1, node.await.unwrap());
+    // The first round may come before the log clock has moved.
+    sleep(Duration::from_secs(40)).await;
+    let left = Api::of(&cluster, 1).ok("ListAuditRecords", json!({})).await;
+    assert!(left["records"].is_null(), "{left}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn retention_skips_no_account_when_the_leader_changes() {
+    let cluster = Cluster::started(3).await;
+    let api = Api::of(&cluster, 1);
+    for number in 0..320 {
+        let name = api.account(REALM, &format!("user{number}")).await;
+        let attributes = json!({ "ip": { "stringValue": "192.0.2.1" } });
+        api.ok(
+            "UpdateAccount",
+            json!({ "account": { "name": name }, "setAttributes": attributes }),
+        )
+        .await;
+    }
+    sleep(Duration::from_secs(3)).await;
+    for disk in cluster.disks.values() {
+        disk.configure(|faults| faults.sync_delay = Duration::from_millis(50));
+    }
+    let rules = json!({ "attributes": { "ip": "1s" }, "accountsPerDayMax": 10_000 });
+    api.set_rule(REALM, "retention", rules).await;
+    let left = async || {
+        let listed = api.ok("ListRetentionEffects", json!({ "parent": REALM })).await;
+        listed["effects"].as_array().map_or(0, Vec::len)
+    };
+    eventually("it has begun", async || left().await < 320).await;
+    for number in 0..8 {
+        eventually("there is a leader", async || cluster.leader().is_some()).await;
+        sleep(Duration::from_millis(25 * number)).await;
+        let group = cluster.nodes[&cluster.leader().unwrap()].group();
+        let deadline = Instant::now() + Duration::from_secs(5);
+        group.transfer_leadership(None, &[], deadline).await.unwrap();
+    }
+    eventually("all attributes are gone", async || left().await == 0).await;
 }

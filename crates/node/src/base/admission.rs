@@ -5,6 +5,9 @@
 //! admitted work. If no permit is free, the work is refused immediately, with RESOURCE_EXHAUSTED
 //! and a hint when to retry. Reads, mutations and streams are counted separately, so that a flood
 //! of one kind does not take the places of the others. Raft's traffic needs no permit.
+//!
+//! An import fills any memory that it is offered, and holds it while it gives way to requests. So
+//! all imports together get only a part.
 
 use std::sync::Arc;
 
@@ -14,6 +17,9 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, TryAcquireError};
 
 use crate::config::LimitsSection;
 use crate::metric_definitions::ADMISSION_REFUSED_TOTAL;
+
+/// The items of imports may take one part in this many of the memory.
+const IMPORT_PARTS: u32 = 4;
 
 /// A kind of work that needs a permit.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -71,6 +77,8 @@ pub(crate) struct Admission {
     /// In KiB, because a semaphore counts to 2^29 only.
     kibibytes: Arc<Semaphore>,
     kibibytes_max: u32,
+    /// Those of `kibibytes` that imports may still take.
+    imports: Arc<Semaphore>,
     /// KiB for the answers in batches that their callers have not read. They are counted apart, so
     /// that a slow reader takes no memory from requests.
     unread: Arc<Semaphore>,
@@ -95,6 +103,7 @@ impl Admission {
             watches: Arc::new(Semaphore::new(limits.max_watches)),
             kibibytes: Arc::new(Semaphore::new(kibibytes_max as usize)),
             kibibytes_max,
+            imports: Arc::new(Semaphore::new((kibibytes_max / IMPORT_PARTS) as usize)),
             unread: Arc::new(Semaphore::new(kibibytes_max as usize / 4)),
         }
     }
@@ -128,12 +137,14 @@ impl Admission {
         })
     }
 
-    /// Memory for one more item of an admitted stream, if it is free now.
+    /// Memory for more items of an admitted import, if it is free now.
     pub(crate) fn room_now(&self, bytes: usize) -> Option<Permit> {
         let kibibytes = self.kibibytes_of(bytes);
+        let part = kibibytes.min(self.kibibytes_max / IMPORT_PARTS);
+        let part = self.imports.clone().try_acquire_many_owned(part).ok()?;
         let bytes = self.kibibytes.clone().try_acquire_many_owned(kibibytes).ok()?;
         Some(Permit {
-            _count: None,
+            _count: Some(part),
             _bytes: bytes,
         })
     }
@@ -154,6 +165,13 @@ impl Admission {
     pub(crate) async fn wait_for_room(&self, bytes: usize) -> Permit {
         let kibibytes = self.kibibytes_of(bytes);
         let unclosed = "the semaphores are never closed";
+        let part = kibibytes.min(self.kibibytes_max / IMPORT_PARTS);
+        let part = self
+            .imports
+            .clone()
+            .acquire_many_owned(part)
+            .await
+            .expect(unclosed);
         let bytes = self
             .kibibytes
             .clone()
@@ -161,7 +179,7 @@ impl Admission {
             .await
             .expect(unclosed);
         Permit {
-            _count: None,
+            _count: Some(part),
             _bytes: bytes,
         }
     }
@@ -239,6 +257,21 @@ mod tests {
         assert!(admission.room_now(1).is_none());
         drop(large);
         assert!(admission.admit(Work::Write, limits.max_message_bytes).is_ok());
+    }
+
+    #[tokio::test]
+    async fn imports_leave_most_of_the_memory_to_requests() {
+        let limits = LimitsSection {
+            memory_budget_mib: 64,
+            ..LimitsSection::default()
+        };
+        let admission = Admission::new(&limits);
+        let jobs: Vec<_> = std::iter::from_fn(|| admission.room_now(512 << 10)).collect();
+        let mut next = std::pin::pin!(admission.wait_for_room(512 << 10));
+        assert!(futures::poll!(&mut next).is_pending());
+        assert!(admission.admit(Work::Write, 4 << 20).is_ok());
+        drop(jobs);
+        assert!(futures::poll!(&mut next).is_ready());
     }
 
     #[test]

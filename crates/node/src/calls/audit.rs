@@ -40,8 +40,6 @@ use crate::metric_definitions::AUDIT_RECORDS_LOST_TOTAL;
 use crate::shard::{Shard, realms};
 use crate::write::feature_level;
 
-pub(crate) use storage::trim;
-
 /// How often a node makes a step of its new records.
 const COLLECT: Duration = Duration::from_secs(1);
 /// How long storing one step may take, before it is tried again.

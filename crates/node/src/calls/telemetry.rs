@@ -154,8 +154,12 @@ impl Drop for Observed<'_> {
         if self.method.is_quick() {
             self.calls.load.ended(self.method, code, took);
         }
-        if self.method.permit == methods::Permit::Read && self.method.is_on_client_port() && code == Code::Ok
-        {
+        // A node whose reads all time out is not idle. Refusals say nothing about waiting.
+        let has_read = matches!(
+            code,
+            Code::Ok | Code::NotFound | Code::DeadlineExceeded | Code::Cancelled
+        );
+        if self.method.permit == methods::Permit::Read && self.method.is_on_client_port() && has_read {
             self.calls.node.budget.read_took(self.method.number, took);
         }
     }

@@ -1,21 +1,51 @@
-//! Deletes the changes that are no longer kept, and the progress of imports that have stopped.
+//! Deletes the changes and audit records that are no longer kept, and the progress of imports that
+//! have stopped.
 
-use holdfast_machine::Body;
+use holdfast_machine::{Body, Mutation};
 use holdfast_storage::engine::{EngineError, View};
 use holdfast_storage::schema;
 use holdfast_storage::schema::change::ChangeLog;
-use holdfast_types::Stamp;
+use holdfast_types::{AuditKind, Stamp};
 
 use super::propose;
 use super::runner::{Duty, Step};
 use crate::base::failure::Failure;
 use crate::shard::SHARD;
 
+const DAY_MS: u64 = 86_400_000;
+
 /// The progress of an import is deleted if it has not changed for this long.
-const IMPORT_REST_MS: u64 = 30 * 86_400_000;
+const IMPORT_REST_MS: u64 = 30 * DAY_MS;
 
 /// Maximum number of imports deleted in one step.
 const IMPORTS_MAX: usize = 200;
+
+/// Maximum number of rows of the audit log deleted in one step.
+const AUDIT_ROWS_MAX: usize = 500;
+
+/// Deletes the audit records that are too old, or beyond the size of their kind.
+pub(crate) async fn trim_audit_log(duty: &Duty) -> Result<(), Failure> {
+    for kind in AuditKind::ALL {
+        let (days, mib) = duty.shard.node.config.audit.limits(kind);
+        // A step that is not full is the last, because a busy log always has more to delete.
+        let trimmed = duty.scan(false, move |input, is_done| {
+            if *is_done {
+                return Ok(None);
+            }
+            let oldest = input.state.stamp.millis().minus(days * DAY_MS);
+            let writes = schema::audit::expired(&*input.view, kind, oldest, mib << 20, AUDIT_ROWS_MAX)?;
+            *is_done = writes.len() < AUDIT_ROWS_MAX;
+            Ok((!writes.is_empty()).then(|| {
+                Step::write(Mutation {
+                    writes,
+                    ..Mutation::default()
+                })
+            }))
+        });
+        trimmed.await?;
+    }
+    Ok(())
+}
 
 /// Deletes changes that are no longer kept, and the progress of imports that have stopped.
 pub(crate) async fn trim(duty: &Duty) -> Result<(), Failure> {

@@ -270,6 +270,7 @@ impl Duty {
                         .for_each(|name| metrics::counter!(name).increment(1)),
                     // The account has changed since the step was computed.
                     Err(refusal) if settles(refusal.reason()) => {}
+                    Err(failure) if is_temporary(&failure) => return Err(failure),
                     Err(failure) => self.note(Err(failure)),
                 }
             }

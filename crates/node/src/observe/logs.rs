@@ -42,8 +42,9 @@ fn of_changes(input: &Input) -> Result<Option<v1::LogReach>, EngineError> {
         retention_ms = config.change_retention_ms.max(retention_ms);
         bytes_max = config.change_log_bytes_max.max(bytes_max);
     }
-    let has_entry_limit = input.shard.node.config.history.change_entries > 0;
-    let is_full = floor > 0 && (has_entry_limit || log.newest_within(nearly(bytes_max))? > floor);
+    let entries_max = input.shard.node.config.history.change_entries;
+    let has_all_entries = entries_max > 0 && input.shard.group.changes_after(floor) >= nearly(entries_max);
+    let is_full = floor > 0 && (has_all_entries || log.newest_within(nearly(bytes_max))? > floor);
     Ok(oldest.map(|oldest| message("changes".to_owned(), oldest, retention_ms, is_full)))
 }
 
@@ -57,8 +58,8 @@ fn of_audit(input: &Input, kind: AuditKind) -> Result<Option<v1::LogReach>, Engi
 }
 
 /// Trimming leaves a log a little below its limit.
-fn nearly(bytes_max: u64) -> u64 {
-    bytes_max / 10 * 9
+fn nearly(limit: u64) -> u64 {
+    limit / 10 * 9
 }
 
 fn age(input: &Input, time: Millis) -> Duration {

@@ -56,7 +56,7 @@ const DUTIES: &[Row] = &[
     ("change_log_trim", Leader, TRIM, Lane::with_deadline,
         |_, duty| retention::trim(duty).boxed()),
     ("audit_log_trim", Leader, TRIM, Lane::with_deadline,
-        |_, duty| audit::trim(&duty.writer).boxed()),
+        |_, duty| retention::trim_audit_log(duty).boxed()),
     ("roster", Leader, TICK, Lane::deferrable,
         |parts, _| roster::keep(&parts.members).boxed()),
     ("leader_zone", Leader, TICK, Lane::deferrable,

@@ -183,6 +183,8 @@ struct Import<'o> {
     last_checkpoint: Instant,
     /// No batch is read before this, because the last one has used up a share.
     paused_until: Option<Instant>,
+    /// The items of that batch which the shares have not counted yet.
+    unpaid: usize,
 }
 
 impl<'o> Import<'o> {
@@ -210,6 +212,7 @@ impl<'o> Import<'o> {
             checkpoint: None,
             last_checkpoint: Instant::now(),
             paused_until: None,
+            unpaid: 0,
         }
     }
 
@@ -269,7 +272,7 @@ impl<'o> Import<'o> {
                     Some(Asked::Options(_)) => return Err(invalid("options", "must be sent once")),
                 },
                 () = tokio::time::sleep_until(self.paused_until.unwrap_or(self.last_checkpoint)), if self.paused_until.is_some() => {
-                    self.paused_until = None;
+                    self.pay();
                 }
                 () = tokio::time::sleep(CHECKPOINT), if unstored => {}
             }
@@ -297,13 +300,22 @@ impl<'o> Import<'o> {
         if batch.items.iter().any(edits) && !self.has_history() {
             return Err(feature_level::not_final());
         }
-        self.paused_until = self
-            .calls
-            .rates
-            .charge(&self.calls.shard, &self.call, batch.items.len());
+        self.unpaid = batch.items.len();
+        self.pay();
         self.waiting_bytes += batch.items.iter().map(Message::encoded_len).sum::<usize>();
         self.waiting.extend(batch.items);
         Ok(())
+    }
+
+    /// Counts items against the shares, until the stream has to pause. A whole batch at once would
+    /// shut out the other calls of these shares for long.
+    fn pay(&mut self) {
+        self.paused_until = None;
+        while self.unpaid > 0 && self.paused_until.is_none() {
+            let items = self.unpaid.min(holdfast_api::BATCH_ITEMS_MAX);
+            self.unpaid -= items;
+            self.paused_until = self.calls.rates.charge(&self.calls.shard, &self.call, items);
+        }
     }
 
     fn has_history(&self) -> bool {

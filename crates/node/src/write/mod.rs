@@ -132,8 +132,15 @@ async fn sequence(
     turn: impl Future<Output = ()>,
 ) -> Result<Vec<Answer>, Failure> {
     let began = (!jobs::is_bulk(&requests)).then(Instant::now);
+    let count = || {
+        if let Some(began) = began {
+            writer.node.budget.write_took(began.elapsed());
+        }
+    };
     let early = tokio::time::timeout(deadline.left(), preparation::evaluate(writer, requests)).await;
-    let (requests, early) = early.map_err(|_| Problem::deadline(OutcomeView::NotApplied))??;
+    let (requests, early) = early
+        .inspect_err(|_| count())
+        .map_err(|_| Problem::deadline(OutcomeView::NotApplied))??;
     let progress = Arc::new(Progress::default());
     let (sender, answers) = oneshot::channel();
     stages::enter(Stage::Latch);
@@ -150,9 +157,7 @@ async fn sequence(
         _running: writer.node.tasks.enter(),
     })));
     let answers = answered(answers, &progress, deadline).await;
-    if let Some(began) = began {
-        writer.node.budget.write_took(began.elapsed());
-    }
+    count();
     answers
 }
 

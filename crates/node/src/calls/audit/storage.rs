@@ -1,4 +1,4 @@
-//! The leader's part of the audit log: stores what nodes have recorded, and deletes old records.
+//! The leader's part of the audit log: stores what nodes have recorded.
 
 use std::sync::Arc;
 
@@ -15,11 +15,7 @@ use crate::calls::call::Call;
 use crate::calls::router::Mutation;
 use crate::shard::Shard;
 use crate::write::change::{Basis, Decision};
-use crate::write::{Writer, feature_level};
-
-const DAY_MS: u64 = 86_400_000;
-/// Maximum number of rows of each kind that are deleted at once.
-const DELETES_MAX: usize = 500;
+use crate::write::feature_level;
 
 impl Mutation for AuditStep {
     async fn run(
@@ -73,25 +69,4 @@ fn rows(
             .push(schema::audit::append(&**view, place, &records).map_err(unreadable)?);
     }
     Ok(mutation)
-}
-
-/// Deletes records that are no longer kept. A duty of the leader.
-pub(crate) async fn trim(writer: &Writer) -> Result<(), Failure> {
-    let trimmed = writer.change("the audit log", Basis::Applied, |view| {
-        let now = writer.shard.group.state().stamp.millis();
-        let mut mutation = holdfast_machine::Mutation::default();
-        for kind in AuditKind::ALL {
-            let (days, mib) = writer.node.config.audit.limits(kind);
-            let deletes =
-                schema::audit::expired(&**view, kind, now.minus(days * DAY_MS), mib << 20, DELETES_MAX);
-            mutation
-                .writes
-                .extend(deletes.map_err(|error| writer.shard.stop_on_unreadable_row(&error))?);
-        }
-        Ok(match mutation.writes.is_empty() {
-            true => Decision::keep(()),
-            false => Decision::write(mutation, ()),
-        })
-    });
-    trimmed.await.map(drop)
 }

@@ -3,14 +3,17 @@
 //! The accounts of a step count against the daily limits before they are changed. So no failure
 //! lets the rules exceed them. Once all limits are reached, the visit stops before the next account
 //! that is due, and the next day goes on there.
+//!
+//! The stored position passes accounts only after they are changed. So a new leader skips none.
 
 use std::sync::Arc;
 
-use holdfast_accounts::{self as accounts, Expired, HISTORY_LEVEL, Operation};
+use holdfast_accounts::{self as accounts, Expired, HISTORY_LEVEL, Operation, Versioned};
+use holdfast_machine::Mutation;
 use holdfast_markers::reached;
 use holdfast_storage::engine::EngineError;
 use holdfast_storage::schema::retaining::{self, Retaining};
-use holdfast_storage::schema::{self, RowView};
+use holdfast_storage::schema::{self, Record, RowView};
 use holdfast_types::{AccountId, Millis, Realm, RealmNumber, Retention};
 
 use crate::base::failure::Failure;
@@ -77,11 +80,19 @@ fn is_ruled(realm: &Realm) -> bool {
     realm.deletion.is_none() && realm.config.mirrored().is_none() && realm.config.retention.has_rules()
 }
 
-/// `unstored` has the progress of the last steps and their number, if these have only read.
+/// Progress that the realm's row does not have yet.
+#[derive(Clone)]
+enum Unstored {
+    /// That of this many steps which have only read.
+    Read(Retaining, u32),
+    /// That of a step which has changed accounts.
+    Changed(Retaining),
+}
+
 fn step(
     input: &Input,
     number: RealmNumber,
-    unstored: &mut Option<(Retaining, u32)>,
+    unstored: &mut Option<Unstored>,
 ) -> Result<Option<Step>, EngineError> {
     let (view, log_clock) = (&*input.view, input.state.stamp.millis());
     let is_paused = log_clock.0 < schema::ledger::stages(view)?.value.paused_until_ms;
@@ -93,7 +104,14 @@ fn step(
         return Ok(None);
     };
     let mut row = retaining::read(view, number)?;
-    let (mut progress, steps) = unstored.take().unwrap_or_else(|| (row.value.clone(), 0));
+    let (mut progress, steps) = match unstored.take() {
+        None => (row.value.clone(), 0),
+        Some(Unstored::Read(progress, steps)) => (progress, steps),
+        Some(Unstored::Changed(progress)) => {
+            row.value = progress;
+            return Ok(Some(Step::write(stored(&row, &realm))));
+        }
+    };
     let (rules, day) = (&realm.value.config.retention, log_clock.0 / DAY_MS);
     // Release 0.3.0 does not know of backlogs.
     let has_backlog = input.state.feature_level >= HISTORY_LEVEL;
@@ -103,14 +121,9 @@ fn step(
             return Ok(None);
         }
     } else {
-        if progress.day != day {
-            (progress.changed, progress.attribute_removals) = (0, 0);
-        }
-        if progress.revision != realm.value.revision {
-            progress.last_account.clear();
-        }
-        (progress.day, progress.revision, progress.is_behind) = (day, realm.value.revision, false);
+        begin(&mut progress, day, realm.value.revision);
     }
+    let before = progress.last_account.clone();
     let chosen = choose(
         &RowView::new(input.view.clone(), realm.clone()),
         log_clock,
@@ -122,22 +135,50 @@ fn step(
     // Apart from the position, the stored row must stay true.
     row.value.last_account.clone_from(&progress.last_account);
     if last.is_some() && chosen.is_empty() && row.value == progress && steps < UNSTORED_STEPS_MAX {
-        *unstored = Some((progress, steps + 1));
+        *unstored = Some(Unstored::Read(progress, steps + 1));
         return Ok(Some(Step::default().reaching(ratio)));
     }
+    if !chosen.is_empty() {
+        *unstored = Some(Unstored::Changed(progress.clone()));
+        go_back(&mut progress, before);
+    }
     row.value = progress;
-    let mut mutation = row.mutation();
-    mutation.guards.push(schema::realm::guard(&realm));
     let request = |(account, change)| {
         reached!("retention.applied");
         tidying::request(number, &account, Operation::Privacy(change), "")
     };
     Ok(Some(Step {
-        mutation,
+        mutation: stored(&row, &realm),
         requests: chosen.into_iter().map(request).collect(),
         counter: Some(RETENTION_CHANGES_TOTAL),
         ratio: Some(ratio),
     }))
+}
+
+/// Begins a new day, or the visit for a new revision of the realm.
+fn begin(progress: &mut Retaining, day: u64, revision: u64) {
+    if progress.day != day {
+        (progress.changed, progress.attribute_removals) = (0, 0);
+    }
+    if progress.revision != revision {
+        progress.last_account.clear();
+    }
+    (progress.day, progress.revision, progress.is_behind) = (day, revision, false);
+}
+
+/// Returns to an earlier position, and keeps the counts.
+fn go_back(progress: &mut Retaining, position: String) {
+    // With the realm's revision, an empty position would mean that the visit is complete.
+    if position.is_empty() {
+        progress.revision = 0;
+    }
+    progress.last_account = position;
+}
+
+fn stored(row: &Record<Retaining>, realm: &Versioned<Realm>) -> Mutation {
+    let mut mutation = row.mutation();
+    mutation.guards.push(schema::realm::guard(realm));
+    mutation
 }
 
 /// Whether the limits allow no more changes on this day.

@@ -17,6 +17,9 @@ use crate::metric_definitions::{
 const FAILING_MAX: Duration = Duration::from_secs(300);
 /// It is also stuck if a round takes no step for this long.
 const SILENCE_MAX: Duration = Duration::from_secs(1_800);
+/// Each start and each election causes temporary errors. The status has them only if they span this
+/// time.
+const BRIEF: Duration = Duration::from_secs(10);
 
 #[derive(Default)]
 pub(super) struct Report {
@@ -27,6 +30,8 @@ pub(super) struct Report {
     last_error: Option<(String, Millis)>,
     /// The first and the last of the errors that the duty has not got past.
     failing: Option<(Instant, Instant)>,
+    /// Whether `last_error` is one of these.
+    is_shown: bool,
 }
 
 #[derive(Default)]
@@ -78,8 +83,12 @@ impl Report {
         } else {
             tracing::warn!(duty = self.name, why, "a duty has failed, and is tried again");
         }
-        self.last_error = Some((why, time));
-        self.failing = Some((self.failing.map_or(now, |(first, _)| first), now));
+        let first = self.failing.map_or(now, |(first, _)| first);
+        self.is_shown &= self.failing.is_some();
+        if !is_temporary || now - first >= BRIEF {
+            (self.last_error, self.is_shown) = (Some((why, time)), true);
+        }
+        self.failing = Some((first, now));
         self.round.has_failed = true;
     }
 
@@ -125,7 +134,7 @@ impl Report {
             success_time: self.succeeded.map(time::timestamp),
             last_error: last_error.unwrap_or_default(),
             error_time: error_time.map(time::timestamp),
-            failing: self.failing.is_some(),
+            failing: self.failing.is_some() && self.is_shown,
         }
     }
 }
@@ -138,6 +147,32 @@ mod tests {
     use super::*;
 
     const MINUTE: Duration = Duration::from_secs(60);
+
+    #[tokio::test(start_paused = true)]
+    async fn a_temporary_error_is_shown_only_if_it_lasts() {
+        let mut report = Report::new("scan");
+        let fail = |report: &mut Report, reason, why: &str| {
+            report.fail(Failure::new(reason, why), Millis(1));
+            report.end_round(Millis(1));
+            let shown = report.to_message();
+            (shown.failing, shown.last_error)
+        };
+        assert_eq!(
+            fail(&mut report, Reason::ClockSkew, "clock"),
+            (false, String::new())
+        );
+        assert_eq!(fail(&mut report, Reason::DiskFull, "disk"), (true, "disk".into()));
+        report.end_round(Millis(2));
+        assert_eq!(
+            fail(&mut report, Reason::ClockSkew, "clock"),
+            (false, "disk".into())
+        );
+        sleep(BRIEF).await;
+        assert_eq!(
+            fail(&mut report, Reason::ClockSkew, "clock"),
+            (true, "clock".into())
+        );
+    }
 
     #[tokio::test(start_paused = true)]
     async fn steps_before_the_same_error_are_no_progress() {
