@@ -116,6 +116,14 @@ impl Move {
                 self.set_mirror(db, &state, realm, false, "").await?;
                 Box::pin(session.backward(&state)).await
             }
+            // A standby may have missed a later switch. Only a person knows which side is newer.
+            Phase::Forced if realm::is_switched(&realm) && timeline::refuses_writes(db).await? => {
+                Err(crate::refusal(
+                    "the realm is open, and the source may have missed a switch after its forced return",
+                    "if the source is newer, repeat `holdfast move back --force`; if Holdfast is, execute \
+                     `UPDATE holdfast_move.state SET phase = 'mirroring'` and start this command again",
+                ))
+            }
             Phase::Forced => {
                 self.set_mirror(db, &state, realm, false, "").await?;
                 state.enter(db, Phase::Mirroring, None).await

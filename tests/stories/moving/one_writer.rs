@@ -52,3 +52,28 @@ async fn both_sides_never_take_writes() {
         .await;
     assert!(site.source_takes_writes() && !site.holdfast_takes_writes().await);
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_standby_does_not_repeat_a_forced_return() {
+    let Some(mut site) = Site::start("a_standby_does_not_repeat_a_forced_return", Cluster::single()).await
+    else {
+        return;
+    };
+    site.open_shop("pause_seconds_max = 120");
+    site.sql("DELETE FROM users WHERE id > 5");
+    site.expect("check", 0, "").await;
+    site.set_up().await;
+    let run = site.spawn("run");
+    site.expect("verify", 0, "").await;
+    drop(run);
+    site.expect("back --force", 0, "").await;
+    let mut standby = site.postgres.standby();
+    standby.stop();
+    let run = site.spawn("run");
+    site.expect("verify", 0, "").await;
+    site.expect("switch", 0, "").await;
+    drop(run);
+    site.postgres.fail_over(standby).await;
+    site.expect("run", 4, "may have missed a switch").await;
+    assert!(site.holdfast_takes_writes().await && !site.source_takes_writes());
+}
