@@ -212,14 +212,20 @@ fn keep_deleted(edit: &mut Edit, why: &Conflict) {
     }
 }
 
-/// Without a restriction, an undeleted account would for a while have the job's credentials, or
-/// lack its second factor.
-fn keep_unprotected_deleted(edit: &mut Edit) {
-    let is_unsafe = |change: &Change| match (&change.from, &change.to) {
+/// Whether the account has a credential of the job, or lacks a second factor, until this change.
+fn is_unsafe(change: &Change) -> bool {
+    match (&change.from, &change.to) {
         (None, Some(Value::Credential(lost))) => !matches!(lost.value, CredentialValue::PasswordHash(_)),
         _ => matches!(change.field, Field::Credential(_)),
-    };
-    if edit.changes.iter().any(is_unsafe) && !edit.planned().any(|change| change.bans()) {
+    }
+}
+
+/// Without a lasting restriction, an undeleted account would for a while have the job's
+/// credentials, or lack its second factor.
+fn keep_unprotected_deleted(edit: &mut Edit) {
+    let lasts =
+        |change: &mut Change| matches!(&change.to, Some(Value::Restriction(to)) if to.expire_time.is_none());
+    if edit.changes.iter().any(is_unsafe) && !edit.planned().any(lasts) {
         keep_deleted(edit, &Conflict::Unprotected);
     }
 }
@@ -235,13 +241,17 @@ fn keep_replacements(edit: &mut Edit) {
             lost.push(to.value.kind());
         }
     }
+    let is_left = |change: &&Change| matches!(change.outcome, Outcome::Left(_));
+    let stays_unsafe = edit.changes.iter().filter(is_left).any(is_unsafe);
     if lacks_ban {
         keep_deleted(edit, &Conflict::Replacement);
     }
     edit.leave(&Conflict::Replacement, |change| {
         match (&change.from, &change.to) {
             (Some(Value::Credential(from)), None) => lost.contains(&from.value.kind()),
-            _ => lacks_ban && change.lifts(),
+            // A password must not come back without its second factor.
+            (None, Some(Value::Credential(_))) => !lost.is_empty() && !is_unsafe(change),
+            _ => (lacks_ban || stays_unsafe) && change.lifts(),
         }
     });
 }
@@ -306,7 +316,7 @@ async fn catch_up(cluster: &Cluster, plan: &mut Plan) -> Result<(), Error> {
     if deletes && Box::pin(is_used_after(cluster, &edit.account, plan.last_event)).await? {
         edit.leave(&Conflict::Used, |_| true);
     }
-    if account.restrictions.is_empty() {
+    if account.restrictions.iter().all(|one| one.expire_time.is_some()) {
         keep_unprotected_deleted(edit);
     }
     (edit.revision, edit.labels) = (account.revision, account.labels);

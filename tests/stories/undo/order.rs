@@ -116,3 +116,23 @@ async fn an_account_without_its_second_factor_is_undeleted_only_under_a_restrict
         ["+restrictions.repair", "-deletion", "+credentials.totp"]
     );
 }
+
+#[tokio::test]
+async fn a_restriction_stays_until_the_second_factor_is_back() {
+    let mut stage = stage_with(&["ada"]).await;
+    stage.back_up().await;
+    let (client, name) = (stage.cluster.client(), api::account_name("ada"));
+    let totp = json!({ "totp": { "secret": "c3RhbmQtaW4gZm9yIGEgc2VjcmV0" } });
+    let added = call!(client, add_credential, { "name": name, "credential": totp });
+    let id = added.unwrap().credential.unwrap().credential_id;
+    let job = format!("account restrict ada stale\ncredential revoke ada {id}\naccount delete ada");
+    stage.script("--actor job", &job).await;
+    let since = now().await;
+    let undo = "UNDO --by-actor job ROOT --lift-restrictions --apply";
+    stage.ends(7, undo).await;
+    stage.ok(&format!("{undo} --restore-credentials")).await;
+    assert_eq!(
+        writes(&stage, "ada", &since).await,
+        ["-deletion", "+credentials.totp", "-restrictions.stale"]
+    );
+}
