@@ -54,6 +54,9 @@ struct End {
     /// By ancestor, the last entry of the restored state. Release 0.3.0 did not write it.
     #[serde(default)]
     forks: BTreeMap<String, u64>,
+    /// The stamps of those entries. They show an ancestor that was put back from copies.
+    #[serde(default)]
+    fork_stamps: BTreeMap<String, u64>,
 }
 
 impl End {
@@ -169,6 +172,13 @@ mod tests {
         assert!(serde_json::from_str::<End>(released).unwrap().repeated.is_empty());
         let stored = released.replace('}', r#","origin":"0f","repeated":{"a":1},"forks":{"a":0}}"#);
         let end: End = serde_json::from_str(&stored).unwrap();
+        assert_eq!(serde_json::to_string(&end).unwrap(), stored);
+    }
+
+    #[test]
+    fn a_stored_end_keeps_all_its_fields() {
+        let stored = r#"{"ancestors":["a"],"inherited":2,"last":3,"last_stamp":30,"time_ms":40,"origin":"f1","repeated":{"a":2},"forks":{"a":1},"fork_stamps":{"a":10}}"#;
+        let end: End = serde_json::from_str(stored).unwrap();
         assert_eq!(serde_json::to_string(&end).unwrap(), stored);
     }
 }

@@ -173,6 +173,10 @@ impl Copying<'_> {
 
     fn new_end(&self) -> Result<End, BackupError> {
         let last = ledger::last(self.view).map_err(unreadable)?;
+        let mut fork_stamps = self.stages.forks.clone();
+        for fork in fork_stamps.values_mut() {
+            *fork = stamp_of(self.view, *fork)?;
+        }
         Ok(End {
             ancestors: self.stages.ancestors.clone(),
             inherited: self.stages.inherited,
@@ -182,6 +186,7 @@ impl Copying<'_> {
             origin: origin(self.view)?,
             repeated: self.stages.repeated.clone(),
             forks: self.stages.forks.clone(),
+            fork_stamps,
         })
     }
 

@@ -384,6 +384,19 @@ impl Reading<'_> {
             ));
         }
         for (relative, of_relative) in relatives {
+            if self.lineage.relatives.get(relative) == Some(&false) {
+                continue;
+            }
+            let fork = |end: &End| Some((*end.forks.get(cluster)?, *end.fork_stamps.get(cluster)?));
+            if let Some((number, stamp)) = of_relative.ends.iter().find_map(fork)
+                && number <= read.last
+                && stamp_of(self.view, number)? != stamp
+                && !read.entries.iter().any(|entry| entry.stamp.0 == stamp)
+            {
+                read.gaps.push(format!(
+                    "cluster {relative} has taken over erasures that the ledger of cluster {cluster} lacks"
+                ));
+            }
             let inherited = of_relative
                 .ends
                 .iter()

@@ -77,6 +77,12 @@ async fn a_cluster_that_was_put_back_warns_and_can_be_recovered() {
     assert_eq!((back.recorded().await, contents(&back.ledger())), (0, ledger));
     let (recovered, _) = forked.restore(Choices::default()).await;
     assert_eq!(recovered.states(&["ann", "bob"]).await, ["gone", "gone"]);
+
+    // No ledger has the second purge, so an older backup would bring Bob back.
+    recovered.record().await;
+    assert!(matches!(before.doubt(&[]).await, Some(Doubt::Gaps(_))));
+    assert_eq!(before.doubt(&[(recovered.id, false)]).await, None);
+    assert_eq!(forked.doubt(&[]).await, None);
 }
 
 #[tokio::test]
