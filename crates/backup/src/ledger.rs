@@ -170,15 +170,11 @@ mod tests {
     fn the_end_keeps_its_form() {
         let released = r#"{"ancestors":["a"],"inherited":1,"last":2,"last_stamp":3,"time_ms":4}"#;
         assert!(serde_json::from_str::<End>(released).unwrap().repeated.is_empty());
-        let stored = released.replace('}', r#","origin":"0f","repeated":{"a":1},"forks":{"a":0}}"#);
+        let stored = released.replace(
+            '}',
+            r#","origin":"0f","repeated":{"a":1},"forks":{"a":0},"fork_stamps":{"a":0}}"#,
+        );
         let end: End = serde_json::from_str(&stored).unwrap();
-        assert_eq!(serde_json::to_string(&end).unwrap(), stored);
-    }
-
-    #[test]
-    fn a_stored_end_keeps_all_its_fields() {
-        let stored = r#"{"ancestors":["a"],"inherited":2,"last":3,"last_stamp":30,"time_ms":40,"origin":"f1","repeated":{"a":2},"forks":{"a":1},"fork_stamps":{"a":10}}"#;
-        let end: End = serde_json::from_str(stored).unwrap();
         assert_eq!(serde_json::to_string(&end).unwrap(), stored);
     }
 }

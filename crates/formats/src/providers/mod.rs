@@ -9,8 +9,8 @@
 //! [`Objects`] reads any JSON as such a table, and [`View`] the rows of a database. A [`Census`]
 //! drafts a mapping file. Once a person has confirmed that, nothing is guessed.
 //!
-//! Imports fail closed. A field that may stop a login or hold a credential is understood, or it is a
-//! [`Doubt`] that stops the import. All that is left out or changed is counted ([`Tally`]).
+//! Imports fail closed. A field that may stop a login or hold a credential is understood, or it is
+//! a [`Doubt`] that stops the import. All that is left out or changed is counted ([`Tally`]).
 
 mod auth0;
 mod bar;
