@@ -96,8 +96,11 @@ async fn scheduled_backups_survive_a_killed_one_and_a_change_of_the_key() {
     backup(&cluster, &[&verify[..], &["--allow-unencrypted"]].concat())
         .await
         .json();
+    restore_with_a_warning(place, &key_line).await;
+}
 
-    // The key of a new node may be meant only for its own backups, so the restore only warns.
+/// The key of a new node may be meant only for its own backups, so the restore only warns.
+async fn restore_with_a_warning(place: &str, key_line: &str) {
     let new = Cluster::lay_out(Options {
         extra: format!("[backup]\nplace = \"{place}\"\n{key_line}"),
         ..Options::one_node()
