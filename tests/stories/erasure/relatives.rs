@@ -61,4 +61,7 @@ async fn a_recovered_cluster_completes_the_old_ledger_and_shows_an_outdated_copy
 
     set_ledger_back();
     assert_refused(&anew(&restore, true).await.1, "has taken over");
+    // The purge was the old cluster's, even if the new one was a test.
+    let restore = format!("{restore} --not-erasures-of {}", new.cluster_id);
+    assert_refused(&anew(&restore, true).await.1, "has taken over");
 }

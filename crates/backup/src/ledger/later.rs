@@ -299,6 +299,42 @@ impl Reading<'_> {
         missing
     }
 
+    /// The gaps that a relative shows in the ledgers of other relatives that were put back.
+    async fn lost_forks(
+        &self,
+        relative: &str,
+        found: &BTreeMap<String, Copies>,
+    ) -> Result<Vec<String>, BackupError> {
+        let mut gaps = Vec::new();
+        let Some(end) = found.get(relative).and_then(|copies| copies.ends.first()) else {
+            return Ok(gaps);
+        };
+        // It was a test, or an earlier restore has judged it.
+        if self.lineage.relatives.get(relative) == Some(&false) || self.stages.repeated.contains_key(relative)
+        {
+            return Ok(gaps);
+        }
+        for (source, &stamp) in &end.fork_stamps {
+            let (Some(&number), Some(copies)) = (end.forks.get(source), found.get(source)) else {
+                continue;
+            };
+            if self.lineage.relatives.get(source) == Some(&false)
+                || copies.ends.iter().all(|end| number <= end.inherited)
+                || stamp_of(self.view, number)? == stamp
+            {
+                continue;
+            }
+            let read = self.after(source, copies, number - 1).await?;
+            let differs = |entry: &Entry| entry.number == number && entry.stamp.0 != stamp;
+            if number > copies.last() || read.entries.iter().any(differs) {
+                gaps.push(format!(
+                    "cluster {relative} has taken over erasures that the ledger of cluster {source} lacks"
+                ));
+            }
+        }
+        Ok(gaps)
+    }
+
     /// The ledgers by cluster, without those that are known to be about other people. Also the
     /// clusters that have reserved a place, but have no ledger in any.
     async fn find(
@@ -384,12 +420,10 @@ impl Reading<'_> {
             ));
         }
         for (relative, of_relative) in relatives {
-            if self.lineage.relatives.get(relative) == Some(&false) {
-                continue;
-            }
+            read.gaps.extend(self.lost_forks(relative, relatives).await?);
             let fork = |end: &End| Some((*end.forks.get(cluster)?, *end.fork_stamps.get(cluster)?));
             if let Some((number, stamp)) = of_relative.ends.iter().find_map(fork)
-                && number <= read.last
+                && self.lineage.relatives.get(relative) != Some(&false)
                 && stamp_of(self.view, number)? != stamp
                 && !read.entries.iter().any(|entry| entry.stamp.0 == stamp)
             {
@@ -397,6 +431,7 @@ impl Reading<'_> {
                     "cluster {relative} has taken over erasures that the ledger of cluster {cluster} lacks"
                 ));
             }
+            // Even a test shows how far this cluster's own entries went.
             let inherited = of_relative
                 .ends
                 .iter()

@@ -215,3 +215,30 @@ async fn the_lost_ledger_of_a_successor_is_a_gap() {
         assert_eq!(before.doubt(&[(new.id, false)]).await, None);
     }
 }
+
+#[tokio::test]
+async fn backups_of_each_generation_miss_the_erasures_of_a_cluster_that_was_put_back() {
+    // Its history becomes as long as the ledger, or longer.
+    for purged in [&["bob"][..], &["bob", "cem"]] {
+        let mut first = Site::with(&["ann", "bob", "cem"]).await;
+        let oldest = first.copy().await;
+        let (mut site, _) = oldest.restore(Choices::default()).await;
+        site.record().await;
+        let before = site.copy().await;
+        site.api().erase(ANN).await;
+        site.record().await;
+        site.cluster.stop(1).await;
+        site.cluster.disks.insert(1, before.disk());
+        site.run().await;
+        for id in purged {
+            site.api().erase(&format!("{REALM}/accounts/{id}")).await;
+        }
+        let forked = site.copy().await;
+        let (mut recovered, _) = forked.restore(Choices::default()).await;
+        recovered.record().await;
+        for doubt in [before.doubt(&[]).await, oldest.doubt(&[(site.id, true)]).await] {
+            assert!(matches!(doubt, Some(Doubt::Gaps(_))), "{purged:?}: {doubt:?}");
+        }
+        assert_eq!(recovered.copy().await.doubt(&[]).await, None);
+    }
+}
