@@ -73,6 +73,7 @@ impl Move {
     /// Returns when the phase has changed, or something else that the work rests on.
     async fn do_phase(&self, db: &Client, confirm: &mut &str, deletions: &mut Deletions) -> Attempt<()> {
         let mut state = State::read(db).await?;
+        Box::pin(self.require_no_missed_cluster(db, &state)).await?;
         if matches!(state.phase, Phase::Mirroring | Phase::Forced)
             && (state.target.is_none() || !confirm.is_empty())
         {
@@ -129,6 +130,26 @@ impl Move {
                 state.enter(db, Phase::Mirroring, None).await
             }
         }
+    }
+
+    /// Fails if a standby may have missed both the copy to a restored cluster and the switch to it.
+    async fn require_no_missed_cluster(&self, db: &Client, state: &State) -> Attempt<()> {
+        let Some(known) = &state.target else { return Ok(()) };
+        if !timeline::refuses_writes(db).await? {
+            return Ok(());
+        }
+        let (found, realm) = (self.target().await?, self.get_realm().await?);
+        if *known == found || !realm::is_of(&realm, state) || !realm::is_switched(&realm) {
+            return Ok(());
+        }
+        Err(crate::refusal(
+            format!("this move goes to {known}, but the source may have missed a switch to {found}"),
+            format!(
+                "if the source is newer, run `holdfast move back --force`; if that cluster is, execute \
+                 `UPDATE holdfast_move.state SET phase = 'mirroring', feed_cursor = NULL, \
+                 target = '{found}'` and start this command again"
+            ),
+        ))
     }
 
     /// Makes the realm the mirror of this move, unless it is. The copy then begins anew.

@@ -75,5 +75,10 @@ async fn a_standby_does_not_repeat_a_forced_return() {
     drop(run);
     site.postgres.fail_over(standby).await;
     site.expect("run", 4, "may have missed a switch").await;
+    // The standby may also have missed that the cluster was restored.
+    site.sql("UPDATE holdfast_move.state SET target = 'realms/default of the cluster lost'");
+    for step in ["run", "run --confirm default"] {
+        site.expect(step, 4, "may have missed a switch").await;
+    }
     assert!(site.holdfast_takes_writes().await && !site.source_takes_writes());
 }
