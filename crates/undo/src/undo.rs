@@ -216,7 +216,8 @@ fn keep_deleted(edit: &mut Edit, why: &Conflict) {
 fn is_unsafe(change: &Change) -> bool {
     match (&change.from, &change.to) {
         (None, Some(Value::Credential(lost))) => !matches!(lost.value, CredentialValue::PasswordHash(_)),
-        _ => matches!(change.field, Field::Credential(_)),
+        // After a merge, only the group of the field is known.
+        _ => change.field.group() == "credentials",
     }
 }
 

@@ -118,6 +118,20 @@ async fn an_account_without_its_second_factor_is_undeleted_only_under_a_restrict
 }
 
 #[tokio::test]
+async fn a_merge_does_not_hide_a_lost_second_factor() {
+    let mut stage = stage_with(&["ada", "bob"]).await;
+    stage.back_up().await;
+    let (client, name) = (stage.cluster.client(), api::account_name("ada"));
+    let totp = json!({ "totp": { "secret": "c3RhbmQtaW4gZm9yIGEgc2VjcmV0" } });
+    let added = call!(client, add_credential, { "name": name, "credential": totp });
+    let id = added.unwrap().credential.unwrap().credential_id;
+    let job = format!("credential revoke ada {id}\naccount merge ada bob\naccount delete ada");
+    stage.script("--actor job", &job).await;
+    let left = stage.ends(7, "UNDO --by-actor job ROOT --apply").await;
+    assert!(left.stdout.contains("UNPROTECTED"), "{}", left.stdout);
+}
+
+#[tokio::test]
 async fn a_restriction_stays_until_the_second_factor_is_back() {
     let mut stage = stage_with(&["ada"]).await;
     stage.back_up().await;
