@@ -244,12 +244,18 @@ fn keep_replacements(edit: &mut Edit) {
     }
     let is_left = |change: &&Change| matches!(change.outcome, Outcome::Left(_));
     let stays_unsafe = edit.changes.iter().filter(is_left).any(is_unsafe);
+    let is_lost_factor = |change: &Change| change.from.is_none() && change.to.is_some() && is_unsafe(change);
+    let lacks_factor = edit.changes.iter().filter(is_left).any(is_lost_factor);
     if lacks_ban {
         keep_deleted(edit, &Conflict::Replacement);
     }
     edit.leave(&Conflict::Replacement, |change| {
         match (&change.from, &change.to) {
-            (Some(Value::Credential(from)), None) => lost.contains(&from.value.kind()),
+            // A second factor may have replaced one of another kind.
+            (Some(Value::Credential(from)), None) => {
+                let is_factor = !matches!(from.value, CredentialValue::PasswordHash(_));
+                lost.contains(&from.value.kind()) || (is_factor && lacks_factor)
+            }
             // A password must not come back without its second factor.
             (None, Some(Value::Credential(_))) => !lost.is_empty() && !is_unsafe(change),
             _ => (lacks_ban || stays_unsafe) && change.lifts(),

@@ -150,3 +150,25 @@ async fn a_restriction_stays_until_the_second_factor_is_back() {
         ["-deletion", "+credentials.totp", "-restrictions.stale"]
     );
 }
+
+#[tokio::test]
+async fn a_second_factor_stays_until_one_of_another_kind_is_back() {
+    let mut stage = stage_with(&["ada"]).await;
+    stage.back_up().await;
+    let (client, name) = (stage.cluster.client(), api::account_name("ada"));
+    let totp = json!({ "totp": { "secret": "c3RhbmQtaW4gZm9yIGEgc2VjcmV0" } });
+    let added = call!(client, add_credential, { "name": name, "credential": totp });
+    let id = added.unwrap().credential.unwrap().credential_id;
+    let key = json!({ "passkey": { "raw_id": "AQID", "public_key": "pQECAyYgAQ==" } });
+    let by = json!({ "actor": "job" });
+    call!(client, add_credential, { "name": name, "credential": key, "context": by }).unwrap();
+    stage.ok(&format!("credential revoke ada {id} --actor job")).await;
+    let since = now().await;
+    let undo = "UNDO --by-actor job ROOT --apply";
+    stage.ends(7, undo).await;
+    stage.ok(&format!("{undo} --restore-credentials")).await;
+    assert_eq!(
+        writes(&stage, "ada", &since).await,
+        ["+credentials.totp", "-credentials.passkey"]
+    );
+}
