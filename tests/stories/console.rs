@@ -141,6 +141,10 @@ async fn a_browser_shows_callers_realms_and_events() {
         })
     })
     .await;
+    let metrics = http_get(&cluster.metrics_address(1), "/metrics").await;
+    let name = "holdfast_realm_stored_bytes{realm=\"default\"} ";
+    let stored = metrics.lines().find_map(|line| line.strip_prefix(name));
+    assert!(stored.is_some_and(|bytes| bytes != "0"), "{metrics}");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

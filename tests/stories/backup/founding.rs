@@ -77,6 +77,8 @@ async fn a_restored_cluster_grows_and_loses_nothing_with_its_first_disk() {
     expect_alarm(&cluster, "is not created again").await;
     let refused = cli::run(&cluster, &["cluster", "init", "--without-asking-backups"]).await;
     assert_eq!(refused.code, Some(4), "{}", refused.stderr);
+    let write = cli::run(&cluster, &["account", "create", "--timeout", "1s"]).await;
+    assert_eq!(write.code, Some(5), "{}", write.stderr);
 
     cluster.spawn(2);
     cluster.spawn(3);

@@ -61,6 +61,23 @@ async fn the_first_reads_after_a_restart_have_no_expired_item() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn the_first_lookup_after_a_restart_finds_no_expired_session() {
+    let mut cluster = Cluster::started(1).await;
+    let api = Api::of(&cluster, 1);
+    let collections = json!({ "notes": { "uniqueKeys": true } });
+    api.set_rule(REALM, "collections", collections).await;
+    api.account(REALM, "ann").await;
+    put_items(&api, "20s").await;
+    drop(api);
+    cluster.stop(1).await;
+    sleep(Duration::from_secs(25)).await;
+    cluster.start(1).await;
+    let api = Api::of(&cluster, 1);
+    assert_eq!(api.look_up(REALM, "notes/brief").await, "ITEM_NOT_FOUND");
+    assert_eq!(api.look_up(REALM, "notes/lasting").await, "ann=1");
+}
+
+#[tokio::test(start_paused = true)]
 async fn items_expire_at_a_replica_without_a_quorum() {
     let world = World::with_replica().await;
     put_items(&world.api(), "4s").await;
