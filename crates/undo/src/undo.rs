@@ -221,12 +221,18 @@ fn is_unsafe(change: &Change) -> bool {
     }
 }
 
+fn is_merge(change: &Change) -> bool {
+    matches!(&change.field, Field::Other(name) if name.starts_with("merge."))
+}
+
 /// Without a lasting restriction, an undeleted account would for a while have the job's
 /// credentials, or lack its second factor.
 fn keep_unprotected_deleted(edit: &mut Edit) {
     let lasts =
         |change: &mut Change| matches!(&change.to, Some(Value::Restriction(to)) if to.expire_time.is_none());
-    if edit.changes.iter().any(is_unsafe) && !edit.planned().any(lasts) {
+    // The job may have changed the credentials of an account that it then merged into this one.
+    let has_merge = edit.changes.iter().any(is_merge);
+    if (has_merge || edit.changes.iter().any(is_unsafe)) && !edit.planned().any(lasts) {
         keep_deleted(edit, &Conflict::Unprotected);
     }
 }

@@ -172,3 +172,17 @@ async fn a_second_factor_stays_until_one_of_another_kind_is_back() {
         ["+credentials.totp", "-credentials.passkey"]
     );
 }
+
+#[tokio::test]
+async fn a_survivor_is_not_undeleted_with_a_passkey_of_the_job() {
+    let mut stage = stage_with(&["ada", "bob"]).await;
+    stage.back_up().await;
+    let (client, name) = (stage.cluster.client(), api::account_name("bob"));
+    let key = json!({ "passkey": { "raw_id": "AQID", "public_key": "pQECAyYgAQ==" } });
+    let by = json!({ "actor": "job" });
+    call!(client, add_credential, { "name": name, "credential": key, "context": by }).unwrap();
+    let job = "account merge ada bob\naccount delete ada";
+    stage.script("--actor job", job).await;
+    let left = stage.ends(7, "UNDO --by-actor job ROOT --apply").await;
+    assert!(left.stdout.contains("UNPROTECTED"), "{}", left.stdout);
+}
