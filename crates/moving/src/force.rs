@@ -72,6 +72,9 @@ impl Move {
         let is_open = realm.mirror.as_ref().is_none_or(|mirror| mirror.switched);
         if realm::is_of(&realm, state) {
             self.set_mirror(db, state, realm, false, "").await?;
+            if is_open {
+                realm::retarget(db, found).await?;
+            }
         } else if is_open && state.target.as_deref() == Some(found) {
             return Err(refusal(
                 format!(

@@ -36,6 +36,15 @@ pub(crate) fn require_grace(realm: &v1::Realm) -> Attempt<()> {
     ))
 }
 
+/// Goes on with a restored cluster whose realm was open. Each side may have changes that the other
+/// lacks, so nothing is copied, and `verify` names them.
+pub(crate) async fn retarget(db: &Client, found: &str) -> Attempt<()> {
+    let sql = "UPDATE holdfast_move.state SET target = $1, feed_cursor = NULL, verified_with = NULL
+               WHERE target <> $1";
+    db.execute(sql, &[&found]).await?;
+    Ok(())
+}
+
 impl Move {
     pub(crate) async fn get_realm(&self) -> Attempt<v1::Realm> {
         let request = v1::GetRealmRequest {
@@ -64,8 +73,8 @@ impl Move {
         match &state.target {
             Some(target) if *target != found => Err(refusal(
                 format!("this move goes to {target}, not to {found}"),
-                "check --realm and the endpoints; if the cluster was restored, the source is newer: make it take \
-                 the writes with `holdfast move back --force`, and copy again with `holdfast move run --confirm REALM`",
+                "check --realm and the endpoints; if the cluster was restored, go on with \
+                 `holdfast move run --confirm REALM`, and verify",
             )),
             _ => Ok(()),
         }

@@ -74,6 +74,10 @@ impl Move {
     async fn do_phase(&self, db: &Client, confirm: &mut &str, deletions: &mut Deletions) -> Attempt<()> {
         let mut state = State::read(db).await?;
         Box::pin(self.require_no_missed_cluster(db, &state)).await?;
+        if !confirm.is_empty() {
+            Box::pin(self.accept_restored(db, &state, confirm)).await?;
+            state = State::read(db).await?;
+        }
         if matches!(state.phase, Phase::Mirroring | Phase::Forced)
             && (state.target.is_none() || !confirm.is_empty())
         {
@@ -150,6 +154,29 @@ impl Move {
                  target = '{found}'` and start this command again"
             ),
         ))
+    }
+
+    /// Goes on with another cluster only if both sides agree on which of them takes the writes.
+    async fn accept_restored(&self, db: &Client, state: &State, confirm: &str) -> Attempt<()> {
+        let (found, realm) = (self.target().await?, self.get_realm().await?);
+        if state.target.as_ref().is_none_or(|known| *known == found) {
+            return Ok(());
+        }
+        if confirm.trim_start_matches("realms/") != self.realm.trim_start_matches("realms/") {
+            return Err(crate::refusal(
+                format!("--confirm does not name {}", self.realm),
+                "check --realm and --confirm",
+            ));
+        }
+        let is_open = realm::is_of(&realm, state) && realm::is_switched(&realm);
+        match (state.phase, is_open) {
+            (Phase::Switched, true) => realm::retarget(db, &found).await,
+            (Phase::Mirroring | Phase::Forced, false) => Ok(()),
+            _ => Err(crate::refusal(
+                format!("the source and {found} are in different phases of the move"),
+                "give the writes to the source with `holdfast move back --force`, and start this command again",
+            )),
+        }
     }
 
     /// Makes the realm the mirror of this move, unless it is. The copy then begins anew.

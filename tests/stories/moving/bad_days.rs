@@ -125,6 +125,7 @@ async fn each_bad_day_is_named() {
     bad_sources(&site).await;
     bad_switches(&site).await;
     Box::pin(bad_returns(&mut site)).await;
+    Box::pin(restored_clusters(&mut site)).await;
 }
 
 async fn bad_rows(site: &Site) {
@@ -239,7 +240,10 @@ async fn bad_returns(site: &mut Site) {
     site.expect("verify", 7, "display_name").await;
     assert!(!site.holdfast_takes_writes().await);
     drop(run);
+}
 
+async fn restored_clusters(site: &mut Site) {
+    let lost = format!("--lost-cluster {}", site.cluster.cluster_id);
     // Like a restored cluster, this one has another ID, and older accounts.
     let mapping = std::fs::read_to_string(site.cluster.path().join("mapping.toml")).unwrap();
     site.cluster = Cluster::single().await;
@@ -255,10 +259,23 @@ async fn bad_returns(site: &mut Site) {
         "",
     )
     .await;
+    site.expect("run --confirm default", 4, "different phases").await;
     site.expect("back --force", 4, &lost).await;
     assert!(site.holdfast_takes_writes().await);
     site.expect(&format!("back --force {lost}"), 0, "").await;
     assert!(!site.holdfast_takes_writes().await);
+    let run = site.spawn("run --confirm default");
+    // The open realm may have had newer changes, so only a repair overwrites it.
+    site.expect("verify", 7, "").await;
+    site.expect("verify --repair", 0, "").await;
+    site.expect("verify", 0, "80").await;
+    drop(run);
+
+    // A realm that was not switched has nothing of its own, so it is copied again.
+    site.cluster = Cluster::single().await;
+    site.write("mapping.toml", &mapping);
+    site.settings("");
+    site.holdfast("account create --id 1", 0, "").await;
     let run = site.spawn("run --confirm default");
     site.until(&format!(
         "SELECT target LIKE '%{}' FROM holdfast_move.state",

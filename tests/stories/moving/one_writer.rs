@@ -82,3 +82,28 @@ async fn a_standby_does_not_repeat_a_forced_return() {
     }
     assert!(site.holdfast_takes_writes().await && !site.source_takes_writes());
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_restored_cluster_may_be_newer() {
+    let Some(mut site) = Site::start("a_restored_cluster_may_be_newer", Cluster::single()).await else {
+        return;
+    };
+    site.open_shop("pause_seconds_max = 120");
+    site.sql("DELETE FROM users WHERE id > 5");
+    site.expect("check", 0, "").await;
+    site.set_up().await;
+    let run = site.spawn("run");
+    site.expect("verify", 0, "").await;
+    site.expect("switch", 0, "").await;
+    drop(run);
+    site.sql("UPDATE holdfast_move.state SET target = 'realms/default of the cluster lost'");
+    site.holdfast("account delete 4", 0, "").await;
+    site.expect("run", 4, "--confirm").await;
+    site.expect("run --confirm other", 4, "does not name").await;
+    let _run = site.spawn("run --confirm default");
+    site.until("SELECT target NOT LIKE '%lost' FROM holdfast_move.state")
+        .await;
+    site.expect("verify", 7, "").await;
+    site.expect("verify --repair", 0, "").await;
+    assert_eq!(site.sql("SELECT count(*) FROM users WHERE id = 4"), "0");
+}

@@ -33,7 +33,8 @@ enum Step {
     Setup,
     /// Copy all users, and keep both sides equal. It must run for verify, switch and back.
     Run {
-        /// The realm once more. It allows the move to overwrite a realm that has had accounts.
+        /// The realm once more. It allows the move to overwrite a realm that has had accounts,
+        /// or to go on with a restored cluster.
         #[arg(long, value_name = "REALM")]
         confirm: Option<String>,
     },
