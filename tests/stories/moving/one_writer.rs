@@ -85,7 +85,7 @@ async fn a_standby_does_not_repeat_a_forced_return() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_restored_cluster_may_be_newer() {
-    let Some(mut site) = Site::start("a_restored_cluster_may_be_newer", Cluster::single()).await else {
+    let Some(site) = Site::start("a_restored_cluster_may_be_newer", Cluster::single()).await else {
         return;
     };
     site.open_shop("pause_seconds_max = 120");
