@@ -71,10 +71,11 @@ impl Move {
         };
         let is_open = realm.mirror.as_ref().is_none_or(|mirror| mirror.switched);
         if realm::is_of(&realm, state) {
-            self.set_mirror(db, state, realm, false, "").await?;
+            // First, because a repeated command cannot tell that a closed realm was open.
             if is_open {
                 realm::retarget(db, found).await?;
             }
+            self.set_mirror(db, state, realm, false, "").await?;
         } else if is_open && state.target.as_deref() == Some(found) {
             return Err(refusal(
                 format!(

@@ -260,6 +260,15 @@ async fn restored_clusters(site: &mut Site) {
     )
     .await;
     site.expect("run --confirm default", 4, "different phases").await;
+    // The connection breaks before the source has noted the new cluster.
+    site.sql(
+        "CREATE FUNCTION cut() RETURNS trigger LANGUAGE plpgsql
+         AS 'BEGIN PERFORM pg_terminate_backend(pg_backend_pid()); RETURN NEW; END';
+         CREATE TRIGGER cut BEFORE UPDATE OF target ON holdfast_move.state
+         FOR EACH ROW EXECUTE FUNCTION cut()",
+    );
+    site.expect(&format!("back --force {lost}"), 5, "").await;
+    site.sql("DROP FUNCTION cut CASCADE");
     site.expect("back --force", 4, &lost).await;
     assert!(site.holdfast_takes_writes().await);
     site.expect(&format!("back --force {lost}"), 0, "").await;

@@ -108,7 +108,7 @@ fn problems(first: &[Problem], count: u64) -> String {
     let rows = first.iter().map(|one| {
         let advice = match one.kind.as_str() {
             "collision" => "change one of the two users",
-            "differs" => "mend the view or put_back, then verify --repair",
+            "differs" => "find the cause, such as the view or put_back, then verify --repair",
             _ => "mend the row, the view or the mapping",
         };
         [&one.user_id, &one.kind, &one.detail, advice]
@@ -161,7 +161,8 @@ pub(super) fn forced(forced: &Forced) -> String {
         ),
         (
             "next",
-            "`holdfast move verify` names the users with later changes".to_owned(),
+            "`holdfast move verify` names the users with later changes, until their rows are written"
+                .to_owned(),
         ),
     ])
 }
