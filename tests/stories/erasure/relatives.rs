@@ -4,6 +4,7 @@ use std::fs;
 use std::path::Path;
 
 use holdfast_tests::cluster::Cluster;
+use holdfast_tests::eventually;
 
 use super::ledgers::assert_refused;
 use super::{anew, exists, forget, holdfast, ok, options, started};
@@ -16,13 +17,12 @@ async fn a_recovered_cluster_completes_the_old_ledger_and_shows_an_outdated_copy
     for id in ["ann", "bob"] {
         ok(&old, &format!("account create --id {id}")).await;
     }
-    forget(&old).await;
+    let paths = |of: &Path| fs::read_dir(of).unwrap().map(|entry| entry.unwrap().path());
+    let ledgers = || paths(folder.path()).filter(|path| path.join("end.json").exists());
+    eventually("the empty ledger is stored", async || ledgers().count() == 1).await;
     ok(&old, &format!("backup create {place}")).await;
     old.kill(1);
-    let paths = |of: &Path| fs::read_dir(of).unwrap().map(|entry| entry.unwrap().path());
-    let ledger = paths(folder.path())
-        .find(|path| path.join("end.json").exists())
-        .unwrap();
+    let ledger = ledgers().next().unwrap();
     let files: Vec<_> = paths(&ledger)
         .map(|path| (fs::read(&path).unwrap(), path))
         .collect();
@@ -53,6 +53,7 @@ async fn a_recovered_cluster_completes_the_old_ledger_and_shows_an_outdated_copy
     let output = holdfast(&new, &recover).await;
     let mut new = started((new, output)).await;
     forget(&new).await;
+    eventually("the new ledger is stored", async || ledgers().count() == 2).await;
     new.kill(1);
 
     let restore = format!("backup restore {place}");

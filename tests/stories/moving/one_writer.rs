@@ -42,7 +42,7 @@ async fn both_sides_never_take_writes() {
     site.expect("back --force --timeout 500ms", 4, "both sides could take writes")
         .await;
     let id = site.cluster.cluster_id.to_string();
-    site.expect("back --force --timeout 500ms --lost-cluster other", 4, &id)
+    site.expect("back --force --timeout 500ms --lost-cluster other", 2, &id)
         .await;
     site.cluster.thaw(1);
     assert!(site.holdfast_takes_writes().await && !site.source_takes_writes());
