@@ -42,7 +42,7 @@ async fn both_sides_never_take_writes() {
     site.expect("back --force --timeout 500ms", 4, "both sides could take writes")
         .await;
     let id = site.cluster.cluster_id.to_string();
-    site.expect("back --force --timeout 500ms --lost-cluster other", 2, &id)
+    site.expect("back --force --timeout 500ms --lost-cluster other", 4, &id)
         .await;
     site.cluster.thaw(1);
     assert!(site.holdfast_takes_writes().await && !site.source_takes_writes());
@@ -99,7 +99,7 @@ async fn a_restored_cluster_may_be_newer() {
     site.sql("UPDATE holdfast_move.state SET target = 'realms/default of the cluster lost'");
     site.holdfast("account delete 4", 0, "").await;
     site.expect("run", 4, "--confirm").await;
-    site.expect("run --confirm other", 4, "does not name").await;
+    site.expect("run --confirm other", 2, "does not name").await;
     let _run = site.spawn("run --confirm default");
     site.until("SELECT target NOT LIKE '%lost' FROM holdfast_move.state")
         .await;
