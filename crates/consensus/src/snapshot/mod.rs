@@ -21,7 +21,6 @@ pub(crate) mod staging;
 pub(crate) mod stream;
 pub(crate) mod turns;
 
-use std::collections::VecDeque;
 use std::io;
 use std::ops::Bound;
 use std::sync::Arc;
@@ -31,13 +30,16 @@ use bytes::Bytes;
 use holdfast_storage::engine::{Direction, Engine, EngineError, Row, View};
 use holdfast_types::{Family, ShardId};
 use openraft::storage::{RaftSnapshotBuilder, Snapshot};
+use parking_lot::Mutex;
+use self_cell::self_cell;
 
 use crate::disk::keys;
 use crate::type_config::{LeaderTerm, SnapshotMeta, TypeConfig};
 
 /// Number of bytes in a chunk.
 pub(crate) const CHUNK_BYTES: usize = 512 << 10;
-/// Number of chunks that are read at a time. Each new scan begins with a read of a dozen files.
+/// Number of chunks of one scan. Each new scan begins with a read of a dozen files, but an open one
+/// keeps the files that compaction has replaced.
 const SCAN_CHUNKS: usize = 16;
 
 /// A snapshot's rows, on either side of the network.
@@ -114,14 +116,26 @@ impl RaftSnapshotBuilder<TypeConfig> for SnapshotBuilder {
     }
 }
 
-/// Reads a view's rows in chunks, family by family.
+type Rows<'v> = Box<dyn Iterator<Item = Result<Row, EngineError>> + Send + 'v>;
+
+self_cell! {
+    struct Scan {
+        owner: Arc<dyn View>,
+        #[covariant]
+        dependent: Rows,
+    }
+}
+
+/// Reads a view's rows in chunks, family by family. Each chunk takes about the same time. So a
+/// caller that paces itself by that time sends evenly, and not in bursts that take all cores.
 pub(crate) struct Walk {
     view: Arc<dyn View>,
     shard: ShardId,
     families: std::vec::IntoIter<Family>,
     current: Option<(Family, Bound<Bytes>)>,
-    /// Chunks that are read, but not returned yet.
-    ready: VecDeque<(Family, Vec<Row>)>,
+    /// The scan that has reached `current`, and how many more chunks it may give. The lock only
+    /// keeps a walk `Sync`.
+    scan: Mutex<Option<(Scan, usize)>>,
     sizes: Sizes,
 }
 
@@ -142,7 +156,7 @@ impl Walk {
             shard,
             families,
             current,
-            ready: VecDeque::new(),
+            scan: Mutex::new(None),
             sizes: Sizes::default(),
         }
     }
@@ -201,25 +215,15 @@ impl Walk {
 
     /// The next rows, at least one and all of one family. `None` at the end.
     pub(crate) fn next_chunk(&mut self) -> Result<Option<(Family, Vec<Row>)>, EngineError> {
-        if self.ready.is_empty() {
-            self.ready = self.scan_chunks()?.into();
-        }
-        Ok(self.ready.pop_front())
-    }
-
-    /// The chunks of one scan. None at the end.
-    fn scan_chunks(&mut self) -> Result<Vec<(Family, Vec<Row>)>, EngineError> {
-        let own = [keys::applied(self.shard), keys::membership(self.shard)];
-        let mut chunks = Vec::new();
-        while let Some((family, from)) = self.current.clone().filter(|_| chunks.is_empty()) {
-            let mut scan = self.view.scan_once(family, from.as_ref().map(|key| &key[..]));
+        while let Some((family, from)) = self.current.clone() {
+            let (mut scan, chunks) = self.scan.get_mut().take().unwrap_or_else(|| {
+                let from = from.as_ref().map(|key| &key[..]);
+                let scan = Scan::new(self.view.clone(), |view| view.scan_once(family, from));
+                (scan, SCAN_CHUNKS)
+            });
+            let own = [keys::applied(self.shard), keys::membership(self.shard)];
             let (mut rows, mut bytes) = (Vec::new(), 0);
-            while chunks.len() < SCAN_CHUNKS {
-                let Some((key, value)) = scan.next().transpose()? else {
-                    chunks.extend((!rows.is_empty()).then_some((family, rows)));
-                    self.current = self.families.next().map(|family| (family, Bound::Unbounded));
-                    break;
-                };
+            while let Some((key, value)) = scan.with_dependent_mut(|_, rows| rows.next()).transpose()? {
                 if family == Family::Meta && own.contains(&key) {
                     continue;
                 }
@@ -228,12 +232,16 @@ impl Walk {
                 rows.push((key, value));
                 if let Some(last) = last {
                     self.current = Some((family, Bound::Excluded(last)));
-                    chunks.push((family, std::mem::take(&mut rows)));
-                    bytes = 0;
+                    *self.scan.get_mut() = (chunks > 1).then(|| (scan, chunks - 1));
+                    return Ok(Some((family, rows)));
                 }
             }
+            self.current = self.families.next().map(|family| (family, Bound::Unbounded));
+            if !rows.is_empty() {
+                return Ok(Some((family, rows)));
+            }
         }
-        Ok(chunks)
+        Ok(None)
     }
 }
 
@@ -292,6 +300,25 @@ mod tests {
             .collect();
         assert_eq!(seen, expected);
         assert_eq!(walk.share(), 1.0);
+    }
+
+    #[test]
+    fn a_walk_reads_no_further_than_the_chunk_that_it_returns() {
+        let engine = FaultyDisk::new(0).open().unwrap();
+        let (mut batch, value) = (Batch::default(), Bytes::from(vec![0; CHUNK_BYTES]));
+        let keys = (0..=2 * SCAN_CHUNKS as u8).map(|n| Bytes::from(vec![n]));
+        for key in keys.clone() {
+            batch.put(Family::Account, key, value.clone());
+        }
+        engine.write(batch).unwrap();
+
+        let mut walk = Walk::new(engine.view(), SHARD);
+        for key in keys {
+            let (family, rows) = walk.next_chunk().unwrap().unwrap();
+            assert_eq!((rows.len(), &rows[0].0), (1, &key));
+            assert_eq!(walk.current, Some((family, Bound::Excluded(key))));
+        }
+        assert!(walk.next_chunk().unwrap().is_none());
     }
 
     #[test]
