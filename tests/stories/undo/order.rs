@@ -22,6 +22,21 @@ async fn writes(stage: &Stage, account: &str, since: &str) -> Vec<String> {
     past.stdout.lines().map(write).collect()
 }
 
+/// Gives Ada a second factor, and returns its id.
+async fn add_totp(stage: &Stage) -> String {
+    let (client, name) = (stage.cluster.client(), api::account_name("ada"));
+    let totp = json!({ "totp": { "secret": "c3RhbmQtaW4gZm9yIGEgc2VjcmV0" } });
+    let added = call!(client, add_credential, { "name": name, "credential": totp });
+    added.unwrap().credential.unwrap().credential_id
+}
+
+async fn add_passkey_as_job(stage: &Stage, account: &str) {
+    let (client, name) = (stage.cluster.client(), api::account_name(account));
+    let key = json!({ "passkey": { "raw_id": "AQID", "public_key": "pQECAyYgAQ==" } });
+    let by = json!({ "actor": "job" });
+    call!(client, add_credential, { "name": name, "credential": key, "context": by }).unwrap();
+}
+
 #[tokio::test]
 async fn an_account_is_deleted_or_banned_at_every_moment() {
     let mut stage = stage_with(&["ada", "bob", "cem", "dan", "eve"]).await;
@@ -97,10 +112,7 @@ async fn a_second_factor_comes_back_before_the_password() {
 async fn an_account_without_its_second_factor_is_undeleted_only_under_a_restriction() {
     let mut stage = stage_with(&["ada"]).await;
     stage.back_up().await;
-    let (client, name) = (stage.cluster.client(), api::account_name("ada"));
-    let totp = json!({ "totp": { "secret": "c3RhbmQtaW4gZm9yIGEgc2VjcmV0" } });
-    let added = call!(client, add_credential, { "name": name, "credential": totp });
-    let id = added.unwrap().credential.unwrap().credential_id;
+    let id = add_totp(&stage).await;
     let job = format!("credential revoke ada {id}\naccount delete ada");
     stage.script("--actor job", &job).await;
     let since = now().await;
@@ -121,10 +133,7 @@ async fn an_account_without_its_second_factor_is_undeleted_only_under_a_restrict
 async fn a_merge_does_not_hide_a_lost_second_factor() {
     let mut stage = stage_with(&["ada", "bob"]).await;
     stage.back_up().await;
-    let (client, name) = (stage.cluster.client(), api::account_name("ada"));
-    let totp = json!({ "totp": { "secret": "c3RhbmQtaW4gZm9yIGEgc2VjcmV0" } });
-    let added = call!(client, add_credential, { "name": name, "credential": totp });
-    let id = added.unwrap().credential.unwrap().credential_id;
+    let id = add_totp(&stage).await;
     let job = format!("credential revoke ada {id}\naccount merge ada bob\naccount delete ada");
     stage.script("--actor job", &job).await;
     let left = stage.ends(7, "UNDO --by-actor job ROOT --apply").await;
@@ -135,10 +144,7 @@ async fn a_merge_does_not_hide_a_lost_second_factor() {
 async fn a_restriction_stays_until_the_second_factor_is_back() {
     let mut stage = stage_with(&["ada"]).await;
     stage.back_up().await;
-    let (client, name) = (stage.cluster.client(), api::account_name("ada"));
-    let totp = json!({ "totp": { "secret": "c3RhbmQtaW4gZm9yIGEgc2VjcmV0" } });
-    let added = call!(client, add_credential, { "name": name, "credential": totp });
-    let id = added.unwrap().credential.unwrap().credential_id;
+    let id = add_totp(&stage).await;
     let job = format!("account restrict ada stale\ncredential revoke ada {id}\naccount delete ada");
     stage.script("--actor job", &job).await;
     let since = now().await;
@@ -155,13 +161,8 @@ async fn a_restriction_stays_until_the_second_factor_is_back() {
 async fn a_second_factor_stays_until_one_of_another_kind_is_back() {
     let mut stage = stage_with(&["ada"]).await;
     stage.back_up().await;
-    let (client, name) = (stage.cluster.client(), api::account_name("ada"));
-    let totp = json!({ "totp": { "secret": "c3RhbmQtaW4gZm9yIGEgc2VjcmV0" } });
-    let added = call!(client, add_credential, { "name": name, "credential": totp });
-    let id = added.unwrap().credential.unwrap().credential_id;
-    let key = json!({ "passkey": { "raw_id": "AQID", "public_key": "pQECAyYgAQ==" } });
-    let by = json!({ "actor": "job" });
-    call!(client, add_credential, { "name": name, "credential": key, "context": by }).unwrap();
+    let id = add_totp(&stage).await;
+    add_passkey_as_job(&stage, "ada").await;
     stage.ok(&format!("credential revoke ada {id} --actor job")).await;
     let since = now().await;
     let undo = "UNDO --by-actor job ROOT --apply";
@@ -177,10 +178,7 @@ async fn a_second_factor_stays_until_one_of_another_kind_is_back() {
 async fn a_survivor_is_not_undeleted_with_a_passkey_of_the_job() {
     let mut stage = stage_with(&["ada", "bob"]).await;
     stage.back_up().await;
-    let (client, name) = (stage.cluster.client(), api::account_name("bob"));
-    let key = json!({ "passkey": { "raw_id": "AQID", "public_key": "pQECAyYgAQ==" } });
-    let by = json!({ "actor": "job" });
-    call!(client, add_credential, { "name": name, "credential": key, "context": by }).unwrap();
+    add_passkey_as_job(&stage, "bob").await;
     let job = "account merge ada bob\naccount delete ada";
     stage.script("--actor job", job).await;
     let left = stage.ends(7, "UNDO --by-actor job ROOT --apply").await;
