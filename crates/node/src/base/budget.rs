@@ -26,6 +26,8 @@ use self::steering::Latencies;
 pub(crate) use self::steering::{Conditions, PERIOD, Steering};
 #[cfg(not(madsim))]
 use self::threads::Threads;
+#[cfg(not(madsim))]
+pub(crate) use self::threads::give_way;
 use crate::base::lifecycle::Tasks;
 
 /// The accounts that a step writes at a width of 1, and the range of that number. A simulation has
@@ -35,6 +37,10 @@ const STEP_ACCOUNTS: (f64, [usize; 2]) = if cfg!(madsim) {
 } else {
     (96.0, [16, 256])
 };
+
+/// The part of the cores that exports may have beside requests. Sending their rows takes more CPU
+/// time outside the steps, and delays requests before their latency is measured.
+const EXPORT_SHARE: f64 = 1.0 / 6.0;
 
 /// How soon a computation is needed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -78,7 +84,7 @@ impl Budget {
             used: Mutex::new(Meter::new()),
             latencies: Latencies::new(),
             cores,
-            exports: Lane::deferrable(),
+            exports: Lane::deferrable().up_to(cores as f64 * EXPORT_SHARE),
             backups: Lane::with_deadline(),
             imports: Lane::deferrable(),
             threads: Threads::start(cores, tasks),
@@ -144,6 +150,9 @@ impl Budget {
         result.await
     }
 }
+
+#[cfg(madsim)]
+pub(crate) fn give_way() {}
 
 /// A simulation has only one thread, so callers compute in place.
 #[cfg(madsim)]

@@ -22,6 +22,7 @@ use holdfast_wire::status::Reason;
 
 use super::evaluation::{self, NoPlan};
 use super::jobs::Answer;
+use crate::base::budget::give_way;
 use crate::base::failure::Failure;
 use crate::shard::{Shard, realms};
 
@@ -151,6 +152,7 @@ impl Evaluator {
     /// Evaluates the requests that have no verdict, on the rows that are in memory.
     pub(super) fn compute(&self, requests: &[Request], readings: &mut [Reading<Verdict>]) {
         for (request, reading) in requests.iter().zip(readings) {
+            give_way();
             reading.compute(&self.applied, |rows| {
                 self.evaluate(request, self.rules(request.realm), rows)
             });

@@ -82,13 +82,21 @@ impl Lane {
         }
     }
 
-    /// The same for steps that work for seconds. They cannot give way once they have begun, so they
-    /// leave requests at least half of the time.
+    /// The same for steps that work for seconds. They cannot give way once they have begun, so the
+    /// latency of one period says little about them. Their share of the time varies less.
     pub(crate) fn with_long_steps() -> Self {
         Lane {
-            width_max: 0.5,
+            width_min: 0.5,
             debt_max: 60.0,
-            ..Lane::with_deadline()
+            ..Lane::deferrable().up_to(0.75)
+        }
+    }
+
+    /// Limits the width, except on an idle node.
+    pub(super) fn up_to(self, width: f64) -> Self {
+        Lane {
+            width_max: width.max(self.width_min),
+            ..self
         }
     }
 
@@ -192,7 +200,10 @@ mod tests {
         assert_eq!(busy(0.25, Lane::deferrable(), 10).await, 0.25);
         assert_eq!(busy(0.0, Lane::deferrable(), 10).await, 0.05);
         assert_eq!(busy(0.0, Lane::with_deadline(), 10).await, 0.2);
-        assert_eq!(busy(0.0, Lane::with_long_steps(), 10_000).await, 0.2);
+        assert_eq!(busy(0.0, Lane::with_long_steps(), 10_000).await, 0.5);
+        assert_eq!(busy(2.0, Lane::deferrable().up_to(0.5), 10).await, 0.5);
+        assert_eq!(busy(2.0, Lane::with_deadline().up_to(0.1), 10).await, 0.2);
+        assert_eq!(busy(f64::INFINITY, Lane::deferrable().up_to(0.5), 10).await, 4.0);
     }
 
     #[tokio::test(start_paused = true)]

@@ -24,19 +24,21 @@ const PROBE_PERIODS: u32 = 25;
 const WIDTH_FIRST: f64 = 0.5;
 /// The least width.
 pub(super) const WIDTH_MIN: f64 = 0.05;
-/// Requests may take this many times as long as usual.
-const SLOWDOWN_MAX: f64 = 1.8;
-/// What a client waits in any case, microseconds. Without it, differences that no client notices
-/// would count.
-const TRAVEL_US: u128 = 200;
+/// The width settles where requests take this many times as long as usual.
+const SLOWDOWN_AIM: f64 = 1.7;
+/// The most by which one period multiplies or divides the width. It rises as fast as it falls, so
+/// that a flush or a slow sync does not hold bulk work back for seconds.
+const CHANGE_MAX: f64 = 1.6;
+/// What a client waits in any case. Without it, differences that no client notices would count.
+const TRAVEL: Duration = Duration::from_micros(200);
 /// The part of its cores that a follower gives to bulk work while it applies changes. The leader's
 /// writes wait for it, and it cannot see their latency.
 const FOLLOWER_SHARE: f64 = 0.25;
 
 /// The latencies of this period: those of all changes, then those of each method's reads.
 ///
-/// Each has a count in its low half, and the sum of square roots in its high half. That average
-/// notices a slow twentieth of the requests, but not a single one.
+/// Each has a count in its low half, and the sum of cube roots in its high half. That average
+/// notices a slow tenth of the requests, but not a single one.
 pub(super) struct Latencies(Vec<AtomicU64>);
 
 impl Latencies {
@@ -45,7 +47,7 @@ impl Latencies {
     }
 
     pub(super) fn add(&self, kind: usize, time: Duration) {
-        let root = ((time.as_micros() + TRAVEL_US) as f64).sqrt() as u64;
+        let root = ((time + TRAVEL).as_nanos() as f64).cbrt().round() as u64;
         self.0[kind].fetch_add((root << 32) + 1, Ordering::Relaxed);
     }
 
@@ -109,6 +111,7 @@ impl Steering {
         // Lanes with a deadline use more than the minimum.
         let is_calm = is_unused || (self.was_least && used < WIDTH_FIRST);
         let slowdown = self.slowdown(latencies, is_calm);
+        let was_probe = self.busy_periods == PROBE_PERIODS;
         self.busy_periods = if is_unused {
             0
         } else {
@@ -119,11 +122,12 @@ impl Steering {
         let width = match slowdown {
             _ if is_idle => WIDTH_FIRST,
             _ if is_unused => (self.width * 1.25).min(WIDTH_FIRST),
-            None => self.width,
-            Some(slowdown) if slowdown > SLOWDOWN_MAX => {
-                self.width.min(used) * (SLOWDOWN_MAX / slowdown).clamp(0.5, 0.9)
+            Some(slowdown) if !was_probe => {
+                let change = (SLOWDOWN_AIM / slowdown).clamp(CHANGE_MAX.recip(), CHANGE_MAX);
+                // A width that was not used is not known to be harmless.
+                self.width.min(used.max(WIDTH_MIN) * CHANGE_MAX) * change
             }
-            Some(_) => self.width + (self.width * 0.1).max(WIDTH_MIN),
+            _ => self.width,
         };
         self.width = width.clamp(WIDTH_MIN, cores);
         let limits = [
@@ -140,18 +144,24 @@ impl Steering {
     /// How many times as long as usual the requests took. `None`: there were none.
     fn slowdown(&mut self, latencies: &Latencies, is_calm: bool) -> Option<f64> {
         let (mut requests, mut sum) = (0.0, 0.0);
-        // Beside bulk work, calm periods are rare, so each counts for more.
-        let weight = if self.busy_periods > 0 { 0.75 } else { 0.25 };
+        // Beside bulk work, calm periods are rare, so a quick one counts for more. A slow one counts
+        // for less, because the last steps or their compaction may have caused it.
+        let (down, up) = if self.busy_periods > 0 {
+            (0.5, 0.125)
+        } else {
+            (0.25, 0.25)
+        };
         for (seen, usual) in latencies.take().zip(&mut self.usual) {
             let Some((count, average)) = seen else { continue };
             if is_calm {
-                *usual = Some(usual.map_or(average, |usual| usual + (average - usual) * weight));
+                let usual = usual.get_or_insert(average);
+                *usual += (average - *usual) * if average < *usual { down } else { up };
             }
             requests += count;
             // Unknown requests count as slow, until they are seen at the least width.
             sum += count * usual.map_or(2.0, |usual| average / usual);
         }
-        (requests > 0.0).then(|| (sum / requests).powi(2))
+        (requests > 0.0).then(|| (sum / requests).powi(3))
     }
 }
 
@@ -182,6 +192,36 @@ mod tests {
         }
         let harmless = widths(&mut steering, 5.0, 0.0);
         assert!(harmless.iter().sum::<f64>() >= 19.0 * 2.0, "{harmless:?}");
+    }
+
+    /// The width after some periods in which requests take `ms`. Bulk work uses `share` of it.
+    fn after(steering: &mut Steering, periods: usize, ms: u64, share: f64) -> f64 {
+        let latencies = Latencies::new();
+        (0..periods).fold(steering.width, |width, _| {
+            latencies.add(0, Duration::from_millis(ms));
+            steering.next(&latencies, width * share, 2.0, Conditions::default())
+        })
+    }
+
+    #[test]
+    fn the_width_comes_back_soon_after_a_disturbance() {
+        // A pass uses nothing while it rests after a long step.
+        for (share, periods) in [(1.0, 6), (0.0, 12)] {
+            let mut steering = Steering::new();
+            after(&mut steering, 5, 5, 0.0);
+            assert_eq!(after(&mut steering, 5, 100, 1.0), WIDTH_MIN);
+            let width = after(&mut steering, periods, 5, share);
+            assert!(width >= WIDTH_FIRST, "{share}: {width}");
+        }
+    }
+
+    #[test]
+    fn one_slow_probe_does_not_make_slow_requests_usual() {
+        let mut steering = Steering::new();
+        after(&mut steering, 5, 5, 0.0);
+        assert_eq!(after(&mut steering, PROBE_PERIODS as usize, 5, 1.0), WIDTH_MIN);
+        let before = after(&mut steering, 1, 20, WIDTH_MIN / 2.0);
+        assert!(after(&mut steering, 3, 20, 1.0) < before / 2.0);
     }
 
     #[test]

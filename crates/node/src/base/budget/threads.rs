@@ -9,12 +9,14 @@
 //!
 //! - Callers open the views, and close them after the last piece. Both take locks that the writer
 //!   needs.
-//! - A thread lets others run after each piece, when it holds no lock. So it is rarely interrupted
-//!   while it has one of RocksDB's short locks.
+//! - A thread lets others run after each piece and in [`give_way`], when it holds no lock. So it is
+//!   rarely interrupted while it has one of RocksDB's short locks.
 
+use std::cell::Cell;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::{Arc, mpsc};
 use std::thread;
+use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 use tokio::runtime::{Handle, RuntimeFlavor};
@@ -26,6 +28,22 @@ use crate::base::lifecycle::Tasks;
 /// By how much the nice value of threads with a low priority is higher. With 10, such a thread gets
 /// a tenth of the CPU time of any other one if both always have work.
 const NICE: i32 = 10;
+
+/// A piece gives way only for this long. Otherwise it would hardly advance while all CPUs are busy.
+const PATIENCE: Duration = Duration::from_millis(20);
+
+thread_local! {
+    /// When this thread began its piece. `None`: it does not have a low priority.
+    static BEGAN: Cell<Option<Instant>> = const { Cell::new(None) };
+}
+
+/// On a thread with a low priority, lets other threads use the CPU now. The kernel would make them
+/// wait for its next tick. The caller must hold no lock.
+pub(crate) fn give_way() {
+    if BEGAN.get().is_some_and(|began| began.elapsed() < PATIENCE) {
+        thread::yield_now();
+    }
+}
 
 /// A piece of a step.
 type Piece = Box<dyn FnOnce() + Send>;
@@ -96,7 +114,7 @@ fn start_threads(name: &str, threads: usize, nice: i32) -> mpsc::Sender<Piece> {
             {
                 tracing::warn!(%error, "bulk work cannot get a lower priority than requests");
             }
-            carry_out(&pieces);
+            carry_out(&pieces, nice > 0);
         });
         if let Err(error) = started {
             tracing::warn!(%error, "cannot start a thread for bulk work");
@@ -105,10 +123,11 @@ fn start_threads(name: &str, threads: usize, nice: i32) -> mpsc::Sender<Piece> {
     sender
 }
 
-fn carry_out(pieces: &Mutex<mpsc::Receiver<Piece>>) {
+fn carry_out(pieces: &Mutex<mpsc::Receiver<Piece>>, is_low: bool) {
     loop {
         let next = pieces.lock().recv();
         let Ok(piece) = next else { return };
+        BEGAN.set(is_low.then(Instant::now));
         // After a panic, the caller gets no result and panics as well.
         drop(catch_unwind(AssertUnwindSafe(piece)));
         thread::yield_now();
@@ -117,8 +136,6 @@ fn carry_out(pieces: &Mutex<mpsc::Receiver<Piece>>) {
 
 #[cfg(test)]
 mod tests {
-    use std::time::Duration;
-
     use super::*;
     use crate::base::deadline::Deadline;
 

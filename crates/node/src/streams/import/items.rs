@@ -17,6 +17,7 @@ use tonic::Code;
 
 use super::level1;
 use crate::base::admission::Permit;
+use crate::base::budget::give_way;
 use crate::base::failure::Failure;
 use crate::calls::Calls;
 use crate::calls::call::Call;
@@ -112,6 +113,7 @@ async fn carry_out_together(
     let converted = budget.run(budget.priority(), options.clone(), move |options| {
         items
             .into_iter()
+            .inspect(|_| give_way())
             .map(|item| import::item(options, birth, item))
             .collect()
     });
