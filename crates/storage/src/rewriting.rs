@@ -41,7 +41,10 @@ pub enum Obstacle {
     #[error("a request or a stream still reads an earlier state")]
     OpenView,
     /// The [kept view](crate::kept) of this name has files from before.
-    #[error("a backup or a new member still reads an earlier state ({0})")]
+    #[error(
+        "an earlier state is kept for a backup or a new member ({0}), until that is complete or has not read it for a \
+         day; `backup create --resume` completes an interrupted backup"
+    )]
     KeptView(String),
     /// There are [staged tables](crate::staging).
     #[error("the tables of a snapshot are still waiting to be installed or deleted")]

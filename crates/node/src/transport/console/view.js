@@ -293,10 +293,14 @@ export function queues(overview) {
 export function duties(overview) {
   /** @type {Message[]} */
   const all = nodesOf(overview).flatMap((node) =>
-    (node.status?.duties ?? []).map((/** @type {Message} */ duty) => ({ ...duty, node: node.nodeId })),
+    (node.status?.duties ?? []).map((/** @type {Message} */ duty) => ({
+      ...duty,
+      node: node.nodeId,
+      obstacle: duty.name === "pass" && node.status.privacy?.passObstacle,
+    })),
   );
-  const rows = all.filter((duty) => duty.steps || duty.lastError).map((duty) => [
-    cell(duty.name),
+  const rows = all.filter((duty) => duty.steps || duty.lastError || duty.obstacle).map((duty) => [
+    duty.obstacle ? cell(`${duty.name} waits: ${duty.obstacle}`, "wrapped") : cell(duty.name),
     cell(duty.node),
     number(duty.ratio === undefined ? (duty.steps ? `step ${duty.steps}` : "") : percent(duty.ratio)),
     cell(moment(duty.successTime)),

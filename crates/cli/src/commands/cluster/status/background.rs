@@ -6,11 +6,13 @@ use serde_json::{Value, json};
 
 use super::millis;
 
-/// A line for each duty that fails, or is at work.
+/// A line for each duty that fails, waits or is at work.
 pub(super) fn duty_lines(node: &v1::NodeStatus) -> String {
+    let obstacle = node.privacy.as_ref().map_or("", |privacy| &privacy.pass_obstacle);
     let line = |duty: &v1::DutyStatus| {
         let state = match duty.ratio {
             _ if duty.failing => format!("fails: {}", duty.last_error),
+            _ if duty.name == "pass" && !obstacle.is_empty() => format!("waits: {obstacle}"),
             Some(ratio) => format!("is {:.0} % done", ratio * 100.0),
             // Scrubbing is always at work.
             None if duty.steps > 0 && duty.name != "scrubbing" => format!("is at step {}", duty.steps),
@@ -80,7 +82,7 @@ mod tests {
             ..Default::default()
         };
         let time = |seconds| Some(prost_types::Duration { seconds, nanos: 0 });
-        let node = v1::NodeStatus {
+        let mut node = v1::NodeStatus {
             node_id: 2,
             duties: vec![
                 duty("keys", None, false),
@@ -103,5 +105,7 @@ mod tests {
             log_lines(&node),
             "\nlog audit.read reaches back 27 minutes instead of 90 days, because of the limit on its size"
         );
+        node.privacy.get_or_insert_default().pass_obstacle = "a backup".into();
+        assert!(duty_lines(&node).starts_with("\nnode 2: duty pass waits: a backup\n"));
     }
 }
