@@ -144,8 +144,9 @@ impl Steering {
     /// How many times as long as usual the requests took. `None`: there were none.
     fn slowdown(&mut self, latencies: &Latencies, is_calm: bool) -> Option<f64> {
         let (mut requests, mut sum) = (0.0, 0.0);
-        // Beside bulk work, calm periods are rare, so a quick one counts for more. A slow one counts
-        // for less, because the last steps or their compaction may have caused it.
+        // Beside bulk work, calm periods are rare, so a quick one counts for more. A slow one
+        // counts for less, because the last steps or their compaction may have caused it. So a
+        // lasting rise takes up to two minutes to become usual.
         let (down, up) = if self.busy_periods > 0 {
             (0.5, 0.125)
         } else {
@@ -169,7 +170,7 @@ impl Steering {
 mod tests {
     use super::*;
 
-    /// The widths of 20 periods, after 150 others. Requests take `alone_ms`, and `harm` times that
+    /// The widths of 20 periods, after 600 others. Requests take `alone_ms`, and `harm` times that
     /// longer for each step in progress.
     fn widths(steering: &mut Steering, alone_ms: f64, harm: f64) -> Vec<f64> {
         let (latencies, mut width) = (Latencies::new(), 2.0_f64);
@@ -178,7 +179,7 @@ mod tests {
             width = steering.next(&latencies, width, 2.0, Conditions::default());
             width
         };
-        (0..170).map(period).collect::<Vec<_>>().split_off(150)
+        (0..620).map(period).collect::<Vec<_>>().split_off(600)
     }
 
     #[test]
