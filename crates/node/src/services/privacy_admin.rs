@@ -34,7 +34,10 @@ impl PrivacyAdminService for Service {
     ) -> Result<Response<v1::GetPrivacyStatusResponse>, Status> {
         self.call(request, async |_, _, _| {
             let privacy = &self.observer.privacy;
-            let members = privacy.of_members().await;
+            let mut members = privacy.of_members().await;
+            // A member may have been removed during the wait. The stages below do not cover it.
+            let (present, me) = (self.shard.group.members(), self.shard.node.id());
+            members.retain(|member| member.node_id == me || present.contains_key(&member.node_id));
             let (stages, last_number) = (
                 self.shard.look(ledger::stages)?.value,
                 self.shard.look(ledger::last)?,
