@@ -15,7 +15,7 @@ use bytes::Bytes;
 use holdfast_storage::contract::rewriting::run;
 use holdfast_storage::contract::staging::ingest_rows;
 use holdfast_storage::engine::{Batch, Engine, EngineError};
-use holdfast_storage::rewriting::{Obstacle, Pass};
+use holdfast_storage::rewriting::{Obstacle, Pass, Progress};
 use holdfast_storage_rocksdb::{OpenOptions, RocksEngine};
 use holdfast_types::Family;
 
@@ -84,8 +84,15 @@ fn a_pass_waits_for_room(disk: &Path) {
         .enable_time()
         .build();
     runtime.unwrap().block_on(async {
-        pass.step().await.unwrap();
         take_all(disk);
+        assert_eq!(run(&mut pass).await, Some(Obstacle::NoRoom));
+        fs::remove_file(disk.join("greedy")).unwrap();
+        let first = pass.step().await.unwrap();
+        assert!(matches!(first, Some(Progress::Rewriting { .. })), "{first:?}");
+        // That step has started compactions in the background. They would stop the engine on a disk
+        // that is quite full, so this leaves room for them, but less than a step asks for.
+        let space = rustix::fs::statvfs(disk).unwrap();
+        resize(disk, (space.f_blocks - space.f_bfree) * space.f_frsize / MIB + 10);
         assert_eq!(run(&mut pass).await, Some(Obstacle::NoRoom));
         resize(disk, 384);
         assert_eq!(run(&mut pass).await, None);
