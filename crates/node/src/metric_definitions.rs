@@ -114,9 +114,9 @@ holdfast_metrics::table! {
     /// idle
     gauge BULK_WIDTH = "holdfast_bulk_width";
     /// Steps of background work, by duty
-    counter DUTY_STEPS_TOTAL = "holdfast_duty_steps_total";
+    counter DUTY_STEPS_TOTAL = "holdfast_duty_steps_total" ["duty"];
     /// Errors of background work, by duty
-    counter DUTY_ERRORS_TOTAL = "holdfast_duty_errors_total";
+    counter DUTY_ERRORS_TOTAL = "holdfast_duty_errors_total" ["duty"];
     /// How much of a duty's round is done, from 0 to 1; NaN: not known, or there is no round
     gauge DUTY_PROGRESS_RATIO = "holdfast_duty_progress_ratio";
     /// How long a duty has been failing; 0: it works
