@@ -84,7 +84,15 @@ impl StateExport {
 
     /// The next encoded chunk, of about 512 KiB. `None` after the last one.
     pub fn next_chunk(&mut self) -> Result<Option<Bytes>, EngineError> {
-        Ok(self.chunks.next_chunk()?.map(encode))
+        self.next_chunk_with(&|| ())
+    }
+
+    /// The same, with a call of `pause` after every few rows. No lock is held then, so it may let
+    /// other threads run.
+    pub fn next_chunk_with(&mut self, pause: &dyn Fn()) -> Result<Option<Bytes>, EngineError> {
+        let part = self.chunks.next_chunk_with(pause)?;
+        pause();
+        Ok(part.map(encode))
     }
 }
 

@@ -41,6 +41,8 @@ pub(crate) const CHUNK_BYTES: usize = 512 << 10;
 /// Number of chunks of one scan. Each new scan begins with a read of a dozen files, but an open one
 /// keeps the files that compaction has replaced.
 const SCAN_CHUNKS: usize = 16;
+/// Number of rows between two pauses of a walk.
+const PAUSE_ROWS: usize = 128;
 
 /// A snapshot's rows, on either side of the network.
 pub(crate) enum SnapshotData {
@@ -215,6 +217,11 @@ impl Walk {
 
     /// The next rows, at least one and all of one family. `None` at the end.
     pub(crate) fn next_chunk(&mut self) -> Result<Option<(Family, Vec<Row>)>, EngineError> {
+        self.next_chunk_with(&|| ())
+    }
+
+    /// The same, with a call of `pause` after every few rows.
+    fn next_chunk_with(&mut self, pause: &dyn Fn()) -> Result<Option<(Family, Vec<Row>)>, EngineError> {
         while let Some((family, from)) = self.current.clone() {
             let (mut scan, chunks) = self.scan.get_mut().take().unwrap_or_else(|| {
                 let from = from.as_ref().map(|key| &key[..]);
@@ -230,6 +237,9 @@ impl Walk {
                 bytes += key.len() + value.len();
                 let last = (bytes >= CHUNK_BYTES).then(|| key.clone());
                 rows.push((key, value));
+                if rows.len().is_multiple_of(PAUSE_ROWS) {
+                    pause();
+                }
                 if let Some(last) = last {
                     self.current = Some((family, Bound::Excluded(last)));
                     *self.scan.get_mut() = (chunks > 1).then(|| (scan, chunks - 1));
@@ -300,6 +310,22 @@ mod tests {
             .collect();
         assert_eq!(seen, expected);
         assert_eq!(walk.share(), 1.0);
+    }
+
+    #[test]
+    fn a_walk_pauses_within_a_chunk() {
+        let (engine, mut batch) = (FaultyDisk::new(0).open().unwrap(), Batch::default());
+        for n in 0..3 * PAUSE_ROWS {
+            batch.put(Family::Account, n.to_string(), "a value");
+        }
+        engine.write(batch).unwrap();
+
+        let pauses = std::cell::Cell::new(0);
+        let chunk = Walk::new(engine.view(), SHARD).next_chunk_with(&|| pauses.set(pauses.get() + 1));
+        assert_eq!(
+            (chunk.unwrap().unwrap().1.len(), pauses.get()),
+            (3 * PAUSE_ROWS, 3)
+        );
     }
 
     #[test]

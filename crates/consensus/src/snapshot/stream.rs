@@ -53,7 +53,12 @@ impl Chunks {
 
     /// The next chunk. `None` after the end.
     pub(crate) fn next_chunk(&mut self) -> Result<Option<Part>, EngineError> {
-        Ok(match self.walk.next_chunk()? {
+        self.next_chunk_with(&|| ())
+    }
+
+    /// The same, with a call of `pause` after every few rows.
+    pub(crate) fn next_chunk_with(&mut self, pause: &dyn Fn()) -> Result<Option<Part>, EngineError> {
+        Ok(match self.walk.next_chunk_with(pause)? {
             Some((family, rows)) => Some(self.chunk_of(family, rows)),
             None if std::mem::replace(&mut self.ended, true) => None,
             None => Some(Part::End(self.summary.end())),

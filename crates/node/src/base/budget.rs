@@ -40,7 +40,7 @@ const STEP_ACCOUNTS: (f64, [usize; 2]) = if cfg!(madsim) {
 
 /// The part of the cores that exports may have beside requests. Sending their rows takes more CPU
 /// time outside the steps, and delays requests before their latency is measured.
-const EXPORT_SHARE: f64 = 1.0 / 6.0;
+const EXPORT_SHARE: f64 = 0.25;
 
 /// How soon a computation is needed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

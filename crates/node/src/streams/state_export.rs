@@ -30,7 +30,7 @@ use uuid::Uuid;
 
 use super::outbox::Outbox;
 use crate::base::admission::Permit;
-use crate::base::budget::Priority;
+use crate::base::budget::{Priority, give_way};
 use crate::base::failure::Failure;
 use crate::calls::access;
 use crate::calls::call::Call;
@@ -154,10 +154,9 @@ async fn send_all(
 ) -> Result<(), Failure> {
     outbox.send(answer(Payload::Header(header))).await?;
     loop {
-        let reading = streams
-            .node
-            .budget
-            .run(Priority::Lowest, export, |export| export.next_chunk());
+        let reading = streams.node.budget.run(Priority::Lowest, export, |export| {
+            export.next_chunk_with(&give_way)
+        });
         let (returned, chunk) = reading.await;
         export = returned;
         let chunk = chunk.map_err(|error| unreadable(&streams.shard, &error))?;

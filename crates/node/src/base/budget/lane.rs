@@ -15,6 +15,9 @@ use super::{Budget, PERIOD};
 
 /// From this width on, steps may be prepared before it is their turn.
 const WIDE: f64 = 4.0;
+/// The share of the time that long steps have beside requests. Each step of a pass deletes many
+/// files, and some disks delay syncs after that. With a larger share, too many requests meet it.
+const LONG_STEPS_WIDTH: f64 = 0.45;
 /// Timers are late by up to a millisecond. This much unused time makes up for it, seconds.
 const CREDIT_MAX: f64 = 0.002;
 
@@ -83,12 +86,13 @@ impl Lane {
     }
 
     /// The same for steps that work for seconds. They cannot give way once they have begun, so the
-    /// latency of one period says little about them. Their share of the time varies less.
+    /// latency of one period says little about them. They get a fixed share of the time.
     pub(crate) fn with_long_steps() -> Self {
         Lane {
-            width_min: 0.5,
+            width_min: LONG_STEPS_WIDTH,
+            width_max: LONG_STEPS_WIDTH,
             debt_max: 60.0,
-            ..Lane::deferrable().up_to(0.75)
+            ..Lane::deferrable()
         }
     }
 
@@ -200,7 +204,8 @@ mod tests {
         assert_eq!(busy(0.25, Lane::deferrable(), 10).await, 0.25);
         assert_eq!(busy(0.0, Lane::deferrable(), 10).await, 0.05);
         assert_eq!(busy(0.0, Lane::with_deadline(), 10).await, 0.2);
-        assert_eq!(busy(0.0, Lane::with_long_steps(), 10_000).await, 0.5);
+        assert_eq!(busy(0.0, Lane::with_long_steps(), 10_000).await, 0.45);
+        assert_eq!(busy(2.0, Lane::with_long_steps(), 10_000).await, 0.45);
         assert_eq!(busy(2.0, Lane::deferrable().up_to(0.5), 10).await, 0.5);
         assert_eq!(busy(2.0, Lane::with_deadline().up_to(0.1), 10).await, 0.2);
         assert_eq!(busy(f64::INFINITY, Lane::deferrable().up_to(0.5), 10).await, 4.0);

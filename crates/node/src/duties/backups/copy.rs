@@ -19,7 +19,7 @@ use tokio::time::Instant;
 
 use super::Problem;
 use super::due::Schedule;
-use crate::base::budget::Priority;
+use crate::base::budget::{Priority, give_way};
 use crate::config::BackupSection;
 use crate::duties::backups::Backups;
 use crate::shard::{SHARD, size_of};
@@ -153,7 +153,7 @@ impl<'c> Copier<'c> {
             if unlucky!("backup.interrupted") {
                 return Err(Problem::Interrupted);
             }
-            let read = |export: &mut Box<StateExport>| export.next_chunk();
+            let read = |export: &mut Box<StateExport>| export.next_chunk_with(&give_way);
             let (export, chunk) = streams.node.budget.run(Priority::Scheduled, export, read).await;
             let chunk = chunk.map_err(|error| match error {
                 EngineError::NotKept { .. } => Problem::ViewLost(error),
