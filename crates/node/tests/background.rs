@@ -102,6 +102,37 @@ async fn an_import_gives_way_to_requests_and_to_the_engine() {
     assert_eq!(api.usage(REALM).await[0], 3 * 256);
 }
 
+/// The ratios that a duty shows during its next round, without repetitions.
+async fn ratios_of(api: &Api, name: &str) -> Vec<Option<f64>> {
+    let mut ratios = Vec::new();
+    for _ in 0..5_000 {
+        let duties = listed(api, "duties").await;
+        let duty = duties.iter().find(|duty| duty["name"] == name).unwrap();
+        if duty["steps"].as_str().is_some_and(|steps| steps != "0") {
+            ratios.push(duty["ratio"].as_f64());
+        } else if !ratios.is_empty() {
+            ratios.dedup();
+            return ratios;
+        }
+        sleep(Duration::from_millis(50)).await;
+    }
+    panic!("no round of {name} has ended: {ratios:?}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_progress_of_an_index_does_not_jump_back() {
+    let (cluster, api) = started(|_| {}).await;
+    for prefix in ["first", "second", "third"] {
+        import(&cluster, prefix).await;
+    }
+    cluster.disks[&1]
+        .configure(|faults| (faults.stall, faults.sync_delay) = (Stall::Slow, Duration::from_millis(20)));
+    sleep(Duration::from_secs(1)).await;
+    api.set_rule(REALM, "searchIndexes", json!(["email"])).await;
+    let ratios = ratios_of(&api, "search_indexes").await;
+    assert!(ratios.len() > 5 && ratios.is_sorted(), "{ratios:?}");
+}
+
 #[tokio::test(start_paused = true)]
 async fn a_duty_shows_its_progress_while_the_engine_slows_it_down() {
     let (cluster, api) = started(|_| {}).await;

@@ -3,6 +3,7 @@
 //! other writes go on. Another leader continues where this one has stopped.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 
 use futures::{StreamExt, TryStreamExt, stream};
 use holdfast_accounts::Versioned;
@@ -33,11 +34,16 @@ pub(crate) async fn sweep(duty: &Duty) -> Result<(), Failure> {
 async fn sweep_realm(duty: &Duty, number: RealmNumber) -> Result<(), Failure> {
     let term = proposal::leading(&duty.shard)?;
     while let Some(round) = duty.read(move |input| sweep::round(&*input.view, number)).await? {
-        let realm = Arc::new(round.realm);
-        stream::iter(round.portions)
-            .map(Ok)
-            .try_for_each_concurrent(STEPS, |portion| visit(duty, realm.clone(), portion.into()))
-            .await?;
+        let (realm, done) = (Arc::new(round.realm), Arc::new(AtomicUsize::new(0)));
+        let visits = stream::iter(round.portions).enumerate().map(|(place, portion)| {
+            let done = done.clone();
+            let is_first = move || done.load(Ordering::Relaxed) == place;
+            visit(duty, realm.clone(), portion.into(), is_first)
+        });
+        let mut visits = visits.buffered(STEPS);
+        while visits.try_next().await?.is_some() {
+            done.fetch_add(1, Ordering::Relaxed);
+        }
         if !duty.take(Step::write(round.end), term).await? {
             break;
         }
@@ -45,8 +51,14 @@ async fn sweep_realm(duty: &Duty, number: RealmNumber) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Gives these accounts their index rows.
-async fn visit(duty: &Duty, realm: Arc<Versioned<Realm>>, accounts: Arc<[AccountId]>) -> Result<(), Failure> {
+/// Gives these accounts their index rows. Only the first portion that is not done reports its
+/// position, so that the progress does not jump back.
+async fn visit(
+    duty: &Duty,
+    realm: Arc<Versioned<Realm>>,
+    accounts: Arc<[AccountId]>,
+    is_first: impl Fn() -> bool + Clone + Send + Sync + 'static,
+) -> Result<(), Failure> {
     let (shard, search) = (&duty.shard, &realm.value.config.search);
     if search.ready != search.fields {
         shard.node.room_to_grow()?;
@@ -70,7 +82,10 @@ async fn visit(duty: &Duty, realm: Arc<Versioned<Realm>>, accounts: Arc<[Account
         };
         Ok(sweep::step(&*input.view, &realm, next)?.map(|step| {
             *visited += step.visited;
-            Step::write(step.mutation).reaching(ratio_before(&realm.value, &next[0]))
+            Step {
+                ratio: is_first().then(|| ratio_before(&realm.value, &next[0])),
+                ..Step::write(step.mutation)
+            }
         }))
     });
     visited.await.map(drop)

@@ -42,7 +42,12 @@ async fn purge(duty: &Duty, realm: &Versioned<Realm>, deletion: Deletion) -> Res
     }
     duty.scan(Progress::default(), move |input, progress| {
         let step = realm_purge::step(&*input.view, number, progress)?;
-        Ok(step.map(|step| Step::write(step).reaching(progress.ratio())))
+        // Search indexes come first, and their size is not known. The status then counts steps.
+        let ratio = Some(progress.ratio()).filter(|ratio| *ratio > 0.0);
+        Ok(step.map(|step| Step {
+            ratio,
+            ..Step::write(step)
+        }))
     })
     .await?;
     reached!("realms.purged");
