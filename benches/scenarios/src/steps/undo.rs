@@ -76,7 +76,8 @@ impl Turn<'_> {
     pub(super) fn undo_command(&self) -> Result<String> {
         let (job, since) = (self.cluster.last_seed, self.moment()?);
         Ok(format!(
-            "undo backups --by-actor job{job} --since {since} --accept-no-feed tokens,cookies,credit --apply --quiet"
+            "undo backups --by-actor job{job} --since {since} --apply --quiet \
+             --accept-no-feed tokens,cookies,credit,bench_sessions"
         ))
     }
 
