@@ -6,16 +6,16 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use holdfast_markers::planted;
 use holdfast_types::{
-    Account, AccountId, CanonicalIdentifier, Credential, Erasure, Expect, IdentifierKind, Item, Millis,
-    Payer, Refusal, Rejection, RequestId, Stamp, Usage,
+    Account, AccountId, CanonicalIdentifier, Credential, Erasure, Expect, Feature, IdentifierKind, Item,
+    Millis, Payer, Refusal, Rejection, RequestId, Stamp, Usage,
 };
 
 use crate::check::Check;
 use crate::items::Ledger;
 use crate::limits::RECORD_BYTES_MAX;
 use crate::{
-    ChangeKind, Claim, Context, HISTORY_LEVEL, ItemsDone, Kind, Lifecycle, Operation, Outcome, Plan, Request,
-    Right, Row, RowKey, SAFEGUARDS_LEVEL, Versioned, View, kind,
+    ChangeKind, Claim, Context, ItemsDone, Kind, Lifecycle, Operation, Outcome, Plan, Request, Right, Row,
+    RowKey, Versioned, View, kind,
 };
 
 pub(crate) use losses::Loser;
@@ -299,14 +299,9 @@ impl<'a, V: View> Draft<'a, V> {
         self.writes.iter().filter_map(name).collect()
     }
 
-    /// Whether the plan may have the rows of [`SAFEGUARDS_LEVEL`].
-    pub(crate) fn has_safeguards(&self) -> bool {
-        self.view.feature_level() >= SAFEGUARDS_LEVEL
-    }
-
-    /// Whether the plan may have the rows of [`HISTORY_LEVEL`].
-    pub(crate) fn has_history(&self) -> bool {
-        self.view.feature_level() >= HISTORY_LEVEL
+    /// Whether the plan may have the rows of this feature.
+    pub(crate) fn has(&self, feature: Feature) -> bool {
+        feature.is_in(self.view.feature_level())
     }
 
     /// Whether earlier backups may have secrets that the state knows nothing of.
@@ -321,7 +316,7 @@ impl<'a, V: View> Draft<'a, V> {
 
     /// Notes that the plan changes what is stored. Earlier releases do not count that.
     pub(crate) fn grow(&mut self, payer: Payer, by: Usage) {
-        if self.has_safeguards() {
+        if self.has(Feature::Usage) {
             let sum = self.growth.entry(payer).or_default();
             *sum = *sum + by;
         }

@@ -1,7 +1,7 @@
 //! Turns a request into a plan. This is the part that all operations share.
 
 use holdfast_markers::{planted, reached};
-use holdfast_types::{Account, IdentifierKind, Refusal, Rejection, RequestId};
+use holdfast_types::{Account, Feature, IdentifierKind, Refusal, Rejection, RequestId};
 
 use crate::digest::digest;
 use crate::draft::{Draft, Effect, Loser, Stop};
@@ -255,7 +255,7 @@ fn write_account<V: View>(
     beside.retain(|_| kind != ChangeKind::Purged);
     let key = RowKey::Account(after.id.clone());
     let mut actor = draft.request.actor.clone();
-    actor.import = actor.import.filter(|_| draft.has_history());
+    actor.import = actor.import.filter(|_| draft.has(Feature::Undo));
     let event = ChangeEvent {
         kind,
         account: after.id.clone(),

@@ -109,4 +109,4 @@ pub use search::{IndexedValue, Search, Wanted, indexed_values, search_field, sea
 pub use secrets::{passkey_claim, passkey_claims};
 pub use size::{record_bytes, usage_of};
 pub use verification::{is_code, recorded_id, verification_code};
-pub use view::{HISTORY_LEVEL, SAFEGUARDS_LEVEL, Versioned, View};
+pub use view::{Versioned, View};

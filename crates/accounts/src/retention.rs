@@ -5,7 +5,7 @@
 //! import may set that to the past. When Holdfast changes a row by itself, it notes the time that
 //! the row had before. So the changes of callers cost nothing more.
 
-use holdfast_types::{Account, AccountState, Idle, LoginActivity, Millis, Retention, Stamp};
+use holdfast_types::{Account, AccountState, Feature, Idle, LoginActivity, Millis, Retention, Stamp};
 
 use crate::draft::{Draft, Stop};
 use crate::operation::LOCKED_OUT;
@@ -115,7 +115,7 @@ pub(crate) fn note_change<V: View>(
             .filter(|one| one.code != LOCKED_OUT)
             .count()
     };
-    if is_upkeep && bans(before) == bans(after) && draft.has_history() {
+    if is_upkeep && bans(before) == bans(after) && draft.has(Feature::IdleTime) {
         let mut activity = draft.as_planned::<kind::Activity>(&before.id)?;
         let stamp = draft.stamp_as_read(&RowKey::Account(before.id.clone()));
         activity.idle = stamp.map(|stamp| Idle {

@@ -4,11 +4,9 @@
 use std::collections::BTreeMap;
 use std::convert::Infallible;
 
-use holdfast_types::{Account, AccountId, Expect, Millis, Stamp};
+use holdfast_types::{Account, AccountId, Expect, Feature, Millis, Stamp};
 
-use crate::{
-    Claim, DueKey, Plan, Remains, RequestKey, RequestRecord, Row, RowKey, SAFEGUARDS_LEVEL, Versioned, View,
-};
+use crate::{Claim, DueKey, Plan, Remains, RequestKey, RequestRecord, Row, RowKey, Versioned, View};
 
 /// An invented hash of a password or recovery code. It contains `mark`, which must consist of
 /// letters and digits.
@@ -157,6 +155,6 @@ impl View for MemoryView {
     }
 
     fn feature_level(&self) -> u32 {
-        self.feature_level.unwrap_or(SAFEGUARDS_LEVEL)
+        self.feature_level.unwrap_or(Feature::Items.level())
     }
 }

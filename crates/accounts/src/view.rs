@@ -1,18 +1,9 @@
 //! How evaluation reads rows. A view answers one question, [`View::row`], for every kind of row.
 //! The other methods give the answer its type.
 
-use holdfast_types::{Account, AccountId, CanonicalIdentifier, Stamp};
+use holdfast_types::{Account, AccountId, CanonicalIdentifier, Feature, Stamp};
 
 use crate::{Claim, Kind, Row, RowKey, kind};
-
-/// The feature level that has codes with a purpose, whole passkeys with their claims, used time
-/// steps, retired secrets, the revisions that holds keep, refusals of etags, items, several realms
-/// with their usage, consent, sealed secrets and the ledger of erasures.
-pub const SAFEGUARDS_LEVEL: u32 = 3;
-
-/// The feature level that has the rows and fields that release 0.3.0 cannot read, such as the name
-/// of the founding and requests for deletion in the ledger.
-pub const HISTORY_LEVEL: u32 = 4;
 
 /// A row's value, and the stamp of the change that last wrote it. Guards compare the stamp.
 #[derive(Debug, Clone, PartialEq)]
@@ -68,7 +59,7 @@ pub trait View {
 
     /// The feature level of the state. A plan has no rows that need a higher one.
     fn feature_level(&self) -> u32 {
-        SAFEGUARDS_LEVEL
+        Feature::Items.level()
     }
 
     /// Whether the cluster has ever given up its secrets. Once that is true, it stays true.

@@ -19,7 +19,7 @@ mod withdrawals;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use holdfast_accounts::{DueAction, HISTORY_LEVEL, Reinstatement, SAFEGUARDS_LEVEL, Versioned, View as _};
+use holdfast_accounts::{DueAction, Reinstatement, Versioned, View as _};
 use holdfast_consensus::Amending;
 use holdfast_keys::Keyring;
 use holdfast_machine::{Body, Mutation};
@@ -28,7 +28,7 @@ use holdfast_storage::schema::ledger::{self, Stages};
 use holdfast_storage::schema::{self, RowView, audit, due};
 use holdfast_types::{
     AccountId, Actor, AuditEntry, AuditGroup, AuditKind, AuditPlace, AuditedCall, Bucket, Deletion, Erasure,
-    Millis, Realm, RealmNumber,
+    Feature, Millis, Realm, RealmNumber,
 };
 
 use self::fates::{Fates, name_of, subjects};
@@ -126,7 +126,7 @@ impl Erasing<'_> {
     async fn apply_all(&self, state: &mut Amending) -> Result<Repeated, Failed> {
         let (then, mut repeated) = (state.state().stamp.millis(), Repeated::default());
         let fork = (self.cluster_id.to_owned(), ledger::last(&*state.view())?);
-        if let Some(level) = self.level() {
+        if let Some(level) = self.feature().map(Feature::level) {
             state.apply(Body::RaiseFeatureLevel { level }, then).await?;
         }
         let (all, mut steps) = (realms(&*state.view())?, Vec::new());
@@ -182,18 +182,20 @@ impl Erasing<'_> {
         Ok(repeated)
     }
 
-    /// The feature level that the changes need. A cluster has had the level of its entries.
-    fn level(&self) -> Option<u32> {
+    /// The newest feature that the changes need. A cluster has had those of its entries.
+    fn feature(&self) -> Option<Feature> {
         let of_entries = self.later.entries.iter().map(|entry| match entry.erasure {
             Erasure::Deleted { .. }
             | Erasure::Undeleted(_)
             | Erasure::Held { .. }
             | Erasure::Lifted { .. }
-            | Erasure::Spared(_) => HISTORY_LEVEL,
-            _ => SAFEGUARDS_LEVEL,
+            | Erasure::Spared(_) => Feature::RequestsInLedger,
+            _ => Feature::Erasures,
         });
         let has_decisions = self.pause_ms > 0 || !self.spared.is_empty();
-        of_entries.chain(has_decisions.then_some(HISTORY_LEVEL)).max()
+        of_entries
+            .chain(has_decisions.then_some(Feature::RequestsInLedger))
+            .max()
     }
 
     /// The changes in a realm, with their times.
@@ -298,7 +300,7 @@ impl Erasing<'_> {
 
     /// Records the operator's decisions.
     async fn audit(&self, state: &mut Amending) -> Result<(), Failed> {
-        if state.state().feature_level < 2 {
+        if !state.state().has(Feature::AuditLog) {
             return Ok(());
         }
         let entry = |request: String, account: &str| AuditEntry {

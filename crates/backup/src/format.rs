@@ -5,6 +5,7 @@
 //! threads, each in a few milliseconds, and a reader never holds a whole file in its plain form.
 
 use bytes::Bytes;
+use holdfast_types::Feature;
 
 /// The newest format that this release reads. The number rises only if older releases could no
 /// longer read the files. New fields do not need a new number, because unknown fields are ignored.
@@ -29,9 +30,9 @@ impl Format {
     /// The format for a cluster with this feature level. Below level 3, nodes of release 0.2.0 may
     /// share the place, and the operator may still go back to that release.
     pub fn at_level(feature_level: u32) -> Self {
-        match feature_level {
-            ..3 => Format::Plain,
-            3.. => Format::Compressed,
+        match Feature::CompressedBackups.is_in(feature_level) {
+            false => Format::Plain,
+            true => Format::Compressed,
         }
     }
 

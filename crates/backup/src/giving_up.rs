@@ -3,14 +3,13 @@
 
 use std::error::Error;
 
-use holdfast_accounts::HISTORY_LEVEL;
 use holdfast_consensus::Amending;
 use holdfast_keys::{ReceiptKey, Wrapped};
 use holdfast_machine::{Body, Mutation};
 use holdfast_storage::engine::{EngineError, View};
 use holdfast_storage::schema::{audit, give_up, keys, realm};
 use holdfast_types::{
-    AccountId, Actor, AuditEntry, AuditGroup, AuditKind, AuditPlace, AuditedCall, Erasure, Millis,
+    AccountId, Actor, AuditEntry, AuditGroup, AuditKind, AuditPlace, AuditedCall, Erasure, Feature, Millis,
 };
 
 use crate::{BackupError, Later};
@@ -99,7 +98,7 @@ fn decision(state: &Amending, new: &NewKeys, actor: &Actor, now: Millis) -> Resu
         }],
     };
     stored.value.give_up(&new.receipt_key, new.wrapped.clone(), now);
-    if state.state().feature_level < HISTORY_LEVEL {
+    if !state.state().has(Feature::KeyReplacement) {
         stored.value.earlier_verifier_keys.clear();
     }
     let mut mutation = stored.mutation();

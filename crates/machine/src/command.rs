@@ -4,16 +4,9 @@ use std::fmt;
 
 use bytes::Bytes;
 pub use holdfast_types::Expect;
-use holdfast_types::{Bucket, Content, Family, Millis, RowKind, ShardEpoch, Stamp};
+use holdfast_types::{Bucket, Content, Family, Feature, Millis, RowKind, ShardEpoch, Stamp};
 
 use crate::{Sequenced, envelope};
-
-/// The newest feature level this build supports. Commands and rows that need a higher level than
-/// the cluster's are never proposed. Level 2 has [`Body::Sequenced`], and rows for credentials,
-/// logins, search indexes, roles and the audit log. Level 3 has the rows and fields that release
-/// 0.2.0 cannot read, such as codes with a purpose and the claims on passkeys. Level 4 has those
-/// that release 0.3.0 cannot read.
-pub const FEATURE_LEVEL: u32 = 4;
 
 /// One proposed command.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -66,8 +59,8 @@ impl Body {
             | Body::Tick
             | Body::ExpireRequests { .. }
             | Body::TrimChanges { .. }
-            | Body::RaiseFeatureLevel { .. } => 1,
-            Body::Sequenced(_) => Sequenced::LEVEL,
+            | Body::RaiseFeatureLevel { .. } => Feature::Accounts.level(),
+            Body::Sequenced(_) => Feature::Sequencer.level(),
         }
     }
 }

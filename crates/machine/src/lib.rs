@@ -27,7 +27,8 @@ mod state;
 mod tables;
 
 pub use apply::{ApplyError, Reply, apply};
-pub use command::{Body, Command, Expect, FEATURE_LEVEL, Guard, Mutation, Write};
+pub use command::{Body, Command, Expect, Guard, Mutation, Write};
+pub use holdfast_types::FEATURE_LEVEL;
 pub use sequenced::{Evaluated, Sequenced, SequencedRow, UnreadableRows, add_row};
 pub use state::{CorruptState, State};
 pub use tables::Tables;

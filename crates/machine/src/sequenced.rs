@@ -96,9 +96,6 @@ fn next_part(rows: &mut Bytes) -> Option<Bytes> {
 pub struct UnreadableRows;
 
 impl Sequenced {
-    /// The feature level that these commands need.
-    pub const LEVEL: u32 = 2;
-
     /// The digest of the state once the rows are written, which the next command names.
     pub fn digest(&self) -> [u8; 16] {
         let mut hasher = Xxh3::with_seed(self.seed);

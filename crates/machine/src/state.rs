@@ -1,7 +1,7 @@
 //! A shard's own state, apart from its rows.
 
 use bytes::{BufMut, Bytes, BytesMut};
-use holdfast_types::{Millis, ShardEpoch, ShardId, Stamp};
+use holdfast_types::{Feature, Millis, ShardEpoch, ShardId, Stamp};
 
 use crate::{Body, Command};
 
@@ -55,6 +55,11 @@ impl State {
             digest: [0; 16],
             extra_changes: 0,
         }
+    }
+
+    /// Whether the cluster's feature level has this feature.
+    pub fn has(&self, feature: Feature) -> bool {
+        feature.is_in(self.feature_level)
     }
 
     /// What the log clock shows once this command is applied, whether it has an effect or not.

@@ -16,6 +16,7 @@
 //! - [`row_kind`]: every kind of row in them.
 //! - [`token`] and [`position`]: what a client passes from a response to a later request.
 //! - [`ids`] and [`clock`]: names, numbers and time.
+//! - [`feature`]: what a cluster may use only after an upgrade.
 //! - [`plural`]: nouns that follow a number in a message.
 //! - [`split_mix`]: numbers from a seed, for runs that can be repeated.
 #![forbid(unsafe_code)]
@@ -26,6 +27,7 @@ pub mod audit;
 pub mod clock;
 pub mod credential;
 pub mod family;
+pub mod feature;
 pub mod identifier;
 pub mod ids;
 pub mod item;
@@ -57,6 +59,7 @@ pub use credential::{
     PasskeyDetails, RecoveryCode, RetiredSecret, Secret, Totp, TotpAlgorithm,
 };
 pub use family::Family;
+pub use feature::{FEATURE_LEVEL, Feature};
 pub use identifier::{CanonicalIdentifier, Identifier, IdentifierKind, LoginNamespace, Verification};
 pub use ids::{AccountId, Actor, Caller, ClusterId, NodeId, RealmId, RealmNumber, RequestId};
 pub use item::{

@@ -6,7 +6,6 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use holdfast_accounts::HISTORY_LEVEL;
 use holdfast_backup::{
     BackupError, Continuation, Keys, Ledger, LogArchive, LogFile, Manifest, Place, Reader,
 };
@@ -16,7 +15,7 @@ use holdfast_keys::RootKeys;
 use holdfast_machine::{ApplyError, SequencedRow, State, Tables, apply, layout};
 use holdfast_storage::engine::{Row, View};
 use holdfast_storage::schema::ledger;
-use holdfast_types::{ConsistencyToken, Family, Millis, RealmNumber, ShardId};
+use holdfast_types::{ConsistencyToken, Family, Feature, Millis, RealmNumber, ShardId};
 use tokio::time::{Instant, sleep};
 
 use crate::rows::Rows;
@@ -131,7 +130,7 @@ impl Archive {
 
     /// Refuses a cluster whose nodes may ignore etags, and a place that has lost erasures.
     pub(crate) async fn check(&self, meta: &Rows, state: &State) -> Result<(), Error> {
-        if state.feature_level < HISTORY_LEVEL {
+        if !state.has(Feature::Undo) {
             return Err(Error::NotCovered(
                 "the upgrade to release 0.4.0 must be final first".into(),
             ));

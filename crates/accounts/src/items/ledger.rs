@@ -3,7 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use holdfast_types::{
-    Account, AccountId, HELD_ITEMS, Inventory, Item, ItemPlace, Millis, Payer, Rejection, Tally, Usage,
+    Account, AccountId, Feature, HELD_ITEMS, Inventory, Item, ItemPlace, Millis, Payer, Rejection, Tally,
+    Usage,
 };
 
 use super::item_bytes;
@@ -316,7 +317,7 @@ impl<V: View> Draft<'_, V> {
         inventory.last_event = self
             .stamp_as_read(&key)
             .and_then(|stamp| inventory.newest_event(stamp));
-        let is_upkeep = self.has_history() && self.request.operation.is_upkeep();
+        let is_upkeep = self.has(Feature::IdleTime) && self.request.operation.is_upkeep();
         let stamp = self.stamp_as_read(&key).unwrap_or_default();
         inventory.idle_since = is_upkeep.then(|| inventory.last_use(stamp));
         inventory.has_event = !changes.is_empty();

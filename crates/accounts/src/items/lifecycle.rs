@@ -1,7 +1,7 @@
 //! What a purge, a legal hold and a merge mean for items. Each changes inventories only.
 
 use holdfast_markers::planted;
-use holdfast_types::{Account, AccountId, AccountState, HELD_ITEMS, ItemPlace, Moving, OnMerge};
+use holdfast_types::{Account, AccountId, AccountState, Feature, HELD_ITEMS, ItemPlace, Moving, OnMerge};
 
 use super::on_merge;
 use crate::draft::{Draft, Stop};
@@ -13,7 +13,7 @@ pub(crate) fn after_change<V: View>(
     before: &Account,
     after: &Account,
 ) -> Result<(), Stop<V::Error>> {
-    if !draft.has_safeguards() {
+    if !draft.has(Feature::Items) {
         return Ok(());
     }
     if after.state() == AccountState::Deleted && before.state() != AccountState::Deleted {
@@ -108,7 +108,7 @@ pub(crate) fn end_merge<V: View>(draft: &mut Draft<'_, V>, merged: &AccountId) -
 }
 
 fn has_had_items<V: View>(draft: &mut Draft<'_, V>, id: &AccountId) -> Result<bool, Stop<V::Error>> {
-    if !draft.has_safeguards() {
+    if !draft.has(Feature::Items) {
         return Ok(false);
     }
     open_at_rest(draft, id)?;

@@ -7,8 +7,8 @@
 use std::collections::BTreeSet;
 
 use holdfast_types::{
-    AccountId, AccountState, Consents, Decision, Erasure, Origin, PurposeKey, PurposeKeyId, Refusal, Secret,
-    every_key_of,
+    AccountId, AccountState, Consents, Decision, Erasure, Feature, Origin, PurposeKey, PurposeKeyId, Refusal,
+    Secret, every_key_of,
 };
 
 use crate::draft::{Draft, Effect, Stop};
@@ -52,7 +52,7 @@ pub(super) fn record<V: View>(draft: &mut Draft<'_, V>, new: &NewConsent) -> Res
         None => {
             destroy(draft, id, &mut consents, |key| key.purpose == new.purpose);
             // A backup may have a key that this state has lost, in a restore or with its secrets.
-            if draft.has_history() || draft.has_given_up_secrets()? {
+            if draft.has(Feature::RequestsInLedger) || draft.has_given_up_secrets()? {
                 draft.note(Erasure::Withdrawn {
                     accounts: vec![id.clone()],
                     key: every_key_of(draft.ctx.realm, &new.purpose),

@@ -31,7 +31,7 @@ mod update;
 use std::collections::{BTreeMap, BTreeSet};
 
 use holdfast_markers::reached;
-use holdfast_types::{Account, AccountState, Attribute, Millis, Refusal, Rejection, Restriction};
+use holdfast_types::{Account, AccountState, Attribute, Feature, Millis, Refusal, Rejection, Restriction};
 
 use crate::draft::{Draft, Stop};
 use crate::{NewAttribute, RestrictionTerms, View};
@@ -101,7 +101,7 @@ fn check_etag<V: View>(
         return Ok(());
     };
     // A stale etag never matches again, so its result needs no record. This one may match later.
-    if etag.parse().is_ok_and(|expected: u64| expected > revision) && draft.has_safeguards() {
+    if etag.parse().is_ok_and(|expected: u64| expected > revision) && draft.has(Feature::EtagsAhead) {
         return Err(Stop::Refused(Refusal::EtagAhead { current: revision }));
     }
     reached!("account.etag-stale");

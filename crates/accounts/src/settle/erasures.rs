@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use holdfast_types::{Account, AccountState, CaseId, Erasure, Millis};
+use holdfast_types::{Account, AccountState, CaseId, Erasure, Feature, Millis};
 
 use crate::draft::{Draft, Stop};
 use crate::{Operation, Privacy, View, kind};
@@ -13,11 +13,13 @@ pub(super) fn settle<V: View>(
     before: Option<&Account>,
     after: &Account,
 ) -> Result<(), Stop<V::Error>> {
-    if draft.has_history() && !matches!(after.state(), AccountState::Deleted | AccountState::Merged) {
+    if draft.has(Feature::RequestsInLedger)
+        && !matches!(after.state(), AccountState::Deleted | AccountState::Merged)
+    {
         note_requests(draft, before, after);
     }
     let was = before.map(Account::state);
-    if was == Some(after.state()) || !draft.has_safeguards() {
+    if was == Some(after.state()) || !draft.has(Feature::Erasures) {
         return Ok(());
     }
     let account = || after.id.clone();

@@ -6,7 +6,7 @@
 
 use std::collections::BTreeSet;
 
-use holdfast_types::{Account, LegalHold};
+use holdfast_types::{Account, Feature, LegalHold};
 
 use crate::draft::Draft;
 use crate::{HeldKey, Right, Row, RowKey, View};
@@ -16,7 +16,7 @@ pub(super) fn settle<V: View>(draft: &mut Draft<'_, V>, before: Option<&Account>
     if had != after.legal_holds {
         draft.need(Right::Hold);
     }
-    let copy = before.filter(|_| draft.has_safeguards());
+    let copy = before.filter(|_| draft.has(Feature::HeldRevisions));
     for hold in &mut after.legal_holds {
         let earlier = had
             .iter()

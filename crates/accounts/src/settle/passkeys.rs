@@ -6,7 +6,7 @@
 
 use std::collections::BTreeMap;
 
-use holdfast_types::{AccountId, CanonicalIdentifier, Refusal};
+use holdfast_types::{AccountId, CanonicalIdentifier, Feature, Refusal};
 
 use crate::draft::{CredentialChange, Draft, Effect, Stop};
 use crate::secrets::passkey_claims;
@@ -17,7 +17,7 @@ pub(super) fn settle<V: View>(
     effect: &Effect,
     changes: &[CredentialChange],
 ) -> Result<(), Stop<V::Error>> {
-    if !draft.has_safeguards() {
+    if !draft.has(Feature::WholePasskeys) {
         return Ok(());
     }
     // The accounts that have each passkey, before and after.

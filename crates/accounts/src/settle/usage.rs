@@ -7,7 +7,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use holdfast_markers::planted;
-use holdfast_types::{Credential, RetiredSecret};
+use holdfast_types::{Credential, Feature, RetiredSecret};
 
 use crate::draft::{CredentialChange, Draft, Effect, Stop};
 use crate::limits::RETIRED_SECRETS_MAX;
@@ -30,8 +30,9 @@ pub(super) fn settle<V: View>(
         |change: &CredentialChange| fingerprints(&change.before) != fingerprints(&change.after);
     let is_of_two = effect.kind.is_some_and(ChangeKind::is_of_two);
     // A login retires nothing, and a new account has retired nothing.
-    let remembers =
-        draft.has_safeguards() && effect.before.is_some() && (is_of_two || changes.iter().any(comes_or_goes));
+    let remembers = draft.has(Feature::UsedSecrets)
+        && effect.before.is_some()
+        && (is_of_two || changes.iter().any(comes_or_goes));
     let mut stored = BTreeMap::new();
     for change in changes.iter().filter(|_| remembers) {
         stored.insert(

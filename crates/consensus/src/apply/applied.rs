@@ -7,11 +7,11 @@
 use std::io;
 use std::sync::{Arc, OnceLock};
 
-use holdfast_machine::{ApplyError, FEATURE_LEVEL, Sequenced, State, layout};
+use holdfast_machine::{ApplyError, FEATURE_LEVEL, State, layout};
 use holdfast_markers::{crash_point, planted};
 use holdfast_metrics::handle;
 use holdfast_storage::engine::{Batch, Engine, EngineError, Stall, Usage, View};
-use holdfast_types::{Family, Millis, ShardId};
+use holdfast_types::{Family, Feature, Millis, ShardId};
 use parking_lot::{Mutex, MutexGuard, RwLock};
 use tokio::sync::watch;
 
@@ -97,7 +97,7 @@ impl Applied {
         };
         applied.publish(&stored.state, stored.last);
         if let Some(last) = last
-            && stored.state.feature_level >= Sequenced::LEVEL
+            && stored.state.has(Feature::Sequencer)
             && !planted!("state-used-without-confirmation")
         {
             applied.doubts.raise(last);

@@ -635,7 +635,7 @@ mod tests {
                 ..Sequenced::default()
             })
         };
-        let level = Sequenced::LEVEL;
+        let level = holdfast_types::Feature::Sequencer.level();
         assert!(apply(0, Body::RaiseFeatureLevel { level }).await);
         assert!(!apply(1, on([9; 16])).await);
         assert!(!apply(2, Body::Tick).await, "every state accepts a tick");

@@ -21,7 +21,9 @@ use std::time::Duration;
 
 use holdfast_api::methods::{self, Method};
 use holdfast_storage::schema;
-use holdfast_types::{AccountId, Actor, AuditEntry, AuditGroup, AuditKind, AuditedCall, Millis, RealmNumber};
+use holdfast_types::{
+    AccountId, Actor, AuditEntry, AuditGroup, AuditKind, AuditedCall, Feature, Millis, RealmNumber,
+};
 use holdfast_wire::convert::accounts::account_name;
 use holdfast_wire::convert::check::Check;
 use holdfast_wire::internal::{AuditPart, AuditStep};
@@ -300,16 +302,16 @@ pub(crate) async fn flush_before_answer(calls: &Calls, deadline: Deadline) {
 
 /// Whether the cluster stores the audit log.
 pub(crate) fn is_stored(shard: &Shard) -> bool {
-    feature_level::is_available(shard, feature_level::AUDIT)
+    feature_level::is_available(shard, Feature::AuditLog)
 }
 
-/// The feature level at which all members can read the records of a kind.
-fn level_of(kind: AuditKind) -> u32 {
+/// The feature with which all members can read the records of a kind.
+fn feature_of(kind: AuditKind) -> Feature {
     match kind {
         AuditKind::Act | AuditKind::Export | AuditKind::CredentialRead | AuditKind::Refusal => {
-            feature_level::AUDIT
+            Feature::AuditLog
         }
-        AuditKind::Read | AuditKind::Purge => 3,
+        AuditKind::Read | AuditKind::Purge => Feature::AuditOfReads,
     }
 }
 
@@ -340,8 +342,8 @@ impl Waiting {
             for (kind, groups) in part.by_kind() {
                 log(kind, &groups);
                 // A leader of the release before would refuse the whole step.
-                if level_of(kind) == feature_level::AUDIT
-                    || feature_level::is_available(&calls.shard, level_of(kind))
+                if feature_of(kind) == Feature::AuditLog
+                    || feature_level::is_available(&calls.shard, feature_of(kind))
                 {
                     parts.push(AuditPart {
                         kind: kind as u32,

@@ -17,7 +17,7 @@ use crate::calls::call::Call;
 use crate::calls::{Calls, audit};
 use crate::shard::collections;
 use crate::shard::{Shard, reads, realms, rules};
-use crate::write::{self, Answer, Done, Writer, feature_level, proposal};
+use crate::write::{self, Answer, Done, Writer, feature_level, features, proposal};
 
 /// The name of the realm, and the result of a mutation.
 type Changed = (RealmId, Done);
@@ -118,7 +118,7 @@ async fn admit(
     call: &Call,
 ) -> Result<Arc<Versioned<Realm>>, Failure> {
     let realm = realm_of(&writer.shard, mutation, call).await?;
-    feature_level::ensure(writer, &mutation.operation, call.deadline).await?;
+    feature_level::ensure(writer, features::of_operation(&mutation.operation), call.deadline).await?;
     if let Operation::Transact(transaction) = &mutation.operation {
         collections::require_for(&writer.shard, &call.caller, &realm.value, transaction)?;
     }

@@ -14,7 +14,7 @@ use std::time::Duration;
 
 use holdfast_markers::reached;
 use holdfast_metrics::handle;
-use holdfast_types::NodeId;
+use holdfast_types::{Feature, NodeId};
 use holdfast_wire::internal::ForwardRequest;
 use holdfast_wire::status::{ErrorView, Problem, Reason, settles};
 use prost::Message;
@@ -43,8 +43,8 @@ pub(crate) trait Mutation: Forwardable {
     /// Whether the next leader continues what this one has begun, if the request is sent again.
     const CONTINUES: bool = Self::REPEATABLE;
 
-    /// The feature level below which the leader may run a release that ignores one of its fields.
-    fn level(&self) -> Option<u32> {
+    /// The feature without which the leader may run a release that ignores one of its fields.
+    fn feature(&self) -> Option<Feature> {
         None
     }
 
@@ -178,8 +178,8 @@ async fn forward<M: Mutation>(
 ) -> Result<M::Response, Failure> {
     // An import may outlast its certificate, whose dates the leader does not know.
     access::certificate::check(shard, call)?;
-    if let Some(level) = message.level() {
-        Box::pin(feature_level::require_available(shard, level, call.deadline)).await?;
+    if let Some(feature) = message.feature() {
+        Box::pin(feature_level::require_available(shard, feature, call.deadline)).await?;
     }
     let answer = ask(shard, leader, message, call)?;
     reached!("router.forwarded");

@@ -1,10 +1,10 @@
 //! What the leader does once with the data of earlier releases. Both duties belong to feature level
 //! 3.
 
-use holdfast_accounts::{SAFEGUARDS_LEVEL, usage_of};
+use holdfast_accounts::usage_of;
 use holdfast_markers::reached;
 use holdfast_storage::schema::{self, passkey_sweep, usage};
-use holdfast_types::{AccountId, Payer, Usage};
+use holdfast_types::{AccountId, Feature, Payer, Usage};
 
 use super::ratio_before;
 use super::runner::{Duty, Step};
@@ -17,9 +17,7 @@ const COUNTED_MAX: usize = 256;
 
 /// Gives claims to older passkeys. See [`passkey_sweep`].
 pub(crate) async fn claim_passkeys(duty: &Duty) -> Result<(), Failure> {
-    if duty.shard.group.state().feature_level < SAFEGUARDS_LEVEL
-        || duty.shard.look(passkey_sweep::is_complete)?
-    {
+    if !duty.shard.has(Feature::WholePasskeys) || duty.shard.look(passkey_sweep::is_complete)? {
         return Ok(());
     }
     duty.scan((), |input, ()| {
@@ -36,7 +34,7 @@ pub(crate) async fn claim_passkeys(duty: &Duty) -> Result<(), Failure> {
 pub(crate) async fn count_accounts(duty: &Duty) -> Result<(), Failure> {
     let uncounted = duty.read(|input| {
         let view = &input.view;
-        if input.state.feature_level < SAFEGUARDS_LEVEL || usage::base(&**view, DEFAULT)?.is_some() {
+        if !input.state.has(Feature::Usage) || usage::base(&**view, DEFAULT)?.is_some() {
             return Ok(None);
         }
         let grown = usage::grown(&**view, DEFAULT, &Payer::Realm)?;

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use holdfast_consensus::{GroupStatus, MemberRole, MemberStatus};
 use holdfast_markers::{crash_point, planted, reached};
-use holdfast_types::{Actor, FieldViolation, Location, NodeId, Rejection};
+use holdfast_types::{Actor, Feature, FieldViolation, Location, NodeId, Rejection};
 use holdfast_wire::convert::members::{self, Terms};
 use holdfast_wire::status::Reason;
 use holdfast_wire::v1;
@@ -20,9 +20,6 @@ use crate::calls::router::Mutation;
 use crate::members::{joining, roster};
 use crate::shard::{Shard, reads};
 use crate::write::{Writer, feature_level};
-
-/// The feature level from which all leaders know read replicas.
-const READ_REPLICA_LEVEL: u32 = 3;
 
 macro_rules! membership_changes {
     ($($request:ident => $convert:path, $change:path, on $part:ident, continues: $continues:literal;)*) => {
@@ -139,9 +136,9 @@ async fn add(
             }
         }));
     }
-    if location.read_replica && !feature_level::is_available(shard, READ_REPLICA_LEVEL) {
+    if location.read_replica && !feature_level::is_available(shard, Feature::ReadReplicas) {
         // A leader of release 0.2.0 would take it for a spare.
-        feature_level::ensure_level(writer, READ_REPLICA_LEVEL, call.deadline).await?;
+        feature_level::ensure(writer, Feature::ReadReplicas, call.deadline).await?;
     }
     // First, so that a read replica is never a member that could be given a vote.
     if location != roster::location(shard, node)? {

@@ -7,12 +7,11 @@ mod proof;
 
 use std::sync::Arc;
 
-use holdfast_accounts::SAFEGUARDS_LEVEL;
 use holdfast_backup::time_text;
 use holdfast_storage::engine::{EngineError, View};
 use holdfast_storage::schema::consumer::{self, Consumer};
 use holdfast_storage::schema::realm;
-use holdfast_types::{FieldViolation, Millis, RealmNumber, Rejection, Role, Stamp};
+use holdfast_types::{Feature, FieldViolation, Millis, RealmNumber, Rejection, Role, Stamp};
 use holdfast_wire::convert::cursor::Cursor;
 use holdfast_wire::convert::{privacy as messages, time};
 use holdfast_wire::status::{Problem, Reason};
@@ -79,7 +78,7 @@ impl Mutation for v1::AcknowledgeChangesRequest {
                 mutation.guards.push(realm::guard(found));
             }
             Ok(Decision::write(mutation, (number, row.value, missed))
-                .needing(SAFEGUARDS_LEVEL, call.deadline))
+                .needing(Feature::Erasures, call.deadline))
         };
         let changed = calls
             .writer

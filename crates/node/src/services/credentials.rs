@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use holdfast_accounts::{self as accounts, View as _, kind};
 use holdfast_storage::schema::RowView;
-use holdfast_types::{AccountId, CredentialId};
+use holdfast_types::{AccountId, CredentialId, Feature};
 use holdfast_wire::convert::credentials as messages;
 use holdfast_wire::convert::mutations;
 use holdfast_wire::v1::credential_service_server::CredentialService;
@@ -138,8 +138,8 @@ macro_rules! credential_mutations {
     ($($request:ident => $convert:path $(, if $etag:ident)?;)*) => {
         $(
             impl Mutation for v1::$request {
-                $(fn level(&self) -> Option<u32> {
-                    (!self.$etag.is_empty()).then_some(holdfast_accounts::HISTORY_LEVEL)
+                $(fn feature(&self) -> Option<Feature> {
+                    (!self.$etag.is_empty()).then_some(Feature::Undo)
                 })?
 
                 async fn run(
@@ -172,8 +172,8 @@ credential_mutations! {
 }
 
 impl Mutation for v1::RevokeCredentialRequest {
-    fn level(&self) -> Option<u32> {
-        (!self.account_etag.is_empty()).then_some(holdfast_accounts::HISTORY_LEVEL)
+    fn feature(&self) -> Option<Feature> {
+        (!self.account_etag.is_empty()).then_some(Feature::Undo)
     }
 
     async fn run(

@@ -5,7 +5,7 @@ use std::time::Duration;
 use holdfast_accounts::{self as accounts, LookedUp, Row, RowKey, Versioned, View, kind};
 use holdfast_storage::engine::EngineError;
 use holdfast_storage::schema::{RowView, passkey_sweep};
-use holdfast_types::{Account, AccountId, AccountState, Credential, Identifier, LoginActivity};
+use holdfast_types::{Account, AccountId, AccountState, Credential, Feature, Identifier, LoginActivity};
 use holdfast_wire::convert::credentials::{self as messages, LoginAccount};
 use holdfast_wire::convert::reads::Freshness;
 use holdfast_wire::status::{Problem, Reason};
@@ -114,7 +114,7 @@ impl Missing {
                 Reason::CredentialNotFound,
                 "no account has a passkey with this id",
             ),
-            Missing::PasskeyIndex if !feature_level::is_available(shard, accounts::SAFEGUARDS_LEVEL) => {
+            Missing::PasskeyIndex if !feature_level::is_available(shard, Feature::WholePasskeys) => {
                 feature_level::not_final()
             }
             Missing::PasskeyIndex => {

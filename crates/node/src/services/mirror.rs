@@ -2,10 +2,9 @@
 
 use std::sync::Arc;
 
-use holdfast_accounts::HISTORY_LEVEL;
 use holdfast_storage::engine::View;
 use holdfast_storage::schema;
-use holdfast_types::{FieldViolation, Realm, Rejection};
+use holdfast_types::{Feature, FieldViolation, Realm, Rejection};
 use holdfast_wire::convert::mirror::{SetMirror, set_mirror};
 use holdfast_wire::convert::realms;
 use holdfast_wire::v1;
@@ -66,6 +65,6 @@ fn decide(
     }
     Ok(match request.validate_only {
         true => Decision::keep(realm),
-        false => Decision::write(mutation, realm).needing(HISTORY_LEVEL, call.deadline),
+        false => Decision::write(mutation, realm).needing(Feature::Moves, call.deadline),
     })
 }

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use holdfast_accounts::{Lifecycle, Operation};
-use holdfast_types::{AccountId, Secret};
+use holdfast_types::{AccountId, Feature, Secret};
 use holdfast_wire::convert::{accounts, lifecycle, mutations};
 use holdfast_wire::v1;
 
@@ -52,8 +52,8 @@ macro_rules! account_mutations {
     ($($request:ident => $convert:path $(, if $etag:ident)?;)*) => {
         $(
             impl Mutation for v1::$request {
-                $(fn level(&self) -> Option<u32> {
-                    (!self.$etag.is_empty()).then_some(holdfast_accounts::HISTORY_LEVEL)
+                $(fn feature(&self) -> Option<Feature> {
+                    (!self.$etag.is_empty()).then_some(Feature::Undo)
                 })?
 
                 async fn run(

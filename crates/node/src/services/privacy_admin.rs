@@ -2,10 +2,10 @@
 
 use std::sync::Arc;
 
-use holdfast_accounts::{Expired, HISTORY_LEVEL, SAFEGUARDS_LEVEL};
+use holdfast_accounts::Expired;
 use holdfast_storage::schema::keys::{self, RECEIPT_KEY};
 use holdfast_storage::schema::{self, ledger, visit};
-use holdfast_types::Millis;
+use holdfast_types::{Feature, Millis};
 use holdfast_wire::convert::accounts::account_name;
 use holdfast_wire::convert::reads::PAGE_SIZE_MAX;
 use holdfast_wire::convert::{privacy as messages, time};
@@ -168,7 +168,7 @@ impl Mutation for v1::ForgetRequest {
         _: Option<Arc<Permit>>,
     ) -> Result<Self::Response, Failure> {
         messages::context(self.context)?;
-        feature_level::ensure_level(&calls.writer, SAFEGUARDS_LEVEL, call.deadline).await?;
+        feature_level::ensure(&calls.writer, Feature::Erasures, call.deadline).await?;
         read_barrier(&calls.shard, call.deadline).await?;
         let number = calls.shard.look(ledger::last)?;
         let index = privacy::advance(&calls.writer, |stages| stages.asked = stages.asked.max(number)).await?;
@@ -188,12 +188,12 @@ impl Mutation for v1::RotateKeysRequest {
         _: Option<Arc<Permit>>,
     ) -> Result<Self::Response, Failure> {
         messages::context(self.context.clone())?;
-        let level = if self.receipt_key {
-            HISTORY_LEVEL
+        let feature = if self.receipt_key {
+            Feature::KeyReplacement
         } else {
-            SAFEGUARDS_LEVEL
+            Feature::Sealing
         };
-        feature_level::ensure_level(&calls.writer, level, call.deadline).await?;
+        feature_level::ensure(&calls.writer, feature, call.deadline).await?;
         // A new cluster gets its first keys with this realm.
         realms::by_number(&calls.shard, &calls.shard.group.view(), realms::DEFAULT)?;
         let generation = privacy::keys::rotate(&calls.writer, &self).await?;
@@ -215,7 +215,7 @@ impl Mutation for v1::GiveUpSecretsRequest {
         _: Option<Arc<Permit>>,
     ) -> Result<Self::Response, Failure> {
         messages::give_up_secrets(&self)?;
-        feature_level::ensure_level(&calls.writer, HISTORY_LEVEL, call.deadline).await?;
+        feature_level::ensure(&calls.writer, Feature::KeyReplacement, call.deadline).await?;
         let generation = privacy::giving_up::begin(&calls.writer, &self.lost_root_key).await?;
         let consistency_token = calls
             .shard

@@ -23,7 +23,7 @@ use crate::calls::router::Mutation;
 use crate::shard::reads::{fresh_view, read_barrier};
 use crate::shard::{Shard, realms, rules};
 use crate::write::change::{Basis, Decision};
-use crate::write::{feature_level, unique_keys};
+use crate::write::{features, unique_keys};
 
 #[tonic::async_trait]
 impl RealmService for Service {
@@ -200,8 +200,8 @@ fn decide(
     if update.validate_only {
         return Ok(Decision::keep(realm));
     }
-    let level = feature_level::needed_for_rules(&realm.config);
-    Ok(Decision::write(schema::realm::change(&found, &realm), realm).needing(level, call.deadline))
+    let feature = features::of_rules(&realm.config);
+    Ok(Decision::write(schema::realm::change(&found, &realm), realm).needing(feature, call.deadline))
 }
 
 /// The rules that decide how much of the cluster a realm takes. Its own operators cannot change

@@ -3,10 +3,10 @@
 
 use std::sync::Arc;
 
-use holdfast_accounts::{HISTORY_LEVEL, SAFEGUARDS_LEVEL, Versioned, check_config};
+use holdfast_accounts::{Versioned, check_config};
 use holdfast_storage::engine::{EngineError, View};
 use holdfast_storage::schema;
-use holdfast_types::{Deletion, Erasure, Realm, RealmId, Rejection, SearchIndexes};
+use holdfast_types::{Deletion, Erasure, Feature, Realm, RealmId, Rejection, SearchIndexes};
 use holdfast_wire::convert::realm_life::{self, RealmChange};
 use holdfast_wire::convert::realms::{self as messages, NewRules};
 use holdfast_wire::status::{Problem, Reason};
@@ -24,7 +24,7 @@ use crate::calls::router::Mutation;
 use crate::shard::reads::fresh_view;
 use crate::shard::{Shard, realms, rules};
 use crate::write::change::{Basis, Decision};
-use crate::write::feature_level;
+use crate::write::features;
 
 /// The most realms of a cluster. Some duties read all of them every second.
 const REALMS_MAX: usize = 1_000;
@@ -98,10 +98,10 @@ async fn change<T: Sync>(
         .change("the realms", Basis::Acknowledged(call.deadline), |view| {
             rules::require(&calls.shard, &call.caller, None, &[])?;
             let (realm, mutation) = decide(&calls.shard, view, &request)?;
-            let level = feature_level::needed_for_rules(&realm.config).max(SAFEGUARDS_LEVEL);
+            let feature = features::of_rules(&realm.config).max(Feature::Realms);
             Ok(match request.validate_only || mutation.writes.is_empty() {
                 true => Decision::keep(realm),
-                false => Decision::write(mutation, realm).needing(level, call.deadline),
+                false => Decision::write(mutation, realm).needing(feature, call.deadline),
             })
         });
     let changed = changed.await?;
@@ -218,7 +218,7 @@ fn with_deletion(
     deletion: Option<Deletion>,
 ) -> Result<Changed, Failure> {
     let (after, mut mutation) = schema::realm::with_deletion(realm, deletion);
-    if shard.state_in(view)?.feature_level >= HISTORY_LEVEL {
+    if shard.state_in(view)?.has(Feature::RequestsInLedger) {
         let entry = schema::ledger::append(
             view,
             [(Some(&after), &Erasure::of_deletion(None, deletion, false))],

@@ -3,9 +3,10 @@
 
 use std::sync::Arc;
 
-use holdfast_accounts::HISTORY_LEVEL;
 use holdfast_storage::schema;
-use holdfast_types::{ACCESS_RULES_MAX, AccessRules, Millis, REVOKED_CERTIFICATES_MAX, SerialNumber};
+use holdfast_types::{
+    ACCESS_RULES_MAX, AccessRules, Feature, Millis, REVOKED_CERTIFICATES_MAX, SerialNumber,
+};
 use holdfast_wire::convert::access::{self as messages, RevokeCertificate};
 use holdfast_wire::status::{Problem, Reason};
 use holdfast_wire::v1;
@@ -22,9 +23,6 @@ use crate::transport::Tls;
 use crate::write::change::{Basis, Changed, Decision};
 use crate::write::feature_level;
 
-/// The feature level at which all members refuse revoked certificates.
-const LEVEL: u32 = 3;
-
 impl Mutation for v1::RevokeCertificateRequest {
     async fn run(
         self,
@@ -38,7 +36,7 @@ impl Mutation for v1::RevokeCertificateRequest {
             let problem = Problem::new(Reason::OperatorNeeded, why);
             return Err(problem.fact("caller", call.caller.as_str()).into());
         }
-        feature_level::ensure_level(&calls.writer, LEVEL, call.deadline).await?;
+        feature_level::ensure(&calls.writer, Feature::RevokedCertificates, call.deadline).await?;
         if !revoke.undo {
             refuse_if_in_use(&calls.shard, call, &revoke.serial).await?;
         }
@@ -59,7 +57,7 @@ impl Mutation for v1::StopCallerRequest {
         _permit: Option<Arc<Permit>>,
     ) -> Result<v1::StopCallerResponse, Failure> {
         let request = messages::stop_caller(self)?;
-        feature_level::ensure_level(&calls.writer, HISTORY_LEVEL, call.deadline).await?;
+        feature_level::ensure(&calls.writer, Feature::StoppedCallers, call.deadline).await?;
         let rules = change_rules(calls, call, |rules, now| stop(rules, &request, now)).await?;
         Ok(v1::StopCallerResponse {
             access: Some(messages::to_message(&rules.value)),

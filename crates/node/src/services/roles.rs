@@ -3,9 +3,8 @@
 
 use std::sync::Arc;
 
-use holdfast_accounts::{HISTORY_LEVEL, SAFEGUARDS_LEVEL};
 use holdfast_storage::schema;
-use holdfast_types::{ACCESS_RULES_MAX, AccessChange, AccessRefusal, AccessRules, Caller, Role};
+use holdfast_types::{ACCESS_RULES_MAX, AccessChange, AccessRefusal, AccessRules, Caller, Feature, Role};
 use holdfast_wire::convert::{access as messages, audit, time};
 use holdfast_wire::status::{Problem, Reason};
 use holdfast_wire::v1;
@@ -24,7 +23,7 @@ use crate::shard::reads::fresh_view;
 use crate::shard::realms;
 use crate::transport;
 use crate::write::change::{Basis, Decision};
-use crate::write::feature_level;
+use crate::write::features;
 
 #[tonic::async_trait]
 impl AccessService for Service {
@@ -154,12 +153,13 @@ impl Mutation for v1::UpdateAccessRequest {
             // Release 0.3.0 would drop a rule without roles at its next change of the rules.
             let gives_none = matches!(&update.change, AccessChange::Set(new, _) if new.values().any(|roles| roles.contains(&Role::None)));
             let has_mover = rules.roles.values().chain(rules.realm_roles.values().flat_map(|realms| realms.values())).any(|roles| roles.contains(&Role::Mover));
-            let level = if gives_none || has_mover { HISTORY_LEVEL } else if rules.realm_roles.is_empty() {
-                feature_level::ACCESS_RULES
-            } else {
-                SAFEGUARDS_LEVEL
-            };
-            Ok(Decision::write(mutation, rules).needing(level, call.deadline))
+            let feature = features::newest([
+                (true, Feature::Roles),
+                (!rules.realm_roles.is_empty(), Feature::Realms),
+                (has_mover, Feature::Moves),
+                (gives_none, Feature::StoppedCallers),
+            ]);
+            Ok(Decision::write(mutation, rules).needing(feature, call.deadline))
         });
         let rules = change.await?;
         if rules.is_written {

@@ -24,11 +24,11 @@ use std::sync::Arc;
 
 use holdfast_accounts::Versioned;
 use holdfast_consensus::{Group, Leadership};
-use holdfast_machine::{Sequenced, State, layout};
+use holdfast_machine::{State, layout};
 use holdfast_markers::{planted, reached};
 use holdfast_storage::engine::{Engine, EngineError, Usage, View};
 use holdfast_storage::schema::{self, RowView};
-use holdfast_types::{ConsistencyToken, Family, Millis, Placement, Realm, RealmNumber, ShardId};
+use holdfast_types::{ConsistencyToken, Family, Feature, Millis, Placement, Realm, RealmNumber, ShardId};
 use holdfast_wire::status::{OutcomeView, Problem, Reason};
 
 use self::keys::OpenKeys;
@@ -96,7 +96,12 @@ impl Shard {
     /// Whether changes go through the sequencer. They do as soon as all members can read its log
     /// entries: from the start, or once an upgrade from release 0.1.0 is final.
     pub(crate) fn uses_sequencer(&self) -> bool {
-        self.group.state().feature_level >= Sequenced::LEVEL
+        self.has(Feature::Sequencer)
+    }
+
+    /// Whether the cluster's feature level has this feature, as far as this node has applied.
+    pub(crate) fn has(&self, feature: Feature) -> bool {
+        self.group.state().has(feature)
     }
 
     /// Whether the last membership that this node knows includes it. A new node knows no membership

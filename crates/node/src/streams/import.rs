@@ -37,7 +37,7 @@ use futures::stream::FuturesOrdered;
 use futures::{FutureExt, Stream, StreamExt};
 use holdfast_api::methods;
 use holdfast_markers::{crash_point, reached};
-use holdfast_types::{FieldViolation, Millis, Rejection};
+use holdfast_types::{Feature, FieldViolation, Millis, Rejection};
 use holdfast_wire::convert::import;
 use holdfast_wire::internal::{ImportCheckpoint, ImportState, ImportSteps};
 use holdfast_wire::status::{Problem, Reason};
@@ -235,8 +235,8 @@ impl<'o> Import<'o> {
             resume_after_index: self.position,
             restore: self.options.restore,
             credentials: true,
-            secrets: self.has_history(),
-            edits: self.has_history(),
+            secrets: self.has(Feature::Moves),
+            edits: self.has(Feature::Undo),
         };
         self.answer(Answer::Header(header)).await?;
 
@@ -297,7 +297,7 @@ impl<'o> Import<'o> {
         }
         // A leader of an earlier release would ignore these fields.
         let edits = |item: &v1::ImportItem| !item.etag.is_empty() || !item.remove_attributes.is_empty();
-        if batch.items.iter().any(edits) && !self.has_history() {
+        if batch.items.iter().any(edits) && !self.has(Feature::Undo) {
             return Err(feature_level::not_final());
         }
         self.unpaid = batch.items.len();
@@ -318,8 +318,8 @@ impl<'o> Import<'o> {
         }
     }
 
-    fn has_history(&self) -> bool {
-        feature_level::is_available(&self.calls.shard, holdfast_accounts::HISTORY_LEVEL)
+    fn has(&self, feature: Feature) -> bool {
+        feature_level::is_available(&self.calls.shard, feature)
     }
 
     /// Whether items are sent to the leader together.

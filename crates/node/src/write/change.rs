@@ -8,6 +8,7 @@ use std::sync::Arc;
 use holdfast_machine::Mutation;
 use holdfast_markers::reached;
 use holdfast_storage::engine::View;
+use holdfast_types::Feature;
 use holdfast_wire::status::Reason;
 
 use super::proposal::{ProposalOutcome, leading, proposal_outcome, propose};
@@ -32,7 +33,7 @@ pub(crate) enum Basis {
 /// What a change has decided: the rows to write, if any, and the value for its caller.
 pub(crate) struct Decision<T> {
     mutation: Option<Mutation>,
-    level: Option<(u32, Deadline)>,
+    needed: Option<(Feature, Deadline)>,
     value: T,
 }
 
@@ -41,7 +42,7 @@ impl<T> Decision<T> {
     pub(crate) fn keep(value: T) -> Self {
         Decision {
             mutation: None,
-            level: None,
+            needed: None,
             value,
         }
     }
@@ -54,10 +55,10 @@ impl<T> Decision<T> {
         }
     }
 
-    /// The rows are written only if the cluster has this feature level, or gets it in time.
-    pub(crate) fn needing(self, level: u32, deadline: Deadline) -> Self {
-        let level = Some((level, deadline));
-        Decision { level, ..self }
+    /// The rows are written only if the cluster has this feature, or gets it in time.
+    pub(crate) fn needing(self, feature: Feature, deadline: Deadline) -> Self {
+        let needed = Some((feature, deadline));
+        Decision { needed, ..self }
     }
 }
 
@@ -89,12 +90,12 @@ impl Writer {
             let (view, mut index) = view.map_err(|error| shard.stop_on_unreadable_row(&error))?;
             let Decision {
                 mutation,
-                level,
+                needed,
                 value,
             } = decide(&view)?;
             drop(view);
-            if let Some((level, deadline)) = level {
-                feature_level::ensure_level(self, level, deadline).await?;
+            if let Some((feature, deadline)) = needed {
+                feature_level::ensure(self, feature, deadline).await?;
             }
             let is_written = mutation.is_some();
             if let Some(mutation) = mutation {

@@ -17,13 +17,9 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use holdfast_accounts::{
-    HISTORY_LEVEL, IdentifierChange, IdentifierOperation, ImportEdit, ImportMode, ItemAction, ItemStep,
-    Lifecycle, NewAccount, NewRestriction, Operation, Past, SAFEGUARDS_LEVEL, StepPath, Transaction, Use,
-};
 use holdfast_machine::{Body, FEATURE_LEVEL};
 use holdfast_storage::schema;
-use holdfast_types::{CodePurpose, CredentialValue, NodeId, PasskeyDetails, RealmConfig};
+use holdfast_types::{Feature, NodeId};
 use holdfast_wire::internal::ReportReply;
 use holdfast_wire::status::{Problem, Reason};
 use parking_lot::Mutex;
@@ -75,153 +71,12 @@ impl Reported {
     }
 }
 
-/// The feature level at which the progress of an import with the mode PATCH can be read.
-pub(crate) const PATCHING_IMPORTS: u32 = 2;
-
-/// The feature level that all members must support before there are rules about who may do what.
-pub(crate) const ACCESS_RULES: u32 = 2;
-
-/// The feature level at which the audit log is stored.
-pub(crate) const AUDIT: u32 = 2;
-
-/// The feature level that all members must support before this operation is proposed.
-fn needed(operation: &Operation) -> u32 {
-    match operation {
-        Operation::Mirror(_) => HISTORY_LEVEL,
-        _ if operation.moves() => HISTORY_LEVEL,
-        Operation::Import { edit, .. } if *edit != ImportEdit::default() => HISTORY_LEVEL,
-        Operation::AddCredential { etag: Some(_), .. }
-        | Operation::RevokeCredential { etag: Some(_), .. }
-        | Operation::Lifecycle(
-            Lifecycle::AddRestriction(NewRestriction { etag: Some(_), .. })
-            | Lifecycle::RemoveRestriction { etag: Some(_), .. },
-        ) => HISTORY_LEVEL,
-        _ if has_safeguards(operation) => SAFEGUARDS_LEVEL,
-        Operation::Transact(transaction) if is_beyond_level_3(transaction) => HISTORY_LEVEL,
-        Operation::Transact(_) | Operation::Tidy(_) | Operation::Privacy(_) => SAFEGUARDS_LEVEL,
-        Operation::Import {
-            mode: ImportMode::Patch,
-            ..
-        } => PATCHING_IMPORTS,
-        Operation::Create(account) | Operation::Import { account, .. } if has_new_parts(account) => 2,
-        Operation::Restore { account, past, .. } if has_new_parts(account) || has_new_facts(past) => 2,
-        Operation::Update(update) if !update.restriction_terms.is_empty() => 2,
-        Operation::Create(_)
-        | Operation::Import { .. }
-        | Operation::Restore { .. }
-        | Operation::Update(_)
-        | Operation::Delete { .. }
-        | Operation::Undelete { .. }
-        | Operation::Purge { .. } => 1,
-        Operation::ChangeIdentifiers(change) => {
-            // A leader of release 0.1.0 would take a retry of a move for an invalid request.
-            let moves = |change: &IdentifierChange| matches!(change, IdentifierChange::Move { .. });
-            if change.changes.iter().any(moves) { 2 } else { 1 }
-        }
-        Operation::AddCredential { .. }
-        | Operation::ReplaceCredential(_)
-        | Operation::RevokeCredential { .. }
-        | Operation::RecordLogin(_)
-        | Operation::Identifier(_)
-        | Operation::Lifecycle(_) => 2,
-    }
-}
-
-/// Whether release 0.3.0 could not read the record of this transaction, or recognise its retry.
-fn is_beyond_level_3(transaction: &Transaction) -> bool {
-    let is_new = |step: &ItemStep| match step.action {
-        ItemAction::Update { .. } => true,
-        ItemAction::Add { .. } => step.path != StepPath::Alone,
-        _ => false,
-    };
-    transaction.by_key || !transaction.parts.is_empty() || transaction.steps.iter().any(is_new)
-}
-
-/// Whether the operation has a part that release 0.2.0 would drop or misread.
-fn has_safeguards(operation: &Operation) -> bool {
-    let has_details = |value: &CredentialValue| matches!(value, CredentialValue::Passkey(passkey) if *passkey.details != PasskeyDetails::default());
-    match operation {
-        Operation::Import { account, .. } | Operation::Restore { account, .. } => {
-            account.credentials.iter().any(|one| has_details(&one.new.value))
-        }
-        Operation::AddCredential { new, .. } => has_details(&new.value),
-        Operation::ReplaceCredential(replacement) => replacement.value.as_ref().is_some_and(has_details),
-        Operation::RecordLogin(login) => login.used.as_ref().is_some_and(|used| match used.what {
-            Use::Passkey {
-                backup_state,
-                user_verified,
-                ..
-            } => backup_state.is_some() || user_verified,
-            Use::Totp { .. } => true,
-            Use::Password | Use::RecoveryCode { .. } => false,
-        }),
-        Operation::Identifier(IdentifierOperation::CreateCode(new)) => new.purpose != CodePurpose::Verify,
-        _ => false,
-    }
-}
-
-/// Whether the account has something that release 0.1.0 would drop: credentials, or restrictions
-/// with terms.
-fn has_new_parts(account: &NewAccount) -> bool {
-    !account.restriction_terms.is_empty() || !account.credentials.is_empty()
-}
-
-/// Whether a restored account has legal holds, or restrictions whose actor is known, or was merged.
-fn has_new_facts(past: &Past) -> bool {
-    !past.legal_holds.is_empty() || !past.restriction_actors.is_empty() || past.merged_into.is_some()
-}
-
-/// The feature level that all members must support before these rules are proposed. Earlier
-/// releases would drop the newer ones.
-pub(crate) fn needed_for_rules(config: &RealmConfig) -> u32 {
-    if config.retention.attribute_removals_per_day_max > 0
-        || config.mirror.is_some()
-        || !config.username_issuer.is_empty()
-        || config
-            .collections
-            .values()
-            .any(|one| one.secret.is_some() || one.unique_keys)
-    {
-        return HISTORY_LEVEL;
-    }
-    let unset = RealmConfig::default();
-    let has_shares = config.share != unset.share || !config.caller_shares.is_empty();
-    if has_shares
-        || !config.collections.is_empty()
-        || !config.purposes.is_empty()
-        || config.retention != unset.retention
-        || config.passkey_counter_may_reset
-        || config.quarantine_by_kind_ms != unset.quarantine_by_kind_ms
-    {
-        return SAFEGUARDS_LEVEL;
-    }
-    let newer = |config: &RealmConfig| {
-        (
-            config.displace_unverified,
-            !config.search.is_unused(),
-            config.login_failures_max,
-            config.login_lockout_ms,
-        )
-    };
-    let is_unset = newer(config) == newer(&unset);
-    if is_unset { 1 } else { 2 }
-}
-
-/// Makes sure that the cluster has the feature level that this operation needs. This node must
-/// lead.
-pub(crate) async fn ensure(
-    writer: &Writer,
-    operation: &Operation,
-    deadline: Deadline,
-) -> Result<(), Failure> {
-    ensure_level(writer, needed(operation), deadline).await
-}
-
-/// Makes sure that the cluster has this feature level or a higher one. This node must lead.
-pub(crate) async fn ensure_level(writer: &Writer, level: u32, deadline: Deadline) -> Result<(), Failure> {
-    if writer.shard.group.state().feature_level >= level {
+/// Makes sure that the cluster has this feature. This node must lead.
+pub(crate) async fn ensure(writer: &Writer, feature: Feature, deadline: Deadline) -> Result<(), Failure> {
+    if writer.shard.has(feature) {
         return Ok(());
     }
+    let level = feature.level();
     if created_with(&writer.shard)? < level {
         return Err(not_final());
     }
@@ -229,19 +84,22 @@ pub(crate) async fn ensure_level(writer: &Writer, level: u32, deadline: Deadline
     raise(&writer.shard, level, deadline).await
 }
 
-/// Whether the cluster has this feature level, or gets it as soon as something needs it. While an
+/// Whether the cluster has this feature, or gets it as soon as something needs it. While an
 /// upgrade can be undone, it does not get a level that the earlier release does not support.
-pub(crate) fn is_available(shard: &Shard, level: u32) -> bool {
-    let has = shard.group.state().feature_level >= level;
-    has || created_with(shard).is_ok_and(|created| created >= level)
+pub(crate) fn is_available(shard: &Shard, feature: Feature) -> bool {
+    shard.has(feature) || created_with(shard).is_ok_and(|created| feature.is_in(created))
 }
 
 /// Like [`is_available`], but says no only after a read barrier, because this node may lag.
-pub(crate) async fn require_available(shard: &Shard, level: u32, deadline: Deadline) -> Result<(), Failure> {
-    if !is_available(shard, level) {
+pub(crate) async fn require_available(
+    shard: &Shard,
+    feature: Feature,
+    deadline: Deadline,
+) -> Result<(), Failure> {
+    if !is_available(shard, feature) {
         reads::read_barrier(shard, deadline).await?;
     }
-    is_available(shard, level).then_some(()).ok_or_else(not_final)
+    is_available(shard, feature).then_some(()).ok_or_else(not_final)
 }
 
 /// Finishes an upgrade: raises the cluster's level to the one of this release, and returns it. This

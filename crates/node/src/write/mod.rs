@@ -14,12 +14,14 @@
 //!   continues.
 //!
 //! Rows that belong to no account, such as a realm's rules, are changed with [`Writer::change`].
-//! `feature_level` makes sure that all members can read what is written.
+//! `feature_level` makes sure that all members can read what is written. `features` says what that
+//! needs.
 
 pub(crate) mod change;
 mod evaluation;
 mod evaluator;
 pub(crate) mod feature_level;
+pub(crate) mod features;
 mod jobs;
 pub(crate) mod level1;
 mod preparation;

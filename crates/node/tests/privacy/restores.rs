@@ -1,11 +1,10 @@
 //! What a restore repeats from the ledgers, and what an operator can keep it from.
 
-use holdfast_accounts::HISTORY_LEVEL;
 use holdfast_backup::{Doubt, Keys, losses};
 use holdfast_keys::Keyring;
 use holdfast_machine::Body;
 use holdfast_storage::schema::{ledger, visit};
-use holdfast_types::Millis;
+use holdfast_types::{Feature, Millis};
 use serde_json::json;
 
 use super::site::{Choices, Site};
@@ -274,7 +273,8 @@ async fn requests_from_before_the_upgrade_enter_the_ledger_once() {
         .apply(Body::Mutate(progress.mutation()), Millis(0))
         .await
         .unwrap();
-    for (level, last) in [(HISTORY_LEVEL - 1, 3), (HISTORY_LEVEL, 6), (HISTORY_LEVEL, 6)] {
+    let needed = Feature::RequestsInLedger.level();
+    for (level, last) in [(needed - 1, 3), (needed, 6), (needed, 6)] {
         while let Some((step, _)) =
             visit::step(&*state.view(), &Keyring::default(), Millis(0), level, None).unwrap()
         {

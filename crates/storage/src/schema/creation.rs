@@ -8,8 +8,8 @@
 
 use bytes::Bytes;
 use holdfast_accounts::{Outcome, Plan, RequestKey, RequestRecord, Row, RowKey, Versioned};
-use holdfast_machine::{Sequenced, State, layout};
-use holdfast_types::{AccountId, Bucket, Family, Millis, Realm};
+use holdfast_machine::{State, layout};
+use holdfast_types::{AccountId, Bucket, Family, Feature, Millis, Realm};
 use parking_lot::Mutex;
 
 use super::account::Header;
@@ -34,7 +34,7 @@ impl Creations {
     pub(super) fn at(state: &State, realm: &Realm) -> Self {
         let window_ms = realm.config.request_window_ms;
         Creations {
-            may_write: state.feature_level >= Sequenced::LEVEL,
+            may_write: state.has(Feature::Sequencer),
             floor: state.request_floor,
             oldest: state.stamp.millis().minus(window_ms + window_ms / 10),
             read: Mutex::default(),

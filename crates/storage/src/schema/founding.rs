@@ -8,7 +8,7 @@
 
 use bytes::Bytes;
 use holdfast_machine::Write;
-use holdfast_types::{Family, RowKind};
+use holdfast_types::{Family, Feature, RowKind};
 
 use super::{Damaged, SHARD, bytes, message, row};
 use crate::engine::{EngineError, View};
@@ -18,19 +18,16 @@ const KIND: RowKind = RowKind::Founding;
 const FAMILY: Family = KIND.family();
 const KEY: [u8; 5] = KIND.prefix(SHARD);
 
-/// The level of clusters without this row, which release 0.1.0 created.
-const FIRST_LEVEL: u32 = 1;
-
 /// The write that records the level.
 pub fn write(feature_level: u32) -> Write {
     let body = bytes(&proto::Founding { feature_level });
     row::put(KIND, Bytes::from_static(&KEY), body)
 }
 
-/// The feature level that the cluster was created with.
+/// The feature level that the cluster was created with. Release 0.1.0 wrote no row.
 pub fn read(view: &dyn View) -> Result<u32, EngineError> {
     let founding = row::get(view, KIND, &KEY, decode)?;
-    Ok(founding.map_or(FIRST_LEVEL, |founding| founding.value))
+    Ok(founding.map_or(Feature::Accounts.level(), |founding| founding.value))
 }
 
 fn decode(record: Bytes) -> Result<u32, Damaged> {

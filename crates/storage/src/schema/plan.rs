@@ -146,7 +146,7 @@ mod tests {
     use holdfast_accounts::{
         Claim, ClaimState, ImportAction, Outcome, RequestKey, RequestRecord, Versioned, View as _, kind,
     };
-    use holdfast_machine::{Body, Command, Reply, Sequenced, State, apply};
+    use holdfast_machine::{Body, Command, Reply, State, apply};
     use holdfast_types::{
         Account, AccountId, Caller, ClaimKey, Family, IdentifierKind, Millis, Realm, RealmNumber, RequestId,
         ShardEpoch, ShardId,
@@ -316,7 +316,7 @@ mod tests {
     #[test]
     fn a_retry_finds_the_account_that_it_created() {
         let (engine, mut state) = founded();
-        state.feature_level = Sequenced::LEVEL;
+        state.feature_level = holdfast_types::Feature::Sequencer.level();
         let account = arbitrary::plain_account("ann");
         let request = RequestKey {
             home: account.id.clone(),

@@ -10,9 +10,9 @@ use std::collections::BTreeSet;
 use std::ops::Bound;
 
 use bytes::Bytes;
-use holdfast_accounts::{HISTORY_LEVEL, Versioned};
+use holdfast_accounts::Versioned;
 use holdfast_machine::{Mutation, Write};
-use holdfast_types::{Deletion, Erasure, Family, Realm, RealmNumber, Role, RowKind};
+use holdfast_types::{Deletion, Erasure, Family, Feature, Realm, RealmNumber, Role, RowKind};
 
 use super::change::ChangeLog;
 use super::cursor::Cursor;
@@ -74,7 +74,10 @@ pub fn begin(view: &dyn View, realm: &Versioned<Realm>, deletion: Deletion) -> R
             had && !has
         });
     }
-    if ChangeLog::open(view, SHARD, 0)?.state.feature_level >= HISTORY_LEVEL {
+    if ChangeLog::open(view, SHARD, 0)?
+        .state
+        .has(Feature::RequestsInLedger)
+    {
         let record = proto::PurgedRealm {
             realm: realm.value.number.0,
             entry: ledger::last(view)? + 1,

@@ -15,11 +15,11 @@ use std::ops::Bound;
 
 use bytes::Bytes;
 use holdfast_accounts::limits::CLOCK_SKEW_MS_MAX;
-use holdfast_accounts::{ClaimState, HISTORY_LEVEL, Versioned};
+use holdfast_accounts::{ClaimState, Versioned};
 use holdfast_keys::Keyring;
 use holdfast_machine::{Expect, Mutation, envelope};
 use holdfast_markers::planted;
-use holdfast_types::{CaseId, Erasure, Family, Millis, Realm, RealmNumber, RowKind, Slot};
+use holdfast_types::{CaseId, Erasure, Family, Feature, Millis, Realm, RealmNumber, RowKind, Slot};
 
 use super::cursor::Cursor;
 use super::keys::{self, RECEIPT_KEY};
@@ -92,7 +92,7 @@ pub fn step(
         .is_some_and(|stamp| stamp.millis().plus(PAUSE_MS) <= log_clock);
     let is_unproven = is_resealing && visit.value.resealed_some;
     let is_same_key = visit.value.key_id == key_id || planted!("data-key-dropped-early");
-    let adds_requests = feature_level >= HISTORY_LEVEL && !visit.value.has_requests;
+    let adds_requests = Feature::RequestsInLedger.is_in(feature_level) && !visit.value.has_requests;
     if !is_same_key || (family.is_none() && (has_rested || is_unproven || adds_requests)) {
         visit.value = Visit {
             key_id,

@@ -6,13 +6,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use clap::Args;
-use holdfast_accounts::HISTORY_LEVEL;
 use holdfast_backup::{Erasing, Keys, Later, Place, Repeated, time_text};
 use holdfast_consensus::Amending;
 use holdfast_formats::text;
 use holdfast_node::{Config, SystemClock};
 use holdfast_storage::engine::{EngineError, View};
-use holdfast_types::{Actor, Clock, Erasure, Millis, counted};
+use holdfast_types::{Actor, Clock, Erasure, Feature, Millis, counted};
 use serde_json::{Value, json};
 
 use super::ledgers::{Ledgers, refusal};
@@ -186,7 +185,7 @@ impl Planned {
     /// Repeats the erasures. Returns the report, as JSON and as a line.
     pub(crate) async fn apply(self, state: &mut Amending) -> Result<(Value, String), Failure> {
         let then = state.state().stamp.millis();
-        let is_of_earlier_release = state.state().feature_level < HISTORY_LEVEL;
+        let is_of_earlier_release = !state.state().has(Feature::RequestsInLedger);
         let secrets_given_up = self.secrets.apply(state, &self.actor).await?;
         let erasing = self.erasing();
         let repeated = erasing.apply(state).await.map_err(failed)?;

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use holdfast_storage::engine::View;
 use holdfast_storage::schema;
-use holdfast_types::{AuditKind, AuditPlace, Millis};
+use holdfast_types::{AuditKind, AuditPlace, Feature, Millis};
 use holdfast_wire::internal::{AuditPart, AuditReply, AuditStep};
 use holdfast_wire::status::Reason;
 
@@ -24,13 +24,8 @@ impl Mutation for AuditStep {
         call: &Call,
         _permit: Option<Arc<Permit>>,
     ) -> Result<AuditReply, Failure> {
-        let level = self.parts.iter().filter_map(kind_of).map(super::level_of).max();
-        feature_level::ensure_level(
-            &calls.writer,
-            level.unwrap_or(feature_level::AUDIT),
-            call.deadline,
-        )
-        .await?;
+        let feature = self.parts.iter().filter_map(kind_of).map(super::feature_of).max();
+        feature_level::ensure(&calls.writer, feature.unwrap_or(Feature::AuditLog), call.deadline).await?;
         let stored = calls.writer.change("the audit log", Basis::Applied, |view| {
             Ok(Decision::write(rows(&calls.shard, view, &self)?, AuditReply {}))
         });

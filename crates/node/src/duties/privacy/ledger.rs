@@ -4,12 +4,12 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use holdfast_accounts::HISTORY_LEVEL;
 use holdfast_backup::{BackupError, Holdings, Keeper, Keys, Ledger, Place, Predecessors};
 use holdfast_markers::{crash_point, reached};
 use holdfast_storage::engine::View;
 use holdfast_storage::schema::ledger::{self, Order, Stages};
 use holdfast_storage::schema::realm;
+use holdfast_types::Feature;
 use tokio::time::Instant;
 use tonic::Status;
 
@@ -130,7 +130,7 @@ async fn copy(privacy: &Privacy, place: &Place, keeper: &mut Keeper) -> Result<(
     if copied.is_ok() {
         crash_point!("erasure.ledger-stored").await;
     }
-    let has_level = shard.group.state().feature_level >= HISTORY_LEVEL;
+    let has_level = shard.has(Feature::RequestsInLedger);
     let noted = advance(&privacy.writer, |stages| {
         if let Ok(last) = copied {
             stages.recorded = stages.recorded.max(last);

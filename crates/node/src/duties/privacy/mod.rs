@@ -19,11 +19,10 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use holdfast_accounts::SAFEGUARDS_LEVEL;
 use holdfast_backup::time_text;
 use holdfast_storage::engine::View;
 use holdfast_storage::schema::{self, ledger::Stages};
-use holdfast_types::Millis;
+use holdfast_types::{Feature, Millis};
 use holdfast_wire::convert::time;
 use holdfast_wire::v1;
 use parking_lot::Mutex;
@@ -77,7 +76,7 @@ impl Privacy {
     }
 
     fn has_level(&self) -> bool {
-        self.shard.group.state().feature_level >= SAFEGUARDS_LEVEL
+        self.shard.has(Feature::Erasures)
     }
 
     fn stages(&self) -> Result<Stages, Failure> {

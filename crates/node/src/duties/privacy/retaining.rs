@@ -8,13 +8,13 @@
 
 use std::sync::Arc;
 
-use holdfast_accounts::{self as accounts, Expired, HISTORY_LEVEL, Operation, Versioned};
+use holdfast_accounts::{self as accounts, Expired, Operation, Versioned};
 use holdfast_machine::Mutation;
 use holdfast_markers::reached;
 use holdfast_storage::engine::EngineError;
 use holdfast_storage::schema::retaining::{self, Retaining};
 use holdfast_storage::schema::{self, Record, RowView};
-use holdfast_types::{AccountId, Millis, Realm, RealmNumber, Retention};
+use holdfast_types::{AccountId, Feature, Millis, Realm, RealmNumber, Retention};
 
 use crate::base::failure::Failure;
 use crate::duties::runner::{Duty, Input, Step};
@@ -114,7 +114,7 @@ fn step(
     };
     let (rules, day) = (&realm.value.config.retention, log_clock.0 / DAY_MS);
     // Release 0.3.0 does not know of backlogs.
-    let has_backlog = input.state.feature_level >= HISTORY_LEVEL;
+    let has_backlog = input.state.has(Feature::IdleTime);
     if (progress.day, progress.revision) == (day, realm.value.revision) {
         let is_stopped = is_spent(rules, &progress) && (progress.is_behind || !has_backlog);
         if is_stopped || progress.last_account.is_empty() {

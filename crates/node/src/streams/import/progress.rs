@@ -19,7 +19,7 @@ use holdfast_accounts::ImportMode;
 use holdfast_machine::Expect;
 use holdfast_markers::reached;
 use holdfast_storage::schema::import::{self as row, ImportProgress, ImportSegment};
-use holdfast_types::{Millis, RequestId};
+use holdfast_types::{Feature, Millis, RequestId};
 use holdfast_wire::convert::import;
 use holdfast_wire::internal::{self, ImportCheckpoint, ImportState};
 use holdfast_wire::v1;
@@ -51,14 +51,14 @@ impl Mutation for ImportCheckpoint {
             ..v1::ImportOptions::default()
         })?;
         let mode = import::mode(self.mode());
-        let level = match mode {
-            Some(ImportMode::Patch) => Some(feature_level::PATCHING_IMPORTS),
-            Some(ImportMode::Mirror | ImportMode::Compare) => Some(holdfast_accounts::HISTORY_LEVEL),
+        let feature = match mode {
+            Some(ImportMode::Patch) => Some(Feature::PatchingImports),
+            Some(ImportMode::Mirror | ImportMode::Compare) => Some(Feature::Moves),
             _ => None,
         };
-        if let Some(level) = level {
+        if let Some(feature) = feature {
             proposal::leading(&calls.shard)?;
-            feature_level::ensure_level(&calls.writer, level, call.deadline).await?;
+            feature_level::ensure(&calls.writer, feature, call.deadline).await?;
         }
         let change = calls
             .writer

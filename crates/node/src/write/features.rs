@@ -1,0 +1,127 @@
+//! The newest [`Feature`] that an operation or the rules of a realm need.
+
+use holdfast_accounts::{
+    IdentifierChange, IdentifierOperation, ImportEdit, ImportMode, ItemAction, ItemStep, Lifecycle,
+    NewAccount, NewRestriction, Operation, StepPath, Transaction, Use,
+};
+use holdfast_types::{CodePurpose, CredentialValue, Feature, PasskeyDetails, RealmConfig};
+
+/// The newest of the features that are used.
+pub(crate) fn newest<const N: usize>(features: [(bool, Feature); N]) -> Feature {
+    let used = features.into_iter().filter(|(is_used, _)| *is_used);
+    used.fold(Feature::Accounts, |newest, (_, feature)| newest.max(feature))
+}
+
+/// What all members must support before this operation is proposed.
+pub(crate) fn of_operation(operation: &Operation) -> Feature {
+    match operation {
+        Operation::Mirror(_) => Feature::Moves,
+        _ if operation.moves() => Feature::Moves,
+        Operation::Create(account) => of_account(account),
+        Operation::Import {
+            account, mode, edit, ..
+        } => of_account(account).max(newest([
+            (*mode == ImportMode::Patch, Feature::PatchingImports),
+            (*edit != ImportEdit::default(), Feature::Undo),
+        ])),
+        Operation::Restore { account, past, .. } => {
+            let has_life = !past.legal_holds.is_empty()
+                || !past.restriction_actors.is_empty()
+                || past.merged_into.is_some();
+            of_account(account).max(newest([(has_life, Feature::Lifecycle)]))
+        }
+        Operation::Update(update) => newest([(!update.restriction_terms.is_empty(), Feature::Lifecycle)]),
+        Operation::Delete { .. } | Operation::Undelete { .. } | Operation::Purge { .. } => Feature::Accounts,
+        Operation::ChangeIdentifiers(change) => {
+            // A leader of release 0.1.0 would take a retry of a move for an invalid request.
+            let moves = |change: &IdentifierChange| matches!(change, IdentifierChange::Move { .. });
+            newest([(change.changes.iter().any(moves), Feature::IdentifierLife)])
+        }
+        Operation::AddCredential { etag: Some(_), .. }
+        | Operation::RevokeCredential { etag: Some(_), .. }
+        | Operation::Lifecycle(
+            Lifecycle::AddRestriction(NewRestriction { etag: Some(_), .. })
+            | Lifecycle::RemoveRestriction { etag: Some(_), .. },
+        ) => Feature::Undo,
+        Operation::AddCredential { new, .. } => of_credential(&new.value),
+        Operation::ReplaceCredential(new) => new.value.as_ref().map_or(Feature::Logins, of_credential),
+        Operation::RevokeCredential { .. } => Feature::Logins,
+        Operation::RecordLogin(login) => login
+            .used
+            .as_ref()
+            .map_or(Feature::Logins, |used| of_use(used.what)),
+        Operation::Identifier(IdentifierOperation::CreateCode(new)) if new.purpose != CodePurpose::Verify => {
+            Feature::CodePurposes
+        }
+        Operation::Identifier(_) => Feature::IdentifierLife,
+        Operation::Lifecycle(_) => Feature::Lifecycle,
+        Operation::Transact(transaction) => of_transaction(transaction),
+        Operation::Tidy(_) => Feature::Items,
+        Operation::Privacy(_) => Feature::Consent,
+    }
+}
+
+fn of_account(account: &NewAccount) -> Feature {
+    let own = newest([(!account.restriction_terms.is_empty(), Feature::Lifecycle)]);
+    let credentials = account
+        .credentials
+        .iter()
+        .map(|one| of_credential(&one.new.value));
+    credentials.fold(own, Feature::max)
+}
+
+fn of_credential(value: &CredentialValue) -> Feature {
+    match value {
+        CredentialValue::Passkey(passkey) if *passkey.details != PasskeyDetails::default() => {
+            Feature::WholePasskeys
+        }
+        _ => Feature::Logins,
+    }
+}
+
+fn of_use(what: Use) -> Feature {
+    match what {
+        Use::Passkey {
+            backup_state,
+            user_verified,
+            ..
+        } if backup_state.is_some() || user_verified => Feature::WholePasskeys,
+        Use::Totp { .. } => Feature::UsedSecrets,
+        Use::Passkey { .. } | Use::Password | Use::RecoveryCode { .. } => Feature::Logins,
+    }
+}
+
+/// Release 0.3.0 could not read the record of some transactions, or recognise their retries.
+fn of_transaction(transaction: &Transaction) -> Feature {
+    let is_new = |step: &ItemStep| match step.action {
+        ItemAction::Update { .. } => true,
+        ItemAction::Add { .. } => step.path != StepPath::Alone,
+        _ => false,
+    };
+    match transaction.by_key || !transaction.parts.is_empty() || transaction.steps.iter().any(is_new) {
+        true => Feature::Transactions,
+        false => Feature::Items,
+    }
+}
+
+/// What all members must support before these rules are proposed. Earlier releases would drop the
+/// newer ones.
+#[rustfmt::skip]
+pub(crate) fn of_rules(config: &RealmConfig) -> Feature {
+    let (unset, collections) = (RealmConfig::default(), || config.collections.values());
+    newest([
+        (config.displace_unverified != unset.displace_unverified, Feature::IdentifierLife),
+        (!config.search.is_unused(), Feature::Search),
+        (config.login_failures_max != unset.login_failures_max, Feature::Logins),
+        (config.login_lockout_ms != unset.login_lockout_ms, Feature::Logins),
+        (config.share != unset.share || !config.caller_shares.is_empty(), Feature::Usage),
+        (!config.collections.is_empty(), Feature::Items),
+        (!config.purposes.is_empty() || config.retention != unset.retention, Feature::Consent),
+        (config.passkey_counter_may_reset, Feature::WholePasskeys),
+        (config.quarantine_by_kind_ms != unset.quarantine_by_kind_ms, Feature::QuarantineByKind),
+        (config.retention.attribute_removals_per_day_max > 0, Feature::IdleTime),
+        (config.mirror.is_some() || !config.username_issuer.is_empty(), Feature::Moves),
+        (collections().any(|one| one.secret.is_some()), Feature::SecretCollections),
+        (collections().any(|one| one.unique_keys), Feature::Transactions),
+    ])
+}
